@@ -5,7 +5,7 @@
 
 use cql_txn::Schema;
 use protocol::message::{KeysListed, ListKeys, TraceSession};
-use protocol::{Blob, Journey, Key, NodeId, TxnId, TxnKind};
+use protocol::{Blob, ClusterVersion, Journey, Key, NodeId, TxnId, TxnKind};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -177,6 +177,11 @@ pub type VirtualRow = Vec<(&'static str, Field)>;
 pub trait Backend: 'static {
     /// The schema in force here, an immutable snapshot.
     fn schema(&self) -> Arc<Schema>;
+
+    /// The newest formats that new transactions may use.
+    fn cluster_version(&self) -> ClusterVersion {
+        ClusterVersion::LATEST
+    }
 
     /// Why no transaction can be begun just now, whatever it is, in words too; asked before one is read, since refusing must cost little.
     fn refuses_all(&self) -> Option<(Reason, String)> {

@@ -30,6 +30,7 @@ mod time;
 mod timestamp;
 mod topology;
 mod txn;
+mod version;
 
 pub use bytes::{Blob, Bytes};
 pub use command::{Command, CommandDiff, Outcome};
@@ -52,3 +53,4 @@ pub use time::{Micros, Now};
 pub use timestamp::{BadTimestamp, BadTxnId, Ballot, Epoch, Hlc, TIMESTAMP_BYTES, Timestamp, TxnId, TxnShape};
 pub use topology::{BadTopology, GROUP_MAX, NodeSet, Shard, Topology, VotingGroup};
 pub use txn::{Cardinality, Domain, FastPathKind, Txn, TxnKind};
+pub use version::ClusterVersion;

@@ -1,0 +1,18 @@
+//! The cluster version, which decides when a node may start to write a new format.
+
+/// The newest set of formats that every node of a cluster can read.
+///
+/// Any node may recover and execute any transaction, so a coordinator must not use a format before all nodes run a
+/// build that reads it. The version rises after the last node of a rolling upgrade has restarted, and never falls.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum ClusterVersion {
+    /// The formats of the first release.
+    V1 = 1,
+    /// Adds version 2 of plans, DDL statements and the schema.
+    V2 = 2,
+}
+
+impl ClusterVersion {
+    /// The newest version that this build supports.
+    pub const LATEST: Self = Self::V2;
+}
