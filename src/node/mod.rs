@@ -11,42 +11,20 @@
 //!
 //! `Observer` asks all of them when somebody looks: the tables of keyspace `accord`, `/metrics`, `accordd status`.
 
-mod backend;
-mod checkpoint;
 mod clients;
-mod compaction;
-mod counters;
-mod doubts;
-mod durability;
-mod facts;
-mod failpoint;
-mod health;
-mod http;
-mod latency;
-mod local;
-mod log;
-mod metrics;
-mod observer;
-mod rebuild;
-mod recover;
-mod row_check;
-mod row_key;
+mod observability;
+mod peers;
 mod schema;
-mod setup;
-mod standing;
-mod start;
-mod switch;
-mod tables;
-mod tasks;
-mod thread;
+mod startup;
+mod storage;
 
-pub use counters::Figures;
-pub use local::LocalCluster;
-pub use rebuild::rebuild;
-pub use row_check::Prober;
-pub use setup::NodeSetup;
-pub use start::{Fatal, Node};
-pub use thread::{NodeReport, NodeThread};
+pub use observability::counters::Figures;
+pub use startup::local::LocalCluster;
+pub use startup::setup::NodeSetup;
+pub use startup::start::{Fatal, Node};
+pub use startup::thread::{NodeReport, NodeThread};
+pub use storage::rebuild::rebuild;
+pub use storage::row_check::Prober;
 
 use std::backtrace::Backtrace;
 use tracing::error;

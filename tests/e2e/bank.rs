@@ -1,9 +1,7 @@
 //! The bank on three nodes of this process: no money is made or lost, whatever is stopped and started.
 
-mod cluster;
-
+use crate::cluster::{PATIENCE, TempDir, bank, three_nodes};
 use accordd::config::Config;
-use cluster::{PATIENCE, TempDir, bank, three_nodes};
 use std::sync::Arc;
 use workload::RunArgs;
 use workload::simplebank;

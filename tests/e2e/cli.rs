@@ -18,7 +18,7 @@ impl Scratch {
     /// The ready-made file of three nodes, in a place of its own.
     fn three_node(&self, change: impl Fn(String) -> String) -> PathBuf {
         let path = self.0.join("config/three-node.toml");
-        std::fs::write(&path, change(include_str!("../config/three-node.toml").to_owned())).expect("written");
+        std::fs::write(&path, change(include_str!("../../config/three-node.toml").to_owned())).expect("written");
         path
     }
 }
@@ -87,7 +87,7 @@ fn valid_file_is_described() {
 fn config_prints_the_reference() {
     let output = accordd(&["config"]);
     assert!(output.status.success());
-    assert_eq!(out(&output), include_str!("../config/reference.toml"));
+    assert_eq!(out(&output), include_str!("../../config/reference.toml"));
 }
 
 #[test]

@@ -1,9 +1,7 @@
 //! A node that once ran with a fast clock, between two that did not.
 
-mod cluster;
-
+use crate::cluster::processes::Processes;
 use accordd::config::Config;
-use cluster::processes::Processes;
 use journal::{Journal, RealDisk};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};

@@ -2,9 +2,7 @@
 //!
 //! Needs `ACCORDD_CQLSH=/path/to/cqlsh` (from PyPI, version 6). Skipped, and says so, without one.
 
-mod cluster;
-
-use cluster::processes::Processes;
+use crate::cluster::processes::Processes;
 use std::fs;
 use std::process::{Command, Output};
 

@@ -1,10 +1,8 @@
 //! Real disks that are full, empty or damaged, under real processes.
 
-mod cluster;
-
+use crate::cluster::processes::{PATIENCE, PROGRAM, Processes};
 use accordd::config::Config;
 use client::{Connection, ErrorCode, RequestOptions, Value, bigint, bytes};
-use cluster::processes::{PATIENCE, PROGRAM, Processes};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -1,10 +1,8 @@
 //! What a cluster forgets, and when: disks stay small under steady writes, and a replica that was away misses nothing.
 
-mod cluster;
-
+use crate::cluster::processes::{PATIENCE, Processes};
 use accordd::config::Config;
 use client::{Connection, RequestOptions, Response, Value, bigint, bytes};
-use cluster::processes::{PATIENCE, Processes};
 use protocol::NodeId;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

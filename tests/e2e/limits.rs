@@ -1,12 +1,10 @@
 //! Limits of whole processes: file descriptors, floods, clients that never read, configurations with a slip in them. One node is
 //! attacked; the others and their clients must not notice more than its absence.
 
-mod cluster;
-
+use crate::cluster::processes::{PROGRAM, Processes};
+use crate::cluster::raw::{self, Raw, STARTUP, envelope};
+use crate::cluster::{TempDir, bank};
 use client::{Connection, RequestOptions, Value, bytes, int};
-use cluster::processes::{PROGRAM, Processes};
-use cluster::raw::{self, Raw, STARTUP, envelope};
-use cluster::{TempDir, bank};
 use std::fs;
 use std::io::Write;
 use std::net::TcpStream;

@@ -1,9 +1,7 @@
 //! Nodes that are listed by host name, and what clients hear of them.
 
-mod cluster;
-
-use cluster::processes::Processes;
-use cluster::raw::Raw;
+use crate::cluster::processes::Processes;
+use crate::cluster::raw::Raw;
 use std::fs;
 
 const REGISTER: u8 = 11;

@@ -1,10 +1,8 @@
 //! What operators see of three processes: tables over a driver's protocol, the metrics port, and `accordd status`.
 
-mod cluster;
-
+use crate::cluster::bank;
+use crate::cluster::processes::{PATIENCE, Processes};
 use client::{Connection, RequestOptions, Rows};
-use cluster::bank;
-use cluster::processes::{PATIENCE, Processes};
 use std::net::SocketAddr;
 use std::process::Output;
 use std::sync::Arc;

@@ -2,10 +2,8 @@
 //!
 //! *Source*: reliability.md P3 [T-OUTCOME]; field cases P06 and P18.
 
-mod cluster;
-
+use crate::cluster::processes::Processes;
 use client::{Class, Connection, Payload, RequestOptions, Response, bigint};
-use cluster::processes::Processes;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::SeqCst};
 use std::time::{Duration, Instant};

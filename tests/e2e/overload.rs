@@ -1,9 +1,7 @@
 //! Field case O05 and case C18: hot keys with too much to do refuse at once, without effect, and are calm again afterwards.
 
-mod cluster;
-
+use crate::cluster::processes::{PROGRAM, Processes};
 use client::{Connection, Error, ErrorCode, Payload, RequestOptions, Response, ServerError};
-use cluster::processes::{PROGRAM, Processes};
 use serde_json::Value;
 use std::process::{Command, Output};
 use std::sync::Arc;

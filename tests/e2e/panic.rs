@@ -3,10 +3,8 @@
 //! Needs the feature `mutants`, without which no panic can be planted.
 #![cfg(feature = "mutants")]
 
-mod cluster;
-
-use cluster::bank;
-use cluster::processes::{PROGRAM, Processes};
+use crate::cluster::bank;
+use crate::cluster::processes::{PROGRAM, Processes};
 use std::ops::ControlFlow;
 use std::process::{Command, ExitStatus};
 use std::sync::Arc;

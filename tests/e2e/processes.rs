@@ -1,10 +1,8 @@
 //! Three `accordd serve` processes: keys from `keygen`, one killed with SIGKILL under load, all stopped with SIGTERM.
 
-mod cluster;
-
+use crate::cluster::bank;
+use crate::cluster::processes::{PATIENCE, PROGRAM, Processes};
 use client::{Connection, RequestOptions};
-use cluster::bank;
-use cluster::processes::{PATIENCE, PROGRAM, Processes};
 use std::net::{SocketAddr, TcpListener};
 use std::ops::ControlFlow;
 use std::process::Command;

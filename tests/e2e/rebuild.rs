@@ -1,9 +1,7 @@
 //! A node whose disk is lost gets its state back from the others, and counts again.
 
-mod cluster;
-
+use crate::cluster::processes::{PROGRAM, Processes};
 use client::{Connection, RequestOptions, Value, bigint};
-use cluster::processes::{PROGRAM, Processes};
 use std::fs;
 use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};

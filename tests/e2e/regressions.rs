@@ -1,10 +1,8 @@
 //! Field cases C01 to C08 over three processes: what statements mean at their edges, sent as they are and prepared, and after restarts.
 
-mod cluster;
-
+use crate::cluster::processes::{PATIENCE, Processes};
+use crate::cluster::raw::{self, Raw, Sent};
 use client::{Connection, ErrorCode, RequestOptions, Response, Rows};
-use cluster::processes::{PATIENCE, Processes};
-use cluster::raw::{self, Raw, Sent};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::{Duration, Instant};

@@ -1,9 +1,7 @@
 //! `accordd cql` against a cluster: the real binary, its outputs and its exit codes.
 
-mod cluster;
-
+use crate::cluster::{TempDir, three_nodes};
 use accordd::config::Config;
-use cluster::{TempDir, three_nodes};
 use std::io::Write;
 use std::process::{Command, Output, Stdio};
 

@@ -1,9 +1,7 @@
 //! What a client is told when the other nodes are silent, gone, or one of each.
 
-mod cluster;
-
+use crate::cluster::processes::{PATIENCE, Processes};
 use client::{Connection, ErrorCode, RequestOptions};
-use cluster::processes::{PATIENCE, Processes};
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 

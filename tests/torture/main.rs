@@ -7,7 +7,7 @@
 mod absence;
 mod bank;
 mod barrier;
-#[path = "../cluster/mod.rs"]
+#[path = "../e2e/cluster/mod.rs"]
 mod cluster;
 mod cuts;
 mod damage;

@@ -1,13 +1,13 @@
 //! What a node does for its clients, on its own thread.
 
-use super::clients::{ClusterView, Room};
-use super::counters::{Counters, End};
-use super::health::Health;
-use super::log::NodeLog;
-use super::observer::Observer;
-use super::schema::SchemaBoard;
-use super::standing::Standing;
 use crate::clock::Clock;
+use crate::node::clients::{ClusterView, Room};
+use crate::node::observability::counters::{Counters, End};
+use crate::node::observability::health::Health;
+use crate::node::observability::observer::Observer;
+use crate::node::peers::admission::Standing;
+use crate::node::schema::board::SchemaBoard;
+use crate::node::storage::log::NodeLog;
 use actix::Recipient;
 use coordinator::actor::{Desk, Submission, Submitted};
 use cql_server::{Answer, Ending, Listed, NewTxn, Reason, VirtualRow, VirtualTable};

@@ -3,7 +3,7 @@
 use super::courier::Courier;
 use super::room::Room;
 use super::view::ClusterView;
-use crate::node::backend::{NodeBackend, reason};
+use crate::node::clients::backend::{NodeBackend, reason};
 use cql_server::{
     Answer, Answered, Backend, Ending, Listed, NewTxn, NodeInfo, PortHandle, Reason, VirtualRow, VirtualTable,
 };

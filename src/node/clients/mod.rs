@@ -5,6 +5,7 @@
 //!                    ◀── Courier<Told> ─ Clients
 //! ```
 
+pub(super) mod backend;
 mod courier;
 mod far;
 mod names;
@@ -15,7 +16,7 @@ pub(crate) use names::{Names, follow_name, look_names_up};
 pub(crate) use room::Room;
 pub(crate) use view::{ClusterView, MEETING_TIME};
 
-use super::backend::NodeBackend;
+use crate::node::clients::backend::NodeBackend;
 use courier::Courier;
 use cql_server::{Answer, ClientPort, PortConfig, PortHandle};
 use far::{Ask, FarNode, Told};

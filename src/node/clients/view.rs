@@ -2,8 +2,8 @@
 
 use super::Names;
 use crate::config::{Address, Config, NodeEntry};
-use crate::node::doubts::Doubts;
-use crate::node::switch::Links;
+use crate::node::peers::switch::Links;
+use crate::node::schema::staleness::Doubts;
 use arc_swap::ArcSwap;
 use cql_server::NodeInfo;
 use cql_txn::Schema;

@@ -31,7 +31,7 @@ impl Health {
 
 #[cfg(test)]
 mod tests {
-    use super::Health;
+    use crate::node::Health;
 
     #[test]
     fn the_first_fatal_reason_is_kept() {

@@ -1,12 +1,12 @@
 //! Everything a node shows of itself, gathered from whoever owns it. Changes nothing.
 
-use super::backend::NodeBackend;
 use super::counters::Counters;
-use super::durability::Durability;
-use super::log::NodeLog;
 use super::metrics::{self, Sample};
 use super::tables;
 use crate::clock::Clock;
+use crate::node::clients::backend::NodeBackend;
+use crate::node::storage::durability::Durability;
+use crate::node::storage::log::NodeLog;
 use actix::Addr;
 use command_store::actor::{ActorLook, CommandStoreActor, Look as StoreLook};
 use coordinator::CoordinatorLook;

@@ -1,10 +1,10 @@
 //! What this node may take part in: nothing that its disk cannot keep, and nothing at all while an earlier life of it may have voted.
 
-use super::durability::{Durability, wait_for};
-use super::facts::{Facts, judge, witnesses};
-use super::log::NodeLog;
+use super::metadata::{Facts, judge, witnesses};
 use super::switch::Links;
 use crate::clock::Clock;
+use crate::node::storage::durability::{Durability, wait_for};
+use crate::node::storage::log::NodeLog;
 use auth::Party;
 use command_store::actor::Position;
 use cql_server::Reason;
@@ -260,7 +260,7 @@ impl Alarm {
 
 #[cfg(test)]
 mod tests {
-    use super::takes;
+    use crate::node::takes;
     use journal::Room;
     use protocol::message::{CheckStatus, CommitInvalidate, PreAccept, Verb};
     use protocol::{Ballot, Blob, Txn};

@@ -4,11 +4,11 @@
 //! in one go leaves in one go: one batch per store, one for the coordinator, and what is queued on a link until its task runs is one
 //! frame. Messages to the own node are handed over as values.
 
-use super::clients::Clients;
-use super::counters::Counters;
-use super::schema::SchemaBoard;
-use super::standing::Standing;
+use super::admission::Standing;
 use crate::clock::Clock;
+use crate::node::clients::Clients;
+use crate::node::observability::counters::Counters;
+use crate::node::schema::board::SchemaBoard;
 use actix::Recipient;
 use auth::{Party, Verified};
 use command_store::actor::{StoreReplies, StoreReply};

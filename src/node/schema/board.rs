@@ -4,8 +4,8 @@
 //! every peer that is connected has said, in its answer to Apply, that it was applied there: the answers pass through here. Who has only
 //! stored it, because something earlier is missing, is asked again.
 
-use super::clients::Clients;
-use super::doubts::Doubts;
+use super::staleness::Doubts;
+use crate::node::clients::Clients;
 use arc_swap::ArcSwap;
 use cql_txn::{Schema, schema_key};
 use protocol::message::{ApplyOutcome, Message, Reply, ReplyVerb, Request, Verb};

@@ -3,12 +3,12 @@
 //! Only builds with the feature `mutants` have it; elsewhere a place costs nothing and cannot be planted.
 
 #[cfg(feature = "mutants")]
-pub(super) use planted::hit;
+pub(crate) use planted::hit;
 
 /// Marks a place where a panic can be planted.
 #[cfg(not(feature = "mutants"))]
 #[inline(always)]
-pub(super) fn hit(_place: &str) {}
+pub(crate) fn hit(_place: &str) {}
 
 #[cfg(feature = "mutants")]
 mod planted {
@@ -49,7 +49,7 @@ mod planted {
 
     #[cfg(test)]
     mod tests {
-        use super::Planted;
+        use crate::node::Planted;
 
         #[test]
         fn a_place_is_due_once_and_no_other_is() {

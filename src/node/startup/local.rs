@@ -1,10 +1,10 @@
 //! A cluster in one process: free ports on this machine, keys in memory, one directory.
 
-use super::{NodeReport, NodeSetup, NodeThread, Prober};
 use crate::Error;
 use crate::clock::Clock;
 use crate::command::keygen::new_keys;
 use crate::config::{Config, NodeEntry};
+use crate::node::{NodeReport, NodeSetup, NodeThread, Prober};
 use auth::keygen::{self, ClusterFiles};
 use auth::{ClusterId, Identity, KeyRing};
 use protocol::NodeId;
@@ -90,7 +90,7 @@ impl LocalCluster {
 
     /// Starts node `index`, counted from zero, from what it finds in its directory.
     ///
-    /// *Errors*: those of [`super::Node::start`].
+    /// *Errors*: those of [`crate::node::Node::start`].
     pub async fn start(&mut self, index: usize) -> Result<(), Error> {
         let thread = NodeThread::start(self.setup(index)?).await?;
         self.nodes[index] = Some(thread);

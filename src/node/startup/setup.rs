@@ -1,9 +1,9 @@
 //! What a node is told before it starts.
 
-use super::Prober;
 use crate::Error;
 use crate::clock::Clock;
 use crate::config::{Config, Mac};
+use crate::node::Prober;
 use auth::{KeyRing, keygen};
 use protocol::NodeId;
 use std::os::unix::fs::PermissionsExt;

@@ -1,26 +1,26 @@
 //! Start and stop of a node, in order.
 
-use super::NodeSetup;
-use super::backend::NodeBackend;
-use super::checkpoint::Checkpointer;
-use super::clients::{Clients, ClusterView, Names, Room, Serving, follow_name, look_names_up};
-use super::compaction::{Compactor, ready_max};
-use super::counters::{Counters, Figures};
-use super::durability::{Durability, wait_for};
 use super::failpoint;
-use super::health::Health;
-use super::http::MetricsPort;
-use super::log::NodeLog;
-use super::observer::Observer;
-use super::rebuild;
-use super::recover::{Recovered, recover};
-use super::schema::SchemaBoard;
-use super::standing::Standing;
-use super::switch::{FrameDoor, Links, Neighbours, SharedSwitch, Surroundings, Switch, watch_link};
 use super::tasks::{Reservations, keep_up, pass_news_on, settle, sweep, tick, weigh};
 use crate::Error;
 use crate::clock::Clock;
 use crate::config::{Address, Config};
+use crate::node::NodeSetup;
+use crate::node::clients::backend::NodeBackend;
+use crate::node::clients::{Clients, ClusterView, Names, Room, Serving, follow_name, look_names_up};
+use crate::node::observability::counters::{Counters, Figures};
+use crate::node::observability::health::Health;
+use crate::node::observability::http::MetricsPort;
+use crate::node::observability::observer::Observer;
+use crate::node::peers::admission::Standing;
+use crate::node::peers::switch::{FrameDoor, Links, Neighbours, SharedSwitch, Surroundings, Switch, watch_link};
+use crate::node::schema::board::SchemaBoard;
+use crate::node::storage::checkpoint::Checkpointer;
+use crate::node::storage::compaction::{Compactor, ready_max};
+use crate::node::storage::durability::{Durability, wait_for};
+use crate::node::storage::log::NodeLog;
+use crate::node::storage::rebuild;
+use crate::node::storage::recover::{Recovered, recover};
 use actix::{Actor, Addr};
 use auth::KeyRing;
 use command_store::actor::{CommandStoreActor, Rows, StoreSeams};
@@ -84,14 +84,14 @@ pub struct Node {
 }
 
 /// What is made before the first actor.
-pub(super) struct Groundwork {
-    pub(super) id: NodeId,
-    pub(super) config: Arc<Config>,
-    pub(super) time: Clock,
-    pub(super) topology: Arc<Topology>,
+pub(crate) struct Groundwork {
+    pub(crate) id: NodeId,
+    pub(crate) config: Arc<Config>,
+    pub(crate) time: Clock,
+    pub(crate) topology: Arc<Topology>,
     clock: Arc<NodeClock>,
-    pub(super) log: Rc<RefCell<NodeLog>>,
-    pub(super) standing: Rc<Standing>,
+    pub(crate) log: Rc<RefCell<NodeLog>>,
+    pub(crate) standing: Rc<Standing>,
     schema: Rc<SchemaBoard>,
     counters: Rc<Counters>,
     clients: Rc<OnceCell<Clients>>,
@@ -101,19 +101,19 @@ pub(super) struct Groundwork {
 }
 
 /// What was found on disk and has no place yet.
-pub(super) struct Found {
+pub(crate) struct Found {
     lock: DirLock,
-    pub(super) news: watch::Receiver<Durability>,
-    pub(super) checkpoint: RowCheckpoint,
+    pub(crate) news: watch::Receiver<Durability>,
+    pub(crate) checkpoint: RowCheckpoint,
     stores: Vec<(CommandStore<NoHooks>, Rows)>,
 }
 
 /// The peer port, bound, and the links to all peers, running.
-pub(super) struct Peers {
-    pub(super) listener: Listener,
+pub(crate) struct Peers {
+    pub(crate) listener: Listener,
     address: SocketAddr,
-    pub(super) links: Links,
-    pub(super) tasks: Vec<JoinHandle<()>>,
+    pub(crate) links: Links,
+    pub(crate) tasks: Vec<JoinHandle<()>>,
 }
 
 /// The actors of a node.
@@ -302,7 +302,7 @@ async fn idle(coordinator: &Addr<CoordinatorActor>, deadline: Instant) {
 
 impl Groundwork {
     /// Comes back from disk and reserves the clock: nothing is issued before the first reservation is durable.
-    pub(super) async fn lay(
+    pub(crate) async fn lay(
         setup: NodeSetup,
         health: Rc<Health>,
         fatal: Fatal,
@@ -354,12 +354,12 @@ impl Groundwork {
         Ok((ground, Found { lock, news, checkpoint, stores }, ring))
     }
 
-    pub(super) async fn peers(&self, ring: KeyRing) -> Result<Peers, Error> {
+    pub(crate) async fn peers(&self, ring: KeyRing) -> Result<Peers, Error> {
         let bad = |error: transport::Error| Error::Failed(error.to_string());
         let entropy = |bytes: &mut [u8]| {
             if let Err(error) = crate::entropy::fill(bytes) {
                 // a nonce that is not random would be a lie about freshness
-                super::stop_process(&error.to_string());
+                crate::node::stop_process(&error.to_string());
             }
         };
         let incarnation = crate::entropy::number()?;

@@ -1,14 +1,14 @@
 //! What a node does beside its actors: news of durability, clock reservations, schema agreement, catching up.
 
-use super::backend::NodeBackend;
-use super::clients::MEETING_TIME;
-use super::durability::Durability;
-use super::log::NodeLog;
-use super::schema::Asker;
-use super::standing::Alarm;
 use super::start::Fatal;
-use super::switch::SharedSwitch;
 use crate::clock::Clock;
+use crate::node::clients::MEETING_TIME;
+use crate::node::clients::backend::NodeBackend;
+use crate::node::peers::admission::Alarm;
+use crate::node::peers::switch::SharedSwitch;
+use crate::node::schema::board::Asker;
+use crate::node::storage::durability::Durability;
+use crate::node::storage::log::NodeLog;
 use actix::{Addr, Recipient};
 use command_store::actor::{CommandStoreActor, Durable, Position, Sweep, Weigh};
 use coordinator::CoordinatorInput;

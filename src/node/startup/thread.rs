@@ -1,7 +1,7 @@
 //! A node on a thread of its own, for processes that hold several.
 
-use super::{Figures, Node, NodeSetup, stop_process};
 use crate::Error;
+use crate::node::{Figures, Node, NodeSetup, stop_process};
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::thread::JoinHandle;

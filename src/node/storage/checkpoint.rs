@@ -3,8 +3,8 @@
 use super::durability::{Durability, wait_for};
 use super::log::NodeLog;
 use super::row_key;
-use super::start::Fatal;
 use crate::Error;
+use crate::node::startup::start::Fatal;
 use actix::Addr;
 use command_store::actor::{CommandStoreActor, CountDirty, Position, TakeDirty};
 use journal::{Journal, Lsn, Room, RowChange, RowCheckpoint};
@@ -246,7 +246,7 @@ async fn take(store: &Addr<CommandStoreActor<NodeLog>>, most: usize) -> Result<C
 }
 
 /// Hands rows to the row thread, as fast as it takes them.
-pub(super) async fn write_rows(checkpoint: &RowCheckpoint, rows: &[(Key, Option<Bytes>)]) -> Result<(), Error> {
+pub(crate) async fn write_rows(checkpoint: &RowCheckpoint, rows: &[(Key, Option<Bytes>)]) -> Result<(), Error> {
     let change = |(key, rows): &(Key, Option<Bytes>)| RowChange {
         key: row_key::encode(key),
         value: rows.as_ref().map(|rows| rows.to_vec()),
@@ -265,7 +265,7 @@ pub(super) async fn write_rows(checkpoint: &RowCheckpoint, rows: &[(Key, Option<
 /// Waits until everything handed over is durable; from then on it stands for the log up to `position`.
 ///
 /// *Errors*: those of the disk; if it was only full, a later call may succeed.
-pub(super) async fn vouch(checkpoint: &RowCheckpoint, position: Lsn) -> Result<(), journal::Error> {
+pub(crate) async fn vouch(checkpoint: &RowCheckpoint, position: Lsn) -> Result<(), journal::Error> {
     let (done, waiting) = oneshot::channel();
     let done = Box::new(move |result| {
         // whoever waited may have been stopped

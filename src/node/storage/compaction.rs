@@ -4,8 +4,8 @@
 use super::checkpoint::Checkpointer;
 use super::durability::{Durability, wait_for};
 use super::log::NodeLog;
-use super::standing::Standing;
 use crate::Error;
+use crate::node::peers::admission::Standing;
 use actix::Addr;
 use command_store::StoreInput;
 use command_store::actor::{CommandStoreActor, RewritesLeft, Survivors};

@@ -1,6 +1,6 @@
 //! News of durability, from the journal's thread to the node's.
 
-use super::failpoint;
+use crate::node::startup::failpoint;
 use command_store::actor::Position;
 use journal::{Durable, OnDurable};
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! The node's log as its stores see it: one journal, one batch per go of a store.
 
-use super::facts::Facts;
-use super::failpoint;
+use crate::node::peers::metadata::Facts;
+use crate::node::startup::failpoint;
 use command_store::actor::{Loaded, Log, Position};
 use journal::{Batch, Error, Journal, Kind, Lsn, Room, Stats, Stored};
 use protocol::{Command, CommandDiff, Status, StoreId, TxnId, codec};

@@ -3,13 +3,13 @@
 
 use super::checkpoint::{vouch, write_rows};
 use super::durability::wait_for;
-use super::health::Health;
 use super::log::NodeLog;
-use super::standing::Standing;
-use super::start::{Found, Groundwork, LEAD_MAX, Peers};
-use super::switch::Links;
-use super::{NodeSetup, stop_process};
 use crate::Error;
+use crate::node::observability::health::Health;
+use crate::node::peers::admission::Standing;
+use crate::node::peers::switch::Links;
+use crate::node::startup::start::{Found, Groundwork, LEAD_MAX, Peers};
+use crate::node::{NodeSetup, stop_process};
 use auth::{Party, Verified};
 use command_store::actor::Log;
 use coordinator::{Rebuild, Restored};
@@ -67,7 +67,7 @@ pub async fn rebuild(setup: NodeSetup) -> Result<u64, Error> {
 }
 
 /// Refuses a data directory that a rebuild has begun and not finished.
-pub(super) fn is_whole(dir: &Path) -> Result<(), Error> {
+pub(crate) fn is_whole(dir: &Path) -> Result<(), Error> {
     if !dir.join(UNFINISHED).exists() {
         return Ok(());
     }

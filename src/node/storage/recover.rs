@@ -1,12 +1,14 @@
 //! Coming back from disk: lock, journal, rows, and the fold of every store.
 
 use super::durability::{self, Durability};
-use super::facts::Facts;
 use super::row_check::{Kept, open_rows};
-use super::{NodeSetup, failpoint, row_key};
+use super::row_key;
 use crate::Error;
 use crate::clock::Clock;
 use crate::config::Sync;
+use crate::node::NodeSetup;
+use crate::node::peers::metadata::Facts;
+use crate::node::startup::failpoint;
 use command_store::actor::Rows;
 use command_store::{CommandStore, Replay, Slices, StoreConfig};
 use cql_txn::{CqlSemantics, SCHEMA_TABLE, rows_are_readable};

@@ -3,24 +3,20 @@
 //! `CONFORMANCE_FILES` names more files, separated by `:` or `,`, absolute or relative to the caller's directory.
 //! `CONFORMANCE_CASE` runs single cases: names separated by `,`, a `*` at the end stands for any rest.
 
-mod cluster;
-mod conformance {
-    pub(crate) mod compare;
-    pub(crate) mod cql_type;
-    pub(crate) mod files;
-    pub(crate) mod format;
-    pub(crate) mod literal;
-    pub(crate) mod order;
-    pub(crate) mod report;
-    pub(crate) mod run;
-    pub(crate) mod value;
-}
+pub(crate) mod compare;
+pub(crate) mod cql_type;
+pub(crate) mod files;
+pub(crate) mod format;
+pub(crate) mod literal;
+pub(crate) mod order;
+pub(crate) mod report;
+pub(crate) mod run;
+pub(crate) mod value;
 
+use crate::cluster::{TempDir, three_nodes};
 use accordd::config::Config;
-use cluster::{TempDir, three_nodes};
-use conformance::files;
-use conformance::report::Report;
-use conformance::run::Runner;
+use report::Report;
+use run::Runner;
 
 #[tokio::test]
 async fn conformance_cases_hold() {

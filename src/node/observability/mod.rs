@@ -1,0 +1,9 @@
+//! Metrics, health checks and virtual tables.
+
+pub(super) mod counters;
+pub(super) mod health;
+pub(super) mod http;
+pub(super) mod latency;
+pub(super) mod metrics;
+pub(super) mod observer;
+pub(super) mod tables;

@@ -1,0 +1,4 @@
+//! The node's copy of the schema and its agreement with the other nodes.
+
+pub(super) mod board;
+pub(super) mod staleness;

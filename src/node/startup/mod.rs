@@ -1,0 +1,8 @@
+//! Starts and stops a node, as a process or as a thread of a local cluster.
+
+pub(super) mod failpoint;
+pub(super) mod local;
+pub(super) mod setup;
+pub(super) mod start;
+pub(super) mod tasks;
+pub(super) mod thread;

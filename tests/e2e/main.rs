@@ -1,0 +1,24 @@
+//! End-to-end tests: real nodes, sockets and files.
+//!
+//! A test that needs an outside program or a privilege is `#[ignore]`d with the reason, and fails if it is run without it.
+//! `./test` installs the prerequisites and runs those tests.
+
+mod bank;
+mod cli;
+mod clock;
+mod cluster;
+mod conformance;
+mod cqlsh;
+mod disk;
+mod garbage_collection;
+mod limits;
+mod names;
+mod observability;
+mod outcomes;
+mod overload;
+mod panic;
+mod processes;
+mod rebuild;
+mod regressions;
+mod shell;
+mod silence;
