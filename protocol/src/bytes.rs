@@ -7,7 +7,7 @@ use std::hash::{Hash, Hasher};
 use std::ops::Deref;
 use std::sync::Arc;
 
-/// Longest string that lies in place: partition keys mostly do, so that comparing them looks nowhere else.
+/// Longest string stored inline. Most partition keys fit, so comparing them follows no pointer.
 const SHORT_MAX: usize = 22;
 
 /// An immutable byte string that is cheap to clone.
@@ -115,9 +115,9 @@ impl<'de> Deserialize<'de> for Bytes {
 /// Opaque content with a kind and a version, given its meaning by the injected [`crate::Semantics`].
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Blob {
-    /// Which sort of content.
+    /// The type of the content.
     pub kind: u8,
-    /// Format version of that sort.
+    /// The format version of that type.
     pub version: u8,
     /// The content.
     pub bytes: Bytes,

@@ -1,6 +1,6 @@
-//! Messages and journal deltas as bytes: a kind byte, a version byte, then MessagePack of bare structs.
+//! Encoding of messages and journal deltas: a kind byte, a version byte, then MessagePack without field names.
 //!
-//! A decoder consumes everything or refuses. The formats are pinned by golden bytes in `tests/golden.rs`.
+//! Trailing bytes are an error. `protocol/tests/golden` pins the bytes of every kind.
 
 use crate::command::CommandDiff;
 use crate::message::{
@@ -15,21 +15,21 @@ use serde::ser::SerializeStruct as _;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Version byte of every message and delta written by this code.
+/// The version byte of peer messages.
 pub const FORMAT_VERSION: u8 = 1;
 
-/// Deeper nesting than any of our structs has.
+/// Maximum MessagePack nesting depth; deeper than any valid message.
 const DEPTH_MAX: usize = 32;
 
-/// Characters of a reason that are kept.
+/// Maximum length of a decoding error's text, in characters.
 const WHY_MAX: usize = 200;
 
-/// The bytes are no message of ours.
+/// Why bytes are not a valid message or delta.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum DecodeError {
     /// Fewer than the two leading bytes.
     TooShort,
-    /// A kind byte nobody uses.
+    /// An unassigned kind byte.
     UnknownKind(u8),
     /// A version this code does not read.
     UnknownVersion(u8),
@@ -44,7 +44,7 @@ impl fmt::Display for DecodeError {
         match self {
             Self::TooShort => f.write_str("message shorter than its kind and version"),
             Self::UnknownKind(kind) => write!(f, "message kind {kind} is unknown"),
-            Self::UnknownVersion(version) => write!(f, "format version {version}; this build reads {FORMAT_VERSION}"),
+            Self::UnknownVersion(version) => write!(f, "format version {version} is not supported by this build"),
             Self::Body(why) => write!(f, "message body: {why}"),
             Self::Trailing => f.write_str("bytes left over after the message body"),
         }
@@ -55,7 +55,7 @@ impl std::error::Error for DecodeError {}
 
 impl From<rmp_serde::decode::Error> for DecodeError {
     fn from(error: rmp_serde::decode::Error) -> Self {
-        // it may quote what stands in the message, however long that is
+        // The error may quote input of any length.
         let mut why = error.to_string();
         if let Some((end, _)) = why.char_indices().nth(WHY_MAX) {
             why.truncate(end);
@@ -78,7 +78,7 @@ pub fn encode(message: &Message, out: &mut Vec<u8>) {
         Message::InformDurable(inform) => put(inform, out),
         Message::InformTraced(session) => put(session, out),
     };
-    written.expect("writing to memory does not fail, and every value of ours has a MessagePack form");
+    written.expect("serializing to memory cannot fail");
 }
 
 fn put<T: Serialize>(value: &T, out: &mut Vec<u8>) -> Result<(), rmp_serde::encode::Error> {
@@ -87,7 +87,7 @@ fn put<T: Serialize>(value: &T, out: &mut Vec<u8>) -> Result<(), rmp_serde::enco
 
 /// Reads one message that fills `bytes`.
 ///
-/// *Errors*: anything that is not exactly one message of a known kind and version.
+/// Fails on anything that is not exactly one message of a known kind and version.
 pub fn decode(bytes: &[u8]) -> Result<Message, DecodeError> {
     let (kind, mut body) = open(bytes)?;
     let message = if kind == INFORM_DURABLE {
@@ -109,12 +109,12 @@ pub fn decode(bytes: &[u8]) -> Result<Message, DecodeError> {
 /// Appends the bytes of a journal delta to `out`: version, then body. Its kind byte is the journal's.
 pub fn encode_diff(diff: &CommandDiff, out: &mut Vec<u8>) {
     out.push(FORMAT_VERSION);
-    put(diff, out).expect("writing to memory does not fail, and every value of ours has a MessagePack form");
+    put(diff, out).expect("serializing to memory cannot fail");
 }
 
 /// Reads a journal delta that fills `bytes`.
 ///
-/// *Errors*: an unknown version, a wrong shape, or bytes left over.
+/// Fails on an unknown version, a wrong shape, or bytes left over.
 pub fn decode_diff(bytes: &[u8]) -> Result<CommandDiff, DecodeError> {
     let (version, body) = bytes.split_first().ok_or(DecodeError::TooShort)?;
     let mut body = reader(*version, body)?;
@@ -140,7 +140,7 @@ fn reader(version: u8, body: &[u8]) -> Result<Reader<'_>, DecodeError> {
     Ok(reader)
 }
 
-/// Nothing may be left: reading one more value must meet the end.
+/// Checks that the input is exhausted.
 fn finish(reader: &mut Reader<'_>) -> Result<(), DecodeError> {
     match IgnoredAny::deserialize(reader) {
         Err(rmp_serde::decode::Error::InvalidMarkerRead(_)) => Ok(()),
@@ -148,7 +148,7 @@ fn finish(reader: &mut Reader<'_>) -> Result<(), DecodeError> {
     }
 }
 
-/// A scope on the wire: the route, or the participants; exactly one is there.
+/// The encoding of a [`Scope`]. Exactly one field is set.
 #[derive(Deserialize)]
 struct ScopeForm {
     route: Option<Route>,

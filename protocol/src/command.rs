@@ -1,6 +1,4 @@
-//! The record of one transaction at one command store, and the deltas it is the fold of.
-//!
-//! *Source*: [SPEC 2.1, 2.2].
+//! A command, the record of one transaction at one command store, and the journal deltas that change it.
 
 use crate::bytes::{Blob, Bytes};
 use crate::deps::Deps;
@@ -12,9 +10,10 @@ use crate::txn::Txn;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// What executing a transaction yielded: all its writes, and what the client is told.
+/// The writes and the client's result of an executed transaction.
 ///
-/// *Shape*: writes sorted by key. Whole at every replica, so that a recovery that meets one applied replica can finish every shard.
+/// Writes are sorted by key. Every replica stores all of them, so recovery can finish every shard from one replica that
+/// has the outcome.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Outcome {
     /// One opaque write per written key.
@@ -24,12 +23,13 @@ pub struct Outcome {
 }
 
 impl Outcome {
-    /// Most bytes of one outcome: every node can write it into its log and send it, whatever it is configured to.
+    /// Maximum size of an outcome. It fits a journal record and a peer frame in every valid configuration.
     ///
-    /// The same everywhere, because a recovery may execute on another node and must come to the same end.
+    /// It is not configurable, because recovery may execute the transaction on another node and must reach the same
+    /// outcome.
     pub const BYTES_MAX: usize = 8 << 20;
 
-    /// Bytes of the result and the writes, keys left out.
+    /// Size of the result and the writes in bytes, excluding keys.
     pub fn len_bytes(&self) -> usize {
         self.result.bytes.len() + self.writes.iter().map(|(_, write)| write.len()).sum::<usize>()
     }
@@ -52,32 +52,32 @@ pub struct Command {
     durability: Durability,
 }
 
-/// The changed fields of a [`Command`]: what one step appends to the journal.
+/// The changed fields of a [`Command`], as appended to the journal. `None` means unchanged.
 ///
-/// *Shape*: `None` is "unchanged". The state is the fold of the deltas in append order; replay re-runs no decision.
+/// Replay folds the deltas in append order and makes no decision again.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct CommandDiff {
     /// New status.
     pub status: Option<Status>,
-    /// New promise.
+    /// New promised ballot.
     pub promised: Option<Ballot>,
-    /// Ballot of the Accept or Commit taken.
+    /// Ballot of the Accept or Commit that the replica accepted.
     pub accepted: Option<Ballot>,
-    /// What is known of where it takes part; the full route replaces a part.
+    /// The transaction's known keys. A full route replaces a partial key set.
     pub scope: Option<Scope>,
-    /// The definition.
+    /// The transaction's definition.
     pub txn: Option<Txn>,
     /// Witnessed, proposed or decided execution time.
     pub execute_at: Option<Timestamp>,
-    /// The vote was a refusal to let it start.
+    /// Whether the replica's PreAccept vote rejected the transaction.
     pub rejected: Option<bool>,
-    /// The coordinator's vote was seen together with a fast vote here.
+    /// Whether this replica voted for the fast path after receiving the privileged coordinator's vote.
     pub privileged_vote: Option<bool>,
-    /// Dependencies over the own slice, and what they are; `Unknown` with none clears them.
+    /// Dependencies on this store's keys and the phase they come from. An empty `Unknown` set clears them.
     pub deps: Option<(DepsKnown, Deps)>,
     /// Writes and result.
     pub outcome: Option<Arc<Outcome>>,
-    /// Durability learned.
+    /// New durability level.
     pub durability: Option<Durability>,
 }
 
@@ -99,7 +99,7 @@ impl Command {
         self.promised
     }
 
-    /// Ballot of the last Accept or Commit taken.
+    /// Ballot of the last Accept or Commit that the replica accepted.
     pub fn accepted(&self) -> Ballot {
         self.accepted
     }
@@ -109,7 +109,7 @@ impl Command {
         self.scope.as_ref().and_then(Scope::route)
     }
 
-    /// What is known of where it takes part.
+    /// The transaction's known keys.
     pub fn scope(&self) -> Option<&Scope> {
         self.scope.as_ref()
     }
@@ -124,22 +124,22 @@ impl Command {
         self.execute_at
     }
 
-    /// Whether the stored vote refuses to let it start.
+    /// Whether the stored PreAccept vote rejected the transaction.
     pub fn rejected(&self) -> bool {
         self.rejected
     }
 
-    /// Whether the privileged vote is held here.
+    /// Whether this replica voted for the fast path together with the privileged coordinator.
     pub fn privileged_vote(&self) -> bool {
         self.privileged_vote
     }
 
-    /// What the dependencies are.
+    /// The protocol phase that the dependencies come from.
     pub fn deps_known(&self) -> DepsKnown {
         self.deps_known
     }
 
-    /// Dependencies over the own slice.
+    /// Dependencies on this store's keys.
     pub fn deps(&self) -> &Deps {
         &self.deps
     }
@@ -149,12 +149,12 @@ impl Command {
         self.outcome.as_ref()
     }
 
-    /// Durability known here.
+    /// How widely the outcome is known to be persisted.
     pub fn durability(&self) -> Durability {
         self.durability
     }
 
-    /// Whether the fast path may still count on this replica: the stored vote is for its own id.
+    /// Whether this replica's stored vote could be part of a fast-path quorum for `id`.
     pub fn accepts_fast_path(&self, id: TxnId) -> bool {
         if id.shape().fast_path.is_privileged() {
             self.privileged_vote
@@ -163,15 +163,15 @@ impl Command {
         }
     }
 
-    /// Whether the delta is a legal step from here.
+    /// Checks that `diff` is a legal transition from the current state.
     ///
-    /// *Errors*: a move that [`Status::may_move_to`] forbids, a promise that goes back, or `accepted` above `promised`: each would
-    /// be a bug of the machine, and taking it would break agreement.
+    /// Fails on a status change that [`Status::may_move_to`] forbids, a lower promised ballot, or `accepted` above
+    /// `promised`. Each is a bug in the state machine that would break agreement.
     pub fn allows(&self, diff: &CommandDiff) -> Result<(), String> {
         let promised = diff.promised.unwrap_or(self.promised);
         let accepted = diff.accepted.unwrap_or(self.accepted);
         if promised < self.promised {
-            return Err(format!("promise {:?} goes back to {promised:?}", self.promised));
+            return Err(format!("promised ballot decreases from {:?} to {promised:?}", self.promised));
         }
         if accepted > promised {
             return Err(format!("accepted {accepted:?} is above promised {promised:?}"));
@@ -195,13 +195,13 @@ impl Command {
         if let Some(accepted) = diff.accepted {
             self.accepted = accepted;
         }
-        self.fold_facts(diff);
+        self.fold_fields(diff);
         if self.status == Status::Invalidated {
             (self.execute_at, self.deps_known, self.deps, self.outcome) = (None, DepsKnown::Unknown, Deps::NONE, None);
         }
     }
 
-    fn fold_facts(&mut self, diff: &CommandDiff) {
+    fn fold_fields(&mut self, diff: &CommandDiff) {
         if let Some(scope) = &diff.scope {
             self.scope = Some(scope.clone());
         }
@@ -228,7 +228,7 @@ impl Command {
         }
     }
 
-    /// The whole state as one delta over nothing: what a compaction keeps.
+    /// The whole state as a single delta, which journal compaction copies forward.
     pub fn to_diff(&self) -> CommandDiff {
         CommandDiff {
             status: Some(self.status).filter(|status| *status != Status::NotDefined),

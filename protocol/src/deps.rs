@@ -1,6 +1,4 @@
 //! Dependencies: which conflicting transactions must come first.
-//!
-//! *Source*: [SPEC 1.7].
 
 mod wire;
 
@@ -15,7 +13,8 @@ use std::sync::Arc;
 pub struct Dep {
     /// The transaction to wait for.
     pub id: TxnId,
-    /// Waited for when executing, but no testimony that the owner witnesses it: recovery must not count it.
+    /// The dependency is awaited at execution, but recovery must not count it as proof that the dependent transaction
+    /// witnessed it.
     pub unstable: bool,
 }
 
@@ -27,11 +26,11 @@ impl fmt::Debug for Dep {
 
 /// The dependencies at one key.
 ///
-/// *Shape*: sorted by id, each id once. Cheap to clone.
+/// Sorted by id, each id once. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct DepSet(Entries);
 
-/// Mostly there is one, the last write of its key, which lies in place.
+/// The usual case of one dependency, the key's last write, is stored inline.
 #[derive(Clone, Default)]
 enum Entries {
     #[default]
@@ -91,7 +90,7 @@ impl DepSet {
         self.as_slice().iter().copied()
     }
 
-    /// Whether there are none.
+    /// Whether the set is empty.
     pub fn is_empty(&self) -> bool {
         matches!(self.0, Entries::None)
     }
@@ -102,17 +101,17 @@ impl DepSet {
         entries.binary_search_by_key(&id, |dep| dep.id).ok().map(|at| entries[at])
     }
 
-    /// Whether `id` is there, stable or not.
+    /// Whether the set contains `id`, stable or not.
     pub fn contains(&self, id: TxnId) -> bool {
         self.get(id).is_some()
     }
 
-    /// Whether `id` is there and stable.
+    /// Whether the set contains `id` as a stable dependency.
     pub fn contains_stable(&self, id: TxnId) -> bool {
         self.get(id).is_some_and(|dep| !dep.unstable)
     }
 
-    /// All of both; an id is stable if either side has it stable. Associative, commutative, idempotent.
+    /// The union. An id is stable if it is stable on either side. Associative, commutative and idempotent.
     pub fn union(&self, other: &Self) -> Self {
         if other.is_empty() || self == other {
             return self.clone();
@@ -138,7 +137,7 @@ impl DepSet {
         Self::from_sorted(&merged)
     }
 
-    /// What `other` does not name at all.
+    /// The entries whose ids are not in `other`.
     pub fn without(&self, other: &Self) -> Self {
         if self.is_empty() || other.is_empty() {
             return self.clone();
@@ -147,17 +146,16 @@ impl DepSet {
         Self::from_sorted(&rest)
     }
 
-    /// The same ids, those for which `mark` holds made UNSTABLE.
+    /// A copy in which the ids selected by `mark` are unstable.
     pub fn mark_unstable(&self, mark: impl Fn(TxnId) -> bool) -> Self {
         let marked = self.iter().map(|dep| Dep { unstable: dep.unstable || mark(dep.id), ..dep });
         Self::from_sorted(&marked.collect::<SmallVec<[Dep; 8]>>())
     }
 }
 
-/// The dependencies of a transaction over some of its keys.
+/// The dependencies of a transaction on some of its keys: one set per key, sorted by key. Cheap to clone.
 ///
-/// *Shape*: sorted by key, one set per key. A key that is present with an empty set is *covered*: there is nothing to wait for; a
-/// key that is absent says nothing. Cheap to clone.
+/// A key with an empty set is *covered* and has no dependencies. The dependencies of an absent key are unknown.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct Deps(Option<Arc<Sets>>);
 
@@ -219,7 +217,7 @@ impl Deps {
         self.sets().iter().filter_map(|(_, set)| set.as_slice().last()).map(|dep| dep.id).max()
     }
 
-    /// Both; keys covered by either are covered. Associative, commutative, idempotent.
+    /// The union per key. It covers every key that either side covers. Associative, commutative and idempotent.
     pub fn union(self, other: &Self) -> Self {
         if other.is_empty() || self == *other {
             return self;
@@ -240,7 +238,7 @@ impl Deps {
         Self::from_sorted(merged)
     }
 
-    /// The part at the keys that `keep` accepts.
+    /// The dependencies on the keys that `keep` accepts.
     pub fn slice(&self, keep: impl Fn(&Key) -> bool) -> Self {
         if self.sets().iter().all(|(key, _)| keep(key)) {
             return self.clone();
@@ -248,18 +246,18 @@ impl Deps {
         Self::from_sorted(self.sets().iter().filter(|(key, _)| keep(key)).cloned().collect())
     }
 
-    /// Per key, what `other` does not name; covered keys stay covered.
+    /// The set difference per key. Covered keys stay covered.
     pub fn without(&self, other: &Self) -> Self {
         let empty = DepSet::default();
         self.map(|key, set| set.without(other.at(key).unwrap_or(&empty)))
     }
 
-    /// The same, ids below `bound` made UNSTABLE.
+    /// A copy in which the ids below `bound` are unstable.
     pub fn mark_unstable_below(&self, bound: TxnId) -> Self {
         self.mark_unstable(|_, id| id < bound)
     }
 
-    /// The same, ids for which `mark` holds at their key made UNSTABLE.
+    /// A copy in which the ids selected by `mark` are unstable.
     pub fn mark_unstable(&self, mark: impl Fn(&Key, TxnId) -> bool) -> Self {
         self.map(|key, set| set.mark_unstable(|id| mark(key, id)))
     }

@@ -1,6 +1,4 @@
-//! What a turn of a machine asks of its shell.
-//!
-//! *Source*: README section 3 "The seams", [SPEC 2.2].
+//! Effects: the I/O that a state machine asks its actor, or the simulator, to perform.
 
 use crate::bytes::{Blob, Bytes};
 use crate::command::CommandDiff;
@@ -15,67 +13,67 @@ use crate::timestamp::{Timestamp, TxnId};
 use crate::topology::NodeSet;
 use crate::txn::Txn;
 
-/// How many journal batches a store has appended: its position in its own order of appends.
+/// Log sequence number: the count of journal batches that one store has appended.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Lsn(pub u64);
 
-/// Ties a store's answer to the request it belongs to; given by the fan-in of its node.
+/// Matches a store's reply to its request. The node's `FanIn` assigns it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Ticket(pub u64);
 
-/// One thing to do, in the order given.
+/// An action to perform. Effects are performed in order.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Effect {
-    /// Append a delta of the store's log; all of one turn are one batch.
+    /// Append a delta to the journal. All deltas of one turn form one batch.
     Append {
         /// The transaction.
         txn_id: TxnId,
         /// What changed.
         diff: CommandDiff,
     },
-    /// Send to peers, the own node among them.
+    /// Send a message to nodes, which may include the local node.
     Send {
         /// The recipients.
         to: NodeSet,
-        /// The same for all.
+        /// The message, identical for all recipients.
         message: Message,
     },
-    /// Answer a request of `to`; not before the store's log is durable up to `after`.
+    /// Reply to a request once the store's journal is durable up to `after`.
     Reply {
-        /// Who asked.
+        /// The requesting node.
         to: NodeId,
-        /// Which request.
+        /// Identifies the request.
         ticket: Ticket,
         /// The answer.
         reply: Reply,
-        /// Hold until this is durable; zero for information, which need not wait.
+        /// The batch that must be durable first; zero if the reply need not wait for fsync.
         after: Lsn,
     },
     /// Tell a client how its transaction ended.
     Answer {
-        /// Whose request.
+        /// The client's request.
         request: RequestId,
         /// The transaction, unless none was begun.
         txn_id: Option<TxnId>,
-        /// How it ended.
+        /// The transaction's outcome.
         outcome: ClientOutcome,
-        /// How it went, if he asked to be told.
+        /// The transaction's trace, if the client requested one.
         journey: Option<Box<Journey>>,
     },
-    /// Nobody is told yet: the request goes on under another name. For whoever keeps track of transactions.
+    /// A client request is being retried under a new transaction id. The client is not told; history checkers use this.
     Again {
-        /// Whose request.
+        /// The client's request.
         request: RequestId,
-        /// What it was so far, which never takes effect.
+        /// The previous id, which never takes effect.
         txn_id: TxnId,
-        /// What it does.
+        /// The transaction body.
         body: Blob,
     },
-    /// Tell a client which keys there are.
+    /// Return the partition keys that a range scan requested.
     Listed {
-        /// Whose question.
+        /// The client's request.
         request: RequestId,
-        /// The keys, or why nobody knows.
+        /// The keys, or the reason why they could not be listed.
         listed: Result<KeysListed, NotApplied>,
     },
     /// Read the record of a transaction back from the log.
@@ -83,33 +81,33 @@ pub enum Effect {
         /// The transaction.
         txn_id: TxnId,
     },
-    /// Read partitions; answered by an input, before any later write of them.
+    /// Read partitions. The rows must come back as an input before any later write to them is performed.
     ReadRows {
-        /// For which transaction.
+        /// The reading transaction.
         txn_id: TxnId,
-        /// Which partitions.
+        /// The partitions to read.
         keys: Vec<Key>,
     },
     /// Find the partitions that hold rows, for a replica's answer to [`ListKeys`].
     ListRows {
-        /// Who asked.
+        /// The requesting node.
         to: NodeId,
-        /// Which request.
+        /// Identifies the request.
         ticket: Ticket,
-        /// The question.
+        /// The id under which the request was sent.
         txn_id: TxnId,
-        /// Which of them.
+        /// The table and range to list.
         list: ListKeys,
     },
-    /// Read a page of partitions, for a replica that has lost its own.
+    /// Read a page of partitions for a replica that is being rebuilt.
     FetchRows {
-        /// Who asked.
+        /// The requesting node.
         to: NodeId,
-        /// Which request.
+        /// Identifies the request.
         ticket: Ticket,
-        /// The question.
+        /// The id under which the request was sent.
         txn_id: TxnId,
-        /// Which of them.
+        /// The ranges and the page position.
         fetch: FetchRows,
     },
     /// Apply writes of one transaction to partitions.
@@ -119,60 +117,60 @@ pub enum Effect {
         /// One opaque write per key.
         writes: Vec<(Key, Bytes)>,
     },
-    /// Find out what became of a transaction and finish it.
+    /// Start a progress check: query the transaction's status and complete it if necessary.
     Chase(Chase),
-    /// Tell the own node's stores what was learned elsewhere.
+    /// Pass a decision learned from other replicas to the local stores.
     Propagate(Box<Propagate>),
-    /// Stop the node: going on would be wrong.
+    /// Stop the node, because continuing could break consistency.
     Fatal {
-        /// Why, for the operator.
+        /// The reason, for the operator.
         why: String,
     },
-    /// Something worth counting or tracing.
+    /// Report an event to metrics and traces.
     Note(Note),
 }
 
-/// A store asks its node's coordinator to look after a transaction.
+/// A store's request that its node's coordinator check on a transaction that makes no progress.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Chase {
     /// The transaction.
     pub txn_id: TxnId,
-    /// What is known of where it takes part.
+    /// The transaction's known keys.
     pub scope: Scope,
     /// The definition, if the store knows it.
     pub txn: Option<Txn>,
-    /// How often this store has asked before.
+    /// The number of earlier progress checks by this store for the transaction.
     pub attempt: u32,
 }
 
-/// Decided facts about a transaction, learned from other replicas.
+/// A decision about a transaction, learned from other replicas.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Propagate {
     /// The transaction.
     pub txn_id: TxnId,
-    /// What is known of where it takes part.
+    /// The transaction's known keys.
     pub scope: Scope,
-    /// What was learned.
+    /// The decision.
     pub learned: Learned,
-    /// At how many replicas the outcome is stored.
+    /// How widely the outcome is persisted.
     pub durability: Durability,
 }
 
-/// What can be learned. *Source*: [SPEC 11.3]: decided facts only.
+/// State that may be copied from another replica without a quorum, because it is final.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Learned {
-    /// It never executes.
+    /// The transaction never executes.
     Invalidated,
-    /// Its dependencies are final.
+    /// The transaction's final execution time and dependencies.
     Stable(Stable),
-    /// Its outcome.
+    /// The transaction's outcome.
     Applied(Apply),
 }
 
-/// What happened, for counters and traces.
+/// A protocol event, for metrics and traces.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Note {
-    /// A live coordination chose its path.
+    /// The original coordinator chose a path.
     PathTaken(Path),
     /// A recovery started.
     RecoveryStarted,
@@ -180,65 +178,66 @@ pub enum Note {
     Recovery(RecoveryBranch),
     /// An invalidation without a known definition started.
     InvalidationStarted,
-    /// A coordination was overtaken by a higher ballot.
+    /// A coordination was preempted by a higher ballot.
     Preempted,
     /// A transaction was refused before its path was chosen.
     Rejected,
-    /// A vote asked to be spared: too much waits on its keys.
+    /// A replica soft-rejected a transaction because of the backlog on its keys.
     SoftReject,
-    /// Too many votes did, and the transaction is given up.
+    /// A transaction was aborted because too many replicas soft-rejected it.
     Shed,
-    /// A reader was slow, or could not serve, and another was asked.
+    /// A read was sent to another replica, because the first was slow or could not serve it.
     AnotherReader,
-    /// A write that reads nothing ended without a round of reads.
+    /// A write that reads nothing completed without a read round.
     BlindWrite,
-    /// A client's transaction was invalidated, and begun anew under another name.
+    /// A client's transaction was invalidated and retried under a new id.
     BegunAgain,
     /// A message about a transaction from beyond the clock-skew bound was refused.
     ClockSkew,
-    /// All replicas of some shards agree on a stretch of the past and forget it.
+    /// All replicas of some shards agreed to advance the GC watermark.
     Settled,
-    /// They do not agree, and compare transaction by transaction.
+    /// Replicas' checksums for a period differed, so they compare their transaction ids.
     Recounted,
 }
 
-/// The branches of the recovery decision procedure. *Source*: [SPEC 7.3].
+/// The branches of the recovery decision procedure.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum RecoveryBranch {
-    /// Invalidated already: spread it.
+    /// A replica has invalidated the transaction: broadcast the invalidation.
     FoundInvalidated,
-    /// An accepted invalidation: finish it.
+    /// A replica accepted an invalidation: complete it.
     FoundAcceptedInvalidate,
-    /// An accepted proposal: propose the same.
+    /// A replica accepted a proposal: propose it again.
     FoundAccepted,
-    /// A commit: commit, then execute.
+    /// A replica committed the transaction: commit, then execute.
     FoundCommitted,
-    /// Final dependencies: execute.
+    /// A replica has the final dependencies: execute.
     FoundStable,
-    /// An outcome: spread it.
+    /// A replica has the outcome: broadcast it.
     FoundApplied,
     /// Decided, but some keys' dependencies had to be proposed again.
     PartialDeps,
     /// Some keys had no proposed dependencies and earlier conflicts had to be decided first.
     AwaitedBareKeys,
-    /// Nothing accepted; too many votes rule the fast path out.
+    /// No proposal was accepted, and enough votes rule out a fast-path decision.
     RejectedByVotes,
-    /// Nothing accepted; its privileged coordinator has promised this recovery and decides nothing any more.
+    /// No proposal was accepted, and the privileged coordinator has promised the recovery's ballot, so it can no longer
+    /// decide.
     RejectedByCoordinator,
-    /// Nothing accepted; a later transaction did not witness it.
+    /// No proposal was accepted, and a later transaction did not witness the recovered one.
     RejectedByWitness,
-    /// Nothing accepted; the fast path may have been taken.
+    /// No proposal was accepted, and the fast path may have been taken: propose the id as execution time.
     ProposedAtId,
-    /// As before, once earlier conflicts were decided.
+    /// Like `ProposedAtId`, after waiting for earlier conflicting transactions to be decided.
     AwaitedThenProposed,
-    /// An awaited transaction executes later without having witnessed it.
+    /// An awaited transaction executes later without having witnessed the recovered one.
     AwaitedThenRejected,
-    /// An awaited transaction could not tell: start over.
+    /// An awaited transaction gave no evidence: restart the recovery.
     AwaitedUnknown,
 }
 
 impl RecoveryBranch {
-    /// All of them, for coverage counters.
+    /// Every branch, for coverage counters.
     pub const ALL: [Self; 15] = [
         Self::FoundInvalidated,
         Self::FoundAcceptedInvalidate,
@@ -258,7 +257,7 @@ impl RecoveryBranch {
     ];
 }
 
-/// The effects of one turn, in order, each answer stamped with the position it must wait for.
+/// The effects of one turn, in order. Each reply carries the journal position that it must wait for.
 #[derive(Debug, Default)]
 pub struct Effects {
     list: Vec<Effect>,
@@ -267,7 +266,7 @@ pub struct Effects {
 }
 
 impl Effects {
-    /// For a turn of a store whose last appended batch is `appended`.
+    /// An empty list for a store whose last appended batch is `appended`.
     pub fn after(appended: Lsn) -> Self {
         Self { list: Vec::new(), appended, batch_open: false }
     }
@@ -288,15 +287,17 @@ impl Effects {
         self.list.push(Effect::Append { txn_id, diff });
     }
 
-    /// Adds an answer, held until everything appended so far is durable if it is testimony.
+    /// Queues a reply. If [`crate::message::ReplyVerb::is_testimony`], it is sent only after all earlier journal
+    /// appends are durable.
     ///
-    /// The position is the last appended one and not that of "its own" record: a repeated answer has none.
+    /// It waits for the last append and not for a record of its own, because the reply to a duplicate request appends
+    /// nothing.
     pub fn reply(&mut self, to: NodeId, ticket: Ticket, reply: Reply) {
         let after = if reply.verb.is_testimony() { self.appended } else { Lsn::default() };
         self.list.push(Effect::Reply { to, ticket, reply, after });
     }
 
-    /// The same for information that somebody is going to rely on as if it were testimony.
+    /// Queues a reply that waits for all earlier journal appends, whatever its kind.
     pub fn reply_durable(&mut self, to: NodeId, ticket: Ticket, reply: Reply) {
         self.list.push(Effect::Reply { to, ticket, reply, after: self.appended });
     }

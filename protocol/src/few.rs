@@ -1,4 +1,4 @@
-//! Short lists on the wire, for `#[serde(with = "few")]`.
+//! Serde support for `SmallVec`, used as `#[serde(with = "few")]`.
 
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -13,7 +13,7 @@ pub(crate) fn serialize<S: Serializer, T: Serialize, const N: usize>(
     to.collect_seq(few)
 }
 
-/// The list grows with what really comes: a length that is only claimed costs no memory.
+/// Ignores the declared length when allocating, so a forged length cannot exhaust memory.
 pub(crate) fn deserialize<'de, D: Deserializer<'de>, T: Deserialize<'de>, const N: usize>(
     from: D,
 ) -> Result<SmallVec<[T; N]>, D::Error> {

@@ -1,6 +1,4 @@
-//! The node's hybrid logical clock: one atomic word, and a reservation in the journal that no restart reissues.
-//!
-//! *Source*: [SPEC 1.3].
+//! The node's hybrid logical clock. It reserves ranges in the journal so that a restart never reissues a value.
 
 use crate::id::NodeId;
 use crate::time::{Micros, Now};
@@ -10,11 +8,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// How far ahead of the wall clock a reservation reaches. A node that restarts at once comes back with a clock at most this far ahead.
 pub const RESERVATION: Micros = Micros::from_secs(2);
 
-/// How far a foreign ballot may pull the reservation ahead of the wall clock.
+/// How far another node's ballot may move the reservation ahead of the wall clock.
 const LEAD_MAX: Micros = Micros::from_secs(60);
 
-/// How far a reservation reaches beyond a clock that is ahead of the wall: it moves on by one for each value, whatever the time. Nodes
-/// that restart again and again would otherwise drive each other's clocks ahead by a whole reservation each time.
+/// The size of a reservation while the logical clock is ahead of the wall clock and advances by one per value. With
+/// full-size reservations, repeated restarts would push the cluster's clocks further ahead each time.
 const STRIDE: u64 = 200_000;
 
 /// Issued values may pass the durable reservation by this much before issuing stops; the journal record already includes it.
@@ -35,19 +33,19 @@ pub struct NodeClock {
 }
 
 impl NodeClock {
-    /// A clock that resumes above everything below `resume_at`, the highest reservation or own timestamp found in the journal.
+    /// A clock that resumes above `resume_at`, the highest reservation or local timestamp in the journal.
     ///
-    /// It issues nothing until [`NodeClock::reserved`] has been told of a durable reservation.
+    /// It issues nothing until [`NodeClock::reserved`] reports a durable reservation.
     pub fn new(node: NodeId, epoch: Epoch, resume_at: Hlc) -> Self {
         Self { node, epoch, last: AtomicU64::new(resume_at.0), reserved: AtomicU64::new(0), wanted: AtomicU64::new(0) }
     }
 
-    /// The node it belongs to.
+    /// The node that owns the clock.
     pub fn node(&self) -> NodeId {
         self.node
     }
 
-    /// The epoch stamped on what it issues.
+    /// The epoch of the timestamps that the clock issues.
     pub fn epoch(&self) -> Epoch {
         self.epoch
     }
@@ -66,19 +64,20 @@ impl NodeClock {
         is_due.then(|| Hlc(upto(RESERVATION.0, STRIDE) + SLACK))
     }
 
-    /// A reservation up to `upto` is durable.
+    /// Records that a reservation up to `upto` is durable.
     pub fn reserved(&self, upto: Hlc) {
         self.reserved.fetch_max(upto.0.saturating_sub(SLACK), Ordering::Relaxed);
     }
 
-    /// The next value for an id or ballot; `None` while the reservation is used up (a journal that does not sync).
+    /// The next value for an id or ballot; `None` while the reservation is exhausted, for example during a stalled
+    /// fsync.
     fn next(&self, now: Now) -> Option<u64> {
         let reserved = self.reserved.load(Ordering::Relaxed);
         let next = now.wall.0.min(reserved).max(self.last.load(Ordering::Relaxed) + 1);
         (reserved != 0 && next <= reserved + SLACK).then_some(next)
     }
 
-    /// Whether ids and ballots would be given out, as many as one turn may want.
+    /// Whether the reservation has enough values left for all ids and ballots of one turn.
     pub fn can_issue(&self, now: Now) -> bool {
         self.next(now).is_some_and(|next| next <= self.reserved.load(Ordering::Relaxed) + SLACK / 2)
     }
@@ -94,7 +93,7 @@ impl NodeClock {
         self.issue(now).map(|hlc| TxnId::new(self.epoch, hlc, self.node, shape))
     }
 
-    /// A fresh ballot, above `above`; `None` until the reservation has followed a ballot that lies ahead of it.
+    /// A new ballot above `above`; `None` until the reservation has been extended past it.
     pub fn ballot(&self, now: Now, above: Ballot) -> Option<Ballot> {
         let floor = above.as_timestamp().hlc().0;
         self.hear(Hlc(floor));
@@ -102,12 +101,13 @@ impl NodeClock {
         Some(Ballot::new(self.epoch.max(above.as_timestamp().epoch()), hlc, self.node))
     }
 
-    /// Somebody else's ballot is promised here: the next reservation leaves room for one above it, so that a recovery need not wait for that.
+    /// Makes the next reservation extend past a ballot that this node has promised, so that a local recovery can outbid
+    /// it without waiting for fsync.
     pub fn make_room(&self, above: Ballot) {
         self.wanted.fetch_max(above.as_timestamp().hlc().0, Ordering::Relaxed);
     }
 
-    /// Another node's clock reads `hlc`: what is issued from now on lies above it, as soon as a reservation allows.
+    /// Advances the clock past another node's reading `hlc`, as soon as the reservation allows.
     pub fn hear(&self, hlc: Hlc) {
         if hlc.0 <= self.reserved.load(Ordering::Relaxed) {
             self.last.fetch_max(hlc.0, Ordering::Relaxed);
@@ -155,7 +155,8 @@ mod tests {
         let clock = clock();
         let upto = clock.reservation_due(now(10_000_000)).expect("due");
         clock.reserved(upto);
-        let id = clock.txn_id(now(9_000_000_000), TxnShape::default()).expect("creeps on inside the reservation");
+        let id =
+            clock.txn_id(now(9_000_000_000), TxnShape::default()).expect("the clock advances within its reservation");
         assert!(id.hlc() <= upto);
     }
 
@@ -171,18 +172,18 @@ mod tests {
     }
 
     #[test]
-    fn a_promise_makes_room_for_a_ballot_above_it() {
+    fn a_promise_extends_the_reservation_past_its_ballot() {
         let clock = clock();
         let far = Ballot::new(Epoch(1), Hlc(30_000_000), NodeId(2));
         clock.make_room(far);
         clock.reserved(clock.reservation_due(now(5_000_000)).expect("due"));
         let id = clock.txn_id(now(5_000_000), TxnShape::default()).expect("issued");
-        assert!(id.hlc().0 < 6_000_000, "ids do not run ahead for it");
+        assert!(id.hlc().0 < 6_000_000, "the promised ballot does not advance ids");
         assert!(clock.ballot(now(5_000_000), far) > Some(far));
     }
 
     #[test]
-    fn restarts_in_a_row_do_not_add_up() {
+    fn repeated_restarts_do_not_accumulate_full_reservations() {
         let mut resume_at = Hlc(0);
         for _ in 0..20 {
             let clock = NodeClock::new(NodeId(1), Epoch(1), resume_at);

@@ -1,6 +1,6 @@
-//! Questions a machine asks its host: is this planted bug on?
+//! Hooks for injecting bugs (mutants) into the state machines.
 //!
-//! `accordd sim` and `accordd serve` are one binary with the same machines; only the simulator's hooks ever answer yes.
+//! `accordd sim` and `accordd serve` run the same state machines; only the simulator's hooks ever enable a mutant.
 
 /// A deliberate bug, to prove that the simulator's checkers can fail.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -9,7 +9,7 @@ pub enum Mutant {
     ApplyBeforeDependencies,
     /// Decides the fast path with one vote fewer than the quorum.
     FastQuorumMinusOne,
-    /// Tells the client that its transaction was shed, and leaves the votes for it as they are.
+    /// Tells the client that its transaction was shed, without invalidating it.
     ShedUnsettled,
     /// Recovery does not count the votes and witnesses that rule the fast path out.
     RecoveryIgnoresFastRejects,
@@ -23,19 +23,19 @@ pub enum Mutant {
     MediumDepsNotMerged,
     /// The slow path executes right after its Accept round.
     SlowWithoutCommit,
-    /// Final dependencies from elsewhere replace what a recovery's proposal testified to.
+    /// Final dependencies learned from another replica erase the recovery evidence of an accepted proposal.
     StableForgetsProposal,
     /// A late PreAccept overwrites an accepted record.
     PreAcceptOverwritesAccepted,
-    /// A repeated vote forgets that it was a refusal.
+    /// The reply to a duplicate PreAccept loses its `rejected` flag.
     RejectedLostOnReack,
     /// Recovery does not wait for earlier accepted conflicts.
     NoSimpleWait,
-    /// The clock restarts from the wall.
+    /// The clock restarts from the wall clock and ignores its reservation.
     ClockFromWall,
     /// Promises are not journalled.
     PromiseNotPersisted,
-    /// The same node is counted twice.
+    /// A quorum counts the same node twice.
     DoubleCount,
     /// The slow path proposes the first witnessed time instead of the highest.
     SlowProposesFirst,
@@ -45,43 +45,43 @@ pub enum Mutant {
     ProposalAddsLocal,
     /// UNSTABLE dependencies count as witnessed.
     UnstableCounts,
-    /// The keys of a range are those that one replica knows of.
+    /// A range scan lists keys from one replica instead of a quorum.
     ListsOneReplica,
-    /// An ephemeral read does not wait for what it must come after.
+    /// An ephemeral read does not wait for its dependencies.
     EphemeralReadSkipsWait,
-    /// A write that reads nothing is answered whatever is left to apply before it.
+    /// A write that reads nothing is acknowledged while its dependencies are unapplied.
     BlindWriteSkipsWait,
-    /// A privileged coordinator tells the others of its vote before it has one.
+    /// A privileged coordinator announces its vote before the vote is durable.
     PrivilegedTellsFirst,
-    /// A recovery takes the fast path of a privileged coordinator for over without having heard of it.
+    /// Recovery rules out the fast path of a privileged coordinator that has not replied.
     AbsentCoordinatorRejects,
-    /// Coordinators that began something later without knowing of the recovered transaction prove nothing.
+    /// Recovery ignores coordinators whose later transactions did not witness the recovered one.
     LaterCoordinatorsUnheeded,
-    /// A replica votes for a transaction that it has forgotten as for one it never heard of.
+    /// A replica votes for a garbage-collected transaction as if it were new.
     ForgottenIsUnheard,
-    /// Time is settled once one replica says so.
+    /// The GC watermark advances on the reply of a single replica.
     SettledByOne,
-    /// The log's host: a sync that failed is taken for done.
+    /// Journal: a failed fsync is treated as successful.
     FailedSyncTrusted,
-    /// The log's host: records behind a hole are replayed.
+    /// Journal: records after a gap are replayed.
     HolesReplayed,
-    /// The log's host: a log that is damaged in the middle is cut off there, as if a write had been torn.
+    /// Journal: corruption in the middle is truncated as if it were a torn tail.
     RotTakenForTorn,
-    /// The log's host: compaction gives up what is promised or accepted and not decided.
+    /// Journal: compaction drops undecided transactions that are promised or accepted.
     CompactionForgetsPromises,
-    /// The log's host: a part of the log goes before rows are on disk that show what it led to.
+    /// Journal: a segment is deleted before its writes are in a row checkpoint.
     LogGoesBeforeRows,
     /// A change of durability is not journalled.
     DurabilityNotPersisted,
-    /// The progress log looks after a transaction once only.
+    /// The progress log checks on a transaction only once.
     ChasedOnce,
-    /// An overtaken recovery tries again at once, for ever.
+    /// A preempted recovery retries without backoff.
     NoBackOff,
-    /// A node that has lost its disk votes again for what it may have voted for before.
+    /// A rebuilt node votes on transactions that it may have voted on before it lost its disk.
     RebuiltAtOnce,
     /// Language: an increment of null counts from zero.
     NullCountsAsZero,
-    /// Language: the last condition of a transaction is not looked at.
+    /// Language: the last condition of a transaction is ignored.
     ConditionDropped,
     /// Language: a reference shows what an earlier statement of its own transaction has assigned.
     SeesOwnWrite,
@@ -93,12 +93,12 @@ pub enum Mutant {
     InsertWithoutLiveness,
     /// Language: of several statements the last one writes nothing.
     LastStatementLost,
-    /// Language: what came with a request id runs again.
+    /// Language: a request with a repeated request id executes again.
     RequestIdIgnored,
 }
 
 impl Mutant {
-    /// All of them.
+    /// Every mutant.
     pub const ALL: [Self; 45] = [
         Self::ApplyBeforeDependencies,
         Self::FastQuorumMinusOne,
@@ -147,22 +147,22 @@ impl Mutant {
         Self::RequestIdIgnored,
     ];
 
-    /// Whether it is a bug of the language, not of the protocol.
+    /// Whether the bug is in the query language and not in the protocol.
     pub const fn is_of_language(self) -> bool {
         self as u8 >= Self::NullCountsAsZero as u8
     }
 }
 
-/// What the host of a machine may answer.
+/// Tells a state machine which bugs are injected.
 pub trait Hooks: Clone + 'static {
-    /// Whether `mutant` is planted in this run.
+    /// Whether `mutant` is enabled in this run.
     fn mutant(&self, mutant: Mutant) -> bool;
 
-    /// Whether any bug is planted; some of them break rules that are asserted otherwise.
+    /// Whether any mutant is enabled. Some mutants break invariants that are otherwise asserted.
     fn is_planted(&self) -> bool;
 }
 
-/// The hooks of a real node: nothing is ever planted. Zero-sized.
+/// The hooks of a real node, which enable no mutant. Zero-sized.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct NoHooks;
 

@@ -1,19 +1,19 @@
-//! Small identities: nodes, command stores, client requests.
+//! Ids of nodes, command stores and client requests.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// A node of the cluster, as named in the configuration. Unique for ever; zero is never a node.
+/// A node's id in the configuration. It is never zero and never reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct NodeId(pub u32);
 
-/// One command store of a node: the owner of a token slice. Dense from zero, local to the node.
+/// A command store, which owns a token range of its node. Each node numbers its stores from zero.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct StoreId(pub u16);
 
-/// A request of a client of this node. Local to the node and to its incarnation, never on the wire between peers.
+/// A client request. It is unique within one process and is never sent to a peer.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct RequestId(pub u64);
 

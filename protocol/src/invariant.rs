@@ -1,6 +1,6 @@
-//! Checks that stay on, and checks that cost too much to stay on.
+//! Assertions of protocol invariants.
 
-/// Ends the process if a bug has broken what must hold: going on would break agreement.
+/// Panics, in every build, if an invariant is violated. Continuing could break agreement.
 #[macro_export]
 macro_rules! invariant {
     ($cond:expr, $($why:tt)+) => {
@@ -10,7 +10,7 @@ macro_rules! invariant {
     };
 }
 
-/// As [`invariant!`], in builds with debug assertions (tests and simulation) only: its cost grows with the state.
+/// Like [`invariant!`], but only with debug assertions. For checks whose cost grows with the state.
 #[macro_export]
 macro_rules! paranoid {
     ($cond:expr, $($why:tt)+) => {

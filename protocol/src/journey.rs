@@ -1,4 +1,4 @@
-//! How a transaction went, for a client who asked to be told.
+//! The trace of a transaction, for a client that requested one.
 
 use crate::deps::Deps;
 use crate::time::Micros;
@@ -7,33 +7,31 @@ use crate::topology::NodeSet;
 use std::collections::BTreeSet;
 use std::fmt;
 
-/// The way of one transaction, as its coordinator saw it.
-///
-/// *Shape*: `phases` in their order, each with the time at which it began. *Units*: microseconds since the transaction was taken up.
+/// The phases and votes of one transaction, as seen by its coordinator. Times are relative to its arrival.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Journey {
-    /// When it was taken up, by the monotonic clock of the node.
+    /// Arrival time on the node's monotonic clock.
     began: Micros,
-    /// Name and beginning of each phase.
+    /// Name and start time of each phase, in order.
     pub phases: Vec<(&'static str, Micros)>,
-    /// From its beginning to the answer.
+    /// Time from arrival to the client's response.
     pub took: Micros,
-    /// Replicas that had seen a conflicting transaction of a later time.
+    /// Replicas that voted against the fast path because they had seen a later conflicting transaction.
     pub against: NodeSet,
-    /// Replicas that did not vote, or not before it was decided without them.
+    /// Replicas that had not voted when the coordinator chose the path.
     pub silent: NodeSet,
-    /// Transactions that had to come first.
+    /// Number of dependencies.
     pub dep_count: usize,
-    /// The latest of them.
+    /// The dependency with the highest id.
     pub latest_dep: Option<TxnId>,
-    /// Some of them were not applied when the votes were cast.
+    /// Whether any dependency was unapplied when the replicas voted.
     pub is_blocked: bool,
-    /// Partitions it touches.
+    /// Number of partitions that the transaction touches.
     pub key_count: usize,
 }
 
 impl Journey {
-    /// Sets out at `now` with a transaction on `key_count` partitions.
+    /// Starts the trace of a transaction on `key_count` partitions.
     pub fn begin(now: Micros, key_count: usize) -> Self {
         Self {
             began: now,
@@ -48,35 +46,35 @@ impl Journey {
         }
     }
 
-    /// The same client's transaction under another name: what was found out about the first is not true of it.
+    /// Continues the trace for a retry under a new id. Keeps the phases and clears votes and dependencies.
     pub fn begin_again(self) -> Self {
         let Self { began, phases, key_count, .. } = self;
         Self { phases, ..Self::begin(began, key_count) }
     }
 
-    /// A phase begins.
+    /// Records the start of a phase.
     pub fn enter(&mut self, phase: &'static str, now: Micros) {
         self.phases.push((phase, now - self.began));
     }
 
-    /// What has to come first is decided.
+    /// Records the final dependencies.
     pub fn follows(&mut self, deps: &Deps) {
         self.dep_count = deps.ids().collect::<BTreeSet<_>>().len();
         self.latest_dep = deps.max_id();
     }
 
-    /// The client is answered.
+    /// Records the time of the client's response.
     pub fn end(&mut self, now: Micros) {
         self.took = now - self.began;
     }
 
-    /// Each phase with the time it took until the next one, or until the answer.
+    /// Each phase and its duration.
     pub fn legs(&self) -> impl Iterator<Item = (&'static str, Micros)> + '_ {
         let ends = self.phases.iter().skip(1).map(|(_, begin)| *begin).chain([self.took]);
         self.phases.iter().zip(ends).map(|((phase, begin), end)| (*phase, end - *begin))
     }
 
-    /// Why it could not take the fast path, in words; `None` if nothing spoke against it.
+    /// Explains why the transaction missed the fast path; `None` if all replicas voted for it.
     pub fn hindrance(&self) -> Option<String> {
         let named = |nodes: &NodeSet| nodes.iter().map(|node| node.to_string()).collect::<Vec<_>>().join(", ");
         let against = (!self.against.is_empty())
@@ -87,7 +85,7 @@ impl Journey {
     }
 }
 
-/// The legs, as `pre-accept 412 us, execute 230 us`.
+/// Prints the phases, for example `pre-accept 412 us, execute 230 us`.
 impl fmt::Display for Journey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (nth, (phase, took)) in self.legs().enumerate() {
@@ -103,7 +101,7 @@ mod tests {
     use crate::id::NodeId;
 
     #[test]
-    fn legs_end_where_the_next_begins_and_the_last_with_the_answer() {
+    fn a_phase_lasts_until_the_next_phase_or_the_response() {
         let mut journey = Journey::begin(Micros(1000), 2);
         journey.enter("pre-accept", Micros(1000));
         journey.enter("execute", Micros(1400));
@@ -113,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_spoke_against_the_fast_path_is_named() {
+    fn replicas_that_prevented_the_fast_path_are_named() {
         let mut journey = Journey::begin(Micros(0), 1);
         assert_eq!(journey.hindrance(), None);
         journey.against = [NodeId(3)].into_iter().collect();

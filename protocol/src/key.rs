@@ -1,13 +1,11 @@
-//! Where data lives: tokens, routing keys, keys and ranges.
-//!
-//! *Source*: [SPEC 1.6, 13.1 items 6 to 8], README section 4 "Placement".
+//! Data placement: tokens, routing keys, keys and ranges.
 
 use crate::bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::hash::{Hash, Hasher};
 
-/// A place on the Murmur3 ring.
+/// A position on the Murmur3 ring.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Token(pub i64);
@@ -17,22 +15,22 @@ pub struct Token(pub i64);
 #[serde(transparent)]
 pub struct TableId(pub u32);
 
-/// What decides shard and store: the replication group (= replication factor) and the token.
+/// Selects the shard and the store: the replication group (the replication factor) and the token.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
 pub struct RoutingKey {
     /// Replication factor of the keyspace.
     pub group: u8,
-    /// Place on the ring.
+    /// Position on the ring.
     pub token: Token,
 }
 
 /// One partition: the unit of conflict.
 ///
-/// *Shape*: ordered by routing key, then table, then the bytes of the partition key. Two tables with the same partition key are
+/// Ordered by routing key, then table, then the bytes of the partition key. Two tables with the same partition key are
 /// two keys.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Key {
-    /// Shard and store.
+    /// Selects the shard and the store.
     pub routing: RoutingKey,
     /// The table.
     pub table: TableId,
@@ -46,14 +44,14 @@ impl Key {
         Self::with_token(group, Token(murmur3(partition)), table, partition)
     }
 
-    /// A key at a chosen place, for reserved keys and tests.
+    /// A key with an explicit token, for reserved keys and tests.
     pub fn with_token(group: u8, token: Token, table: TableId, partition: &[u8]) -> Self {
         Self { routing: RoutingKey { group, token }, table, partition: Bytes::copy_of(partition) }
     }
 }
 
 impl Hash for Key {
-    /// The token says nearly all; the partition is there because a client may choose many keys of one token.
+    /// Hashes the partition key too, because a client can construct many keys with the same token.
     fn hash<H: Hasher>(&self, state: &mut H) {
         state.write_i64(self.routing.token.0);
         state.write_u32(self.table.0);
@@ -67,27 +65,27 @@ impl fmt::Debug for Key {
     }
 }
 
-/// A stretch of the ring within one group.
+/// A token range within one replication group.
 ///
-/// *Shape*: start excluded, end included, as tokens are counted by Cassandra; it never wraps (a wrapping arc is two ranges).
+/// The start is exclusive and the end inclusive, as in Cassandra. A range never wraps around the ring.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct Range {
-    /// The group.
+    /// The replication group.
     pub group: u8,
-    /// Tokens above this one; `None` is "from the lowest".
+    /// Exclusive lower bound; `None` is unbounded.
     pub start: Option<Token>,
-    /// Tokens up to and with this one.
+    /// Inclusive upper bound.
     pub end: Token,
 }
 
 impl Range {
-    /// Whether any place lies in both.
+    /// Whether the ranges overlap.
     pub fn meets(&self, other: &Self) -> bool {
         let starts_before = |one: &Self, end: Token| one.start.is_none_or(|start| start < end);
         self.group == other.group && starts_before(self, other.end) && starts_before(other, self.end)
     }
 
-    /// Whether `routing` lies within.
+    /// Whether the range contains `routing`.
     pub fn contains(&self, routing: RoutingKey) -> bool {
         routing.group == self.group && self.start.is_none_or(|start| start < routing.token) && routing.token <= self.end
     }
@@ -96,7 +94,7 @@ impl Range {
 /// The Murmur3 token of a serialized partition key, as Cassandra computes it.
 ///
 /// x64 128-bit variant, seed 0, first half; bytes of the tail are sign-extended (a quirk that must be kept so that token-aware
-/// drivers find our replicas), and the lowest value maps to the highest. *Source*: [CQL 2].
+/// drivers find our replicas), and the lowest value maps to the highest.
 pub fn murmur3(bytes: &[u8]) -> i64 {
     const C1: u64 = 0x87c3_7b91_1142_53d5;
     const C2: u64 = 0x4cf5_ad43_2745_937f;
@@ -163,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_that_only_touch_do_not_meet() {
+    fn adjacent_ranges_do_not_overlap() {
         let range = |start: Option<i64>, end| Range { group: 3, start: start.map(Token), end: Token(end) };
         assert!(range(None, 10).meets(&range(Some(9), 20)) && range(Some(9), 20).meets(&range(None, 10)));
         assert!(!range(None, 10).meets(&range(Some(10), 20)) && !range(Some(10), 20).meets(&range(None, 10)));

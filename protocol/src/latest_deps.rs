@@ -1,7 +1,7 @@
-//! What a recovery hears of a transaction's dependencies, key by key, and what it may make of it.
+//! Merges the dependencies that replicas report to a recovery coordinator.
 //!
-//! Per key and not per shard: one store of a node may have the transaction Committed while another store of the same node and shard
-//! has it PreAccepted. *Source*: [SPEC 7.4].
+//! The merge is per key and not per shard, because one store of a node may have the transaction Committed while another
+//! store of the same node and shard has it PreAccepted.
 
 use crate::deps::{DepSet, Deps};
 use crate::key::Key;
@@ -10,21 +10,21 @@ use crate::timestamp::Ballot;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// What is known at one key.
+/// The reported dependencies on one key.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct LatestAt {
-    /// What the coordinated set is.
+    /// The protocol phase that `coordinated` comes from.
     pub known: DepsKnown,
-    /// The ballot it was accepted or committed at.
+    /// The ballot at which `coordinated` was accepted or committed.
     pub ballot: Ballot,
-    /// The set a coordinator gave.
+    /// The dependencies that a coordinator sent to the replica.
     pub coordinated: DepSet,
-    /// The set the replica calculates itself with the transaction's id as bound; empty once committed.
+    /// The conflicting transactions with a lower id that the replica knows; empty once committed.
     pub local: DepSet,
 }
 
 impl LatestAt {
-    /// Takes in what another replica reports for the same key.
+    /// Merges another replica's report for the same key.
     fn merge(&mut self, other: &Self) {
         let (mine, theirs) = (self.known.rank(self.ballot), other.known.rank(other.ballot));
         if self.known == DepsKnown::FromCoordinator && other.known == DepsKnown::FromCoordinator {
@@ -35,7 +35,7 @@ impl LatestAt {
         self.local = self.local.union(&other.local);
     }
 
-    /// What to propose here: never local sets beside accepted ones.
+    /// The dependencies to propose for this key. Local dependencies are never added to accepted ones.
     fn proposal(&self) -> DepSet {
         match self.known {
             DepsKnown::Unknown => self.local.clone(),
@@ -45,9 +45,7 @@ impl LatestAt {
     }
 }
 
-/// The knowledge of several replicas, merged.
-///
-/// *Shape*: sorted by key, each key once.
+/// The merged reports of several replicas: one entry per key, sorted by key.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct LatestDeps(Vec<(Key, LatestAt)>);
 
@@ -63,7 +61,7 @@ impl LatestDeps {
         &self.0
     }
 
-    /// Takes in another replica's report.
+    /// Merges another replica's report.
     pub fn merge(&mut self, other: &Self) {
         for (key, latest) in &other.0 {
             match self.0.binary_search_by(|(k, _)| k.cmp(key)) {
@@ -73,12 +71,12 @@ impl LatestDeps {
         }
     }
 
-    /// What is known at `key`.
+    /// The most advanced phase reported for `key`.
     pub fn known_at(&self, key: &Key) -> DepsKnown {
         self.0.binary_search_by(|(k, _)| k.cmp(key)).map_or(DepsKnown::Unknown, |at| self.0[at].1.known)
     }
 
-    /// The keys at which less than `known` is known.
+    /// The keys whose dependencies come from a phase before `known`.
     pub fn keys_below(&self, known: DepsKnown) -> Vec<Key> {
         self.0.iter().filter(|(_, latest)| latest.known < known).map(|(key, _)| key.clone()).collect()
     }

@@ -1,6 +1,6 @@
-//! The words and laws of Accord, and the seams between the rooms of this house.
+//! Accord's data types and rules, and the interfaces between the workspace's crates. See `docs/protocol.md`.
 //!
-//! Pure: no clock, no randomness, no threads, no sockets, no hashing order. Everything that can be decided here is decided by value.
+//! This crate is deterministic: it uses no clock, randomness, threads, sockets or hash iteration order.
 #![deny(missing_docs)]
 
 mod bytes;

@@ -1,6 +1,6 @@
-//! Enums whose numbers are on wire and disk.
+//! Enums whose discriminants are part of the wire and disk formats.
 
-/// Declares a fieldless enum with fixed numbers that travels as its number, never as its name.
+/// Declares a fieldless enum that is serialized as its fixed number and not as its name.
 macro_rules! numbered {
     ($(#[$meta:meta])* pub enum $name:ident { $($(#[$doc:meta])* $variant:ident = $number:literal,)+ }) => {
         $(#[$meta])*
@@ -10,7 +10,7 @@ macro_rules! numbered {
         pub enum $name { $($(#[$doc])* $variant = $number,)+ }
 
         impl $name {
-            /// All, in order of their numbers.
+            /// Every variant, in numeric order.
             pub const ALL: &'static [Self] = &[$(Self::$variant),+];
         }
 
@@ -25,7 +25,7 @@ macro_rules! numbered {
 
             fn try_from(number: u8) -> Result<Self, String> {
                 let found = Self::ALL.iter().copied().find(|value| *value as u8 == number);
-                found.ok_or_else(|| format!("{} has no number {number}", stringify!($name)))
+                found.ok_or_else(|| format!("invalid {} value {number}", stringify!($name)))
             }
         }
     };

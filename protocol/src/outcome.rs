@@ -1,4 +1,4 @@
-//! How a transaction ends for its client.
+//! Transaction outcomes as reported to clients.
 
 use crate::bytes::Blob;
 use crate::message::Backlog;
@@ -10,23 +10,23 @@ use std::fmt;
 const RETRY_MIN: Micros = Micros(10_000);
 const RETRY_MAX: Micros = Micros::from_secs(10);
 
-/// The way a transaction was decided.
+/// The protocol path on which a transaction was decided.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Path {
-    /// F votes for its id in every shard.
+    /// A fast quorum of every shard voted for the id as execution time.
     Fast,
-    /// q votes for its id, and an Accept round.
+    /// A majority voted for the id as execution time, followed by an Accept round.
     Medium,
     /// Accept and Commit rounds.
     Slow,
     /// A read without a durable record.
     Ephemeral,
-    /// By somebody else, after its coordinator was overtaken.
+    /// A recovery coordinator completed the transaction.
     Recovery,
 }
 
 impl Path {
-    /// As in metrics and in the custom payload.
+    /// The name used in metrics and in the custom payload.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Fast => "fast",
@@ -38,17 +38,17 @@ impl Path {
     }
 }
 
-/// The backlog for which a transaction was given up. *Source*: [SPEC 10].
+/// The backlog that made backlog control abort a transaction.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Shed {
-    /// What waited on its keys, as the replica saw it that had most.
+    /// The largest backlog that a replica reported for the transaction's keys.
     pub backlog: Backlog,
-    /// Who asked to be spared.
+    /// The replicas that soft-rejected the transaction.
     pub nodes: NodeSet,
 }
 
 impl Shed {
-    /// When to try again: what waits now has waited for this long on average.
+    /// The suggested retry delay: the mean age of the waiting transactions.
     pub fn retry_after(&self) -> Micros {
         Micros(self.backlog.sum_age / self.backlog.count.max(1)).clamp(RETRY_MIN, RETRY_MAX)
     }
@@ -57,19 +57,19 @@ impl Shed {
 /// Why a transaction never took and never will take effect.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum NotApplied {
-    /// Refused at the door: too much in flight.
+    /// Admission control refused the transaction: too many are in flight.
     Overloaded,
     /// Durably invalidated.
     Invalidated,
-    /// A replica refused to let it start, and it was durably invalidated.
+    /// A replica rejected the PreAccept, and the transaction was durably invalidated.
     Rejected,
-    /// Too much waited on its keys, and it was durably invalidated.
+    /// The backlog on the transaction's keys was too large, and it was durably invalidated.
     Shed(Shed),
     /// Not enough replicas could be asked, and nothing was sent.
     Unavailable,
-    /// Its keys belong to no shard of this cluster.
+    /// The transaction's keys belong to no shard of this cluster.
     Misplaced,
-    /// No node has ever heard of it, and it is too old for any to take it up.
+    /// No node has a record of the transaction, and its id is too old to be accepted now.
     Unheard,
 }
 
@@ -77,8 +77,13 @@ impl fmt::Display for Shed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Backlog { count, max_age, .. } = self.backlog;
         let nodes: Vec<String> = self.nodes.iter().map(|node| node.to_string()).collect();
-        write!(f, "{count} transactions on the same keys wait, the oldest for {} ms, says node ", max_age / 1000)?;
-        write!(f, "{}; this one has no effect: try again in {} ms", nodes.join(", "), self.retry_after().0 / 1000)
+        write!(f, "{count} transactions on the same keys wait, the oldest for {} ms (reported by ", max_age / 1000)?;
+        write!(
+            f,
+            "{}); this transaction was not applied: try again in {} ms",
+            nodes.join(", "),
+            self.retry_after().0 / 1000
+        )
     }
 }
 
@@ -87,35 +92,31 @@ impl fmt::Display for NotApplied {
         f.write_str(match self {
             Self::Overloaded => "the node has too many transactions in flight; try again shortly",
             Self::Invalidated => "the transaction was invalidated and has no effect; it is safe to try again",
-            Self::Rejected => {
-                "the transaction came too late for a replica and was invalidated; it is safe to try again"
-            }
+            Self::Rejected => "the transaction reached a replica too late and was invalidated; it is safe to try again",
             Self::Shed(shed) => return shed.fmt(f),
             Self::Unavailable => "not enough replicas are reachable, and nothing was sent",
             Self::Misplaced => "the keyspace's replication factor is larger than the cluster",
-            Self::Unheard => {
-                "no node has heard of the transaction, and none will take it up any more; it has no effect"
-            }
+            Self::Unheard => "no node has a record of the transaction and its id has expired; it has no effect",
         })
     }
 }
 
-/// What a client may be told. An unknown outcome is never folded into a failure.
+/// The outcome reported to a client. An unknown outcome is never reported as a failure.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ClientOutcome {
-    /// It took effect; here is what it returns.
+    /// The transaction took effect.
     Applied {
         /// The result blob of the semantics.
         result: Blob,
-        /// How it was decided.
+        /// The path on which it was decided.
         path: Path,
-        /// When it executed.
+        /// The execution time.
         at: Timestamp,
     },
-    /// It never took and never will take effect.
+    /// The transaction did not and will not take effect.
     NotApplied(NotApplied),
-    /// It may or may not have taken effect, now or later.
+    /// The transaction may have taken effect, or may do so later.
     Unknown,
-    /// It has come to its end so long ago that nobody knows which; told to whoever asks by id only.
+    /// The outcome has been garbage-collected. Only a lookup by transaction id returns this.
     Forgotten,
 }

@@ -1,6 +1,6 @@
-//! Every quorum size of the protocol, and why two of them meet.
+//! Quorum sizes, and compile-time checks that the quorums intersect.
 //!
-//! *Source*: [SPEC 3].
+//! Notation: n replicas, f tolerated failures, e electorate members, slow quorum q, fast quorum F.
 
 use crate::txn::FastPathKind;
 
@@ -16,11 +16,11 @@ pub const fn slow_quorum(replicas: usize) -> usize {
 
 /// Smallest number of electorate votes for t0 that decides a shard on the fast path: F.
 ///
-/// *Shape*: `electorate` counts voters of this shard, at least `slow_quorum(replicas)` and at most `replicas`.
-/// *Panics*: if it is not (a bug of the topology builder, not of the network).
+/// `electorate` counts voters of this shard, at least `slow_quorum(replicas)` and at most `replicas`.
+/// Panics if it is not (a bug of the topology builder, not of the network).
 pub const fn fast_quorum(replicas: usize, electorate: usize, kind: FastPathKind) -> usize {
     assert!(slow_quorum(replicas) <= electorate && electorate <= replicas);
-    // d = +1, 0, -1 of the formula, shifted so that nothing goes below zero
+    // F = ceil((e + f + d) / 2), with d = 1, 0 or -1 by kind. `shifted` is d + 1, which also rounds up.
     let shifted = match kind {
         FastPathKind::Unoptimised => 2,
         FastPathKind::PrivilegedWithoutDeps => 1,
@@ -36,7 +36,7 @@ pub const fn fast_rejects_max(replicas: usize, electorate: usize, kind: FastPath
     electorate - fast_quorum(replicas, electorate, kind)
 }
 
-/// What the proofs of the protocol ask of one shape of shard; holds for every shape we allow, checked below at compile time.
+/// Whether the quorums of `n` replicas with an electorate of `e` intersect as the protocol requires.
 const fn intersections_hold(n: usize, e: usize) -> bool {
     let (f, q) = (max_failures(n), slow_quorum(n));
     let mut holds = 2 * q > n && q > f;
@@ -44,11 +44,11 @@ const fn intersections_hold(n: usize, e: usize) -> bool {
     let mut at = 0;
     while at < kinds.len() {
         let fast = fast_quorum(n, e, kinds[at]);
-        // P1: a recovery quorum sees at least F - f accepts of a fast commit, and never more than e - F rejects
+        // After a fast-path decision, a recovery quorum sees at least F - f accepts and at most e - F rejects.
         holds = holds && fast <= e && fast > f;
-        // P4: meets every Accept and every recovery quorum
+        // A fast quorum intersects every slow quorum and every other fast quorum.
         holds = holds && fast + q > n && 2 * fast > n;
-        // P2 (d = 1) and P3 (d = 0, -1): 2F - e - f >= d
+        // Two fast quorums overlap enough to survive f failures: 2F - e - f >= d.
         holds = holds && 2 * fast + at > e + f;
         at += 1;
     }
@@ -70,9 +70,9 @@ const fn all_shapes_hold() -> bool {
     true
 }
 
-const _: () = assert!(all_shapes_hold(), "a quorum of section 3 does not intersect as the proofs need");
+const _: () = assert!(all_shapes_hold(), "the quorums of a supported shard size do not intersect");
 
-// The table of section 3, n = 3..9: (n, e, F unoptimised, F without deps, F with deps).
+// Expected sizes: (n, e, F unoptimised, F privileged without deps, F privileged with deps).
 const TABLE: [(usize, usize, usize, usize, usize); 14] = [
     (3, 3, 3, 2, 2),
     (3, 2, 2, 2, 2),
@@ -105,7 +105,7 @@ const fn table_matches() -> bool {
     true
 }
 
-const _: () = assert!(table_matches(), "the table of section 3 differs from the formula");
+const _: () = assert!(table_matches(), "the fast quorum formula differs from the expected sizes");
 
 #[cfg(test)]
 mod tests {
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn with_one_replica_everything_is_one() {
+    fn one_replica_has_quorums_of_one() {
         assert_eq!((max_failures(1), slow_quorum(1), fast_quorum(1, 1, FastPathKind::Unoptimised)), (0, 1, 1));
     }
 }

@@ -1,6 +1,4 @@
-//! Where a transaction takes part.
-//!
-//! *Source*: [SPEC 1.6].
+//! Routes: the keys and ranges that a transaction touches.
 
 use crate::few;
 use crate::key::{Key, Range};
@@ -8,16 +6,15 @@ use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 use std::sync::Arc;
 
-/// A full route: everything a transaction touches, and its home.
+/// All keys of a transaction, sorted and unique, and its home key. A sync point has ranges instead.
 ///
-/// *Shape*: keys sorted and unique; `home` indexes one of them. Ranges are for range-domain transactions, which have no keys.
-/// Who knows the route can find every participant and can recover the transaction.
+/// A node that knows the route can find every participating replica and recover the transaction.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Route(Arc<Places>);
+pub struct Route(Arc<RouteData>);
 
 #[derive(PartialEq, Eq, Debug, Serialize, Deserialize)]
-struct Places {
+struct RouteData {
     #[serde(with = "few")]
     keys: SmallVec<[Key; 2]>,
     ranges: Vec<Range>,
@@ -27,18 +24,18 @@ struct Places {
 impl Route {
     /// A route over `keys` (sorted and made unique here) with the home at `home`, one of them.
     ///
-    /// *Panics*: if `home` is not among the keys; the caller chose it from them.
+    /// Panics if `home` is not among the keys; the caller chose it from them.
     pub fn of_keys(keys: Vec<Key>, home: &Key) -> Self {
         let mut keys = SmallVec::from_vec(keys);
         keys.sort_unstable();
         keys.dedup();
         let home = keys.binary_search(home).expect("the home key is one of the transaction's keys");
-        Self(Arc::new(Places { keys, ranges: Vec::new(), home: home as u16 }))
+        Self(Arc::new(RouteData { keys, ranges: Vec::new(), home: home as u16 }))
     }
 
     /// The route of a sync point over whole shards; it has no keys and no home.
     pub fn of_ranges(ranges: &[Range]) -> Self {
-        Self(Arc::new(Places { keys: SmallVec::new(), ranges: ranges.to_vec(), home: 0 }))
+        Self(Arc::new(RouteData { keys: SmallVec::new(), ranges: ranges.to_vec(), home: 0 }))
     }
 
     /// All keys, sorted.
@@ -51,14 +48,14 @@ impl Route {
         &self.0.ranges
     }
 
-    /// The key whose shard keeps watch over the transaction.
+    /// The home key. The replicas of its shard monitor the transaction's progress.
     pub fn home(&self) -> &Key {
         &self.0.keys[usize::from(self.0.home)]
     }
 
-    /// Whether the decoded parts fit together.
+    /// Whether a decoded route has sorted, unique keys and a valid home key.
     pub fn is_well_formed(&self) -> bool {
-        let Places { keys, ranges, home } = &*self.0;
+        let RouteData { keys, ranges, home } = &*self.0;
         let has_home = usize::from(*home) < keys.len() || (keys.is_empty() && !ranges.is_empty());
         has_home && keys.is_sorted_by(|one, next| one < next)
     }
@@ -92,9 +89,9 @@ impl Participants {
 /// What a message is addressed to: the full route where it is known, else some participants.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Scope {
-    /// Everything.
+    /// All keys of the transaction.
     Full(Route),
-    /// A part; the rest is unknown to the sender.
+    /// The keys that the sender knows.
     Part(Participants),
 }
 
@@ -107,17 +104,17 @@ impl Scope {
         }
     }
 
-    /// Nothing is known but the id: such a question goes to every store of a node.
+    /// The scope of a request by id alone, which goes to every store of a node.
     pub fn nowhere() -> Self {
         Self::Part(Participants::of_keys(Vec::new()))
     }
 
-    /// Whether it names no place at all.
+    /// Whether the scope is an empty set of participants.
     pub fn is_nowhere(&self) -> bool {
         matches!(self, Self::Part(participants) if participants.keys().is_empty())
     }
 
-    /// The full route, if it is one.
+    /// The full route, if known.
     pub fn route(&self) -> Option<&Route> {
         match self {
             Self::Full(route) => Some(route),

@@ -1,19 +1,19 @@
-//! The seam to stored rows.
+//! The interface to row storage.
 
 use crate::bytes::Bytes;
 use crate::key::Key;
 use crate::semantics::Semantics;
 use crate::timestamp::Timestamp;
 
-/// Partitions of one store, opaque. The machine asks by effects; a shell or the simulator stands behind them with one of these.
+/// The opaque partitions of one store. The actor or simulator uses it to perform read and write effects.
 pub trait RowStore {
-    /// What `key` holds.
+    /// The stored partition of `key`.
     fn get(&self, key: &Key) -> Option<Bytes>;
 
-    /// Replaces what `key` holds; `None` removes it.
+    /// Replaces the partition of `key`; `None` removes it.
     fn put(&mut self, key: &Key, rows: Option<Bytes>);
 
-    /// Applies the writes of a transaction executing at `at`, in key order.
+    /// Applies the writes of a transaction executing at `at`, in key order. After an error the node must stop.
     fn apply(&mut self, semantics: &dyn Semantics, at: Timestamp, writes: &[(Key, Bytes)]) {
         for (key, write) in writes {
             let before = self.get(key);

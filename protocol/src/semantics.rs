@@ -1,29 +1,29 @@
-//! The seam to the language: what may be asked of an opaque transaction body.
+//! The interface between consensus and the query language.
 
 use crate::bytes::{Blob, Bytes};
 use crate::key::Key;
 use crate::timestamp::{Timestamp, TxnId};
 
-/// What executing a transaction yields.
+/// The writes and result of executing a transaction.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Execution {
     /// One opaque write per written key, sorted by key, each key once.
     pub writes: Vec<(Key, Bytes)>,
-    /// What the client is told; a refusal by the language ("rejected, because …") is a result with no writes.
+    /// The client's result. A transaction that the language rejects has an error result and no writes.
     pub result: Blob,
 }
 
-/// The meaning of transaction bodies, write sets and rows, all opaque to the protocol.
+/// Interprets transaction bodies, writes and rows, which are opaque to the protocol.
 ///
-/// Every method is a pure function of its arguments: recovery may run any of them again on another node, replay may run `apply`
-/// again on rows that already hold the write, and both must come to the same bytes.
+/// Every method is a pure function. Recovery may call it again on another node, replay may call `apply` on rows that
+/// already hold the write, and both must produce the same bytes.
 pub trait Semantics: Send + Sync + 'static {
-    /// What `body` needs to see of `key`, whose partition currently holds `rows` (`None`: nothing stored), just before `at`.
+    /// Extracts the data that `body` reads from `rows`, the stored partition of `key`, just before `at`.
     ///
-    /// An empty answer means that nothing is read there.
+    /// The result is empty if the transaction does not read this key.
     fn read(&self, body: &Blob, key: &Key, rows: Option<&[u8]>, at: Timestamp) -> Vec<u8>;
 
-    /// Whether `body` reads nothing anywhere: then it comes to the same end whatever is stored.
+    /// Whether `body` reads nothing, so that its outcome does not depend on stored data.
     fn is_blind(&self, _body: &Blob) -> bool {
         false
     }
@@ -31,14 +31,14 @@ pub trait Semantics: Send + Sync + 'static {
     /// Runs the transaction over the data read, sorted by key, one entry for each of its keys.
     fn execute(&self, body: &Blob, id: TxnId, at: Timestamp, data: &[(Key, Bytes)]) -> Execution;
 
-    /// An execution that changes nothing and tells the client `why`; without content where a language has no words for it.
+    /// An execution without writes whose result is the error `why`. Empty for a language without error results.
     fn refuse(&self, _why: &str) -> Execution {
         Execution::default()
     }
 
-    /// The partition after the write of a transaction executing at `at`; `None` if nothing remains stored.
+    /// The partition after applying a write at `at`; `None` if nothing remains stored.
     ///
-    /// Idempotent: applied again over its own outcome, or over the outcome of later writes, it changes nothing. Every cell carries
-    /// the version (`at`, sub) with sub 0 for a deletion and 1 for an assignment.
+    /// Applying a write again, even after later writes, changes nothing. Fails if this build cannot decode the write or
+    /// the rows.
     fn apply(&self, key: &Key, at: Timestamp, write: &[u8], rows: Option<&[u8]>) -> Option<Vec<u8>>;
 }

@@ -1,24 +1,22 @@
-//! How far a transaction has come at a replica.
-//!
-//! *Source*: [SPEC 2.1]. The numbers are on wire and disk and are never reused.
+//! The status of a transaction at a replica. The numbers are part of the wire and disk formats and are never reused.
 
 use crate::numbered::numbered;
 use crate::timestamp::Ballot;
 
 numbered! {
-    /// Coordination status: what recovery compares.
+    /// A command's progress through the protocol. Recovery compares it across replicas.
     #[derive(Default)]
     pub enum Status {
-        /// Nothing decided here; a promise may exist all the same.
+        /// The replica has not voted. It may still have promised a ballot.
         #[default]
         NotDefined = 0,
         /// Definition known, vote given.
         PreAccepted = 1,
-        /// A ballot accepted that it be invalidated.
+        /// The replica accepted a proposal to invalidate the transaction.
         AcceptedInvalidate = 2,
-        /// A proposal at its own id, after q fast votes.
+        /// The replica accepted a medium-path proposal: the execution time is the id.
         AcceptedMedium = 3,
-        /// A proposal.
+        /// The replica accepted a slow-path proposal.
         AcceptedSlow = 4,
         /// Execution time decided, dependencies unknown.
         PreCommitted = 5,
@@ -30,7 +28,7 @@ numbered! {
         PreApplied = 8,
         /// Outcome applied here.
         Applied = 9,
-        /// Forgotten but for its outcome.
+        /// Garbage-collected.
         Truncated = 10,
         /// Decided never to execute.
         Invalidated = 11,
@@ -52,12 +50,12 @@ pub enum Phase {
     Execute,
     /// Outcome known.
     Persist,
-    /// Being forgotten, or invalidated.
+    /// Garbage-collected or invalidated.
     Cleanup,
 }
 
 impl Status {
-    /// The phase it belongs to.
+    /// The phase of this status.
     pub const fn phase(self) -> Phase {
         match self {
             Self::NotDefined => Phase::None,
@@ -80,15 +78,15 @@ impl Status {
         self >= Self::Committed && self != Self::Invalidated
     }
 
-    /// Whether nothing more happens to it here.
+    /// Whether the transaction needs no further work at this replica.
     pub fn is_terminal(self) -> bool {
         self >= Self::Applied
     }
 
-    /// Whether a replica may move from `self`, accepted at `accepted`, to `next` taken at `ballot`.
+    /// Whether a replica may change from `self`, accepted at `accepted`, to `next` at `ballot`.
     ///
-    /// *Source*: [SPEC 2.1], last paragraph: monotone, except that a strictly higher ballot may lower it below Committed, and may
-    /// replace Committed by Committed.
+    /// The status only rises, except that a later proposal may replace an undecided one, and a higher ballot may
+    /// replace one Commit by another.
     pub fn may_move_to(self, next: Self, accepted: Ballot, ballot: Ballot) -> bool {
         match (self, next) {
             (Self::Invalidated | Self::Truncated, _) => false,
@@ -101,7 +99,7 @@ impl Status {
         }
     }
 
-    /// The key under which the maximum of several replies is the plain maximum. *Source*: [SPEC 2.1].
+    /// The sort key by which recovery picks the most advanced reply.
     pub fn rank(self, accepted: Ballot) -> (Phase, Ballot, Self) {
         let by_ballot = matches!(self.phase(), Phase::Accept | Phase::Commit);
         (self.phase(), if by_ballot { accepted } else { Ballot::ZERO }, self)
@@ -109,19 +107,19 @@ impl Status {
 }
 
 numbered! {
-    /// What is known of dependencies. Ordered: later knows more.
+    /// The protocol phase that a command's dependencies come from, in ascending order.
     #[derive(Default)]
     pub enum DepsKnown {
-        /// Nothing.
+        /// No dependencies are recorded.
         #[default]
         Unknown = 0,
-        /// The privileged coordinator's own.
+        /// Sent with a privileged coordinator's vote.
         FromCoordinator = 1,
-        /// Those of an accepted slow proposal.
+        /// From an accepted slow-path proposal.
         Proposed = 2,
-        /// Those of an accepted medium proposal.
+        /// From an accepted medium-path proposal.
         ProposedFixed = 3,
-        /// Those of a Commit at some ballot.
+        /// From a Commit.
         Committed = 4,
         /// Final.
         Known = 5,
@@ -129,7 +127,7 @@ numbered! {
 }
 
 impl DepsKnown {
-    /// The key under which merging takes the maximum: phase, then ballot inside Accept and Commit, then the value.
+    /// The sort key for merging reports: phase, then ballot within Accept and Commit, then the variant.
     pub fn rank(self, ballot: Ballot) -> (u8, Ballot, Self) {
         match self {
             Self::Unknown => (0, Ballot::ZERO, self),
@@ -142,7 +140,7 @@ impl DepsKnown {
 }
 
 numbered! {
-    /// At how many replicas an outcome is known to be stored. Only grows. *Source*: [SPEC 12.1].
+    /// How widely an outcome is known to be persisted. It never decreases.
     #[derive(Default)]
     pub enum Durability {
         /// Nothing known.

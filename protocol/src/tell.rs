@@ -1,6 +1,6 @@
-//! The one envelope between actors of rooms that may not import each other.
+//! A generic actor message, for crates that must not depend on each other.
 
-/// Carries `T` to an actor; the answer, if any, is a message of its own.
+/// Delivers `T` to an actor. Any reply is a separate message.
 #[derive(Debug)]
 pub struct Tell<T>(pub T);
 

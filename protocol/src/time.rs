@@ -1,10 +1,8 @@
-//! Time as machines see it: an argument, never a reading.
+//! Time types. State machines receive the time as an argument and never read a clock.
 
 use std::ops::{Add, Sub};
 
-/// A point or span of time.
-///
-/// *Units*: microseconds.
+/// An instant or a duration in microseconds.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Micros(pub u64);
 
@@ -36,11 +34,11 @@ impl Sub for Micros {
     }
 }
 
-/// The two clocks of a turn.
+/// The clock readings passed to a state machine.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Now {
-    /// Never jumps; timers, ages and time-outs read this one.
+    /// The monotonic clock, for timers, ages and timeouts.
     pub mono: Micros,
-    /// The wall clock, since the Unix epoch; feeds the node's clock and nothing else.
+    /// Time since the Unix epoch. Only the hybrid logical clock uses it.
     pub wall: Micros,
 }

@@ -1,6 +1,4 @@
 //! The one total order of the protocol: timestamps, transaction ids and ballots.
-//!
-//! *Source*: [SPEC 1.1, 1.2, 1.4].
 
 use crate::id::NodeId;
 use crate::txn::{Cardinality, Domain, FastPathKind, TxnKind};
@@ -14,14 +12,14 @@ pub struct Epoch(pub u64);
 
 /// A hybrid logical clock reading.
 ///
-/// *Units*: microseconds since the Unix epoch where the wall clock is ahead, otherwise a count above the last reading. 63 bits.
+/// Microseconds since the Unix epoch where the wall clock is ahead, otherwise a count above the last reading. 63 bits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Hlc(pub u64);
 
 /// A unique point of the protocol's logical time.
 ///
-/// *Shape*: ordered by epoch, then hlc, then identity flags, then node; equality is the same four. The high flag byte is always
+/// Ordered by epoch, then hlc, then identity flags, then node; equality is the same four. The high flag byte is always
 /// zero, so the order of the values is the order of their 20 bytes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Timestamp {
@@ -37,10 +35,10 @@ pub const TIMESTAMP_BYTES: usize = 20;
 const EPOCH_MAX: u64 = (1 << 48) - 1;
 const HLC_MAX: u64 = (1 << 63) - 1;
 
-/// The bytes are not a timestamp of ours.
+/// Why bytes are not a valid timestamp.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum BadTimestamp {
-    /// A bit of the high flag byte is set; those bits are reserved and never travel.
+    /// A reserved bit in the high flag byte is set.
     ReservedFlag(u8),
     /// The hlc uses its 64th bit.
     HlcTooLarge(u64),
@@ -63,7 +61,7 @@ impl Timestamp {
 
     /// Builds a timestamp; `flags` is the identity byte.
     ///
-    /// *Panics*: if epoch or hlc exceed their 48 and 63 bits, which no clock of ours reaches.
+    /// Panics if epoch or hlc exceed their 48 and 63 bits, which no clock of ours reaches.
     pub const fn new(epoch: Epoch, hlc: Hlc, flags: u8, node: NodeId) -> Self {
         assert!(epoch.0 <= EPOCH_MAX && hlc.0 <= HLC_MAX);
         Self { epoch: epoch.0, hlc: hlc.0, identity: (flags as u64) << 32 | node.0 as u64 }
@@ -91,7 +89,7 @@ impl Timestamp {
 
     /// The larger by (hlc, flags, node), its epoch raised to the larger epoch of the two.
     ///
-    /// Never takes the hlc of one and the node of the other: the result must stay unique. *Source*: [SPEC 1.1].
+    /// Never takes the hlc of one and the node of the other: the result must stay unique.
     pub fn merge_max(self, other: Self) -> Self {
         let (larger, smaller) =
             if (self.hlc, self.identity) >= (other.hlc, other.identity) { (self, other) } else { (other, self) };
@@ -110,7 +108,7 @@ impl Timestamp {
 
     /// Reads the 20-byte form.
     ///
-    /// *Errors*: a reserved flag or an hlc out of range.
+    /// Fails on a reserved flag or an hlc out of range.
     pub fn from_bytes(bytes: &[u8; TIMESTAMP_BYTES]) -> Result<Self, BadTimestamp> {
         let mut epoch = [0; 8];
         epoch[2..].copy_from_slice(&bytes[..6]);
@@ -162,10 +160,10 @@ impl<'de> Deserialize<'de> for Timestamp {
     }
 }
 
-/// The identity of a transaction: the timestamp at which its coordinator hopes to execute it (t0).
+/// A transaction's id: the execution time that its coordinator first proposes (t0).
 ///
-/// The identity flags say kind, domain, cardinality and which fast and medium paths are allowed, so every replica and every
-/// recovery derives the same quorums from the id alone. *Source*: [SPEC 1.2].
+/// Its flags encode kind, domain, cardinality and the allowed paths, so every replica and recovery coordinator derives
+/// the same quorums from the id alone.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct TxnId(Timestamp);
 
@@ -178,22 +176,22 @@ impl TxnId {
         Self(Timestamp::new(epoch, hlc, shape.to_flags(), node))
     }
 
-    /// The id as the timestamp it is.
+    /// The id as a timestamp.
     pub const fn as_timestamp(self) -> Timestamp {
         self.0
     }
 
-    /// The smallest id whose timestamp is `timestamp`; refuses flags that name no kind.
+    /// The id with this timestamp; `None` if the flags are invalid.
     pub fn from_timestamp(timestamp: Timestamp) -> Option<Self> {
         TxnShape::from_flags(timestamp.flags()).map(|_| Self(timestamp))
     }
 
-    /// The node that coordinates it at ballot zero.
+    /// The transaction's original coordinator.
     pub const fn node(self) -> NodeId {
         self.0.node()
     }
 
-    /// The clock reading of its start.
+    /// The coordinator's clock reading when the transaction started.
     pub const fn hlc(self) -> Hlc {
         self.0.hlc()
     }
@@ -203,7 +201,7 @@ impl TxnId {
         self.0.epoch()
     }
 
-    /// Everything its identity flags say.
+    /// The properties encoded in the id's flags.
     pub fn shape(self) -> TxnShape {
         TxnShape::from_flags(self.0.flags()).unwrap_or_default()
     }
@@ -274,7 +272,7 @@ impl<'de> Deserialize<'de> for TxnId {
     }
 }
 
-/// What the identity flags of a [`TxnId`] say.
+/// The properties encoded in the flags of a [`TxnId`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct TxnShape {
     /// Keys or ranges.
@@ -318,7 +316,7 @@ impl Ballot {
     /// The original coordinator's ballot.
     pub const ZERO: Self = Self(Timestamp::NONE);
 
-    /// Above every issued ballot: the ballot of decided facts, which no promise holds up.
+    /// Above every issued ballot. Used to propagate decisions, which no promise may block.
     pub const MAX: Self = Self(Timestamp::MAX);
 
     /// A ballot of a recovery, from a fresh clock reading.
@@ -326,12 +324,12 @@ impl Ballot {
         Self(Timestamp::new(epoch, hlc, 0, node))
     }
 
-    /// The ballot as the timestamp it is.
+    /// The ballot as a timestamp.
     pub const fn as_timestamp(self) -> Timestamp {
         self.0
     }
 
-    /// Whether it is the original coordinator's.
+    /// Whether this is the original coordinator's ballot.
     pub fn is_zero(self) -> bool {
         self == Self::ZERO
     }
@@ -391,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_kinds_are_no_ids() {
+    fn an_id_of_unknown_kind_is_rejected() {
         assert_eq!(TxnId::from_timestamp(at(1, 1, 0b1110, 1)), None);
     }
 }

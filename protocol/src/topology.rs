@@ -1,6 +1,4 @@
-//! Who replicates what: nodes, tokens, shards and their electorates. Immutable per epoch.
-//!
-//! *Source*: [SPEC 13.1], README section 4 "Placement".
+//! The topology: nodes, tokens, shards and their electorates. Immutable within an epoch.
 
 use crate::id::NodeId;
 use crate::key::{Key, Range, RoutingKey, Token};
@@ -21,7 +19,7 @@ impl NodeSet {
         Self::default()
     }
 
-    /// Adds `node`; false if it was there.
+    /// Adds `node`; returns false if it was already a member.
     pub fn insert(&mut self, node: NodeId) -> bool {
         match self.0.binary_search(&node) {
             Ok(_) => false,
@@ -32,12 +30,12 @@ impl NodeSet {
         }
     }
 
-    /// Takes `node` out; false if it was not there.
+    /// Removes `node`; returns false if it was not a member.
     pub fn remove(&mut self, node: NodeId) -> bool {
         self.0.binary_search(&node).map(|at| self.0.remove(at)).is_ok()
     }
 
-    /// Whether `node` is in it.
+    /// Whether `node` is a member.
     pub fn contains(&self, node: NodeId) -> bool {
         self.0.binary_search(&node).is_ok()
     }
@@ -47,22 +45,22 @@ impl NodeSet {
         self.0.iter().copied()
     }
 
-    /// How many.
+    /// The number of members.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether there are none.
+    /// Whether the set is empty.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// How many of these are in `other` too.
+    /// The size of the intersection with `other`.
     pub fn count_in(&self, other: &Self) -> usize {
         self.0.iter().filter(|node| other.contains(**node)).count()
     }
 
-    /// All of both.
+    /// The union with `other`.
     pub fn union(&self, other: &Self) -> Self {
         self.iter().chain(other.iter()).collect()
     }
@@ -106,41 +104,41 @@ pub struct Shard {
     pub electorate: NodeSet,
 }
 
-/// The voting rules of a replica set. Shards with the same replicas and electorate decide together: a node's reply speaks for all
-/// its keys, so a quorum in one is a quorum in the other.
+/// The shards of a transaction that have the same replicas and electorate. A node's reply covers all its keys, so these
+/// shards reach their quorums together.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct VotingGroup {
     /// The replicas.
     pub nodes: NodeSet,
-    /// Those that vote on the fast path.
+    /// The replicas that vote on the fast path.
     pub electorate: NodeSet,
-    /// The keys of the transaction that live here, sorted.
+    /// The transaction's keys in these shards, sorted.
     pub keys: Vec<Key>,
 }
 
 impl VotingGroup {
-    /// q of this group.
+    /// The size of a majority of this group.
     pub fn slow_quorum(&self) -> usize {
         quorum::slow_quorum(self.nodes.len())
     }
 
-    /// f of this group.
+    /// The number of failed replicas that this group tolerates.
     pub fn max_failures(&self) -> usize {
         quorum::max_failures(self.nodes.len())
     }
 
-    /// F of this group.
+    /// The size of this group's fast quorum.
     pub fn fast_quorum(&self, kind: FastPathKind) -> usize {
         quorum::fast_quorum(self.nodes.len(), self.electorate.len(), kind)
     }
 
-    /// e - F of this group.
+    /// The most electorate members that may vote against the fast path without preventing it.
     pub fn fast_rejects_max(&self, kind: FastPathKind) -> usize {
         quorum::fast_rejects_max(self.nodes.len(), self.electorate.len(), kind)
     }
 }
 
-/// A topology that cannot be.
+/// Why a topology is invalid.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BadTopology(String);
 
@@ -152,23 +150,23 @@ impl fmt::Display for BadTopology {
 
 /// The shards of one epoch.
 ///
-/// *Shape*: per group the shards cover the whole ring without overlap, sorted by range.
+/// Per group the shards cover the whole ring without overlap, sorted by range.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Topology {
     epoch: Epoch,
     nodes: Vec<(NodeId, Token)>,
     shards: Vec<Shard>,
-    /// By group: the nodes that replicate all of it.
+    /// For each replication group, the nodes that replicate every token.
     everywhere: Vec<NodeSet>,
 }
 
-/// More nodes than this have no group of their own size; quorums are proved up to here.
+/// The maximum replication factor. Quorum intersection is checked up to this size.
 pub const GROUP_MAX: usize = 9;
 
 impl Topology {
     /// The ring of `nodes`: in every group g the replicas of a token are the g nodes walking clockwise from it.
     ///
-    /// *Errors*: no node, a repeated node or a repeated token.
+    /// Fails on an empty list, a repeated node or a repeated token.
     pub fn ring(epoch: Epoch, nodes: &[(NodeId, Token)]) -> Result<Self, BadTopology> {
         let mut ring = nodes.to_vec();
         ring.sort_unstable_by_key(|(_, token)| *token);
@@ -205,7 +203,7 @@ impl Topology {
 
     /// A topology of hand-made shards, for tests and simulations with overlapping replica sets.
     ///
-    /// *Errors*: a group that does not cover the ring exactly once, or an electorate that is not part of its shard or too small.
+    /// Fails on a group that does not cover the ring exactly once, or an electorate that is not part of its shard or too small.
     pub fn of_shards(epoch: Epoch, mut shards: Vec<Shard>) -> Result<Self, BadTopology> {
         shards.sort_unstable_by_key(|shard| shard.range);
         let mut expected: Option<(u8, Option<Token>)> = None;
@@ -249,24 +247,24 @@ impl Topology {
         &self.shards
     }
 
-    /// The largest group: the replication factor of keys that every node holds.
+    /// The highest replication factor that this topology supports.
     pub fn largest_group(&self) -> u8 {
         self.shards.iter().map(|shard| shard.range.group).max().unwrap_or(0)
     }
 
-    /// The shard of a place on the ring; `None` for a group that does not exist.
+    /// The shard of a routing key; `None` if its group does not exist.
     pub fn shard_of(&self, routing: RoutingKey) -> Option<&Shard> {
         self.shard_index(routing).map(|at| &self.shards[at])
     }
 
-    /// The place of that shard among all.
+    /// The index in [`Self::shards`] of a routing key's shard.
     pub fn shard_index(&self, routing: RoutingKey) -> Option<usize> {
         let at =
             self.shards.partition_point(|shard| (shard.range.group, shard.range.end) < (routing.group, routing.token));
         self.shards.get(at).filter(|shard| shard.range.contains(routing)).map(|_| at)
     }
 
-    /// The shards of each set of replicas, by range.
+    /// Each distinct replica set and the ranges that it replicates.
     pub fn territories(&self) -> Vec<(NodeSet, Vec<Range>)> {
         let mut territories: Vec<(NodeSet, Vec<Range>)> = Vec::new();
         for shard in &self.shards {
@@ -303,7 +301,7 @@ impl Topology {
         groups
     }
 
-    /// The voting groups of whatever lies in `range`, without keys.
+    /// The voting groups of the shards that overlap `range`, with empty key lists.
     pub fn voting_groups_of_range(&self, range: &Range) -> Vec<VotingGroup> {
         let mut groups: Vec<VotingGroup> = Vec::new();
         for shard in self.shards.iter().filter(|shard| shard.range.meets(range)) {
@@ -317,7 +315,7 @@ impl Topology {
     }
 }
 
-/// By group, from 0 on: the nodes that are in each of its shards.
+/// For each replication group, indexed from 0, the nodes that belong to all of its shards.
 fn everywhere(shards: &[Shard]) -> Vec<NodeSet> {
     let groups = shards.iter().map(|shard| shard.range.group).max().unwrap_or(0);
     let common = |group: u8| {

@@ -1,11 +1,9 @@
-//! What a transaction is: its kind, who witnesses whom, and its opaque body.
-//!
-//! *Source*: [SPEC 1.2, 1.5].
+//! Transaction kinds, their conflict rules, and the opaque transaction body.
 
 use crate::bytes::Blob;
 use serde::{Deserialize, Serialize};
 
-/// Keys, or ranges of keys.
+/// Whether a transaction covers keys or token ranges.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[repr(u8)]
 pub enum Domain {
@@ -23,7 +21,7 @@ pub enum Cardinality {
     /// Exactly one key.
     #[default]
     One = 0,
-    /// Any number; ranges are always this.
+    /// Any number of keys, or ranges.
     Any = 1,
 }
 
@@ -31,7 +29,7 @@ pub enum Cardinality {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[repr(u8)]
 pub enum FastPathKind {
-    /// The coordinator is no special voter.
+    /// The coordinator votes like any other replica.
     #[default]
     Unoptimised = 0,
     /// The coordinator votes first.
@@ -50,7 +48,7 @@ impl FastPathKind {
         }
     }
 
-    /// Whether the coordinator's own vote comes first and is told to everyone.
+    /// Whether the coordinator votes first and sends its vote with the PreAccept.
     pub fn is_privileged(self) -> bool {
         self != Self::Unoptimised
     }
@@ -67,9 +65,9 @@ pub enum TxnKind {
     Write = 1,
     /// Reads without a durable record.
     EphemeralRead = 2,
-    /// Closes a range below its id.
+    /// Prevents transactions with a lower id from starting in a range.
     ExclusiveSyncPoint = 3,
-    /// Makes a range visible below its id.
+    /// Reserved for a barrier that makes all transactions with a lower id visible in a range.
     VisibilitySyncPoint = 4,
 }
 
@@ -85,12 +83,12 @@ impl TxnKind {
         }
     }
 
-    /// Whether it closes or makes visible a range instead of touching rows.
+    /// Whether this is a barrier over ranges, which touches no rows.
     pub const fn is_sync_point(self) -> bool {
         matches!(self, Self::ExclusiveSyncPoint | Self::VisibilitySyncPoint)
     }
 
-    /// Whether a transaction of this kind must take one of kind `other` as a dependency. *Source*: [SPEC 1.5].
+    /// Whether a transaction of this kind must take one of kind `other` as a dependency.
     pub const fn witnesses(self, other: Self) -> bool {
         match other {
             Self::EphemeralRead => false,
@@ -112,7 +110,7 @@ impl TxnKind {
     }
 }
 
-/// The definition of a transaction: what its coordinator wants done. Keys are in its [`crate::Route`].
+/// The definition of a transaction. Its keys are in its [`crate::Route`].
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Txn {
     /// The body, meaningful to the injected [`crate::Semantics`] only.
@@ -131,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_witnesses_an_ephemeral_read() {
+    fn no_kind_witnesses_an_ephemeral_read() {
         for ordinal in 0..5 {
             let kind = TxnKind::from_ordinal(ordinal).expect("five kinds");
             assert!(!kind.witnesses(TxnKind::EphemeralRead));

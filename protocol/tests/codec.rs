@@ -1,4 +1,4 @@
-//! Messages and deltas as bytes: every kind goes there and back, and anything else is refused without a panic.
+//! Every message and delta round-trips and keeps its released bytes. Invalid bytes are rejected without a panic.
 
 use proptest::prelude::*;
 use protocol::codec::{DecodeError, decode, decode_diff, encode, encode_diff};
@@ -245,7 +245,7 @@ fn another_version_is_named() {
 }
 
 #[test]
-fn j11_every_field_of_a_delta_survives_a_save_and_load() {
+fn every_field_of_a_delta_survives_a_save_and_load() {
     for (promised, accepted) in [(ballot(), Ballot::ZERO), (ballot(), ballot())] {
         let diff = CommandDiff {
             status: Some(Status::AcceptedSlow),

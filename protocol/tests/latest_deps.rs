@@ -1,4 +1,4 @@
-//! What a recovery makes of what it hears of dependencies, key by key. *Source*: [SPEC 7.4].
+//! How recovery merges the dependencies that replicas report.
 
 use protocol::*;
 
@@ -18,13 +18,13 @@ fn set(ids: &[u64]) -> DepSet {
     DepSet::stable(ids.iter().map(|hlc| id(*hlc)))
 }
 
-/// What one replica says of the first key.
+/// One replica's report for the first key.
 fn says(known: DepsKnown, at: u64, coordinated: &[u64], local: &[u64]) -> LatestDeps {
     let latest = LatestAt { known, ballot: ballot(at), coordinated: set(coordinated), local: set(local) };
     LatestDeps::from_entries(vec![(key(1), latest)])
 }
 
-/// What two replicas come to at the first key, whichever is heard first.
+/// The proposal for the first key from two reports. Asserts that their order does not matter.
 fn proposal(one: &LatestDeps, other: &LatestDeps) -> DepSet {
     let in_order = |first: &LatestDeps, second: &LatestDeps| {
         let mut merged = first.clone();
@@ -37,15 +37,15 @@ fn proposal(one: &LatestDeps, other: &LatestDeps) -> DepSet {
 }
 
 #[test]
-fn spec_7_4_where_nobody_proposed_all_local_sets_count() {
+fn without_a_proposal_all_local_sets_are_merged() {
     let unknown = |local: &[u64]| says(DepsKnown::Unknown, 0, &[], local);
     assert_eq!(proposal(&unknown(&[1, 2]), &unknown(&[2, 3])), set(&[1, 2, 3]));
     let with_deps = says(DepsKnown::FromCoordinator, 0, &[4], &[1]);
-    assert_eq!(proposal(&with_deps, &unknown(&[2])), set(&[1, 2, 4]), "the coordinator's own come on top");
+    assert_eq!(proposal(&with_deps, &unknown(&[2])), set(&[1, 2, 4]), "the coordinator's dependencies are added");
 }
 
 #[test]
-fn spec_7_4_a_proposal_stands_alone_and_the_higher_ballot_wins() {
+fn the_proposal_with_the_highest_ballot_replaces_local_sets() {
     let older = says(DepsKnown::Proposed, 5, &[5], &[1]);
     let newer = says(DepsKnown::Proposed, 6, &[6], &[2]);
     assert_eq!(proposal(&older, &says(DepsKnown::Unknown, 9, &[], &[3])), set(&[5]));
@@ -53,7 +53,7 @@ fn spec_7_4_a_proposal_stands_alone_and_the_higher_ballot_wins() {
 }
 
 #[test]
-fn spec_7_4_a_decision_wins_over_a_proposal_at_any_ballot() {
+fn a_decision_wins_over_a_proposal_at_any_ballot() {
     let proposed = says(DepsKnown::Proposed, 9, &[9], &[]);
     let committed = says(DepsKnown::Committed, 5, &[5], &[]);
     let known = says(DepsKnown::Known, 1, &[1], &[]);
@@ -64,7 +64,7 @@ fn spec_7_4_a_decision_wins_over_a_proposal_at_any_ballot() {
 }
 
 #[test]
-fn spec_7_4_each_key_is_judged_by_itself() {
+fn keys_are_merged_independently() {
     let at = |known, ids: &[u64]| LatestAt { known, ballot: ballot(1), coordinated: set(ids), local: set(&[8]) };
     let mut one =
         LatestDeps::from_entries(vec![(key(1), at(DepsKnown::Committed, &[1])), (key(2), at(DepsKnown::Unknown, &[]))]);

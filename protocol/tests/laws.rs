@@ -1,4 +1,4 @@
-//! Laws of orders and merges. *Source*: [SPEC 1.1, 1.7, 2.1, 7.4].
+//! Property tests for orderings and merges.
 
 use proptest::prelude::*;
 use protocol::*;
@@ -86,7 +86,7 @@ proptest! {
     }
 
     #[test]
-    fn law_without_leaves_nothing_named(a in deps(), b in deps()) {
+    fn law_without_removes_every_id_of_the_other_side(a in deps(), b in deps()) {
         let rest = a.without(&b);
         prop_assert_eq!(rest.sets().len(), a.sets().len());
         for (key, set) in rest.sets() {

@@ -1,6 +1,4 @@
-//! Every move of a record's status, pinned as text. *Source*: [SPEC 2.1, last paragraph].
-//!
-//! `UPDATE=1 cargo test -p protocol --test transitions` writes the table anew; a person reviews the difference.
+//! Pins the table of legal status transitions.
 
 use protocol::{Ballot, Epoch, Hlc, NodeId, Status};
 use std::fmt::Write as _;

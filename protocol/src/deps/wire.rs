@@ -1,4 +1,4 @@
-//! Dependencies as bytes: written straight from the sets, and read straight into them.
+//! Serialization of dependencies, without an intermediate copy.
 
 use super::{Dep, DepSet, Deps, Sets};
 use crate::timestamp::{TIMESTAMP_BYTES, Timestamp, TxnId};
@@ -88,7 +88,7 @@ impl<'de> Visitor<'de> for Encoded {
     }
 }
 
-/// Appends the keys, with nothing to wait for yet.
+/// Decodes the keys and appends each with an empty dependency set.
 struct KeysInto<'a>(&'a mut Sets);
 
 impl<'de> DeserializeSeed<'de> for KeysInto<'_> {
@@ -117,7 +117,7 @@ impl<'de> Visitor<'de> for KeysInto<'_> {
     }
 }
 
-/// Fills the sets, one list for each.
+/// Decodes one index list per key into that key's dependency set.
 struct ListsInto<'a>(&'a mut Sets, &'a [TxnId]);
 
 impl<'de> DeserializeSeed<'de> for ListsInto<'_> {
@@ -147,7 +147,7 @@ impl<'de> Visitor<'de> for ListsInto<'_> {
     }
 }
 
-/// The set that a list of positions among these ids stands for.
+/// Decodes a list of indexes into these ids as a dependency set.
 struct SetOf<'a>(&'a [TxnId]);
 
 impl<'de> DeserializeSeed<'de> for SetOf<'_> {
@@ -168,7 +168,8 @@ impl<'de> Visitor<'de> for SetOf<'_> {
     fn visit_seq<A: SeqAccess<'de>>(self, mut from: A) -> Result<DepSet, A::Error> {
         let mut entries: SmallVec<[Dep; 6]> = SmallVec::new();
         while let Some(packed) = from.next_element::<u32>()? {
-            let id = *self.0.get(packed as usize >> 1).ok_or_else(|| A::Error::custom("deps: no such id"))?;
+            let id =
+                *self.0.get(packed as usize >> 1).ok_or_else(|| A::Error::custom("deps: id index out of range"))?;
             if entries.last().is_some_and(|last| last.id >= id) {
                 return Err(A::Error::custom("deps: a list is not sorted"));
             }
@@ -181,13 +182,12 @@ impl<'de> Visitor<'de> for SetOf<'_> {
 fn decode_ids(bytes: &[u8]) -> Result<SmallVec<[TxnId; 8]>, &'static str> {
     let chunks = bytes.chunks_exact(TIMESTAMP_BYTES);
     if !chunks.remainder().is_empty() {
-        return Err("deps: id bytes are no multiple of 20");
+        return Err("deps: length of the ids is not a multiple of 20");
     }
     let id = |chunk: &[u8]| {
         let timestamp = Timestamp::from_bytes(chunk.try_into().expect("chunks of 20")).ok()?;
         TxnId::from_timestamp(timestamp)
     };
-    let ids: SmallVec<[TxnId; 8]> =
-        chunks.map(id).collect::<Option<_>>().ok_or("deps: bytes that are no transaction id")?;
+    let ids: SmallVec<[TxnId; 8]> = chunks.map(id).collect::<Option<_>>().ok_or("deps: invalid transaction id")?;
     if ids.is_sorted_by(|one, next| one < next) { Ok(ids) } else { Err("deps: ids not sorted and unique") }
 }

@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 numbered! {
     /// Which path a proposal belongs to.
     pub enum AcceptKind {
-        /// At the transaction's own id after q fast votes; goes straight to execution.
+        /// Proposes the id as execution time after a majority voted for it. Needs no Commit round.
         Medium = 0,
-        /// At any time; needs a Commit round afterwards.
+        /// Proposes any execution time. Needs a Commit round afterwards.
         Slow = 1,
     }
 }
@@ -20,7 +20,7 @@ numbered! {
 pub struct Accept {
     /// Medium or slow.
     pub kind: AcceptKind,
-    /// Zero, or that of the recovery.
+    /// The sender's ballot; zero for the original coordinator.
     pub ballot: Ballot,
     /// The proposed execution time.
     pub execute_at: Timestamp,
@@ -28,37 +28,37 @@ pub struct Accept {
     pub deps: Deps,
 }
 
-/// The proposal never to execute, to one shard.
+/// A proposal to invalidate the transaction, sent to one shard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct NotAccept {
-    /// Zero, or that of the recovery.
+    /// The sender's ballot; zero for the original coordinator.
     pub ballot: Ballot,
 }
 
 numbered! {
-    /// How a replica took a proposal; over a node's stores the highest wins. *Source*: [SPEC 2.3].
+    /// A replica's response to a proposal. A node reports the highest value among its stores.
     pub enum AcceptOutcome {
-        /// Taken.
+        /// The proposal is accepted.
         Success = 0,
-        /// Done before; counts as taken.
+        /// The proposal was accepted earlier; counts as success.
         AlreadyDone = 1,
-        /// Decided already.
+        /// The transaction is already decided.
         Superseded = 2,
         /// A higher ballot is promised.
         RejectedBallot = 3,
-        /// Something is missing here.
+        /// The replica lacks state that it needs to accept.
         Insufficient = 4,
-        /// The replica owns nothing of it any more.
+        /// The replica no longer owns any of the transaction's keys.
         Retired = 5,
-        /// Forgotten here.
+        /// The replica has garbage-collected the transaction.
         Truncated = 6,
     }
 }
 
-/// Answer to [`Accept`] and [`NotAccept`]. Success is testimony.
+/// Reply to [`Accept`] and [`NotAccept`]. A success is sent after fsync.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct AcceptReply {
-    /// How it was taken.
+    /// The replica's response.
     pub outcome: AcceptOutcome,
     /// The higher promise, where there is one.
     pub promised: Option<Ballot>,

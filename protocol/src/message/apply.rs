@@ -1,4 +1,4 @@
-//! Spreading the outcome.
+//! Messages that distribute a transaction's outcome.
 
 use crate::command::Outcome;
 use crate::deps::Deps;
@@ -12,7 +12,7 @@ use std::sync::Arc;
 /// The outcome, to all replicas.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Apply {
-    /// Zero, or that of the recovery.
+    /// The sender's ballot; zero for the original coordinator.
     pub ballot: Ballot,
     /// The decided execution time.
     pub execute_at: Timestamp,
@@ -25,32 +25,33 @@ pub struct Apply {
 }
 
 numbered! {
-    /// How a replica took [`Apply`].
+    /// A replica's response to [`Apply`].
     pub enum ApplyOutcome {
-        /// Applied: a read here sees it. Testimony.
+        /// The writes are applied and visible to reads. Sent after fsync.
         Applied = 0,
-        /// Outcome, time and dependencies are stored; it applies when its predecessors have. Testimony.
+        /// The outcome is persisted and will be applied after its dependencies. Sent after fsync.
         Stored = 1,
-        /// Applied before this came. Testimony.
+        /// The writes were already applied. Sent after fsync.
         AlreadyDone = 2,
-        /// Something is missing here: repeat with everything.
+        /// The replica lacks the definition or dependencies; the coordinator must resend with both.
         Insufficient = 3,
     }
 }
 
-/// Answer to [`Apply`].
+/// Reply to [`Apply`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ApplyReply {
-    /// How it was taken.
+    /// The replica's response.
     pub outcome: ApplyOutcome,
-    /// A higher ballot is promised here: stored, but not to be counted towards durability.
+    /// The replica has promised a higher ballot. It stored the outcome, but the reply does not count towards
+    /// durability.
     pub race: bool,
 }
 
-/// Outcomes that are stored at enough replicas. No answer.
+/// Announces that outcomes are durable. Has no reply.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct InformDurable {
-    /// How many is enough.
+    /// The durability level that the outcomes have reached.
     pub durability: Durability,
     /// The transactions.
     pub ids: Vec<TxnId>,

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 /// The decision with its dependencies, to be stored by a quorum before anyone acts on them.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Commit {
-    /// Zero, or that of the recovery.
+    /// The sender's ballot; zero for the original coordinator.
     pub ballot: Ballot,
     /// The decided execution time.
     pub execute_at: Timestamp,
@@ -23,13 +23,13 @@ pub struct Commit {
 numbered! {
     /// Which decision makes the dependencies final.
     pub enum StableKind {
-        /// F fast votes per shard. Refused after any promise.
+        /// A fast quorum of every shard voted for the id. A replica that has promised any ballot rejects this.
         Fast = 0,
-        /// q Accepts at the id; carries the full set.
+        /// A majority accepted the id as execution time. Carries all dependencies.
         Medium = 1,
-        /// q Commits; the replica promotes what it stored at this ballot.
+        /// A majority committed. The replica uses the dependencies that it stored at this ballot.
         Slow = 2,
-        /// Everything, for replicas that lack something.
+        /// Carries the definition and dependencies, for replicas that lack them.
         Full = 3,
     }
 }
@@ -37,9 +37,9 @@ numbered! {
 /// The dependencies are final; execute when they have applied. Some replicas are asked to read.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Stable {
-    /// On what ground.
+    /// The decision that made the dependencies final.
     pub kind: StableKind,
-    /// Zero, or that of the recovery.
+    /// The sender's ballot; zero for the original coordinator.
     pub ballot: Ballot,
     /// The decided execution time.
     pub execute_at: Timestamp,
@@ -52,35 +52,35 @@ pub struct Stable {
 }
 
 numbered! {
-    /// How a replica took [`Commit`] or [`Stable`]; over a node's stores the highest wins.
+    /// A replica's response to [`Commit`] or [`Stable`]. A node reports the highest value among its stores.
     pub enum CommitOutcome {
-        /// Stored. Testimony.
+        /// The decision is persisted. Sent after fsync.
         Ok = 0,
-        /// Stored before. Testimony; counts as ok.
+        /// The decision was persisted earlier; counts as success. Sent after fsync.
         AlreadyDone = 1,
-        /// The definition or the dependencies are missing here: repeat with everything.
+        /// The replica lacks the definition or dependencies; the coordinator must resend with both.
         Insufficient = 2,
-        /// Forgotten, or not owned.
+        /// The replica has garbage-collected the transaction or owns none of its keys.
         Superseded = 3,
         /// A higher ballot is promised.
         Rejected = 4,
     }
 }
 
-/// Answer to [`Commit`].
+/// Reply to [`Commit`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct CommitReply {
-    /// How it was taken.
+    /// The replica's response.
     pub outcome: CommitOutcome,
-    /// The promise held here.
+    /// The highest ballot that the replica has promised.
     pub promised: Ballot,
 }
 
-/// Answer to [`Stable`], apart from the data of readers.
+/// Reply to [`Stable`]. Readers send their data in a separate message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct StableReply {
-    /// How it was taken.
+    /// The replica's response.
     pub outcome: CommitOutcome,
-    /// The promise held here.
+    /// The highest ballot that the replica has promised.
     pub promised: Ballot,
 }

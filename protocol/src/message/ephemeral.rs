@@ -1,6 +1,4 @@
-//! Reads that leave no record: what they come after, and their data.
-//!
-//! *Source*: [SPEC 9].
+//! Messages of ephemeral reads, which leave no record at any replica.
 
 use crate::bytes::Bytes;
 use crate::deps::Deps;
@@ -14,24 +12,24 @@ use serde::{Deserialize, Serialize};
 pub struct GetEphemeralReadDeps {
     /// The definition; empty for all but the reader.
     pub txn: Txn,
-    /// This one reads too, if all that it names is applied there.
+    /// The replica that also returns data, if it has applied all dependencies that it reports.
     pub reader: NodeId,
 }
 
-/// Writes known at this replica. Information.
+/// The conflicting writes that a replica knows. Does not wait for fsync.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct EphemeralReadDeps {
-    /// Over the own slice, whatever their id; those reached through others are left out.
+    /// The writes on the replica's keys, regardless of id. Transitive dependencies are omitted.
     pub deps: Deps,
     /// The reader's data, read after all of `deps` were applied there.
     pub data: Option<Vec<(Key, Bytes)>>,
 }
 
-/// Asks for the data once all that a quorum has named is applied. Answered like every reading.
+/// Asks a replica to read once it has applied `deps`. The reply is a `ReadOk`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ReadEphemeral {
-    /// The definition.
+    /// The transaction's definition.
     pub txn: Txn,
-    /// What a quorum of the shard has named.
+    /// The union of the dependencies that a quorum of the shard reported.
     pub deps: Deps,
 }

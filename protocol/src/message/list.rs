@@ -1,22 +1,22 @@
-//! Which partitions there are: the first round of a range read.
+//! Listing partition keys, the first round of a range scan.
 //!
-//! Ours: upstream's range reads take range dependencies. Here the partitions are asked for first, and read afterwards by transactions
-//! that name them, so that no replica needs an index of ranges. Whoever has been told of a write finds its key: a quorum of the key's
-//! replicas has recorded the transaction before anybody was told, and this asks a quorum.
+//! Cassandra's range reads take range dependencies. Here a scan lists the keys and then reads each partition, so
+//! replicas need no range index. The list includes the key of every acknowledged write, because a quorum recorded the
+//! write and a quorum is asked for the list.
 
 use crate::key::{Key, Range, TableId};
 use serde::{Deserialize, Serialize};
 
-/// Asks for the keys of a table within a range. Nothing is recorded and nobody waits for it.
+/// Asks for a table's keys within a range. Replicas record nothing.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ListKeys {
-    /// Where.
+    /// The token range.
     pub range: Range,
-    /// Of which table.
+    /// The table.
     pub table: TableId,
-    /// Only keys behind this one.
+    /// Exclusive lower bound, for paging.
     pub after: Option<Key>,
-    /// The first so many, at most; a replica may bound it further.
+    /// The maximum number of keys; a replica may return fewer.
     pub most: u32,
 }
 
@@ -29,23 +29,23 @@ impl ListKeys {
     }
 }
 
-/// Keys with a transaction on record, whether it wrote there or not, and keys that hold rows. Information: it claims nothing that must last.
+/// Keys that hold rows or have a recorded transaction. Does not wait for fsync.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct KeysListed {
-    /// In order, each once.
+    /// The keys, sorted and unique.
     pub keys: Vec<Key>,
-    /// Whether there are no others; if not, there may be any beyond the last one.
+    /// Whether the list is complete. If not, more keys may follow the last one.
     pub is_all: bool,
 }
 
-/// Keys in one answer, at most.
+/// Maximum number of keys in one reply.
 const KEYS_MAX: usize = 16_384;
 
-/// *Units*: bytes of partition keys in one answer beyond which it ends.
+/// A reply ends once its partition keys exceed this many bytes.
 const BYTES_MAX: usize = 1 << 20;
 
 impl KeysListed {
-    /// Those of `keys`, which come in no order, that `list` asks for; as many as one answer holds.
+    /// The first page of the unsorted `keys` that match `list`.
     pub fn of<'k>(keys: impl Iterator<Item = &'k Key>, list: &ListKeys) -> Self {
         let mut keys: Vec<&Key> = keys.filter(|key| list.takes(key)).collect();
         let most = (list.most as usize).clamp(1, KEYS_MAX);
@@ -66,7 +66,7 @@ impl KeysListed {
         Self { keys: keys.into_iter().take(fitting).cloned().collect(), is_all }
     }
 
-    /// What two replicas, or two stores of one, know together: as far as the shorter of two incomplete lists reaches.
+    /// Merges the lists of two replicas or stores. The result ends where the first incomplete list ends.
     #[must_use]
     pub fn join(self, other: Self) -> Self {
         let reach = |listed: &Self| if listed.is_all { None } else { Some(listed.keys.last().cloned()) };
@@ -79,7 +79,7 @@ impl KeysListed {
         keys.sort_unstable();
         keys.dedup();
         if let Some(end) = &end {
-            // an incomplete list without a key reaches nowhere
+            // An empty incomplete list covers no keys.
             keys.retain(|key| end.as_ref().is_some_and(|end| key <= end));
         }
         Self { keys, is_all: end.is_none() }

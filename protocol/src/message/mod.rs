@@ -1,7 +1,7 @@
-//! Everything nodes say to each other: one verb per file, request beside reply.
+//! Messages between nodes.
 //!
-//! A request goes the same to every recipient (encoded once); each replica takes its own slice of it. A reply is recognised by
-//! transaction, ballot and verb. *Source*: [SPEC 16].
+//! A request is encoded once and sent unchanged to every recipient; each replica processes the keys that it owns. A
+//! reply is matched to its request by transaction id, ballot and verb.
 
 mod accept;
 mod apply;
@@ -69,7 +69,7 @@ impl Message {
         }
     }
 
-    /// The one transaction it is about.
+    /// The transaction that the message concerns, if there is exactly one.
     pub const fn subject(&self) -> Option<TxnId> {
         match self {
             Self::Request(request) => Some(request.txn_id),
@@ -86,7 +86,7 @@ pub struct Request {
     pub txn_id: TxnId,
     /// The full route, or what the sender knows of it.
     pub scope: Scope,
-    /// What is asked.
+    /// The request's type and body.
     pub verb: Verb,
 }
 
@@ -97,7 +97,7 @@ pub struct Reply {
     pub txn_id: TxnId,
     /// The ballot of the request.
     pub ballot: Ballot,
-    /// What is answered.
+    /// The reply's type and body.
     pub verb: ReplyVerb,
 }
 
@@ -143,7 +143,7 @@ macro_rules! verb_enum {
 }
 
 verb_enum! {
-    /// What can be asked.
+    /// The request types.
     pub enum Verb {
         PreAccept = 1,
         Accept = 2,
@@ -169,7 +169,7 @@ verb_enum! {
 }
 
 verb_enum! {
-    /// What can be answered.
+    /// The reply types.
     pub enum ReplyVerb {
         PreAcceptOk = 65,
         PreAcceptNack = 66,
@@ -194,10 +194,10 @@ verb_enum! {
     }
 }
 
-/// The request cannot be served here at all; counts as one failed node.
+/// The replica cannot serve the request. The coordinator counts it as a failed node.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Unavailable {
-    /// Why, for logs.
+    /// The reason, for logs.
     pub why: String,
 }
 
@@ -207,7 +207,7 @@ pub(crate) const INFORM_DURABLE: u8 = 16;
 pub(crate) const INFORM_TRACED: u8 = 25;
 
 impl Verb {
-    /// Whether it concerns whole shards and no keys: every store of a node has a part in it.
+    /// Whether the request addresses whole shards instead of keys, and so goes to every store of a node.
     pub fn is_about_shards(&self) -> bool {
         matches!(
             self,
@@ -247,9 +247,8 @@ impl Verb {
 }
 
 impl ReplyVerb {
-    /// Whether somebody will count or judge by this answer, so that what it rests on must be durable before it leaves.
-    ///
-    /// *Source*: [SPEC 2.2]. Everything else is information, which a crash may forget without harm.
+    /// Whether the reply must wait for fsync, because a coordinator counts it towards a quorum or uses it as recovery
+    /// evidence. A crash may safely lose the state behind any other reply.
     pub fn is_testimony(&self) -> bool {
         match self {
             Self::PreAcceptOk(_) | Self::RecoverOk(_) | Self::RecoverAwaitReply(_) | Self::CheckStatusReply(_) => true,

@@ -1,4 +1,4 @@
-//! The first round: may this transaction execute at its own id, and what must come first?
+//! PreAccept, the first round: replicas vote on the id as execution time and report dependencies.
 
 use crate::deps::Deps;
 use crate::timestamp::{Ballot, Timestamp};
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// Coordinator to all replicas, always at ballot zero, with the full route.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PreAccept {
-    /// The definition.
+    /// The transaction's definition.
     pub txn: Txn,
     /// The privileged coordinator has voted for the id itself.
     pub coordinator_vote: bool,
@@ -16,10 +16,10 @@ pub struct PreAccept {
     pub coordinator_deps: Option<Deps>,
 }
 
-/// The unapplied transactions met while computing dependencies. *Source*: [SPEC 10].
+/// The unapplied transactions met while computing dependencies.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Backlog {
-    /// How many.
+    /// The number of unapplied transactions.
     pub count: u64,
     /// Age of the oldest, in microseconds.
     pub max_age: u64,
@@ -27,24 +27,24 @@ pub struct Backlog {
     pub sum_age: u64,
 }
 
-/// A vote. Testimony.
+/// A replica's vote. Sent after fsync.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PreAcceptOk {
-    /// The id itself (a fast vote), or a later time that every conflict seen here lies below.
+    /// The id (a fast-path vote), or a later time above every conflicting transaction that the replica knows.
     pub witnessed_at: Timestamp,
-    /// The replica refuses to let it start.
+    /// Whether the replica rejects the transaction.
     pub rejected: bool,
-    /// Set if the replica asks to be spared.
+    /// Set if the backlog on the keys exceeds the replica's limits.
     pub soft_reject: Option<Backlog>,
-    /// Conflicting transactions with a lower id, over the own slice; no testimony if `rejected`.
+    /// Conflicting transactions with a lower id on the replica's keys. Not valid if `rejected`.
     pub deps: Deps,
-    /// All of them are applied here.
+    /// Whether the replica has applied all of `deps`.
     pub deps_applied: bool,
 }
 
 /// No vote: a higher ballot is promised, or the transaction has gone on without this coordinator.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PreAcceptNack {
-    /// The promise held here.
+    /// The highest ballot that the replica has promised.
     pub promised: Ballot,
 }

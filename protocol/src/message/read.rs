@@ -1,10 +1,10 @@
-//! What readers answer.
+//! Replies to read requests.
 
 use crate::bytes::Bytes;
 use crate::key::Key;
 use serde::{Deserialize, Serialize};
 
-/// The data of the own slice just before the transaction's execution time. Information.
+/// The data of the replica's keys just before the transaction's execution time. Does not wait for fsync.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ReadOk {
     /// One entry per key of the slice, sorted.
@@ -12,23 +12,25 @@ pub struct ReadOk {
 }
 
 impl ReadOk {
-    /// Most bytes that one transaction may read: a frame between nodes holds them.
+    /// Maximum bytes that one transaction may read. The reply must fit a peer frame.
     pub const BYTES_MAX: usize = 12 << 20;
 
-    /// An answer that can be sent: beyond [`BYTES_MAX`](Self::BYTES_MAX) the data is cut, and still too long, so that whoever executes refuses it.
+    /// Builds a reply that fits a frame. Oversized data is truncated to one byte over [`Self::BYTES_MAX`], so the
+    /// coordinator still rejects the transaction.
     pub fn of(mut data: Vec<(Key, Bytes)>) -> Self {
-        let mut room = Self::BYTES_MAX + 1;
+        let mut remaining = Self::BYTES_MAX + 1;
         for (_, bytes) in &mut data {
-            if bytes.len() > room {
-                *bytes = Bytes::copy_of(&bytes[..room]);
+            if bytes.len() > remaining {
+                *bytes = Bytes::copy_of(&bytes[..remaining]);
             }
-            room -= bytes.len();
+            remaining -= bytes.len();
         }
         Self { data }
     }
 }
 
-/// The transaction is applied here and its pre-state is gone: ask another replica.
+/// The replica has applied the transaction and no longer has the earlier data. The coordinator must ask another
+/// replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ReadSuperseded {}
 
@@ -38,7 +40,7 @@ mod tests {
     use crate::TableId;
 
     #[test]
-    fn what_is_too_long_to_send_is_cut_and_stays_too_long() {
+    fn oversized_data_is_truncated_to_one_byte_over_the_limit() {
         let sizes = |sizes: [usize; 3]| {
             let data =
                 sizes.iter().zip(0u8..).map(|(size, key)| (Key::new(1, TableId(1), &[key]), vec![7; *size].into()));

@@ -1,4 +1,4 @@
-//! Finding out what became of a transaction, and finishing it at a higher ballot.
+//! Messages that query a transaction's status and recover it at a higher ballot.
 
 use crate::command::Outcome;
 use crate::deps::Deps;
@@ -11,35 +11,35 @@ use crate::txn::Txn;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// Asks all replicas for a promise and for everything they can testify.
+/// Asks all replicas to promise a ballot and return their recovery evidence.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct BeginRecovery {
     /// The ballot to promise.
     pub ballot: Ballot,
-    /// The definition.
+    /// The transaction's definition.
     pub txn: Txn,
 }
 
-/// A promise and the evidence. Testimony. *Source*: [SPEC 7.2].
+/// A replica's promise and recovery evidence. Sent after fsync.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RecoverOk {
     /// Highest status over the node's stores.
     pub status: Status,
-    /// Its ballot.
+    /// The ballot at which `status` was accepted.
     pub accepted: Ballot,
-    /// Witnessed, proposed or decided, as the status says.
+    /// The witnessed, proposed or decided execution time, depending on `status`.
     pub execute_at: Option<Timestamp>,
     /// Dependencies, key by key.
     pub latest: LatestDeps,
-    /// The stored vote is for the id (privileged: the coordinator's vote is held here).
+    /// Whether the replica's vote could be part of a fast-path quorum.
     pub accepts_fast_path: bool,
     /// The privileged coordinator's vote is held here.
     pub coordinator_vote: bool,
     /// Some transaction proves that this one cannot have been committed on the fast path.
     pub superseding_rejects: bool,
-    /// Must be decided before anyone can judge, at the keys where they were met.
+    /// Conflicting transactions, per key, that must be decided before the recovery can proceed.
     pub wait: Deps,
-    /// Decided already: takes them out of the others' `wait`.
+    /// Conflicting transactions that are already decided. They cancel entries in other replicas' `wait`.
     pub no_wait: Vec<TxnId>,
     /// Later with-deps transactions whose coordinators' dependencies omit this one.
     pub coordinator_rejects: Deps,
@@ -52,19 +52,19 @@ numbered! {
     pub enum RecoverRefusal {
         /// A higher ballot is promised.
         Rejected = 0,
-        /// Forgotten here.
+        /// The replica has garbage-collected the transaction.
         Truncated = 1,
-        /// The replica owns nothing of it any more; counts as accepting and contributes nothing.
+        /// The replica no longer owns any of the keys. Counts as a promise without evidence.
         Retired = 2,
     }
 }
 
-/// No promise.
+/// A replica's refusal to promise a recovery's ballot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RecoverNack {
-    /// Why.
+    /// The reason.
     pub refusal: RecoverRefusal,
-    /// The promise held here.
+    /// The highest ballot that the replica has promised.
     pub promised: Ballot,
 }
 
@@ -73,7 +73,7 @@ numbered! {
     pub enum AwaitUntil {
         /// Stable or later, or invalidated.
         HasStableDeps = 0,
-        /// Committed or later, or asked at its own privileged coordinator that has promised away its fast path.
+        /// Committed or later, or its privileged coordinator has promised a ballot and so cannot take the fast path.
         CommittedOrNotFastPathCommit = 1,
         /// An execution time is decided, or it is invalidated.
         HasDecidedExecuteAt = 2,
@@ -87,30 +87,31 @@ pub struct RecoverAwait {
     pub ballot: Ballot,
     /// The transaction to wait for.
     pub awaited: TxnId,
-    /// Until when.
+    /// The status to wait for.
     pub until: AwaitUntil,
 }
 
 numbered! {
-    /// What the awaited transaction says about the fast path of the recovered one; over a node's stores the highest wins.
+    /// The awaited transaction's evidence about the recovered transaction's fast path. A node reports the highest value
+    /// among its stores.
     pub enum AwaitVerdict {
-        /// It witnesses it, or says nothing about it.
+        /// The awaited transaction does not rule out the fast path.
         Accept = 0,
-        /// Ask again from the start.
+        /// The replica cannot tell; the recovery must restart.
         Unknown = 1,
-        /// It executes later without having witnessed it.
+        /// The awaited transaction executes later without having witnessed the recovered one.
         Reject = 2,
     }
 }
 
-/// Answer to [`RecoverAwait`], when the time has come. Testimony.
+/// Reply to [`RecoverAwait`], sent after the awaited status is reached and synced.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RecoverAwaitReply {
     /// The transaction waited for.
     pub awaited: TxnId,
-    /// What it says.
+    /// The evidence that `awaited` gives.
     pub verdict: AwaitVerdict,
-    /// The keys this answer speaks for.
+    /// The keys that this reply covers.
     pub covering: Participants,
 }
 
@@ -121,18 +122,18 @@ pub struct BeginInvalidation {
     pub ballot: Ballot,
 }
 
-/// Answer to [`BeginInvalidation`]. A promise is testimony.
+/// Reply to [`BeginInvalidation`]. A promise is sent after fsync.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct InvalidateReply {
     /// Whether the ballot is promised.
     pub is_promised: bool,
-    /// The promise held here.
+    /// The highest ballot that the replica has promised.
     pub promised: Ballot,
     /// Highest status over the node's stores.
     pub status: Status,
-    /// Its ballot.
+    /// The ballot at which `status` was accepted.
     pub accepted: Ballot,
-    /// The stored vote is for the id (privileged: the coordinator's vote is held here).
+    /// Whether the replica's vote could be part of a fast-path quorum.
     pub accepts_fast_path: bool,
     /// The full route, if known here.
     pub route: Option<Route>,
@@ -140,25 +141,25 @@ pub struct InvalidateReply {
     pub txn: Option<Txn>,
 }
 
-/// Tells every known participant that it never executes. No answer.
+/// Tells all known participants that the transaction is invalidated. Has no reply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct CommitInvalidate {}
 
-/// Asks what is known. The ballot is only the name of the asking.
+/// Asks replicas for their state of a transaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct CheckStatus {
-    /// Names the asking.
+    /// Only matches replies to this request; replicas do not promise it.
     pub ballot: Ballot,
 }
 
-/// What one store knows, over its own slice.
+/// One store's state of a transaction.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct SliceReport {
     /// The keys asked for that this store owns.
     pub keys: Participants,
-    /// Status here.
+    /// The transaction's status at the store.
     pub status: Status,
-    /// Promise here.
+    /// The highest ballot that the store has promised.
     pub promised: Ballot,
     /// Ballot of the last Accept or Commit here.
     pub accepted: Ballot,
@@ -168,9 +169,9 @@ pub struct SliceReport {
     pub route: Option<Route>,
     /// The definition, if known.
     pub txn: Option<Txn>,
-    /// As the status says.
+    /// The witnessed, proposed or decided execution time, depending on `status`.
     pub execute_at: Option<Timestamp>,
-    /// What `deps` is.
+    /// The protocol phase that `deps` comes from.
     pub deps_known: DepsKnown,
     /// Dependencies over the store's slice of the transaction.
     pub deps: Deps,
@@ -178,11 +179,11 @@ pub struct SliceReport {
     pub outcome: Option<Arc<Outcome>>,
 }
 
-/// Answer to [`CheckStatus`]: one slice per store. Testimony.
+/// Reply to [`CheckStatus`]. Sent after fsync.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct CheckStatusReply {
-    /// A coordination or recovery of it is running at this node.
+    /// Whether this node is coordinating or recovering the transaction.
     pub is_coordinating: bool,
-    /// What each store knows.
+    /// One report per store.
     pub slices: Vec<SliceReport>,
 }

@@ -1,11 +1,11 @@
-//! Handing rows to a replica that has lost its disk, a page at a time.
+//! Messages that stream rows to a replica that is being rebuilt.
 
 use crate::bytes::Bytes;
 use crate::key::{Key, Range};
 use crate::timestamp::Hlc;
 use serde::{Deserialize, Serialize};
 
-/// *Units*: bytes of rows in one page beyond which it ends.
+/// A page ends once its rows exceed this many bytes.
 const BYTES_MAX: usize = 1 << 20;
 
 /// Asks for the rows of whole shards, in the order of their keys.
@@ -13,7 +13,7 @@ const BYTES_MAX: usize = 1 << 20;
 pub struct FetchRows {
     /// The shards.
     pub ranges: Vec<Range>,
-    /// Only keys behind this one.
+    /// Exclusive lower bound, for paging.
     pub after: Option<Key>,
 }
 
@@ -25,21 +25,21 @@ impl FetchRows {
     }
 }
 
-/// A page of rows, and what they stand for. Information: whoever takes them asks again after a crash.
+/// A page of rows and the time span that they reflect. Does not wait for fsync.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct RowsFetched {
     /// Partitions in order, each once.
     pub rows: Vec<(Key, Bytes)>,
-    /// Whether there are no others; if not, there may be any beyond the last one.
+    /// Whether this is the last page.
     pub is_all: bool,
-    /// Everything below this is settled, and in the rows.
+    /// The sender's GC watermark. The rows include every transaction below it.
     pub settled: Hlc,
-    /// Nothing in the rows executed later than this.
+    /// No write in the rows has a later execution time.
     pub latest: Hlc,
 }
 
 impl RowsFetched {
-    /// The first page of `rows`, which come in no order, that `fetch` asks for.
+    /// The first page of the unsorted `rows` that match `fetch`.
     pub fn of<'r>(rows: impl Iterator<Item = (&'r Key, &'r Bytes)>, fetch: &FetchRows) -> Self {
         let mut found: Vec<(&Key, &Bytes)> = rows.filter(|(key, _)| fetch.takes(key)).collect();
         found.sort_unstable_by_key(|(key, _)| *key);
@@ -53,7 +53,7 @@ impl RowsFetched {
         Self { is_all: rows.len() == found.len(), rows, ..Self::default() }
     }
 
-    /// What two stores of one node have together: as far as the shorter of two incomplete pages reaches.
+    /// Merges the pages of two stores. The result ends where the first incomplete page ends.
     #[must_use]
     pub fn join(self, other: Self) -> Self {
         let reach = |page: &Self| if page.is_all { None } else { Some(page.rows.last().map(|(key, _)| key.clone())) };

@@ -1,35 +1,35 @@
-//! Agreeing that everything below a bound is over, so that it can be forgotten.
+//! Messages of sync points, which advance the garbage collection (GC) watermark.
 //!
-//! A sync point concerns all shards with the same replicas, and needs every one of them. First each closes the time below the bound: it
-//! votes for nothing new there. Then each tells, period by period, how many transactions are not over and a tally of those applied. A
-//! period in which nothing is open anywhere and all tallies agree is settled: whatever was committed there is applied at every
-//! replica, and whatever else is heard of there can never commit. *Source*: [SPEC 12.2 to 12.4]; docs/decisions.md says where it differs.
+//! A sync point covers all shards with the same replicas and needs every replica. First, each replica stops voting for
+//! new ids below a bound. Then each reports, per period, its number of unfinished transactions and a checksum of the
+//! applied ones. If no replica has unfinished transactions and all checksums match, every committed transaction of the
+//! period is applied everywhere and no other can commit. See `docs/protocol.md`.
 
 use crate::key::{Key, Range};
 use crate::time::Micros;
 use crate::timestamp::{Hlc, TxnId};
 use serde::{Deserialize, Serialize};
 
-/// Length of the periods in which replicas compare what is over. A constant of the protocol: all nodes must have the same.
+/// The length of the periods for which replicas compare checksums. It must be the same on all nodes.
 pub const PERIOD: Micros = Micros::from_secs(1);
 
-/// Asks a replica to refuse whatever begins below `bound` from now on.
+/// Asks a replica to reject new transactions with an id below `bound`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Close {
     /// The shards, all with the same replicas.
     pub ranges: Vec<Range>,
-    /// The clock reading that ids must reach.
+    /// The lowest clock reading that new ids may have.
     pub bound: Hlc,
 }
 
-/// Nothing new begins here below `bound`: the one asked for, or the replica's own clock if that is behind it. Testimony.
+/// Reply to [`Close`]. Sent after fsync.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Closed {
-    /// How far time is closed at least.
+    /// The bound in effect: the requested one, or the replica's clock if that is lower.
     pub bound: Hlc,
 }
 
-/// Asks how things stand below `bound`.
+/// Asks for the replica's summary of each period below `bound`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Settle {
     /// The shards.
@@ -38,21 +38,22 @@ pub struct Settle {
     pub bound: Hlc,
 }
 
-/// One period at one replica.
+/// One replica's summary of the transactions whose ids fall in one period.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Period {
-    /// Its number: clock readings divided by its length.
+    /// The clock reading divided by the period length.
     pub number: u64,
-    /// Transactions with an id in it that are not over, counted once a key.
+    /// Unfinished transactions, counted once per key.
     pub open: u64,
-    /// Applied ones, counted once a key.
+    /// Applied transactions, counted once per key.
     pub applied: u64,
-    /// The sum of the fingerprints of the applied ones: equal at two replicas if they applied the same.
+    /// The sum of the applied transactions' fingerprints. Replicas that applied the same transactions have the same
+    /// sum.
     pub sum: u64,
 }
 
 impl Period {
-    /// Both together: what two stores of one node know.
+    /// Combines the summaries of two stores of one node.
     #[must_use]
     pub fn join(self, other: Self) -> Self {
         Self {
@@ -64,18 +65,18 @@ impl Period {
     }
 }
 
-/// How things stand below the bound. Testimony.
+/// Reply to [`Settle`]. Sent after fsync.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Settled {
-    /// Everything below this is settled and may be forgotten already.
+    /// The replica's GC watermark, exclusive.
     pub settled: Hlc,
-    /// The periods above it in which anything was heard of, ascending.
+    /// The non-empty periods above the watermark, ascending.
     pub periods: Vec<Period>,
 }
 
 impl Settled {
-    /// What two stores of one node know together. What one was told is settled is so for all: the other may have lost it with the end of
-    /// its log, and is told anew.
+    /// Combines the replies of two stores of one node. The higher watermark is valid for both: the other store may have
+    /// lost it in a crash and will receive it again.
     #[must_use]
     pub fn join(self, other: Self) -> Self {
         let mut periods = self.periods;
@@ -92,7 +93,7 @@ impl Settled {
     }
 }
 
-/// Tells replicas that everything below `bound` is settled. No answer: who misses it is told with the next sync point.
+/// Advances the GC watermark to `bound`. Has no reply; the next sync point repeats a lost message.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Forget {
     /// The shards.
@@ -101,25 +102,26 @@ pub struct Forget {
     pub bound: Hlc,
 }
 
-/// Asks for the transactions applied in some periods, because the tallies of them differ.
+/// Asks for the ids applied in periods whose checksums differ between replicas.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Recount {
     /// The shards.
     pub ranges: Vec<Range>,
-    /// Their numbers, ascending.
+    /// The period numbers, ascending.
     pub periods: Vec<u64>,
 }
 
-/// Transactions applied in those periods, and at which key; of very many the oldest periods. Information.
+/// Reply to [`Recount`]. If there are too many ids, it covers only the oldest periods.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Recounted {
-    /// In no order, each pair once.
+    /// Unique pairs of key and transaction, in any order.
     pub applied: Vec<(Key, TxnId)>,
 }
 
-/// Names transactions that others have applied and this replica has not. No answer: it finds out about them by itself.
+/// Lists transactions that other replicas have applied and the recipient has not. Has no reply; the recipient fetches
+/// their outcomes.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Missed {
-    /// Each at a key that the replica holds.
+    /// Each transaction with one of its keys that the recipient replicates.
     pub applied: Vec<(Key, TxnId)>,
 }

@@ -1,6 +1,6 @@
-//! InformTraced: a request that a client wanted traced has been answered, so that any node can show how it went. No answer.
+//! InformTraced copies a request's trace to the other nodes, so that a driver can read it from any of them.
 //!
-//! No part of the protocol: command stores and coordinators never see it. *Source*: [CQL 4.5].
+//! It has no reply and is not part of consensus: command stores and coordinators never see it.
 
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, SocketAddr};
@@ -8,37 +8,37 @@ use std::net::{IpAddr, SocketAddr};
 /// One traced request.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct TraceSession {
-    /// A timeuuid, told to the client with the answer.
+    /// The timeuuid that the client receives with its response.
     pub id: [u8; 16],
-    /// Who asked.
+    /// The client's address.
     pub client: IpAddr,
-    /// Client port of the node that was asked.
+    /// The address of the coordinator's client port.
     pub coordinator: SocketAddr,
-    /// *Units*: microseconds since 1970.
+    /// Start time in microseconds since the Unix epoch.
     pub started_us: u64,
-    /// *Units*: microseconds.
+    /// Duration in microseconds.
     pub duration_us: u64,
-    /// The text, or its beginning.
+    /// The statement text, possibly truncated.
     pub request: String,
-    /// Names and values.
+    /// The request's parameters, as names and values.
     pub parameters: Vec<(String, String)>,
-    /// What happened on the way, oldest first.
+    /// The events, oldest first.
     pub events: Vec<TraceEvent>,
 }
 
-/// One thing that happened on the way of a traced request.
+/// One event of a traced request.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct TraceEvent {
     /// A timeuuid: drivers take the time from it.
     pub id: [u8; 16],
-    /// What happened, in words.
+    /// A description of the event.
     pub activity: String,
-    /// *Units*: microseconds since the request began.
+    /// Microseconds since the request started.
     pub elapsed_us: u64,
 }
 
 impl TraceSession {
-    /// *Units*: bytes of all its texts.
+    /// The total size of the trace's strings in bytes.
     pub fn text_bytes(&self) -> usize {
         let parameters = self.parameters.iter().map(|(name, value)| name.len() + value.len());
         let events = self.events.iter().map(|event| event.activity.len());
