@@ -16,7 +16,10 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// The version byte of peer messages.
-pub const FORMAT_VERSION: u8 = 1;
+pub const MESSAGE_VERSION: u8 = 1;
+
+/// The version byte of command deltas in the journal.
+pub const DELTA_VERSION: u8 = 1;
 
 /// Maximum MessagePack nesting depth; deeper than any valid message.
 const DEPTH_MAX: usize = 32;
@@ -67,7 +70,7 @@ impl From<rmp_serde::decode::Error> for DecodeError {
 
 /// Appends the bytes of `message` to `out`.
 pub fn encode(message: &Message, out: &mut Vec<u8>) {
-    out.extend_from_slice(&[message.kind(), FORMAT_VERSION]);
+    out.extend_from_slice(&[message.kind(), MESSAGE_VERSION]);
     let written = match message {
         Message::Request(request) => put(&request.txn_id, out)
             .and_then(|()| put(&request.scope, out))
@@ -108,7 +111,7 @@ pub fn decode(bytes: &[u8]) -> Result<Message, DecodeError> {
 
 /// Appends the bytes of a journal delta to `out`: version, then body. Its kind byte is the journal's.
 pub fn encode_diff(diff: &CommandDiff, out: &mut Vec<u8>) {
-    out.push(FORMAT_VERSION);
+    out.push(DELTA_VERSION);
     put(diff, out).expect("serializing to memory cannot fail");
 }
 
@@ -117,7 +120,7 @@ pub fn encode_diff(diff: &CommandDiff, out: &mut Vec<u8>) {
 /// Fails on an unknown version, a wrong shape, or bytes left over.
 pub fn decode_diff(bytes: &[u8]) -> Result<CommandDiff, DecodeError> {
     let (version, body) = bytes.split_first().ok_or(DecodeError::TooShort)?;
-    let mut body = reader(*version, body)?;
+    let mut body = reader(*version, DELTA_VERSION, body)?;
     let diff = CommandDiff::deserialize(&mut body)?;
     finish(&mut body).map(|()| diff)
 }
@@ -126,13 +129,13 @@ type Reader<'de> = Deserializer<ReadRefReader<'de, [u8]>>;
 
 fn open(bytes: &[u8]) -> Result<(u8, Reader<'_>), DecodeError> {
     match bytes {
-        [kind, version, body @ ..] => Ok((*kind, reader(*version, body)?)),
+        [kind, version, body @ ..] => Ok((*kind, reader(*version, MESSAGE_VERSION, body)?)),
         _ => Err(DecodeError::TooShort),
     }
 }
 
-fn reader(version: u8, body: &[u8]) -> Result<Reader<'_>, DecodeError> {
-    if version != FORMAT_VERSION {
+fn reader(version: u8, supported: u8, body: &[u8]) -> Result<Reader<'_>, DecodeError> {
+    if version != supported {
         return Err(DecodeError::UnknownVersion(version));
     }
     let mut reader = Deserializer::from_read_ref(body);

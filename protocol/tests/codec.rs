@@ -244,22 +244,26 @@ fn another_version_is_named() {
     assert_eq!(decode_diff(&[9, 0x90]), Err(DecodeError::UnknownVersion(9)));
 }
 
+fn full_diff(promised: Ballot, accepted: Ballot) -> CommandDiff {
+    CommandDiff {
+        status: Some(Status::AcceptedSlow),
+        promised: Some(promised),
+        accepted: Some(accepted),
+        scope: Some(Scope::Full(route())),
+        txn: Some(txn()),
+        execute_at: Some(at()),
+        rejected: Some(true),
+        privileged_vote: Some(false),
+        deps: Some((DepsKnown::Proposed, deps())),
+        outcome: Some(outcome()),
+        durability: Some(Durability::Majority),
+    }
+}
+
 #[test]
 fn every_field_of_a_delta_survives_a_save_and_load() {
     for (promised, accepted) in [(ballot(), Ballot::ZERO), (ballot(), ballot())] {
-        let diff = CommandDiff {
-            status: Some(Status::AcceptedSlow),
-            promised: Some(promised),
-            accepted: Some(accepted),
-            scope: Some(Scope::Full(route())),
-            txn: Some(txn()),
-            execute_at: Some(at()),
-            rejected: Some(true),
-            privileged_vote: Some(false),
-            deps: Some((DepsKnown::Proposed, deps())),
-            outcome: Some(outcome()),
-            durability: Some(Durability::Majority),
-        };
+        let diff = full_diff(promised, accepted);
         let mut bytes = Vec::new();
         encode_diff(&diff, &mut bytes);
         assert_eq!(decode_diff(&bytes), Ok(diff));
@@ -288,7 +292,35 @@ fn the_fold_of_the_whole_state_is_the_state() {
     assert_eq!(again, command);
 }
 
-/// Pinned for ever: a change here is a change of the wire and of every journal on disk.
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// A new kind adds a line to the golden file. Existing lines are released formats and never change.
+#[test]
+fn every_message_kind_and_delta_status_keeps_its_released_bytes() {
+    let mut lines: Vec<String> =
+        samples().iter().map(|message| format!("{} {}", message.name(), hex(&encoded(message)))).collect();
+    let deltas = Status::ALL
+        .iter()
+        .map(|status| (format!("{status:?}"), CommandDiff { status: Some(*status), ..CommandDiff::default() }));
+    let watermark = CommandDiff {
+        scope: Some(Scope::Full(Route::of_ranges(&[range()]))),
+        execute_at: Some(at()),
+        ..CommandDiff::default()
+    };
+    for (name, diff) in deltas.chain([("full".into(), full_diff(ballot(), Ballot::ZERO)), ("ranges".into(), watermark)])
+    {
+        let mut bytes = Vec::new();
+        encode_diff(&diff, &mut bytes);
+        lines.push(format!("delta/{name} {}", hex(&bytes)));
+    }
+    let golden: Vec<&str> = include_str!("golden/kinds.txt").lines().collect();
+    let unpinned: Vec<&str> = lines.iter().map(String::as_str).filter(|line| !golden.contains(line)).collect();
+    assert!(unpinned.is_empty(), "not in golden/kinds.txt:\n{}", unpinned.join("\n"));
+    assert_eq!(lines.len(), golden.len(), "a pinned kind has no sample");
+}
+
 #[test]
 fn golden_bytes() {
     let request = Request {
@@ -296,7 +328,6 @@ fn golden_bytes() {
         scope: Scope::Full(Route::of_keys(vec![key(1)], &key(1))),
         verb: Verb::NotAccept(NotAccept { ballot: ballot() }),
     };
-    let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     let golden = include_str!("golden/not_accept.hex").trim();
     assert_eq!(hex(&encoded(&Message::Request(request))), golden);
     let mut bytes = Vec::new();
@@ -319,7 +350,7 @@ proptest! {
     }
 
     #[test]
-    fn a_flipped_byte_never_panics(at in 0usize..400, flip in 1u8.., sample in 0usize..26) {
+    fn a_flipped_byte_never_panics(at in 0usize..400, flip in 1u8.., sample in 0usize..64) {
         let samples = samples();
         let mut bytes = encoded(&samples[sample % samples.len()]);
         let at = at % bytes.len();
