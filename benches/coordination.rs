@@ -184,7 +184,9 @@ impl Cluster {
                     self.turn(at, store, vec![StoreInput::Rows { txn_id, rows }]);
                 }
                 Effect::WriteRows { at: time, writes } => {
-                    Rows(&mut self.nodes[at].stores[store].1).apply(&CqlSemantics, time, &writes);
+                    Rows(&mut self.nodes[at].stores[store].1)
+                        .apply(&CqlSemantics, time, &writes)
+                        .expect("a known format");
                 }
                 _ => {}
             }

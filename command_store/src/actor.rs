@@ -177,7 +177,8 @@ impl<L: Log> CommandStoreActor<L> {
                 break;
             }
         }
-        if self.machine.appended() > before {
+        // A failed turn must not be persisted: it may mark a write as applied that never reached the rows.
+        if !self.has_failed && self.machine.appended() > before {
             self.commit();
         }
         if self.has_failed {
@@ -239,7 +240,9 @@ impl<L: Log> CommandStoreActor<L> {
     }
 
     fn write(&mut self, at: Timestamp, writes: &[(Key, Bytes)]) {
-        self.rows.apply(&*self.semantics, at, writes);
+        if let Err(error) = self.rows.apply(&*self.semantics, at, writes) {
+            return self.check(Err(error.to_string()));
+        }
         if let Some((key, watcher)) = &self.seams.watched
             && writes.iter().any(|(written, _)| written == key)
             && let Some(rows) = self.rows.get(key)

@@ -7,7 +7,7 @@ use protocol::message::{PreAccept, Request, Verb};
 use protocol::{
     Blob, Bytes, Chase, Command, CommandDiff, Epoch, Execution, Hlc, Inbox, Key, Micros, NoHooks, NodeClock, NodeId,
     Now, Route, Scope, Semantics, StoreId, TableId, Tell, Ticket, Timestamp, Token, Topology, Txn, TxnId, TxnKind,
-    TxnShape,
+    TxnShape, UnknownFormat,
 };
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -49,8 +49,8 @@ impl Semantics for Nothing {
         Execution::default()
     }
 
-    fn apply(&self, _: &Key, _: Timestamp, write: &[u8], _: Option<&[u8]>) -> Option<Vec<u8>> {
-        Some(write.to_vec())
+    fn apply(&self, _: &Key, _: Timestamp, write: &[u8], _: Option<&[u8]>) -> Result<Option<Vec<u8>>, UnknownFormat> {
+        Ok(Some(write.to_vec()))
     }
 }
 

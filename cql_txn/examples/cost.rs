@@ -103,7 +103,8 @@ fn main() -> Result<(), Box<dyn Error>> {
         let bound = insert.bind(&[Value::Bytes(&id.to_be_bytes()), Value::Bytes(kind.as_bytes())], &schema)?;
         let at = Timestamp::new(Epoch(1), Hlc(clock as u64 + 1), 0, NodeId(1));
         for (key, write) in CqlSemantics.execute(&bound.body, TxnId::NONE, at, &read_all(&bound, &rows, at)).writes {
-            let applied = CqlSemantics.apply(&key, at, &write, rows.get(&key).map(Vec::as_slice));
+            let applied =
+                CqlSemantics.apply(&key, at, &write, rows.get(&key).map(Vec::as_slice)).expect("a known format");
             rows.extend(applied.map(|applied| (key, applied)));
         }
     }

@@ -183,15 +183,14 @@ pub(crate) fn execute(
 }
 
 /// The partition after the write of a transaction executing at `at`, without what has expired by then.
+///
+/// Returns `None` if the write or the partition cannot be decoded.
 pub(crate) fn apply(at: Timestamp, write: &[u8], rows: Option<&[u8]>) -> Option<Vec<u8>> {
-    let unchanged = || rows.map(<[u8]>::to_vec);
-    let (Some((last, mut kept)), Some(new)) = (open_rows(rows), Kept::take(&mut Reader(write))) else {
-        return unchanged();
-    };
+    let ((last, mut kept), new) = (open_rows(rows)?, Kept::take(&mut Reader(write))?);
     let now = at.to_bytes();
     if *last >= now[..] {
         // a partition is written in order of execution: this is in it already
-        return unchanged();
+        return rows.map(<[u8]>::to_vec);
     }
     kept.retain(|kept| kept.expires > at.hlc().0);
     kept.push(new);

@@ -17,15 +17,23 @@ use crate::plan::Plan;
 use crate::result;
 use crate::row::{self, Partition};
 use crate::schema::{SCHEMA_TABLE, Schema, stored_version};
-use protocol::{Blob, Bytes, Execution, Key, Semantics, TableId, Timestamp, TxnId};
+use protocol::{Blob, Bytes, Execution, Key, Semantics, TableId, Timestamp, TxnId, UnknownFormat};
 
 /// CQL as the meaning of transaction bodies.
 ///
-/// Pure and deterministic. Bytes that cannot be read lead to a rejected transaction; rows that cannot be read are never replaced.
+/// A malformed body of a known version is rejected in the same way by every build. An unknown version is an error.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct CqlSemantics;
 
 impl Semantics for CqlSemantics {
+    fn check_format(&self, body: &Blob) -> Result<(), UnknownFormat> {
+        match (body.kind, body.version) {
+            (crate::BLOB_PLAN | crate::BLOB_ONCE, crate::BLOB_VERSION) => Ok(()),
+            (crate::BLOB_DDL, crate::BLOB_VERSION) => Ok(()),
+            (kind, version) => Err(UnknownFormat(format!("a transaction of kind {kind}, format version {version}"))),
+        }
+    }
+
     fn read(&self, body: &Blob, key: &Key, rows: Option<&[u8]>, at: Timestamp) -> Vec<u8> {
         if key.table == SCHEMA_TABLE {
             return rows.unwrap_or_default().to_vec();
@@ -65,16 +73,26 @@ impl Semantics for CqlSemantics {
         reject(&Error::invalid(At::NOWHERE, why))
     }
 
-    fn apply(&self, key: &Key, at: Timestamp, write: &[u8], rows: Option<&[u8]>) -> Option<Vec<u8>> {
-        if key.table == SCHEMA_TABLE {
-            let is_newer = stored_version(write) > rows.and_then(stored_version);
-            return if is_newer { Some(write.to_vec()) } else { rows.map(<[u8]>::to_vec) };
-        }
-        if key.table == REQUESTS_TABLE {
-            return once::apply(at, write, rows);
-        }
-        row::merge(rows, write, &at.to_bytes()).unwrap_or_else(|| rows.map(<[u8]>::to_vec))
+    fn apply(
+        &self,
+        key: &Key,
+        at: Timestamp,
+        write: &[u8],
+        rows: Option<&[u8]>,
+    ) -> Result<Option<Vec<u8>>, UnknownFormat> {
+        let applied = match key.table {
+            SCHEMA_TABLE => newer_schema(write, rows).map(|schema| Some(schema.to_vec())),
+            REQUESTS_TABLE => once::apply(at, write, rows).map(Some),
+            _ => row::merge(rows, write, &at.to_bytes()),
+        };
+        applied.ok_or_else(|| UnknownFormat(format!("the write at {at} to table {}, or its partition", key.table.0)))
     }
+}
+
+/// The encoded schema with the higher version; `None` if either has an unknown format.
+fn newer_schema<'a>(write: &'a [u8], stored: Option<&'a [u8]>) -> Option<&'a [u8]> {
+    let stored = stored.unwrap_or(write);
+    Some(if stored_version(write)? > stored_version(stored)? { write } else { stored })
 }
 
 /// The bytes of a body that is a plan of a version we know.

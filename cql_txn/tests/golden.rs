@@ -53,8 +53,10 @@ fn now() -> Vec<(String, Vec<u8>)> {
         out.push((format!("{name}_result"), execution.result.bytes.to_vec()));
         for (place, (key, write)) in execution.writes.iter().enumerate() {
             out.push((format!("{name}_write_{place}"), write.to_vec()));
-            let applied =
-                CqlSemantics.apply(key, at, write, rows.get(key).map(Vec::as_slice)).expect("something is kept");
+            let applied = CqlSemantics
+                .apply(key, at, write, rows.get(key).map(Vec::as_slice))
+                .expect("a known format")
+                .expect("something is kept");
             out.push((format!("{name}_rows_{place}"), applied.clone()));
             rows.insert(key.clone(), applied);
         }

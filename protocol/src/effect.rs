@@ -8,6 +8,7 @@ use crate::key::Key;
 use crate::message::{Apply, FetchRows, KeysListed, ListKeys, Message, Reply, Stable};
 use crate::outcome::{ClientOutcome, NotApplied, Path};
 use crate::route::Scope;
+use crate::semantics::Semantics;
 use crate::status::Durability;
 use crate::timestamp::{Timestamp, TxnId};
 use crate::topology::NodeSet;
@@ -300,6 +301,14 @@ impl Effects {
     /// Queues a reply that waits for all earlier journal appends, whatever its kind.
     pub fn reply_durable(&mut self, to: NodeId, ticket: Ticket, reply: Reply) {
         self.list.push(Effect::Reply { to, ticket, reply, after: self.appended });
+    }
+
+    /// Returns whether this build can execute `txn`. If it cannot, queues [`Effect::Fatal`].
+    #[must_use]
+    pub fn require_format(&mut self, semantics: &dyn Semantics, txn: &Txn) -> bool {
+        let Err(error) = semantics.check_format(&txn.body) else { return true };
+        self.list.push(Effect::Fatal { why: error.to_string() });
+        false
     }
 
     /// Adds any other effect.

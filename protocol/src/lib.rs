@@ -46,7 +46,7 @@ pub use machine::{Inbox, Machine};
 pub use outcome::{ClientOutcome, NotApplied, Path, Shed};
 pub use route::{Participants, Route, Scope};
 pub use rows::RowStore;
-pub use semantics::{Execution, Semantics};
+pub use semantics::{Execution, Semantics, UnknownFormat};
 pub use status::{DepsKnown, Durability, Phase, Status};
 pub use tell::Tell;
 pub use time::{Micros, Now};

@@ -3,6 +3,22 @@
 use crate::bytes::{Blob, Bytes};
 use crate::key::Key;
 use crate::timestamp::{Timestamp, TxnId};
+use std::fmt;
+
+/// Data that this build cannot decode, with a description of it.
+///
+/// The node must stop. Skipping a write, or rejecting a transaction that another build executes, would make replicas
+/// diverge.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct UnknownFormat(pub String);
+
+impl fmt::Display for UnknownFormat {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "this build cannot decode {}; run the release that wrote it, or a later one", self.0)
+    }
+}
+
+impl std::error::Error for UnknownFormat {}
 
 /// The writes and result of executing a transaction.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -18,6 +34,11 @@ pub struct Execution {
 /// Every method is a pure function. Recovery may call it again on another node, replay may call `apply` on rows that
 /// already hold the write, and both must produce the same bytes.
 pub trait Semantics: Send + Sync + 'static {
+    /// Checks that this build knows the format of `body`. Call it before [`Self::read`] and [`Self::execute`].
+    fn check_format(&self, _body: &Blob) -> Result<(), UnknownFormat> {
+        Ok(())
+    }
+
     /// Extracts the data that `body` reads from `rows`, the stored partition of `key`, just before `at`.
     ///
     /// The result is empty if the transaction does not read this key.
@@ -40,5 +61,11 @@ pub trait Semantics: Send + Sync + 'static {
     ///
     /// Applying a write again, even after later writes, changes nothing. Fails if this build cannot decode the write or
     /// the rows.
-    fn apply(&self, key: &Key, at: Timestamp, write: &[u8], rows: Option<&[u8]>) -> Option<Vec<u8>>;
+    fn apply(
+        &self,
+        key: &Key,
+        at: Timestamp,
+        write: &[u8],
+        rows: Option<&[u8]>,
+    ) -> Result<Option<Vec<u8>>, UnknownFormat>;
 }

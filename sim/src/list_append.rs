@@ -2,7 +2,7 @@
 //!
 //! Whatever is read shows exactly which writes came before, so one checker sees every anomaly.
 
-use protocol::{Blob, Bytes, Execution, Key, Semantics, TableId, Timestamp, Token, TxnId};
+use protocol::{Blob, Bytes, Execution, Key, Semantics, TableId, Timestamp, Token, TxnId, UnknownFormat};
 
 /// Kind byte of a body.
 const BODY: u8 = 1;
@@ -107,16 +107,22 @@ impl Semantics for ListAppend {
         Execution { writes, result: Blob { kind: RESULT, version: 1, bytes: Bytes::from(result) } }
     }
 
-    fn apply(&self, _: &Key, at: Timestamp, write: &[u8], rows: Option<&[u8]>) -> Option<Vec<u8>> {
+    fn apply(
+        &self,
+        _: &Key,
+        at: Timestamp,
+        write: &[u8],
+        rows: Option<&[u8]>,
+    ) -> Result<Option<Vec<u8>>, UnknownFormat> {
         let mut rows = rows.unwrap_or_default().to_vec();
         let version = at.to_bytes();
         // again over its own outcome it changes nothing
         if rows.chunks_exact(ENTRY).any(|entry| entry[..20] == version) {
-            return Some(rows);
+            return Ok(Some(rows));
         }
         rows.extend(version);
         rows.extend_from_slice(write);
-        Some(rows)
+        Ok(Some(rows))
     }
 }
 

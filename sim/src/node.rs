@@ -301,7 +301,9 @@ pub(crate) fn replay(log: &[Record], checkpoint: &[Rows], options: &Options, id:
         let mut rows = checkpoint[usize::from(store.0)].clone();
         for record in log {
             match record {
-                Record::Delta(at, _, of, diff) if *at == store => replay.fold(*of, diff, &mut rows),
+                Record::Delta(at, _, of, diff) if *at == store => {
+                    replay.fold(*of, diff, &mut rows).expect("a known format")
+                }
                 _ => {}
             }
         }

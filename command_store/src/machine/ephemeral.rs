@@ -156,6 +156,9 @@ impl<H: Hooks> CommandStore<H> {
     pub(super) fn on_ephemeral_rows(&mut self, turn: &mut Turn<'_>, id: TxnId, rows: Vec<(Key, Option<Bytes>)>) {
         // gone if it was asked twice, and answered
         let Some(read) = self.ephemeral_reads.take(id) else { return };
+        if !turn.out.require_format(&*self.semantics, &read.txn) {
+            return;
+        }
         let data = rows.into_iter().map(|(key, rows)| {
             let data = self.semantics.read(&read.txn.body, &key, rows.as_deref(), id.as_timestamp());
             (key, Bytes::from(data))

@@ -128,6 +128,9 @@ impl<H: Hooks> CommandStore<H> {
             return self.refuse_readers(turn, id);
         }
         let (Some(txn), Some(at)) = (tracked.command.txn(), tracked.command.execute_at()) else { return };
+        if !turn.out.require_format(&*self.semantics, txn) {
+            return;
+        }
         let read = |(key, rows): (Key, Option<Bytes>)| {
             let data = self.semantics.read(&txn.body, &key, rows.as_deref(), at);
             (key, Bytes::from(data))

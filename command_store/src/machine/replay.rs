@@ -6,6 +6,7 @@ use super::{CommandStore, StoreConfig, Tracked};
 use crate::cfk::{Entry, EntryStatus};
 use protocol::{
     Bytes, Command, CommandDiff, Durability, Hooks, Key, Micros, RowStore, Scope, Semantics, Status, TxnId,
+    UnknownFormat,
 };
 use std::sync::Arc;
 
@@ -22,19 +23,23 @@ impl<H: Hooks> Replay<H> {
 
     /// Folds one delta, in append order. Writes that it applied are applied to `rows` again, which changes nothing if they hold
     /// them already.
-    pub fn fold(&mut self, id: TxnId, diff: &CommandDiff, rows: &mut dyn RowStore) {
+    pub fn fold(&mut self, id: TxnId, diff: &CommandDiff, rows: &mut dyn RowStore) -> Result<(), UnknownFormat> {
         let store = &mut self.store;
         if id.kind().is_sync_point() {
-            return store.bounds.fold(diff);
+            store.bounds.fold(diff);
+            return Ok(());
+        }
+        if let Some(txn) = &diff.txn {
+            store.semantics.check_format(&txn.body)?;
         }
         if store.is_left_over(id, diff.scope.as_ref()) {
-            return;
+            return Ok(());
         }
         let tracked = store.commands.entry(id).or_default();
         tracked.command.fold(diff);
         tracked.is_scheduled = tracked.command.status().is_terminal();
         if diff.status == Some(Status::Applied) {
-            store.reapply(id, rows);
+            store.reapply(id, rows)?;
         }
         store.raise(id, diff);
         let command = &store.commands[&id].command;
@@ -44,6 +49,7 @@ impl<H: Hooks> Replay<H> {
             store.project(id);
             store.commands.remove(&id);
         }
+        Ok(())
     }
 
     /// The store as it was at the last durable position, its timers set anew from `now`.
@@ -68,12 +74,12 @@ impl<H: Hooks> CommandStore<H> {
         !self.commands.contains_key(&id) && scope.is_none()
     }
 
-    fn reapply(&mut self, id: TxnId, rows: &mut dyn RowStore) {
+    fn reapply(&mut self, id: TxnId, rows: &mut dyn RowStore) -> Result<(), UnknownFormat> {
         let command = &self.commands[&id].command;
-        let (Some(at), Some(outcome)) = (command.execute_at(), command.outcome()) else { return };
+        let (Some(at), Some(outcome)) = (command.execute_at(), command.outcome()) else { return Ok(()) };
         let own: Vec<(Key, Bytes)> = outcome.writes.iter().filter(|(key, _)| self.owns(key)).cloned().collect();
         self.latest_write = self.latest_write.max(at.hlc());
-        rows.apply(&*self.semantics, at, &own);
+        rows.apply(&*self.semantics, at, &own)
     }
 
     /// Every time that was ever witnessed, proposed or decided raises what later votes must pass.

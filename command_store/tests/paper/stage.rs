@@ -22,8 +22,8 @@ impl Semantics for Plain {
         Execution::default()
     }
 
-    fn apply(&self, _: &Key, _: Timestamp, write: &[u8], _: Option<&[u8]>) -> Option<Vec<u8>> {
-        Some(write.to_vec())
+    fn apply(&self, _: &Key, _: Timestamp, write: &[u8], _: Option<&[u8]>) -> Result<Option<Vec<u8>>, UnknownFormat> {
+        Ok(Some(write.to_vec()))
     }
 }
 
@@ -140,7 +140,7 @@ impl Replica {
     pub(crate) fn restart(&mut self) {
         let mut replay = Replay::new(Self::config(), Arc::new(Plain), NoHooks);
         for (id, diff) in &self.log {
-            replay.fold(*id, diff, &mut NoRows);
+            replay.fold(*id, diff, &mut NoRows).expect("a known format");
         }
         self.store = replay.finish(Micros(WALL));
     }

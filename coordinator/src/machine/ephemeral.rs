@@ -149,7 +149,9 @@ impl Reading {
 }
 
 fn finish<H: Hooks>(subject: &mut Subject, env: &mut Env<'_, H>, data: Data) -> Step {
-    let Some(txn) = &subject.txn else { return Step::End };
+    let Some(txn) = subject.txn.as_ref().filter(|txn| env.out.require_format(env.semantics, txn)) else {
+        return Step::End;
+    };
     let at = subject.txn_id.as_timestamp();
     let result = outcome_of(env.semantics, &txn.body, subject.txn_id, at, &data).result;
     env.note(Note::PathTaken(Path::Ephemeral));

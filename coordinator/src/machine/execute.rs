@@ -182,7 +182,9 @@ impl Executing {
 impl Plan {
     /// The transaction is run over `data`, its client hears of it, and then the replicas do.
     fn conclude<H: Hooks>(&self, subject: &mut Subject, env: &mut Env<'_, H>, data: &[(Key, Bytes)]) -> Step {
-        let Some(txn) = &subject.txn else { return Step::End };
+        let Some(txn) = subject.txn.as_ref().filter(|txn| env.out.require_format(env.semantics, txn)) else {
+            return Step::End;
+        };
         let outcome = Arc::new(outcome_of(env.semantics, &txn.body, subject.txn_id, self.execute_at, data));
         subject.applied(env, self.execute_at, &outcome, self.path);
         Persisting::start(subject, env, self.execute_at, self.deps.clone(), outcome)
@@ -228,7 +230,7 @@ fn within_bounds(semantics: &dyn Semantics, execution: Execution) -> Outcome {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use protocol::TableId;
+    use protocol::{TableId, UnknownFormat};
 
     /// Answers with as many bytes as it is told, or with its regrets.
     struct Wordy;
@@ -247,8 +249,8 @@ mod tests {
             Execution { writes: Vec::new(), result }
         }
 
-        fn apply(&self, _: &Key, _: Timestamp, _: &[u8], _: Option<&[u8]>) -> Option<Vec<u8>> {
-            None
+        fn apply(&self, _: &Key, _: Timestamp, _: &[u8], _: Option<&[u8]>) -> Result<Option<Vec<u8>>, UnknownFormat> {
+            Ok(None)
         }
     }
 

@@ -10,3 +10,4 @@ mod queues;
 mod reads;
 mod recovery;
 mod stage;
+mod unknown_format;

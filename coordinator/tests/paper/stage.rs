@@ -11,6 +11,10 @@ const WALL: u64 = 1_000_000;
 struct WriteAll;
 
 impl Semantics for WriteAll {
+    fn check_format(&self, body: &Blob) -> Result<(), UnknownFormat> {
+        if body.version == u8::MAX { Err(UnknownFormat("the body".to_owned())) } else { Ok(()) }
+    }
+
     fn read(&self, _: &Blob, _: &Key, _: Option<&[u8]>, _: Timestamp) -> Vec<u8> {
         Vec::new()
     }
@@ -23,8 +27,8 @@ impl Semantics for WriteAll {
         Execution { writes: data.to_vec(), result: body.clone() }
     }
 
-    fn apply(&self, _: &Key, _: Timestamp, write: &[u8], _: Option<&[u8]>) -> Option<Vec<u8>> {
-        Some(write.to_vec())
+    fn apply(&self, _: &Key, _: Timestamp, write: &[u8], _: Option<&[u8]>) -> Result<Option<Vec<u8>>, UnknownFormat> {
+        Ok(Some(write.to_vec()))
     }
 }
 
@@ -229,7 +233,7 @@ impl Stage {
         self.begin_with(keys, body())
     }
 
-    fn begin_with(&mut self, keys: Vec<Key>, body: Blob) -> Done {
+    pub(crate) fn begin_with(&mut self, keys: Vec<Key>, body: Blob) -> Done {
         let (request, kind) = (RequestId(7), TxnKind::Write);
         self.turn(vec![CoordinatorInput::Begin { request, kind, keys, body, is_traced: false }])
     }

@@ -117,7 +117,7 @@ impl OneNode {
         let data: Vec<_> = txn.keys.iter().map(|key| (key.clone(), read(key).into())).collect();
         let execution = semantics.execute(&txn.body, txn_id, at, &data);
         for (key, write) in &execution.writes {
-            match semantics.apply(key, at, write, rows.get(key).map(Vec::as_slice)) {
+            match semantics.apply(key, at, write, rows.get(key).map(Vec::as_slice)).expect("a known format") {
                 Some(after) => rows.insert(key.clone(), after),
                 None => rows.remove(key),
             };

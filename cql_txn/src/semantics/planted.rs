@@ -7,7 +7,7 @@ use super::slots::Slots;
 use crate::ast::Comparison;
 use crate::once::REQUESTS_TABLE;
 use crate::plan::{Op, Part, Plan, PlanTable, Test, Value, WriteKind};
-use protocol::{Blob, Bytes, Execution, Key, Mutant, Semantics, Timestamp, TxnId};
+use protocol::{Blob, Bytes, Execution, Key, Mutant, Semantics, Timestamp, TxnId, UnknownFormat};
 
 /// [`CqlSemantics`] with one of the bugs of the language.
 #[derive(Clone, Copy, Debug)]
@@ -40,7 +40,13 @@ impl Semantics for Planted {
         CqlSemantics.refuse(why)
     }
 
-    fn apply(&self, key: &Key, at: Timestamp, write: &[u8], rows: Option<&[u8]>) -> Option<Vec<u8>> {
+    fn apply(
+        &self,
+        key: &Key,
+        at: Timestamp,
+        write: &[u8],
+        rows: Option<&[u8]>,
+    ) -> Result<Option<Vec<u8>>, UnknownFormat> {
         CqlSemantics.apply(key, at, write, rows)
     }
 }

@@ -69,8 +69,13 @@ impl World {
         assert!(execution.writes.is_sorted_by(|(left, _), (right, _)| left < right));
         for (key, write) in &execution.writes {
             assert!(bound.keys.contains(key));
-            let once = CqlSemantics.apply(key, at, write, self.rows.get(key).map(Vec::as_slice));
-            assert_eq!(CqlSemantics.apply(key, at, write, once.as_deref()), once, "applied twice");
+            let once =
+                CqlSemantics.apply(key, at, write, self.rows.get(key).map(Vec::as_slice)).expect("a known format");
+            assert_eq!(
+                CqlSemantics.apply(key, at, write, once.as_deref()).expect("a known format"),
+                once,
+                "applied twice"
+            );
             match once {
                 Some(rows) => self.rows.insert(key.clone(), rows),
                 None => self.rows.remove(key),

@@ -149,7 +149,7 @@ impl Cql {
         let read = |key: &Key| CqlSemantics.read(&bound.body, key, self.initial_rows.get(key).as_deref(), at);
         let data: Vec<(Key, Bytes)> = bound.keys.iter().map(|key| (key.clone(), read(key).into())).collect();
         let execution = CqlSemantics.execute(&bound.body, TxnId::NONE, at, &data);
-        self.initial_rows.apply(&CqlSemantics, at, &execution.writes);
+        self.initial_rows.apply(&CqlSemantics, at, &execution.writes).expect("a known format");
     }
 
     /// The next statement of a client; now and then one that must be refused is tried before.

@@ -131,7 +131,7 @@ fn blame(case: &Case<'_>, took: &[Took<'_>]) -> String {
         let sent = &case.sent[*number as usize];
         let before = replayer.reference.clone();
         let _ = replayer.run(sent, at.hlc().0 as i64, &mut uncounted);
-        rows.apply(&*cql.semantics, *at, &outcome.writes);
+        rows.apply(&*cql.semantics, *at, &outcome.writes).expect("a known format");
         for (place, key) in cql.places.iter().zip(&cql.keys) {
             let right = Answer::Rows(replayer.reference.shown(place));
             let stored = select(cql, key, place, rows.get(key).as_ref()).unwrap_or(Answer::Refused);

@@ -104,7 +104,7 @@ impl World<'_> {
                 }
                 let semantics = self.options.language.semantics();
                 let rows = &mut self.node(node).stores[usize::from(store.0)].rows;
-                protocol::RowStore::apply(rows, &*semantics, time, &writes);
+                protocol::RowStore::apply(rows, &*semantics, time, &writes).expect("a known format");
             }
             Effect::Chase(chase) => self.give_coordinator(node, CoordinatorInput::Chase(chase)),
             Effect::Fatal { why } => self.ghost.violate("I1", why),

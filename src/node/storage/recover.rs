@@ -202,7 +202,9 @@ impl Folding {
         let store = self.stores.get_mut(usize::from(record.store));
         let (replay, rows) = store.ok_or_else(|| more_stores(self.slices.count(), record.store))?;
         failpoint::hit("replay");
-        replay.fold(id, &diff, rows);
+        replay.fold(id, &diff, rows).map_err(|error| {
+            Error::Failed(format!("journal segment {}, byte {}: {error}", record.segment, record.offset))
+        })?;
         self.resume_at = self.resume_at.max(own_reading(self.node, &diff));
         Ok(())
     }
