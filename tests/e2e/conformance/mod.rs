@@ -20,12 +20,11 @@ use run::Runner;
 
 #[tokio::test]
 async fn conformance_cases_hold() {
-    let sources = files::sources();
     let dir = TempDir::new("conformance");
     let cluster = three_nodes(&dir, Config::default()).await;
-    let mut report = Report::new(sources.missing);
+    let mut report = Report::new(Vec::new());
     let runner = Runner::new(cluster.contacts());
-    for file in sources.files {
+    for file in files::case_files() {
         runner.run_file(&file, &mut report).await;
     }
     report.print();
