@@ -4,34 +4,14 @@ use std::env;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Where the shared file lies, relative to the repository.
-const SHARED: &str = "../shared/conformance/cql_txn.toml";
-/// The project's own files.
-const OWN: &str = "tests/conformance/cases";
-
-/// The files to run, and what could not be found.
-#[derive(Debug)]
-pub(crate) struct Sources {
-    pub(crate) files: Vec<PathBuf>,
-    pub(crate) missing: Vec<String>,
-}
-
-/// The shared file if it is there, the project's own files, and those the environment names.
-pub(crate) fn sources() -> Sources {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let shared = root.join(SHARED);
-    let mut files = own(&root.join(OWN));
-    let mut missing = Vec::new();
-    if shared.is_file() {
-        files.insert(0, shared);
-    } else {
-        missing.push(format!("{}: no such file; the shared cases do not run", shared.display()));
-    }
+/// The files in `tests/conformance/cases`, followed by those that `CONFORMANCE_FILES` names.
+pub(crate) fn case_files() -> Vec<PathBuf> {
+    let mut files = toml_files(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/conformance/cases"));
     files.extend(named());
-    Sources { files, missing }
+    files
 }
 
-fn own(dir: &Path) -> Vec<PathBuf> {
+fn toml_files(dir: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(dir).unwrap_or_else(|error| panic!("{}: {error}", dir.display()));
     let paths = entries.map(|entry| entry.expect("readable").path());
     let mut files: Vec<PathBuf> = paths.filter(|path| path.extension().is_some_and(|it| it == "toml")).collect();
