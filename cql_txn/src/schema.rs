@@ -192,6 +192,11 @@ impl Table {
         &self.columns[start..start + self.count(ColumnKind::Clustering)]
     }
 
+    /// The `default_time_to_live` option in seconds; zero means that writes do not expire by default.
+    pub fn default_ttl(&self) -> u32 {
+        self.options.get("default_time_to_live").and_then(|seconds| seconds.parse().ok()).unwrap_or(0)
+    }
+
     fn count(&self, kind: ColumnKind) -> usize {
         self.columns.iter().filter(|column| column.kind == kind).count()
     }
