@@ -1,0 +1,73 @@
+"""Sends generated CQL to accordd and to Apache Cassandra and compares the results.
+
+Exit code: 0 if all differences are listed in docs/cql.md, 1 if some are not, 2 if the run could not be completed.
+"""
+
+import argparse
+import asyncio
+import sys
+import traceback
+from contextlib import ExitStack
+from pathlib import Path
+
+from .draw.scenarios import PROFILES
+from .node import temporary_node
+from .runner import Options, Runner
+
+# A run in which Cassandra fails on a larger share of the statements does not count as passed.
+NOT_COMPARABLE_MAX = 0.1
+
+
+def address(text: str) -> str:
+    return text if ":" in text else f"{text}:9042"
+
+
+def positive(text: str) -> int:
+    if int(text) < 1:
+        raise argparse.ArgumentTypeError("must be at least 1")
+    return int(text)
+
+
+def parse_arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(prog="python3 -m tests.differential", description=__doc__)
+    target = parser.add_mutually_exclusive_group(required=True)
+    target.add_argument("--binary", type=Path, help="accordd executable to start as a temporary node")
+    target.add_argument("--contact", type=address, help="HOST[:PORT] of a running accordd node")
+    add = parser.add_argument
+    add("--cassandra", type=address, required=True, help="HOST[:PORT] of a Cassandra 6 node with Accord enabled")
+    add("--seed", type=int, default=1, help="determines all tables and statements (default: %(default)s)")
+    add("--statements", type=positive, default=10_000, help="minimum number to run (default: %(default)s)")
+    add("--workers", type=positive, default=8, help="tables tested concurrently (default: %(default)s)")
+    add("--profile", action="append", choices=[it.name for it in PROFILES], help="may be repeated (default: all)")
+    add("--shrink", type=int, default=1, help="cases to write per kind of difference (default: %(default)s)")
+    add("--out", type=Path, default=Path("target/differences.toml"), help="file for the cases (default: %(default)s)")
+    return parser.parse_args()
+
+
+def main() -> int:
+    args = parse_arguments()
+    profiles = [profile for profile in PROFILES if not args.profile or profile.name in args.profile]
+    args.out.parent.mkdir(parents=True, exist_ok=True)
+    with ExitStack() as stack:
+        contact = args.contact or stack.enter_context(temporary_node(args.binary.resolve()))
+        options = Options(contact, args.cassandra, args.seed, args.statements, args.workers, profiles, args.shrink)
+        runner = Runner(options, stack.enter_context(args.out.open("w", encoding="utf-8")))
+        try:
+            asyncio.run(runner.run())
+        finally:
+            print(runner.report)
+    if runner.report.unlisted:
+        print(f"Conformance cases for seed {args.seed} are in {args.out}")
+        return 1
+    if runner.report.not_comparable.total() > NOT_COMPARABLE_MAX * runner.report.kinds.total():
+        print("Cassandra failed on too many statements; check its log", file=sys.stderr)
+        return 2
+    return 0
+
+
+if __name__ == "__main__":
+    try:
+        sys.exit(main())
+    except Exception:
+        traceback.print_exc()
+        sys.exit(2)

@@ -1,0 +1,87 @@
+"""Compares the outcomes of one statement on the two servers."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from .draw.tables import Table
+from .outcome import Outcome, Spec
+from .statement import Statement
+
+# The servers count a TTL down from slightly different instants. Generated TTLs are much further apart than this.
+TTL_TOLERANCE_SECONDS = 600
+
+
+def is_ttl(column: Spec) -> bool:
+    return column.name.startswith("ttl(")
+
+
+def same_cell(column: Spec, ours: bytes | None, theirs: bytes | None) -> bool:
+    if ours and theirs and is_ttl(column):
+        return abs(int.from_bytes(ours, "big") - int.from_bytes(theirs, "big")) <= TTL_TOLERANCE_SECONDS
+    return ours == theirs
+
+
+def different_cells(ours: Outcome, theirs: Outcome) -> list[tuple[Spec, bytes | None, bytes | None]]:
+    """The cells that differ between two results of the same shape."""
+    rows = (pair for pair in zip(ours.rows, theirs.rows, strict=True) if pair[0] != pair[1])
+    return [
+        cell for left, right in rows for cell in zip(ours.columns, left, right, strict=True) if not same_cell(*cell)
+    ]
+
+
+def compare_specs(label: str, ours: Sequence[Spec], theirs: Sequence[Spec]) -> str | None:
+    if ours == theirs:
+        return None
+    return f"{label} types" if [spec.name for spec in ours] == [spec.name for spec in theirs] else f"{label} names"
+
+
+def compare(ours: Outcome, theirs: Outcome) -> str | None:
+    """Names the first aspect in which the outcomes differ. Error messages are not compared."""
+    if ours.kind != theirs.kind or ours.kind == "failure":
+        return f"{ours.kind} instead of {theirs.kind}"
+    if len(ours.rows) != len(theirs.rows):
+        return "row count"
+    if len(ours.columns) != len(theirs.columns):
+        return "column count"
+    if different_cells(ours, theirs):
+        return "values"
+    return compare_specs("column", ours.columns, theirs.columns) or compare_specs(
+        "marker", ours.markers, theirs.markers
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class Step:
+    """A statement with the outcomes on accordd (`ours`) and on Cassandra (`theirs`)."""
+
+    statement: Statement
+    ours: Outcome
+    theirs: Outcome
+
+    @property
+    def comparable(self) -> bool:
+        """An internal error or timeout in Cassandra gives nothing to compare with. One in accordd is always reported."""
+        return self.theirs.kind != "failure" or self.ours.kind == "failure"
+
+
+@dataclass(frozen=True)
+class Difference:
+    """Steps that start on an empty table. The outcomes of the last one differ in `aspect`."""
+
+    table: Table
+    steps: Sequence[Step]
+    aspect: str
+
+    @property
+    def ours(self) -> Outcome:
+        return self.steps[-1].ours
+
+    @property
+    def theirs(self) -> Outcome:
+        return self.steps[-1].theirs
+
+    @property
+    def cause(self) -> Statement:
+        """The last statement or, if that only checks the table's contents, the write before it."""
+        is_check = self.steps[-1].statement.kind == "check" and len(self.steps) > 1
+        return self.steps[-2 if is_check else -1].statement

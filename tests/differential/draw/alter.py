@@ -1,0 +1,45 @@
+"""ALTER TABLE and TRUNCATE."""
+
+from dataclasses import replace
+
+from ..statement import TABLE, Statement, Tag
+from .context import Context
+from .datatypes import Type
+from .tables import Column, draw_cell
+
+# Statements that are refused or change nothing, whatever the table.
+WITHOUT_EFFECT = (
+    "ADD p int", "ADD IF NOT EXISTS p int", "ADD n counter", "ADD n list<list<int>>", "ADD n missing",
+    "ADD (n int, n int)", "ADD n frozen<int>", "ADD n set<counter>", "DROP p", "DROP missing", "DROP IF EXISTS missing",
+    "ALTER p TYPE blob", "WITH missing = 1", "WITH default_time_to_live = -1", "WITH gc_grace_seconds = -1",
+    "WITH comment = 'a' AND comment = 'b'", "WITH bloom_filter_fp_chance = 2",
+)  # fmt: skip
+
+
+def alter(cx: Context, dropped: list[Column], number: int) -> Statement:
+    """Draws a schema change and applies it to `cx.table` and `dropped`. `number` makes new column names unique."""
+    table = cx.table
+    match cx.rng.choice(("add", "drop", "drop", "restore", "restore", "retype", "option", "truncate", "none", "none")):
+        case "add":
+            column = draw_cell(cx.rng, f"b{number}", (), static=bool(table.clustering) and cx.chance(0.3))
+            cx.table, text = replace(table, cells=(*table.cells, column)), f"ADD {column}"
+        case "drop" if len(table.cells) > 2:
+            column = cx.rng.choice(table.cells)
+            if not (column.type.fields and column.type.is_multi_cell):
+                dropped.append(column)
+                cx.table = replace(table, cells=tuple(cell for cell in table.cells if cell != column))
+            text = f"DROP {column.name}"
+        case "restore" if dropped:
+            column = dropped.pop()
+            cx.table, text = replace(table, cells=(*table.cells, column)), f"ADD {column}"
+        case "retype" if dropped:
+            column = dropped.pop()
+            other = replace(column, static=not column.static), replace(column, type=Type("set", (Type("time"),)))
+            return Statement("alter", (Tag("retype"), f"ALTER TABLE {TABLE} ADD {cx.rng.choice(other)}"))
+        case "option":
+            text = f"WITH default_time_to_live = {cx.rng.choice((0, 800_000))} AND comment = '{number}'"
+        case "truncate":
+            return Statement("truncate", f"TRUNCATE {TABLE}")
+        case _:
+            text = cx.rng.choice(WITHOUT_EFFECT)
+    return Statement("alter", f"ALTER TABLE {TABLE} {text}")

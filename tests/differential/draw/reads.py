@@ -1,0 +1,92 @@
+"""SELECT statements."""
+
+from ..statement import TABLE, Items, Node, Tag, optional
+from .context import RANGES, Context
+from .datatypes import Type
+from .scalars import NUMBERS
+from .tables import Column, names
+
+
+def selector(cx: Context, column: Column) -> Node:
+    if cx.mistake():
+        return cx.rng.choice(("missing", "ttl(p)", "writetime(p)"))
+    if column.type.name in ("map", "set") and cx.chance(0.3):
+        return cx.part(column)[0]
+    if column in cx.table.cells and not column.type.is_multi_cell and cx.chance(0.3):
+        return f"{'writetime' if cx.timestamp and cx.chance(0.7) else 'ttl'}({column.name})"
+    if cx.chance(0.05):
+        return f"token({names(cx.table.partition)})"
+    return column.name, optional(' AS "Alias"') if cx.chance(0.1) else ""
+
+
+def aggregate(cx: Context, column: Column) -> Node:
+    functions = ["count", "min", "max"]
+    if column.type.name in NUMBERS or cx.mistake():
+        functions += ["sum", "avg"]
+    if cx.chance(0.3):
+        return cx.rng.choice(("count(*)", "count(*)", "count(1)", column.name))
+    function = cx.rng.choice(functions)
+    return Tag(function), f"{function}({column.name})"
+
+
+def selection(cx: Context, aggregate_rate: float = 0.2) -> Node:
+    if cx.chance(0.3):
+        return "*"
+    draw = aggregate if cx.chance(aggregate_rate) else selector
+    return Items(tuple(draw(cx, column) for column in cx.some(cx.table.columns, 4)))
+
+
+def filters(cx: Context, columns: tuple[Column, ...]) -> list[Node]:
+    relations: list[Node] = []
+    for column in cx.some(columns, 2):
+        if not column.type.is_multi_cell or cx.mistake(0.3):
+            relations += cx.bounds(column) if cx.chance(0.5) else [cx.equal(column, 0.2)]
+    return relations
+
+
+def order_by(cx: Context) -> Node:
+    reverse = cx.chance(0.7)
+    columns = cx.some(cx.table.columns, 2) if cx.mistake(0.3) else cx.table.clustering[: cx.rng.randint(1, 3)]
+    items = (f"{column.name} {'DESC' if column.descending ^ reverse ^ cx.mistake() else 'ASC'}" for column in columns)
+    return Items(tuple(items), minimum=0, prefix=" ORDER BY ")
+
+
+def limits(cx: Context, *, filtering: bool) -> Node:
+    return (
+        optional(" PER PARTITION LIMIT ", cx.integer(1, 2)) if cx.chance(0.1) else "",
+        optional(" LIMIT ", cx.integer(1, 2, 3, 100)) if cx.chance(0.25) else "",
+        optional(" ALLOW FILTERING") if filtering != cx.mistake(0.2) else "",
+    )
+
+
+def select(cx: Context) -> Node:
+    """Reads named partitions."""
+    ordered, filtering = cx.chance(0.25), cx.chance(0.2)
+    relations = cx.equalities(cx.table.partition, 0 if ordered else 0.25)
+    relations += filters(cx, cx.table.clustering + cx.table.cells) if filtering else cx.slice(0.25)
+    tail = cx.where(relations), order_by(cx) if ordered else "", limits(cx, filtering=filtering)
+    return "SELECT ", selection(cx), f" FROM {TABLE}", tail
+
+
+def token_bound(cx: Context, operator: str) -> Node:
+    key = cx.table.partition
+    of_key = "token(", Items(tuple(map(cx.column_term, key)), minimum=len(key)), ")"
+    return f"token({names(key)}) {operator} ", of_key if cx.chance(0.5) else cx.term(Type("bigint"))
+
+
+def scan(cx: Context) -> Node:
+    """Reads the whole table or a token range."""
+    filtering = cx.chance(0.5)
+    relations = filters(cx, cx.table.columns) if filtering else []
+    if cx.chance(0.3):
+        sides = [("=",)] if cx.chance(0.15) else cx.some((RANGES[:2], RANGES[2:]), 2)
+        relations += [token_bound(cx, cx.rng.choice(side)) for side in sides]
+    return "SELECT ", selection(cx), f" FROM {TABLE}", cx.where(relations), limits(cx, filtering=filtering)
+
+
+def check(cx: Context) -> Node:
+    """Reads every cell of the table, to detect a write that had different effects on the two servers."""
+    selectors = [column.name for column in cx.table.columns]
+    for function in ("ttl", "writetime") if cx.timestamp else ("ttl",):
+        selectors += [f"{function}({column.name})" for column in cx.table.cells if not column.type.is_multi_cell]
+    return "SELECT ", Items(tuple(selectors)), f" FROM {TABLE}"

@@ -1,0 +1,110 @@
+"""Profiles: which tables are created, and which sequences of statements run on them."""
+
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from random import Random
+
+from ..statement import Node, Statement, flatten
+from . import reads, writes
+from .alter import alter
+from .context import Context
+from .datatypes import Type
+from .spellings import ALL_TYPES, spelling
+from .tables import Column, Table, draw_table
+from .transactions import transaction
+
+Draw = Callable[[Context], Node]
+
+
+def truncated(cx: Context) -> Node:
+    """A statement that ends early."""
+    cx.binds = cx.faulty = False
+    parts = tuple(flatten([cx.rng.choice(WRITES + READS)(cx)], []))
+    return parts[: cx.rng.randrange(1, len(parts))]
+
+
+WRITES: list[Draw] = [writes.insert, writes.insert, writes.insert, writes.update, writes.update, writes.delete]
+READS: list[Draw] = [reads.select, reads.select, reads.select, reads.scan, reads.scan]
+CONDITIONS: list[Draw] = [writes.conditional, writes.conditional, writes.conditional, writes.conditional_batch]
+EVERYTHING: list[Draw] = [*WRITES, *READS, *CONDITIONS, writes.batch, writes.batch]
+
+
+def mix(cx: Context, draws: Sequence[Draw], count: int) -> Iterator[Statement]:
+    check = Statement("check", reads.check(cx))
+    for _ in range(count):
+        statement = cx.statement(cx.rng.choice(draws))
+        yield statement
+        if not statement.is_read:
+            yield check
+
+
+def plain(cx: Context) -> Iterator[Statement]:
+    yield from mix(cx, EVERYTHING, 49)
+    yield from mix(cx, [truncated], 1)
+
+
+def transactions(cx: Context) -> Iterator[Statement]:
+    yield from mix(cx, [transaction], 40)
+
+
+def spellings(cx: Context) -> Iterator[Statement]:
+    for _ in range(20):
+        yield from spelling(cx.rng)
+
+
+def timestamps(cx: Context) -> Iterator[Statement]:
+    """Every write has a higher USING TIMESTAMP than the previous one, so both servers order the writes alike."""
+    cx.timestamp = 1000
+    yield from mix(cx, WRITES + READS, 150)
+
+
+def expiry(cx: Context) -> Iterator[Statement]:
+    """Nothing is read until all TTLs have expired, so the results do not depend on timing."""
+    cx.expiring = True
+    yield from (cx.statement(cx.rng.choice(WRITES)) for _ in range(20))
+    cx.expiring = False
+    yield Statement("check", reads.check(cx), delay_ms=2100)
+    yield from mix(cx, EVERYTHING, 20)
+
+
+def schema_changes(cx: Context) -> Iterator[Statement]:
+    dropped: list[Column] = []
+    for number in range(10):
+        yield from mix(cx, EVERYTHING, 12)
+        yield alter(cx, dropped, number)
+        yield Statement("check", reads.check(cx))
+
+
+@dataclass(frozen=True)
+class Profile:
+    """A kind of scenario. Each scenario starts with an empty table."""
+
+    scenario: Callable[[Context], Iterator[Statement]]
+    # Share of the tables.
+    weight: int
+    # DDL is slow, so scenarios share a table where deleting its rows restores the initial state.
+    scenarios_per_table: int
+    # Whether Cassandra's table uses Accord.
+    accord: bool = False
+
+    @property
+    def name(self) -> str:
+        return self.scenario.__name__
+
+    @property
+    def reuses_table(self) -> bool:
+        return self.scenarios_per_table > 1
+
+    def table(self, rng: Random, user_types: Sequence[Type]) -> Table:
+        table = ALL_TYPES if self.scenario is spellings else draw_table(rng, user_types)
+        return replace(table, default_ttl=0) if self.accord else table
+
+
+PROFILES = (
+    Profile(plain, weight=12, scenarios_per_table=12),
+    Profile(transactions, weight=2, scenarios_per_table=12, accord=True),
+    Profile(spellings, weight=1, scenarios_per_table=60),
+    Profile(schema_changes, weight=1, scenarios_per_table=1),
+    Profile(timestamps, weight=1, scenarios_per_table=1),
+    Profile(expiry, weight=1, scenarios_per_table=4),
+)

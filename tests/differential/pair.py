@@ -1,0 +1,75 @@
+"""One table that exists on both servers."""
+
+import asyncio
+from collections.abc import Sequence
+from itertools import count
+
+from .compare import Difference, Step, compare
+from .draw.scenarios import Profile
+from .draw.tables import Table, names
+from .listed import listed_as
+from .statement import Statement
+from .wire import Connection
+
+
+class Keyspace:
+    """What the workers of a run share about its keyspace."""
+
+    def __init__(self, name: str) -> None:
+        self.name = name
+        self.table_numbers = count()
+        self.accord_tables: list[str] = []
+        # Concurrent schema changes can hang Cassandra.
+        self.ddl_lock = asyncio.Lock()
+
+
+class TablePair:
+    def __init__(
+        self, ours: Connection, theirs: Connection, keyspace: Keyspace, profile: Profile, table: Table
+    ) -> None:
+        self.ours = ours
+        self.theirs = theirs
+        self.keyspace = keyspace
+        self.profile = profile
+        self.table = table
+        self.name = ""
+
+    async def reset(self) -> None:
+        """Provides an empty table on both servers."""
+        if self.name and self.profile.reuses_table:
+            await asyncio.gather(self.delete_rows(self.ours), self.delete_rows(self.theirs))
+            return
+        self.name = f"{self.keyspace.name}.t{next(self.keyspace.table_numbers)}"
+        async with self.keyspace.ddl_lock:
+            await self.ours.query(self.table.create(self.name, transactional=True))
+            await self.theirs.query(self.table.create(self.name, transactional=self.profile.accord))
+        if self.profile.accord:
+            self.keyspace.accord_tables.append(self.name)
+
+    async def delete_rows(self, connection: Connection) -> None:
+        where = " AND ".join(f"{column.name} = ?" for column in self.table.partition)
+        keys = await connection.query(f"SELECT {names(self.table.partition)} FROM {self.name}")
+        for key in set(keys.rows):
+            await connection.query(f"DELETE FROM {self.name} WHERE {where}", key)
+
+    async def run(self, statement: Statement) -> Step:
+        if statement.delay_ms:
+            await asyncio.sleep(statement.delay_ms / 1000)
+        if statement.kind in ("alter", "truncate"):
+            async with self.keyspace.ddl_lock:
+                return await self.send(statement)
+        return await self.send(statement)
+
+    async def send(self, statement: Statement) -> Step:
+        return Step(statement, await self.ours.run(statement, self.name), await self.theirs.run(statement, self.name))
+
+    async def replay(self, statements: Sequence[Statement]) -> Difference | None:
+        """Runs statements on an empty table up to the first difference, and returns that unless it is listed."""
+        await self.reset()
+        steps = []
+        for statement in statements:
+            steps.append(step := await self.run(statement))
+            if aspect := compare(step.ours, step.theirs):
+                difference = Difference(self.table, steps, aspect)
+                return difference if step.comparable and not listed_as(difference) else None
+        return None

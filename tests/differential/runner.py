@@ -1,0 +1,139 @@
+"""Runs generated scenarios concurrently, each worker on its own table."""
+
+import asyncio
+import secrets
+import sys
+from collections.abc import AsyncIterator, Iterable, Sequence
+from contextlib import asynccontextmanager, closing
+from dataclasses import dataclass
+from itertools import cycle
+from random import Random
+from typing import TextIO
+
+from .case import FILE_HEAD, conformance_case
+from .compare import Difference, Step, compare
+from .draw.context import Context
+from .draw.datatypes import draw_user_types
+from .draw.scenarios import Profile
+from .listed import listed_as
+from .pair import Keyspace, TablePair
+from .report import Report, gist, signature
+from .shrink import Shrinker
+from .statement import Statement
+from .wire import Connection, ServerError
+
+# Replays that shrinking one difference may take. The lower limit applies if a replay needs DDL or waits for a TTL.
+REPLAYS_MAX = 120
+SLOW_REPLAYS_MAX = 4
+TABLES_PER_PROGRESS_LINE = 25
+
+
+@dataclass(frozen=True)
+class Options:
+    accordd: str
+    cassandra: str
+    seed: int
+    statements: int
+    workers: int
+    profiles: Sequence[Profile]
+    cases_per_signature: int
+
+
+class Runner:
+    def __init__(self, options: Options, cases: TextIO) -> None:
+        self.options = options
+        self.cases = cases
+        self.report = Report()
+        self.keyspace = Keyspace(f"differential_{secrets.token_hex(4)}")
+        self.user_types = draw_user_types(Random(options.seed))
+        # Profiles are interleaved, so that a short run has a table of each.
+        turns = [(turn / profile.weight, profile) for profile in options.profiles for turn in range(profile.weight)]
+        self.jobs = enumerate(cycle(profile for _, profile in sorted(turns, key=lambda turn: turn[0])))
+        self.drawn = 0
+
+    @asynccontextmanager
+    async def connect(self) -> AsyncIterator[tuple[Connection, Connection]]:
+        with (
+            closing(await Connection.open(self.options.accordd)) as ours,
+            closing(await Connection.open(self.options.cassandra)) as theirs,
+        ):
+            yield ours, theirs
+
+    async def run(self) -> None:
+        self.cases.write(FILE_HEAD)
+        name = self.keyspace.name
+        async with self.connect() as connections:
+            for connection in connections:
+                nodes = 1 + len((await connection.query("SELECT peer FROM system.peers_v2")).rows)
+                replication = {"class": "SimpleStrategy", "replication_factor": min(nodes, 3)}
+                await connection.query(f"CREATE KEYSPACE {name} WITH replication = {replication}")
+                await connection.query(f"USE {name}")
+                for user_type in self.user_types:
+                    await connection.query(user_type.create())
+            try:
+                async with asyncio.TaskGroup() as workers:
+                    for _ in range(self.options.workers):
+                        workers.create_task(self.work())
+            finally:
+                await self.drop_keyspace(*connections)
+
+    async def drop_keyspace(self, ours: Connection, theirs: Connection) -> None:
+        try:
+            # Cassandra refuses to drop a keyspace that has Accord tables.
+            for table in self.keyspace.accord_tables:
+                await theirs.query(f"DROP TABLE {table}")
+            for connection in (theirs, ours):
+                await connection.query(f"DROP KEYSPACE {self.keyspace.name}")
+        except (ServerError, OSError, EOFError) as error:
+            print(f"could not drop keyspace {self.keyspace.name}: {error!r}", file=sys.stderr)
+
+    async def work(self) -> None:
+        async with self.connect() as (ours, theirs):
+            while self.drawn < self.options.statements:
+                number, profile = next(self.jobs)
+                rng = Random(f"{self.options.seed}/{number}")
+                table = profile.table(rng, self.user_types)
+                scenarios = [list(profile.scenario(Context(rng, table))) for _ in range(profile.scenarios_per_table)]
+                self.drawn += sum(statement.kind != "check" for scenario in scenarios for statement in scenario)
+                await self.run_table(number, TablePair(ours, theirs, self.keyspace, profile, table), scenarios)
+
+    async def run_table(self, number: int, pair: TablePair, scenarios: Iterable[Sequence[Statement]]) -> None:
+        differences = [found for scenario in scenarios async for found in self.run_scenario(pair, scenario)]
+        for index, difference in enumerate(differences):
+            self.report.unlisted[key := signature(difference)] += 1
+            if self.report.unlisted[key] <= self.options.cases_per_signature:
+                slow = not pair.profile.reuses_table or difference.steps[-1].statement.delay_ms
+                shrunk = await Shrinker(difference, pair.replay, SLOW_REPLAYS_MAX if slow else REPLAYS_MAX).shrink()
+                name = f"{pair.profile.name}_{self.options.seed}_{number}_{index}"
+                self.cases.write(conformance_case(name, shrunk, self.user_types))
+                self.cases.flush()
+        self.report.tables += 1
+        if self.report.tables % TABLES_PER_PROGRESS_LINE == 0:
+            print(self.report.summary(), file=sys.stderr)
+
+    async def run_scenario(self, pair: TablePair, scenario: Sequence[Statement]) -> AsyncIterator[Difference]:
+        """Yields the unlisted differences. When the servers' contents may have diverged, the table is emptied."""
+        await pair.reset()
+        steps: list[Step] = []
+        for index, statement in enumerate(scenario):
+            step = await pair.run(statement)
+            aspect = compare(step.ours, step.theirs)
+            self.report.count(step, equal=aspect is None)
+            if aspect is None:
+                steps.append(step)
+                continue
+            difference = Difference(pair.table, [*steps, step], aspect)
+            if not step.comparable:
+                self.report.not_comparable[gist(step.theirs.message)] += 1
+            elif name := listed_as(difference):
+                self.report.listed[name] += 1
+            else:
+                yield difference
+            both_refused = step.comparable and not step.ours.succeeded and not step.theirs.succeeded
+            if statement.kind in ("select", "scan") or both_refused:
+                continue
+            if not pair.profile.reuses_table:
+                self.drawn -= sum(skipped.kind != "check" for skipped in scenario[index + 1 :])
+                return
+            await pair.reset()
+            steps = []

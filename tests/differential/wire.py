@@ -1,0 +1,196 @@
+"""A minimal client for native protocol v4.
+
+A driver would decode values, refuse malformed ones, retry, and reload the schema after each DDL statement.
+This client passes raw bytes in both directions.
+"""
+
+import asyncio
+import struct
+from collections.abc import Sequence
+from dataclasses import replace
+
+from .outcome import ERROR_CLASSES, Outcome, Row, Spec
+from .statement import Bound, Statement, Unset
+
+ERROR, STARTUP, QUERY, PREPARE, EXECUTE = 0x00, 0x01, 0x07, 0x09, 0x0A
+VOID, ROWS = 1, 2
+QUORUM = 4
+HAS_WARNINGS = 0x08
+HAS_VALUES, HAS_PAGE_SIZE, HAS_PAGING_STATE = 0x01, 0x04, 0x08
+ONE_TABLE, MORE_PAGES = 0x01, 0x02
+HEADER = struct.Struct(">BBhBi")
+LENGTH = struct.Struct(">i")
+TIMEOUT_SECONDS = 180
+PAGES_MAX = 1000
+
+SCALARS = {
+    1: "ascii", 2: "bigint", 3: "blob", 4: "boolean", 5: "counter", 6: "decimal", 7: "double", 8: "float", 9: "int",
+    11: "timestamp", 12: "uuid", 13: "text", 14: "varint", 15: "timeuuid", 16: "inet", 17: "date", 18: "time",
+    19: "smallint", 20: "tinyint", 21: "duration",
+}  # fmt: skip
+
+
+def sized(value: Bound) -> bytes:
+    """Serializes a value with its length prefix."""
+    if isinstance(value, bytes):
+        return struct.pack(">i", len(value)) + value
+    return struct.pack(">i", -2 if value is Unset.UNSET else -1)
+
+
+def short_sized(value: bytes) -> bytes:
+    return struct.pack(">H", len(value)) + value
+
+
+class ServerError(Exception):
+    """An ERROR response."""
+
+    def __init__(self, code: int, message: str) -> None:
+        super().__init__(message)
+        self.outcome = Outcome(ERROR_CLASSES.get(code, "failure"), message=message)
+
+
+class Body:
+    """A cursor over a response body."""
+
+    def __init__(self, data: bytes) -> None:
+        self.data = data
+        self.offset = 0
+
+    def take(self, count: int) -> bytes:
+        self.offset += count
+        return self.data[self.offset - count : self.offset]
+
+    def short(self) -> int:
+        return int.from_bytes(self.take(2), "big")
+
+    def integer(self) -> int:
+        return int.from_bytes(self.take(4), "big", signed=True)
+
+    def string(self) -> str:
+        return self.take(self.short()).decode(errors="replace")
+
+    def value(self) -> bytes | None:
+        (length,) = LENGTH.unpack_from(self.data, self.offset)
+        self.offset += LENGTH.size
+        return None if length < 0 else self.take(length)
+
+    def type(self) -> str:
+        match code := self.short():
+            case 0x00:
+                return self.string()
+            case 0x20:
+                return f"list<{self.type()}>"
+            case 0x21:
+                return f"map<{self.type()}, {self.type()}>"
+            case 0x22:
+                return f"set<{self.type()}>"
+            case 0x30:
+                _keyspace, name = self.string(), self.string()
+                fields = ", ".join(f"{self.string()} {self.type()}" for _ in range(self.short()))
+                return f"{name}{{{fields}}}"
+            case 0x31:
+                return f"tuple<{', '.join(self.type() for _ in range(self.short()))}>"
+        return SCALARS[code]
+
+    def specs(self, flags: int, count: int) -> tuple[Spec, ...]:
+        specs = []
+        for index in range(count):
+            if index == 0 or not flags & ONE_TABLE:
+                _keyspace, _table = self.string(), self.string()
+            specs.append(Spec(self.string(), self.type()))
+        return tuple(specs)
+
+
+def parameters(values: Sequence[Bound], page_size: int, paging_state: bytes | None) -> bytes:
+    flags, tail = 0, b""
+    if values:
+        flags |= HAS_VALUES
+        tail += struct.pack(">H", len(values)) + b"".join(map(sized, values))
+    if page_size:
+        flags |= HAS_PAGE_SIZE
+        tail += struct.pack(">i", page_size)
+    if paging_state is not None:
+        flags |= HAS_PAGING_STATE
+        tail += sized(paging_state)
+    return struct.pack(">HB", QUORUM, flags) + tail
+
+
+class Connection:
+    """A connection with one request in flight at a time."""
+
+    def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        self.reader = reader
+        self.writer = writer
+        self.known_columns: dict[int, tuple[bytes, tuple[Spec, ...]]] = {}
+
+    @classmethod
+    async def open(cls, contact: str) -> "Connection":
+        host, _, port = contact.rpartition(":")
+        connection = cls(*await asyncio.open_connection(host, int(port)))
+        await connection.request(STARTUP, b"\0\1" + short_sized(b"CQL_VERSION") + short_sized(b"3.0.0"))
+        return connection
+
+    def close(self) -> None:
+        self.writer.close()
+
+    async def request(self, opcode: int, payload: bytes) -> Body:
+        self.writer.write(HEADER.pack(4, 0, 0, opcode, len(payload)) + payload)
+        async with asyncio.timeout(TIMEOUT_SECONDS):
+            _, flags, _, opcode, length = HEADER.unpack(await self.reader.readexactly(HEADER.size))
+            body = Body(await self.reader.readexactly(length))
+        if flags & HAS_WARNINGS:
+            for _ in range(body.short()):
+                body.string()
+        if opcode == ERROR:
+            raise ServerError(body.integer(), body.string())
+        return body
+
+    async def query(self, text: str, values: Sequence[Bound] = ()) -> Outcome:
+        """Runs a statement that must succeed."""
+        try:
+            return await self.fetch(QUERY, sized(text.encode()), values, 0)
+        except ServerError as error:
+            error.add_note(f"{self.writer.get_extra_info('peername')} refused: {text}")
+            raise
+
+    async def run(self, statement: Statement, table: str) -> Outcome:
+        """Runs a generated statement on `table`. An error response becomes an outcome."""
+        text = sized(statement.text(table).encode())
+        try:
+            if not statement.prepared:
+                return await self.fetch(QUERY, text, statement.values, statement.page_size)
+            body = await self.request(PREPARE, text)
+            _kind, prepared_id = body.integer(), body.take(body.short())
+            flags, count = body.integer(), body.integer()
+            _key_indexes = body.take(2 * body.integer())
+            outcome = await self.fetch(EXECUTE, short_sized(prepared_id), statement.values, statement.page_size)
+            return replace(outcome, markers=body.specs(flags, count))
+        except ServerError as error:
+            return error.outcome
+
+    def columns(self, body: Body, flags: int, count: int) -> tuple[Spec, ...]:
+        """Decodes result metadata. Most results repeat the last metadata that had this column count."""
+        start = body.offset
+        encoded, specs = self.known_columns.get(count, (b"", ()))
+        if encoded and body.data.startswith(encoded, start):
+            body.offset += len(encoded)
+        else:
+            specs = body.specs(flags, count)
+            self.known_columns[count] = body.data[start : body.offset], specs
+        return specs
+
+    async def fetch(self, opcode: int, head: bytes, values: Sequence[Bound], page_size: int) -> Outcome:
+        """Sends a QUERY or EXECUTE and collects all pages."""
+        rows: list[Row] = []
+        paging_state = None
+        for _ in range(PAGES_MAX):
+            body = await self.request(opcode, head + parameters(values, page_size, paging_state))
+            if (kind := body.integer()) != ROWS:
+                return Outcome("void" if kind == VOID else "ok")
+            flags, count = body.integer(), body.integer()
+            paging_state = body.value() if flags & MORE_PAGES else None
+            columns = self.columns(body, flags, count)
+            rows += [tuple([body.value() for _ in columns]) for _ in range(body.integer())]
+            if paging_state is None:
+                return Outcome("rows", columns, tuple(rows))
+        return Outcome("failure", message=f"the result did not end after {PAGES_MAX} pages")
