@@ -1,7 +1,6 @@
 //! Field case O02: a panic in one actor ends the whole process, and the next start comes back from the journal alone.
 //!
 //! Needs the feature `mutants`, without which no panic can be planted.
-#![cfg(feature = "mutants")]
 
 use crate::cluster::bank;
 use crate::cluster::processes::{PROGRAM, Processes};
@@ -128,27 +127,32 @@ async fn dies_under_load(place: &str) {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "mutants"), ignore = "needs --features mutants")]
 async fn o02_panic_of_a_store_in_pre_accept_ends_the_process() {
     dies_under_load("store-pre-accept").await;
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "mutants"), ignore = "needs --features mutants")]
 async fn o02_panic_of_a_store_in_apply_ends_the_process() {
     dies_under_load("store-apply").await;
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "mutants"), ignore = "needs --features mutants")]
 async fn o02_panic_of_the_coordinator_ends_the_process() {
     dies_under_load("coordinator").await;
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "mutants"), ignore = "needs --features mutants")]
 async fn o02_panic_of_the_journal_thread_ends_the_process() {
     dies_under_load("journal").await;
 }
 
 /// A part of the log, some thousands of records long, is folded by then.
 #[tokio::test]
+#[cfg_attr(not(feature = "mutants"), ignore = "needs --features mutants")]
 async fn o02_panic_in_replay_ends_the_process() {
     let mut bank = Bank::without_first_node("replay").await;
     bank.start_planted("replay:500");

@@ -18,6 +18,7 @@ pub(crate) async fn run(connection: &Connection, text: &str) -> Response {
 
 /// Two disks of three stand still: their nodes vote, and no vote may leave, so nothing can be decided.
 #[tokio::test]
+#[ignore = "needs Linux with glibc and a C compiler"]
 async fn nothing_is_answered_before_a_quorum_is_durable() {
     let mut processes = Processes::prepare("barrier");
     processes.dir.keep_if_failed();
@@ -50,6 +51,7 @@ async fn nothing_is_answered_before_a_quorum_is_durable() {
 
 /// C17: nodes are stopped and started one by one under load, and the power goes when they have ended.
 #[tokio::test]
+#[ignore = "needs Linux with glibc and a C compiler"]
 async fn c17_nodes_that_stop_in_order_owe_nothing_to_the_disk() {
     let mut disks = Vec::new();
     let prepare = |processes: &mut Processes| disks.extend((0..NODES).map(|node| Disk::watch(processes, node)));

@@ -27,6 +27,7 @@ fn watch(disks: &mut Vec<Disk>) -> impl FnOnce(&mut Processes) {
 }
 
 #[tokio::test]
+#[ignore = "needs Linux with glibc and a C compiler"]
 async fn power_cuts_lose_no_acknowledged_write() {
     let cuts = setting("TORTURE_CUTS", 6);
     // rows and their marker are written often, so that cuts meet them too
@@ -49,6 +50,7 @@ async fn power_cuts_lose_no_acknowledged_write() {
 
 /// The cuts are real: nodes that answer before they sync lose all that they answered since their start.
 #[tokio::test]
+#[ignore = "needs Linux with glibc and a C compiler"]
 async fn power_cuts_do_harm_nodes_that_answer_before_they_sync() {
     let mut disks = Vec::new();
     let mut scene = Scene::open("lazy", |_| {}, watch(&mut disks)).await;

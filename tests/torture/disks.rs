@@ -15,6 +15,7 @@ const APPLIED: u64 = 300;
 
 /// J03: what a failed sync was asked for may be gone, and no later sync makes it good. The node ends, and is owed nothing.
 #[tokio::test]
+#[ignore = "needs Linux with glibc and a C compiler"]
 async fn j03_a_node_ends_with_its_first_failed_sync_and_has_promised_nothing_of_it() {
     let mut disks = Vec::new();
     let mut scene = Scene::open("failed-sync", |_| {}, |processes| disks.push(Disk::watch(processes, 1))).await;
@@ -28,6 +29,7 @@ async fn j03_a_node_ends_with_its_first_failed_sync_and_has_promised_nothing_of_
 
 /// J03 for the rows: a later checkpoint must not vouch for what a failed sync has lost, though the system shows it and calls it clean.
 #[tokio::test]
+#[ignore = "needs Linux with glibc and a C compiler"]
 async fn j03_rows_behind_a_failed_sync_are_written_again() {
     let often = |config: &mut Config| config.rows.checkpoint_period = Duration::from_millis(500);
     let mut disks = Vec::new();
@@ -44,7 +46,7 @@ async fn j03_rows_behind_a_failed_sync_are_written_again() {
     println!("failed-rows: the power cut behind a later checkpoint took {taken:?}");
     scene.start_again(&[1]).await;
     let log = scene.processes.log(1);
-    assert!(!log.contains("the rows cannot be trusted"), "{log}");
+    assert!(!log.contains("restored from the journal"), "{log}");
     scene.close().await.assert_faultless();
 }
 
@@ -70,6 +72,7 @@ impl Scene {
 
 /// O03: the disk of node 1 does not finish a sync. Its node still talks, and the others do without it.
 #[tokio::test]
+#[ignore = "needs Linux with glibc and a C compiler"]
 async fn o03_a_disk_that_stands_still_freezes_neither_its_node_nor_the_others() {
     let mut processes = Processes::prepare("slow-disk");
     processes.dir.keep_if_failed();

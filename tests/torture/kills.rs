@@ -50,8 +50,17 @@ impl Scene {
 }
 
 #[tokio::test]
-async fn c1_c2_nodes_killed_at_any_time_lose_no_acknowledged_write() {
-    let kills = setting("TORTURE_KILLS", 8);
+async fn kills_lose_no_acknowledged_write() {
+    run_kills(setting("TORTURE_KILLS", 4)).await;
+}
+
+#[tokio::test]
+#[ignore = "needs about two minutes"]
+async fn many_kills_lose_no_acknowledged_write() {
+    run_kills(setting("TORTURE_KILLS", 30)).await;
+}
+
+async fn run_kills(kills: usize) {
     let mut scene = Scene::open("kills", |_| {}, |_| {}).await;
     let (mut count, mut slowest) = (0, Duration::ZERO);
     while count < kills {

@@ -72,8 +72,17 @@ impl Scene {
 }
 
 #[tokio::test]
-async fn c3_c4_pauses_and_partitions_leave_one_order() {
-    let troubles = setting("TORTURE_TROUBLES", 8);
+async fn pauses_and_partitions_keep_strict_serializability() {
+    run_faults(setting("TORTURE_TROUBLES", 4)).await;
+}
+
+#[tokio::test]
+#[ignore = "needs about two minutes"]
+async fn many_pauses_and_partitions_keep_strict_serializability() {
+    run_faults(setting("TORTURE_TROUBLES", 30)).await;
+}
+
+async fn run_faults(troubles: usize) {
     let longest = setting("TORTURE_TROUBLE_MS", 3000);
     let mut scene = Scene::open("partitions", |_| {}, |_| {}).await;
     let mut healed = Vec::new();

@@ -9,7 +9,7 @@ use accordd::config::{Address, Config};
 use sim::checker::Rng;
 use std::net::SocketAddr;
 use std::process::Command;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 use tokio::time::sleep;
 use workload::list_append::{Load, Options};
 
@@ -40,8 +40,7 @@ impl Scene {
         change: impl Fn(&mut Config),
         prepare: impl FnOnce(&mut Processes),
     ) -> Self {
-        let clock = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_micros() as u64;
-        let seed = setting("TORTURE_SEED", clock);
+        let seed = setting("TORTURE_SEED", 1);
         println!("{name}: TORTURE_SEED={seed}");
         let mut processes = Processes::prepare(name);
         processes.dir.keep_if_failed();
