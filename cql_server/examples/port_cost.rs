@@ -96,7 +96,7 @@ fn start() -> (SocketAddr, String) {
             let frozen = Frozen { node: OneNode::default(), last: Rc::default(), is_frozen: Cell::new(false) };
             let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
             let port = ClientPort::bind(any, PortConfig::default(), Rc::new(frozen)).await.expect("bind");
-            let thread = std::fs::read_link("/proc/thread-self").expect("linux");
+            let thread = std::fs::read_link("/proc/thread-self").expect("this example needs Linux's /proc");
             let file = format!("/proc/{}/schedstat", thread.display());
             tell.send((port.local_addr().expect("address"), file)).expect("main waits");
             port.serve().await;

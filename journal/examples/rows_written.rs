@@ -14,7 +14,7 @@ const CHECKPOINT_COUNT: u64 = 7;
 
 /// *Units*: bytes that this process has sent to disks.
 fn written() -> u64 {
-    let counters = std::fs::read_to_string("/proc/self/io").unwrap_or_default();
+    let counters = std::fs::read_to_string("/proc/self/io").expect("this example needs Linux's /proc/self/io");
     let bytes = counters.lines().find_map(|line| line.strip_prefix("write_bytes: "));
     bytes.and_then(|bytes| bytes.parse().ok()).unwrap_or_default()
 }

@@ -1,8 +1,6 @@
 //! The seam to the file system, so that the log code itself can be run under faults.
 
 use crate::Error;
-use nix::errno::Errno;
-use nix::fcntl::{FallocateFlags, fallocate};
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -166,7 +164,17 @@ impl DiskFile for RealFile {
         Ok(self.0.metadata()?.len())
     }
 
+    /// Only Linux preallocates. Elsewhere a full disk can fail a later write, which stops the node.
+    #[cfg(not(target_os = "linux"))]
+    fn reserve(&mut self, _size: u64) -> io::Result<()> {
+        Ok(())
+    }
+
+    #[cfg(target_os = "linux")]
     fn reserve(&mut self, size: u64) -> io::Result<()> {
+        use nix::errno::Errno;
+        use nix::fcntl::{FallocateFlags, fallocate};
+
         let size = i64::try_from(size).map_err(io::Error::other)?;
         match fallocate(&self.0, FallocateFlags::FALLOC_FL_KEEP_SIZE, 0, size) {
             Err(Errno::EOPNOTSUPP | Errno::ENOSYS) => Ok(()),
