@@ -83,10 +83,10 @@ fn decode_marker(bytes: &[u8], path: &Path, owner: &[u8; 32]) -> Result<Lsn, Err
     let rest = body.strip_prefix(MAGIC).ok_or(refuse("it does not start with the marker's magic"))?;
     let (format, rest) = rest.split_first_chunk::<4>().ok_or(refuse("it is too short"))?;
     let found = u64::from(u32::from_be_bytes(*format));
-    if found < u64::from(FORMAT) {
+    if (1..u64::from(FORMAT)).contains(&found) {
         return Err(refuse("it stands for rows as an earlier accordd kept them"));
     }
-    if found > u64::from(FORMAT) {
+    if found != u64::from(FORMAT) {
         return Err(Error::Unknown { path: path.to_path_buf(), what: "marker format", found, known: "3" });
     }
     let (position, of) = rest.split_first_chunk::<8>().ok_or(refuse("it is too short"))?;
@@ -113,7 +113,6 @@ impl RowCheckpoint {
     /// # Errors
     /// `Marker` if it is damaged, `Unknown` (newer format), `Io`.
     pub fn marker(options: &RowOptions, disk: &dyn Disk) -> Result<Option<Lsn>, Error> {
-        disk.make_dir(&options.dir).map_err(Error::io("create", &options.dir))?;
         let path = options.marker();
         let bytes = match disk.open(&path, OpenMode::Read).and_then(|file| read_whole(&*file, 4096)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -142,20 +141,9 @@ impl RowCheckpoint {
         Ok(Self { orders, shared, pending_max, dir, disk, rows, thread })
     }
 
-    /// Whether the rows hold what they held at the checkpoint of this position: if not, some were lost since, and they must be set aside.
-    ///
-    /// # Errors
-    /// `Rows`.
-    pub fn reaches(&self, position: Lsn) -> Result<bool, Error> {
-        Ok(self.rows.position()? >= position)
-    }
-
-    /// Hands over all rows on the calling thread, for the start; changes handed over meanwhile may or may not be seen.
-    ///
-    /// # Errors
-    /// `Rows`.
-    pub fn load_all(&self, row: impl FnMut(&[u8], &[u8])) -> Result<(), Error> {
-        self.rows.load_all(row)
+    /// Sets the size of the live rows, from [`crate::RowSnapshot::load_all`]. It determines the disk space kept for merges.
+    pub fn set_live_bytes(&self, bytes: u64) {
+        self.rows.set_live_bytes(bytes);
     }
 
     /// Hands over changes; applied in order. Never blocks.

@@ -6,6 +6,7 @@
 
 use crate::disk::{Disk, OpenMode, read_whole, remove_if_there, replace_durably};
 use crate::{Error, Lsn, segment};
+use std::io;
 use std::path::{Path, PathBuf};
 
 const MAGIC: &[u8; 8] = b"accordE\n";
@@ -29,13 +30,19 @@ impl Ending {
         out
     }
 
-    fn decode(bytes: &[u8]) -> Option<Self> {
-        let (body, crc) = bytes.split_last_chunk::<4>()?;
-        let (format, rest) = body.strip_prefix(MAGIC)?.split_first_chunk::<4>()?;
-        let (position, rest) = rest.split_first_chunk::<8>()?;
-        let segment: [u8; 8] = rest.try_into().ok()?;
-        let is_known = crc32fast::hash(body).to_be_bytes() == *crc && u32::from_be_bytes(*format) == FORMAT;
-        is_known.then(|| Self { position: Lsn(u64::from_be_bytes(*position)), segment: u64::from_be_bytes(segment) })
+    /// Returns `None` for damaged bytes, and an error for an intact marker of another format.
+    fn decode(bytes: &[u8], path: &Path) -> Result<Option<Self>, Error> {
+        let intact = bytes.split_last_chunk().filter(|(body, crc)| crc32fast::hash(body).to_be_bytes() == **crc);
+        let Some((format, fields)) = intact.and_then(|(body, _)| body.strip_prefix(MAGIC)?.split_first_chunk()) else {
+            return Ok(None);
+        };
+        let found = u32::from_be_bytes(*format);
+        if found != FORMAT {
+            let path = path.to_path_buf();
+            return Err(Error::Unknown { path, what: "shutdown marker format", found: found.into(), known: "1" });
+        }
+        let ([position, segment], []) = fields.as_chunks() else { return Ok(None) };
+        Ok(Some(Self { position: Lsn(u64::from_be_bytes(*position)), segment: u64::from_be_bytes(*segment) }))
     }
 
     /// Leaves the mark. A log without one counts as stopped hard.
@@ -44,9 +51,12 @@ impl Ending {
     }
 
     /// The mark of the last stop; `None` if there is none that can be believed.
-    pub(crate) fn read(dir: &Path, disk: &dyn Disk) -> Option<Self> {
-        let bytes = disk.open(&path(dir), OpenMode::Read).and_then(|file| read_whole(&*file, 4096)).ok()?;
-        Self::decode(&bytes)
+    pub(crate) fn read(dir: &Path, disk: &dyn Disk) -> Result<Option<Self>, Error> {
+        let path = path(dir);
+        match disk.open(&path, OpenMode::Read).and_then(|file| read_whole(&*file, 4096)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            read => Self::decode(&read.map_err(Error::io("read", &path))?, &path),
+        }
     }
 
     /// Takes the mark away; the caller makes that durable before it appends.
@@ -79,12 +89,13 @@ mod tests {
         let golden = "6163636f7264450a0000000100000000010203040000000000000011860715e2";
         let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
         assert_eq!(hex, golden);
-        assert_eq!(Ending::decode(&bytes), Some(ending));
+        let decode = |bytes: &[u8]| Ending::decode(bytes, Path::new("closed.mark")).expect("a known format");
+        assert_eq!(decode(&bytes), Some(ending));
         for at in 0..bytes.len() {
             let mut bad = bytes.clone();
             bad[at] ^= 1;
-            assert_eq!(Ending::decode(&bad), None, "byte {at}");
-            assert_eq!(Ending::decode(&bytes[..at]), None, "{at} bytes");
+            assert_eq!(decode(&bad), None, "byte {at}");
+            assert_eq!(decode(&bytes[..at]), None, "{at} bytes");
         }
     }
 }

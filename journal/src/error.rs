@@ -153,6 +153,14 @@ pub enum Error {
         /// What its library said.
         source: lsm_tree::Error,
     },
+    /// A file of the row store is missing or fails verification.
+    #[error("{path}: damaged row store: {reason}", path = path.display())]
+    RowsDamaged {
+        /// The affected file.
+        path: PathBuf,
+        /// The check that failed.
+        reason: &'static str,
+    },
     /// Too many row changes wait already.
     #[error("row checkpoint is full: {pending} bytes wait, {more} more would pass the maximum of {max}; try again")]
     RowsFull {
@@ -164,7 +172,7 @@ pub enum Error {
         max: usize,
     },
     /// The checkpoint marker cannot be believed.
-    #[error("{path}: checkpoint marker: {reason}; remove the marker and rebuild the rows", path = path.display())]
+    #[error("{path}: unusable checkpoint marker: {reason}", path = path.display())]
     Marker {
         /// The marker file.
         path: PathBuf,

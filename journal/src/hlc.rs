@@ -3,7 +3,7 @@
 use crate::record::Kind;
 use crate::{Batch, Error};
 
-const VERSION: u8 = 1;
+pub(crate) const VERSION: u8 = 1;
 
 /// A promise that the clock stays at or below `upto` until a higher one is durable. Payload: 8 bytes, big-endian.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -69,8 +69,12 @@ impl Inspection {
         }
         let mut numbers: Vec<u64> = names.iter().filter_map(|name| segment::number_of(name)).collect();
         numbers.sort_unstable();
-        let ending = Ending::read(dir, disk);
-        let mut seen = Self { is_closed: ending.is_some(), ..Self::default() };
+        let mut seen = Self::default();
+        let ending = Ending::read(dir, disk).unwrap_or_else(|error| {
+            seen.damage.push(error);
+            None
+        });
+        seen.is_closed = ending.is_some();
         for number in &numbers {
             seen.read_segment(dir, disk, *number, Some(number) == numbers.last())?;
         }
@@ -134,8 +138,11 @@ impl Inspection {
                 Ok(Some(Item::Mark { .. })) => {}
                 Ok(Some(Item::Record { head, payload, .. })) => {
                     records += 1;
-                    match known_kind(&head, path) {
+                    match known_kind(&head, path).and_then(|kind| kind.check_version(head.version, path).map(|()| kind))
+                    {
                         Ok(kind) => self.count(kind, head.size(), head.version, payload),
+                        // A newer journal may hold millions of such records, so only the first is reported.
+                        Err(_) if matches!(self.damage.last(), Some(Error::Unknown { .. })) => {}
                         Err(unknown) => self.damage.push(unknown),
                     }
                 }

@@ -7,7 +7,7 @@ use crate::record::{Head, Kind, RECORD_HEADER_SIZE, RecordId};
 use crate::segment::{self, MARK_SIZE, Mark, SEGMENT_HEADER_SIZE, SegmentHeader};
 use crate::spare::Spares;
 use crate::survey::{Extent, Last, Survey};
-use crate::{Batch, Error, Index, Lsn, Options, Replay, SyncMode, Warning};
+use crate::{Batch, Error, Index, Lsn, Options, Replay, VerifiedLog};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -105,29 +105,37 @@ impl Log {
     /// # Errors
     /// `Corrupt` for damage that is no torn tail, `Foreign`, `Unknown` (newer format), `Setting`, `NoRoom`, `Io`.
     pub fn open(dir: &Path, options: &Options, disk: Arc<dyn Disk>) -> Result<Opened, Error> {
-        options.validate()?;
+        Self::open_verified(VerifiedLog::read(dir, options, disk)?)
+    }
+
+    pub(crate) fn open_verified(verified: VerifiedLog) -> Result<Opened, Error> {
+        let replay = verified.replay();
+        let VerifiedLog { ref dir, ref options, disk, mut survey } = verified;
+        let needed = u64::from(options.segment_size);
+        let refuse = |error: io::Error| Error::NoRoom { dir: dir.clone(), needed, refusal: error.to_string() };
         disk.make_dir(dir).map_err(Error::io("create", dir))?;
-        let mut survey = Survey::read(dir, options, &*disk)?;
         if let Some(number) = survey.unfinished {
             let path = segment::path(dir, number);
             disk.remove(&path).map_err(Error::io("remove", &path))?;
         }
         let mut spares = Spares::default();
         let (mut file, salt) = match (&survey.last, survey.extents.last()) {
-            (Some(last), Some(extent)) => (repair(dir, extent, last, &*disk)?, last.salt),
+            (Some(last), Some(extent)) => {
+                let path = segment::path(dir, extent.number);
+                let mut file = disk.open(&path, OpenMode::Write).map_err(Error::io("open", &path))?;
+                // A full disk must fail the open before the repair changes the file.
+                file.reserve(needed).map_err(refuse)?;
+                repair(&mut *file, &path, extent, last)?;
+                (file, last.salt)
+            }
             _ => Self::begin(dir, options, &*disk, &mut survey, &mut spares)?,
         };
-        let needed = u64::from(options.segment_size);
-        let refuse = |error: io::Error| Error::NoRoom { dir: dir.to_path_buf(), needed, refusal: error.to_string() };
+        // Truncating a torn tail releases the preallocated space.
         file.reserve(needed).map_err(refuse)?;
         // durably gone before the first append, like the torn tail
         Ending::remove(dir, &*disk)?;
         disk.sync_dir(dir).map_err(Error::io("sync", dir))?;
-        if let SyncMode::Periodic { interval } = options.sync {
-            survey.warnings.push(Warning::PeriodicSync { interval });
-        }
-        let Survey { extents, end, index, keepers, hlc, warnings, .. } = survey;
-        let replay = Replay::new(dir.to_path_buf(), disk.clone(), &extents, end, hlc, warnings);
+        let Survey { extents, end, index, keepers, .. } = survey;
         let log = Self {
             dir: dir.to_path_buf(),
             options: options.clone(),
@@ -438,16 +446,13 @@ impl Log {
 ///
 /// The bytes that no mark attests are written again: if an earlier process died of a failed sync, the system's cache may
 /// show them and call them clean, and a sync alone would not bring them to the disk.
-fn repair(dir: &Path, extent: &Extent, last: &Last, disk: &dyn Disk) -> Result<Box<dyn DiskFile>, Error> {
-    let path = segment::path(dir, extent.number);
-    let mut file = disk.open(&path, OpenMode::Write).map_err(Error::io("open", &path))?;
+fn repair(file: &mut dyn DiskFile, path: &Path, extent: &Extent, last: &Last) -> Result<(), Error> {
     if last.is_torn {
-        file.truncate(extent.size).map_err(Error::io("cut the torn tail of", &path))?;
+        file.truncate(extent.size).map_err(Error::io("cut the torn tail of", path))?;
     }
     let suspect = last.bytes.get(last.suspect_from..extent.size as usize).unwrap_or_default();
     if !suspect.is_empty() {
-        file.write_at(last.suspect_from as u64, suspect).map_err(Error::io("rewrite", &path))?;
+        file.write_at(last.suspect_from as u64, suspect).map_err(Error::io("rewrite", path))?;
     }
-    file.sync_data().map_err(Error::io("sync", &path))?;
-    Ok(file)
+    file.sync_data().map_err(Error::io("sync", path))
 }

@@ -1,7 +1,7 @@
 //! What the oldest segment of a running log still holds: read from the files alone, so that neither writer nor reader waits for it.
 
 use crate::disk::{Disk, OpenMode};
-use crate::record::{Kind, RecordId};
+use crate::record::{RecordId, known_kind};
 use crate::scan::{Item, Scan};
 use crate::segment::{self, SEGMENT_HEADER_SIZE, SegmentHeader};
 use crate::window::Window;
@@ -66,7 +66,7 @@ impl Oldest {
             let rest = window.rest(scan.offset()).map_err(Error::io("read", &path))?;
             match scan.step_on(rest) {
                 Ok(Some(Item::Record { head, payload, .. })) => {
-                    if Kind::from_byte(head.kind).is_some_and(Kind::is_indexed) {
+                    if known_kind(&head, &path)?.is_indexed() {
                         holds.push(((head.store, head.id), payload.len()));
                     }
                 }

@@ -6,12 +6,14 @@
 //! ```
 //! Numbers are big-endian; the checksum covers bytes 0..28 and the payload. Golden bytes: `tests/golden/journal.hex`.
 
-use crate::Error;
+use crate::{Error, hlc};
+use std::path::Path;
 
 /// Size of a record's header, in bytes.
 pub const RECORD_HEADER_SIZE: usize = 32;
 
 const CRC_AT: usize = 28;
+const KNOWN_KINDS: &str = "1, 2 and 4";
 
 /// Whose record it is, in the 20-byte form of a transaction id; opaque here.
 pub type RecordId = [u8; 20];
@@ -42,6 +44,22 @@ impl Kind {
     /// The number on disk.
     pub fn byte(self) -> u8 {
         self.0
+    }
+
+    /// Checks that a node of this build can replay `version` of this kind. Reserved kinds, which no release writes, are
+    /// rejected too: skipping a record could lose a vote.
+    ///
+    /// # Errors
+    /// `Unknown`, naming `path`.
+    pub fn check_version(self, version: u8, path: &Path) -> Result<(), Error> {
+        let (what, found, known) = match (self, version) {
+            (Self::COMMAND_DELTA | Self::NODE_META, 1) | (Self::HLC_RESERVATION, hlc::VERSION) => return Ok(()),
+            (Self::COMMAND_DELTA, _) => ("command delta version", version, "1"),
+            (Self::HLC_RESERVATION, _) => ("clock reservation version", version, "1"),
+            (Self::NODE_META, _) => ("node metadata version", version, "1"),
+            _ => ("record kind", self.0, KNOWN_KINDS),
+        };
+        Err(Error::Unknown { path: path.to_path_buf(), what, found: found.into(), known })
     }
 
     /// Whether reads by (store, id) find it; the others are seen at replay only.
@@ -148,12 +166,13 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<(Head, &[u8]), Damage> {
 }
 
 /// The kind of a checked record, or the refusal of one that a newer program wrote.
-pub(crate) fn known_kind(head: &Head, path: &std::path::Path) -> Result<Kind, Error> {
-    Kind::from_byte(head.kind).ok_or(Error::Unknown {
-        path: path.to_path_buf(),
-        what: "record kind",
-        found: u64::from(head.kind),
-        known: "1-4, 32, 64-95",
+pub(crate) fn known_kind(head: &Head, path: &Path) -> Result<Kind, Error> {
+    Kind::from_byte(head.kind).ok_or_else(|| {
+        let (what, found, known) = match head.kind {
+            Kind::MARK => ("batch mark version", head.version, "1"),
+            kind => ("record kind", kind, KNOWN_KINDS),
+        };
+        Error::Unknown { path: path.to_path_buf(), what, found: found.into(), known }
     })
 }
 

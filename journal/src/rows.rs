@@ -3,11 +3,13 @@
 //! They lie in an LSM tree (lsm-tree) without a log of its own: what counts is written as tables, and a version of the tree names them all
 //! or none. `docs/decisions.md` says what was here before.
 
-use crate::long_key::{restore, shorten};
+use crate::long_key::shorten;
+use crate::quarantine::move_stray_files;
+use crate::row_manifest::live_tables;
 use crate::{DirLock, Error, Lsn};
 use lsm_tree::compaction::Leveled;
 use lsm_tree::config::FilterPolicy;
-use lsm_tree::{AbstractTree, AnyTree, Cache, Config, Guard, SeqNo, SequenceNumberCounter};
+use lsm_tree::{AbstractTree, AnyTree, Cache, Config, SeqNo, SequenceNumberCounter};
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -15,7 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Key of the position up to which the rows hold; those of rows are longer.
-const POSITION: [u8; 1] = [0];
+pub(crate) const POSITION: [u8; 1] = [0];
 
 /// New tables that lie side by side before they are merged with all the others.
 const TABLES: u8 = 16;
@@ -29,7 +31,7 @@ const TABLE_SIZE: u64 = 64 << 20;
 const MERGE_MAX: u64 = 4 << 30;
 
 /// What a row takes beside its key and value, about. *Units*: bytes.
-const ENTRY_COST: usize = 16;
+pub(crate) const ENTRY_COST: usize = 16;
 
 /// A row as it is to be, in the caller's encoding.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -83,7 +85,11 @@ impl Rows {
     /// `Rows`, `Locked`, `Io`.
     pub fn open(dir: &Path, cache_bytes: u64) -> Result<Self, Error> {
         fs::create_dir_all(dir).map_err(Error::io("create", dir))?;
-        let lock = Arc::new(DirLock::acquire(dir)?);
+        let mut lock = DirLock::acquire(dir)?;
+        // lsm-tree deletes the tables that its metadata does not list, so the metadata must be intact.
+        live_tables(dir)?;
+        lock.record_pid();
+        move_stray_files(dir)?;
         // opening removes what an older version named: that the newest counts must be certain by then
         File::open(dir).and_then(|dir| dir.sync_all()).map_err(Error::io("sync", dir))?;
         let next = SequenceNumberCounter::default();
@@ -93,7 +99,7 @@ impl Rows {
         let tree = config.filter_policy(FilterPolicy::disabled()).open();
         let tree = tree.map_err(Error::rows(dir))?;
         next.set(tree.get_highest_seqno().map_or(0, |last| last + 1));
-        Ok(Self { dir: dir.to_path_buf(), tree, next, extent: Arc::default(), _lock: lock })
+        Ok(Self { dir: dir.to_path_buf(), tree, next, extent: Arc::default(), _lock: Arc::new(lock) })
     }
 
     /// Applies changes in order, in memory only until [`sync`](Self::sync). Keys are longer than one byte.
@@ -111,23 +117,8 @@ impl Rows {
         }
     }
 
-    /// Hands over all rows in key order.
-    ///
-    /// # Errors
-    /// `Rows`; rows handed over before it are not to be trusted.
-    pub fn load_all(&self, mut row: impl FnMut(&[u8], &[u8])) -> Result<(), Error> {
-        let mut whole = 0;
-        for pair in self.tree.iter(SeqNo::MAX, None) {
-            let (key, value) = pair.into_inner().map_err(Error::rows(&self.dir))?;
-            whole += (key.len() + value.len() + ENTRY_COST) as u64;
-            match restore(&key, &value) {
-                Some((key, value)) => row(&key, value),
-                None if *key == POSITION => {}
-                None => row(&key, &value),
-            }
-        }
-        self.extent.set(whole, 0);
-        Ok(())
+    pub(crate) fn set_live_bytes(&self, bytes: u64) {
+        self.extent.set(bytes, 0);
     }
 
     /// Writes down behind the rows up to which journal position they hold.
@@ -135,16 +126,6 @@ impl Rows {
     /// Why here as well as in the marker: whoever puts an older directory in the place of this one is found out.
     pub(crate) fn set_position(&self, position: Lsn) {
         self.tree.insert(POSITION, position.0.to_be_bytes(), self.next.next());
-    }
-
-    /// The position that was written down last.
-    ///
-    /// # Errors
-    /// `Rows`.
-    pub(crate) fn position(&self) -> Result<Lsn, Error> {
-        let found = self.tree.get(POSITION, SeqNo::MAX).map_err(Error::rows(&self.dir))?;
-        let found = found.and_then(|bytes| bytes.as_ref().try_into().ok());
-        Ok(found.map_or(Lsn::ZERO, |bytes| Lsn(u64::from_be_bytes(bytes))))
     }
 
     /// Makes all applied changes durable, as a table of their own.

@@ -2,7 +2,7 @@
 
 use crate::Lsn;
 use crate::record::{self, Head};
-use crate::segment::{Mark, SEGMENT_HEADER_SIZE, SegmentHeader};
+use crate::segment::{MARK_VERSION, Mark, SEGMENT_HEADER_SIZE, SegmentHeader};
 
 /// Where a walk stands; the bytes are handed to each step, so that the owner of both may keep them.
 #[derive(Clone, Copy, Debug)]
@@ -35,7 +35,9 @@ impl Scan {
         }
         let (head, payload) = record::decode(rest).map_err(record::Damage::reason)?;
         let offset = self.at;
-        let item = if head.kind == record::Kind::MARK {
+        // A mark of another version is returned as a record, for `known_kind` to reject. An error here could be
+        // mistaken for a torn tail.
+        let item = if head.kind == record::Kind::MARK && head.version == MARK_VERSION {
             let mark = Mark::from_head(&head, self.salt).ok_or("batch mark is not one of this segment")?;
             if mark.start != self.position {
                 return Err(format!("batch mark starts at {}, the log is at {}", mark.start, self.position));

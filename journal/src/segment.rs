@@ -20,7 +20,7 @@ pub(crate) const MARK_SIZE: usize = RECORD_HEADER_SIZE;
 const MAGIC: &[u8; 8] = b"accordJ\n";
 const FORMAT: u32 = 1;
 const CRC_AT: usize = 68;
-const MARK_VERSION: u8 = 1;
+pub(crate) const MARK_VERSION: u8 = 1;
 
 /// What the start of a segment file says.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,8 +8,39 @@ use crate::record::{Head, Kind, known_kind};
 use crate::scan::{Item, Scan};
 use crate::segment::{self, BadHeader, Mark, SEGMENT_HEADER_SIZE, SegmentHeader};
 use crate::spare::check_newest;
-use crate::{Error, Index, Lsn, Options, Warning};
+use crate::{Error, Index, Lsn, Options, Replay, SyncMode, Warning};
+use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// A log that has been read and checked but not modified. [`crate::Journal::start`] opens it for writing.
+pub struct VerifiedLog {
+    pub(crate) dir: PathBuf,
+    pub(crate) options: Options,
+    pub(crate) disk: Arc<dyn Disk>,
+    pub(crate) survey: Survey,
+}
+
+impl VerifiedLog {
+    /// Checks every record in `dir`. A missing directory is an empty log.
+    ///
+    /// # Errors
+    /// `Corrupt` for damage other than a torn tail, `Foreign`, `Unknown` (newer format), `Setting`, `Io`.
+    pub fn read(dir: &Path, options: &Options, disk: Arc<dyn Disk>) -> Result<Self, Error> {
+        options.validate()?;
+        let mut survey = Survey::read(dir, options, &*disk)?;
+        if let SyncMode::Periodic { interval } = options.sync {
+            survey.warnings.push(Warning::PeriodicSync { interval });
+        }
+        Ok(Self { dir: dir.to_path_buf(), options: options.clone(), disk, survey })
+    }
+
+    /// All records before the torn tail, if any. They are only known to be durable once the log is opened for writing.
+    pub fn replay(&self) -> Replay {
+        let Survey { extents, end, hlc, warnings, .. } = &self.survey;
+        Replay::new(self.dir.clone(), self.disk.clone(), extents, *end, *hlc, warnings.clone())
+    }
+}
 
 /// A segment and its extent.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,7 +76,10 @@ pub(crate) struct Survey {
 
 impl Survey {
     pub(crate) fn read(dir: &Path, options: &Options, disk: &dyn Disk) -> Result<Self, Error> {
-        let names = disk.list(dir).map_err(Error::io("list", dir))?;
+        let names = match disk.list(dir) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+            listed => listed.map_err(Error::io("list", dir))?,
+        };
         let mut numbers: Vec<u64> = names.iter().filter_map(|name| segment::number_of(name)).collect();
         numbers.sort_unstable();
         let mut survey = Self::default();
@@ -53,7 +87,7 @@ impl Survey {
             survey.read_segment(dir, options, disk, *number, nth + 1 == numbers.len())?;
         }
         check_newest(dir, &names, survey.extents.last().map(|extent| extent.number), survey.end)?;
-        Ending::read(dir, disk).map_or(Ok(()), |ending| ending.check(dir, survey.end))?;
+        Ending::read(dir, disk)?.map_or(Ok(()), |ending| ending.check(dir, survey.end))?;
         Ok(survey)
     }
 

@@ -6,7 +6,7 @@ use crate::reader::{Answer, Reader, ReaderOrder, ReaderThread, RecordReader, tel
 use crate::record::RecordId;
 use crate::room::Left;
 use crate::written::Board;
-use crate::{Batch, Disk, Error, Forgotten, HlcReservation, Lsn, Options, Replay, Room, SyncMode};
+use crate::{Batch, Disk, Error, Forgotten, HlcReservation, Lsn, Options, Replay, Room, SyncMode, VerifiedLog};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender, SyncSender};
@@ -101,11 +101,20 @@ impl Journal {
         disk: Arc<dyn Disk>,
         on_durable: OnDurable,
     ) -> Result<(Self, Replay), Error> {
-        let Opened { log, index, replay } = Log::open(dir, options, disk.clone())?;
+        Self::start(VerifiedLog::read(dir, options, disk)?, on_durable)
+    }
+
+    /// Like [`open`](Self::open), for a log that the caller has already verified.
+    ///
+    /// # Errors
+    /// `NoRoom`, `Io`.
+    pub fn start(verified: VerifiedLog, on_durable: OnDurable) -> Result<(Self, Replay), Error> {
+        let (dir, options, disk) = (verified.dir.clone(), verified.options.clone(), verified.disk.clone());
+        let Opened { log, index, replay } = Log::open_verified(verified)?;
         let gauges = Arc::new(Gauges { left_free: options.left_free.into(), ..Gauges::default() });
         let (reader_orders, reader_inbox) = mpsc::sync_channel(options.reads_max.saturating_mul(2).max(1024));
         let reader = Reader::new(reader_orders.clone(), options.reads_max);
-        let records = RecordReader::new(dir, disk);
+        let records = RecordReader::new(&dir, disk);
         let board = Board::default();
         let news = (board.clone(), log.appended());
         let reading = ReaderThread::new(index, records, news, &reader, gauges.index_bytes.clone());
@@ -132,13 +141,12 @@ impl Journal {
         writing.keep_ahead()?;
         writing.measure();
         let start = |name: &str, work: Box<dyn FnOnce() + Send>| {
-            thread::Builder::new().name(name.to_owned()).spawn(work).map_err(Error::io("start a thread for", dir))
+            thread::Builder::new().name(name.to_owned()).spawn(work).map_err(Error::io("start a thread for", &dir))
         };
         let threads = vec![
             start("journal-reader", Box::new(move || reading.run(&reader_inbox)))?,
             start("journal", Box::new(move || writing.run()))?,
         ];
-        let (dir, options) = (dir.to_path_buf(), options.clone());
         Ok((Self { dir, orders: Some(orders), reader, appended, options, gauges, poison, threads }, replay))
     }
 

@@ -1,8 +1,10 @@
 //! The row checkpoint on real files.
 
 use journal::{
-    Disk, DiskFile, Error, FaultDisk, Lsn, OpenMode, RealDisk, RowChange, RowCheckpoint, RowOptions, probe, set_aside,
+    Disk, DiskFile, Error, FaultDisk, Lsn, OpenMode, RealDisk, RowChange, RowCheckpoint, RowOptions, RowSnapshot, Rows,
+    set_aside,
 };
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -37,10 +39,14 @@ fn open(options: &RowOptions) -> RowCheckpoint {
     RowCheckpoint::open(options, Arc::new(RealDisk)).expect("opens")
 }
 
-fn all(rows: &RowCheckpoint) -> Vec<(String, String)> {
+fn snapshot(options: &RowOptions) -> RowSnapshot {
+    RowSnapshot::read(&options.rows_dir()).expect("the rows are intact")
+}
+
+fn all(options: &RowOptions) -> Vec<(String, String)> {
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).expect("text");
     let mut found = Vec::new();
-    rows.load_all(|key, value| found.push((text(key), text(value)))).expect("readable");
+    snapshot(options).load_all(|key, value| found.push((text(key), text(value)))).expect("readable");
     found
 }
 
@@ -64,9 +70,7 @@ fn rows_and_marker_come_back_after_a_checkpoint() {
     rows.close().expect("closes");
     let found = RowCheckpoint::marker(&options, &RealDisk).expect("there");
     assert_eq!(found, Some(Lsn(77)));
-    probe(&options.rows_dir()).expect("sound");
-    let rows = open(&options);
-    assert_eq!(all(&rows), [("a".into(), "3".into()), ("c".into(), "4".into())]);
+    assert_eq!(all(&options), [("a".into(), "3".into()), ("c".into(), "4".into())]);
 }
 
 /// A partition key may have 65,535 bytes, and the caller puts a table's name before it.
@@ -81,7 +85,7 @@ fn the_longest_keys_come_back_too() {
     checkpoint(&rows, 1).expect("durable");
     rows.close().expect("closes");
     let [first, second, _, last] = keys;
-    let mut found = all(&open(&options));
+    let mut found = all(&options);
     found.sort();
     assert_eq!(found, [(first, "1".into()), (second, "1".into()), (last, "2".into())]);
 }
@@ -117,7 +121,7 @@ fn too_many_changes_are_refused_and_one_alone_never_is() {
     checkpoint(&rows, 1).expect("durable");
     rows.apply(vec![put("b", "1")]).expect("a refusal takes no room");
     checkpoint(&rows, 1).expect("durable");
-    assert_eq!(all(&rows).last(), Some(&("b".into(), "1".into())));
+    assert_eq!(all(&options).last(), Some(&("b".into(), "1".into())));
 }
 
 #[test]
@@ -144,45 +148,114 @@ fn files(dir: &Path) -> Vec<PathBuf> {
     entries.flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] }).collect()
 }
 
-/// No byte may turn without the probe or the position telling of it, unless the rows are what they were.
-#[test]
-fn damage_fails_the_probe_or_is_seen_by_the_position() {
-    let dir = TempDir::new();
-    let options = RowOptions::new(&dir.0, [1; 32]);
-    let rows = open(&options);
-    rows.apply((0..1000).map(|number| put(&format!("k{number}"), "v")).collect()).expect("taken");
-    checkpoint(&rows, 9).expect("durable");
-    let written = all(&rows);
-    rows.close().expect("closes");
-    let mut found = 0;
-    for file in files(&options.rows_dir()) {
-        let bytes = std::fs::read(&file).expect("read");
-        for part in 0..32.min(bytes.len()) {
-            let (mut damaged, at) = (bytes.clone(), bytes.len() * part / 32.min(bytes.len()));
-            damaged[at] ^= 0x10;
-            let copy = dir.0.join("copy");
-            let _ = std::fs::remove_dir_all(&copy);
-            copy_dir(&options.rows_dir(), &copy.join("rows"));
-            let place = copy.join("rows").join(file.strip_prefix(options.rows_dir()).expect("below it"));
-            std::fs::write(&place, &damaged).expect("written");
-            // a node asks another process: on some damage the library panics
-            let probed = std::panic::catch_unwind(|| probe(&copy.join("rows")));
-            let is_sound = matches!(probed, Ok(Ok(())));
-            let options = RowOptions::new(&copy, [1; 32]);
-            let is_seen = !is_sound || !open(&options).reaches(Lsn(9)).expect("a position");
-            assert!(is_seen || all(&open(&options)) == written, "{} byte {at} of {}", file.display(), bytes.len());
-            found += u32::from(is_seen);
-        }
-    }
-    assert!(found > 32, "{found}");
+fn contents(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    files(dir).into_iter().map(|path| (path.clone(), std::fs::read(path).expect("read the file"))).collect()
 }
 
-fn copy_dir(from: &Path, to: &Path) {
-    for file in files(from) {
-        let place = to.join(file.strip_prefix(from).expect("below it"));
-        std::fs::create_dir_all(place.parent().expect("a directory")).expect("made");
-        std::fs::copy(&file, place).expect("copied");
+/// Writes two tables, of which the second overwrites the first one's row.
+fn overwritten_row(dir: &TempDir) -> RowOptions {
+    let options = RowOptions::new(&dir.0, [1; 32]);
+    let rows = open(&options);
+    for (position, value) in [(1, "old"), (2, "new")] {
+        rows.apply(vec![put("key", value)]).expect("taken");
+        checkpoint(&rows, position).expect("durable");
     }
+    options
+}
+
+#[test]
+fn flipped_bits_and_missing_files_are_detected() {
+    let dir = TempDir::new();
+    let options = overwritten_row(&dir);
+    let mut intact = contents(&options.rows_dir());
+    intact.remove(&options.rows_dir().join("LOCK"));
+    assert_eq!(intact.len(), 4, "expected `current`, a version file and two tables: {:?}", intact.keys());
+    let is_detected =
+        || matches!(RowSnapshot::read(&options.rows_dir()), Err(Error::RowsDamaged { .. } | Error::Unknown { .. }));
+    for (path, bytes) in intact {
+        let mut file = RealDisk.open(&path, OpenMode::Write).expect("open the file");
+        for (offset, byte) in (0..).zip(&bytes) {
+            for bit in 0..8 {
+                file.write_at(offset, &[byte ^ (1 << bit)]).expect("flip the bit");
+                assert!(is_detected(), "{}: bit {bit} of byte {offset}", path.display());
+            }
+            file.write_at(offset, &[*byte]).expect("restore the byte");
+        }
+        file.truncate(0).expect("empty the file");
+        assert!(is_detected(), "{} is empty", path.display());
+        std::fs::remove_file(&path).expect("remove the file");
+        assert!(is_detected(), "{} is missing", path.display());
+        std::fs::write(&path, bytes).expect("restore the file");
+    }
+    assert_eq!(all(&options), [("key".into(), "new".into())]);
+}
+
+#[test]
+fn opening_without_the_current_file_fails_and_keeps_the_tables() {
+    let dir = TempDir::new();
+    let rows_dir = overwritten_row(&dir).rows_dir();
+    std::fs::remove_file(rows_dir.join("current")).expect("remove the file");
+    let before = contents(&dir.0);
+    assert!(matches!(Rows::open(&rows_dir, 1 << 20), Err(Error::RowsDamaged { .. })));
+    assert_eq!(contents(&dir.0), before);
+}
+
+#[test]
+fn newer_row_store_format_is_not_mistaken_for_damage() {
+    let dir = TempDir::new();
+    let rows_dir = overwritten_row(&dir).rows_dir();
+    let mut version = std::fs::read(rows_dir.join("v2")).expect("read the version file");
+    assert_eq!(std::mem::replace(&mut version[0], 4), 3, "the file starts with the format version");
+    let current = [&2u64.to_le_bytes()[..], &xxhash_rust::xxh3::xxh3_128(&version).to_le_bytes(), &[0]].concat();
+    std::fs::write(rows_dir.join("v2"), version).expect("write the version file");
+    std::fs::write(rows_dir.join("current"), current).expect("write `current`");
+    assert!(matches!(RowSnapshot::read(&rows_dir), Err(Error::Unknown { found: 4, .. })));
+}
+
+#[test]
+fn snapshot_matches_a_model_across_deletes_merges_and_reopens() {
+    let dir = TempDir::new();
+    let options = RowOptions::new(&dir.0, [1; 32]);
+    let mut model = BTreeMap::new();
+    for round in 1..60usize {
+        let rows = Rows::open(&options.rows_dir(), 1 << 20).expect("open the rows");
+        for step in 1..8 {
+            let (key, value) = (format!("k{}", round * step % 23), round.to_string());
+            if (round + step).is_multiple_of(3) {
+                model.remove(&key);
+                rows.apply(&[RowChange { key: key.into(), value: None }]);
+            } else {
+                rows.apply(&[put(&key, &value)]);
+                model.insert(key, value);
+            }
+        }
+        rows.sync().expect("flush the rows");
+        if round == 30 { rows.merge_all() } else { rows.merge() }.expect("merge the tables");
+        assert_eq!(all(&options), Vec::from_iter(model.clone()), "round {round}");
+    }
+}
+
+#[test]
+fn marker_position_entry_and_long_key_bytes_are_pinned() {
+    use lsm_tree::{AbstractTree, Config, Guard, SeqNo};
+    let dir = TempDir::new();
+    let options = RowOptions::new(&dir.0, [0xab; 32]);
+    let rows = open(&options);
+    rows.apply(vec![put(&"k".repeat(65_535), "value")]).expect("taken");
+    checkpoint(&rows, 0x0102).expect("durable");
+    rows.close().expect("closes");
+    let position = b"\0\0\0\0\0\0\x01\x02";
+    let marker = [&b"accordM\n\0\0\0\x03"[..], position, &[0xab; 32], b"\x84\xb9\x7f\x7a"].concat();
+    assert_eq!(std::fs::read(dir.0.join("rows.marker")).expect("read the marker"), marker);
+
+    let tree = Config::new(options.rows_dir(), Default::default(), Default::default()).open().expect("open the tree");
+    let entries = tree.iter(SeqNo::MAX, None).map(|entry| entry.into_inner().expect("read the entry"));
+    let entries: Vec<_> = entries.map(|(key, value)| (key.to_vec(), value.to_vec())).collect();
+    let digest =
+        [0x5e318f8cf9cbe249a30812b8ca132d69, 0x1ded7a91991413558db5758575f5e01f].map(u128::to_be_bytes).concat();
+    let long_key = [vec![b'k'; 65_503], digest].concat();
+    let long_value = [&[0, 0, 0, 32][..], &[b'k'; 32], b"value"].concat();
+    assert_eq!(entries, [(vec![0], position.to_vec()), (long_key, long_value)]);
 }
 
 /// Real files on a disk that says how much room it has.
@@ -232,9 +305,8 @@ fn a_disk_without_room_to_merge_ends_in_refusals_that_heal() {
     let _ = write(position);
     write(position).expect("there is room now");
     rows.close().expect("nothing was lost");
-    let rows = open(&options);
-    assert!(rows.reaches(Lsn(position)).expect("a position"));
-    assert_eq!(all(&rows), [("a".into(), position.to_string())]);
+    assert_eq!(snapshot(&options).position().expect("read the position"), Lsn(position));
+    assert_eq!(all(&options), [("a".into(), position.to_string())]);
 }
 
 /// On a small disk the journal leaves the rows little room, and many tables of the same rows would fill it.
@@ -268,8 +340,9 @@ fn old_tables_need_no_more_room_to_go_than_the_rows_that_are_left() {
     assert!(rows.size_on_disk() > 25 * LIVE, "nothing is merged without room");
     rows.close().expect("closed");
     disk.0.store(16 << 20, Ordering::Relaxed);
+    let live_bytes = snapshot(&options).load_all(|_, _| ()).expect("read the rows");
     let rows = RowCheckpoint::open(&options, disk).expect("opens");
-    rows.load_all(|_, _| ()).expect("read");
+    rows.set_live_bytes(live_bytes);
     (30..33).for_each(|position| write(&rows, position));
     assert!(rows.size_on_disk() <= 3 * LIVE, "{} bytes", rows.size_on_disk());
 }
@@ -278,9 +351,8 @@ fn old_tables_need_no_more_room_to_go_than_the_rows_that_are_left() {
 fn probing_nothing_makes_nothing() {
     let dir = TempDir::new();
     let missing = dir.0.join("rows");
-    probe(&missing).expect("nothing to judge");
+    assert_eq!(all(&RowOptions::new(&dir.0, [1; 32])), []);
     assert!(!missing.exists());
-    RealDisk.sync_dir(&dir.0).expect("a real directory");
 }
 
 #[test]

@@ -25,6 +25,7 @@ pub fn run(args: &Args) -> Result<u8, Error> {
             std::process::exit(FAILED.into());
         });
     }
-    journal::probe(&args.dir).map_err(|error| Error::Failed(error.to_string()))?;
+    let read = journal::RowSnapshot::read(&args.dir).and_then(|rows| rows.load_all(|_, _| {}));
+    read.map_err(|error| Error::Failed(error.to_string()))?;
     Ok(OK)
 }

@@ -24,7 +24,6 @@ pub use startup::setup::NodeSetup;
 pub use startup::start::{Fatal, Node};
 pub use startup::thread::{NodeReport, NodeThread};
 pub use storage::rebuild::rebuild;
-pub use storage::row_check::Prober;
 
 use std::backtrace::Backtrace;
 use tracing::error;

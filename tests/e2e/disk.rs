@@ -18,22 +18,13 @@ const CHECKPOINT_PERIOD: Duration = Duration::from_millis(100);
 struct SmallDisk(PathBuf);
 
 impl SmallDisk {
-    /// `None`, with the reason printed, where none can be mounted.
-    fn mount(at: &Path, size: &str) -> Option<Self> {
+    fn mount(at: &Path, size: &str) -> Self {
         fs::create_dir_all(at).expect("a directory");
         let options = format!("size={size}");
         let mounted = Command::new("mount").args(["-t", "tmpfs", "-o", &options, "accordd-test"]).arg(at).output();
-        match mounted {
-            Ok(output) if output.status.success() => Some(Self(at.to_path_buf())),
-            Ok(output) => {
-                eprintln!("SKIPPED: cannot mount a small disk: {}", String::from_utf8_lossy(&output.stderr).trim());
-                None
-            }
-            Err(error) => {
-                eprintln!("SKIPPED: cannot mount a small disk: {error}");
-                None
-            }
-        }
+        let output = mounted.expect("run mount");
+        assert!(output.status.success(), "cannot mount a tmpfs: {}", String::from_utf8_lossy(&output.stderr));
+        Self(at.to_path_buf())
     }
 
     /// Leaves no byte to anybody else.
@@ -65,7 +56,7 @@ fn data_of(processes: &Processes, index: usize) -> PathBuf {
 }
 
 /// Lets every node have segments as small as they may be.
-fn shrink_segments(processes: &Processes) {
+pub(crate) fn shrink_segments(processes: &Processes) {
     let mut config = Config::read(&processes.file).expect("readable");
     config.client_port.envelope_max = 1 << 20;
     config.limits.txn_max = 512 << 10;
@@ -73,7 +64,7 @@ fn shrink_segments(processes: &Processes) {
     fs::write(&processes.file, config.to_text()).expect("written");
 }
 
-async fn run(connection: &Connection, text: &str, values: &[Value]) -> Result<(), client::Error> {
+pub(crate) async fn run(connection: &Connection, text: &str, values: &[Value]) -> Result<(), client::Error> {
     connection.query(text, values, &RequestOptions::default()).await.map(drop)
 }
 
@@ -86,7 +77,7 @@ async fn make_table(connection: &Connection) {
     }
 }
 
-async fn write(connection: &Connection, id: i64) -> Result<(), client::Error> {
+pub(crate) async fn write(connection: &Connection, id: i64) -> Result<(), client::Error> {
     let values = [bigint(id), bytes(&vec![id as u8; CHUNK])];
     run(connection, "INSERT INTO k.t (id, body) VALUES (?, ?)", &values).await
 }
@@ -112,12 +103,13 @@ async fn count(connection: &Connection, ids: impl Iterator<Item = i64>) -> usize
 
 /// Field case J05, and C6 of the torture cases.
 #[tokio::test]
+#[ignore = "needs Linux and permission to mount a tmpfs"]
 async fn j05_c6_a_node_with_a_full_disk_refuses_writes_and_takes_them_again_by_itself() {
     let mut processes = Processes::prepare("disk-full");
     shrink_segments(&processes);
     let data = data_of(&processes, 1);
-    let Some(disk) = SmallDisk::mount(&data, "256m") else { return };
-    let Some(other_disk) = SmallDisk::mount(&data_of(&processes, 2), "256m") else { return };
+    let disk = SmallDisk::mount(&data, "256m");
+    let other_disk = SmallDisk::mount(&data_of(&processes, 2), "256m");
     processes.start_all().await;
     let (well, full) = (processes.connect(0).await, processes.connect(1).await);
     make_table(&well).await;
@@ -191,10 +183,11 @@ async fn j05_c6_a_node_with_a_full_disk_refuses_writes_and_takes_them_again_by_i
 
 /// What a journal says of the past can go once rows are on disk, and they need room there too.
 #[tokio::test]
+#[ignore = "needs Linux and permission to mount a tmpfs"]
 async fn a_journal_as_large_as_its_disk_makes_room_by_itself() {
     let mut processes = Processes::prepare("disk-own");
     shrink_segments(&processes);
-    let Some(_disk) = SmallDisk::mount(&data_of(&processes, 1), "200m") else { return };
+    let _disk = SmallDisk::mount(&data_of(&processes, 1), "200m");
     let mut config = Config::read(&processes.file).expect("readable");
     // the journal's own bound is far away, and nobody writes rows down because it is time
     config.rows.checkpoint_period = Duration::from_secs(3600);
@@ -256,7 +249,7 @@ fn damage_rows(data: &Path) {
 }
 
 /// Waits for a row checkpoint that began after now: the second that ends.
-async fn wait_checkpointed(processes: &Processes, index: usize) {
+pub(crate) async fn wait_checkpointed(processes: &Processes, index: usize) {
     let marker = data_of(processes, index).join("rows.marker");
     let marked = || fs::metadata(&marker).and_then(|marker| marker.modified()).ok();
     for _ in 0..2 {
@@ -382,7 +375,7 @@ async fn a_log_that_has_lost_its_end_or_is_an_old_copy_never_votes() {
     let segment = fs::OpenOptions::new().write(true).open(data.join("journal/segment-000001.log")).expect("a segment");
     segment.set_len(6000).expect("cut");
     let (code, said) = processes.start_refused(2).await;
-    assert!(code == Some(1) && said.contains("it has lost its end") && said.contains("accordd rebuild"), "{said}");
+    assert!(code == Some(1) && said.contains("the journal is truncated") && said.contains("accordd rebuild"), "{said}");
     fs::remove_dir_all(&data).expect("removed");
     copy(&away, &data);
 

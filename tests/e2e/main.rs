@@ -9,6 +9,7 @@ mod clock;
 mod cluster;
 mod conformance;
 mod cqlsh;
+mod data_dir;
 mod disk;
 mod garbage_collection;
 mod limits;

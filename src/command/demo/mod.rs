@@ -7,7 +7,7 @@ mod screen;
 use super::say;
 use crate::Error;
 use crate::config::Config;
-use crate::node::{Figures, LocalCluster, NodeReport, Prober, abort_on_panic};
+use crate::node::{Figures, LocalCluster, NodeReport, abort_on_panic};
 use chaos::Chaos;
 use report::Summary;
 use screen::{Screen, Stop};
@@ -86,7 +86,7 @@ pub fn run(args: &Args) -> Result<u8, Error> {
 }
 
 async fn demonstrate(args: &Args, dir: &Path) -> Result<u8, Error> {
-    let mut cluster = LocalCluster::prepare(Config::default(), args.nodes, dir, Prober::own_program()?)?;
+    let mut cluster = LocalCluster::prepare(Config::default(), args.nodes, dir)?;
     tell(args, &format!("starting {} nodes in {}\n", args.nodes, dir.display()));
     cluster.start_all().await?;
     cluster.wait_linked(LINK_PATIENCE).await?;

@@ -4,7 +4,7 @@ use crate::Error;
 use crate::clock::Clock;
 use crate::command::keygen::new_keys;
 use crate::config::{Config, NodeEntry};
-use crate::node::{NodeReport, NodeSetup, NodeThread, Prober};
+use crate::node::{NodeReport, NodeSetup, NodeThread};
 use auth::keygen::{self, ClusterFiles};
 use auth::{ClusterId, Identity, KeyRing};
 use protocol::NodeId;
@@ -40,7 +40,6 @@ pub struct LocalCluster {
     config: Arc<Config>,
     keys: ClusterFiles,
     dir: PathBuf,
-    prober: Prober,
     clock: Clock,
     nodes: Vec<Option<NodeThread>>,
     /// Keeps other clusters of this machine off the ports of a node that is away.
@@ -51,7 +50,7 @@ impl LocalCluster {
     /// `count` nodes below `dir`, none of them running yet; what `config` says of addresses, ids and files is replaced.
     ///
     /// *Errors*: no free ports, or a configuration that is refused.
-    pub fn prepare(config: Config, count: u32, dir: &Path, prober: Prober) -> Result<Self, Error> {
+    pub fn prepare(config: Config, count: u32, dir: &Path) -> Result<Self, Error> {
         let mut id = [0; 16];
         crate::entropy::fill(&mut id)?;
         let Ports { guard, clients, peers } = claim_ports(count)?;
@@ -73,7 +72,7 @@ impl LocalCluster {
         let keys = new_keys(&config, KEY_DAYS)?;
         let nodes = (0..count).map(|_| None).collect();
         let (config, dir, clock) = (Arc::new(config), dir.to_path_buf(), Clock::start());
-        Ok(Self { config, keys, dir, prober, clock, nodes, _guard: guard })
+        Ok(Self { config, keys, dir, clock, nodes, _guard: guard })
     }
 
     /// Starts every node that does not run.
@@ -164,7 +163,6 @@ impl LocalCluster {
             id,
             ring: self.ring(id)?,
             data_dir: self.dir.join(format!("node-{}", id.0)),
-            prober: self.prober.clone(),
             clock: self.clock,
         })
     }

@@ -2,6 +2,7 @@
 
 pub(super) mod failpoint;
 pub(super) mod local;
+pub(super) mod ports;
 pub(super) mod setup;
 pub(super) mod start;
 pub(super) mod tasks;

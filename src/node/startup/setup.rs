@@ -3,7 +3,6 @@
 use crate::Error;
 use crate::clock::Clock;
 use crate::config::{Config, Mac};
-use crate::node::Prober;
 use auth::{KeyRing, keygen};
 use protocol::NodeId;
 use std::os::unix::fs::PermissionsExt;
@@ -23,8 +22,6 @@ pub struct NodeSetup {
     pub ring: KeyRing,
     /// Where its files are.
     pub data_dir: PathBuf,
-    /// How rows are examined after a hard stop.
-    pub prober: Prober,
     /// The clocks of the process.
     pub clock: Clock,
 }
@@ -36,7 +33,7 @@ impl NodeSetup {
     pub fn from_files(config: Arc<Config>, id: NodeId) -> Result<Self, Error> {
         let ring = ring_from_files(&config, id)?;
         let data_dir = config.paths_of(id).data_dir;
-        Ok(Self { config, id, ring, data_dir, prober: Prober::own_program()?, clock: Clock::start() })
+        Ok(Self { config, id, ring, data_dir, clock: Clock::start() })
     }
 }
 

@@ -1,10 +1,11 @@
 //! Start and stop of a node, in order.
 
 use super::failpoint;
+use super::ports::Port;
 use super::tasks::{Reservations, keep_up, pass_news_on, settle, sweep, tick, weigh};
 use crate::Error;
 use crate::clock::Clock;
-use crate::config::{Address, Config};
+use crate::config::Config;
 use crate::node::NodeSetup;
 use crate::node::clients::backend::NodeBackend;
 use crate::node::clients::{Clients, ClusterView, Names, Room, Serving, follow_name, look_names_up};
@@ -134,7 +135,7 @@ impl Node {
         let is_closing = Rc::new(Cell::new(false));
         let health = Rc::new(Health::default());
         let fatal = until_closing(&is_closing, noted(&health, fatal));
-        let (ground, found, ring) = Groundwork::lay(setup, health, fatal).await?;
+        let (ground, found, ring) = Groundwork::lay(setup, &[Port::Peer, Port::Client], health, fatal).await?;
         let peers = ground.peers(ring).await?;
         let cast = ground.cast(found.stores, &peers.links);
         let backend = ground.backend(&cast, &peers.links);
@@ -304,13 +305,14 @@ impl Groundwork {
     /// Comes back from disk and reserves the clock: nothing is issued before the first reservation is durable.
     pub(crate) async fn lay(
         setup: NodeSetup,
+        ports: &[Port],
         health: Rc<Health>,
         fatal: Fatal,
     ) -> Result<(Self, Found, KeyRing), Error> {
         let topology = Arc::new(setup.config.topology()?);
-        let recovered = recover(&setup, &topology)?;
+        let verified = recover(&setup, &topology)?;
         let journal_dir = setup.data_dir.join("journal");
-        let Recovered { lock, journal, mut news, checkpoint, stores, resume_at, facts } = recovered;
+        let resume_at = verified.resume_at;
         let NodeSetup { config, id, ring, clock: time, data_dir, .. } = setup;
         // a node that ends again and again would run ever further ahead of its peers, and in the end be refused by them
         let ahead = Duration::from_micros(resume_at.0.saturating_sub(time.now().wall.0).saturating_sub(LEAD_MAX.0));
@@ -321,6 +323,13 @@ impl Groundwork {
             warn!("this node's log holds times ahead of its clock: it begins in {} s", ahead.as_secs());
         }
         sleep(ahead).await;
+        let schema = stored_schema(&config, &topology, &verified.stores);
+        let schema = SchemaBoard::new(id, topology.largest_group(), schema.as_deref());
+        let schema = Rc::new(schema.map_err(|error| Error::Failed(format!("{error}; start a newer accordd")))?);
+        for port in ports {
+            port.check_available(&config, id).await?;
+        }
+        let Recovered { lock, journal, mut news, checkpoint, stores, facts } = verified.open().await?;
         let log = Rc::new(RefCell::new(NodeLog::new(journal)));
         let clock = Arc::new(NodeClock::new(id, Epoch(1), resume_at));
         if let Some(upto) = clock.reservation_due(time.now()) {
@@ -328,9 +337,6 @@ impl Groundwork {
             wait_for(&mut news, position).await.map_err(Error::Failed)?;
             clock.reserved(upto);
         }
-        let schema = stored_schema(&config, &topology, &stores);
-        let schema = SchemaBoard::new(id, topology.largest_group(), schema.as_deref());
-        let schema = Rc::new(schema.map_err(|error| Error::Failed(format!("{error}; start a newer accordd")))?);
         let (counters, clients) = (Rc::new(Counters::default()), Rc::default());
         // its clock may be off by as much as ours
         let ahead_max = Micros(2 * config.max_clock_skew().0 + LEAD_MAX.0);
@@ -365,11 +371,10 @@ impl Groundwork {
         let incarnation = crate::entropy::number()?;
         let endpoint = Endpoint::new(ring, incarnation, self.config.transport_settings(), entropy).map_err(bad)?;
         endpoint.set_epoch(self.clock.epoch().0);
-        let listen = self.config.peer_listen(self.id).ok_or_else(|| self.unknown())?;
-        let listen = self.own_address("peer_port", &listen).await?;
+        let listen = Port::Peer.resolve(&self.config, self.id).await?;
         let listener = Listener::bind(Arc::clone(&endpoint), &listen.to_string()).await;
-        let listener = listener.map_err(|error| taken("peer_port", &error))?;
-        let address = listener.local_addr().map_err(|error| taken("peer_port", &error))?;
+        let listener = listener.map_err(|error| Port::Peer.bind_error(&error))?;
+        let address = listener.local_addr().map_err(|error| Port::Peer.bind_error(&error))?;
         let (mut links, mut tasks) = (BTreeMap::new(), Vec::new());
         for entry in self.config.cluster.nodes.iter().filter(|entry| entry.id != self.id.0) {
             let (link, task) = link(Arc::clone(&endpoint), entry.id, entry.peer_addr.to_string()).map_err(bad)?;
@@ -381,28 +386,11 @@ impl Groundwork {
         Ok(Peers { listener, address, links, tasks })
     }
 
-    fn unknown(&self) -> Error {
-        Error::Config(format!("node {} is not among [cluster] nodes", self.id.0))
-    }
-
     async fn client_port(&self, backend: &Rc<NodeBackend>) -> Result<Serving, Error> {
-        let listen = self.config.client_listen(self.id).ok_or_else(|| self.unknown())?;
-        let listen = self.own_address("client_port", &listen).await?;
+        let listen = Port::Client.resolve(&self.config, self.id).await?;
         let has_thread = self.config.node.arbiters > 1;
         let serving = Serving::start(backend, has_thread, listen, self.config.port_config()).await;
-        serving.map_err(|error| taken("client_port", &format!("cannot listen on {listen}: {error}")))
-    }
-
-    /// Where the node itself listens.
-    async fn own_address(&self, section: &str, listen: &Address) -> Result<SocketAddr, Error> {
-        let remedy = format!("set [{section}] listen, as \"0.0.0.0:{}\"", listen.port());
-        let unknown = |error| Error::Failed(format!("cannot look up {listen}: {error}; {remedy}"));
-        let found = listen.resolve().await.map_err(unknown)?;
-        if self.config.is_found_by_itself_only(listen, found) {
-            let text = format!("{listen} is {} on this machine, where no other reaches it; {remedy}", found.ip());
-            return Err(Error::Failed(text));
-        }
-        Ok(found)
+        serving.map_err(|error| Port::Client.bind_error(&format!("cannot listen on {listen}: {error}")))
     }
 
     fn cast(&self, stores: Vec<(CommandStore<NoHooks>, Rows)>, links: &Links) -> Cast {
@@ -577,8 +565,4 @@ fn stored_schema(
     let key = schema_key(topology.largest_group());
     let store = Slices::new(config.node.stores).store_of(key.routing);
     stores.get(usize::from(store.0)).and_then(|(_, rows)| rows.get(&key))
-}
-
-fn taken(section: &str, error: &dyn std::fmt::Display) -> Error {
-    Error::Failed(format!("{error}; stop whoever has the port, or change [{section}] listen"))
 }

@@ -6,6 +6,7 @@ use command_store::actor::{Loaded, Log, Position};
 use journal::{Batch, Error, Journal, Kind, Lsn, Room, Stats, Stored};
 use protocol::{Command, CommandDiff, Status, StoreId, TxnId, codec};
 use std::cell::RefCell;
+use std::path::Path;
 use tokio::sync::oneshot;
 
 /// Version of a delta record for the journal; the delta carries its own as well.
@@ -144,7 +145,11 @@ impl Log for NodeLog {
 /// The command that is the fold of its records.
 fn fold(txn_id: TxnId, records: &[Stored]) -> Result<Command, String> {
     let mut command = Command::default();
-    for record in records.iter().filter(|record| record.kind == Kind::COMMAND_DELTA) {
+    for record in records {
+        record
+            .kind
+            .check_version(record.version, Path::new("journal"))
+            .map_err(|error| format!("{txn_id}: {error}"))?;
         let diff = codec::decode_diff(&record.payload);
         command.fold(&diff.map_err(|error| format!("{txn_id}: delta in the journal: {error}"))?);
     }

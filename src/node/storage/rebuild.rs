@@ -8,6 +8,7 @@ use crate::Error;
 use crate::node::observability::health::Health;
 use crate::node::peers::admission::Standing;
 use crate::node::peers::switch::Links;
+use crate::node::startup::ports::Port;
 use crate::node::startup::start::{Found, Groundwork, LEAD_MAX, Peers};
 use crate::node::{NodeSetup, stop_process};
 use auth::{Party, Verified};
@@ -51,7 +52,7 @@ pub async fn rebuild(setup: NodeSetup) -> Result<u64, Error> {
     let dir = setup.data_dir.clone();
     clear(&dir)?;
     let fatal = Rc::new(|why: String| stop_process(&why));
-    let (ground, found, ring) = Groundwork::lay(setup, Rc::new(Health::default()), fatal).await?;
+    let (ground, found, ring) = Groundwork::lay(setup, &[Port::Peer], Rc::new(Health::default()), fatal).await?;
     // its clock was never further ahead, and it voted for nobody's time that was
     let bound = Hlc(ground.time.now().wall.0 + ground.config.max_clock_skew().0 + LEAD_MAX.0);
     ground.standing.begin_anew(bound.0).map_err(Error::Failed)?;

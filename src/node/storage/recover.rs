@@ -1,7 +1,7 @@
 //! Coming back from disk: lock, journal, rows, and the fold of every store.
 
-use super::durability::{self, Durability};
-use super::row_check::{Kept, open_rows};
+use super::durability::{self, Durability, wait_for};
+use super::row_check::{JournalRange, RowState, check_rows};
 use super::row_key;
 use crate::Error;
 use crate::clock::Clock;
@@ -9,10 +9,10 @@ use crate::config::Sync;
 use crate::node::NodeSetup;
 use crate::node::peers::metadata::Facts;
 use crate::node::startup::failpoint;
-use command_store::actor::Rows;
+use command_store::actor::{Position, Rows};
 use command_store::{CommandStore, Replay, Slices, StoreConfig};
 use cql_txn::{CqlSemantics, SCHEMA_TABLE, rows_are_readable};
-use journal::{DirLock, Journal, Kind, Lsn, RealDisk, Replayed, RowCheckpoint};
+use journal::{DirLock, Journal, Kind, Lsn, RealDisk, Replayed, RowCheckpoint, RowOptions, RowSnapshot, VerifiedLog};
 use protocol::{Bytes, CommandDiff, Hlc, Key, NoHooks, NodeId, StoreId, Timestamp, Token, Topology, TxnId, codec};
 use std::path::Path;
 use std::sync::Arc;
@@ -27,46 +27,99 @@ pub(crate) struct Recovered {
     pub(crate) news: watch::Receiver<Durability>,
     pub(crate) checkpoint: RowCheckpoint,
     pub(crate) stores: Vec<(CommandStore<NoHooks>, Rows)>,
-    /// The node's clock goes on above this.
-    pub(crate) resume_at: Hlc,
     /// What it knows of itself and its peers.
     pub(crate) facts: Facts,
 }
 
-/// Opens everything in the data directory and folds the log.
+/// A node's state, loaded from a data directory that is locked and still unmodified.
+pub(crate) struct Verified {
+    pub(crate) stores: Vec<(CommandStore<NoHooks>, Rows)>,
+    /// The node's clock must resume above this value.
+    pub(crate) resume_at: Hlc,
+    facts: Facts,
+    /// Whether `facts` has entries that the journal lacks.
+    has_new_metadata: bool,
+    log: VerifiedLog,
+    row_options: RowOptions,
+    row_state: RowState,
+    row_bytes: u64,
+    lock: DirLock,
+}
+
+impl Verified {
+    /// Opens the journal and the row store for writing. This is a start's first change to the data directory, so all
+    /// checks that can refuse the start belong before it.
+    ///
+    /// # Errors
+    /// An I/O error or a full disk.
+    pub(crate) async fn open(self) -> Result<Recovered, Error> {
+        let Self { stores, facts, row_options, mut lock, .. } = self;
+        let (on_durable, mut news) = durability::channel();
+        let (mut journal, replay) = Journal::start(self.log, on_durable).map_err(failed)?;
+        lock.record_pid();
+        for warning in replay.warnings() {
+            warn!("{warning}");
+        }
+        if self.has_new_metadata {
+            let mut batch = journal.batch();
+            let end = facts.push(&mut batch).and_then(|()| journal.append(&mut batch)).map_err(failed)?;
+            // The first records must precede the row directory, or a crash here would look like a lost journal.
+            if replay.end() == Lsn::ZERO {
+                wait_for(&mut news, Position(end.0)).await.map_err(Error::Failed)?;
+            }
+        }
+        if let RowState::Unusable(reason) = self.row_state {
+            warn!("{reason}; the rows were restored from the journal");
+            if let Some(path) = journal::set_aside(&row_options, &RealDisk).map_err(failed)? {
+                warn!("the old row store was set aside as {} and can be deleted", path.display());
+            }
+        }
+        let checkpoint = RowCheckpoint::open(&row_options, Arc::new(RealDisk)).map_err(failed)?;
+        checkpoint.set_live_bytes(self.row_bytes);
+        Ok(Recovered { lock, journal, news, checkpoint, stores, facts })
+    }
+}
+
+/// Locks and verifies the data directory, loads the rows and replays the journal, without changing any file.
 ///
-/// *Errors*: a directory that is locked, foreign, damaged or of another shape; each says what to do.
-pub(crate) fn recover(setup: &NodeSetup, topology: &Arc<Topology>) -> Result<Recovered, Error> {
+/// # Errors
+/// The directory is locked or damaged, belongs to another node, has an unknown format or does not match the configuration.
+pub(crate) fn recover(setup: &NodeSetup, topology: &Arc<Topology>) -> Result<Verified, Error> {
     let dir = &setup.data_dir;
     std::fs::create_dir_all(dir)
         .map_err(|error| Error::Failed(format!("{}: cannot create the data directory: {error}", dir.display())))?;
     let lock = DirLock::acquire(dir).map_err(failed)?;
     let owner = owner(setup);
     let options = setup.config.journal_options(owner, crate::entropy::number()?);
-    let (tell, news) = durability::channel();
-    let disk = Arc::new(RealDisk);
-    let (mut journal, replay) = Journal::open(&dir.join("journal"), &options, disk.clone(), tell).map_err(failed)?;
-    for warning in replay.warnings() {
-        warn!("{warning}");
-    }
+    let journal_dir = dir.join("journal");
+    let log = VerifiedLog::read(&journal_dir, &options, Arc::new(RealDisk)).map_err(failed)?;
+    let replay = log.replay();
     let (first, has_records) = (replay.first(), replay.end() > Lsn::ZERO);
     let has_rows = dir.join("rows.marker").exists() || dir.join("rows").exists();
     let row_options = setup.config.row_options(dir, owner);
     let is_synced = setup.config.journal.sync == Sync::Group;
-    let kept = Kept { first, end: replay.end(), is_synced };
-    let (checkpoint, has_checkpoint) = open_rows(&row_options, &setup.prober, kept, disk)?;
+    let row_state = check_rows(&row_options, JournalRange { first, end: replay.end(), is_synced })?;
+    let has_checkpoint = matches!(row_state, RowState::Checkpointed(_));
     let mut folding = Folding::new(setup, topology);
-    folding.load_rows(&checkpoint)?;
+    let row_bytes = match &row_state {
+        RowState::Checkpointed(snapshot) | RowState::Unmarked(snapshot) => folding.load_rows(snapshot)?,
+        RowState::Unusable(_) => 0,
+    };
     folding.resume_at = Hlc(replay.hlc_reserved().unwrap_or(0));
     let is_new = !has_records;
     let mut count = 0u64;
     for record in replay {
         count += 1;
-        folding.take(&record.map_err(failed)?)?;
+        let record = record.map_err(failed)?;
+        record.kind.check_version(record.version, &journal_dir).map_err(failed)?;
+        folding.take(&record)?;
     }
     is_whole(dir, has_records || !has_rows, first <= folding.facts.begins_at)?;
     if !has_checkpoint && folding.facts.own.is_some_and(|own| own.is_rebuilt) {
-        return Err(forgetful(dir, "the rows are lost, and the log of a node that was rebuilt does not hold them all"));
+        return Err(needs_rebuild(
+            dir,
+            "the rows are lost, and the log of a node that was rebuilt does not hold them all",
+        ));
     }
     if !is_new {
         info!(records = count, rows = folding.row_count(), "replayed the journal");
@@ -78,15 +131,15 @@ pub(crate) fn recover(setup: &NodeSetup, topology: &Arc<Topology>) -> Result<Rec
             Some(Introduction { journal: crate::entropy::number()?, is_settled: !is_new, ..Introduction::default() });
         facts.stores = Some(setup.config.node.stores);
     }
-    if facts.ring.is_empty() {
+    let has_new_metadata = facts.ring.is_empty();
+    if has_new_metadata {
         facts.ring = setup.config.tokens();
-        let mut batch = journal.batch();
-        facts.push(&mut batch).and_then(|()| journal.append(&mut batch)).map_err(failed)?;
     }
     if let Some(own) = &mut facts.own {
         own.clock = resume_at.0;
     }
-    Ok(Recovered { lock, journal, news, checkpoint, stores: folding.finish(setup.clock), resume_at, facts })
+    let stores = folding.finish(setup.clock);
+    Ok(Verified { stores, resume_at, facts, has_new_metadata, log, row_options, row_state, row_bytes, lock })
 }
 
 /// Refuses a log that has lost what it must begin with: a node that forgot its votes must not vote again.
@@ -98,10 +151,10 @@ fn is_whole(dir: &Path, has_log: bool, has_beginning: bool) -> Result<(), Error>
     } else {
         return Ok(());
     };
-    Err(forgetful(dir, &format!("{lost}, so this node may have forgotten its votes")))
+    Err(needs_rebuild(dir, &format!("{lost}, so this node may have forgotten its votes")))
 }
 
-fn forgetful(dir: &Path, what: &str) -> Error {
+pub(super) fn needs_rebuild(dir: &Path, what: &str) -> Error {
     Error::Failed(format!(
         "{}: {what}; move the data directory away and get the state back from the other nodes with `accordd rebuild`",
         dir.display()
@@ -116,7 +169,7 @@ fn owner(setup: &NodeSetup) -> [u8; 32] {
     owner
 }
 
-fn failed(error: journal::Error) -> Error {
+pub(super) fn failed(error: journal::Error) -> Error {
     Error::Failed(error.to_string())
 }
 
@@ -164,23 +217,23 @@ impl Folding {
         self.stores.iter().map(|(_, rows)| rows.len()).sum()
     }
 
-    fn load_rows(&mut self, checkpoint: &RowCheckpoint) -> Result<(), Error> {
+    fn load_rows(&mut self, snapshot: &RowSnapshot) -> Result<u64, Error> {
         let mut bad = 0u64;
-        let loaded = checkpoint.load_all(|key, rows| match row_key::decode(key).filter(|key| is_readable(key, rows)) {
+        let loaded = snapshot.load_all(|key, rows| match row_key::decode(key).filter(|key| is_readable(key, rows)) {
             Some(key) => {
                 let store = self.slices.store_of(key.routing);
                 self.stores[usize::from(store.0)].1.load(key, Bytes::copy_of(rows));
             }
             None => bad += 1,
         });
-        loaded.map_err(failed)?;
+        let live_bytes = loaded.map_err(failed)?;
         if bad > 0 {
             return Err(Error::Failed(format!(
                 "{bad} rows of the checkpoint cannot be read by this build; move the directory `rows` and the file `rows.marker` \
                  away, and the node rebuilds them from its journal"
             )));
         }
-        Ok(())
+        Ok(live_bytes)
     }
 
     fn take(&mut self, record: &Replayed) -> Result<(), Error> {
@@ -193,7 +246,8 @@ impl Folding {
         if record.kind == Kind::NODE_META {
             return if self.facts.take(record) { self.check_shape() } else { Err(bad("a fact that is none")) };
         }
-        if record.kind != Kind::COMMAND_DELTA {
+        if record.kind == Kind::HLC_RESERVATION {
+            // `resume_at` already starts at the highest reservation.
             return Ok(());
         }
         let id = Timestamp::from_bytes(&record.id).ok().and_then(TxnId::from_timestamp);

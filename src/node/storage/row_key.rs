@@ -39,4 +39,24 @@ mod tests {
         }
         assert_eq!(decode(&[3; HEAD - 1]), None);
     }
+
+    #[test]
+    fn key_bytes_are_pinned() {
+        let key = Key::with_token(3, Token(-2), TableId(0x0102_0304), b"pk");
+        let pinned = b"\x03\x7f\xff\xff\xff\xff\xff\xff\xfe\x01\x02\x03\x04pk";
+        assert_eq!(encode(&key), pinned);
+        assert_eq!(decode(pinned), Some(key));
+    }
+
+    /// Journal records carry a store number and rows do not, so the mapping is part of the on-disk format.
+    #[test]
+    fn token_to_store_mapping_is_pinned() {
+        let store = |token| {
+            let key = Key::with_token(3, Token(token), TableId(70), b"");
+            command_store::Slices::new(4).store_of(key.routing).0
+        };
+        let quarter = 1 << 62;
+        let tokens = [i64::MIN, -quarter - 1, -quarter, -1, 0, quarter - 1, quarter, i64::MAX];
+        assert_eq!(tokens.map(store), [0, 0, 1, 1, 2, 2, 3, 3]);
+    }
 }

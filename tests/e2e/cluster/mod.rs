@@ -5,7 +5,7 @@ pub(crate) mod processes;
 pub(crate) mod raw;
 
 use accordd::config::Config;
-use accordd::node::{LocalCluster, Prober};
+use accordd::node::LocalCluster;
 use std::path::{Path, PathBuf};
 use std::sync::Once;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -49,17 +49,12 @@ impl Drop for TempDir {
     }
 }
 
-/// Examines rows with the program under test.
-pub(crate) fn prober() -> Prober {
-    Prober::Child(env!("CARGO_BIN_EXE_accordd").into())
-}
-
 /// Three nodes that know each other.
 pub(crate) async fn three_nodes(dir: &TempDir, config: Config) -> LocalCluster {
     // an actor that dies must not leave a test that passes
     static HOOK: Once = Once::new();
     HOOK.call_once(accordd::node::abort_on_panic_of_a_node);
-    let mut cluster = LocalCluster::prepare(config, 3, dir.path(), prober()).expect("prepared");
+    let mut cluster = LocalCluster::prepare(config, 3, dir.path()).expect("prepared");
     cluster.start_all().await.expect("started");
     cluster.wait_linked(PATIENCE).await.expect("linked");
     cluster
