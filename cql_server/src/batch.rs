@@ -96,7 +96,7 @@ mod tests {
     fn joined(batch: &Batch<'_>, most: usize) -> Result<(String, Option<String>), Error> {
         let schema = Schema::new(3);
         batch.join(most, |sent| match sent {
-            Sent::Text(text) => Statement::of(text, None, &schema).map(Rc::new),
+            Sent::Text(text) => Statement::of(text, None, &schema, cql_txn::TransactionalMode::Full).map(Rc::new),
             Sent::Prepared(id) => Err(Error::Unprepared(id.to_vec())),
         })
     }

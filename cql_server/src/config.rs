@@ -1,5 +1,6 @@
 //! The bounds of the client port.
 
+use cql_txn::TransactionalMode;
 use std::time::Duration;
 
 /// Bounds of one client port.
@@ -47,6 +48,8 @@ pub struct PortConfig {
     pub schema_agreement_timeout: Duration,
     /// How long a request id is known.
     pub outcome_retention: Duration,
+    /// The mode of a table whose CREATE TABLE names none.
+    pub default_transactional_mode: TransactionalMode,
 }
 
 impl Default for PortConfig {
@@ -73,6 +76,7 @@ impl Default for PortConfig {
             prepared_max_bytes: 16 << 20,
             schema_agreement_timeout: Duration::from_secs(10),
             outcome_retention: Duration::from_secs(600),
+            default_transactional_mode: TransactionalMode::Full,
         }
     }
 }

@@ -13,6 +13,7 @@ extern crate self as cql_server;
 mod admission;
 mod backend;
 mod batch;
+mod client_metadata;
 mod clock_cache;
 mod codec;
 mod config;

@@ -271,4 +271,5 @@ mod flow;
 mod handshake;
 mod limits;
 mod pages;
+mod schema;
 mod statements;

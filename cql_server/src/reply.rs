@@ -9,7 +9,7 @@ use crate::response::{Metadata, SchemaChange, put_page, put_rows, put_schema_cha
 use crate::server::Server;
 use crate::statement::Statement;
 use crate::traces::{Traced, Went};
-use cql_txn::{Outcome, Scanned, decode_result};
+use cql_txn::{Ddl, Outcome, Scanned, decode_result};
 use protocol::{Blob, Journey, TxnId, TxnKind};
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -128,7 +128,7 @@ impl Reply {
                     None => self.fail(&Error::Server("rows from a statement without result columns".into())),
                 }
             }
-            Outcome::Schema(change, version) => match SchemaChange::of_statement(&change) {
+            Outcome::Schema(change, version) => match SchemaChange::of_statement(&change, self.statement.ddl()) {
                 Some(change) => self.await_agreement(change, version),
                 None => self.send(put_void),
             },
@@ -238,7 +238,7 @@ impl Waiting {
         self.reply.server.announce_schema();
         self.reply.warnings.extend(warning);
         // To its client a TRUNCATE changes rows, not the schema.
-        if self.reply.statement.is_truncate() {
+        if matches!(self.reply.statement.ddl(), Some(Ddl::Truncate { .. })) {
             return self.reply.send(put_void);
         }
         let change = self.change;

@@ -170,17 +170,17 @@ pub(crate) struct SchemaChange {
     /// CREATED, UPDATED or DROPPED.
     pub(crate) change: &'static str,
     pub(crate) keyspace: String,
-    /// `None` if the keyspace itself changed.
-    pub(crate) table: Option<String>,
+    /// TABLE or TYPE, and its name; `None` if the keyspace itself changed.
+    pub(crate) object: Option<(&'static str, String)>,
 }
 
 impl SchemaChange {
     fn put(&self, out: &mut Vec<u8>) {
         out.put_string(self.change);
-        out.put_string(if self.table.is_some() { "TABLE" } else { "KEYSPACE" });
+        out.put_string(self.object.as_ref().map_or("KEYSPACE", |(target, _)| target));
         out.put_string(&self.keyspace);
-        if let Some(table) = &self.table {
-            out.put_string(table);
+        if let Some((_, name)) = &self.object {
+            out.put_string(name);
         }
     }
 }

@@ -1,7 +1,7 @@
 //! What changed between two schemas, as registered clients are told.
 
 use crate::response::SchemaChange;
-use cql_txn::{Change, ChangeKind, Keyspace, Schema};
+use cql_txn::{Change, ChangeKind, Ddl, Keyspace, Schema};
 
 const CREATED: &str = "CREATED";
 const UPDATED: &str = "UPDATED";
@@ -9,23 +9,34 @@ const DROPPED: &str = "DROPPED";
 
 impl SchemaChange {
     fn of_keyspace(change: &'static str, keyspace: &Keyspace) -> Self {
-        Self { change, keyspace: keyspace.name.clone(), table: None }
+        Self { change, keyspace: keyspace.name.clone(), object: None }
     }
 
     fn of_table(change: &'static str, keyspace: &Keyspace, table: &str) -> Self {
-        Self { change, keyspace: keyspace.name.clone(), table: Some(table.to_owned()) }
+        Self { change, keyspace: keyspace.name.clone(), object: Some(("TABLE", table.to_owned())) }
+    }
+
+    fn of_type(change: &'static str, keyspace: &str, name: &str) -> Self {
+        Self { change, keyspace: keyspace.to_owned(), object: Some(("TYPE", name.to_owned())) }
     }
 
     /// The outcome of a statement; `None` if its IF clause was not met and nothing changed.
-    pub(crate) fn of_statement(change: &Change) -> Option<Self> {
+    pub(crate) fn of_statement(change: &Change, ddl: Option<&Ddl>) -> Option<Self> {
         let word = match change.kind {
             ChangeKind::Nothing => return None,
             ChangeKind::Created => CREATED,
             ChangeKind::Updated => UPDATED,
             ChangeKind::Dropped => DROPPED,
         };
-        let table = Some(change.table.clone()).filter(|table| !table.is_empty());
-        Some(Self { change: word, keyspace: change.keyspace.clone(), table })
+        // The result format has no field for a type, so its name comes from the statement.
+        Some(match ddl {
+            Some(Ddl::CreateType { ty, .. }) => Self::of_type(CREATED, &ty.keyspace, &ty.name),
+            Some(Ddl::DropType { keyspace, name, .. }) => Self::of_type(DROPPED, keyspace, name),
+            _ => {
+                let object = (!change.table.is_empty()).then(|| ("TABLE", change.table.clone()));
+                Self { change: word, keyspace: change.keyspace.clone(), object }
+            }
+        })
     }
 }
 
@@ -47,7 +58,17 @@ pub(crate) fn changes(old: &Schema, new: &Schema) -> Vec<SchemaChange> {
             }
             Some(_) => {}
         }
+        // A type is created before, and dropped after, the tables and types that use it.
+        let (old_types, new_types) =
+            (before.map(Keyspace::types_in_dependency_order), keyspace.types_in_dependency_order());
+        let differs = |name: &str| before.and_then(|before| before.types.get(name)) != keyspace.types.get(name);
+        for ty in new_types.iter().filter(|ty| differs(&ty.name)) {
+            made.push(SchemaChange::of_type(CREATED, &keyspace.name, &ty.name));
+        }
         table_changes(before, keyspace, &mut dropped, &mut made);
+        for ty in old_types.iter().flatten().rev().filter(|ty| differs(&ty.name)) {
+            dropped.push(SchemaChange::of_type(DROPPED, &keyspace.name, &ty.name));
+        }
     }
     dropped.append(&mut made);
     dropped
@@ -85,8 +106,21 @@ mod tests {
     }
 
     fn words(old: &Schema, new: &Schema) -> Vec<String> {
-        let word = |change: SchemaChange| format!("{} {} {:?}", change.change, change.keyspace, change.table);
+        let word = |change: SchemaChange| match change.object {
+            Some((target, name)) => format!("{} {target} {}.{name}", change.change, change.keyspace),
+            None => format!("{} KEYSPACE {}", change.change, change.keyspace),
+        };
         changes(old, new).into_iter().map(word).collect()
+    }
+
+    #[test]
+    fn type_events_follow_dependency_order() {
+        let empty = run(&Schema::new(1), "CREATE KEYSPACE k WITH replication = {'class': 'SimpleStrategy'}");
+        let texts =
+            ["CREATE TYPE k.z (x int)", "CREATE TYPE k.a (x frozen<z>)", "CREATE TABLE k.t (p int PRIMARY KEY, v a)"];
+        let full = texts.iter().fold(empty.clone(), |schema, text| run(&schema, text));
+        assert_eq!(words(&empty, &full), ["CREATED TYPE k.z", "CREATED TYPE k.a", "CREATED TABLE k.t"]);
+        assert_eq!(words(&full, &empty), ["DROPPED TABLE k.t", "DROPPED TYPE k.a", "DROPPED TYPE k.z"]);
     }
 
     #[test]
@@ -96,9 +130,9 @@ mod tests {
         let none = Schema::new(1);
         let first = run(&run(&none, keyspace), create);
         let again = run(&run(&first, "DROP TABLE k.t"), create);
-        assert_eq!(words(&none, &first), ["CREATED k None", "CREATED k Some(\"t\")"]);
-        assert_eq!(words(&first, &again), ["DROPPED k Some(\"t\")", "CREATED k Some(\"t\")"]);
-        assert_eq!(words(&first, &none), ["DROPPED k None"]);
+        assert_eq!(words(&none, &first), ["CREATED KEYSPACE k", "CREATED TABLE k.t"]);
+        assert_eq!(words(&first, &again), ["DROPPED TABLE k.t", "CREATED TABLE k.t"]);
+        assert_eq!(words(&first, &none), ["DROPPED KEYSPACE k"]);
         assert!(words(&first, &first).is_empty());
     }
 }

@@ -51,7 +51,7 @@ impl Server {
     pub(crate) fn new(config: PortConfig, backend: Rc<dyn Backend>) -> Self {
         Self {
             admission: Admission::new(config.in_flight_max),
-            statements: Statements::new(config.prepared_max, config.prepared_max_bytes),
+            statements: Statements::new(&config),
             lines: RefCell::default(),
             announced: RefCell::new(backend.schema()),
             scratch: RefCell::new(Vec::with_capacity(SCRATCH_BYTES)),

@@ -1,6 +1,7 @@
 //! What one client may ask, in which order, and how it is answered.
 
 use crate::batch::{Batch, Sent};
+use crate::client_metadata::ClientMetadata;
 use crate::envelope::{Header, Prefix, VERSION_MAX, VERSION_MIN, opcode};
 use crate::error::Error;
 use crate::line::{Again, Hearing, Line};
@@ -39,13 +40,23 @@ pub(crate) struct Session {
     renewed: Option<bool>,
     /// The schema that the request goes by is surely the one in force.
     is_sure: bool,
+    metadata: ClientMetadata,
 }
 
 const EVENT_TYPES: &[&str] = &["TOPOLOGY_CHANGE", "STATUS_CHANGE", "SCHEMA_CHANGE"];
 
 impl Session {
     pub(crate) fn new(server: Rc<Server>, line: Rc<Line>) -> Self {
-        Self { server, line, is_open: false, throws_on_overload: false, keyspace: None, renewed: None, is_sure: false }
+        Self {
+            server,
+            line,
+            is_open: false,
+            throws_on_overload: false,
+            keyspace: None,
+            renewed: None,
+            is_sure: false,
+            metadata: ClientMetadata::new(),
+        }
     }
 
     /// Whether the handshake is done.
@@ -105,10 +116,13 @@ impl Session {
         self.perform(header.stream, request, asked)
     }
 
-    fn conclude(&self, stream: i16, attempted: Result<Step, Error>) -> Step {
+    fn conclude(&mut self, stream: i16, attempted: Result<Step, Error>) -> Step {
         match attempted {
             Ok(step) => step,
             Err(error) => {
+                if matches!(error, Error::Unprepared(_)) {
+                    self.metadata.record_unprepared();
+                }
                 self.line.send_error(stream, Prefix::NONE, &error);
                 // Before the handshake nothing is worth going on for; afterwards the next envelope is still found.
                 if self.is_open { Step::Continue } else { Step::Close }
@@ -127,7 +141,7 @@ impl Session {
             Request::Execute { id, result_metadata_id, parameters } => {
                 let schema = self.schema();
                 let statement = self.server.statements().prepared(id, &schema)?;
-                let metadata = metadata(&statement, result_metadata_id, parameters.skip_metadata);
+                let metadata = self.metadata.for_execute(&statement, result_metadata_id, parameters.skip_metadata)?;
                 let manner = Manner { stream, metadata, asked };
                 self.run(statement, &schema, &parameters, manner)?;
             }
@@ -180,16 +194,20 @@ impl Session {
         let keyspace = batch.parameters.keyspace.or(self.keyspace.as_deref());
         let (text, keyspace) = batch.join(self.server.config().txn_max_bytes, |sent| match sent {
             Sent::Text(text) => self.server.statements().text(text, keyspace, &schema),
-            Sent::Prepared(id) => self.server.statements().prepared(id, &schema),
+            Sent::Prepared(id) => {
+                let statement = self.server.statements().prepared(id, &schema)?;
+                self.metadata.check(&statement).map(|()| statement)
+            }
         })?;
         let statement = self.server.statements().text(&text, keyspace.as_deref(), &schema)?;
         self.run(statement, &schema, &batch.parameters, Manner { stream, metadata: Metadata::Full, asked })
     }
 
-    fn prepare(&self, stream: i16, text: &str, keyspace: Option<&str>) -> Result<(), Error> {
+    fn prepare(&mut self, stream: i16, text: &str, keyspace: Option<&str>) -> Result<(), Error> {
         let schema = self.server.backend().schema();
         let keyspace = keyspace.or(self.keyspace.as_deref());
         let statement = self.server.statements().prepare(text, keyspace, &schema)?;
+        self.metadata.record_prepare(&statement);
         let version = self.line.version();
         let write = |body: &mut Vec<u8>| put_prepared(body, &statement.as_prepared(), version);
         self.line.send(stream, opcode::RESULT, Prefix::NONE, write);
@@ -271,7 +289,7 @@ impl Session {
         values: &[Value<'_>],
         manner: Manner,
     ) -> Result<(), Error> {
-        let wanted = select.bind(values)?;
+        let wanted = select.bind(values, self.server.statements().moment())?;
         match select.source() {
             Source::Port(rows) => {
                 let rows = select.pick(&wanted, rows(&View::of(self.server.backend())));
@@ -324,17 +342,6 @@ impl Session {
 
 fn no_page() -> Error {
     Error::Protocol("paging state: this server hands none out for this statement".into())
-}
-
-/// What of the metadata an EXECUTE needs: in version 5 the client says which it holds; in version 4 it cannot, so a statement
-/// whose columns have changed since it was first prepared here always comes with its own.
-fn metadata(statement: &Statement, held: Option<&[u8]>, skip: bool) -> Metadata {
-    match held {
-        Some(held) if held != statement.result_metadata_id() => Metadata::Changed,
-        None if statement.is_redefined() => Metadata::Full,
-        _ if skip => Metadata::Skipped,
-        _ => Metadata::Full,
-    }
 }
 
 fn put_supported(body: &mut Vec<u8>) {

@@ -6,7 +6,7 @@ use crate::response::{ColumnSpec, Columns, PreparedResult, result_metadata_id};
 use crate::system::{Describe, SystemSelect};
 use crate::wire_type::{ColumnType, digest};
 use cql_txn::ast::StatementKind;
-use cql_txn::{Schema, Value};
+use cql_txn::{Action, Ddl, Schema, TransactionalMode, Value};
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,13 +41,22 @@ pub(crate) struct Statement {
     /// `[applied]` alone, of a statement that shows more if it was not.
     first_column: Option<Columns>,
     is_redefined: bool,
+    /// The schema version since which this node has known the statement with its current markers and result columns.
+    defined_at: u64,
+    /// Whether the text contains `*`, so that its result columns may change when a column is added.
+    has_wildcard: bool,
 }
 
 impl Statement {
     /// Parses and prepares `text`; `keyspace` is that of unqualified names.
     ///
     /// A text without unqualified names is the same statement whatever the keyspace, so it is tried without one first.
-    pub(crate) fn of(text: &str, keyspace: Option<&str>, schema: &Schema) -> Result<Self, Error> {
+    pub(crate) fn of(
+        text: &str,
+        keyspace: Option<&str>,
+        schema: &Schema,
+        default_mode: TransactionalMode,
+    ) -> Result<Self, Error> {
         if let Some(select) = SystemSelect::parse(text, None) {
             return Ok(Self::of_system(text, None, schema, select?));
         }
@@ -59,7 +68,10 @@ impl Statement {
             let columns = Some(Columns::new(&describe.columns()));
             return Ok(Self { columns, ..Self::bare(text, keyspace, schema, Plan::Describe(describe)) });
         }
-        let parsed = cql_txn::parse(text)?;
+        let mut parsed = cql_txn::parse(text)?;
+        if let (StatementKind::CreateTable(create), TransactionalMode::Off) = (&mut parsed.kind, default_mode) {
+            create.default_to_off();
+        }
         if let StatementKind::Use(name) = &parsed.kind {
             return Ok(Self::bare(text, None, schema, Plan::Use(name.text.clone())));
         }
@@ -107,14 +119,26 @@ impl Statement {
             columns: None,
             first_column: None,
             is_redefined: false,
+            defined_at: schema.version,
+            has_wildcard: text.contains('*'),
         }
     }
 
-    /// The same text under a newer schema.
-    pub(crate) fn renewed(&self, schema: &Schema) -> Result<Self, Error> {
-        let mut renewed = Self::of(&self.text, self.keyspace.as_deref(), schema)?;
-        renewed.is_redefined = self.is_redefined || renewed.result_metadata_id() != self.result_metadata_id();
-        Ok(renewed)
+    /// Records whether the metadata differs from that of `previous`, the same text prepared under an older schema.
+    pub(crate) fn replacing(self, previous: &Self) -> Self {
+        if self.result_metadata_id() == previous.result_metadata_id() && self.markers.id() == previous.markers.id() {
+            return Self { is_redefined: previous.is_redefined, defined_at: previous.defined_at, ..self };
+        }
+        Self { is_redefined: true, ..self }
+    }
+
+    pub(crate) fn defined_at(&self) -> u64 {
+        self.defined_at
+    }
+
+    /// Whether ALTER TABLE ADD may change the result columns.
+    pub(crate) fn selects_wildcard(&self) -> bool {
+        self.has_wildcard && self.columns.is_some() && matches!(self.plan, Plan::Language(_))
     }
 
     /// Whether it was made from this text in this keyspace, or in any.
@@ -165,10 +189,11 @@ impl Statement {
         &self.plan
     }
 
-    /// Whether it is a TRUNCATE, which runs as a statement on the schema.
-    pub(crate) fn is_truncate(&self) -> bool {
-        let Plan::Language(prepared) = &self.plan else { return false };
-        matches!(prepared.action(), cql_txn::Action::Ddl(cql_txn::Ddl::Truncate { .. }))
+    /// The schema change that the statement makes, if any.
+    pub(crate) fn ddl(&self) -> Option<&Ddl> {
+        let Plan::Language(prepared) = &self.plan else { return None };
+        let Action::Ddl(ddl) = prepared.action() else { return None };
+        Some(ddl)
     }
 
     /// The columns of its rows; `None` if it returns none.

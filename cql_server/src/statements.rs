@@ -3,9 +3,10 @@
 //! *Source*: [CQL 4.4].
 
 use crate::clock_cache::ClockCache;
+use crate::config::PortConfig;
 use crate::error::Error;
 use crate::statement::{Statement, StatementId};
-use cql_txn::{Moment, Schema};
+use cql_txn::{Moment, Schema, TransactionalMode};
 use std::cell::{Cell, RefCell};
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher;
@@ -29,16 +30,18 @@ pub(crate) struct Statements {
     hasher: RandomState,
     /// Moments given out.
     moments: Cell<u64>,
+    default_mode: TransactionalMode,
 }
 
 impl Statements {
-    pub(crate) fn new(prepared_max: usize, prepared_max_bytes: usize) -> Self {
+    pub(crate) fn new(config: &PortConfig) -> Self {
         Self {
-            prepared: RefCell::new(ClockCache::new(prepared_max, prepared_max_bytes)),
+            prepared: RefCell::new(ClockCache::new(config.prepared_max, config.prepared_max_bytes)),
             texts: RefCell::new(ClockCache::new(TEXTS_MAX, TEXTS_MAX_BYTES)),
             seen: RefCell::new(vec![0; SEEN]),
             hasher: RandomState::new(),
             moments: Cell::new(0),
+            default_mode: config.default_transactional_mode,
         }
     }
 
@@ -53,12 +56,13 @@ impl Statements {
 
     /// Prepares `text` and keeps it under its id.
     pub(crate) fn prepare(&self, text: &str, keyspace: Option<&str>, schema: &Schema) -> Result<Rc<Statement>, Error> {
-        let statement = Statement::of(text, keyspace, schema)?;
+        let statement = Statement::of(text, keyspace, schema, self.default_mode)?;
         let known = self.prepared.borrow().get(&statement.id()).cloned();
-        if let Some(known) = known.filter(|known| known.schema_version() == schema.version) {
-            return Ok(known);
-        }
-        Ok(self.keep(statement))
+        Ok(match known {
+            Some(known) if known.schema_version() == schema.version => known,
+            Some(known) => self.keep(statement.replacing(&known)),
+            None => self.keep(statement),
+        })
     }
 
     fn keep(&self, statement: Statement) -> Rc<Statement> {
@@ -74,7 +78,11 @@ impl Statements {
     pub(crate) fn prepared(&self, id: &[u8], schema: &Schema) -> Result<Rc<Statement>, Error> {
         let key = StatementId::try_from(id).map_err(|_| Error::Unprepared(id.to_vec()))?;
         let known = self.prepared.borrow().get(&key).cloned().ok_or_else(|| Error::Unprepared(id.to_vec()))?;
-        if known.schema_version() == schema.version { Ok(known) } else { Ok(self.keep(known.renewed(schema)?)) }
+        if known.schema_version() == schema.version {
+            Ok(known)
+        } else {
+            self.prepare(known.text(), known.keyspace(), schema)
+        }
     }
 
     /// The statement of a text sent as it is, from the cache if it came before.
@@ -86,7 +94,7 @@ impl Statements {
         if let Some(known) = known.filter(fits) {
             return Ok(known);
         }
-        let statement = Rc::new(Statement::of(text, keyspace, schema)?);
+        let statement = Rc::new(Statement::of(text, keyspace, schema, self.default_mode)?);
         let mut seen = self.seen.borrow_mut();
         let place = &mut seen[(hash >> 32) as usize % SEEN];
         if *place == hash {

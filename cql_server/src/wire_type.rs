@@ -26,6 +26,8 @@ impl WireType {
     pub(crate) const TEXT: Self = Self::Simple(0xd, "text");
     pub(crate) const TIMEUUID: Self = Self::Simple(0xf, "timeuuid");
     pub(crate) const INET: Self = Self::Simple(0x10, "inet");
+    pub(crate) const DATE: Self = Self::Simple(0x11, "date");
+    pub(crate) const TIME: Self = Self::Simple(0x12, "time");
     pub(crate) const TEXT_LIST: Self = Self::List(&Self::TEXT);
     pub(crate) const TEXT_SET: Self = Self::Set(&Self::TEXT);
     pub(crate) const TEXT_MAP: Self = Self::Map(&Self::TEXT, &Self::TEXT);

@@ -1,16 +1,27 @@
 //! DDL statements as values, and what they do to a schema.
 
 mod alter;
+mod v2;
+mod validate;
+#[cfg(test)]
+mod version_tests;
 
 pub use alter::TableChange;
+pub use v2::apply_ddl;
 
 use crate::encoding::{Reader, put_bytes};
 use crate::error::{At, Class, Error};
 use crate::schema::{Keyspace, Replication, Schema, Table, decode_exactly};
 use crate::value::UserType;
-use protocol::{Blob, TableId};
+use protocol::{Blob, ClusterVersion, TableId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+
+/// Body version of a statement that executes by the rules of the first release.
+pub(crate) const DDL_V1: u8 = 1;
+
+/// Body version of a statement that executes by [`apply_ddl`]. The layout is that of version 1.
+pub(crate) const DDL_V2: u8 = 2;
 
 /// Most tables of a schema.
 const TABLES_MAX: usize = 4096;
@@ -125,11 +136,19 @@ impl ChangeKind {
     }
 }
 
-/// Runs `ddl` on `schema`.
+/// Decodes a transaction body and applies it to `schema` by the rules of its version.
+pub(crate) fn apply_body(schema: &Schema, body: &Blob) -> Result<(Schema, Change), Error> {
+    match (body.version, Ddl::decode(&body.bytes)) {
+        (DDL_V1, Some(ddl)) if !ddl.needs_v2() => apply_v1(schema, &ddl),
+        (DDL_V2, Some(ddl)) => apply_ddl(schema, &ddl),
+        _ => Err(Error::server("this DDL statement cannot be read by this build")),
+    }
+}
+
+/// Applies `ddl` as the first release does.
 ///
-/// *Shape*: the version rises by one unless the change is [`ChangeKind::Nothing`].
-/// *Errors*: the object exists or does not, or a bound is reached; the schema is then as it was.
-pub fn apply_ddl(schema: &Schema, ddl: &Ddl) -> Result<(Schema, Change), Error> {
+/// Any node may recover a transaction and must compute the same result, so even the error texts here must not change.
+fn apply_v1(schema: &Schema, ddl: &Ddl) -> Result<(Schema, Change), Error> {
     let mut next = schema.clone();
     let change = match ddl {
         Ddl::CreateKeyspace { name, if_not_exists, replication, durable_writes } => {
@@ -167,13 +186,28 @@ impl Change {
 }
 
 impl Ddl {
-    /// The transaction body.
-    pub(crate) fn encode(&self) -> Blob {
+    /// Validates the statement and encodes it as a transaction body that every node of the cluster can execute.
+    pub(crate) fn encode(&self, schema: &Schema, cluster: ClusterVersion) -> Result<Blob, Error> {
+        self.validate(schema, cluster)?;
+        let version = match self {
+            // Both versions execute these alike.
+            Self::CreateKeyspace { .. }
+            | Self::DropKeyspace { .. }
+            | Self::DropTable { .. }
+            | Self::Truncate { .. } => DDL_V1,
+            _ if cluster == ClusterVersion::V1 => DDL_V1,
+            _ => DDL_V2,
+        };
         let bytes = rmp_serde::to_vec(self).expect("a DDL statement is plain data and a vector takes any length");
-        Blob { kind: crate::BLOB_DDL, version: crate::BLOB_VERSION, bytes: bytes.into() }
+        Ok(Blob { kind: crate::BLOB_DDL, version, bytes: bytes.into() })
     }
 
-    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
+    /// Whether the first release cannot decode the statement.
+    fn needs_v2(&self) -> bool {
+        matches!(self, Self::AlterTable { change: TableChange::DropIfExists(_) | TableChange::RenameIfExists(_), .. })
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Self> {
         decode_exactly(bytes)
     }
 }
@@ -315,7 +349,7 @@ mod tests {
     #[test]
     fn a_statement_survives_its_body() {
         let ddl = testing::ddl(&testing::schema(), testing::ACCOUNTS);
-        let blob = ddl.encode();
+        let blob = ddl.encode(&testing::schema(), ClusterVersion::LATEST).unwrap();
         assert_eq!(Ddl::decode(&blob.bytes), Some(ddl));
         assert_eq!(Ddl::decode(&blob.bytes[1..]), None);
     }

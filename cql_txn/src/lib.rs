@@ -33,10 +33,11 @@ pub use ddl::{Change, ChangeKind, Ddl, TableChange, apply_ddl};
 pub use error::{At, Class, Error};
 pub use once::{Once, REQUESTS_TABLE};
 pub use parser::{TEXT_MAX, parse};
+pub use print::{quote_name, quote_text};
 pub use result::{Outcome, TxnResult, decode_result};
 pub use scan::{Page, Row, Scan, ScanStep, Scanned};
 pub use schema::{
-    Column, ColumnKind, Keyspace, Replication, SCHEMA_TABLE, Schema, Table, TransactionalMode, schema_key,
+    Column, ColumnKind, Keyspace, Replication, SCHEMA_TABLE, Schema, Setting, Table, TransactionalMode, schema_key,
 };
 #[cfg(feature = "mutants")]
 pub use semantics::Planted;

@@ -20,6 +20,20 @@ impl Display for Statement {
     }
 }
 
+/// Writes `name` as a CQL identifier, in double quotes if it would not parse to the same name without them.
+pub fn quote_name(name: &str) -> String {
+    let is_plain = name.starts_with(|first: char| first.is_ascii_lowercase())
+        && name.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_')
+        && !keyword::is_reserved(name)
+        && !matches!(name, "true" | "false");
+    if is_plain { name.to_owned() } else { format!("\"{}\"", name.replace('"', "\"\"")) }
+}
+
+/// Writes `text` as a CQL string literal.
+pub fn quote_text(text: &str) -> String {
+    format!("'{}'", text.replace('\'', "''"))
+}
+
 struct Printer<'p, 'f> {
     f: &'p mut Formatter<'f>,
     markers: &'p [Marker],
@@ -79,12 +93,7 @@ impl Printer<'_, '_> {
     }
 
     fn name(&mut self, name: &Name) -> fmt::Result {
-        let text = &name.text;
-        let is_plain = text.starts_with(|first: char| first.is_ascii_lowercase())
-            && text.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_')
-            && !keyword::is_reserved(text)
-            && !matches!(&**text, "true" | "false");
-        if is_plain { self.text(text) } else { write!(self.f, "\"{}\"", text.replace('"', "\"\"")) }
+        self.text(&quote_name(&name.text))
     }
 
     fn table(&mut self, table: &TableName) -> fmt::Result {

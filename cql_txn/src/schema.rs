@@ -3,7 +3,13 @@
 //! One reserved key holds it; a DDL statement is a write on that key (README section 4). Numbers of tables and columns are never
 //! used twice, so a transaction that was bound before a DROP and CREATE of the same name cannot touch the new table.
 
-use crate::error::Error;
+pub(crate) mod options;
+mod types;
+
+pub use options::Setting;
+
+use crate::error::{At, Error};
+use crate::print::quote_name;
 use crate::value::{Type, UserType};
 use protocol::{Key, TableId, Token};
 use serde::{Deserialize, Serialize};
@@ -142,6 +148,11 @@ impl Schema {
         self.keyspaces.get(keyspace)?.tables.get(name)
     }
 
+    /// User type `name` of `keyspace`.
+    pub fn user_type(&self, keyspace: &str, name: &str) -> Option<&UserType> {
+        self.keyspaces.get(keyspace)?.types.get(name)
+    }
+
     /// Whether there was a table of this number and is no more: numbers are never given twice.
     pub fn has_dropped(&self, table: TableId) -> bool {
         let mut tables = self.keyspaces.values().flat_map(|keyspace| keyspace.tables.values());
@@ -194,7 +205,27 @@ impl Table {
 
     /// The `default_time_to_live` option in seconds; zero means that writes do not expire by default.
     pub fn default_ttl(&self) -> u32 {
-        self.options.get("default_time_to_live").and_then(|seconds| seconds.parse().ok()).unwrap_or(0)
+        self.options.get(options::DEFAULT_TTL).and_then(|seconds| seconds.parse().ok()).unwrap_or(0)
+    }
+
+    pub(crate) fn has_counters(&self) -> bool {
+        self.columns.iter().any(|column| column.ty == Type::Counter)
+    }
+
+    /// Refuses reads and writes of a non-transactional table, naming the statement that makes it usable.
+    pub(crate) fn check_served(&self, keyspace: &str, at: At) -> Result<(), Error> {
+        if self.transactional_mode == TransactionalMode::Full {
+            return Ok(());
+        }
+        let table = format!("{}.{}", quote_name(keyspace), quote_name(&self.name));
+        let advice = match self.has_counters() {
+            true => "a table with counters cannot be transactional, so use bigint columns instead".to_owned(),
+            false => format!("run ALTER TABLE {table} WITH transactional_mode = 'full'"),
+        };
+        Err(Error::invalid(
+            at,
+            format!("table {table} has transactional_mode = 'off', which is not served yet; {advice}"),
+        ))
     }
 
     fn count(&self, kind: ColumnKind) -> usize {
@@ -213,6 +244,9 @@ impl Table {
             && self.count(ColumnKind::Clustering) <= KEY_COLUMNS_MAX
     }
 }
+
+/// The maximum number of columns in a table.
+pub(crate) const COLUMNS_MAX: usize = 1000;
 
 /// Most columns of a partition key, and most clustering columns.
 pub(crate) const KEY_COLUMNS_MAX: usize = 100;

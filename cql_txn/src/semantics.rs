@@ -10,7 +10,7 @@ mod writes;
 #[cfg(feature = "mutants")]
 pub use planted::Planted;
 
-use crate::ddl::{ChangeKind, Ddl, apply_ddl};
+use crate::ddl::{ChangeKind, DDL_V1, DDL_V2, apply_body};
 use crate::error::{At, Error};
 use crate::once::{self, REQUESTS_TABLE};
 use crate::plan::Plan;
@@ -29,7 +29,7 @@ impl Semantics for CqlSemantics {
     fn check_format(&self, body: &Blob) -> Result<(), UnknownFormat> {
         match (body.kind, body.version) {
             (crate::BLOB_PLAN | crate::BLOB_ONCE, crate::BLOB_VERSION) => Ok(()),
-            (crate::BLOB_DDL, crate::BLOB_VERSION) => Ok(()),
+            (crate::BLOB_DDL, DDL_V1 | DDL_V2) => Ok(()),
             (kind, version) => Err(UnknownFormat(format!("a transaction of kind {kind}, format version {version}"))),
         }
     }
@@ -53,8 +53,8 @@ impl Semantics for CqlSemantics {
     }
 
     fn execute(&self, body: &Blob, _id: TxnId, at: Timestamp, data: &[(Key, Bytes)]) -> Execution {
-        if body.kind == crate::BLOB_DDL && body.version == crate::BLOB_VERSION {
-            return execute_ddl(&body.bytes, data);
+        if body.kind == crate::BLOB_DDL {
+            return execute_ddl(body, data);
         }
         let run = |plan: &[u8], data: &[(Key, Bytes)]| {
             let execution = match Plan::decode(plan) {
@@ -109,15 +109,14 @@ fn reject(error: &Error) -> Execution {
     Execution { writes: Vec::new(), result: result::rejected(error) }
 }
 
-fn execute_ddl(body: &[u8], data: &[(Key, Bytes)]) -> Execution {
+fn execute_ddl(body: &Blob, data: &[(Key, Bytes)]) -> Execution {
     let run = || {
-        let ddl = Ddl::decode(body).ok_or_else(|| Error::server("this DDL statement cannot be read by this build"))?;
         let [(key, stored)] = data else { return Err(Error::server("a DDL statement has exactly one key")) };
         let schema = match stored.is_empty() {
             true => Schema::new(key.routing.group),
             false => Schema::decode(stored)?,
         };
-        apply_ddl(&schema, &ddl).map(|(schema, change)| (key.clone(), schema, change))
+        apply_body(&schema, body).map(|(schema, change)| (key.clone(), schema, change))
     };
     match run() {
         Err(error) => reject(&error),

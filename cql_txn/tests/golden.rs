@@ -34,7 +34,9 @@ fn now() -> Vec<(String, Vec<u8>)> {
     let world = world::World::new();
     let schema = world.schema();
     let mut out = vec![("schema".to_owned(), schema.encode())];
-    let create = world.prepare("CREATE TABLE t (a int PRIMARY KEY, b boolean) WITH comment = 'c'").expect("statement");
+    let create = world
+        .prepare("CREATE TABLE t (a int PRIMARY KEY, b boolean) WITH comment = 'c' AND transactional_mode = 'off'")
+        .expect("statement");
     assert!(matches!(create.action(), Action::Ddl(_)));
     let bound = create.bind(&[], &schema).expect("binds");
     out.push(("ddl_body".to_owned(), bound.body.bytes.to_vec()));

@@ -11,7 +11,7 @@ fn grid() -> World {
     world.ok("CREATE TABLE notes (id int PRIMARY KEY, body text, n int, ok boolean) WITH transactional_mode = 'full'");
     world.ok("CREATE TABLE pairs (a int, b text, c int, d int, v int, PRIMARY KEY ((a, b), c, d)) \
          WITH CLUSTERING ORDER BY (c DESC, d ASC) AND transactional_mode = 'Full' AND comment = 'two'");
-    world.ok("CREATE TABLE flat (id int PRIMARY KEY, n int)");
+    world.ok("CREATE TABLE flat (id int PRIMARY KEY, n int) WITH transactional_mode = 'off'");
     world
 }
 
@@ -277,8 +277,7 @@ fn options_that_cannot_be_are_config_errors() {
     let mut world = grid();
     for text in [
         "CREATE TABLE t (a int PRIMARY KEY) WITH transactional_mode = 'mixed_reads'",
-        "CREATE TABLE t (a int PRIMARY KEY) WITH nonsense = 5",
-        "CREATE KEYSPACE k",
+        "CREATE TABLE t (a int PRIMARY KEY) WITH gc_grace_seconds = -5",
         "CREATE KEYSPACE k WITH replication = {'class': 'Nope', 'replication_factor': 1}",
         "CREATE KEYSPACE k WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 0}",
         "CREATE KEYSPACE k WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 4}",

@@ -103,6 +103,10 @@ impl Config {
             output_total_max_bytes: bytes(port.output_total_max),
             prepared_max: port.prepared_max,
             prepared_max_bytes: bytes(port.prepared_memory_max),
+            default_transactional_mode: match self.cluster.default_transactional_mode {
+                super::TableMode::Off => cql_txn::TransactionalMode::Off,
+                super::TableMode::Full => cql_txn::TransactionalMode::Full,
+            },
             schema_agreement_timeout: port.schema_agreement_timeout,
             outcome_retention: self.limits.outcome_retention,
         }

@@ -17,7 +17,7 @@ pub use reference::reference_text;
 pub use sections::{
     BacklogSection, ClientPortSection, ClusterSection, JournalSection, LimitsSection, METRICS_PORT_STEP, Mac,
     MetricsSection, NodeEntry, NodeSection, PathsSection, PeerPortSection, RowsSection, SecuritySection, Sync,
-    TimeoutsSection, VotesFirst,
+    TableMode, TimeoutsSection, VotesFirst,
 };
 
 pub(crate) use units::duration::parse as parse_duration;

@@ -44,6 +44,11 @@ const KEYS: &[Key] = &[
     ),
     key("cluster", "data_centre", "what drivers are told in system.local and system.peers"),
     key("cluster", "rack", "what drivers are told in system.local and system.peers"),
+    key(
+        "cluster",
+        "default_transactional_mode",
+        "mode of a table created through this node without transactional_mode: full or off (not served yet)",
+    ),
     optional(
         "cluster",
         "nodes",

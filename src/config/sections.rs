@@ -32,7 +32,16 @@ pub struct ClusterSection {
     pub id: Option<String>,
     pub data_centre: String,
     pub rack: String,
+    pub default_transactional_mode: TableMode,
     pub nodes: Vec<NodeEntry>,
+}
+
+/// A value of the `transactional_mode` table option.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum TableMode {
+    Off,
+    Full,
 }
 
 impl Default for ClusterSection {
@@ -42,6 +51,7 @@ impl Default for ClusterSection {
             id: None,
             data_centre: "datacenter1".into(),
             rack: "rack1".into(),
+            default_transactional_mode: TableMode::Full,
             nodes: Vec::new(),
         }
     }

@@ -115,36 +115,6 @@ fn null_empty_and_not_set_are_three_things() {
     });
 }
 
-/// Field case N04, with a table made anew in place of ALTER.
-#[test]
-fn columns_that_changed_come_with_the_answer() {
-    for version in [4, 5] {
-        with_port(PortConfig::default(), async |port| {
-            let mut client = Client::with_table(&port, version).await;
-            let get = client.prepare("SELECT * FROM k.t WHERE a = ?").await.expect("get");
-            let key = bytes(1);
-            assert_eq!(client.execute(&get, &[Some(&key)]).await.metadata_flags(), 4);
-            assert_eq!(client.query("DROP TABLE k.t").await.kind(), 5);
-            assert_eq!(client.execute(&get, &[Some(&key)]).await.error().0, 0x2200);
-            assert_eq!(
-                client
-                    .query("CREATE TABLE k.t (a int PRIMARY KEY, a0 int, b text) WITH transactional_mode = 'full'")
-                    .await
-                    .kind(),
-                5
-            );
-            let answer = client.execute(&get, &[Some(&key)]).await;
-            assert_eq!(answer.metadata_flags(), if version == 5 { 1 | 8 } else { 1 });
-            assert!(answer.body.windows(2).any(|name| name == b"a0"));
-            if version == 5 {
-                let again = client.prepare("SELECT * FROM k.t WHERE a = ?").await.expect("get");
-                assert_eq!(again.id, get.id);
-                assert_eq!(client.execute(&again, &[Some(&key)]).await.metadata_flags(), 4);
-            }
-        });
-    }
-}
-
 #[test]
 fn truncate_answers_void_and_prepared_statements_go_on() {
     for version in [4, 5] {

@@ -3,12 +3,12 @@
 //! *Source*: [CQL 4.8].
 
 use super::rows::View;
-use super::select::Scan;
+use super::scanner::Scanner;
 use super::tables::{self, ColumnKind, SystemTable};
 use crate::error::Error;
 use crate::response::ColumnSpec;
 use crate::wire_type::{Cell, WireType, text};
-use cql_txn::{Keyspace, Table, UserType};
+use cql_txn::{Keyspace, Table, UserType, quote_name, quote_text};
 use std::fmt::Write;
 
 /// What to describe; names as they are kept.
@@ -37,15 +37,15 @@ pub(crate) enum Describe {
 }
 
 /// A table, ours or a user's, as it is written.
-struct Shape<'a> {
+struct TableDefinition<'a> {
     keyspace: &'a str,
     name: &'a str,
-    columns: Vec<ShapeColumn>,
+    columns: Vec<ColumnDefinition>,
     /// `name = value` each.
     options: Vec<String>,
 }
 
-struct ShapeColumn {
+struct ColumnDefinition {
     name: String,
     ty: String,
     kind: ColumnKind,
@@ -55,12 +55,12 @@ struct ShapeColumn {
 impl Describe {
     /// Reads `statement`; `None` if it does not begin with DESCRIBE.
     pub(crate) fn parse(statement: &str, keyspace: Option<&str>) -> Option<Result<Self, Error>> {
-        let mut scan = Scan::of(statement);
+        let mut scan = Scanner::of(statement);
         let is_described = scan.word("describe") || scan.word("desc");
         is_described.then(|| Self::parse_object(&mut scan, keyspace))
     }
 
-    fn parse_object(scan: &mut Scan<'_>, keyspace: Option<&str>) -> Result<Self, Error> {
+    fn parse_object(scan: &mut Scanner<'_>, keyspace: Option<&str>) -> Result<Self, Error> {
         let used = keyspace.map(str::to_owned);
         let described = match () {
             () if scan.word("cluster") => Self::Cluster,
@@ -93,13 +93,13 @@ impl Describe {
         if scan.next_token().is_some() { Err(unreadable(scan)) } else { Ok(described) }
     }
 
-    fn keyspace(scan: &mut Scan<'_>, used: Option<String>, is_only: bool) -> Result<Self, Error> {
+    fn keyspace(scan: &mut Scanner<'_>, used: Option<String>, is_only: bool) -> Result<Self, Error> {
         let name = scan.name().or(used);
         let name = name.ok_or_else(|| Error::Invalid("no keyspace is in use; name one, or USE it".into()))?;
         Ok(Self::Keyspace { name, is_only })
     }
 
-    fn qualified(scan: &mut Scan<'_>, used: Option<String>) -> Result<(String, String), Error> {
+    fn qualified(scan: &mut Scanner<'_>, used: Option<String>) -> Result<(String, String), Error> {
         let first = scan.name().ok_or_else(|| unreadable(scan))?;
         if scan.symbol('.') {
             return Ok((first, scan.name().ok_or_else(|| unreadable(scan))?));
@@ -147,10 +147,10 @@ impl Describe {
             Self::Nothing => Ok(Vec::new()),
             Self::Schema { is_full } => {
                 let own = tables::all_keyspaces().filter(|_| *is_full).flat_map(system_keyspace);
-                Ok(own.chain(users().flat_map(|keyspace| whole(keyspace, false))).collect())
+                Ok(own.chain(users().flat_map(|keyspace| user_keyspace(view, keyspace, false))).collect())
             }
             Self::Keyspace { name, is_only } => keyspace(view, name, *is_only)
-                .ok_or_else(|| Error::Invalid(format!("keyspace {} does not exist", quoted_name(name)))),
+                .ok_or_else(|| Error::Invalid(format!("keyspace {} does not exist", quote_name(name)))),
             Self::Table(of, name) => table(view, of, name).ok_or_else(|| missing("table", of, name)),
             Self::Type(of, name) => user_type(view, of, name).ok_or_else(|| missing("type", of, name)),
             Self::Any(of, name) => any(view, of.as_deref(), name),
@@ -158,13 +158,13 @@ impl Describe {
     }
 }
 
-fn unreadable(scan: &Scan<'_>) -> Error {
+fn unreadable(scan: &Scanner<'_>) -> Error {
     let objects = "CLUSTER, KEYSPACES, TABLES, TYPES, SCHEMA, KEYSPACE name, TABLE name, TYPE name or a name";
     Error::Syntax(format!("DESCRIBE takes {objects}; not understood before {:?}", scan.shown()))
 }
 
 fn missing(what: &str, keyspace: &str, name: &str) -> Error {
-    Error::Invalid(format!("{what} {}.{} does not exist", quoted_name(keyspace), quoted_name(name)))
+    Error::Invalid(format!("{what} {}.{} does not exist", quote_name(keyspace), quote_name(name)))
 }
 
 fn any(view: &View<'_>, of: Option<&str>, name: &str) -> Result<Vec<Vec<Cell>>, Error> {
@@ -172,13 +172,13 @@ fn any(view: &View<'_>, of: Option<&str>, name: &str) -> Result<Vec<Vec<Cell>>, 
     let within = |of: &str| table(view, of, name).or_else(|| user_type(view, of, name));
     let found = of.and_then(within).or(found).or_else(|| keyspace(view, name, false));
     found.ok_or_else(|| match of {
-        Some(of) => Error::Invalid(format!("nothing is called {} in keyspace {of}", quoted_name(name))),
-        None => Error::Invalid(format!("keyspace {} does not exist", quoted_name(name))),
+        Some(of) => Error::Invalid(format!("nothing is called {} in keyspace {of}", quote_name(name))),
+        None => Error::Invalid(format!("keyspace {} does not exist", quote_name(name))),
     })
 }
 
 fn listed(keyspace: &str, kind: &str, name: &str) -> Vec<Cell> {
-    vec![text(quoted_name(keyspace)), text(kind), text(quoted_name(name))]
+    vec![text(quote_name(keyspace)), text(kind), text(quote_name(name))]
 }
 
 fn element(keyspace: &str, kind: &str, name: &str, statement: String) -> Vec<Cell> {
@@ -194,14 +194,14 @@ fn names<'a>(all: impl Iterator<Item = (&'a str, &'a str)>, kind: &str, wanted: 
 }
 
 fn keyspace(view: &View<'_>, name: &str, is_only: bool) -> Option<Vec<Vec<Cell>>> {
-    let of_user = view.schema().keyspaces.get(name).map(|keyspace| whole(keyspace, is_only));
+    let of_user = view.schema().keyspaces.get(name).map(|keyspace| user_keyspace(view, keyspace, is_only));
     of_user.or_else(|| tables::all_keyspaces().find(|own| *own == name).map(|own| system_keyspace(own).collect()))
 }
 
 fn table(view: &View<'_>, keyspace: &str, name: &str) -> Option<Vec<Vec<Cell>>> {
-    let of_user = view.schema().table(keyspace, name).map(|table| user_shape(keyspace, table));
-    let shape = of_user.or_else(|| tables::find(keyspace, name).map(system_shape))?;
-    Some(vec![shape.row()])
+    let of_user = view.schema().table(keyspace, name).map(|table| user_definition(keyspace, table));
+    let definition = of_user.or_else(|| tables::find(keyspace, name).map(system_definition))?;
+    Some(vec![definition.row()])
 }
 
 fn user_type(view: &View<'_>, keyspace: &str, name: &str) -> Option<Vec<Vec<Cell>>> {
@@ -211,108 +211,89 @@ fn user_type(view: &View<'_>, keyspace: &str, name: &str) -> Option<Vec<Vec<Cell
 
 /// A keyspace of the system: nobody can make one, so its tables are all there is to see.
 fn system_keyspace(name: &'static str) -> impl Iterator<Item = Vec<Cell>> {
-    tables::all().filter(move |table| table.keyspace == name).map(|table| system_shape(table).row())
+    tables::all().filter(move |table| table.keyspace == name).map(|table| system_definition(table).row())
 }
 
-fn whole(keyspace: &Keyspace, is_only: bool) -> Vec<Vec<Cell>> {
+fn user_keyspace(view: &View<'_>, keyspace: &Keyspace, is_only: bool) -> Vec<Vec<Cell>> {
     let of = keyspace.name.as_str();
-    let mut rows = vec![element(of, "keyspace", of, create_keyspace(keyspace))];
+    let mut rows = vec![element(of, "keyspace", of, create_keyspace(view, keyspace))];
     if !is_only {
-        rows.extend(in_order(keyspace).into_iter().map(|ty| type_row(of, ty)));
-        rows.extend(keyspace.tables.values().map(|table| user_shape(of, table).row()));
+        rows.extend(keyspace.types_in_dependency_order().into_iter().map(|ty| type_row(of, ty)));
+        rows.extend(keyspace.tables.values().map(|table| user_definition(of, table).row()));
     }
     rows
 }
 
-/// Types behind those that they are made of.
-fn in_order(keyspace: &Keyspace) -> Vec<&UserType> {
-    let mut left: Vec<&UserType> = keyspace.types.values().collect();
-    let mut ordered = Vec::new();
-    while !left.is_empty() {
-        let names: Vec<&str> = left.iter().map(|ty| ty.name.as_str()).collect();
-        let waits = |ty: &UserType| {
-            let needs = |word: &str| word != ty.name && names.contains(&word);
-            let is_part = |c: char| !(c.is_alphanumeric() || c == '_');
-            ty.fields.iter().any(|(_, of)| of.cql_name().split(is_part).any(needs))
-        };
-        let (later, now): (Vec<&UserType>, Vec<&UserType>) = left.into_iter().partition(|ty| waits(ty));
-        if now.is_empty() {
-            ordered.extend(later);
-            break;
-        }
-        ordered.extend(now);
-        left = later;
-    }
-    ordered
-}
-
-fn create_keyspace(keyspace: &Keyspace) -> String {
-    let entry = |(name, value): (&String, &String)| format!("{}: {}", quoted_text(name), quoted_text(value));
-    // the class comes first, as everybody writes it
-    let (class, rest): (Vec<_>, Vec<_>) =
-        keyspace.replication.options.iter().partition(|(name, _)| name.as_str() == "class");
-    let replication: Vec<String> = class.into_iter().chain(rest).map(entry).collect();
+fn create_keyspace(view: &View<'_>, keyspace: &Keyspace) -> String {
+    let replication =
+        view.replication(keyspace, "").map(|(name, value)| format!("{}: {}", quote_text(name), quote_text(&value)));
     format!(
         "CREATE KEYSPACE {} WITH replication = {{{}}} AND durable_writes = {};",
-        quoted_name(&keyspace.name),
+        quote_name(&keyspace.name),
         replication.join(", "),
         keyspace.durable_writes
     )
 }
 
 fn type_row(keyspace: &str, ty: &UserType) -> Vec<Cell> {
-    let field = |(name, of): &(String, cql_txn::Type)| format!("    {} {}", quoted_name(name), of.cql_name());
-    let fields: Vec<String> = ty.fields.iter().map(field).collect();
-    let name = format!("{}.{}", quoted_name(keyspace), quoted_name(&ty.name));
+    let fields: Vec<String> =
+        ty.field_declarations().map(|(name, ty)| format!("    {} {ty}", quote_name(name))).collect();
+    let name = format!("{}.{}", quote_name(keyspace), quote_name(&ty.name));
     element(keyspace, "type", &ty.name, format!("CREATE TYPE {name} (\n{}\n);", fields.join(",\n")))
 }
 
-fn user_shape<'a>(keyspace: &'a str, table: &'a Table) -> Shape<'a> {
-    let column = |column: &cql_txn::Column| ShapeColumn {
+fn user_definition<'a>(keyspace: &'a str, table: &'a Table) -> TableDefinition<'a> {
+    let column = |column: &cql_txn::Column| ColumnDefinition {
         name: column.name.clone(),
-        ty: column.ty.cql_name().into_owned(),
+        ty: column.ty.declaration(),
         kind: super::rows::kind_of(column.kind),
         descending: column.descending,
     };
-    let option = |(name, value): (&String, &String)| format!("{name} = {}", option_value(name, value));
-    let mut options: Vec<String> = table.options.iter().map(option).collect();
+    // The id is left out, so that the statement can create a copy of the table.
+    let settings = table.settings().into_iter().filter(|(name, _)| *name != "id");
+    let mut options: Vec<String> = settings.map(|(name, value)| format!("{name} = {value}")).collect();
     options.push(format!("transactional_mode = '{}'", table.transactional_mode.name()));
-    Shape { keyspace, name: &table.name, columns: table.columns.iter().map(column).collect(), options }
+    TableDefinition { keyspace, name: &table.name, columns: table.columns.iter().map(column).collect(), options }
 }
 
-fn system_shape(table: &'static SystemTable) -> Shape<'static> {
-    let column = |column: &tables::SystemColumn| ShapeColumn {
+fn system_definition(table: &'static SystemTable) -> TableDefinition<'static> {
+    let column = |column: &tables::SystemColumn| ColumnDefinition {
         name: column.name.to_owned(),
         ty: column.ty.cql_name(),
         kind: column.kind,
         descending: false,
     };
-    let options = vec![format!("comment = {}", quoted_text(table.comment))];
-    Shape { keyspace: table.keyspace, name: table.name, columns: table.columns.iter().map(column).collect(), options }
+    let options = vec![format!("comment = {}", quote_text(table.comment))];
+    TableDefinition {
+        keyspace: table.keyspace,
+        name: table.name,
+        columns: table.columns.iter().map(column).collect(),
+        options,
+    }
 }
 
-impl Shape<'_> {
+impl TableDefinition<'_> {
     fn row(&self) -> Vec<Cell> {
         element(self.keyspace, "table", self.name, self.statement())
     }
 
     fn statement(&self) -> String {
-        let mut out = format!("CREATE TABLE {}.{} (\n", quoted_name(self.keyspace), quoted_name(self.name));
-        for ShapeColumn { name, ty, kind, .. } in &self.columns {
+        let mut out = format!("CREATE TABLE {}.{} (\n", quote_name(self.keyspace), quote_name(self.name));
+        for ColumnDefinition { name, ty, kind, .. } in &self.columns {
             let after = if *kind == ColumnKind::Static { " static" } else { "" };
-            let _ = writeln!(out, "    {} {ty}{after},", quoted_name(name));
+            let _ = writeln!(out, "    {} {ty}{after},", quote_name(name));
         }
         let key = |wanted: ColumnKind| self.columns.iter().filter(move |column| column.kind == wanted);
-        let partition: Vec<String> = key(ColumnKind::Partition).map(|column| quoted_name(&column.name)).collect();
-        let clustering: Vec<String> = key(ColumnKind::Clustering).map(|column| quoted_name(&column.name)).collect();
+        let partition: Vec<String> = key(ColumnKind::Partition).map(|column| quote_name(&column.name)).collect();
+        let clustering: Vec<String> = key(ColumnKind::Clustering).map(|column| quote_name(&column.name)).collect();
         let partition = match &partition[..] {
             [one] => one.clone(),
             several => format!("({})", several.join(", ")),
         };
         let key_text = [vec![partition], clustering].concat().join(", ");
         let _ = write!(out, "    PRIMARY KEY ({key_text})\n) WITH ");
-        let order = |column: &ShapeColumn| {
-            format!("{} {}", quoted_name(&column.name), if column.descending { "DESC" } else { "ASC" })
+        let order = |column: &ColumnDefinition| {
+            format!("{} {}", quote_name(&column.name), if column.descending { "DESC" } else { "ASC" })
         };
         let order: Vec<String> = key(ColumnKind::Clustering).map(order).collect();
         if !order.is_empty() {
@@ -323,28 +304,9 @@ impl Shape<'_> {
     }
 }
 
-/// Maps as they stand, numbers and truth values bare, the rest in quotes.
-fn option_value(name: &str, value: &str) -> String {
-    let is_map = name != "comment" && value.starts_with('{');
-    let is_bare = name != "comment" && (value.parse::<f64>().is_ok() || matches!(value, "true" | "false"));
-    if is_map || is_bare { value.to_owned() } else { quoted_text(value) }
-}
-
-fn quoted_text(value: &str) -> String {
-    format!("'{}'", value.replace('\'', "''"))
-}
-
-/// In quotes if the language would read another name without them, or none.
-fn quoted_name(name: &str) -> String {
-    let is_word = name.starts_with(|c: char| c.is_ascii_lowercase())
-        && name.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_');
-    let reads_so = is_word && cql_txn::parse(&format!("USE {name}")).is_ok();
-    if reads_so { name.to_owned() } else { format!("\"{}\"", name.replace('"', "\"\"")) }
-}
-
 #[cfg(test)]
 mod tests {
-    use super::super::rows::tests::with_view;
+    use super::super::rows::tests::{with_schema, with_view};
     use super::*;
     use cql_txn::Schema;
 
@@ -356,9 +318,15 @@ mod tests {
         Ok(rows.into_iter().map(|row| row.into_iter().map(word).collect()).collect())
     }
 
+    fn statements(schema: Schema) -> Vec<String> {
+        let rows = with_schema(schema, |view| Describe::Schema { is_full: false }.rows(view)).expect("rows");
+        rows.iter().map(|row| String::from_utf8(row[3].clone().expect("a statement")).expect("UTF-8")).collect()
+    }
+
     fn apply(schema: &Schema, statement: &str) -> Schema {
         let parsed = cql_txn::parse(statement).unwrap_or_else(|error| panic!("{statement}: {error}"));
         let prepared = cql_txn::prepare(&parsed, schema, None).unwrap_or_else(|error| panic!("{statement}: {error}"));
+        prepared.bind(&[], schema).expect(statement);
         let cql_txn::Action::Ddl(ddl) = prepared.action() else { panic!("not DDL") };
         cql_txn::apply_ddl(schema, ddl).expect("applies").0
     }
@@ -367,8 +335,12 @@ mod tests {
     fn a_table_is_written_as_it_was_made() {
         let rows = run("DESCRIBE TABLE bank.t", None).expect("a table");
         let expected = "CREATE TABLE bank.t (\n    a int,\n    b text,\n    c bigint,\n    d boolean,\n    \
-                        PRIMARY KEY ((a, b), c)\n) WITH CLUSTERING ORDER BY (c DESC)\n    AND transactional_mode = 'full';";
-        assert_eq!(rows, [["bank", "table", "t", expected]]);
+                        PRIMARY KEY ((a, b), c)\n) WITH CLUSTERING ORDER BY (c DESC)\n    AND ";
+        assert_eq!(rows[0][..3], ["bank", "table", "t"]);
+        let options = rows[0][3].strip_prefix(expected).expect("the columns and the key");
+        assert!(
+            options.contains("AND gc_grace_seconds = 864000\n") && options.ends_with("transactional_mode = 'full';")
+        );
         assert_eq!(run("desc t;", Some("bank")), Ok(rows.clone()));
         assert_eq!(run("DESC columnfamily \"t\"", Some("bank")), Ok(rows));
     }
@@ -378,7 +350,7 @@ mod tests {
         let shown = run("DESCRIBE SCHEMA", None).expect("a schema");
         assert_eq!(shown.iter().map(|row| row[1].as_str()).collect::<Vec<_>>(), ["keyspace", "table"]);
         let again = shown.iter().fold(Schema::new(2), |schema, row| apply(&schema, &row[3]));
-        with_view(|view| assert_eq!(view.schema(), &again));
+        assert_eq!(statements(again), shown.iter().map(|row| row[3].clone()).collect::<Vec<_>>());
         assert_eq!(run("DESCRIBE KEYSPACE bank", None), Ok(shown.clone()));
         assert_eq!(run("DESCRIBE bank", Some("system")), Ok(shown.clone()));
         assert_eq!(run("DESCRIBE ONLY KEYSPACE", Some("bank")), Ok(shown[..1].to_vec()));
@@ -387,21 +359,28 @@ mod tests {
     }
 
     #[test]
-    fn types_stand_behind_those_they_are_made_of() {
-        let replication = "{'class': 'SimpleStrategy', 'replication_factor': 1}";
-        let made = [
-            format!("CREATE KEYSPACE k WITH replication = {replication}"),
-            "CREATE TYPE k.z (one int, \"Two\" text)".to_owned(),
-            "CREATE TYPE k.a (part frozen<z>)".to_owned(),
-            "CREATE TABLE k.\"T\" (\"select\" int PRIMARY KEY, s set<text>) WITH comment = 'it''s {x'".to_owned(),
+    fn quoted_names_nested_types_and_options_round_trip() {
+        let load = |texts: &[String]| texts.iter().fold(Schema::new(1), |schema, text| apply(&schema, text));
+        let written = [
+            "CREATE KEYSPACE k WITH replication = {'class': 'NetworkTopologyStrategy', 'replication_factor': 1}",
+            r#"CREATE TYPE k."z ""Z" (one int, "Two" list<text>)"#,
+            r#"CREATE TYPE k."from" (part frozen<list<k."z ""Z">>)"#,
+            r#"CREATE TABLE k."T" ("select" int PRIMARY KEY, s "from") WITH comment = 'it''s {x'
+               AND compaction = {'class': 'my.Strategy', 'note': 'it''s'} AND default_time_to_live = 60"#,
         ];
-        let schema = made.iter().fold(Schema::new(1), |schema, statement| apply(&schema, statement));
-        let rows = whole(&schema.keyspaces["k"], false);
-        let statements = rows.iter().map(|row| String::from_utf8(row[3].clone().expect("text")).expect("text"));
-        let statements: Vec<String> = statements.collect();
-        let again = statements.iter().fold(Schema::new(1), |schema, statement| apply(&schema, statement));
-        assert_eq!(again.keyspaces, schema.keyspaces, "{statements:#?}");
-        assert!(statements[3].contains("\"select\" int") && statements[3].contains("k.\"T\""), "{}", statements[3]);
+        let described = statements(load(&written.map(str::to_owned)));
+        assert_eq!(statements(load(&described)), described);
+        for (index, part) in [
+            (0, "{'class': 'NetworkTopologyStrategy', 'dc1': '1'}"),
+            (1, r#""Two" list<text>"#),
+            (2, r#"part frozen<list<frozen<"z ""Z">>>"#),
+            (3, r#"s "from","#),
+            (3, "comment = 'it''s {x'"),
+            (3, "'note': 'it''s'"),
+            (3, "default_time_to_live = 60"),
+        ] {
+            assert!(described[index].contains(part), "{}", described[index]);
+        }
     }
 
     #[test]

@@ -4,8 +4,10 @@
 //! *Source*: [CQL 4.8].
 
 mod describe;
+mod function;
 pub(crate) mod outcomes;
 mod rows;
+mod scanner;
 mod select;
 mod tables;
 mod traces;

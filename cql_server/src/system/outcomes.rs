@@ -65,7 +65,7 @@ mod tests {
 
     fn asked(statement: &str) -> Result<(TxnId, String), Error> {
         let select = SystemSelect::parse(statement, None).expect("a system table")?;
-        asked_for(&select, &select.bind(&[])?)
+        asked_for(&select, &select.bind(&[], crate::system::select::tests::MOMENT)?)
     }
 
     #[test]

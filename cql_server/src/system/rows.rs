@@ -2,8 +2,9 @@
 
 use super::tables::{self, ColumnKind, SystemColumn, SystemTable};
 use crate::backend::{Backend, NodeInfo};
-use crate::wire_type::{Cell, boolean, double, inet, int, text, text_map, text_set, uuid, uuid_from_digest};
-use cql_txn::{Keyspace, Schema, Table};
+use crate::wire_type::{Cell, boolean, double, inet, int, text, text_list, text_map, text_set, uuid, uuid_from_digest};
+use cql_txn::{Keyspace, Schema, Setting, Table};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Three numbers from 4 on: drivers then read `peers_v2` and the virtual schema.
@@ -31,6 +32,20 @@ impl<'a> View<'a> {
 
     pub(super) fn cluster_name(&self) -> String {
         self.backend.cluster_name()
+    }
+
+    /// The replication options from which drivers compute the replicas of `keyspace`, with `package` before the class.
+    ///
+    /// All nodes are in one data centre and rack, so both strategies choose consecutive nodes of the ring, as the topology
+    /// does. The data centre has its current name, which may have been reconfigured since the keyspace was created.
+    pub(super) fn replication(&self, keyspace: &Keyspace, package: &str) -> [(&str, String); 2] {
+        let (class, factor_key) = match (keyspace.replication.options.get("class"), self.nodes.first()) {
+            (Some(class), Some(node)) if class == "NetworkTopologyStrategy" => {
+                (class.as_str(), node.data_centre.as_str())
+            }
+            _ => ("SimpleStrategy", "replication_factor"),
+        };
+        [("class", format!("{package}{class}")), (factor_key, keyspace.replication.factor.to_string())]
     }
 
     fn host_id(&self, node: &NodeInfo) -> Cell {
@@ -131,78 +146,98 @@ pub(super) fn peers_v2(view: &View<'_>) -> Vec<Vec<Cell>> {
 pub(super) fn keyspaces(view: &View<'_>) -> Vec<Vec<Cell>> {
     let own = tables::described_keyspaces().map(|name| vec![text(name), boolean(true), text_map(LOCAL_REPLICATION)]);
     let users = view.keyspaces().map(|keyspace| {
-        let options = keyspace.replication.options.iter();
-        let replication: Vec<_> = options.map(|(name, value)| (name.as_str(), value.as_str())).collect();
+        let options = view.replication(keyspace, "org.apache.cassandra.locator.");
+        let replication = options.each_ref().map(|(name, value)| (*name, value.as_str()));
         vec![text(&keyspace.name), boolean(keyspace.durable_writes), text_map(&replication)]
     });
     own.chain(users).collect()
 }
 
 pub(super) fn tables(view: &View<'_>) -> Vec<Vec<Cell>> {
+    let defaults = Setting::defaults();
     let own = tables::ordinary().map(|table| {
         let id = uuid_from_digest("system table", &[table.keyspace.as_bytes(), table.name.as_bytes()]);
-        table_row(table.keyspace, table.name, id, "", "off")
+        table_row(table.keyspace, table.name, id, &defaults, "off")
     });
     let users = view.user_tables().map(|(keyspace, table)| {
-        let comment = table.options.get("comment").map_or("", String::as_str);
         let id = uuid_from_digest("table", &[&table.id.0.to_be_bytes()]);
-        table_row(&keyspace.name, &table.name, id, comment, table.transactional_mode.name())
+        table_row(&keyspace.name, &table.name, id, &table.settings(), table.transactional_mode.name())
     });
     own.chain(users).collect()
 }
 
-/// Options that mean nothing here carry Cassandra's defaults, since some drivers stumble over nulls.
-fn table_row(keyspace: &str, name: &str, id: [u8; 16], comment: &str, mode: &str) -> Vec<Cell> {
-    vec![
-        text(keyspace),
-        text(name),
-        text("99p"),
-        boolean(true),
-        double(0.01),
-        text_map(&[("keys", "ALL"), ("rows_per_partition", "NONE")]),
-        boolean(false),
-        text(comment),
-        text_map(&[("class", "org.apache.cassandra.db.compaction.SizeTieredCompactionStrategy")]),
-        text_map(&[("enabled", "false")]),
-        double(1.0),
-        double(0.0),
-        int(0),
-        text_map(&[]),
-        text_set(vec!["compound".to_owned()]),
-        int(864_000),
-        uuid(id),
-        boolean(false),
-        int(2048),
-        text("default"),
-        int(0),
-        int(128),
-        text("BLOCKING"),
-        double(0.0),
-        text("99p"),
-        text("none"),
-        text(mode),
-    ]
+fn table_row(keyspace: &str, name: &str, id: [u8; 16], settings: &[(&str, Setting)], mode: &str) -> Vec<Cell> {
+    let cell = |column: &SystemColumn| {
+        let setting = settings.iter().find(|(option, _)| *option == column.name).map(|(_, setting)| setting);
+        match (column.name, setting) {
+            ("fast_path", Some(Setting::Text(kind))) if kind == "keyspace" => text_map(&[("kind", "INHERIT_KEYSPACE")]),
+            ("fast_path", Some(Setting::Text(kind))) => text_map(&[("kind", &kind.to_ascii_uppercase())]),
+            (_, Some(setting)) => setting_cell(setting),
+            ("keyspace_name", _) => text(keyspace),
+            ("table_name", _) => text(name),
+            ("id", _) => uuid(id),
+            ("flags", _) => text_set(vec!["compound".to_owned()]),
+            // These options no longer exist, but some drivers fail on a null.
+            ("dclocal_read_repair_chance" | "read_repair_chance", _) => double(0.0),
+            ("transactional_migration_from", _) => text("none"),
+            ("transactional_mode", _) => text(mode),
+            _ => None,
+        }
+    };
+    tables::SCHEMA_TABLES.iter().map(cell).collect()
 }
 
-pub(super) fn columns(view: &View<'_>) -> Vec<Vec<Cell>> {
-    let mut rows: Vec<_> = tables::ordinary().flat_map(system_columns).collect();
-    for (keyspace, table) in view.user_tables() {
-        let mut place = Place::default();
-        for column in &table.columns {
-            let kind = kind_of(column.kind);
-            let of = (keyspace.name.as_str(), table.name.as_str());
-            rows.push(column_row(of, &column.name, &column.ty.cql_name(), (kind, place.next(kind), column.descending)));
+fn setting_cell(setting: &Setting) -> Cell {
+    match setting {
+        Setting::Boolean(value) => boolean(*value),
+        Setting::Int(value) => int(*value),
+        Setting::Double(value) => double(*value),
+        Setting::Text(value) => text(value),
+        Setting::Uuid(value) => uuid(*value),
+        Setting::Map(entries) => text_map(&entries.iter().map(|(name, value)| (&**name, &**value)).collect::<Vec<_>>()),
+    }
+}
+
+pub(super) fn types(view: &View<'_>) -> Vec<Vec<Cell>> {
+    let mut rows = Vec::new();
+    for keyspace in view.keyspaces() {
+        let by_name: BTreeMap<_, _> =
+            keyspace.types_in_dependency_order().into_iter().map(|ty| (&ty.name, ty)).collect();
+        for (name, ty) in by_name {
+            let names = text_list(ty.fields.iter().map(|(field, _)| field.clone()));
+            let types = text_list(ty.field_declarations().map(|(_, declaration)| declaration));
+            rows.push(vec![text(&keyspace.name), text(name), names, types]);
         }
     }
     rows
 }
 
+pub(super) fn columns(view: &View<'_>) -> Vec<Vec<Cell>> {
+    let mut rows: Vec<_> = tables::ordinary().flat_map(system_columns).collect();
+    for (keyspace, table) in view.user_tables() {
+        let mut positions = KeyPositions::default();
+        for column in &table.columns {
+            let kind = kind_of(column.kind);
+            let of = (keyspace.name.as_str(), table.name.as_str());
+            rows.push(column_row(
+                of,
+                &column.name,
+                &column.ty.declaration(),
+                (kind, positions.next(kind), column.descending),
+            ));
+        }
+    }
+    // The first three cells are the primary key.
+    rows.sort_unstable_by(|left, right| left[..3].cmp(&right[..3]));
+    rows
+}
+
 fn system_columns(table: &SystemTable) -> Vec<Vec<Cell>> {
-    let mut place = Place::default();
+    let mut positions = KeyPositions::default();
     let of = (table.keyspace, table.name);
     let row = |column: &SystemColumn| {
         let kind = column.kind;
-        column_row(of, column.name, &column.ty.cql_name(), (kind, place.next(kind), false))
+        column_row(of, column.name, &column.ty.cql_name(), (kind, positions.next(kind), false))
     };
     table.columns.iter().map(row).collect()
 }
@@ -222,12 +257,12 @@ pub(super) fn virtual_columns(_: &View<'_>) -> Vec<Vec<Cell>> {
 
 /// Counts positions within the partition key and within the clustering key.
 #[derive(Default)]
-struct Place {
+struct KeyPositions {
     partition: i32,
     clustering: i32,
 }
 
-impl Place {
+impl KeyPositions {
     fn next(&mut self, kind: ColumnKind) -> i32 {
         let counter = match kind {
             ColumnKind::Partition => &mut self.partition,
@@ -326,6 +361,10 @@ pub(super) mod tests {
             let cql_txn::Action::Ddl(ddl) = prepared.action() else { panic!("not DDL") };
             schema = cql_txn::apply_ddl(&schema, ddl).expect("applies").0;
         }
+        with_schema(schema, run)
+    }
+
+    pub(in crate::system) fn with_schema<T>(schema: Schema, run: impl FnOnce(&View<'_>) -> T) -> T {
         let two = Two(Arc::new(schema));
         run(&View::of(&two))
     }

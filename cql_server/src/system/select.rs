@@ -2,18 +2,19 @@
 //!
 //! Selectors are `*`, columns, `toJson(column)`, each with an alias; conditions are equalities of columns with literals or markers.
 
+use super::function;
+use super::scanner::{Scanner, Token};
 use super::tables::{self, Source, SystemColumn, SystemTable};
 use crate::error::Error;
 use crate::response::ColumnSpec;
-use crate::wire::{Reader, beginning};
+use crate::wire::Reader;
 use crate::wire_type::{Cell, WireType, bigint, boolean, inet, int, text};
-use cql_txn::Value;
+use cql_txn::{Moment, Value};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 /// Columns and conditions one statement may have.
 const PARTS_MAX: usize = 100;
-/// *Units*: bytes of a uuid in text.
-const UUID_LEN: usize = 36;
 /// *Units*: bytes; a longer text is left to the language.
 const TEXT_MAX_BYTES: usize = 16 << 10;
 
@@ -21,32 +22,43 @@ const TEXT_MAX_BYTES: usize = 16 << 10;
 pub(crate) struct SystemSelect {
     table: &'static SystemTable,
     selectors: Vec<Selector>,
-    conditions: Vec<(usize, Operand)>,
+    is_distinct: bool,
+    /// Each restricted column with the values that it may have.
+    conditions: Vec<(usize, Vec<Operand>)>,
     limit: Option<Operand>,
-    markers: Vec<(Option<String>, WireType, &'static str)>,
+    markers: Vec<(String, WireType)>,
 }
 
 struct Selector {
-    column: usize,
-    as_json: bool,
+    selected: Selected,
     name: String,
+    ty: WireType,
+}
+
+enum Selected {
+    Column(usize),
+    Json(usize),
+    Function,
 }
 
 /// The conditions of one run.
 pub(crate) struct Wanted {
-    equal: Vec<(usize, Cell)>,
+    allowed: Vec<(usize, BTreeSet<Vec<u8>>)>,
+    moment: Moment,
     limit: usize,
 }
 
 enum Operand {
     Literal(Vec<u8>),
     Marker(usize),
+    /// The marker of `IN ?`.
+    ListMarker(usize),
 }
 
 impl SystemSelect {
     /// Reads `text`; `None` if it is no SELECT from a system keyspace, so that the language must have it.
     pub(crate) fn parse(statement: &str, keyspace: Option<&str>) -> Option<Result<Self, Error>> {
-        let mut scan = Scan::of(statement);
+        let mut scan = Scanner::of(statement);
         if statement.len() > TEXT_MAX_BYTES || !scan.word("select") {
             return None;
         }
@@ -62,20 +74,23 @@ impl SystemSelect {
         tables::is_system_keyspace(&keyspace).then(|| Self::parse_parts(selected, scan, &keyspace, &name))
     }
 
-    fn parse_parts(mut selected: Scan<'_>, mut scan: Scan<'_>, keyspace: &str, name: &str) -> Result<Self, Error> {
+    fn parse_parts(
+        mut selected: Scanner<'_>,
+        mut scan: Scanner<'_>,
+        keyspace: &str,
+        name: &str,
+    ) -> Result<Self, Error> {
         let table = tables::find(keyspace, name)
             .ok_or_else(|| Error::Invalid(format!("table {keyspace}.{name} does not exist")))?;
+        let is_distinct = selected.word("distinct");
         let selectors = selectors(&mut selected, table)?;
-        let mut select = Self { table, selectors, conditions: Vec::new(), limit: None, markers: Vec::new() };
+        let mut select =
+            Self { table, selectors, is_distinct, conditions: Vec::new(), limit: None, markers: Vec::new() };
         let mut has_more = scan.word("where");
         while has_more {
             let column = column_of(table, &scan.name().ok_or_else(|| unreadable(&scan))?)?;
-            if !scan.symbol('=') {
-                return Err(Error::Invalid(format!("system tables take '=' only, before {:?}", scan.shown())));
-            }
-            let SystemColumn { name, ty, .. } = table.columns[column];
-            let operand = select.operand(&mut scan, ty, name)?;
-            select.conditions.push((column, operand));
+            let operands = select.relation(&mut scan, &table.columns[column])?;
+            select.conditions.push((column, operands));
             has_more = scan.word("and") && select.conditions.len() < PARTS_MAX;
         }
         if scan.word("limit") {
@@ -86,27 +101,49 @@ impl SystemSelect {
         if scan.next_token().is_some() { Err(unreadable(&scan)) } else { Ok(select) }
     }
 
-    fn operand(&mut self, scan: &mut Scan<'_>, ty: WireType, column: &'static str) -> Result<Operand, Error> {
-        if let Some(id) = scan.uuid().filter(|_| ty == WireType::UUID) {
+    /// Parses `= value`, `IN (values)` or `IN ?`.
+    fn relation(&mut self, scan: &mut Scanner<'_>, column: &'static SystemColumn) -> Result<Vec<Operand>, Error> {
+        if scan.symbol('=') {
+            return Ok(vec![self.operand(scan, column.ty, column.name)?]);
+        }
+        if !scan.word("in") {
+            return Err(Error::Invalid(format!("system tables support only = and IN, found {:?}", scan.shown())));
+        }
+        if !scan.symbol('(') {
+            let marker = self.marker(scan, WireType::List(&column.ty), &format!("in({})", column.name));
+            return Ok(vec![Operand::ListMarker(marker.ok_or_else(|| unreadable(scan))?)]);
+        }
+        let mut operands = Vec::new();
+        while !scan.symbol(')') {
+            if !operands.is_empty() && !scan.symbol(',') {
+                return Err(unreadable(scan));
+            }
+            operands.push(self.operand(scan, column.ty, column.name)?);
+        }
+        Ok(operands)
+    }
+
+    fn operand(&mut self, scan: &mut Scanner<'_>, ty: WireType, column: &str) -> Result<Operand, Error> {
+        if let Some(index) = self.marker(scan, ty, column) {
+            return Ok(Operand::Marker(index));
+        }
+        if let Some(id) = matches!(ty, WireType::UUID | WireType::TIMEUUID).then(|| scan.uuid()).flatten() {
             return Ok(Operand::Literal(id.to_vec()));
         }
-        let token = scan.next_token().ok_or_else(|| unreadable(scan))?;
-        let name = match token {
-            Token::Symbol('?') => None,
-            Token::Symbol(':') => Some(scan.name().ok_or_else(|| unreadable(scan))?),
-            literal => return literal_bytes(literal, ty, column).map(Operand::Literal),
-        };
-        self.markers.push((name, ty, column));
-        Ok(Operand::Marker(self.markers.len() - 1))
+        let literal = scan.next_token().ok_or_else(|| unreadable(scan))?;
+        literal_bytes(literal, ty, column).map(Operand::Literal)
+    }
+
+    /// Parses a bind marker, if one is next, and returns its index.
+    fn marker(&mut self, scan: &mut Scanner<'_>, ty: WireType, default_name: &str) -> Option<usize> {
+        let name = if scan.symbol(':') { scan.name() } else { scan.symbol('?').then(|| default_name.to_owned()) };
+        self.markers.push((name?, ty));
+        Some(self.markers.len() - 1)
     }
 
     /// The columns of its result.
     pub(crate) fn columns(&self) -> Vec<ColumnSpec<'_>> {
-        let type_of = |selector: &Selector| match selector.as_json {
-            true => WireType::TEXT,
-            false => self.table.columns[selector.column].ty,
-        };
-        self.selectors.iter().map(|selector| self.spec(&selector.name, type_of(selector))).collect()
+        self.selectors.iter().map(|selector| self.spec(&selector.name, selector.ty)).collect()
     }
 
     fn spec<'a>(&self, name: &'a str, ty: WireType) -> ColumnSpec<'a> {
@@ -115,7 +152,7 @@ impl SystemSelect {
 
     /// Its markers, in text order.
     pub(crate) fn markers(&self) -> Vec<ColumnSpec<'_>> {
-        self.markers.iter().map(|(name, ty, column)| self.spec(name.as_deref().unwrap_or(column), *ty)).collect()
+        self.markers.iter().map(|(name, ty)| self.spec(name, *ty)).collect()
     }
 
     /// Where the rows come from.
@@ -131,49 +168,79 @@ impl SystemSelect {
     /// Conditions and limit with their values.
     ///
     /// *Errors*: Invalid if a marker is null or not set.
-    pub(crate) fn bind(&self, values: &[Value<'_>]) -> Result<Wanted, Error> {
+    pub(crate) fn bind(&self, values: &[Value<'_>], moment: Moment) -> Result<Wanted, Error> {
         if values.len() != self.markers.len() {
             let (given, wanted) = (values.len(), self.markers.len());
             return Err(Error::Invalid(format!("{given} values for {wanted} markers")));
         }
-        let bytes_of = |operand: &'_ Operand| -> Result<Vec<u8>, Error> {
-            match operand {
-                Operand::Literal(bytes) => Ok(bytes.clone()),
-                Operand::Marker(index) => match values[*index] {
-                    Value::Bytes(bytes) => Ok(bytes.to_vec()),
-                    _ => Err(Error::Invalid("null or not set in a condition".into())),
-                },
+        let mut allowed = Vec::new();
+        for (column, operands) in &self.conditions {
+            let mut choices = BTreeSet::new();
+            for operand in operands {
+                let name = self.table.columns[*column].name;
+                let invalid = || Error::Invalid(format!("the value for column {name} is null, unset or malformed"));
+                let Value::Bytes(bytes) = operand.value(values) else { return Err(invalid()) };
+                match operand {
+                    Operand::ListMarker(_) => choices.extend(list_elements(bytes).ok_or_else(invalid)?),
+                    _ => choices.extend([bytes.to_vec()]),
+                }
             }
-        };
-        let mut equal = Vec::new();
-        for (column, operand) in &self.conditions {
-            equal.push((*column, Some(bytes_of(operand)?)));
+            allowed.push((*column, choices));
         }
-        let limit = self.limit.as_ref().map(bytes_of).transpose()?;
-        let limit = limit.map_or(Ok(i32::MAX), |bytes| Reader::new(&bytes).i32("LIMIT"))?;
-        let limit = usize::try_from(limit).map_err(|_| Error::Invalid("LIMIT is negative".into()))?;
-        Ok(Wanted { equal, limit })
+        let limit = match self.limit.as_ref().map(|limit| limit.value(values)) {
+            None | Some(Value::NotSet) => Some(i32::MAX),
+            Some(Value::Bytes(bytes)) => bytes.try_into().ok().map(i32::from_be_bytes),
+            Some(Value::Null) => None,
+        };
+        let limit = limit.and_then(|limit| usize::try_from(limit).ok());
+        let limit = limit.ok_or_else(|| Error::Invalid("LIMIT must be a non-negative int".into()))?;
+        Ok(Wanted { allowed, moment, limit })
     }
 
     /// The text that `column` must be equal to, if there is such a condition.
     pub(super) fn text_of(&self, wanted: &Wanted, column: &str) -> Option<String> {
-        let (_, cell) = wanted.equal.iter().find(|(at, _)| self.table.columns[*at].name == column)?;
-        String::from_utf8(cell.clone()?).ok()
+        let (_, choices) = wanted.allowed.iter().find(|(at, _)| self.table.columns[*at].name == column)?;
+        String::from_utf8(choices.first().filter(|_| choices.len() == 1)?.clone()).ok()
     }
 
     /// Those of all rows that are wanted, with the cells selected.
     pub(crate) fn pick(&self, wanted: &Wanted, rows: Vec<Vec<Cell>>) -> Vec<Vec<Cell>> {
-        let matching = rows.into_iter().filter(|row| wanted.equal.iter().all(|(i, want)| row[*i] == *want));
-        matching.take(wanted.limit).map(|row| self.project(&row)).collect()
+        let matches = |row: &Vec<Cell>| {
+            wanted
+                .allowed
+                .iter()
+                .all(|(column, choices)| row[*column].as_ref().is_some_and(|cell| choices.contains(cell)))
+        };
+        let (mut calls, mut seen) = (0, BTreeSet::new());
+        let projected = rows.into_iter().filter(matches).map(|row| self.project(&row, &wanted.moment, &mut calls));
+        projected.filter(|row| !self.is_distinct || seen.insert(row.clone())).take(wanted.limit).collect()
     }
 
-    fn project(&self, row: &[Cell]) -> Vec<Cell> {
-        let cell = |selector: &Selector| {
-            let cell = row[selector.column].clone();
-            if selector.as_json { cell.and_then(|bytes| text_map_as_json(&bytes)) } else { cell }
+    fn project(&self, row: &[Cell], moment: &Moment, calls: &mut u64) -> Vec<Cell> {
+        let cell = |selector: &Selector| match selector.selected {
+            Selected::Column(column) => row[column].clone(),
+            Selected::Json(column) => row[column].as_deref().and_then(text_map_as_json),
+            Selected::Function => {
+                *calls += 1;
+                function::evaluate(selector.ty, moment, *calls)
+            }
         };
         self.selectors.iter().map(cell).collect()
     }
+}
+
+impl Operand {
+    fn value<'a>(&'a self, values: &[Value<'a>]) -> Value<'a> {
+        match self {
+            Self::Literal(bytes) => Value::Bytes(bytes),
+            Self::Marker(index) | Self::ListMarker(index) => values[*index],
+        }
+    }
+}
+
+fn list_elements(bytes: &[u8]) -> Option<Vec<Vec<u8>>> {
+    let mut reader = Reader::new(bytes);
+    (0..reader.i32("list length").ok()?).map(|_| Some(reader.bytes("list element").ok()??.to_vec())).collect()
 }
 
 fn column_of(table: &SystemTable, name: &str) -> Result<usize, Error> {
@@ -181,25 +248,21 @@ fn column_of(table: &SystemTable, name: &str) -> Result<usize, Error> {
     found.ok_or_else(|| Error::Invalid(format!("table {}.{} has no column {name}", table.keyspace, table.name)))
 }
 
-fn selectors(scan: &mut Scan<'_>, table: &SystemTable) -> Result<Vec<Selector>, Error> {
+fn selectors(scan: &mut Scanner<'_>, table: &SystemTable) -> Result<Vec<Selector>, Error> {
     if scan.symbol('*') {
         let all = table.columns.iter().enumerate();
-        let all = all.map(|(column, of)| Selector { column, as_json: false, name: of.name.to_owned() }).collect();
+        let all = all
+            .map(|(column, of)| Selector { selected: Selected::Column(column), name: of.name.to_owned(), ty: of.ty })
+            .collect();
         return if scan.word("from") { Ok(all) } else { Err(unreadable(scan)) };
     }
-    let _ = scan.word("distinct");
     let mut selectors = Vec::new();
     while selectors.len() < PARTS_MAX {
-        let first = scan.name().ok_or_else(|| unreadable(scan))?;
-        let as_json = matches!(first.as_str(), "tojson" | "to_json") && scan.symbol('(');
-        let name = if as_json { scan.name().ok_or_else(|| unreadable(scan))? } else { first };
-        let column = column_of(table, &name)?;
-        if as_json && (!scan.symbol(')') || table.columns[column].ty != WireType::TEXT_MAP) {
-            return Err(Error::Invalid("toJson is known for columns of type map<text, text> only".into()));
+        let mut selector = selector(scan, table)?;
+        if scan.word("as") {
+            selector.name = scan.name().ok_or_else(|| unreadable(scan))?;
         }
-        let shown = if as_json { format!("system.tojson({name})") } else { name };
-        let name = if scan.word("as") { scan.name().ok_or_else(|| unreadable(scan))? } else { shown };
-        selectors.push(Selector { column, as_json, name });
+        selectors.push(selector);
         if !scan.symbol(',') {
             return if scan.word("from") { Ok(selectors) } else { Err(unreadable(scan)) };
         }
@@ -207,7 +270,29 @@ fn selectors(scan: &mut Scan<'_>, table: &SystemTable) -> Result<Vec<Selector>, 
     Err(Error::Invalid(format!("more than {PARTS_MAX} selectors")))
 }
 
-fn unreadable(scan: &Scan<'_>) -> Error {
+fn selector(scan: &mut Scanner<'_>, table: &SystemTable) -> Result<Selector, Error> {
+    let mut name = scan.name().ok_or_else(|| unreadable(scan))?;
+    if name == "system" && scan.symbol('.') {
+        name = scan.name().ok_or_else(|| unreadable(scan))?;
+    }
+    if !scan.symbol('(') {
+        let column = column_of(table, &name)?;
+        return Ok(Selector { selected: Selected::Column(column), name, ty: table.columns[column].ty });
+    }
+    if !matches!(name.as_str(), "tojson" | "to_json") {
+        let unsupported = || Error::Invalid(format!("this call of {name} is not supported on system tables"));
+        let (name, ty) = function::parse(&name, scan).ok_or_else(unsupported)?;
+        return Ok(Selector { selected: Selected::Function, name, ty });
+    }
+    let argument = scan.name().ok_or_else(|| unreadable(scan))?;
+    let column = column_of(table, &argument)?;
+    if !scan.symbol(')') || table.columns[column].ty != WireType::TEXT_MAP {
+        return Err(Error::Invalid("toJson on a system table supports only map<text, text> columns".into()));
+    }
+    Ok(Selector { selected: Selected::Json(column), name: format!("system.tojson({argument})"), ty: WireType::TEXT })
+}
+
+fn unreadable(scan: &Scanner<'_>) -> Error {
     Error::Syntax(format!("system tables are read by simple SELECTs only; not understood before {:?}", scan.shown()))
 }
 
@@ -234,130 +319,18 @@ fn text_map_as_json(bytes: &[u8]) -> Cell {
     text(format!("{{{}}}", parts.join(", ")))
 }
 
-/// A position in the text.
-#[derive(Clone)]
-pub(super) struct Scan<'a> {
-    rest: &'a str,
-}
-
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Token<'a> {
-    /// Letters, digits, `_`, or a number with its sign.
-    Word(&'a str),
-    /// `"…"`
-    Quoted(String),
-    /// `'…'`
-    Text(String),
-    Symbol(char),
-}
-
-impl<'a> Scan<'a> {
-    pub(super) fn of(text: &'a str) -> Self {
-        Self { rest: text }
-    }
-
-    pub(super) fn shown(&self) -> &'a str {
-        beginning(self.rest, 20)
-    }
-
-    fn skip_blanks(&mut self) {
-        loop {
-            self.rest = self.rest.trim_start();
-            let ends = [("--", "\n"), ("//", "\n"), ("/*", "*/")];
-            let Some((start, end)) = ends.into_iter().find(|(start, _)| self.rest.starts_with(start)) else { return };
-            let body = &self.rest[start.len()..];
-            self.rest = body.find(end).map_or("", |at| &body[at + end.len()..]);
-        }
-    }
-
-    pub(super) fn next_token(&mut self) -> Option<Token<'a>> {
-        self.skip_blanks();
-        let first = self.rest.chars().next()?;
-        if first == '\'' || first == '"' {
-            let (content, rest) = quoted(self.rest, first)?;
-            self.rest = rest;
-            return Some(if first == '"' { Token::Quoted(content) } else { Token::Text(content) });
-        }
-        let is_part = |c: char| c.is_alphanumeric() || c == '_';
-        let is_number = first == '-' && self.rest[1..].starts_with(|c: char| c.is_ascii_digit());
-        let from = usize::from(is_number);
-        let len = self.rest[from..].find(|c| !is_part(c)).map_or(self.rest.len(), |len| len + from);
-        if len == 0 {
-            self.rest = &self.rest[first.len_utf8()..];
-            return Some(Token::Symbol(first));
-        }
-        let (word, rest) = self.rest.split_at(len);
-        self.rest = rest;
-        Some(Token::Word(word))
-    }
-
-    fn accept(&mut self, wanted: impl FnOnce(&Token<'a>) -> bool) -> bool {
-        let mut ahead = self.clone();
-        let is_next = ahead.next_token().as_ref().is_some_and(wanted);
-        if is_next {
-            *self = ahead;
-        }
-        is_next
-    }
-
-    /// A uuid as it is printed, without quotes; it takes nothing if the next is none.
-    fn uuid(&mut self) -> Option<[u8; 16]> {
-        self.skip_blanks();
-        let (text, rest) = self.rest.split_at_checked(UUID_LEN)?;
-        let is_shaped = text.bytes().enumerate().all(|(at, byte)| match at {
-            8 | 13 | 18 | 23 => byte == b'-',
-            _ => byte.is_ascii_hexdigit(),
-        });
-        let digits = Some(text.replace('-', "")).filter(|_| is_shaped)?;
-        let number = u128::from_str_radix(&digits, 16).ok()?;
-        self.rest = rest;
-        Some(number.to_be_bytes())
-    }
-
-    pub(super) fn word(&mut self, word: &str) -> bool {
-        self.accept(|token| matches!(token, Token::Word(next) if next.eq_ignore_ascii_case(word)))
-    }
-
-    pub(super) fn symbol(&mut self, symbol: char) -> bool {
-        self.accept(|token| *token == Token::Symbol(symbol))
-    }
-
-    pub(super) fn name(&mut self) -> Option<String> {
-        match self.next_token()? {
-            Token::Word(word) => Some(word.to_ascii_lowercase()),
-            Token::Quoted(name) => Some(name),
-            _ => None,
-        }
-    }
-}
-
-/// The content between `quote`s, doubled ones undone, and what follows.
-fn quoted(text: &str, quote: char) -> Option<(String, &str)> {
-    let mut content = String::new();
-    let mut rest = &text[1..];
-    loop {
-        let end = rest.find(quote)?;
-        content.push_str(&rest[..end]);
-        rest = &rest[end + 1..];
-        match rest.strip_prefix(quote) {
-            Some(after) => {
-                content.push(quote);
-                rest = after;
-            }
-            None => return Some((content, rest)),
-        }
-    }
-}
-
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::super::rows::tests::with_view;
     use super::*;
     use proptest::prelude::*;
 
+    /// One day and five milliseconds after the Unix epoch.
+    pub(in crate::system) const MOMENT: Moment = Moment { micros: 86_400_005_000, chance: [7; 16] };
+
     fn run(statement: &str, values: &[Value<'_>]) -> Result<Vec<Vec<Cell>>, Error> {
         let select = SystemSelect::parse(statement, None).expect("a system table")?;
-        let wanted = select.bind(values)?;
+        let wanted = select.bind(values, MOMENT)?;
         let Source::Port(rows) = select.source() else { panic!("rows of the node") };
         Ok(with_view(|view| select.pick(&wanted, rows(view))))
     }
@@ -404,6 +377,26 @@ mod tests {
         assert!(matches!(run("SELECT nonsense FROM system.local", &[]), Err(Error::Invalid(_))));
         assert!(matches!(run("SELECT * FROM system.local WHERE key > 'a'", &[]), Err(Error::Invalid(_))));
         assert!(matches!(run("SELECT * FROM system.local ORDER BY key", &[]), Err(Error::Syntax(_))));
+    }
+
+    #[test]
+    fn time_functions_return_the_current_time() {
+        let text = "SELECT now(), toTimestamp(now()), currentDate() AS d, currentTime() AS t FROM system.local";
+        assert_eq!(names(text), ["system.now()", "system.totimestamp(system.now())", "d", "t"]);
+        let row =
+            vec![Some(MOMENT.time_uuid(1).to_vec()), bigint(86_400_005), Some(vec![128, 0, 0, 1]), bigint(5_000_000)];
+        assert_eq!(run(text, &[]), Ok(vec![row]));
+        assert!(matches!(run("SELECT toDate(uuid()) FROM system.local", &[]), Err(Error::Invalid(_))));
+    }
+
+    #[test]
+    fn in_takes_literals_and_a_bound_list() {
+        let select = "SELECT DISTINCT keyspace_name FROM system_schema.columns WHERE keyspace_name IN";
+        let both = Ok(vec![vec![text("bank")], vec![text("system")]]);
+        assert_eq!(run(&format!("{select} ('system', 'x', ?)"), &[Value::Bytes(b"bank")]), both);
+        let list = crate::wire_type::text_set(vec!["bank".into(), "system".into()]).expect("a list");
+        assert_eq!(run(&format!("{select} ? LIMIT ?"), &[Value::Bytes(&list), Value::NotSet]), both);
+        assert!(matches!(run(&format!("{select} ?"), &[Value::Bytes(&list[..9])]), Err(Error::Invalid(_))));
     }
 
     proptest! {

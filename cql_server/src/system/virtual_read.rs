@@ -106,7 +106,7 @@ mod tests {
             vec![("name", Field::Text("a".into())), ("value", Field::Bigint(1))],
             vec![("name", Field::Text("b".into()))],
         ];
-        let wanted = select.bind(&[]).expect("no markers");
+        let wanted = select.bind(&[], crate::system::select::tests::MOMENT).expect("no markers");
         assert_eq!(select.pick(&wanted, cells(&select, &rows).expect("fits")), vec![vec![None]]);
     }
 

@@ -1,6 +1,7 @@
 //! Statements on the schema.
 
 use super::{Name, TableName};
+use crate::print::quote_text;
 
 /// `CREATE KEYSPACE`
 #[derive(Clone, PartialEq, Debug)]
@@ -39,6 +40,16 @@ pub struct CreateTable {
     pub options: Vec<TableOption>,
 }
 
+impl CreateTable {
+    /// Adds `transactional_mode = 'off'` unless the statement names a mode.
+    pub fn default_to_off(&mut self) {
+        let name = Name { text: "transactional_mode".to_owned(), at: self.table.name.at };
+        if self.options.iter().all(|option| option.name.text != name.text) {
+            self.options.push(TableOption { name, value: OptionValue::Scalar("off".to_owned()) });
+        }
+    }
+}
+
 /// A column of CREATE TABLE.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ColumnDefinition {
@@ -55,6 +66,8 @@ pub struct ColumnDefinition {
 /// A type as it is written: `name` or `name<types>`.
 #[derive(Clone, PartialEq, Debug)]
 pub struct TypeName {
+    /// The keyspace of a qualified user type.
+    pub keyspace: Option<Name>,
     /// Its name, lower case unless quoted.
     pub name: Name,
     /// The types between the angle brackets.
@@ -95,9 +108,19 @@ pub enum Alteration {
         columns: Vec<ColumnDefinition>,
     },
     /// `DROP`
-    Drop(Vec<Name>),
+    Drop {
+        /// `IF EXISTS`
+        if_exists: bool,
+        /// The columns to drop.
+        columns: Vec<Name>,
+    },
     /// `RENAME … TO …`
-    Rename(Vec<(Name, Name)>),
+    Rename {
+        /// `IF EXISTS`
+        if_exists: bool,
+        /// The old and new name of each column.
+        columns: Vec<(Name, Name)>,
+    },
     /// `WITH`
     With(Vec<TableOption>),
 }
@@ -147,7 +170,7 @@ impl std::fmt::Display for OptionValue {
                 f.write_str("{")?;
                 for (position, (key, value)) in entries.iter().enumerate() {
                     let comma = if position == 0 { "" } else { ", " };
-                    write!(f, "{comma}'{key}': '{value}'")?;
+                    write!(f, "{comma}{}: {}", quote_text(key), quote_text(value))?;
                 }
                 f.write_str("}")
             }

@@ -1,16 +1,19 @@
 //! Statements on the schema: everything about them that needs no schema is checked here. *Source*: [CQL 2].
 
-use super::{Action, types};
+use super::Action;
+use super::types::Resolver;
 use crate::ast::{
     AlterTable, Alteration, ColumnDefinition, CreateKeyspace, CreateTable, CreateType, Name, OptionValue, PrimaryKey,
     StatementKind, TableName, TableOption,
 };
 use crate::ddl::{Ddl, TableChange};
 use crate::error::{At, Class, Error};
-use crate::schema::{Column, ColumnKind, KEY_COLUMNS_MAX, Replication, Schema, Table, TransactionalMode};
+use crate::schema::{
+    COLUMNS_MAX, Column, ColumnKind, KEY_COLUMNS_MAX, Replication, Schema, Table, TransactionalMode, options,
+};
 use crate::value::{Type, UserType};
 use protocol::TableId;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The action of a statement on the schema; `None` for any other.
 pub(super) fn action(kind: &StatementKind, schema: &Schema, keyspace: Option<&str>) -> Result<Option<Action>, Error> {
@@ -50,11 +53,14 @@ pub(super) fn action(kind: &StatementKind, schema: &Schema, keyspace: Option<&st
 
 const SYSTEM: [&str; 5] = ["system", "system_schema", "system_auth", "system_traces", "system_virtual_schema"];
 
-/// Longest name of a keyspace or table.
-const NAME_MAX: usize = 48;
+/// The longest keyspace name, in bytes.
+const KEYSPACE_NAME_MAX: usize = 48;
 
-/// Most columns of a table.
-const COLUMNS_MAX: usize = 1000;
+/// The longest table name, in bytes.
+const TABLE_NAME_MAX: usize = 222;
+
+/// The longest name of a column, type or field, in bytes: the native protocol cannot send a longer one.
+const NAME_MAX: usize = u16::MAX as usize;
 
 fn is_system(keyspace: &str) -> bool {
     SYSTEM.contains(&keyspace)
@@ -79,90 +85,113 @@ fn keyspace_of(table: &TableName, current: Option<&str>) -> Result<String, Error
     refuse_system(&keyspace, at).map(|()| keyspace)
 }
 
-fn check_name(name: &Name, what: &str) -> Result<(), Error> {
-    let is_fine =
-        name.text.len() <= NAME_MAX && name.text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
-    if is_fine {
+/// Checks the name of a keyspace or table; Cassandra reports the two with different error classes.
+fn check_name(name: &Name, what: &str, max: usize, class: Class) -> Result<(), Error> {
+    if name.text.len() <= max && name.text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_') {
         return Ok(());
     }
-    let message = format!("the name of a {what} has letters, digits and '_' only, {NAME_MAX} at most");
-    Err(Error::invalid(name.at, message))
+    Err(Error::new(
+        class,
+        name.at,
+        format!("a {what} name must consist of at most {max} letters, digits and underscores"),
+    ))
+}
+
+fn bounded(name: &Name) -> Result<String, Error> {
+    if name.text.len() > NAME_MAX {
+        return Err(Error::invalid(name.at, format!("the name is longer than {NAME_MAX} bytes")));
+    }
+    Ok(name.text.clone())
+}
+
+fn check_distinct(options: &[TableOption]) -> Result<(), Error> {
+    let mut seen = BTreeSet::new();
+    match options.iter().find(|option| !seen.insert(&option.name.text)) {
+        Some(TableOption { name, .. }) => Err(Error::syntax(name.at, format!("option {} is given twice", name.text))),
+        None => Ok(()),
+    }
 }
 
 fn create_keyspace(create: &CreateKeyspace) -> Result<Ddl, Error> {
-    check_name(&create.name, "keyspace")?;
+    check_name(&create.name, "keyspace", KEYSPACE_NAME_MAX, Class::Invalid)?;
     refuse_system(&create.name.text, create.name.at)?;
     let (mut replication_map, mut durable_writes) = (None, true);
-    for option in &create.options {
-        match (&*option.name.text, &option.value) {
-            ("replication", OptionValue::Map(entries)) => replication_map = Some(replication(entries, option.name.at)?),
-            ("durable_writes", OptionValue::Scalar(value)) if value == "true" || value == "false" => {
-                durable_writes = value == "true";
+    for TableOption { name: Name { text, at }, value } in &create.options {
+        match (text.as_str(), value) {
+            ("replication", OptionValue::Map(entries)) => replication_map = Some(replication(entries, *at)?),
+            ("replication", _) => return Err(Error::syntax(*at, "keyspace option replication must be a map")),
+            ("durable_writes", _) => {
+                durable_writes = options::parse_boolean(&value.to_string())
+                    .ok_or_else(|| Error::syntax(*at, "keyspace option durable_writes must be true or false"))?;
             }
-            ("replication" | "durable_writes", _) => {
-                let message = format!("option {} has a value of the wrong form", option.name.text);
-                return Err(Error::config(option.name.at, message));
-            }
-            (name, _) => return Err(Error::config(option.name.at, format!("unknown option {name} of a keyspace"))),
+            // Every replica votes on the fast path, which is the strategy that Cassandra calls simple.
+            ("fast_path", OptionValue::Scalar(strategy)) if strategy.eq_ignore_ascii_case("simple") => {}
+            ("fast_path", _) => return Err(Error::config(*at, "keyspace option fast_path supports only 'simple'")),
+            _ => return Err(Error::syntax(*at, format!("unknown keyspace option {text}"))),
         }
     }
     let Some(replication) = replication_map else {
+        let class = if create.options.is_empty() { Class::Syntax } else { Class::Invalid };
         let message = "a keyspace needs WITH replication = {'class': 'SimpleStrategy', 'replication_factor': n}";
-        return Err(Error::config(create.name.at, message));
+        return Err(Error::new(class, create.name.at, message));
     };
     let (name, if_not_exists) = (create.name.text.clone(), create.if_not_exists);
     Ok(Ddl::CreateKeyspace { name, if_not_exists, replication, durable_writes })
 }
 
 fn replication(entries: &[(String, String)], at: At) -> Result<Replication, Error> {
+    const FACTOR: &str = "replication_factor";
+    let refuse = |problem: &str| Error::config(at, format!("keyspace option replication: {problem}"));
     let mut options = BTreeMap::new();
-    let mut factors = Vec::new();
+    let (mut factor, mut data_centres) = (1, Vec::new());
     for (key, value) in entries {
         let value = if key == "class" { value.rsplit('.').next().unwrap_or(value) } else { value };
         if options.insert(key.clone(), value.to_owned()).is_some() {
-            return Err(Error::config(at, format!("replication names {key} twice")));
+            return Err(refuse(&format!("{key} is given twice")));
         }
         if key != "class" {
-            let factor = value.parse::<u8>().ok().filter(|factor| *factor > 0);
-            let message =
-                || Error::config(at, format!("replication: {key} must be a number from 1 to 255, not {value}"));
-            factors.push((key, factor.ok_or_else(message)?));
+            let number = value.parse::<u8>().ok().filter(|number| *number > 0);
+            let number = number.ok_or_else(|| refuse(&format!("{key} must be a number from 1 to 255, not {value}")))?;
+            if key == FACTOR { factor = number } else { data_centres.push(number) }
         }
     }
-    match (options.get("class").map(String::as_str), &factors[..]) {
-        (Some("SimpleStrategy"), [(key, factor)]) if *key == "replication_factor" => {
-            Ok(Replication { factor: *factor, options })
+    match (options.get("class").map(String::as_str), &data_centres[..]) {
+        (Some("SimpleStrategy" | "NetworkTopologyStrategy"), []) => {
+            options.entry(FACTOR.to_owned()).or_insert_with(|| factor.to_string());
+            Ok(Replication { factor, options })
         }
-        (Some("NetworkTopologyStrategy"), [(_, factor)]) => Ok(Replication { factor: *factor, options }),
-        (Some("SimpleStrategy"), _) => {
-            Err(Error::config(at, "SimpleStrategy takes replication_factor and nothing else"))
+        // The factor of a data centre overrides `replication_factor`.
+        (Some("NetworkTopologyStrategy"), &[factor]) => {
+            options.remove(FACTOR);
+            Ok(Replication { factor, options })
         }
-        (Some("NetworkTopologyStrategy"), _) => {
-            Err(Error::config(at, "NetworkTopologyStrategy takes replication_factor or one data centre"))
+        (Some("SimpleStrategy"), _) => Err(refuse("SimpleStrategy takes only replication_factor")),
+        (Some("NetworkTopologyStrategy"), _) => Err(refuse("only one data centre is supported")),
+        (Some(class), _) => {
+            Err(refuse(&format!("unknown class {class}; use SimpleStrategy or NetworkTopologyStrategy")))
         }
-        (Some(class), _) => Err(Error::config(at, format!("unknown replication class {class}; use SimpleStrategy"))),
-        (None, _) => Err(Error::config(at, "replication names no class; add 'class': 'SimpleStrategy'")),
+        (None, _) => Err(refuse("class is missing; add 'class': 'SimpleStrategy'")),
     }
 }
 
 fn create_type(create: &CreateType, schema: &Schema, current: Option<&str>) -> Result<Ddl, Error> {
     let keyspace = keyspace_of(&create.name, current)?;
-    check_name(&create.name.name, "type")?;
+    let mut types = Resolver::new(schema, &keyspace);
     if Type::named(&create.name.name.text).is_some() {
-        return Err(Error::invalid(create.name.name.at, "a type of the language has this name"));
+        return Err(Error::syntax(create.name.name.at, "a built-in type has this name; choose another"));
     }
     let mut fields: Vec<(String, Type)> = Vec::with_capacity(create.fields.len());
     for (name, ty) in &create.fields {
         if fields.iter().any(|(known, _)| *known == name.text) {
             return Err(Error::invalid(name.at, format!("field {} is defined twice", name.text)));
         }
-        let ty_of = types::resolve(ty, schema, &keyspace)?;
+        let ty_of = types.resolve(ty)?;
         if ty_of == Type::Counter {
             return Err(Error::invalid(name.at, "a counter cannot be part of a type"));
         }
-        fields.push((name.text.clone(), ty_of));
+        fields.push((bounded(name)?, ty_of));
     }
-    let ty = UserType { keyspace, name: create.name.name.text.clone(), fields };
+    let ty = UserType { keyspace, name: bounded(&create.name.name)?, fields };
     Ok(Ddl::CreateType { if_not_exists: create.if_not_exists, ty })
 }
 
@@ -172,19 +201,28 @@ fn alter_table(alter: &AlterTable, schema: &Schema, current: Option<&str>) -> Re
         Alteration::Add { if_not_exists, columns } => {
             let no_key = PrimaryKey { partition: Vec::new(), clustering: Vec::new() };
             if let Some(column) = columns.iter().find(|column| column.is_primary_key) {
-                return Err(Error::invalid(column.name.at, "the primary key of a table cannot change"));
+                return Err(Error::syntax(column.name.at, "the primary key of a table cannot change"));
             }
-            let columns = columns.iter().map(|definition| column(definition, 0, &no_key, schema, &keyspace));
+            let mut types = Resolver::new(schema, &keyspace);
+            let columns = columns.iter().map(|definition| column(definition, 0, &no_key, &mut types));
             TableChange::Add { if_not_exists: *if_not_exists, columns: columns.collect::<Result<_, _>>()? }
         }
-        Alteration::Drop(names) => TableChange::Drop(names.iter().map(|name| name.text.clone()).collect()),
-        Alteration::Rename(names) => {
-            TableChange::Rename(names.iter().map(|(from, to)| (from.text.clone(), to.text.clone())).collect())
+        Alteration::Drop { if_exists, columns } => {
+            let mut seen = BTreeSet::new();
+            let names = columns.iter().map(|name| &name.text).filter(|name| seen.insert(*name)).cloned().collect();
+            if *if_exists { TableChange::DropIfExists(names) } else { TableChange::Drop(names) }
+        }
+        Alteration::Rename { if_exists, columns } => {
+            let names = columns.iter().map(|(from, to)| Ok((from.text.clone(), bounded(to)?)));
+            let names = names.collect::<Result<_, Error>>()?;
+            if *if_exists { TableChange::RenameIfExists(names) } else { TableChange::Rename(names) }
         }
         Alteration::With(options) => {
-            let (mode, kept) = table_options(options)?;
-            let has_mode = options.iter().any(|option| option.name.text == "transactional_mode");
-            TableChange::With { mode: has_mode.then_some(mode), options: kept }
+            let (mode, options) = table_options(options)?;
+            if options.contains_key("id") {
+                return Err(Error::config(alter.table.name.at, "the id of a table cannot be changed"));
+            }
+            TableChange::With { mode, options }
         }
     };
     let name = alter.table.name.text.clone();
@@ -193,19 +231,23 @@ fn alter_table(alter: &AlterTable, schema: &Schema, current: Option<&str>) -> Re
 
 fn table(create: &CreateTable, schema: &Schema, keyspace: &str) -> Result<Table, Error> {
     let name = &create.table.name;
-    check_name(name, "table")?;
+    check_name(name, "table", TABLE_NAME_MAX, Class::Config)?;
     if create.columns.len() > COLUMNS_MAX {
         return Err(Error::invalid(name.at, format!("a table has at most {COLUMNS_MAX} columns")));
     }
     let key = primary_key(create)?;
+    let mut types = Resolver::new(schema, keyspace);
     let mut columns = Vec::with_capacity(create.columns.len());
     for definition in &create.columns {
-        columns.push((position(definition, &key), column(definition, columns.len() as u16, &key, schema, keyspace)?));
+        columns.push((position(definition, &key), column(definition, columns.len() as u16, &key, &mut types)?));
     }
     columns.sort_by(|(left, one), (right, other)| (one.kind, left, &one.name).cmp(&(other.kind, right, &other.name)));
     let mut columns: Vec<Column> = columns.into_iter().map(|(_, column)| column).collect();
     clustering_order(&create.clustering_order, &key, &mut columns)?;
     let (mode, options) = table_options(&create.options)?;
+    // A table with counters cannot be transactional.
+    let has_counters = columns.iter().any(|column| column.ty == Type::Counter);
+    let mode = mode.unwrap_or(if has_counters { TransactionalMode::Off } else { TransactionalMode::Full });
     check_columns(&columns, &create.table.name, mode)?;
     let next_column = columns.len() as u16;
     let id = TableId::default();
@@ -244,13 +286,13 @@ fn primary_key(create: &CreateTable) -> Result<PrimaryKey, Error> {
     Ok(key)
 }
 
-fn place_in(names: &[Name], name: &Name) -> Option<usize> {
+fn index_in(names: &[Name], name: &Name) -> Option<usize> {
     names.iter().position(|known| known.text == name.text)
 }
 
 /// The order of a column among those of its kind, as far as the key gives one.
 fn position(definition: &ColumnDefinition, key: &PrimaryKey) -> usize {
-    place_in(&key.partition, &definition.name).or(place_in(&key.clustering, &definition.name)).unwrap_or_default()
+    index_in(&key.partition, &definition.name).or(index_in(&key.clustering, &definition.name)).unwrap_or_default()
 }
 
 /// Rules about columns that need all of them.
@@ -282,38 +324,29 @@ fn check_columns(columns: &[Column], table: &Name, mode: TransactionalMode) -> R
     Ok(())
 }
 
-fn column(
-    definition: &ColumnDefinition,
-    id: u16,
-    key: &PrimaryKey,
-    schema: &Schema,
-    keyspace: &str,
-) -> Result<Column, Error> {
-    let ty = types::resolve(&definition.type_name, schema, keyspace)?;
-    let is_key = place_in(&key.partition, &definition.name).or(place_in(&key.clustering, &definition.name)).is_some();
+fn column(definition: &ColumnDefinition, id: u16, key: &PrimaryKey, types: &mut Resolver<'_>) -> Result<Column, Error> {
+    let ty = types.resolve(&definition.type_name)?;
+    let is_key = index_in(&key.partition, &definition.name).or(index_in(&key.clustering, &definition.name)).is_some();
     if definition.is_static && is_key {
         return Err(Error::invalid(definition.name.at, "a column of the primary key cannot be static"));
     }
     let kind = if definition.is_static {
         ColumnKind::Static
-    } else if place_in(&key.partition, &definition.name).is_some() {
+    } else if index_in(&key.partition, &definition.name).is_some() {
         ColumnKind::PartitionKey
-    } else if place_in(&key.clustering, &definition.name).is_some() {
+    } else if index_in(&key.clustering, &definition.name).is_some() {
         ColumnKind::Clustering
     } else {
         ColumnKind::Regular
     };
-    Ok(Column { id, name: definition.name.text.clone(), ty, kind, descending: false })
+    Ok(Column { id, name: bounded(&definition.name)?, ty, kind, descending: false })
 }
 
 fn clustering_order(order: &[(Name, bool)], key: &PrimaryKey, columns: &mut [Column]) -> Result<(), Error> {
-    if order.is_empty() {
-        return Ok(());
-    }
-    let is_whole = order.len() == key.clustering.len()
+    let is_prefix = order.len() <= key.clustering.len()
         && order.iter().zip(&key.clustering).all(|((ordered, _), column)| ordered.text == column.text);
-    if !is_whole {
-        let message = "CLUSTERING ORDER BY must name every clustering column, in the order of the primary key";
+    if !is_prefix {
+        let message = "CLUSTERING ORDER BY must list clustering columns in primary key order, starting with the first";
         return Err(Error::invalid(order[0].0.at, message));
     }
     for ((_, descending), column) in order.iter().zip(columns.iter_mut().skip(key.partition.len())) {
@@ -322,52 +355,25 @@ fn clustering_order(order: &[(Name, bool)], key: &PrimaryKey, columns: &mut [Col
     Ok(())
 }
 
-/// Options that are kept for those who ask, and change nothing.
-const KEPT: [&str; 17] = [
-    "additional_write_policy",
-    "allow_auto_snapshot",
-    "bloom_filter_fp_chance",
-    "caching",
-    "cdc",
-    "comment",
-    "compaction",
-    "compression",
-    "crc_check_chance",
-    "fast_path",
-    "gc_grace_seconds",
-    "incremental_backups",
-    "max_index_interval",
-    "memtable_flush_period_in_ms",
-    "min_index_interval",
-    "read_repair",
-    "speculative_retry",
-];
-
-fn table_options(options: &[TableOption]) -> Result<(TransactionalMode, BTreeMap<String, String>), Error> {
-    let (mut mode, mut kept) = (TransactionalMode::Off, BTreeMap::new());
-    let mut seen: Vec<&str> = Vec::new();
-    for option in options {
-        let (name, at) = (&*option.name.text, option.name.at);
-        if seen.contains(&name) {
-            return Err(Error::syntax(at, format!("option {name} is given twice")));
-        }
-        seen.push(name);
-        let value = option.value.to_string();
-        match name {
-            "transactional_mode" => mode = transactional_mode(&value, at)?,
+/// Splits a WITH clause into the mode and the text of the other options, which is validated at bind time.
+fn table_options(given: &[TableOption]) -> Result<(Option<TransactionalMode>, BTreeMap<String, String>), Error> {
+    check_distinct(given)?;
+    let (mut mode, mut stored) = (None, BTreeMap::new());
+    for option in given {
+        let (value, at) = (option.value.to_string(), option.name.at);
+        match &*option.name.text {
+            "transactional_mode" => mode = Some(transactional_mode(&value, at)?),
             "transactional_migration_from" if value.eq_ignore_ascii_case("none") => {}
             "transactional_migration_from" => {
                 return Err(Error::config(at, "transactional_migration_from can only be 'none'"));
             }
-            "default_time_to_live" if value == "0" => {}
-            "default_time_to_live" => return Err(Error::config(at, "default_time_to_live is not supported yet")),
-            name if KEPT.contains(&name) => {
-                kept.insert(name.to_owned(), value);
+            name if options::is_known(name) => {
+                stored.insert(name.to_owned(), value);
             }
-            name => return Err(Error::config(at, format!("unknown option {name} of a table"))),
+            name => return Err(Error::syntax(at, format!("unknown table option {name}"))),
         }
     }
-    Ok((mode, kept))
+    Ok((mode, stored))
 }
 
 fn transactional_mode(value: &str, at: At) -> Result<TransactionalMode, Error> {

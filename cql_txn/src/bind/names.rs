@@ -3,7 +3,7 @@
 use super::{Binder, ColumnSpec, UsedTable};
 use crate::ast::{Comparison, Name, Relation, RelationTest, TableName, Term};
 use crate::error::{At, Error};
-use crate::schema::{Column, TransactionalMode};
+use crate::schema::Column;
 use crate::template::{Choices, KeyPart, PartitionUse, RowsUse, Source};
 use crate::value::Type;
 
@@ -69,18 +69,7 @@ impl<'a> Binder<'a> {
         let table = keyspace.tables.get(&name.name.text).ok_or_else(|| {
             Error::missing(name.name.at, format!("unknown table {} in keyspace {keyspace_name}", name.name.text))
         })?;
-        if table.transactional_mode == TransactionalMode::Off {
-            let table = format!("{keyspace_name}.{}", table.name);
-            let message = if self.in_transaction {
-                format!("table {table} has transactional_mode = 'off' and cannot take part in a transaction")
-            } else {
-                format!(
-                    "table {table} has transactional_mode = 'off', which is not served yet; \
-                         create it WITH transactional_mode = 'full'"
-                )
-            };
-            return Err(Error::invalid(name.name.at, message));
-        }
+        table.check_served(keyspace_name, name.name.at)?;
         let known = self.tables.iter().position(|used| used.table.id == table.id);
         Ok(known.unwrap_or_else(|| {
             self.tables.push(UsedTable::new(keyspace, table));

@@ -209,7 +209,11 @@ impl Prepared {
         self.check(values, schema)?;
         match &self.action {
             Action::Use(_) => Err(Error::server("USE runs no transaction; set the keyspace of the connection")),
-            Action::Ddl(ddl) => Ok(self.bound(vec![schema_key(schema.largest_group)], ddl.encode(), TxnKind::Write)),
+            Action::Ddl(ddl) => Ok(self.bound(
+                vec![schema_key(schema.largest_group)],
+                ddl.encode(schema, protocol::ClusterVersion::LATEST)?,
+                TxnKind::Write,
+            )),
             Action::Txn if self.extras.is_empty() => self.bind_found(values, &[]),
             Action::Txn => {
                 let given = self.given(values, moment, schema)?;

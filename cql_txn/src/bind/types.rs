@@ -1,61 +1,88 @@
-//! Types as they are written, to types as they are.
+//! Resolves type names to types.
 
 use crate::ast::TypeName;
 use crate::error::Error;
 use crate::schema::Schema;
 use crate::value::{DEPTH_MAX, Type};
 
-/// The type called `name` in `keyspace`, whose own types may be named.
+/// Limit on the user type definitions that one statement copies, in bytes.
+///
+/// Every use of a user type embeds its definition, so nesting could otherwise grow a short statement exponentially.
+const EXPANDED_MAX: usize = 2 << 20;
+
+/// Resolves a single type, which may use the user types of `keyspace`.
 pub(super) fn resolve(name: &TypeName, schema: &Schema, keyspace: &str) -> Result<Type, Error> {
-    let ty = of(name, schema, keyspace)?;
-    if depth(&ty) > DEPTH_MAX {
-        return Err(Error::invalid(name.name.at, format!("the type nests deeper than {DEPTH_MAX} levels")));
-    }
-    if let Some(inner) = open_part(&ty) {
-        let message = format!("{} inside another type must be frozen: write frozen<{0}>", inner.cql_name());
-        return Err(Error::invalid(name.name.at, message));
-    }
-    Ok(ty)
+    Resolver::new(schema, keyspace).resolve(name)
 }
 
-fn of(name: &TypeName, schema: &Schema, keyspace: &str) -> Result<Type, Error> {
-    let arguments = name.arguments.iter().map(|argument| of(argument, schema, keyspace));
-    let arguments = arguments.collect::<Result<Vec<_>, _>>()?;
-    let text = &*name.name.text;
-    let ty = match (text, &arguments[..]) {
-        ("list", [of]) => Some(Type::List(Box::new(of.clone()))),
-        ("set", [of]) => Some(Type::Set(Box::new(of.clone()))),
-        ("map", [key, value]) => Some(Type::Map(Box::new((key.clone(), value.clone())))),
-        ("tuple", [_, ..]) => Some(Type::Frozen(Box::new(Type::Tuple(arguments.clone())))),
-        ("frozen", [of]) => Some(Type::Frozen(Box::new(of.thawed().clone()))),
-        (_, []) => Type::named(text).or_else(|| {
-            let of = schema.keyspaces.get(keyspace)?.types.get(text)?;
-            Some(Type::User(Box::new(of.clone())))
-        }),
-        _ => None,
-    };
-    ty.ok_or_else(|| {
-        Error::missing(name.name.at, format!("unknown type {text}, or with parameters that it does not take"))
-    })
+/// Resolves the types of one statement.
+pub(super) struct Resolver<'a> {
+    schema: &'a Schema,
+    keyspace: &'a str,
+    expanded: usize,
+}
+
+impl<'a> Resolver<'a> {
+    pub(super) fn new(schema: &'a Schema, keyspace: &'a str) -> Self {
+        Self { schema, keyspace, expanded: 0 }
+    }
+
+    pub(super) fn resolve(&mut self, name: &TypeName) -> Result<Type, Error> {
+        let ty = self.expand(name)?;
+        if depth(&ty) > DEPTH_MAX {
+            return Err(Error::invalid(name.name.at, format!("the type nests deeper than {DEPTH_MAX} levels")));
+        }
+        if let Some(inner) = ty.components().into_iter().find(|inner| ty.is_open() && inner.is_open()) {
+            let (outer, inner) = (ty.cql_name(), inner.cql_name());
+            let message =
+                format!("{outer} contains the non-frozen type {inner}; use frozen<{inner}> or frozen<{outer}>");
+            return Err(Error::invalid(name.name.at, message));
+        }
+        Ok(ty)
+    }
+
+    fn expand(&mut self, name: &TypeName) -> Result<Type, Error> {
+        let arguments = name.arguments.iter().map(|argument| self.expand(argument)).collect::<Result<Vec<_>, _>>()?;
+        let text = &*name.name.text;
+        match (text, &arguments[..]) {
+            ("list", [element]) => Ok(Type::List(Box::new(element.clone()))),
+            ("set", [element]) => Ok(Type::Set(Box::new(element.clone()))),
+            ("map", [key, value]) => Ok(Type::Map(Box::new((key.clone(), value.clone())))),
+            ("tuple", [_, ..]) => Ok(Type::Frozen(Box::new(Type::Tuple(arguments)))),
+            ("frozen", [inner]) => Ok(Type::Frozen(Box::new(inner.thawed().clone()))),
+            (_, []) => Type::named(text).filter(|_| name.keyspace.is_none()).map_or_else(|| self.user_type(name), Ok),
+            _ => Err(Error::syntax(name.name.at, format!("wrong number of type parameters for {text}"))),
+        }
+    }
+
+    fn user_type(&mut self, name: &TypeName) -> Result<Type, Error> {
+        let (keyspace, text, at) = (self.keyspace, &name.name.text, name.name.at);
+        if let Some(other) = name.keyspace.as_ref().filter(|given| given.text != keyspace) {
+            let message =
+                format!("type {}.{text} cannot be used in keyspace {keyspace}; create it there too", other.text);
+            return Err(Error::invalid(other.at, message));
+        }
+        let user = self.schema.user_type(keyspace, text);
+        let user = user.ok_or_else(|| Error::missing(at, format!("unknown type {text} in keyspace {keyspace}")))?;
+        let ty = Type::User(Box::new(user.clone()));
+        self.expanded += size(&ty);
+        if self.expanded > EXPANDED_MAX {
+            let message = format!("the statement's user types expand to more than {EXPANDED_MAX} bytes; use fewer");
+            return Err(Error::invalid(at, message));
+        }
+        Ok(ty)
+    }
 }
 
 fn depth(ty: &Type) -> usize {
-    1 + match ty.thawed() {
-        Type::List(of) | Type::Set(of) => depth(of),
-        Type::Map(of) => depth(&of.0).max(depth(&of.1)),
-        Type::Tuple(of) => of.iter().map(depth).max().unwrap_or_default(),
-        Type::User(of) => of.fields.iter().map(|(_, ty)| depth(ty)).max().unwrap_or_default(),
-        _ => 0,
-    }
+    1 + ty.components().into_iter().map(depth).max().unwrap_or_default()
 }
 
-/// A part of an open type that is open itself.
-fn open_part(ty: &Type) -> Option<&Type> {
-    let parts: Vec<&Type> = match ty {
-        Type::List(of) | Type::Set(of) => vec![&**of],
-        Type::Map(of) => vec![&of.0, &of.1],
-        Type::User(of) => of.fields.iter().map(|(_, ty)| ty).collect(),
-        _ => Vec::new(),
+/// A lower bound of the encoded size of `ty`, in bytes.
+fn size(ty: &Type) -> usize {
+    let names = match ty.thawed() {
+        Type::User(user) => user.name.len() + user.fields.iter().map(|(name, _)| name.len()).sum::<usize>(),
+        _ => 0,
     };
-    parts.into_iter().find(|part| part.is_open())
+    4 + names + ty.components().into_iter().map(size).sum::<usize>()
 }

@@ -30,6 +30,10 @@ pub enum TableChange {
         /// Other options.
         options: BTreeMap<String, String>,
     },
+    /// `DROP IF EXISTS`, since version 2.
+    DropIfExists(Vec<String>),
+    /// `RENAME IF EXISTS`, since version 2.
+    RenameIfExists(Vec<(String, String)>),
 }
 
 /// Most types of a keyspace.
@@ -53,8 +57,7 @@ impl Schema {
         if !next.is_sound() {
             return Err(invalid(format!("table {keyspace}.{name} would not be sound after this change")));
         }
-        let is_counting = next.columns.iter().any(|column| column.ty == Type::Counter);
-        if is_counting && next.transactional_mode == TransactionalMode::Full {
+        if next.has_counters() && next.transactional_mode == TransactionalMode::Full {
             return Err(invalid(format!(
                 "table {keyspace}.{name}: counters and transactional_mode exclude each other"
             )));
@@ -106,6 +109,12 @@ impl Table {
             }
             TableChange::Drop(names) => names.iter().try_for_each(|name| self.drop_column(name)),
             TableChange::Rename(names) => names.iter().try_for_each(|(from, to)| self.rename(from, to)),
+            TableChange::DropIfExists(names) => names
+                .iter()
+                .try_for_each(|name| if self.column(name).is_some() { self.drop_column(name) } else { Ok(()) }),
+            TableChange::RenameIfExists(names) => names
+                .iter()
+                .try_for_each(|(from, to)| if self.column(from).is_some() { self.rename(from, to) } else { Ok(()) }),
             TableChange::With { mode, options } => {
                 self.transactional_mode = mode.unwrap_or(self.transactional_mode);
                 self.options.extend(options.clone());
@@ -131,26 +140,26 @@ impl Table {
         Ok(())
     }
 
-    fn place_of(&self, name: &str) -> Result<usize, Error> {
-        let place = self.columns.iter().position(|column| column.name == name);
-        place.ok_or_else(|| invalid(format!("column {name} does not exist")))
+    fn index_of(&self, name: &str) -> Result<usize, Error> {
+        let index = self.columns.iter().position(|column| column.name == name);
+        index.ok_or_else(|| invalid(format!("column {name} does not exist")))
     }
 
     fn drop_column(&mut self, name: &str) -> Result<(), Error> {
-        let place = self.place_of(name)?;
-        if matches!(self.columns[place].kind, ColumnKind::PartitionKey | ColumnKind::Clustering) {
+        let index = self.index_of(name)?;
+        if matches!(self.columns[index].kind, ColumnKind::PartitionKey | ColumnKind::Clustering) {
             return Err(invalid(format!("column {name} is part of the primary key and cannot be dropped")));
         }
-        self.columns.remove(place);
+        self.columns.remove(index);
         Ok(())
     }
 
     fn rename(&mut self, from: &str, to: &str) -> Result<(), Error> {
-        let place = self.place_of(from)?;
+        let index = self.index_of(from)?;
         if self.column(to).is_some() {
             return Err(invalid(format!("column {to} exists already")));
         }
-        let column = &mut self.columns[place];
+        let column = &mut self.columns[index];
         if !matches!(column.kind, ColumnKind::PartitionKey | ColumnKind::Clustering) {
             return Err(invalid(format!("column {from} is not part of the primary key; only those can be renamed")));
         }

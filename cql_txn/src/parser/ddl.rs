@@ -6,7 +6,14 @@ use crate::ast::{
     OptionValue, PrimaryKey, StatementKind, TableOption, TypeName,
 };
 use crate::error::Error;
+use crate::keyword;
 use crate::lexer::{Kind, Symbol};
+
+/// Parses the stored text of an option whose value is a map.
+pub(crate) fn parse_option_map(text: &str) -> Option<Vec<(String, String)>> {
+    let mut parser = Parser::new(text).ok()?;
+    parser.option_map().ok().filter(|_| parser.token.kind == Kind::End)
+}
 
 impl Parser<'_> {
     /// After CREATE.
@@ -20,7 +27,7 @@ impl Parser<'_> {
         if self.accept_word("type")? {
             return self.create_type().map(StatementKind::CreateType);
         }
-        Err(self.unless_unknown("KEYSPACE, TABLE or TYPE"))
+        Err(self.unsupported_object("KEYSPACE, TABLE or TYPE"))
     }
 
     /// After DROP.
@@ -37,7 +44,7 @@ impl Parser<'_> {
             let if_exists = self.if_exists()?;
             return Ok(StatementKind::DropType(DropTable { table: self.table_name()?, if_exists }));
         }
-        Err(self.unless_unknown("KEYSPACE, TABLE or TYPE"))
+        Err(self.unsupported_object("KEYSPACE, TABLE or TYPE"))
     }
 
     /// After ALTER.
@@ -52,11 +59,18 @@ impl Parser<'_> {
         let table = self.table_name()?;
         let change = if self.accept_word("add")? {
             let if_not_exists = self.if_not_exists()?;
-            Alteration::Add { if_not_exists, columns: self.perhaps_bracketed(Self::column_definition)? }
+            Alteration::Add { if_not_exists, columns: self.optionally_parenthesized(Self::column_definition)? }
         } else if self.accept_word("drop")? {
-            Alteration::Drop(self.perhaps_bracketed(|parser| parser.name("a column"))?)
+            let if_exists = self.if_exists()?;
+            let columns = self.optionally_parenthesized(|parser| parser.name("a column"))?;
+            if self.is_word("using") {
+                return Err(self.not_offered("DROP with USING TIMESTAMP"));
+            }
+            Alteration::Drop { if_exists, columns }
         } else if self.accept_word("rename")? {
-            Alteration::Rename(self.renamings()?)
+            Alteration::Rename { if_exists: self.if_exists()?, columns: self.renamings()? }
+        } else if self.is_word("alter") {
+            return Err(Error::invalid(self.token.at, "the type of a column cannot be changed; add a new column"));
         } else if self.accept_word("with")? {
             let mut options = vec![self.option()?];
             while self.accept_word("and")? {
@@ -68,6 +82,27 @@ impl Parser<'_> {
             return Err(self.unexpected("ADD, DROP, RENAME or WITH"));
         };
         Ok(StatementKind::AlterTable(AlterTable { table, if_exists, change }))
+    }
+
+    /// Parses the rest of `COMMENT ON TABLE name IS 'text'`, which is another way to set the `comment` option.
+    pub(super) fn comment_on(&mut self) -> Result<StatementKind, Error> {
+        self.expect_word("on")?;
+        if !self.accept_word("table")? {
+            return Err(self.not_offered("COMMENT ON anything but a table"));
+        }
+        let table = self.table_name()?;
+        self.expect_word("is")?;
+        let name = Name { text: "comment".to_owned(), at: self.token.at };
+        let text = if self.accept_word("null")? { String::new() } else { self.option_constant()? };
+        let change = Alteration::With(vec![TableOption { name, value: OptionValue::Scalar(text) }]);
+        Ok(StatementKind::AlterTable(AlterTable { table, if_exists: false, change }))
+    }
+
+    /// Consumes the commas after a column or field, and returns whether another follows. Spare commas are allowed.
+    fn has_next_definition(&mut self) -> Result<bool, Error> {
+        let has_comma = self.is(Symbol::Comma);
+        while self.accept(Symbol::Comma)? {}
+        Ok(has_comma && !self.is(Symbol::Close))
     }
 
     fn renamings(&mut self) -> Result<Vec<(Name, Name)>, Error> {
@@ -83,7 +118,7 @@ impl Parser<'_> {
         }
     }
 
-    fn perhaps_bracketed<T>(&mut self, item: impl Fn(&mut Self) -> Result<T, Error>) -> Result<Vec<T>, Error> {
+    fn optionally_parenthesized<T>(&mut self, item: impl Fn(&mut Self) -> Result<T, Error>) -> Result<Vec<T>, Error> {
         let bracketed = self.accept(Symbol::Open)?;
         let items = self.list(item)?;
         if bracketed {
@@ -96,7 +131,11 @@ impl Parser<'_> {
         let if_not_exists = self.if_not_exists()?;
         let name = self.table_name()?;
         self.expect(Symbol::Open)?;
-        let fields = self.list(|parser| Ok((parser.name("a field")?, parser.type_name()?)))?;
+        let mut fields = Vec::new();
+        while fields.is_empty() || self.has_next_definition()? {
+            self.room_for_one_more(fields.len())?;
+            fields.push((self.name("a field")?, self.type_name()?));
+        }
         self.expect(Symbol::Close)?;
         Ok(CreateType { name, if_not_exists, fields })
     }
@@ -107,6 +146,9 @@ impl Parser<'_> {
             false => self.name("a type")?,
         };
         let mut arguments = Vec::new();
+        if self.accept(Symbol::Dot)? {
+            return Ok(TypeName { keyspace: Some(name), name: self.name("a type")?, arguments });
+        }
         if self.accept(Symbol::Lt)? {
             self.depth += 1;
             if self.depth > DEPTH_MAX {
@@ -116,10 +158,10 @@ impl Parser<'_> {
             self.expect(Symbol::Gt)?;
             self.depth -= 1;
         }
-        Ok(TypeName { name, arguments })
+        Ok(TypeName { keyspace: None, name, arguments })
     }
 
-    fn unless_unknown(&self, wanted: &str) -> Error {
+    fn unsupported_object(&self, wanted: &str) -> Error {
         const LATER: [&str; 9] =
             ["role", "user", "index", "function", "aggregate", "materialized", "trigger", "custom", "or"];
         if LATER.iter().any(|word| self.is_word(word)) {
@@ -168,12 +210,12 @@ impl Parser<'_> {
             if self.is_word("primary") {
                 let clause = self.primary_key()?;
                 if primary_key.replace(clause).is_some() {
-                    return Err(Error::syntax(self.token.at, "PRIMARY KEY is given twice"));
+                    return Err(Error::invalid(self.token.at, "PRIMARY KEY is given twice"));
                 }
             } else {
                 columns.push(self.column_definition()?);
             }
-            if !self.accept(Symbol::Comma)? {
+            if !self.has_next_definition()? {
                 break;
             }
         }
@@ -246,9 +288,15 @@ impl Parser<'_> {
     fn option(&mut self) -> Result<TableOption, Error> {
         let name: Name = self.name("an option")?;
         self.expect(Symbol::Eq)?;
-        if !self.accept(Symbol::OpenCurly)? {
-            return Ok(TableOption { name, value: OptionValue::Scalar(self.option_constant()?) });
-        }
+        let value = match self.is(Symbol::OpenCurly) {
+            true => OptionValue::Map(self.option_map()?),
+            false => OptionValue::Scalar(self.option_constant()?),
+        };
+        Ok(TableOption { name, value })
+    }
+
+    fn option_map(&mut self) -> Result<Vec<(String, String)>, Error> {
+        self.expect(Symbol::OpenCurly)?;
         let mut entries = Vec::new();
         while !self.is(Symbol::CloseCurly) {
             self.room_for_one_more(entries.len())?;
@@ -260,13 +308,17 @@ impl Parser<'_> {
             }
         }
         self.expect(Symbol::CloseCurly)?;
-        Ok(TableOption { name, value: OptionValue::Map(entries) })
+        Ok(entries)
     }
 
     fn option_constant(&mut self) -> Result<String, Error> {
         let text = match self.token.kind {
             Kind::Text => unquote(self.slice(), '\''),
-            Kind::Integer | Kind::Float => self.slice().to_owned(),
+            Kind::DollarText => self.slice()[2..self.slice().len() - 2].to_owned(),
+            Kind::Integer | Kind::Float | Kind::Blob | Kind::Uuid => self.slice().to_owned(),
+            Kind::Word if keyword::is_keyword(self.slice()) && !keyword::is_reserved(self.slice()) => {
+                self.slice().to_owned()
+            }
             Kind::Word if self.is_word("true") || self.is_word("false") => self.slice().to_ascii_lowercase(),
             _ => return Err(self.unexpected("a constant")),
         };

@@ -9,6 +9,8 @@ mod select;
 mod term;
 mod transaction;
 
+pub(crate) use ddl::parse_option_map;
+
 use crate::ast::{Marker, Mutation, Name, Statement, StatementKind, TableName};
 use crate::error::{At, Error};
 use crate::keyword;
@@ -79,6 +81,9 @@ impl<'a> Parser<'a> {
         }
         if self.accept_word("alter")? {
             return self.alter();
+        }
+        if self.accept_word("comment")? {
+            return self.comment_on();
         }
         if self.accept_word("truncate")? {
             self.accept_word("table")?;

@@ -8,6 +8,11 @@ use std::fmt::{self, Write as _};
 
 impl Printer<'_, '_> {
     pub(super) fn type_name(&mut self, of: &TypeName) -> fmt::Result {
+        if let Some(keyspace) = &of.keyspace {
+            self.name(keyspace)?;
+            self.text(".")?;
+            return self.name(&of.name);
+        }
         // `set` is reserved everywhere but here.
         if of.name.text == "set" {
             self.text("set")?
@@ -43,10 +48,12 @@ impl Printer<'_, '_> {
                 self.text(if *if_not_exists { " ADD IF NOT EXISTS " } else { " ADD " })?;
                 self.bracketed("(", columns, ")", Self::column_definition)
             }
-            Alteration::Drop(columns) => self.bracketed(" DROP (", columns, ")", Self::name),
-            Alteration::Rename(names) => {
-                self.text(" RENAME ")?;
-                self.each(names, " AND ", |printer, (from, to)| {
+            Alteration::Drop { if_exists, columns } => {
+                self.bracketed(if *if_exists { " DROP IF EXISTS (" } else { " DROP (" }, columns, ")", Self::name)
+            }
+            Alteration::Rename { if_exists, columns } => {
+                self.text(if *if_exists { " RENAME IF EXISTS " } else { " RENAME " })?;
+                self.each(columns, " AND ", |printer, (from, to)| {
                     printer.name(from)?;
                     printer.text(" TO ")?;
                     printer.name(to)

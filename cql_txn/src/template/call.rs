@@ -18,6 +18,11 @@ impl Moment {
     pub fn time_uuid(&self, nth: u64) -> [u8; 16] {
         time_uuid(self.micros * 10 + nth % 10, random_uuid(self, nth))
     }
+
+    /// The `nth` random (version 4) uuid of this binding.
+    pub fn random_uuid(&self, nth: u64) -> [u8; 16] {
+        random_uuid(self, nth)
+    }
 }
 
 /// A function and what it is applied to.

@@ -12,10 +12,11 @@ fn names(from: usize) -> impl Strategy<Value = Vec<Name>> {
 }
 
 pub(super) fn a_type() -> impl Strategy<Value = TypeName> + Clone {
-    let named = |text: &str| TypeName { name: Name { text: text.to_owned(), at: AT }, arguments: Vec::new() };
+    let named =
+        |text: &str| TypeName { keyspace: None, name: Name { text: text.to_owned(), at: AT }, arguments: Vec::new() };
     let leaf = prop_oneof![
         prop::sample::select(vec!["int", "text", "uuid", "person"]).prop_map(named),
-        a_name().prop_map(|name| TypeName { name, arguments: Vec::new() }),
+        a_table().prop_map(|ty| TypeName { keyspace: ty.keyspace, name: ty.name, arguments: Vec::new() }),
     ];
     leaf.prop_recursive(3, 8, 3, move |inner| {
         let outer = prop::sample::select(vec!["set", "list", "map", "tuple", "frozen"]);
@@ -55,8 +56,9 @@ fn an_alteration() -> impl Strategy<Value = Alteration> {
     prop_oneof![
         (any::<bool>(), prop::collection::vec(a_column(), 1..3))
             .prop_map(|(if_not_exists, columns)| Alteration::Add { if_not_exists, columns }),
-        names(1).prop_map(Alteration::Drop),
-        prop::collection::vec((a_name(), a_name()), 1..3).prop_map(Alteration::Rename),
+        (any::<bool>(), names(1)).prop_map(|(if_exists, columns)| Alteration::Drop { if_exists, columns }),
+        (any::<bool>(), prop::collection::vec((a_name(), a_name()), 1..3))
+            .prop_map(|(if_exists, columns)| Alteration::Rename { if_exists, columns }),
         options(1).prop_map(Alteration::With),
     ]
 }

@@ -1,0 +1,123 @@
+//! Checks that the coordinator makes before it submits a DDL statement, which depend on the cluster version.
+//!
+//! During a rolling upgrade a statement must not succeed on one node and fail on the next, so version 1 accepts all that
+//! the first release accepts. These checks are not part of the DDL format and may change between builds.
+
+use super::{Ddl, TableChange, invalid};
+use crate::error::{At, Class, Error};
+use crate::schema::options::{self, DEFAULT_TTL};
+use crate::schema::{Column, Schema, Setting, Table};
+use crate::value::Type;
+use protocol::ClusterVersion;
+use std::collections::BTreeMap;
+
+/// Keyspaces whose reads the client port answers itself, which would hide the user's tables.
+const RESERVED_KEYSPACES: [&str; 3] = ["accord", "system_distributed", "system_views"];
+
+/// Options that the first release refuses, and that can therefore be validated at every cluster version.
+const LATER_OPTIONS: [&str; 5] = ["auto_repair", DEFAULT_TTL, "extensions", "id", "memtable"];
+
+impl Ddl {
+    pub(super) fn validate(&self, schema: &Schema, version: ClusterVersion) -> Result<(), Error> {
+        match version {
+            ClusterVersion::V1 => self.validate_v1(),
+            ClusterVersion::V2 => self.validate_v2(schema),
+        }
+    }
+
+    fn validate_v1(&self) -> Result<(), Error> {
+        let too_early = |what: &str| {
+            invalid(format!("{what} requires cluster version 2; upgrade and start every node, then retry"))
+        };
+        if self.needs_v2() {
+            return Err(too_early("IF EXISTS on a column"));
+        }
+        let (Self::CreateTable { table: Table { options, .. }, .. }
+        | Self::AlterTable { change: TableChange::With { options, .. }, .. }) = self
+        else {
+            return Ok(());
+        };
+        for (name, text) in options.iter().filter(|(name, _)| LATER_OPTIONS.contains(&name.as_str())) {
+            // A node of the first release would coordinate writes that never expire.
+            if options::parse(name, text)? != Setting::Int(0) && name == DEFAULT_TTL {
+                return Err(too_early(DEFAULT_TTL));
+            }
+        }
+        Ok(())
+    }
+
+    /// A CREATE of an existing object is not validated, so an application that replays its schema at startup keeps
+    /// starting after an upgrade.
+    fn validate_v2(&self, schema: &Schema) -> Result<(), Error> {
+        match self {
+            Self::CreateKeyspace { name, .. }
+                if RESERVED_KEYSPACES.contains(&name.as_str()) && !schema.keyspaces.contains_key(name) =>
+            {
+                let message = format!("keyspace name {name} is reserved for system tables; choose another name");
+                Err(Error::new(Class::Unauthorized, At::NOWHERE, message))
+            }
+            Self::CreateTable { keyspace, table, .. } if schema.table(keyspace, &table.name).is_none() => {
+                check_columns(&table.columns)?;
+                check_options(&table.options, BTreeMap::new())?;
+                check_unique_id(table, schema)
+            }
+            Self::AlterTable { change: TableChange::Add { columns, .. }, .. } => check_columns(columns),
+            Self::AlterTable { keyspace, name, change: TableChange::With { options, .. }, .. } => {
+                let current = schema.table(keyspace, name).map(|table| table.options.clone());
+                check_options(options, current.unwrap_or_default())
+            }
+            Self::CreateType { ty, .. } if schema.user_type(&ty.keyspace, &ty.name).is_none() => {
+                ty.fields.iter().try_for_each(|(name, field)| match field {
+                    Type::User(_) => Err(invalid(format!(
+                        "field {name}: a user type inside another must be frozen; write frozen<{}>",
+                        field.declaration()
+                    ))),
+                    _ => check_type(field),
+                })
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+fn check_options(given: &BTreeMap<String, String>, mut current: BTreeMap<String, String>) -> Result<(), Error> {
+    given.iter().try_for_each(|(name, text)| options::parse(name, text).map(drop))?;
+    let bounds = ["min_index_interval", "max_index_interval"];
+    current.extend(given.clone());
+    let settings = BTreeMap::from_iter(options::settings(&current));
+    match bounds.map(|name| &settings[name]) {
+        [Setting::Int(min), Setting::Int(max)] if min > max && bounds.iter().any(|name| given.contains_key(*name)) => {
+            Err(Error::config(At::NOWHERE, format!("max_index_interval {max} is less than min_index_interval {min}")))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn check_unique_id(table: &Table, schema: &Schema) -> Result<(), Error> {
+    let id_of = |table: &Table| options::parse("id", table.options.get("id")?).ok();
+    let Some(id) = id_of(table) else { return Ok(()) };
+    let mut tables = schema.keyspaces.values().flat_map(|keyspace| keyspace.tables.values());
+    match tables.find(|other| id_of(other).as_ref() == Some(&id)) {
+        Some(other) => Err(invalid(format!("table {} already has id {id}; omit the id option", other.name))),
+        None => Ok(()),
+    }
+}
+
+fn check_columns(columns: &[Column]) -> Result<(), Error> {
+    columns.iter().try_for_each(|column| check_type(&column.ty))
+}
+
+fn check_type(ty: &Type) -> Result<(), Error> {
+    let components = ty.components();
+    match ty {
+        _ if matches!(ty.thawed(), Type::User(_)) => Ok(()),
+        Type::Frozen(scalar) if components.is_empty() => Err(Error::syntax(
+            At::NOWHERE,
+            format!("only collections, tuples and user types can be frozen, not {}", scalar.declaration()),
+        )),
+        _ if components.contains(&&Type::Counter) => {
+            Err(invalid(format!("type {} is invalid: a counter cannot be part of another type", ty.declaration())))
+        }
+        _ => components.into_iter().try_for_each(check_type),
+    }
+}

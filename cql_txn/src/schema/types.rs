@@ -1,0 +1,80 @@
+//! Types as the schema declares them: their text, and which user types they depend on.
+
+use super::Keyspace;
+use crate::print::quote_name;
+use crate::value::{Type, UserType};
+use std::collections::BTreeSet;
+
+impl Type {
+    /// The text that DESCRIBE and `system_schema` show, which is valid in DDL.
+    ///
+    /// Names of user types are quoted where necessary, and everything inside a frozen type is written as frozen.
+    pub fn declaration(&self) -> String {
+        self.declared(false)
+    }
+
+    fn declared(&self, is_nested: bool) -> String {
+        let parts = || self.components().iter().map(|part| part.declared(true)).collect::<Vec<_>>().join(", ");
+        let text = match self.thawed() {
+            Self::List(_) => format!("list<{}>", parts()),
+            Self::Set(_) => format!("set<{}>", parts()),
+            Self::Map(_) => format!("map<{}>", parts()),
+            Self::Tuple(_) => format!("tuple<{}>", parts()),
+            Self::User(user) => quote_name(&user.name),
+            scalar => return scalar.cql_name().into_owned(),
+        };
+        if is_nested || !self.is_open() { format!("frozen<{text}>") } else { text }
+    }
+
+    /// The element, key, value or field types directly inside this type.
+    pub(crate) fn components(&self) -> Vec<&Self> {
+        match self.thawed() {
+            Self::List(element) | Self::Set(element) => vec![element],
+            Self::Map(entry) => vec![&entry.0, &entry.1],
+            Self::Tuple(fields) => fields.iter().collect(),
+            Self::User(user) => user.fields.iter().map(|(_, ty)| ty).collect(),
+            _ => Vec::new(),
+        }
+    }
+
+    /// The user types that the declaration names; their own fields are not searched.
+    pub(crate) fn named_user_types(&self) -> Vec<&UserType> {
+        match self.thawed() {
+            Self::User(user) => vec![user],
+            _ => self.components().into_iter().flat_map(Self::named_user_types).collect(),
+        }
+    }
+}
+
+impl UserType {
+    /// The name and declaration of each field. A field that is itself a user type is always written as frozen.
+    pub fn field_declarations(&self) -> impl ExactSizeIterator<Item = (&str, String)> {
+        self.fields.iter().map(|(name, ty)| (name.as_str(), ty.declared(matches!(ty, Type::User(_)))))
+    }
+}
+
+impl Keyspace {
+    /// Every user type, each after the types that it uses.
+    ///
+    /// Version 1 DDL can drop a type that is still in use. Such a type is listed too, because a driver discards the
+    /// whole schema if it cannot resolve one name.
+    pub fn types_in_dependency_order(&self) -> Vec<&UserType> {
+        let columns = self.tables.values().flat_map(|table| &table.columns);
+        let (mut seen, mut ordered) = (BTreeSet::new(), Vec::new());
+        for user in self.types.values().chain(columns.flat_map(|column| column.ty.named_user_types())) {
+            self.visit(user, &mut seen, &mut ordered);
+        }
+        ordered
+    }
+
+    fn visit<'a>(&'a self, user: &'a UserType, seen: &mut BTreeSet<&'a str>, ordered: &mut Vec<&'a UserType>) {
+        if !seen.insert(&user.name) {
+            return;
+        }
+        let user = self.types.get(&user.name).unwrap_or(user);
+        for used in user.fields.iter().flat_map(|(_, ty)| ty.named_user_types()) {
+            self.visit(used, seen, ordered);
+        }
+        ordered.push(user);
+    }
+}
