@@ -1,4 +1,4 @@
-//! What the client port costs: CPU of its thread for one EXECUTE of a prepared transaction, with a node that answers at once.
+//! Measures the CPU time that the client port's thread spends per request, with a backend that answers immediately.
 //!
 //! `cargo run --release -p cql_server --example port_cost`
 
@@ -37,7 +37,7 @@ const AUDIT: &str = "BEGIN TRANSACTION
   SELECT a1.balance, a2.balance;
 COMMIT TRANSACTION;";
 
-/// Answers every transaction with the result of the one before it was frozen.
+/// A backend that, once frozen, repeats its last result instead of executing transactions.
 struct Frozen {
     node: OneNode,
     last: Rc<RefCell<Blob>>,
@@ -50,7 +50,7 @@ impl Backend for Frozen {
     }
 
     fn submit(&self, txn: NewTxn, answer: Answered) {
-        // A transaction of two keys is what is measured: the first one is run, the others only seem to be.
+        // The measured transaction has two keys. Only its first instance executes; the others reuse that result.
         if self.is_frozen.get() && txn.keys.len() == 2 {
             let result = self.last.borrow().clone();
             return answer(Answer::Applied { result, txn_id: TxnId::NONE, path: "fast" }, None);
@@ -87,7 +87,7 @@ impl Backend for Frozen {
     }
 }
 
-/// Starts a port on a thread of its own; returns its address and the file that tells the thread's CPU time.
+/// Starts a port on its own thread; returns its address and the file that reports the thread's CPU time.
 fn start() -> (SocketAddr, String) {
     let (tell, told) = channel();
     std::thread::spawn(move || {
@@ -124,7 +124,7 @@ impl Client {
         client
     }
 
-    /// The length of the first message received, header included, once it is whole.
+    /// The length of the message at offset `from`, including its header, once all of it has arrived.
     fn whole(&self, from: usize) -> Option<usize> {
         let header = self.input.get(from..from + 9)?;
         let len = 9 + u32::from_be_bytes(header[5..9].try_into().expect("four")) as usize;
@@ -173,13 +173,13 @@ fn long_string(text: &str) -> Vec<u8> {
     [&(text.len() as u32).to_be_bytes(), text.as_bytes()].concat()
 }
 
-/// A QUERY of a payment between accounts that no other text names.
+/// A QUERY with a payment whose text is unique to `turn`.
 fn payment_text(turn: usize) -> Vec<u8> {
     let text = PAYMENT.replacen('?', &turn.to_string(), 1).replacen('?', &(turn + 1).to_string(), 1);
     envelope(7, &[&long_string(&text)[..], &[0, 1, 0]].concat())
 }
 
-/// Sends the requests of `batches`, waits for their answers after each batch, and prints the cost of one.
+/// Sends each batch, waits for its responses, and prints the average cost of a request.
 fn measure(name: &str, client: &mut Client, cpu_file: &str, batches: &[(usize, Vec<u8>)]) {
     let requests: usize = batches.iter().map(|(count, _)| count).sum();
     let (start, cpu) = (Instant::now(), cpu_ns(cpu_file));

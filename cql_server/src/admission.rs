@@ -1,21 +1,21 @@
-//! Permits of connections and of requests in flight: refuse at the door, never in the middle.
+//! Admission control for connections and requests. Work is refused before it starts, never midway.
 
-use crate::line::Line;
+use crate::outbox::Outbox;
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::rc::Rc;
 
-/// How many connections there are, and from where.
+/// Counts open connections, in total and per client address.
 #[derive(Debug)]
-pub(crate) struct Places {
+pub(crate) struct ConnectionSlots {
     taken: Cell<usize>,
     by_address: RefCell<HashMap<IpAddr, usize>>,
-    places_max: usize,
+    slots_max: usize,
     address_max: usize,
 }
 
-/// Why there is no place.
+/// The limit that caused a connection to be refused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub(crate) enum Full {
     #[error("connections_max = {0} is reached")]
@@ -24,37 +24,37 @@ pub(crate) enum Full {
     Address(usize),
 }
 
-/// The place of one connection; given back when dropped.
+/// One admitted connection. Dropping the value frees the slot.
 #[derive(Debug)]
-pub(crate) struct Place {
-    places: Rc<Places>,
+pub(crate) struct ConnectionSlot {
+    slots: Rc<ConnectionSlots>,
     address: IpAddr,
 }
 
-impl Place {
-    /// That of the client.
+impl ConnectionSlot {
+    /// The client's address.
     pub(crate) fn address(&self) -> IpAddr {
         self.address
     }
 }
 
-impl Places {
-    pub(crate) fn new(places_max: usize, address_max: usize) -> Self {
-        Self { taken: Cell::new(0), by_address: RefCell::default(), places_max, address_max }
+impl ConnectionSlots {
+    pub(crate) fn new(slots_max: usize, address_max: usize) -> Self {
+        Self { taken: Cell::new(0), by_address: RefCell::default(), slots_max, address_max }
     }
 
-    pub(crate) fn enter(self: &Rc<Self>, address: IpAddr) -> Result<Place, Full> {
-        if self.taken.get() >= self.places_max {
-            return Err(Full::Port(self.places_max));
+    pub(crate) fn enter(self: &Rc<Self>, address: IpAddr) -> Result<ConnectionSlot, Full> {
+        if self.taken.get() >= self.slots_max {
+            return Err(Full::Port(self.slots_max));
         }
         let mut by_address = self.by_address.borrow_mut();
-        // Counted only once admitted, so that the map is no larger than the port is full.
+        // Refused addresses get no entry, so the connection limit also bounds the map.
         if by_address.get(&address).is_some_and(|count| *count >= self.address_max) {
             return Err(Full::Address(self.address_max));
         }
         *by_address.entry(address).or_default() += 1;
         self.taken.set(self.taken.get() + 1);
-        Ok(Place { places: Rc::clone(self), address })
+        Ok(ConnectionSlot { slots: Rc::clone(self), address })
     }
 
     pub(crate) fn taken(&self) -> usize {
@@ -62,10 +62,10 @@ impl Places {
     }
 }
 
-impl Drop for Place {
+impl Drop for ConnectionSlot {
     fn drop(&mut self) {
-        self.places.taken.set(self.places.taken.get() - 1);
-        let mut by_address = self.places.by_address.borrow_mut();
+        self.slots.taken.set(self.slots.taken.get() - 1);
+        let mut by_address = self.slots.by_address.borrow_mut();
         if let Some(count) = by_address.get_mut(&self.address) {
             *count -= 1;
             if *count == 0 {
@@ -75,18 +75,18 @@ impl Drop for Place {
     }
 }
 
-/// How many requests are under way in the whole port.
+/// Counts the requests in flight on all connections.
 #[derive(Debug)]
 pub(crate) struct Admission {
     in_flight: Rc<Cell<usize>>,
     in_flight_max: usize,
 }
 
-/// The right to have one request under way; given back when dropped.
+/// One admitted request. Dropping the permit ends its count against the in-flight limits.
 #[derive(Debug)]
 pub(crate) struct Permit {
     in_flight: Rc<Cell<usize>>,
-    line: Rc<Line>,
+    outbox: Rc<Outbox>,
 }
 
 impl Admission {
@@ -94,14 +94,14 @@ impl Admission {
         Self { in_flight: Rc::default(), in_flight_max }
     }
 
-    /// A permit for a request of `line`, or `None` if the port is full.
-    pub(crate) fn enter(&self, line: &Rc<Line>) -> Option<Permit> {
+    /// Admits a request of the connection that owns `outbox`; returns `None` if the port is at its limit.
+    pub(crate) fn enter(&self, outbox: &Rc<Outbox>) -> Option<Permit> {
         if self.in_flight.get() >= self.in_flight_max {
             return None;
         }
         self.in_flight.set(self.in_flight.get() + 1);
-        line.enter();
-        Some(Permit { in_flight: Rc::clone(&self.in_flight), line: Rc::clone(line) })
+        outbox.enter();
+        Some(Permit { in_flight: Rc::clone(&self.in_flight), outbox: Rc::clone(outbox) })
     }
 
     pub(crate) fn in_flight(&self) -> usize {
@@ -110,46 +110,46 @@ impl Admission {
 }
 
 impl Permit {
-    pub(crate) fn line(&self) -> &Rc<Line> {
-        &self.line
+    pub(crate) fn outbox(&self) -> &Rc<Outbox> {
+        &self.outbox
     }
 }
 
 impl Drop for Permit {
     fn drop(&mut self) {
         self.in_flight.set(self.in_flight.get() - 1);
-        self.line.leave();
+        self.outbox.leave();
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::line::Waiting;
+    use crate::outbox::UnsentBytes;
 
     #[test]
-    fn places_are_counted_in_all_and_by_address() {
+    fn connections_are_limited_in_total_and_per_address() {
         let [near, far] = [[127, 0, 0, 1], [10, 0, 0, 1]].map(IpAddr::from);
-        let places = Rc::new(Places::new(3, 2));
-        let first = places.enter(near).expect("room");
-        let _second = places.enter(near).expect("room");
-        assert_eq!(places.enter(near).err(), Some(Full::Address(2)));
-        let third = places.enter(far).expect("room");
-        assert_eq!(places.enter(far).err(), Some(Full::Port(3)));
+        let slots = Rc::new(ConnectionSlots::new(3, 2));
+        let first = slots.enter(near).expect("a free slot");
+        let _second = slots.enter(near).expect("a free slot");
+        assert_eq!(slots.enter(near).err(), Some(Full::Address(2)));
+        let third = slots.enter(far).expect("a free slot");
+        assert_eq!(slots.enter(far).err(), Some(Full::Port(3)));
         drop((first, third));
-        assert_eq!((places.taken(), places.by_address.borrow().len()), (1, 1));
-        places.enter(near).expect("room again");
+        assert_eq!((slots.taken(), slots.by_address.borrow().len()), (1, 1));
+        slots.enter(near).expect("a released slot");
     }
 
     #[test]
-    fn permit_comes_back_when_dropped() {
+    fn dropping_a_permit_releases_it() {
         let admission = Admission::new(1);
-        let line = Rc::new(Line::new(100, &Rc::new(Waiting::new(100))));
-        let permit = admission.enter(&line).expect("first");
-        assert!(admission.enter(&line).is_none());
-        assert_eq!((admission.in_flight(), line.in_flight()), (1, 1));
+        let outbox = Rc::new(Outbox::new(100, &Rc::new(UnsentBytes::new(100))));
+        let permit = admission.enter(&outbox).expect("first");
+        assert!(admission.enter(&outbox).is_none());
+        assert_eq!((admission.in_flight(), outbox.in_flight()), (1, 1));
         drop(permit);
-        assert_eq!((admission.in_flight(), line.in_flight()), (0, 0));
-        assert!(admission.enter(&line).is_some());
+        assert_eq!((admission.in_flight(), outbox.in_flight()), (0, 0));
+        assert!(admission.enter(&outbox).is_some());
     }
 }

@@ -1,7 +1,7 @@
-//! The seam to the node: what this port needs of it.
+//! The interface through which the client port uses its node.
 //!
-//! Used through `Rc<dyn Backend>` on one thread. Completions may be called at once, from within the call, or at any later turn of
-//! the same thread; each exactly once. One that is dropped instead is answered as an unknown outcome.
+//! The port calls it on one thread. The node calls each callback exactly once on that thread, either during the call or
+//! later. If the node drops a callback instead, the client receives an unknown outcome.
 
 use cql_txn::Schema;
 use protocol::message::{KeysListed, ListKeys, TraceSession};
@@ -12,15 +12,15 @@ use std::sync::Arc;
 /// A transaction to coordinate.
 #[derive(Clone, PartialEq, Debug)]
 pub struct NewTxn {
-    /// Read or write.
+    /// Whether the transaction reads or writes.
     pub kind: TxnKind,
-    /// Whether it may go without a durable record: it reads one key and writes nothing.
+    /// Whether the transaction may run as an ephemeral read: it reads one key and writes nothing.
     pub ephemeral_candidate: bool,
-    /// All keys it touches, sorted, each once.
+    /// The keys of the transaction, sorted and distinct.
     pub keys: Vec<Key>,
-    /// What to do, meaningful to the language.
+    /// The encoded statement, which only `cql_txn` interprets.
     pub body: Blob,
-    /// Whether the client asked how it went.
+    /// Whether the client asked for a trace.
     pub wants_trace: bool,
 }
 
@@ -30,18 +30,18 @@ pub struct NewTxn {
 pub enum Reason {
     /// The node or its peers refuse new work for now.
     Overloaded,
-    /// Too much waits on its keys.
+    /// Load shedding: too many transactions are queued on one of the keys.
     Shed {
-        /// Transactions that wait there.
+        /// The number of queued transactions.
         waiting: u64,
-        /// *Units*: microseconds that the oldest has waited.
+        /// How long the oldest queued transaction has waited, in microseconds.
         oldest_us: u64,
-        /// *Units*: microseconds after which it may be tried again.
+        /// The suggested delay before a retry, in microseconds.
         retry_after_us: u64,
     },
-    /// Recovery or a competing coordinator made sure that it never executes.
+    /// Recovery or a competing coordinator invalidated the transaction.
     Invalidated,
-    /// Too few replicas of one of its keys are alive.
+    /// One of the keys has too few live replicas.
     Unavailable {
         /// Replicas needed.
         required: u32,
@@ -50,83 +50,83 @@ pub enum Reason {
     },
     /// The node is stopping.
     Stopping,
-    /// The transaction breaks a rule of the node: too many keys, too large.
+    /// The transaction exceeds a limit on keys or size.
     Refused,
-    /// A bug.
+    /// An internal error.
     Internal,
 }
 
-/// The keys there are, or why that cannot be told just now, in words too.
+/// The listed keys, or the reason and message of a refusal.
 pub type Listed = Result<KeysListed, (Reason, String)>;
 
-/// Takes what became of a transaction, and how it went if that was asked for.
+/// The callback that receives a transaction's outcome, and its trace if one was requested.
 pub type Answered = Box<dyn FnOnce(Answer, Option<Box<Journey>>)>;
 
-/// What became of a transaction.
+/// The outcome of a submitted transaction.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Answer {
-    /// It executed; `result` is the language's, and may itself say "rejected".
+    /// The transaction executed. Its result may still be a CQL rejection.
     Applied {
         /// The result, to be read by `cql_txn::decode_result`.
         result: Blob,
-        /// Its id.
+        /// The transaction id.
         txn_id: TxnId,
-        /// The way it took: fast, medium, slow, ephemeral or recovery.
+        /// The consensus path: fast, medium, slow, ephemeral or recovery.
         path: &'static str,
     },
-    /// It did not and will not execute.
+    /// The transaction did not execute and never will.
     NotApplied {
-        /// Why.
+        /// The cause, which determines the error code.
         reason: Reason,
-        /// The same in words, with what to do.
+        /// The error message for the client.
         text: String,
-        /// Its id, if it got that far.
+        /// The transaction id, if one was assigned.
         txn_id: Option<TxnId>,
     },
-    /// Nobody knows yet; it may still execute.
+    /// The outcome is not known yet; the transaction may still execute.
     Unknown {
-        /// Its id, under which the outcome can be asked for later.
+        /// The id by which the client can look up the outcome later.
         txn_id: TxnId,
     },
 }
 
-/// What is known of a transaction that somebody asks about by id.
+/// The outcome of a transaction that a client looks up by id.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Ending {
-    /// It executed.
+    /// The transaction executed.
     Applied {
         /// The result, as in [`Answer::Applied`].
         result: Blob,
-        /// When. *Units*: microseconds since 1970, by the clocks of the cluster.
+        /// The execution timestamp, in microseconds since the Unix epoch by the cluster's clocks.
         at_us: u64,
     },
-    /// It did not and will not execute.
+    /// The transaction did not execute and never will.
     NotApplied {
-        /// Why.
+        /// The reason, as a message for the client.
         text: String,
     },
-    /// Nobody who answers knows yet.
+    /// No reachable replica knows the outcome yet.
     Unknown,
-    /// It came to its end, and nobody knows any more to which.
+    /// The transaction has finished and its outcome was garbage-collected.
     Forgotten,
 }
 
 /// A node as its clients see it.
 #[derive(Clone, PartialEq, Debug)]
 pub struct NodeInfo {
-    /// Its id.
+    /// The node id.
     pub id: NodeId,
-    /// Address of its client port, reachable by clients; unspecified while it is unknown.
+    /// The address at which clients reach the node; the unspecified address while it is unknown.
     pub address: IpAddr,
     /// Client port.
     pub port: u16,
     /// Peer port.
     pub peer_port: u16,
-    /// Its places on the ring.
+    /// The node's tokens on the ring.
     pub tokens: Vec<i64>,
-    /// Whether it is believed alive.
+    /// Whether the local node considers this node alive.
     pub is_up: bool,
-    /// Version of the schema it last reported.
+    /// The schema version reported for the node.
     pub schema_version: u64,
     /// Data centre.
     pub data_centre: String,
@@ -134,26 +134,26 @@ pub struct NodeInfo {
     pub rack: String,
 }
 
-/// A table of keyspace `accord`: what a node shows of itself, made when it is asked for.
+/// A table of keyspace `accord`. Its rows are computed from the node's state on each read.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum VirtualTable {
     /// All nodes, as this one sees them.
     Nodes,
     /// The command stores of this node.
     Stores,
-    /// Transactions this node is at work on.
+    /// Active transactions on this node.
     Transactions,
-    /// Who waits for whom.
+    /// Blocked transactions and their blockers.
     BlockedBy,
-    /// The log.
+    /// The state of the journal.
     Journal,
-    /// What is held in memory.
+    /// The memory use of caches.
     Caches,
     /// The links to the other nodes.
     Peers,
-    /// The configuration in force.
+    /// The effective configuration.
     Settings,
-    /// Everything that is counted.
+    /// All metrics.
     Metrics,
 }
 
@@ -175,7 +175,7 @@ pub type VirtualRow = Vec<(&'static str, Field)>;
 
 /// The node behind this port.
 pub trait Backend: 'static {
-    /// The schema in force here, an immutable snapshot.
+    /// An immutable snapshot of this node's current schema.
     fn schema(&self) -> Arc<Schema>;
 
     /// The newest formats that new transactions may use.
@@ -183,7 +183,8 @@ pub trait Backend: 'static {
         ClusterVersion::LATEST
     }
 
-    /// Why no transaction can be begun just now, whatever it is, in words too; asked before one is read, since refusing must cost little.
+    /// The reason and message if the node currently refuses every transaction. The port checks this before it binds a
+    /// statement, to keep refusals cheap.
     fn refuses_all(&self) -> Option<(Reason, String)> {
         None
     }
@@ -191,45 +192,46 @@ pub trait Backend: 'static {
     /// Coordinates `txn` and calls `answer` once.
     fn submit(&self, txn: NewTxn, answer: Answered);
 
-    /// Finds out what became of a transaction of any node and calls `answer` once.
+    /// Looks up the outcome of a transaction from any coordinator, and calls `answer` once.
     fn find_out(&self, txn_id: TxnId, answer: Box<dyn FnOnce(Ending)>) {
         let _ = txn_id;
         answer(Ending::Unknown);
     }
 
-    /// Finds out which keys there are and calls `answer` once.
+    /// Lists the partition keys in a token range, and calls `answer` once.
     fn list_keys(&self, list: ListKeys, answer: Box<dyn FnOnce(Listed)>);
 
-    /// Whether this node surely knows the schema in force. One that was away may have missed that a column was dropped and made anew, and would
-    /// write where nobody reads.
+    /// Whether this node's schema is known to be current. A node that was disconnected may have missed that a column
+    /// was dropped and added again, and would write to the old column id.
     fn knows_schema(&self) -> bool {
         true
     }
 
-    /// Calls `renewed` with true once this node knows every schema that was agreed on before the call, or with false if it cannot find out.
+    /// Refreshes the schema. Calls `renewed` with true once this node has every change committed before the call, or
+    /// with false if the refresh fails.
     fn renew_schema(&self, renewed: Box<dyn FnOnce(bool)>) {
         renewed(true);
     }
 
-    /// Calls `agreed` once all live nodes have the schema of `version` or a later one. The port keeps the deadline.
+    /// Calls `agreed` once all live nodes have schema `version` or later. The caller enforces the timeout.
     fn when_schema_agreed(&self, version: u64, agreed: Box<dyn FnOnce()>);
 
     /// All nodes, this one included.
     fn nodes(&self) -> Vec<NodeInfo>;
 
-    /// This node.
+    /// The id of this node.
     fn local_node(&self) -> NodeId;
 
     /// Name of the cluster.
     fn cluster_name(&self) -> String;
 
-    /// Calls `answer` once with all rows of `table`; a node that shows nothing of itself has none.
+    /// Calls `answer` once with all rows of `table`. By default the table is empty.
     fn look(&self, table: VirtualTable, answer: Box<dyn FnOnce(Vec<VirtualRow>)>) {
         let _ = table;
         answer(Vec::new());
     }
 
-    /// Lets the client ports of all other nodes know how a request of this one went.
+    /// Sends a request trace to all other nodes.
     fn spread_trace(&self, session: &TraceSession) {
         let _ = session;
     }

@@ -1,12 +1,13 @@
-//! A bounded map that forgets what was not used for longest, roughly.
+//! A bounded cache with CLOCK eviction, which approximates LRU.
 //!
-//! A hand goes round the entries: one that was used since its last visit stays, another leaves. A hit costs one flag.
+//! Eviction cycles through the entries and removes the first that was not used since its last visit. A hit only sets a
+//! flag.
 
 use std::cell::Cell;
 use std::collections::{HashMap, VecDeque};
 use std::hash::Hash;
 
-/// The map, bounded by count and by weight.
+/// A cache limited by entry count and total weight.
 pub(crate) struct ClockCache<K, V> {
     slots: HashMap<K, Slot<V>>,
     hand: VecDeque<K>,
@@ -32,7 +33,8 @@ impl<K: Copy + Eq + Hash, V> ClockCache<K, V> {
         Some(&slot.value)
     }
 
-    /// Puts or replaces an entry, and makes room; the newest entry stays whatever it weighs.
+    /// Inserts or replaces an entry and evicts others as needed. The new entry stays even if it exceeds the weight
+    /// limit.
     pub(crate) fn insert(&mut self, key: K, value: V, weight: usize) {
         let slot = Slot { value, weight, was_used: Cell::new(false) };
         self.weight += weight;
@@ -67,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn weight_makes_room_too() {
+    fn exceeding_the_weight_limit_evicts_entries() {
         let mut cache = ClockCache::new(100, 10);
         (0..10).for_each(|key| cache.insert(key, (), 1));
         cache.insert(10, (), 8);

@@ -1,14 +1,14 @@
-//! Bytes of a socket to envelopes, and envelopes to bytes of a socket; bare at first, in segments after a version 5 handshake.
+//! Converts between socket bytes and envelopes. After a version 5 handshake, envelopes travel inside segments.
 
 use crate::envelope::{Fatal, HEADER_BYTES, Header, Prefix, put_envelope};
 use crate::segment::{SEGMENT_HEADER_BYTES, SEGMENT_TRAILER_BYTES, Segment, put_envelopes};
 
-/// An envelope above the limit is still read past, up to this size; beyond it the connection is closed.
+/// An oversized envelope of up to this many bytes is skipped; a larger one closes the connection.
 const SKIPPED_MAX: usize = 256 << 20;
-/// Buffers that grew above this are given back once they are empty.
+/// An empty buffer shrinks back to this capacity.
 const KEPT_CAPACITY: usize = 64 << 10;
 
-/// What was cut off the input.
+/// One request taken from the input.
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) enum Cut<'a> {
     /// A whole request.
@@ -17,19 +17,19 @@ pub(crate) enum Cut<'a> {
     TooLarge(Header),
 }
 
-/// The receiving half: takes bytes in any portions, gives envelopes.
+/// Reassembles envelopes from bytes that arrive in chunks of any size.
 #[derive(Debug)]
 pub(crate) struct Input {
     raw: Vec<u8>,
     /// Bytes of `raw` already consumed.
     start: usize,
     segmented: bool,
-    /// Payload of the current self-contained segment not yet cut; its trailer follows.
+    /// Unconsumed payload bytes of the current self-contained segment, not counting its trailer.
     segment_left: usize,
     /// Parts of an envelope larger than one segment.
     assembly: Vec<u8>,
     assembly_done: bool,
-    /// Bytes of a too large envelope still to be dropped.
+    /// Bytes of an oversized envelope that remain to be skipped.
     skip: usize,
     envelope_max: usize,
     skipped_max: usize,
@@ -38,7 +38,7 @@ pub(crate) struct Input {
 }
 
 impl Input {
-    /// Before the handshake: nothing above `envelope_max` is even read past.
+    /// Creates the input of a new connection. Until the handshake ends, an envelope above `envelope_max` is fatal.
     pub(crate) fn new(envelope_max: usize) -> Self {
         Self {
             raw: Vec::new(),
@@ -54,7 +54,7 @@ impl Input {
         }
     }
 
-    /// After the handshake: larger requests, and segments from the next byte on if `segmented`.
+    /// Ends the handshake: raises the size limit and, if `segmented`, expects segments from the next byte on.
     pub(crate) fn open(&mut self, envelope_max: usize, segmented: bool) {
         (self.envelope_max, self.skipped_max, self.segmented) = (envelope_max, SKIPPED_MAX, segmented);
     }
@@ -71,13 +71,13 @@ impl Input {
         self.raw.extend_from_slice(bytes);
     }
 
-    /// *Units*: bytes received and not yet given out.
+    /// The number of bytes received but not yet returned as requests.
     pub(crate) fn buffered(&self) -> usize {
         let parts = if self.assembly_done { 0 } else { self.assembly.len() };
         self.raw.len() - self.start + parts
     }
 
-    /// Whether a request has begun to arrive and is not all here.
+    /// Whether a request has arrived only in part.
     pub(crate) fn is_within_request(&self) -> bool {
         self.buffered() > 0 || self.skip > 0
     }
@@ -140,7 +140,10 @@ impl Input {
                 continue;
             }
             if self.skip > 0 || !self.assembly.is_empty() {
-                return Err(Fatal::new(0, "self-contained segment amid the parts of an envelope"));
+                return Err(Fatal::new(
+                    0,
+                    "received a self-contained segment before the previous envelope was complete",
+                ));
             }
             self.start += SEGMENT_HEADER_BYTES;
             self.segment_left = segment.payload_len;
@@ -167,7 +170,8 @@ impl Input {
         Ok(if fits { Cut::Envelope(header, &self.raw[body..end]) } else { Cut::TooLarge(header) })
     }
 
-    /// Takes one part; a header means that the envelope is complete (`assembly_done`) or too large.
+    /// Consumes one segment of a multi-segment envelope. Returns the header once the envelope is complete
+    /// (`assembly_done`) or known to be too large.
     fn take_part(&mut self, segment: Segment) -> Result<Option<Header>, Fatal> {
         let overrun = || Fatal::new(0, "segment holds more than the rest of its envelope");
         let payload = self.start + SEGMENT_HEADER_BYTES;
@@ -190,7 +194,7 @@ impl Input {
     }
 }
 
-/// The sending half: answers gather here and leave in one write.
+/// Buffers responses so that they are sent in one write.
 #[derive(Debug, Default)]
 pub(crate) struct Output {
     /// Bytes for the socket, from `sent` on.
@@ -202,12 +206,12 @@ pub(crate) struct Output {
 }
 
 impl Output {
-    /// Appends one answer.
+    /// Appends one response.
     pub(crate) fn put(&mut self, head: (u8, i16, u8), prefix: Prefix<'_>, write: impl FnOnce(&mut Vec<u8>)) {
         put_envelope(if self.segmented { &mut self.open } else { &mut self.ready }, head, prefix, write);
     }
 
-    /// Everything put from now on travels in segments.
+    /// Wraps all later responses in segments.
     pub(crate) fn use_segments(&mut self) {
         self.segmented = true;
     }
@@ -217,7 +221,7 @@ impl Output {
         self.ready.len() - self.sent + self.open.len()
     }
 
-    /// What the socket should take next.
+    /// The bytes to write to the socket next.
     pub(crate) fn chunk(&mut self) -> &[u8] {
         if !self.open.is_empty() {
             put_envelopes(&mut self.ready, &self.open);
@@ -227,7 +231,7 @@ impl Output {
         &self.ready[self.sent..]
     }
 
-    /// The socket took `len` bytes of the chunk.
+    /// Records that the socket accepted `len` bytes of the chunk.
     pub(crate) fn advance(&mut self, len: usize) {
         self.sent += len;
         if self.sent == self.ready.len() {
@@ -259,7 +263,7 @@ mod tests {
     /// Stream id and body of a request; no body if it was too large.
     type Found = (i16, Option<Vec<u8>>);
 
-    /// All requests cut from `wire`, fed in portions of the given sizes, over and over.
+    /// Decodes all requests in `wire`, which is pushed in chunks whose sizes cycle through `portions`.
     fn feed(input: &mut Input, mut wire: &[u8], portions: &[usize]) -> Result<Vec<Found>, Fatal> {
         let mut found = Vec::new();
         for portion in portions.iter().cycle() {
@@ -297,7 +301,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_portions_give_the_same_requests(
+        fn chunk_sizes_do_not_affect_the_decoded_requests(
             version in 4u8..=5,
             bodies in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..400), 1..12),
             portions in proptest::collection::vec(1usize..300, 1..8),
@@ -327,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn too_large_request_is_named_and_skipped() {
+    fn an_oversized_request_is_reported_and_skipped() {
         let bodies = [vec![1; 10], vec![9; 300_000], vec![2; 10]];
         for version in [4, 5] {
             let found = feed(&mut opened(version, 1000), &wire_of(version, &bodies), &[70_000]).expect("skipped");
@@ -351,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_leave_bare_until_segments_are_used() {
+    fn responses_are_unsegmented_until_segments_are_enabled() {
         let mut output = Output::default();
         output.put((5, 0, opcode::READY), Prefix::NONE, |_| {});
         output.use_segments();

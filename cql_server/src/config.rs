@@ -1,52 +1,53 @@
-//! The bounds of the client port.
+//! Configuration of the client port.
 
 use cql_txn::TransactionalMode;
 use std::time::Duration;
 
-/// Bounds of one client port.
+/// The limits, timeouts and defaults of one client port.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PortConfig {
-    /// Requests in flight over all connections; one more is answered Overloaded.
+    /// Maximum requests in flight on all connections. Further requests get Overloaded.
     pub in_flight_max: usize,
-    /// Requests in flight of one connection; beyond it the socket is not read, or answered Overloaded if STARTUP asked for that.
+    /// Maximum requests in flight on one connection. At the limit the socket is not read, or requests get Overloaded if
+    /// the client set THROW_ON_OVERLOAD.
     pub connection_in_flight_max: usize,
-    /// Reads of single partitions, over all scans; further ones wait.
+    /// Maximum concurrent partition reads of all scans. Further reads wait.
     pub scan_reads_max: usize,
-    /// Connections; one more is closed at once. Fewer if the process may not open as many files.
+    /// Maximum open connections; further ones are closed at once. The open-file limit may lower it.
     pub connections_max: usize,
-    /// Connections from one address; one more is closed at once.
+    /// Maximum connections from one address; further ones are closed at once.
     pub connections_per_address_max: usize,
-    /// Keys of one transaction; one with more is answered Invalid.
+    /// Maximum keys in a transaction. A larger transaction gets Invalid.
     pub txn_keys_max: usize,
-    /// *Units*: bytes of one transaction, its values included; a larger one is answered Invalid.
+    /// Maximum size of a transaction, including its values. A larger transaction gets Invalid.
     pub txn_max_bytes: usize,
-    /// *Units*: bytes of the rows one read returns; a larger result is answered Invalid.
+    /// Maximum size of the rows that a read returns. A larger read gets Invalid.
     pub result_max_bytes: usize,
-    /// *Units*: bytes of body of a request; a larger one is answered Invalid.
+    /// Maximum size of a request body. A larger request gets Invalid.
     pub envelope_max_bytes: usize,
-    /// *Units*: bytes of body of a request before the handshake is done; a larger one closes the connection.
+    /// Maximum size of a request body during the handshake. A larger request closes the connection.
     pub greeting_max_bytes: usize,
-    /// *Units*: bytes of requests that have not arrived in full, over all connections; beyond it the one that adds to them is closed.
+    /// Maximum size of the partially received requests of all connections. The connection that exceeds it is closed.
     pub input_max_bytes: usize,
-    /// Time from connecting to STARTUP.
+    /// Time allowed between connecting and STARTUP.
     pub login_timeout: Duration,
-    /// Time from the first bytes of a request to its last; the connection of a slower one is closed.
+    /// Time allowed between the first and last byte of a request, after which the connection is closed.
     pub request_timeout: Duration,
-    /// How long a client may take none of the answers that wait for it; then its connection is closed.
+    /// How long a client may read none of its pending responses before its connection is closed.
     pub write_timeout: Duration,
-    /// *Units*: bytes of answers waiting for a client; beyond it no more of its requests are read.
+    /// Size of a connection's unsent responses above which its requests are not read.
     pub output_pause_bytes: usize,
-    /// *Units*: bytes of answers waiting for a client; beyond it the connection is closed.
+    /// Size of a connection's unsent responses above which it is closed.
     pub output_max_bytes: usize,
-    /// *Units*: bytes of answers waiting, over all connections; beyond it the connection that adds to them is closed.
+    /// Maximum size of the unsent responses of all connections. The connection that exceeds it is closed.
     pub output_total_max_bytes: usize,
-    /// Prepared statements kept.
+    /// Maximum number of cached prepared statements.
     pub prepared_max: usize,
-    /// *Units*: bytes of text of the prepared statements kept.
+    /// Maximum estimated size of the cached prepared statements.
     pub prepared_max_bytes: usize,
-    /// How long a schema statement waits for the live nodes to have the new schema.
+    /// How long a DDL statement waits for all live nodes to have the new schema.
     pub schema_agreement_timeout: Duration,
-    /// How long a request id is known.
+    /// How long the outcome of a request with a request id is retained.
     pub outcome_retention: Duration,
     /// The mode of a table whose CREATE TABLE names none.
     pub default_transactional_mode: TransactionalMode,

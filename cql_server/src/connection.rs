@@ -1,16 +1,16 @@
-//! One client connection: a task that reads, serves and writes, and decides nothing about CQL.
+//! The I/O task of one client connection. It leaves all CQL handling to [`Session`].
 //!
-//! All requests found in one read are served before the answers leave in one write; answers that come later gather in the
-//! [`Line`] and wake the task once.
+//! All requests from one socket read are handled before their responses are sent in one write. Later responses collect
+//! in the [`Outbox`] and wake the task once.
 
-use crate::admission::Place;
+use crate::admission::ConnectionSlot;
 use crate::codec::{Cut, Input};
 use crate::envelope::Prefix;
 use crate::error::Error;
-use crate::line::Line;
+use crate::outbox::Outbox;
 use crate::server::Server;
 use crate::session::{Session, Step};
-use crate::watch::{Awaited, Watch};
+use crate::timeout::{Awaited, Timeout};
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
@@ -19,110 +19,110 @@ use std::task::{Context, Poll, ready};
 use tokio::io::AsyncWrite;
 use tokio::net::TcpStream;
 
-/// Reads served before other tasks get their turn.
+/// The number of socket reads after which the task yields.
 const TURNS_MAX: usize = 8;
-/// Bytes read and dropped after we closed our side, so that the client sees our last words instead of a reset.
+/// Bytes read and discarded after shutdown, so that the client receives the final error instead of a TCP reset.
 const LINGER_MAX_BYTES: usize = 1 << 20;
 
-/// A connection as a task.
+/// The future that serves one connection until it closes.
 pub(crate) struct Connection {
     stream: TcpStream,
     server: Rc<Server>,
-    line: Rc<Line>,
+    outbox: Rc<Outbox>,
     input: Input,
     session: Session,
-    watch: Watch,
+    timeout: Timeout,
     phase: Phase,
-    /// Requests cut off the input so far.
+    /// Requests decoded so far.
     served: u64,
-    /// Bytes the socket took so far.
+    /// Bytes written to the socket so far.
     sent: u64,
-    /// Bytes of unfinished requests that are counted at the server.
+    /// This connection's share of the server's count of partially received request bytes.
     held_input: usize,
-    place: Option<Place>,
+    slot: Option<ConnectionSlot>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Phase {
     Open,
-    /// The client sends nothing more; answers under way still go out.
+    /// The client has closed its side. Responses to requests in flight are still sent.
     Ending,
-    /// We give up the connection once what is written is sent.
+    /// The server closes the connection once the buffered output is sent.
     Closing,
     Lingering {
         left_bytes: usize,
     },
 }
 
-/// Whether the task goes on.
+/// What the task does after one iteration.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Turn {
     Again,
-    Rest,
-    Over,
+    Wait,
+    Done,
 }
 
 impl Connection {
-    pub(crate) fn new(stream: TcpStream, place: Place, server: Rc<Server>) -> Self {
-        let line = server.open_line(place.address());
-        let session = Session::new(Rc::clone(&server), Rc::clone(&line));
+    pub(crate) fn new(stream: TcpStream, slot: ConnectionSlot, server: Rc<Server>) -> Self {
+        let outbox = server.open_outbox(slot.address());
+        let session = Session::new(Rc::clone(&server), Rc::clone(&outbox));
         let input = Input::new(server.config().greeting_max_bytes);
-        let (watch, phase, place) = (Watch::default(), Phase::Open, Some(place));
-        Self { stream, server, line, input, session, watch, phase, served: 0, sent: 0, held_input: 0, place }
+        let (timeout, phase, slot) = (Timeout::default(), Phase::Open, Some(slot));
+        Self { stream, server, outbox, input, session, timeout, phase, served: 0, sent: 0, held_input: 0, slot }
     }
 
     fn turn(&mut self, cx: &mut Context<'_>) -> Result<Turn, io::Error> {
-        if self.line.has_overflowed() {
+        if self.outbox.has_overflowed() {
             tracing::info!("closed a client that does not read its answers");
-            return Ok(Turn::Over);
+            return Ok(Turn::Done);
         }
-        self.serve_again();
+        self.serve_retries();
         match self.phase {
             Phase::Open => self.turn_open(cx),
             Phase::Ending => {
                 let flushed = self.flush(cx)?;
-                let is_over = flushed && self.line.in_flight() == 0;
-                Ok(if is_over { Turn::Over } else { Turn::Rest })
+                let is_over = flushed && self.outbox.in_flight() == 0;
+                Ok(if is_over { Turn::Done } else { Turn::Wait })
             }
             Phase::Closing => {
                 if !self.flush(cx)? || Pin::new(&mut self.stream).poll_shutdown(cx)?.is_pending() {
-                    return Ok(Turn::Rest);
+                    return Ok(Turn::Wait);
                 }
                 self.phase = Phase::Lingering { left_bytes: LINGER_MAX_BYTES };
                 Ok(Turn::Again)
             }
             Phase::Lingering { left_bytes } => {
-                let Poll::Ready(len) = self.read(cx, |_, bytes| bytes.len()) else { return Ok(Turn::Rest) };
+                let Poll::Ready(len) = self.read(cx, |_, bytes| bytes.len()) else { return Ok(Turn::Wait) };
                 let len = len?;
                 self.phase = Phase::Lingering { left_bytes: left_bytes.saturating_sub(len) };
-                Ok(if len == 0 || len >= left_bytes { Turn::Over } else { Turn::Again })
+                Ok(if len == 0 || len >= left_bytes { Turn::Done } else { Turn::Again })
             }
         }
     }
 
-    /// Serves what had to wait for a newer schema.
-    fn serve_again(&mut self) {
-        while let Some(again) = self.line.take_again() {
-            self.line.set_version(again.header.version);
-            self.session.handle_again(again);
+    /// Retries the requests that waited for a schema refresh.
+    fn serve_retries(&mut self) {
+        while let Some(retry) = self.outbox.take_retry() {
+            self.outbox.set_version(retry.header.version);
+            self.session.handle_retry(retry);
         }
     }
 
     fn turn_open(&mut self, cx: &mut Context<'_>) -> Result<Turn, io::Error> {
         let has_served_all = self.serve();
-        // a node that has nobody to ask says so at once
-        self.serve_again();
+        // A schema refresh completes immediately if the node has no peer to ask.
+        self.serve_retries();
         self.bound_input();
         self.flush(cx)?;
         if self.phase != Phase::Open {
             return Ok(Turn::Again);
         }
-        if self.server.is_closing() && self.line.in_flight() == 0 {
+        if self.server.is_closing() && self.outbox.in_flight() == 0 {
             self.phase = Phase::Closing;
             return Ok(Turn::Again);
         }
         if !self.may_serve() {
-            return Ok(Turn::Rest);
+            return Ok(Turn::Wait);
         }
         if !has_served_all {
             return Ok(Turn::Again);
@@ -132,7 +132,7 @@ impl Connection {
             bytes.len()
         });
         match read {
-            Poll::Pending => Ok(Turn::Rest),
+            Poll::Pending => Ok(Turn::Wait),
             Poll::Ready(len) => {
                 if len? == 0 {
                     self.phase = Phase::Ending;
@@ -142,14 +142,15 @@ impl Connection {
         }
     }
 
-    /// Back-pressure: with too much under way, or too many answers unread, requests stay in the socket.
+    /// Back-pressure: requests stay in the socket while too many are in flight or too much output is unsent.
     fn may_serve(&self) -> bool {
         let config = self.server.config();
-        let has_room = self.line.in_flight() < config.connection_in_flight_max || self.session.throws_on_overload();
-        has_room && self.line.pending() <= config.output_pause_bytes
+        let is_below_limit =
+            self.outbox.in_flight() < config.connection_in_flight_max || self.session.throws_on_overload();
+        is_below_limit && self.outbox.pending() <= config.output_pause_bytes
     }
 
-    /// Serves what has arrived; `false` if it stopped before the end of it.
+    /// Handles buffered requests; returns `false` if it stopped before the input was exhausted.
     fn serve(&mut self) -> bool {
         while self.phase == Phase::Open && self.may_serve() {
             let cut = self.input.next();
@@ -157,30 +158,30 @@ impl Connection {
             let step = match cut {
                 Ok(None) => return true,
                 Ok(Some(Cut::Envelope(header, body))) => {
-                    self.line.set_version(header.version);
+                    self.outbox.set_version(header.version);
                     self.session.handle(&header, body)
                 }
                 Ok(Some(Cut::TooLarge(header))) => {
-                    self.line.set_version(header.version);
+                    self.outbox.set_version(header.version);
                     let max = self.server.config().envelope_max_bytes;
                     let text = format!("request of {} bytes; the limit here is {max} bytes", header.body_len);
-                    self.line.send_error(header.stream, Prefix::NONE, &Error::Invalid(text));
+                    self.outbox.send_error(header.stream, Prefix::NONE, &Error::Invalid(text));
                     Step::Continue
                 }
                 Err(fatal) => {
                     tracing::debug!(error = %fatal.error, "closing a connection");
-                    self.line.send_error(fatal.stream.max(0), Prefix::NONE, &fatal.error);
+                    self.outbox.send_error(fatal.stream.max(0), Prefix::NONE, &fatal.error);
                     Step::Close
                 }
             };
             match step {
                 Step::Continue => {}
                 Step::Opened => {
-                    let segmented = self.line.version() >= 5;
+                    let segmented = self.outbox.version() >= 5;
                     self.input.open(self.server.config().envelope_max_bytes, segmented);
                 }
                 Step::Close => {
-                    self.line.close();
+                    self.outbox.close();
                     self.phase = Phase::Closing;
                 }
             }
@@ -188,31 +189,31 @@ impl Connection {
         false
     }
 
-    /// Gives the connection up if all connections together hold too much of requests that have not arrived in full.
+    /// Closes this connection if the partially received requests of all connections exceed their memory limit.
     fn bound_input(&mut self) {
         if !self.server.hold_input(&mut self.held_input, self.input.buffered()) {
-            let text = "too many bytes of unfinished requests at this node: try later or another node";
-            self.give_up(&Error::Overloaded(text.into()));
+            let text = "partially received requests exceed this node's memory limit; retry later or use another node";
+            self.close_with(&Error::Overloaded(text.into()));
         }
     }
 
-    /// Says why, then closes.
-    fn give_up(&mut self, error: &Error) {
-        self.line.send_error(0, Prefix::NONE, error);
-        self.line.close();
+    /// Sends `error` and closes the connection.
+    fn close_with(&mut self, error: &Error) {
+        self.outbox.send_error(0, Prefix::NONE, error);
+        self.outbox.close();
         self.phase = Phase::Closing;
     }
 
-    /// Writes what is waiting; `false` if the socket does not take all of it now.
+    /// Writes buffered output; returns `false` if the socket would block.
     fn flush(&mut self, cx: &mut Context<'_>) -> Result<bool, io::Error> {
-        while self.line.pending() > 0 {
+        while self.outbox.pending() > 0 {
             let stream = Pin::new(&mut self.stream);
-            let written = self.line.with_output(|output| stream.poll_write(cx, output.chunk()));
+            let written = self.outbox.with_output(|output| stream.poll_write(cx, output.chunk()));
             let Poll::Ready(written) = written? else { return Ok(false) };
             if written == 0 {
                 return Err(io::ErrorKind::WriteZero.into());
             }
-            self.line.with_output(|output| output.advance(written));
+            self.outbox.with_output(|output| output.advance(written));
             self.sent += written as u64;
         }
         Ok(true)
@@ -237,13 +238,13 @@ impl Connection {
         }
     }
 
-    /// What a connection at rest waits for, if the client may not take any time for it.
+    /// The client action that this idle connection waits for, if a timeout applies to it.
     fn awaited(&self) -> Option<Awaited> {
         match self.phase {
-            Phase::Lingering { .. } => Some(Awaited::Farewell),
+            Phase::Lingering { .. } => Some(Awaited::Linger),
             _ if !self.session.is_open() => Some(Awaited::Login),
-            _ if self.line.pending() > 0 => Some(Awaited::Reader { sent: self.sent }),
-            // A request that we ourselves do not read on is not late.
+            _ if self.outbox.pending() > 0 => Some(Awaited::Reader { sent: self.sent }),
+            // The request timeout does not run while back-pressure stops the server from reading.
             Phase::Open if self.may_serve() && self.input.is_within_request() => {
                 Some(Awaited::Request { served: self.served })
             }
@@ -251,23 +252,23 @@ impl Connection {
         }
     }
 
-    /// Whether the task may go on resting; otherwise the connection is over, or about to say so.
+    /// Checks the timeout of an idle connection, and closes the connection if it has expired.
     fn rest(&mut self, cx: &mut Context<'_>) -> Turn {
         let awaited = self.awaited();
-        if !self.watch.is_late(awaited, self.server.config(), cx) {
-            return Turn::Rest;
+        if !self.timeout.is_late(awaited, self.server.config(), cx) {
+            return Turn::Wait;
         }
         match awaited {
             Some(Awaited::Request { .. }) => {
                 let time = self.server.config().request_timeout;
-                self.give_up(&Error::Protocol(format!("a request had not arrived in full after {time:?}")));
+                self.close_with(&Error::Protocol(format!("a request had not arrived in full after {time:?}")));
                 Turn::Again
             }
             Some(Awaited::Reader { .. }) => {
                 tracing::info!("closed a client that does not read its answers");
-                Turn::Over
+                Turn::Done
             }
-            _ => Turn::Over,
+            _ => Turn::Done,
         }
     }
 }
@@ -276,16 +277,16 @@ impl Future for Connection {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        self.line.take_waker();
+        self.outbox.take_waker();
         for _ in 0..TURNS_MAX {
-            let turn = self.turn(cx).map(|turn| if turn == Turn::Rest { self.rest(cx) } else { turn });
+            let turn = self.turn(cx).map(|turn| if turn == Turn::Wait { self.rest(cx) } else { turn });
             match turn {
                 Ok(Turn::Again) => {}
-                Ok(Turn::Rest) => {
-                    self.line.rest(cx.waker());
+                Ok(Turn::Wait) => {
+                    self.outbox.rest(cx.waker());
                     return Poll::Pending;
                 }
-                Ok(Turn::Over) => return Poll::Ready(()),
+                Ok(Turn::Done) => return Poll::Ready(()),
                 Err(error) => {
                     tracing::debug!(%error, "connection lost");
                     return Poll::Ready(());
@@ -299,9 +300,9 @@ impl Future for Connection {
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        self.line.close();
+        self.outbox.close();
         self.server.hold_input(&mut self.held_input, 0);
-        self.place.take();
+        self.slot.take();
         self.server.connection_closed();
     }
 }

@@ -1,27 +1,25 @@
-//! What can go wrong between a client and this port, and the code under which the client hears of it.
-//!
-//! *Source*: [CQL 4.5].
+//! The errors that the port returns to clients, and their native-protocol codes.
 
 use crate::wire::{Put, beginning};
 use cql_txn::Class;
 
-/// *Units*: bytes of a text; a longer one quotes what the client sent and is cut.
+/// Error messages are truncated to this many bytes, because they may quote client input.
 const TEXT_MAX: usize = 1 << 10;
 
-/// A refusal a client is told of.
+/// An error returned to a client.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// A bug of ours: never the client's fault.
+    /// An internal error of the server.
     #[error("{0}")]
     Server(String),
-    /// The bytes break the native protocol.
+    /// The request violates the native protocol.
     #[error("{0}")]
     Protocol(String),
     /// Not applied: no quorum could be reached.
     #[error("{message}")]
     Unavailable {
-        /// What was missing.
+        /// The error message.
         message: String,
         /// Replicas needed.
         required: i32,
@@ -34,36 +32,36 @@ pub enum Error {
     /// The outcome of a write is unknown; the text names the transaction.
     #[error("{0}")]
     WriteTimeout(String),
-    /// A read gave no answer in time.
+    /// A read timed out.
     #[error("{0}")]
     ReadTimeout(String),
-    /// The text is not of the language.
+    /// The statement is not valid CQL.
     #[error("{0}")]
     Syntax(String),
-    /// Not permitted.
+    /// The operation is not permitted.
     #[error("{0}")]
     Unauthorized(String),
-    /// Well formed and meaningless, or not supported.
+    /// The statement parses, but is invalid or unsupported.
     #[error("{0}")]
     Invalid(String),
-    /// It names something that the schema of this node does not have.
+    /// The statement names an object that this node's schema lacks.
     #[error("{0}")]
     Missing(String),
-    /// A bad option of a schema statement.
+    /// A DDL statement has an invalid option.
     #[error("{0}")]
     Config(String),
-    /// The keyspace or table is there already.
+    /// The keyspace or table already exists.
     #[error("{message}")]
     AlreadyExists {
-        /// What exists.
+        /// The error message.
         message: String,
-        /// Its keyspace.
+        /// The name of the keyspace.
         keyspace: String,
-        /// Its table, empty when the keyspace itself is meant.
+        /// The name of the table; empty if the error is about the keyspace.
         table: String,
     },
-    /// This node does not know the prepared statement; the client prepares it again.
-    #[error("no prepared statement has this id here: prepare it again")]
+    /// The prepared statement is unknown to this node, or the client's metadata for it may be stale.
+    #[error("the prepared statement is unknown to this node or its columns may have changed; prepare it again")]
     Unprepared(Vec<u8>),
 }
 
@@ -88,7 +86,7 @@ impl Error {
         }
     }
 
-    /// Appends the body of an ERROR message: code, text and what the code carries besides.
+    /// Appends the body of an ERROR message: the code, the text and the code's additional fields.
     pub(crate) fn put(&self, out: &mut Vec<u8>, version: u8) {
         out.put_i32(self.code());
         let text = self.to_string();
@@ -153,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn each_code_carries_its_extras() {
+    fn each_code_has_its_additional_fields() {
         assert_eq!(body(&Error::Invalid("x".into()), 4), [0, 0, 0x22, 0, 0, 1, b'x']);
         let exists = Error::AlreadyExists { message: "x".into(), keyspace: "k".into(), table: "t".into() };
         assert_eq!(body(&exists, 4), [0, 0, 0x24, 0, 0, 1, b'x', 0, 1, b'k', 0, 1, b't']);
@@ -166,8 +164,8 @@ mod tests {
     }
 
     #[test]
-    fn errors_of_the_language_keep_their_class() {
-        let error = cql_txn::parse("SELEC").expect_err("no statement");
+    fn cql_errors_keep_their_class() {
+        let error = cql_txn::parse("SELEC").expect_err("a syntax error");
         assert_eq!(Error::from(error).code(), 0x2000);
     }
 }

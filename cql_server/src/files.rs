@@ -1,17 +1,17 @@
-//! How many connections the file descriptors of this process allow.
+//! Limits client connections by the file descriptors available to the process.
 //!
-//! Clients come in any number, and each takes a descriptor; what the journal and the peer links need must not be taken by them.
+//! Each connection uses a descriptor, and clients must not exhaust those that the journal and the peer links need.
 
-/// Descriptors that are left to the rest of the node, beside an eighth of all.
+/// Descriptors reserved for the rest of the node, in addition to one eighth of the limit.
 const KEPT: usize = 40;
 
-/// `wanted` connections, or as many as leave descriptors to the rest of the node.
+/// Lowers the configured connection limit `wanted` so that the reserved descriptors stay free.
 pub(crate) fn connections_within(wanted: usize, files_max: Option<usize>) -> usize {
     let allowed = files_max.map_or(wanted, |files| files.saturating_sub(KEPT + files / 8));
     wanted.min(allowed.max(1))
 }
 
-/// The limit of open files of this process; `None` where the system does not say, or sets none.
+/// The process's soft limit on open files; `None` if it is unknown or unlimited.
 pub(crate) fn files_max() -> Option<usize> {
     soft_limit(&std::fs::read_to_string("/proc/self/limits").ok()?)
 }

@@ -1,22 +1,23 @@
-//! The decoders of the port as plain calls, for the fuzz targets; no part of the interface.
+//! Exposes the port's decoders to the fuzz targets. This is not a public API.
 
 use crate::codec::{Cut, Input};
 use crate::config::PortConfig;
 use crate::request::Request;
 use crate::segment::{PAYLOAD_MAX, put_segment};
 
-/// What a stream of bytes from a client came to.
+/// The result of decoding a client's byte stream.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Decoded {
     /// One line per request: its header, and the request or its error.
     pub requests: Vec<String>,
-    /// Why the stream cannot be read any further, if it cannot.
+    /// The error that ended decoding, if any.
     pub fatal: Option<String>,
-    /// *Units*: bytes received and neither given out nor dropped.
+    /// Bytes received but neither decoded nor skipped.
     pub buffered: usize,
 }
 
-/// Decodes `wire` as the port does, `STARTUP` included, in portions of the given sizes, repeated; in one if there are none.
+/// Decodes `wire` as the port does, including `STARTUP`. Chunk sizes cycle through `portions`; if that is empty, `wire`
+/// is one chunk.
 pub fn decode_stream(wire: &[u8], portions: &[usize]) -> Decoded {
     let config = PortConfig::default();
     let mut input = Input::new(config.greeting_max_bytes);

@@ -1,11 +1,10 @@
-//! The client port: the CQL native protocol in front of one node.
+//! The client port: a server for the CQL native protocol, in front of one node.
 //!
-//! Bytes of a socket become envelopes (`codec`, `segment`, `envelope`), these become requests (`request`), a `session` answers
-//! them from the system tables or hands them to the node through [`Backend`], and the answers gather on the `line` of the
-//! connection until its task writes them at once. Everything stays on one thread; nothing here decides about the protocol of the
-//! cluster.
+//! `codec` splits socket bytes into envelopes and `request` decodes them. A `session` answers each request from the
+//! system tables or passes it to the node through [`Backend`]. Responses collect in the connection's `outbox` until its
+//! task writes them in one batch. The port runs on one thread and makes no consensus decisions.
 //!
-//! Not here yet: roles and logins, compression, BATCH.
+//! Authentication, roles and compression are not implemented.
 
 #[cfg(test)]
 extern crate self as cql_server;
@@ -23,8 +22,8 @@ mod error;
 mod files;
 #[doc(hidden)]
 pub mod fuzzing;
-mod line;
 mod members;
+mod outbox;
 mod payload;
 mod port;
 mod reply;
@@ -38,8 +37,8 @@ mod session;
 mod statement;
 mod statements;
 mod system;
+mod timeout;
 mod traces;
-mod watch;
 mod wire;
 mod wire_type;
 

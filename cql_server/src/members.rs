@@ -1,13 +1,13 @@
-//! What a statement says of the nodes there are, held against them.
+//! Checks the nodes and data centres that a statement names against the cluster's membership.
 
 use crate::backend::NodeInfo;
 use crate::error::Error;
 use cql_txn::{Action, Ddl, Prepared};
 use protocol::TxnId;
 
-/// A keyspace may name a data centre only if a node is there: nobody would hold its rows.
+/// Checks that CREATE KEYSPACE names a data centre that has nodes to store its rows.
 ///
-/// *Errors*: ConfigError with the data centres there are.
+/// *Errors*: Config, listing the existing data centres.
 pub(crate) fn check_data_centres(prepared: &Prepared, nodes: impl FnOnce() -> Vec<NodeInfo>) -> Result<(), Error> {
     let Action::Ddl(Ddl::CreateKeyspace { name, replication, .. }) = prepared.action() else { return Ok(()) };
     let named = replication.options.keys().find(|key| !matches!(key.as_str(), "class" | "replication_factor"));
@@ -22,12 +22,12 @@ pub(crate) fn check_data_centres(prepared: &Prepared, nodes: impl FnOnce() -> Ve
     Err(Error::Config(format!("keyspace {name}: there is no data centre {named}; this cluster has {known}")))
 }
 
-/// A transaction that may have been begun in this cluster.
+/// Checks that the coordinator named in a transaction id is a member of this cluster.
 ///
-/// *Errors*: Invalid for an id of a node that is none of `nodes`.
+/// *Errors*: Invalid if it is not one of `nodes`.
 pub(crate) fn check_origin(id: TxnId, nodes: &[NodeInfo]) -> Result<(), Error> {
     if nodes.iter().any(|node| node.id == id.node()) {
         return Ok(());
     }
-    Err(Error::Invalid(format!("{id} cannot be of this cluster, which has no {}: is it whole?", id.node())))
+    Err(Error::Invalid(format!("transaction id {id} names {}, which is not in this cluster; check the id", id.node())))
 }

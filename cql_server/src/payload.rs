@@ -1,19 +1,19 @@
-//! The custom payload: what rides along with a request and with its answer.
+//! Custom payloads of requests and responses.
 //!
-//! An answer carries a payload only if the request asked for it, since some drivers cannot read one. *Source*: [CQL 4.7].
+//! A response carries a payload only if the request asked for one, because some drivers cannot decode it.
 
 use crate::backend::Reason;
 use crate::error::Error;
 use crate::wire::Reader;
 use protocol::{Journey, TxnId};
 
-/// A request carries this key, with any value, to be told how its transaction went.
+/// A request with this key, with any value, gets the transaction's trace in the response payload.
 const TRACE_KEY: &str = "accord.trace";
-/// A request carries this key, with 16 bytes, so that its transaction runs once however often it is sent.
+/// The key of a 16-byte request id, which makes a transaction execute once however often the client sends it.
 const REQUEST_ID_KEY: &str = "accord.request_id";
 const PATH_KEY: &str = "accord.path";
 const TXN_ID_KEY: &str = "accord.txn_id";
-/// In place of a path: there were many.
+/// The path reported for a scan, which runs many transactions.
 const RANGE_PATH: &str = "range";
 const PHASES_KEY: &str = "accord.phases";
 const HINDRANCE_KEY: &str = "accord.no_fast_path";
@@ -23,20 +23,20 @@ const WAITING_KEY: &str = "accord.waiting";
 const OLDEST_KEY: &str = "accord.oldest_ms";
 const RETRY_KEY: &str = "accord.retry_after_ms";
 
-/// What the payload of a request asks for.
+/// The tracing and idempotence options of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Asked {
-    /// Path and id of the transaction, and how it went.
+pub(crate) struct RequestOptions {
+    /// Whether to return the transaction's id, path and phases in the response payload.
     pub(crate) trace: bool,
-    /// The same in a tracing session; asked for by a flag, not by the payload.
+    /// Whether to record a session in `system_traces`. The envelope's tracing flag sets this.
     pub(crate) session: bool,
-    /// Runs once for all requests with this id.
+    /// All requests with this id execute their transaction at most once in total.
     pub(crate) request_id: Option<[u8; 16]>,
 }
 
-/// Takes the payload off the front of a request's body. Keys that mean nothing here are passed over.
-pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Asked, Error> {
-    let mut asked = Asked::default();
+/// Reads the custom payload at the start of a request body, ignoring unknown keys.
+pub(crate) fn read(reader: &mut Reader<'_>) -> Result<RequestOptions, Error> {
+    let mut asked = RequestOptions::default();
     for _ in 0..reader.u16("custom payload")? {
         let key = reader.string("custom payload key")?;
         let value = reader.bytes("custom payload value")?;
@@ -50,35 +50,35 @@ pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Asked, Error> {
 
 fn request_id(value: Option<&[u8]>) -> Result<[u8; 16], Error> {
     let bytes = value.unwrap_or_default();
-    bytes.try_into().map_err(|_| {
-        Error::Invalid(format!("{REQUEST_ID_KEY} has {} bytes; it takes the 16 bytes of a uuid", bytes.len()))
-    })
+    bytes
+        .try_into()
+        .map_err(|_| Error::Invalid(format!("{REQUEST_ID_KEY} must be a 16-byte uuid, got {} bytes", bytes.len())))
 }
 
-/// The payload of an answer: built only where it was asked for.
+/// The payload of a response; empty unless the client asked for a trace.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Trace {
     txn_id: Option<String>,
     path: Option<&'static str>,
-    /// As text, so that it can be read whatever the driver makes of bytes.
+    /// Further entries. Values are text, so that they are readable with any driver.
     details: Vec<(&'static str, String)>,
 }
 
 impl Trace {
-    /// What became of the transaction `txn_id`, which took `path` if it is known.
-    pub(crate) fn of(asked: Asked, txn_id: TxnId, path: Option<&'static str>) -> Self {
+    /// The payload for transaction `txn_id`, with its consensus path if that is known.
+    pub(crate) fn of(asked: RequestOptions, txn_id: TxnId, path: Option<&'static str>) -> Self {
         if !asked.trace {
             return Self::default();
         }
         Self { txn_id: Some(txn_id.to_string()), path, details: Vec::new() }
     }
 
-    /// Rows of many partitions: each was read by itself, and all together are no snapshot.
-    pub(crate) fn of_range(asked: Asked) -> Self {
+    /// The payload for a scan. Each partition is read separately, so the rows are not one snapshot.
+    pub(crate) fn of_range(asked: RequestOptions) -> Self {
         Self { path: asked.trace.then_some(RANGE_PATH), ..Self::default() }
     }
 
-    /// How it went: its phases with their times, what it had to come after, and why it took no faster path.
+    /// Adds the transaction's phase timings, its dependencies, and the reason that it missed the fast path.
     pub(crate) fn along(mut self, journey: Option<&Journey>) -> Self {
         if let (Some(_), Some(journey)) = (&self.txn_id, journey) {
             let latest = journey.latest_dep.map(|id| (LATEST_DEP_KEY, id.to_string()));
@@ -89,8 +89,8 @@ impl Trace {
         self
     }
 
-    /// The numbers behind a refusal, where it has some. One that nobody but this node has heard of has no id.
-    pub(crate) fn with(mut self, asked: Asked, reason: Reason) -> Self {
+    /// Adds the backlog figures if load shedding refused the transaction. A transaction refused locally has no id.
+    pub(crate) fn with(mut self, asked: RequestOptions, reason: Reason) -> Self {
         if let (true, Reason::Shed { waiting, oldest_us, retry_after_us }) = (asked.trace, reason) {
             let numbers = [(WAITING_KEY, waiting), (OLDEST_KEY, oldest_us / 1000), (RETRY_KEY, retry_after_us / 1000)];
             self.details.extend(numbers.map(|(key, number)| (key, number.to_string())));
@@ -121,7 +121,7 @@ mod tests {
             body.put_string(key);
             body.put_bytes(Some(b"1"));
             let mut reader = Reader::new(&body);
-            assert_eq!(read(&mut reader), Ok(Asked { trace: expected, ..Asked::default() }));
+            assert_eq!(read(&mut reader), Ok(RequestOptions { trace: expected, ..RequestOptions::default() }));
             assert!(reader.is_empty());
         }
     }
@@ -144,20 +144,20 @@ mod tests {
     #[test]
     fn a_refusal_for_a_backlog_carries_its_numbers() {
         let reason = Reason::Shed { waiting: 812, oldest_us: 3_200_000, retry_after_us: 45_900 };
-        assert!(Trace::default().with(Asked::default(), reason).entries().is_empty());
-        let trace = Trace::default().with(Asked { trace: true, ..Asked::default() }, reason);
+        assert!(Trace::default().with(RequestOptions::default(), reason).entries().is_empty());
+        let trace = Trace::default().with(RequestOptions { trace: true, ..RequestOptions::default() }, reason);
         let numbers = [("accord.waiting", "812"), ("accord.oldest_ms", "3200"), ("accord.retry_after_ms", "45")];
         assert_eq!(trace.entries(), numbers.map(|(key, number)| (key, number.as_bytes())));
     }
 
     #[test]
-    fn a_journey_is_told_in_words() {
+    fn the_payload_reports_phases_and_the_fast_path_obstacle() {
         let mut journey = Journey::begin(Micros(0), 1);
         journey.enter("pre-accept", Micros(0));
         journey.enter("execute", Micros(300));
         journey.end(Micros(450));
         journey.silent = [NodeId(2)].into_iter().collect();
-        let trace = Trace::of(Asked { trace: true, ..Asked::default() }, TxnId::NONE, Some("slow"));
+        let trace = Trace::of(RequestOptions { trace: true, ..RequestOptions::default() }, TxnId::NONE, Some("slow"));
         let entries = trace.along(Some(&journey));
         let expected = [
             ("accord.phases", "pre-accept 300 us, execute 150 us"),
@@ -169,10 +169,10 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_sent_unasked() {
-        assert!(Trace::of(Asked::default(), TxnId::NONE, Some("fast")).entries().is_empty());
-        assert!(Trace::of_range(Asked::default()).entries().is_empty());
-        let trace = Trace::of(Asked { trace: true, ..Asked::default() }, TxnId::NONE, Some("fast"));
+    fn the_payload_is_empty_unless_requested() {
+        assert!(Trace::of(RequestOptions::default(), TxnId::NONE, Some("fast")).entries().is_empty());
+        assert!(Trace::of_range(RequestOptions::default()).entries().is_empty());
+        let trace = Trace::of(RequestOptions { trace: true, ..RequestOptions::default() }, TxnId::NONE, Some("fast"));
         assert_eq!(trace.entries()[0], ("accord.path", &b"fast"[..]));
         assert_eq!(trace.entries()[1].1, TxnId::NONE.to_string().as_bytes());
     }

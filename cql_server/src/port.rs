@@ -14,14 +14,14 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::spawn_local;
 use tokio::time::Instant;
 
-/// Pause after a failed accept (out of file descriptors, mostly).
+/// Delay after a failed accept, which usually means that file descriptors ran out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// Time between the first refusal of a node that stops and the end of its idle connections.
-const FAREWELL: Duration = Duration::from_millis(50);
+/// How long a stopping node refuses requests before it closes idle connections.
+const SHUTDOWN_GRACE: Duration = Duration::from_millis(50);
 
-/// Least time between two lines of the log about the same trouble.
-const COMPLAINT_PAUSE: Duration = Duration::from_secs(1);
+/// Minimum interval between log lines about the same problem.
+const LOG_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A bound client port. Everything it starts stays on the thread that calls [`ClientPort::serve`].
 pub struct ClientPort {
@@ -29,32 +29,32 @@ pub struct ClientPort {
     server: Rc<Server>,
 }
 
-/// What the node may do with a port that is serving.
+/// The node's handle to a running port.
 #[derive(Clone)]
 pub struct PortHandle {
     server: Rc<Server>,
 }
 
 impl ClientPort {
-    /// Binds `address`; nothing is accepted before [`ClientPort::serve`].
+    /// Binds `address`. No connection is accepted before [`ClientPort::serve`].
     ///
-    /// *Errors*: those of binding.
+    /// *Errors*: the address cannot be bound.
     pub async fn bind(address: SocketAddr, config: PortConfig, backend: Rc<dyn Backend>) -> Result<Self, io::Error> {
         let listener = TcpListener::bind(address).await?;
         let connections_max = connections_within(config.connections_max, files_max());
         if connections_max < config.connections_max {
             let wanted = config.connections_max;
             tracing::info!(
-                "connections_max is {connections_max} instead of {wanted}: the limit of open files leaves no more"
+                "connections_max was lowered from {wanted} to {connections_max}; raise the limit of open files to allow more"
             );
         }
         let config = PortConfig { connections_max, ..config };
         Ok(Self { listener, server: Rc::new(Server::new(config, backend)) })
     }
 
-    /// The address bound, with the port the system chose if it was asked to.
+    /// The bound address, including the port that the operating system chose for port 0.
     ///
-    /// *Errors*: those of the system.
+    /// *Errors*: the operating system cannot report the address.
     pub fn local_addr(&self) -> Result<SocketAddr, io::Error> {
         self.listener.local_addr()
     }
@@ -64,12 +64,12 @@ impl ClientPort {
         PortHandle { server: Rc::clone(&self.server) }
     }
 
-    /// Accepts and serves until [`PortHandle::stop`]; then lets the requests under way finish and returns.
+    /// Serves connections until [`PortHandle::stop`], then returns once the requests in flight have finished.
     ///
     /// *Panics*: outside a `LocalSet` (an actix arbiter has one).
     pub async fn serve(self) {
         let Self { listener, server } = self;
-        let (mut refused, mut failed) = (Complaint::default(), Complaint::default());
+        let (mut refused, mut failed) = (LogThrottle::default(), LogThrottle::default());
         loop {
             tokio::select! {
                 biased;
@@ -86,26 +86,26 @@ impl ClientPort {
             }
         }
         drop(listener);
-        // a request that is on its way when the node stops is refused; left unanswered, its client would have to take it for unknown
-        tokio::time::sleep(FAREWELL).await;
+        // Refuse requests that are still in transit. Closing at once would leave their clients with an unknown outcome.
+        tokio::time::sleep(SHUTDOWN_GRACE).await;
         server.close();
         server.drained().await;
     }
 }
 
-/// Keeps the log readable while the same thing goes wrong thousands of times a second.
+/// Rate-limits the log line for a problem that may occur thousands of times a second.
 #[derive(Default)]
-struct Complaint {
+struct LogThrottle {
     last: Option<Instant>,
     times: u64,
 }
 
-impl Complaint {
-    /// Counts one more; how many there were since the last line if it is time for another.
+impl LogThrottle {
+    /// Counts an occurrence. If a log line is due, returns the number of occurrences since the last one.
     fn is_due(&mut self) -> Option<u64> {
         self.times += 1;
         let now = Instant::now();
-        if self.last.is_some_and(|last| now.duration_since(last) < COMPLAINT_PAUSE) {
+        if self.last.is_some_and(|last| now.duration_since(last) < LOG_INTERVAL) {
             return None;
         }
         self.last = Some(now);
@@ -113,9 +113,9 @@ impl Complaint {
     }
 }
 
-fn admit(stream: TcpStream, address: SocketAddr, server: &Rc<Server>, refused: &mut Complaint) {
-    let place = match server.enter(address.ip().to_canonical()) {
-        Ok(place) => place,
+fn admit(stream: TcpStream, address: SocketAddr, server: &Rc<Server>, refused: &mut LogThrottle) {
+    let slot = match server.enter(address.ip().to_canonical()) {
+        Ok(slot) => slot,
         Err(full) => {
             if let Some(times) = refused.is_due() {
                 tracing::warn!(%address, times, "refused a client: {full}");
@@ -126,36 +126,36 @@ fn admit(stream: TcpStream, address: SocketAddr, server: &Rc<Server>, refused: &
     if let Err(error) = stream.set_nodelay(true) {
         tracing::debug!(%error, "cannot set TCP_NODELAY");
     }
-    spawn_local(Connection::new(stream, place, Rc::clone(server)));
+    spawn_local(Connection::new(stream, slot, Rc::clone(server)));
 }
 
 impl PortHandle {
-    /// The node has a new schema: registered clients are told what changed since the last call.
+    /// Sends registered clients an event for each schema change since the last call.
     pub fn schema_changed(&self) {
         self.server.announce_schema();
     }
 
-    /// The node with its client port at `address` is there, or has gone: registered clients are told.
+    /// Sends registered clients an UP or DOWN event for the node whose client address is `address`.
     pub fn status_changed(&self, address: SocketAddr, is_up: bool) {
         self.server.announce_status(address, is_up);
     }
 
-    /// Another node served a request that was traced: this port can show how it went too.
+    /// Stores a trace received from another node, so that clients can read it here too.
     pub fn traced_elsewhere(&self, session: TraceSession) {
-        self.server.traces().learn(session);
+        self.server.traces().add_remote(session);
     }
 
-    /// Takes no new connection and no new request; `serve` returns when those under way are answered.
+    /// Refuses new connections and requests. `serve` returns once the requests in flight are answered.
     pub fn stop(&self) {
         self.server.stop();
     }
 
-    /// Open connections.
+    /// The number of open connections.
     pub fn connections(&self) -> usize {
         self.server.connections()
     }
 
-    /// Requests under way.
+    /// The number of requests in flight.
     pub fn in_flight(&self) -> usize {
         self.server.in_flight()
     }

@@ -1,4 +1,4 @@
-//! The port over real sockets, spoken to byte by byte.
+//! Tests of the port over real sockets, with a client that builds raw protocol messages.
 
 use crate::backend::{Answer, Reason};
 use crate::config::PortConfig;
@@ -15,8 +15,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::{LocalSet, spawn_local, yield_now};
 
-/// A test that waits for something which never comes fails instead of hanging.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// A test that hangs fails after this long.
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 const KEYSPACE: &str = "CREATE KEYSPACE k WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1}";
 const TABLE: &str = "CREATE TABLE k.t (a int PRIMARY KEY, b text, c bigint) WITH transactional_mode = 'full'";
@@ -28,7 +28,7 @@ struct Port {
     config: PortConfig,
 }
 
-/// Runs `test` against a port of its own.
+/// Runs `test` against a new port.
 fn with_port<F: Future<Output = ()>>(config: PortConfig, test: impl FnOnce(Port) -> F) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("runtime");
     LocalSet::new().block_on(&runtime, async {
@@ -43,11 +43,11 @@ fn with_port<F: Future<Output = ()>>(config: PortConfig, test: impl FnOnce(Port)
             handle.stop();
             serving.await.expect("port ends");
         };
-        tokio::time::timeout(PATIENCE, run).await.expect("in time");
+        tokio::time::timeout(TEST_TIMEOUT, run).await.expect("the test finishes before its timeout");
     });
 }
 
-/// One message of the server.
+/// A message received from the server.
 #[derive(Debug)]
 struct Message {
     version: u8,
@@ -72,7 +72,7 @@ impl Message {
         Reader::new(&self.body).i32("kind").expect("kind")
     }
 
-    /// Flags of the metadata of a result of rows.
+    /// The metadata flags of a Rows result.
     fn metadata_flags(&self) -> i32 {
         assert_eq!(self.kind(), 2);
         i32::from_be_bytes(self.body[4..8].try_into().expect("flags"))
@@ -143,7 +143,7 @@ impl Client {
     }
 
     async fn receive(&mut self) -> Message {
-        self.try_receive().await.expect("a message before the end")
+        self.try_receive().await.expect("a message before the connection closes")
     }
 
     async fn try_receive(&mut self) -> Option<Message> {
@@ -258,7 +258,7 @@ fn bytes(value: i32) -> [u8; 4] {
     value.to_be_bytes()
 }
 
-/// The one cell of a result of one row and one column without metadata.
+/// The value in a Rows result that has one row, one column and no metadata.
 fn only_cell(message: &Message) -> Option<&[u8]> {
     assert_eq!((message.kind(), message.metadata_flags()), (2, 4), "{message:?}");
     let mut reader = Reader::new(&message.body[12..]);

@@ -1,11 +1,11 @@
-//! Requests: the body of an envelope to what the client wants.
+//! Decodes envelope bodies into requests.
 //!
-//! Everything borrows from the body. Trailing bytes are a mistake of the client and refused. *Source*: [CQL 4.3, 4.4].
+//! A request borrows from its body. Trailing bytes are a protocol error.
 
 use crate::batch::Batch;
 use crate::envelope::{Header, flag, opcode};
 use crate::error::Error;
-use crate::payload::{self, Asked};
+use crate::payload::{self, RequestOptions};
 use crate::wire::Reader;
 use cql_txn::{Page, Value};
 use smallvec::SmallVec;
@@ -13,7 +13,7 @@ use smallvec::SmallVec;
 /// Values of one statement, in the order of the request.
 pub(crate) type Values<'a> = SmallVec<[Value<'a>; 8]>;
 
-/// What a client asks for.
+/// A decoded request message.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Request<'a> {
     Options,
@@ -26,7 +26,7 @@ pub(crate) enum Request<'a> {
     AuthResponse,
 }
 
-/// What accompanies a statement.
+/// The query parameters of QUERY, EXECUTE and BATCH.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Parameters<'a> {
     pub(crate) values: Values<'a>,
@@ -50,20 +50,20 @@ const CONSISTENCY_MAX: u16 = 10;
 const PREPARE_KEYSPACE: u32 = 0x01;
 
 impl<'a> Request<'a> {
-    /// Decodes the body of `header`, and what its payload asks for.
-    pub(crate) fn decode(header: &Header, body: &'a [u8]) -> Result<(Self, Asked), Error> {
+    /// Decodes a request body and the options in its custom payload.
+    pub(crate) fn decode(header: &Header, body: &'a [u8]) -> Result<(Self, RequestOptions), Error> {
         if header.flags & flag::COMPRESSED != 0 && header.version < 5 {
             return Err(Error::Protocol("compressed message, but no compression was agreed on in STARTUP".into()));
         }
         let mut reader = Reader::new(body);
         let has_payload = header.flags & flag::PAYLOAD != 0;
-        let mut asked = if has_payload { payload::read(&mut reader)? } else { Asked::default() };
+        let mut asked = if has_payload { payload::read(&mut reader)? } else { RequestOptions::default() };
         asked.session = header.flags & flag::TRACING != 0;
         let request = Self::decode_message(header, &mut reader)?;
         if !reader.is_empty() {
             let left = reader.rest().len();
             return Err(Error::Protocol(format!(
-                "{left} bytes left over behind a message of opcode {:#04x}",
+                "{left} unexpected bytes follow the message with opcode {:#04x}",
                 header.opcode
             )));
         }
@@ -97,7 +97,7 @@ impl<'a> Request<'a> {
                 Self::Execute { id, result_metadata_id, parameters: Parameters::decode(reader, version)? }
             }
             opcode::BATCH => Self::Batch(Batch::decode(reader, version)?),
-            // Refused whatever it holds, so its body is passed over.
+            // The session refuses every AUTH_RESPONSE, so the body is skipped.
             opcode::AUTH_RESPONSE => {
                 reader.take(reader.rest().len(), "body")?;
                 Self::AuthResponse
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn keyspace_of_a_query_is_a_matter_of_version_five() {
+    fn a_query_keyspace_requires_version_five() {
         let body = query(&[0, 0, 0, 0x80], &[0, 1, b'k']);
         let Ok(Request::Query { parameters, .. }) = decode(5, opcode::QUERY, &body) else { panic!("refused") };
         assert_eq!(parameters.keyspace, Some("k"));
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn message_cut_short_or_with_a_tail_is_refused() {
+    fn truncated_messages_and_trailing_bytes_are_refused() {
         let whole = query(&[0x01], &[0, 1, 0, 0, 0, 2, 1, 2]);
         assert!(decode(4, opcode::QUERY, &whole).is_ok());
         for len in 0..whole.len() {

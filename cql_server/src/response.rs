@@ -1,6 +1,4 @@
-//! RESULT and EVENT messages: metadata, rows, prepared statements, schema changes.
-//!
-//! *Source*: [CQL 4.5].
+//! Encodes RESULT and EVENT messages: metadata, rows, prepared statements and schema changes.
 
 use crate::wire::Put;
 use crate::wire_type::{Cell, ColumnType, digest, inet};
@@ -27,23 +25,23 @@ pub(crate) struct ColumnSpec<'a> {
     pub(crate) ty: ColumnType<'a>,
 }
 
-/// Columns as they stand on the wire, encoded once and copied into every answer.
+/// Column metadata in wire format, encoded once and copied into each response.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Columns {
     count: i32,
-    /// Whether all columns are of one table, named once in front of them.
+    /// Whether all columns belong to one table, whose name is then sent only once.
     global: bool,
     specs: Vec<u8>,
-    /// Made when it is first asked for: texts sent as they are never need it.
+    /// Computed lazily, because unprepared statements never need the id.
     id: OnceCell<[u8; 16]>,
 }
 
-/// How much of the metadata an answer repeats.
+/// The column metadata that a result includes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Metadata {
     Full,
     Skipped,
-    /// Version 5: the client holds that of another id, so both come.
+    /// Version 5: the client's metadata id is stale, so the result includes the new id and metadata.
     Changed,
 }
 
@@ -111,7 +109,7 @@ pub(crate) fn put_rows(out: &mut Vec<u8>, columns: &Columns, metadata: Metadata,
     put_page(out, columns, metadata, rows, None);
 }
 
-/// The same of one page, with the place where the `next` one begins.
+/// Appends one page of rows; `next` is the paging state of the following page.
 pub(crate) fn put_page(
     out: &mut Vec<u8>,
     columns: &Columns,
@@ -127,11 +125,11 @@ pub(crate) fn put_page(
     }
 }
 
-/// A statement that was prepared.
+/// The contents of the response to PREPARE.
 pub(crate) struct PreparedResult<'a> {
     pub(crate) id: [u8; 16],
     pub(crate) markers: &'a Columns,
-    /// Which markers make up the partition key, in its order; empty if not all of it is marked.
+    /// Indexes of the markers that form the partition key, in key order; empty unless markers give the whole key.
     pub(crate) key_markers: &'a [u16],
     /// `None` if the statement returns no rows.
     pub(crate) columns: Option<&'a Columns>,
@@ -164,7 +162,7 @@ pub(crate) fn put_prepared(out: &mut Vec<u8>, prepared: &PreparedResult<'_>, ver
     }
 }
 
-/// What happened to a keyspace or table.
+/// A change to a keyspace, table or user type.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct SchemaChange {
     /// CREATED, UPDATED or DROPPED.
@@ -195,7 +193,7 @@ pub(crate) fn put_schema_event(out: &mut Vec<u8>, change: &SchemaChange) {
     change.put(out);
 }
 
-/// *Shape*: the address is the length of the ip, the ip, the port as an int.
+/// Appends a STATUS_CHANGE event. The address is encoded as the IP's length, the IP, and the port as an int.
 pub(crate) fn put_status_event(out: &mut Vec<u8>, node: SocketAddr, is_up: bool) {
     out.put_string("STATUS_CHANGE");
     out.put_string(if is_up { "UP" } else { "DOWN" });
@@ -236,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_says_where_the_next_one_begins() {
+    fn a_page_includes_the_paging_state() {
         let mut out = Vec::new();
         put_page(&mut out, &Columns::new(&[A]), Metadata::Skipped, &[], Some(b"on"));
         assert_eq!(out, [0, 0, 0, 2, 0, 0, 0, 6, 0, 0, 0, 1, 0, 0, 0, 2, b'o', b'n', 0, 0, 0, 0]);
@@ -259,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn metadata_id_tells_columns_apart() {
+    fn different_columns_have_different_metadata_ids() {
         let other = Columns::new(&[ColumnSpec { ty: WireType::TEXT.into(), ..A }]);
         assert_ne!(Columns::new(&[A]).id(), other.id());
         assert_ne!(result_metadata_id(None), result_metadata_id(Some(&Columns::new(&[]))));

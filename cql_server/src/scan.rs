@@ -1,9 +1,10 @@
-//! A SELECT that has to find its partitions: asks the node for keys, reads them, and asks again. `cql_txn::Scan` decides what comes next.
+//! Runs a SELECT without a partition key by alternately listing keys and reading them. `cql_txn::Scan` chooses each
+//! step.
 
 use crate::admission::Permit;
 use crate::backend::{Answer, Backend, NewTxn};
 use crate::error::Error;
-use crate::reply::{Manner, Reply, dropped, not_applied, unknown};
+use crate::reply::{Reply, ReplyOptions, dropped, not_applied, unknown};
 use crate::server::Server;
 use crate::statement::{Plan, Statement};
 use cql_txn::{Bound, Outcome, Row, Scan, ScanStep, Scanned, decode_result};
@@ -16,11 +17,17 @@ use tokio::sync::oneshot;
 use tokio::task::spawn_local;
 use tokio::time::timeout;
 
-/// How long a read waits for those of other scans. Clients do not wait for ever, and what they have given up should not go before the rest.
-const ROOM_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a partition read waits for a permit. Without a limit, scans whose clients have timed out would delay newer
+/// ones.
+const PERMIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs `scan` and answers its client when it is done.
-pub(crate) fn begin((server, permit): (Rc<Server>, Permit), statement: &Rc<Statement>, manner: Manner, scan: Scan) {
+pub(crate) fn begin(
+    (server, permit): (Rc<Server>, Permit),
+    statement: &Rc<Statement>,
+    manner: ReplyOptions,
+    scan: Scan,
+) {
     let reply = Reply::new((Rc::clone(&server), permit), Rc::clone(statement), manner, (TxnKind::Read, Vec::new()));
     let statement = Rc::clone(statement);
     drop(spawn_local(async move {
@@ -33,7 +40,9 @@ pub(crate) fn begin((server, permit): (Rc<Server>, Permit), statement: &Rc<State
 
 async fn run(server: &Server, statement: &Statement, reply: &Reply, mut scan: Scan) -> Result<Scanned, Error> {
     let Plan::Language(prepared) = statement.plan() else {
-        return Err(Error::Server("a scan of a statement that reads no table".into()));
+        return Err(Error::Server(
+            "internal error: a scan was started for a statement that reads no user table".into(),
+        ));
     };
     let max = server.config().result_max_bytes;
     let check_size = |scan: &Scan| match scan.size() > max {
@@ -43,13 +52,13 @@ async fn run(server: &Server, statement: &Statement, reply: &Reply, mut scan: Sc
         false => Ok(()),
     };
     loop {
-        if reply.is_in_vain() {
-            return Err(Error::Server("the client has gone".into()));
+        if reply.is_client_gone() {
+            return Err(Error::Server("the client disconnected during the scan".into()));
         }
         match scan.step(prepared, &server.backend().schema())? {
             ScanStep::List(list) => scan.listed(listed(server.backend(), list).await?)?,
             ScanStep::Read(reads) => {
-                // all under way before the first is waited for
+                // Submit all reads before awaiting any, so that they run concurrently.
                 let mut answers = Vec::with_capacity(reads.len());
                 for bound in reads {
                     answers.push(submit(server, bound).await?);
@@ -65,23 +74,23 @@ async fn run(server: &Server, statement: &Statement, reply: &Reply, mut scan: Sc
 }
 
 async fn listed(backend: &dyn Backend, list: ListKeys) -> Result<KeysListed, Error> {
-    let (tell, told) = oneshot::channel();
-    backend.list_keys(list, Box::new(move |listed| drop(tell.send(listed))));
-    let listed = told.await.map_err(|_| dropped(TxnKind::Read))?;
+    let (sender, receiver) = oneshot::channel();
+    backend.list_keys(list, Box::new(move |listed| drop(sender.send(listed))));
+    let listed = receiver.await.map_err(|_| dropped(TxnKind::Read))?;
     listed.map_err(|(reason, text)| not_applied(reason, text))
 }
 
-/// Submits a read once there is room beside those of all scans.
+/// Submits a read once the limit on concurrent scan reads allows it.
 ///
-/// *Errors*: there is none for long.
+/// *Errors*: Overloaded if no permit becomes free within [`PERMIT_TIMEOUT`].
 async fn submit(server: &Server, bound: Bound) -> Result<oneshot::Receiver<Answer>, Error> {
-    let room = timeout(ROOM_TIMEOUT, Arc::clone(server.scan_reads()).acquire_owned()).await;
-    let permit = room.map_err(|_| {
+    let acquired = timeout(PERMIT_TIMEOUT, Arc::clone(server.scan_reads()).acquire_owned()).await;
+    let permit = acquired.map_err(|_| {
         Error::Overloaded(
             "too many partitions are being read for queries without a partition key; try again later".into(),
         )
     })?;
-    let (tell, told) = oneshot::channel();
+    let (sender, receiver) = oneshot::channel();
     let txn = NewTxn {
         kind: bound.kind,
         ephemeral_candidate: bound.ephemeral_candidate,
@@ -91,10 +100,10 @@ async fn submit(server: &Server, bound: Bound) -> Result<oneshot::Receiver<Answe
     };
     let answer = move |answer, _| {
         drop(permit);
-        drop(tell.send(answer));
+        drop(sender.send(answer));
     };
     server.backend().submit(txn, Box::new(answer));
-    Ok(told)
+    Ok(receiver)
 }
 
 async fn rows(answer: oneshot::Receiver<Answer>) -> Result<Vec<Row>, Error> {
@@ -102,7 +111,7 @@ async fn rows(answer: oneshot::Receiver<Answer>) -> Result<Vec<Row>, Error> {
         Answer::Applied { result, .. } => match decode_result(&result)?.outcome {
             Outcome::Rows(rows) => Ok(rows),
             Outcome::Rejected(error) => Err(error.into()),
-            _ => Err(Error::Server("a scan was answered with something other than rows".into())),
+            _ => Err(Error::Server("internal error: a partition read of a scan returned no row set".into())),
         },
         Answer::NotApplied { reason, text, .. } => Err(not_applied(reason, text)),
         Answer::Unknown { txn_id } => Err(unknown(TxnKind::Read, txn_id)),

@@ -1,4 +1,4 @@
-//! What changed between two schemas, as registered clients are told.
+//! Computes the SCHEMA_CHANGE events between two schemas.
 
 use crate::response::SchemaChange;
 use cql_txn::{Change, ChangeKind, Ddl, Keyspace, Schema};
@@ -20,7 +20,7 @@ impl SchemaChange {
         Self { change, keyspace: keyspace.to_owned(), object: Some(("TYPE", name.to_owned())) }
     }
 
-    /// The outcome of a statement; `None` if its IF clause was not met and nothing changed.
+    /// The change to report for a DDL statement; `None` if it changed nothing.
     pub(crate) fn of_statement(change: &Change, ddl: Option<&Ddl>) -> Option<Self> {
         let word = match change.kind {
             ChangeKind::Nothing => return None,
@@ -40,7 +40,7 @@ impl SchemaChange {
     }
 }
 
-/// All changes from `old` to `new`, drops first. A keyspace or table made anew under its old name is dropped and created.
+/// All changes from `old` to `new`, drops first. A recreated object is reported as dropped and then created.
 pub(crate) fn changes(old: &Schema, new: &Schema) -> Vec<SchemaChange> {
     let mut dropped = Vec::new();
     let mut made = Vec::new();
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_made_anew_is_dropped_and_created() {
+    fn a_recreated_table_is_reported_as_dropped_and_created() {
         let create = "CREATE TABLE k.t (a int PRIMARY KEY) WITH transactional_mode = 'full'";
         let keyspace = "CREATE KEYSPACE k WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1}";
         let none = Schema::new(1);

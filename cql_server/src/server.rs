@@ -1,11 +1,11 @@
-//! What all connections of a port share, on one thread.
+//! The state that all connections of a port share. It is confined to one thread.
 
-use crate::admission::{Admission, Full, Permit, Place, Places};
+use crate::admission::{Admission, ConnectionSlot, ConnectionSlots, Full, Permit};
 use crate::backend::Backend;
 use crate::config::PortConfig;
 use crate::envelope::{Prefix, opcode};
 use crate::error::Error;
-use crate::line::{Hearing, Line, Waiting};
+use crate::outbox::{Outbox, Subscriptions, UnsentBytes};
 use crate::response::{put_schema_event, put_status_event};
 use crate::schema_events::changes;
 use crate::statements::Statements;
@@ -18,9 +18,9 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use tokio::sync::{Notify, Semaphore};
 
-/// *Units*: bytes read from a socket at once.
+/// The most bytes taken from a socket in one read.
 const SCRATCH_BYTES: usize = 64 << 10;
-/// Stream id of messages nobody asked for.
+/// The stream id of server-initiated EVENT messages.
 const EVENT_STREAM: i16 = -1;
 
 pub(crate) struct Server {
@@ -28,23 +28,23 @@ pub(crate) struct Server {
     config: PortConfig,
     admission: Admission,
     statements: Statements,
-    lines: RefCell<Vec<Weak<Line>>>,
-    /// The schema clients were last told of.
+    outboxes: RefCell<Vec<Weak<Outbox>>>,
+    /// The schema up to which change events have been sent.
     announced: RefCell<Arc<Schema>>,
     scratch: RefCell<Vec<u8>>,
-    places: Rc<Places>,
+    slots: Rc<ConnectionSlots>,
     traces: Traces,
-    /// Room for reads of scans, so that they do not take all that the node can have under way.
+    /// Limits the concurrent partition reads of scans, so that they cannot use all of the node's admission capacity.
     scan_reads: Arc<Semaphore>,
-    /// Answers waiting, over all connections.
-    waiting: Rc<Waiting>,
+    /// Unsent response bytes of all connections.
+    waiting: Rc<UnsentBytes>,
     /// Bytes of requests that have not arrived in full, over all connections.
     held_input: Cell<usize>,
     is_stopping: Cell<bool>,
-    /// Connections with nothing under way are closed.
+    /// Once set, connections close as soon as they have no request in flight.
     is_closing: Cell<bool>,
-    /// Rung when stopping starts and whenever a connection ends.
-    bell: Notify,
+    /// Notified when shutdown starts and whenever a connection closes.
+    state_changed: Notify,
 }
 
 impl Server {
@@ -52,17 +52,17 @@ impl Server {
         Self {
             admission: Admission::new(config.in_flight_max),
             statements: Statements::new(&config),
-            lines: RefCell::default(),
+            outboxes: RefCell::default(),
             announced: RefCell::new(backend.schema()),
             scratch: RefCell::new(Vec::with_capacity(SCRATCH_BYTES)),
             traces: Traces::default(),
             scan_reads: Arc::new(Semaphore::new(config.scan_reads_max)),
-            places: Rc::new(Places::new(config.connections_max, config.connections_per_address_max)),
-            waiting: Rc::new(Waiting::new(config.output_total_max_bytes)),
+            slots: Rc::new(ConnectionSlots::new(config.connections_max, config.connections_per_address_max)),
+            waiting: Rc::new(UnsentBytes::new(config.output_total_max_bytes)),
             held_input: Cell::new(0),
             is_stopping: Cell::new(false),
             is_closing: Cell::new(false),
-            bell: Notify::new(),
+            state_changed: Notify::new(),
             backend,
             config,
         }
@@ -80,7 +80,7 @@ impl Server {
         &self.statements
     }
 
-    /// `client` asks for `text` now, and wants it traced.
+    /// Starts a trace of the statement `text` from `client`.
     pub(crate) fn trace(&self, client: IpAddr, text: &str) -> Traced {
         let local = self.backend.local_node();
         let node = self.backend.nodes().into_iter().find(|node| node.id == local);
@@ -88,7 +88,7 @@ impl Server {
         Traced::begin(self.statements.moment(), client, own, text)
     }
 
-    /// Keeps a trace of this port's own, and lets the other nodes know it.
+    /// Stores a finished trace and sends it to the other nodes.
     pub(crate) fn traced(&self, session: TraceSession) {
         self.backend.spread_trace(&session);
         self.traces.add(session);
@@ -107,18 +107,18 @@ impl Server {
         self.scratch.borrow_mut()
     }
 
-    /// The right to run one more request of `line`.
-    pub(crate) fn admit(&self, line: &Rc<Line>) -> Result<Permit, Error> {
+    /// Admits one more request of a connection, or returns Overloaded.
+    pub(crate) fn admit(&self, outbox: &Rc<Outbox>) -> Result<Permit, Error> {
         if self.is_stopping.get() {
             return Err(Error::Overloaded("this node is stopping: use another".into()));
         }
-        if line.in_flight() >= self.config.connection_in_flight_max {
+        if outbox.in_flight() >= self.config.connection_in_flight_max {
             let max = self.config.connection_in_flight_max;
             return Err(Error::Overloaded(format!(
                 "{max} requests are in flight on this connection: send fewer at once"
             )));
         }
-        self.admission.enter(line).ok_or_else(|| {
+        self.admission.enter(outbox).ok_or_else(|| {
             let max = self.config.in_flight_max;
             Error::Overloaded(format!("{max} requests are in flight at this node: try later or another node"))
         })
@@ -128,7 +128,7 @@ impl Server {
         self.admission.in_flight()
     }
 
-    /// Whether a transaction is of a size this node takes.
+    /// Checks a transaction against the limits on keys and bytes.
     pub(crate) fn check_size(&self, bound: &Bound) -> Result<(), Error> {
         let (keys, keys_max) = (bound.keys.len(), self.config.txn_keys_max);
         if keys > keys_max {
@@ -145,17 +145,18 @@ impl Server {
         Ok(())
     }
 
-    /// Counts a connection in, if there is room for it.
-    pub(crate) fn enter(&self, address: IpAddr) -> Result<Place, Full> {
-        self.places.enter(address)
+    /// Admits a connection if the connection limits allow it.
+    pub(crate) fn enter(&self, address: IpAddr) -> Result<ConnectionSlot, Full> {
+        self.slots.enter(address)
     }
 
-    /// A connection has given its place back.
+    /// Reports that a connection has released its slot.
     pub(crate) fn connection_closed(&self) {
-        self.bell.notify_waiters();
+        self.state_changed.notify_waiters();
     }
 
-    /// Replaces what a connection holds of input, `held`, by `now`; `false` if the port then holds too much.
+    /// Updates a connection's buffered input from `held` to `now` bytes; returns `false` if growth exceeds the port's
+    /// limit.
     pub(crate) fn hold_input(&self, held: &mut usize, now: usize) -> bool {
         let total = self.held_input.get() - *held + now;
         self.held_input.set(total);
@@ -165,23 +166,23 @@ impl Server {
     }
 
     pub(crate) fn connections(&self) -> usize {
-        self.places.taken()
+        self.slots.taken()
     }
 
-    /// The outgoing side of a new connection, reachable for events.
-    pub(crate) fn open_line(&self, client: IpAddr) -> Rc<Line> {
-        let line = Rc::new(Line::new(self.config.output_max_bytes, &self.waiting).of(client));
-        let mut lines = self.lines.borrow_mut();
-        lines.retain(|known| known.strong_count() > 0);
-        lines.push(Rc::downgrade(&line));
-        line
+    /// Creates the outbox of a new connection and registers it for event delivery.
+    pub(crate) fn open_outbox(&self, client: IpAddr) -> Rc<Outbox> {
+        let outbox = Rc::new(Outbox::new(self.config.output_max_bytes, &self.waiting).of(client));
+        let mut outboxes = self.outboxes.borrow_mut();
+        outboxes.retain(|known| known.strong_count() > 0);
+        outboxes.push(Rc::downgrade(&outbox));
+        outbox
     }
 
-    fn live_lines(&self) -> Vec<Rc<Line>> {
-        self.lines.borrow().iter().filter_map(Weak::upgrade).collect()
+    fn live_outboxes(&self) -> Vec<Rc<Outbox>> {
+        self.outboxes.borrow().iter().filter_map(Weak::upgrade).collect()
     }
 
-    /// Tells registered clients what changed in the schema since they were last told.
+    /// Sends registered clients an event for each schema change since the last call.
     pub(crate) fn announce_schema(&self) {
         let now = self.backend.schema();
         if now.version <= self.announced.borrow().version {
@@ -189,18 +190,18 @@ impl Server {
         }
         let before = self.announced.replace(Arc::clone(&now));
         for change in changes(&before, &now) {
-            self.announce(|hearing| hearing.schema, |body| put_schema_event(body, &change));
+            self.announce(|subscriptions| subscriptions.schema, |body| put_schema_event(body, &change));
         }
     }
 
-    /// Tells registered clients that the client port at `node` serves, or no longer does.
+    /// Sends registered clients an UP or DOWN event for the node whose client address is `node`.
     pub(crate) fn announce_status(&self, node: SocketAddr, is_up: bool) {
-        self.announce(|hearing| hearing.status, |body| put_status_event(body, node, is_up));
+        self.announce(|subscriptions| subscriptions.status, |body| put_status_event(body, node, is_up));
     }
 
-    fn announce(&self, is_for: impl Fn(Hearing) -> bool, write: impl Fn(&mut Vec<u8>)) {
-        for line in self.live_lines().iter().filter(|line| is_for(line.hears())) {
-            line.send(EVENT_STREAM, opcode::EVENT, Prefix::NONE, &write);
+    fn announce(&self, is_for: impl Fn(Subscriptions) -> bool, write: impl Fn(&mut Vec<u8>)) {
+        for outbox in self.live_outboxes().iter().filter(|outbox| is_for(outbox.subscriptions())) {
+            outbox.send(EVENT_STREAM, opcode::EVENT, Prefix::NONE, &write);
         }
     }
 
@@ -208,33 +209,33 @@ impl Server {
         self.is_stopping.get()
     }
 
-    /// From now on every request is refused.
+    /// Starts refusing new requests.
     pub(crate) fn stop(&self) {
         self.is_stopping.set(true);
-        self.bell.notify_waiters();
+        self.state_changed.notify_waiters();
     }
 
     pub(crate) fn is_closing(&self) -> bool {
         self.is_closing.get()
     }
 
-    /// From now on connections end with their last answer.
+    /// Makes every connection close after its last response.
     pub(crate) fn close(&self) {
         self.is_closing.set(true);
-        self.live_lines().iter().for_each(|line| line.wake());
+        self.live_outboxes().iter().for_each(|outbox| outbox.wake());
     }
 
     /// Returns once [`Server::stop`] was called.
     pub(crate) async fn stopped(&self) {
         while !self.is_stopping.get() {
-            self.bell.notified().await;
+            self.state_changed.notified().await;
         }
     }
 
     /// Returns once no connection is left.
     pub(crate) async fn drained(&self) {
         while self.connections() > 0 {
-            self.bell.notified().await;
+            self.state_changed.notified().await;
         }
     }
 }

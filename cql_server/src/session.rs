@@ -1,13 +1,13 @@
-//! What one client may ask, in which order, and how it is answered.
+//! The protocol state of one connection: the handshake, and the dispatch of each request.
 
 use crate::batch::{Batch, Sent};
 use crate::client_metadata::ClientMetadata;
 use crate::envelope::{Header, Prefix, VERSION_MAX, VERSION_MIN, opcode};
 use crate::error::Error;
-use crate::line::{Again, Hearing, Line};
 use crate::members::{check_data_centres, check_origin};
-use crate::payload::Asked;
-use crate::reply::{Manner, Reply, not_applied};
+use crate::outbox::{Outbox, Retry, Subscriptions};
+use crate::payload::RequestOptions;
+use crate::reply::{Reply, ReplyOptions, not_applied};
 use crate::request::{Parameters, Request};
 use crate::response::{Metadata, put_prepared, put_rows, put_set_keyspace};
 use crate::scan;
@@ -24,37 +24,37 @@ use std::sync::Arc;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Step {
     Continue,
-    /// The handshake is done: from now on the full limits hold, and segments in version 5.
+    /// The handshake is complete: the normal size limits now apply, and version 5 starts to use segments.
     Opened,
     Close,
 }
 
-/// The state of one client beyond its bytes.
+/// The protocol state of one client connection.
 pub(crate) struct Session {
     server: Rc<Server>,
-    line: Rc<Line>,
+    outbox: Rc<Outbox>,
     is_open: bool,
     throws_on_overload: bool,
     keyspace: Option<Rc<str>>,
-    /// The request comes again, after the node has asked the others for their schema, or could not.
+    /// Set while a request is retried after a schema refresh: whether the refresh succeeded.
     renewed: Option<bool>,
-    /// The schema that the request goes by is surely the one in force.
-    is_sure: bool,
+    /// Whether the schema used for the current request is known to be up to date.
+    is_schema_current: bool,
     metadata: ClientMetadata,
 }
 
 const EVENT_TYPES: &[&str] = &["TOPOLOGY_CHANGE", "STATUS_CHANGE", "SCHEMA_CHANGE"];
 
 impl Session {
-    pub(crate) fn new(server: Rc<Server>, line: Rc<Line>) -> Self {
+    pub(crate) fn new(server: Rc<Server>, outbox: Rc<Outbox>) -> Self {
         Self {
             server,
-            line,
+            outbox,
             is_open: false,
             throws_on_overload: false,
             keyspace: None,
             renewed: None,
-            is_sure: false,
+            is_schema_current: false,
             metadata: ClientMetadata::new(),
         }
     }
@@ -64,14 +64,15 @@ impl Session {
         self.is_open
     }
 
-    /// Whether STARTUP asked to be refused instead of held up.
+    /// Whether STARTUP asked for Overloaded errors instead of back-pressure.
     pub(crate) fn throws_on_overload(&self) -> bool {
         self.throws_on_overload
     }
 
-    /// Answers one request, at once or when its transaction is done.
+    /// Answers one request, at once or when its transaction finishes.
     ///
-    /// What names something unknown is looked at once more after the node has asked the others: it may have missed a statement.
+    /// A request that names an unknown object is retried once after a schema refresh, because the node may have missed
+    /// a DDL statement.
     pub(crate) fn handle(&mut self, header: &Header, body: &[u8]) -> Step {
         let attempted = match self.attempt(header, body) {
             Err(Error::Missing(_)) => self.renew_schema(header, body),
@@ -80,13 +81,13 @@ impl Session {
         self.conclude(header.stream, attempted)
     }
 
-    /// Answers a request for good.
-    pub(crate) fn handle_again(&mut self, again: Again) -> Step {
-        let Again { permit, header, body, keyspace, is_sure } = again;
+    /// Retries a request after a schema refresh. This attempt is final.
+    pub(crate) fn handle_retry(&mut self, retry: Retry) -> Step {
+        let Retry { permit, header, body, keyspace, is_schema_current } = retry;
         drop(permit);
-        // its names are those of the time when it came
+        // Resolve names in the keyspace that was in use when the request arrived.
         let current = std::mem::replace(&mut self.keyspace, keyspace.clone());
-        self.renewed = Some(is_sure);
+        self.renewed = Some(is_schema_current);
         let attempted = self.attempt(&header, &body);
         self.renewed = None;
         if self.keyspace == keyspace {
@@ -95,19 +96,21 @@ impl Session {
         self.conclude(header.stream, attempted)
     }
 
-    /// Has the request come again with a schema that is surely not older than it.
+    /// Starts a schema refresh, after which the request is retried.
     fn renew_schema(&self, header: &Header, body: &[u8]) -> Result<Step, Error> {
-        let permit = self.server.admit(&self.line)?;
+        let permit = self.server.admit(&self.outbox)?;
         let keyspace = self.keyspace.clone();
-        let (line, header, body) = (Rc::clone(&self.line), *header, body.to_vec());
-        let again = move |is_sure| line.serve_again(Again { permit, header, body, keyspace, is_sure });
-        self.server.backend().renew_schema(Box::new(again));
+        let (outbox, header, body) = (Rc::clone(&self.outbox), *header, body.to_vec());
+        let retry =
+            move |is_schema_current| outbox.queue_retry(Retry { permit, header, body, keyspace, is_schema_current });
+        self.server.backend().renew_schema(Box::new(retry));
         Ok(Step::Continue)
     }
 
-    /// What the node knows now, and whether that is all: asked first, since it may learn of a change meanwhile.
+    /// Returns the node's schema and records whether it is current. The flag is read first, because a refresh that
+    /// finished between the two reads would otherwise mark a stale schema as current.
     fn schema(&mut self) -> Arc<Schema> {
-        self.is_sure = self.renewed == Some(true) || self.server.backend().knows_schema();
+        self.is_schema_current = self.renewed == Some(true) || self.server.backend().knows_schema();
         self.server.backend().schema()
     }
 
@@ -123,16 +126,16 @@ impl Session {
                 if matches!(error, Error::Unprepared(_)) {
                     self.metadata.record_unprepared();
                 }
-                self.line.send_error(stream, Prefix::NONE, &error);
-                // Before the handshake nothing is worth going on for; afterwards the next envelope is still found.
+                self.outbox.send_error(stream, Prefix::NONE, &error);
+                // An error during the handshake closes the connection. Later errors leave the framing intact.
                 if self.is_open { Step::Continue } else { Step::Close }
             }
         }
     }
 
-    fn perform(&mut self, stream: i16, request: Request<'_>, asked: Asked) -> Result<Step, Error> {
+    fn perform(&mut self, stream: i16, request: Request<'_>, asked: RequestOptions) -> Result<Step, Error> {
         match request {
-            Request::Options => self.line.send(stream, opcode::SUPPORTED, Prefix::NONE, put_supported),
+            Request::Options => self.outbox.send(stream, opcode::SUPPORTED, Prefix::NONE, put_supported),
             Request::Startup(options) => return self.start(stream, &options),
             _ if !self.is_open => return Err(Error::Protocol("the first request must be STARTUP or OPTIONS".into())),
             Request::Register(types) => self.register(stream, &types)?,
@@ -142,18 +145,20 @@ impl Session {
                 let schema = self.schema();
                 let statement = self.server.statements().prepared(id, &schema)?;
                 let metadata = self.metadata.for_execute(&statement, result_metadata_id, parameters.skip_metadata)?;
-                let manner = Manner { stream, metadata, asked };
+                let manner = ReplyOptions { stream, metadata, asked };
                 self.run(statement, &schema, &parameters, manner)?;
             }
             Request::Batch(batch) => self.batch(stream, &batch, asked)?,
-            Request::AuthResponse => return Err(Error::Protocol("AUTH_RESPONSE, but nobody asked for it".into())),
+            Request::AuthResponse => {
+                return Err(Error::Protocol("unexpected AUTH_RESPONSE: this server does not use authentication".into()));
+            }
         }
         Ok(Step::Continue)
     }
 
     fn start(&mut self, stream: i16, options: &[(&str, &str)]) -> Result<Step, Error> {
         if self.is_open {
-            return Err(Error::Protocol("second STARTUP on this connection".into()));
+            return Err(Error::Protocol("STARTUP was already sent on this connection".into()));
         }
         let option = |name| options.iter().find(|(key, _)| *key == name).map(|(_, value)| *value);
         if option("CQL_VERSION").is_none() {
@@ -165,9 +170,9 @@ impl Session {
         }
         self.throws_on_overload = option("THROW_ON_OVERLOAD").is_some_and(|value| matches!(value, "1" | "true"));
         self.is_open = true;
-        self.line.send(stream, opcode::READY, Prefix::NONE, |_| {});
-        if self.line.version() >= 5 {
-            self.line.use_segments();
+        self.outbox.send(stream, opcode::READY, Prefix::NONE, |_| {});
+        if self.outbox.version() >= 5 {
+            self.outbox.use_segments();
         }
         Ok(Step::Opened)
     }
@@ -176,20 +181,29 @@ impl Session {
         if let Some(unknown) = types.iter().find(|name| !EVENT_TYPES.contains(*name)) {
             return Err(Error::Protocol(format!("REGISTER: unknown event type {unknown:?}")));
         }
-        self.line.hear(Hearing { schema: types.contains(&"SCHEMA_CHANGE"), status: types.contains(&"STATUS_CHANGE") });
-        self.line.send(stream, opcode::READY, Prefix::NONE, |_| {});
+        self.outbox.subscribe(Subscriptions {
+            schema: types.contains(&"SCHEMA_CHANGE"),
+            status: types.contains(&"STATUS_CHANGE"),
+        });
+        self.outbox.send(stream, opcode::READY, Prefix::NONE, |_| {});
         Ok(())
     }
 
-    fn query(&mut self, stream: i16, text: &str, parameters: &Parameters<'_>, asked: Asked) -> Result<(), Error> {
+    fn query(
+        &mut self,
+        stream: i16,
+        text: &str,
+        parameters: &Parameters<'_>,
+        asked: RequestOptions,
+    ) -> Result<(), Error> {
         let schema = self.schema();
         let keyspace = parameters.keyspace.or(self.keyspace.as_deref());
         let statement = self.server.statements().text(text, keyspace, &schema)?;
         let metadata = if parameters.skip_metadata { Metadata::Skipped } else { Metadata::Full };
-        self.run(statement, &schema, parameters, Manner { stream, metadata, asked })
+        self.run(statement, &schema, parameters, ReplyOptions { stream, metadata, asked })
     }
 
-    fn batch(&mut self, stream: i16, batch: &Batch<'_>, asked: Asked) -> Result<(), Error> {
+    fn batch(&mut self, stream: i16, batch: &Batch<'_>, asked: RequestOptions) -> Result<(), Error> {
         let schema = self.schema();
         let keyspace = batch.parameters.keyspace.or(self.keyspace.as_deref());
         let (text, keyspace) = batch.join(self.server.config().txn_max_bytes, |sent| match sent {
@@ -200,7 +214,7 @@ impl Session {
             }
         })?;
         let statement = self.server.statements().text(&text, keyspace.as_deref(), &schema)?;
-        self.run(statement, &schema, &batch.parameters, Manner { stream, metadata: Metadata::Full, asked })
+        self.run(statement, &schema, &batch.parameters, ReplyOptions { stream, metadata: Metadata::Full, asked })
     }
 
     fn prepare(&mut self, stream: i16, text: &str, keyspace: Option<&str>) -> Result<(), Error> {
@@ -208,9 +222,9 @@ impl Session {
         let keyspace = keyspace.or(self.keyspace.as_deref());
         let statement = self.server.statements().prepare(text, keyspace, &schema)?;
         self.metadata.record_prepare(&statement);
-        let version = self.line.version();
+        let version = self.outbox.version();
         let write = |body: &mut Vec<u8>| put_prepared(body, &statement.as_prepared(), version);
-        self.line.send(stream, opcode::RESULT, Prefix::NONE, write);
+        self.outbox.send(stream, opcode::RESULT, Prefix::NONE, write);
         Ok(())
     }
 
@@ -219,7 +233,7 @@ impl Session {
         statement: Rc<Statement>,
         schema: &Schema,
         parameters: &Parameters<'_>,
-        manner: Manner,
+        manner: ReplyOptions,
     ) -> Result<(), Error> {
         let reordered;
         let values = match &parameters.names {
@@ -234,15 +248,15 @@ impl Session {
             Plan::System(select) => self.read_system(select, &statement, values, manner),
             Plan::Describe(describe) => self.describe(describe, &statement, manner),
             Plan::Use(keyspace) => self.use_keyspace(keyspace, schema, manner.stream),
-            Plan::Language(_) if !self.is_sure => {
-                let text = "this node was away and may have missed a change of the schema: try again".to_owned();
+            Plan::Language(_) if !self.is_schema_current => {
+                let text = "this node was disconnected and may have missed a schema change; try again".to_owned();
                 Err(if self.renewed.is_some() { Error::Overloaded(text) } else { Error::Missing(text) })
             }
             Plan::Language(prepared) => {
                 check_data_centres(prepared, || self.server.backend().nodes())?;
                 let moment = prepared.needs_moment().then(|| self.server.statements().moment());
                 if let Some(scan) = prepared.scan(values, moment.as_ref(), schema, parameters.page)? {
-                    let permit = self.server.admit(&self.line)?;
+                    let permit = self.server.admit(&self.outbox)?;
                     scan::begin((Rc::clone(&self.server), permit), &statement, manner, scan);
                     return Ok(());
                 }
@@ -250,7 +264,8 @@ impl Session {
                     return Err(no_page());
                 }
                 let wants_trace = manner.asked.trace || manner.asked.session;
-                // who wants to know how it went takes the long way, which tells more; and a node that stops has another reason
+                // Skip the early refusal for a traced request, which needs the coordinator's details, and on a stopping
+                // node, which gives another reason.
                 let takes_long_way = wants_trace || self.server.is_stopping();
                 if !takes_long_way && let Some((reason, text)) = self.server.backend().refuses_all() {
                     return Err(not_applied(reason, text));
@@ -261,7 +276,7 @@ impl Session {
                     bound = bound.once(&Once { request_id, statement: statement.id_with(values), retention })?;
                 }
                 self.server.check_size(&bound)?;
-                let permit = self.server.admit(&self.line)?;
+                let permit = self.server.admit(&self.outbox)?;
                 let with = (bound.kind, bound.warnings);
                 let reply = Reply::new((Rc::clone(&self.server), permit), Rc::clone(&statement), manner, with);
                 if let Some(result) = &bound.settled {
@@ -287,7 +302,7 @@ impl Session {
         select: &SystemSelect,
         statement: &Rc<Statement>,
         values: &[Value<'_>],
-        manner: Manner,
+        manner: ReplyOptions,
     ) -> Result<(), Error> {
         let wanted = select.bind(values, self.server.statements().moment())?;
         match select.source() {
@@ -300,14 +315,14 @@ impl Session {
                 self.send_rows(statement, manner, &rows);
             }
             Source::Node(table) => {
-                let permit = self.server.admit(&self.line)?;
+                let permit = self.server.admit(&self.outbox)?;
                 let read = VirtualRead::new(permit, Rc::clone(statement), manner, wanted);
                 self.server.backend().look(table, Box::new(move |rows| read.deliver(&rows)));
             }
             Source::Outcomes => {
                 let (id, text) = outcomes::asked_for(select, &wanted)?;
                 check_origin(id, &self.server.backend().nodes())?;
-                let permit = self.server.admit(&self.line)?;
+                let permit = self.server.admit(&self.outbox)?;
                 let read = VirtualRead::new(permit, Rc::clone(statement), manner, wanted);
                 let answer = move |ending| read.deliver(&[outcomes::row(text, &ending)]);
                 self.server.backend().find_out(id, Box::new(answer));
@@ -316,17 +331,17 @@ impl Session {
         Ok(())
     }
 
-    fn describe(&self, describe: &Describe, statement: &Statement, manner: Manner) -> Result<(), Error> {
+    fn describe(&self, describe: &Describe, statement: &Statement, manner: ReplyOptions) -> Result<(), Error> {
         let rows = describe.rows(&View::of(self.server.backend()))?;
         self.send_rows(statement, manner, &rows);
         Ok(())
     }
 
-    /// Rows that need nobody else.
-    fn send_rows(&self, statement: &Statement, manner: Manner, rows: &[Vec<Cell>]) {
+    /// Sends rows that the port computed itself.
+    fn send_rows(&self, statement: &Statement, manner: ReplyOptions, rows: &[Vec<Cell>]) {
         if let Some(columns) = statement.columns() {
             let write = |body: &mut Vec<u8>| put_rows(body, columns, manner.metadata, rows);
-            self.line.send(manner.stream, opcode::RESULT, Prefix::NONE, write);
+            self.outbox.send(manner.stream, opcode::RESULT, Prefix::NONE, write);
         }
     }
 
@@ -335,19 +350,19 @@ impl Session {
             return Err(Error::Missing(format!("keyspace {keyspace} does not exist")));
         }
         self.keyspace = Some(keyspace.into());
-        self.line.send(stream, opcode::RESULT, Prefix::NONE, |body| put_set_keyspace(body, keyspace));
+        self.outbox.send(stream, opcode::RESULT, Prefix::NONE, |body| put_set_keyspace(body, keyspace));
         Ok(())
     }
 }
 
 fn no_page() -> Error {
-    Error::Protocol("paging state: this server hands none out for this statement".into())
+    Error::Protocol("the request has a paging state, but this statement is never paged".into())
 }
 
 fn put_supported(body: &mut Vec<u8>) {
     let versions: Vec<String> = (VERSION_MIN..=VERSION_MAX).map(|version| format!("{version}/v{version}")).collect();
     let versions: Vec<&str> = versions.iter().map(String::as_str).collect();
-    // The Python driver indexes COMPRESSION, so it is there, though empty.
+    // The Python driver requires the COMPRESSION key, even if its list is empty.
     let options: [(&str, &[&str]); 3] =
         [("CQL_VERSION", &[CQL_VERSION]), ("COMPRESSION", &[]), ("PROTOCOL_VERSIONS", &versions)];
     body.put_u16(options.len() as u16);

@@ -1,4 +1,4 @@
-//! A statement made ready: what it does, what it takes and what it returns.
+//! A parsed and resolved statement, with the metadata of its markers and result columns.
 
 use crate::error::Error;
 use crate::request::Values;
@@ -10,27 +10,27 @@ use cql_txn::{Action, Ddl, Schema, TransactionalMode, Value};
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Names a prepared statement on every node alike.
+/// The id of a prepared statement, which is the same on every node.
 pub(crate) type StatementId = [u8; 16];
 
 /// What a statement does.
 pub(crate) enum Plan {
     /// Reads a system table of this node.
     System(SystemSelect),
-    /// Shows the schema as names or as statements.
+    /// Runs DESCRIBE.
     Describe(Describe),
-    /// Makes a keyspace the one of unqualified names.
+    /// Sets the connection's keyspace.
     Use(String),
-    /// Is a transaction, a schema statement among them.
+    /// Runs a transaction: a read, a write or DDL.
     Language(Box<cql_txn::Prepared>),
 }
 
-/// A statement, ready for one version of the schema.
+/// A statement prepared for one schema version.
 pub(crate) struct Statement {
     text: String,
-    /// The keyspace of unqualified names; `None` if the text has none of those.
+    /// The keyspace of unqualified names; `None` if all names are qualified.
     keyspace: Option<String>,
-    /// Made when it is first asked for: texts sent as they are never need it.
+    /// Computed lazily, because most unprepared statements never need the id.
     id: OnceCell<StatementId>,
     schema_version: u64,
     plan: Plan,
@@ -38,7 +38,7 @@ pub(crate) struct Statement {
     marker_names: Vec<String>,
     key_markers: Vec<u16>,
     columns: Option<Columns>,
-    /// `[applied]` alone, of a statement that shows more if it was not.
+    /// For a conditional statement, the metadata of a result that has only `[applied]`.
     first_column: Option<Columns>,
     is_redefined: bool,
     /// The schema version since which this node has known the statement with its current markers and result columns.
@@ -48,9 +48,9 @@ pub(crate) struct Statement {
 }
 
 impl Statement {
-    /// Parses and prepares `text`; `keyspace` is that of unqualified names.
+    /// Parses and prepares `text`, resolving unqualified names in `keyspace`.
     ///
-    /// A text without unqualified names is the same statement whatever the keyspace, so it is tried without one first.
+    /// A fully qualified text must have the same id in every keyspace, so it is first prepared without one.
     pub(crate) fn of(
         text: &str,
         keyspace: Option<&str>,
@@ -141,7 +141,7 @@ impl Statement {
         self.has_wildcard && self.columns.is_some() && matches!(self.plan, Plan::Language(_))
     }
 
-    /// Whether it was made from this text in this keyspace, or in any.
+    /// Whether this statement is the result of preparing `text` in `keyspace`.
     pub(crate) fn is_of(&self, text: &str, keyspace: Option<&str>) -> bool {
         self.text == text && self.keyspace.as_deref().is_none_or(|of| Some(of) == keyspace)
     }
@@ -153,7 +153,7 @@ impl Statement {
         })
     }
 
-    /// Names it together with what is bound to it.
+    /// A digest of the statement and its bound values.
     pub(crate) fn id_with(&self, values: &[Value<'_>]) -> StatementId {
         let id = self.id();
         let mut parts: Vec<&[u8]> = vec![&id];
@@ -172,7 +172,7 @@ impl Statement {
         &self.text
     }
 
-    /// The keyspace of its unqualified names, if it has any.
+    /// The keyspace of the statement's unqualified names, if it has any.
     pub(crate) fn keyspace(&self) -> Option<&str> {
         self.keyspace.as_deref()
     }
@@ -196,12 +196,12 @@ impl Statement {
         Some(ddl)
     }
 
-    /// The columns of its rows; `None` if it returns none.
+    /// The result columns; `None` if the statement returns no rows.
     pub(crate) fn columns(&self) -> Option<&Columns> {
         self.columns.as_ref()
     }
 
-    /// The column that is left of several if a statement with IF was applied.
+    /// The result metadata of a conditional statement that was applied.
     pub(crate) fn first_column(&self) -> Option<&Columns> {
         self.first_column.as_ref()
     }
@@ -210,12 +210,12 @@ impl Statement {
         result_metadata_id(self.columns.as_ref())
     }
 
-    /// Whether its columns are others than when it was first prepared.
+    /// Whether the markers or result columns have changed since this node first prepared the statement.
     pub(crate) fn is_redefined(&self) -> bool {
         self.is_redefined
     }
 
-    /// *Units*: bytes, roughly; a plan weighs a few times its text.
+    /// Estimated memory use in bytes; a plan is a few times as large as its text.
     pub(crate) fn weight(&self) -> usize {
         4 * self.text.len() + 256
     }
@@ -229,13 +229,13 @@ impl Statement {
         }
     }
 
-    /// Values given by name, in the order of the markers; a name that stands at several markers serves them all.
+    /// Puts named values into marker order. A value binds every marker with its name.
     ///
-    /// *Errors*: Invalid if a marker has no value or a value no marker.
+    /// *Errors*: Invalid if a marker has no value or a value has no marker.
     pub(crate) fn in_marker_order<'a>(&self, names: &[&str], values: &Values<'a>) -> Result<Values<'a>, Error> {
         let markers: BTreeSet<&str> = self.marker_names.iter().map(String::as_str).collect();
         if let Some(unused) = names.iter().find(|name| !markers.contains(*name)) {
-            return Err(Error::Invalid(format!("value for {unused:?}, but the statement has no such marker")));
+            return Err(Error::Invalid(format!("a value is named {unused:?}, but the statement has no such marker")));
         }
         let given: BTreeMap<&str, Value<'a>> = names.iter().copied().zip(values.iter().copied()).collect();
         let value_of = |marker: &String| -> Result<Value<'a>, Error> {

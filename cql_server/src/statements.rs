@@ -1,6 +1,4 @@
-//! The statements this port knows: prepared ones by id, and texts that come again and again.
-//!
-//! *Source*: [CQL 4.4].
+//! The statement caches: prepared statements by id, and frequently repeated QUERY texts.
 
 use crate::clock_cache::ClockCache;
 use crate::config::PortConfig;
@@ -13,22 +11,22 @@ use std::hash::BuildHasher;
 use std::rc::Rc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Texts of QUERY kept.
+/// The maximum number of cached QUERY texts.
 const TEXTS_MAX: usize = 1024;
-/// *Units*: bytes of those texts.
+/// The maximum estimated size of the cached QUERY statements.
 const TEXTS_MAX_BYTES: usize = 4 << 20;
-/// Texts remembered by hash only. Power of two.
+/// The number of slots for hashes of recently seen texts; a power of two.
 const SEEN: usize = 4096;
 
-/// Both caches. Statements of an older schema are made anew when they are used.
+/// The caches of one port. An entry from an older schema version is prepared again on its next use.
 pub(crate) struct Statements {
     prepared: RefCell<ClockCache<StatementId, Rc<Statement>>>,
     texts: RefCell<ClockCache<u64, Rc<Statement>>>,
-    /// Only a text that comes twice is kept, so that texts full of literals do not drive out the others.
+    /// A text is cached only when it is seen twice, so that one-off texts with literals do not evict others.
     seen: RefCell<Vec<u64>>,
-    /// Keyed by chance, so that nobody can choose texts that collide.
+    /// Randomly keyed, so that clients cannot craft colliding texts.
     hasher: RandomState,
-    /// Moments given out.
+    /// Counts calls of [`Self::moment`], to make each result unique.
     moments: Cell<u64>,
     default_mode: TransactionalMode,
 }
@@ -45,7 +43,8 @@ impl Statements {
         }
     }
 
-    /// What `now()` and `uuid()` give in the statement that is bound next. Nobody without the hasher's key can tell what comes.
+    /// The time and random bytes for `now()` and `uuid()` in one execution. The bytes are unpredictable without the
+    /// hasher's key.
     pub(crate) fn moment(&self) -> Moment {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let micros = u64::try_from(since.as_micros()).unwrap_or_default();
@@ -54,7 +53,7 @@ impl Statements {
         Moment { micros, chance: (u128::from(high) << 64 | u128::from(low)).to_be_bytes() }
     }
 
-    /// Prepares `text` and keeps it under its id.
+    /// Prepares `text` and caches it under its id.
     pub(crate) fn prepare(&self, text: &str, keyspace: Option<&str>, schema: &Schema) -> Result<Rc<Statement>, Error> {
         let statement = Statement::of(text, keyspace, schema, self.default_mode)?;
         let known = self.prepared.borrow().get(&statement.id()).cloned();
@@ -72,9 +71,9 @@ impl Statements {
         statement
     }
 
-    /// The prepared statement of `id`, fit for `schema`.
+    /// The prepared statement `id`, updated to `schema`.
     ///
-    /// *Errors*: Unprepared if it is not known here; those of preparing if the schema no longer has what it names.
+    /// *Errors*: Unprepared if it is not cached; a prepare error if it is no longer valid under `schema`.
     pub(crate) fn prepared(&self, id: &[u8], schema: &Schema) -> Result<Rc<Statement>, Error> {
         let key = StatementId::try_from(id).map_err(|_| Error::Unprepared(id.to_vec()))?;
         let known = self.prepared.borrow().get(&key).cloned().ok_or_else(|| Error::Unprepared(id.to_vec()))?;
@@ -85,9 +84,9 @@ impl Statements {
         }
     }
 
-    /// The statement of a text sent as it is, from the cache if it came before.
+    /// The statement for the text of a QUERY, from the cache if possible.
     pub(crate) fn text(&self, text: &str, keyspace: Option<&str>, schema: &Schema) -> Result<Rc<Statement>, Error> {
-        // Zero marks an empty place among those seen.
+        // The hash is never zero, which marks an empty slot in `seen`.
         let hash = self.hasher.hash_one((keyspace, text)) | 1;
         let known = self.texts.borrow().get(&hash).cloned();
         let fits = |known: &Rc<Statement>| known.schema_version() == schema.version && known.is_of(text, keyspace);
@@ -96,11 +95,11 @@ impl Statements {
         }
         let statement = Rc::new(Statement::of(text, keyspace, schema, self.default_mode)?);
         let mut seen = self.seen.borrow_mut();
-        let place = &mut seen[(hash >> 32) as usize % SEEN];
-        if *place == hash {
+        let slot = &mut seen[(hash >> 32) as usize % SEEN];
+        if *slot == hash {
             self.texts.borrow_mut().insert(hash, Rc::clone(&statement), statement.weight());
         }
-        *place = hash;
+        *slot = hash;
         Ok(statement)
     }
 }

@@ -1,7 +1,6 @@
-//! Requests whose clients asked for tracing, as `system_traces` shows them: the latest few hundred, in the memory of every node.
+//! The in-memory store of recent request traces, which `system_traces` shows.
 //!
-//! A driver reads the session by the id in its answer, then the events, each of whichever node it likes: so whoever served the request
-//! tells the others. *Source*: [CQL 4.5].
+//! A driver may read a session and its events from any node, so the coordinator sends each trace to all other nodes.
 
 use crate::wire::beginning;
 use cql_txn::Moment;
@@ -11,16 +10,16 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::net::{IpAddr, SocketAddr};
 
-/// Sessions kept; the oldest go.
+/// The number of sessions kept; the oldest is evicted first.
 const SESSIONS_MAX: usize = 256;
-/// Events of a session that another node may make this one keep, and parameters.
+/// The most events, and the most parameters, in a session received from another node.
 const ITEMS_MAX: usize = 100;
-/// *Units*: bytes of the request's text that are shown, and of the answer's.
+/// The statement text and the response summary are each truncated to this many bytes.
 const TEXT_MAX_BYTES: usize = 1000;
-/// *Units*: bytes of all texts of a session that another node may make this one keep.
+/// The most text bytes in a session received from another node.
 const SESSION_MAX_BYTES: usize = 16 << 10;
 
-/// The sessions of a port.
+/// The trace sessions that this node retains.
 #[derive(Default)]
 pub(crate) struct Traces(RefCell<VecDeque<TraceSession>>);
 
@@ -33,21 +32,21 @@ impl Traces {
         sessions.push_back(session);
     }
 
-    /// Keeps what another node tells, if it is of a sensible size.
-    pub(crate) fn learn(&self, session: TraceSession) {
+    /// Stores a session received from another node, unless it exceeds the size limits.
+    pub(crate) fn add_remote(&self, session: TraceSession) {
         let counts = [session.events.len(), session.parameters.len()];
         if session.text_bytes() <= SESSION_MAX_BYTES && counts.into_iter().all(|count| count <= ITEMS_MAX) {
             self.add(session);
         }
     }
 
-    /// Gives each to `show`, oldest first.
+    /// Maps `show` over the sessions, oldest first.
     pub(crate) fn show<T>(&self, show: impl FnMut(&TraceSession) -> T) -> Vec<T> {
         self.0.borrow().iter().map(show).collect()
     }
 }
 
-/// A traced request on its way.
+/// A traced request in flight.
 pub(crate) struct Traced {
     moment: Moment,
     client: IpAddr,
@@ -56,28 +55,28 @@ pub(crate) struct Traced {
 }
 
 impl Traced {
-    /// `text` was asked by `client` of the node at `coordinator` just now.
+    /// Starts the trace of statement `text`, which `client` sent to `coordinator`.
     pub(crate) fn begin(moment: Moment, client: IpAddr, coordinator: SocketAddr, text: &str) -> Self {
         Self { moment, client, coordinator, request: beginning(text, TEXT_MAX_BYTES).to_owned() }
     }
 
-    /// The id of its session.
+    /// The session id that the response carries.
     pub(crate) fn id(&self) -> [u8; 16] {
         self.moment.time_uuid(0)
     }
 
-    /// The session, now that the request is answered: `now_us` is the wall clock.
-    pub(crate) fn finish(&self, now_us: u64, went: &Went) -> TraceSession {
+    /// Builds the session of the finished request. `now_us` is the wall-clock time.
+    pub(crate) fn finish(&self, now_us: u64, details: &TraceDetails) -> TraceSession {
         let duration_us = now_us.saturating_sub(self.moment.micros);
-        let mut steps = went.journey.as_deref().map(steps).unwrap_or_default();
-        steps.push((beginning(&went.told, TEXT_MAX_BYTES).to_owned(), duration_us));
+        let mut steps = details.journey.as_deref().map(steps).unwrap_or_default();
+        steps.push((beginning(&details.summary, TEXT_MAX_BYTES).to_owned(), duration_us));
         let event = |(nth, (activity, elapsed_us)): (usize, (String, u64))| {
             let moment = Moment { micros: self.moment.micros + elapsed_us, ..self.moment };
             TraceEvent { id: moment.time_uuid(nth as u64 + 1), activity, elapsed_us }
         };
-        let txn_id = went.txn_id.map(|id| ("txn_id", id.to_string()));
-        let path = went.path.map(|path| ("path", path.to_owned()));
-        let keys = went.journey.as_ref().map(|journey| ("partitions", journey.key_count.to_string()));
+        let txn_id = details.txn_id.map(|id| ("txn_id", id.to_string()));
+        let path = details.path.map(|path| ("path", path.to_owned()));
+        let keys = details.journey.as_ref().map(|journey| ("partitions", journey.key_count.to_string()));
         TraceSession {
             id: self.id(),
             client: self.client,
@@ -96,17 +95,17 @@ impl Traced {
     }
 }
 
-/// What is known of a request once it is answered.
+/// The details of a finished request that its trace records.
 #[derive(Default)]
-pub(crate) struct Went {
+pub(crate) struct TraceDetails {
     pub(crate) txn_id: Option<TxnId>,
     pub(crate) path: Option<&'static str>,
     pub(crate) journey: Option<Box<Journey>>,
-    /// What the client was told, in a word or two.
-    pub(crate) told: String,
+    /// A short summary of the response.
+    pub(crate) summary: String,
 }
 
-/// What happened, with the time at which it did.
+/// The activities of a transaction, each with its elapsed microseconds.
 fn steps(journey: &Journey) -> Vec<(String, u64)> {
     let mut steps = Vec::new();
     for (nth, (phase, at)) in journey.phases.iter().enumerate() {
@@ -116,7 +115,7 @@ fn steps(journey: &Journey) -> Vec<(String, u64)> {
         let activity = match (*phase, journey.latest_dep) {
             ("execute", Some(latest)) => {
                 let waits = if journey.is_blocked { ", not all of them applied yet" } else { "" };
-                format!("execute after {} earlier ones{waits}; the latest is {latest}", journey.dep_count)
+                format!("execute after {} dependencies{waits}; the latest is {latest}", journey.dep_count)
             }
             _ => (*phase).to_owned(),
         };
@@ -139,27 +138,32 @@ mod tests {
     }
 
     impl Traces {
-        /// With one session, for tests of its tables.
+        /// A store with one session, for tests of the trace tables.
         pub(crate) fn with_one() -> Self {
             let traces = Self::default();
-            traces.add(traced().finish(MOMENT.micros, &Went::default()));
+            traces.add(traced().finish(MOMENT.micros, &TraceDetails::default()));
             traces
         }
     }
 
     #[test]
-    fn a_session_tells_the_way_and_what_spoke_against_a_faster_one() {
+    fn a_session_lists_the_phases_and_the_fast_path_obstacle() {
         let mut journey = Journey::begin(Micros(0), 2);
         journey.enter("pre-accept", Micros(0));
         journey.enter("accept", Micros(300));
         journey.enter("execute", Micros(500));
         journey.against = [NodeId(3)].into_iter().collect();
         (journey.latest_dep, journey.dep_count, journey.is_blocked) = (Some(TxnId::NONE), 2, true);
-        let went = Went { path: Some("slow"), journey: Some(Box::new(journey)), told: "answered".into(), txn_id: None };
-        let session = traced().finish(MOMENT.micros + 900, &went);
+        let details = TraceDetails {
+            path: Some("slow"),
+            journey: Some(Box::new(journey)),
+            summary: "answered".into(),
+            txn_id: None,
+        };
+        let session = traced().finish(MOMENT.micros + 900, &details);
         let shown: Vec<(&str, u64)> =
             session.events.iter().map(|event| (event.activity.as_str(), event.elapsed_us)).collect();
-        let waits = format!("execute after 2 earlier ones, not all of them applied yet; the latest is {}", TxnId::NONE);
+        let waits = format!("execute after 2 dependencies, not all of them applied yet; the latest is {}", TxnId::NONE);
         let against = "no fast path: n3 had seen a conflicting transaction of a later time";
         assert_eq!(
             shown,
@@ -171,13 +175,13 @@ mod tests {
     }
 
     #[test]
-    fn what_another_node_tells_is_kept_unless_it_is_huge() {
+    fn oversized_sessions_from_other_nodes_are_dropped() {
         let traces = Traces::default();
-        let session = traced().finish(MOMENT.micros, &Went::default());
-        traces.learn(TraceSession { request: "x".repeat(SESSION_MAX_BYTES + 1), ..session.clone() });
-        traces.learn(TraceSession { events: vec![session.events[0].clone(); ITEMS_MAX + 1], ..session.clone() });
-        traces.learn(TraceSession { parameters: vec![Default::default(); ITEMS_MAX + 1], ..session.clone() });
-        traces.learn(session.clone());
+        let session = traced().finish(MOMENT.micros, &TraceDetails::default());
+        traces.add_remote(TraceSession { request: "x".repeat(SESSION_MAX_BYTES + 1), ..session.clone() });
+        traces.add_remote(TraceSession { events: vec![session.events[0].clone(); ITEMS_MAX + 1], ..session.clone() });
+        traces.add_remote(TraceSession { parameters: vec![Default::default(); ITEMS_MAX + 1], ..session.clone() });
+        traces.add_remote(session.clone());
         assert_eq!(traces.show(Clone::clone), [session]);
     }
 
@@ -185,7 +189,7 @@ mod tests {
     fn only_the_latest_sessions_are_kept() {
         let traces = Traces::default();
         for nth in 0..SESSIONS_MAX as u64 + 3 {
-            traces.add(traced().finish(MOMENT.micros + nth, &Went::default()));
+            traces.add(traced().finish(MOMENT.micros + nth, &TraceDetails::default()));
         }
         let durations = traces.show(|session| session.duration_us);
         assert_eq!((durations.len(), durations[0]), (SESSIONS_MAX, 3));

@@ -1,6 +1,4 @@
-//! Column types as the protocol writes them, and the values of the system tables.
-//!
-//! *Source*: [CQL 2, types].
+//! Native-protocol encodings of column types and of the values in system tables.
 
 use crate::wire::Put;
 use std::net::IpAddr;
@@ -8,7 +6,7 @@ use std::net::IpAddr;
 /// A type of a result column.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum WireType {
-    /// A type without parameters, under its option id, with its CQL name.
+    /// A type without parameters: its protocol id and CQL name.
     Simple(u16, &'static str),
     List(&'static Self),
     Set(&'static Self),
@@ -34,7 +32,7 @@ impl WireType {
     pub(crate) const BLOB_MAP: Self = Self::Map(&Self::TEXT, &Self::BLOB);
     pub(crate) const TRUNCATIONS: Self = Self::Map(&Self::UUID, &Self::BLOB);
 
-    /// Appends its option: id, then the options of its parts.
+    /// Appends the type as a protocol `[option]`: its id, then its parameter types.
     pub(crate) fn put(self, out: &mut Vec<u8>) {
         match self {
             Self::Simple(id, _) => out.put_u16(id),
@@ -54,7 +52,7 @@ impl WireType {
         }
     }
 
-    /// How CQL writes it.
+    /// The type's name in CQL.
     pub(crate) fn cql_name(self) -> String {
         match self {
             Self::Simple(_, name) => name.to_owned(),
@@ -65,7 +63,7 @@ impl WireType {
     }
 }
 
-/// The type of any column: of the system's tables, or of a user's.
+/// The type of a column in a system table or a user table.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ColumnType<'t> {
     System(WireType),
@@ -79,7 +77,7 @@ impl From<WireType> for ColumnType<'_> {
 }
 
 impl ColumnType<'_> {
-    /// Appends its option.
+    /// Appends the type as a protocol `[option]`.
     pub(crate) fn put(self, out: &mut Vec<u8>) {
         match self {
             Self::System(ty) => ty.put(out),
@@ -122,7 +120,7 @@ pub(crate) fn inet(value: IpAddr) -> Cell {
     })
 }
 
-/// A set or list of text; a set is sorted and without repetition as its type demands.
+/// Serializes a list of text, or a set if `values` are sorted and distinct.
 pub(crate) fn text_list(values: impl ExactSizeIterator<Item = String>) -> Cell {
     let mut out = Vec::new();
     out.put_i32(values.len() as i32);
@@ -136,7 +134,7 @@ pub(crate) fn text_set(mut values: Vec<String>) -> Cell {
     text_list(values.into_iter())
 }
 
-/// A map of text to text; `entries` are sorted here.
+/// Serializes a `map<text, text>`, sorted by key.
 pub(crate) fn text_map(entries: &[(&str, &str)]) -> Cell {
     let mut sorted = entries.to_vec();
     sorted.sort_unstable();
@@ -149,10 +147,10 @@ pub(crate) fn text_map(entries: &[(&str, &str)]) -> Cell {
     Some(out)
 }
 
-/// Sixteen bytes printed as a uuid.
+/// A uuid derived from the digest of `label` and `parts`.
 pub(crate) fn uuid_from_digest(label: &str, parts: &[&[u8]]) -> [u8; 16] {
     let mut bytes = digest(label, parts);
-    // Version 8 (free form), the usual variant: what a reader of uuids expects to find.
+    // Set version 8 (custom) and the standard variant, so that the bytes are a valid uuid.
     bytes[6] = bytes[6] & 0x0f | 0x80;
     bytes[8] = bytes[8] & 0x3f | 0x80;
     bytes
@@ -191,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn digest_keeps_its_parts_apart() {
+    fn digest_depends_on_part_boundaries() {
         assert_ne!(digest("l", &[b"ab", b"c"]), digest("l", &[b"a", b"bc"]));
     }
 }

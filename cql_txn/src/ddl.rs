@@ -1,4 +1,4 @@
-//! DDL statements as values, and what they do to a schema.
+//! Resolved DDL statements, their encoding, and their effect on a schema.
 
 mod alter;
 mod v2;
@@ -23,96 +23,96 @@ pub(crate) const DDL_V1: u8 = 1;
 /// Body version of a statement that executes by [`apply_ddl`]. The layout is that of version 1.
 pub(crate) const DDL_V2: u8 = 2;
 
-/// Most tables of a schema.
+/// The maximum number of tables in all keyspaces.
 const TABLES_MAX: usize = 4096;
 
-/// Most keyspaces of a schema.
+/// The maximum number of keyspaces.
 const KEYSPACES_MAX: usize = 1024;
 
-/// A DDL statement with every name resolved and every option checked, as far as that needs no schema.
+/// A DDL statement whose names, types and defaults the coordinator has resolved.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Ddl {
     /// CREATE KEYSPACE
     CreateKeyspace {
-        /// Its name.
+        /// The keyspace name.
         name: String,
-        /// Nothing happens if it exists.
+        /// `IF NOT EXISTS`
         if_not_exists: bool,
-        /// Its replication.
+        /// The `replication` option.
         replication: Replication,
-        /// Its option of that name.
+        /// The `durable_writes` option.
         durable_writes: bool,
     },
     /// DROP KEYSPACE
     DropKeyspace {
-        /// Its name.
+        /// The keyspace name.
         name: String,
-        /// Nothing happens if it does not exist.
+        /// `IF EXISTS`
         if_exists: bool,
     },
     /// CREATE TABLE
     CreateTable {
-        /// Where.
+        /// The table's keyspace.
         keyspace: String,
-        /// Nothing happens if it exists.
+        /// `IF NOT EXISTS`
         if_not_exists: bool,
-        /// The table; its number is given when the statement runs.
+        /// The table definition. The id is assigned when the statement executes.
         table: Table,
     },
     /// DROP TABLE
     DropTable {
-        /// Where.
+        /// The table's keyspace.
         keyspace: String,
-        /// Its name.
+        /// The table name.
         name: String,
-        /// Nothing happens if it does not exist.
+        /// `IF EXISTS`
         if_exists: bool,
     },
     /// ALTER TABLE
     AlterTable {
-        /// Where.
+        /// The table's keyspace.
         keyspace: String,
-        /// Its name.
+        /// The table name.
         name: String,
-        /// Nothing happens if it does not exist.
+        /// `IF EXISTS`
         if_exists: bool,
-        /// What changes.
+        /// The change to the table.
         change: TableChange,
     },
-    /// TRUNCATE: the table goes on under a new number, so that its rows are no longer found.
+    /// TRUNCATE. The table gets a new id, which makes its rows unreachable.
     Truncate {
-        /// Where.
+        /// The table's keyspace.
         keyspace: String,
-        /// Its name.
+        /// The table name.
         name: String,
     },
     /// CREATE TYPE
     CreateType {
-        /// Nothing happens if it exists.
+        /// `IF NOT EXISTS`
         if_not_exists: bool,
-        /// The type.
+        /// The type definition.
         ty: UserType,
     },
     /// DROP TYPE
     DropType {
-        /// Where.
+        /// The type's keyspace.
         keyspace: String,
-        /// Its name.
+        /// The type name.
         name: String,
-        /// Nothing happens if it does not exist.
+        /// `IF EXISTS`
         if_exists: bool,
     },
 }
 
-/// What a DDL statement has changed, as the client port announces it.
+/// The effect of a DDL statement, which the client port reports in a SCHEMA_CHANGE result.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Change {
-    /// What happened.
+    /// Whether the object was created, updated or dropped.
     pub kind: ChangeKind,
     /// The keyspace.
     pub keyspace: String,
-    /// The table; empty if the change is to the keyspace.
+    /// The table name; empty for a change to a keyspace or type.
     pub table: String,
 }
 
@@ -120,7 +120,7 @@ pub struct Change {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum ChangeKind {
-    /// Nothing: the IF clause was not met.
+    /// The schema is unchanged, for example because of an IF clause.
     Nothing = 0,
     /// CREATED
     Created = 1,
@@ -198,7 +198,7 @@ impl Ddl {
             _ if cluster == ClusterVersion::V1 => DDL_V1,
             _ => DDL_V2,
         };
-        let bytes = rmp_serde::to_vec(self).expect("a DDL statement is plain data and a vector takes any length");
+        let bytes = rmp_serde::to_vec(self).expect("encoding a DDL statement into a vector cannot fail");
         Ok(Blob { kind: crate::BLOB_DDL, version, bytes: bytes.into() })
     }
 
@@ -261,7 +261,7 @@ impl Schema {
             let nothing = Change::of(ChangeKind::Nothing, keyspace, &table.name);
             return if if_not_exists { Ok(nothing) } else { Err(exists(keyspace, &table.name)) };
         }
-        if !table.is_sound() {
+        if !table.is_well_formed() {
             return Err(invalid(format!("the definition of table {keyspace}.{} is not sound", table.name)));
         }
         if count >= TABLES_MAX {
@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_made_again_has_another_number() {
+    fn a_recreated_table_gets_a_new_id() {
         let schema = testing::schema();
         let before = schema.table("bank", "accounts").unwrap().id;
         let (schema, _) = run(&schema, "DROP TABLE accounts").unwrap();
@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn what_exists_and_what_does_not_is_told() {
+    fn existing_and_missing_objects_have_distinct_error_classes() {
         let schema = testing::schema();
         let class = |text| run(&schema, text).unwrap_err().class;
         let table = Class::AlreadyExists { keyspace: "bank".into(), table: "accounts".into() };
@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn a_statement_survives_its_body() {
+    fn a_statement_round_trips_through_its_body() {
         let ddl = testing::ddl(&testing::schema(), testing::ACCOUNTS);
         let blob = ddl.encode(&testing::schema(), ClusterVersion::LATEST).unwrap();
         assert_eq!(Ddl::decode(&blob.bytes), Some(ddl));

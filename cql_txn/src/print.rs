@@ -1,4 +1,4 @@
-//! Statements back to text: one line, keywords in capitals, names quoted only where they must be.
+//! Prints statements as one line of CQL, with upper-case keywords and names quoted only where necessary.
 
 mod ddl;
 #[cfg(test)]
@@ -13,7 +13,7 @@ use crate::ast::{
 use crate::keyword;
 use std::fmt::{self, Display, Formatter};
 
-/// A text that parses to the same statement, whatever layout it had.
+/// Writes a text that parses to the same statement.
 impl Display for Statement {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         Printer { f, markers: &self.markers }.statement(&self.kind)
@@ -44,7 +44,7 @@ impl Printer<'_, '_> {
         self.f.write_str(text)
     }
 
-    /// `items` with `between` them.
+    /// Prints `items`, separated by `between`.
     fn each<T>(&mut self, items: &[T], between: &str, print: impl Fn(&mut Self, &T) -> fmt::Result) -> fmt::Result {
         for (position, item) in items.iter().enumerate() {
             if position > 0 {
@@ -516,12 +516,12 @@ mod tests {
             let printed = statement.to_string();
             let again = crate::parse(&printed).unwrap_or_else(|error| panic!("{printed}: {error}"));
             assert_eq!(again.to_string(), printed);
-            assert_eq!(without_places(&again), without_places(&statement));
+            assert_eq!(without_positions(&again), without_positions(&statement));
         }
     }
 
-    /// The tree with every place taken out.
-    pub(super) fn without_places(statement: &crate::ast::Statement) -> String {
+    /// The debug form of the syntax tree without source positions.
+    pub(super) fn without_positions(statement: &crate::ast::Statement) -> String {
         let tree = format!("{statement:?}");
         let mut pieces = tree.split("At {");
         let first = pieces.next().unwrap_or_default().to_owned();

@@ -1,7 +1,7 @@
-//! The schema as a value: keyspaces, tables, columns, and the numbers that outlive their names.
+//! The schema: keyspaces, tables, columns and their ids.
 //!
-//! One reserved key holds it; a DDL statement is a write on that key (README section 4). Numbers of tables and columns are never
-//! used twice, so a transaction that was bound before a DROP and CREATE of the same name cannot touch the new table.
+//! The whole schema is stored under one reserved key, and a DDL statement is a write to that key. Table and column ids
+//! are never reused, so a transaction bound before a table was dropped and recreated cannot touch the new table.
 
 pub(crate) mod options;
 mod types;
@@ -15,19 +15,19 @@ use protocol::{Key, TableId, Token};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The table number of the schema itself.
+/// The table id under which the schema itself is stored.
 pub const SCHEMA_TABLE: TableId = TableId(0);
 
-/// Table numbers below this one are kept for tables of the house.
+/// Lower table ids are reserved for internal tables.
 const FIRST_TABLE: u32 = 64;
 
 /// First byte of a stored schema.
 const FORMAT: u8 = 1;
 
-/// Format byte and version.
+/// Length of the stored header: the format byte and the schema version.
 const HEAD_BYTES: usize = 9;
 
-/// The key under which the schema lives, replicated on every node of the group that spans the cluster.
+/// The key that stores the schema, in the largest replication group.
 pub fn schema_key(largest_group: u8) -> Key {
     Key::with_token(largest_group, Token(0), SCHEMA_TABLE, b"schema")
 }
@@ -35,9 +35,9 @@ pub fn schema_key(largest_group: u8) -> Key {
 /// All keyspaces at one version.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Schema {
-    /// How many DDL statements have changed it.
+    /// The number of DDL statements that have changed the schema.
     pub version: u64,
-    /// The largest replication factor there can be: the number of nodes when the cluster was made.
+    /// The highest allowed replication factor, fixed when the cluster was created.
     pub largest_group: u8,
     /// The keyspaces by name.
     pub keyspaces: BTreeMap<String, Keyspace>,
@@ -45,16 +45,16 @@ pub struct Schema {
     pub(crate) next_table: u32,
 }
 
-/// A keyspace: how its tables are replicated.
+/// A keyspace with its replication, tables and user types.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Keyspace {
-    /// Its number, never reused.
+    /// The keyspace id, which is never reused.
     pub id: u32,
-    /// Its name.
+    /// The keyspace name.
     pub name: String,
-    /// How many replicas each row has, and how that was written.
+    /// The replication factor and options.
     pub replication: Replication,
-    /// Kept because drivers ask for it.
+    /// Reported to drivers only; writes are always durable.
     pub durable_writes: bool,
     /// The tables by name.
     pub tables: BTreeMap<String, Table>,
@@ -65,41 +65,41 @@ pub struct Keyspace {
 /// The replication of a keyspace.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Replication {
-    /// Number of replicas = group of the keys.
+    /// The number of replicas, which is also the replication group of the keyspace's keys.
     pub factor: u8,
-    /// The map as the schema tables show it: `class` and the rest.
+    /// The options from CREATE KEYSPACE, with `class` as a short name.
     pub options: BTreeMap<String, String>,
 }
 
 /// A table.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Table {
-    /// Its number, never reused.
+    /// The table id, which is never reused.
     pub id: TableId,
-    /// Its name.
+    /// The table name.
     pub name: String,
     /// Columns in the order of `SELECT *`: partition key, clustering, static by name, regular by name.
     pub columns: Vec<Column>,
-    /// Number given to the next column.
+    /// The id that the next added column gets.
     pub next_column: u16,
     /// Whether rows go through Accord.
     pub transactional_mode: TransactionalMode,
-    /// Other options, as text.
+    /// The text of the other options, as given. [`Self::settings`] parses it.
     pub options: BTreeMap<String, String>,
 }
 
 /// A column.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Column {
-    /// Its number within the table, never reused.
+    /// The column id, which is never reused within the table.
     pub id: u16,
-    /// Its name.
+    /// The column name.
     pub name: String,
-    /// Its type.
+    /// The column type.
     pub ty: Type,
-    /// Its role.
+    /// Whether this is a key, static or regular column.
     pub kind: ColumnKind,
-    /// Whether rows run from the highest value down (clustering columns only).
+    /// Whether a clustering column sorts in descending order.
     pub descending: bool,
 }
 
@@ -121,14 +121,14 @@ pub enum ColumnKind {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum TransactionalMode {
-    /// Not: outside Accord.
+    /// The table is not transactional. Reads and writes of such tables are not implemented.
     Off,
     /// Every read and write is a transaction.
     Full,
 }
 
 impl TransactionalMode {
-    /// As the schema tables show it.
+    /// The value of the `transactional_mode` option.
     pub fn name(self) -> &'static str {
         match self {
             Self::Off => "off",
@@ -153,7 +153,7 @@ impl Schema {
         self.keyspaces.get(keyspace)?.types.get(name)
     }
 
-    /// Whether there was a table of this number and is no more: numbers are never given twice.
+    /// Whether `table` is the id of a table that was dropped or truncated.
     pub fn has_dropped(&self, table: TableId) -> bool {
         let mut tables = self.keyspaces.values().flat_map(|keyspace| keyspace.tables.values());
         (FIRST_TABLE..self.next_table).contains(&table.0) && !tables.any(|known| known.id == table)
@@ -164,11 +164,11 @@ impl Schema {
         self.keyspaces.values().map(|keyspace| keyspace.tables.len()).sum()
     }
 
-    /// The stored form: format, version, MessagePack.
+    /// Encodes the schema for storage: format byte, schema version, MessagePack body.
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = vec![FORMAT];
         bytes.extend_from_slice(&self.version.to_be_bytes());
-        rmp_serde::encode::write(&mut bytes, self).expect("a schema is plain data and a vector takes any length");
+        rmp_serde::encode::write(&mut bytes, self).expect("encoding a schema into a vector cannot fail");
         bytes
     }
 
@@ -179,8 +179,9 @@ impl Schema {
         let schema = || -> Option<Self> {
             let version = stored_version(bytes)?;
             let schema: Self = decode_exactly(&bytes[HEAD_BYTES..])?;
-            let is_sound = schema.keyspaces.values().all(|keyspace| keyspace.tables.values().all(Table::is_sound));
-            (schema.version == version && is_sound).then_some(schema)
+            let is_well_formed =
+                schema.keyspaces.values().all(|keyspace| keyspace.tables.values().all(Table::is_well_formed));
+            (schema.version == version && is_well_formed).then_some(schema)
         };
         schema().ok_or_else(|| Error::server(format!("the stored schema of {} bytes cannot be read", bytes.len())))
     }
@@ -232,8 +233,9 @@ impl Table {
         self.columns.iter().filter(|column| column.kind == kind).count()
     }
 
-    /// What everything else takes for granted about a table.
-    pub(crate) fn is_sound(&self) -> bool {
+    /// Checks the invariants of a table: unique column ids, columns sorted by kind, and a primary key within the
+    /// limits.
+    pub(crate) fn is_well_formed(&self) -> bool {
         let mut ids: Vec<u16> = self.columns.iter().map(|column| column.id).collect();
         ids.sort_unstable();
         ids.dedup();
@@ -248,7 +250,7 @@ impl Table {
 /// The maximum number of columns in a table.
 pub(crate) const COLUMNS_MAX: usize = 1000;
 
-/// Most columns of a partition key, and most clustering columns.
+/// The maximum number of partition key columns, and of clustering columns.
 pub(crate) const KEY_COLUMNS_MAX: usize = 100;
 
 /// The version of a stored schema without reading the rest.
@@ -258,7 +260,7 @@ pub(crate) fn stored_version(bytes: &[u8]) -> Option<u64> {
     (*format == FORMAT).then(|| u64::from_be_bytes(*version))
 }
 
-/// One MessagePack value and nothing after it.
+/// Decodes exactly one MessagePack value; trailing bytes are an error.
 pub(crate) fn decode_exactly<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Option<T> {
     let mut rest = bytes;
     let mut deserializer = rmp_serde::Deserializer::new(&mut rest);
@@ -273,7 +275,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn a_schema_comes_back_and_a_byte_more_is_refused() {
+    fn schema_round_trips_and_rejects_a_wrong_length() {
         let schema = crate::testing::schema();
         let mut bytes = schema.encode();
         assert_eq!(Schema::decode(&bytes).unwrap(), schema);
@@ -286,7 +288,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn law_garbage_is_no_schema(noise: Vec<u8>, at in 0usize..300, byte: u8) {
+        fn decoding_corrupt_bytes_never_panics(noise: Vec<u8>, at in 0usize..300, byte: u8) {
             prop_assert!(Schema::decode(&noise).is_err());
             let mut bytes = crate::testing::schema().encode();
             let at = at % bytes.len();

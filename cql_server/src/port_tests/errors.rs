@@ -4,7 +4,7 @@ use protocol::{Epoch, Hlc, NodeId, TxnId, TxnShape};
 const WRITE: &str = "INSERT INTO k.t (a, b) VALUES (1, 'x')";
 const READ: &str = "SELECT * FROM k.t WHERE a = 1";
 
-/// Sends `text` asking for a trace, and answers it with what `make` says.
+/// Sends `text` with a trace request, and has the backend return the outcome from `make`.
 async fn answered_with(port: &Port, text: &str, make: impl Fn(TxnId) -> Answer) -> Message {
     let mut client = Client::started(port, 5).await;
     port.node.hold();
@@ -36,7 +36,7 @@ fn unknown_outcome_of_a_write_is_a_timeout_that_names_the_transaction() {
 }
 
 #[test]
-fn what_was_not_applied_is_not_called_unknown() {
+fn refusals_map_to_error_codes_that_mean_not_applied() {
     with_port(PortConfig::default(), async |port| {
         Client::with_table(&port, 4).await;
         let reasons = [
@@ -55,7 +55,7 @@ fn what_was_not_applied_is_not_called_unknown() {
 }
 
 #[test]
-fn a_full_node_is_not_bothered_with_what_it_would_refuse() {
+fn requests_to_a_full_node_are_refused_before_submission() {
     with_port(PortConfig::default(), async |port| {
         let mut client = Client::with_table(&port, 5).await;
         port.node.set_full(true);
@@ -72,7 +72,7 @@ fn a_full_node_is_not_bothered_with_what_it_would_refuse() {
 }
 
 #[test]
-fn request_the_node_drops_is_answered_all_the_same() {
+fn a_request_dropped_by_the_node_gets_an_unknown_outcome() {
     with_port(PortConfig::default(), async |port| {
         let mut client = Client::with_table(&port, 4).await;
         port.node.hold();
@@ -89,7 +89,7 @@ fn request_the_node_drops_is_answered_all_the_same() {
 }
 
 #[test]
-fn result_that_cannot_be_read_is_our_fault() {
+fn an_undecodable_result_is_a_server_error() {
     with_port(PortConfig::default(), async |port| {
         Client::with_table(&port, 4).await;
         let make = |txn_id| Answer::Applied { result: protocol::Blob::default(), txn_id, path: "fast" };
@@ -98,7 +98,7 @@ fn result_that_cannot_be_read_is_our_fault() {
 }
 
 #[test]
-fn trace_comes_only_where_it_was_asked_for() {
+fn an_untraced_request_gets_no_trace() {
     with_port(PortConfig::default(), async |port| {
         let mut client = Client::with_table(&port, 4).await;
         assert_eq!(client.query(WRITE).await.flags, 0);
@@ -106,14 +106,14 @@ fn trace_comes_only_where_it_was_asked_for() {
 }
 
 #[test]
-fn a_traced_request_names_its_session_which_can_be_read() {
+fn a_traced_request_returns_the_id_of_a_readable_session() {
     with_port(PortConfig::default(), async |port| {
         let mut client = Client::with_table(&port, 4).await;
         for (text, told) in [(WRITE, &b"answered"[..]), ("INSERT INTO k.t (a) VALUES ('x')", b"")] {
             let envelope = client.envelope(1, flag::TRACING, opcode::QUERY, &client.query_body(text));
             client.send_envelopes(&envelope).await;
             let answer = client.receive().await;
-            // what never became a transaction has no session
+            // A statement refused before it becomes a transaction has no trace session.
             assert_eq!(answer.flags, if told.is_empty() { 0 } else { flag::TRACING });
             let Some(id) = answer.body.first_chunk::<16>().filter(|_| !told.is_empty()) else { continue };
             let hex = format!("{:032x}", u128::from_be_bytes(*id));
@@ -151,19 +151,19 @@ fn refusals_leave_the_connection_open() {
 }
 
 #[test]
-fn garbage_ends_in_an_error_or_the_end_and_harms_nobody() {
+fn random_bytes_do_not_affect_other_connections() {
     with_port(PortConfig::default(), async |port| {
         let mut state = 1u64;
-        let mut chance = || {
+        let mut random = || {
             state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
             (state >> 33) as u32
         };
         for round in 0..60 {
             let version = 4 + round % 2;
             let mut client = Client::started(&port, version).await;
-            let mut garbage: Vec<u8> = (0..chance() % 300).map(|_| chance() as u8).collect();
+            let mut garbage: Vec<u8> = (0..random() % 300).map(|_| random() as u8).collect();
             if round % 3 == 0 {
-                let envelope = client.envelope(1, (chance() % 32) as u8, (chance() % 17) as u8, &garbage);
+                let envelope = client.envelope(1, (random() % 32) as u8, (random() % 17) as u8, &garbage);
                 client.send_envelopes(&envelope).await;
             } else {
                 garbage.extend([0; 600]);
@@ -179,11 +179,11 @@ fn garbage_ends_in_an_error_or_the_end_and_harms_nobody() {
 #[test]
 fn damaged_segment_closes_the_connection() {
     with_port(PortConfig::default(), async |port| {
-        for place in [2, 20] {
+        for offset in [2, 20] {
             let mut client = Client::started(&port, 5).await;
             let mut wire = Vec::new();
             put_envelopes(&mut wire, &client.envelope(1, 0, opcode::QUERY, &client.query_body("USE system")));
-            wire[place] ^= 0x10;
+            wire[offset] ^= 0x10;
             client.send_bytes(&wire).await;
             assert_eq!(client.receive().await.error().0, 0x000a);
             assert!(client.is_closed().await);
@@ -192,7 +192,7 @@ fn damaged_segment_closes_the_connection() {
 }
 
 #[test]
-fn what_names_nodes_or_data_centres_that_are_not_there_is_refused() {
+fn unknown_nodes_and_data_centres_are_refused() {
     with_port(PortConfig::default(), async |port| {
         let mut client = Client::started(&port, 5).await;
         let keyspace = |name: &str, centre: &str| {
@@ -206,7 +206,7 @@ fn what_names_nodes_or_data_centres_that_are_not_there_is_refused() {
         let of = |node| TxnId::new(Epoch(1), Hlc(7), NodeId(node), TxnShape::default());
         let asked = |node| format!("SELECT outcome FROM accord.outcomes WHERE txn_id = '{}'", of(node));
         let (code, text) = client.query(&asked(7)).await.error();
-        assert_eq!((code, text.contains("cannot be of this cluster")), (0x2200, true), "{text}");
+        assert_eq!((code, text.contains("not in this cluster")), (0x2200, true), "{text}");
         assert_eq!(client.query(&asked(1)).await.kind(), 2);
     });
 }

@@ -8,7 +8,7 @@ async fn until(condition: impl Fn() -> bool) {
     }
 }
 
-/// Requests with these stream ids, sent at once.
+/// Sends one write per stream id, all in one socket write.
 async fn send_all(client: &mut Client, streams: &[i16]) {
     let body = client.query_body(WRITE);
     let all: Vec<u8> = streams.iter().flat_map(|stream| client.envelope(*stream, 0, opcode::QUERY, &body)).collect();
@@ -25,7 +25,6 @@ async fn receive_all(client: &mut Client, count: usize) -> Vec<i16> {
     streams
 }
 
-/// Field case N03, the server's part.
 #[test]
 fn every_request_in_flight_is_answered_under_its_id() {
     with_port(PortConfig::default(), async |port| {
@@ -59,7 +58,7 @@ fn connection_at_its_limit_is_read_no_further() {
 }
 
 #[test]
-fn full_node_refuses_at_the_door() {
+fn requests_above_the_port_limit_get_overloaded() {
     let config = PortConfig { in_flight_max: 1, ..PortConfig::default() };
     with_port(config, async |port| {
         let mut client = Client::with_table(&port, 4).await;
@@ -73,7 +72,7 @@ fn full_node_refuses_at_the_door() {
 }
 
 #[test]
-fn client_that_asked_for_it_is_refused_instead_of_held_up() {
+fn throw_on_overload_replaces_back_pressure_with_errors() {
     let config = PortConfig { connection_in_flight_max: 1, ..PortConfig::default() };
     with_port(config, async |port| {
         Client::with_table(&port, 4).await;
@@ -103,7 +102,7 @@ fn answers_reach_a_client_that_closed_its_sending_side() {
 }
 
 #[test]
-fn client_that_left_is_forgotten_once_its_requests_are_done() {
+fn a_closed_connection_is_released_when_its_requests_finish() {
     with_port(PortConfig::default(), async |port| {
         let mut client = Client::with_table(&port, 5).await;
         port.node.hold();
@@ -116,7 +115,7 @@ fn client_that_left_is_forgotten_once_its_requests_are_done() {
 }
 
 #[test]
-fn stopping_lets_requests_under_way_finish() {
+fn stopping_lets_requests_in_flight_finish() {
     with_port(PortConfig::default(), async |port| {
         let mut client = Client::with_table(&port, 5).await;
         port.node.hold();
@@ -133,7 +132,7 @@ fn stopping_lets_requests_under_way_finish() {
 }
 
 #[test]
-fn what_is_in_the_socket_when_the_node_stops_is_refused_and_not_left_unanswered() {
+fn requests_in_transit_at_shutdown_are_refused() {
     with_port(PortConfig::default(), async |port| {
         let mut client = Client::with_table(&port, 5).await;
         send_all(&mut client, &[1]).await;
@@ -145,7 +144,7 @@ fn what_is_in_the_socket_when_the_node_stops_is_refused_and_not_left_unanswered(
 }
 
 #[test]
-fn registered_clients_hear_of_every_schema_change_once() {
+fn registered_clients_receive_each_schema_event_once() {
     with_port(PortConfig::default(), async |port| {
         let mut listener = Client::started(&port, 5).await;
         listener.send(1, opcode::REGISTER, b"\0\x01\0\x0dSCHEMA_CHANGE").await;
@@ -167,7 +166,7 @@ fn registered_clients_hear_of_every_schema_change_once() {
 }
 
 #[test]
-fn registered_clients_hear_of_nodes() {
+fn registered_clients_receive_status_events() {
     with_port(PortConfig::default(), async |port| {
         let mut listener = Client::started(&port, 4).await;
         listener.send(1, opcode::REGISTER, b"\0\x01\0\x0dSTATUS_CHANGE").await;

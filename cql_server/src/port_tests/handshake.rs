@@ -1,8 +1,7 @@
 use super::*;
 
-/// Field case N01.
 #[test]
-fn version_not_spoken_gets_one_error_and_the_end() {
+fn an_unsupported_version_gets_an_error_and_closes_the_connection() {
     with_port(PortConfig::default(), async |port| {
         for version in [0x42, 0x06, 0x02, 0x7f] {
             let mut client = Client::connect(&port, 5).await;
@@ -21,7 +20,6 @@ fn version_not_spoken_gets_one_error_and_the_end() {
     });
 }
 
-/// Field case N01, last part.
 #[test]
 fn version_may_not_change_on_a_connection() {
     with_port(PortConfig::default(), async |port| {
@@ -36,7 +34,7 @@ fn version_may_not_change_on_a_connection() {
 }
 
 #[test]
-fn only_options_and_startup_come_first() {
+fn only_options_and_startup_are_allowed_before_the_handshake() {
     with_port(PortConfig::default(), async |port| {
         for (code, body) in [(opcode::QUERY, &b"\0\0\0\x01q\0\x01\0"[..]), (opcode::REGISTER, b"\0\0"), (0x77, b"")] {
             let mut client = Client::connect(&port, 4).await;
@@ -48,7 +46,7 @@ fn only_options_and_startup_come_first() {
 }
 
 #[test]
-fn startup_is_refused_clearly_when_it_asks_too_much() {
+fn invalid_startup_options_are_refused() {
     with_port(PortConfig::default(), async |port| {
         let compressed = [("CQL_VERSION", "3.0.0"), ("COMPRESSION", "lz4")];
         for (options, word) in [(&compressed[..], "COMPRESSION"), (&compressed[1..1], "CQL_VERSION")] {
@@ -66,9 +64,8 @@ fn startup_is_refused_clearly_when_it_asks_too_much() {
     });
 }
 
-/// Field case N07.
 #[test]
-fn before_startup_lengths_are_short_and_time_is_too() {
+fn the_handshake_has_a_size_limit_and_a_timeout() {
     let config = PortConfig { login_timeout: Duration::from_millis(30), ..PortConfig::default() };
     with_port(config, async |port| {
         let mut greedy = Client::connect(&port, 4).await;

@@ -1,6 +1,6 @@
 use super::*;
 
-/// What a page holds: its rows of one int, and where the next one begins.
+/// Decodes a page with one int column into its values and its paging state.
 fn page(message: &Message) -> (Vec<i32>, Option<Vec<u8>>) {
     assert_eq!(message.kind(), 2);
     let mut reader = Reader::new(&message.body);
@@ -83,7 +83,7 @@ fn a_limit_holds_over_all_pages() {
 }
 
 #[test]
-fn a_function_of_all_rows_has_one_page() {
+fn an_aggregate_returns_one_page() {
     with_port(PortConfig::default(), async |port| {
         let mut client = with_rows(&port, 5, 25).await;
         let (rows, next) = page(&ask(&mut client, "SELECT max(a) FROM k.t", 10, None).await);
@@ -92,7 +92,7 @@ fn a_function_of_all_rows_has_one_page() {
 }
 
 #[test]
-fn a_page_state_that_was_never_given_is_refused() {
+fn an_invalid_paging_state_is_refused() {
     with_port(PortConfig::default(), async |port| {
         let mut client = with_rows(&port, 5, 1).await;
         for (text, code) in [

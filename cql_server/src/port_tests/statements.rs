@@ -10,7 +10,7 @@ fn rows_come_back_as_written_in_both_versions() {
             let mut client = Client::with_table(&port, version).await;
             let (insert, get) =
                 (client.prepare(INSERT).await.expect("insert"), client.prepare(GET_B).await.expect("get"));
-            // Field case N02: answers at and around the size of a segment, and a request of several.
+            // The sizes give responses just below, at and above one segment, and a request of several segments.
             for size in [0, 10, 131_024, 131_025, 131_026, 300_000] {
                 let (key, text) = (bytes(size as i32), vec![b'x'; size]);
                 assert_eq!(client.execute(&insert, &[Some(&key), Some(&text), None]).await.kind(), 1);
@@ -21,7 +21,7 @@ fn rows_come_back_as_written_in_both_versions() {
 }
 
 #[test]
-fn a_node_that_missed_a_table_asks_the_others_before_it_calls_it_unknown() {
+fn a_node_refreshes_its_schema_before_it_reports_an_unknown_table() {
     with_port(PortConfig::default(), async |port| {
         let mut client = Client::with_table(&port, 5).await;
         port.node.forget_schema();
@@ -37,7 +37,7 @@ fn a_node_that_missed_a_table_asks_the_others_before_it_calls_it_unknown() {
 }
 
 #[test]
-fn requests_of_one_segment_are_answered_each() {
+fn every_request_in_a_segment_is_answered() {
     with_port(PortConfig::default(), async |port| {
         let mut client = Client::with_table(&port, 5).await;
         let body = client.query_body("SELECT * FROM k.t WHERE a = 1");
@@ -49,7 +49,6 @@ fn requests_of_one_segment_are_answered_each() {
     });
 }
 
-/// Field case N05.
 #[test]
 fn same_text_in_two_keyspaces_is_two_statements() {
     with_port(PortConfig::default(), async |port| {
@@ -78,22 +77,21 @@ fn same_text_in_two_keyspaces_is_two_statements() {
     });
 }
 
-/// Field case N06.
 #[test]
-fn null_empty_and_not_set_are_three_things() {
+fn null_empty_and_unset_values_differ() {
     with_port(PortConfig::default(), async |port| {
         let mut client = Client::with_table(&port, 5).await;
         let (insert, get) = (client.prepare(INSERT).await.expect("insert"), client.prepare(GET_B).await.expect("get"));
         let key = bytes(1);
         client.execute(&insert, &[Some(&key), Some(b"text"), Some(&[0; 8])]).await;
-        // -2 for the text: left as it was.
+        // Length -2 means unset, which leaves the column unchanged.
         let mut body = client.execute_body(&insert, &[Some(&key), None, Some(&[0; 8])]);
         let length = body.len() - 16;
         body[length..length + 4].copy_from_slice(&bytes(-2));
         client.send(5, opcode::EXECUTE, &body).await;
         assert_eq!(client.receive().await.kind(), 1);
         assert_eq!(only_cell(&client.execute(&get, &[Some(&key)]).await), Some(&b"text"[..]));
-        // -3: a protocol error; the next request is still found.
+        // Length -3 is a protocol error, but the connection stays usable.
         body[length..length + 4].copy_from_slice(&bytes(-3));
         client.send(5, opcode::EXECUTE, &body).await;
         assert_eq!(client.receive().await.error().0, 0x000a);
@@ -116,7 +114,7 @@ fn null_empty_and_not_set_are_three_things() {
 }
 
 #[test]
-fn truncate_answers_void_and_prepared_statements_go_on() {
+fn truncate_returns_void_and_keeps_prepared_statements_valid() {
     for version in [4, 5] {
         with_port(PortConfig::default(), async |port| {
             let mut client = Client::with_table(&port, version).await;
@@ -133,7 +131,7 @@ fn truncate_answers_void_and_prepared_statements_go_on() {
 }
 
 #[test]
-fn unknown_id_is_answered_with_the_id() {
+fn the_unprepared_error_includes_the_unknown_id() {
     with_port(PortConfig::default(), async |port| {
         let mut client = Client::started(&port, 5).await;
         let unknown = Prepared { id: vec![7; 16], metadata_id: vec![] };
@@ -167,7 +165,7 @@ fn values_of_a_query_may_be_named() {
 }
 
 #[test]
-fn text_that_comes_again_follows_the_schema() {
+fn a_cached_query_text_follows_schema_changes() {
     with_port(PortConfig::default(), async |port| {
         let mut client = Client::with_table(&port, 4).await;
         let text = "SELECT * FROM k.t WHERE a = 1";

@@ -1,6 +1,4 @@
-//! DESCRIBE, as cqlsh sends it: names of what there is, or the statements that make it again.
-//!
-//! *Source*: [CQL 4.8].
+//! Server-side DESCRIBE: lists schema objects, or returns the statements that recreate them.
 
 use super::rows::View;
 use super::scanner::Scanner;
@@ -11,7 +9,7 @@ use crate::wire_type::{Cell, WireType, text};
 use cql_txn::{Keyspace, Table, UserType, quote_name, quote_text};
 use std::fmt::Write;
 
-/// What to describe; names as they are kept.
+/// The target of a DESCRIBE statement. Names are unquoted.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Describe {
     Cluster,
@@ -19,15 +17,15 @@ pub(crate) enum Describe {
     /// Names of tables, of one keyspace or of all.
     Tables(Option<String>),
     Types(Option<String>),
-    /// Names of something that is not kept here.
+    /// FUNCTIONS or AGGREGATES, which are not supported and so always empty.
     Nothing,
-    /// The statements of all keyspaces, those of the system included or not.
+    /// The DDL of all keyspaces; `is_full` includes the system keyspaces.
     Schema {
         is_full: bool,
     },
     Keyspace {
         name: String,
-        /// Without what it holds.
+        /// Whether to leave out the keyspace's types and tables.
         is_only: bool,
     },
     Table(String, String),
@@ -36,12 +34,12 @@ pub(crate) enum Describe {
     Any(Option<String>, String),
 }
 
-/// A table, ours or a user's, as it is written.
+/// The parts of the CREATE TABLE statement of a system or user table.
 struct TableDefinition<'a> {
     keyspace: &'a str,
     name: &'a str,
     columns: Vec<ColumnDefinition>,
-    /// `name = value` each.
+    /// Each option as `name = value`.
     options: Vec<String>,
 }
 
@@ -53,7 +51,7 @@ struct ColumnDefinition {
 }
 
 impl Describe {
-    /// Reads `statement`; `None` if it does not begin with DESCRIBE.
+    /// Parses `statement`; returns `None` if it does not start with DESCRIBE.
     pub(crate) fn parse(statement: &str, keyspace: Option<&str>) -> Option<Result<Self, Error>> {
         let mut scan = Scanner::of(statement);
         let is_described = scan.word("describe") || scan.word("desc");
@@ -81,16 +79,16 @@ impl Describe {
                 Self::Type(keyspace, name)
             }
             () => {
-                let first = scan.name().ok_or_else(|| unreadable(scan))?;
+                let first = scan.name().ok_or_else(|| syntax_error(scan))?;
                 match scan.symbol('.') {
-                    true => Self::Any(Some(first), scan.name().ok_or_else(|| unreadable(scan))?),
+                    true => Self::Any(Some(first), scan.name().ok_or_else(|| syntax_error(scan))?),
                     false => Self::Any(used, first),
                 }
             }
         };
         let _ = scan.word("with") && scan.word("internals");
         while scan.symbol(';') {}
-        if scan.next_token().is_some() { Err(unreadable(scan)) } else { Ok(described) }
+        if scan.next_token().is_some() { Err(syntax_error(scan)) } else { Ok(described) }
     }
 
     fn keyspace(scan: &mut Scanner<'_>, used: Option<String>, is_only: bool) -> Result<Self, Error> {
@@ -100,15 +98,15 @@ impl Describe {
     }
 
     fn qualified(scan: &mut Scanner<'_>, used: Option<String>) -> Result<(String, String), Error> {
-        let first = scan.name().ok_or_else(|| unreadable(scan))?;
+        let first = scan.name().ok_or_else(|| syntax_error(scan))?;
         if scan.symbol('.') {
-            return Ok((first, scan.name().ok_or_else(|| unreadable(scan))?));
+            return Ok((first, scan.name().ok_or_else(|| syntax_error(scan))?));
         }
         let none = || Error::Invalid(format!("no keyspace is in use; write keyspace.{first}, or USE one first"));
         Ok((used.ok_or_else(none)?, first))
     }
 
-    /// The columns of its result.
+    /// The result columns.
     pub(crate) fn columns(&self) -> Vec<ColumnSpec<'static>> {
         let names: &[&str] = match self {
             Self::Cluster => &["cluster", "partitioner", "snitch"],
@@ -120,13 +118,15 @@ impl Describe {
         names.iter().map(spec).collect()
     }
 
-    /// *Errors*: Invalid if there is no such object.
+    /// The result rows.
+    ///
+    /// *Errors*: Invalid if the object does not exist.
     pub(crate) fn rows(&self, view: &View<'_>) -> Result<Vec<Vec<Cell>>, Error> {
         let users = || view.schema().keyspaces.values();
         match self {
             Self::Cluster => {
                 let partitioner = super::rows::PARTITIONER.rsplit('.').next().unwrap_or_default();
-                // every node is as near as any other
+                // All nodes share one data centre and rack, as with Cassandra's SimpleSnitch.
                 Ok(vec![vec![text(view.cluster_name()), text(partitioner), text("SimpleSnitch")]])
             }
             Self::Keyspaces => {
@@ -158,9 +158,9 @@ impl Describe {
     }
 }
 
-fn unreadable(scan: &Scanner<'_>) -> Error {
+fn syntax_error(scan: &Scanner<'_>) -> Error {
     let objects = "CLUSTER, KEYSPACES, TABLES, TYPES, SCHEMA, KEYSPACE name, TABLE name, TYPE name or a name";
-    Error::Syntax(format!("DESCRIBE takes {objects}; not understood before {:?}", scan.shown()))
+    Error::Syntax(format!("syntax error near {:?}: DESCRIBE takes {objects}", scan.shown()))
 }
 
 fn missing(what: &str, keyspace: &str, name: &str) -> Error {
@@ -172,7 +172,7 @@ fn any(view: &View<'_>, of: Option<&str>, name: &str) -> Result<Vec<Vec<Cell>>, 
     let within = |of: &str| table(view, of, name).or_else(|| user_type(view, of, name));
     let found = of.and_then(within).or(found).or_else(|| keyspace(view, name, false));
     found.ok_or_else(|| match of {
-        Some(of) => Error::Invalid(format!("nothing is called {} in keyspace {of}", quote_name(name))),
+        Some(of) => Error::Invalid(format!("no table or type is named {} in keyspace {of}", quote_name(name))),
         None => Error::Invalid(format!("keyspace {} does not exist", quote_name(name))),
     })
 }
@@ -209,7 +209,7 @@ fn user_type(view: &View<'_>, keyspace: &str, name: &str) -> Option<Vec<Vec<Cell
     Some(vec![type_row(keyspace, ty)])
 }
 
-/// A keyspace of the system: nobody can make one, so its tables are all there is to see.
+/// Describes only the tables of a system keyspace, because no CREATE KEYSPACE can create it.
 fn system_keyspace(name: &'static str) -> impl Iterator<Item = Vec<Cell>> {
     tables::all().filter(move |table| table.keyspace == name).map(|table| system_definition(table).row())
 }
@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_is_written_as_it_was_made() {
+    fn describe_table_returns_its_create_statement() {
         let rows = run("DESCRIBE TABLE bank.t", None).expect("a table");
         let expected = "CREATE TABLE bank.t (\n    a int,\n    b text,\n    c bigint,\n    d boolean,\n    \
                         PRIMARY KEY ((a, b), c)\n) WITH CLUSTERING ORDER BY (c DESC)\n    AND ";
@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn the_statements_of_the_schema_make_it_again() {
+    fn describe_schema_round_trips() {
         let shown = run("DESCRIBE SCHEMA", None).expect("a schema");
         assert_eq!(shown.iter().map(|row| row[1].as_str()).collect::<Vec<_>>(), ["keyspace", "table"]);
         let again = shown.iter().fold(Schema::new(2), |schema, row| apply(&schema, &row[3]));
@@ -384,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_of_the_keyspace_in_use_or_of_all() {
+    fn listings_cover_the_current_keyspace_or_all_keyspaces() {
         assert_eq!(run("DESCRIBE TABLES", Some("bank")), Ok(vec![vec!["bank".into(), "table".into(), "t".into()]]));
         let all = run("DESCRIBE TABLES", None).expect("tables");
         assert!(all.is_sorted() && all.iter().any(|row| row[0] == "accord" && row[2] == "nodes"), "{all:?}");
@@ -396,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_there_is_invalid_and_what_is_not_read_a_syntax_error() {
+    fn missing_objects_are_invalid_and_malformed_statements_are_syntax_errors() {
         for statement in ["DESCRIBE TABLE bank.x", "DESC nowhere", "DESC KEYSPACE x", "DESCRIBE TABLE t", "DESC bank.x"]
         {
             assert!(matches!(run(statement, None), Err(Error::Invalid(_))), "{statement}");

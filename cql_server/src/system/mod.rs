@@ -1,7 +1,6 @@
-//! The system tables: what drivers read to learn of nodes and schema, and what operators read of a node (keyspace `accord`). Answered
-//! from memory, of this node only, never through Accord.
+//! System tables: cluster and schema metadata for drivers, and node state for operators (keyspace `accord`).
 //!
-//! *Source*: [CQL 4.8].
+//! Reads are answered from memory and run no transaction.
 
 mod describe;
 mod function;

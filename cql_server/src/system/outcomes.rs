@@ -1,8 +1,8 @@
-//! `SELECT … FROM accord.outcomes WHERE txn_id = '…'`: what became of a transaction whose client was told "unknown".
+//! `accord.outcomes`: looks up a transaction by id after its client received an unknown outcome.
 //!
-//! *Source*: reliability.md P3. The only table of keyspace `accord` that speaks for the cluster and not for one node.
+//! Unlike the other tables of keyspace `accord`, it queries the whole cluster.
 
-use super::select::{SystemSelect, Wanted};
+use super::select::{Filter, SystemSelect};
 use super::tables::{SystemColumn, partition, regular};
 use crate::backend::{Ending, Field, VirtualRow};
 use crate::error::Error;
@@ -17,33 +17,35 @@ pub(super) const COLUMNS: &[SystemColumn] = &[
     regular("outcome", WireType::TEXT),
 ];
 
-/// The transaction that is asked for, and its id as the client wrote it.
+/// The requested transaction id, both parsed and as the client wrote it.
 ///
-/// *Errors*: Invalid without a condition on the id, or if it is none.
-pub(crate) fn asked_for(select: &SystemSelect, wanted: &Wanted) -> Result<(TxnId, String), Error> {
+/// *Errors*: Invalid unless the statement restricts `txn_id` to one valid id.
+pub(crate) fn asked_for(select: &SystemSelect, wanted: &Filter) -> Result<(TxnId, String), Error> {
     let text = select.text_of(wanted, "txn_id").ok_or_else(|| {
-        let why = "accord.outcomes is asked for one transaction: add WHERE txn_id = '…', with the id as it was told";
+        let why =
+            "accord.outcomes requires one transaction id: add WHERE txn_id = '…' with the id from the error message";
         Error::Invalid(why.into())
     })?;
     let id = text.parse::<TxnId>().map_err(|error| Error::Invalid(error.to_string()))?;
     Ok((id, text))
 }
 
-/// The one row of the answer.
+/// The result row for a transaction's outcome.
 pub(crate) fn row(txn_id: String, ending: &Ending) -> VirtualRow {
     let (outcome, detail) = match ending {
         Ending::Applied { result, .. } => match decode_result(result).map(|result| result.outcome) {
-            // it executed, and the language let it change nothing
+            // The transaction was rejected during execution and wrote nothing.
             Ok(Outcome::Rejected(error)) => ("not applied", error.to_string()),
-            _ => ("applied", "it took effect, once".to_owned()),
+            _ => ("applied", "the transaction was applied exactly once".to_owned()),
         },
         Ending::NotApplied { text } => ("not applied", text.clone()),
         Ending::Unknown => {
-            let why = "not decided, or a node that may know does not answer: ask again shortly, here or elsewhere";
+            let why = "the transaction is undecided or a replica is unreachable; query any node again shortly";
             ("unknown", why.to_owned())
         }
         Ending::Forgotten => {
-            let why = "it came to its end so long ago that nobody keeps the outcome; read what it would have written";
+            let why =
+                "the outcome is no longer retained; read the affected rows to check whether the transaction committed";
             ("no longer known", why.to_owned())
         }
     };
@@ -69,14 +71,14 @@ mod tests {
     }
 
     #[test]
-    fn the_id_is_taken_as_it_was_told() {
+    fn a_printed_transaction_id_is_accepted() {
         let id = TxnId::new(Epoch(1), Hlc(99), NodeId(2), TxnShape::default());
         let statement = format!("SELECT outcome FROM accord.outcomes WHERE txn_id = '{id}'");
         assert_eq!(asked(&statement), Ok((id, id.to_string())));
     }
 
     #[test]
-    fn without_an_id_or_with_something_else_it_says_what_to_do() {
+    fn a_missing_or_malformed_id_gets_advice() {
         for (statement, word) in [
             ("SELECT * FROM accord.outcomes", "WHERE txn_id"),
             ("SELECT * FROM accord.outcomes WHERE txn_id = 'x'", "is not a transaction id"),
@@ -87,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_executed_has_a_time() {
+    fn only_an_executed_transaction_has_an_execution_time() {
         let has_time = |ending| row(String::new(), &ending).iter().any(|(name, _)| *name == "executed_at_us");
         assert!(has_time(Ending::Applied { result: protocol::Blob::default(), at_us: 5 }));
         assert!(!has_time(Ending::Forgotten) && !has_time(Ending::Unknown));

@@ -1,4 +1,4 @@
-//! The rows of the system tables, made from the schema and the node list when they are asked for.
+//! Computes the rows of the system tables from the schema and the node list.
 
 use super::tables::{self, ColumnKind, SystemColumn, SystemTable};
 use crate::backend::{Backend, NodeInfo};
@@ -7,14 +7,14 @@ use cql_txn::{Keyspace, Schema, Setting, Table};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Three numbers from 4 on: drivers then read `peers_v2` and the virtual schema.
+/// The Cassandra version reported to drivers. From 4.0.0 on they read `peers_v2` and the virtual schema.
 const RELEASE_VERSION: &str = "6.0.0";
-/// The language version, as SUPPORTED says it too.
+/// The CQL version reported in `system.local` and in SUPPORTED.
 pub(crate) const CQL_VERSION: &str = "3.4.8";
 pub(super) const PARTITIONER: &str = "org.apache.cassandra.dht.Murmur3Partitioner";
 const LOCAL_REPLICATION: &[(&str, &str)] = &[("class", "org.apache.cassandra.locator.LocalStrategy")];
 
-/// What the tables show, taken once per statement.
+/// A snapshot of the schema and the node list, taken once per statement.
 pub(crate) struct View<'a> {
     schema: Arc<Schema>,
     nodes: Vec<NodeInfo>,
@@ -55,7 +55,7 @@ impl<'a> View<'a> {
 
     fn peers(&self) -> impl Iterator<Item = &NodeInfo> {
         let local = self.backend.local_node();
-        // Drivers drop a row that lacks something, and complain: only complete ones are shown.
+        // Drivers warn about a peer without an address or tokens, so such peers are left out.
         self.nodes
             .iter()
             .filter(move |node| node.id != local && !node.tokens.is_empty() && !node.address.is_unspecified())
@@ -70,7 +70,7 @@ impl<'a> View<'a> {
     }
 }
 
-/// The version drivers compare between nodes until all have the same.
+/// The schema version as a uuid, which drivers compare between nodes to detect schema agreement.
 pub(crate) fn schema_uuid(version: u64) -> [u8; 16] {
     uuid_from_digest("schema", &[&version.to_be_bytes()])
 }
@@ -243,7 +243,7 @@ fn system_columns(table: &SystemTable) -> Vec<Vec<Cell>> {
 }
 
 pub(super) fn virtual_keyspaces(_: &View<'_>) -> Vec<Vec<Cell>> {
-    vec![vec![text(tables::OWN)]]
+    vec![vec![text(tables::NODE_KEYSPACE)]]
 }
 
 pub(super) fn virtual_tables(_: &View<'_>) -> Vec<Vec<Cell>> {
@@ -309,7 +309,7 @@ pub(super) mod tests {
     use protocol::message::ListKeys;
     use std::net::{IpAddr, Ipv4Addr};
 
-    /// Two nodes, the first of them this one, and one that is not complete yet.
+    /// A cluster of the local node, one peer, and a third node without tokens.
     struct Two(Arc<Schema>);
 
     impl Backend for Two {
@@ -376,7 +376,7 @@ pub(super) mod tests {
                 let rows = match table.source {
                     tables::Source::Port(rows) => rows(view),
                     tables::Source::Traces(rows) => rows(&Traces::with_one()),
-                    _ => panic!("{} is no table of the port", table.name),
+                    _ => panic!("{} is not computed by the port", table.name),
                 };
                 assert!(rows.iter().all(|row| row.len() == table.columns.len()), "{}.{}", table.keyspace, table.name);
             }
@@ -406,7 +406,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn columns_tell_their_place_in_the_key() {
+    fn columns_report_their_key_position() {
         let shown = with_view(|view| {
             let own = columns(view).into_iter().filter(|row| row[0] == text("bank"));
             own.map(|row| (row[2].clone(), row[3].clone(), row[5].clone(), row[6].clone())).collect::<Vec<_>>()
@@ -422,7 +422,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn schema_versions_have_one_uuid_everywhere() {
+    fn the_schema_uuid_depends_only_on_the_version() {
         assert_eq!(schema_uuid(3), schema_uuid(3));
         assert_ne!(schema_uuid(3), schema_uuid(4));
     }

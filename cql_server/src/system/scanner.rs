@@ -2,10 +2,10 @@
 
 use crate::wire::beginning;
 
-/// *Units*: bytes of a uuid in text.
+/// The length of a uuid literal, in bytes.
 const UUID_LEN: usize = 36;
 
-/// A position in the text.
+/// A cursor over the text of a statement.
 #[derive(Clone)]
 pub(super) struct Scanner<'a> {
     rest: &'a str,
@@ -15,9 +15,9 @@ pub(super) struct Scanner<'a> {
 pub(super) enum Token<'a> {
     /// Letters, digits, `_`, or a number with its sign.
     Word(&'a str),
-    /// `"…"`
+    /// An identifier in double quotes.
     Quoted(String),
-    /// `'…'`
+    /// A string literal.
     Text(String),
     Symbol(char),
 }
@@ -73,7 +73,7 @@ impl<'a> Scanner<'a> {
         is_next
     }
 
-    /// A uuid as it is printed, without quotes; it takes nothing if the next is none.
+    /// Consumes a uuid literal, if one is next.
     pub(super) fn uuid(&mut self) -> Option<[u8; 16]> {
         self.skip_blanks();
         let (text, rest) = self.rest.split_at_checked(UUID_LEN)?;
@@ -104,7 +104,7 @@ impl<'a> Scanner<'a> {
     }
 }
 
-/// The content between `quote`s, doubled ones undone, and what follows.
+/// Splits a leading quoted token off `text`; returns its unescaped content and the remaining text.
 fn quoted(text: &str, quote: char) -> Option<(String, &str)> {
     let mut content = String::new();
     let mut rest = &text[1..];

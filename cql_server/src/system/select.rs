@@ -1,6 +1,6 @@
-//! A reader of `SELECT … FROM system….` : enough of the language for what drivers ask, and nothing else.
+//! Parses and evaluates the subset of SELECT that drivers use on system tables.
 //!
-//! Selectors are `*`, columns, `toJson(column)`, each with an alias; conditions are equalities of columns with literals or markers.
+//! A selector is `*`, a column, `toJson(column)` or a time or uuid function. A condition is `=` or `IN` on any column.
 
 use super::function;
 use super::scanner::{Scanner, Token};
@@ -13,9 +13,9 @@ use cql_txn::{Moment, Value};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-/// Columns and conditions one statement may have.
+/// The maximum number of selectors, and of conditions, in a statement.
 const PARTS_MAX: usize = 100;
-/// *Units*: bytes; a longer text is left to the language.
+/// A longer statement is not treated as a read of a system table.
 const TEXT_MAX_BYTES: usize = 16 << 10;
 
 /// A statement over one system table.
@@ -41,8 +41,8 @@ enum Selected {
     Function,
 }
 
-/// The conditions of one run.
-pub(crate) struct Wanted {
+/// The conditions and limit of one execution, with their values bound.
+pub(crate) struct Filter {
     allowed: Vec<(usize, BTreeSet<Vec<u8>>)>,
     moment: Moment,
     limit: usize,
@@ -56,7 +56,7 @@ enum Operand {
 }
 
 impl SystemSelect {
-    /// Reads `text`; `None` if it is no SELECT from a system keyspace, so that the language must have it.
+    /// Parses `statement`; returns `None` if it is not a SELECT from a system keyspace.
     pub(crate) fn parse(statement: &str, keyspace: Option<&str>) -> Option<Result<Self, Error>> {
         let mut scan = Scanner::of(statement);
         if statement.len() > TEXT_MAX_BYTES || !scan.word("select") {
@@ -88,7 +88,7 @@ impl SystemSelect {
             Self { table, selectors, is_distinct, conditions: Vec::new(), limit: None, markers: Vec::new() };
         let mut has_more = scan.word("where");
         while has_more {
-            let column = column_of(table, &scan.name().ok_or_else(|| unreadable(&scan))?)?;
+            let column = column_of(table, &scan.name().ok_or_else(|| syntax_error(&scan))?)?;
             let operands = select.relation(&mut scan, &table.columns[column])?;
             select.conditions.push((column, operands));
             has_more = scan.word("and") && select.conditions.len() < PARTS_MAX;
@@ -98,7 +98,7 @@ impl SystemSelect {
         }
         let _ = scan.word("allow") && scan.word("filtering");
         while scan.symbol(';') {}
-        if scan.next_token().is_some() { Err(unreadable(&scan)) } else { Ok(select) }
+        if scan.next_token().is_some() { Err(syntax_error(&scan)) } else { Ok(select) }
     }
 
     /// Parses `= value`, `IN (values)` or `IN ?`.
@@ -111,12 +111,12 @@ impl SystemSelect {
         }
         if !scan.symbol('(') {
             let marker = self.marker(scan, WireType::List(&column.ty), &format!("in({})", column.name));
-            return Ok(vec![Operand::ListMarker(marker.ok_or_else(|| unreadable(scan))?)]);
+            return Ok(vec![Operand::ListMarker(marker.ok_or_else(|| syntax_error(scan))?)]);
         }
         let mut operands = Vec::new();
         while !scan.symbol(')') {
             if !operands.is_empty() && !scan.symbol(',') {
-                return Err(unreadable(scan));
+                return Err(syntax_error(scan));
             }
             operands.push(self.operand(scan, column.ty, column.name)?);
         }
@@ -130,7 +130,7 @@ impl SystemSelect {
         if let Some(id) = matches!(ty, WireType::UUID | WireType::TIMEUUID).then(|| scan.uuid()).flatten() {
             return Ok(Operand::Literal(id.to_vec()));
         }
-        let literal = scan.next_token().ok_or_else(|| unreadable(scan))?;
+        let literal = scan.next_token().ok_or_else(|| syntax_error(scan))?;
         literal_bytes(literal, ty, column).map(Operand::Literal)
     }
 
@@ -141,7 +141,7 @@ impl SystemSelect {
         Some(self.markers.len() - 1)
     }
 
-    /// The columns of its result.
+    /// The result columns.
     pub(crate) fn columns(&self) -> Vec<ColumnSpec<'_>> {
         self.selectors.iter().map(|selector| self.spec(&selector.name, selector.ty)).collect()
     }
@@ -150,7 +150,7 @@ impl SystemSelect {
         ColumnSpec { keyspace: self.table.keyspace, table: self.table.name, name, ty: ty.into() }
     }
 
-    /// Its markers, in text order.
+    /// The bind markers, in text order.
     pub(crate) fn markers(&self) -> Vec<ColumnSpec<'_>> {
         self.markers.iter().map(|(name, ty)| self.spec(name, *ty)).collect()
     }
@@ -160,18 +160,18 @@ impl SystemSelect {
         self.table.source
     }
 
-    /// The columns of its table.
+    /// All columns of the selected table.
     pub(super) fn table_columns(&self) -> &'static [SystemColumn] {
         self.table.columns
     }
 
-    /// Conditions and limit with their values.
+    /// Binds `values` to the conditions and the limit.
     ///
-    /// *Errors*: Invalid if a marker is null or not set.
-    pub(crate) fn bind(&self, values: &[Value<'_>], moment: Moment) -> Result<Wanted, Error> {
+    /// *Errors*: Invalid if the number of values is wrong, or a condition's value is null or unset.
+    pub(crate) fn bind(&self, values: &[Value<'_>], moment: Moment) -> Result<Filter, Error> {
         if values.len() != self.markers.len() {
             let (given, wanted) = (values.len(), self.markers.len());
-            return Err(Error::Invalid(format!("{given} values for {wanted} markers")));
+            return Err(Error::Invalid(format!("the statement has {wanted} bind markers, but got {given} values")));
         }
         let mut allowed = Vec::new();
         for (column, operands) in &self.conditions {
@@ -194,17 +194,17 @@ impl SystemSelect {
         };
         let limit = limit.and_then(|limit| usize::try_from(limit).ok());
         let limit = limit.ok_or_else(|| Error::Invalid("LIMIT must be a non-negative int".into()))?;
-        Ok(Wanted { allowed, moment, limit })
+        Ok(Filter { allowed, moment, limit })
     }
 
     /// The text that `column` must be equal to, if there is such a condition.
-    pub(super) fn text_of(&self, wanted: &Wanted, column: &str) -> Option<String> {
+    pub(super) fn text_of(&self, wanted: &Filter, column: &str) -> Option<String> {
         let (_, choices) = wanted.allowed.iter().find(|(at, _)| self.table.columns[*at].name == column)?;
         String::from_utf8(choices.first().filter(|_| choices.len() == 1)?.clone()).ok()
     }
 
-    /// Those of all rows that are wanted, with the cells selected.
-    pub(crate) fn pick(&self, wanted: &Wanted, rows: Vec<Vec<Cell>>) -> Vec<Vec<Cell>> {
+    /// Filters, projects and limits the table's `rows`.
+    pub(crate) fn pick(&self, wanted: &Filter, rows: Vec<Vec<Cell>>) -> Vec<Vec<Cell>> {
         let matches = |row: &Vec<Cell>| {
             wanted
                 .allowed
@@ -254,26 +254,26 @@ fn selectors(scan: &mut Scanner<'_>, table: &SystemTable) -> Result<Vec<Selector
         let all = all
             .map(|(column, of)| Selector { selected: Selected::Column(column), name: of.name.to_owned(), ty: of.ty })
             .collect();
-        return if scan.word("from") { Ok(all) } else { Err(unreadable(scan)) };
+        return if scan.word("from") { Ok(all) } else { Err(syntax_error(scan)) };
     }
     let mut selectors = Vec::new();
     while selectors.len() < PARTS_MAX {
         let mut selector = selector(scan, table)?;
         if scan.word("as") {
-            selector.name = scan.name().ok_or_else(|| unreadable(scan))?;
+            selector.name = scan.name().ok_or_else(|| syntax_error(scan))?;
         }
         selectors.push(selector);
         if !scan.symbol(',') {
-            return if scan.word("from") { Ok(selectors) } else { Err(unreadable(scan)) };
+            return if scan.word("from") { Ok(selectors) } else { Err(syntax_error(scan)) };
         }
     }
-    Err(Error::Invalid(format!("more than {PARTS_MAX} selectors")))
+    Err(Error::Invalid(format!("a SELECT from a system table can have at most {PARTS_MAX} selectors")))
 }
 
 fn selector(scan: &mut Scanner<'_>, table: &SystemTable) -> Result<Selector, Error> {
-    let mut name = scan.name().ok_or_else(|| unreadable(scan))?;
+    let mut name = scan.name().ok_or_else(|| syntax_error(scan))?;
     if name == "system" && scan.symbol('.') {
-        name = scan.name().ok_or_else(|| unreadable(scan))?;
+        name = scan.name().ok_or_else(|| syntax_error(scan))?;
     }
     if !scan.symbol('(') {
         let column = column_of(table, &name)?;
@@ -284,7 +284,7 @@ fn selector(scan: &mut Scanner<'_>, table: &SystemTable) -> Result<Selector, Err
         let (name, ty) = function::parse(&name, scan).ok_or_else(unsupported)?;
         return Ok(Selector { selected: Selected::Function, name, ty });
     }
-    let argument = scan.name().ok_or_else(|| unreadable(scan))?;
+    let argument = scan.name().ok_or_else(|| syntax_error(scan))?;
     let column = column_of(table, &argument)?;
     if !scan.symbol(')') || table.columns[column].ty != WireType::TEXT_MAP {
         return Err(Error::Invalid("toJson on a system table supports only map<text, text> columns".into()));
@@ -292,8 +292,11 @@ fn selector(scan: &mut Scanner<'_>, table: &SystemTable) -> Result<Selector, Err
     Ok(Selector { selected: Selected::Json(column), name: format!("system.tojson({argument})"), ty: WireType::TEXT })
 }
 
-fn unreadable(scan: &Scanner<'_>) -> Error {
-    Error::Syntax(format!("system tables are read by simple SELECTs only; not understood before {:?}", scan.shown()))
+fn syntax_error(scan: &Scanner<'_>) -> Error {
+    Error::Syntax(format!(
+        "syntax error near {:?}: a SELECT from a system table supports only WHERE and LIMIT",
+        scan.shown()
+    ))
 }
 
 fn literal_bytes(literal: Token<'_>, ty: WireType, column: &str) -> Result<Vec<u8>, Error> {
@@ -305,10 +308,10 @@ fn literal_bytes(literal: Token<'_>, ty: WireType, column: &str) -> Result<Vec<u
         (Token::Word(word), WireType::BOOLEAN) => word.to_ascii_lowercase().parse::<bool>().ok().and_then(boolean),
         _ => None,
     };
-    cell.ok_or_else(|| Error::Invalid(format!("column {column} of type {} does not take this value", ty.cql_name())))
+    cell.ok_or_else(|| Error::Invalid(format!("invalid literal for column {column} of type {}", ty.cql_name())))
 }
 
-/// `{"key": "value", …}`; `None` if the bytes are no map of text.
+/// Converts a serialized `map<text, text>` to a JSON object; returns `None` if the bytes are malformed.
 fn text_map_as_json(bytes: &[u8]) -> Cell {
     let mut reader = Reader::new(bytes);
     let mut parts = Vec::new();
@@ -331,7 +334,7 @@ pub(super) mod tests {
     fn run(statement: &str, values: &[Value<'_>]) -> Result<Vec<Vec<Cell>>, Error> {
         let select = SystemSelect::parse(statement, None).expect("a system table")?;
         let wanted = select.bind(values, MOMENT)?;
-        let Source::Port(rows) = select.source() else { panic!("rows of the node") };
+        let Source::Port(rows) = select.source() else { panic!("expected a table that the port computes") };
         Ok(with_view(|view| select.pick(&wanted, rows(view))))
     }
 
@@ -341,7 +344,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn user_tables_are_left_to_the_language() {
+    fn statements_on_user_tables_are_not_parsed_here() {
         assert!(SystemSelect::parse("SELECT * FROM ks.system", None).is_none());
         assert!(SystemSelect::parse("UPDATE system.local SET x = 1", None).is_none());
         assert!(SystemSelect::parse("SELECT a.b, c.d", None).is_none());
@@ -361,7 +364,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn columns_come_as_selected() {
+    fn result_columns_follow_the_selectors() {
         assert_eq!(names("SELECT host_id, peer AS p FROM system.peers"), ["host_id", "p"]);
         assert_eq!(names("SELECT * FROM system_virtual_schema.keyspaces"), ["keyspace_name"]);
         let json = "SELECT keyspace_name, toJson(replication) AS replication FROM system_schema.keyspaces LIMIT 1";

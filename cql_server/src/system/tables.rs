@@ -1,4 +1,4 @@
-//! Which system tables there are, and their columns.
+//! Definitions of the system tables.
 
 use super::rows::{self, View};
 use super::{traces, virtual_tables};
@@ -19,17 +19,17 @@ pub(crate) struct SystemTable {
 /// Where the rows of a table come from.
 #[derive(Clone, Copy)]
 pub(crate) enum Source {
-    /// All its rows, with a cell for each column.
+    /// The port computes all rows, with one cell per column.
     Port(fn(&View<'_>) -> Vec<Vec<Cell>>),
-    /// The node makes them when it is asked.
+    /// The node computes the rows on request.
     Node(VirtualTable),
-    /// What became of one transaction; all nodes are asked.
+    /// The node asks the cluster for the outcome of one transaction.
     Outcomes,
-    /// The requests that were traced here.
+    /// The rows come from the stored request traces.
     Traces(fn(&Traces) -> Vec<Vec<Cell>>),
 }
 
-/// A column of such a table.
+/// A column of a system table.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct SystemColumn {
     pub(crate) name: &'static str,
@@ -59,43 +59,43 @@ pub(super) const fn regular(name: &'static str, ty: WireType) -> SystemColumn {
 
 const T: WireType = WireType::TEXT;
 
-/// The keyspaces answered here or reserved, so that no user table is looked for in them.
+/// System and reserved keyspaces. A SELECT from one of them never reads a user table.
 const KEYSPACES: &[&str] =
-    &["system", "system_auth", "system_distributed", "system_schema", TRACES, "system_views", VIRTUAL, OWN];
+    &["system", "system_auth", "system_distributed", "system_schema", TRACES, "system_views", VIRTUAL, NODE_KEYSPACE];
 const TRACES: &str = "system_traces";
 const VIRTUAL: &str = "system_virtual_schema";
-/// What a node shows of itself.
-pub(super) const OWN: &str = "accord";
+/// The keyspace of the virtual tables that expose a node's state.
+pub(super) const NODE_KEYSPACE: &str = "accord";
 
 pub(crate) fn is_system_keyspace(keyspace: &str) -> bool {
     KEYSPACES.contains(&keyspace)
 }
 
-/// The keyspaces of ordinary system tables, each once.
+/// The system keyspaces that `system_schema.keyspaces` lists.
 pub(crate) fn described_keyspaces() -> impl Iterator<Item = &'static str> {
     ["system", "system_schema", TRACES, VIRTUAL].into_iter()
 }
 
-/// The same and that of the tables of a node.
+/// All system keyspaces that have tables, including the virtual one.
 pub(super) fn all_keyspaces() -> impl Iterator<Item = &'static str> {
-    described_keyspaces().chain([OWN])
+    described_keyspaces().chain([NODE_KEYSPACE])
 }
 
 pub(crate) fn find(keyspace: &str, name: &str) -> Option<&'static SystemTable> {
     all().find(|table| table.keyspace == keyspace && table.name == name)
 }
 
-/// All of them, virtual ones included.
+/// All system tables, including virtual tables.
 pub(crate) fn all() -> impl Iterator<Item = &'static SystemTable> {
     TABLES.iter().chain(virtual_tables::TABLES)
 }
 
-/// Those described in `system_schema`.
+/// The system tables that `system_schema` describes.
 pub(crate) fn ordinary() -> impl Iterator<Item = &'static SystemTable> {
     TABLES.iter()
 }
 
-/// Those described in `system_virtual_schema`.
+/// The virtual tables, which `system_virtual_schema` describes.
 pub(crate) fn of_node() -> impl Iterator<Item = &'static SystemTable> {
     virtual_tables::TABLES.iter()
 }

@@ -1,6 +1,4 @@
-//! `system_traces`: what drivers and shells read of a request they had traced.
-//!
-//! *Source*: [CQL 4.5].
+//! The `system_traces` tables, from which drivers and shells read the trace of a request.
 
 use super::tables::{SystemColumn, clustering, partition, regular};
 use crate::traces::Traces;

@@ -1,33 +1,33 @@
-//! A SELECT from a virtual table on its way: waits for the node, then writes to the line of its client.
+//! Turns the rows that the node computes for a virtual table into the response to a SELECT.
 
-use super::select::{SystemSelect, Wanted};
+use super::select::{Filter, SystemSelect};
 use super::tables::SystemColumn;
 use crate::admission::Permit;
 use crate::backend::{Field, VirtualRow};
 use crate::envelope::{Prefix, opcode};
 use crate::error::Error;
-use crate::reply::Manner;
+use crate::reply::ReplyOptions;
 use crate::response::put_rows;
 use crate::statement::{Plan, Statement};
 use crate::wire_type::{Cell, WireType, bigint, boolean, int, text};
 use std::rc::Rc;
 
-/// A read under way. Dropped without an answer, it tells the client so.
+/// A pending read of a virtual table. If dropped unanswered, it tells the client that the node is stopping.
 pub(crate) struct VirtualRead {
-    /// Held until the answer is written.
+    /// Counts the request as in flight until the response is queued.
     permit: Permit,
     statement: Rc<Statement>,
-    manner: Manner,
-    wanted: Wanted,
+    manner: ReplyOptions,
+    wanted: Filter,
     is_answered: bool,
 }
 
 impl VirtualRead {
-    pub(crate) fn new(permit: Permit, statement: Rc<Statement>, manner: Manner, wanted: Wanted) -> Self {
+    pub(crate) fn new(permit: Permit, statement: Rc<Statement>, manner: ReplyOptions, wanted: Filter) -> Self {
         Self { permit, statement, manner, wanted, is_answered: false }
     }
 
-    /// Answers with those of the table's rows that are wanted.
+    /// Responds with the rows that match the statement.
     pub(crate) fn deliver(mut self, rows: &[VirtualRow]) {
         let statement = Rc::clone(&self.statement);
         let (Plan::System(select), Some(columns)) = (statement.plan(), statement.columns()) else { return };
@@ -36,7 +36,7 @@ impl VirtualRead {
                 let rows = select.pick(&self.wanted, rows);
                 self.is_answered = true;
                 let write = |body: &mut Vec<u8>| put_rows(body, columns, self.manner.metadata, &rows);
-                self.permit.line().send(self.manner.stream, opcode::RESULT, Prefix::NONE, write);
+                self.permit.outbox().send(self.manner.stream, opcode::RESULT, Prefix::NONE, write);
             }
             Err(error) => self.fail(&error),
         }
@@ -44,19 +44,19 @@ impl VirtualRead {
 
     fn fail(&mut self, error: &Error) {
         self.is_answered = true;
-        self.permit.line().send_error(self.manner.stream, Prefix::NONE, error);
+        self.permit.outbox().send_error(self.manner.stream, Prefix::NONE, error);
     }
 }
 
 impl Drop for VirtualRead {
     fn drop(&mut self) {
         if !self.is_answered {
-            self.fail(&Error::Overloaded("the node is stopping and shows nothing any more: ask another".into()));
+            self.fail(&Error::Overloaded("this node is stopping; query another node".into()));
         }
     }
 }
 
-/// The rows with a cell for each column of the table.
+/// Serializes the node's rows, with one cell per column of the table.
 fn cells(select: &SystemSelect, rows: &[VirtualRow]) -> Result<Vec<Vec<Cell>>, Error> {
     let columns = select.table_columns();
     let place = |row: &VirtualRow| {
@@ -64,7 +64,7 @@ fn cells(select: &SystemSelect, rows: &[VirtualRow]) -> Result<Vec<Vec<Cell>>, E
         for (name, field) in row {
             let at = columns.iter().position(|column| column.name == *name && is_of(column, field));
             let at =
-                at.ok_or_else(|| Error::Server(format!("the node shows {name} = {field:?}, which no column takes")))?;
+                at.ok_or_else(|| Error::Server(format!("internal error: no column matches {name} = {field:?}")))?;
             placed[at] = cell(field);
         }
         Ok(placed)
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn a_column_left_out_is_null_and_a_condition_picks() {
+    fn conditions_filter_rows_and_omitted_columns_are_null() {
         let select = select("SELECT value FROM accord.metrics WHERE name = 'b'");
         let rows: Vec<VirtualRow> = vec![
             vec![("name", Field::Text("a".into())), ("value", Field::Bigint(1))],
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_field_that_no_column_takes_is_an_error_and_no_panic() {
+    fn a_field_without_a_matching_column_is_an_error() {
         let select = select("SELECT * FROM accord.metrics");
         assert!(matches!(cells(&select, &[vec![("value", Field::Boolean(true))]]), Err(Error::Server(_))));
         assert!(matches!(cells(&select, &[vec![("nonsense", Field::Int(1))]]), Err(Error::Server(_))));

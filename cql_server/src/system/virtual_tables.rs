@@ -1,9 +1,9 @@
-//! The tables of keyspace `accord`: what a node shows of itself to whoever connects with a driver.
+//! The virtual tables of keyspace `accord`, which expose a node's state to CQL clients.
 //!
-//! Times are in microseconds, sizes in bytes, as the names say. The rows are the node's: see [`Backend::look`](crate::Backend::look).
+//! Times are in microseconds and sizes in bytes. The rows come from [`Backend::look`](crate::Backend::look).
 
 use super::outcomes;
-use super::tables::{OWN, Source, SystemColumn, SystemTable, clustering, partition, regular};
+use super::tables::{NODE_KEYSPACE, Source, SystemColumn, SystemTable, clustering, partition, regular};
 use crate::backend::VirtualTable;
 use crate::wire_type::WireType;
 
@@ -18,26 +18,26 @@ const fn table(
     comment: &'static str,
     columns: &'static [SystemColumn],
 ) -> SystemTable {
-    SystemTable { keyspace: OWN, name, columns, comment, source: Source::Node(of) }
+    SystemTable { keyspace: NODE_KEYSPACE, name, columns, comment, source: Source::Node(of) }
 }
 
 pub(super) static TABLES: &[SystemTable] = &[
-    table("blocked_by", VirtualTable::BlockedBy, "who waits for whom at this node", BLOCKED_BY),
-    table("caches", VirtualTable::Caches, "what this node holds in memory", CACHES),
-    table("journal", VirtualTable::Journal, "the log of this node", JOURNAL),
-    table("metrics", VirtualTable::Metrics, "everything this node counts, as its /metrics has it", METRICS),
+    table("blocked_by", VirtualTable::BlockedBy, "blocked transactions on this node and their blockers", BLOCKED_BY),
+    table("caches", VirtualTable::Caches, "memory use of this node's caches", CACHES),
+    table("journal", VirtualTable::Journal, "the state of this node's journal", JOURNAL),
+    table("metrics", VirtualTable::Metrics, "this node's metrics, as served at /metrics", METRICS),
     table("nodes", VirtualTable::Nodes, "all nodes, as this one sees them", NODES),
     SystemTable {
-        keyspace: OWN,
+        keyspace: NODE_KEYSPACE,
         name: "outcomes",
         columns: outcomes::COLUMNS,
-        comment: "what became of a transaction; asked by txn_id, at any node",
+        comment: "the outcome of a transaction; query any node by txn_id",
         source: Source::Outcomes,
     },
-    table("peers", VirtualTable::Peers, "the links of this node", PEERS),
-    table("settings", VirtualTable::Settings, "the configuration in force, without secrets", SETTINGS),
+    table("peers", VirtualTable::Peers, "this node's connections to its peers", PEERS),
+    table("settings", VirtualTable::Settings, "the effective configuration, without secrets", SETTINGS),
     table("stores", VirtualTable::Stores, "the command stores of this node", STORES),
-    table("transactions", VirtualTable::Transactions, "what this node is at work on, 1000 rows at most", TRANSACTIONS),
+    table("transactions", VirtualTable::Transactions, "active transactions on this node, at most 1000", TRANSACTIONS),
 ];
 
 const NODES: &[SystemColumn] = &[
@@ -139,7 +139,7 @@ mod tests {
     use crate::system::tables::ColumnKind;
 
     #[test]
-    fn columns_stand_as_select_star_shows_them() {
+    fn columns_are_in_select_star_order() {
         for table in TABLES {
             let regular: Vec<&str> = names(table, |kind| kind == ColumnKind::Regular);
             assert!(regular.is_sorted_by(|a, b| a < b), "{}", table.name);

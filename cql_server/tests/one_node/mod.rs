@@ -1,4 +1,4 @@
-//! A node of one replica in memory: runs each transaction where it stands.
+//! An in-memory backend with one replica, which executes each transaction synchronously.
 
 use cql_server::{Answer, Answered, Backend, Listed, NewTxn, NodeInfo, Reason};
 use cql_txn::{CqlSemantics, Schema, schema_key};
@@ -22,9 +22,9 @@ pub(crate) struct OneNode {
     /// While set, transactions wait in `held`.
     holds: Cell<bool>,
     held: RefCell<VecDeque<Held>>,
-    /// Whether it takes nothing new.
+    /// While set, the node refuses every transaction.
     is_full: Cell<bool>,
-    /// Whether all nodes are said to have any schema at once.
+    /// Whether schema agreement is reported immediately, or never.
     agrees: Cell<bool>,
 }
 
@@ -65,7 +65,7 @@ impl OneNode {
         self.held.borrow().len()
     }
 
-    /// Runs what was held, in order.
+    /// Executes the held transactions in order.
     pub(crate) fn release(&self) {
         self.holds.set(false);
         while let Some((txn, answer)) = self.next_held() {
@@ -73,7 +73,7 @@ impl OneNode {
         }
     }
 
-    /// Answers what was held with `answer`.
+    /// Completes each held transaction with the outcome from `make`.
     pub(crate) fn release_with(&self, make: impl Fn(TxnId) -> Answer) {
         self.holds.set(false);
         while let Some((txn, answer)) = self.next_held() {
@@ -87,7 +87,7 @@ impl OneNode {
         drop(held);
     }
 
-    /// As if this node had missed every statement on the schema.
+    /// Simulates a node that has missed every DDL statement.
     pub(crate) fn forget_schema(&self) {
         *self.schema.borrow_mut() = Arc::new(Schema::new(GROUP));
     }

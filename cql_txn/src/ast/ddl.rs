@@ -1,4 +1,4 @@
-//! Statements on the schema.
+//! Syntax trees of DDL statements.
 
 use super::{Name, TableName};
 use crate::print::quote_text;
@@ -6,7 +6,7 @@ use crate::print::quote_text;
 /// `CREATE KEYSPACE`
 #[derive(Clone, PartialEq, Debug)]
 pub struct CreateKeyspace {
-    /// Its name.
+    /// The keyspace name.
     pub name: Name,
     /// `IF NOT EXISTS`
     pub if_not_exists: bool,
@@ -17,7 +17,7 @@ pub struct CreateKeyspace {
 /// `DROP KEYSPACE`
 #[derive(Clone, PartialEq, Debug)]
 pub struct DropKeyspace {
-    /// Its name.
+    /// The keyspace name.
     pub name: Name,
     /// `IF EXISTS`
     pub if_exists: bool,
@@ -26,7 +26,7 @@ pub struct DropKeyspace {
 /// `CREATE TABLE`
 #[derive(Clone, PartialEq, Debug)]
 pub struct CreateTable {
-    /// Its name.
+    /// The table name.
     pub table: TableName,
     /// `IF NOT EXISTS`
     pub if_not_exists: bool,
@@ -53,13 +53,13 @@ impl CreateTable {
 /// A column of CREATE TABLE.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ColumnDefinition {
-    /// Its name.
+    /// The column name.
     pub name: Name,
-    /// Its type.
+    /// The column type.
     pub type_name: TypeName,
     /// `STATIC`
     pub is_static: bool,
-    /// `PRIMARY KEY` beside the column.
+    /// Whether the definition ends in `PRIMARY KEY`.
     pub is_primary_key: bool,
 }
 
@@ -68,7 +68,7 @@ pub struct ColumnDefinition {
 pub struct TypeName {
     /// The keyspace of a qualified user type.
     pub keyspace: Option<Name>,
-    /// Its name, lower case unless quoted.
+    /// The type name, in lower case unless it was quoted.
     pub name: Name,
     /// The types between the angle brackets.
     pub arguments: Vec<Self>,
@@ -77,22 +77,22 @@ pub struct TypeName {
 /// `CREATE TYPE`
 #[derive(Clone, PartialEq, Debug)]
 pub struct CreateType {
-    /// Its name.
+    /// The type name.
     pub name: TableName,
     /// `IF NOT EXISTS`
     pub if_not_exists: bool,
-    /// Its fields in order.
+    /// The fields in declaration order.
     pub fields: Vec<(Name, TypeName)>,
 }
 
 /// `ALTER TABLE`
 #[derive(Clone, PartialEq, Debug)]
 pub struct AlterTable {
-    /// Its name.
+    /// The table name.
     pub table: TableName,
     /// `IF EXISTS`
     pub if_exists: bool,
-    /// What changes.
+    /// The change to the table.
     pub change: Alteration,
 }
 
@@ -134,10 +134,10 @@ pub struct PrimaryKey {
     pub clustering: Vec<Name>,
 }
 
-/// `DROP TABLE`
+/// `DROP TABLE` or `DROP TYPE`
 #[derive(Clone, PartialEq, Debug)]
 pub struct DropTable {
-    /// Its name.
+    /// The name of the table or type.
     pub table: TableName,
     /// `IF EXISTS`
     pub if_exists: bool,
@@ -146,9 +146,9 @@ pub struct DropTable {
 /// `name = value` of a WITH clause.
 #[derive(Clone, PartialEq, Debug)]
 pub struct TableOption {
-    /// The option.
+    /// The option name.
     pub name: Name,
-    /// Its value.
+    /// The option value.
     pub value: OptionValue,
 }
 
@@ -161,7 +161,7 @@ pub enum OptionValue {
     Map(Vec<(String, String)>),
 }
 
-/// As the schema tables show it.
+/// Writes the text that the schema stores: a constant without quotes, or a map literal.
 impl std::fmt::Display for OptionValue {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {

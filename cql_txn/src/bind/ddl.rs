@@ -1,4 +1,4 @@
-//! Statements on the schema: everything about them that needs no schema is checked here. *Source*: [CQL 2].
+//! Resolves parsed DDL statements and checks their structure. Conflicts with the current schema are found at execution.
 
 use super::Action;
 use super::types::Resolver;
@@ -15,7 +15,7 @@ use crate::value::{Type, UserType};
 use protocol::TableId;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The action of a statement on the schema; `None` for any other.
+/// Resolves a DDL or USE statement; returns `None` for any other statement.
 pub(super) fn action(kind: &StatementKind, schema: &Schema, keyspace: Option<&str>) -> Result<Option<Action>, Error> {
     let ddl = match kind {
         StatementKind::Use(name) if schema.keyspaces.contains_key(&name.text) || is_system(&name.text) => {
@@ -68,7 +68,7 @@ fn is_system(keyspace: &str) -> bool {
 
 pub(super) fn refuse_system(keyspace: &str, at: At) -> Result<(), Error> {
     if is_system(keyspace) {
-        return Err(Error::new(Class::Unauthorized, at, format!("keyspace {keyspace} belongs to the system")));
+        return Err(Error::new(Class::Unauthorized, at, format!("system keyspace {keyspace} cannot be modified")));
     }
     Ok(())
 }
@@ -233,7 +233,7 @@ fn table(create: &CreateTable, schema: &Schema, keyspace: &str) -> Result<Table,
     let name = &create.table.name;
     check_name(name, "table", TABLE_NAME_MAX, Class::Config)?;
     if create.columns.len() > COLUMNS_MAX {
-        return Err(Error::invalid(name.at, format!("a table has at most {COLUMNS_MAX} columns")));
+        return Err(Error::invalid(name.at, format!("a table cannot have more than {COLUMNS_MAX} columns")));
     }
     let key = primary_key(create)?;
     let mut types = Resolver::new(schema, keyspace);
@@ -254,7 +254,7 @@ fn table(create: &CreateTable, schema: &Schema, keyspace: &str) -> Result<Table,
     Ok(Table { id, name: name.text.clone(), columns, next_column, transactional_mode: mode, options })
 }
 
-/// The primary key, however it was written; its columns exist and are named once.
+/// Returns the primary key, declared inline or in a clause, after checking that its columns exist and are distinct.
 fn primary_key(create: &CreateTable) -> Result<PrimaryKey, Error> {
     let mut names: Vec<&str> = Vec::with_capacity(create.columns.len());
     for column in &create.columns {
@@ -281,7 +281,10 @@ fn primary_key(create: &CreateTable) -> Result<PrimaryKey, Error> {
         seen.push(&column.text);
     }
     if key.partition.len() > KEY_COLUMNS_MAX || key.clustering.len() > KEY_COLUMNS_MAX {
-        return Err(Error::invalid(create.table.name.at, format!("a key has at most {KEY_COLUMNS_MAX} columns")));
+        return Err(Error::invalid(
+            create.table.name.at,
+            format!("a partition or clustering key cannot have more than {KEY_COLUMNS_MAX} columns"),
+        ));
     }
     Ok(key)
 }
@@ -290,12 +293,12 @@ fn index_in(names: &[Name], name: &Name) -> Option<usize> {
     names.iter().position(|known| known.text == name.text)
 }
 
-/// The order of a column among those of its kind, as far as the key gives one.
+/// The index of a column in the partition key or clustering key; zero for other columns.
 fn position(definition: &ColumnDefinition, key: &PrimaryKey) -> usize {
     index_in(&key.partition, &definition.name).or(index_in(&key.clustering, &definition.name)).unwrap_or_default()
 }
 
-/// Rules about columns that need all of them.
+/// Checks key types, static columns and counters against the table as a whole.
 fn check_columns(columns: &[Column], table: &Name, mode: TransactionalMode) -> Result<(), Error> {
     let is_key = |column: &&Column| matches!(column.kind, ColumnKind::PartitionKey | ColumnKind::Clustering);
     let unfit = |column: &&Column| column.ty.is_open() || column.ty == Type::Counter;
@@ -316,10 +319,13 @@ fn check_columns(columns: &[Column], table: &Name, mode: TransactionalMode) -> R
         return Ok(());
     }
     if mode == TransactionalMode::Full {
-        return Err(Error::invalid(table.at, "counters and transactional_mode exclude each other"));
+        return Err(Error::invalid(table.at, "a table with counters cannot have transactional_mode = 'full'"));
     }
     if !others.is_empty() {
-        return Err(Error::invalid(table.at, "a table has counters only, or none, beside its key"));
+        return Err(Error::invalid(
+            table.at,
+            "a table cannot mix counter and non-counter columns outside its primary key",
+        ));
     }
     Ok(())
 }
@@ -380,6 +386,6 @@ fn transactional_mode(value: &str, at: At) -> Result<TransactionalMode, Error> {
     match &*value.to_ascii_lowercase() {
         "off" => Ok(TransactionalMode::Off),
         "full" => Ok(TransactionalMode::Full),
-        _ => Err(Error::config(at, format!("transactional_mode is 'full' or 'off', not '{value}'"))),
+        _ => Err(Error::config(at, format!("transactional_mode must be 'full' or 'off', not '{value}'"))),
     }
 }

@@ -1,4 +1,4 @@
-//! ALTER TABLE, TRUNCATE and types.
+//! Execution of ALTER TABLE, TRUNCATE, CREATE TYPE and DROP TYPE. The error texts are part of the DDL format.
 
 use super::{Change, ChangeKind, exists, invalid};
 use crate::error::Error;
@@ -8,26 +8,26 @@ use protocol::TableId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// What ALTER TABLE changes, as far as it can be checked without the table.
+/// The change that an ALTER TABLE statement makes.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum TableChange {
     /// ADD
     Add {
-        /// A column that exists is left out instead of being an error.
+        /// Whether existing columns are skipped instead of causing an error.
         if_not_exists: bool,
-        /// The columns; their numbers are given when the statement runs.
+        /// The new columns. Their ids are assigned when the statement executes.
         columns: Vec<Column>,
     },
     /// DROP
     Drop(Vec<String>),
-    /// RENAME of key columns: from, to.
+    /// RENAME, with the old and new name of each key column.
     Rename(Vec<(String, String)>),
     /// WITH
     With {
-        /// The mode, if it is given.
+        /// The new `transactional_mode`, if the statement sets it.
         mode: Option<TransactionalMode>,
-        /// Other options.
+        /// The text of the other options that the statement sets.
         options: BTreeMap<String, String>,
     },
     /// `DROP IF EXISTS`, since version 2.
@@ -36,7 +36,7 @@ pub enum TableChange {
     RenameIfExists(Vec<(String, String)>),
 }
 
-/// Most types of a keyspace.
+/// The maximum number of user types in a keyspace.
 const TYPES_MAX: usize = 1024;
 
 impl Schema {
@@ -54,7 +54,7 @@ impl Schema {
         };
         let mut next = table.clone();
         next.change(change)?;
-        if !next.is_sound() {
+        if !next.is_well_formed() {
             return Err(invalid(format!("table {keyspace}.{name} would not be sound after this change")));
         }
         if next.has_counters() && next.transactional_mode == TransactionalMode::Full {

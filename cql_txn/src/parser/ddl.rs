@@ -1,4 +1,4 @@
-//! CREATE and DROP of keyspaces and tables. *Source*: [CQL 2].
+//! Parses DDL statements on keyspaces, tables and user types.
 
 use super::{DEPTH_MAX, Parser, unquote};
 use crate::ast::{
@@ -16,7 +16,7 @@ pub(crate) fn parse_option_map(text: &str) -> Option<Vec<(String, String)>> {
 }
 
 impl Parser<'_> {
-    /// After CREATE.
+    /// Parses the rest of a statement that starts with CREATE.
     pub(super) fn create(&mut self) -> Result<StatementKind, Error> {
         if self.accept_word("keyspace")? || self.accept_word("schema")? {
             return self.create_keyspace().map(StatementKind::CreateKeyspace);
@@ -30,7 +30,7 @@ impl Parser<'_> {
         Err(self.unsupported_object("KEYSPACE, TABLE or TYPE"))
     }
 
-    /// After DROP.
+    /// Parses the rest of a statement that starts with DROP.
     pub(super) fn drop(&mut self) -> Result<StatementKind, Error> {
         if self.accept_word("keyspace")? || self.accept_word("schema")? {
             let if_exists = self.if_exists()?;
@@ -47,7 +47,7 @@ impl Parser<'_> {
         Err(self.unsupported_object("KEYSPACE, TABLE or TYPE"))
     }
 
-    /// After ALTER.
+    /// Parses the rest of a statement that starts with ALTER.
     pub(super) fn alter(&mut self) -> Result<StatementKind, Error> {
         if !self.accept_word("table")? && !self.accept_word("columnfamily")? {
             return Err(match ["keyspace", "type", "role", "user"].iter().any(|word| self.is_word(word)) {

@@ -1,4 +1,4 @@
-//! Statements on the schema back to text.
+//! Prints DDL statements as CQL text.
 
 use super::Printer;
 use crate::ast::{
@@ -13,7 +13,7 @@ impl Printer<'_, '_> {
             self.text(".")?;
             return self.name(&of.name);
         }
-        // `set` is reserved everywhere but here.
+        // `set` is a reserved word, but needs no quotes as a type name.
         if of.name.text == "set" {
             self.text("set")?
         } else {

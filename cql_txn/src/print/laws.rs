@@ -1,4 +1,4 @@
-//! Printing and parsing are inverse, over trees that no person would write.
+//! Property test: parsing a printed random syntax tree returns the same tree.
 
 mod schema;
 mod whole;
@@ -158,10 +158,10 @@ fn a_statement() -> impl Strategy<Value = StatementKind> {
 
 proptest! {
     #[test]
-    fn law_a_printed_tree_parses_to_itself(kind in a_statement()) {
+    fn a_printed_tree_parses_to_itself(kind in a_statement()) {
         let statement = Statement { kind, markers: Vec::new() };
         let printed = statement.to_string();
         let again = crate::parse(&printed).map_err(|error| TestCaseError::fail(format!("{printed}: {error}")))?;
-        prop_assert_eq!(super::tests::without_places(&again), super::tests::without_places(&statement), "{}", printed);
+        prop_assert_eq!(super::tests::without_positions(&again), super::tests::without_positions(&statement), "{}", printed);
     }
 }

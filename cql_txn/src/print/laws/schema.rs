@@ -1,4 +1,4 @@
-//! Statements on the schema.
+//! Generators of random DDL statements.
 
 use super::{AT, a_name, a_table};
 use crate::ast::{

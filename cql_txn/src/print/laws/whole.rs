@@ -1,4 +1,4 @@
-//! Batches and transactions.
+//! Generators of random batches and transactions.
 
 use super::{AT, a_comparison, a_limit, a_mutation, a_name, a_selector, a_table, a_term, relations, using};
 use crate::ast::{
@@ -13,7 +13,7 @@ pub(super) fn a_batch() -> impl Strategy<Value = StatementKind> {
         .prop_map(|(unlogged, using, mutations)| StatementKind::Batch(Batch { unlogged, using, mutations, at: AT }))
 }
 
-/// The column of a reference, and a part of it.
+/// A reference to a column of a LET, optionally with an element or field.
 fn a_column_reference() -> impl Strategy<Value = Reference> + Clone {
     let part = prop_oneof![a_term().prop_map(Part::Element), a_name().prop_map(Part::Field)];
     (a_name(), a_name(), prop::option::of(part)).prop_map(|(name, column, part)| Reference {
@@ -28,7 +28,7 @@ fn a_reference() -> impl Strategy<Value = Reference> + Clone {
     prop_oneof![3 => a_column_reference(), 1 => row]
 }
 
-/// A SELECT inside a transaction: a selector is no field, which would be a reference.
+/// A SELECT inside a transaction. It selects no field, because `a.b` would parse as a reference there.
 fn a_select(is_let: bool) -> impl Strategy<Value = Select> {
     let columns = prop::collection::vec(a_selector(), 1..3);
     let selection = prop_oneof![1 => Just(None), 3 => columns.prop_map(Some)];
@@ -52,7 +52,7 @@ fn a_select(is_let: bool) -> impl Strategy<Value = Select> {
 }
 
 fn a_let() -> impl Strategy<Value = Let> {
-    // No word of the language begins so.
+    // No keyword starts with `q` and a digit.
     ("q[0-9][a-z0-9_]{0,3}", a_select(true)).prop_map(|(text, select)| Let { name: Name { text, at: AT }, select })
 }
 

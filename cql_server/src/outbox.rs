@@ -1,4 +1,4 @@
-//! The outgoing side of one connection, shared by its task and by the answers still under way.
+//! The outgoing side of one connection, shared by its task and its requests in flight.
 
 use crate::admission::Permit;
 use crate::codec::Output;
@@ -10,49 +10,49 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::rc::Rc;
 use std::task::Waker;
 
-/// Where the answers of one connection gather.
+/// Collects the responses of one connection.
 ///
-/// The task takes its waker out while it runs and puts it back before it rests, so any number of answers wakes it once and its own
-/// answers never do.
+/// The connection task removes its waker while it runs and stores it again before it sleeps. So any number of responses
+/// wakes the task once, and responses that the task itself produces never wake it.
 #[derive(Debug)]
-pub(crate) struct Line {
+pub(crate) struct Outbox {
     output: RefCell<Output>,
     waker: RefCell<Option<Waker>>,
     in_flight: Cell<usize>,
-    /// Nothing more will be sent: answers are dropped.
+    /// Once set, responses are discarded.
     closed: Cell<bool>,
     overflowed: Cell<bool>,
     output_max: usize,
-    /// What of the output is counted in `waiting`.
+    /// This connection's share of the bytes counted in `waiting`.
     counted: Cell<usize>,
-    waiting: Rc<Waiting>,
+    waiting: Rc<UnsentBytes>,
     version: Cell<u8>,
-    hears: Cell<Hearing>,
+    subscriptions: Cell<Subscriptions>,
     client: IpAddr,
-    /// Requests to be served once more.
-    again: RefCell<VecDeque<Again>>,
+    /// Requests to retry, now that their schema refresh has ended.
+    retry: RefCell<VecDeque<Retry>>,
 }
 
-/// A request that named something unknown, kept while the node asks the others for their schema.
+/// A request that named an unknown object, kept while the node refreshes its schema from its peers.
 #[derive(Debug)]
-pub(crate) struct Again {
+pub(crate) struct Retry {
     pub(crate) permit: Permit,
     pub(crate) header: Header,
     pub(crate) body: Vec<u8>,
-    /// Of the connection, when it came.
+    /// The connection's keyspace when the request arrived.
     pub(crate) keyspace: Option<Rc<str>>,
-    /// The node knows every schema now that was agreed on before it came.
-    pub(crate) is_sure: bool,
+    /// Whether the node now has every schema change that was committed before the request arrived.
+    pub(crate) is_schema_current: bool,
 }
 
-/// Answers that wait for their clients, over all connections.
+/// Counts the unsent response bytes of all connections.
 #[derive(Debug)]
-pub(crate) struct Waiting {
+pub(crate) struct UnsentBytes {
     bytes: Cell<usize>,
     bytes_max: usize,
 }
 
-impl Waiting {
+impl UnsentBytes {
     pub(crate) fn new(bytes_max: usize) -> Self {
         Self { bytes: Cell::new(0), bytes_max }
     }
@@ -60,13 +60,13 @@ impl Waiting {
 
 /// Which events a client registered for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Hearing {
+pub(crate) struct Subscriptions {
     pub(crate) schema: bool,
     pub(crate) status: bool,
 }
 
-impl Line {
-    pub(crate) fn new(output_max: usize, waiting: &Rc<Waiting>) -> Self {
+impl Outbox {
+    pub(crate) fn new(output_max: usize, waiting: &Rc<UnsentBytes>) -> Self {
         Self {
             output: RefCell::default(),
             waker: RefCell::default(),
@@ -77,13 +77,13 @@ impl Line {
             counted: Cell::new(0),
             waiting: Rc::clone(waiting),
             version: Cell::new(crate::envelope::VERSION_MAX),
-            hears: Cell::default(),
+            subscriptions: Cell::default(),
             client: IpAddr::V4(Ipv4Addr::UNSPECIFIED),
-            again: RefCell::default(),
+            retry: RefCell::default(),
         }
     }
 
-    /// The same, of the client at this address.
+    /// Sets the client's address.
     pub(crate) fn of(mut self, client: IpAddr) -> Self {
         self.client = client;
         self
@@ -93,20 +93,20 @@ impl Line {
         self.client
     }
 
-    /// Has a request served once more by the task of the connection.
-    pub(crate) fn serve_again(&self, again: Again) {
-        // a permit holds its line: without a task to take it, both would stay for ever
+    /// Queues a request for the connection task to retry.
+    pub(crate) fn queue_retry(&self, retry: Retry) {
+        // The request's permit references this outbox. With no task to drain the queue, the cycle would leak both.
         if !self.closed.get() {
-            self.again.borrow_mut().push_back(again);
+            self.retry.borrow_mut().push_back(retry);
             self.wake();
         }
     }
 
-    pub(crate) fn take_again(&self) -> Option<Again> {
-        self.again.borrow_mut().pop_front()
+    pub(crate) fn take_retry(&self) -> Option<Retry> {
+        self.retry.borrow_mut().pop_front()
     }
 
-    /// Version of the answers; the highest until the client has named one.
+    /// The protocol version of responses; the highest supported one until the client's first request.
     pub(crate) fn version(&self) -> u8 {
         self.version.get()
     }
@@ -115,7 +115,7 @@ impl Line {
         self.version.set(version);
     }
 
-    /// Sends one message, unless the connection is over.
+    /// Queues one message, unless the connection is closed.
     pub(crate) fn send(&self, stream: i16, opcode: u8, prefix: Prefix<'_>, write: impl FnOnce(&mut Vec<u8>)) {
         if self.closed.get() {
             return;
@@ -141,7 +141,7 @@ impl Line {
         self.output.borrow_mut().use_segments();
     }
 
-    /// Runs `with` on the bytes for the socket.
+    /// Runs `with` on the output buffer and updates the byte count.
     pub(crate) fn with_output<T>(&self, with: impl FnOnce(&mut Output) -> T) -> T {
         let mut output = self.output.borrow_mut();
         let result = with(&mut output);
@@ -149,7 +149,7 @@ impl Line {
         result
     }
 
-    /// Brings the share of this line in what all lines hold up to date, and returns what they hold.
+    /// Sets this connection's unsent bytes to `pending` and returns the total of all connections.
     fn count(&self, pending: usize) -> usize {
         let total = self.waiting.bytes.get() - self.counted.replace(pending) + pending;
         self.waiting.bytes.set(total);
@@ -162,15 +162,15 @@ impl Line {
 
     pub(crate) fn close(&self) {
         self.closed.set(true);
-        drop(self.again.take());
+        drop(self.retry.take());
     }
 
-    /// Whether nothing that is sent arrives any more.
+    /// Whether further responses are discarded.
     pub(crate) fn is_closed(&self) -> bool {
         self.closed.get()
     }
 
-    /// Whether the client left so many answers unread that it was given up.
+    /// Whether the connection was closed because its unsent responses exceeded a limit.
     pub(crate) fn has_overflowed(&self) -> bool {
         self.overflowed.get()
     }
@@ -188,14 +188,14 @@ impl Line {
         self.wake();
     }
 
-    /// Registers for more events; what was registered before stays.
-    pub(crate) fn hear(&self, more: Hearing) {
-        let now = self.hears.get();
-        self.hears.set(Hearing { schema: now.schema || more.schema, status: now.status || more.status });
+    /// Adds event subscriptions to the existing ones.
+    pub(crate) fn subscribe(&self, more: Subscriptions) {
+        let now = self.subscriptions.get();
+        self.subscriptions.set(Subscriptions { schema: now.schema || more.schema, status: now.status || more.status });
     }
 
-    pub(crate) fn hears(&self) -> Hearing {
-        self.hears.get()
+    pub(crate) fn subscriptions(&self) -> Subscriptions {
+        self.subscriptions.get()
     }
 
     pub(crate) fn take_waker(&self) {
@@ -206,7 +206,7 @@ impl Line {
         *self.waker.borrow_mut() = Some(waker.clone());
     }
 
-    /// Lets the task run again.
+    /// Wakes the connection task.
     pub(crate) fn wake(&self) {
         if let Some(waker) = self.waker.borrow_mut().take() {
             waker.wake();
@@ -214,7 +214,7 @@ impl Line {
     }
 }
 
-impl Drop for Line {
+impl Drop for Outbox {
     fn drop(&mut self) {
         self.count(0);
     }
@@ -238,26 +238,26 @@ mod tests {
     #[test]
     fn many_answers_wake_the_task_once() {
         let count = Arc::new(Count(AtomicUsize::new(0)));
-        let line = Line::new(1000, &Rc::new(Waiting::new(1000)));
-        line.rest(&Waker::from(Arc::clone(&count)));
-        (0..5).for_each(|stream| line.send(stream, opcode::RESULT, Prefix::NONE, |body| body.push(1)));
-        assert_eq!((count.0.load(Ordering::Relaxed), line.pending()), (1, 50));
+        let outbox = Outbox::new(1000, &Rc::new(UnsentBytes::new(1000)));
+        outbox.rest(&Waker::from(Arc::clone(&count)));
+        (0..5).for_each(|stream| outbox.send(stream, opcode::RESULT, Prefix::NONE, |body| body.push(1)));
+        assert_eq!((count.0.load(Ordering::Relaxed), outbox.pending()), (1, 50));
     }
 
     #[test]
-    fn client_that_never_reads_is_given_up() {
-        let line = Line::new(100, &Rc::new(Waiting::new(1000)));
-        (0..20).for_each(|stream| line.send(stream, opcode::RESULT, Prefix::NONE, |body| body.push(1)));
-        assert!(line.has_overflowed());
-        assert_eq!(line.pending(), 0);
+    fn a_client_that_never_reads_is_closed() {
+        let outbox = Outbox::new(100, &Rc::new(UnsentBytes::new(1000)));
+        (0..20).for_each(|stream| outbox.send(stream, opcode::RESULT, Prefix::NONE, |body| body.push(1)));
+        assert!(outbox.has_overflowed());
+        assert_eq!(outbox.pending(), 0);
     }
 
     #[test]
-    fn all_lines_together_hold_no_more_than_their_bound() {
-        let waiting = Rc::new(Waiting::new(100));
-        let [first, second] = [(), ()].map(|()| Line::new(1000, &waiting));
-        let send = |line: &Line, count| {
-            (0..count).for_each(|_| line.send(1, opcode::RESULT, Prefix::NONE, |body| body.push(1)));
+    fn unsent_output_is_limited_across_connections() {
+        let waiting = Rc::new(UnsentBytes::new(100));
+        let [first, second] = [(), ()].map(|()| Outbox::new(1000, &waiting));
+        let send = |outbox: &Outbox, count| {
+            (0..count).for_each(|_| outbox.send(1, opcode::RESULT, Prefix::NONE, |body| body.push(1)));
         };
         send(&first, 6);
         send(&second, 5);

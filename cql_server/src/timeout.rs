@@ -1,4 +1,4 @@
-//! The one timer of a connection: what a resting connection waits for, and how long that may take.
+//! The timeout of a connection that is waiting for its client.
 
 use crate::config::PortConfig;
 use std::future::Future;
@@ -7,20 +7,21 @@ use std::task::Context;
 use std::time::Duration;
 use tokio::time::{Sleep, sleep};
 
-/// How long we listen on after we closed our side, so that the client sees our last words instead of a reset.
-const FAREWELL: Duration = Duration::from_secs(1);
+/// How long the server keeps reading after shutdown, so that the client receives the final error instead of a TCP
+/// reset.
+const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What a connection waits for. A change of any part of it is progress and starts the time anew.
+/// The client action that a connection waits for. Any change of the value counts as progress and restarts the timeout.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Awaited {
-    /// The handshake.
+    /// The client must complete the handshake.
     Login,
-    /// The rest of the request that follows `served` others.
+    /// The client must finish sending a request; `served` requests came before it.
     Request { served: u64 },
-    /// The client to take more than the `sent` bytes it took so far.
+    /// The client must read more than the `sent` bytes written so far.
     Reader { sent: u64 },
-    /// The client to close its side.
-    Farewell,
+    /// The client must close its side of the connection.
+    Linger,
 }
 
 impl Awaited {
@@ -29,17 +30,17 @@ impl Awaited {
             Self::Login => config.login_timeout,
             Self::Request { .. } => config.request_timeout,
             Self::Reader { .. } => config.write_timeout,
-            Self::Farewell => FAREWELL,
+            Self::Linger => LINGER_TIMEOUT,
         }
     }
 }
 
-/// The timer; at rest most connections wait for nothing and have none.
+/// A connection's timer. Most idle connections need no timeout and allocate none.
 #[derive(Debug, Default)]
-pub(crate) struct Watch(Option<(Awaited, Pin<Box<Sleep>>)>);
+pub(crate) struct Timeout(Option<(Awaited, Pin<Box<Sleep>>)>);
 
-impl Watch {
-    /// Whether the time for what is awaited is over; if not, `cx` is woken when it is.
+impl Timeout {
+    /// Whether the timeout for `awaited` has expired. If not, `cx` is woken when it does.
     pub(crate) fn is_late(&mut self, awaited: Option<Awaited>, config: &PortConfig, cx: &mut Context<'_>) -> bool {
         if self.0.as_ref().map(|(known, _)| *known) != awaited {
             self.0 = awaited.map(|awaited| (awaited, Box::pin(sleep(awaited.time(config)))));
