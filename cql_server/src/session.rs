@@ -150,7 +150,9 @@ impl Session {
             }
             Request::Batch(batch) => self.batch(stream, &batch, asked)?,
             Request::AuthResponse => {
-                return Err(Error::Protocol("unexpected AUTH_RESPONSE: this server does not use authentication".into()));
+                return Err(Error::Protocol(
+                    "unexpected AUTH_RESPONSE: this server does not use authentication".into(),
+                ));
             }
         }
         Ok(Step::Continue)

@@ -23,6 +23,7 @@ pub(super) fn a_type() -> impl Strategy<Value = TypeName> + Clone {
         (outer, prop::collection::vec(inner, 1..3))
             .prop_map(move |(text, arguments)| TypeName { arguments, ..named(text) })
     })
+    .boxed()
 }
 
 fn a_column() -> impl Strategy<Value = ColumnDefinition> {
@@ -73,14 +74,16 @@ pub(super) fn a_schema_statement() -> impl Strategy<Value = StatementKind> {
         }),
         (a_name(), any::<bool>())
             .prop_map(|(name, if_exists)| StatementKind::DropKeyspace(DropKeyspace { name, if_exists })),
-        a_new_table(),
+        a_new_table().boxed(),
         dropped().prop_map(StatementKind::DropTable),
         dropped().prop_map(StatementKind::DropType),
-        (a_table(), any::<bool>(), an_alteration())
+        (a_table(), any::<bool>(), an_alteration().boxed())
             .prop_map(|(table, if_exists, change)| StatementKind::AlterTable(AlterTable { table, if_exists, change })),
         a_table().prop_map(StatementKind::Truncate),
         (a_table(), any::<bool>(), fields).prop_map(|(name, if_not_exists, fields)| StatementKind::CreateType(
             CreateType { name, if_not_exists, fields }
         )),
     ]
+    // Unboxed, the generator's state overflows the stack of a debug build.
+    .boxed()
 }
