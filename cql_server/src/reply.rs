@@ -111,7 +111,7 @@ impl Reply {
                 let statement = Rc::clone(&self.statement);
                 match statement.columns() {
                     Some(columns) => {
-                        let metadata = self.metadata;
+                        let metadata = if statement.first_column().is_some() { Metadata::Full } else { self.metadata };
                         let max = self.server.config().result_max_bytes;
                         // The size limit does not apply to a write: it has committed, so it must not be reported as
                         // failed.

@@ -223,6 +223,9 @@ impl Session {
         let schema = self.server.backend().schema();
         let keyspace = keyspace.or(self.keyspace.as_deref());
         let statement = self.server.statements().prepare(text, keyspace, &schema)?;
+        if let Plan::Language(prepared) = statement.plan() {
+            prepared.check_version(self.server.backend().cluster_version())?;
+        }
         self.metadata.record_prepare(&statement);
         let version = self.outbox.version();
         let write = |body: &mut Vec<u8>| put_prepared(body, &statement.as_prepared(), version);
@@ -257,7 +260,8 @@ impl Session {
             Plan::Language(prepared) => {
                 check_data_centres(prepared, || self.server.backend().nodes())?;
                 let moment = prepared.needs_moment().then(|| self.server.statements().moment());
-                if let Some(scan) = prepared.scan(values, moment.as_ref(), schema, parameters.page)? {
+                let version = self.server.backend().cluster_version();
+                if let Some(scan) = prepared.scan(values, moment.as_ref(), schema, parameters.page, version)? {
                     let permit = self.server.admit(&self.outbox)?;
                     scan::begin((Rc::clone(&self.server), permit), &statement, manner, scan);
                     return Ok(());
@@ -272,7 +276,7 @@ impl Session {
                 if !takes_long_way && let Some((reason, text)) = self.server.backend().refuses_all() {
                     return Err(not_applied(reason, text));
                 }
-                let mut bound = prepared.bind_at(values, moment.as_ref(), schema)?;
+                let mut bound = prepared.bind_at(values, moment.as_ref(), schema, version)?;
                 if let Some(request_id) = manner.asked.request_id {
                     let retention = self.server.config().outcome_retention.as_secs().try_into().unwrap_or(u32::MAX);
                     bound = bound.once(&Once { request_id, statement: statement.id_with(values), retention })?;

@@ -207,7 +207,12 @@ impl Statement {
     }
 
     pub(crate) fn result_metadata_id(&self) -> [u8; 16] {
-        result_metadata_id(self.columns.as_ref())
+        result_metadata_id(self.announced_columns())
+    }
+
+    /// The result columns that PREPARE reports. A statement with IF reports none, because they depend on its outcome.
+    fn announced_columns(&self) -> Option<&Columns> {
+        self.columns.as_ref().filter(|_| self.first_column.is_none())
     }
 
     /// Whether the markers or result columns have changed since this node first prepared the statement.
@@ -225,7 +230,7 @@ impl Statement {
             id: self.id(),
             markers: &self.markers,
             key_markers: &self.key_markers,
-            columns: self.columns.as_ref(),
+            columns: self.announced_columns(),
         }
     }
 

@@ -59,3 +59,6 @@ pub const BLOB_ONCE: u8 = 4;
 
 /// Version of every kind.
 pub const BLOB_VERSION: u8 = 1;
+
+/// Version of a plan, with or without a request id, that needs [`protocol::ClusterVersion::V2`].
+pub const PLAN_VERSION_2: u8 = 2;

@@ -54,7 +54,7 @@ impl Once {
         bytes.extend_from_slice(&self.statement);
         bytes.extend_from_slice(&self.retention.to_be_bytes());
         bytes.extend_from_slice(&body.bytes);
-        *body = Blob { kind: crate::BLOB_ONCE, version: crate::BLOB_VERSION, bytes: bytes.into() };
+        *body = Blob { kind: crate::BLOB_ONCE, version: body.version, bytes: bytes.into() };
         let key = self.key(group);
         if let Err(at) = keys.binary_search(&key) {
             keys.insert(at, key);
@@ -73,7 +73,7 @@ impl Once {
 
 /// The head of a guarded body, and its plan.
 pub(crate) fn open(body: &Blob) -> Option<(Once, &[u8])> {
-    if body.kind != crate::BLOB_ONCE || body.version != crate::BLOB_VERSION {
+    if body.kind != crate::BLOB_ONCE || !matches!(body.version, crate::BLOB_VERSION | crate::PLAN_VERSION_2) {
         return None;
     }
     let mut from = Reader(&body.bytes);

@@ -1,7 +1,7 @@
-//! The body of a transaction: everything that executing or recovering it needs, with tables and columns by number and type.
+//! The body of a transaction. It holds column ids and types, so any node can execute or recover it without a schema.
 //!
 //! ```text
-//! body       tables | keys | reads | conditions | returning | writes       each a count and so many entries
+//! body       tables | keys | reads | conditions | returning | writes       each is a count followed by entries
 //! table      number u32 | name | key columns u8 | clustering columns u8 | column*
 //! column     number u16 | flags u8, 1 = descending, 2 = static | type | name
 //! key        table | partition key                                         in the order of the transaction's keys
@@ -16,6 +16,16 @@
 //! write      key | kind u8 | [read of the rows to delete] | clustering | times u8, 1 = shown i64, 2 = ttl u32 | those | assignment*
 //! assignment column | op u8 | value | [read of the old value] | [part]
 //! value      0 null, 1 | bytes, 2 | reference
+//! ```
+//!
+//! Version 2 puts a header before the body and adds some codes. The binder uses it only for statements that need it.
+//!
+//! ```text
+//! header     BEGIN TRANSACTION u8 | for each table: ids of dropped columns u16*
+//! read       the backwards byte also holds the read mode, shifted left by one; columns may be clustering columns
+//! test       11 = any fetched column has a value
+//! returning  5 | read | columns u16*
+//! op         5 = delete the column, 6 = keep a clustering value as written
 //! ```
 
 mod decode;
@@ -37,11 +47,22 @@ pub(crate) struct Plan<'a> {
 /// All of a plan but its tables, which are encoded once per prepared statement.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Steps<'a> {
+    /// Present in version 2 only.
+    pub(crate) header: Option<Cow<'a, Header>>,
     pub(crate) keys: Vec<PlanKey<'a>>,
     pub(crate) reads: Vec<Read<'a>>,
     pub(crate) conditions: Vec<(ColumnRef<'a>, Test<'a>)>,
     pub(crate) returning: Returning<'a>,
     pub(crate) writes: Vec<PlanWrite<'a>>,
+}
+
+/// The header of a version 2 plan.
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) struct Header {
+    /// In `BEGIN TRANSACTION` an assignment survives a deletion of its row; in a batch the deletion wins.
+    pub(crate) is_transaction: bool,
+    /// For each table, the sorted ids of its dropped columns. Their cells do not keep a row alive.
+    pub(crate) dropped: Vec<Vec<u16>>,
 }
 
 /// A table and those of its columns that the plan names; the columns of its key come first.
@@ -89,8 +110,22 @@ pub(crate) struct Read<'a> {
     pub(crate) limit: Option<u32>,
     /// From the last row to the first.
     pub(crate) backwards: bool,
+    pub(crate) mode: ReadMode,
     /// Values fetched, none of them part of the key; with [`WRITE_TIME`] or [`TIME_TO_LIVE`] that of the value.
     pub(crate) columns: Columns<'a>,
+}
+
+/// Which rows a read returns. Version 1 has only [`Self::Select`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[repr(u8)]
+pub(crate) enum ReadMode {
+    /// The live rows. If there are none and the whole partition is read, the static row.
+    Select = 0,
+    /// The live rows. If there are none, the static row, provided that a fetched static column has a value.
+    Tested = 1,
+    /// Like [`Self::Tested`], but only rows created by INSERT. Cassandra ignores regular cells when a conditional
+    /// statement concerns static columns only.
+    TestedStatics = 2,
 }
 
 pub(crate) type Slices<'a> = Vec<Slice<'a>>;
@@ -159,6 +194,8 @@ pub(crate) enum Test<'a> {
     Contains(Cow<'a, [u8]>),
     /// A map with this key.
     ContainsKey(Cow<'a, [u8]>),
+    /// Any fetched column of the row has a value (version 2).
+    AnyValue,
 }
 
 #[derive(Clone, PartialEq, Debug)]
@@ -177,6 +214,11 @@ pub(crate) enum Returning<'a> {
     /// Whether the conditions held; if not, and this read found a row, these columns of it.
     Applied {
         read: Option<usize>,
+        columns: Columns<'a>,
+    },
+    /// Like [`Self::Applied`], but returns every row of the read (version 2).
+    Conditional {
+        read: usize,
         columns: Columns<'a>,
     },
 }
@@ -248,6 +290,23 @@ pub(crate) enum Op {
     Prepend = 3,
     /// Replaces or removes a part of it.
     Put = 4,
+    /// `DELETE column` (version 2). Unlike setting a collection to null, it also removes elements that the same batch adds.
+    Delete = 5,
+    /// Stores a clustering value as the client wrote it, unless the row already exists (version 2).
+    KeepKey = 6,
+}
+
+impl Op {
+    pub(crate) fn reads_old_value(self) -> bool {
+        !matches!(self, Self::Set | Self::Delete)
+    }
+}
+
+impl Steps<'_> {
+    /// The version of the encoded plan.
+    pub(crate) fn version(&self) -> u8 {
+        if self.header.is_some() { crate::PLAN_VERSION_2 } else { crate::BLOB_VERSION }
+    }
 }
 
 #[derive(Clone, PartialEq, Debug)]
@@ -303,6 +362,8 @@ const IN: u8 = 8;
 const CONTAINS: u8 = 9;
 
 const CONTAINS_KEY: u8 = 10;
+
+const ANY_VALUE: u8 = 11;
 
 /// Numbers on the wire: position here plus one.
 const FUNCTIONS: [Function; 8] = Function::ALL;

@@ -17,6 +17,9 @@
 //! deletion covers is dropped: what is stored and not a tombstone is alive. The time that `writetime()` shows is that of the
 //! version unless the client gave another one, which is kept beside it and decides nothing.
 //!
+//! Ordered bytes drop a decimal's trailing zeros. Such a clustering value is also stored as written, in a cell with the
+//! clustering column's id and an expiry of 0, so that the cell never keeps its row alive.
+//!
 //! The static columns of a partition are the row with the empty clustering key, which no other row of such a table can have.
 
 mod merge;
@@ -191,7 +194,22 @@ impl<'a> Row<'a> {
 
     /// A row exists if it was inserted or has any value.
     fn exists(&self) -> bool {
-        self.live.is_some_and(|live| !is_over(live.expiry, self.now)) || self.cells().any(|cell| self.has(&cell))
+        self.exists_without(&[])
+    }
+
+    /// Whether the row exists when the cells of the `dropped` columns (sorted ids) are ignored.
+    pub(crate) fn exists_without(&self, dropped: &[u16]) -> bool {
+        self.is_inserted() || self.cells().any(|cell| self.has(&cell) && dropped.binary_search(&cell.column).is_err())
+    }
+
+    /// Whether the row has an unexpired liveness marker from an INSERT.
+    pub(crate) fn is_inserted(&self) -> bool {
+        self.live.is_some_and(|live| !is_over(live.expiry, self.now))
+    }
+
+    /// The value that [`CellWrite::key_as_written`] stored for a clustering column.
+    pub(crate) fn key_as_written(&self, column: u16) -> Option<&'a [u8]> {
+        self.cells().find(|cell| cell.column == column)?.value
     }
 
     /// The cell of the column of this number, if it has a value now.
@@ -254,6 +272,13 @@ pub(crate) struct CellWrite {
     pub(crate) shown: Option<i64>,
     /// When the value will be gone, if ever. *Units*: seconds since 1970.
     pub(crate) expiry: Option<u64>,
+}
+
+impl CellWrite {
+    /// A cell that keeps a clustering value as written. It is already expired, so it does not keep the row alive.
+    pub(crate) fn key_as_written(column: u16, value: Option<Vec<u8>>) -> Self {
+        Self { column, value, shown: None, expiry: Some(0) }
+    }
 }
 
 impl Write {

@@ -16,7 +16,7 @@ use crate::template::{Moment, Value};
 use combine::Combined;
 use page::Place;
 use protocol::message::{KeysListed, ListKeys};
-use protocol::{Key, Range, TableId};
+use protocol::{ClusterVersion, Key, Range, TableId};
 use std::collections::VecDeque;
 
 /// Partitions asked for at once.
@@ -57,6 +57,7 @@ pub struct Scanned {
 pub struct Scan {
     values: Vec<Option<Option<Vec<u8>>>>,
     table: TableId,
+    version: ClusterVersion,
     /// `None` if the bounds leave nothing.
     range: Option<Range>,
     /// The last key that was read or is about to be.
@@ -90,9 +91,10 @@ impl Prepared {
         moment: Option<&Moment>,
         schema: &Schema,
         page: Page<'_>,
+        version: ClusterVersion,
     ) -> Result<Option<Scan>, Error> {
         let Some(of) = self.template().scan.as_ref() else { return Ok(None) };
-        self.check(values, schema)?;
+        self.check(values, schema, version)?;
         let given = self.given(values, moment, schema)?;
         let values: Vec<Value<'_>> = values.iter().copied().chain(given.iter().map(Given::value)).collect();
         let Some(table) = self.template().tables.first() else { return Ok(None) };
@@ -110,6 +112,7 @@ impl Prepared {
         Ok(Some(Scan {
             values: values.iter().map(held).collect(),
             table: table.id,
+            version,
             range: range::of(of, table, &values)?,
             after: place.after,
             keys: VecDeque::new(),
@@ -132,7 +135,7 @@ impl Prepared {
         });
         self.tables_are_still_there(schema)?;
         let values: Vec<Value<'_>> = values.collect();
-        keys.iter().map(|key| self.bind_found(&values, std::slice::from_ref(key))).collect()
+        keys.iter().map(|key| self.bind_found(&values, std::slice::from_ref(key), scan.version)).collect()
     }
 }
 

@@ -28,7 +28,7 @@ pub struct CqlSemantics;
 impl Semantics for CqlSemantics {
     fn check_format(&self, body: &Blob) -> Result<(), UnknownFormat> {
         match (body.kind, body.version) {
-            (crate::BLOB_PLAN | crate::BLOB_ONCE, crate::BLOB_VERSION) => Ok(()),
+            (crate::BLOB_PLAN | crate::BLOB_ONCE, crate::BLOB_VERSION | crate::PLAN_VERSION_2) => Ok(()),
             (crate::BLOB_DDL, DDL_V1 | DDL_V2) => Ok(()),
             (kind, version) => Err(UnknownFormat(format!("a transaction of kind {kind}, format version {version}"))),
         }
@@ -41,14 +41,14 @@ impl Semantics for CqlSemantics {
         if key.table == REQUESTS_TABLE {
             return once::read(body, rows, at);
         }
-        match plan_bytes(body).and_then(Plan::decode_reads) {
+        match decode_reads(body) {
             Some(plan) => slots::collect(&plan, key, rows, at),
             None => Vec::new(),
         }
     }
 
     fn is_blind(&self, body: &Blob) -> bool {
-        let reads = || plan_bytes(body).and_then(Plan::decode_reads).map(|plan| plan.steps.reads);
+        let reads = || decode_reads(body).map(|plan| plan.steps.reads);
         body.kind == crate::BLOB_PLAN && reads().is_some_and(|reads| reads.is_empty())
     }
 
@@ -57,7 +57,7 @@ impl Semantics for CqlSemantics {
             return execute_ddl(body, data);
         }
         let run = |plan: &[u8], data: &[(Key, Bytes)]| {
-            let execution = match Plan::decode(plan) {
+            let execution = match Plan::decode(plan, body.version) {
                 Some(plan) => execute::run(&plan, at, data),
                 None => Err(unreadable(body)),
             };
@@ -95,10 +95,13 @@ fn newer_schema<'a>(write: &'a [u8], stored: Option<&'a [u8]>) -> Option<&'a [u8
     Some(if stored_version(write)? > stored_version(stored)? { write } else { stored })
 }
 
-/// The bytes of a body that is a plan of a version we know.
+/// The encoded plan of a body, without its request id; `None` if the body is of another kind.
 fn plan_bytes(body: &Blob) -> Option<&[u8]> {
-    let is_known = body.kind == crate::BLOB_PLAN && body.version == crate::BLOB_VERSION;
-    if is_known { Some(&body.bytes) } else { once::open(body).map(|(_, plan)| plan) }
+    if body.kind == crate::BLOB_PLAN { Some(&body.bytes) } else { once::open(body).map(|(_, plan)| plan) }
+}
+
+fn decode_reads(body: &Blob) -> Option<Plan<'_>> {
+    Plan::decode_reads(plan_bytes(body)?, body.version)
 }
 
 fn unreadable(body: &Blob) -> Error {

@@ -1,25 +1,27 @@
 //! A prepared plan: a plan whose values may still be bind markers, and what filling them in yields.
 
 mod call;
+mod condition;
 mod expand;
 mod scan;
 mod source;
+mod version;
+mod write;
 
 pub use call::Moment;
 pub(crate) use call::{Argument, Call, Scalar};
+pub(crate) use condition::{AppliedUse, ConditionUse, Expectation, TestUse, compared_with_null};
 pub(crate) use scan::{FilterUse, ScanUse, TokenUse};
 pub use source::Value;
 pub(crate) use source::{Choices, KeyPart, Source};
+pub(crate) use version::Versions;
+pub(crate) use write::{AssignmentUse, OperandUse, Times, WriteUse};
 
 use crate::ast::{Comparison, Function};
 use crate::encoding::put_count;
 use crate::error::{At, Error};
-use crate::plan::{
-    Assigned, ColumnRef, Columns, Item, Op, Part, PlanKey, PlanTable, PlanWrite, Read, Returning, Steps, Test,
-    Value as PlanValue, WriteKind,
-};
-use crate::value::elements;
-use protocol::{Key, TableId};
+use crate::plan::{ColumnRef, Columns, Item, Part, PlanKey, PlanTable, PlanWrite, Read, ReadMode, Returning, Steps};
+use protocol::{Blob, ClusterVersion, Key, TableId};
 use source::Filled;
 use std::borrow::Cow;
 
@@ -35,17 +37,18 @@ pub(crate) struct Template {
     pub(crate) writes: Vec<WriteUse>,
     /// The partitions are found first.
     pub(crate) scan: Option<ScanUse>,
-    /// Statements follow each other: of two that assign one cell the later one wins.
+    /// Unlike the statements of a transaction, those of a batch may assign the same cell.
     pub(crate) is_batch: bool,
     /// How many partitions and reads come before those of the writes.
     pub(crate) own: (usize, usize),
+    pub(crate) versions: Versions,
 }
 
 /// A template with values in the place of its markers.
 pub(crate) struct FilledPlan {
     /// Sorted, each once; none if there is nothing to look at.
     pub(crate) keys: Vec<Key>,
-    pub(crate) body: Vec<u8>,
+    pub(crate) body: Blob,
     pub(crate) is_read_only: bool,
 }
 
@@ -86,20 +89,22 @@ pub(crate) struct ReadUse {
     /// The same for the rows of each partition.
     pub(crate) per_partition: Option<LimitUse>,
     pub(crate) backwards: bool,
+    pub(crate) columns: Fetch,
+}
+
+/// The columns that a read fetches.
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) struct Fetch {
+    /// In ascending order.
     pub(crate) columns: Columns<'static>,
+    /// How many of them, at the front, are clustering columns. A version 1 plan leaves those out.
+    pub(crate) clustering: usize,
 }
 
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct LimitUse {
     pub(crate) source: Source,
     pub(crate) must_be_one: bool,
-    pub(crate) at: At,
-}
-
-#[derive(Clone, PartialEq, Debug)]
-pub(crate) struct ConditionUse {
-    pub(crate) column: ReferenceUse,
-    pub(crate) test: TestUse,
     pub(crate) at: At,
 }
 
@@ -118,21 +123,6 @@ pub(crate) enum PartUse {
     Field(u16),
 }
 
-#[derive(Clone, PartialEq, Debug)]
-pub(crate) enum TestUse {
-    Null,
-    NotNull,
-    Compare(Comparison, Source),
-    /// Of a single statement, where null may be compared: it is a test for null.
-    CompareOrNull(Comparison, Source),
-    /// One of these; null among them asks for null.
-    In(Vec<Source>),
-    /// One of a list bound as one value.
-    InList(Source),
-    Contains(Source),
-    ContainsKey(Source),
-}
-
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(crate) enum ReturningUse {
     #[default]
@@ -145,10 +135,7 @@ pub(crate) enum ReturningUse {
         limit: Option<LimitUse>,
     },
     References(Vec<ReferenceUse>),
-    Applied {
-        read: Option<usize>,
-        columns: Columns<'static>,
-    },
+    Applied(AppliedUse),
 }
 
 #[derive(Clone, PartialEq, Debug)]
@@ -159,39 +146,13 @@ pub(crate) struct ItemUse {
     pub(crate) at: At,
 }
 
-#[derive(Clone, PartialEq, Debug)]
-pub(crate) struct WriteUse {
-    pub(crate) partition: usize,
-    pub(crate) kind: WriteKind,
-    pub(crate) rows: RowsUse,
-    pub(crate) shown: Option<Source>,
-    pub(crate) ttl: Option<Source>,
-    pub(crate) assignments: Vec<AssignmentUse>,
-    pub(crate) at: At,
-}
-
-#[derive(Clone, PartialEq, Debug)]
-pub(crate) struct AssignmentUse {
-    pub(crate) column: usize,
-    pub(crate) op: Op,
-    pub(crate) operand: OperandUse,
-    /// The read of the old value.
-    pub(crate) read: Option<usize>,
-    /// Whether the column is static, so that its old value is read once for each partition.
-    pub(crate) is_static: bool,
-    pub(crate) part: PartUse,
-    pub(crate) at: At,
-}
-
-#[derive(Clone, PartialEq, Debug)]
-pub(crate) enum OperandUse {
-    Value(Source),
-    Reference(ReferenceUse),
-}
-
 /// What bound values make of the parts of a template: where the keys and reads of each have come to stand.
 struct Filling<'f> {
     values: &'f [Value<'f>],
+    /// Whether the cluster is at version 2, where bound values are validated as in Cassandra.
+    is_strict: bool,
+    /// Whether a version 2 plan is being built.
+    is_v2: bool,
     /// By partition use: places among the keys, in the order of the values of the key.
     places: Vec<expand::Places>,
     /// By read use: its first read.
@@ -206,16 +167,29 @@ impl Template {
     }
 
     /// The keys, sorted and unique, and the body; `found` are the partitions of a scan.
-    pub(crate) fn fill(&self, values: &[Value<'_>], found: &[Key]) -> Result<FilledPlan, Error> {
+    pub(crate) fn fill(
+        &self,
+        values: &[Value<'_>],
+        found: &[Key],
+        version: ClusterVersion,
+    ) -> Result<FilledPlan, Error> {
         if self.writes_nothing(values)? {
-            return self.without_writes().fill(values, found);
+            return self.without_writes().fill(values, found, version);
         }
         let (keys, places) = expand::keys(&self.partitions, &self.tables, values, found)?;
-        if keys.len() > 1 && matches!(self.returning, ReturningUse::Applied { .. }) {
+        if keys.len() > 1 && matches!(self.returning, ReturningUse::Applied(_)) {
             let at = self.writes.first().map_or(At::NOWHERE, |write| write.at);
             return Err(Error::invalid(at, "a batch with IF stays within one partition of one table"));
         }
-        let mut filling = Filling { values, places, first_reads: Vec::with_capacity(self.reads.len()) };
+        let is_strict = version >= ClusterVersion::V2;
+        let header = self.versions.header.as_ref().filter(|_| is_strict).map(Cow::Borrowed);
+        let mut filling = Filling {
+            values,
+            is_strict,
+            is_v2: header.is_some(),
+            places,
+            first_reads: Vec::with_capacity(self.reads.len()),
+        };
         let mut reads: Vec<Read<'_>> = Vec::with_capacity(self.reads.len());
         for read in &self.reads {
             filling.first_reads.push(reads.len());
@@ -230,22 +204,24 @@ impl Template {
         if !self.is_batch && self.writes.len() > 1 {
             self.refuse_overlap(&writes, &statements, &keys)?;
         }
-        let returning = self.returning.fill(&filling, &reads, &self.reads)?;
+        let returning = self.returning.fill(&filling, &mut reads, &self.reads)?;
         let steps = Steps {
+            header,
             keys: keys.iter().map(|key| self.plan_key(key)).collect(),
             reads,
             conditions: self.conditions.iter().map(|of| of.fill(&filling)).collect::<Result<_, _>>()?,
             returning,
             writes,
         };
-        let body = steps.encode(&self.encoded_tables);
+        let bytes = steps.encode(&self.encoded_tables).into();
+        let body = Blob { kind: crate::BLOB_PLAN, version: steps.version(), bytes };
         drop(steps);
         Ok(FilledPlan { keys, body, is_read_only: self.writes.is_empty() })
     }
 
     /// Whether there are writes, and none of them selects a row. *Source*: [CQL 1.5].
     fn writes_nothing(&self, values: &[Value<'_>]) -> Result<bool, Error> {
-        if self.writes.is_empty() || matches!(self.returning, ReturningUse::Applied { .. }) {
+        if self.writes.is_empty() || matches!(self.returning, ReturningUse::Applied(_)) {
             return Ok(false);
         }
         for write in &self.writes {
@@ -265,6 +241,7 @@ impl Template {
             partitions: self.partitions[..partitions].to_vec(),
             reads: self.reads[..reads].to_vec(),
             returning: self.returning.clone(),
+            versions: self.versions.clone(),
             ..Self::default()
         }
     }
@@ -282,7 +259,7 @@ impl Template {
         let mut cells: Vec<(usize, &[u8], usize, usize)> = Vec::with_capacity(writes.len() * 2);
         for (write, statement) in writes.iter().zip(statements) {
             let statics = &self.tables[self.table_of(&keys[write.key])].statics;
-            for assigned in &write.assignments {
+            for assigned in write.assignments.iter().filter(|assigned| assigned.op != crate::plan::Op::KeepKey) {
                 let is_static = statics.contains(&assigned.column);
                 let clustering = if is_static { &[][..] } else { &*write.clustering };
                 cells.push((write.key, clustering, assigned.column, *statement));
@@ -302,14 +279,31 @@ impl Template {
     }
 }
 
+impl Fetch {
+    fn fill(&self, filling: &Filling<'_>) -> Columns<'_> {
+        let skipped = if filling.is_v2 { 0 } else { self.clustering };
+        Columns(Cow::Borrowed(&self.columns.0[2 * skipped..]))
+    }
+}
+
 impl ReadUse {
+    /// A forward read of `rows` without a limit.
+    pub(crate) fn of_rows(partition: usize, rows: RowsUse, columns: Fetch) -> Self {
+        Self { partition, rows, by_row: false, limit: None, per_partition: None, backwards: false, columns }
+    }
+
+    /// A read of static columns. Every row carries them, so the partition's first row is enough.
+    pub(crate) fn of_statics(partition: usize, columns: Fetch) -> Self {
+        Self { limit: Some(LimitUse::one()), ..Self::of_rows(partition, RowsUse::default(), columns) }
+    }
+
     fn fill<'v>(&'v self, filling: &Filling<'v>, out: &mut Vec<Read<'v>>) -> Result<(), Error> {
         let own = LimitUse::fill_option(self.per_partition.as_ref(), filling.values)?;
         let limit = LimitUse::fill_option(self.limit.as_ref(), filling.values)?;
         let limit = own.into_iter().chain(limit).min();
         let read = |key, slices| {
-            let columns = self.columns.borrowed();
-            Read { key, slices, limit, backwards: self.backwards, columns }
+            let columns = self.columns.fill(filling);
+            Read { key, slices, limit, backwards: self.backwards, mode: ReadMode::Select, columns }
         };
         let slices = self.rows.slices(filling.values)?;
         for key in &filling.places[self.partition] {
@@ -342,13 +336,16 @@ impl LimitUse {
     }
 
     fn fill_option(of: Option<&Self>, values: &[Value<'_>]) -> Result<Option<u32>, Error> {
-        of.map(|limit| limit.fill(values)).transpose()
+        of.map_or(Ok(None), |limit| limit.fill(values))
     }
 
-    fn fill(&self, values: &[Value<'_>]) -> Result<u32, Error> {
+    /// An unset value means no limit.
+    fn fill(&self, values: &[Value<'_>]) -> Result<Option<u32>, Error> {
         let limit = match self.source.value(values, self.at)? {
             Filled::Bytes(bytes) => (&*bytes).try_into().map(i32::from_be_bytes).unwrap_or_default(),
-            Filled::Null | Filled::NotSet => return Err(Error::invalid(self.at, "LIMIT needs a value")),
+            Filled::NotSet if !self.must_be_one => return Ok(None),
+            Filled::NotSet => return Err(Error::invalid(self.at, "the LIMIT of a LET must be 1, got an unset value")),
+            Filled::Null => return Err(Error::invalid(self.at, "LIMIT must not be null")),
         };
         if self.must_be_one && limit != 1 {
             let message = "LET reads one row: restrict every primary key column by '=' or say LIMIT 1";
@@ -357,6 +354,7 @@ impl LimitUse {
         u32::try_from(limit)
             .ok()
             .filter(|limit| *limit > 0)
+            .map(Some)
             .ok_or_else(|| Error::invalid(self.at, format!("LIMIT must be above zero, not {limit}")))
     }
 }
@@ -383,56 +381,13 @@ impl ReferenceUse {
     }
 }
 
-impl ConditionUse {
-    fn fill<'v>(&'v self, filling: &Filling<'v>) -> Result<(ColumnRef<'v>, Test<'v>), Error> {
-        let test = match &self.test {
-            TestUse::Null => Test::Null,
-            TestUse::NotNull => Test::NotNull,
-            TestUse::Contains(source) => Test::Contains(self.wanted(source, filling)?),
-            TestUse::ContainsKey(source) => Test::ContainsKey(self.wanted(source, filling)?),
-            TestUse::In(sources) => {
-                let value = |source: &'v Source| match source.value(filling.values, self.at)? {
-                    Filled::Bytes(bytes) => Ok(Some(bytes)),
-                    Filled::Null => Ok(None),
-                    Filled::NotSet => Err(Error::invalid(self.at, "a compared value may not be unset")),
-                };
-                Test::In(sources.iter().map(value).collect::<Result<_, _>>()?)
-            }
-            TestUse::InList(source) => {
-                let list = self.wanted(source, filling)?;
-                let items = elements(&list).ok_or_else(|| Error::invalid(self.at, "the list of IN is damaged"))?;
-                Test::In(items.into_iter().map(|item| Some(Cow::Owned(item.to_vec()))).collect())
-            }
-            TestUse::Compare(comparison, source) | TestUse::CompareOrNull(comparison, source) => {
-                let may_be_null = matches!(self.test, TestUse::CompareOrNull(..));
-                match (source.value(filling.values, self.at)?, comparison) {
-                    (Filled::Bytes(bytes), comparison) => Test::Compare(*comparison, bytes),
-                    (Filled::Null, Comparison::Eq) if may_be_null => Test::Null,
-                    (Filled::Null, Comparison::Ne) if may_be_null => Test::NotNull,
-                    (Filled::Null, _) => return Err(compared_with_null(self.at)),
-                    (Filled::NotSet, _) => return Err(Error::invalid(self.at, "a compared value may not be unset")),
-                }
-            }
-        };
-        Ok((self.column.fill(filling)?, test))
-    }
-
-    /// A value that may be neither null nor unset.
-    fn wanted<'v>(&'v self, source: &'v Source, filling: &Filling<'v>) -> Result<Cow<'v, [u8]>, Error> {
-        match source.value(filling.values, self.at)? {
-            Filled::Bytes(bytes) => Ok(bytes),
-            Filled::Null => Err(Error::invalid(self.at, "this condition takes a value; null is none")),
-            Filled::NotSet => Err(Error::invalid(self.at, "a compared value may not be unset")),
-        }
-    }
-}
-
-pub(crate) fn compared_with_null(at: At) -> Error {
-    Error::invalid(at, "nothing can be compared with null; use IS NULL or IS NOT NULL")
-}
-
 impl ReturningUse {
-    fn fill<'v>(&'v self, filling: &Filling<'v>, reads: &[Read<'_>], uses: &[ReadUse]) -> Result<Returning<'v>, Error> {
+    fn fill<'v>(
+        &'v self,
+        filling: &Filling<'v>,
+        reads: &mut Vec<Read<'v>>,
+        uses: &[ReadUse],
+    ) -> Result<Returning<'v>, Error> {
         Ok(match self {
             Self::Nothing => Returning::Nothing,
             Self::Rows { read, items, filters, limit } => {
@@ -451,91 +406,7 @@ impl ReturningUse {
             Self::References(references) => {
                 Returning::References(references.iter().map(|of| of.fill(filling)).collect::<Result<_, _>>()?)
             }
-            Self::Applied { read, columns } => {
-                Returning::Applied { read: read.map(|read| filling.first_reads[read]), columns: columns.borrowed() }
-            }
+            Self::Applied(applied) => applied.fill(filling, reads)?,
         })
-    }
-}
-
-impl WriteUse {
-    fn selects_nothing(&self, partition: &PartitionUse, values: &[Value<'_>]) -> Result<bool, Error> {
-        if partition.is_empty(values)? {
-            return Ok(true);
-        }
-        match self.kind {
-            WriteKind::DeletePartition => Ok(false),
-            _ => self.rows.is_empty(values),
-        }
-    }
-
-    fn fill<'v>(&'v self, filling: &Filling<'v>, out: &mut Vec<PlanWrite<'v>>) -> Result<(), Error> {
-        let shown = match &self.shown {
-            Some(source) => match source.value(filling.values, self.at)? {
-                Filled::Bytes(bytes) => (&*bytes).try_into().ok().map(i64::from_be_bytes),
-                Filled::Null | Filled::NotSet => None,
-            },
-            None => None,
-        };
-        let ttl = self.ttl.as_ref().map_or(Ok(None), |source| time_to_live(source, filling.values, self.at))?;
-        let places = &filling.places[self.partition];
-        let is_whole = matches!(self.kind, WriteKind::DeletePartition | WriteKind::DeleteFound(_));
-        let rows = if is_whole { std::iter::once(Vec::new()).collect() } else { self.rows.prefixes(filling.values)? };
-        let count = rows.len();
-        for (partition, key) in places.iter().enumerate() {
-            for (row, clustering) in rows.iter().enumerate() {
-                let (by_row, by_partition) = (partition * count + row, partition);
-                let mut assignments = Vec::with_capacity(self.assignments.len());
-                // a static column is one cell for all rows of the partition: it is assigned once
-                for assignment in self.assignments.iter().filter(|of| row == 0 || !of.is_static) {
-                    assignments.extend(assignment.fill(filling, by_row, by_partition)?);
-                }
-                let kind = match self.kind {
-                    WriteKind::DeleteFound(read) => WriteKind::DeleteFound(filling.first_reads[read] + by_partition),
-                    kind => kind,
-                };
-                let clustering = Cow::Owned(clustering.clone());
-                out.push(PlanWrite { key: *key, kind, clustering, shown, ttl, assignments });
-            }
-        }
-        Ok(())
-    }
-}
-
-/// Longest time to live, twenty years. *Units*: seconds.
-const TTL_MAX: i32 = 630_720_000;
-
-/// The seconds that a source gives; zero, null and unset are none.
-///
-/// *Errors*: it lies outside zero to [`TTL_MAX`].
-pub(crate) fn time_to_live(source: &Source, values: &[Value<'_>], at: At) -> Result<Option<u32>, Error> {
-    let Filled::Bytes(bytes) = source.value(values, at)? else { return Ok(None) };
-    let ttl = (&*bytes).try_into().map(i32::from_be_bytes).unwrap_or_default();
-    if !(0..=TTL_MAX).contains(&ttl) {
-        return Err(Error::invalid(at, format!("a TTL lies between 0 and {TTL_MAX} seconds, not {ttl}")));
-    }
-    Ok(u32::try_from(ttl).ok().filter(|ttl| *ttl > 0))
-}
-
-impl AssignmentUse {
-    /// `None` if the bound value is unset, so that the column is left alone.
-    fn fill<'v>(
-        &'v self,
-        filling: &Filling<'v>,
-        by_row: usize,
-        by_partition: usize,
-    ) -> Result<Option<Assigned<'v>>, Error> {
-        let value = match &self.operand {
-            OperandUse::Reference(at) => PlanValue::Reference(at.fill(filling)?),
-            OperandUse::Value(source) => match source.value(filling.values, self.at)? {
-                Filled::Bytes(bytes) => PlanValue::Bytes(bytes),
-                Filled::NotSet => return Ok(None),
-                Filled::Null if matches!(self.op, Op::Set | Op::Put) => PlanValue::Null,
-                Filled::Null => return Err(Error::invalid(self.at, "null cannot be added or subtracted")),
-            },
-        };
-        let step = if self.is_static { by_partition } else { by_row };
-        let read = self.read.map(|read| filling.first_reads[read] + step);
-        Ok(Some(Assigned { column: self.column, op: self.op, value, read, part: self.part.fill(filling, self.at)? }))
     }
 }

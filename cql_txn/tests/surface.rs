@@ -468,7 +468,7 @@ fn functions_give_values_when_a_statement_is_bound() {
     assert!(insert.needs_moment() && insert.partition_key_markers().is_empty());
     let moment = cql_txn::Moment { micros: 5, chance: [7; 16] };
     let value = 5i64.to_be_bytes();
-    let bind = |moment| insert.bind_at(&[Value::Bytes(&value)], moment, &world.schema());
+    let bind = |moment| insert.bind_at(&[Value::Bytes(&value)], moment, &world.schema(), world.version);
     assert_eq!(bind(Some(&moment)).unwrap(), bind(Some(&moment)).unwrap());
     assert_eq!(bind(None).unwrap_err().class, Class::Server);
     for wrong in ["nosuch()", "now(1)", "uuid()", "toTimestamp(uuid())", "toTimestamp(5.5)", "minTimeuuid(now())"] {

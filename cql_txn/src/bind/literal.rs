@@ -1,9 +1,9 @@
 //! Terms as sources of values of a type.
 
 use super::{Binder, ColumnSpec};
-use crate::ast::{Name, Term, TermKind};
+use crate::ast::{Term, TermKind};
 use crate::error::Error;
-use crate::template::{PartUse, Source};
+use crate::template::Source;
 use crate::value::{ScalarText, Type, composite, from_text};
 use std::borrow::Cow;
 
@@ -70,51 +70,6 @@ impl Binder<'_> {
                 .map(Source::Bytes)
                 .map_err(|why| Error::invalid(term.at, format!("column {}: {why}", spec.name))),
             None => Ok(Source::Composite { ty: spec.ty.clone(), parts }),
-        }
-    }
-
-    /// A part of a column of the form `spec`: where it is found, and the form of its value.
-    pub(super) fn part_of(
-        &mut self,
-        spec: &ColumnSpec,
-        part: Option<&crate::ast::Part>,
-    ) -> Result<(PartUse, ColumnSpec), Error> {
-        use crate::ast::Part;
-        let wrong = |at, what: &str| {
-            let message = format!("column {} of type {} has no {what}", spec.name, spec.ty.cql_name());
-            Error::invalid(at, message)
-        };
-        let of = |ty: &Type, name: String| ColumnSpec { ty: ty.clone(), name, ..spec.clone() };
-        match part {
-            None => Ok((PartUse::Whole, spec.clone())),
-            Some(Part::Element(term)) => {
-                let (key, value) = match spec.ty.thawed() {
-                    Type::List(of) => (&Type::Int, &**of),
-                    Type::Set(of) => (&**of, &**of),
-                    Type::Map(of) => (&of.0, &of.1),
-                    _ => return Err(wrong(term.at, "elements")),
-                };
-                let source = self.source_of(of(key, spec.name.clone()), term)?;
-                let shown = match &source {
-                    Source::Bytes(bytes) => {
-                        let digits: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-                        format!("{}[0x{digits}]", spec.name)
-                    }
-                    Source::Null => {
-                        return Err(Error::invalid(term.at, "the index or key of an element may not be null"));
-                    }
-                    _ => format!("{}[?]", spec.name),
-                };
-                Ok((PartUse::Element(source), of(value, shown)))
-            }
-            Some(Part::Field(Name { text, at })) => {
-                let Type::User(user) = spec.ty.thawed() else { return Err(wrong(*at, "fields")) };
-                let Some(number) = user.fields.iter().position(|(name, _)| name == text) else {
-                    return Err(wrong(*at, &format!("field {text}")));
-                };
-                let shown = format!("{}.0x{number:04x}", spec.name);
-                Ok((PartUse::Field(number as u16), of(&user.fields[number].1, shown)))
-            }
         }
     }
 }

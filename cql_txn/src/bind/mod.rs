@@ -6,7 +6,9 @@ mod json;
 mod literal;
 mod mutation;
 mod names;
+mod part;
 mod prepared;
+mod relations;
 mod scan;
 mod select;
 mod single;
@@ -17,10 +19,11 @@ pub(crate) use prepared::Given;
 pub use prepared::{Action, Bound, ColumnSpec, Prepared, TableAccess};
 
 use crate::ast::{Marker, Statement, StatementKind, Term};
-use crate::error::Error;
-use crate::plan::{Name, PlanColumn, PlanTable};
+use crate::error::{At, Error};
+use crate::plan::{Header, Name, PlanColumn, PlanTable};
 use crate::schema::{Column, ColumnKind, Keyspace, Schema, Table};
 use crate::template::{TableUse, Template};
+use crate::value::{Type, parts};
 use prepared::Extra;
 use std::borrow::Cow;
 
@@ -80,8 +83,10 @@ struct Binder<'a> {
     in_transaction: bool,
     /// A statement with IF of its own, or a batch with one.
     is_conditional: bool,
-    /// The read and columns that a statement with IF shows if it was not applied.
-    shown_if_not_applied: Option<(usize, Vec<usize>)>,
+    /// What the IF clauses of the statement or batch test.
+    tested: single::Tested,
+    /// Whether a version 2 plan can give a different result than a version 1 plan.
+    prefers_v2: bool,
     /// USING TIMESTAMP of a batch.
     batch_time: Option<Term>,
 }
@@ -101,12 +106,32 @@ impl<'a> Binder<'a> {
             warnings: Vec::new(),
             in_transaction: false,
             is_conditional: false,
-            shown_if_not_applied: None,
+            tested: single::Tested::default(),
+            prefers_v2: false,
             batch_time: None,
         }
     }
 
-    fn finish(self, result: Option<Vec<ColumnSpec>>) -> Prepared {
+    /// Marks a construct that only a version 2 plan can express.
+    fn require_v2(&mut self, at: At, what: &str) {
+        self.prefers_v2 = true;
+        let message = format!("{what} requires cluster version 2; finish the upgrade of all nodes first");
+        self.template.versions.error_at_v1.get_or_insert_with(|| Error::invalid(at, message));
+    }
+
+    /// Marks a construct that Cassandra refuses on ordinary tables and that the first release executed. It remains
+    /// valid until the upgrade is finished, and inside BEGIN TRANSACTION.
+    fn refuse_from_v2(&mut self, error: Error) {
+        if !self.in_transaction {
+            self.template.versions.error_from_v2.get_or_insert(error);
+        }
+    }
+
+    fn finish(mut self, result: Option<Vec<ColumnSpec>>) -> Prepared {
+        if self.prefers_v2 || self.tables.iter().any(UsedTable::prefers_v2) {
+            let dropped = self.tables.iter().map(UsedTable::dropped).collect();
+            self.template.versions.header = Some(Header { is_transaction: self.in_transaction, dropped });
+        }
         let Self { mut template, tables, variables, schema, warnings, extras, .. } = self;
         let plan_tables: Vec<PlanTable<'_>> = tables.iter().map(UsedTable::plan).collect();
         template.seal(&plan_tables);
@@ -133,6 +158,34 @@ impl<'a> UsedTable<'a> {
 
     fn is_key(&self, index: usize) -> bool {
         index < self.table.partition_key().len() + self.table.clustering().len()
+    }
+
+    /// Whether this is a clustering column whose values cannot be restored exactly from the ordered clustering key.
+    fn is_kept_as_written(&self, index: usize) -> bool {
+        self.columns.get(index).is_some_and(|column| column.kind == ColumnKind::Clustering && has_decimal(&column.ty))
+    }
+
+    fn prefers_v2(&self) -> bool {
+        let has_dropped = self.table.columns.len() < usize::from(self.table.next_column);
+        has_dropped || (0..self.columns.len()).any(|index| self.is_kept_as_written(index))
+    }
+
+    /// The ids of the table's dropped columns, in ascending order.
+    fn dropped(&self) -> Vec<u16> {
+        let mut current: Vec<u16> = self.table.columns.iter().map(|column| column.id).collect();
+        current.sort_unstable();
+        (0..self.table.next_column).filter(|id| current.binary_search(id).is_err()).collect()
+    }
+
+    /// The indices of all columns of the table, in the order of `SELECT *`.
+    fn all_columns(&mut self) -> Vec<usize> {
+        self.table.columns.iter().map(|column| self.index_of(column)).collect()
+    }
+
+    /// The indices of all static columns of the table.
+    fn static_columns(&mut self) -> Vec<usize> {
+        let statics = self.table.columns.iter().filter(|column| column.kind == ColumnKind::Static);
+        statics.map(|column| self.index_of(column)).collect()
     }
 
     fn is_static(&self, index: usize) -> bool {
@@ -182,5 +235,14 @@ impl<'a> UsedTable<'a> {
             is_read: self.is_read,
             is_written: self.is_written,
         }
+    }
+}
+
+fn has_decimal(ty: &Type) -> bool {
+    match ty.thawed() {
+        Type::Decimal => true,
+        Type::List(of) | Type::Set(of) => has_decimal(of),
+        Type::Map(of) => has_decimal(&of.0) || has_decimal(&of.1),
+        ty => parts(ty).into_iter().any(has_decimal),
     }
 }

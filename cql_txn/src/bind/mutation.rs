@@ -1,11 +1,16 @@
 //! Writes: INSERT, UPDATE and DELETE.
 
 use super::names::{Given, GivenValues, Restricted};
+use super::part::Usage;
 use super::{Binder, ColumnSpec};
-use crate::ast::{Assignment, AssignmentOp, Delete, Insert, Mutation, Name, Operand, RowCondition, Update, Using};
+use crate::ast::{
+    Assignment, AssignmentOp, Delete, Insert, Mutation, Name, Operand, RowCondition, RowConditionKind, Term, TermKind,
+    Update, Using,
+};
 use crate::error::{At, Error};
-use crate::plan::{Columns, Op, WriteKind};
-use crate::template::{AssignmentUse, OperandUse, PartUse, ReadUse, RowsUse, Source, WriteUse, time_to_live};
+use crate::plan::{Op, TIME_TO_LIVE, WriteKind};
+use crate::schema::ColumnKind;
+use crate::template::{AssignmentUse, OperandUse, PartUse, ReadUse, Source, Times, WriteUse};
 use crate::value::{Type, is_number};
 
 impl Binder<'_> {
@@ -53,8 +58,9 @@ impl Binder<'_> {
             return Err(Error::invalid(insert.at, "INSERT needs a value for every column of the primary key"));
         }
         let kind = if restricted.is_every_row { WriteKind::Insert } else { WriteKind::Update };
-        self.own_condition(table, &restricted, insert.condition.as_ref())?;
+        self.own_condition(table, &restricted, insert.condition.as_ref(), &insert.using)?;
         let times = self.times(table, &insert.using)?;
+        self.keep_key(table, &restricted, &mut assignments, insert.at);
         self.write(kind, restricted, times, assignments, insert.at);
         Ok(())
     }
@@ -62,6 +68,7 @@ impl Binder<'_> {
     fn update(&mut self, update: &Update) -> Result<(), Error> {
         let table = self.written(&update.table)?;
         let restricted = self.restrict(table, &update.relations, update.at)?;
+        self.check_relations(&update.relations);
         let mut assignments: Vec<AssignmentUse> = Vec::with_capacity(update.assignments.len());
         let mut is_static_only = restricted.is_bare();
         for assignment in &update.assignments {
@@ -73,18 +80,14 @@ impl Binder<'_> {
         }
         for assignment in &update.assignments {
             let assigned = self.assignment(table, &restricted, assignment)?;
-            let is_same = |known: &AssignmentUse| {
-                known.column == assigned.column && (known.op != Op::Put || assigned.op != Op::Put)
-            };
-            if assignments.iter().any(is_same) {
-                let message = format!("column {} is assigned twice", assignment.column.text);
-                return Err(Error::syntax(assignment.column.at, message));
-            }
+            self.check_repeated(table, &assignments, &assigned)?;
             assignments.push(assigned);
         }
-        self.own_condition(table, &restricted, update.condition.as_ref())?;
+        self.own_condition(table, &restricted, update.condition.as_ref(), &update.using)?;
+        self.check_static_write(table, &restricted, &assignments, update.condition.as_ref());
         let times = self.times(table, &update.using)?;
         self.refuse_ttl_of_parts(table, &update.using, &assignments)?;
+        self.keep_key(table, &restricted, &mut assignments, update.at);
         self.write(WriteKind::Update, restricted, times, assignments, update.at);
         Ok(())
     }
@@ -92,28 +95,38 @@ impl Binder<'_> {
     fn delete(&mut self, delete: &Delete) -> Result<(), Error> {
         let table = self.written(&delete.table)?;
         let restricted = self.restrict(table, &delete.relations, delete.at)?;
+        self.check_relations(&delete.relations);
         let mut assignments: Vec<AssignmentUse> = Vec::with_capacity(delete.columns.len());
         for (name, part) in &delete.columns {
             let column = self.assignable(table, name)?;
             let null = OperandUse::Value(Source::Null);
-            if let Some(part) = part {
-                let of = self.part_assignment(table, &restricted, (column, name, part), null)?;
-                assignments.push(of);
-            } else if assignments.iter().all(|known| known.column != column) {
-                assignments.push(self.set(table, column, null, name.at));
+            if part.is_some() {
+                let spec = self.tables[table].spec(self.column_at(table, column));
+                let (part, _) = self.part_of(&spec, part.as_ref(), Usage::Assignment)?;
+                let operand = if matches!(spec.ty, Type::List(_)) { OperandUse::ListRemoval } else { null };
+                assignments.push(self.part_assignment(table, &restricted, (column, name, part), operand)?);
+            } else if assignments.iter().all(|known| known.column != column || known.op != Op::Delete) {
+                assignments.push(AssignmentUse { op: Op::Delete, ..self.set(table, column, null, name.at) });
             }
         }
-        if delete.condition.is_some() && !restricted.is_one_row && !assignments.iter().all(|a| a.is_static) {
-            return Err(Error::invalid(delete.at, "a DELETE with IF needs every column of the primary key by '='"));
+        if let Some(condition) = delete.condition.as_ref().filter(|_| !restricted.is_one_row) {
+            let error = Error::invalid(delete.at, "a DELETE with IF must restrict every primary key column with '='");
+            let deletes_rows = assignments.is_empty();
+            if !assignments.iter().all(|a| a.is_static) || deletes_rows && condition.kind == RowConditionKind::Exists {
+                return Err(error);
+            } else if deletes_rows {
+                self.refuse_from_v2(error);
+            }
         }
-        self.own_condition(table, &restricted, delete.condition.as_ref())?;
+        self.own_condition(table, &restricted, delete.condition.as_ref(), &delete.using)?;
+        self.check_static_write(table, &restricted, &assignments, delete.condition.as_ref());
         let times = self.times(table, &delete.using)?;
         let is_static_only = restricted.is_bare() && assignments.iter().all(|a| a.is_static);
         let kind = match (restricted.is_every_row, delete.columns.is_empty()) {
             (true, true) => WriteKind::DeleteRow,
             (true, false) => WriteKind::Update,
             (false, true) if restricted.is_bare() => WriteKind::DeletePartition,
-            (false, true) => WriteKind::DeleteFound(self.found(&restricted)),
+            (false, true) => WriteKind::DeleteFound(self.found(table, &restricted)),
             (false, false) if is_static_only => WriteKind::Update,
             (false, false) => {
                 let message = "deleting columns needs every column of the primary key in its WHERE";
@@ -124,19 +137,69 @@ impl Binder<'_> {
         Ok(())
     }
 
-    /// Adds the read that finds the rows of a range.
-    fn found(&mut self, restricted: &Restricted) -> usize {
-        let (partition, rows) = (restricted.partition, restricted.rows.clone());
-        let columns = Columns::of(&[]);
-        self.template.reads.push(ReadUse {
-            partition,
-            rows,
-            by_row: false,
-            limit: None,
-            per_partition: None,
-            backwards: false,
-            columns,
-        });
+    /// Checks that `new` can be combined with the `earlier` assignments of its UPDATE.
+    fn check_repeated(&mut self, table: usize, earlier: &[AssignmentUse], new: &AssignmentUse) -> Result<(), Error> {
+        let column = self.column_at(table, new.column);
+        let twice = || Error::syntax(new.at, format!("column {} is assigned twice", column.name));
+        let mut earlier = earlier.iter().filter(|known| known.column == new.column);
+        let Some(first) = earlier.clone().next() else { return Ok(()) };
+        if first.op == Op::Set || new.op == Op::Set || !column.ty.is_open() {
+            return Err(twice());
+        }
+        if first.op != Op::Put || new.op != Op::Put {
+            self.require_v2(new.at, "more than one operation on a collection");
+        } else if matches!(new.part, PartUse::Field(_)) && earlier.any(|known| known.part == new.part) {
+            self.refuse_from_v2(twice());
+        }
+        Ok(())
+    }
+
+    /// An UPDATE or DELETE that writes and tests only static columns may not restrict clustering columns.
+    fn check_static_write(
+        &mut self,
+        table: usize,
+        restricted: &Restricted,
+        assignments: &[AssignmentUse],
+        condition: Option<&RowCondition>,
+    ) {
+        let Some(part) = restricted.rows.prefix.first() else { return };
+        let is_regular =
+            |name: &Name| self.tables[table].table.column(&name.text).is_some_and(|of| of.kind == ColumnKind::Regular);
+        let tests_row = match condition.map(|condition| &condition.kind) {
+            Some(RowConditionKind::Columns(tests)) => tests.iter().any(|test| is_regular(&test.column)),
+            _ => false,
+        };
+        if !tests_row && !assignments.is_empty() && assignments.iter().all(|of| of.is_static) {
+            let message = format!("cannot restrict clustering column {} when changing only static columns", part.name);
+            self.refuse_from_v2(Error::invalid(part.at, message));
+        }
+    }
+
+    /// Adds the assignments that store clustering values as written, where the ordered key loses their form.
+    fn keep_key(&mut self, table: usize, restricted: &Restricted, assignments: &mut Vec<AssignmentUse>, at: At) {
+        let first = self.tables[table].table.partition_key().len();
+        for position in 0..restricted.rows.prefix.len() {
+            let column = first + position;
+            if self.tables[table].is_kept_as_written(column) {
+                let read = Some(self.read_each_row(table, restricted, &[]));
+                let assignment = self.set(table, column, OperandUse::Clustering(position), at);
+                assignments.push(AssignmentUse { op: Op::KeepKey, read, ..assignment });
+            }
+        }
+    }
+
+    /// Adds the read that finds the rows of a range deletion.
+    fn found(&mut self, table: usize, restricted: &Restricted) -> usize {
+        self.add_read(ReadUse::of_rows(restricted.partition, restricted.rows.clone(), self.fetched(table, &[])))
+    }
+
+    fn read_each_row(&mut self, table: usize, restricted: &Restricted, columns: &[usize]) -> usize {
+        let read = ReadUse::of_rows(restricted.partition, restricted.rows.clone(), self.fetched(table, columns));
+        self.add_read(ReadUse { by_row: true, ..read })
+    }
+
+    pub(super) fn add_read(&mut self, read: ReadUse) -> usize {
+        self.template.reads.push(read);
         self.template.reads.len() - 1
     }
 
@@ -153,12 +216,23 @@ impl Binder<'_> {
         &mut self,
         kind: WriteKind,
         restricted: Restricted,
-        Times { shown, ttl }: Times,
+        times: Times,
         assignments: Vec<AssignmentUse>,
         at: At,
     ) {
+        let is_range = matches!(kind, WriteKind::DeleteFound(_));
+        let has_in = !restricted.is_one_partition || !is_range && restricted.rows.prefix.iter().any(|of| !of.is_one());
+        if self.is_conditional && has_in {
+            self.refuse_from_v2(Error::invalid(at, "a batch with IF cannot use IN; write one statement per row"));
+        }
         let Restricted { partition, rows, .. } = restricted;
-        self.template.writes.push(WriteUse { partition, kind, rows, shown, ttl, assignments, at });
+        let table = self.template.partitions[partition].table;
+        // Version 2 tracks the expiry of a changed collection, and stores a user type without any field as null.
+        self.prefers_v2 |= assignments.iter().any(|of| match &self.column_at(table, of.column).ty {
+            Type::User(_) => true,
+            ty => ty.is_open() && of.op.reads_old_value(),
+        });
+        self.template.writes.push(WriteUse { partition, kind, rows, times, assignments, at });
     }
 
     /// A column that is not part of the key.
@@ -181,7 +255,13 @@ impl Binder<'_> {
         let (ty, at, name) = (self.column_at(table, column).ty.clone(), of.column.at, &of.column.text);
         if let Some(part) = &of.part {
             let spec = self.tables[table].spec(self.column_at(table, column));
-            let (_, spec) = self.part_of(&spec, Some(part))?;
+            let (part, spec) = self.part_of(&spec, Some(part), Usage::Assignment)?;
+            if matches!(ty, Type::Set(_)) {
+                self.refuse_from_v2(Error::invalid(
+                    at,
+                    format!("cannot assign to an element of set {name}; use + or -"),
+                ));
+            }
             let operand = self.operand_of(spec, &of.operand)?;
             return self.part_assignment(table, restricted, (column, &of.column, part), operand);
         }
@@ -210,7 +290,10 @@ impl Binder<'_> {
         if let (Type::Map(of), AssignmentOp::Subtract) = (&ty, of.op) {
             spec.ty = Type::Set(Box::new(of.0.clone()));
         }
-        let operand = self.operand_of(spec, &of.operand)?;
+        let operand = match self.operand_of(spec, &of.operand)? {
+            OperandUse::Value(source) if ty.is_open_collection() => OperandUse::Elements(source),
+            operand => operand,
+        };
         if operand == OperandUse::Value(Source::Null) {
             return Err(Error::invalid(at, format!("null cannot be added to or subtracted from column {name}")));
         }
@@ -229,7 +312,7 @@ impl Binder<'_> {
         &mut self,
         table: usize,
         restricted: &Restricted,
-        (column, name, part): (usize, &Name, &crate::ast::Part),
+        (column, name, part): (usize, &Name, PartUse),
         operand: OperandUse,
     ) -> Result<AssignmentUse, Error> {
         let spec = self.tables[table].spec(self.column_at(table, column));
@@ -239,7 +322,7 @@ impl Binder<'_> {
             let message = format!("no part of column {} of type {} can be assigned", name.text, spec.ty.cql_name());
             return Err(Error::invalid(name.at, message));
         }
-        let (part, _) = self.part_of(&spec, Some(part))?;
+
         let read = Some(self.old_value(table, restricted, column));
         let is_static = self.tables[table].is_static(column);
         Ok(AssignmentUse { column, op: Op::Put, operand, read, is_static, part, at: name.at })
@@ -250,22 +333,13 @@ impl Binder<'_> {
         // Adding to a set is no reading for the one who may only write, although it is done by reading.
         let ty = &self.column_at(table, column).ty;
         self.tables[table].is_read |= !ty.is_open() || matches!(ty, Type::List(_));
-        let is_static = self.tables[table].is_static(column);
-        let rows = if is_static { RowsUse::default() } else { restricted.rows.clone() };
-        // Of a static column the first row of the partition shows the value as well as any other.
-        let limit = is_static.then(crate::template::LimitUse::one);
-        let columns = self.fetched(table, &[column]);
-        let partition = restricted.partition;
-        self.template.reads.push(ReadUse {
-            partition,
-            rows,
-            by_row: !is_static,
-            limit,
-            per_partition: None,
-            backwards: false,
-            columns,
-        });
-        self.template.reads.len() - 1
+        let with_ttl = [column, column | usize::from(TIME_TO_LIVE)];
+        let columns = if ty.is_open() { &with_ttl[..] } else { &with_ttl[..1] };
+        if self.tables[table].is_static(column) {
+            self.add_read(ReadUse::of_statics(restricted.partition, self.fetched(table, columns)))
+        } else {
+            self.read_each_row(table, restricted, columns)
+        }
     }
 
     fn operand(&mut self, table: usize, column: usize, operand: &Operand) -> Result<OperandUse, Error> {
@@ -290,11 +364,20 @@ impl Binder<'_> {
         Ok(OperandUse::Reference(at))
     }
 
-    fn own_condition(&mut self, table: usize, restricted: &Restricted, of: Option<&RowCondition>) -> Result<(), Error> {
+    fn own_condition(
+        &mut self,
+        table: usize,
+        restricted: &Restricted,
+        of: Option<&RowCondition>,
+        using: &Using,
+    ) -> Result<(), Error> {
         let Some(condition) = of else { return Ok(()) };
         if self.in_transaction {
             let message = "a statement inside a transaction takes no IF; use IF … THEN … END IF";
             return Err(Error::invalid(condition.at, message));
+        }
+        if let Some(at) = using.timestamp.as_ref().or(self.batch_time.as_ref()).map(|term| term.at) {
+            self.refuse_from_v2(Error::invalid(at, "USING TIMESTAMP cannot be combined with IF; remove the timestamp"));
         }
         self.row_condition(table, restricted, condition)
     }
@@ -320,25 +403,33 @@ impl Binder<'_> {
                 return Err(Error::invalid(term.at, message));
             }
         }
-        let ttl = match &using.ttl {
-            Some(term) => Some(self.source_of(spec("[ttl]", Type::Int), term)?),
-            None => None,
-        };
-        if let (Some(source @ Source::Bytes(_)), Some(term)) = (&ttl, &using.ttl) {
-            time_to_live(source, &[], term.at)?;
+        if let (Some(own), Some(_)) = (&using.timestamp, &batch_time) {
+            self.refuse_from_v2(Error::invalid(
+                own.at,
+                "set USING TIMESTAMP on the batch or on its statements, not on both",
+            ));
         }
-        let Some(timestamp) = timestamp else { return Ok(Times { shown: None, ttl }) };
-        let shown = Some(self.source_of(spec("[timestamp]", Type::BigInt), timestamp)?);
+        let mut times = Times { timestamp: None, ttl: None, default_ttl: self.tables[table].table.default_ttl() };
+        if let Some(term) = &using.ttl {
+            times.ttl = Some(self.using_value(spec("[ttl]", Type::Int), term)?);
+            // Checks a constant now. A marker counts as unset here and is checked when it is bound.
+            times.ttl(&[], term.at)?;
+        }
+        let Some(timestamp) = timestamp else { return Ok(times) };
+        times.timestamp = Some(self.using_value(spec("[timestamp]", Type::BigInt), timestamp)?);
         let warning = "USING TIMESTAMP does not influence the order of writes on a transactional table";
         if !self.warnings.iter().any(|known| known == warning) {
             self.warnings.push(warning.to_owned());
         }
-        Ok(Times { shown, ttl })
+        Ok(times)
     }
-}
 
-/// USING of one statement.
-struct Times {
-    shown: Option<Source>,
-    ttl: Option<Source>,
+    pub(super) fn using_value(&mut self, spec: ColumnSpec, term: &Term) -> Result<Source, Error> {
+        if matches!(term.kind, TermKind::Integer(_) | TermKind::Marker(_)) {
+            return self.source_of(spec, term);
+        }
+        let error = Error::syntax(term.at, "USING TTL and USING TIMESTAMP require an integer or a bind marker");
+        self.refuse_from_v2(error.clone());
+        self.source_of(spec, term).map_err(|_| error)
+    }
 }

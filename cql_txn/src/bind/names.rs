@@ -139,6 +139,7 @@ impl<'a> Binder<'a> {
                     format!("column {} is not part of the primary key; rows are found by their key", name.text);
                 return Err(Error::invalid(name.at, message));
             }
+            let twice = || Error::invalid(name.at, format!("column {} is restricted twice", name.text));
             let values = match &relation.test {
                 RelationTest::Compare(Comparison::Eq, term) => GivenValues::One(term),
                 RelationTest::In(terms) => GivenValues::Each(terms),
@@ -146,6 +147,7 @@ impl<'a> Binder<'a> {
                 RelationTest::Compare(Comparison::Ne, _) => {
                     return Err(Error::invalid(name.at, "'!=' does not select rows"));
                 }
+                RelationTest::Compare(..) if given.iter().any(|(known, _)| *known == column) => return Err(twice()),
                 RelationTest::Compare(comparison, term) => {
                     bounds.push((column, *comparison, term));
                     continue;
@@ -153,7 +155,7 @@ impl<'a> Binder<'a> {
                 RelationTest::Token(_) => GivenValues::Each(&[]),
             };
             if given.iter().any(|(known, _)| *known == column) || bounds.iter().any(|(known, ..)| *known == column) {
-                return Err(Error::invalid(name.at, format!("column {} is restricted twice", name.text)));
+                return Err(twice());
             }
             given.push((column, values));
         }

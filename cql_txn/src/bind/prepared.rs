@@ -8,7 +8,7 @@ use crate::schema::{Schema, schema_key};
 use crate::semantics::CqlSemantics;
 use crate::template::{Call, FilledPlan, KeyPart, Moment, Template, Value};
 use crate::value::Type;
-use protocol::{Blob, Key, Semantics, Timestamp, TxnId, TxnKind};
+use protocol::{Blob, ClusterVersion, Key, Semantics, Timestamp, TxnId, TxnKind};
 
 /// A column of a result or a bind variable.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -191,6 +191,11 @@ impl Prepared {
         self.schema_version
     }
 
+    /// Fails if the statement is not valid in a cluster at `version`. Binding repeats this check.
+    pub fn check_version(&self, version: ClusterVersion) -> Result<(), Error> {
+        self.template.versions.check(version)
+    }
+
     /// Fills in `values`, one for each variable.
     ///
     /// *Shape*: the same values under the same schema give the same bytes. A transaction whose writes select no row is bound as
@@ -198,33 +203,38 @@ impl Prepared {
     /// *Errors*: wrong number or form of values, null where none may be, two statements that assign one cell, a table that has
     /// gone since the statement was prepared.
     pub fn bind(&self, values: &[Value<'_>], schema: &Schema) -> Result<Bound, Error> {
-        self.bind_at(values, None, schema)
+        self.bind_at(values, None, schema, ClusterVersion::LATEST)
     }
 
     /// The same of a statement that may call functions such as `now()`: what they give is decided by `moment`.
-    pub fn bind_at(&self, values: &[Value<'_>], moment: Option<&Moment>, schema: &Schema) -> Result<Bound, Error> {
+    pub fn bind_at(
+        &self,
+        values: &[Value<'_>],
+        moment: Option<&Moment>,
+        schema: &Schema,
+        version: ClusterVersion,
+    ) -> Result<Bound, Error> {
         if self.template.scan.is_some() {
             return Err(Error::server("the partitions of this statement must be found before they can be read"));
         }
-        self.check(values, schema)?;
+        self.check(values, schema, version)?;
         match &self.action {
             Action::Use(_) => Err(Error::server("USE runs no transaction; set the keyspace of the connection")),
-            Action::Ddl(ddl) => Ok(self.bound(
-                vec![schema_key(schema.largest_group)],
-                ddl.encode(schema, protocol::ClusterVersion::LATEST)?,
-                TxnKind::Write,
-            )),
-            Action::Txn if self.extras.is_empty() => self.bind_found(values, &[]),
+            Action::Ddl(ddl) => {
+                Ok(self.bound(vec![schema_key(schema.largest_group)], ddl.encode(schema, version)?, TxnKind::Write))
+            }
+            Action::Txn if self.extras.is_empty() => self.bind_found(values, &[], version),
             Action::Txn => {
                 let given = self.given(values, moment, schema)?;
                 let all: Vec<Value<'_>> = values.iter().copied().chain(given.iter().map(Given::value)).collect();
-                self.bind_found(&all, &[])
+                self.bind_found(&all, &[], version)
             }
         }
     }
 
     /// Whether `values` are as many as there are markers, and what the statement names is still there.
-    pub(crate) fn check(&self, values: &[Value<'_>], schema: &Schema) -> Result<(), Error> {
+    pub(crate) fn check(&self, values: &[Value<'_>], schema: &Schema, version: ClusterVersion) -> Result<(), Error> {
+        self.check_version(version)?;
         if values.len() != self.variables.len() {
             let (wanted, got) = (self.variables.len(), values.len());
             return Err(Error::invalid(
@@ -236,9 +246,13 @@ impl Prepared {
     }
 
     /// With all values, those among them that the statement gives itself, and the partitions that a scan has found.
-    pub(crate) fn bind_found(&self, values: &[Value<'_>], found: &[Key]) -> Result<Bound, Error> {
-        let FilledPlan { keys, body, is_read_only } = self.template.fill(values, found)?;
-        let body = Blob { kind: crate::BLOB_PLAN, version: crate::BLOB_VERSION, bytes: body.into() };
+    pub(crate) fn bind_found(
+        &self,
+        values: &[Value<'_>],
+        found: &[Key],
+        version: ClusterVersion,
+    ) -> Result<Bound, Error> {
+        let FilledPlan { keys, body, is_read_only } = self.template.fill(values, found, version)?;
         Ok(self.bound(keys, body, if is_read_only { TxnKind::Read } else { TxnKind::Write }))
     }
 

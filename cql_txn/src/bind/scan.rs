@@ -2,7 +2,7 @@
 
 use super::names::{GivenValues, Restricted};
 use super::{Binder, ColumnSpec};
-use crate::ast::{Comparison, Relation, RelationTest, Select, Term, TokenBound, TokenTest};
+use crate::ast::{Comparison, Relation, RelationTest, Select, Term, TermKind, TokenBound, TokenTest};
 use crate::error::Error;
 use crate::template::{Choices, FilterUse, PartitionUse, RowsUse, Source, TokenUse};
 use crate::value::Type;
@@ -19,6 +19,7 @@ pub(super) struct Split {
 impl Binder<'_> {
     /// Tells the relations of a SELECT apart.
     pub(super) fn split(&mut self, table: usize, select: &Select) -> Result<Split, Error> {
+        self.check_relations(&select.relations);
         let partition = self.tables[table].table.partition_key();
         let is_given = |relation: &&Relation, name: &str| {
             let gives = matches!(
@@ -94,7 +95,8 @@ impl Binder<'_> {
         }
         match &test.bound {
             TokenBound::Value(term) => {
-                let name = "partition key token".to_owned();
+                let names: Vec<&str> = key.iter().map(|column| &*column.name).collect();
+                let name = format!("token({})", names.join(", "));
                 let spec = ColumnSpec { name, ty: Type::BigInt, ..self.tables[table].spec(self.column_at(table, 0)) };
                 Ok(TokenUse::Value(self.source_of(spec, term)?, term.at))
             }
@@ -102,6 +104,13 @@ impl Binder<'_> {
                 let mut part = |(column, term)| self.key_part(table, column, &GivenValues::One(term));
                 let parts = terms.iter().enumerate().map(&mut part);
                 let parts = parts.collect::<Result<_, _>>()?;
+                for (position, term) in terms.iter().enumerate() {
+                    if let TermKind::Marker(_) = term.kind {
+                        // Names the marker after the function argument instead of the key column.
+                        let spec = self.tables[table].spec(self.column_at(table, position));
+                        self.source_of(ColumnSpec { name: format!("arg{position}(system.token)"), ..spec }, term)?;
+                    }
+                }
                 Ok(TokenUse::Of(PartitionUse { table, parts }))
             }
             TokenBound::Of(terms) => {
@@ -113,6 +122,10 @@ impl Binder<'_> {
 
     fn filter(&mut self, table: usize, column: usize, relation: &Relation) -> Result<FilterUse, Error> {
         let at = relation.column.at;
+        if self.column_at(table, column).ty.is_open() {
+            let message = format!("column {} is not frozen, so WHERE cannot compare it", relation.column.text);
+            self.refuse_from_v2(Error::invalid(at, message));
+        }
         let (comparison, choices) = match &relation.test {
             RelationTest::Compare(comparison, term) => {
                 (*comparison, Choices::One(self.compared(table, column, term, relation)?))

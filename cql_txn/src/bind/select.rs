@@ -1,11 +1,13 @@
 //! Reads: the SELECT of a statement, of a LET, and references to what was read.
 
+use super::part::Usage;
 use super::scan::Split;
 use super::{Binder, ColumnSpec, UsedLet};
-use crate::ast::{Function, Let, Name, Reference, Select, Selection, Selector, Term};
+use crate::ast::{Comparison, Function, Let, Name, Reference, RelationTest, Select, Selection, Selector, Term};
 use crate::error::{At, Error};
 use crate::plan::{Columns, TIME_TO_LIVE, WRITE_TIME};
-use crate::template::{ItemUse, LimitUse, PartUse, ReadUse, ReferenceUse, ReturningUse, Source};
+use crate::schema::ColumnKind;
+use crate::template::{Fetch, ItemUse, LimitUse, PartUse, ReadUse, ReferenceUse, ReturningUse, Source};
 use crate::value::{Type, is_number};
 
 impl<'a> Binder<'a> {
@@ -22,11 +24,30 @@ impl<'a> Binder<'a> {
         }
         let table = self.table(&select.table)?;
         self.tables[table].is_read = true;
-        let (items, specs) = self.selected(table, &select.selection)?;
+        let (mut items, specs) = self.selected(table, &select.selection)?;
         let split = self.split(table, select)?;
+        self.check_static_selection(table, select, &items);
+        if split.is_scan && items.iter().any(ItemUse::is_aggregate) {
+            // A hidden row count tells the scan which partition holds the first row.
+            items.push(ItemUse { function: Some(Function::Count), column: None, part: PartUse::Whole, at: select.at });
+        }
         let (read, limit) = self.read(table, select, &items, false, &split)?;
         self.template.returning = ReturningUse::Rows { read, items, filters: split.filters, limit };
         Ok(specs)
+    }
+
+    /// A SELECT of only static and partition key columns may not restrict clustering columns.
+    fn check_static_selection(&mut self, table: usize, select: &Select, items: &[ItemUse]) {
+        let used = &self.tables[table];
+        let selects = |kind| items.iter().filter_map(|item| item.column).any(|index| used.columns[index].kind == kind);
+        if !selects(ColumnKind::Static) || selects(ColumnKind::Clustering) || selects(ColumnKind::Regular) {
+            return;
+        }
+        let is_clustering = |name: &&Name| used.table.clustering().iter().any(|column| column.name == name.text);
+        if let Some(name) = select.relations.iter().map(|relation| &relation.column).find(is_clustering) {
+            let message = format!("cannot restrict clustering column {} when selecting only static columns", name.text);
+            self.refuse_from_v2(Error::invalid(name.at, message));
+        }
     }
 
     /// What a selection shows: its items, and how they look in a result.
@@ -68,7 +89,7 @@ impl<'a> Binder<'a> {
         }
         let column = self.column(table, &selector.column)?;
         let spec = self.tables[table].spec(self.column_at(table, column));
-        let (part, mut spec) = self.part_of(&spec, selector.part.as_ref())?;
+        let (part, mut spec) = self.part_of(&spec, selector.part.as_ref(), Usage::Selector)?;
         let Some(function) = selector.function else {
             return Ok((ItemUse { function: None, column: Some(column), part, at }, spec));
         };
@@ -85,10 +106,7 @@ impl<'a> Binder<'a> {
                 let (word, ty) = (function.name(), spec.ty.cql_name());
                 return Err(Error::invalid(at, format!("column {} of type {ty} has no {word}", spec.name)));
             }
-            spec.name = match function {
-                Function::Count => format!("count({})", spec.name),
-                function => format!("system.{}({})", function.name(), spec.name),
-            };
+            spec.name = format!("system.{}({})", function.name(), spec.name);
             if function == Function::Count {
                 spec.ty = Type::BigInt;
             }
@@ -141,11 +159,11 @@ impl<'a> Binder<'a> {
             return Err(Error::invalid(select.at, message));
         }
         let limit = match &select.limit {
-            Some(term) => Some(self.limit(term, must_be_one)?),
+            Some(term) => Some(self.limit("[limit]", term, must_be_one)?),
             None => None,
         };
         let per_partition = match &select.clauses.per_partition {
-            Some(term) => Some(self.limit(term, false)?),
+            Some(term) => Some(self.limit("[per_partition_limit]", term, false)?),
             None => None,
         };
         let backwards = self.backwards(table, select, restricted.is_one_partition)?;
@@ -159,8 +177,8 @@ impl<'a> Binder<'a> {
             wanted.extend(item.column.map(|column| column | usize::from(what)));
         }
         wanted.extend(split.filters.iter().map(|filter| filter.column));
-        let limit = limit.filter(|_| items.iter().all(|item| !item.is_aggregate()));
-        let (limit, limit_of_passing) = if split.filters.is_empty() { (limit, None) } else { (None, limit) };
+        let limits_read = split.filters.is_empty() && !items.iter().any(ItemUse::is_aggregate);
+        let (limit, limit_of_passing) = if limits_read { (limit, None) } else { (None, limit) };
         let (partition, rows) = (restricted.partition, restricted.rows);
         let columns = self.fetched(table, &wanted);
         if let Some(limit) = per_partition.as_ref().filter(|_| !split.filters.is_empty()) {
@@ -182,10 +200,20 @@ impl<'a> Binder<'a> {
         if !is_one_partition {
             return Err(Error::invalid(first.at, "ORDER BY needs one partition: restrict its key by '='"));
         }
-        let clustering = self.tables[table].table.clustering();
+        let mut clustering = self.tables[table].table.clustering().iter();
+        // A column that is restricted to one value may be left out.
+        let is_fixed = |name: &str| {
+            select.relations.iter().filter(|relation| relation.column.text == name).any(|relation| {
+                match &relation.test {
+                    RelationTest::In(terms) => terms.len() == 1,
+                    test => matches!(test, RelationTest::Compare(Comparison::Eq, _)),
+                }
+            })
+        };
         let mut turned = Vec::new();
-        for (place, (name, descends)) in select.clauses.order_by.iter().enumerate() {
-            match clustering.get(place).filter(|column| column.name == name.text) {
+        for (name, descends) in &select.clauses.order_by {
+            let next = clustering.find(|column| column.name == name.text || !is_fixed(&column.name));
+            match next.filter(|column| column.name == name.text) {
                 Some(column) => turned.push(column.descending != *descends),
                 None => {
                     let message = "ORDER BY names clustering columns in the order of the primary key";
@@ -200,18 +228,19 @@ impl<'a> Binder<'a> {
         Ok(turned[0])
     }
 
-    /// Those of `columns` that are not part of the key, each once.
-    pub(super) fn fetched(&self, table: usize, columns: &[usize]) -> Columns<'static> {
-        let mut fetched: Vec<u16> =
-            columns.iter().filter(|column| !self.tables[table].is_key(**column)).map(|column| *column as u16).collect();
+    /// What a read must fetch to return `columns`: all but those that can be decoded from the primary key.
+    pub(super) fn fetched(&self, table: usize, columns: &[usize]) -> Fetch {
+        let used = &self.tables[table];
+        let is_stored = |column: &&usize| !used.is_key(**column) || used.is_kept_as_written(**column);
+        let mut fetched: Vec<u16> = columns.iter().filter(is_stored).map(|column| *column as u16).collect();
         fetched.sort_unstable();
         fetched.dedup();
-        Columns::of(&fetched)
+        let clustering = fetched.partition_point(|column| used.is_key(usize::from(*column)));
+        Fetch { columns: Columns::of(&fetched), clustering }
     }
 
-    fn limit(&mut self, term: &Term, must_be_one: bool) -> Result<LimitUse, Error> {
-        let spec =
-            ColumnSpec { name: "[limit]".to_owned(), ty: Type::Int, ..self.tables[0].spec(self.column_at(0, 0)) };
+    fn limit(&mut self, marker: &str, term: &Term, must_be_one: bool) -> Result<LimitUse, Error> {
+        let spec = ColumnSpec { name: marker.to_owned(), ty: Type::Int, ..self.tables[0].spec(self.column_at(0, 0)) };
         let source = self.source_of(spec, term)?;
         let limit = LimitUse { source, must_be_one, at: term.at };
         if !matches!(limit.source, Source::Marker { .. }) {
@@ -270,7 +299,7 @@ impl<'a> Binder<'a> {
         };
         let mut spec = self.tables[table].spec(self.column_at(table, column));
         spec.name = format!("{}.{}", reference.name.text, name.text);
-        let (part, spec) = self.part_of(&spec, reference.part.as_ref())?;
+        let (part, spec) = self.part_of(&spec, reference.part.as_ref(), Usage::Reference)?;
         of.part = part;
         Ok((of, spec))
     }

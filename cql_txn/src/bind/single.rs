@@ -1,15 +1,24 @@
 //! Statements of their own and batches: INSERT, UPDATE and DELETE, perhaps with IF. *Source*: [CQL 1.9].
 
 use super::names::Restricted;
+use super::part::Usage;
 use super::{Binder, ColumnSpec};
 use crate::ast::{Batch, Comparison, Mutation, RowCondition, RowConditionKind, RowTest, RowTestKind, Term, Using};
-use crate::error::Error;
-use crate::plan::Columns;
+use crate::error::{At, Error};
+use crate::plan::{Columns, ReadMode};
 use crate::template::{
-    ConditionUse, PartUse, PartitionUse, ReadUse, ReferenceUse, ReturningUse, RowsUse, Source, TestUse,
+    AppliedUse, ConditionUse, Expectation, PartUse, PartitionUse, ReadUse, ReferenceUse, ReturningUse, Source, TestUse,
     compared_with_null,
 };
 use crate::value::Type;
+
+/// What the IF clauses of a statement or batch test.
+#[derive(Default)]
+pub(super) struct Tested {
+    reads: Vec<(usize, Expectation, At)>,
+    /// Without duplicates, in result order: for each statement the regular columns, then the static ones.
+    columns: Vec<usize>,
+}
 
 impl Binder<'_> {
     /// The result's columns, or `None`.
@@ -22,9 +31,11 @@ impl Binder<'_> {
         if let Some(timestamp) = timestamp {
             self.batch_time = Some(timestamp.clone());
         }
-        if of.mutations.is_empty() {
-            return Err(Error::invalid(of.at, "the batch is empty"));
+        if let Some(timestamp) = timestamp.as_ref().filter(|_| of.mutations.is_empty()) {
+            let spec = ColumnSpec { name: "[timestamp]".to_owned(), ty: Type::BigInt, ..ColumnSpec::default() };
+            self.using_value(spec, timestamp)?;
         }
+        self.prefers_v2 |= of.mutations.len() > 1;
         self.single(&of.mutations)
     }
 
@@ -45,15 +56,46 @@ impl Binder<'_> {
             let at = mutations.iter().find_map(condition_of).map_or_else(Default::default, |condition| condition.at);
             return Err(Error::invalid(at, "a batch with IF stays within one partition of one table"));
         }
-        let mut specs = vec![self.applied_spec()];
-        let (read, columns) = match &self.shown_if_not_applied {
-            Some((read, columns)) if mutations.len() == 1 => (Some(*read), columns.clone()),
-            _ => (None, Vec::new()),
+        Ok(Some(self.returning_applied()))
+    }
+
+    /// Sets the result of a statement or batch with IF, and returns the columns that it has when not applied.
+    ///
+    /// Cassandra returns the rows that it read for the conditions. That read includes regular columns only if a row is
+    /// written, and untested static columns only if a static column is written; the others are returned as null.
+    fn returning_applied(&mut self) -> Vec<ColumnSpec> {
+        self.prefers_v2 = true;
+        let Tested { reads, columns: tested } = std::mem::take(&mut self.tested);
+        let (used, writes, is_batch) = (&mut self.tables[0], &self.template.writes, self.template.is_batch);
+        let expects = |wanted| reads.iter().any(|(_, expectation, _)| *expectation == wanted);
+        let shown: Vec<usize> = if expects(Expectation::Exists) || expects(Expectation::NotExists) {
+            used.all_columns()
+        } else {
+            (0..used.columns.len())
+                .filter(|column| is_batch && used.is_key(*column))
+                .chain(tested.iter().copied())
+                .collect()
         };
-        specs.extend(columns.iter().map(|column| self.tables[0].spec(self.column_at(0, *column))));
-        let columns: Vec<u16> = columns.iter().map(|column| *column as u16).collect();
-        self.template.returning = ReturningUse::Applied { read, columns: Columns::of(&columns) };
-        Ok(Some(specs))
+        let writes_rows = used.table.clustering().is_empty()
+            || writes.iter().any(|of| !of.rows.prefix.is_empty() || !of.rows.bounds.is_empty());
+        let writes_statics = writes.iter().flat_map(|write| &write.assignments).any(|of| of.is_static);
+        // A single IF EXISTS fails only when its row is absent, so it never returns regular values.
+        let needs_regular = writes_rows && (is_batch || !expects(Expectation::Exists));
+        let mut fetched = tested;
+        fetched
+            .extend(shown.iter().filter(|column| used.is_key(**column) || needs_regular && !used.is_static(**column)));
+        // Unlike Cassandra, a single INSERT returns the stored static values: the first release did, and they are true.
+        if writes_statics || !is_batch && expects(Expectation::NotExists) {
+            fetched.extend(used.static_columns());
+        }
+        self.template.returning = ReturningUse::Applied(AppliedUse {
+            tested: reads,
+            mode: if writes_rows { ReadMode::Tested } else { ReadMode::TestedStatics },
+            fetched: self.fetched(0, &fetched),
+            columns: Columns::of(&shown.iter().map(|column| *column as u16).collect::<Vec<_>>()),
+        });
+        let specs = shown.iter().map(|column| self.tables[0].spec(self.column_at(0, *column)));
+        std::iter::once(self.applied_spec()).chain(specs).collect()
     }
 
     fn applied_spec(&self) -> ColumnSpec {
@@ -68,88 +110,109 @@ impl Binder<'_> {
         restricted: &Restricted,
         condition: &RowCondition,
     ) -> Result<(), Error> {
-        let needs_row = match &condition.kind {
-            RowConditionKind::Columns(tests) => {
-                let mut needs_row = false;
-                for RowTest { column: name, .. } in tests {
-                    let column = self.column(table, name)?;
-                    if self.tables[table].is_key(column) {
-                        let message =
-                            format!("column {} is part of the primary key; IF tests other columns", name.text);
-                        return Err(Error::invalid(name.at, message));
-                    }
-                    needs_row |= !self.tables[table].is_static(column);
-                }
-                needs_row
-            }
-            _ => true,
-        };
-        let has_rows = restricted.is_one_row || (!needs_row && restricted.is_one_partition && restricted.is_bare());
-        if !has_rows {
-            let message = "a statement with IF needs '=' on every column of the primary key";
-            return Err(Error::invalid(condition.at, message));
-        }
         self.tables[table].is_read = true;
-        let read = self.template.reads.len();
-        let (shown, tests) = self.row_tests(table, read, condition)?;
-        let rows = if needs_row { restricted.rows.clone() } else { RowsUse::default() };
-        let (limit, per_partition) = (None, None);
-        let columns = self.fetched(table, &shown);
-        let partition = restricted.partition;
-        let reading = ReadUse { partition, rows, by_row: false, limit, per_partition, backwards: false, columns };
-        self.template.reads.push(reading);
-        self.template.conditions.extend(tests);
-        let shows = !matches!(condition.kind, RowConditionKind::Exists);
-        self.shown_if_not_applied = Some((read, if shows { shown } else { Vec::new() }));
+        let at = condition.at;
+        match &condition.kind {
+            RowConditionKind::Exists => self.existence(table, restricted, Expectation::Exists, at),
+            RowConditionKind::NotExists => self.existence(table, restricted, Expectation::NotExists, at),
+            RowConditionKind::Columns(tests) => self.column_conditions(table, restricted, tests, at),
+        }
+    }
+
+    /// IF EXISTS or IF NOT EXISTS. Without a clustering key it tests whether any static column has a value.
+    fn existence(&mut self, table: usize, restricted: &Restricted, expected: Expectation, at: At) -> Result<(), Error> {
+        let is_static = !restricted.is_every_row;
+        let statics = if is_static { self.tables[table].static_columns() } else { Vec::new() };
+        let read = self.tested_read(table, restricted, &statics, is_static, at)?;
+        self.tested.reads.push((read, expected, at));
+        let tests = match (expected, is_static) {
+            (Expectation::Exists, false) => vec![(None, TestUse::NotNull)],
+            (Expectation::Exists, true) => {
+                self.require_v2(at, "IF EXISTS on static columns");
+                vec![(None, TestUse::AnyValue)]
+            }
+            (_, false) => vec![(None, TestUse::Null)],
+            (_, true) => statics.into_iter().map(|column| (Some(column), TestUse::Null)).collect(),
+        };
+        for (column, test) in tests {
+            let column = ReferenceUse { read, column, part: PartUse::Whole, at };
+            self.template.conditions.push(ConditionUse { column, test, at });
+        }
         Ok(())
     }
 
-    /// The columns that are read, and what is asked of them.
-    fn row_tests(
+    /// Static columns get a read of their own, because they have values even when the statement's row is absent.
+    fn column_conditions(
         &mut self,
         table: usize,
-        read: usize,
-        condition: &RowCondition,
-    ) -> Result<(Vec<usize>, Vec<ConditionUse>), Error> {
-        let at = condition.at;
-        let of = |column, at| ReferenceUse { read, column, part: PartUse::Whole, at };
-        let tests = match &condition.kind {
-            RowConditionKind::Exists => {
-                return Ok((vec![], vec![ConditionUse { column: of(None, at), test: TestUse::NotNull, at }]));
+        restricted: &Restricted,
+        tests: &[RowTest],
+        at: At,
+    ) -> Result<(), Error> {
+        let (mut regular, mut statics) = (Vec::new(), Vec::new());
+        for test @ RowTest { column: name, .. } in tests {
+            let column = self.column(table, name)?;
+            if self.tables[table].is_key(column) {
+                let message = format!("column {} is part of the primary key and cannot be tested by IF", name.text);
+                return Err(Error::invalid(name.at, message));
             }
-            RowConditionKind::NotExists => {
-                let used = &mut self.tables[table];
-                let columns = used.table.columns.iter().map(|column| used.index_of(column)).collect();
-                return Ok((columns, vec![ConditionUse { column: of(None, at), test: TestUse::Null, at }]));
-            }
-            RowConditionKind::Columns(tests) => tests,
-        };
-        let (mut shown, mut conditions) = (Vec::new(), Vec::new());
-        for test in tests {
-            let (condition, column) = self.row_test(table, read, test)?;
-            if !shown.contains(&column) {
-                shown.push(column);
-            }
-            conditions.push(condition);
+            let group = if self.tables[table].is_static(column) { &mut statics } else { &mut regular };
+            group.push((column, test));
         }
-        Ok((shown, conditions))
+        for (column, _) in regular.iter().chain(&statics) {
+            if !self.tested.columns.contains(column) {
+                self.tested.columns.push(*column);
+            }
+        }
+        for (group, is_static) in [(statics, true), (regular, false)] {
+            if group.is_empty() {
+                continue;
+            }
+            let columns: Vec<usize> = group.iter().map(|(column, _)| *column).collect();
+            let read = self.tested_read(table, restricted, &columns, is_static, at)?;
+            self.tested.reads.push((read, Expectation::Values, at));
+            for (_, test) in group {
+                let condition = self.row_test(table, read, test)?;
+                self.template.conditions.push(condition);
+            }
+        }
+        Ok(())
     }
 
-    /// A condition and the column that it is about.
-    fn row_test(&mut self, table: usize, read: usize, test: &RowTest) -> Result<(ConditionUse, usize), Error> {
+    /// Adds a read of `columns` from the statement's row or from the static row.
+    fn tested_read(
+        &mut self,
+        table: usize,
+        restricted: &Restricted,
+        columns: &[usize],
+        is_static: bool,
+        at: At,
+    ) -> Result<usize, Error> {
+        if !(restricted.is_one_row || is_static && restricted.is_one_partition && restricted.is_bare()) {
+            return Err(Error::invalid(at, "a statement with IF must restrict every primary key column with '='"));
+        }
+        let columns = self.fetched(table, columns);
+        Ok(self.add_read(match is_static {
+            true => ReadUse::of_statics(restricted.partition, columns),
+            false => ReadUse::of_rows(restricted.partition, restricted.rows.clone(), columns),
+        }))
+    }
+
+    fn row_test(&mut self, table: usize, read: usize, test: &RowTest) -> Result<ConditionUse, Error> {
         let (name, at) = (&test.column, test.column.at);
         let column = self.column(table, name)?;
         let whole = self.tables[table].spec(self.column_at(table, column));
-        let (part, spec) = self.part_of(&whole, test.part.as_ref())?;
+        let (part, spec) = self.part_of(&whole, test.part.as_ref(), Usage::Condition)?;
         if matches!(part, PartUse::Element(_)) && matches!(whole.ty.thawed(), Type::Set(_)) {
             return Err(Error::invalid(at, "an element of a set cannot be compared; use CONTAINS"));
         }
-        let spec = ColumnSpec { name: whole.name.clone(), ..spec };
+        let is_collection = part == PartUse::Whole && whole.ty.is_open_collection();
         let test = match &test.kind {
             RowTestKind::Compare(comparison, term) => match (self.source_of(spec, term)?, *comparison) {
                 (Source::Null, Comparison::Eq) => TestUse::Null,
                 (Source::Null, Comparison::Ne) => TestUse::NotNull,
                 (Source::Null, _) => return Err(compared_with_null(term.at)),
+                (source, comparison) if is_collection => TestUse::CompareCollection(comparison, source),
                 (source, comparison) => TestUse::CompareOrNull(comparison, source),
             },
             RowTestKind::In(terms) => {
@@ -163,7 +226,7 @@ impl Binder<'_> {
             RowTestKind::Contains(term) => TestUse::Contains(self.contained(spec, term, false)?),
             RowTestKind::ContainsKey(term) => TestUse::ContainsKey(self.contained(spec, term, true)?),
         };
-        Ok((ConditionUse { column: ReferenceUse { read, column: Some(column), part, at }, test, at }, column))
+        Ok(ConditionUse { column: ReferenceUse { read, column: Some(column), part, at }, test, at })
     }
 
     fn contained(&mut self, spec: ColumnSpec, term: &Term, is_key: bool) -> Result<Source, Error> {
@@ -172,7 +235,8 @@ impl Binder<'_> {
             let message = format!("column {} of type {} knows no {word}", spec.name, spec.ty.cql_name());
             return Err(Error::invalid(term.at, message));
         };
-        match self.source_of(ColumnSpec { ty, ..spec }, term)? {
+        let name = format!("{}({})", if is_key { "key" } else { "value" }, spec.name);
+        match self.source_of(ColumnSpec { name, ty, ..spec }, term)? {
             Source::Null => Err(Error::invalid(term.at, format!("{word} takes a value; null is none"))),
             source => Ok(source),
         }

@@ -1,9 +1,9 @@
 //! Bytes to a plan; every index is checked here, so that nobody else has to.
 
 use super::{
-    Assigned, COMPARISONS, CONTAINS, CONTAINS_KEY, ColumnRef, Columns, FIRST_COMPARISON, FUNCTIONS, Filter, IN, Item,
-    Name, Op, Part, Plan, PlanColumn, PlanKey, PlanTable, PlanWrite, Read, Returning, Slice, Slices, Steps, Test,
-    Value, WriteKind, fetched_of,
+    ANY_VALUE, Assigned, COMPARISONS, CONTAINS, CONTAINS_KEY, ColumnRef, Columns, FIRST_COMPARISON, FUNCTIONS, Filter,
+    Header, IN, Item, Name, Op, Part, Plan, PlanColumn, PlanKey, PlanTable, PlanWrite, Read, ReadMode, Returning,
+    Slice, Slices, Steps, Test, Value, WriteKind, fetched_of,
 };
 use crate::ast::Comparison;
 use crate::encoding::Reader;
@@ -13,23 +13,32 @@ use std::borrow::Cow;
 
 impl<'a> Plan<'a> {
     /// Reads a body; `None` unless it is exactly one plan whose indices all lead somewhere.
-    pub(crate) fn decode(bytes: &'a [u8]) -> Option<Self> {
+    pub(crate) fn decode(bytes: &'a [u8], version: u8) -> Option<Self> {
         let mut from = Reader(bytes);
-        let context = Context::take(&mut from)?;
-        let conditions = entries(&mut from, 3, |from| Some((context.take_reference(from)?, take_test(from)?)))?;
-        let conditions_fit =
-            conditions.iter().all(|(at, test)| at.column.is_some() || matches!(test, Test::Null | Test::NotNull));
+        let context = Context::take(&mut from, version)?;
+        let conditions =
+            entries(&mut from, 3, |from| Some((context.take_reference(from)?, take_test(from, context.is_v2())?)))?;
+        let conditions_fit = conditions
+            .iter()
+            .all(|(at, test)| at.column.is_some() || matches!(test, Test::Null | Test::NotNull | Test::AnyValue));
         let returning = context.take_returning(&mut from)?;
         let writes = entries(&mut from, 5, |from| context.take_write(from))?;
-        let Context { tables, keys, reads } = context;
-        let steps = Steps { keys, reads, conditions, returning, writes };
+        let Context { header, tables, keys, reads } = context;
+        let steps = Steps { header: header.map(Cow::Owned), keys, reads, conditions, returning, writes };
         from.end(Self { tables, steps }).filter(|_| conditions_fit)
     }
 
     /// Only the front of a body: what a replica needs that reads for it. The rest comes out empty.
-    pub(crate) fn decode_reads(bytes: &'a [u8]) -> Option<Self> {
-        let Context { tables, keys, reads } = Context::take(&mut Reader(bytes))?;
-        let steps = Steps { keys, reads, conditions: Vec::new(), returning: Returning::Nothing, writes: Vec::new() };
+    pub(crate) fn decode_reads(bytes: &'a [u8], version: u8) -> Option<Self> {
+        let Context { header, tables, keys, reads } = Context::take(&mut Reader(bytes), version)?;
+        let steps = Steps {
+            header: header.map(Cow::Owned),
+            keys,
+            reads,
+            conditions: Vec::new(),
+            returning: Returning::Nothing,
+            writes: Vec::new(),
+        };
         Some(Self { tables, steps })
     }
 }
@@ -76,6 +85,12 @@ fn take_flag(from: &mut Reader<'_>) -> Option<bool> {
     from.u8().filter(|flag| *flag <= 1).map(|flag| flag == 1)
 }
 
+fn take_header(from: &mut Reader<'_>) -> Option<Header> {
+    let is_transaction = take_flag(from)?;
+    let dropped = entries(from, 1, |from| entries(from, 2, Reader::u16).filter(|ids| ids.is_sorted()))?;
+    Some(Header { is_transaction, dropped })
+}
+
 fn take_table<'a>(from: &mut Reader<'a>) -> Option<PlanTable<'a>> {
     let id = TableId(from.u32()?);
     let name = Name(Cow::Borrowed(from.bytes()?));
@@ -108,10 +123,11 @@ fn take_part<'a>(from: &mut Reader<'a>) -> Option<Part<'a>> {
     }
 }
 
-fn take_test<'a>(from: &mut Reader<'a>) -> Option<Test<'a>> {
+fn take_test<'a>(from: &mut Reader<'a>, is_v2: bool) -> Option<Test<'a>> {
     match from.u8()? {
         0 => Some(Test::Null),
         1 => Some(Test::NotNull),
+        ANY_VALUE if is_v2 => Some(Test::AnyValue),
         IN => entries(from, 1, |from| Some(from.nullable()?.map(Cow::Borrowed))).map(Test::In),
         CONTAINS => from.bytes().map(|value| Test::Contains(Cow::Borrowed(value))),
         CONTAINS_KEY => from.bytes().map(|value| Test::ContainsKey(Cow::Borrowed(value))),
@@ -124,17 +140,27 @@ fn take_test<'a>(from: &mut Reader<'a>) -> Option<Test<'a>> {
 
 /// What later entries refer to.
 struct Context<'a> {
+    header: Option<Header>,
     tables: Vec<PlanTable<'a>>,
     keys: Vec<PlanKey<'a>>,
     reads: Vec<Read<'a>>,
 }
 
 impl<'a> Context<'a> {
-    fn take(from: &mut Reader<'a>) -> Option<Self> {
-        let mut context = Self { tables: entries(from, 8, take_table)?, keys: Vec::new(), reads: Vec::new() };
+    fn take(from: &mut Reader<'a>, version: u8) -> Option<Self> {
+        let header = match version {
+            crate::BLOB_VERSION => None,
+            crate::PLAN_VERSION_2 => Some(take_header(from)?),
+            _ => return None,
+        };
+        let mut context = Self { header, tables: entries(from, 8, take_table)?, keys: Vec::new(), reads: Vec::new() };
         context.keys = entries(from, 2, |from| context.take_key(from))?;
         context.reads = entries(from, 5, |from| context.take_read(from))?;
-        Some(context)
+        context.header.as_ref().is_none_or(|header| header.dropped.len() == context.tables.len()).then_some(context)
+    }
+
+    fn is_v2(&self) -> bool {
+        self.header.is_some()
     }
 
     fn take_key(&self, from: &mut Reader<'a>) -> Option<PlanKey<'a>> {
@@ -151,8 +177,15 @@ impl<'a> Context<'a> {
         let key = from.count()?;
         let count = from.count_of(2)?;
         let slices = (0..count).map(|_| take_slice(from)).collect::<Option<Slices<'a>>>()?;
-        let (limit, backwards) = (take_limit(from)?, take_flag(from)?);
-        Some(Read { key, slices, limit, backwards, columns: Columns::take(from, self.column_count(key)?)? })
+        let (limit, flags) = (take_limit(from)?, from.u8()?);
+        let mode = match flags >> 1 {
+            0 => ReadMode::Select,
+            1 if self.is_v2() => ReadMode::Tested,
+            2 if self.is_v2() => ReadMode::TestedStatics,
+            _ => return None,
+        };
+        let backwards = flags & 1 != 0;
+        Some(Read { key, slices, limit, backwards, mode, columns: Columns::take(from, self.column_count(key)?)? })
     }
 
     fn read_columns(&self, read: usize) -> Option<usize> {
@@ -197,6 +230,10 @@ impl<'a> Context<'a> {
                 };
                 Some(Returning::Applied { read, columns: Columns::take(from, bound)? })
             }
+            5 if self.is_v2() => {
+                let read = from.count()?;
+                Some(Returning::Conditional { read, columns: Columns::take(from, self.read_columns(read)?)? })
+            }
             _ => None,
         }
     }
@@ -232,6 +269,8 @@ impl<'a> Context<'a> {
             2 => Op::Subtract,
             3 => Op::Prepend,
             4 => Op::Put,
+            5 if self.is_v2() => Op::Delete,
+            6 if self.is_v2() => Op::KeepKey,
             _ => return None,
         };
         let value = match from.u8()? {
@@ -240,9 +279,9 @@ impl<'a> Context<'a> {
             2 => Value::Reference(self.take_reference(from)?),
             _ => return None,
         };
-        let read = match op {
-            Op::Set => None,
-            _ => Some(from.count().filter(|read| self.read_columns(*read) == Some(bound))?),
+        let read = match op.reads_old_value() {
+            false => None,
+            true => Some(from.count().filter(|read| self.read_columns(*read) == Some(bound))?),
         };
         let part = if op == Op::Put { take_part(from)? } else { Part::Whole };
         Some(Assigned { column, op, value, read, part })
@@ -270,16 +309,16 @@ mod tests {
     use crate::testing;
     use proptest::prelude::*;
 
-    fn bodies() -> Vec<Vec<u8>> {
+    fn bodies() -> Vec<(Vec<u8>, u8)> {
         let schema = testing::schema();
         let texts = testing::SIMPLE_BANK.iter().chain(&testing::WIDE);
-        texts.map(|text| testing::bound(&schema, text).body.bytes.to_vec()).collect()
+        texts.map(|text| testing::bound(&schema, text).body).map(|body| (body.bytes.to_vec(), body.version)).collect()
     }
 
     #[test]
     fn a_plan_comes_back_from_its_body() {
-        for body in bodies() {
-            let plan = Plan::decode(&body).expect("our own body");
+        for (body, version) in bodies() {
+            let plan = Plan::decode(&body, version).expect("our own body");
             let mut tables = Vec::new();
             put_count(&mut tables, plan.tables.len());
             plan.tables.iter().for_each(|table| table.put(&mut tables));
@@ -289,16 +328,16 @@ mod tests {
 
     #[test]
     fn a_body_cut_short_or_lengthened_is_refused() {
-        for body in bodies() {
-            assert!((0..body.len()).all(|end| Plan::decode(&body[..end]).is_none()));
-            assert!(Plan::decode(&[&body[..], &[0]].concat()).is_none());
+        for (body, version) in bodies() {
+            assert!((0..body.len()).all(|end| Plan::decode(&body[..end], version).is_none()));
+            assert!(Plan::decode(&[&body[..], &[0]].concat(), version).is_none());
         }
     }
 
     proptest! {
         #[test]
-        fn law_garbage_is_refused_quietly(noise: Vec<u8>) {
-            let _ = Plan::decode(&noise);
+        fn law_garbage_is_refused_quietly(noise: Vec<u8>, version in 1u8..=2) {
+            let _ = Plan::decode(&noise, version);
         }
     }
 }

@@ -1,8 +1,8 @@
 //! A plan to bytes.
 
 use super::{
-    COMPARISONS, CONTAINS, CONTAINS_KEY, ColumnRef, Columns, FIRST_COMPARISON, FUNCTIONS, Filter, IN, Item, Op, Part,
-    PlanTable, PlanWrite, Read, Returning, Slice, Steps, Test, Value, WriteKind,
+    ANY_VALUE, COMPARISONS, CONTAINS, CONTAINS_KEY, ColumnRef, Columns, FIRST_COMPARISON, FUNCTIONS, Filter, Header,
+    IN, Item, Op, Part, PlanTable, PlanWrite, Read, Returning, Slice, Steps, Test, Value, WriteKind,
 };
 use crate::ast::Comparison;
 use crate::encoding::{put_bytes, put_count, put_nullable, put_some};
@@ -15,6 +15,14 @@ impl Columns<'_> {
     fn put(&self, out: &mut Vec<u8>) {
         put_count(out, self.len());
         out.extend_from_slice(&self.0);
+    }
+}
+
+impl Header {
+    fn put(&self, out: &mut Vec<u8>) {
+        out.push(u8::from(self.is_transaction));
+        put_count(out, self.dropped.len());
+        self.dropped.iter().for_each(|ids| Columns::of(ids).put(out));
     }
 }
 
@@ -38,6 +46,9 @@ impl Steps<'_> {
     pub(crate) fn encode(&self, tables: &[u8]) -> Vec<u8> {
         let mut out =
             Vec::with_capacity(tables.len() + 32 * (self.keys.len() + self.reads.len() + self.writes.len()) + 32);
+        if let Some(header) = &self.header {
+            header.put(&mut out);
+        }
         out.extend_from_slice(tables);
         put_count(&mut out, self.keys.len());
         for key in &self.keys {
@@ -76,7 +87,7 @@ impl Read<'_> {
             }
         }
         put_limit(out, self.limit);
-        out.push(u8::from(self.backwards));
+        out.push(u8::from(self.backwards) | (self.mode as u8) << 1);
         self.columns.put(out);
     }
 }
@@ -112,6 +123,7 @@ impl Test<'_> {
         match self {
             Self::Null => out.push(0),
             Self::NotNull => out.push(1),
+            Self::AnyValue => out.push(ANY_VALUE),
             Self::Compare(comparison, value) => {
                 out.push(number_of(*comparison));
                 put_bytes(out, value);
@@ -153,6 +165,11 @@ impl Returning<'_> {
                 out.push(2);
                 put_count(out, references.len());
                 references.iter().for_each(|reference| reference.put(out));
+            }
+            Self::Conditional { read, columns } => {
+                out.push(5);
+                put_count(out, *read);
+                columns.put(out);
             }
             Self::Applied { read, columns } => {
                 out.push(3);
@@ -217,7 +234,7 @@ impl PlanWrite<'_> {
                     reference.put(out);
                 }
             }
-            if assigned.op != Op::Set {
+            if assigned.op.reads_old_value() {
                 put_count(out, assigned.read.unwrap_or_default());
             }
             if assigned.op == Op::Put {

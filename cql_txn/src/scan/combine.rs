@@ -12,6 +12,8 @@ use crate::value::{Type, add, zero};
 pub(super) struct Combined {
     columns: Vec<(Option<Function>, Type)>,
     row: Row,
+    /// Whether a row has been seen. Columns that are not aggregates come from the first row, even if null.
+    has_rows: bool,
 }
 
 impl Combined {
@@ -28,12 +30,19 @@ impl Combined {
             Some(Function::Sum) => Some(zero(ty)),
             _ => None,
         };
-        Some(Self { row: columns.iter().map(nothing).collect(), columns })
+        Some(Self { row: columns.iter().map(nothing).collect(), columns, has_rows: false })
     }
 
-    pub(super) fn take(&mut self, row: Row) -> Result<(), Error> {
+    /// Merges the aggregates of one partition. The last value of `row` is the partition's row count.
+    pub(super) fn take(&mut self, mut row: Row) -> Result<(), Error> {
+        if row.pop().flatten() == Some(zero(&Type::BigInt)) {
+            return Ok(());
+        }
+        let is_first = !std::mem::replace(&mut self.has_rows, true);
         for (((function, ty), so_far), next) in self.columns.iter().zip(&mut self.row).zip(row) {
-            let Some(next) = next else { continue };
+            let Some(next) = next.filter(|_| is_first || function.is_some_and(Function::is_aggregate)) else {
+                continue;
+            };
             let Some(before) = so_far.take() else {
                 *so_far = Some(next);
                 continue;

@@ -3,18 +3,40 @@
 use super::slots::Slots;
 use super::{returned, writes};
 use crate::ast::Comparison;
-use crate::error::Error;
-use crate::plan::{ColumnRef, Plan, Test};
+use crate::error::{At, Error};
+use crate::plan::{ColumnRef, Part, Plan, Returning, Test};
+use crate::value::Type;
 use protocol::{Bytes, Execution, Key, Timestamp};
 use std::borrow::Cow;
 
 /// *Errors*: the transaction is rejected and writes nothing.
 pub(super) fn run(plan: &Plan<'_>, at: Timestamp, data: &[(Key, Bytes)]) -> Result<Execution, Error> {
     let slots = Slots::open(plan, data)?;
-    let is_applied = plan.steps.conditions.iter().all(|(at, test)| holds(&slots, at, test));
+    let is_applied = all_hold(plan, &slots)?;
     let (writes, warnings) = if is_applied { writes::build(plan, &slots, at)? } else { Default::default() };
     let writes = writes.into_iter().map(|(key, write)| (data[key].0.clone(), write.into())).collect();
     Ok(Execution { writes, result: returned::result(plan, &slots, is_applied, &warnings)? })
+}
+
+/// Evaluates the conditions in order, up to the first that fails.
+fn all_hold(plan: &Plan<'_>, slots: &Slots<'_>) -> Result<bool, Error> {
+    for (at, test) in &plan.steps.conditions {
+        if matches!(plan.steps.returning, Returning::Conditional { .. }) && has_negative_index(slots, at) {
+            return Err(Error::invalid(At::NOWHERE, "a list index in an IF condition must not be negative"));
+        }
+        if !holds(slots, at, test) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Whether `at` has a negative index into a list that is not null.
+fn has_negative_index(slots: &Slots<'_>, at: &ColumnRef<'_>) -> bool {
+    let (Some(column), Part::Element(index)) = (at.column, &at.part) else { return false };
+    matches!(slots.type_of(at.read, column).thawed(), Type::List(_))
+        && index.first().is_some_and(|sign| *sign >= 0x80)
+        && !slots.is_null(&ColumnRef { part: Part::Whole, ..*at })
 }
 
 /// Null equals nothing: a comparison with a null column is false, except that `!=` is true. *Source*: [CQL 1.4].
@@ -22,6 +44,7 @@ fn holds(slots: &Slots<'_>, at: &ColumnRef<'_>, test: &Test<'_>) -> bool {
     let (comparison, right) = match test {
         Test::Null => return slots.is_null(at),
         Test::NotNull => return !slots.is_null(at),
+        Test::AnyValue => return slots.has_any_value(at.read),
         Test::Compare(comparison, right) => (*comparison, right),
         Test::In(values) => return is_one_of(slots, at, values),
         Test::Contains(value) => return contains(slots, at, value, false),

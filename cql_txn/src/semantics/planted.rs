@@ -57,7 +57,7 @@ impl Planted {
         if body.kind != crate::BLOB_PLAN {
             return None;
         }
-        let mut plan = Plan::decode(&body.bytes)?;
+        let mut plan = Plan::decode(&body.bytes, body.version)?;
         change(&mut plan);
         let mut tables = Vec::new();
         crate::encoding::put_count(&mut tables, plan.tables.len());

@@ -3,7 +3,7 @@
 use super::slots::{Found, Slots, part_of};
 use crate::ast::Function;
 use crate::error::{At, Error};
-use crate::plan::{Filter, Item, Name, Part, Plan, PlanTable, Returning, TIME_TO_LIVE, WRITE_TIME};
+use crate::plan::{Columns, Filter, Item, Name, Part, Plan, PlanTable, Returning, TIME_TO_LIVE, WRITE_TIME};
 use crate::result;
 use crate::value::{Type, add, average, zero};
 use protocol::Blob;
@@ -33,15 +33,33 @@ pub(super) fn result(plan: &Plan<'_>, slots: &Slots<'_>, is_applied: bool, warni
         }
         Returning::Applied { read, columns } => {
             let row = read.and_then(|read| slots.rows(read).next().map(|row| (read, row)));
-            let row = row.filter(|_| !is_applied);
-            result::put_rows_head(&mut out, 1 + row.map_or(0, |_| columns.len()), 1);
-            result::put_value(&mut out, Some(&[u8::from(is_applied)]));
-            for (column, (read, row)) in columns.iter().zip(std::iter::repeat(row).map_while(|row| row)) {
-                result::put_value(&mut out, slots.value_in(read, column, row).as_deref());
-            }
+            put_applied(slots, is_applied, row.into_iter(), columns, &mut out);
+        }
+        Returning::Conditional { read, columns } => {
+            put_applied(slots, is_applied, slots.rows(*read).map(|row| (*read, row)), columns, &mut out);
         }
     }
     Ok(result::blob(out))
+}
+
+/// Writes `[applied]` alone, or, if the conditions failed and there are `rows`, `[applied]` and `columns` for each.
+fn put_applied<'p>(
+    slots: &Slots<'p>,
+    is_applied: bool,
+    rows: impl ExactSizeIterator<Item = (usize, Found<'p>)>,
+    columns: &Columns<'_>,
+    out: &mut Vec<u8>,
+) {
+    let applied = [u8::from(is_applied)];
+    if is_applied || rows.len() == 0 {
+        result::put_rows_head(out, 1, 1);
+        return result::put_value(out, Some(&applied));
+    }
+    result::put_rows_head(out, 1 + columns.len(), rows.len());
+    for (read, row) in rows {
+        result::put_value(out, Some(&applied));
+        columns.iter().for_each(|column| result::put_value(out, slots.value_in(read, column, row).as_deref()));
+    }
 }
 
 fn passes(slots: &Slots<'_>, read: usize, row: Found<'_>, filter: &Filter<'_>) -> bool {

@@ -5,7 +5,7 @@
 
 use crate::encoding::{Reader, put_bytes, put_count, put_nullable};
 use crate::error::Error;
-use crate::plan::{ColumnRef, Fetched, Part, Plan, PlanTable, Read, Slice, fetched_of};
+use crate::plan::{ColumnRef, Fetched, Part, Plan, PlanTable, Read, ReadMode, Slice, fetched_of};
 use crate::row::{Partition, Row, Walk, seconds_of};
 use crate::value::{Type, element, field, partition_component, parts};
 use protocol::{Bytes, Key, Timestamp};
@@ -24,21 +24,22 @@ pub(super) fn collect(plan: &Plan<'_>, key: &Key, rows: Option<&[u8]>, at: Times
     let Some(partition) = Partition::open(rows, seconds_of(at)) else { return vec![UNREADABLE] };
     let (mut out, mut walk) = (vec![READ], partition.walk());
     for read in reads {
-        put_rows(&plan.tables[plan.steps.keys[read.key].table], read, partition, &mut walk, &mut out);
+        put_rows(plan, read, partition, &mut walk, &mut out);
     }
     out
 }
 
-fn put_rows<'a>(
-    table: &PlanTable<'_>,
-    read: &Read<'_>,
-    partition: Partition<'a>,
-    walk: &mut Walk<'a>,
-    out: &mut Vec<u8>,
-) {
+fn put_rows<'a>(plan: &Plan<'_>, read: &Read<'_>, partition: Partition<'a>, walk: &mut Walk<'a>, out: &mut Vec<u8>) {
     let limit = read.limit.map_or(usize::MAX, |limit| limit as usize);
-    let is_row = |row: &Row<'_>| table.clustering_count == 0 || !row.clustering.is_empty();
-    let statics = if table.clustering_count == 0 { None } else { partition.static_row() };
+    let index = plan.steps.keys[read.key].table;
+    let table = &plan.tables[index];
+    let dropped = plan.steps.header.as_ref().map_or(&[][..], |header| &header.dropped[index]);
+    let is_live = |row: &Row<'_>| dropped.is_empty() || row.exists_without(dropped);
+    let is_row = |row: &Row<'_>| {
+        let is_static = table.clustering_count > 0 && row.clustering.is_empty();
+        !is_static && if read.mode == ReadMode::TestedStatics { row.is_inserted() } else { is_live(row) }
+    };
+    let statics = if table.clustering_count == 0 { None } else { partition.static_row().filter(is_live) };
     let mut found: Vec<Row<'_>> = Vec::new();
     for slice in &read.slices {
         // the last ones are known at the end only
@@ -49,9 +50,13 @@ fn put_rows<'a>(
         found.reverse();
         found.truncate(limit);
     }
-    let is_whole = read.slices.contains(&Slice::Prefix(Cow::Borrowed(&[])));
-    // A partition that has nothing but static values shows itself as one row.
-    found.extend(statics.filter(|_| found.is_empty() && is_whole));
+    let is_returned = |statics: &Row<'_>| match read.mode {
+        ReadMode::Select => read.slices.contains(&Slice::Prefix(Cow::Borrowed(&[]))),
+        ReadMode::Tested | ReadMode::TestedStatics => {
+            read.columns.iter().any(|column| statics.value(table.columns[fetched_of(column).1].id).is_some())
+        }
+    };
+    found.extend(statics.filter(|statics| found.is_empty() && is_returned(statics)));
     put_count(out, found.len());
     for row in found {
         put_bytes(out, row.clustering);
@@ -67,6 +72,9 @@ fn put_column(table: &PlanTable<'_>, column: usize, row: Row<'_>, statics: Optio
     let is_static_row = table.clustering_count > 0 && row.clustering.is_empty();
     let from = if known.is_static { statics } else { Some(row).filter(|_| !is_static_row) };
     match what {
+        Fetched::Value if column < table.partition_count + table.clustering_count => {
+            put_nullable(out, row.key_as_written(known.id));
+        }
         Fetched::Value => put_nullable(out, from.and_then(|row| row.value(known.id))),
         Fetched::WriteTime => {
             put_nullable(out, from.and_then(|row| row.write_time(known.id)).as_ref().map(|time| &time[..]));
@@ -87,6 +95,16 @@ pub(super) struct Slots<'p> {
 impl<'p> Found<'p> {
     pub(super) fn clustering(&self) -> &'p [u8] {
         self.clustering
+    }
+
+    /// The value that `read` fetched for `column`; `None` if it is null or was not fetched.
+    fn fetched(&self, read: &Read<'_>, column: usize) -> Option<Cow<'p, [u8]>> {
+        let position = read.columns.iter().position(|fetched| fetched == column)?;
+        let mut values = Reader(self.values);
+        for _ in 0..position {
+            values.nullable()?;
+        }
+        values.nullable()?.map(Cow::Borrowed)
     }
 }
 
@@ -151,14 +169,17 @@ impl<'p> Slots<'p> {
             return partition_component(&key.partition, column, table.partition_count);
         }
         if let Some(position) = column.checked_sub(table.partition_count).filter(|at| *at < table.clustering_count) {
-            return clustering_component(table, position, row.clustering).map(Cow::Owned);
+            let as_written = row.fetched(read, column);
+            return as_written.or_else(|| clustering_component(table, position, row.clustering).map(Cow::Owned));
         }
-        let position = read.columns.iter().position(|fetched| fetched == column)?;
+        row.fetched(read, column)
+    }
+
+    /// Whether the first row of a read has a value in any fetched column.
+    pub(super) fn has_any_value(&self, read: usize) -> bool {
+        let Some(row) = self.rows(read).next() else { return false };
         let mut values = Reader(row.values);
-        for _ in 0..position {
-            values.nullable()?;
-        }
-        values.nullable()?.map(Cow::Borrowed)
+        std::iter::from_fn(|| values.nullable()).any(|value| value.is_some())
     }
 
     /// The token of the partition of a read, as `token()` shows it.

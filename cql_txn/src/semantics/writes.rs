@@ -1,8 +1,14 @@
-//! The writes of a plan whose conditions hold. *Source*: [CQL 1.6].
+//! Builds the writes of a plan whose conditions hold.
 //!
-//! A collection is stored as one value: a statement that changes a part of it reads the old value and writes the whole. All reads
-//! of a transaction see the state at executeAt, so the outcome is that of changing the part alone. What the same transaction
-//! deletes is no old value, and an earlier statement of a batch is.
+//! A collection is stored as one cell, so a statement that changes part of it reads the old value at executeAt and
+//! writes the whole.
+//!
+//! A version 1 plan applies its deletions first and then its assignments in order, each to the result of the previous
+//! one. That must never change, because nodes of different releases execute the same plan. A version 2 plan resolves
+//! competing writes in [`reconcile`].
+
+mod elements;
+mod reconcile;
 
 use super::slots::Slots;
 use crate::error::{At, Error};
@@ -20,7 +26,10 @@ pub(super) type Built = (Vec<(usize, Vec<u8>)>, Vec<String>);
 pub(super) fn build(plan: &Plan<'_>, slots: &Slots<'_>, at: Timestamp) -> Result<Built, Error> {
     let mut building = Building { plan, slots, now: seconds_of(at), writes: Vec::new(), warnings: Vec::new() };
     plan.steps.writes.iter().for_each(|write| building.deletion(write));
-    plan.steps.writes.iter().try_for_each(|write| building.assignments(write))?;
+    match &plan.steps.header {
+        None => plan.steps.writes.iter().try_for_each(|write| building.assignments(write))?,
+        Some(header) => building.reconcile(header, at)?,
+    }
     let Building { mut writes, warnings, .. } = building;
     writes.sort_by_key(|(key, _)| *key);
     Ok((writes.into_iter().map(|(key, write)| (key, encode_sorted(write))).collect(), warnings))
@@ -98,6 +107,14 @@ impl<'p> Building<'p> {
         }
     }
 
+    fn operand(&self, assigned: &Assigned<'p>) -> NewValue<'p> {
+        match &assigned.value {
+            Value::Null => None,
+            Value::Bytes(bytes) => Some(bytes.clone()),
+            Value::Reference(at) => self.slots.value(at),
+        }
+    }
+
     fn partition(&mut self, key: usize) -> &mut Write {
         let at = self.writes.iter().position(|(known, _)| *known == key).unwrap_or_else(|| {
             self.writes.push((key, Write::default()));
@@ -137,11 +154,7 @@ impl<'p> Building<'p> {
         table: &PlanTable<'p>,
         assigned: &Assigned<'p>,
     ) -> Result<Option<NewValue<'p>>, Error> {
-        let value = match &assigned.value {
-            Value::Null => None,
-            Value::Bytes(bytes) => Some(bytes.clone()),
-            Value::Reference(at) => self.slots.value(at),
-        };
+        let value = self.operand(assigned);
         let Some(read) = assigned.read else { return Ok(Some(value)) };
         let column = &table.columns[assigned.column];
         let at = ColumnRef { read, column: Some(assigned.column), part: Part::Whole };

@@ -8,6 +8,7 @@ use crate::plan::{Slice, Slices};
 use protocol::{Key, Token};
 use smallvec::{SmallVec, smallvec};
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 /// Places among the keys.
 pub(super) type Places = SmallVec<[usize; 1]>;
@@ -143,22 +144,33 @@ impl RowsUse {
     /// The clustering keys, or their beginnings, in order and each once.
     pub(super) fn prefixes(&self, values: &[Value<'_>]) -> Result<SmallVec<[Vec<u8>; 1]>, Error> {
         let known = self.prefix.iter().map(|part| part.values(values)).collect::<Result<Chosen<'_>, _>>()?;
-        let ordered = |choice: &mut dyn Iterator<Item = &[u8]>| {
-            let mut out = Vec::with_capacity(self.prefix.len() * 16);
-            for (part, value) in self.prefix.iter().zip(choice) {
-                part.ty.put_ordered(&mut out, value, part.descending);
-            }
-            out
-        };
         if self.prefix.iter().all(KeyPart::is_one) {
-            return Ok(smallvec![ordered(&mut known.iter().map(|values| &*values[0]))]);
+            return Ok(smallvec![self.ordered(known.iter().map(|values| &*values[0]))]);
         }
         let choices = combinations(&self.prefix, &known)?;
         let mut prefixes: SmallVec<[Vec<u8>; 1]> =
-            choices.iter().map(|choice| ordered(&mut choice.iter().copied())).collect();
+            choices.iter().map(|choice| self.ordered(choice.iter().copied())).collect();
         prefixes.sort();
         prefixes.dedup();
         Ok(prefixes)
+    }
+
+    /// The clustering values of each row as the client wrote them, in the order of [`Self::prefixes`].
+    pub(super) fn as_written(&self, values: &[Value<'_>]) -> Result<Vec<Vec<Vec<u8>>>, Error> {
+        let known = self.prefix.iter().map(|part| part.values(values)).collect::<Result<Chosen<'_>, _>>()?;
+        let mut rows = BTreeMap::new();
+        for choice in combinations(&self.prefix, &known)? {
+            rows.entry(self.ordered(choice.iter().copied())).or_insert(choice);
+        }
+        Ok(rows.into_values().map(|choice| choice.into_iter().map(<[u8]>::to_vec).collect()).collect())
+    }
+
+    fn ordered<'c>(&self, choice: impl Iterator<Item = &'c [u8]>) -> Vec<u8> {
+        let mut out = Vec::with_capacity(self.prefix.len() * 16);
+        for (part, value) in self.prefix.iter().zip(choice) {
+            part.ty.put_ordered(&mut out, value, part.descending);
+        }
+        out
     }
 
     pub(super) fn slices<'v>(&'v self, values: &[Value<'v>]) -> Result<Slices<'v>, Error> {

@@ -37,7 +37,7 @@ impl Template {
     pub(crate) fn limit(&self, values: &[Value<'_>]) -> Result<Option<u32>, Error> {
         let ReturningUse::Rows { read, limit, .. } = &self.returning else { return Ok(None) };
         let of_read = self.reads.get(*read).and_then(|read| read.limit.as_ref());
-        limit.as_ref().or(of_read).map(|limit| limit.fill(values)).transpose()
+        limit.as_ref().or(of_read).map_or(Ok(None), |limit| limit.fill(values))
     }
 }
 

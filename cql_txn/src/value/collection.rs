@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use std::cmp::Ordering;
 
 /// The elements of a collection, `width` for each entry; `None` if the bytes are no collection without nulls.
-pub(super) fn entries(bytes: &[u8], width: usize) -> Option<Vec<&[u8]>> {
+pub(crate) fn entries(bytes: &[u8], width: usize) -> Option<Vec<&[u8]>> {
     let mut from = Reader(bytes);
     let count = usize::try_from(from.u32()?).ok()?.checked_mul(width)?;
     if count.checked_mul(4)? > from.0.len() {

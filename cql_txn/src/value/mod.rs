@@ -11,7 +11,7 @@ mod order;
 mod scalar;
 
 pub(crate) use code::DEPTH_MAX;
-pub(crate) use collection::{composite, element, elements, field, parts};
+pub(crate) use collection::{composite, element, elements, entries, field, parts};
 pub(crate) use number::{add, average, is_number, zero};
 pub(crate) use scalar::{ScalarText, from_text};
 

@@ -5,7 +5,7 @@
 use cql_txn::{
     Action, Bound, CqlSemantics, Error, Moment, Once, Outcome, Prepared, Schema, TxnResult, Value, schema_key,
 };
-use protocol::{Bytes, Epoch, Hlc, Key, NodeId, Semantics, Timestamp, TxnId, TxnKind, TxnShape};
+use protocol::{Bytes, ClusterVersion, Epoch, Hlc, Key, NodeId, Semantics, Timestamp, TxnId, TxnKind, TxnShape};
 use std::collections::BTreeMap;
 
 pub(crate) const ACCOUNTS: &str = "CREATE TABLE accounts (id bigint, kind text, balance bigint, PRIMARY KEY (id, kind)) \
@@ -13,13 +13,14 @@ pub(crate) const ACCOUNTS: &str = "CREATE TABLE accounts (id bigint, kind text, 
 
 pub(crate) struct World {
     pub(crate) rows: BTreeMap<Key, Vec<u8>>,
+    pub(crate) version: ClusterVersion,
     clock: u64,
 }
 
 impl World {
     /// An empty keyspace `bank` with the table of SimpleBank.
     pub(crate) fn new() -> Self {
-        let mut world = Self { rows: BTreeMap::new(), clock: 0 };
+        let mut world = Self { rows: BTreeMap::new(), version: ClusterVersion::LATEST, clock: 0 };
         world.ok("CREATE KEYSPACE bank WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 3}");
         world.ok(ACCOUNTS);
         world
@@ -44,12 +45,12 @@ impl World {
     pub(crate) fn execute(&mut self, prepared: &Prepared, values: &[Value<'_>]) -> Result<TxnResult, Error> {
         let micros = 1_700_000_000_000_000 + self.clock;
         let moment = Moment { micros, chance: u128::from(self.clock).to_be_bytes() };
-        self.run_bound(&prepared.bind_at(values, Some(&moment), &self.schema())?)
+        self.run_bound(&prepared.bind_at(values, Some(&moment), &self.schema(), self.version)?)
     }
 
     /// Runs a statement behind a request id.
     pub(crate) fn once(&mut self, text: &str, once: &Once) -> Result<TxnResult, Error> {
-        let bound = self.prepare(text)?.bind(&[], &self.schema())?;
+        let bound = self.prepare(text)?.bind_at(&[], None, &self.schema(), self.version)?;
         self.run_bound(&bound.once(once)?)
     }
 

@@ -169,12 +169,22 @@ impl Cql {
                 Ok(_) => return Err(format!("`{text}` is accepted and must be refused at {stage:?}")),
             }
         }
-        let text = draw::statement(rng, self, options);
-        match self.compile(&text) {
-            Ok((statement, bound)) => {
-                Ok((Sent { text, statement, keys: bound.keys.clone(), time: 0, once: None }, bound))
+        loop {
+            let text = draw::statement(rng, self, options);
+            let refuses =
+                |statement: &Statement| reference::Reference::new(&self.tables).refuses(statement, &text.binds);
+            match self.compile(&text) {
+                Ok((statement, _)) if refuses(&statement) => {
+                    return Err(format!("`{text}` is accepted and must be refused"));
+                }
+                Ok((statement, bound)) => {
+                    return Ok((Sent { text, statement, keys: bound.keys.clone(), time: 0, once: None }, bound));
+                }
+                Err((stage, _)) if parse(&text.text).is_ok_and(|statement| refuses(&statement)) => {
+                    counters.add(stage.counter(), 1)
+                }
+                Err((stage, error)) => return Err(format!("`{text}` is refused at {stage:?}: {error}")),
             }
-            Err((stage, error)) => Err(format!("`{text}` is refused at {stage:?}: {error}")),
         }
     }
 

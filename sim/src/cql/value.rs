@@ -107,16 +107,6 @@ impl Value {
         }
     }
 
-    /// The empty collection of a type.
-    pub(crate) fn empty(ty: &Type) -> Option<Self> {
-        match ty {
-            Type::List(_) => Some(Self::List(Vec::new())),
-            Type::Set(_) => Some(Self::Set(BTreeSet::new())),
-            Type::Map(_) => Some(Self::Map(BTreeMap::new())),
-            _ => None,
-        }
-    }
-
     /// Whether it is a collection without elements, which is null when it is stored.
     pub(crate) fn is_empty_collection(&self) -> bool {
         match self {

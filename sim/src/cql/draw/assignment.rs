@@ -51,6 +51,10 @@ impl Draw<'_> {
             2 | 3 => {
                 self.say(&format!("{name} -= "));
                 self.operand(&ty.subtracted(), 30);
+                if self.percent(30) {
+                    self.say(&format!(", {name} += "));
+                    self.operand(ty, 30);
+                }
             }
             4 if is_list => {
                 self.say(&format!("{name} = "));

@@ -30,7 +30,7 @@ impl Draw<'_> {
     /// IF with tests of columns of `roles`.
     pub(super) fn tests(&mut self, place: &Place, roles: &[Role]) {
         let columns = self.some_columns(place, roles, 1);
-        if columns.is_empty() {
+        if columns.is_empty() || self.percent(10) {
             return self.say(" IF EXISTS");
         }
         for (nth, column) in columns.into_iter().take(2).enumerate() {
@@ -55,6 +55,10 @@ impl Draw<'_> {
         self.is_conditional = true;
         self.may_count = true;
         match self.rng.index(10) {
+            0 if self.table(&place).of_role(Role::Static).next().is_some() => {
+                let columns = self.some_columns(&place, &[Role::Static], 1);
+                self.insert(&place, None, &columns);
+            }
             0..4 => {
                 let row = self.row(self.table(&place));
                 let columns = self.some_columns(&place, &[Role::Static, Role::Regular], 0);
@@ -99,7 +103,7 @@ impl Draw<'_> {
         self.using("USING TIMESTAMP ");
         self.say(" ");
         for _ in 0..1 + self.rng.index(4) {
-            // its statements follow each other, so they may meet
+            // Statements of a batch may write the same cell.
             if self.percent(40) {
                 self.taken.clear();
             }

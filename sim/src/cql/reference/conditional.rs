@@ -1,102 +1,140 @@
-//! Statements with IF of their own, and batches. *Source*: [CQL 1.9].
+//! Statements and batches outside a transaction, with or without IF.
 
-use super::rows::Found;
+use super::rows::{Found, Partition, Place};
 use super::select::{Where, compare};
-use super::{Answer, Done, Run, Stop, encoded};
-use crate::cql::table::{Role, Table};
-use crate::cql::value::{Given, given};
-use cql_txn::ast::{Comparison, Mutation, RowCondition, RowConditionKind, RowTestKind, Term};
+use super::{Answer, Done, Run, Stop, clauses, encoded};
+use crate::cql::table::Role;
+use crate::cql::value::{Value, value_of};
+use cql_txn::ast::{Comparison, Mutation, RowConditionKind, RowTestKind, Term};
 
-/// What the conditions of a statement come to.
-struct Tested {
-    holds: bool,
-    /// What is shown if they do not.
-    shown: Vec<Option<Vec<u8>>>,
+/// What Cassandra reads for the conditions of a request, which decides what a failure returns.
+#[derive(Default)]
+struct ConditionRead {
+    rows: Vec<Vec<Value>>,
+    tested: Vec<usize>,
+    tests_existence: bool,
+    all_statics: bool,
+    all_regular: bool,
 }
 
 impl Run<'_> {
-    /// Mutations outside a transaction: one, or those of a batch.
+    /// Runs a single mutation or the mutations of a batch.
     pub(super) fn plain(&self, mutations: &[Mutation], time: Option<&Term>) -> Result<Done, Stop> {
-        let mut tested = Vec::new();
+        let mut condition = None;
         for mutation in mutations {
-            let (table, relations, condition) = match mutation {
-                Mutation::Insert(of) => (&of.table, Vec::new(), &of.condition),
-                Mutation::Update(of) => (&of.table, of.relations.clone(), &of.condition),
-                Mutation::Delete(of) => (&of.table, of.relations.clone(), &of.condition),
-            };
-            let Some(condition) = condition else { continue };
-            let number = self.table(table)?;
-            let of = match mutation {
-                Mutation::Insert(insert) => self.restrict(&self.tables[number], &self.inserted(number, insert)?.0)?,
-                _ => self.restrict(&self.tables[number], &relations)?,
-            };
-            tested.push(self.tested(number, &of, condition)?);
-        }
-        let holds = tested.iter().all(|tested| tested.holds);
-        let condition = (!tested.is_empty()).then_some(holds);
-        let answer = match tested.pop() {
-            None => Answer::Void,
-            Some(last) => {
-                let shown = if holds || mutations.len() > 1 { Vec::new() } else { last.shown };
-                Answer::Rows(vec![std::iter::once(Some(vec![u8::from(holds)])).chain(shown).collect()])
+            let Some(of) = clauses(mutation).1 else { continue };
+            let (table, target) = self.target(mutation)?;
+            let id = (table, target.partitions.first().cloned().unwrap_or_default());
+            if !self.condition_holds(&id, mutation, &of.kind)? {
+                return Ok(Done {
+                    answer: self.failure(&id, mutations)?,
+                    after: None,
+                    dropped: 0,
+                    condition: Some(false),
+                });
             }
-        };
-        if !holds {
-            return Ok(Done { answer, after: None, dropped: 0, condition });
+            condition = Some(true);
         }
+        let answer = condition.map_or(Answer::Void, |_| Answer::Rows(vec![vec![Some(vec![1])]]));
         let (after, dropped) = self.mutations(mutations, time)?;
         Ok(Done { answer, after: Some(after), dropped, condition })
     }
 
-    fn tested(&self, number: usize, of: &Where, condition: &RowCondition) -> Result<Tested, Stop> {
+    /// The clustering key of the row that each condition of a statement tests; `None` is the static row.
+    pub(super) fn tested_rows(&self, mutation: &Mutation) -> Result<Vec<Option<Vec<Value>>>, Stop> {
+        let (number, of) = self.target(mutation)?;
         let table = &self.tables[number];
-        let RowConditionKind::Columns(tests) = &condition.kind else {
-            let row = self.found(number, of, false, None).into_iter().find(|row| row.clustering.is_some());
-            let is_wanted = condition.kind == RowConditionKind::Exists;
-            let all = row.iter().filter(|_| !is_wanted);
-            let shown = all.flat_map(|row| (0..table.columns.len()).map(|at| encoded(row.value(table, at)))).collect();
-            return Ok(Tested { holds: row.is_some() == is_wanted, shown });
-        };
-        let column = |name: &str| table.column(name).ok_or(Stop::Beyond("an unknown column"));
-        let mut columns = Vec::new();
-        for test in tests {
-            let column = column(&test.column.text)?;
-            if !columns.contains(&column) {
-                columns.push(column);
+        let row = of.rows(table).and_then(|mut rows| rows.pop());
+        let is_regular = |name: &str| table.column(name).is_some_and(|at| table.columns[at].role == Role::Regular);
+        Ok(match clauses(mutation).1.map(|of| &of.kind) {
+            None => Vec::new(),
+            Some(RowConditionKind::Columns(tests)) => {
+                tests.iter().map(|test| row.clone().filter(|_| is_regular(&test.column.text))).collect()
             }
-        }
-        // the statics of a partition can be looked at without any row
-        let is_static = columns.iter().all(|column| table.columns[*column].role == Role::Static);
-        let whole = Where::of_partition(of.partitions.first().cloned().unwrap_or_default());
-        let row = self.found(number, if is_static { &whole } else { of }, false, Some(1)).pop();
+            Some(_) => vec![row],
+        })
+    }
+
+    fn stored(&self, id: &Place) -> Partition {
+        self.before().get(id).cloned().unwrap_or_default()
+    }
+
+    fn condition_holds(&self, id: &Place, mutation: &Mutation, kind: &RowConditionKind) -> Result<bool, Stop> {
+        let (partition, rows) = (self.stored(id), self.tested_rows(mutation)?);
+        let RowConditionKind::Columns(tests) = kind else {
+            let exists = rows[0].as_ref().map_or(!partition.statics.is_empty(), |row| partition.rows.contains_key(row));
+            return Ok(exists == (*kind == RowConditionKind::Exists));
+        };
         let mut holds = true;
-        for test in tests {
+        for (test, row) in tests.iter().zip(rows) {
             let (RowTestKind::Compare(comparison, term), None) = (&test.kind, &test.part) else {
                 return Err(Stop::Beyond("this condition"));
             };
-            holds &= self.passes(table, row.as_ref(), column(&test.column.text)?, *comparison, term)?;
+            let at = self.column(id.0, &test.column.text)?;
+            let column = &self.tables[id.0].columns[at];
+            let right = value_of(term, &column.ty, self.binds).filter(|value| !value.is_empty_collection());
+            holds &= match (partition.value(column.role, &row.unwrap_or_default(), at), right) {
+                (Some(left), Some(right)) => compare(*comparison, left.cmp(&right)),
+                (None, None) => *comparison == Comparison::Eq,
+                _ => *comparison == Comparison::Ne,
+            };
         }
-        let shown = row.iter().flat_map(|row| columns.iter().map(|at| encoded(row.value(table, *at)))).collect();
-        Ok(Tested { holds, shown })
+        Ok(holds)
     }
 
-    fn passes(
-        &self,
-        table: &Table,
-        row: Option<&Found>,
-        column: usize,
-        comparison: Comparison,
-        term: &Term,
-    ) -> Result<bool, Stop> {
-        let left = row.and_then(|row| row.value(table, column));
-        match (left, given(term, &table.columns[column].ty, self.binds), comparison) {
-            (left, Given::Value(right), comparison) => Ok(match left {
-                Some(left) => compare(comparison, left.cmp(&right)),
-                None => comparison == Comparison::Ne,
-            }),
-            (left, Given::Null, Comparison::Eq) => Ok(left.is_none()),
-            (left, Given::Null, Comparison::Ne) => Ok(left.is_some()),
-            _ => Err(Stop::Beyond("this comparison")),
+    fn condition_read(&self, mutations: &[Mutation]) -> Result<ConditionRead, Stop> {
+        let mut read = ConditionRead::default();
+        for mutation in mutations {
+            let (table, of) = self.target(mutation)?;
+            let is_static = |at: &usize| self.tables[table].columns[*at].role == Role::Static;
+            read.rows.extend(self.tested_rows(mutation)?.into_iter().flatten());
+            read.all_regular |= !of.is_bare() || !self.tables[table].has_clustering();
+            read.all_statics |= self.operations(table, mutation)?.iter().any(|(at, _)| is_static(at));
+            read.all_statics |= !self.is_batch && matches!(mutation, Mutation::Insert(_));
+            match clauses(mutation).1.map(|of| &of.kind) {
+                Some(RowConditionKind::Columns(tests)) => {
+                    let mut columns =
+                        tests.iter().map(|of| self.column(table, &of.column.text)).collect::<Result<Vec<_>, _>>()?;
+                    columns.sort_by_key(is_static);
+                    for column in columns {
+                        if !read.tested.contains(&column) {
+                            read.tested.push(column);
+                        }
+                    }
+                }
+                kind => read.tests_existence |= kind.is_some(),
+            }
         }
+        Ok(read)
+    }
+
+    /// The result of a request whose conditions do not hold.
+    fn failure(&self, id: &Place, mutations: &[Mutation]) -> Result<Answer, Stop> {
+        let (table, partition, read) = (&self.tables[id.0], self.stored(id), self.condition_read(mutations)?);
+        let is_read = |at: &usize| match table.columns[*at].role {
+            Role::Static => read.all_statics || read.tested.contains(at),
+            Role::Regular => read.all_regular,
+            Role::Partition | Role::Clustering => true,
+        };
+        let mut rows = self.found(id.0, &Where::of_partition(id.1.clone()), false, None);
+        let is_returned = |key: &Vec<Value>| {
+            (read.rows.is_empty() || read.rows.contains(key)) && (read.all_regular || partition.rows[key].is_inserted)
+        };
+        rows.retain(|row| row.clustering.as_ref().is_some_and(is_returned));
+        rows.truncate(read.rows.len().max(1));
+        if rows.is_empty() && partition.statics.keys().any(is_read) {
+            rows.push(Found::of_statics(id, &partition));
+        }
+        let keys = table.of_role(Role::Partition).chain(table.of_role(Role::Clustering)).filter(|_| self.is_batch);
+        let columns: Vec<usize> = if read.tests_existence {
+            (0..table.columns.len()).collect()
+        } else {
+            keys.chain(read.tested.clone()).collect()
+        };
+        let mut result = vec![vec![Some(vec![0])]; rows.len().max(1)];
+        for (values, row) in result.iter_mut().zip(&rows) {
+            values.extend(columns.iter().map(|at| encoded(row.value(table, *at).filter(|_| is_read(at)))));
+        }
+        Ok(Answer::Rows(result))
     }
 }

@@ -2,9 +2,11 @@
 //!
 //! It shares nothing with the language's own room but the parsed form of a text. *Source*: [CQL 1.3 to 1.6, 1.9].
 
+mod changes;
 mod conditional;
 mod rows;
 mod select;
+mod validation;
 mod write;
 
 pub(crate) use rows::Place;
@@ -12,8 +14,8 @@ pub(crate) use rows::Place;
 use super::table::Table;
 use super::value::{Given, Type, Value, value_of};
 use cql_txn::ast::{
-    Condition, ConditionTest, Function, Let, Operand, Part, Reference as Named, Returning, Select, Selection, Selector,
-    Statement, StatementKind, TableName, Transaction,
+    Condition, ConditionTest, Function, Let, Mutation, Operand, Part, Reference as Named, Returning, RowCondition,
+    Select, Selection, Selector, Statement, StatementKind, TableName, Transaction, Using,
 };
 use rows::{Found, Partitions};
 use std::collections::BTreeSet;
@@ -60,7 +62,7 @@ struct Run<'r> {
     /// *Units*: microseconds.
     time: i64,
     lets: Vec<(&'r str, usize, Option<Found>)>,
-    /// Its statements follow each other, instead of seeing one state.
+    /// In a batch, a deletion also covers the batch's own writes.
     is_batch: bool,
 }
 
@@ -95,6 +97,13 @@ impl<'m> Reference<'m> {
         }
     }
 
+    /// Whether a drawn statement breaks one of the rules in [`validation`].
+    pub(crate) fn refuses(&self, statement: &Statement, binds: &[Given]) -> bool {
+        let run =
+            Run { tables: self.tables, before: &self.partitions, binds, time: 0, lets: Vec::new(), is_batch: false };
+        run.validate(&statement.kind) == Err(Stop::Refused)
+    }
+
     /// What `SELECT *` shows of a partition.
     pub(crate) fn shown(&self, place: &Place) -> Vec<Vec<Option<Vec<u8>>>> {
         let (before, lets) = (&self.partitions, Vec::new());
@@ -108,6 +117,15 @@ impl<'m> Reference<'m> {
     /// The partitions that hold anything.
     pub(crate) fn places(&self) -> BTreeSet<Place> {
         self.partitions.keys().cloned().collect()
+    }
+}
+
+/// The USING and IF clauses of a statement.
+fn clauses(mutation: &Mutation) -> (&Using, Option<&RowCondition>) {
+    match mutation {
+        Mutation::Insert(of) => (&of.using, of.condition.as_ref()),
+        Mutation::Update(of) => (&of.using, of.condition.as_ref()),
+        Mutation::Delete(of) => (&of.using, of.condition.as_ref()),
     }
 }
 
@@ -153,6 +171,17 @@ impl<'r> Run<'r> {
 
     fn table(&self, name: &TableName) -> Result<usize, Stop> {
         self.tables.iter().position(|table| table.name == name.name.text).ok_or(Stop::Beyond("an unknown table"))
+    }
+
+    /// The table and rows that a statement writes.
+    fn target(&self, mutation: &Mutation) -> Result<(usize, select::Where), Stop> {
+        let (name, relations) = match mutation {
+            Mutation::Insert(of) => (&of.table, self.inserted(self.table(&of.table)?, of)?.0),
+            Mutation::Update(of) => (&of.table, of.relations.clone()),
+            Mutation::Delete(of) => (&of.table, of.relations.clone()),
+        };
+        let table = self.table(name)?;
+        Ok((table, self.restrict(&self.tables[table], &relations)?))
     }
 
     fn rows_of(&self, select: &Select, is_limited: bool) -> Result<(usize, Vec<Found>), Stop> {

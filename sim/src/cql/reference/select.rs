@@ -52,11 +52,20 @@ impl Where {
         Self { partitions: vec![key], tests: Vec::new() }
     }
 
+    /// Whether a clustering column has two lower or two upper bounds.
+    pub(super) fn repeats_bound(&self) -> bool {
+        let mut seen = std::collections::BTreeSet::new();
+        self.tests.iter().any(|(nth, test)| match test {
+            Test::Compare(comparison, _) => !seen.insert((*nth, matches!(comparison, Comparison::Gt | Comparison::Ge))),
+            Test::In(_) => false,
+        })
+    }
+
     pub(super) fn is_bare(&self) -> bool {
         self.tests.is_empty()
     }
 
-    fn accepts(&self, clustering: &[Value]) -> bool {
+    pub(super) fn accepts(&self, clustering: &[Value]) -> bool {
         self.tests.iter().all(|(nth, test)| match test {
             Test::In(values) => values.contains(&clustering[*nth]),
             Test::Compare(comparison, value) => compare(*comparison, clustering[*nth].cmp(value)),

@@ -1,0 +1,101 @@
+//! Resolves `column[element]` and `column.field`, and names their result columns and markers as Cassandra does.
+
+use super::{Binder, ColumnSpec};
+use crate::ast::{Name, Part, Term, TermKind};
+use crate::error::Error;
+use crate::template::{PartUse, Source};
+use crate::value::Type;
+
+/// Where a part is used, which decides the name of its value.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Usage {
+    /// `m['x']`, `u.a`
+    Selector,
+    /// `value(m)`, `u.a`
+    Assignment,
+    /// `m['x']`, `u.'a'`
+    Condition,
+    /// `row.m[0x78]`, `row.u.0x0000`
+    Reference,
+}
+
+impl Binder<'_> {
+    /// Resolves a part of the column `spec`. Returns how to find the part, and the name and type of its value.
+    pub(super) fn part_of(
+        &mut self,
+        spec: &ColumnSpec,
+        part: Option<&Part>,
+        usage: Usage,
+    ) -> Result<(PartUse, ColumnSpec), Error> {
+        let column = &spec.name;
+        let lacks = |at, what: &str| {
+            Error::invalid(at, format!("column {column} of type {} has no {what}", spec.ty.cql_name()))
+        };
+        let named = |ty: &Type, name: String| ColumnSpec { ty: ty.clone(), name, ..spec.clone() };
+        match part {
+            None => Ok((PartUse::Whole, spec.clone())),
+            Some(Part::Element(term)) => {
+                let (role, key, value) = match spec.ty.thawed() {
+                    Type::List(of) => ("idx", &Type::Int, &**of),
+                    Type::Set(of) => ("value", &**of, &**of),
+                    Type::Map(of) => ("key", &of.0, &of.1),
+                    _ => return Err(lacks(term.at, "elements")),
+                };
+                let marker = if usage == Usage::Reference { column.clone() } else { format!("{role}({column})") };
+                let source = self.source_of(named(key, marker), term)?;
+                let name = match (usage, &source) {
+                    (_, Source::Null) => {
+                        return Err(Error::invalid(term.at, "the index or key of an element may not be null"));
+                    }
+                    (Usage::Selector | Usage::Condition, _) => format!("{column}[{}]", label(term)),
+                    (Usage::Assignment, _) => format!("value({column})"),
+                    (Usage::Reference, Source::Bytes(bytes)) => format!("{column}[{}]", hex(bytes)),
+                    (Usage::Reference, _) => format!("{column}[?]"),
+                };
+                Ok((PartUse::Element(source), named(value, name)))
+            }
+            Some(Part::Field(Name { text, at })) => {
+                let Type::User(user) = spec.ty.thawed() else { return Err(lacks(*at, "fields")) };
+                let Some(number) = user.fields.iter().position(|(name, _)| name == text) else {
+                    return Err(lacks(*at, &format!("field {text}")));
+                };
+                let name = match usage {
+                    Usage::Selector | Usage::Assignment => format!("{column}.{text}"),
+                    Usage::Condition => format!("{column}.'{text}'"),
+                    Usage::Reference => format!("{column}.0x{number:04x}"),
+                };
+                Ok((PartUse::Field(number as u16), named(&user.fields[number].1, name)))
+            }
+        }
+    }
+}
+
+/// A term as it appears in a column name. This is not CQL: quotes are not escaped, and every marker is `?`.
+fn label(term: &Term) -> String {
+    fn list<T>(items: &[T], label: impl Fn(&T) -> String) -> String {
+        items.iter().map(label).collect::<Vec<_>>().join(", ")
+    }
+    match &term.kind {
+        TermKind::Null => "NULL".to_owned(),
+        TermKind::Marker(_) => "?".to_owned(),
+        TermKind::Integer(text) | TermKind::Float(text) | TermKind::Uuid(text) => text.clone(),
+        TermKind::Text(text) => format!("'{text}'"),
+        TermKind::Boolean(value) => value.to_string(),
+        TermKind::Blob(bytes) => hex(bytes),
+        TermKind::List(terms) => format!("[{}]", list(terms, label)),
+        TermKind::Set(terms) => format!("{{{}}}", list(terms, label)),
+        TermKind::Tuple(terms) => format!("({})", list(terms, label)),
+        TermKind::Map(entries) => {
+            format!("{{{}}}", list(entries, |(key, value)| format!("{}: {}", label(key), label(value))))
+        }
+        TermKind::Fields(fields) => {
+            format!("{{{}}}", list(fields, |(name, value)| format!("{}: {}", name.text, label(value))))
+        }
+        TermKind::Call(name, arguments) => format!("{}({})", name.text, list(arguments, label)),
+        TermKind::Cast(ty, inner) => format!("({}){}", ty.name.text, label(inner)),
+    }
+}
+
+fn hex(bytes: &[u8]) -> String {
+    std::iter::once("0x".to_owned()).chain(bytes.iter().map(|byte| format!("{byte:02x}"))).collect()
+}

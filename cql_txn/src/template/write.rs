@@ -1,0 +1,154 @@
+//! Binds values to an INSERT, UPDATE or DELETE, giving one write per partition and row.
+
+use super::source::Filled;
+use super::{Filling, PartUse, PartitionUse, ReferenceUse, RowsUse, Source, Value};
+use crate::error::{At, Error};
+use crate::plan::{Assigned, Op, PlanWrite, Value as PlanValue, WriteKind};
+use std::borrow::Cow;
+
+/// The longest TTL in seconds: twenty years.
+const TTL_MAX: i32 = 630_720_000;
+
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) struct WriteUse {
+    pub(crate) partition: usize,
+    pub(crate) kind: WriteKind,
+    pub(crate) rows: RowsUse,
+    pub(crate) times: Times,
+    pub(crate) assignments: Vec<AssignmentUse>,
+    pub(crate) at: At,
+}
+
+/// The USING clause of a statement.
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) struct Times {
+    pub(crate) timestamp: Option<Source>,
+    pub(crate) ttl: Option<Source>,
+    /// The table's `default_time_to_live` in seconds; 0 means none.
+    pub(crate) default_ttl: u32,
+}
+
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) struct AssignmentUse {
+    pub(crate) column: usize,
+    pub(crate) op: Op,
+    pub(crate) operand: OperandUse,
+    /// The read of the old value.
+    pub(crate) read: Option<usize>,
+    /// The old value of a static column is read once per partition instead of once per row.
+    pub(crate) is_static: bool,
+    pub(crate) part: PartUse,
+    pub(crate) at: At,
+}
+
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) enum OperandUse {
+    Value(Source),
+    /// Elements to add to or remove from a collection. Null changes nothing.
+    Elements(Source),
+    /// `DELETE list[index]`. An unset index changes nothing.
+    ListRemoval,
+    /// The row's clustering value at this position, as the client wrote it.
+    Clustering(usize),
+    Reference(ReferenceUse),
+}
+
+impl WriteUse {
+    pub(super) fn selects_nothing(&self, partition: &PartitionUse, values: &[Value<'_>]) -> Result<bool, Error> {
+        Ok(partition.is_empty(values)? || self.rows.is_empty(values)?)
+    }
+
+    pub(super) fn fill<'v>(&'v self, filling: &Filling<'v>, out: &mut Vec<PlanWrite<'v>>) -> Result<(), Error> {
+        let (shown, ttl) = (self.times.timestamp(filling, self.at)?, self.times.ttl(filling.values, self.at)?);
+        let is_whole = matches!(self.kind, WriteKind::DeletePartition | WriteKind::DeleteFound(_));
+        let rows = if is_whole { std::iter::once(Vec::new()).collect() } else { self.rows.prefixes(filling.values)? };
+        let keeps_keys = filling.is_v2 && self.assignments.iter().any(|of| of.op == Op::KeepKey);
+        let as_written = if keeps_keys { self.rows.as_written(filling.values)? } else { Vec::new() };
+        for (partition, key) in filling.places[self.partition].iter().enumerate() {
+            for (row, clustering) in rows.iter().enumerate() {
+                let as_written = as_written.get(row).map_or(&[][..], Vec::as_slice);
+                let mut assignments = Vec::with_capacity(self.assignments.len());
+                // All rows of a partition share one static cell, so it is assigned once.
+                for assignment in self.assignments.iter().filter(|of| row == 0 || !of.is_static) {
+                    let read_offset = if assignment.is_static { partition } else { partition * rows.len() + row };
+                    assignments.extend(assignment.fill(filling, read_offset, as_written)?);
+                }
+                let kind = match self.kind {
+                    WriteKind::DeleteFound(read) => WriteKind::DeleteFound(filling.first_reads[read] + partition),
+                    kind => kind,
+                };
+                let clustering = Cow::Owned(clustering.clone());
+                out.push(PlanWrite { key: *key, kind, clustering, shown, ttl, assignments });
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Times {
+    fn timestamp(&self, filling: &Filling<'_>, at: At) -> Result<Option<i64>, Error> {
+        let Some(source) = &self.timestamp else { return Ok(None) };
+        let timestamp = match source.value(filling.values, at)? {
+            Filled::Bytes(bytes) => (*bytes).try_into().ok().map(i64::from_be_bytes),
+            Filled::Null => None,
+            Filled::NotSet => return Ok(None),
+        };
+        if filling.is_strict && matches!(timestamp, None | Some(i64::MIN)) {
+            return Err(Error::invalid(at, format!("USING TIMESTAMP must not be null or {}", i64::MIN)));
+        }
+        Ok(timestamp)
+    }
+
+    /// The TTL in seconds. A missing or unset TTL means the table's default; zero or null means no expiry.
+    pub(crate) fn ttl(&self, values: &[Value<'_>], at: At) -> Result<Option<u32>, Error> {
+        let ttl = match self.ttl.as_ref().map(|source| source.value(values, at)).transpose()? {
+            None | Some(Filled::NotSet) => self.default_ttl,
+            Some(Filled::Null) => 0,
+            Some(Filled::Bytes(bytes)) => match (*bytes).try_into().map(i32::from_be_bytes).unwrap_or_default() {
+                ttl @ 0..=TTL_MAX => ttl.unsigned_abs(),
+                ttl => {
+                    return Err(Error::invalid(at, format!("TTL must be between 0 and {TTL_MAX} seconds, got {ttl}")));
+                }
+            },
+        };
+        Ok((ttl > 0).then_some(ttl))
+    }
+}
+
+impl AssignmentUse {
+    /// Returns `None` if the column stays unchanged, for example because the bound value is unset.
+    fn fill<'v>(
+        &'v self,
+        filling: &Filling<'v>,
+        read_offset: usize,
+        clustering: &[Vec<u8>],
+    ) -> Result<Option<Assigned<'v>>, Error> {
+        let value = match &self.operand {
+            OperandUse::Reference(at) => PlanValue::Reference(at.fill(filling)?),
+            OperandUse::Clustering(position) => match clustering.get(*position) {
+                Some(value) => PlanValue::Bytes(Cow::Owned(value.clone())),
+                None => return Ok(None),
+            },
+            OperandUse::ListRemoval => match &self.part {
+                PartUse::Element(index) if matches!(index.value(filling.values, self.at)?, Filled::NotSet) => {
+                    return Ok(None);
+                }
+                _ => PlanValue::Null,
+            },
+            OperandUse::Elements(source) => match source.value(filling.values, self.at)? {
+                Filled::Bytes(bytes) => PlanValue::Bytes(bytes),
+                Filled::Null | Filled::NotSet => return Ok(None),
+            },
+            OperandUse::Value(source) => match source.value(filling.values, self.at)? {
+                Filled::Bytes(bytes) => PlanValue::Bytes(bytes),
+                Filled::NotSet if filling.is_strict => return self.part.fill(filling, self.at).map(|_| None),
+                Filled::NotSet => return Ok(None),
+                Filled::Null if matches!(self.op, Op::Set | Op::Put | Op::Delete) => PlanValue::Null,
+                Filled::Null => return Err(Error::invalid(self.at, "null cannot be added or subtracted")),
+            },
+        };
+        let op = if self.op == Op::Delete && !filling.is_v2 { Op::Set } else { self.op };
+        let read = self.read.map(|read| filling.first_reads[read] + read_offset);
+        Ok(Some(Assigned { column: self.column, op, value, read, part: self.part.fill(filling, self.at)? }))
+    }
+}
