@@ -1,8 +1,6 @@
-//! Which words belong to the language.
-//!
-//! *Source*: [CQL 1.1] and the lexical appendix of the CQL manual. LET, THEN, END, COMMIT and TRANSACTION are ordinary words.
+//! CQL keywords. LET, THEN, END, COMMIT and TRANSACTION are not reserved.
 
-/// Words that name nothing unless quoted. Sorted.
+/// Keywords that must be quoted to be identifiers. Sorted.
 #[rustfmt::skip]
 const RESERVED: [&str; 62] = [
     "add", "allow", "alter", "and", "apply", "asc", "authorize", "batch", "begin", "by", "columnfamily", "create",
@@ -13,7 +11,7 @@ const RESERVED: [&str; 62] = [
     "view", "where", "with",
 ];
 
-/// Words with a meaning somewhere that may still be names, but not the name of a LET. Sorted.
+/// Keywords that may be identifiers, except as the name of a LET. Sorted.
 #[rustfmt::skip]
 const UNRESERVED: [&str; 88] = [
     "access", "aggregate", "aggregates", "all", "as", "ascii", "between", "bigint", "blob", "boolean", "called",
@@ -29,12 +27,12 @@ const UNRESERVED: [&str; 88] = [
 
 const LONGEST: usize = 13;
 
-/// Whether `word`, in any case, must be quoted to be a name.
+/// Whether `word` is a reserved keyword, ignoring case.
 pub(crate) fn is_reserved(word: &str) -> bool {
     listed(&RESERVED, word)
 }
 
-/// Whether `word`, in any case, is a word of the language at all.
+/// Whether `word` is a keyword, reserved or not, ignoring case.
 pub(crate) fn is_keyword(word: &str) -> bool {
     is_reserved(word) || listed(&UNRESERVED, word)
 }
@@ -59,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn case_does_not_matter_and_transaction_words_are_free() {
+    fn keywords_ignore_case_and_transaction_words_are_not_reserved() {
         assert!(is_reserved("SeLeCt") && is_keyword("User") && !is_reserved("user"));
         assert!(
             !is_reserved("let") && !is_reserved("commit") && !is_keyword("balance") && !is_keyword("a_very_long_name")

@@ -1,13 +1,11 @@
-//! Text to tokens, one at a time and without copying: a token is a kind and a span.
-//!
-//! *Source*: [CQL 1.1].
+//! The CQL lexer. It produces one token at a time, as a kind and a span of the input.
 
 use crate::error::{At, Error};
 
-/// What a token is.
+/// The kind of a token.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Kind {
-    /// Letters, digits and `_`, from a letter: a keyword or a name.
+    /// A keyword or identifier: a letter followed by letters, digits and `_`.
     Word,
     /// `"…"`
     QuotedName,
@@ -15,15 +13,15 @@ pub(crate) enum Kind {
     Text,
     /// `$$…$$`
     DollarText,
-    /// Digits, perhaps after a minus.
+    /// Digits with an optional minus sign.
     Integer,
-    /// With a point or an exponent.
+    /// A number with a decimal point or an exponent.
     Float,
     /// `0x…`
     Blob,
     /// 8-4-4-4-12 hexadecimal digits.
     Uuid,
-    /// An operator or a mark.
+    /// An operator or punctuation.
     Symbol(Symbol),
     /// The end of the text.
     End,
@@ -36,7 +34,7 @@ macro_rules! symbols {
         pub(crate) enum Symbol { $($name),* }
 
         impl Symbol {
-            /// Longer ones first, so that the first match is the right one.
+            /// Longer symbols come first, so that the first match is the longest.
             const ALL: &'static [Self] = &[$(Self::$name),*];
 
             pub(crate) fn text(self) -> &'static str {
@@ -53,7 +51,7 @@ symbols! {
     Plus "+" Minus "-" Star "*" Slash "/" Percent "%"
 }
 
-/// A piece of the text.
+/// A token with its byte range and position.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Token {
     pub(crate) kind: Kind,
@@ -62,7 +60,7 @@ pub(crate) struct Token {
     pub(crate) at: At,
 }
 
-/// A place in a text from which tokens are cut.
+/// A cursor over the statement text.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Lexer<'a> {
     text: &'a str,
@@ -81,11 +79,11 @@ impl<'a> Lexer<'a> {
         &self.text[token.start..token.end]
     }
 
-    /// Cuts the next token; at the end it answers [`Kind::End`] again and again.
+    /// Reads the next token. At the end of the text every call returns [`Kind::End`].
     pub(crate) fn next_token(&mut self) -> Result<Token, Error> {
         #[cfg(test)]
         let before = self.position;
-        self.skip_blanks()?;
+        self.skip_whitespace()?;
         let (start, at) = (self.position, self.here());
         let kind = match self.byte(0) {
             None => Kind::End,
@@ -127,7 +125,7 @@ impl<'a> Lexer<'a> {
         self.position += self.rest().iter().take_while(|byte| wanted(**byte)).count();
     }
 
-    /// Moves on by `count` bytes, counting the lines in them.
+    /// Advances by `count` bytes and updates the line number.
     fn pass(&mut self, count: usize) {
         for (offset, _) in self.rest()[..count].iter().enumerate().filter(|(_, byte)| **byte == b'\n') {
             self.line = self.line.saturating_add(1);
@@ -136,7 +134,7 @@ impl<'a> Lexer<'a> {
         self.position += count;
     }
 
-    fn skip_blanks(&mut self) -> Result<(), Error> {
+    fn skip_whitespace(&mut self) -> Result<(), Error> {
         loop {
             let rest = self.rest();
             match rest {
@@ -156,7 +154,7 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// A run between `quote`s, where a doubled one stands for itself.
+    /// Reads a token delimited by `quote`. A doubled quote is an escaped quote.
     fn quoted(&mut self, quote: u8, kind: Kind) -> Result<Kind, Error> {
         let rest = self.rest();
         let mut length = 1;
@@ -257,7 +255,7 @@ mod tests {
     use Kind::{Blob, DollarText, Float, Integer, QuotedName, Text, Uuid, Word};
 
     thread_local! {
-        /// Tokens cut on this thread, and bytes in them.
+        /// The number of tokens plus the number of bytes that this thread has read.
         pub(super) static STEPS: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
     }
 
@@ -267,10 +265,9 @@ mod tests {
         STEPS.get()
     }
 
-    /// Its name, a text around repeated pieces, and a piece.
+    /// A name, a function that wraps the repeated fragment in a statement, and the fragment.
     type Shape = (&'static str, fn(&str) -> String, &'static str);
 
-    /// Ten times the text takes ten times the steps, however it is built.
     #[test]
     fn parsing_is_linear_in_the_text() {
         let times = |count: usize, text: &str| text.repeat(count);
@@ -328,20 +325,20 @@ mod tests {
     }
 
     #[test]
-    fn every_sort_of_constant_is_told_apart() {
+    fn each_kind_of_constant_is_recognized() {
         let text = "'a''b' $$x'y$$ \"A \"\"b\" 0xCAFE 1.5e-3 2e4 7 123e4567-e89b-12d3-a456-426614174000";
         assert_eq!(kinds(text).unwrap(), [Text, DollarText, QuotedName, Blob, Float, Float, Integer, Uuid]);
     }
 
     #[test]
-    fn comments_are_blanks_and_lines_are_counted() {
+    fn comments_are_skipped_and_lines_are_counted() {
         let mut lexer = Lexer::new("-- one\n/* two\n */ // three\n  'a\nb' end");
         assert_eq!(lexer.next_token().unwrap().at, At { line: 4, column: 3 });
         assert_eq!(lexer.next_token().unwrap().at, At { line: 5, column: 4 });
     }
 
     #[test]
-    fn broken_tokens_are_errors_with_a_place() {
+    fn malformed_tokens_are_errors_with_a_position() {
         for text in ["'open", "\"open", "$$open", "/* open", "12ab", "0xfg", "a \0 b", "$", "é"] {
             assert!(kinds(text).unwrap_err().line() == 1, "{text:?}");
         }

@@ -1,4 +1,4 @@
-//! Functions and casts where a value stands.
+//! Binding of function calls and type hints in terms.
 
 use super::prepared::Extra;
 use super::{Binder, ColumnSpec};
@@ -7,11 +7,11 @@ use crate::error::{At, Error};
 use crate::template::{Argument, Call, Scalar, Source};
 use crate::value::Type;
 
-/// Most values that functions and JSON give in one statement.
+/// Maximum number of values that function calls and INSERT JSON may produce in one statement.
 const HIDDEN_MAX: usize = 16_384;
 
 impl Binder<'_> {
-    /// The source of what a function gives; it must fit `spec`.
+    /// Binds a function call, whose return type must be assignable to `spec`.
     pub(super) fn called(&mut self, spec: &ColumnSpec, name: &Name, arguments: &[Term]) -> Result<Source, Error> {
         let call = self.call(spec, name, arguments)?;
         let ty = call.function.ty();
@@ -20,12 +20,13 @@ impl Binder<'_> {
         Ok(Source::Marker { index, ty: spec.ty.clone() })
     }
 
-    /// Keeps places behind the values of the client for `count` values that `extra` gives; the first of them.
+    /// Reserves `count` hidden markers after the client's, for the values that `extra` computes. Returns the first
+    /// index.
     pub(super) fn hide(&mut self, count: usize, extra: Extra, at: At) -> Result<u16, Error> {
         let first = self.hidden;
         self.hidden += count;
         if self.hidden > HIDDEN_MAX {
-            let message = format!("functions and JSON give more than {HIDDEN_MAX} values; split the statement");
+            let message = format!("functions and JSON produce more than {HIDDEN_MAX} values; split the statement");
             return Err(Error::invalid(at, message));
         }
         self.extras.push(extra);
@@ -46,7 +47,7 @@ impl Binder<'_> {
             ("mintimeuuid" | "min_timeuuid", [term]) => self.timestamp(spec, term, Scalar::MinTimeUuid),
             ("maxtimeuuid" | "max_timeuuid", [term]) => self.timestamp(spec, term, Scalar::MaxTimeUuid),
             (text, _) => {
-                let message = format!("unknown function {text} of {} arguments", arguments.len());
+                let message = format!("unknown function {text} with {} arguments", arguments.len());
                 return Err(Error::invalid(name.at, message));
             }
         }?;

@@ -1,4 +1,4 @@
-//! INSERT JSON: an object as columns and their terms.
+//! INSERT JSON: converts a JSON object to column values.
 
 use super::prepared::{Extra, Given};
 use super::{Binder, ColumnSpec};
@@ -11,7 +11,8 @@ use crate::value::Type;
 use serde_json::{Map, Value};
 
 impl Binder<'_> {
-    /// The columns of `table` and their values as the text gives them; those it does not name are null, or left alone.
+    /// The columns of `table` with their values from the JSON text. Omitted columns are null, unless DEFAULT UNSET is
+    /// given.
     pub(super) fn json_values(&mut self, table: usize, json: &Json) -> Result<Vec<(Name, Operand)>, Error> {
         let Json { text: Term { kind, .. }, keeps_others, at } = json;
         let (at, keeps_others) = (*at, *keeps_others);
@@ -38,7 +39,7 @@ impl Binder<'_> {
     }
 }
 
-/// A text that is bound as one value and taken apart then.
+/// The JSON text of `INSERT JSON ?`, which is parsed at bind time.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) struct JsonRow {
     source: Source,
@@ -48,7 +49,7 @@ pub(super) struct JsonRow {
 }
 
 impl Binder<'_> {
-    /// The columns of `table`, whose values stand behind those of the client when they are bound.
+    /// Gives each column of `table` a hidden marker, which receives its value when the JSON text is bound.
     fn bound_json(&mut self, table: usize, json: &Json) -> Result<Vec<(Name, Operand)>, Error> {
         let key = self.tables[table].spec(self.column_at(table, 0));
         let spec = ColumnSpec { name: "[json]".to_owned(), ty: Type::Text, ..key };
@@ -70,8 +71,10 @@ impl JsonRow {
     /// The values of all columns.
     pub(super) fn values(&self, values: &[Bind<'_>], schema: &Schema) -> Result<Vec<Given>, Error> {
         let wrong = |why: String| Error::invalid(self.at, why);
-        let text =
-            self.source.bytes(values, self.at)?.ok_or_else(|| wrong("INSERT JSON takes a text, not null".into()))?;
+        let text = self
+            .source
+            .bytes(values, self.at)?
+            .ok_or_else(|| wrong("INSERT JSON requires a string, got null".into()))?;
         let mut fields = object(&String::from_utf8_lossy(&text), self.at)?;
         let mut binder = Binder::new(schema, None, &[]);
         let mut found = Vec::with_capacity(self.columns.len());
@@ -88,7 +91,9 @@ impl JsonRow {
         }
         match fields.keys().next() {
             None => Ok(found),
-            Some(field) => Err(wrong(format!("unknown column {}, or given twice", column_name(field)))),
+            Some(field) => {
+                Err(wrong(format!("column {} in the JSON object is unknown or occurs twice", column_name(field))))
+            }
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Terms as sources of values of a type.
+//! Type checking of terms and their conversion to value sources.
 
 use super::{Binder, ColumnSpec};
 use crate::ast::{Term, TermKind};
@@ -8,14 +8,14 @@ use crate::value::{ScalarText, Type, composite, from_text};
 use std::borrow::Cow;
 
 impl Binder<'_> {
-    /// The source of a value for `column` of `table`.
+    /// Binds `term` as a value for `column` of `table`.
     pub(super) fn source(&mut self, table: usize, column: usize, term: &Term) -> Result<Source, Error> {
         let column = self.column_at(table, column);
         let spec = self.tables[table].spec(column);
         self.source_of(spec, term)
     }
 
-    /// The source of a value for a variable of the form `spec`.
+    /// Binds `term` as a value with the name and type in `spec`.
     pub(super) fn source_of(&mut self, mut spec: ColumnSpec, term: &Term) -> Result<Source, Error> {
         if let TermKind::Marker(index) = &term.kind {
             let (ty, place) = (spec.ty.clone(), usize::from(*index));
@@ -46,7 +46,7 @@ impl Binder<'_> {
         from_text(&spec.ty, constant).map(Source::Bytes).map_err(wrong)
     }
 
-    /// A value put together from terms, at once if they are all constants.
+    /// Binds a collection, tuple or user type literal. If all parts are constants, it is serialized immediately.
     fn composite_of(
         &mut self,
         spec: &ColumnSpec,

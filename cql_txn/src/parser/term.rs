@@ -47,7 +47,7 @@ impl Parser<'_> {
         kind == Kind::Word && slice.eq_ignore_ascii_case(word)
     }
 
-    /// A list, set, map, tuple or user type, from its bracket to its end.
+    /// Parses a list, set, map, tuple or user type literal, or a type hint.
     fn composite(&mut self) -> Result<TermKind, Error> {
         if self.accept(Symbol::OpenSquare)? {
             let items = if self.is(Symbol::CloseSquare) { Vec::new() } else { self.list(Self::term)? };
@@ -113,7 +113,7 @@ impl Parser<'_> {
         Err(self.unexpected("a value"))
     }
 
-    /// Whether a function is called here.
+    /// Whether the current token starts a function call.
     fn at_call(&self) -> bool {
         !self.is_constant() && self.second().0 == Kind::Symbol(Symbol::Open)
     }
@@ -149,7 +149,7 @@ impl Parser<'_> {
         Ok(Term { kind: TermKind::Marker(index), at })
     }
 
-    /// Whether a name stands here rather than a constant.
+    /// Whether the current token is an identifier rather than a constant or a function name.
     pub(super) fn at_name(&self) -> bool {
         match self.token.kind {
             Kind::QuotedName => true,
@@ -177,12 +177,15 @@ impl Parser<'_> {
             return Ok(None);
         };
         if self.is(Symbol::OpenSquare) || self.is(Symbol::Dot) {
-            return Err(Error::syntax(self.token.at, "only one level of a value can be named: an element or a field"));
+            return Err(Error::syntax(
+                self.token.at,
+                "nested element or field access is not supported; access only one level",
+            ));
         }
         Ok(Some(part))
     }
 
-    /// A term, or a reference where they are allowed.
+    /// Parses a term or, inside a transaction, a reference.
     pub(super) fn operand(&mut self) -> Result<Operand, Error> {
         if !self.at_name() {
             return self.term().map(Operand::Term);

@@ -1,20 +1,20 @@
-//! Functions of a value or of none: computed when values are bound, so that a transaction's body holds what they gave.
+//! Scalar functions. They are evaluated at bind time, so a transaction body contains only their results.
 
 use super::source::{Source, Value};
 use crate::error::{At, Error};
 use crate::value::Type;
 
-/// What the coordinator of a statement with `now()` or `uuid()` chooses for one binding of it.
+/// The clock reading and randomness that `now()` and `uuid()` use in one execution of a statement.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Moment {
-    /// The time. *Units*: microseconds since 1970.
+    /// Microseconds since 1970.
     pub micros: u64,
-    /// Bytes that nobody else has.
+    /// Random bytes, unique to this execution.
     pub chance: [u8; 16],
 }
 
 impl Moment {
-    /// The `nth` uuid of version 1 with this time; each another one.
+    /// A version 1 UUID with this time. Each `nth` gives a different UUID.
     pub fn time_uuid(&self, nth: u64) -> [u8; 16] {
         time_uuid(self.micros * 10 + nth % 10, random_uuid(self, nth))
     }
@@ -25,7 +25,7 @@ impl Moment {
     }
 }
 
-/// A function and what it is applied to.
+/// A function call with at most one argument.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Call {
     pub(crate) function: Scalar,
@@ -65,11 +65,11 @@ pub(crate) enum Scalar {
 
 const DAY_MILLIS: i64 = 86_400_000;
 
-/// Units of a hundred nanoseconds from 1582-10-15, where timeuuids begin to count, to 1970.
+/// 100 ns intervals from the timeuuid epoch (1582-10-15) to 1970.
 const GREGORIAN: u64 = 0x01b2_1dd2_1381_4000;
 
 impl Scalar {
-    /// The type of what it gives.
+    /// The return type.
     pub(crate) fn ty(&self) -> Type {
         match self {
             Self::Uuid => Type::Uuid,
@@ -83,7 +83,7 @@ impl Scalar {
 }
 
 impl Call {
-    /// What it gives; `None` is null. `nth` counts the calls of one binding, so that no two give the same uuid.
+    /// Evaluates the call; `None` is null. `nth` counts the calls of one execution, which keeps their UUIDs distinct.
     pub(crate) fn value(&self, values: &[Value<'_>], moment: &Moment, nth: &mut u64) -> Result<Option<Vec<u8>>, Error> {
         *nth += 1;
         let own = *nth;
@@ -110,7 +110,9 @@ impl Call {
             Scalar::MinTimeUuid => bound_uuid(&argument, 0, 0),
             Scalar::MaxTimeUuid => bound_uuid(&argument, 9_999, 0xff),
         };
-        value.map(Some).ok_or_else(|| Error::invalid(self.at, "this time lies outside what the function can give"))
+        value
+            .map(Some)
+            .ok_or_else(|| Error::invalid(self.at, "the argument is out of range for the function's return type"))
     }
 }
 
@@ -144,7 +146,8 @@ fn random_uuid(moment: &Moment, nth: u64) -> [u8; 16] {
     bytes
 }
 
-/// A uuid of version 1 at so many units since 1970; clock sequence and node are those of `rest`, marked as no address of a card.
+/// A version 1 UUID for `units` of 100 ns since 1970. The clock sequence and node come from `rest`; the multicast bit
+/// marks the node as not being a MAC address.
 fn time_uuid(units: u64, rest: [u8; 16]) -> [u8; 16] {
     let mut bytes = rest;
     let [g, h, e, f, a, b, c, d] = (units + GREGORIAN).to_be_bytes();
@@ -176,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn the_time_of_now_is_that_of_the_moment() {
+    fn time_functions_agree_within_one_execution() {
         let now = || call(Scalar::Now, None);
         let value = |call: Call| call.value(&[], &MOMENT, &mut 0).unwrap().unwrap();
         assert!(
@@ -197,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn no_two_calls_of_a_binding_give_one_uuid() {
+    fn uuids_of_one_execution_are_distinct() {
         for function in [Scalar::Uuid, Scalar::Now] {
             let mut nth = 0;
             let one = call(function, None);

@@ -1,10 +1,10 @@
-//! Types as bytes: in the native protocol, and in a plan.
+//! Serialization of types for the native protocol and for plans.
 
 use super::{SIMPLE, Type, UserType};
 use crate::encoding::{Reader, put_count};
 
 impl Type {
-    /// Appends its option of the native protocol: id, then the options of its parts.
+    /// Appends the type as a native protocol `[option]`: its id, followed by its parameter types.
     pub fn put_option(&self, out: &mut Vec<u8>) {
         let text = |out: &mut Vec<u8>, text: &str| {
             out.extend_from_slice(&(text.len() as u16).to_be_bytes());
@@ -34,7 +34,7 @@ impl Type {
         }
     }
 
-    /// Appends what a plan needs of it: option id with the top bit for frozen, then its parts. Names are left out.
+    /// Appends the plan encoding: the option id (top bit set if frozen), then the parameter types. Names are omitted.
     pub(crate) fn put(&self, out: &mut Vec<u8>) {
         let frozen = if matches!(self, Self::Frozen(_)) { FROZEN } else { 0 };
         out.push(self.option_id() as u8 | frozen);
@@ -85,5 +85,5 @@ impl Type {
 
 const FROZEN: u8 = 0x80;
 
-/// Deepest nesting of types.
+/// Maximum nesting depth of a type.
 pub(crate) const DEPTH_MAX: usize = 8;

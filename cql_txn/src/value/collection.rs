@@ -1,4 +1,4 @@
-//! Lists, sets, maps, tuples and user types: taken apart, put together, changed in part.
+//! Decoding, building and editing of serialized lists, sets, maps, tuples and user types.
 
 use super::Type;
 use crate::encoding::Reader;
@@ -25,7 +25,7 @@ pub(crate) fn elements(bytes: &[u8]) -> Option<Vec<&[u8]>> {
     entries(bytes, 1)
 }
 
-/// A collection of `items`, `width` for each entry.
+/// Serializes a collection. `width` is the number of items per entry: 2 for a map, otherwise 1.
 pub(super) fn build<T: AsRef<[u8]>>(items: &[T], width: usize) -> Vec<u8> {
     let mut out = Vec::with_capacity(4 + items.iter().map(|item| item.as_ref().len() + 4).sum::<usize>());
     out.extend_from_slice(&((items.len() / width) as u32).to_be_bytes());
@@ -42,10 +42,10 @@ pub(super) fn sorted_set(of: &Type, mut items: Vec<Cow<'_, [u8]>>) -> Vec<u8> {
     build(&items, 1)
 }
 
-/// Key and value.
+/// The key and value of a map entry.
 pub(super) type Entry<'v> = (Cow<'v, [u8]>, Cow<'v, [u8]>);
 
-/// Of two entries with one key the later one stays.
+/// Serializes a map in key order. If a key occurs twice, the later entry wins.
 pub(super) fn sorted_map(key: &Type, mut pairs: Vec<Entry<'_>>) -> Vec<u8> {
     pairs.reverse();
     pairs.sort_by(|left, right| key.compare(&left.0, &right.0));
@@ -83,15 +83,15 @@ pub(super) fn build_components<T: AsRef<[u8]>>(values: &[Option<T>]) -> Vec<u8> 
     out
 }
 
-/// Where an element of a list stands: its index as an int.
-fn place(index: &[u8]) -> Option<usize> {
+/// Decodes a list index; `None` if it is negative.
+fn list_index(index: &[u8]) -> Option<usize> {
     index.try_into().ok().map(i32::from_be_bytes).and_then(|index| usize::try_from(index).ok())
 }
 
-/// The element of a list by index, of a set by itself, of a map by key.
+/// Looks up a list element by index, a set element by value, or a map value by key.
 pub(crate) fn element<'v>(ty: &Type, value: &'v [u8], key: &[u8]) -> Option<&'v [u8]> {
     match ty.thawed() {
-        Type::List(_) => entries(value, 1)?.get(place(key)?).copied(),
+        Type::List(_) => entries(value, 1)?.get(list_index(key)?).copied(),
         Type::Set(of) => entries(value, 1)?.into_iter().find(|item| of.compare(item, key) == Ordering::Equal),
         Type::Map(of) => {
             let items = entries(value, 2)?;
@@ -116,9 +116,9 @@ pub(crate) fn field<'v>(ty: &Type, value: &'v [u8], number: usize) -> Option<&'v
     *components(value, parts(ty).len())?.get(number)?
 }
 
-/// A value of a collection, tuple or user type from its parts; `None` is a null part.
+/// Builds a collection, tuple or user type value from its parts; `None` is null.
 ///
-/// *Errors*: a part is null where none may be.
+/// *Errors*: a collection element is null.
 pub(crate) fn composite(ty: &Type, parts: Vec<Option<Cow<'_, [u8]>>>) -> Result<Vec<u8>, String> {
     if matches!(ty.thawed(), Type::Tuple(_) | Type::User(_)) {
         return Ok(build_components(&parts));
@@ -141,7 +141,7 @@ pub(crate) fn composite(ty: &Type, parts: Vec<Option<Cow<'_, [u8]>>>) -> Result<
 }
 
 impl Type {
-    /// What CONTAINS, or CONTAINS KEY, looks for in a value of this type.
+    /// The operand type of CONTAINS, or of CONTAINS KEY if `is_key`.
     pub(crate) fn contained(&self, is_key: bool) -> Option<&Self> {
         match (self.thawed(), is_key) {
             (Self::List(of) | Self::Set(of), false) => Some(of),
@@ -151,7 +151,7 @@ impl Type {
         }
     }
 
-    /// Whether a collection has this element, or this value or key of a map.
+    /// Evaluates CONTAINS, or CONTAINS KEY if `is_key`.
     pub(crate) fn contains(&self, collection: &[u8], wanted: &[u8], is_key: bool) -> bool {
         let Some(of) = self.contained(is_key) else { return false };
         let width = if matches!(self.thawed(), Self::Map(_)) { 2 } else { 1 };
@@ -160,7 +160,7 @@ impl Type {
         items.iter().skip(first).step_by(width).any(|item| of.compare(item, wanted) == Ordering::Equal)
     }
 
-    /// A collection with the elements of `operand` added; `first` puts those of a list in front.
+    /// Adds the elements of `operand` to a collection. `first` prepends them to a list.
     pub(crate) fn with(&self, old: &[u8], operand: &[u8], first: bool) -> Option<Vec<u8>> {
         let width = if matches!(self.thawed(), Self::Map(_)) { 2 } else { 1 };
         let (front, back) = if first { (operand, old) } else { (old, operand) };
@@ -170,7 +170,7 @@ impl Type {
         composite(self, items).ok()
     }
 
-    /// A collection without the elements of `operand`: those of a list or set, the keys of a map.
+    /// Removes the elements of `operand` from a list or set, or those keys from a map.
     pub(crate) fn without(&self, old: &[u8], operand: &[u8]) -> Option<Vec<u8>> {
         let gone = entries(operand, 1)?;
         let has = |ty: &Self, item: &[u8]| gone.iter().any(|known| ty.compare(known, item) == Ordering::Equal);
@@ -200,13 +200,13 @@ impl Type {
         value: Option<&[u8]>,
     ) -> Result<Option<Vec<u8>>, String> {
         const EMPTY: &[u8] = &[0; 4];
-        let damaged = || "the stored value is damaged".to_owned();
+        let malformed = || "the stored value is malformed".to_owned();
         match self.thawed() {
             Self::List(_) => {
-                let mut items = entries(old.unwrap_or(EMPTY), 1).ok_or_else(damaged)?;
-                let at = place(key)
+                let mut items = entries(old.unwrap_or(EMPTY), 1).ok_or_else(malformed)?;
+                let at = list_index(key)
                     .filter(|at| *at < items.len())
-                    .ok_or_else(|| format!("the list has {} elements; there is none at this index", items.len()))?;
+                    .ok_or_else(|| format!("list index out of range: the list has {} elements", items.len()))?;
                 match value {
                     Some(value) => items[at] = value,
                     None => drop(items.remove(at)),
@@ -219,9 +219,9 @@ impl Type {
             },
             Self::Set(_) => Ok(old.and_then(|old| self.without(old, &build(&[key], 1)))),
             _ => {
-                let mut found = components(old.unwrap_or_default(), parts(self).len()).ok_or_else(damaged)?;
+                let mut found = components(old.unwrap_or_default(), parts(self).len()).ok_or_else(malformed)?;
                 let number = <[u8; 2]>::try_from(key).map_or(usize::MAX, |number| u16::from_be_bytes(number).into());
-                *found.get_mut(number).ok_or_else(damaged)? = value;
+                *found.get_mut(number).ok_or_else(malformed)? = value;
                 Ok(found.iter().any(Option::is_some).then(|| build_components(&found)))
             }
         }
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn collections_change_in_part() {
+    fn list_elements_can_be_added_replaced_and_removed() {
         let ty = Type::List(Box::new(Type::TinyInt));
         let old = list(&[&[1], &[2], &[1]]);
         assert_eq!(ty.with(&old, &list(&[&[9]]), true), Some(list(&[&[9], &[1], &[2], &[1]])));
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn the_later_entry_of_a_key_stays() {
+    fn the_later_map_entry_wins() {
         let ty = Type::Map(Box::new((Type::TinyInt, Type::TinyInt)));
         let old = build(&[&[2u8][..], &[20], &[1], &[10]], 2);
         let sorted = ty.canonical(&old).unwrap();

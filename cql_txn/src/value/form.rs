@@ -1,37 +1,37 @@
-//! The wire form of a value: is it one, and what is its one canonical form.
+//! Validation of serialized values, and their canonical form.
 
 use super::collection::{self, entries};
 use super::{Type, calendar};
 use std::borrow::Cow;
 
 impl Type {
-    /// Whether `bytes` are a value of this type; the error says why not.
+    /// Checks that `bytes` is a valid value of this type.
     pub fn check(&self, bytes: &[u8]) -> Result<(), String> {
         self.canonical(bytes).map(|_| ())
     }
 
-    /// `bytes` in the one form under which equal values have equal bytes: sets and maps sorted, tuples complete.
+    /// The canonical form of `bytes`: sets and maps sorted, tuples padded with nulls, varints without padding.
     ///
-    /// *Errors*: why `bytes` are no value of this type.
+    /// *Errors*: `bytes` is not a valid value of this type.
     pub fn canonical<'v>(&self, bytes: &'v [u8]) -> Result<Cow<'v, [u8]>, String> {
         match self.thawed() {
             Self::List(of) => {
-                let items = entries(bytes, 1).ok_or_else(|| self.damaged())?;
+                let items = entries(bytes, 1).ok_or_else(|| self.malformed())?;
                 let items = items.iter().map(|item| of.canonical(item)).collect::<Result<Vec<_>, _>>()?;
-                Ok(kept(bytes, collection::build(&items, 1)))
+                Ok(borrow_if_equal(bytes, collection::build(&items, 1)))
             }
             Self::Set(of) => {
-                let items = entries(bytes, 1).ok_or_else(|| self.damaged())?;
+                let items = entries(bytes, 1).ok_or_else(|| self.malformed())?;
                 let items = items.iter().map(|item| of.canonical(item)).collect::<Result<Vec<_>, _>>()?;
-                Ok(kept(bytes, collection::sorted_set(of, items)))
+                Ok(borrow_if_equal(bytes, collection::sorted_set(of, items)))
             }
             Self::Map(of) => {
-                let items = entries(bytes, 2).ok_or_else(|| self.damaged())?;
+                let items = entries(bytes, 2).ok_or_else(|| self.malformed())?;
                 let mut pairs = Vec::with_capacity(items.len() / 2);
                 for pair in items.as_chunks::<2>().0 {
                     pairs.push((of.0.canonical(pair[0])?, of.1.canonical(pair[1])?));
                 }
-                Ok(kept(bytes, collection::sorted_map(&of.0, pairs)))
+                Ok(borrow_if_equal(bytes, collection::sorted_map(&of.0, pairs)))
             }
             Self::Tuple(of) => components(self, of.iter(), bytes),
             Self::User(of) => components(self, of.fields.iter().map(|(_, ty)| ty), bytes),
@@ -39,7 +39,7 @@ impl Type {
         }
     }
 
-    /// *Errors*: why these bytes are no value of this type, which is no collection.
+    /// Checks that `bytes` is a valid value of this scalar type.
     pub(super) fn check_scalar(&self, bytes: &[u8]) -> Result<(), String> {
         let width = match self {
             Self::BigInt | Self::Counter | Self::Double | Self::Timestamp | Self::Time => 8,
@@ -50,37 +50,39 @@ impl Type {
             Self::Text if std::str::from_utf8(bytes).is_ok() => return Ok(()),
             Self::Text => return Err("text must be valid UTF-8".to_owned()),
             Self::Ascii if bytes.is_ascii() => return Ok(()),
-            Self::Ascii => return Err("ascii must have seven-bit characters only".to_owned()),
+            Self::Ascii => return Err("an ascii value must contain only 7-bit characters".to_owned()),
             Self::Inet if matches!(bytes.len(), 4 | 16) => return Ok(()),
-            Self::Inet => return Err(format!("an inet has 4 or 16 bytes, not {}", bytes.len())),
+            Self::Inet => return Err(format!("an inet value must have 4 or 16 bytes, got {}", bytes.len())),
             Self::VarInt | Self::Decimal if bytes.len() > NUMBER_MAX => {
-                return Err(format!("a value of type {} has at most {NUMBER_MAX} bytes", self.cql_name()));
+                return Err(format!("a value of type {} may have at most {NUMBER_MAX} bytes", self.cql_name()));
             }
             Self::VarInt if is_minimal(bytes) => return Ok(()),
             Self::Decimal if bytes.len() > 4 && is_minimal(&bytes[4..]) => return Ok(()),
-            Self::VarInt | Self::Decimal => return Err(self.damaged()),
+            Self::VarInt | Self::Decimal => return Err(self.malformed()),
             _ => return Ok(()),
         };
         if bytes.len() != width {
-            return Err(format!("a value of type {} has {width} bytes, not {}", self.cql_name(), bytes.len()));
+            return Err(format!("a value of type {} must have {width} bytes, got {}", self.cql_name(), bytes.len()));
         }
         match self {
-            Self::Time if !calendar::is_time_of_day(bytes) => Err("a time lies between 0 and 24 hours".to_owned()),
-            Self::TimeUuid if bytes[6] >> 4 != 1 => Err("a timeuuid must be of version 1".to_owned()),
+            Self::Time if !calendar::is_time_of_day(bytes) => {
+                Err("a time must be between 00:00:00 and 23:59:59.999999999".to_owned())
+            }
+            Self::TimeUuid if bytes[6] >> 4 != 1 => Err("a timeuuid must be a version 1 UUID".to_owned()),
             _ => Ok(()),
         }
     }
 
-    fn damaged(&self) -> String {
-        format!("these bytes are no value of type {}; elements may not be null", self.cql_name())
+    fn malformed(&self) -> String {
+        format!("malformed value of type {}: a length is wrong or a collection element is null", self.cql_name())
     }
 }
 
-/// Longest varint or decimal: counting with longer ones takes too long.
+/// Maximum size of a varint or decimal in bytes. It bounds the cost of arithmetic.
 const NUMBER_MAX: usize = 8192;
 
-/// `old` itself if `new` is the same.
-fn kept(old: &[u8], new: Vec<u8>) -> Cow<'_, [u8]> {
+/// Borrows `old` if `new` is equal to it.
+fn borrow_if_equal(old: &[u8], new: Vec<u8>) -> Cow<'_, [u8]> {
     if *old == *new { Cow::Borrowed(old) } else { Cow::Owned(new) }
 }
 
@@ -90,7 +92,7 @@ fn components<'v, 't>(
     bytes: &'v [u8],
 ) -> Result<Cow<'v, [u8]>, String> {
     let count = of.len();
-    let found = collection::components(bytes, count).ok_or_else(|| ty.damaged())?;
+    let found = collection::components(bytes, count).ok_or_else(|| ty.malformed())?;
     let mut checked = Vec::with_capacity(count);
     for (ty, value) in of.zip(found) {
         checked.push(match value {
@@ -98,7 +100,7 @@ fn components<'v, 't>(
             None => None,
         });
     }
-    Ok(kept(bytes, collection::build_components(&checked)))
+    Ok(borrow_if_equal(bytes, collection::build_components(&checked)))
 }
 
 /// Two's complement without a byte too many.
@@ -125,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_set_is_sorted_and_each_element_kept_once() {
+    fn sets_are_sorted_and_deduplicated() {
         let set = Type::Set(Box::new(Type::TinyInt));
         let bytes = [0, 0, 0, 3, 0, 0, 0, 1, 2, 0, 0, 0, 1, 0xff, 0, 0, 0, 1, 2];
         assert_eq!(*set.canonical(&bytes).unwrap(), [0, 0, 0, 2, 0, 0, 0, 1, 0xff, 0, 0, 0, 1, 2]);

@@ -1,6 +1,4 @@
-//! Types and values: names, wire forms, order, arithmetic, and the bytes under which clustering keys are sorted.
-//!
-//! *Source*: [CQL 2, types].
+//! CQL types and values: names, serialization, ordering, arithmetic and the sortable encoding of clustering keys.
 
 mod calendar;
 mod code;
@@ -29,13 +27,13 @@ pub enum Type {
     Int,
     /// UTF-8.
     Text,
-    /// One byte, zero or not.
+    /// One byte; any value but zero is true.
     Boolean,
     /// Seven-bit text.
     Ascii,
     /// Any bytes.
     Blob,
-    /// A counter; no table of mode `full` has one.
+    /// A counter. Not allowed in transactional tables.
     Counter,
     /// Days, unsigned, 2^31 is 1970-01-01.
     Date,
@@ -49,7 +47,7 @@ pub enum Type {
     Inet,
     /// Signed, 2 bytes.
     SmallInt,
-    /// Nanoseconds of a day, 8 bytes.
+    /// Nanoseconds since midnight, 8 bytes.
     Time,
     /// Milliseconds since 1970, signed, 8 bytes.
     Timestamp,
@@ -63,31 +61,31 @@ pub enum Type {
     VarInt,
     /// Elements in the order given.
     List(Box<Self>),
-    /// Elements sorted, each once.
+    /// Sorted, distinct elements.
     Set(Box<Self>),
-    /// Entries sorted by key, each key once.
+    /// Entries sorted by distinct keys.
     Map(Box<(Self, Self)>),
-    /// So many components, each perhaps null.
+    /// A fixed number of nullable components.
     Tuple(Vec<Self>),
-    /// Named components, each perhaps null.
+    /// Named, nullable fields.
     User(Box<UserType>),
-    /// One value as a whole: no part of it is changed alone.
+    /// A value that can only be replaced as a whole.
     Frozen(Box<Self>),
 }
 
-/// A type made by CREATE TYPE.
+/// A user-defined type.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct UserType {
-    /// Its keyspace.
+    /// The keyspace that defines the type.
     pub keyspace: String,
-    /// Its name.
+    /// The name of the type.
     pub name: String,
-    /// Its fields in order.
+    /// Names and types of the fields, in definition order.
     pub fields: Vec<(String, Type)>,
 }
 
 impl Type {
-    /// The type called `name`, lower case, in a statement; types with parameters are none of these.
+    /// The scalar type with this lower-case CQL name.
     pub fn named(name: &str) -> Option<Self> {
         SIMPLE.iter().find(|(_, known, _)| *known == name).map(|(ty, _, _)| ty.clone()).or(match name {
             "varchar" => Some(Self::Text),
@@ -113,7 +111,7 @@ impl Type {
         })
     }
 
-    /// Its option id in the native protocol.
+    /// The type's option id in the native protocol.
     pub fn option_id(&self) -> u16 {
         match self.thawed() {
             Self::List(_) => 0x20,
@@ -125,7 +123,7 @@ impl Type {
         }
     }
 
-    /// Without the word `frozen` around it.
+    /// The type without its outer `frozen<>`.
     pub fn thawed(&self) -> &Self {
         match self {
             Self::Frozen(of) => of.thawed(),
@@ -133,17 +131,17 @@ impl Type {
         }
     }
 
-    /// A collection or user type whose parts can be changed alone.
+    /// Whether this is a non-frozen collection or user type, whose elements or fields can be updated individually.
     pub(crate) fn is_open(&self) -> bool {
         matches!(self, Self::List(_) | Self::Set(_) | Self::Map(_) | Self::User(_))
     }
 
-    /// A list, set or map that can be changed in parts: empty is null.
+    /// Whether this is a non-frozen list, set or map. An empty value of such a type reads as null.
     pub(crate) fn is_open_collection(&self) -> bool {
         matches!(self, Self::List(_) | Self::Set(_) | Self::Map(_))
     }
 
-    /// Whether a value of type `from` may be assigned to it.
+    /// Whether a value of type `from` may be assigned to a column of this type.
     pub(crate) fn accepts(&self, from: &Self) -> bool {
         match (self.thawed(), from.thawed()) {
             (Self::List(to), Self::List(from)) | (Self::Set(to), Self::Set(from)) => to.accepts(from),
@@ -180,9 +178,10 @@ const SIMPLE: [(Type, &str, u16); 19] = [
     (Type::VarInt, "varint", 0xe),
 ];
 
-/// One component of a serialized partition key; `count` is how many there are.
+/// Component `position` of a serialized partition key that has `count` columns.
 ///
-/// A single column is its value; several are length (2 bytes), value, zero byte each, as they are hashed for the token.
+/// A single-column key is just the value. In a composite key each component is a 2-byte length, the value and a zero
+/// byte, which is also the input of the token hash.
 pub(crate) fn partition_component(partition: &[u8], position: usize, count: usize) -> Option<Cow<'_, [u8]>> {
     if count == 1 {
         return Some(Cow::Borrowed(partition));

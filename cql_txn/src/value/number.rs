@@ -1,10 +1,10 @@
-//! Numbers: reading, adding, and the two that have no fixed width.
+//! Parsing and arithmetic for the numeric types.
 
 use super::Type;
 use num_bigint::BigInt;
 use std::cmp::Ordering;
 
-/// Whether `+=` and `-=` count on it.
+/// Whether `ty` supports numeric `+=` and `-=`.
 pub(crate) fn is_number(ty: &Type) -> bool {
     use Type::{BigInt, Decimal, Double, Float, Int, SmallInt, TinyInt, VarInt};
     matches!(ty, BigInt | Int | SmallInt | TinyInt | VarInt | Decimal | Double | Float)
@@ -28,9 +28,9 @@ pub(super) fn float(bytes: &[u8]) -> f32 {
     bytes.try_into().map(f32::from_be_bytes).unwrap_or_default()
 }
 
-/// `old + operand`, or `old - operand`: fixed widths wrap around, text is appended.
+/// `old + operand` or `old - operand`. Fixed-width integers wrap; text is concatenated.
 ///
-/// *Errors*: decimals too far apart, or a number that has grown longer than its type allows.
+/// *Errors*: the scales of two decimals differ too much, or the result exceeds the size limit.
 pub(crate) fn add(ty: &Type, old: &[u8], operand: &[u8], subtract: bool) -> Result<Vec<u8>, String> {
     let sum = sum(ty, old, operand, subtract)?;
     if matches!(ty, Type::VarInt | Type::Decimal) { ty.check_scalar(&sum).map(|()| sum) } else { Ok(sum) }
@@ -63,7 +63,7 @@ fn sum(ty: &Type, old: &[u8], operand: &[u8], subtract: bool) -> Result<Vec<u8>,
     })
 }
 
-/// Nothing, as a number of type `ty`.
+/// Zero as a value of type `ty`.
 pub(crate) fn zero(ty: &Type) -> Vec<u8> {
     match ty {
         Type::Decimal => put_decimal(&BigInt::from(0), 0),
@@ -74,8 +74,8 @@ pub(crate) fn zero(ty: &Type) -> Vec<u8> {
     }
 }
 
-/// The average of numbers of type `ty`, and of that type: integers are cut off, decimals keep the scale of the sum and round
-/// halves to even. That of nothing is zero.
+/// The average as a value of type `ty`, or zero if there are no values. Integers are truncated; decimals keep the scale
+/// of the sum and round half to even.
 ///
 /// *Errors*: as for [`add`].
 pub(crate) fn average<V: AsRef<[u8]>>(ty: &Type, values: impl Iterator<Item = V>) -> Result<Vec<u8>, String> {
@@ -102,7 +102,7 @@ pub(crate) fn average<V: AsRef<[u8]>>(ty: &Type, values: impl Iterator<Item = V>
             let average = sum / BigInt::from(count.max(1));
             match ty {
                 Type::VarInt => average.to_signed_bytes_be(),
-                // An average lies between its numbers, so it fits their width.
+                // The average is between the minimum and the maximum, so it fits the type.
                 ty => i64::try_from(average).unwrap_or_default().to_be_bytes()[8 - zero(ty).len()..].to_vec(),
             }
         }
@@ -121,7 +121,7 @@ fn divide_to_even(sum: &BigInt, count: &BigInt) -> BigInt {
     }
 }
 
-/// Most digits that adding two decimals of different scale may produce.
+/// Maximum difference between the scales of two decimals that are added.
 const ALIGN_MAX: u32 = 10_000;
 
 fn add_decimals(old: &[u8], operand: &[u8], subtract: bool) -> Result<Vec<u8>, String> {
@@ -129,14 +129,14 @@ fn add_decimals(old: &[u8], operand: &[u8], subtract: bool) -> Result<Vec<u8>, S
     let wanted = scale.max(other_scale);
     let gap = |scale: i32| u32::try_from(i64::from(wanted) - i64::from(scale)).unwrap_or(u32::MAX);
     if gap(scale).max(gap(other_scale)) > ALIGN_MAX {
-        return Err(format!("the two decimals lie more than {ALIGN_MAX} digits apart"));
+        return Err(format!("cannot add decimals whose scales differ by more than {ALIGN_MAX} digits"));
     }
     let aligned = |value: BigInt, scale: i32| value * BigInt::from(10).pow(gap(scale));
     let (one, other) = (aligned(one, scale), aligned(other, other_scale));
     Ok(put_decimal(&(if subtract { one - other } else { one + other }), wanted))
 }
 
-/// Unscaled value and scale.
+/// Splits a decimal into its unscaled value and scale.
 pub(super) fn decimal(bytes: &[u8]) -> (BigInt, i32) {
     let (scale, unscaled) = bytes.split_first_chunk().unwrap_or((&[0; 4], &[0]));
     (BigInt::from_signed_bytes_be(unscaled), i32::from_be_bytes(*scale))
@@ -148,7 +148,7 @@ pub(super) fn put_decimal(unscaled: &BigInt, scale: i32) -> Vec<u8> {
     out
 }
 
-/// A decimal by its sign, the exponent of its first digit, and its digits without zeros at either end.
+/// Normalizes a decimal to its sign, the exponent of its first digit, and its significant digits.
 pub(super) fn normal(bytes: &[u8]) -> (Ordering, i64, String) {
     let (unscaled, scale) = decimal(bytes);
     let sign = unscaled.sign();
@@ -162,7 +162,7 @@ pub(super) fn normal(bytes: &[u8]) -> (Ordering, i64, String) {
     }
 }
 
-/// Digits with perhaps a point and an exponent as a decimal.
+/// Parses a decimal literal with an optional fraction and exponent.
 pub(super) fn decimal_from(text: &str) -> Option<Vec<u8>> {
     let (mantissa, exponent) = match text.split_once(['e', 'E']) {
         Some((mantissa, exponent)) => (mantissa, exponent.parse::<i32>().ok()?),
@@ -173,7 +173,7 @@ pub(super) fn decimal_from(text: &str) -> Option<Vec<u8>> {
     Some(put_decimal(&varint_from(&format!("{whole}{fraction}"))?, scale))
 }
 
-/// Most digits of a number in a text.
+/// Maximum number of digits in a numeric literal.
 pub(super) const DIGITS_MAX: usize = 20_000;
 
 pub(super) fn varint_from(digits: &str) -> Option<BigInt> {
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn averages_are_cut_off_or_round_halves_to_even() {
+    fn averages_truncate_or_round_half_to_even() {
         let ints = |values: &[i32]| average(&Type::Int, values.iter().map(|value| value.to_be_bytes())).unwrap();
         assert_eq!(ints(&[1, 2]), 1i32.to_be_bytes());
         assert_eq!(ints(&[-1, -2]), (-1i32).to_be_bytes());
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sum_never_grows_longer_than_a_value_may_be() {
+    fn a_sum_cannot_exceed_the_size_limit() {
         let mut sum = zero(&Type::Decimal);
         let grown = (1..).find_map(|step| {
             let operand = put_decimal(&BigInt::from(1), 9_990 * step);

@@ -1,4 +1,4 @@
-//! The order of values, and bytes that sort as they do.
+//! Comparison of values, and an encoding whose byte order equals the value order.
 
 use super::collection::{build, build_components, components, entries};
 use super::number::{DIGITS_MAX, decimal, double, float, integer, normal};
@@ -8,7 +8,7 @@ use num_bigint::BigInt;
 use std::cmp::Ordering;
 
 impl Type {
-    /// The order of two valid values.
+    /// Compares two valid values of this type.
     pub fn compare(&self, left: &[u8], right: &[u8]) -> Ordering {
         match self.thawed() {
             Self::BigInt
@@ -42,9 +42,9 @@ impl Type {
         each.fold(Ordering::Equal, Ordering::then)
     }
 
-    /// Appends the bytes that sort as `value` does, or the other way round if `descending`.
+    /// Appends the sortable encoding of `value`, inverted if `descending`. Stored clustering keys use this encoding.
     ///
-    /// No value's bytes are the beginning of another's, so keys of several components compare as one byte string.
+    /// No encoding is a prefix of another, so a key with several components compares as one byte string.
     pub(crate) fn put_ordered(&self, out: &mut Vec<u8>, value: &[u8], descending: bool) {
         let start = out.len();
         self.put_ascending(out, value);
@@ -96,9 +96,7 @@ impl Type {
         }
     }
 
-    /// Takes back a value written by [`Self::put_ordered`].
-    ///
-    /// A decimal comes back without zeros at its end.
+    /// Decodes a value written by [`Self::put_ordered`]. A decimal loses its trailing zeros.
     pub(crate) fn take_ordered(&self, from: &mut Reader<'_>, descending: bool) -> Option<Vec<u8>> {
         self.take(from, if descending { 0xff } else { 0 })
     }
@@ -145,9 +143,7 @@ fn compare_decimals(left: &[u8], right: &[u8]) -> Ordering {
     sign.cmp(&other).then(if sign == Ordering::Less { size.reverse() } else { size })
 }
 
-/// Version in the top byte; below it, for version 1, the time.
-///
-/// Nine bytes would do; a u128 keeps this readable and only nine of them are written.
+/// The leading sort key of a UUID: its version and, for version 1, its timestamp.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct UuidRank(u8, u64);
 
@@ -210,7 +206,7 @@ fn take_float(from: &mut Reader<'_>, width: usize, flip: u8) -> Option<Vec<u8>> 
     Some(value)
 }
 
-/// The length first, counted downwards for what is below zero; then the bytes.
+/// Writes the length, inverted for negative numbers so that longer ones sort first, and then the bytes.
 fn put_varint(out: &mut Vec<u8>, value: &[u8]) {
     let length = value.len() as u32;
     let is_negative = value.first().is_some_and(|sign| *sign >= 0x80);
@@ -225,7 +221,8 @@ fn take_varint(from: &mut Reader<'_>, flip: u8) -> Option<Vec<u8>> {
     flipped(from, length as usize, flip)
 }
 
-/// Sign, exponent of the first digit, digits, an end; all but the sign turned round below zero.
+/// Writes the sign, the exponent of the first digit, the digits and a terminator. For a negative number, everything
+/// after the sign is inverted.
 fn put_decimal(out: &mut Vec<u8>, value: &[u8]) {
     let (sign, exponent, digits) = normal(value);
     out.push((sign as i8 + 1) as u8);
@@ -254,7 +251,7 @@ fn take_decimal(from: &mut Reader<'_>, flip: u8) -> Option<Vec<u8>> {
     let mut digits = String::from_utf8(flipped(from, length, flip)?).ok()?;
     from.u8()?;
     let mut scale = i64::try_from(digits.len()).ok()?.checked_sub(exponent as i64)?;
-    // at the end of the range some zeros are needed
+    // Restore trailing zeros if the scale would otherwise not fit an i32.
     while scale < i64::from(i32::MIN) && digits.len() < DIGITS_MAX {
         digits.push('0');
         scale += 1;
@@ -336,19 +333,19 @@ mod tests {
     }
 
     #[test]
-    fn decimals_at_the_end_of_their_range_come_back() {
+    fn decimals_with_extreme_scales_round_trip() {
         for (unscaled, scale) in [(1000, -i32::MAX), (-1000, i32::MIN), (7, i32::MIN), (7, i32::MAX)] {
             let value = super::super::number::put_decimal(&BigInt::from(unscaled), scale);
             let mut ordered = Vec::new();
             Type::Decimal.put_ordered(&mut ordered, &value, false);
-            let back = Type::Decimal.take_ordered(&mut Reader(&ordered), false).expect("a decimal");
+            let back = Type::Decimal.take_ordered(&mut Reader(&ordered), false).expect("the key decodes");
             assert_eq!(Type::Decimal.compare(&back, &value), Ordering::Equal, "{unscaled} {scale}");
         }
     }
 
     proptest! {
         #[test]
-        fn law_ordered_bytes_sort_as_the_values_and_come_back((ty, left, right) in a_value(), descending: bool) {
+        fn sortable_encoding_preserves_order_and_round_trips((ty, left, right) in a_value(), descending: bool) {
             let (mut l, mut r) = (Vec::new(), Vec::new());
             ty.put_ordered(&mut l, &left, descending);
             ty.put_ordered(&mut r, &right, descending);
@@ -361,7 +358,7 @@ mod tests {
         }
 
         #[test]
-        fn law_garbage_is_refused_quietly(noise: Vec<u8>, (ty, _, _) in a_value(), descending: bool) {
+        fn random_bytes_do_not_panic(noise: Vec<u8>, (ty, _, _) in a_value(), descending: bool) {
             let _ = ty.take_ordered(&mut Reader(&noise), descending);
             let _ = ty.canonical(&noise);
             let _ = ty.compare(&noise, &noise);

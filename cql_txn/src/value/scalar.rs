@@ -1,9 +1,9 @@
-//! Constants of a statement as values of a type.
+//! Conversion of scalar literals to serialized values.
 
 use super::number::{decimal_from, varint_from};
 use super::{Type, calendar};
 
-/// A constant as it stands in a text.
+/// A scalar literal as written in a statement.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ScalarText<'t> {
     Integer(&'t str),
@@ -14,16 +14,16 @@ pub(crate) enum ScalarText<'t> {
     Uuid(&'t str),
 }
 
-/// The bytes of a constant as a value of `ty`; the error says why it is none.
+/// Serializes a literal as a value of `ty`, or explains why it is not valid for that type.
 pub(crate) fn from_text(ty: &Type, constant: ScalarText<'_>) -> Result<Vec<u8>, String> {
     let name = ty.cql_name();
     let fits = |value: Option<Vec<u8>>, text: &str| value.ok_or_else(|| format!("{text} does not fit type {name}"));
-    let wrong = |found: &str| Err(format!("a value of type {name} expected, found {found}"));
+    let wrong = |found: &str| Err(format!("expected a value of type {name}, found {found}"));
     match (ty.thawed(), constant) {
         (Type::Boolean, ScalarText::Boolean(value)) => Ok(vec![u8::from(value)]),
         (Type::Blob, ScalarText::Blob(bytes)) => Ok(bytes.to_vec()),
         (Type::Uuid | Type::TimeUuid, ScalarText::Uuid(text)) => {
-            let bytes = uuid(text).ok_or_else(|| format!("{text} is no uuid"))?;
+            let bytes = uuid(text).ok_or_else(|| format!("{text} is not a valid UUID"))?;
             ty.check(&bytes).map(|()| bytes)
         }
         (_, ScalarText::Integer(digits)) => match integer(ty.thawed(), digits) {
@@ -33,10 +33,10 @@ pub(crate) fn from_text(ty: &Type, constant: ScalarText<'_>) -> Result<Vec<u8>, 
         (_, ScalarText::Float(digits)) => match ty.thawed() {
             Type::Double | Type::Float => fits(floating(ty.thawed(), digits), digits),
             Type::Decimal => fits(decimal_from(digits), digits),
-            _ => wrong("a number with a point"),
+            _ => wrong("a floating-point number"),
         },
         (_, ScalarText::Text(text)) => match string(ty.thawed(), text) {
-            Some(value) => value.ok_or_else(|| format!("'{text}' is no {name}")),
+            Some(value) => value.ok_or_else(|| format!("'{text}' is not a valid {name}")),
             None => wrong("a string"),
         },
         (_, ScalarText::Boolean(_)) => wrong("a boolean"),
@@ -45,7 +45,7 @@ pub(crate) fn from_text(ty: &Type, constant: ScalarText<'_>) -> Result<Vec<u8>, 
     }
 }
 
-/// The outer `None`: this type takes no integers.
+/// Returns `None` if `ty` has no integer literals, and `Some(None)` if the number is out of range.
 fn integer(ty: &Type, digits: &str) -> Option<Option<Vec<u8>>> {
     Some(match ty {
         Type::BigInt | Type::Counter | Type::Timestamp => digits.parse::<i64>().ok().map(|n| n.to_be_bytes().to_vec()),
@@ -71,7 +71,7 @@ fn floating(ty: &Type, digits: &str) -> Option<Vec<u8>> {
     }
 }
 
-/// The outer `None`: this type takes no strings.
+/// Returns `None` if `ty` has no string literals, and `Some(None)` if the string is malformed.
 fn string(ty: &Type, text: &str) -> Option<Option<Vec<u8>>> {
     Some(match ty {
         Type::Text => Some(text.as_bytes().to_vec()),
@@ -99,7 +99,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn law_text_of_a_number_or_uuid_comes_back(int: i64, wide: i128, double in -1e300f64..1e300, uuid: [u8; 16]) {
+        fn numbers_and_uuids_round_trip_through_text(int: i64, wide: i128, double in -1e300f64..1e300, uuid: [u8; 16]) {
             let integer = |ty, digits: String| from_text(&ty, ScalarText::Integer(&digits)).unwrap();
             for (ty, value) in [
                 (Type::BigInt, int.to_be_bytes().to_vec()),
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn strings_stand_for_what_the_type_makes_of_them() {
+    fn strings_are_parsed_according_to_the_type() {
         let of = |ty, text| from_text(&ty, ScalarText::Text(text));
         assert_eq!(of(Type::Inet, "127.0.0.1"), Ok(vec![127, 0, 0, 1]));
         assert_eq!(of(Type::Inet, "::1").map(|bytes| bytes.len()), Ok(16));

@@ -1,4 +1,4 @@
-//! Answers held against what is expected of them.
+//! Compares responses with the expectations of a case.
 
 use super::format::{Expected, Order, Outcome};
 use super::value::{encode, show};
@@ -104,8 +104,8 @@ fn mentions(what: &str, text: &str, words: &[String]) -> Result<(), String> {
     }
 }
 
-/// PREPARE announces the columns of the result, and none if there will be no rows. What a conditional statement returns
-/// depends on its outcome, so there is nothing to announce.
+/// PREPARE must report the result columns, or none if the statement returns no rows. Conditional statements are exempt,
+/// because their columns depend on the outcome.
 fn judge_announced(expected: &Expected, outcome: Outcome<'_>, prepared: &Prepared) -> Result<(), String> {
     if matches!(outcome, Outcome::Void) && !prepared.columns.is_empty() {
         return Err(format!("PREPARE announced columns {:?} of a statement without rows", names(&prepared.columns)));
@@ -165,7 +165,7 @@ fn is_permutation(wanted: &[Vec<Bind>], mut left: Vec<Row<'_>>, columns: &[Colum
     })
 }
 
-/// Floats are compared by what they are worth, all else by its bytes.
+/// Compares floats numerically and all other values by their bytes.
 fn is_cell(wanted: &Bind, got: Option<&[u8]>, kind: &ColumnType) -> bool {
     let (wanted, got) = match (wanted, got) {
         (Bind::Null, None) => return true,
@@ -196,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn zero_has_one_worth_and_a_number_that_is_none_equals_itself() {
+    fn signed_zeros_are_equal_and_nan_equals_itself() {
         let cell = |number: f64| Bind::Bytes(number.to_be_bytes().to_vec());
         assert!(is_cell(&cell(0.0), Some(&(-0.0f64).to_be_bytes()), &ColumnType::Double));
         assert!(is_cell(&cell(f64::NAN), Some(&f64::NAN.to_be_bytes()), &ColumnType::Double));

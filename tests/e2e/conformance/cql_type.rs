@@ -1,8 +1,8 @@
-//! Names of types: what a file writes against what the wire can say.
+//! Compares the type names in case files with the types in result metadata.
 
 use client::Column;
 
-/// Whether the announced types are these; frozen cannot be told on the wire, and varchar is text.
+/// Checks the types of `columns`. The protocol does not report `frozen`, and reports `varchar` as `text`.
 pub(crate) fn check(what: &str, wanted: &[String], columns: &[Column]) -> Result<(), String> {
     let got: Vec<String> = columns.iter().map(|column| column.kind.to_string()).collect();
     let plain: Vec<String> = wanted.iter().map(|name| announced(name)).collect();
@@ -21,7 +21,7 @@ fn announced(name: &str) -> String {
     out
 }
 
-/// Where the bracket closes that was opened just before.
+/// The offset of the `>` that matches a `<` just before `text`.
 fn closing(text: &str) -> Option<usize> {
     let mut depth = 1;
     text.char_indices().find_map(|(at, c)| {
@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn frozen_is_left_out_wherever_it_stands() {
+    fn frozen_is_removed_at_every_level() {
         assert_eq!(announced("map<text, frozen<list<frozen<set<int>>>>>"), "map<text, list<set<int>>>");
         assert_eq!(announced("frozen<list<varchar>>"), "list<text>");
         assert_eq!(announced("int"), "int");

@@ -1,4 +1,4 @@
-//! Which files of cases run.
+//! Selects the case files and cases to run.
 
 use std::env;
 use std::fs;
@@ -13,7 +13,7 @@ pub(crate) fn case_files() -> Vec<PathBuf> {
 
 fn toml_files(dir: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(dir).unwrap_or_else(|error| panic!("{}: {error}", dir.display()));
-    let paths = entries.map(|entry| entry.expect("readable").path());
+    let paths = entries.map(|entry| entry.expect("the case directory is readable").path());
     let mut files: Vec<PathBuf> = paths.filter(|path| path.extension().is_some_and(|it| it == "toml")).collect();
     files.sort();
     files
@@ -25,12 +25,12 @@ fn named() -> Vec<PathBuf> {
     names.map(|name| caller_directory().join(name)).collect()
 }
 
-/// The directory `cargo` was called in: cargo itself moves a test to its package.
+/// The directory `cargo` was called in: cargo runs tests in the package directory.
 fn caller_directory() -> PathBuf {
-    env::var_os("PWD").map_or_else(|| env::current_dir().expect("a directory"), PathBuf::from)
+    env::var_os("PWD").map_or_else(|| env::current_dir().expect("the working directory exists"), PathBuf::from)
 }
 
-/// Whether the environment asks for the case of this name.
+/// Whether `CONFORMANCE_CASE` selects this case.
 pub(crate) fn is_wanted(name: &str) -> bool {
     let Ok(list) = env::var("CONFORMANCE_CASE") else { return true };
     list.split(',').map(str::trim).any(|wanted| match wanted.strip_suffix('*') {

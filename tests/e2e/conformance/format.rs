@@ -1,4 +1,4 @@
-//! The files of cases; their format is described at the head of the shared one.
+//! The case file format, which `tests/conformance/README.md` describes.
 
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ pub(crate) struct CaseFile {
     pub(crate) cases: Vec<Case>,
 }
 
-/// One case: statements that must succeed, then statements with what is expected of them.
+/// One case: setup statements that must succeed, then statements with their expected results.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Case {
@@ -34,7 +34,7 @@ pub(crate) struct Case {
     _note: String,
 }
 
-/// What a statement must answer.
+/// The expected result of a statement.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Expected {
@@ -61,7 +61,7 @@ pub(crate) struct Expected {
     pub(crate) warns: Vec<String>,
 }
 
-/// The one outcome of a statement.
+/// The kind of result that a statement must have.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Outcome<'a> {
     Rows(&'a [Vec<Value>]),
@@ -130,13 +130,11 @@ impl Expected {
 }
 
 impl CaseFile {
-    /// Reads a file of cases.
-    ///
-    /// *Errors*: a text that names the place, for anything the format does not know.
+    /// Parses a case file. Unknown keys are errors.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let file: Self = toml::from_str(text).map_err(|error| error.to_string())?;
         if file.format != 1 {
-            return Err(format!("format {} is not 1, the one known here", file.format));
+            return Err(format!("unsupported format {}; expected 1", file.format));
         }
         let mut names: Vec<&str> = file.cases.iter().map(|case| case.name.as_str()).collect();
         names.sort_unstable();
@@ -147,7 +145,10 @@ impl CaseFile {
             for (statement, expected) in &case.run {
                 expected.outcome().map_err(|problem| format!("{}: {statement}: {problem}", case.name))?;
                 if expected.bind_types.is_some() && !expected.prepare {
-                    return Err(format!("{}: {statement}: bind_types goes with prepare = true only", case.name));
+                    return Err(format!(
+                        "{}: {statement}: bind_types and bind_names require prepare = true",
+                        case.name
+                    ));
                 }
             }
         }

@@ -1,11 +1,11 @@
-//! Values the files write as text: CQL literals of a type, or text behind `@uuid:`, `@decimal:` and `@varint:`.
+//! Parses the string values in case files: CQL literals, optionally prefixed by `@uuid:`, `@decimal:` or `@varint:`.
 
 use client::ColumnType;
 use std::net::IpAddr;
 
 const DAY_NS: i64 = 86_400_000_000_000;
 
-/// Encodes a text for a type; `None` if it is no value of it.
+/// Serializes `text` as a value of type `kind`; `None` if it is not valid.
 pub(crate) fn parse(text: &str, kind: &ColumnType) -> Option<Vec<u8>> {
     match kind {
         ColumnType::Text | ColumnType::Ascii => Some(text.as_bytes().to_vec()),
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_value_is_refused() {
+    fn invalid_values_are_refused() {
         assert_eq!(parse("0x0g", &ColumnType::Blob), None);
         assert_eq!(parse("abc", &ColumnType::Int), None);
         assert_eq!(parse("@uuid:00", &ColumnType::Uuid), None);

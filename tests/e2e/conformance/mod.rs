@@ -1,7 +1,7 @@
-//! Conformance: every case of the shared file, of `tests/conformance/cases` and of `CONFORMANCE_FILES`, against three nodes.
+//! Runs the conformance cases against three nodes. See `tests/conformance/README.md`.
 //!
 //! `CONFORMANCE_FILES` names more files, separated by `:` or `,`, absolute or relative to the caller's directory.
-//! `CONFORMANCE_CASE` runs single cases: names separated by `,`, a `*` at the end stands for any rest.
+//! `CONFORMANCE_CASE` selects cases by name, separated by `,`; a trailing `*` matches any suffix.
 
 pub(crate) mod compare;
 pub(crate) mod cql_type;
@@ -28,6 +28,6 @@ async fn conformance_cases_hold() {
         runner.run_file(&file, &mut report).await;
     }
     report.print();
-    assert!(cluster.stop().expect("stopped"), "everything ended in time");
+    assert!(cluster.stop().expect("the cluster stops"), "shutdown timed out");
     assert!(report.is_good(), "cases failed, see the report above");
 }

@@ -1,10 +1,10 @@
-//! The order of values of a type, which decides how sets and maps lie on the wire.
+//! The sort order of values, needed to serialize expected sets and maps.
 
 use super::value::parts;
 use client::ColumnType;
 use std::cmp::Ordering;
 
-/// Compares two values of a type by its own order.
+/// Compares two values of type `kind`.
 pub(crate) fn compare(kind: &ColumnType, left: &[u8], right: &[u8]) -> Ordering {
     let known = match kind {
         kind if is_integer(kind) => integer(left).zip(integer(right)).map(|(left, right)| left.cmp(&right)),
@@ -48,17 +48,17 @@ fn compare_decimals(left: (i32, i128), right: (i32, i128)) -> Ordering {
     shift(left, scale).cmp(&shift(right, scale))
 }
 
-/// What double bytes say.
+/// Decodes a double.
 pub(crate) fn float64(raw: &[u8]) -> Option<f64> {
     raw.try_into().ok().map(f64::from_be_bytes)
 }
 
-/// What float bytes say.
+/// Decodes a float.
 pub(crate) fn float32(raw: &[u8]) -> Option<f32> {
     raw.try_into().ok().map(f32::from_be_bytes)
 }
 
-/// Version, time for version 1, then the bytes.
+/// The sort key of a UUID: version, timestamp (version 1 only), then the bytes.
 fn uuid_key(raw: &[u8]) -> (u8, u64, &[u8]) {
     let Some(head) = raw.first_chunk::<8>() else { return (0, 0, raw) };
     let version = head[6] >> 4;
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn decimals_compare_by_what_they_are_worth() {
+    fn decimals_compare_numerically() {
         let (one_and_a_half, one) = ([0, 0, 0, 1, 15], [0, 0, 0, 2, 100]);
         assert_eq!(compare(&ColumnType::Decimal, &one_and_a_half, &one), Ordering::Greater);
     }

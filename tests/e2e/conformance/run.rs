@@ -1,4 +1,4 @@
-//! Runs cases, each in a fresh keyspace over a connection of its own, at the nodes in turn.
+//! Runs each case in a new keyspace on its own connection, rotating over the nodes.
 
 use super::compare::{Miss, is_unfinished, judge};
 use super::cql_type;
@@ -11,8 +11,8 @@ use std::path::Path;
 use std::time::Duration;
 use toml::Value;
 
-/// Longest wait for an answer; a change of schema waits for every node.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// Generous, because a schema change waits for every node.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs cases against a cluster.
 #[derive(Debug)]
@@ -22,12 +22,12 @@ pub(crate) struct Runner {
 }
 
 impl Runner {
-    /// A runner at these nodes.
+    /// Creates a runner for the nodes at `contacts`.
     pub(crate) fn new(contacts: Vec<String>) -> Self {
-        Self { contacts, options: ConnectOptions { request_timeout: PATIENCE, ..ConnectOptions::default() } }
+        Self { contacts, options: ConnectOptions { request_timeout: REQUEST_TIMEOUT, ..ConnectOptions::default() } }
     }
 
-    /// Runs the cases of a file that are asked for.
+    /// Runs the selected cases of a file.
     pub(crate) async fn run_file(&self, path: &Path, report: &mut Report) {
         let text = std::fs::read_to_string(path).map_err(|error| error.to_string());
         let file = match text.and_then(|text| CaseFile::parse(&text)) {
@@ -104,8 +104,8 @@ async fn lacks(connection: &Connection, tag: &str) -> Result<Option<String>, Mis
     }
 }
 
-/// Whether a statement of the schema matters to the case: a table that no statement of the case names does not, and leaving
-/// it out saves most of the time.
+/// Whether the case needs this schema statement. Skipping the tables that it does not mention saves most of the run
+/// time.
 fn is_needed(statement: &str, case: &Case) -> bool {
     let words = |text: &str| {
         let words = text.split(|c: char| !c.is_alphanumeric() && c != '_').filter(|word| !word.is_empty());
@@ -126,7 +126,7 @@ async fn run_statement(connection: &Connection, statement: &str, expected: &Expe
         let answer = connection.query(statement, &[], &options).await;
         return judge(expected, &refusal(answer)?, None);
     }
-    // the server's own analysis tells the types of values that a QUERY brings along
+    // PREPARE supplies the marker types, which are also needed to encode the values of a QUERY.
     let prepared = match refusal(connection.prepare(statement).await)? {
         Ok(prepared) => prepared,
         Err(error) => return judge(expected, &Err(error), None),
@@ -162,7 +162,7 @@ async fn query(
     })
 }
 
-/// What the server refused, apart from failures of the connection, which no case expects.
+/// Separates server errors, which a case may expect, from connection failures.
 fn refusal<T>(answer: Result<T, Error>) -> Result<Result<T, ServerError>, Miss> {
     match answer {
         Ok(good) => Ok(Ok(good)),

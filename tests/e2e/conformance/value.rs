@@ -1,12 +1,10 @@
-//! Values as the files write them, encoded for a column type, and values as the wire carries them, written for a reader.
+//! Serializes the values in case files, and formats serialized values for failure messages.
 
 use super::{literal, order};
 use client::{Bind, ColumnType};
 use toml::Value;
 
-/// A value for a marker or a cell; the texts `@null` and `@unset` stand for themselves.
-///
-/// *Errors*: a text if the value cannot be of the type.
+/// Serializes a value for a marker or cell of type `kind`. `@null` and `@unset` are the protocol's null and unset.
 pub(crate) fn encode(value: &Value, kind: &ColumnType) -> Result<Bind, String> {
     match value.as_str() {
         Some("@null") => Ok(Bind::Null),
@@ -15,7 +13,7 @@ pub(crate) fn encode(value: &Value, kind: &ColumnType) -> Result<Bind, String> {
     }
 }
 
-/// A value for a marker that the server did not announce; the type follows from the value alone.
+/// Serializes a surplus value, for which the statement has no marker. The type is inferred from the value.
 pub(crate) fn encode_unannounced(value: &Value) -> Result<Bind, String> {
     let kind = match value {
         Value::Integer(_) => ColumnType::Int,
@@ -27,9 +25,9 @@ pub(crate) fn encode_unannounced(value: &Value) -> Result<Bind, String> {
 }
 
 fn bytes(value: &Value, kind: &ColumnType) -> Result<Vec<u8>, String> {
-    // raw bytes, whatever the type: so a case can send what is no value of the type
+    // Raw bytes are accepted for any type, so that a case can send malformed values.
     if let Some(hex) = value.as_str().and_then(|text| text.strip_prefix("@blob:")) {
-        return literal::hex(hex).ok_or_else(|| format!("{value} is no blob"));
+        return literal::hex(hex).ok_or_else(|| format!("{value} is not a valid blob"));
     }
     let encoded = match value {
         Value::Integer(number) => integer(*number, kind),
@@ -40,7 +38,7 @@ fn bytes(value: &Value, kind: &ColumnType) -> Result<Vec<u8>, String> {
         Value::Table(_) => return table(value, kind),
         _ => None,
     };
-    encoded.ok_or_else(|| format!("{value} is no {kind}"))
+    encoded.ok_or_else(|| format!("{value} is not a valid {kind}"))
 }
 
 fn integer(number: i64, kind: &ColumnType) -> Option<Vec<u8>> {
@@ -68,7 +66,7 @@ fn float(number: f64, kind: &ColumnType) -> Option<Vec<u8>> {
 }
 
 fn list(items: &[Value], kind: &ColumnType) -> Result<Vec<u8>, String> {
-    let ColumnType::List(of) = kind else { return Err(format!("a list is no {kind}")) };
+    let ColumnType::List(of) = kind else { return Err(format!("a list is not a valid {kind}")) };
     let parts = items.iter().map(|item| bytes(item, of)).collect::<Result<Vec<_>, _>>()?;
     Ok(counted(parts.len(), parts.iter()))
 }
@@ -76,14 +74,16 @@ fn list(items: &[Value], kind: &ColumnType) -> Result<Vec<u8>, String> {
 fn table(value: &Value, kind: &ColumnType) -> Result<Vec<u8>, String> {
     let part = |name: &str| value.get(name).and_then(Value::as_array);
     match kind {
-        ColumnType::Set(of) => set(part("set").ok_or_else(|| format!("{value} is no {kind}"))?, of),
-        ColumnType::Map(key, of) => map(part("map").ok_or_else(|| format!("{value} is no {kind}"))?, key, of),
-        ColumnType::Tuple(kinds) => components(part("tuple").ok_or_else(|| format!("{value} is no {kind}"))?, kinds),
+        ColumnType::Set(of) => set(part("set").ok_or_else(|| format!("{value} is not a valid {kind}"))?, of),
+        ColumnType::Map(key, of) => map(part("map").ok_or_else(|| format!("{value} is not a valid {kind}"))?, key, of),
+        ColumnType::Tuple(kinds) => {
+            components(part("tuple").ok_or_else(|| format!("{value} is not a valid {kind}"))?, kinds)
+        }
         ColumnType::Udt(_, _, fields) => {
             let kinds: Vec<ColumnType> = fields.iter().map(|(_, kind)| kind.clone()).collect();
-            components(part("tuple").ok_or_else(|| format!("{value} is no {kind}"))?, &kinds)
+            components(part("tuple").ok_or_else(|| format!("{value} is not a valid {kind}"))?, &kinds)
         }
-        _ => Err(format!("{value} is no {kind}")),
+        _ => Err(format!("{value} is not a valid {kind}")),
     }
 }
 
@@ -99,7 +99,7 @@ fn map(entries: &[Value], key: &ColumnType, of: &ColumnType) -> Result<Vec<u8>, 
     for entry in entries {
         match entry.as_array().map(Vec::as_slice) {
             Some([left, right]) => parts.push((bytes(left, key)?, bytes(right, of)?)),
-            _ => return Err(format!("{entry} is no entry of a map")),
+            _ => return Err(format!("{entry} is not a map entry")),
         }
     }
     parts.sort_by(|left, right| order::compare(key, &left.0, &right.0));
@@ -134,7 +134,7 @@ fn put(out: &mut Vec<u8>, part: &[u8]) {
 /// A part of a value with its type; `None` is null.
 pub(crate) type Part<'a> = (&'a ColumnType, Option<&'a [u8]>);
 
-/// The parts of a collection, tuple or user-defined type, each with its type; `None` if the bytes are no such value.
+/// The typed parts of a collection, tuple or user type value; `None` if it is malformed.
 pub(crate) fn parts<'a>(kind: &'a ColumnType, raw: &'a [u8]) -> Option<Vec<Part<'a>>> {
     let (kinds, mut rest): (Vec<&ColumnType>, &[u8]) = match kind {
         ColumnType::Tuple(kinds) => (kinds.iter().collect(), raw),
@@ -153,7 +153,7 @@ pub(crate) fn parts<'a>(kind: &'a ColumnType, raw: &'a [u8]) -> Option<Vec<Part<
     let mut found = Vec::new();
     for kind in kinds {
         let Some((length, after)) = rest.split_first_chunk::<4>() else {
-            // a tuple may end early, a collection has said how many parts it has
+            // A tuple may omit trailing components; a collection must match its element count.
             let may_end = rest.is_empty() && matches!(kind_of_whole, ColumnType::Tuple(_) | ColumnType::Udt(..));
             return may_end.then_some(found);
         };
@@ -169,7 +169,7 @@ pub(crate) fn parts<'a>(kind: &'a ColumnType, raw: &'a [u8]) -> Option<Vec<Part<
     rest.is_empty().then_some(found)
 }
 
-/// A cell for a reader, close to how the files write it.
+/// Formats a cell in approximately the syntax of the case files.
 pub(crate) fn show(kind: &ColumnType, raw: Option<&[u8]>) -> String {
     let Some(raw) = raw else { return "null".to_owned() };
     let shown = match kind {
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn null_and_unset_are_no_texts() {
+    fn null_and_unset_are_not_strings() {
         assert_eq!(encoded("\"@null\"", &ColumnType::Text), Ok(Bind::Null));
         assert_eq!(encoded("\"@unset\"", &ColumnType::Int), Ok(Bind::Unset));
     }
