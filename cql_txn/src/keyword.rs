@@ -2,27 +2,26 @@
 
 /// Keywords that must be quoted to be identifiers. Sorted.
 #[rustfmt::skip]
-const RESERVED: [&str; 62] = [
+const RESERVED: [&str; 57] = [
     "add", "allow", "alter", "and", "apply", "asc", "authorize", "batch", "begin", "by", "columnfamily", "create",
-    "default", "delete", "desc", "describe", "drop", "entries", "execute", "from", "full", "grant", "if", "in",
-    "index", "infinity", "insert", "into", "is", "keyspace", "limit", "materialized", "mbean", "mbeans", "modify",
-    "nan", "norecursive", "not", "null", "of", "on", "or", "order", "primary", "rename", "replace", "revoke",
-    "schema", "select", "set", "table", "to", "token", "truncate", "unlogged", "unset", "update", "use", "using",
-    "view", "where", "with",
+    "delete", "desc", "describe", "drop", "entries", "execute", "from", "full", "grant", "if", "in", "index",
+    "infinity", "insert", "into", "is", "keyspace", "limit", "materialized", "modify", "nan", "norecursive", "not",
+    "null", "of", "on", "or", "order", "primary", "rename", "revoke", "schema", "select", "set", "table", "to",
+    "token", "truncate", "unlogged", "update", "use", "using", "view", "where", "with",
 ];
 
 /// Keywords that may be identifiers, except as the name of a LET. Sorted.
 #[rustfmt::skip]
-const UNRESERVED: [&str; 88] = [
+const UNRESERVED: [&str; 93] = [
     "access", "aggregate", "aggregates", "all", "as", "ascii", "between", "bigint", "blob", "boolean", "called",
     "cast", "clustering", "commit", "compact", "contains", "count", "counter", "custom", "datacenters", "date",
-    "decimal", "distinct", "double", "duration", "end", "exists", "filtering", "finalfunc", "float", "frozen",
-    "function", "functions", "group", "hashed", "inet", "initcond", "input", "int", "json", "key", "keys",
-    "keyspaces", "language", "let", "like", "list", "login", "map", "masked", "nologin", "nosuperuser", "options",
-    "partition", "password", "per", "permission", "permissions", "returns", "role", "roles", "select_masked", "sfunc",
-    "smallint", "static", "storage", "stype", "superuser", "text", "then", "time", "timestamp", "timeuuid", "tinyint",
-    "transaction", "trigger", "ttl", "tuple", "type", "unmask", "user", "users", "uuid", "values", "varchar",
-    "varint", "vector", "writetime",
+    "decimal", "default", "distinct", "double", "duration", "end", "exists", "filtering", "finalfunc", "float",
+    "frozen", "function", "functions", "group", "hashed", "inet", "initcond", "input", "int", "json", "key", "keys",
+    "keyspaces", "language", "let", "like", "list", "login", "map", "masked", "mbean", "mbeans", "nologin",
+    "nosuperuser", "options", "partition", "password", "per", "permission", "permissions", "replace", "returns",
+    "role", "roles", "select_masked", "sfunc", "smallint", "static", "storage", "stype", "superuser", "text", "then",
+    "time", "timestamp", "timeuuid", "tinyint", "transaction", "trigger", "ttl", "tuple", "type", "unmask", "unset",
+    "user", "users", "uuid", "values", "varchar", "varint", "vector", "writetime",
 ];
 
 const LONGEST: usize = 13;

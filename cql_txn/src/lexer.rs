@@ -71,7 +71,8 @@ pub(crate) struct Lexer<'a> {
 
 impl<'a> Lexer<'a> {
     pub(crate) fn new(text: &'a str) -> Self {
-        Self { text, position: 0, line: 1, line_start: 0 }
+        let position = if text.starts_with(BYTE_ORDER_MARK) { BYTE_ORDER_MARK.len_utf8() } else { 0 };
+        Self { text, position, line: 1, line_start: position }
     }
 
     /// The characters of `token`.
@@ -141,7 +142,7 @@ impl<'a> Lexer<'a> {
                 [b' ' | b'\t' | b'\r' | b'\n', ..] => {
                     self.pass(rest.iter().take_while(|byte| matches!(byte, b' ' | b'\t' | b'\r' | b'\n')).count());
                 }
-                [b'-', b'-', ..] | [b'/', b'/', ..] => self.skip_while(|byte| byte != b'\n'),
+                [b'-', b'-', ..] | [b'/', b'/', ..] => self.skip_while(|byte| !matches!(byte, b'\n' | b'\r')),
                 [b'/', b'*', ..] => {
                     let end = rest[2..].windows(2).position(|pair| pair == b"*/");
                     let Some(end) = end else {
@@ -206,7 +207,7 @@ impl<'a> Lexer<'a> {
         self.position += 1;
         self.skip_while(|byte| byte.is_ascii_digit());
         let mut kind = Kind::Integer;
-        if self.byte(0) == Some(b'.') && self.byte(1).is_some_and(|byte| byte.is_ascii_digit()) {
+        if self.byte(0) == Some(b'.') && self.byte(1) != Some(b'.') {
             kind = Kind::Float;
             self.position += 1;
             self.skip_while(|byte| byte.is_ascii_digit());
@@ -247,6 +248,7 @@ impl<'a> Lexer<'a> {
     }
 }
 
+const BYTE_ORDER_MARK: char = '\u{feff}';
 const UUID_LENGTH: usize = 36;
 
 #[cfg(test)]
@@ -335,6 +337,11 @@ mod tests {
         let mut lexer = Lexer::new("-- one\n/* two\n */ // three\n  'a\nb' end");
         assert_eq!(lexer.next_token().unwrap().at, At { line: 4, column: 3 });
         assert_eq!(lexer.next_token().unwrap().at, At { line: 5, column: 4 });
+    }
+
+    #[test]
+    fn a_byte_order_mark_is_skipped_and_a_carriage_return_ends_a_comment() {
+        assert_eq!(kinds("\u{feff}-- one\ra // two\r1.").unwrap(), [Word, Float]);
     }
 
     #[test]

@@ -1,11 +1,12 @@
 //! Binding of function calls and type hints in terms.
 
+use super::literal::constant;
 use super::prepared::Extra;
 use super::{Binder, ColumnSpec};
 use crate::ast::{Name, Term, TermKind, TypeName};
 use crate::error::{At, Error};
 use crate::template::{Argument, Call, Scalar, Source};
-use crate::value::Type;
+use crate::value::{Type, from_text};
 
 /// Maximum number of values that function calls and INSERT JSON may produce in one statement.
 const HIDDEN_MAX: usize = 16_384;
@@ -15,9 +16,15 @@ impl Binder<'_> {
     pub(super) fn called(&mut self, spec: &ColumnSpec, name: &Name, arguments: &[Term]) -> Result<Source, Error> {
         let call = self.call(spec, name, arguments)?;
         let ty = call.function.ty();
-        fits(spec, &ty, name)?;
+        check_assignable(spec, &ty, name)?;
         let index = self.hide(1, Extra::Call(call), name.at)?;
         Ok(Source::Marker { index, ty: spec.ty.clone() })
+    }
+
+    /// Binds the timestamp string `'now'`.
+    pub(super) fn current_timestamp(&mut self, at: At) -> Result<Source, Error> {
+        let index = self.hide(1, Extra::Call(Call { function: Scalar::Timestamp, argument: None, at }), at)?;
+        Ok(Source::Marker { index, ty: Type::Timestamp })
     }
 
     /// Reserves `count` hidden markers after the client's, for the values that `extra` computes. Returns the first
@@ -34,6 +41,8 @@ impl Binder<'_> {
     }
 
     fn call(&mut self, spec: &ColumnSpec, name: &Name, arguments: &[Term]) -> Result<Call, Error> {
+        let (lowest, highest) = if matches!(spec.ty, Type::TimeUuid | Type::Uuid) { (0, 0xff) } else { (0x80, 0x7f) };
+        let of = &ColumnSpec { name: format!("arg0(system.{})", name.text), ..spec.clone() };
         let plain = |function| Ok((function, None));
         let (function, argument) = match (&*name.text, arguments) {
             ("uuid", []) => plain(Scalar::Uuid),
@@ -41,11 +50,11 @@ impl Binder<'_> {
             ("currenttimestamp" | "current_timestamp", []) => plain(Scalar::Timestamp),
             ("currentdate" | "current_date", []) => plain(Scalar::Date),
             ("currenttime" | "current_time", []) => plain(Scalar::Time),
-            ("totimestamp" | "to_timestamp", [term]) => self.time_of(spec, term, Scalar::ToTimestamp),
-            ("todate" | "to_date", [term]) => self.time_of(spec, term, Scalar::ToDate),
-            ("tounixtimestamp" | "to_unix_timestamp", [term]) => self.time_of(spec, term, Scalar::ToUnixTimestamp),
-            ("mintimeuuid" | "min_timeuuid", [term]) => self.timestamp(spec, term, Scalar::MinTimeUuid),
-            ("maxtimeuuid" | "max_timeuuid", [term]) => self.timestamp(spec, term, Scalar::MaxTimeUuid),
+            ("totimestamp" | "to_timestamp", [term]) => self.time_of(of, term, Scalar::ToTimestamp),
+            ("todate" | "to_date", [term]) => self.time_of(of, term, Scalar::ToDate),
+            ("tounixtimestamp" | "to_unix_timestamp", [term]) => self.time_of(of, term, Scalar::ToUnixTimestamp),
+            ("mintimeuuid" | "min_timeuuid", [term]) => self.timestamp(of, term, Scalar::MinTimeUuid(lowest)),
+            ("maxtimeuuid" | "max_timeuuid", [term]) => self.timestamp(of, term, Scalar::MaxTimeUuid(highest)),
             (text, _) => {
                 let message = format!("unknown function {text} with {} arguments", arguments.len());
                 return Err(Error::invalid(name.at, message));
@@ -54,6 +63,7 @@ impl Binder<'_> {
         Ok(Call { function, argument, at: name.at })
     }
 
+    /// Binds the argument of a function that takes a timestamp.
     fn timestamp(
         &mut self,
         spec: &ColumnSpec,
@@ -62,12 +72,12 @@ impl Binder<'_> {
     ) -> Result<(Scalar, Option<Argument>), Error> {
         let (argument, ty) = self.argument(spec, term, Type::Timestamp)?;
         if ty != Type::Timestamp {
-            return Err(Error::invalid(term.at, format!("a timestamp expected, found a {}", ty.cql_name())));
+            return Err(Error::invalid(term.at, format!("expected a timestamp, found type {}", ty.cql_name())));
         }
         Ok((function, Some(argument)))
     }
 
-    /// A time that a function is applied to: a call, or a value whose type can be told.
+    /// Binds the argument of a function that takes a timeuuid, timestamp or date.
     fn time_of(
         &mut self,
         spec: &ColumnSpec,
@@ -76,41 +86,36 @@ impl Binder<'_> {
     ) -> Result<(Scalar, Option<Argument>), Error> {
         let (argument, ty) = self.argument(spec, term, Type::TimeUuid)?;
         if !matches!(ty, Type::TimeUuid | Type::Timestamp | Type::Date) {
-            let message = format!("a timeuuid, timestamp or date expected, found a {}", ty.cql_name());
+            let message = format!("expected a timeuuid, timestamp or date, found type {}", ty.cql_name());
             return Err(Error::invalid(term.at, message));
         }
         Ok((function(ty), Some(argument)))
     }
 
-    /// What a function is applied to, and its type: `usual` if the term does not tell.
-    fn argument(&mut self, spec: &ColumnSpec, term: &Term, usual: Type) -> Result<(Argument, Type), Error> {
-        Ok(match &term.kind {
+    /// Binds a time argument and infers its type, which is `default` for a marker. A bigint counts as a timestamp.
+    fn argument(&mut self, spec: &ColumnSpec, term: &Term, default: Type) -> Result<(Argument, Type), Error> {
+        let as_time = |ty| if ty == Type::BigInt { Type::Timestamp } else { ty };
+        let ty = match &term.kind {
             TermKind::Call(name, arguments) => {
                 let call = self.call(spec, name, arguments)?;
-                let ty = call.function.ty();
-                (Argument::Call(Box::new(call)), ty)
+                let ty = as_time(call.function.ty());
+                return Ok((Argument::Call(Box::new(call)), ty));
             }
-            kind => {
-                let ty = match kind {
-                    TermKind::Cast(of, _) => self.cast_type(spec, of)?,
-                    TermKind::Text(_) | TermKind::Integer(_) => Type::Timestamp,
-                    _ => usual,
-                };
-                let of = ColumnSpec { name: "arg0".to_owned(), ty: ty.clone(), ..spec.clone() };
-                (Argument::Source(self.source_of(of, term)?), ty)
-            }
-        })
+            TermKind::Cast(of, _) => as_time(self.cast_type(spec, of)?),
+            TermKind::Text(_) | TermKind::Integer(_) => Type::Timestamp,
+            _ => default,
+        };
+        Ok((Argument::Source(self.source_of(ColumnSpec { ty: ty.clone(), ..spec.clone() }, term)?), ty))
     }
 
-    /// `(type) term`: a value of that type, which must fit `spec`.
+    /// Binds `(type) term`. A hint converts nothing: the term must be valid for both the hinted and the receiving type.
     pub(super) fn cast(&mut self, spec: &ColumnSpec, of: &TypeName, term: &Term) -> Result<Source, Error> {
         let ty = self.cast_type(spec, of)?;
-        fits(spec, &ty, &of.name)?;
-        match self.source_of(ColumnSpec { ty, ..spec.clone() }, term)? {
-            // Its bytes are canonical in the type of the column too.
-            Source::Marker { index, .. } => Ok(Source::Marker { index, ty: spec.ty.clone() }),
-            source => Ok(source),
+        check_assignable(spec, &ty, &of.name)?;
+        if let Some(constant) = constant(&term.kind) {
+            from_text(&ty, constant).map_err(|why| Error::invalid(term.at, format!("column {}: {why}", spec.name)))?;
         }
+        self.source_of(spec.clone(), term)
     }
 
     fn cast_type(&self, spec: &ColumnSpec, of: &TypeName) -> Result<Type, Error> {
@@ -118,12 +123,21 @@ impl Binder<'_> {
     }
 }
 
-fn fits(spec: &ColumnSpec, ty: &Type, name: &Name) -> Result<(), Error> {
-    if spec.ty.accepts(ty) {
+/// Checks that the bytes of a value of type `ty` can be used unchanged as a value for `spec`.
+fn check_assignable(spec: &ColumnSpec, ty: &Type, name: &Name) -> Result<(), Error> {
+    let same_bytes = matches!(
+        (&spec.ty, ty),
+        (Type::Blob, _)
+            | (Type::VarInt, Type::Int | Type::BigInt | Type::Timestamp)
+            | (Type::BigInt, Type::Timestamp)
+            | (Type::Timestamp | Type::Time, Type::BigInt)
+            | (Type::Date, Type::Int)
+    );
+    if same_bytes || spec.ty.accepts(ty) {
         return Ok(());
     }
     let (wanted, found) = (spec.ty.cql_name(), ty.cql_name());
     let message =
-        format!("column {}: a value of type {wanted} expected, found {} of type {found}", spec.name, name.text);
+        format!("column {}: expected a value of type {wanted}, found {} of type {found}", spec.name, name.text);
     Err(Error::invalid(name.at, message))
 }

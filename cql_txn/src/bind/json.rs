@@ -7,8 +7,10 @@ use crate::encoding::unhex;
 use crate::error::{At, Error};
 use crate::schema::Schema;
 use crate::template::{Source, Value as Bind};
-use crate::value::Type;
-use serde_json::{Map, Value};
+use crate::value::{Type, is_same_number};
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use std::collections::BTreeMap;
 
 impl Binder<'_> {
     /// The columns of `table` with their values from the JSON text. Omitted columns are null, unless DEFAULT UNSET is
@@ -20,8 +22,8 @@ impl Binder<'_> {
         let TermKind::Text(text) = kind else { return self.bound_json(table, json) };
         let fields = object(text, at)?;
         let mut values = Vec::with_capacity(fields.len());
-        for (key, value) in &fields {
-            let name = Name { text: column_name(key), at };
+        for (key, value) in fields {
+            let name = Name { text: key, at };
             let column = self.column(table, &name)?;
             let column = self.column_at(table, column);
             let kind = term(&column.ty, value, at).map_err(|why| wrong(format!("column {}: {why}", column.name)))?;
@@ -75,89 +77,122 @@ impl JsonRow {
             .source
             .bytes(values, self.at)?
             .ok_or_else(|| wrong("INSERT JSON requires a string, got null".into()))?;
-        let mut fields = object(&String::from_utf8_lossy(&text), self.at)?;
+        let text = String::from_utf8_lossy(&text);
+        let mut fields = object(&text, self.at)?;
         let mut binder = Binder::new(schema, None, &[]);
         let mut found = Vec::with_capacity(self.columns.len());
         for column in &self.columns {
-            let key = fields.keys().find(|key| column_name(key) == column.name).cloned();
-            let Some(value) = key.and_then(|key| fields.remove(&key)) else {
+            let Some(value) = fields.remove(&column.name) else {
                 found.push(if self.keeps_others { Given::NotSet } else { Given::Null });
                 continue;
             };
             let kind =
-                term(&column.ty, &value, self.at).map_err(|why| wrong(format!("column {}: {why}", column.name)))?;
+                term(&column.ty, value, self.at).map_err(|why| wrong(format!("column {}: {why}", column.name)))?;
             let term = Term { kind, at: self.at };
             found.push(binder.source_of(column.clone(), &term)?.bytes(&[], self.at)?.map_or(Given::Null, Given::Bytes));
         }
         match fields.keys().next() {
             None => Ok(found),
-            Some(field) => {
-                Err(wrong(format!("column {} in the JSON object is unknown or occurs twice", column_name(field))))
-            }
+            Some(field) => Err(wrong(format!("unknown column {field} in the JSON object"))),
         }
     }
 }
 
-fn object(text: &str, at: At) -> Result<Map<String, Value>, Error> {
-    let wrong = |why: String| Error::invalid(at, why);
-    match serde_json::from_str(text).map_err(|why| wrong(format!("this is no JSON: {why}")))? {
-        Value::Object(fields) => Ok(fields),
-        _ => Err(wrong("INSERT JSON takes an object with a field for each column".to_owned())),
+/// Members stay unparsed until their CQL type is known, so that numbers do not lose digits in an `f64`.
+type Object<'j> = BTreeMap<String, &'j RawValue>;
+
+/// The members of a row's JSON object by column name.
+fn object(text: &str, at: At) -> Result<Object<'_>, Error> {
+    let members: Object<'_> =
+        parse(text).map_err(|why| Error::invalid(at, format!("INSERT JSON requires an object; {why}")))?;
+    let mut columns = Object::new();
+    for (key, value) in members {
+        if columns.insert(column_name(&key), value).is_some() {
+            return Err(Error::invalid(at, format!("column {key} occurs twice in the JSON object")));
+        }
     }
+    Ok(columns)
 }
 
-/// A field's name as a column's: folded unless it is quoted inside.
+fn parse<'j, T: Deserialize<'j>>(text: &'j str) -> Result<T, String> {
+    serde_json::from_str(text).map_err(|why| format!("cannot decode JSON: {why}"))
+}
+
+/// The column or field that a JSON key names. Keys are case-insensitive unless they contain double quotes.
 fn column_name(key: &str) -> String {
     match key.strip_prefix('"').and_then(|key| key.strip_suffix('"')) {
-        Some(quoted) => quoted.to_owned(),
+        Some(quoted) => quoted.replace("\"\"", "\""),
         None => key.to_ascii_lowercase(),
     }
 }
 
-fn term(ty: &Type, value: &Value, at: At) -> Result<TermKind, String> {
-    let of = |ty: &Type, value: &Value| term(ty, value, at).map(|kind| Term { kind, at });
-    Ok(match (ty.thawed(), value) {
-        (_, Value::Null) => TermKind::Null,
-        (_, Value::Bool(value)) => TermKind::Boolean(*value),
-        (_, Value::Number(number)) => match number.to_string() {
-            digits if digits.contains(['.', 'e', 'E']) => TermKind::Float(digits),
-            digits => TermKind::Integer(digits),
-        },
-        (Type::Uuid | Type::TimeUuid, Value::String(text)) => TermKind::Uuid(text.clone()),
-        (Type::Blob, Value::String(text)) => {
+/// Converts a JSON value to the equivalent CQL literal of type `ty`.
+fn term(ty: &Type, value: &RawValue, at: At) -> Result<TermKind, String> {
+    match value.get() {
+        "null" => Ok(TermKind::Null),
+        "true" => Ok(TermKind::Boolean(true)),
+        "false" => Ok(TermKind::Boolean(false)),
+        "-0" => Ok(number("0")),
+        text if text.starts_with('"') => string(ty, parse(text)?, at),
+        text if text.starts_with(['[', '{']) => composite(ty, text, at),
+        // Cassandra reads a fraction as a double, so 1.50 becomes the decimal 1.5. Do the same unless digits are lost.
+        text if *ty == Type::Decimal && text.contains(['.', 'e', 'E']) => {
+            let short = text.parse().ok().and_then(serde_json::Number::from_f64).map(|double| double.to_string());
+            Ok(number(short.as_deref().filter(|short| is_same_number(short, text)).unwrap_or(text)))
+        }
+        text => Ok(number(text)),
+    }
+}
+
+fn number(text: &str) -> TermKind {
+    if text.contains(['.', 'e', 'E']) { TermKind::Float(text.to_owned()) } else { TermKind::Integer(text.to_owned()) }
+}
+
+/// A value of any type can be given as a JSON string. Map keys always are.
+fn string(ty: &Type, text: String, at: At) -> Result<TermKind, String> {
+    Ok(match ty.thawed() {
+        Type::Timestamp if text.eq_ignore_ascii_case("now") => {
+            return Err("\"now\" is not supported in JSON; give an explicit timestamp".to_owned());
+        }
+        Type::Text | Type::Ascii | Type::Inet | Type::Timestamp | Type::Date | Type::Time => TermKind::Text(text),
+        Type::Uuid | Type::TimeUuid | Type::SignedTimeUuid => TermKind::Uuid(text),
+        Type::Blob => {
             let bytes = text.strip_prefix("0x").and_then(unhex);
-            TermKind::Blob(bytes.ok_or_else(|| "a blob is written 0x and two digits for each byte".to_owned())?)
+            TermKind::Blob(bytes.ok_or("a blob must be 0x followed by an even number of hex digits")?)
         }
-        (Type::Text | Type::Ascii | Type::Inet | Type::Timestamp | Type::Date | Type::Time, Value::String(text)) => {
-            TermKind::Text(text.clone())
+        Type::Boolean => text.to_ascii_lowercase().parse().map_or(TermKind::Text(text), TermKind::Boolean),
+        Type::List(_) | Type::Set(_) | Type::Map(_) | Type::Tuple(_) | Type::User(_) => composite(ty, &text, at)?,
+        _ => number(&text),
+    })
+}
+
+fn composite(ty: &Type, text: &str, at: At) -> Result<TermKind, String> {
+    let of = |ty: &Type, value: &RawValue| term(ty, value, at).map(|kind| Term { kind, at });
+    let items = || parse::<Vec<&RawValue>>(text).map(Vec::into_iter);
+    let members = || parse::<Object<'_>>(text).map(Object::into_iter);
+    Ok(match ty.thawed() {
+        Type::List(item) => TermKind::List(items()?.map(|value| of(item, value)).collect::<Result<_, _>>()?),
+        Type::Set(item) => TermKind::Set(items()?.map(|value| of(item, value)).collect::<Result<_, _>>()?),
+        Type::Tuple(types) => {
+            let items = items()?;
+            if items.len() != types.len() {
+                return Err(format!("expected a tuple with {} components, found {}", types.len(), items.len()));
+            }
+            TermKind::Tuple(types.iter().zip(items).map(|(ty, value)| of(ty, value)).collect::<Result<_, _>>()?)
         }
-        (Type::Boolean, Value::String(text)) if text == "true" || text == "false" => TermKind::Boolean(text == "true"),
-        (_, Value::String(text)) if text.contains(['.', 'e', 'E']) => TermKind::Float(text.clone()),
-        (_, Value::String(text)) => TermKind::Integer(text.clone()),
-        (Type::List(item), Value::Array(items)) => {
-            TermKind::List(items.iter().map(|value| of(item, value)).collect::<Result<_, _>>()?)
+        Type::Map(types) => {
+            let entry = |(key, value)| Ok((Term { kind: string(&types.0, key, at)?, at }, of(&types.1, value)?));
+            TermKind::Map(members()?.map(entry).collect::<Result<_, String>>()?)
         }
-        (Type::Set(item), Value::Array(items)) => {
-            TermKind::Set(items.iter().map(|value| of(item, value)).collect::<Result<_, _>>()?)
-        }
-        (Type::Tuple(types), Value::Array(items)) if types.len() == items.len() => {
-            let items = types.iter().zip(items).map(|(ty, value)| of(ty, value));
-            TermKind::Tuple(items.collect::<Result<_, _>>()?)
-        }
-        (Type::Map(entry), Value::Object(fields)) => {
-            let entries = fields
-                .iter()
-                .map(|(key, value)| Ok((of(&entry.0, &Value::String(key.clone()))?, of(&entry.1, value)?)));
-            TermKind::Map(entries.collect::<Result<_, String>>()?)
-        }
-        (Type::User(user), Value::Object(fields)) => {
-            let fields = fields.iter().map(|(key, value)| {
-                let known = user.fields.iter().find(|(name, _)| *name == column_name(key));
-                let (name, ty) = known.ok_or_else(|| format!("type {} has no field {key}", user.name))?;
-                Ok((Name { text: name.clone(), at }, of(ty, value)?))
+        Type::User(user) => {
+            let fields = members()?.map(|(key, value)| {
+                let text = column_name(&key);
+                let known = user.fields.iter().find(|(name, _)| *name == text);
+                let (_, ty) = known.ok_or_else(|| format!("type {} has no field {key}", user.name))?;
+                Ok((Name { text, at }, of(ty, value)?))
             });
             TermKind::Fields(fields.collect::<Result<_, String>>()?)
         }
-        (ty, _) => return Err(format!("a value of type {} expected", ty.cql_name())),
+        ty => return Err(format!("expected a value of type {}, found a JSON array or object", ty.cql_name())),
     })
 }

@@ -28,22 +28,22 @@ impl Binder<'_> {
             return Ok(Source::Marker { index: *index, ty });
         }
         let wrong = |why: String| Error::invalid(term.at, format!("column {}: {why}", spec.name));
-        let constant = match &term.kind {
-            TermKind::Null => return Ok(Source::Null),
-            TermKind::Call(name, arguments) => return self.called(&spec, name, arguments),
-            TermKind::Cast(ty, inner) => return self.cast(&spec, ty, inner),
-            TermKind::Integer(digits) => ScalarText::Integer(digits),
-            TermKind::Float(digits) => ScalarText::Float(digits),
-            TermKind::Text(text) => ScalarText::Text(text),
-            TermKind::Boolean(value) => ScalarText::Boolean(*value),
-            TermKind::Blob(bytes) => ScalarText::Blob(bytes),
-            TermKind::Uuid(text) => ScalarText::Uuid(text),
-            kind => {
-                let parts = part_types(&spec.ty, kind).map_err(wrong)?;
-                return self.composite_of(&spec, parts, term);
+        match (spec.ty.thawed(), &term.kind) {
+            (_, TermKind::Null) => Ok(Source::Null),
+            (_, TermKind::Call(name, arguments)) => self.called(&spec, name, arguments),
+            (_, TermKind::Cast(ty, inner)) => self.cast(&spec, ty, inner),
+            (Type::Timestamp, TermKind::Text(text)) if text.eq_ignore_ascii_case("now") => {
+                self.current_timestamp(term.at)
             }
-        };
-        from_text(&spec.ty, constant).map(Source::Bytes).map_err(wrong)
+            // The parser cannot tell a parenthesized term from a tuple with one component.
+            (ty, TermKind::Tuple(terms)) if terms.len() == 1 && !matches!(ty, Type::Tuple(_)) => {
+                self.source_of(spec, &terms[0])
+            }
+            (ty, kind) => match constant(kind) {
+                Some(constant) => from_text(ty, constant).map(Source::Bytes).map_err(wrong),
+                None => self.composite_of(&spec, part_types(ty, kind).map_err(wrong)?, term),
+            },
+        }
     }
 
     /// Binds a collection, tuple or user type literal. If all parts are constants, it is serialized immediately.
@@ -54,9 +54,11 @@ impl Binder<'_> {
         term: &Term,
     ) -> Result<Source, Error> {
         let mut parts = Vec::with_capacity(terms.len());
-        for (ty, part) in terms {
+        for (position, (ty, part)) in terms.into_iter().enumerate() {
             parts.push(match part {
-                Some(part) => self.source_of(ColumnSpec { ty, ..spec.clone() }, part)?,
+                Some(part) => {
+                    self.source_of(ColumnSpec { ty, name: part_name(spec, position), ..spec.clone() }, part)?
+                }
                 None => Source::Null,
             });
         }
@@ -96,9 +98,34 @@ fn part_types<'t>(ty: &Type, kind: &'t TermKind) -> Result<Vec<(Type, Option<&'t
             if let Some((name, _)) = unknown {
                 return Err(format!("type {} has no field {}", of.name, name.text));
             }
-            let term = |wanted: &str| fields.iter().find(|(name, _)| name.text == wanted).map(|(_, term)| term);
+            let term = |wanted: &str| fields.iter().rfind(|(name, _)| name.text == wanted).map(|(_, term)| term);
             of.fields.iter().map(|(name, ty)| (ty.clone(), term(name))).collect()
         }
-        (ty, _) => return Err(format!("a value of type {} expected, found a value in other brackets", ty.cql_name())),
+        (ty, _) => {
+            return Err(format!("the collection, tuple or user type literal does not match type {}", ty.cql_name()));
+        }
+    })
+}
+
+/// The name of a marker at `position` inside a literal for `spec`.
+fn part_name(spec: &ColumnSpec, position: usize) -> String {
+    match spec.ty.thawed() {
+        Type::Tuple(_) => format!("{}[{position}]", spec.name),
+        Type::User(user) => format!("{}.{}", spec.name, user.fields[position].0),
+        Type::Map(_) if position.is_multiple_of(2) => format!("key({})", spec.name),
+        _ => format!("value({})", spec.name),
+    }
+}
+
+/// The term as a scalar literal, if it is one.
+pub(super) fn constant(kind: &TermKind) -> Option<ScalarText<'_>> {
+    Some(match kind {
+        TermKind::Integer(digits) => ScalarText::Integer(digits),
+        TermKind::Float(digits) => ScalarText::Float(digits),
+        TermKind::Text(text) => ScalarText::Text(text),
+        TermKind::Boolean(value) => ScalarText::Boolean(*value),
+        TermKind::Blob(bytes) => ScalarText::Blob(bytes),
+        TermKind::Uuid(text) => ScalarText::Uuid(text),
+        _ => return None,
     })
 }

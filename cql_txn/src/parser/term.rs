@@ -20,7 +20,7 @@ impl Parser<'_> {
             Kind::Uuid => TermKind::Uuid(self.slice().to_ascii_lowercase()),
             Kind::Blob => match unhex(&self.slice()[2..]) {
                 Some(bytes) => TermKind::Blob(bytes),
-                None => return Err(Error::syntax(at, "a blob has two hexadecimal digits for each byte")),
+                None => return Err(Error::invalid(at, "a blob literal must have an even number of hex digits")),
             },
             Kind::Symbol(Symbol::Open | Symbol::OpenSquare | Symbol::OpenCurly) => {
                 self.depth += 1;

@@ -57,10 +57,10 @@ pub(crate) enum Scalar {
     ToDate(Type),
     /// `toUnixTimestamp`
     ToUnixTimestamp(Type),
-    /// `minTimeuuid` of a timestamp
-    MinTimeUuid,
-    /// `maxTimeuuid`
-    MaxTimeUuid,
+    /// `minTimeuuid`, with the byte that sorts first in the receiving column's type
+    MinTimeUuid(u8),
+    /// `maxTimeuuid`, with the byte that sorts last
+    MaxTimeUuid(u8),
 }
 
 const DAY_MILLIS: i64 = 86_400_000;
@@ -73,7 +73,7 @@ impl Scalar {
     pub(crate) fn ty(&self) -> Type {
         match self {
             Self::Uuid => Type::Uuid,
-            Self::Now | Self::MinTimeUuid | Self::MaxTimeUuid => Type::TimeUuid,
+            Self::Now | Self::MinTimeUuid(_) | Self::MaxTimeUuid(_) => Type::TimeUuid,
             Self::Timestamp | Self::ToTimestamp(_) => Type::Timestamp,
             Self::Date | Self::ToDate(_) => Type::Date,
             Self::Time => Type::Time,
@@ -107,8 +107,8 @@ impl Call {
                 millis_of(ty, &argument).map(|millis| millis.to_be_bytes().to_vec())
             }
             Scalar::ToDate(ty) => millis_of(ty, &argument).and_then(day),
-            Scalar::MinTimeUuid => bound_uuid(&argument, 0, 0),
-            Scalar::MaxTimeUuid => bound_uuid(&argument, 9_999, 0xff),
+            Scalar::MinTimeUuid(fill) => bound_uuid(&argument, 0, *fill),
+            Scalar::MaxTimeUuid(fill) => bound_uuid(&argument, 9_999, *fill),
         };
         value
             .map(Some)
@@ -156,10 +156,10 @@ fn time_uuid(units: u64, rest: [u8; 16]) -> [u8; 16] {
     bytes
 }
 
-/// The first or last timeuuid of a millisecond.
-fn bound_uuid(millis: &[u8], units: u64, fill: u8) -> Option<Vec<u8>> {
+/// The first or last timeuuid of a millisecond. Times outside the 60-bit range (years 1582 to 5236) are clamped to it.
+fn bound_uuid(millis: &[u8], units: i64, fill: u8) -> Option<Vec<u8>> {
     let millis = i64::from_be_bytes(millis.try_into().ok()?);
-    let units = u64::try_from(millis.checked_mul(10_000)?.checked_add(GREGORIAN as i64)?).ok()? + units;
+    let units = millis.saturating_mul(10_000).saturating_add(GREGORIAN as i64 + units).clamp(0, (1 << 60) - 1);
     let [g, h, e, f, a, b, c, d] = units.to_be_bytes();
     let mut bytes = [fill; 16];
     bytes[..8].copy_from_slice(&[a, b, c, d, e, f, g & 0x0f | 0x10, h]);
@@ -192,7 +192,7 @@ mod tests {
         assert_eq!(days, value(call(Scalar::Date, None)));
         assert_eq!(days, (19_675u32 + (1 << 31)).to_be_bytes());
         assert!(Type::Time.check(&value(call(Scalar::Time, None))).is_ok());
-        let bounds = [Scalar::MinTimeUuid, Scalar::Now, Scalar::MaxTimeUuid].map(|function| match function {
+        let bounds = [Scalar::MinTimeUuid(0), Scalar::Now, Scalar::MaxTimeUuid(0xff)].map(|function| match function {
             Scalar::Now => value(now()),
             function => value(call(function, Some(call(Scalar::Timestamp, None)))),
         });

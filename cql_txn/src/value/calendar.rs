@@ -1,83 +1,89 @@
-//! Days, times and moments in text.
+//! Parsing of date, time and timestamp strings.
+
+use super::zone;
+use jiff::civil::{Date, Time};
+use jiff::tz::TimeZone;
+use jiff::{SignedDuration, Timestamp};
+use std::str::FromStr;
 
 const DAY_NANOS: i64 = 86_400_000_000_000;
-
 const DAY_MILLIS: i64 = 86_400_000;
+/// The Gregorian calendar repeats every 400 years.
+const CYCLE_YEARS: i32 = 400;
+const CYCLE_DAYS: i64 = 146_097;
+/// `jiff` supports years up to ±9999 and CQL millions, so whole cycles beyond this year are counted separately.
+const DIRECT_YEAR_MAX: i32 = 9_000;
 
 pub(super) fn is_time_of_day(bytes: &[u8]) -> bool {
     bytes.try_into().map(i64::from_be_bytes).is_ok_and(|nanos| (0..DAY_NANOS).contains(&nanos))
 }
 
-/// Days from 1970-01-01 to a day of the Gregorian calendar, counting years from March so that the leap day comes last.
-fn days_since_epoch(year: i64, month: i64, day: i64) -> i64 {
-    let year = if month <= 2 { year - 1 } else { year };
-    let (era, of_era) = (year.div_euclid(400), year.rem_euclid(400));
-    let of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
-    era * 146_097 + of_era * 365 + of_era / 4 - of_era / 100 + of_year - 719_468
-}
-
-/// `yyyy-mm-dd` as days since 1970.
-fn day_number(text: &str) -> Option<i64> {
-    let (sign, digits) = text.strip_prefix('-').map_or((1, text), |rest| (-1, rest));
-    let mut parts = digits.splitn(3, '-');
-    let mut next = |longest: usize| parts.next().filter(|part| part.len() <= longest).and_then(number);
-    let (year, month, day) = (sign * next(7)?, next(2)?, next(2)?);
-    let is_leap = year % 4 == 0 && (year % 100 != 0 || year % 400 == 0);
-    let length = match month {
-        2 if is_leap => 29,
-        2 => 28,
-        4 | 6 | 9 | 11 => 30,
-        1..=12 => 31,
-        _ => return None,
-    };
-    (1..=length).contains(&day).then(|| days_since_epoch(year, month, day))
-}
-
-fn number(digits: &str) -> Option<i64> {
-    let is_plain = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
-    if is_plain { digits.parse().ok() } else { None }
-}
-
-/// A date: days with 2^31 for 1970-01-01.
+/// Parses `y-m-d` to a day number in which 2^31 is 1970-01-01.
 pub(super) fn date(text: &str) -> Option<u32> {
-    u32::try_from(day_number(text)?.checked_add(1 << 31)?).ok()
+    let (day, "") = Day::parse(text)? else { return None };
+    u32::try_from(day.epoch_millis(0, &TimeZone::UTC)? / DAY_MILLIS + (1 << 31)).ok()
 }
 
-/// `hh:mm[:ss[.fraction]]` in nanoseconds.
+/// Parses `h:m[:s[.fraction]]` to nanoseconds since midnight.
 pub(super) fn time_of_day(text: &str) -> Option<i64> {
-    let (clock, fraction) = text.split_once('.').unwrap_or((text, "0"));
-    let parts = clock.split(':').map(number).collect::<Option<Vec<_>>>()?;
-    let (hour, minute, second) = match parts[..] {
-        [hour, minute] => (hour, minute, 0),
-        [hour, minute, second] => (hour, minute, second),
-        _ => return None,
-    };
-    if hour > 23 || minute > 59 || second > 59 || fraction.len() > 9 {
-        return None;
-    }
-    let nanos = number(fraction)? * 10i64.pow(9 - fraction.len() as u32);
-    Some(((hour * 60 + minute) * 60 + second) * 1_000_000_000 + nanos)
+    let (nanos, "") = clock(text.trim())? else { return None };
+    (nanos < DAY_NANOS).then_some(nanos)
 }
 
-/// `yyyy-mm-dd[ hh:mm[:ss[.fff]]][zone]` in milliseconds since 1970; without a zone it is UTC.
-pub(super) fn moment(text: &str) -> Option<i64> {
-    let (day, rest) = match text.find(['T', ' ']) {
-        Some(at) => (&text[..at], text[at + 1..].trim()),
-        None => (text, "0:0"),
-    };
-    let zone = rest.find(['+', '-', 'Z']).unwrap_or(rest.len());
-    let (clock, zone) = rest.split_at(zone);
-    let millis = time_of_day(clock.trim())? / 1_000_000;
-    let offset = match zone {
-        "" | "Z" => 0,
-        zone => {
-            let digits = zone[1..].replace(':', "");
-            let value = number(&digits).filter(|_| matches!(digits.len(), 2 | 4))?;
-            let (hours, minutes) = if digits.len() == 2 { (value, 0) } else { (value / 100, value % 100) };
-            (hours * 60 + minutes) * 60_000 * if zone.starts_with('-') { -1 } else { 1 }
-        }
-    };
-    day_number(day)?.checked_mul(DAY_MILLIS)?.checked_add(millis - offset)
+/// Parses `y-m-d[(T| )h:m[:s[.fraction]]][ ][zone]` to milliseconds since 1970. The default zone is UTC.
+pub(super) fn timestamp(text: &str) -> Option<i64> {
+    let (day, rest) = Day::parse(text)?;
+    let (nanos, zone) = rest.strip_prefix(['T', ' ']).and_then(|time| clock(time.trim())).unwrap_or((0, rest));
+    day.epoch_millis(nanos / 1_000_000, &zone::parse(zone.trim())?)
+}
+
+/// The day that is `cycles` times 400 years after `date`.
+struct Day {
+    date: Date,
+    cycles: i32,
+}
+
+impl Day {
+    /// Parses a leading `[+|-]y-m-d` and returns it with the remaining text.
+    fn parse(text: &str) -> Option<(Self, &str)> {
+        let sign = if text.starts_with('-') { -1 } else { 1 };
+        let (year, rest) = number::<i32>(text.strip_prefix(['+', '-']).unwrap_or(text))?;
+        let (month, rest) = number(rest.strip_prefix('-')?)?;
+        let (day, rest) = number(rest.strip_prefix('-')?)?;
+        let cycles = sign * ((year - DIRECT_YEAR_MAX).max(0) / CYCLE_YEARS);
+        let year = i16::try_from(sign * year - cycles * CYCLE_YEARS).ok()?;
+        Some((Self { date: Date::new(year, month, day).ok()?, cycles }, rest))
+    }
+
+    /// The instant at which clocks in `zone` show `millis` past midnight of this day.
+    fn epoch_millis(&self, millis: i64, zone: &TimeZone) -> Option<i64> {
+        let local = self.date.to_datetime(Time::midnight()).checked_add(SignedDuration::from_millis(millis)).ok()?;
+        let instant = zone.to_timestamp(local).map(Timestamp::as_millisecond).ok()?;
+        i64::from(self.cycles).checked_mul(CYCLE_DAYS * DAY_MILLIS)?.checked_add(instant)
+    }
+}
+
+/// Parses a leading time of day, up to and including 24:00. Returns nanoseconds and the remaining text.
+fn clock(text: &str) -> Option<(i64, &str)> {
+    let (hour, rest) = number(text)?;
+    let (minute, rest) = number(rest.strip_prefix(':')?)?;
+    let (second, rest) = rest.strip_prefix(':').map_or(Some((0, rest)), number)?;
+    let (fraction, rest) = rest.strip_prefix('.').map_or(("", rest), split_digits);
+    let nanos = format!("{fraction:0<9}").parse().ok().filter(|_| fraction.len() <= 9)?;
+    if (hour, minute, second, nanos) == (24, 0, 0, 0) {
+        return Some((DAY_NANOS, rest));
+    }
+    let elapsed = Time::new(hour, minute, second, nanos).ok()?.duration_since(Time::midnight());
+    Some((elapsed.as_nanos().try_into().ok()?, rest))
+}
+
+fn number<T: FromStr>(text: &str) -> Option<(T, &str)> {
+    let (digits, rest) = split_digits(text);
+    Some((digits.parse().ok()?, rest))
+}
+
+fn split_digits(text: &str) -> (&str, &str) {
+    text.split_at(text.bytes().take_while(u8::is_ascii_digit).count())
 }
 
 #[cfg(test)]
@@ -85,21 +91,48 @@ mod tests {
     use super::*;
 
     #[test]
-    fn days_are_counted_from_1970() {
-        assert_eq!(day_number("1970-01-01"), Some(0));
-        assert_eq!(day_number("2000-03-01"), Some(11_017));
-        assert_eq!(day_number("1969-12-31"), Some(-1));
-        assert_eq!(day_number("2024-02-29"), Some(19_782));
-        assert_eq!(day_number("2023-02-29"), None);
+    fn dates_cover_the_whole_range_of_the_type() {
         assert_eq!(date("1970-01-01"), Some(1 << 31));
+        assert_eq!(date("2024-02-29"), Some((1 << 31) + 19_782));
+        assert_eq!(date("-5877641-06-23"), Some(0));
+        assert_eq!(date("+5881580-07-11"), Some(u32::MAX));
+        for text in ["-5877641-06-22", "+5881580-07-12", "2023-02-29", "2147483647-01-01", "2024-01-01x"] {
+            assert_eq!(date(text), None, "{text}");
+        }
     }
 
     #[test]
-    fn moments_have_zones() {
-        assert_eq!(moment("1970-01-01 00:00:01.5+0000"), Some(1500));
-        assert_eq!(moment("1970-01-01T01:00:00+01:00"), Some(0));
-        assert_eq!(moment("1970-01-02"), Some(DAY_MILLIS));
-        assert_eq!(moment("yesterday"), None);
+    fn spellings_of_one_instant_agree() {
+        for text in [
+            "2024-03-05",
+            "2024-03-05Z",
+            "2024-3-5 0:0",
+            "2024-03-04 24:00",
+            "2024-03-05 00:00:00.0009 UTC",
+            "2024-03-05T02:00+02",
+            "2024-03-04 20:30:00 -0330",
+            "2024-03-05 05:45 GMT+05:45",
+            "2024-03-04 16:00 PST",
+            "2024-03-04 19:00 Eastern Standard Time",
+            "2024-03-05 01:00 Europe/Paris",
+        ] {
+            assert_eq!(timestamp(text), Some(19_787 * DAY_MILLIS), "{text}");
+        }
+        assert_eq!(timestamp("1970-01-01+0200"), Some(-7_200_000));
+        assert_eq!(timestamp("1969-12-31 23:59:59.9999"), Some(-1));
+    }
+
+    #[test]
+    fn skipped_and_repeated_local_times_use_the_offset_before_the_change() {
+        assert_eq!(timestamp("2024-03-10 02:30 America/New_York"), Some(1_710_055_800_000));
+        assert_eq!(timestamp("2024-11-03 01:30 America/New_York"), Some(1_730_611_800_000));
+    }
+
+    #[test]
+    fn impossible_times_and_unknown_zones_are_refused() {
+        for rest in [" 24:01", " 0:60", " 0:0:60", "T", " 0:0+0260", "+1801", " IST", " Nowhere", "+é1"] {
+            assert_eq!(timestamp(&format!("2024-03-05{rest}")), None, "{rest}");
+        }
         assert_eq!(time_of_day("23:59:59.999999999"), Some(DAY_NANOS - 1));
         assert_eq!(time_of_day("24:00:00"), None);
     }

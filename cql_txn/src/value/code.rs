@@ -37,7 +37,8 @@ impl Type {
     /// Appends the plan encoding: the option id (top bit set if frozen), then the parameter types. Names are omitted.
     pub(crate) fn put(&self, out: &mut Vec<u8>) {
         let frozen = if matches!(self, Self::Frozen(_)) { FROZEN } else { 0 };
-        out.push(self.option_id() as u8 | frozen);
+        let id = if matches!(self.thawed(), Self::SignedTimeUuid) { SIGNED_TIMEUUID } else { self.option_id() as u8 };
+        out.push(id | frozen);
         match self.thawed() {
             Self::List(of) | Self::Set(of) => of.put(out),
             Self::Map(of) => {
@@ -77,6 +78,7 @@ impl Type {
                 let count = from.count_of(1)?;
                 Self::Tuple((0..count).map(|_| part(from)).collect::<Option<_>>()?)
             }
+            SIGNED_TIMEUUID => Self::SignedTimeUuid,
             id => SIMPLE.iter().find(|(_, _, known)| *known == u16::from(id)).map(|(ty, _, _)| ty.clone())?,
         };
         Some(if code & FROZEN == 0 { ty } else { Self::Frozen(Box::new(ty)) })
@@ -84,6 +86,8 @@ impl Type {
 }
 
 const FROZEN: u8 = 0x80;
+/// Distinguishes the two timeuuid types, which share an option id.
+const SIGNED_TIMEUUID: u8 = 0x4f;
 
 /// Maximum nesting depth of a type.
 pub(crate) const DEPTH_MAX: usize = 8;

@@ -172,22 +172,14 @@ impl Type {
 
     /// Removes the elements of `operand` from a list or set, or those keys from a map.
     pub(crate) fn without(&self, old: &[u8], operand: &[u8]) -> Option<Vec<u8>> {
-        let gone = entries(operand, 1)?;
-        let has = |ty: &Self, item: &[u8]| gone.iter().any(|known| ty.compare(known, item) == Ordering::Equal);
-        match self.thawed() {
-            Self::List(of) | Self::Set(of) => {
-                let mut items = entries(old, 1)?;
-                items.retain(|item| !has(of, item));
-                Some(build(&items, 1))
-            }
-            Self::Map(of) => {
-                let items = entries(old, 2)?;
-                let (pairs, _) = items.as_chunks::<2>();
-                let kept = pairs.iter().filter(|pair| !has(&of.0, pair[0])).flatten().copied();
-                Some(build(&kept.collect::<Vec<_>>(), 2))
-            }
-            _ => None,
-        }
+        let is_map = matches!(self.thawed(), Self::Map(_));
+        let (key, width) = (self.contained(is_map)?, if is_map { 2 } else { 1 });
+        let mut removed = entries(operand, 1)?;
+        removed.sort_by(|left, right| key.compare(left, right));
+        let items = entries(old, width)?;
+        let kept =
+            items.chunks(width).filter(|entry| removed.binary_search_by(|it| key.compare(it, entry[0])).is_err());
+        Some(build(&kept.flatten().collect::<Vec<_>>(), width))
     }
 
     /// A collection or user type with one part replaced, or removed if `value` is null.

@@ -35,6 +35,12 @@ impl Type {
             }
             Self::Tuple(of) => components(self, of.iter(), bytes),
             Self::User(of) => components(self, of.fields.iter().map(|(_, ty)| ty), bytes),
+            Self::VarInt => Self::VarInt.check_scalar(bytes).map(|()| Cow::Borrowed(without_padding(bytes))),
+            Self::Decimal => {
+                Self::Decimal.check_scalar(bytes)?;
+                let (scale, unscaled) = bytes.split_at(4);
+                Ok(borrow_if_equal(bytes, [scale, without_padding(unscaled)].concat()))
+            }
             scalar => scalar.check_scalar(bytes).map(|()| Cow::Borrowed(bytes)),
         }
     }
@@ -46,7 +52,7 @@ impl Type {
             Self::Int | Self::Float | Self::Date => 4,
             Self::SmallInt => 2,
             Self::Boolean | Self::TinyInt => 1,
-            Self::Uuid | Self::TimeUuid => 16,
+            Self::Uuid | Self::TimeUuid | Self::SignedTimeUuid => 16,
             Self::Text if std::str::from_utf8(bytes).is_ok() => return Ok(()),
             Self::Text => return Err("text must be valid UTF-8".to_owned()),
             Self::Ascii if bytes.is_ascii() => return Ok(()),
@@ -56,8 +62,8 @@ impl Type {
             Self::VarInt | Self::Decimal if bytes.len() > NUMBER_MAX => {
                 return Err(format!("a value of type {} may have at most {NUMBER_MAX} bytes", self.cql_name()));
             }
-            Self::VarInt if is_minimal(bytes) => return Ok(()),
-            Self::Decimal if bytes.len() > 4 && is_minimal(&bytes[4..]) => return Ok(()),
+            Self::VarInt if !bytes.is_empty() => return Ok(()),
+            Self::Decimal if bytes.len() > 4 => return Ok(()),
             Self::VarInt | Self::Decimal => return Err(self.malformed()),
             _ => return Ok(()),
         };
@@ -68,7 +74,9 @@ impl Type {
             Self::Time if !calendar::is_time_of_day(bytes) => {
                 Err("a time must be between 00:00:00 and 23:59:59.999999999".to_owned())
             }
-            Self::TimeUuid if bytes[6] >> 4 != 1 => Err("a timeuuid must be a version 1 UUID".to_owned()),
+            Self::TimeUuid | Self::SignedTimeUuid if bytes[6] >> 4 != 1 => {
+                Err("a timeuuid must be a version 1 UUID".to_owned())
+            }
             _ => Ok(()),
         }
     }
@@ -103,14 +111,12 @@ fn components<'v, 't>(
     Ok(borrow_if_equal(bytes, collection::build_components(&checked)))
 }
 
-/// Two's complement without a byte too many.
-fn is_minimal(bytes: &[u8]) -> bool {
-    match bytes {
-        [] => false,
-        [0, second, ..] => *second >= 0x80,
-        [0xff, second, ..] => *second < 0x80,
-        _ => true,
+/// Removes redundant leading sign bytes from a two's complement number. The sortable encoding depends on its length.
+fn without_padding(mut bytes: &[u8]) -> &[u8] {
+    while let [0, 0..=0x7f, ..] | [0xff, 0x80..=0xff, ..] = bytes {
+        bytes = &bytes[1..];
     }
+    bytes
 }
 
 #[cfg(test)]
@@ -122,8 +128,14 @@ mod tests {
         assert!(Type::BigInt.check(&[0; 8]).is_ok() && Type::BigInt.check(&[]).is_err());
         assert!(Type::Int.check(&[0; 8]).is_err() && Type::Text.check(&[0xff]).is_err());
         assert!(Type::TimeUuid.check(&[0; 16]).is_err() && Type::Time.check(&[0xff; 8]).is_err());
-        assert!(Type::VarInt.check(&[0, 1]).is_err() && Type::VarInt.check(&[0, 0x80]).is_ok());
+        assert!(Type::VarInt.check(&[]).is_err() && Type::Decimal.check(&[0; 4]).is_err());
         assert!(Type::Ascii.check(&[0x80]).is_err() && Type::Inet.check(&[0; 5]).is_err());
+    }
+
+    #[test]
+    fn redundant_sign_bytes_are_removed() {
+        assert_eq!(*Type::VarInt.canonical(&[0, 0, 0x80]).unwrap(), [0, 0x80]);
+        assert_eq!(*Type::Decimal.canonical(&[0, 0, 0, 1, 0xff, 0xff, 0x80]).unwrap(), [0, 0, 0, 1, 0x80]);
     }
 
     #[test]

@@ -7,10 +7,11 @@ mod form;
 mod number;
 mod order;
 mod scalar;
+mod zone;
 
 pub(crate) use code::DEPTH_MAX;
 pub(crate) use collection::{composite, element, elements, entries, field, parts};
-pub(crate) use number::{add, average, is_number, zero};
+pub(crate) use number::{add, average, is_number, is_same_number, zero};
 pub(crate) use scalar::{ScalarText, from_text};
 
 use crate::encoding::Reader;
@@ -51,7 +52,7 @@ pub enum Type {
     Time,
     /// Milliseconds since 1970, signed, 8 bytes.
     Timestamp,
-    /// A uuid of version 1.
+    /// A version 1 UUID. Values with the same timestamp sort by their last 8 bytes, unsigned.
     TimeUuid,
     /// Signed, 1 byte.
     TinyInt,
@@ -71,6 +72,10 @@ pub enum Type {
     User(Box<UserType>),
     /// A value that can only be replaced as a whole.
     Frozen(Box<Self>),
+    /// A timeuuid whose last 8 bytes sort as signed bytes, as in Cassandra. Requires cluster version 2.
+    ///
+    /// The order is part of stored keys, so columns that were created as [`Self::TimeUuid`] keep that type.
+    SignedTimeUuid,
 }
 
 /// A user-defined type.
@@ -131,6 +136,20 @@ impl Type {
         }
     }
 
+    /// The type that a new column or field gets at cluster version 2. A user type keeps the fields it was created with.
+    #[must_use]
+    pub fn with_v2_order(self) -> Self {
+        match self {
+            Self::TimeUuid => Self::SignedTimeUuid,
+            Self::List(of) => Self::List(Box::new(of.with_v2_order())),
+            Self::Set(of) => Self::Set(Box::new(of.with_v2_order())),
+            Self::Map(of) => Self::Map(Box::new((of.0.with_v2_order(), of.1.with_v2_order()))),
+            Self::Tuple(of) => Self::Tuple(of.into_iter().map(Self::with_v2_order).collect()),
+            Self::Frozen(of) => Self::Frozen(Box::new(of.with_v2_order())),
+            other => other,
+        }
+    }
+
     /// Whether this is a non-frozen collection or user type, whose elements or fields can be updated individually.
     pub(crate) fn is_open(&self) -> bool {
         matches!(self, Self::List(_) | Self::Set(_) | Self::Map(_) | Self::User(_))
@@ -149,14 +168,15 @@ impl Type {
             (Self::Tuple(to), Self::Tuple(from)) => {
                 to.len() == from.len() && to.iter().zip(from).all(|(to, from)| to.accepts(from))
             }
-            (Self::Uuid, Self::TimeUuid) | (Self::Text, Self::Ascii) | (Self::Blob, Self::Blob) => true,
+            (Self::Uuid | Self::TimeUuid | Self::SignedTimeUuid, Self::TimeUuid | Self::SignedTimeUuid)
+            | (Self::Text, Self::Ascii) => true,
             (to, from) => to == from,
         }
     }
 }
 
 /// Types without parameters, their names and option ids.
-const SIMPLE: [(Type, &str, u16); 19] = [
+const SIMPLE: [(Type, &str, u16); 20] = [
     (Type::BigInt, "bigint", 0x2),
     (Type::Int, "int", 0x9),
     (Type::Text, "text", 0xd),
@@ -173,6 +193,7 @@ const SIMPLE: [(Type, &str, u16); 19] = [
     (Type::Time, "time", 0x12),
     (Type::Timestamp, "timestamp", 0xb),
     (Type::TimeUuid, "timeuuid", 0xf),
+    (Type::SignedTimeUuid, "timeuuid", 0xf),
     (Type::TinyInt, "tinyint", 0x14),
     (Type::Uuid, "uuid", 0xc),
     (Type::VarInt, "varint", 0xe),

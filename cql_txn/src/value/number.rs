@@ -129,7 +129,7 @@ fn add_decimals(old: &[u8], operand: &[u8], subtract: bool) -> Result<Vec<u8>, S
     let wanted = scale.max(other_scale);
     let gap = |scale: i32| u32::try_from(i64::from(wanted) - i64::from(scale)).unwrap_or(u32::MAX);
     if gap(scale).max(gap(other_scale)) > ALIGN_MAX {
-        return Err(format!("cannot add decimals whose scales differ by more than {ALIGN_MAX} digits"));
+        return Err(format!("the scales of the two decimals are more than {ALIGN_MAX} digits apart"));
     }
     let aligned = |value: BigInt, scale: i32| value * BigInt::from(10).pow(gap(scale));
     let (one, other) = (aligned(one, scale), aligned(other, other_scale));
@@ -173,11 +173,16 @@ pub(super) fn decimal_from(text: &str) -> Option<Vec<u8>> {
     Some(put_decimal(&varint_from(&format!("{whole}{fraction}"))?, scale))
 }
 
+/// Whether two decimal literals have the same numeric value.
+pub(crate) fn is_same_number(left: &str, right: &str) -> bool {
+    decimal_from(left).zip(decimal_from(right)).is_some_and(|(left, right)| normal(&left) == normal(&right))
+}
+
 /// Maximum number of digits in a numeric literal.
 pub(super) const DIGITS_MAX: usize = 20_000;
 
 pub(super) fn varint_from(digits: &str) -> Option<BigInt> {
-    let value = digits.strip_prefix('-').unwrap_or(digits);
+    let value = digits.strip_prefix(['-', '+']).unwrap_or(digits);
     let fits = !value.is_empty() && value.len() <= DIGITS_MAX && value.bytes().all(|byte| byte.is_ascii_digit());
     if fits { digits.parse().ok() } else { None }
 }

@@ -24,6 +24,9 @@ impl Type {
             Self::VarInt => BigInt::from_signed_bytes_be(left).cmp(&BigInt::from_signed_bytes_be(right)),
             Self::Decimal => compare_decimals(left, right),
             Self::Uuid | Self::TimeUuid => uuid_rank(left).cmp(&uuid_rank(right)).then_with(|| left.cmp(right)),
+            Self::SignedTimeUuid => {
+                uuid_rank(left).cmp(&uuid_rank(right)).then_with(|| flip_signs(left).cmp(flip_signs(right)))
+            }
             Self::List(of) | Self::Set(of) => compare_each(&[of], 1, left, right),
             Self::Map(of) => compare_each(&[&of.0, &of.1], 2, left, right),
             Self::Tuple(_) | Self::User(_) => self.compare_components(left, right),
@@ -83,6 +86,10 @@ impl Type {
                 out.extend_from_slice(&uuid_rank(value).to_be_bytes());
                 out.extend_from_slice(value);
             }
+            Self::SignedTimeUuid => {
+                out.extend_from_slice(&uuid_rank(value).to_be_bytes());
+                out.extend(flip_signs(value));
+            }
             Self::List(of) | Self::Set(of) => put_items(out, &[of], value),
             Self::Map(of) => put_items(out, &[&of.0, &of.1], value),
             Self::Tuple(_) | Self::User(_) => {
@@ -116,6 +123,10 @@ impl Type {
             Self::Uuid | Self::TimeUuid => {
                 from.take(9)?;
                 flipped(from, 16, flip)
+            }
+            Self::SignedTimeUuid => {
+                from.take(9)?;
+                flipped(from, 16, flip ^ 0x80)
             }
             Self::List(of) | Self::Set(of) => take_items(from, &[of], flip),
             Self::Map(of) => take_items(from, &[&of.0, &of.1], flip),
@@ -160,6 +171,11 @@ fn uuid_rank(value: &[u8]) -> UuidRank {
     let version = bytes[6] >> 4;
     let [a, b, c, d, e, f, g, h, ..] = bytes;
     UuidRank(version, if version == 1 { u64::from_be_bytes([g & 0x0f, h, e, f, a, b, c, d]) } else { 0 })
+}
+
+/// Maps signed bytes to unsigned bytes in the same order.
+fn flip_signs(bytes: &[u8]) -> impl Iterator<Item = u8> {
+    bytes.iter().map(|byte| byte ^ 0x80)
 }
 
 fn put_bytes(out: &mut Vec<u8>, value: &[u8]) {
@@ -321,6 +337,7 @@ mod tests {
             of(Type::Double, 8),
             of(Type::Float, 4),
             of(Type::Uuid, 16),
+            of(Type::SignedTimeUuid, 16),
             of(Type::Inet, 4),
             pair(Type::Blob, bytes(0..5)),
             pair(Type::Text, text),
@@ -340,6 +357,36 @@ mod tests {
             Type::Decimal.put_ordered(&mut ordered, &value, false);
             let back = Type::Decimal.take_ordered(&mut Reader(&ordered), false).expect("the key decodes");
             assert_eq!(Type::Decimal.compare(&back, &value), Ordering::Equal, "{unscaled} {scale}");
+        }
+    }
+
+    #[test]
+    fn stored_forms_of_both_timeuuid_types_are_pinned() {
+        let hex = |text| crate::encoding::unhex(text).unwrap();
+        let (value, other) = (hex("8c3f5d00daa511ee80000000000000ff"), hex("8c3f5d00daa511ee8000000000000001"));
+        for (ty, order, code, in_schema, key) in [
+            (
+                Type::TimeUuid,
+                Ordering::Greater,
+                0x0f,
+                &b"\xa8TimeUuid"[..],
+                "0101eedaa58c3f5d008c3f5d00daa511ee80000000000000ff",
+            ),
+            (
+                Type::SignedTimeUuid,
+                Ordering::Less,
+                0x4f,
+                b"\xaeSignedTimeUuid",
+                "0101eedaa58c3f5d000cbfdd805a25916e008080808080807f",
+            ),
+        ] {
+            let (mut in_plan, mut in_key) = (Vec::new(), Vec::new());
+            ty.put(&mut in_plan);
+            ty.put_ordered(&mut in_key, &value, false);
+            assert_eq!((in_plan, in_key), (vec![code], hex(key)));
+            assert_eq!(rmp_serde::to_vec(&ty).unwrap(), in_schema);
+            assert_eq!(ty.compare(&value, &other), order);
+            assert_eq!(Type::take_from(&mut Reader(&[code])), Some(ty));
         }
     }
 

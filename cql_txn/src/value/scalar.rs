@@ -17,12 +17,15 @@ pub(crate) enum ScalarText<'t> {
 /// Serializes a literal as a value of `ty`, or explains why it is not valid for that type.
 pub(crate) fn from_text(ty: &Type, constant: ScalarText<'_>) -> Result<Vec<u8>, String> {
     let name = ty.cql_name();
-    let fits = |value: Option<Vec<u8>>, text: &str| value.ok_or_else(|| format!("{text} does not fit type {name}"));
+    let fits = |value: Option<Vec<u8>>, text: &str| {
+        let bytes = value.ok_or_else(|| format!("{text} does not fit type {name}"))?;
+        ty.thawed().check_scalar(&bytes).map(|()| bytes)
+    };
     let wrong = |found: &str| Err(format!("expected a value of type {name}, found {found}"));
     match (ty.thawed(), constant) {
         (Type::Boolean, ScalarText::Boolean(value)) => Ok(vec![u8::from(value)]),
         (Type::Blob, ScalarText::Blob(bytes)) => Ok(bytes.to_vec()),
-        (Type::Uuid | Type::TimeUuid, ScalarText::Uuid(text)) => {
+        (Type::Uuid | Type::TimeUuid | Type::SignedTimeUuid, ScalarText::Uuid(text)) => {
             let bytes = uuid(text).ok_or_else(|| format!("{text} is not a valid UUID"))?;
             ty.check(&bytes).map(|()| bytes)
         }
@@ -36,7 +39,7 @@ pub(crate) fn from_text(ty: &Type, constant: ScalarText<'_>) -> Result<Vec<u8>, 
             _ => wrong("a floating-point number"),
         },
         (_, ScalarText::Text(text)) => match string(ty.thawed(), text) {
-            Some(value) => value.ok_or_else(|| format!("'{text}' is not a valid {name}")),
+            Some(value) => value.ok_or_else(|| format!("'{text}' is not a valid {name}{}", expected_form(ty))),
             None => wrong("a string"),
         },
         (_, ScalarText::Boolean(_)) => wrong("a boolean"),
@@ -52,7 +55,7 @@ fn integer(ty: &Type, digits: &str) -> Option<Option<Vec<u8>>> {
         Type::Int => digits.parse::<i32>().ok().map(|n| n.to_be_bytes().to_vec()),
         Type::SmallInt => digits.parse::<i16>().ok().map(|n| n.to_be_bytes().to_vec()),
         Type::TinyInt => digits.parse::<i8>().ok().map(|n| n.to_be_bytes().to_vec()),
-        Type::Date => digits.parse::<u32>().ok().map(|n| n.to_be_bytes().to_vec()),
+        Type::Date => digits.parse::<i64>().ok().and_then(|n| u32::try_from(n).ok()).map(|n| n.to_be_bytes().to_vec()),
         Type::Time => {
             let bytes = digits.parse::<i64>().ok().map(|n| n.to_be_bytes().to_vec());
             bytes.filter(|bytes| calendar::is_time_of_day(bytes))
@@ -65,6 +68,8 @@ fn integer(ty: &Type, digits: &str) -> Option<Option<Vec<u8>>> {
 }
 
 fn floating(ty: &Type, digits: &str) -> Option<Vec<u8>> {
+    // A NaN with the sign bit would sort first and differ from every other NaN.
+    let digits = if digits.eq_ignore_ascii_case("-nan") { "nan" } else { digits };
     match ty {
         Type::Float => digits.parse::<f32>().ok().map(|n| n.to_be_bytes().to_vec()),
         _ => digits.parse::<f64>().ok().map(|n| n.to_be_bytes().to_vec()),
@@ -80,11 +85,27 @@ fn string(ty: &Type, text: &str) -> Option<Option<Vec<u8>>> {
             std::net::IpAddr::V4(address) => address.octets().to_vec(),
             std::net::IpAddr::V6(address) => address.octets().to_vec(),
         }),
-        Type::Timestamp => calendar::moment(text).map(|n| n.to_be_bytes().to_vec()),
+        Type::Timestamp | Type::Date | Type::Time if is_integer(text) => integer(ty, text)?,
+        Type::Timestamp => calendar::timestamp(text).map(|n| n.to_be_bytes().to_vec()),
         Type::Date => calendar::date(text).map(|n| n.to_be_bytes().to_vec()),
         Type::Time => calendar::time_of_day(text).map(|n| n.to_be_bytes().to_vec()),
         _ => return None,
     })
+}
+
+fn is_integer(text: &str) -> bool {
+    text.strip_prefix('-').unwrap_or(text).bytes().all(|byte| byte.is_ascii_digit())
+}
+
+/// The end of the error message for a malformed string.
+fn expected_form(ty: &Type) -> &'static str {
+    match ty {
+        Type::Timestamp => "; use yyyy-mm-dd[ hh:mm[:ss[.fff]]] and optionally a zone such as +0200 or Europe/Paris",
+        Type::Date => "; use yyyy-mm-dd",
+        Type::Time => "; use hh:mm:ss[.fffffffff]",
+        Type::Inet => "; use a numeric IPv4 or IPv6 address",
+        _ => "",
+    }
 }
 
 fn uuid(text: &str) -> Option<Vec<u8>> {
