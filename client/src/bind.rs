@@ -1,17 +1,17 @@
-//! Bound values of a request in the protocol's full choice: null, unset, and values by marker name.
+//! Bound values of a request, including null, unset and named values.
 
 use crate::error::Error;
 use crate::value::Value;
 use crate::wire;
 
-/// Length that stands for "leave the column as it is".
+/// The length field that encodes an unset value.
 const UNSET: i32 = -2;
 
 /// One bound value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Bind {
     Null,
-    /// Leaves the column as it is; the server refuses it where that makes no sense.
+    /// Leaves the column unchanged. The server rejects it where a value is required, such as in a key.
     Unset,
     Bytes(Vec<u8>),
 }

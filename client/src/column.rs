@@ -5,7 +5,7 @@ use std::fmt;
 use crate::error::Error;
 use crate::wire::Reader;
 
-/// Nesting allowed in a type; a hostile answer must not exhaust the stack.
+/// Maximum nesting depth of a type, so that a malicious response cannot overflow the stack.
 const DEPTH_MAX: usize = 16;
 
 /// One column of a result, or one marker of a prepared statement.
@@ -51,7 +51,7 @@ pub enum ColumnType {
 }
 
 impl fmt::Display for ColumnType {
-    /// The type as CQL writes it; the protocol does not tell frozen from not.
+    /// Formats the type in CQL syntax, without `frozen`, which the protocol does not transmit.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Custom(class) => write!(f, "'{class}'"),
@@ -135,7 +135,7 @@ impl ColumnType {
     }
 }
 
-/// Reads `count` columns, keyspace and table once in front if `global`.
+/// Reads `count` column specs. If `global`, one keyspace and table name precede them all.
 pub(crate) fn decode_columns(reader: &mut Reader<'_>, count: usize, global: bool) -> Result<Vec<Column>, Error> {
     let shared = if global { Some(decode_table(reader)?) } else { None };
     let mut columns = Vec::new();
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn types_print_as_cql_writes_them() {
+    fn types_print_in_cql_syntax() {
         let tuple = ColumnType::Tuple(vec![ColumnType::Int, ColumnType::Set(Box::new(ColumnType::Timeuuid))]);
         let map = ColumnType::Map(Box::new(ColumnType::Text), Box::new(ColumnType::List(Box::new(tuple))));
         assert_eq!(map.to_string(), "map<text, list<tuple<int, set<timeuuid>>>>");

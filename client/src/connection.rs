@@ -1,4 +1,4 @@
-//! One connection: a handle that many callers may share, each with requests of its own in flight.
+//! A shareable connection that multiplexes concurrent requests by stream id.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,16 +17,16 @@ use crate::socket::{self, Shared};
 use crate::streams::{Arrival, Ticket};
 use crate::value::Value;
 
-/// What a node says of itself.
+/// Node metadata from `system.local`.
 #[derive(Debug)]
 pub(crate) struct Local {
-    /// Name of its cluster.
+    /// The cluster name.
     pub(crate) cluster: String,
-    /// Its tokens; none if it tells none.
+    /// The node's tokens; empty if it reports none.
     pub(crate) tokens: Vec<i64>,
 }
 
-/// A login.
+/// User name and password for SASL PLAIN authentication.
 #[derive(Clone)]
 pub struct Credentials {
     pub user: String,
@@ -39,20 +39,20 @@ impl std::fmt::Debug for Credentials {
     }
 }
 
-/// How to connect.
+/// Connection settings.
 #[derive(Clone, Debug)]
 pub struct ConnectOptions {
     pub version: Version,
     pub credentials: Option<Credentials>,
-    /// Longest wait for the TCP connection and the handshake together.
+    /// Timeout for the TCP connection and the handshake together.
     pub connect_timeout: Duration,
-    /// Longest wait for an answer, unless a request says otherwise.
+    /// Default request timeout, including any wait for a stream id.
     pub request_timeout: Duration,
-    /// Requests in flight, 1 to 32,768; beyond it callers wait for a free stream id.
+    /// Maximum requests in flight, 1 to 32,768. Further callers wait for a free stream id.
     pub in_flight_max: usize,
-    /// Largest answer taken, in bytes.
+    /// Maximum size of a response body, in bytes.
     pub body_max: usize,
-    /// Name sent to the server.
+    /// The `DRIVER_NAME` sent in STARTUP.
     pub driver_name: String,
 }
 
@@ -70,7 +70,7 @@ impl Default for ConnectOptions {
     }
 }
 
-/// A live connection to one node; clones share it, and it ends when the last is dropped and its answers are in.
+/// A connection to one node. It closes once every clone is dropped and no caller awaits a response.
 #[derive(Clone, Debug)]
 pub struct Connection {
     handle: Arc<Handle>,
@@ -93,7 +93,7 @@ impl Drop for Handle {
 impl Connection {
     /// Connects to `address` (`host:port`) and runs the handshake; must be called inside a tokio runtime.
     ///
-    /// *Errors*: [`Error::Connect`], [`Error::Handshake`], [`Error::Auth`], [`Error::Options`].
+    /// Fails with [`Error::Connect`], [`Error::Handshake`], [`Error::Auth`], [`Error::Options`].
     pub async fn connect(address: &str, options: &ConnectOptions) -> Result<Self, Error> {
         if !(1..=1 << 15).contains(&options.in_flight_max) {
             return Err(Error::Options { reason: "in_flight_max must lie in 1..=32768".to_owned() });
@@ -120,7 +120,7 @@ impl Connection {
         self.query_bound(text, Binds::Values(values), options).await
     }
 
-    /// Runs a statement with values of any form; whether they fit its markers is for the server to say.
+    /// Runs a statement with named or unset values. The server validates them against the markers.
     pub async fn query_bound(&self, text: &str, binds: Binds<'_>, options: &RequestOptions) -> Result<Response, Error> {
         let envelope = request::query(self.handle.version, text, binds, options)?;
         let answer = self.round_trip(envelope, options.timeout).await?;
@@ -151,7 +151,7 @@ impl Connection {
         self.execute_bound(statement, Binds::Values(values), options).await
     }
 
-    /// Runs a prepared statement with values of any form; whether they fit its markers is for the server to say.
+    /// Runs a prepared statement with named or unset values. The server validates them against the markers.
     pub async fn execute_bound(
         &self,
         statement: &Prepared,
@@ -163,7 +163,7 @@ impl Connection {
         response::decode(&answer, self.handle.version, Some(&statement.columns))
     }
 
-    /// What the node says of itself.
+    /// Reads the cluster name and tokens from `system.local`.
     pub(crate) async fn local(&self) -> Result<Local, Error> {
         let text = "SELECT cluster_name, tokens FROM system.local WHERE key = 'local'";
         let response = self.query(text, &[], &RequestOptions::default()).await?;
@@ -183,29 +183,29 @@ impl Connection {
         self.handle.version
     }
 
-    /// Whether it takes new requests.
+    /// Whether the connection accepts new requests.
     pub fn is_live(&self) -> bool {
         self.handle.shared.is_live()
     }
 
-    /// Requests whose callers wait for an answer.
+    /// Number of requests whose callers are waiting for a response.
     pub fn in_flight(&self) -> usize {
         self.handle.shared.waiting_count()
     }
 
-    /// Why it takes no more requests; `None` while it is live.
+    /// The reason why the connection stopped accepting requests; `None` while it is live.
     pub fn end_reason(&self) -> Option<String> {
         self.handle.shared.end_reason()
     }
 
-    /// Waits until the connection takes no more requests and says why.
+    /// Waits until the connection stops accepting requests, and returns the reason.
     pub async fn ended(&self) -> String {
         self.handle.shared.over().await;
         self.handle.shared.end_reason().unwrap_or_default()
     }
 
-    pub(crate) fn watch_over(&self) -> tokio::sync::watch::Receiver<bool> {
-        self.handle.shared.watch_over()
+    pub(crate) fn watch_closed(&self) -> tokio::sync::watch::Receiver<bool> {
+        self.handle.shared.watch_closed()
     }
 
     async fn round_trip(&self, envelope: Vec<u8>, limit: Option<Duration>) -> Result<Envelope, Error> {
@@ -218,7 +218,7 @@ impl Connection {
             permit.map_err(|_| not_sent(shared.end_reason().unwrap_or_default()))?.forget();
         }
         let (ticket, answer) = shared.submit(envelope).map_err(not_sent)?;
-        // Gives the id up when this future is dropped; does nothing once it was answered.
+        // This guard orphans the stream id if the future is dropped before the response arrives.
         let waiting = Waiting { shared, ticket };
         let arrival = timeout_at(deadline, answer).await;
         drop(waiting);

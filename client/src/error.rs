@@ -1,4 +1,4 @@
-//! What can go wrong, and what is known of the request's effect when it does.
+//! Client errors, classified by whether the failed request may have been applied.
 
 use std::fmt;
 use std::time::Duration;
@@ -8,72 +8,72 @@ use crate::payload::Payload;
 /// Whether a failed request may have taken effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Class {
-    /// It did not, and it will not: the caller may send it again.
+    /// The request was not applied and never will be. It is safe to resend.
     DefiniteNo,
-    /// It may have, or it may still: only a read tells.
+    /// The request may have been applied, or may be applied later.
     Unknown,
 }
 
-/// Everything this crate reports.
+/// An error of a connection or request.
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// No TCP connection to the node.
-    #[error("{address}: cannot connect: {reason}; is the node up and the address its client port?")]
+    /// The TCP connection failed or timed out.
+    #[error("{address}: cannot connect: {reason}; check that the node is running and that this is its client port")]
     Connect { address: String, reason: String },
-    /// The server asks for a login and none was given, or it refused the one given.
-    #[error("{address}: authentication: {reason}")]
+    /// Credentials are missing or were rejected.
+    #[error("{address}: authentication failed: {reason}")]
     Auth { address: String, reason: String },
-    /// The peer answered the handshake with something else than the protocol allows.
-    #[error("{address}: handshake: {reason}")]
+    /// The handshake was interrupted or violated the protocol.
+    #[error("{address}: handshake failed: {reason}")]
     Handshake { address: String, reason: String },
-    /// Another cluster than the session's answers at the address.
-    #[error("{address}: belongs to cluster {got:?}, not {wanted:?}; has its port been taken over?")]
+    /// The node belongs to a different cluster than the session's other nodes.
+    #[error("{address}: belongs to cluster {got:?}, not {wanted:?}; check the contact points")]
     OtherCluster { address: String, wanted: String, got: String },
     /// No node of the session has a live connection.
     #[error("no live connection to any of {nodes} nodes; last failure: {last}")]
     NoConnection { nodes: usize, last: String },
-    /// The request did not leave this process.
+    /// The request was never written to the socket.
     #[error("request not sent: {reason}")]
     NotSent { reason: String },
-    /// The connection ended after the request was written and before its answer.
+    /// The connection closed after the request was written and before its response arrived.
     #[error("connection lost after the request was sent, outcome unknown: {reason}")]
     ConnectionLost { reason: String },
-    /// No answer in time.
-    #[error("no answer within {after:?}, outcome unknown")]
+    /// The request timed out on the client.
+    #[error("no response within {after:?}, outcome unknown")]
     Timeout { after: Duration },
     /// The server answered with an error.
     #[error("{0}")]
     Server(Box<ServerError>),
-    /// An answer that does not follow the protocol.
-    #[error("malformed answer: {what} at byte {at} of the body")]
+    /// A response body is malformed.
+    #[error("malformed response: {what} at byte {at} of the body")]
     Decode { what: &'static str, at: usize },
-    /// Bytes on the socket that are no envelope or segment; the connection is closed.
+    /// A received envelope or segment is malformed; the connection is closed.
     #[error("malformed stream: {reason}")]
     Stream { reason: String },
     /// A part of a request is longer than the protocol can carry.
     #[error("{what} of {length} bytes or items exceeds the protocol's limit of {max}")]
     TooLong { what: &'static str, length: usize, max: usize },
-    /// An answer of the wrong kind for the request.
-    #[error("unexpected answer: {got} where {wanted} was expected")]
+    /// The response type does not match the request.
+    #[error("unexpected response: expected {wanted}, got {got}")]
     Unexpected { wanted: &'static str, got: &'static str },
-    /// A value that is not of the type asked for.
-    #[error("value of {length} bytes is no {wanted}")]
+    /// A value cannot be decoded as the requested type.
+    #[error("cannot decode a value of {length} bytes as {wanted}")]
     Value { wanted: &'static str, length: usize },
     /// The number of bound values differs from the number of markers.
     #[error("statement has {wanted} markers but {got} values were bound")]
     ValueCount { wanted: usize, got: usize },
-    /// An option that makes no sense.
-    #[error("session options: {reason}")]
+    /// A connection or session option is invalid.
+    #[error("invalid session options: {reason}")]
     Options { reason: String },
 }
 
 impl Error {
-    /// What is known of the effect of the request that failed so.
+    /// Whether the failed request may have been applied.
     pub fn class(&self) -> Class {
         match self {
             Self::Server(error) => error.code.class(),
-            // An answer arrived but cannot be read: it may have said "done".
+            // The missing or unreadable response may have reported success.
             Self::ConnectionLost { .. }
             | Self::Timeout { .. }
             | Self::Decode { .. }
@@ -92,7 +92,7 @@ impl Error {
         }
     }
 
-    /// The server's error, if it was the server that refused.
+    /// Returns the ERROR response, if the server sent one.
     pub fn server(&self) -> Option<&ServerError> {
         match self {
             Self::Server(error) => Some(error),
@@ -101,14 +101,14 @@ impl Error {
     }
 }
 
-/// An ERROR answer.
+/// An ERROR response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServerError {
-    /// What kind of error.
+    /// The protocol error code.
     pub code: ErrorCode,
-    /// The server's text.
+    /// The server's error message.
     pub message: String,
-    /// The fields after the text, where the code has any and they could be read.
+    /// The fields specific to the error code.
     pub detail: Detail,
     /// Custom payload that came with the error, e.g. the transaction id of an unknown outcome.
     pub payload: Payload,
@@ -122,19 +122,19 @@ impl fmt::Display for ServerError {
     }
 }
 
-/// Fields after the text of an ERROR.
+/// The code-specific fields of an ERROR response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Detail {
-    /// The code has none, or they were not readable.
+    /// The code has no extra fields, or they were malformed.
     None,
     /// Replicas needed and replicas known to be alive.
     Unavailable { required: i32, alive: i32 },
-    /// Answers received and needed before the timeout; the write type is empty for reads.
+    /// Replica responses received and required before the timeout. The write type is empty for reads.
     Timeout { received: i32, required: i32, write_type: String },
     /// The statement id the server does not know.
     Unprepared { id: Vec<u8> },
-    /// What exists already; the table is empty for a keyspace.
+    /// The existing keyspace or table. `table` is empty for a keyspace.
     AlreadyExists { keyspace: String, table: String },
 }
 
@@ -190,12 +190,12 @@ const CODES: [(i32, ErrorCode); 20] = [
 ];
 
 impl ErrorCode {
-    /// The code of a number on the wire.
+    /// Decodes a numeric error code.
     pub fn from_number(number: i32) -> Self {
         CODES.iter().find(|(known, _)| *known == number).map_or(Self::Other(number), |(_, code)| *code)
     }
 
-    /// The number on the wire.
+    /// The numeric error code.
     pub fn number(self) -> i32 {
         match self {
             Self::Other(number) => number,
@@ -203,7 +203,7 @@ impl ErrorCode {
         }
     }
 
-    /// What the code says of the request's effect; a code that does not promise "nothing happened" is unknown.
+    /// Whether a request that failed with this code may have been applied. Unrecognised codes count as unknown.
     pub fn class(self) -> Class {
         match self {
             Self::ProtocolError
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn only_refusals_before_work_are_a_definite_no() {
+    fn only_rejections_before_execution_are_definite_failures() {
         for code in [ErrorCode::Overloaded, ErrorCode::Unavailable, ErrorCode::Invalid, ErrorCode::Unauthorized] {
             assert_eq!(code.class(), Class::DefiniteNo);
         }

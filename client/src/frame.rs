@@ -1,4 +1,4 @@
-//! The envelope: nine bytes of header and a body, the same in v4 (where it is called a frame) and v5.
+//! Builds request envelopes and validates response envelopes.
 
 use crate::error::Error;
 
@@ -18,7 +18,7 @@ impl Version {
         }
     }
 
-    /// The version of a number, if this client speaks it.
+    /// Returns the version with this number, if it is supported.
     pub fn from_number(number: u8) -> Option<Self> {
         match number {
             4 => Some(Self::V4),
@@ -55,7 +55,7 @@ pub(crate) mod opcode {
     pub(crate) const AUTH_SUCCESS: u8 = 0x10;
 }
 
-/// A whole answer as it came: header fields we need and the body.
+/// A complete response with an undecoded body.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Envelope {
     pub(crate) flags: u8,
@@ -73,7 +73,7 @@ pub(crate) fn begin(version: Version, flags: u8, opcode: u8) -> Vec<u8> {
 
 /// Writes the body length of an envelope begun with [`begin`].
 ///
-/// *Errors*: [`Error::TooLong`] beyond `body_max`.
+/// Fails with [`Error::TooLong`] beyond `body_max`.
 pub(crate) fn finish(out: &mut [u8], body_max: usize) -> Result<(), Error> {
     let length = out.len() - HEADER_BYTES;
     if length > body_max {
@@ -95,10 +95,10 @@ pub(crate) fn length(buffer: &[u8]) -> Option<usize> {
     Some(HEADER_BYTES + u32::from_be_bytes(field) as usize)
 }
 
-/// Cuts one answer off the front of `buffer`; `None` while it is incomplete.
+/// Decodes the response at the start of `buffer` and returns it with its length; `None` if it is incomplete.
 ///
-/// *Errors*: [`Error::Stream`] for a request, a version we do not speak, a compressed body or a body over `body_max`.
-pub(crate) fn cut(buffer: &[u8], body_max: usize) -> Result<Option<(Envelope, usize)>, Error> {
+/// Fails with [`Error::Stream`] for a request, an unsupported version, compression or a body over `body_max`.
+pub(crate) fn decode(buffer: &[u8], body_max: usize) -> Result<Option<(Envelope, usize)>, Error> {
     let Some(total) = length(buffer) else { return Ok(None) };
     let version = buffer[0];
     if version & RESPONSE == 0 || Version::from_number(version & !RESPONSE).is_none() {
@@ -128,28 +128,28 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_is_cut_only_when_whole() {
+    fn incomplete_response_is_not_decoded() {
         let raw = answer(0x84, 3, b"abc");
         for cut_at in 0..raw.len() {
-            assert_eq!(cut(&raw[..cut_at], 100).expect("incomplete is no error"), None);
+            assert_eq!(decode(&raw[..cut_at], 100).expect("incomplete is no error"), None);
         }
-        let (envelope, used) = cut(&raw, 100).expect("well formed").expect("whole");
+        let (envelope, used) = decode(&raw, 100).expect("well formed").expect("whole");
         assert_eq!((envelope.stream, envelope.opcode, envelope.body.as_slice(), used), (0x1234, 8, &b"abc"[..], 12));
     }
 
     #[test]
     fn a_huge_length_is_refused_before_it_is_buffered() {
-        assert!(matches!(cut(&answer(0x84, 0x7fff_ffff, b""), 1 << 24), Err(Error::Stream { .. })));
+        assert!(matches!(decode(&answer(0x84, 0x7fff_ffff, b""), 1 << 24), Err(Error::Stream { .. })));
     }
 
     #[test]
-    fn a_request_or_an_unknown_version_is_no_answer() {
-        assert!(cut(&answer(0x04, 0, b""), 10).is_err());
-        assert!(cut(&answer(0x86, 0, b""), 10).is_err());
+    fn requests_and_unknown_versions_are_rejected() {
+        assert!(decode(&answer(0x04, 0, b""), 10).is_err());
+        assert!(decode(&answer(0x86, 0, b""), 10).is_err());
     }
 
     #[test]
-    fn a_begun_envelope_gets_its_length_and_stream() {
+    fn request_header_gets_its_length_and_stream() {
         let mut out = begin(Version::V5, flag::PAYLOAD, opcode::QUERY);
         out.extend_from_slice(b"xy");
         finish(&mut out, 10).expect("short enough");

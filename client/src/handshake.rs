@@ -1,4 +1,4 @@
-//! OPTIONS, STARTUP and, if the server asks, a password: what happens before a connection carries requests.
+//! The connection handshake: OPTIONS, STARTUP and optional password authentication.
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -26,9 +26,9 @@ impl<'a> Handshake<'a> {
         Self { address, socket, inbox: Inbox::new(options.body_max), options }
     }
 
-    /// Runs the handshake to its end and returns the socket with whatever was read beyond it.
+    /// Completes the handshake and returns the socket with its receive buffer.
     ///
-    /// *Errors*: [`Error::Auth`] if a login is needed or refused, [`Error::Handshake`] for anything out of order.
+    /// Fails with [`Error::Auth`] for missing or rejected credentials, otherwise with [`Error::Handshake`].
     pub(crate) async fn run(mut self) -> Result<(TcpStream, Inbox), Error> {
         let version = self.options.version;
         self.send(&request::options(version)?).await?;
@@ -49,7 +49,7 @@ impl<'a> Handshake<'a> {
     async fn log_in(mut self, challenge: &Envelope) -> Result<(TcpStream, Inbox), Error> {
         let mechanism = Reader::new(&challenge.body).string("authenticator")?;
         let Some(login) = &self.options.credentials else {
-            let reason = format!("the server asks for a login ({mechanism}); give a user and a password");
+            let reason = format!("the server requires authentication ({mechanism}); provide a user and password");
             return Err(Error::Auth { address: self.address.to_owned(), reason });
         };
         let version = self.options.version;
@@ -68,7 +68,7 @@ impl<'a> Handshake<'a> {
         }
     }
 
-    /// The CQL version the server offers, so that STARTUP asks for one it has.
+    /// Returns the first CQL version in SUPPORTED, for use in STARTUP.
     fn cql_version(&self, supported: &Envelope) -> Result<Option<String>, Error> {
         if supported.opcode != opcode::SUPPORTED {
             return Err(self.unexpected("SUPPORTED", supported.opcode));
@@ -89,7 +89,7 @@ impl<'a> Handshake<'a> {
         written.map_err(|error| self.broken(&format!("write: {error}")))
     }
 
-    /// The next answer; an ERROR becomes the error it carries.
+    /// Reads the next response, converting ERROR into `Err`.
     async fn receive(&mut self) -> Result<Envelope, Error> {
         loop {
             if let Some(envelope) = self.inbox.next().map_err(|error| self.broken(&error.to_string()))? {
@@ -114,7 +114,7 @@ impl<'a> Handshake<'a> {
     }
 
     fn unexpected(&self, wanted: &str, got: u8) -> Error {
-        self.broken(&format!("answer with opcode 0x{got:02x} where {wanted} was expected"))
+        self.broken(&format!("expected {wanted}, got opcode 0x{got:02x}"))
     }
 
     fn broken(&self, reason: &str) -> Error {

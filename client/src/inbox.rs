@@ -1,15 +1,15 @@
-//! Bytes off a socket, cut into answers: bare envelopes in v4 and in the v5 handshake, segments after it.
+//! Splits received bytes into responses. In v5, envelopes arrive inside segments once the handshake is complete.
 
 use crate::error::Error;
 use crate::frame::{self, Envelope};
 use crate::segment;
 
-/// Room made for each read.
+/// Buffer space reserved for each socket read.
 const READ_BYTES: usize = 64 << 10;
 
 /// Receive buffer of a connection.
 ///
-/// *Shape*: `raw` is what came off the socket, `envelopes` what came out of segments; both are read from their offset.
+/// `raw` holds socket bytes and `envelopes` unpacked segment payloads. The `_at` fields are their read offsets.
 #[derive(Debug)]
 pub(crate) struct Inbox {
     raw: Vec<u8>,
@@ -25,21 +25,19 @@ impl Inbox {
         Self { raw: Vec::new(), raw_at: 0, envelopes: Vec::new(), envelopes_at: 0, segmented: false, body_max }
     }
 
-    /// From here on the stream is segments.
+    /// Switches to v5 segment framing.
     pub(crate) fn expect_segments(&mut self) {
         self.segmented = true;
     }
 
-    /// Where the next read goes.
+    /// Returns the buffer to append socket bytes to.
     pub(crate) fn buffer(&mut self) -> &mut Vec<u8> {
         compact(&mut self.raw, &mut self.raw_at);
         self.raw.reserve(READ_BYTES);
         &mut self.raw
     }
 
-    /// The next whole answer; `None` until more bytes come.
-    ///
-    /// *Errors*: [`Error::Stream`]; the connection is of no more use.
+    /// Returns the next complete response, or `None` if more bytes are needed. After an error, close the connection.
     pub(crate) fn next(&mut self) -> Result<Option<Envelope>, Error> {
         if !self.segmented {
             return take(&self.raw, &mut self.raw_at, self.body_max);
@@ -55,7 +53,7 @@ impl Inbox {
     }
 
     fn unwrap_segment(&mut self) -> Result<bool, Error> {
-        let Some(segment) = segment::cut(&self.raw[self.raw_at..])? else { return Ok(false) };
+        let Some(segment) = segment::decode(&self.raw[self.raw_at..])? else { return Ok(false) };
         compact(&mut self.envelopes, &mut self.envelopes_at);
         if segment.self_contained && !self.envelopes.is_empty() {
             let reason = "a self-contained segment came inside a split envelope".to_owned();
@@ -68,14 +66,14 @@ impl Inbox {
 }
 
 fn take(buffer: &[u8], at: &mut usize, body_max: usize) -> Result<Option<Envelope>, Error> {
-    let cut = frame::cut(&buffer[*at..], body_max)?;
+    let cut = frame::decode(&buffer[*at..], body_max)?;
     Ok(cut.map(|(envelope, used)| {
         *at += used;
         envelope
     }))
 }
 
-/// Drops what has been read.
+/// Discards the consumed prefix of the buffer.
 fn compact(buffer: &mut Vec<u8>, at: &mut usize) {
     buffer.drain(..*at);
     *at = 0;
@@ -101,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_come_out_whatever_the_read_sizes() {
+    fn responses_are_decoded_for_any_read_size() {
         let envelopes = [answer(1, 5), answer(2, 300_000), answer(3, 0), answer(4, 7)].concat();
         let mut segments = Vec::new();
         segment::pack(&envelopes, &mut segments);

@@ -1,8 +1,7 @@
-//! A thin client of the Cassandra native protocol, versions 4 and 5.
+//! A minimal client for versions 4 and 5 of the Cassandra native protocol.
 //!
-//! [`Connection`] is one socket with pipelined requests; [`Session`] is several nodes, round robin, with reconnection and
-//! prepared statements. Nothing here retries a request whose outcome is unknown: [`Error::class`] says what is known, and
-//! the caller decides.
+//! [`Connection`] pipelines requests over one socket. [`Session`] adds routing over several nodes, reconnection and a
+//! statement cache. Neither retries a request that may have been applied; use [`Error::class`] to decide.
 
 mod bind;
 mod column;
@@ -11,7 +10,6 @@ mod error;
 mod frame;
 mod handshake;
 mod inbox;
-mod keeper;
 mod payload;
 mod request;
 mod response;
@@ -19,6 +17,7 @@ mod ring;
 mod rows;
 mod segment;
 mod session;
+mod slot;
 mod socket;
 mod streams;
 mod value;

@@ -1,30 +1,30 @@
-//! The custom payload: named byte strings beside a request or an answer.
+//! The custom payload: a map of byte strings attached to a request or response.
 
 use crate::error::Error;
 use crate::wire::{self, Reader};
 
-/// Asks the server to say how it ran the transaction; the value is empty.
+/// Asks the server to report how it ran the transaction. The value is ignored.
 pub const TRACE_KEY: &str = "accord.trace";
-/// The path taken, as text: `fast`, `medium`, `slow`, `ephemeral` or `recovery`.
+/// The consensus path taken, as text: `fast`, `medium`, `slow`, `ephemeral` or `recovery`.
 pub const PATH_KEY: &str = "accord.path";
 /// The transaction's id, as text.
 pub const TXN_ID_KEY: &str = "accord.txn_id";
 
-/// A custom payload; empty means none is sent.
+/// A custom payload of at most 65,535 entries, in insertion order. An empty payload is not sent.
 ///
-/// *Shape*: entries in the order given, at most 65,535; the first of equal keys is the one that counts.
+/// If a key is repeated, lookups return its first value.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Payload {
     entries: Vec<(String, Vec<u8>)>,
 }
 
 impl Payload {
-    /// A payload that asks for the path of the transaction.
+    /// A payload that requests the transaction's trace.
     pub fn trace() -> Self {
         Self::default().with(TRACE_KEY, Vec::new())
     }
 
-    /// The same payload with one more entry.
+    /// Adds an entry.
     pub fn with(mut self, key: &str, value: Vec<u8>) -> Self {
         self.entries.push((key.to_owned(), value));
         self
@@ -40,7 +40,7 @@ impl Payload {
         self.get(key).and_then(|value| std::str::from_utf8(value).ok())
     }
 
-    /// Whether there is nothing to send.
+    /// Whether the payload has no entries.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
@@ -86,7 +86,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn law_payload_survives_a_round_trip(entries in proptest::collection::vec((".{0,8}", any::<Vec<u8>>()), 0..5)) {
+        fn payload_survives_a_round_trip(entries in proptest::collection::vec((".{0,8}", any::<Vec<u8>>()), 0..5)) {
             let payload = entries.into_iter().fold(Payload::default(), |payload, (key, value)| payload.with(&key, value));
             let mut out = Vec::new();
             payload.encode(&mut out).expect("short enough");

@@ -1,4 +1,4 @@
-//! Requests as envelopes.
+//! Encodes requests.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::payload::Payload;
 use crate::response::Prepared;
 use crate::wire;
 
-/// Largest request body we send; the protocol's own limit.
+/// The protocol's limit on the size of a request body.
 const BODY_MAX: usize = 256 << 20;
 const CQL_VERSION: &str = "3.4.5";
 
@@ -37,13 +37,13 @@ pub enum Consistency {
     LocalOne,
 }
 
-/// What goes beside a statement and its values.
+/// Per-request settings.
 #[derive(Clone, Debug, Default)]
 pub struct RequestOptions {
     pub consistency: Consistency,
     /// Custom payload to send; empty sends none.
     pub payload: Payload,
-    /// Longest wait for the answer; the connection's default if not given.
+    /// Overrides the connection's request timeout.
     pub timeout: Option<Duration>,
 }
 
@@ -89,7 +89,7 @@ pub(crate) fn prepare(version: Version, text: &str) -> Result<Vec<u8>, Error> {
     finished(out)
 }
 
-/// EXECUTE; in v5 known result columns are left out, since their id tells when they changed. In v4 nothing would.
+/// Encodes EXECUTE. Asks the server to omit result metadata only in v5, where the metadata id detects a change.
 pub(crate) fn execute(
     version: Version,
     statement: &Prepared,
@@ -145,7 +145,7 @@ mod tests {
     use crate::value::int;
 
     #[test]
-    fn a_v4_query_is_these_bytes() {
+    fn v4_query_encoding() {
         let raw =
             query(Version::V4, "SELECT 1", Binds::Values(&[int(7), None]), &RequestOptions::default()).expect("short");
         let mut expected = vec![4, 0, 0, 0, 7, 0, 0, 0, 29, 0, 0, 0, 8];
@@ -161,7 +161,7 @@ mod tests {
         let raw = execute(Version::V5, &statement, Binds::Values(&[]), &options).expect("short");
         assert_eq!((raw[0], raw[1], raw[4]), (5, flag::PAYLOAD, opcode::EXECUTE));
         let tail = |flags| [0, 2, 1, 2, 0, 1, 9, 0, 4, 0, 0, 0, flags];
-        assert!(raw.ends_with(&tail(0)), "without known columns the answer must bring them");
+        assert!(raw.ends_with(&tail(0)), "the request must ask for metadata while the columns are unknown");
         let (keyspace, table, name) = ("k".into(), "t".into(), "c".into());
         statement.columns = vec![Column { keyspace, table, name, kind: ColumnType::Int }].into();
         let raw = execute(Version::V5, &statement, Binds::Values(&[]), &options).expect("short");

@@ -1,4 +1,4 @@
-//! Answers: RESULT in its five kinds, and ERROR.
+//! Decodes RESULT and ERROR responses.
 
 use std::sync::Arc;
 
@@ -9,17 +9,17 @@ use crate::payload::Payload;
 use crate::rows::{Rows, decode_metadata, decode_rows};
 use crate::wire::Reader;
 
-/// A good answer and what came beside it.
+/// A successful result with its custom payload and warnings.
 #[derive(Debug, Clone)]
 pub struct Response {
     pub answer: Answer,
-    /// Custom payload of the answer; empty if there was none.
+    /// Custom payload of the response; empty if there was none.
     pub payload: Payload,
     pub warnings: Vec<String>,
 }
 
 impl Response {
-    /// The rows, if the answer has any.
+    /// Returns the rows if this is a Rows result.
     pub fn rows(&self) -> Option<&Rows> {
         match &self.answer {
             Answer::Rows(rows) => Some(rows),
@@ -51,7 +51,7 @@ impl Answer {
     }
 }
 
-/// What a DDL statement did.
+/// The change that a DDL statement made.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SchemaChange {
     /// `CREATED`, `UPDATED` or `DROPPED`.
@@ -86,10 +86,9 @@ impl Prepared {
     }
 }
 
-/// Reads an answer to QUERY, PREPARE or EXECUTE.
+/// Decodes a response to QUERY, PREPARE or EXECUTE. `known` supplies the result columns if the response omits them.
 ///
-/// *Shape*: `known` are the columns of the executed statement, for answers that leave them out.
-/// *Errors*: [`Error::Server`] if the server refused, [`Error::Decode`] if the answer is malformed.
+/// Fails with [`Error::Server`] for an ERROR response and [`Error::Decode`] for a malformed one.
 pub(crate) fn decode(envelope: &Envelope, version: Version, known: Option<&Arc<[Column]>>) -> Result<Response, Error> {
     let mut reader = Reader::new(&envelope.body);
     let (payload, warnings) = decode_prefix(&mut reader, envelope.flags)?;
@@ -99,11 +98,11 @@ pub(crate) fn decode(envelope: &Envelope, version: Version, known: Option<&Arc<[
             Ok(Response { answer, payload, warnings })
         }
         opcode::ERROR => Err(decode_error(&mut reader, payload, warnings)?),
-        _ => Err(Error::Unexpected { wanted: "result", got: "another kind of answer" }),
+        _ => Err(Error::Unexpected { wanted: "result", got: "another message type" }),
     }
 }
 
-/// The error of an ERROR envelope, for answers during the handshake.
+/// Decodes an ERROR response received during the handshake.
 pub(crate) fn server_error(envelope: &Envelope) -> Result<Error, Error> {
     let mut reader = Reader::new(&envelope.body);
     let (payload, warnings) = decode_prefix(&mut reader, envelope.flags)?;
@@ -170,7 +169,7 @@ fn decode_prepared(reader: &mut Reader<'_>, version: Version) -> Result<Prepared
 fn decode_error(reader: &mut Reader<'_>, payload: Payload, warnings: Vec<String>) -> Result<Error, Error> {
     let code = ErrorCode::from_number(reader.i32("error code")?);
     let message = reader.string("error text")?.to_owned();
-    // The code and the text are what matters; fields after them that cannot be read do not hide it.
+    // Report the code and message even if the fields after them are malformed.
     let detail = decode_detail(reader, code).unwrap_or(Detail::None);
     Ok(Error::Server(Box::new(ServerError { code, message, detail, payload, warnings })))
 }
@@ -227,7 +226,7 @@ mod tests {
         let mut body = vec![0, 0, 0x11, 0, 0, 4, b's', b'l', b'o', b'w', 0, 8, 0, 0, 0, 1, 0, 0, 0, 2];
         body.extend_from_slice(&[0, 3, b'C', b'A', b'S']);
         let error = decode(&envelope(0, opcode::ERROR, &body), Version::V5, None).expect_err("an error");
-        let error = error.server().expect("the server's").clone();
+        let error = error.server().expect("a server error").clone();
         assert_eq!((error.code, error.message.as_str()), (ErrorCode::WriteTimeout, "slow"));
         assert_eq!(error.detail, Detail::Timeout { received: 1, required: 2, write_type: "CAS".into() });
     }
@@ -236,13 +235,13 @@ mod tests {
     fn missing_error_fields_do_not_hide_the_code() {
         let body = [0, 0, 0x10, 0, 0, 0];
         let error = decode(&envelope(0, opcode::ERROR, &body), Version::V4, None).expect_err("an error");
-        let error = error.server().expect("the server's").clone();
+        let error = error.server().expect("a server error").clone();
         assert_eq!((error.code, error.detail), (ErrorCode::Unavailable, Detail::None));
     }
 
     proptest! {
         #[test]
-        fn law_no_bytes_panic(flags in 0u8..16, opcode in 0u8..9, body: Vec<u8>, kind in 0u8..6) {
+        fn no_panic_on_arbitrary_bytes(flags in 0u8..16, opcode in 0u8..9, body: Vec<u8>, kind in 0u8..6) {
             let mut framed = vec![0, 0, 0, kind];
             framed.extend_from_slice(&body);
             for version in [Version::V4, Version::V5] {

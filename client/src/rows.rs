@@ -1,4 +1,4 @@
-//! Rows of a result, kept as the bytes that came, with the place of each cell.
+//! Result rows, stored as the raw response body and the byte range of each cell.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -102,7 +102,7 @@ impl<'a> Row<'a> {
     }
 }
 
-/// Metadata in front of rows, also at the end of a PREPARE's answer.
+/// Result metadata, which precedes the rows of a result and ends a PREPARE response.
 #[derive(Debug)]
 pub(crate) struct Metadata {
     pub(crate) columns: Option<Vec<Column>>,
@@ -127,9 +127,8 @@ pub(crate) fn decode_metadata(reader: &mut Reader<'_>) -> Result<Metadata, Error
     Ok(Metadata { columns, count, paging_state, changed_id })
 }
 
-/// Reads metadata and cells off the end of `body`, starting where `reader` stands.
-///
-/// *Shape*: `known` are the columns of the prepared statement, used when the server leaves them out.
+/// Decodes metadata and cells from the position of `reader` in `body`. `known` supplies the columns if the server omits
+/// them.
 pub(crate) fn decode_rows(body: &[u8], reader: &mut Reader<'_>, known: Option<&Arc<[Column]>>) -> Result<Rows, Error> {
     let at = reader.at();
     let metadata = decode_metadata(reader)?;
@@ -162,7 +161,7 @@ fn decode_row_count(reader: &mut Reader<'_>, width: usize) -> Result<usize, Erro
     let at = reader.at();
     let count = reader.i32("row count")?;
     let count = usize::try_from(count).map_err(|_| Error::Decode { what: "row count", at })?;
-    // Each cell takes at least its length field, so a larger count cannot be honest.
+    // Each cell has a four-byte length field, which bounds the row count.
     if width > 0 && count > reader.left() / 4 / width {
         return Err(Error::Decode { what: "row count", at });
     }
@@ -183,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn cells_null_and_empty_are_told_apart() {
+    fn null_and_empty_cells_differ() {
         let body = body();
         let rows = decode_rows(&body, &mut Reader::new(&body), None).expect("well formed");
         let (first, second) = (rows.row(0).unwrap(), rows.row(1).unwrap());
@@ -194,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn any_truncation_is_an_error_and_no_panic() {
+    fn truncated_rows_are_rejected() {
         let body = body();
         for length in 0..body.len() {
             assert!(decode_rows(&body[..length], &mut Reader::new(&body[..length]), None).is_err(), "{length}");
@@ -202,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dishonest_row_count_reserves_nothing() {
+    fn oversized_row_count_is_rejected() {
         let mut body = body();
         body[25..29].copy_from_slice(&i32::MAX.to_be_bytes());
         assert!(decode_rows(&body, &mut Reader::new(&body), None).is_err());

@@ -64,8 +64,8 @@ pub(crate) struct Segment<'a> {
 
 /// Cuts one segment off the front of `buffer`; `None` while it is incomplete.
 ///
-/// *Errors*: [`Error::Stream`] if a checksum does not match; nothing after it can be trusted.
-pub(crate) fn cut(buffer: &[u8]) -> Result<Option<Segment<'_>>, Error> {
+/// Fails with [`Error::Stream`] if a checksum does not match; nothing after it can be trusted.
+pub(crate) fn decode(buffer: &[u8]) -> Result<Option<Segment<'_>>, Error> {
     let Some(head) = buffer.get(..HEADER_BYTES) else { return Ok(None) };
     let claimed = u32::from_le_bytes([head[3], head[4], head[5], 0]);
     if crc24(&head[..3]) != claimed {
@@ -117,7 +117,7 @@ mod tests {
 
     fn unpack(mut raw: &[u8]) -> Vec<(usize, bool)> {
         let mut seen = Vec::new();
-        while let Some(segment) = cut(raw).expect("good checksums") {
+        while let Some(segment) = decode(raw).expect("good checksums") {
             seen.push((segment.payload.len(), segment.self_contained));
             raw = &raw[segment.used..];
         }
@@ -155,7 +155,7 @@ mod tests {
         for bit in 0..out.len() * 8 {
             let mut damaged = out.clone();
             damaged[bit / 8] ^= 1 << (bit % 8);
-            assert!(cut(&damaged).is_err(), "bit {bit}");
+            assert!(decode(&damaged).is_err(), "bit {bit}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Several nodes behind one handle: a node that holds the key, or the next in turn, and statements prepared once per session.
+//! A cluster client with token-aware routing and a cache of prepared statements.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -8,16 +8,16 @@ use tokio::task::JoinSet;
 
 use crate::connection::{ConnectOptions, Connection};
 use crate::error::{Class, Error, ErrorCode};
-use crate::keeper::{Place, keep};
 use crate::request::RequestOptions;
 use crate::response::{Prepared, Response};
 use crate::ring::{Ring, partition};
+use crate::slot::{ConnectionSlot, keep_connected};
 use crate::value::Value;
 
-/// Statements kept per session; beyond it the cache starts anew, and statements in use live on with their users.
+/// Capacity of the statement cache. A full cache is cleared; statements that callers hold stay valid.
 const STATEMENTS_MAX: usize = 1024;
 
-/// What a session connects to.
+/// Contact points and connection settings of a session.
 #[derive(Clone, Debug)]
 pub struct SessionOptions {
     /// Nodes, each `host:port`.
@@ -28,7 +28,7 @@ pub struct SessionOptions {
 }
 
 impl SessionOptions {
-    /// One connection to each contact, everything else by default.
+    /// Default options, with one connection to each contact point.
     pub fn new(contacts: Vec<String>) -> Self {
         Self { contacts, connections_per_node: 1, connect: ConnectOptions::default() }
     }
@@ -36,9 +36,9 @@ impl SessionOptions {
 
 /// A client of a cluster; clones share connections and prepared statements.
 ///
-/// All its nodes belong to one cluster, that of the first which answers; a stranger at one of the addresses gets nothing.
-/// A prepared statement that binds its partition key goes to a node that holds it, everything else round robin over live
-/// connections. A request that did not leave is tried on the next node; one that did is never sent again.
+/// The first node to respond sets the expected cluster name, and nodes that report another name receive no requests. A
+/// prepared statement with a bound partition key goes to a replica of that key. Other requests go round robin over the
+/// live connections. An unsent request fails over to the next node; a sent request is never retried.
 #[derive(Clone, Debug)]
 pub struct Session {
     inner: Arc<Inner>,
@@ -46,10 +46,10 @@ pub struct Session {
 
 #[derive(Debug)]
 struct Inner {
-    /// One connection to each contact, then the second ones, and so on.
-    places: Vec<Arc<Place>>,
+    /// Ordered by connection number, then by contact point: every node's first connection comes first.
+    slots: Vec<Arc<ConnectionSlot>>,
     contact_count: usize,
-    /// Places of the first round.
+    /// Maps tokens to the slot of each node's first connection.
     ring: Ring,
     next: AtomicUsize,
     statements: Mutex<HashMap<String, Statement>>,
@@ -58,7 +58,7 @@ struct Inner {
 impl Session {
     /// Connects to all contacts and returns once each has answered or failed; must be called inside a tokio runtime.
     ///
-    /// *Errors*: [`Error::Options`] without contacts; the last failure if no contact can be reached.
+    /// Fails with [`Error::Options`] without contacts; the last failure if no contact can be reached.
     pub async fn connect(options: SessionOptions) -> Result<Self, Error> {
         let reason = match (options.contacts.is_empty(), options.connections_per_node) {
             (true, _) => Some("at least one contact point is needed"),
@@ -70,36 +70,37 @@ impl Session {
         }
         let rounds = (0..options.connections_per_node).flat_map(|_| &options.contacts);
         let cluster = Arc::new(OnceLock::new());
-        let place = |address: &String| Place::new(address.clone(), options.connect.clone(), cluster.clone());
-        let places: Vec<_> = rounds.map(|address| Arc::new(place(address))).collect();
-        connect_all(&places).await?;
-        for place in &places {
-            tokio::spawn(keep(Arc::downgrade(place)));
+        let slot = |address: &String| ConnectionSlot::new(address.clone(), options.connect.clone(), cluster.clone());
+        let slots: Vec<_> = rounds.map(|address| Arc::new(slot(address))).collect();
+        connect_all(&slots).await?;
+        for slot in &slots {
+            tokio::spawn(keep_connected(Arc::downgrade(slot)));
         }
         let contact_count = options.contacts.len();
-        let tokens: Vec<_> = places.iter().take(contact_count).map(|place| place.tokens()).collect();
-        // with a gap in it the next node would have the keys of two
-        let is_whole = tokens.iter().all(|tokens| !tokens.is_empty());
-        let ring = Ring::new(tokens.into_iter().enumerate().filter(|_| is_whole));
+        let tokens: Vec<_> = slots.iter().take(contact_count).map(|slot| slot.tokens()).collect();
+        // Route by token only if every node reported its tokens. Otherwise one node would also get a missing node's
+        // keys.
+        let is_complete = tokens.iter().all(|tokens| !tokens.is_empty());
+        let ring = Ring::new(tokens.into_iter().enumerate().filter(|_| is_complete));
         let (next, statements) = (AtomicUsize::new(0), Mutex::default());
-        let inner = Inner { places, contact_count, ring, next, statements };
+        let inner = Inner { slots, contact_count, ring, next, statements };
         Ok(Self { inner: Arc::new(inner) })
     }
 
     /// Runs a statement, with values for its `?` markers.
     pub async fn query(&self, text: &str, values: &[Value], options: &RequestOptions) -> Result<Response, Error> {
-        let mut tries = self.inner.places.len();
+        let mut tries = self.inner.slots.len();
         loop {
             let connection = self.connection()?;
             let outcome = connection.query(text, values, options).await;
             tries -= 1;
-            if tries == 0 || !may_move_on(&outcome, &connection) {
+            if tries == 0 || !may_fail_over(&outcome, &connection) {
                 return outcome;
             }
         }
     }
 
-    /// The prepared form of a statement, from the cache or from a node.
+    /// Returns the statement from the cache, or prepares it on one node.
     pub async fn prepare(&self, text: &str) -> Result<Statement, Error> {
         if let Some(known) = self.statements().get(text) {
             return Ok(known.clone());
@@ -113,8 +114,8 @@ impl Session {
         Ok(statements.entry(text.to_owned()).or_insert(statement).clone())
     }
 
-    /// Runs a prepared statement on a node that holds its key if that is bound, else on the next one. A node that does not know the statement is
-    /// told it first.
+    /// Executes a prepared statement on a replica of its partition key, or round robin if the key is not bound.
+    /// Prepares the statement again if the node does not know it.
     pub async fn execute(
         &self,
         statement: &Statement,
@@ -122,52 +123,53 @@ impl Session {
         options: &RequestOptions,
     ) -> Result<Response, Error> {
         let owner = self.owner(statement, values);
-        let mut tries = self.inner.places.len();
+        let mut tries = self.inner.slots.len();
         loop {
             let connection = self.connection_at(owner)?;
             let outcome = execute_on(&connection, statement, values, options).await;
             if let (Some(owner), Err(Error::Timeout { .. })) = (owner, &outcome) {
-                self.inner.places[owner].note_silence();
+                self.inner.slots[owner].record_timeout();
             }
             tries -= 1;
-            if tries == 0 || !may_move_on(&outcome, &connection) {
+            if tries == 0 || !may_fail_over(&outcome, &connection) {
                 return outcome;
             }
         }
     }
 
-    /// The next live connection in turn.
+    /// Returns the next live connection in round-robin order.
     ///
-    /// *Errors*: [`Error::NoConnection`] if there is none; the session goes on trying to reach the nodes.
+    /// Fails with [`Error::NoConnection`] if none is live; the session keeps reconnecting in the background.
     pub fn connection(&self) -> Result<Connection, Error> {
         self.connection_at(None)
     }
 
-    /// The place of a node that holds the key, if there is a choice of nodes, the key is bound, and the node answers.
+    /// Returns the slot of the key's primary replica. `None` if there is only one node, the key is not bound, or the
+    /// replica timed out recently.
     fn owner(&self, statement: &Statement, values: &[Value]) -> Option<usize> {
         if self.inner.contact_count < 2 {
             return None;
         }
         let owner = self.inner.ring.owner(&partition(&statement.current().partition_key, values)?);
-        owner.filter(|owner| !self.inner.places[*owner].is_suspect())
+        owner.filter(|owner| !self.inner.slots[*owner].is_suspect())
     }
 
-    /// A live connection to the node at `owner` if it has one, else the next.
+    /// Returns a live connection to `owner`, falling back to the following slots.
     fn connection_at(&self, owner: Option<usize>) -> Result<Connection, Error> {
-        let Inner { places, contact_count, next, .. } = &*self.inner;
+        let Inner { slots, contact_count, next, .. } = &*self.inner;
         let turn = next.fetch_add(1, Ordering::Relaxed);
-        let start = owner.map_or(turn, |owner| owner + turn % places.len() * contact_count) % places.len();
-        let turn = places[start..].iter().chain(&places[..start]);
-        turn.clone().find_map(|place| place.live()).ok_or_else(|| {
-            let last = turn.map(|place| place.last_failure()).find(|failure| !failure.is_empty());
-            Error::NoConnection { nodes: places.len(), last: last.unwrap_or_else(|| "none yet".to_owned()) }
+        let start = owner.map_or(turn, |owner| owner + turn % slots.len() * contact_count) % slots.len();
+        let turn = slots[start..].iter().chain(&slots[..start]);
+        turn.clone().find_map(|slot| slot.live()).ok_or_else(|| {
+            let last = turn.map(|slot| slot.last_failure()).find(|failure| !failure.is_empty());
+            Error::NoConnection { nodes: slots.len(), last: last.unwrap_or_else(|| "none yet".to_owned()) }
         })
     }
 
-    /// One live connection to each node that has one.
+    /// Returns one live connection per connected node.
     pub fn connections(&self) -> Vec<Connection> {
         let mut found: Vec<Connection> = Vec::new();
-        for connection in self.inner.places.iter().filter_map(|place| place.live()) {
+        for connection in self.inner.slots.iter().filter_map(|slot| slot.live()) {
             if found.iter().all(|known| known.address() != connection.address()) {
                 found.push(connection);
             }
@@ -175,14 +177,14 @@ impl Session {
         found
     }
 
-    /// Connections that take requests now.
+    /// Number of connections that accept requests.
     pub fn live_count(&self) -> usize {
-        self.inner.places.iter().filter(|place| place.live().is_some()).count()
+        self.inner.slots.iter().filter(|slot| slot.live().is_some()).count()
     }
 
-    /// Addresses of the session's places, one per connection.
+    /// The node address of each configured connection, live or not.
     pub fn addresses(&self) -> impl Iterator<Item = &str> {
-        self.inner.places.iter().map(|place| place.address.as_str())
+        self.inner.slots.iter().map(|slot| slot.address.as_str())
     }
 
     fn statements(&self) -> std::sync::MutexGuard<'_, HashMap<String, Statement>> {
@@ -190,11 +192,11 @@ impl Session {
     }
 }
 
-async fn connect_all(places: &[Arc<Place>]) -> Result<(), Error> {
+async fn connect_all(slots: &[Arc<ConnectionSlot>]) -> Result<(), Error> {
     let mut attempts = JoinSet::new();
-    for place in places {
-        let place = place.clone();
-        attempts.spawn(async move { place.connect().await });
+    for slot in slots {
+        let slot = slot.clone();
+        attempts.spawn(async move { slot.connect().await });
     }
     let outcomes = attempts.join_all().await;
     if outcomes.iter().any(Result::is_ok) {
@@ -203,8 +205,8 @@ async fn connect_all(places: &[Arc<Place>]) -> Result<(), Error> {
     outcomes.into_iter().last().unwrap_or_else(|| Err(Error::Options { reason: "no contacts".to_owned() }))
 }
 
-/// Only a request that stayed here because its connection ended may go to another node.
-fn may_move_on(outcome: &Result<Response, Error>, connection: &Connection) -> bool {
+/// Failover is safe only if the connection closed before the request was sent.
+fn may_fail_over(outcome: &Result<Response, Error>, connection: &Connection) -> bool {
     matches!(outcome, Err(Error::NotSent { .. })) && !connection.is_live()
 }
 
@@ -216,21 +218,21 @@ async fn execute_on(
 ) -> Result<Response, Error> {
     let prepared = statement.current();
     let mut outcome = connection.execute(&prepared, values, options).await;
-    // "Unprepared" promises that nothing ran, so sending it again is no retry of an unknown outcome.
+    // Unprepared guarantees that the statement did not run, so resending it is safe.
     if is_unprepared(&outcome) {
-        let renewed = connection.prepare(&statement.inner.text).await.map_err(nothing_ran)?;
+        let renewed = connection.prepare(&statement.inner.text).await.map_err(into_definite_failure)?;
         let renewed = Arc::new(renewed);
         statement.replace(renewed.clone());
         outcome = connection.execute(&renewed, values, options).await;
     }
     if let Ok(response) = &outcome {
-        statement.follow(response);
+        statement.update_metadata(response);
     }
     outcome
 }
 
-/// A PREPARE without answer leaves its own outcome unknown, but the statement surely did not run.
-fn nothing_ran(error: Error) -> Error {
+/// Converts a failed PREPARE into a definite failure: even if PREPARE timed out, the statement did not execute.
+fn into_definite_failure(error: Error) -> Error {
     match error.class() {
         Class::DefiniteNo => error,
         Class::Unknown => Error::NotSent { reason: format!("statement could not be prepared again: {error}") },
@@ -241,7 +243,7 @@ fn is_unprepared(outcome: &Result<Response, Error>) -> bool {
     outcome.as_ref().err().and_then(Error::server).is_some_and(|error| error.code == ErrorCode::Unprepared)
 }
 
-/// A statement prepared in a session; clones share what the servers last said of it.
+/// A statement prepared in a session. Clones share its latest id and metadata.
 #[derive(Clone, Debug)]
 pub struct Statement {
     inner: Arc<StatementInner>,
@@ -259,12 +261,12 @@ impl Statement {
         Self { inner: Arc::new(StatementInner { text: text.to_owned(), prepared }) }
     }
 
-    /// The text it was made from.
+    /// The CQL text of the statement.
     pub fn text(&self) -> &str {
         &self.inner.text
     }
 
-    /// What the servers last said of it.
+    /// The latest id and metadata received from a server.
     pub fn current(&self) -> Arc<Prepared> {
         self.inner.prepared.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -273,8 +275,8 @@ impl Statement {
         *self.inner.prepared.write().unwrap_or_else(PoisonError::into_inner) = prepared;
     }
 
-    /// Takes over result columns that changed on the server (v5).
-    fn follow(&self, response: &Response) {
+    /// Stores the new result metadata if the response reports a change (v5 only).
+    fn update_metadata(&self, response: &Response) {
         let Some(rows) = response.rows() else { return };
         let Some(id) = &rows.changed_metadata_id else { return };
         let mut prepared = Prepared::clone(&self.current());

@@ -1,4 +1,4 @@
-//! The one task that owns a socket: it gathers what callers queued into one write, and hands answers to who waits.
+//! The task that owns a socket. It batches queued requests into one write and delivers responses to their callers.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -13,24 +13,23 @@ use crate::inbox::Inbox;
 use crate::segment;
 use crate::streams::{Arrival, Streams, Ticket};
 
-/// Write buffers above this are given back after use.
+/// Write buffers shrink to this capacity after each write.
 const BUFFER_KEPT_BYTES: usize = 1 << 20;
-/// Longest wait for the last answers of a connection that takes no more requests.
+/// How long a draining connection waits for outstanding responses.
 const LINGER_MAX: Duration = Duration::from_secs(60);
 
-/// What callers and the task share.
+/// State shared between callers and the socket task.
 #[derive(Debug)]
 pub(crate) struct Shared {
     state: Mutex<State>,
     /// One permit per free stream id.
     pub(crate) permits: Semaphore,
     wake: Notify,
-    /// True once the connection takes no more requests.
+    /// True once the connection stops accepting requests.
     over: watch::Sender<bool>,
 }
 
-/// *Shape*: `out` is whole envelopes back to back, not yet written; `unsent` their streams. Both are bounded, since each
-/// request in them holds a stream id.
+/// `out` holds the unwritten envelopes and `unsent` their stream ids. The number of stream ids bounds both.
 #[derive(Debug)]
 struct State {
     out: Vec<u8>,
@@ -42,7 +41,7 @@ struct State {
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum End {
     No,
-    /// No new requests; the task leaves when the last caller has its answer.
+    /// New requests are refused. The task exits once no caller is waiting.
     Draining(String),
     Over(String),
 }
@@ -55,9 +54,9 @@ impl Shared {
         Self { state: Mutex::new(state), permits: Semaphore::new(in_flight_max), wake: Notify::new(), over }
     }
 
-    /// Queues a finished envelope under a free stream id; the caller holds a permit.
+    /// Assigns a stream id to an envelope and queues it. The caller must hold a permit.
     ///
-    /// *Errors*: why the connection takes no more.
+    /// If the connection is closing, returns the reason.
     pub(crate) fn submit(&self, mut envelope: Vec<u8>) -> Result<(Ticket, oneshot::Receiver<Arrival>), String> {
         let mut state = self.lock();
         match &state.end {
@@ -73,21 +72,21 @@ impl Shared {
         Ok((ticket, answer))
     }
 
-    /// The caller of `ticket` waits no longer.
+    /// Records that the holder of `ticket` stopped waiting.
     pub(crate) fn abandon(&self, ticket: Ticket) {
         let mut state = self.lock();
         state.streams.abandon(ticket);
-        let worn_out = state.end == End::No && state.streams.is_worn_out();
+        let too_many_orphans = state.end == End::No && state.streams.has_too_many_orphans();
         let ending = state.end != End::No;
         drop(state);
-        if worn_out {
-            self.drain("a quarter of the stream ids waits for answers that never came");
+        if too_many_orphans {
+            self.drain("a quarter of the stream ids belong to timed-out or cancelled requests");
         } else if ending {
             self.wake.notify_one();
         }
     }
 
-    /// Takes no more requests; ends when those in flight are answered or abandoned.
+    /// Stops accepting requests. The connection closes once those in flight are answered or abandoned.
     pub(crate) fn drain(&self, why: &str) {
         let mut state = self.lock();
         if state.end == End::No {
@@ -103,7 +102,7 @@ impl Shared {
         let mut state = self.lock();
         state.end = End::Over(why);
         let unsent = std::mem::take(&mut state.unsent);
-        state.streams.lose_all(&unsent);
+        state.streams.fail_all(&unsent);
         state.out = Vec::new();
         drop(state);
         self.permits.close();
@@ -114,7 +113,7 @@ impl Shared {
         self.lock().end == End::No
     }
 
-    /// Why the connection takes no more requests, if so.
+    /// The reason why the connection stopped accepting requests, if it has.
     pub(crate) fn end_reason(&self) -> Option<String> {
         match &self.lock().end {
             End::No => None,
@@ -131,8 +130,8 @@ impl Shared {
         let _ = self.over.subscribe().wait_for(|over| *over).await;
     }
 
-    /// Becomes true once the connection takes no more requests; does not keep it alive.
-    pub(crate) fn watch_over(&self) -> watch::Receiver<bool> {
+    /// Returns a flag that is set when the connection stops accepting requests. It does not keep the connection open.
+    pub(crate) fn watch_closed(&self) -> watch::Receiver<bool> {
         self.over.subscribe()
     }
 
@@ -140,7 +139,7 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes all that is queued; from here on it counts as sent. `None` once there is nothing left to wait for.
+    /// Moves the queued envelopes to `into` and counts them as sent. Returns `None` once draining is complete.
     fn take_queued(&self, into: &mut Vec<u8>) -> Option<()> {
         into.clear();
         let mut state = self.lock();
@@ -153,18 +152,18 @@ impl Shared {
         Some(())
     }
 
-    /// Hands over every whole answer in the inbox.
+    /// Delivers every complete response in the inbox.
     fn deliver(&self, inbox: &mut Inbox) -> Result<(), String> {
         let mut answered = 0;
         let mut state = self.lock();
         let outcome = loop {
             match inbox.next() {
-                // Stream -1 carries events; we register for none and a stray one harms nobody.
+                // Negative stream ids carry server events, which this client ignores.
                 Ok(Some(envelope)) if envelope.stream < 0 => {}
                 Ok(Some(envelope)) => {
                     let stream = envelope.stream;
                     if !state.streams.answer(envelope) {
-                        break Err(format!("answer on stream {stream}, where nothing was asked"));
+                        break Err(format!("unsolicited response on stream {stream}"));
                     }
                     answered += 1;
                 }
@@ -182,7 +181,7 @@ impl Shared {
     }
 }
 
-/// Serves the socket until it ends; every caller still waiting is told so.
+/// Runs the socket until it closes, then fails every waiting caller.
 pub(crate) async fn serve(socket: TcpStream, inbox: Inbox, version: Version, shared: Arc<Shared>) {
     let (reading, writing) = socket.into_split();
     let why = tokio::select! {
@@ -193,7 +192,7 @@ pub(crate) async fn serve(socket: TcpStream, inbox: Inbox, version: Version, sha
     shared.close(why);
 }
 
-/// A server that stopped reading must not hold a connection for ever that takes no more requests.
+/// Bounds the drain time, so that a stalled server cannot keep a draining connection open.
 async fn linger(shared: &Shared) -> String {
     shared.over().await;
     tokio::time::sleep(LINGER_MAX).await;
@@ -217,7 +216,7 @@ async fn write(mut socket: OwnedWriteHalf, version: Version, shared: &Shared) ->
     let (mut envelopes, mut segments) = (Vec::new(), Vec::new());
     loop {
         shared.wake.notified().await;
-        // Callers that are ready in the same round get into the same write.
+        // Yield so that other runnable callers add their requests to this write.
         tokio::task::yield_now().await;
         if shared.take_queued(&mut envelopes).is_none() {
             return shared.end_reason().unwrap_or_default();

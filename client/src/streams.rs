@@ -1,20 +1,20 @@
-//! Stream ids of one connection: who waits for which, and which are lost until answered.
+//! Allocates a connection's stream ids and matches responses to waiting callers.
 
 use tokio::sync::oneshot;
 
 use crate::frame::Envelope;
 
-/// How the wait for an answer ends.
+/// The result of waiting for a response.
 #[derive(Debug)]
 pub(crate) enum Arrival {
     Answered(Envelope),
-    /// The connection ended; `sent` tells whether the request may have left.
+    /// The connection closed. `sent` is true if the request may have reached the server.
     Lost {
         sent: bool,
     },
 }
 
-/// Names one use of a stream id, so that a late caller cannot touch the next use.
+/// Identifies one allocation of a stream id, so that a late cancellation cannot affect the next request on that id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Ticket {
     pub(crate) stream: i16,
@@ -28,13 +28,11 @@ enum Slot {
         number: u64,
         caller: oneshot::Sender<Arrival>,
     },
-    /// The caller gave up; the id must not be used before the server has answered, or that answer would go to another.
+    /// The caller timed out or cancelled. The id stays reserved, or the late response would reach another caller.
     Orphan,
 }
 
-/// Table of stream ids.
-///
-/// *Shape*: `free` holds exactly the positions of `Slot::Free`; `orphan_count` counts `Slot::Orphan`.
+/// Table of stream ids. `free` lists exactly the `Slot::Free` entries, and `orphan_count` counts `Slot::Orphan`.
 #[derive(Debug)]
 pub(crate) struct Streams {
     slots: Vec<Slot>,
@@ -52,7 +50,7 @@ impl Streams {
         Self { slots, free, orphan_count: 0, next_number: 0 }
     }
 
-    /// Takes a free id for a caller; `None` if all are in use.
+    /// Reserves a stream id; `None` if all are in use.
     pub(crate) fn reserve(&mut self) -> Option<(Ticket, oneshot::Receiver<Arrival>)> {
         let stream = self.free.pop()?;
         let (caller, answer) = oneshot::channel();
@@ -62,21 +60,21 @@ impl Streams {
         Some((Ticket { stream, number }, answer))
     }
 
-    /// Hands an answer to its caller and frees the id; false if nobody can have asked for it.
+    /// Delivers a response and frees its stream id. Returns false if no request is outstanding on that id.
     pub(crate) fn answer(&mut self, envelope: Envelope) -> bool {
         let stream = envelope.stream;
         let Some(slot) = usize::try_from(stream).ok().and_then(|at| self.slots.get_mut(at)) else { return false };
         match std::mem::replace(slot, Slot::Free) {
             Slot::Free => return false,
             Slot::Orphan => self.orphan_count -= 1,
-            // The caller may have gone this instant; then the answer is dropped with the channel.
+            // Sending fails harmlessly if the caller has just been cancelled.
             Slot::Waiting { caller, .. } => drop(caller.send(Arrival::Answered(envelope))),
         }
         self.free.push(stream);
         true
     }
 
-    /// Marks the id of a caller that stopped waiting; does nothing if it was answered meanwhile.
+    /// Orphans the stream id of a caller that stopped waiting. Does nothing if the response has arrived.
     pub(crate) fn abandon(&mut self, ticket: Ticket) {
         let Some(slot) = self.slots.get_mut(index(ticket.stream)) else { return };
         if matches!(slot, Slot::Waiting { number, .. } if *number == ticket.number) {
@@ -85,8 +83,8 @@ impl Streams {
         }
     }
 
-    /// Ends every wait and the table with it; `unsent` are the streams whose request never left.
-    pub(crate) fn lose_all(&mut self, unsent: &[i16]) {
+    /// Fails every waiting caller and clears the table. `unsent` lists the streams whose request was never written.
+    pub(crate) fn fail_all(&mut self, unsent: &[i16]) {
         let lost = |stream: i16| Arrival::Lost { sent: !unsent.contains(&stream) };
         for (stream, slot) in (0..).zip(&mut self.slots) {
             if let Slot::Waiting { caller, .. } = std::mem::replace(slot, Slot::Free) {
@@ -98,13 +96,13 @@ impl Streams {
         self.orphan_count = 0;
     }
 
-    /// Callers still waiting.
+    /// Number of callers waiting for a response.
     pub(crate) fn waiting_count(&self) -> usize {
         self.slots.len() - self.free.len() - self.orphan_count
     }
 
-    /// Whether a quarter of the ids waits for answers nobody wants: time to replace the connection.
-    pub(crate) fn is_worn_out(&self) -> bool {
+    /// Whether at least a quarter of the ids are orphaned, in which case the connection should be replaced.
+    pub(crate) fn has_too_many_orphans(&self) -> bool {
         self.orphan_count > 0 && self.orphan_count * 4 >= self.slots.len()
     }
 }
@@ -143,28 +141,28 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_nobody_asked_for_is_refused() {
+    fn unsolicited_response_is_rejected() {
         let mut streams = Streams::new(4);
         assert!(!streams.answer(answer(3)) && !streams.answer(answer(-1)) && !streams.answer(answer(4)));
     }
 
     #[test]
-    fn a_quarter_of_orphans_wears_the_connection_out() {
+    fn orphan_limit_is_a_quarter_of_the_ids() {
         let mut streams = Streams::new(8);
         let tickets: Vec<_> = (0..2).map(|_| streams.reserve().expect("free")).collect();
         streams.abandon(tickets[0].0);
-        assert!(!streams.is_worn_out());
+        assert!(!streams.has_too_many_orphans());
         streams.abandon(tickets[1].0);
-        assert!(streams.is_worn_out());
+        assert!(streams.has_too_many_orphans());
         assert_eq!(streams.waiting_count(), 0);
     }
 
     #[test]
-    fn a_lost_connection_tells_sent_from_unsent() {
+    fn lost_connection_distinguishes_sent_from_unsent() {
         let mut streams = Streams::new(2);
         let (sent, mut sent_wait) = streams.reserve().expect("free");
         let (unsent, mut unsent_wait) = streams.reserve().expect("free");
-        streams.lose_all(&[unsent.stream]);
+        streams.fail_all(&[unsent.stream]);
         assert_ne!(sent.stream, unsent.stream);
         assert!(matches!(sent_wait.try_recv(), Ok(Arrival::Lost { sent: true })));
         assert!(matches!(unsent_wait.try_recv(), Ok(Arrival::Lost { sent: false })));

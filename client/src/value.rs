@@ -1,4 +1,4 @@
-//! Values as the protocol carries them: bytes or null, with helpers for the types the drivers of this house use.
+//! Serialized values, with encoders and decoders for the most common CQL types.
 
 use crate::error::Error;
 
@@ -32,28 +32,28 @@ pub fn bytes(value: &[u8]) -> Value {
 
 /// Decodes a bigint.
 ///
-/// *Errors*: [`Error::Value`] unless it is eight bytes long.
+/// Fails with [`Error::Value`] unless it is eight bytes long.
 pub fn decode_bigint(raw: &[u8]) -> Result<i64, Error> {
     fixed(raw, "bigint").map(i64::from_be_bytes)
 }
 
 /// Decodes an int.
 ///
-/// *Errors*: [`Error::Value`] unless it is four bytes long.
+/// Fails with [`Error::Value`] unless it is four bytes long.
 pub fn decode_int(raw: &[u8]) -> Result<i32, Error> {
     fixed(raw, "int").map(i32::from_be_bytes)
 }
 
 /// Decodes a boolean; any byte but zero is true.
 ///
-/// *Errors*: [`Error::Value`] unless it is one byte long.
+/// Fails with [`Error::Value`] unless it is one byte long.
 pub fn decode_boolean(raw: &[u8]) -> Result<bool, Error> {
     fixed::<1>(raw, "boolean").map(|[byte]| byte != 0)
 }
 
 /// Decodes a text.
 ///
-/// *Errors*: [`Error::Value`] unless it is UTF-8.
+/// Fails with [`Error::Value`] unless it is UTF-8.
 pub fn decode_text(raw: &[u8]) -> Result<&str, Error> {
     std::str::from_utf8(raw).map_err(|_| Error::Value { wanted: "text", length: raw.len() })
 }
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_length_is_no_number() {
+    fn malformed_values_are_rejected() {
         assert!(decode_bigint(&[0; 4]).is_err());
         assert!(decode_int(&[]).is_err());
         assert!(decode_boolean(&[]).is_err());
@@ -82,7 +82,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn law_values_survive_a_round_trip(long: i64, short: i32, flag: bool, string: String) {
+        fn values_survive_a_round_trip(long: i64, short: i32, flag: bool, string: String) {
             prop_assert_eq!(decode_bigint(&bigint(long).unwrap()).unwrap(), long);
             prop_assert_eq!(decode_int(&int(short).unwrap()).unwrap(), short);
             prop_assert_eq!(decode_boolean(&boolean(flag).unwrap()).unwrap(), flag);

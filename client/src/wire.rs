@@ -84,7 +84,7 @@ impl<'a> Reader<'a> {
 
 /// Appends a string with a short length.
 ///
-/// *Errors*: [`Error::TooLong`] beyond 65,535 bytes.
+/// Fails with [`Error::TooLong`] beyond 65,535 bytes.
 pub(crate) fn put_string(out: &mut Vec<u8>, string: &str) -> Result<(), Error> {
     put_short_bytes(out, string.as_bytes())
 }
@@ -152,7 +152,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn law_value_survives_a_round_trip(value: Option<Vec<u8>>) {
+        fn value_survives_a_round_trip(value: Option<Vec<u8>>) {
             let mut out = Vec::new();
             put_value(&mut out, value.as_deref()).expect("short enough");
             let mut reader = Reader::new(&out);

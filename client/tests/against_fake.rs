@@ -1,4 +1,4 @@
-//! The client against a server with a codec of its own, over real sockets, in both protocol versions.
+//! Tests the client over real sockets, in both protocol versions, against a fake server with an independent codec.
 
 mod fake;
 
@@ -16,16 +16,16 @@ fn options(version: Version) -> ConnectOptions {
     ConnectOptions { version, ..ConnectOptions::default() }
 }
 
-/// Long enough that it only runs out when an answer never comes.
-fn patient() -> RequestOptions {
+/// A timeout that expires only if the response never arrives.
+fn long_timeout() -> RequestOptions {
     RequestOptions { timeout: Some(Duration::from_secs(30)), ..RequestOptions::default() }
 }
 
-fn impatient() -> RequestOptions {
+fn short_timeout() -> RequestOptions {
     RequestOptions { timeout: Some(Duration::from_millis(20)), ..RequestOptions::default() }
 }
 
-/// Answers a statement with its first value, under one bigint column.
+/// Responds with the request's first value as a single bigint column.
 fn echo(ask: &Ask) -> Reply {
     Reply::rows(&[("v", 2)], vec![vec![ask.values.first().cloned().flatten()]])
 }
@@ -49,7 +49,7 @@ async fn values_and_payload_arrive_as_sent_and_come_back() {
         })
         .await;
         let connection = Connection::connect(&server.address, &options(version)).await.expect("connected");
-        let traced = RequestOptions { payload: Payload::trace(), ..patient() };
+        let traced = RequestOptions { payload: Payload::trace(), ..long_timeout() };
         let response = connection.query("SELECT ?", &[bigint(-5), text("x"), None], &traced).await.expect("rows");
         assert_eq!(response.payload.text("accord.path"), Some("fast"));
         assert_eq!(response.warnings, ["careful"]);
@@ -58,7 +58,7 @@ async fn values_and_payload_arrive_as_sent_and_come_back() {
 }
 
 #[tokio::test]
-async fn each_result_kind_is_told() {
+async fn each_result_kind_is_decoded() {
     let server = FakeServer::start(|ask| match ask.text.as_str() {
         "use" => Reply::new(Body::SetKeyspace("bank".into())),
         "create" => Reply::new(Body::SchemaChange(["CREATED", "TABLE", "bank", "t"].map(str::to_owned).into())),
@@ -66,16 +66,16 @@ async fn each_result_kind_is_told() {
     })
     .await;
     let connection = Connection::connect(&server.address, &options(Version::V5)).await.expect("connected");
-    let answer = async |text: &str| connection.query(text, &[], &patient()).await.expect("an answer").answer;
+    let answer = async |text: &str| connection.query(text, &[], &long_timeout()).await.expect("an answer").answer;
     assert!(matches!(answer("other").await, Answer::Void));
     assert!(matches!(answer("use").await, Answer::SetKeyspace(keyspace) if keyspace == "bank"));
     assert!(matches!(answer("create").await, Answer::SchemaChange(change) if change.name == "t"));
 }
 
 #[tokio::test]
-async fn answers_out_of_order_find_their_callers() {
+async fn out_of_order_responses_reach_their_callers() {
     for version in BOTH {
-        // Everything but value 63 is held back until 63 is answered.
+        // The server delays all other responses until it has responded to value 63.
         let server = FakeServer::start(|ask| {
             let last = ask.values[0] == bigint(63);
             Reply { held: !last, ..echo(ask) }
@@ -85,7 +85,7 @@ async fn answers_out_of_order_find_their_callers() {
         let mut tasks = tokio::task::JoinSet::new();
         for value in 0..64 {
             let connection = connection.clone();
-            tasks.spawn(async move { (value, single(connection.query("?", &[bigint(value)], &patient()).await)) });
+            tasks.spawn(async move { (value, single(connection.query("?", &[bigint(value)], &long_timeout()).await)) });
         }
         let answers = tasks.join_all().await;
         assert_eq!(answers.len(), 64);
@@ -94,13 +94,13 @@ async fn answers_out_of_order_find_their_callers() {
 }
 
 #[tokio::test]
-async fn a_large_request_and_a_large_answer_cross_segment_borders() {
+async fn large_requests_and_responses_span_segments() {
     for version in BOTH {
         let server = FakeServer::start(echo).await;
         let connection = Connection::connect(&server.address, &options(version)).await.expect("connected");
         for length in [131_000, 131_071, 131_072, 400_000] {
             let value = Some((0..length).map(|at: u32| (at % 251) as u8).collect::<Vec<_>>());
-            let response = connection.query("?", std::slice::from_ref(&value), &patient()).await.expect("rows");
+            let response = connection.query("?", std::slice::from_ref(&value), &long_timeout()).await.expect("rows");
             assert_eq!(response.rows().unwrap().row(0).unwrap().bytes(0), value.as_deref());
         }
     }
@@ -117,40 +117,40 @@ async fn errors_carry_code_class_and_payload() {
     })
     .await;
     let connection = Connection::connect(&server.address, &options(Version::V5)).await.expect("connected");
-    let refused = connection.query("full", &[], &patient()).await.expect_err("an error");
+    let refused = connection.query("full", &[], &long_timeout()).await.expect_err("an error");
     assert_eq!((refused.class(), refused.server().unwrap().code), (Class::DefiniteNo, ErrorCode::Overloaded));
-    let unknown = connection.query("slow", &[], &patient()).await.expect_err("an error");
+    let unknown = connection.query("slow", &[], &long_timeout()).await.expect_err("an error");
     assert_eq!(unknown.class(), Class::Unknown);
     let server_error = unknown.server().unwrap();
     assert_eq!(server_error.payload.text("accord.txn_id"), Some("[1,2,3]"));
     assert!(matches!(&server_error.detail, Detail::Timeout { write_type, .. } if write_type == "CAS"));
-    assert!(connection.is_live(), "an error answer must not end the connection");
+    assert!(connection.is_live(), "an error response must not close the connection");
 }
 
 #[tokio::test]
-async fn a_timed_out_stream_id_is_not_used_again_before_its_answer() {
-    // "hold" keeps its answer back until the next request was answered: it comes late, after its caller left.
+async fn timed_out_stream_id_is_not_reused_before_its_response() {
+    // The server delays the response to "hold" until after the next request, when its caller has timed out.
     let server = FakeServer::start(|ask| Reply { held: ask.text == "hold", ..echo(ask) }).await;
     let connect = ConnectOptions { in_flight_max: 8, ..options(Version::V4) };
     let connection = Connection::connect(&server.address, &connect).await.expect("connected");
     for round in 0..100 {
-        let late = connection.query("hold", &[bigint(-1)], &impatient()).await;
+        let late = connection.query("hold", &[bigint(-1)], &short_timeout()).await;
         assert!(matches!(late, Err(Error::Timeout { .. })), "{late:?}");
-        assert_eq!(single(connection.query("?", &[bigint(round)], &patient()).await), Some(round));
+        assert_eq!(single(connection.query("?", &[bigint(round)], &long_timeout()).await), Some(round));
     }
 }
 
 #[tokio::test]
-async fn too_many_unanswered_ids_end_the_connection() {
+async fn too_many_orphaned_stream_ids_close_the_connection() {
     let server = FakeServer::start(|_| Reply::new(Body::Silence)).await;
     let connect = ConnectOptions { in_flight_max: 8, ..options(Version::V5) };
     let connection = Connection::connect(&server.address, &connect).await.expect("connected");
     for _ in 0..2 {
-        let outcome = connection.query("?", &[], &impatient()).await;
+        let outcome = connection.query("?", &[], &short_timeout()).await;
         assert!(matches!(outcome, Err(Error::Timeout { .. })));
     }
     assert!(connection.ended().await.contains("stream ids"));
-    let refused = connection.query("?", &[], &patient()).await.expect_err("worn out");
+    let refused = connection.query("?", &[], &long_timeout()).await.expect_err("the connection is closed");
     assert_eq!(refused.class(), Class::DefiniteNo);
 }
 
@@ -158,15 +158,15 @@ async fn too_many_unanswered_ids_end_the_connection() {
 async fn a_lost_connection_leaves_sent_requests_unknown() {
     let server = FakeServer::start(|_| Reply::new(Body::Close)).await;
     let connection = Connection::connect(&server.address, &options(Version::V5)).await.expect("connected");
-    let lost = connection.query("?", &[], &patient()).await.expect_err("closed");
+    let lost = connection.query("?", &[], &long_timeout()).await.expect_err("closed");
     assert!(matches!(lost, Error::ConnectionLost { .. }));
     assert_eq!(lost.class(), Class::Unknown);
-    let refused = connection.query("?", &[], &patient()).await.expect_err("closed");
+    let refused = connection.query("?", &[], &long_timeout()).await.expect_err("closed");
     assert!(matches!(refused, Error::NotSent { .. }));
 }
 
 #[tokio::test]
-async fn a_login_is_asked_for_given_and_refused() {
+async fn authentication_requires_the_right_password() {
     for version in BOTH {
         let server = FakeServer::listen("127.0.0.1:0", Some("org.example.Password"), echo).await;
         let mut connect = options(version);
@@ -177,12 +177,12 @@ async fn a_login_is_asked_for_given_and_refused() {
         assert!(matches!(&wrong, Error::Auth { reason, .. } if reason == "wrong password"), "{wrong}");
         connect.credentials = Some(Credentials { user: "alice".into(), password: "secret".into() });
         let connection = Connection::connect(&server.address, &connect).await.expect("logged in");
-        assert_eq!(single(connection.query("?", &[bigint(4)], &patient()).await), Some(4));
+        assert_eq!(single(connection.query("?", &[bigint(4)], &long_timeout()).await), Some(4));
     }
 }
 
 #[tokio::test]
-async fn a_session_prepares_once_and_again_where_the_server_forgot() {
+async fn session_caches_statements_and_prepares_again_after_eviction() {
     for version in BOTH {
         let server = FakeServer::start(|ask| {
             assert!(ask.is_execute);
@@ -195,19 +195,19 @@ async fn a_session_prepares_once_and_again_where_the_server_forgot() {
         let statement = session.prepare("SELECT v FROM t WHERE k = ?").await.expect("prepared");
         session.prepare("SELECT v FROM t WHERE k = ?").await.expect("from the cache");
         assert_eq!(server.prepare_count(), 1);
-        assert_eq!(single(session.execute(&statement, &[bigint(1)], &patient()).await), Some(1));
+        assert_eq!(single(session.execute(&statement, &[bigint(1)], &long_timeout()).await), Some(1));
         server.forget_statements();
-        assert_eq!(single(session.execute(&statement, &[bigint(2)], &patient()).await), Some(2));
+        assert_eq!(single(session.execute(&statement, &[bigint(2)], &long_timeout()).await), Some(2));
         assert_eq!(server.prepare_count(), 2);
         let columns = &statement.current().columns;
         assert_eq!(columns.len(), if version == Version::V5 { 1 } else { 0 }, "v5 follows changed metadata");
-        let short = session.execute(&statement, &[], &patient()).await;
+        let short = session.execute(&statement, &[], &long_timeout()).await;
         assert!(matches!(short, Err(Error::ValueCount { wanted: 1, got: 0 })));
     }
 }
 
 #[tokio::test]
-async fn a_session_goes_round_the_nodes_and_past_a_dead_one() {
+async fn session_uses_round_robin_and_skips_a_dead_node() {
     let counts = [Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0))];
     let mut servers = vec![];
     for count in &counts {
@@ -221,7 +221,7 @@ async fn a_session_goes_round_the_nodes_and_past_a_dead_one() {
     let contacts = servers.iter().map(|server| server.address.clone()).collect();
     let session = Session::connect(SessionOptions::new(contacts)).await.expect("connected");
     for value in 0..10 {
-        assert_eq!(single(session.query("?", &[bigint(value)], &patient()).await), Some(value));
+        assert_eq!(single(session.query("?", &[bigint(value)], &long_timeout()).await), Some(value));
     }
     assert_eq!(counts.each_ref().map(|count| count.load(Ordering::Relaxed)), [5, 5]);
     let dying = session.connection().expect("live");
@@ -230,12 +230,12 @@ async fn a_session_goes_round_the_nodes_and_past_a_dead_one() {
     drop(servers.remove(at));
     dying.ended().await;
     for value in 0..4 {
-        assert_eq!(single(session.query("?", &[bigint(value)], &patient()).await), Some(value));
+        assert_eq!(single(session.query("?", &[bigint(value)], &long_timeout()).await), Some(value));
     }
 }
 
 #[tokio::test]
-async fn a_session_comes_back_to_a_node_that_returns() {
+async fn session_reconnects_after_a_lost_connection() {
     let server = FakeServer::start(echo).await;
     let session = Session::connect(SessionOptions::new(vec![server.address.clone()])).await.expect("connected");
     let first = session.connection().expect("live");
@@ -247,11 +247,11 @@ async fn a_session_comes_back_to_a_node_that_returns() {
         }
     };
     tokio::time::timeout(Duration::from_secs(30), back).await.expect("reconnected");
-    assert_eq!(single(session.query("?", &[bigint(9)], &patient()).await), Some(9));
+    assert_eq!(single(session.query("?", &[bigint(9)], &long_timeout()).await), Some(9));
 }
 
 #[tokio::test]
-async fn a_stranger_at_a_nodes_address_gets_nothing() {
+async fn session_sends_no_requests_to_a_node_of_another_cluster() {
     let server = FakeServer::start(echo).await;
     let session = Session::connect(SessionOptions::new(vec![server.address.clone()])).await.expect("connected");
     let first = session.connection().expect("live");
@@ -259,7 +259,7 @@ async fn a_stranger_at_a_nodes_address_gets_nothing() {
     server.cut_connections();
     first.ended().await;
     let refused = async {
-        while !session.query("?", &[bigint(1)], &patient()).await.is_err_and(|error| {
+        while !session.query("?", &[bigint(1)], &long_timeout()).await.is_err_and(|error| {
             assert_eq!(error.class(), Class::DefiniteNo);
             error.to_string().contains("belongs to cluster \"another\", not \"fake\"")
         }) {
@@ -274,13 +274,13 @@ async fn a_stranger_at_a_nodes_address_gets_nothing() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(30), back).await.expect("taken back");
+    tokio::time::timeout(Duration::from_secs(30), back).await.expect("reconnected");
 }
 
 #[tokio::test]
-async fn nobody_there_is_said_so_at_once() {
+async fn connect_fails_when_no_node_listens() {
     let unused = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
-    let error = Session::connect(SessionOptions::new(vec![unused.to_string()])).await.expect_err("nobody");
+    let error = Session::connect(SessionOptions::new(vec![unused.to_string()])).await.expect_err("no node listens");
     assert!(matches!(&error, Error::Connect { address, .. } if *address == unused.to_string()), "{error}");
     assert!(matches!(Session::connect(SessionOptions::new(vec![])).await, Err(Error::Options { .. })));
 }

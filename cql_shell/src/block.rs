@@ -1,16 +1,16 @@
-//! Where a statement ends, told by its words alone: at a `;`, at the end of the line, or with the words that close a block.
+//! Decides from its keywords whether a statement ends at a `;`, at the end of the line, or at the end of a block.
 
-/// How the statement under way will end.
+/// The kind of the current statement, which determines its terminator.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Shape {
-    /// No word yet.
+pub(crate) enum StatementKind {
+    /// No token has been read.
     #[default]
     Fresh,
-    /// A command of the shell: ends with the line or at a `;`.
+    /// A shell command, which ends at a newline or a `;`.
     Line,
-    /// `BEGIN`, perhaps with the kind of a batch behind it: the next word decides.
+    /// After `BEGIN` and an optional batch type. The next word decides whether a block starts.
     Begin,
-    /// Inside a transaction or batch; `closing` after a word that may close it.
+    /// Inside a transaction or batch. `closing` is set directly after `COMMIT` or `APPLY`.
     Block { closing: bool },
     /// The block is closed; a `;` may follow.
     Closed,
@@ -21,14 +21,14 @@ pub(crate) enum Shape {
 /// First words of the shell's own commands, which need no `;`.
 const LINE_WORDS: [&str; 9] = ["CONSISTENCY", "DESC", "DESCRIBE", "EXIT", "EXPAND", "HELP", "QUIT", "SOURCE", "USE"];
 
-/// The longest word that means anything here.
+/// Words are truncated to this length, which exceeds that of every keyword matched here.
 pub(crate) const WORD_MAX: usize = 12;
 
-impl Shape {
-    /// The shape after one more word, given in capitals.
+impl StatementKind {
+    /// Returns the state after an upper-case word.
     ///
-    /// Either pair of closing words closes either kind of block: a wrong pair is for the server to refuse, and nobody should
-    /// be left in a block that no words they know can end.
+    /// Both `COMMIT TRANSACTION` and `APPLY BATCH` close either kind of block. A user who types the wrong one gets the
+    /// server's syntax error instead of a prompt that keeps waiting.
     pub(crate) fn after_word(self, word: &str) -> Self {
         match (self, word) {
             (Self::Fresh, "BEGIN") => Self::Begin,
@@ -44,8 +44,8 @@ impl Shape {
         }
     }
 
-    /// The shape after a string, a quoted name or a mark.
-    pub(crate) fn after_mark(self) -> Self {
+    /// Returns the state after a string, a quoted name or punctuation.
+    pub(crate) fn after_symbol(self) -> Self {
         match self {
             Self::Fresh | Self::Begin => Self::Plain,
             Self::Block { .. } => Self::Block { closing: false },
@@ -66,36 +66,36 @@ impl Shape {
 mod tests {
     use super::*;
 
-    fn shape(words: &str) -> Shape {
-        words.split(' ').fold(Shape::Fresh, |shape, word| match word {
-            "," => shape.after_mark(),
-            word => shape.after_word(word),
+    fn kind(words: &str) -> StatementKind {
+        words.split(' ').fold(StatementKind::Fresh, |kind, word| match word {
+            "," => kind.after_symbol(),
+            word => kind.after_word(word),
         })
     }
 
     #[test]
     fn block_closes_only_with_adjacent_words() {
-        assert_eq!(shape("BEGIN TRANSACTION X COMMIT TRANSACTION"), Shape::Closed);
-        assert_eq!(shape("BEGIN UNLOGGED BATCH X APPLY BATCH"), Shape::Closed);
-        assert_eq!(shape("BEGIN TRANSACTION X COMMIT , TRANSACTION"), Shape::Block { closing: false });
-        assert_eq!(shape("BEGIN TRANSACTION COMMIT X TRANSACTION"), Shape::Block { closing: false });
+        assert_eq!(kind("BEGIN TRANSACTION X COMMIT TRANSACTION"), StatementKind::Closed);
+        assert_eq!(kind("BEGIN UNLOGGED BATCH X APPLY BATCH"), StatementKind::Closed);
+        assert_eq!(kind("BEGIN TRANSACTION X COMMIT , TRANSACTION"), StatementKind::Block { closing: false });
+        assert_eq!(kind("BEGIN TRANSACTION COMMIT X TRANSACTION"), StatementKind::Block { closing: false });
     }
 
     #[test]
-    fn words_of_a_block_mean_nothing_outside() {
-        assert_eq!(shape("SELECT COMMIT TRANSACTION"), Shape::Plain);
-        assert_eq!(shape("BEGIN X TRANSACTION"), Shape::Plain);
-        assert_eq!(shape(", BEGIN TRANSACTION"), Shape::Plain);
+    fn block_keywords_are_ignored_outside_a_block() {
+        assert_eq!(kind("SELECT COMMIT TRANSACTION"), StatementKind::Plain);
+        assert_eq!(kind("BEGIN X TRANSACTION"), StatementKind::Plain);
+        assert_eq!(kind(", BEGIN TRANSACTION"), StatementKind::Plain);
     }
 
     #[test]
     fn only_the_first_word_makes_a_command() {
-        assert_eq!(shape("HELP ME"), Shape::Line);
-        assert_eq!(shape("SELECT HELP"), Shape::Plain);
+        assert_eq!(kind("HELP ME"), StatementKind::Line);
+        assert_eq!(kind("SELECT HELP"), StatementKind::Plain);
     }
 
     #[test]
-    fn no_word_that_counts_is_longer_than_the_bound() {
+    fn keywords_are_shorter_than_word_max() {
         let block = ["BEGIN", "TRANSACTION", "BATCH", "UNLOGGED", "LOGGED", "COUNTER", "COMMIT", "APPLY"];
         assert!(LINE_WORDS.iter().chain(&block).all(|word| word.len() < WORD_MAX));
     }

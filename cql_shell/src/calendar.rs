@@ -1,12 +1,9 @@
-//! Days, times of day and moments as CQL writes them, in UTC.
+//! Formats dates, times, timestamps and durations in CQL syntax, in UTC.
 
 const DAY_MS: i64 = 86_400_000;
 const DAY_NS: i64 = DAY_MS * 1_000_000;
 
-/// `yyyy-mm-dd` of a number of days since 1970-01-01.
-///
-/// *Source*: the proleptic Gregorian calendar; an era is 400 years of 146,097 days, and a year is taken to begin in March so that
-/// the leap day is its last.
+/// Formats days since 1970-01-01 as `yyyy-mm-dd`.
 pub(crate) fn date(days: i64) -> String {
     let days = days.saturating_add(719_468);
     let (era, of_era) = (days.div_euclid(146_097), days.rem_euclid(146_097));
@@ -20,7 +17,7 @@ pub(crate) fn date(days: i64) -> String {
     format!("{sign}{:04}-{month:02}-{day:02}", year.unsigned_abs())
 }
 
-/// `hh:mm:ss.nnnnnnnnn` of nanoseconds since midnight; `None` if the day has fewer.
+/// Formats nanoseconds since midnight as `hh:mm:ss.nnnnnnnnn`; `None` if out of range.
 pub(crate) fn time(nanoseconds: i64) -> Option<String> {
     if !(0..DAY_NS).contains(&nanoseconds) {
         return None;
@@ -29,7 +26,7 @@ pub(crate) fn time(nanoseconds: i64) -> Option<String> {
     Some(format!("{:02}:{:02}:{:02}.{rest:09}", seconds / 3600, seconds / 60 % 60, seconds % 60))
 }
 
-/// `yyyy-mm-dd hh:mm:ss.mmm+0000` of milliseconds since 1970.
+/// Formats milliseconds since 1970 as `yyyy-mm-dd hh:mm:ss.mmm+0000`.
 pub(crate) fn timestamp(milliseconds: i64) -> String {
     let (days, rest) = (milliseconds.div_euclid(DAY_MS), milliseconds.rem_euclid(DAY_MS));
     let (seconds, rest) = (rest / 1000, rest % 1000);
@@ -37,7 +34,7 @@ pub(crate) fn timestamp(milliseconds: i64) -> String {
     format!("{} {clock}+0000", date(days))
 }
 
-/// Months, days and nanoseconds in units, such as `1y2mo3d4h5m6s7ns`; a negative one has one sign in front.
+/// Formats a duration such as `1y2mo3d4h5m6s7ns`. A negative duration has a single leading sign.
 pub(crate) fn duration(months: i64, days: i64, nanoseconds: i64) -> String {
     let sign = if months < 0 || days < 0 || nanoseconds < 0 { "-" } else { "" };
     let [months, days, nanoseconds] = [months, days, nanoseconds].map(i64::unsigned_abs);
@@ -73,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn moments_before_1970_count_forwards() {
+    fn timestamps_before_and_after_1970() {
         assert_eq!(timestamp(-1), "1969-12-31 23:59:59.999+0000");
         assert_eq!(timestamp(1_700_000_000_123), "2023-11-14 22:13:20.123+0000");
     }
@@ -93,7 +90,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn law_dates_grow_with_days(days in -1_000_000i64..2_000_000) {
+        fn dates_grow_with_days(days in -1_000_000i64..2_000_000) {
             let (one, next) = (date(days), date(days + 1));
             prop_assert_ne!(&one, &next);
             if !one.starts_with('-') {
@@ -102,7 +99,7 @@ mod tests {
         }
 
         #[test]
-        fn law_no_number_panics(number: i64) {
+        fn no_panic_on_arbitrary_number(number: i64) {
             prop_assert!(!date(number).is_empty() && !timestamp(number).is_empty());
             prop_assert!(!duration(number, number, number).is_empty());
             prop_assert_eq!(time(number).is_some(), (0..DAY_NS).contains(&number));

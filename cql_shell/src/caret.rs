@@ -1,36 +1,36 @@
-//! Errors with the line they are about and a mark under the place.
+//! Shows an error's source line with a caret under the reported column.
 
 use crate::escape::{clean, escape, width};
-use crate::splitter::{Place, Statement};
+use crate::splitter::{Position, Statement};
 
-/// The message, and if it begins with `[line:column]` the line of the statement with a caret below.
+/// Formats a server message. If it starts with `[line:column]`, adds that line of the statement and a caret.
 ///
-/// *Shape*: lines are numbered as in the whole text the statement came from, `source` names it.
+/// Line numbers refer to the whole script, whose name is `source`.
 pub(crate) fn explain(statement: &Statement, source: Option<&str>, message: &str) -> String {
     let message = clean(message);
-    let Some((at, rest)) = place(&message) else { return format!("{message}\n") };
+    let Some((at, rest)) = position(&message) else { return format!("{message}\n") };
     let Some(line) = statement.text.split('\n').nth(at.line - 1) else { return format!("{message}\n") };
     let number = statement.start.line + at.line - 1;
     let column = if at.line == 1 { statement.start.column + at.column - 1 } else { at.column };
-    let place = source.map_or_else(|| format!("{number}:{column}"), |source| format!("{source}:{number}:{column}"));
+    let position = source.map_or_else(|| format!("{number}:{column}"), |source| format!("{source}:{number}:{column}"));
     let (line, before) = window(line, at.column - 1);
     let margin = " ".repeat(number.to_string().len());
-    format!("{place}: {rest}\n {number} | {line}\n {margin} | {}^\n", " ".repeat(before))
+    format!("{position}: {rest}\n {number} | {line}\n {margin} | {}^\n", " ".repeat(before))
 }
 
-/// The `[line:column]` a message begins with, and the rest of it.
-fn place(message: &str) -> Option<(Place, &str)> {
+/// Splits a leading `[line:column]` from the message.
+fn position(message: &str) -> Option<(Position, &str)> {
     let (numbers, rest) = message.strip_prefix('[')?.split_once(']')?;
     let (line, column) = numbers.split_once(':')?;
     let (line, column) = (line.parse().ok()?, column.parse().ok()?);
-    let is_place = (1..=1 << 30).contains(&line) && (1..=1 << 30).contains(&column);
-    is_place.then(|| (Place { line, column }, rest.trim_start()))
+    let is_valid = (1..=1 << 30).contains(&line) && (1..=1 << 30).contains(&column);
+    is_valid.then(|| (Position { line, column }, rest.trim_start()))
 }
 
-/// Bytes shown on either side of the place.
+/// Bytes of context shown on each side of the caret.
 const SIDE_MAX: usize = 100;
 
-/// The part of a line around `offset`, safe for a terminal, and the cells in front of the place.
+/// Returns the escaped text around `offset` and the display width of the part before it.
 fn window(line: &str, offset: usize) -> (String, usize) {
     let offset = boundary(line, offset);
     let start = boundary(line, offset.saturating_sub(SIDE_MAX));
@@ -39,7 +39,7 @@ fn window(line: &str, offset: usize) -> (String, usize) {
     (format!("{before}{after}"), width(&before))
 }
 
-/// The last place at or before `offset` where a character begins or the line ends.
+/// Rounds `offset` down to a character boundary within the line.
 fn boundary(line: &str, offset: usize) -> usize {
     (0..=offset.min(line.len())).rev().find(|at| line.is_char_boundary(*at)).unwrap_or(0)
 }
@@ -54,11 +54,11 @@ mod tests {
     use proptest::prelude::*;
 
     fn statement(text: &str) -> Statement {
-        Statement { text: text.to_owned(), start: Place { line: 10, column: 5 } }
+        Statement { text: text.to_owned(), start: Position { line: 10, column: 5 } }
     }
 
     #[test]
-    fn caret_stands_below_the_column_in_bytes() {
+    fn caret_points_at_the_byte_column() {
         let text = explain(&statement("SELECT é\n FROM 銀 x"), Some("a.cql"), "[2:11] unexpected x");
         assert_eq!(text, "a.cql:11:11: unexpected x\n 11 |  FROM 銀 x\n    |          ^\n");
     }
@@ -70,21 +70,21 @@ mod tests {
     }
 
     #[test]
-    fn message_without_a_place_stands_alone() {
+    fn message_without_a_position_has_no_caret() {
         for message in ["no", "[x] no", "[0:1] no", "[9:1] no", "[1:99999999999999999999999] no"] {
             assert_eq!(explain(&statement("a"), None, message), format!("{message}\n"));
         }
     }
 
     #[test]
-    fn long_line_is_shown_around_the_place() {
+    fn long_line_is_trimmed_around_the_caret() {
         let text = explain(&statement(&"é".repeat(1000)), None, "[1:1001] no");
         assert!(text.lines().all(|line| width(line) < 300), "{text}");
     }
 
     proptest! {
         #[test]
-        fn law_no_message_panics(text: String, message in "\\[[0-9]{1,4}:[0-9]{1,4}\\].*") {
+        fn no_panic_on_arbitrary_message(text: String, message in "\\[[0-9]{1,4}:[0-9]{1,4}\\].*") {
             explain(&statement(&text), None, &message);
         }
     }

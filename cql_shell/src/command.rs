@@ -1,16 +1,16 @@
-//! What a statement asks for: something of the shell itself, or text for the server.
+//! Recognises and parses the shell's own commands.
 
 use client::Consistency;
 
-/// A statement by what the shell does with it.
+/// The action that a statement requests.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Command {
-    /// Everything that goes to the server as it is, `USE` among it.
+    /// A statement that is sent to the server unchanged, including `USE`.
     Server,
     Help,
     Exit,
     Describe(Describe),
-    /// Shows the level, or sets it.
+    /// Shows or sets the consistency level.
     Consistency(Option<Consistency>),
     Source(String),
     /// Shows whether rows are printed as blocks, or sets it.
@@ -26,7 +26,7 @@ pub(crate) enum Describe {
     Table { keyspace: Option<String>, table: String },
 }
 
-/// The levels by the names CQL gives them.
+/// Consistency levels by their CQL names.
 pub(crate) const LEVELS: [(&str, Consistency); 11] = [
     ("ANY", Consistency::Any),
     ("ONE", Consistency::One),
@@ -41,9 +41,7 @@ pub(crate) const LEVELS: [(&str, Consistency); 11] = [
     ("LOCAL_ONE", Consistency::LocalOne),
 ];
 
-/// Reads a statement's first words.
-///
-/// *Errors*: a sentence, for a command of the shell that is not well formed.
+/// Classifies a statement by its first words. Returns an error message for a malformed shell command.
 pub(crate) fn parse(text: &str) -> Result<Command, String> {
     let words: Vec<&str> = text.split_whitespace().collect();
     let capitals: Vec<String> = words.iter().take(3).map(|word| word.to_ascii_uppercase()).collect();
@@ -62,7 +60,7 @@ pub(crate) fn parse(text: &str) -> Result<Command, String> {
         ["CONSISTENCY", level] if words.len() == 2 => consistency(level),
         ["SOURCE", ..] => file_name(text).map(Command::Source),
         ["DESC" | "DESCRIBE", rest @ ..] => describe(rest, &words),
-        [first, ..] => Err(format!("{first} does not take these words; HELP shows what it takes")),
+        [first, ..] => Err(format!("invalid arguments for {first}; run HELP for its syntax")),
         [] => Ok(Command::Server),
     }
 }
@@ -71,16 +69,16 @@ fn consistency(level: &str) -> Result<Command, String> {
     let found = LEVELS.iter().find(|(name, _)| *name == level);
     found.map(|(_, level)| Command::Consistency(Some(*level))).ok_or_else(|| {
         let names: Vec<&str> = LEVELS.iter().map(|(name, _)| *name).collect();
-        format!("no consistency level {level}; there are {}", names.join(", "))
+        format!("unknown consistency level {level}; expected one of {}", names.join(", "))
     })
 }
 
-/// The file's name, in quotes or not.
+/// Parses the argument of SOURCE, which may be quoted.
 fn file_name(text: &str) -> Result<String, String> {
     let rest = text.split_once(char::is_whitespace).map_or("", |(_, rest)| rest.trim());
     let quoted = rest.strip_prefix('\'').and_then(|rest| rest.strip_suffix('\''));
     let name = quoted.map_or_else(|| rest.to_owned(), |name| name.replace("''", "'"));
-    if name.is_empty() { Err("SOURCE takes a file: SOURCE 'schema.cql'".to_owned()) } else { Ok(name) }
+    if name.is_empty() { Err("SOURCE requires a file name, as in SOURCE 'schema.cql'".to_owned()) } else { Ok(name) }
 }
 
 fn describe(kind: &[&str], words: &[&str]) -> Result<Command, String> {
@@ -147,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_are_told_from_statements() {
+    fn shell_commands_are_recognised() {
         for text in ["SELECT 1", "USE bank", "BEGIN TRANSACTION", "helper", "- 1"] {
             assert_eq!(parse(text), Ok(Command::Server), "{text}");
         }
@@ -167,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_that_are_not_well_formed_say_what_they_take() {
+    fn malformed_commands_are_rejected() {
         for text in
             ["exit now", "expand maybe", "consistency many", "source", "describe", "desc table", "desc table a.b.c"]
         {
@@ -177,7 +175,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn law_no_text_panics(rest: String) {
+        fn no_panic_on_arbitrary_text(rest: String) {
             for word in ["DESC TABLE ", "DESC KEYSPACE ", "SOURCE ", "CONSISTENCY ", ""] {
                 let _ = parse(&format!("{word}{rest}"));
             }

@@ -1,9 +1,11 @@
-//! Rows as comma-separated values (RFC 4180, with plain line ends): one line of names, one line for each row.
+//! Formats rows as CSV with a header line (RFC 4180, but with LF line endings).
 
 use crate::grid::Grid;
 use crate::literal::cell;
 
-/// Null is an empty field, an empty text is `""`.
+/// Writes null as an empty field and the empty string as `""`.
+///
+/// With `escape_formulas`, prefixes `'` to column names and text values that a spreadsheet would evaluate.
 pub(crate) fn write(grid: &Grid<'_>) -> String {
     let mut out = line(grid.columns.iter().map(|column| field(Some(&column.name))));
     for row in &grid.rows {
@@ -32,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rows_follow_one_line_of_names() {
+    fn rows_follow_a_header_line() {
         crate::grid::tests::with_sample(|grid| {
             let wanted = "id,Name,tags,balance\n1,\"Ann \"\"銀\"\",\nB\",\"{'a', 'it''s'}\",-1\n256,null,,\n";
             assert_eq!(write(grid), wanted);

@@ -1,4 +1,4 @@
-//! The line editor: input of many lines, history in the user's state directory, completion.
+//! The line editor: multi-line input, persistent history and tab completion.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,35 +15,33 @@ use crate::error::Error;
 use crate::names::Names;
 use crate::splitter::is_complete;
 
-/// Entries the history keeps.
+/// Maximum number of history entries.
 const ENTRIES_MAX: usize = 1000;
-/// Longest entry the history takes, in bytes.
+/// Maximum size of a history entry, in bytes.
 const ENTRY_MAX: usize = 16 << 10;
 
-/// Names of the schema, as the editor and the session share them.
+/// Schema names, updated by the shell and read by the editor for completion.
 pub(crate) type SharedNames = Arc<Mutex<Names>>;
 
-/// What came from the terminal.
+/// The result of one prompt.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Input {
-    /// Whole statements.
+    /// One or more complete statements.
     Text(String),
-    /// Ctrl-C: what was typed is dropped.
+    /// Ctrl-C discarded the input.
     Dropped,
     /// Ctrl-D.
     End,
 }
 
-/// The terminal's editor.
+/// A line editor and its history file.
 pub(crate) struct Terminal {
-    editor: Editor<Assistant, DefaultHistory>,
+    editor: Editor<CqlHelper, DefaultHistory>,
     history: Option<PathBuf>,
 }
 
 impl Terminal {
-    /// An editor with the history of earlier sessions, if there is one.
-    ///
-    /// *Errors*: [`Error::Failed`] if the terminal cannot be used.
+    /// Opens the editor and loads the history. Fails with [`Error::Failed`] if the terminal cannot be used.
     pub(crate) fn open(names: SharedNames) -> Result<Self, Error> {
         let config = Config::builder()
             .completion_type(CompletionType::List)
@@ -53,22 +51,20 @@ impl Terminal {
             .history_ignore_space(true)
             .build();
         let mut editor = Editor::with_config(config).map_err(failed)?;
-        editor.set_helper(Some(Assistant { names }));
+        editor.set_helper(Some(CqlHelper { names }));
         let history = history_file();
         if let Some(file) = &history {
-            // the first session has none
+            // The file does not exist on first use.
             let _ = editor.load_history(file);
         }
         Ok(Self { editor, history })
     }
 
-    /// Reads whole statements; waits for the user.
-    ///
-    /// *Errors*: [`Error::Failed`] if the terminal is gone.
+    /// Blocks until the user has entered complete statements. Fails with [`Error::Failed`] if the terminal is closed.
     pub(crate) fn read(&mut self, prompt: &str) -> Result<Input, Error> {
         match self.editor.readline(prompt) {
             Ok(text) => {
-                if is_memorable(&text) {
+                if belongs_in_history(&text) {
                     let _ = self.editor.add_history_entry(text.trim());
                 }
                 Ok(Input::Text(text))
@@ -79,7 +75,7 @@ impl Terminal {
         }
     }
 
-    /// Keeps the history for the next session; that it cannot is no failure of this one.
+    /// Saves the history, ignoring I/O errors.
     pub(crate) fn save(&mut self) {
         if let Some(file) = &self.history {
             if let Some(directory) = file.parent() {
@@ -90,8 +86,8 @@ impl Terminal {
     }
 }
 
-/// Passwords are not written to disk, nor is what a person would not type.
-fn is_memorable(text: &str) -> bool {
+/// Keeps passwords, blank input and very long input out of the history file.
+fn belongs_in_history(text: &str) -> bool {
     let is_secret = text.to_ascii_uppercase().contains("PASSWORD");
     !text.trim().is_empty() && text.len() <= ENTRY_MAX && !is_secret
 }
@@ -106,26 +102,26 @@ fn failed(error: ReadlineError) -> Error {
     Error::Failed(format!("terminal: {error}"))
 }
 
-/// What the editor asks while a line is typed.
-struct Assistant {
+/// Provides completion and end-of-statement detection to the editor.
+struct CqlHelper {
     names: SharedNames,
 }
 
-impl Helper for Assistant {}
-impl Highlighter for Assistant {}
+impl Helper for CqlHelper {}
+impl Highlighter for CqlHelper {}
 
-impl Hinter for Assistant {
+impl Hinter for CqlHelper {
     type Hint = String;
 }
 
-impl Validator for Assistant {
+impl Validator for CqlHelper {
     fn validate(&self, context: &mut ValidationContext<'_>) -> rustyline::Result<ValidationResult> {
         let whole = is_complete(context.input());
         Ok(if whole { ValidationResult::Valid(None) } else { ValidationResult::Incomplete })
     }
 }
 
-impl Completer for Assistant {
+impl Completer for CqlHelper {
     type Candidate = String;
 
     fn complete(&self, line: &str, position: usize, _: &Context<'_>) -> rustyline::Result<(usize, Vec<String>)> {
@@ -139,9 +135,9 @@ mod tests {
 
     #[test]
     fn passwords_and_long_texts_are_not_kept() {
-        assert!(is_memorable("SELECT 1;"));
-        assert!(!is_memorable("CREATE ROLE r WITH password = 'x';"));
-        assert!(!is_memorable(" \n"));
-        assert!(!is_memorable(&"x".repeat(ENTRY_MAX + 1)));
+        assert!(belongs_in_history("SELECT 1;"));
+        assert!(!belongs_in_history("CREATE ROLE r WITH password = 'x';"));
+        assert!(!belongs_in_history(" \n"));
+        assert!(!belongs_in_history(&"x".repeat(ENTRY_MAX + 1)));
     }
 }

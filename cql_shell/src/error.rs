@@ -1,11 +1,11 @@
-/// Why the shell ended before its input did.
+/// An error that terminates the shell.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// A word of the command line must be changed.
+    /// A command-line argument is invalid.
     #[error("cql: {0}")]
     Usage(String),
-    /// The cluster, a file or the terminal did not play along; the text says what and where.
+    /// The connection, a file or the terminal failed.
     #[error("cql: {0}")]
     Failed(String),
 }

@@ -1,10 +1,10 @@
-//! Text for a terminal: nothing in it moves the cursor, and its width is known.
+//! Makes untrusted text safe to print on a terminal, and measures its width.
 
 use std::borrow::Cow;
 
 use unicode_width::UnicodeWidthStr;
 
-/// The text with control characters, marks of writing direction and backslashes written out.
+/// Replaces control characters, bidirectional marks and backslashes with escape sequences.
 pub(crate) fn escape(text: &str) -> Cow<'_, str> {
     if !text.chars().any(|c| c == '\\' || is_unsafe(c)) {
         return Cow::Borrowed(text);
@@ -23,13 +23,13 @@ pub(crate) fn escape(text: &str) -> Cow<'_, str> {
     Cow::Owned(out)
 }
 
-/// A text of the server or the user that may have lines of its own; the rest of what could harm a terminal is written out.
+/// Replaces control characters and bidirectional marks with U+FFFD, keeping newlines and tabs.
 pub(crate) fn clean(text: &str) -> String {
     let harmless = |c: char| c == '\n' || c == '\t' || !is_unsafe(c);
     text.chars().map(|c| if harmless(c) { c } else { char::REPLACEMENT_CHARACTER }).collect()
 }
 
-/// Cells of a terminal the text takes.
+/// Display width in terminal columns.
 pub(crate) fn width(text: &str) -> usize {
     text.width()
 }
@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_that_moves_the_cursor_is_left() {
+    fn control_characters_are_escaped() {
         assert_eq!(escape("a\x1b[2J\nb\\\u{9b}\u{202e}é"), "a\\u{1b}[2J\\nb\\\\\\u{9b}\\u{202e}é");
         assert!(matches!(escape("plain é"), Cow::Borrowed(_)));
         assert_eq!(clean("a\x1b\nb"), "a\u{fffd}\nb");

@@ -1,4 +1,4 @@
-//! A refused or lost statement in words.
+//! Formats the error of a failed statement.
 
 use client::{Class, Error, TXN_ID_KEY};
 
@@ -7,7 +7,7 @@ use crate::escape::clean;
 use crate::literal::quoted;
 use crate::splitter::Statement;
 
-/// Code, message, the place in the source, and how to learn an outcome that is unknown.
+/// Formats the error code, message and source position. For an unknown outcome, adds the query that resolves it.
 pub(crate) fn describe(statement: &Statement, source: Option<&str>, error: &Error) -> String {
     let mut out = match error.server() {
         Some(server) => {
@@ -17,10 +17,10 @@ pub(crate) fn describe(statement: &Statement, source: Option<&str>, error: &Erro
         None => format!("error: {}\n", clean(&error.to_string())),
     };
     if error.class() == Class::Unknown {
-        out.push_str("The outcome is unknown: the statement may have taken effect, or may still.\n");
+        out.push_str("The outcome is unknown: the statement may have been applied, or may be applied later.\n");
         if let Some(id) = error.server().and_then(|server| server.payload.text(TXN_ID_KEY)) {
             let id = quoted(&clean(id));
-            out.push_str(&format!("Ask for it: SELECT outcome FROM accord.outcomes WHERE txn_id = {id};\n"));
+            out.push_str(&format!("To check, run: SELECT outcome FROM accord.outcomes WHERE txn_id = {id};\n"));
         }
     }
     out
@@ -29,11 +29,11 @@ pub(crate) fn describe(statement: &Statement, source: Option<&str>, error: &Erro
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::splitter::Place;
+    use crate::splitter::Position;
     use client::{Detail, ErrorCode, Payload, ServerError};
 
     fn statement() -> Statement {
-        Statement { text: "SELEC 1".to_owned(), start: Place { line: 3, column: 1 } }
+        Statement { text: "SELEC 1".to_owned(), start: Position { line: 3, column: 1 } }
     }
 
     fn server(code: ErrorCode, message: &str, payload: Payload) -> Error {
@@ -42,14 +42,14 @@ mod tests {
     }
 
     #[test]
-    fn refused_text_is_shown_with_code_and_caret() {
+    fn syntax_error_shows_code_and_caret() {
         let error = server(ErrorCode::SyntaxError, "[1:1] no such statement", Payload::default());
         let wanted = "SyntaxError (0x2000): a.cql:3:1: no such statement\n 3 | SELEC 1\n   | ^\n";
         assert_eq!(describe(&statement(), Some("a.cql"), &error), wanted);
     }
 
     #[test]
-    fn unknown_outcome_is_never_told_as_failure() {
+    fn write_timeout_is_reported_as_unknown_outcome() {
         let payload = Payload::default().with(TXN_ID_KEY, b"[1,2,3]".to_vec());
         let text = describe(&statement(), None, &server(ErrorCode::WriteTimeout, "late", payload));
         assert!(text.starts_with("WriteTimeout (0x1100): late\nThe outcome is unknown"), "{text}");
@@ -57,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn refusal_has_a_known_outcome() {
+    fn unsent_request_has_a_known_outcome() {
         let error = Error::NotSent { reason: "gone\u{1b}".to_owned() };
         assert_eq!(describe(&statement(), None, &error), "error: request not sent: gone\u{fffd}\n");
     }

@@ -1,4 +1,4 @@
-//! The line below an answer: what was done, on which path, in what time.
+//! The footer below a result: row count or schema change, consensus path and latency.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use client::{Answer, PATH_KEY, Response};
 
 use crate::escape::escape;
 
-/// `(2 rows)  fast path, 1.234 ms`, or what stands for the rows of an answer that has none.
+/// Formats a footer such as `(2 rows) fast path, 1.234 ms`.
 pub(crate) fn line(response: &Response, took: Duration) -> String {
     let path = response.payload.text(PATH_KEY).filter(|path| !path.is_empty());
     let path = path.map_or_else(String::new, |path| format!("{} path, ", escape(path)));
@@ -33,14 +33,14 @@ mod tests {
     use client::{Payload, SchemaChange};
 
     #[test]
-    fn path_and_latency_follow_what_was_done() {
+    fn footer_shows_path_and_latency() {
         let payload = Payload::default().with(PATH_KEY, b"fast".to_vec());
         let response = Response { answer: Answer::Void, payload, warnings: Vec::new() };
         assert_eq!(line(&response, Duration::from_micros(1500)), "ok  fast path, 1.500 ms\n");
     }
 
     #[test]
-    fn answer_without_a_path_has_none() {
+    fn footer_omits_a_missing_path() {
         let change = |target: &str, name: &str| SchemaChange {
             change: "CREATED".to_owned(),
             target: target.to_owned(),

@@ -1,8 +1,8 @@
-//! The rows of an answer as the writers take them.
+//! Result rows in the form that the output formatters use.
 
 use client::{Column, Rows};
 
-/// Columns, and for each row one cell a column; `None` is null.
+/// Column specs and each row's serialized cells; `None` is null.
 #[derive(Clone, Debug)]
 pub(crate) struct Grid<'a> {
     pub(crate) columns: &'a [Column],
@@ -26,7 +26,7 @@ pub(crate) mod tests {
         Column { keyspace: "k".to_owned(), table: "t".to_owned(), name: name.to_owned(), kind }
     }
 
-    /// What the golden outputs of all formats show: numbers, text that needs care, a collection, nulls.
+    /// Columns of the sample that every formatter's test prints: numbers, text that needs escaping, and a collection.
     pub(crate) fn columns() -> Vec<Column> {
         vec![
             column("id", Type::Int),

@@ -1,4 +1,4 @@
-//! A person at a terminal.
+//! The interactive prompt loop.
 
 use std::sync::PoisonError;
 
@@ -9,19 +9,17 @@ use crate::schema;
 use crate::shell::{Outcome, Shell};
 use crate::splitter::{Splitter, Statement};
 
-/// Reads and runs statements until the user leaves.
-///
-/// *Errors*: [`Error::Failed`] if the terminal cannot be used.
+/// Reads and runs statements until the user exits. Fails with [`Error::Failed`] if the terminal cannot be used.
 pub(crate) async fn run(shell: &mut Shell) -> Result<(), Error> {
     let names = SharedNames::default();
     let mut terminal = Terminal::open(names.clone())?;
     println!("Connected to {}. HELP shows the commands.", shell.link.address());
     loop {
-        if std::mem::take(&mut shell.is_schema_new) {
+        if std::mem::take(&mut shell.are_names_stale) {
             refresh(shell, &names).await;
         }
         let prompt = format!("{}> ", escape(shell.link.keyspace().unwrap_or("cql")));
-        // on a thread of its own, so that the connection lives on while the user thinks
+        // Read on a blocking thread, so that the connection's task keeps running.
         let reading = tokio::task::spawn_blocking(move || {
             let input = terminal.read(&prompt);
             (terminal, input)
@@ -39,7 +37,7 @@ pub(crate) async fn run(shell: &mut Shell) -> Result<(), Error> {
     Ok(())
 }
 
-/// Reads the names again; without them, or when Ctrl-C says to wait no longer, there is less to complete and nothing is wrong.
+/// Reloads the schema names for completion. On an error or Ctrl-C, keeps the old names.
 async fn refresh(shell: &mut Shell, names: &SharedNames) {
     tokio::select! {
         found = schema::names(&mut shell.link) => {
@@ -51,13 +49,13 @@ async fn refresh(shell: &mut Shell, names: &SharedNames) {
     }
 }
 
-/// Runs what was typed at once, up to the first statement that fails.
+/// Runs the statements entered at one prompt. Stops at the first failure unless `--continue` is set.
 async fn run_text(shell: &mut Shell, text: &str) -> Outcome {
     let mut splitter = Splitter::default();
     let split = splitter.push(text).and_then(|()| splitter.finish());
     while let Some(statement) = splitter.pop() {
         let outcome = run_or_drop(shell, &statement).await;
-        if !shell.goes_on(outcome) {
+        if !shell.continues_after(outcome) {
             return outcome;
         }
     }
@@ -67,7 +65,7 @@ async fn run_text(shell: &mut Shell, text: &str) -> Outcome {
     }
 }
 
-/// Runs a statement until it is done or Ctrl-C says to wait no longer.
+/// Runs a statement; Ctrl-C stops waiting for its response.
 async fn run_or_drop(shell: &mut Shell, statement: &Statement) -> Outcome {
     tokio::select! {
         outcome = shell.run(statement, None) => return outcome,

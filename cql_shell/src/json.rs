@@ -1,4 +1,4 @@
-//! Rows as JSON: one object a line.
+//! Formats rows as JSON Lines.
 
 use client::ColumnType;
 
@@ -7,9 +7,9 @@ use crate::literal::{invalid, literal};
 use crate::parts;
 use crate::scalar::{self, Scalar};
 
-/// One line for each row, its columns in order.
+/// Writes one object per row, with the columns in order.
 ///
-/// Numbers are JSON numbers whatever their length; what JSON cannot say (NaN, bytes that are no value) is a string.
+/// Numbers of any size become JSON numbers. NaN, infinities and malformed values become strings.
 pub(crate) fn write(grid: &Grid<'_>) -> String {
     let mut out = String::new();
     for row in &grid.rows {
@@ -51,7 +51,7 @@ fn nested(kind: &ColumnType, raw: &[u8]) -> Option<String> {
     }
 }
 
-/// A key of a map: text as it is, anything else as its literal.
+/// Formats a map key: text unquoted, other types as CQL literals.
 fn word(kind: &ColumnType, raw: Option<&[u8]>) -> String {
     match raw.and_then(|raw| scalar::read(kind, raw)) {
         Some(Scalar::Text(text)) => text.to_owned(),
@@ -82,7 +82,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn rows_are_objects_of_one_line() {
+    fn each_row_is_one_json_line() {
         crate::grid::tests::with_sample(|grid| {
             let wanted = r#"{"id":1,"Name":"Ann \"銀\",\nB","tags":["a","it's"],"balance":-1}
 {"id":256,"Name":"null","tags":null,"balance":null}
@@ -99,17 +99,17 @@ mod tests {
     }
 
     #[test]
-    fn what_json_cannot_say_is_a_string() {
+    fn nan_and_malformed_values_become_strings() {
         assert_eq!(value(&Type::Double, Some(&f64::NAN.to_be_bytes())), "\"NaN\"");
-        assert_eq!(value(&Type::Int, Some(&[1])), "\"<no int: 0x01>\"");
+        assert_eq!(value(&Type::Int, Some(&[1])), "\"<invalid int: 0x01>\"");
         assert_eq!(value(&Type::Text, Some(b"\x1b\n")), "\"\\u001b\\n\"");
     }
 
     proptest! {
         #[test]
-        fn law_any_value_is_json(kind in types(), raw: Vec<u8>) {
+        fn any_value_is_json(kind in types(), raw: Vec<u8>) {
             let text = value(&kind, Some(&raw));
-            // a number of any length is JSON, but not one that serde_json keeps
+            // Skip exponents: a huge one is valid JSON, but serde_json rejects it.
             let bounded = !text.contains(['E', 'e']);
             prop_assert!(!bounded || serde_json::from_str::<serde_json::Value>(&text).is_ok(), "{}", text);
         }

@@ -1,8 +1,7 @@
-//! The shell `accordd cql`: CQL with the real text of transactions, typed, piped or from a file.
+//! `accordd cql`, a CQL shell that understands `BEGIN TRANSACTION` blocks.
 //!
-//! Text becomes statements (`splitter`, `block`), a statement is a command of the shell or goes to the server (`command`,
-//! `shell`, `link`), and rows become a table, JSON or CSV (`grid` and the writers over `scalar`, `parts` and `literal`). Only
-//! `link`, `schema`, `shell`, `script`, `interactive` and `run` wait for anything; the rest is pure.
+//! `encoding` decodes scripts and `splitter` divides text into statements. `shell` runs each one locally (`command`) or
+//! on the server (`link`). `table`, `json` and `csv` format the rows.
 
 mod args;
 mod block;

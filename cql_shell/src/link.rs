@@ -1,4 +1,4 @@
-//! The connection the shell works over: one node at a time, since the keyspace in use belongs to a connection.
+//! The shell's connection. It uses one node at a time, because `USE` applies to a single connection.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use client::{Answer, ConnectOptions, Connection, Credentials, Error, RequestOpti
 use crate::args::Args;
 use crate::literal::name;
 
-/// A way to the cluster; if a node goes, the next statement finds another.
+/// A connection that fails over to another contact point before the next statement.
 pub(crate) struct Link {
     contacts: Vec<String>,
     options: ConnectOptions,
@@ -16,9 +16,9 @@ pub(crate) struct Link {
 }
 
 impl Link {
-    /// Connects to the first contact that answers.
+    /// Connects to the first reachable contact point and selects the keyspace.
     ///
-    /// *Errors*: of the last contact, if none does; the server's, if the keyspace cannot be used.
+    /// Returns the last connection error if no node is reachable, or the server's error if `USE` fails.
     pub(crate) async fn open(args: &Args) -> Result<Self, Error> {
         let credentials = args.user.clone().zip(args.password.clone());
         let options = ConnectOptions {
@@ -34,17 +34,17 @@ impl Link {
         Ok(link)
     }
 
-    /// The keyspace in use.
+    /// The current keyspace.
     pub(crate) fn keyspace(&self) -> Option<&str> {
         self.keyspace.as_deref()
     }
 
-    /// The node in use.
+    /// The address of the connected node.
     pub(crate) fn address(&self) -> &str {
         self.connection.as_ref().map_or("", Connection::address)
     }
 
-    /// Runs a statement; one that did not leave goes to another node, one that did is never sent again.
+    /// Runs a statement. An unsent statement is retried once after reconnecting; a sent one is never retried.
     pub(crate) async fn query(&mut self, text: &str, options: &RequestOptions) -> Result<Response, Error> {
         let mut outcome = self.live().await?.query(text, &[], options).await;
         if matches!(outcome, Err(Error::NotSent { .. })) {

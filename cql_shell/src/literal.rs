@@ -1,4 +1,4 @@
-//! Values as CQL writes them.
+//! Formats values as CQL literals.
 
 use client::ColumnType;
 
@@ -6,9 +6,9 @@ use crate::escape::escape;
 use crate::parts::{self, Part};
 use crate::scalar::{self, Scalar};
 
-/// A whole cell of a table or of CSV: as a literal, but without quotes around the whole.
+/// Formats a table or CSV cell as a literal without its outer quotes; `None` for null.
 ///
-/// *Shape*: `None` for null. Text is as it came; bytes that are no value of their type are shown with what they should be.
+/// Text is not escaped. A malformed value is shown in hexadecimal with its expected type.
 pub(crate) fn cell(kind: &ColumnType, raw: Option<&[u8]>) -> Option<String> {
     let raw = raw?;
     Some(match scalar::read(kind, raw) {
@@ -18,26 +18,26 @@ pub(crate) fn cell(kind: &ColumnType, raw: Option<&[u8]>) -> Option<String> {
     })
 }
 
-/// A literal that CQL would take back.
+/// Formats a value as a CQL literal.
 pub(crate) fn literal(kind: &ColumnType, raw: Option<&[u8]>) -> String {
     raw.map_or_else(|| "null".to_owned(), |raw| value(kind, raw))
 }
 
-/// Text in single quotes.
+/// Formats text as a CQL string literal.
 pub(crate) fn quoted(text: &str) -> String {
     format!("'{}'", text.replace('\'', "''"))
 }
 
-/// A name as CQL must have it: in double quotes unless it is a plain lower-case word.
+/// Formats an identifier, in double quotes unless it is a plain lower-case word.
 pub(crate) fn name(name: &str) -> String {
     let is_plain = name.starts_with(|c: char| c.is_ascii_lowercase())
         && name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_');
     if is_plain { name.to_owned() } else { format!("\"{}\"", name.replace('"', "\"\"")) }
 }
 
-/// What is shown for bytes that are no value of the type.
+/// Formats bytes that are not a valid value of the type.
 pub(crate) fn invalid(kind: &ColumnType, raw: &[u8]) -> String {
-    format!("<no {}: {}>", escape(&kind.to_string()), scalar::blob(raw))
+    format!("<invalid {}: {}>", escape(&kind.to_string()), scalar::blob(raw))
 }
 
 fn value(kind: &ColumnType, raw: &[u8]) -> String {
@@ -94,7 +94,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn text_is_quoted_inside_and_not_outside() {
+    fn cell_text_is_quoted_only_inside_collections() {
         assert_eq!(cell(&Type::Text, Some(b"it's")).as_deref(), Some("it's"));
         assert_eq!(literal(&Type::Text, Some(b"it's")), "'it''s'");
         let list = Type::List(Box::new(Type::Ascii));
@@ -124,21 +124,21 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn bytes_that_are_no_value_are_shown_as_such() {
-        assert_eq!(cell(&Type::Int, Some(&[1])).as_deref(), Some("<no int: 0x01>"));
+    fn malformed_values_are_shown_in_hexadecimal() {
+        assert_eq!(cell(&Type::Int, Some(&[1])).as_deref(), Some("<invalid int: 0x01>"));
         let list = Type::List(Box::new(Type::Int));
-        assert_eq!(literal(&list, Some(&[0, 0, 0, 9])), "<no list<int>: 0x00000009>");
+        assert_eq!(literal(&list, Some(&[0, 0, 0, 9])), "<invalid list<int>: 0x00000009>");
     }
 
     #[test]
-    fn names_are_quoted_where_they_must() {
+    fn identifiers_are_quoted_when_needed() {
         assert_eq!(
             [name("a_1"), name("A"), name("1a"), name("a\"b"), name("")],
             ["a_1", "\"A\"", "\"1a\"", "\"a\"\"b\"", "\"\""]
         );
     }
 
-    /// Types as an answer can announce them, nested.
+    /// Generates column types, including nested ones.
     pub(crate) fn types() -> impl Strategy<Value = Type> {
         let leaf = prop::sample::select(vec![
             Type::Ascii,
@@ -180,7 +180,7 @@ pub(crate) mod tests {
 
     proptest! {
         #[test]
-        fn law_no_bytes_panic(kind in types(), raw: Vec<u8>) {
+        fn no_panic_on_arbitrary_bytes(kind in types(), raw: Vec<u8>) {
             literal(&kind, Some(&raw));
             cell(&kind, Some(&raw));
         }

@@ -1,9 +1,9 @@
-//! Names of the schema, for completion, and the words to complete a line with.
+//! Tab completion of keywords and schema names.
 
-/// Most names kept of each kind.
+/// Maximum number of names loaded per kind: keyspaces, tables or columns.
 pub(crate) const NAMES_MAX: usize = 10_000;
-/// Most words offered.
-const OFFERED_MAX: usize = 200;
+/// Maximum number of completion candidates.
+const CANDIDATES_MAX: usize = 200;
 
 const KEYWORDS: [&str; 62] = [
     "ALTER",
@@ -70,22 +70,22 @@ const KEYWORDS: [&str; 62] = [
     "WHERE",
 ];
 
-/// Words in front of a table's name.
+/// Keywords that precede a table name.
 const BEFORE_TABLES: [&str; 5] = ["FROM", "INTO", "UPDATE", "TABLE", "TRUNCATE"];
 
-/// The schema's names, as CQL must have them.
+/// Schema identifiers, quoted where CQL requires it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Names {
     pub(crate) keyspaces: Vec<String>,
     /// Keyspace and table.
     pub(crate) tables: Vec<(String, String)>,
     pub(crate) columns: Vec<String>,
-    /// The keyspace in use.
+    /// The current keyspace.
     pub(crate) used: Option<String>,
 }
 
 impl Names {
-    /// Where the word before `position` begins, and what it may become.
+    /// Returns the start offset of the word before `position`, and its completions.
     pub(crate) fn complete(&self, line: &str, position: usize) -> (usize, Vec<String>) {
         let before = line.get(..position).unwrap_or(line);
         let start = before
@@ -95,7 +95,7 @@ impl Names {
         let mut found = self.candidates(before, word);
         found.sort_unstable();
         found.dedup();
-        found.truncate(OFFERED_MAX);
+        found.truncate(CANDIDATES_MAX);
         (start, found)
     }
 
@@ -104,7 +104,7 @@ impl Names {
             let owner = owner.rsplit(|c: char| !is_word(c)).next().unwrap_or("");
             let tables = self.tables.iter().filter(|(keyspace, _)| keyspace == owner).map(|(_, table)| table);
             let found = starting(tables, word);
-            // behind a reference of a transaction, not a keyspace
+            // If no table matches, the qualifier may be a LET variable, so offer columns.
             return if found.is_empty() { starting(self.columns.iter(), word) } else { found };
         }
         let last = before.trim_end().rsplit(|c: char| !is_word(c)).next().unwrap_or("").to_ascii_uppercase();
@@ -170,13 +170,13 @@ mod tests {
     }
 
     #[test]
-    fn word_begins_behind_the_last_mark() {
+    fn word_starts_after_the_last_punctuation() {
         assert_eq!(names().complete("SELECT é(bal", "SELECT é(bal".len()), (10, vec!["balance".to_owned()]));
     }
 
     proptest! {
         #[test]
-        fn law_no_line_panics(line: String, position: usize) {
+        fn no_panic_on_arbitrary_line(line: String, position: usize) {
             let (start, _) = names().complete(&line, position % (line.len() + 2));
             prop_assert!(line.is_char_boundary(start));
         }

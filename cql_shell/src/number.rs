@@ -1,11 +1,11 @@
-//! Numbers of any length: two's complement bytes to decimal digits.
+//! Formats `varint` and `decimal` values.
 
-/// Longest number turned into digits, in bytes; the work grows with its square.
+/// Size limit for a formatted number, in bytes, because conversion to decimal takes superlinear time.
 const BYTES_MAX: usize = 4096;
-/// Zeros written out behind or in front of a decimal before an exponent takes over.
+/// Maximum leading zeros in a fraction before exponent notation is used.
 const ZEROS_MAX: i64 = 30;
 
-/// The digits of a varint; `None` for no bytes and for more than are reasonable.
+/// Formats a big-endian two's complement integer; `None` if it is empty or longer than `BYTES_MAX`.
 pub(crate) fn varint(raw: &[u8]) -> Option<String> {
     if raw.is_empty() || raw.len() > BYTES_MAX {
         return None;
@@ -15,7 +15,7 @@ pub(crate) fn varint(raw: &[u8]) -> Option<String> {
     Some(if is_negative { format!("-{digits}") } else { digits })
 }
 
-/// A decimal: four bytes of scale, then the unscaled number; `None` if it is none.
+/// Formats a decimal, serialized as a four-byte scale and an unscaled varint; `None` if malformed.
 pub(crate) fn decimal(raw: &[u8]) -> Option<String> {
     let (scale, unscaled) = raw.split_first_chunk::<4>()?;
     let scale = i64::from(i32::from_be_bytes(*scale));
@@ -101,12 +101,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn law_varint_prints_as_the_number(number: i128) {
+        fn varint_prints_as_the_number(number: i128) {
             prop_assert_eq!(varint(&number.to_be_bytes()), Some(number.to_string()));
         }
 
         #[test]
-        fn law_no_bytes_panic(raw: Vec<u8>) {
+        fn no_panic_on_arbitrary_bytes(raw: Vec<u8>) {
             prop_assert_eq!(varint(&raw).is_some(), !raw.is_empty());
             prop_assert_eq!(decimal(&raw).is_some(), raw.len() > 4);
         }

@@ -1,15 +1,15 @@
-//! Bytes of a value cut into what they are made of. Everything is checked: the bytes come from outside.
+//! Splits serialized composite values into their components. The input is untrusted, so every length is checked.
 
 use client::ColumnType;
 
 /// A part of a collection, tuple or user-defined type.
 pub(crate) type Part<'a> = (&'a ColumnType, Option<&'a [u8]>);
 
-/// The elements of a list or set, or keys and values of a map in turn; `None` if the bytes are no such value.
+/// Returns the elements of a list or set, or a map's keys and values alternately; `None` if malformed.
 pub(crate) fn elements<'a>(kinds: &[&'a ColumnType], raw: &'a [u8]) -> Option<Vec<Part<'a>>> {
     let (count, mut rest) = raw.split_first_chunk::<4>()?;
     let count = usize::try_from(i32::from_be_bytes(*count)).ok()?.checked_mul(kinds.len())?;
-    // each part has four bytes of length at least
+    // Each element has a four-byte length field, which bounds the count.
     if count > rest.len() / 4 {
         return None;
     }
@@ -20,7 +20,7 @@ pub(crate) fn elements<'a>(kinds: &[&'a ColumnType], raw: &'a [u8]) -> Option<Ve
     rest.is_empty().then_some(found)
 }
 
-/// The components of a tuple or user-defined type; those the value does not have are null.
+/// Returns the fields of a tuple or user-defined type. Missing trailing fields are null.
 pub(crate) fn components<'a>(kinds: impl Iterator<Item = &'a ColumnType>, mut raw: &'a [u8]) -> Option<Vec<Part<'a>>> {
     let mut found = Vec::new();
     for kind in kinds {
@@ -30,7 +30,7 @@ pub(crate) fn components<'a>(kinds: impl Iterator<Item = &'a ColumnType>, mut ra
     raw.is_empty().then_some(found)
 }
 
-/// Cuts a length and as many bytes off; the inner `None` is null.
+/// Reads one length-prefixed value. The outer `None` means malformed, the inner `None` null.
 fn part<'a>(raw: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
     let (length, rest) = raw.split_first_chunk::<4>()?;
     let Ok(length) = usize::try_from(i32::from_be_bytes(*length)) else {
@@ -48,7 +48,7 @@ pub(crate) fn duration(mut raw: &[u8]) -> Option<(i64, i64, i64)> {
     raw.is_empty().then_some(found)
 }
 
-/// A number of one to nine bytes: the leading ones of the first tell how many follow, zigzag keeps small negatives short.
+/// Reads a zigzag-encoded variable-length integer. The leading one bits of its first byte count the bytes that follow.
 fn signed_vint(raw: &mut &[u8]) -> Option<i64> {
     let (first, rest) = raw.split_first()?;
     let extra = first.leading_ones() as usize;
@@ -65,7 +65,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn map_is_keys_and_values_in_turn() {
+    fn map_alternates_keys_and_values() {
         let raw = [0, 0, 0, 1, 0, 0, 0, 1, 7, 255, 255, 255, 255];
         let kinds = [&ColumnType::Tinyint, &ColumnType::Text];
         assert_eq!(elements(&kinds, &raw), Some(vec![(kinds[0], Some(&raw[8..9])), (kinds[1], None)]));
@@ -93,7 +93,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn law_no_bytes_panic(raw: Vec<u8>) {
+        fn no_panic_on_arbitrary_bytes(raw: Vec<u8>) {
             let kinds = [ColumnType::Int, ColumnType::Text];
             elements(&[&kinds[0], &kinds[1]], &raw);
             components(kinds.iter(), &raw);

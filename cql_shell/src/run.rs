@@ -1,4 +1,4 @@
-//! From the options to the exit code.
+//! The shell's entry point.
 
 use std::io::IsTerminal;
 
@@ -10,14 +10,14 @@ use crate::link::Link;
 use crate::script::{self, Source};
 use crate::shell::Shell;
 
-/// Exit code if all is well.
+/// Exit code on success.
 const OK: u8 = 0;
 /// Exit code if a statement failed.
 const FAILED: u8 = 1;
 
-/// Runs the shell; must be called inside a tokio runtime. Answers the exit code: 0, or 1 if a statement of a script failed.
+/// Runs the shell inside a tokio runtime. Returns the exit code: 0, or 1 if a statement of a script failed.
 ///
-/// *Errors*: [`Error::Usage`] if the file cannot be opened, [`Error::Failed`] if no node answers or the terminal is gone.
+/// Fails with [`Error::Usage`] if the file cannot be opened, or [`Error::Failed`] if no node or terminal is available.
 pub async fn run(args: &Args) -> Result<u8, Error> {
     let source = match (&args.execute, &args.file) {
         (Some(text), _) => Some(Source::text(text.clone())),

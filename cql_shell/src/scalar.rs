@@ -1,4 +1,4 @@
-//! A value that has no parts, read from its bytes.
+//! Decodes values of scalar types for display.
 
 use std::net::IpAddr;
 
@@ -6,10 +6,10 @@ use client::ColumnType;
 
 use crate::{calendar, number, parts};
 
-/// A value without parts.
+/// A scalar value, classified by how it is quoted.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Scalar<'a> {
-    /// Text, to be quoted where literals are.
+    /// Text, which must be quoted and escaped in a literal.
     Text(&'a str),
     /// A number's digits.
     Number(String),
@@ -22,7 +22,7 @@ pub(crate) enum Scalar<'a> {
     Bare(String),
 }
 
-/// Reads a value of a type without parts; `None` if the bytes are no such value or the type has parts.
+/// Decodes a scalar; `None` if the bytes are malformed or the type is composite.
 pub(crate) fn read<'a>(kind: &ColumnType, raw: &'a [u8]) -> Option<Scalar<'a>> {
     use ColumnType as Type;
     Some(match kind {
@@ -43,7 +43,7 @@ pub(crate) fn read<'a>(kind: &ColumnType, raw: &'a [u8]) -> Option<Scalar<'a>> {
         }
         Type::Boolean => Scalar::Boolean(fixed::<1>(raw)?[0] != 0),
         Type::Timestamp => Scalar::Quoted(calendar::timestamp(i64::from_be_bytes(fixed(raw)?))),
-        // day 0 is 2^31 days before 1970
+        // The protocol encodes 1970-01-01 as 2^31.
         Type::Date => Scalar::Quoted(calendar::date(i64::from(u32::from_be_bytes(fixed(raw)?)) - (1 << 31))),
         Type::Time => Scalar::Quoted(calendar::time(i64::from_be_bytes(fixed(raw)?))?),
         Type::Inet => Scalar::Quoted(address(raw)?.to_string()),
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_of_another_length_are_no_value() {
+    fn malformed_scalars_are_rejected() {
         for kind in [Type::Int, Type::Bigint, Type::Boolean, Type::Uuid, Type::Inet, Type::Date, Type::Double] {
             assert_eq!(read(&kind, &[1, 2, 3]), None, "{kind:?}");
         }

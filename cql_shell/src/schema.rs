@@ -11,7 +11,7 @@ use crate::names::{NAMES_MAX, Names};
 /// Tables of the schema itself: of ordinary tables, and of those that nodes make up as they are read.
 const SCHEMAS: [&str; 2] = ["system_schema", "system_virtual_schema"];
 
-/// The answer to DESCRIBE, or a sentence why there is none.
+/// The answer to DESCRIBE, or a message why there is none.
 pub(crate) async fn describe(link: &mut Link, what: &Describe) -> Result<Result<String, String>, Error> {
     let used =
         || link.keyspace().map(str::to_owned).ok_or_else(|| "no keyspace in use; name one, or USE it".to_owned());
@@ -26,14 +26,14 @@ pub(crate) async fn describe(link: &mut Link, what: &Describe) -> Result<Result<
         }
         Describe::Keyspace(keyspace) => match keyspace.clone().map_or_else(used, Ok) {
             Ok(keyspace) => whole_keyspace(link, &keyspace).await,
-            Err(sentence) => Ok(Err(sentence)),
+            Err(message) => Ok(Err(message)),
         },
         Describe::Table { keyspace, table } => match keyspace.clone().map_or_else(used, Ok) {
             Ok(keyspace) => Ok(match one_table(link, &keyspace, table).await? {
                 Some(table) => Ok(describe::table(&table)),
                 None => Err(format!("no table {}.{}", name(&keyspace), name(table))),
             }),
-            Err(sentence) => Ok(Err(sentence)),
+            Err(message) => Ok(Err(message)),
         },
     }
 }

@@ -1,4 +1,4 @@
-//! Statements from a text, a file or standard input, run as they come.
+//! Streams statements from an argument, a file or standard input, and runs each as soon as it is complete.
 
 use std::fs::File;
 use std::io::{Cursor, Read};
@@ -12,7 +12,7 @@ use crate::splitter::Splitter;
 /// Bytes read at once.
 const PIECE: usize = 64 << 10;
 
-/// Where statements come from.
+/// A script and the name by which errors refer to it.
 pub(crate) struct Source {
     name: Option<String>,
     reader: Box<dyn Read + Send>,
@@ -21,26 +21,23 @@ pub(crate) struct Source {
 }
 
 impl Source {
-    /// A text of the command line.
+    /// The argument of `--execute`.
     pub(crate) fn text(text: String) -> Self {
         Self { name: None, reader: Box::new(Cursor::new(text)), rest: Vec::new() }
     }
 
-    /// A file.
-    ///
-    /// *Errors*: [`Error::Usage`] if it cannot be opened.
+    /// Opens a script file, or fails with [`Error::Usage`].
     pub(crate) fn file(path: &Path) -> Result<Self, Error> {
         let name = path.display().to_string();
         let file = File::open(path).map_err(|error| Error::Usage(format!("{name}: {error}")))?;
         Ok(Self { name: Some(name), reader: Box::new(file), rest: Vec::new() })
     }
 
-    /// Standard input.
     pub(crate) fn standard_input() -> Self {
         Self { name: Some("stdin".to_owned()), reader: Box::new(std::io::stdin()), rest: Vec::new() }
     }
 
-    /// The next piece; empty at the end. Waits on a thread of its own, so that the connection lives on.
+    /// Returns the next chunk, which is empty at the end. Reads on a blocking thread to keep the connection running.
     async fn next(self) -> Result<(Self, String), String> {
         let name = self.name.clone().unwrap_or_else(|| "text".to_owned());
         let read = tokio::task::spawn_blocking(move || {
@@ -85,7 +82,7 @@ impl Source {
     }
 }
 
-/// Runs all statements of a source, up to the first that fails unless the shell is to go on.
+/// Runs a script. Stops at the first failed statement unless `--continue` is set.
 pub(crate) async fn run(shell: &mut Shell, mut source: Source) -> Outcome {
     let name = source.name.clone();
     let mut splitter = Splitter::default();
@@ -101,7 +98,7 @@ pub(crate) async fn run(shell: &mut Shell, mut source: Source) -> Outcome {
         let split = if piece.is_empty() { splitter.finish() } else { splitter.push(&piece) };
         while let Some(statement) = splitter.pop() {
             let outcome = shell.run(&statement, name.as_deref()).await;
-            if !shell.goes_on(outcome) {
+            if !shell.continues_after(outcome) {
                 return outcome;
             }
             if outcome == Outcome::Failed {
@@ -109,8 +106,8 @@ pub(crate) async fn run(shell: &mut Shell, mut source: Source) -> Outcome {
             }
         }
         if let Err(error) = split {
-            let place = name.as_ref().map_or_else(String::new, |name| format!("{name}: "));
-            return shell.fail(&clean(&format!("error: {place}{error}\n")));
+            let position = name.as_ref().map_or_else(String::new, |name| format!("{name}: "));
+            return shell.fail(&clean(&format!("error: {position}{error}\n")));
         }
         if piece.is_empty() {
             return worst;

@@ -1,4 +1,4 @@
-//! One statement after the other: the shell's own commands, and what the server says to the rest.
+//! Runs shell commands and CQL statements, and prints their results.
 
 use std::io::Write;
 use std::time::Instant;
@@ -14,7 +14,7 @@ use crate::script::{self, Source};
 use crate::splitter::Statement;
 use crate::{csv, failure, footer, json, schema, table};
 
-/// Files that SOURCE may open within each other.
+/// Maximum nesting depth of SOURCE.
 const DEPTH_MAX: usize = 8;
 
 /// How a statement or a script ended.
@@ -22,7 +22,7 @@ const DEPTH_MAX: usize = 8;
 pub(crate) enum Outcome {
     Done,
     Failed,
-    /// `EXIT`, or nobody reads the output any more.
+    /// The user ran `EXIT`, or standard output can no longer be written.
     Exit,
 }
 
@@ -37,8 +37,8 @@ pub(crate) struct Shell {
     depth: usize,
     /// Whether any statement failed so far.
     pub(crate) has_failed: bool,
-    /// Whether names of the schema may have changed since this was last set to false.
-    pub(crate) is_schema_new: bool,
+    /// Whether the names used for completion must be reloaded.
+    pub(crate) are_names_stale: bool,
 }
 
 impl Shell {
@@ -52,46 +52,48 @@ impl Shell {
             consistency: Consistency::default(),
             depth: 0,
             has_failed: false,
-            is_schema_new: true,
+            are_names_stale: true,
         }
     }
 
-    /// Runs one statement of `source` and prints what comes of it.
+    /// Runs one statement and prints its result. `source` names the script in error messages.
     pub(crate) async fn run(&mut self, statement: &Statement, source: Option<&str>) -> Outcome {
         let command = match command::parse(&statement.text) {
             Ok(command) => command,
-            Err(sentence) => return self.fail(&format!("error: {}\n", clean(&sentence))),
+            Err(message) => return self.fail(&format!("error: {}\n", clean(&message))),
         };
         match command {
-            Command::Server => self.ask(statement, source).await,
-            Command::Help => self.say(HELP),
+            Command::Server => self.execute(statement, source).await,
+            Command::Help => self.print(HELP),
             Command::Exit => Outcome::Exit,
             Command::Describe(what) => match schema::describe(&mut self.link, &what).await {
-                Ok(Ok(text)) => self.say(&clean(&text)),
-                Ok(Err(sentence)) => self.fail(&format!("error: {}\n", clean(&sentence))),
+                Ok(Ok(text)) => self.print(&clean(&text)),
+                Ok(Err(message)) => self.fail(&format!("error: {}\n", clean(&message))),
                 Err(error) => self.fail(&failure::describe(statement, source, &error)),
             },
             Command::Consistency(level) => {
                 self.consistency = level.unwrap_or(self.consistency);
                 let name = LEVELS.iter().find(|(_, level)| *level == self.consistency).map_or("?", |(name, _)| *name);
-                self.say(&format!("consistency level {name}; transactional tables do not need it\n"))
+                self.print(&format!("consistency level {name}; transactional tables ignore it\n"))
             }
             Command::Expand(flag) => {
                 self.is_expanded = flag.unwrap_or(self.is_expanded);
-                self.say(if self.is_expanded { "expanded rows on\n" } else { "expanded rows off\n" })
+                self.print(if self.is_expanded { "expanded rows on\n" } else { "expanded rows off\n" })
             }
             Command::Source(file) => self.source(&file).await,
         }
     }
 
-    /// Forgets a statement that nobody waits for any more, and the files it had opened.
+    /// Reports a statement interrupted by Ctrl-C and resets the SOURCE depth.
     pub(crate) fn abandon(&mut self) -> Outcome {
         self.depth = 0;
-        self.fail("Not waited for. The outcome is unknown: the statement may have taken effect, or may still.\n")
+        self.fail(
+            "Interrupted. The outcome is unknown: the statement may have been applied, or may be applied later.\n",
+        )
     }
 
-    /// Whether a script goes on after an outcome.
-    pub(crate) fn goes_on(&self, outcome: Outcome) -> bool {
+    /// Whether a script continues after this outcome.
+    pub(crate) fn continues_after(&self, outcome: Outcome) -> bool {
         match outcome {
             Outcome::Done => true,
             Outcome::Failed => self.keep_going,
@@ -99,14 +101,14 @@ impl Shell {
         }
     }
 
-    /// Tells standard error what went wrong.
+    /// Prints an error to standard error and records the failure.
     pub(crate) fn fail(&mut self, text: &str) -> Outcome {
         self.has_failed = true;
         let _ = std::io::stderr().lock().write_all(text.as_bytes());
         Outcome::Failed
     }
 
-    async fn ask(&mut self, statement: &Statement, source: Option<&str>) -> Outcome {
+    async fn execute(&mut self, statement: &Statement, source: Option<&str>) -> Outcome {
         let options =
             RequestOptions { consistency: self.consistency, payload: Payload::trace(), ..RequestOptions::default() };
         let start = Instant::now();
@@ -122,9 +124,9 @@ impl Shell {
         match outcome {
             Ok(response) => {
                 let changed = matches!(response.answer, Answer::SchemaChange(_) | Answer::SetKeyspace(_));
-                self.is_schema_new |= changed;
+                self.are_names_stale |= changed;
                 let text = self.answer(&response) + &self.footer(&response, took);
-                self.say(&text)
+                self.print(&text)
             }
             Err(error) => self.fail(&failure::describe(statement, source, &error)),
         }
@@ -141,14 +143,14 @@ impl Shell {
         }
     }
 
-    /// The other formats are read by programs, which want rows and nothing else.
+    /// Only tables have a footer, because JSON and CSV are parsed by programs.
     fn footer(&self, response: &Response, took: std::time::Duration) -> String {
         if self.has_footer && self.format == Format::Table { footer::line(response, took) } else { String::new() }
     }
 
     async fn source(&mut self, file: &str) -> Outcome {
         if self.depth == DEPTH_MAX {
-            return self.fail(&format!("error: SOURCE within SOURCE goes {DEPTH_MAX} files deep at most\n"));
+            return self.fail(&format!("error: SOURCE can be nested at most {DEPTH_MAX} files deep\n"));
         }
         let source = match Source::file(file.as_ref()) {
             Ok(source) => source,
@@ -160,7 +162,7 @@ impl Shell {
         outcome
     }
 
-    fn say(&self, text: &str) -> Outcome {
+    fn print(&self, text: &str) -> Outcome {
         let mut out = std::io::stdout().lock();
         match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
             Ok(()) => Outcome::Done,

@@ -1,18 +1,18 @@
-//! Cuts text into statements as it comes, in pieces of any size.
+//! Splits streamed text into statements.
 //!
-//! Strings (`'..'`, `$$..$$`), quoted names and comments (`--`, `//`, `/* */`) hide what is in them. A character is looked at
-//! once and never ahead, so where a piece ends makes no difference.
+//! Terminators inside strings (`'..'`, `$$..$$`), quoted names and comments (`--`, `//`, `/* */`) are ignored. The
+//! splitter never looks ahead, so chunk boundaries do not affect the result.
 
 use std::collections::VecDeque;
 
-use crate::block::{Shape, WORD_MAX};
+use crate::block::{StatementKind, WORD_MAX};
 
-/// Longest statement taken, in bytes.
+/// Maximum size of a statement, in bytes.
 pub(crate) const STATEMENT_MAX: usize = 1 << 20;
 
-/// A place in the text that was fed. *Units*: lines and columns count from one, columns in bytes.
+/// A position in the input. Lines and columns start at 1; columns count bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct Position {
     pub(crate) line: usize,
     pub(crate) column: usize,
 }
@@ -21,26 +21,26 @@ pub(crate) struct Place {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Statement {
     pub(crate) text: String,
-    /// Where it begins.
-    pub(crate) start: Place,
+    /// Position of the first token.
+    pub(crate) start: Position,
 }
 
-/// Why the text is no row of statements.
+/// The reason why the input cannot be split into statements.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum SplitError {
     #[error("{what} that began in line {} is not closed; end it with {end}", .start.line)]
-    Open { what: &'static str, end: &'static str, start: Place },
+    Open { what: &'static str, end: &'static str, start: Position },
     #[error("the statement that began in line {} is longer than {STATEMENT_MAX} bytes", .start.line)]
-    TooLong { start: Place },
+    TooLong { start: Position },
 }
 
-/// What the last character was part of.
+/// The lexical state after the last character.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mode {
     Blank,
     Word,
-    /// A `-`, `/` or `$` that the next character decides on.
-    Half(char),
+    /// After a `-`, `/` or `$`, which may start a comment or string depending on the next character.
+    Prefix(char),
     LineComment,
     BlockComment {
         star: bool,
@@ -51,31 +51,31 @@ enum Mode {
     },
 }
 
-/// The text since the last statement, and what it is so far.
+/// An incremental splitter: `push` text, then `pop` the completed statements.
 #[derive(Debug)]
 pub(crate) struct Splitter {
-    /// From the first token of the statement under way, or from a half token or comment before it.
+    /// Text of the current statement, or of a possible comment before it.
     pending: String,
     mode: Mode,
-    shape: Shape,
+    kind: StatementKind,
     word: String,
-    begun: Option<Place>,
+    begun: Option<Position>,
     /// Where the last token of the statement ends in `pending`.
     token_end: usize,
-    next: Place,
-    /// Offset in `pending` and place of the half token, quotation or comment under way.
-    mark: (usize, Place),
+    next: Position,
+    /// Offset in `pending` and input position at which the open prefix, string or comment starts.
+    mark: (usize, Position),
     too_long: bool,
     done: VecDeque<Statement>,
 }
 
 impl Default for Splitter {
     fn default() -> Self {
-        let next = Place { line: 1, column: 1 };
+        let next = Position { line: 1, column: 1 };
         Self {
             pending: String::new(),
             mode: Mode::Blank,
-            shape: Shape::Fresh,
+            kind: StatementKind::Fresh,
             word: String::new(),
             begun: None,
             token_end: 0,
@@ -88,9 +88,7 @@ impl Default for Splitter {
 }
 
 impl Splitter {
-    /// Takes more text.
-    ///
-    /// *Errors*: [`SplitError::TooLong`], after which nothing more is taken.
+    /// Appends text. After [`SplitError::TooLong`], all further text is rejected.
     pub(crate) fn push(&mut self, text: &str) -> Result<(), SplitError> {
         for c in text.chars() {
             if self.too_long {
@@ -104,30 +102,30 @@ impl Splitter {
         }
     }
 
-    /// The next whole statement.
+    /// Removes and returns the next complete statement.
     pub(crate) fn pop(&mut self) -> Option<Statement> {
         self.done.pop_front()
     }
 
-    /// Whether a statement is under way, be it only a comment not closed.
+    /// Whether a statement or block comment is unfinished.
     pub(crate) fn is_inside(&self) -> bool {
         self.begun.is_some() || !matches!(self.mode, Mode::Blank | Mode::LineComment)
     }
 
-    /// The end of the text; a last statement needs no `;`.
+    /// Ends the input; the last statement needs no `;`.
     ///
-    /// *Errors*: [`SplitError::Open`] if a string, comment, transaction or batch is not closed.
+    /// Fails with [`SplitError::Open`] if a string, comment, transaction or batch is not closed.
     pub(crate) fn finish(&mut self) -> Result<(), SplitError> {
-        self.settle();
+        self.finish_token();
         let open = |what, end| Err(SplitError::Open { what, end, start: self.mark.1 });
         match self.mode {
             Mode::Quoted('"') => return open("the quoted name", "\""),
             Mode::Quoted(_) => return open("the string", "'"),
             Mode::Dollar { .. } => return open("the string", "$$"),
             Mode::BlockComment { .. } => return open("the comment", "*/"),
-            Mode::Blank | Mode::Word | Mode::Half(_) | Mode::LineComment => {}
+            Mode::Blank | Mode::Word | Mode::Prefix(_) | Mode::LineComment => {}
         }
-        if let (Shape::Block { .. }, Some(start)) = (self.shape, self.begun) {
+        if let (StatementKind::Block { .. }, Some(start)) = (self.kind, self.begun) {
             let (what, end) = ("the transaction or batch", "COMMIT TRANSACTION or APPLY BATCH");
             return Err(SplitError::Open { what, end, start });
         }
@@ -139,20 +137,20 @@ impl Splitter {
         if self.begun.is_none() && matches!(self.mode, Mode::Blank | Mode::LineComment | Mode::BlockComment { .. }) {
             self.pending.clear();
         }
-        let place = self.next;
+        let position = self.next;
         match c {
-            '\n' => self.next = Place { line: place.line + 1, column: 1 },
+            '\n' => self.next = Position { line: position.line + 1, column: 1 },
             _ => self.next.column += c.len_utf8(),
         }
-        self.scan(c, place);
+        self.scan(c, position);
         if self.pending.len() > STATEMENT_MAX {
             self.too_long = true;
         }
     }
 
-    fn scan(&mut self, c: char, place: Place) {
+    fn scan(&mut self, c: char, position: Position) {
         match (self.mode, c) {
-            (Mode::LineComment, '\n') => self.blank_or_token(c, place),
+            (Mode::LineComment, '\n') => self.blank_or_token(c, position),
             (Mode::LineComment, _) => self.pending.push(c),
             (Mode::BlockComment { star: true }, '/') => self.enter(c, Mode::Blank),
             (Mode::BlockComment { .. }, _) => self.enter(c, Mode::BlockComment { star: c == '*' }),
@@ -160,44 +158,44 @@ impl Splitter {
             (Mode::Dollar { half: true }, '$') => self.close(c),
             (Mode::Dollar { .. }, _) => self.enter(c, Mode::Dollar { half: c == '$' }),
             (Mode::Quoted(_), _) => self.pending.push(c),
-            (Mode::Half('-'), '-') | (Mode::Half('/'), '/') => self.enter(c, Mode::LineComment),
-            (Mode::Half('/'), '*') => self.enter(c, Mode::BlockComment { star: false }),
-            (Mode::Half('$'), '$') => {
+            (Mode::Prefix('-'), '-') | (Mode::Prefix('/'), '/') => self.enter(c, Mode::LineComment),
+            (Mode::Prefix('/'), '*') => self.enter(c, Mode::BlockComment { star: false }),
+            (Mode::Prefix('$'), '$') => {
                 let (at, start) = self.mark;
                 self.token(at, start);
                 self.mark.0 = 0;
                 self.enter(c, Mode::Dollar { half: false });
             }
             (Mode::Word, _) if is_word(c) => self.letter(c),
-            (Mode::Blank | Mode::Half(_) | Mode::Word, _) => {
-                self.settle();
-                self.blank_or_token(c, place);
+            (Mode::Blank | Mode::Prefix(_) | Mode::Word, _) => {
+                self.finish_token();
+                self.blank_or_token(c, position);
             }
         }
     }
 
-    /// A character between tokens: a blank, the end of the statement, or the first of a token.
-    fn blank_or_token(&mut self, c: char, place: Place) {
+    /// Handles a character between tokens: whitespace, a terminator or the start of a token.
+    fn blank_or_token(&mut self, c: char, position: Position) {
         let at = self.pending.len();
         match c {
-            '\n' if self.shape.ends_at_newline() => self.emit(),
-            ';' if self.shape.ends_at_semicolon() => self.emit(),
+            '\n' if self.kind.ends_at_newline() => self.emit(),
+            ';' if self.kind.ends_at_semicolon() => self.emit(),
             c if c.is_whitespace() => self.enter(c, Mode::Blank),
             '-' | '/' | '$' => {
-                self.mark = (at, place);
-                self.enter(c, Mode::Half(c));
+                self.mark = (at, position);
+                self.enter(c, Mode::Prefix(c));
             }
             '\'' | '"' => {
-                self.token(at, place);
-                self.mark = (0, place);
+                self.token(at, position);
+                self.mark = (0, position);
                 self.enter(c, Mode::Quoted(c));
             }
             c if is_word(c) => {
-                self.token(at, place);
+                self.token(at, position);
                 self.letter(c);
             }
             c => {
-                self.token(at, place);
+                self.token(at, position);
                 self.close(c);
             }
         }
@@ -215,34 +213,34 @@ impl Splitter {
         }
     }
 
-    /// The last character of a string, a quoted name or a mark.
+    /// Appends the last character of a string, quoted name or punctuation token.
     fn close(&mut self, c: char) {
         self.enter(c, Mode::Blank);
-        self.shape = self.shape.after_mark();
+        self.kind = self.kind.after_symbol();
         self.token_end = self.pending.len();
     }
 
-    /// A token begins at `at` of the pending text, and with it perhaps a statement.
-    fn token(&mut self, at: usize, place: Place) {
-        if self.shape == Shape::Closed {
+    /// Starts a token at offset `at` of `pending`, and a new statement if none is open.
+    fn token(&mut self, at: usize, position: Position) {
+        if self.kind == StatementKind::Closed {
             let rest = self.pending.split_off(at);
             self.emit();
             self.pending = rest;
         }
-        self.begun.get_or_insert(place);
+        self.begun.get_or_insert(position);
     }
 
-    /// Ends the word or the half token under way.
-    fn settle(&mut self) {
+    /// Completes the current word, or treats a pending `-`, `/` or `$` as punctuation.
+    fn finish_token(&mut self) {
         match self.mode {
             Mode::Word => {
-                self.shape = self.shape.after_word(&self.word);
+                self.kind = self.kind.after_word(&self.word);
                 self.word.clear();
             }
-            Mode::Half(_) => {
-                let (at, place) = self.mark;
-                self.token(at, place);
-                self.shape = self.shape.after_mark();
+            Mode::Prefix(_) => {
+                let (at, position) = self.mark;
+                self.token(at, position);
+                self.kind = self.kind.after_symbol();
             }
             _ => return,
         }
@@ -250,21 +248,21 @@ impl Splitter {
         self.mode = Mode::Blank;
     }
 
-    /// Hands the statement out, if there is one, and begins anew.
+    /// Queues the current statement, if any, and resets for the next.
     fn emit(&mut self) {
         if let Some(start) = self.begun.take() {
             self.pending.truncate(self.token_end);
             self.done.push_back(Statement { text: std::mem::take(&mut self.pending), start });
         }
         self.pending.clear();
-        (self.token_end, self.shape, self.mode) = (0, Shape::Fresh, Mode::Blank);
+        (self.token_end, self.kind, self.mode) = (0, StatementKind::Fresh, Mode::Blank);
     }
 }
 
-/// Whether `text`, typed up to a newline, holds only whole statements.
+/// Whether `text` followed by a newline contains only complete statements.
 pub(crate) fn is_complete(text: &str) -> bool {
     let mut splitter = Splitter::default();
-    // what is too long will not get better by more of it
+    // Oversized input counts as complete, so that the prompt reports the error.
     splitter.push(text).and_then(|()| splitter.push("\n")).is_err() || !splitter.is_inside()
 }
 
@@ -291,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn semicolons_end_statements_and_empty_ones_are_none() {
+    fn semicolons_end_statements_and_empty_ones_are_skipped() {
         assert_eq!(texts("SELECT 1;; ;SELECT 2 ;\n SELECT 3"), ["SELECT 1", "SELECT 2", "SELECT 3"]);
         assert!(texts(" ; -- nothing\n /* ; */ // ;\n").is_empty());
     }
@@ -345,14 +343,14 @@ mod tests {
     }
 
     #[test]
-    fn places_count_lines_and_bytes() {
+    fn positions_count_lines_and_bytes() {
         let (statements, _) = split(&["-- é\n  SELECT 'é'; - 1;"]);
-        assert_eq!(statements[0].start, Place { line: 2, column: 3 });
-        assert_eq!(statements[1].start, Place { line: 2, column: 16 });
+        assert_eq!(statements[0].start, Position { line: 2, column: 3 });
+        assert_eq!(statements[1].start, Position { line: 2, column: 16 });
     }
 
     #[test]
-    fn text_that_stops_inside_something_names_it() {
+    fn error_names_the_unclosed_construct() {
         let what = |text| match split(&[text]).1 {
             Some(SplitError::Open { what, start, .. }) => (what, start.line),
             other => panic!("{text}: {other:?}"),
@@ -365,14 +363,14 @@ mod tests {
     }
 
     #[test]
-    fn statement_without_end_is_refused_and_long_comments_are_not() {
+    fn size_limit_applies_to_statements_but_not_leading_comments() {
         let long = "x".repeat(STATEMENT_MAX + 1);
         assert!(matches!(split(&["a '", &long]).1, Some(SplitError::TooLong { .. })));
         assert_eq!(split(&["-- ", &long, "\n/* ", &long, "*/ a;"]).0.len(), 1);
     }
 
     #[test]
-    fn typed_text_is_complete_only_outside_of_everything() {
+    fn input_is_complete_only_between_statements() {
         for text in ["", "SELECT 1;", "HELP", "BEGIN TRANSACTION a; COMMIT TRANSACTION", "-- x", "a; -- b"] {
             assert!(is_complete(text), "{text}");
         }
@@ -381,7 +379,7 @@ mod tests {
         }
     }
 
-    /// Text in which everything the splitter knows is likely.
+    /// Generates scripts from the tokens that affect splitting.
     fn script() -> impl Strategy<Value = String> {
         let word = prop::sample::select(vec![
             "BEGIN",
@@ -413,7 +411,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn law_pieces_of_any_size_give_the_same_statements(text in script(), cuts: Vec<prop::sample::Index>) {
+        fn chunk_boundaries_do_not_change_the_statements(text in script(), cuts: Vec<prop::sample::Index>) {
             let mut cuts: Vec<usize> = cuts.iter().map(|cut| cut.index(text.len() + 1)).collect();
             cuts.retain(|cut| text.is_char_boundary(*cut));
             cuts.extend([0, text.len()]);
@@ -423,10 +421,10 @@ mod tests {
         }
 
         #[test]
-        fn law_statements_stand_where_they_say(text in script()) {
+        fn positions_point_at_their_statements(text in script()) {
             let lines: Vec<&str> = text.split('\n').collect();
             for statement in split(&[&text]).0 {
-                let Place { line, column } = statement.start;
+                let Position { line, column } = statement.start;
                 let first = statement.text.split('\n').next().unwrap_or_default();
                 prop_assert!(lines[line - 1][column - 1..].starts_with(first), "{:?}", statement);
                 prop_assert!(!statement.text.trim().is_empty());
@@ -435,7 +433,7 @@ mod tests {
         }
 
         #[test]
-        fn law_a_statement_splits_into_itself(text in script()) {
+        fn splitting_is_idempotent(text in script()) {
             for statement in split(&[&text]).0 {
                 let again = split(&[&statement.text]);
                 prop_assert_eq!(again.0.iter().map(|one| &one.text).collect::<Vec<_>>(), [&statement.text]);

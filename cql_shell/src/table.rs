@@ -1,4 +1,4 @@
-//! Rows for a reader: an aligned table, or one block for each row.
+//! Formats rows as an aligned table, or as one block per row.
 
 use client::ColumnType;
 
@@ -6,10 +6,10 @@ use crate::escape::{escape, width};
 use crate::grid::Grid;
 use crate::literal::cell;
 
-/// How null is written; a text that reads the same is put in quotes.
+/// The display form of null. The text value "null" is quoted to distinguish it.
 const NULL: &str = "null";
 
-/// Names, types and rows in columns; numbers stand to the right.
+/// Writes column names, types and rows. Numbers are right-aligned.
 pub(crate) fn write(grid: &Grid<'_>) -> String {
     let columns: Vec<Aligned> = (0..grid.columns.len()).map(|at| Aligned::new(grid, at)).collect();
     let rule: Vec<String> = columns.iter().map(|column| "-".repeat(column.width + 2)).collect();
@@ -39,10 +39,10 @@ pub(crate) fn write_expanded(grid: &Grid<'_>) -> String {
     out
 }
 
-/// Lines above the rule: name and type.
+/// Number of header lines: column names and types.
 const HEAD: usize = 2;
 
-/// One column of the table, each cell with the place it takes.
+/// The formatted cells of one column and their maximum display width.
 struct Aligned {
     width: usize,
     is_right: bool,
@@ -96,7 +96,7 @@ mod tests {
     use crate::grid::tests::{columns, with_sample};
 
     #[test]
-    fn columns_are_aligned_by_the_cells_they_take() {
+    fn columns_are_aligned_by_display_width() {
         with_sample(|grid| {
             let wanted = [
                 "  id | Name         | tags           | balance",
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn table_without_rows_has_its_head() {
+    fn empty_table_has_a_header() {
         let columns = columns();
         let grid = Grid { columns: &columns[..2], rows: Vec::new() };
         assert_eq!(write(&grid), "  id | Name\n int | text\n-----+------\n");

@@ -1,11 +1,11 @@
-//! The commands as a user types them: the real binary, its words and its exit codes.
+//! Runs the binary's sub-commands and checks their output and exit codes.
 
 use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-/// A directory that goes when the test ends well.
+/// A temporary directory that is removed unless the test fails.
 struct Scratch(PathBuf);
 
 impl Scratch {
@@ -15,7 +15,7 @@ impl Scratch {
         Self(dir)
     }
 
-    /// The ready-made file of three nodes, in a place of its own.
+    /// Writes a modified copy of `config/three-node.toml` into the directory.
     fn three_node(&self, change: impl Fn(String) -> String) -> PathBuf {
         let path = self.0.join("config/three-node.toml");
         std::fs::write(&path, change(include_str!("../../config/three-node.toml").to_owned())).expect("written");
@@ -53,7 +53,7 @@ fn text(path: &Path) -> &str {
 }
 
 #[test]
-fn wrong_words_end_with_code_two() {
+fn usage_errors_exit_with_code_two() {
     for arguments in [&["frobnicate"][..], &[], &["sim", "replay", "x"], &["keygen"], &["status"]] {
         assert_eq!(accordd(arguments).status.code(), Some(2), "{arguments:?}");
     }
@@ -91,7 +91,7 @@ fn config_prints_the_reference() {
 }
 
 #[test]
-fn keys_are_made_where_the_file_says_and_never_twice() {
+fn keygen_writes_to_configured_paths_and_never_overwrites() {
     let scratch = Scratch::new("keys");
     let path = scratch.three_node(|file| file);
     let output = accordd(&["keygen", "--config", text(&path)]);
@@ -101,23 +101,23 @@ fn keys_are_made_where_the_file_says_and_never_twice() {
         let mode = std::fs::metadata(keys.join(name)).expect(name).permissions().mode();
         assert_eq!(mode & 0o777, 0o600, "{name}");
     }
-    let admin = std::fs::read_to_string(keys.join("admin.public")).expect("there");
+    let admin = std::fs::read_to_string(keys.join("admin.public")).expect("the key file exists");
     let admin = auth::keygen::parse_admin_public(&admin).expect("a public key");
-    let record = std::fs::read_to_string(keys.join("node-2.identity")).expect("there");
+    let record = std::fs::read_to_string(keys.join("node-2.identity")).expect("the key file exists");
     let record = auth::keygen::parse_identity(&record).expect("a record");
     let cluster = "3c0de0000000000000000000acc0fd03".parse().expect("an id");
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).expect("after 1970").as_secs();
     assert_eq!(record.verify(&admin, cluster, now).expect("signed").id(), 2);
 
-    let before = std::fs::read(keys.join("node-1.key")).expect("there");
+    let before = std::fs::read(keys.join("node-1.key")).expect("the key file exists");
     let again = accordd(&["keygen", "--config", text(&path)]);
     assert_eq!(again.status.code(), Some(1));
     assert!(err(&again).contains("keys are never overwritten"), "{}", err(&again));
-    assert_eq!(std::fs::read(keys.join("node-1.key")).expect("there"), before);
+    assert_eq!(std::fs::read(keys.join("node-1.key")).expect("the key file exists"), before);
 }
 
 #[test]
-fn keys_for_a_directory_come_with_their_sections() {
+fn keygen_out_prints_matching_config_sections() {
     let scratch = Scratch::new("out");
     let dir = scratch.0.join("keys");
     let output = accordd(&["keygen", "--out", text(&dir), "--nodes", "2"]);
@@ -138,18 +138,18 @@ fn seed_has_the_same_trace_in_another_process() {
     let second = accordd(&["sim", "replay", "0x7", "--trace"]);
     let line = |output: &Output| {
         let text = out(output);
-        text.lines().find(|line| line.starts_with("seed 7: ")).expect("told").to_owned()
+        text.lines().find(|line| line.starts_with("seed 7: ")).expect("a summary line").to_owned()
     };
     assert_eq!(line(&first), line(&second));
     assert!(out(&second).lines().count() > out(&first).lines().count() + 50, "a trace is printed");
     assert_ne!(line(&first).replace("seed 7", ""), {
         let other = out(&accordd(&["sim", "replay", "8"]));
-        other.lines().next().expect("told").replace("seed 8", "")
+        other.lines().next().expect("a summary line").replace("seed 8", "")
     });
 }
 
 #[test]
-fn run_tells_its_base_and_its_counts() {
+fn sim_run_prints_base_seed_and_counts() {
     let output = accordd(&["sim", "run", "--seeds", "5", "--generator", "calm", "--jobs", "1"]);
     assert!(output.status.success(), "{}", out(&output));
     let printed = out(&output);
@@ -158,7 +158,7 @@ fn run_tells_its_base_and_its_counts() {
 }
 
 #[test]
-fn seed_file_is_run_and_its_mistakes_are_told() {
+fn sim_run_reads_a_seed_file_and_reports_its_errors() {
     let scratch = Scratch::new("seeds");
     let path = scratch.0.join("seeds.txt");
     std::fs::write(&path, "# why\n3 generator=calm # a note\n\n0x4\n").expect("written");
@@ -175,7 +175,7 @@ fn seed_file_is_run_and_its_mistakes_are_told() {
 #[test]
 fn status_of_a_cluster_that_is_down_ends_with_code_two() {
     let scratch = Scratch::new("status");
-    // bound for as long as the test runs and never answering: nobody else can take the port and answer
+    // These listeners never respond. Holding them keeps other tests' nodes off the ports.
     let silent: Vec<_> = (0..3).map(|_| TcpListener::bind("127.0.0.1:0").expect("bound")).collect();
     let ports: Vec<u16> = silent.iter().map(|port| port.local_addr().expect("bound").port()).collect();
     let path = scratch.three_node(|file| {
@@ -192,7 +192,7 @@ fn status_of_a_cluster_that_is_down_ends_with_code_two() {
 }
 
 #[test]
-fn a_broken_key_file_is_named_and_one_that_all_can_read_is_told() {
+fn serve_reports_corrupt_and_world_readable_key_files() {
     let scratch = Scratch::new("broken-key");
     let path = scratch.three_node(|file| file);
     assert!(accordd(&["keygen", "--config", text(&path)]).status.success());
@@ -223,14 +223,14 @@ fn serve_names_a_port_that_is_taken() {
     let scratch = Scratch::new("port");
     let taken = TcpListener::bind("127.0.0.1:0").expect("bound");
     let address = taken.local_addr().expect("bound").to_string();
-    // the peer port comes to nobody's hands: it is bound on an address of its own
+    // A separate loopback address keeps the peer port from colliding with other tests.
     let path =
         scratch.three_node(|file| file.replace("127.0.0.1:9042", &address).replace("127.0.0.1:740", "127.0.7.1:740"));
     assert!(accordd(&["keygen", "--config", text(&path)]).status.success());
     let output = accordd(&["serve", "--config", text(&path), "--node", "1"]);
     assert_eq!(output.status.code(), Some(1), "{}", err(&output));
     let error = err(&output);
-    let last = error.lines().last().expect("a sentence");
+    let last = error.lines().last().expect("an error message");
     assert!(last.contains(&address) && last.contains("in use"), "{error}");
 }
 

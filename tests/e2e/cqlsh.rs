@@ -1,12 +1,12 @@
-//! The real cqlsh against three processes: scripts, a transaction, whole tables page by page, DESCRIBE.
+//! Runs cqlsh against three processes: scripts, transactions, paging, DESCRIBE and COPY.
 //!
-//! Needs `ACCORDD_CQLSH=/path/to/cqlsh` (from PyPI, version 6). Skipped, and says so, without one.
+//! `ACCORDD_CQLSH` must name cqlsh 6 from PyPI.
 
 use crate::cluster::processes::Processes;
 use std::fs;
 use std::process::{Command, Output};
 
-/// More than the hundred rows of one page.
+/// More than cqlsh's page size of 100 rows.
 const ROWS: usize = 250;
 
 const SCRIPT: &str = "
@@ -28,7 +28,7 @@ BEGIN TRANSACTION
 APPLY TRANSACTION;
 ";
 
-/// cqlsh at the first node.
+/// Runs cqlsh against the first node.
 struct Cqlsh {
     program: String,
     processes: Processes,
@@ -38,25 +38,25 @@ impl Cqlsh {
     fn run(&self, arguments: &[&str]) -> Output {
         let (host, port) = self.processes.contacts[0].split_once(':').expect("an address");
         let mut command = Command::new(&self.program);
-        // its history and its settings are not those of whoever runs the test
+        // Isolate cqlsh from the user's own history and settings.
         command.env("HOME", self.processes.dir.path()).args([host, port, "--no-color"]);
         command.args(["--connect-timeout", "60", "--request-timeout", "60"]).args(arguments);
         command.output().expect("cqlsh starts")
     }
 
-    /// What a good run prints.
+    /// Asserts that cqlsh succeeds and returns its standard output.
     fn printed(&self, arguments: &[&str]) -> String {
         let output = self.run(arguments);
         let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
         assert!(output.status.success(), "{arguments:?}: {}\n{out}\n{err}\n{}", output.status, self.processes.logs());
-        // it says so at each start to any server that is newer than itself
+        // cqlsh prints this warning for every server that is newer than itself.
         out.lines()
             .filter(|line| !line.starts_with("WARNING: cqlsh was built"))
             .map(|line| format!("{line}\n"))
             .collect()
     }
 
-    fn says(&self, statement: &str) -> String {
+    fn execute(&self, statement: &str) -> String {
         self.printed(&["-e", statement])
     }
 
@@ -67,7 +67,7 @@ impl Cqlsh {
     }
 }
 
-/// The lines of a table, each as its cells.
+/// Splits a printed table into rows of cells.
 fn cells(printed: &str) -> Vec<Vec<&str>> {
     let lines = printed.lines().filter(|line| line.contains(" | "));
     lines.map(|line| line.split(" | ").map(str::trim).collect()).collect()
@@ -88,7 +88,7 @@ async fn cqlsh_runs_scripts_and_describes_the_schema() {
     a_table_longer_than_a_page_is_read(&cqlsh);
     names_are_described(&cqlsh);
     statements_are_described_and_run_again(&cqlsh);
-    what_is_wrong_is_said(&cqlsh);
+    errors_are_reported(&cqlsh);
     let mut processes = cqlsh.processes;
     for (index, ended) in processes.terminate().into_iter().enumerate() {
         assert_eq!(ended.code(), Some(0), "{}", processes.log(index));
@@ -102,18 +102,18 @@ fn a_script_and_a_transaction_run(cqlsh: &Cqlsh) {
     let one_line = "BEGIN TRANSACTION LET a = (SELECT balance FROM bank.accounts WHERE id = 1 AND kind = 'CHECKING'); \
                     SELECT a.balance; UPDATE bank.accounts SET balance += 0 WHERE id = 1 AND kind = 'CHECKING'; \
                     APPLY TRANSACTION";
-    assert!(cqlsh.says(one_line).lines().any(|line| line.trim() == "70"));
-    let printed = cqlsh.says("SELECT * FROM bank.accounts");
+    assert!(cqlsh.execute(one_line).lines().any(|line| line.trim() == "70"));
+    let printed = cqlsh.execute("SELECT * FROM bank.accounts");
     let mut rows = cells(&printed);
     assert_eq!(rows.remove(0), ["id", "kind", "balance"], "{printed}");
     rows.sort_unstable();
     assert_eq!(rows, [["1", "CHECKING", "70"], ["2", "CHECKING", "130"]], "{printed}");
-    let printed = cqlsh.says("SELECT node, state FROM accord.nodes");
+    let printed = cqlsh.execute("SELECT node, state FROM accord.nodes");
     let ready = cells(&printed).into_iter().filter(|row| row[1] == "ready").count();
     assert_eq!(
         (cells(&printed).len(), ready),
         (4, 1),
-        "a head and three nodes, of which the asked one is ready: {printed}"
+        "expected a header and three nodes, with only the queried node shown as ready: {printed}"
     );
 }
 
@@ -121,52 +121,52 @@ fn a_table_longer_than_a_page_is_read(cqlsh: &Cqlsh) {
     let create = "CREATE TABLE bank.many (k int PRIMARY KEY, v text) WITH transactional_mode = 'full';\n";
     let insert = |k| format!("INSERT INTO bank.many (k, v) VALUES ({k}, 'v{k}');\n");
     cqlsh.file("many.cql", &(create.to_owned() + &(0..ROWS).map(insert).collect::<String>()));
-    let printed = cqlsh.says("SELECT * FROM bank.many");
-    // each page has a head of its own
+    let printed = cqlsh.execute("SELECT * FROM bank.many");
+    // cqlsh repeats the header on every page.
     let rows = cells(&printed).into_iter().filter(|row| row[0] != "k");
     let mut rows: Vec<(usize, &str)> = rows.map(|row| (row[0].parse().expect("a number"), row[1])).collect();
     rows.sort_unstable();
     let expected: Vec<String> = (0..ROWS).map(|k| format!("v{k}")).collect();
     assert!(rows.iter().map(|(_, v)| *v).eq(expected.iter().map(String::as_str)), "{printed}");
     assert!(printed.contains(&format!("({ROWS} rows)")), "{printed}");
-    let printed = cqlsh.says("PAGING 10; SELECT k FROM bank.many LIMIT 35");
+    let printed = cqlsh.execute("PAGING 10; SELECT k FROM bank.many LIMIT 35");
     assert!(printed.contains("(35 rows)"), "{printed}");
 }
 
 fn names_are_described(cqlsh: &Cqlsh) {
-    let printed = cqlsh.says("DESCRIBE KEYSPACES");
+    let printed = cqlsh.execute("DESCRIBE KEYSPACES");
     let names: Vec<&str> = printed.split_whitespace().collect();
     for name in ["accord", "bank", "system", "system_schema", "system_virtual_schema"] {
         assert!(names.contains(&name), "{printed}");
     }
-    let all = cqlsh.says("DESCRIBE TABLES");
+    let all = cqlsh.execute("DESCRIBE TABLES");
     assert!(all.contains("Keyspace bank") && all.contains("Keyspace system_schema"), "{all}");
-    let used = cqlsh.says("USE bank; DESCRIBE TABLES");
+    let used = cqlsh.execute("USE bank; DESCRIBE TABLES");
     let mut names: Vec<&str> = used.split_whitespace().collect();
     names.sort_unstable();
     assert_eq!(names, ["\"Notes\"", "accounts", "many"], "{used}");
-    assert!(cqlsh.says("DESCRIBE TYPES").contains("address"));
-    let cluster = cqlsh.says("DESCRIBE CLUSTER");
+    assert!(cqlsh.execute("DESCRIBE TYPES").contains("address"));
+    let cluster = cqlsh.execute("DESCRIBE CLUSTER");
     assert!(cluster.contains("Cluster: accordd") && cluster.contains("Partitioner: Murmur3Partitioner"), "{cluster}");
 }
 
-/// What DESCRIBE shows makes the same schema under another name.
+/// Loading the output of DESCRIBE under another keyspace name recreates the schema.
 fn statements_are_described_and_run_again(cqlsh: &Cqlsh) {
-    let table = cqlsh.says("DESCRIBE TABLE bank.accounts");
+    let table = cqlsh.execute("DESCRIBE TABLE bank.accounts");
     assert!(table.contains("CREATE TABLE bank.accounts (") && table.contains("PRIMARY KEY (id, kind)"), "{table}");
-    assert_eq!(cqlsh.says("USE bank; DESC accounts"), table);
-    let notes = cqlsh.says("DESCRIBE TABLE bank.\"Notes\"");
+    assert_eq!(cqlsh.execute("USE bank; DESC accounts"), table);
+    let notes = cqlsh.execute("DESCRIBE TABLE bank.\"Notes\"");
     assert!(notes.contains("CLUSTERING ORDER BY (c DESC)") && notes.contains("comment = 'it''s'"), "{notes}");
-    let keyspace = cqlsh.says("DESCRIBE KEYSPACE bank");
+    let keyspace = cqlsh.execute("DESCRIBE KEYSPACE bank");
     assert!(keyspace.contains("CREATE KEYSPACE bank WITH") && keyspace.contains(table.trim()), "{keyspace}");
-    let schema = cqlsh.says("DESCRIBE SCHEMA");
+    let schema = cqlsh.execute("DESCRIBE SCHEMA");
     assert!(schema.contains(keyspace.trim()) && !schema.contains("CREATE TABLE system."), "{schema}");
     let renamed = |text: &str| text.replace("KEYSPACE bank ", "KEYSPACE copy ").replace(" bank.", " copy.");
     cqlsh.file("copy.cql", &renamed(&keyspace));
-    assert_eq!(cqlsh.says("DESCRIBE KEYSPACE copy").trim(), renamed(&keyspace).trim());
+    assert_eq!(cqlsh.execute("DESCRIBE KEYSPACE copy").trim(), renamed(&keyspace).trim());
 }
 
-fn what_is_wrong_is_said(cqlsh: &Cqlsh) {
+fn errors_are_reported(cqlsh: &Cqlsh) {
     for (statement, words) in [
         ("DESCRIBE TABLE bank.nothing", "does not exist"),
         ("SELECT nonsense FROM bank.accounts", "nonsense"),

@@ -1,11 +1,11 @@
-//! `accordd cql` against a cluster: the real binary, its outputs and its exit codes.
+//! Runs `accordd cql` against a cluster and checks its output and exit codes.
 
 use crate::cluster::{TempDir, three_nodes};
 use accordd::config::Config;
 use std::io::Write;
 use std::process::{Command, Output, Stdio};
 
-/// The shell with these nodes.
+/// Runs the shell with fixed contact points.
 struct Shell {
     contacts: Vec<String>,
     scratch: TempDir,
@@ -30,7 +30,7 @@ impl Shell {
         self.run(&["--no-footer", "--execute", text])
     }
 
-    /// What a good run of these statements prints.
+    /// Asserts that the statements succeed and returns the standard output.
     fn printed(&self, text: &str) -> String {
         let output = self.execute(text);
         assert_eq!((output.status.code(), err(&output).as_str()), (Some(0), ""), "{text}");
@@ -48,7 +48,7 @@ impl Shell {
         let command = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().expect("starts");
         let mut pipe = child.stdin.take().expect("piped");
-        // a shell that stopped at an error reads no more
+        // The write fails if the shell has already exited after an error.
         let _ = pipe.write_all(text.as_bytes());
         drop(pipe);
         child.wait_with_output().expect("ends")
@@ -83,23 +83,23 @@ SELECT owner, balance FROM bank.accounts WHERE owner = 'Ann';
 ";
 
 #[tokio::test]
-async fn e2e_shell_runs_texts_files_and_pipes() {
+async fn shell_runs_arguments_files_and_pipes() {
     let dir = TempDir::new("shell");
     let cluster = three_nodes(&dir, Config::default()).await;
     let shell = Shell { contacts: cluster.contacts(), scratch: TempDir::new("shell-scripts") };
     let checks = tokio::task::spawn_blocking(move || {
-        a_file_makes_the_schema(&shell);
+        file_creates_the_schema(&shell);
         formats_show_the_same_rows(&shell);
-        a_transaction_tells_its_path(&shell);
-        an_error_stops_a_script_and_shows_its_place(&shell);
+        footer_shows_the_consensus_path(&shell);
+        error_stops_a_script_and_shows_its_position(&shell);
         a_pipe_runs_commands_of_the_shell(&shell);
-        wrong_words_and_dead_nodes_end_the_shell(&shell);
+        usage_and_connection_errors_end_the_shell(&shell);
     });
     checks.await.expect("all checks hold");
-    assert!(cluster.stop().expect("stopped"), "everything ended in time");
+    assert!(cluster.stop().expect("stopped"), "the nodes did not drain before the timeout");
 }
 
-fn a_file_makes_the_schema(shell: &Shell) {
+fn file_creates_the_schema(shell: &Shell) {
     let file = shell.file("schema.cql", SCHEMA);
     let output = shell.run(&["--file", &file]);
     assert_eq!((output.status.code(), err(&output).as_str()), (Some(0), ""));
@@ -144,13 +144,13 @@ fn formats_show_the_same_rows(shell: &Shell) {
     assert!(table.ends_with(" {'compound'} | {'keys': 'ALL', 'rows_per_partition': 'NONE'}\n"), "{table}");
 }
 
-fn a_transaction_tells_its_path(shell: &Shell) {
+fn footer_shows_the_consensus_path(shell: &Shell) {
     let output = shell.run(&["--execute", PAYMENT]);
     assert_eq!((output.status.code(), err(&output).as_str()), (Some(0), ""));
     let printed = out(&output);
     assert!(printed.starts_with(" a.balance\n    bigint\n-----------\n       100\n(1 row)  "), "{printed}");
     let footer = printed.lines().nth(4).expect("a footer");
-    // another node may have ended it for one that stood still
+    // If the coordinator stalled, another node may have recovered the transaction.
     assert!(
         ["fast", "medium", "slow", "recovery"].iter().any(|path| footer.contains(&format!("  {path} path, "))),
         "{footer}"
@@ -158,7 +158,7 @@ fn a_transaction_tells_its_path(shell: &Shell) {
     assert!(printed.contains(" Ann   |      90\n"), "{printed}");
 }
 
-fn an_error_stops_a_script_and_shows_its_place(shell: &Shell) {
+fn error_stops_a_script_and_shows_its_position(shell: &Shell) {
     let text = "SELECT owner FROM bank.accounts WHERE owner = 'nobody';\n  SELECT owner\n  FRM bank.accounts;\nHELP";
     let file = shell.file("wrong.cql", text);
     let output = shell.run(&["-f", &file]);
@@ -166,10 +166,10 @@ fn an_error_stops_a_script_and_shows_its_place(shell: &Shell) {
     assert_eq!(output.status.code(), Some(1), "{error}");
     assert!(error.starts_with(&format!("SyntaxError (0x2000): {file}:3:3: ")), "{error}");
     assert!(error.ends_with("\n 3 |   FRM bank.accounts\n   |   ^\n"), "{error}");
-    assert!(!out(&output).contains("HELP"), "stops at the error");
+    assert!(!out(&output).contains("HELP"), "the script must stop at the error");
     let output = shell.run(&["-f", &file, "--continue"]);
     assert_eq!(output.status.code(), Some(1));
-    assert!(out(&output).contains("HELP"), "goes on");
+    assert!(out(&output).contains("HELP"), "--continue must run the remaining statements");
     let output = shell.execute("SELECT * FROM bank.nothing;");
     assert_eq!(output.status.code(), Some(1));
     assert!(err(&output).starts_with("Invalid (0x2200): "), "{}", err(&output));
@@ -186,7 +186,7 @@ fn a_pipe_runs_commands_of_the_shell(shell: &Shell) {
     let output = shell.piped(&text);
     assert_eq!((output.status.code(), err(&output).as_str()), (Some(0), ""));
     let printed = out(&output);
-    let starts = "consistency level ONE; transactional tables do not need it\nexpanded rows on\n@ row 1\n------+------\n \
+    let starts = "consistency level ONE; transactional tables ignore it\nexpanded rows on\n@ row 1\n------+------\n \
         kind | main;\n(1 row)  ";
     assert!(printed.starts_with(starts), "{printed}");
     assert!(printed.contains("\n(0 rows)  "), "{printed}");
@@ -197,7 +197,7 @@ fn a_pipe_runs_commands_of_the_shell(shell: &Shell) {
     assert!(err(&output).contains("8 files deep"), "{}", err(&output));
 }
 
-fn wrong_words_and_dead_nodes_end_the_shell(shell: &Shell) {
+fn usage_and_connection_errors_end_the_shell(shell: &Shell) {
     for arguments in [&["--format", "xml"][..], &["--user", "ann"], &["-e", "x", "-f", "y"], &["-f", "/nonexistent"]] {
         assert_eq!(shell.run(arguments).status.code(), Some(2), "{arguments:?}");
     }
@@ -207,8 +207,8 @@ fn wrong_words_and_dead_nodes_end_the_shell(shell: &Shell) {
     let output = shell.run(&["--keyspace", "nothing", "-e", "SELECT * FROM t;"]);
     assert_eq!(output.status.code(), Some(1));
     assert!(err(&output).contains("Invalid (0x2200)"), "{}", err(&output));
-    let nobody = Shell { contacts: vec!["127.0.0.1:1".to_owned()], scratch: TempDir::new("shell-nobody") };
-    let output = nobody.execute("SELECT 1");
+    let unreachable = Shell { contacts: vec!["127.0.0.1:1".to_owned()], scratch: TempDir::new("shell-unreachable") };
+    let output = unreachable.execute("SELECT 1");
     assert_eq!(output.status.code(), Some(1));
     assert!(err(&output).starts_with("accordd: cql: 127.0.0.1:1: cannot connect: "), "{}", err(&output));
 }

@@ -1,8 +1,8 @@
-//! The fake server's own codec, written from the protocol's text and sharing nothing with the client's.
+//! The fake server's codec, written from the protocol specification. It shares no code with the client.
 
 use std::collections::HashMap;
 
-/// A request as the server understood it.
+/// A decoded request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Ask {
     pub(crate) version: u8,
@@ -12,12 +12,12 @@ pub(crate) struct Ask {
     pub(crate) payload: Vec<(String, Vec<u8>)>,
 }
 
-/// What the server answers.
+/// A response of the fake server.
 pub(crate) struct Reply {
     pub(crate) body: Body,
     pub(crate) payload: Vec<(String, Vec<u8>)>,
     pub(crate) warnings: Vec<String>,
-    /// Kept back until the next answer that is not held has left.
+    /// Delays this reply until the next reply without this flag has been sent.
     pub(crate) held: bool,
 }
 
@@ -27,11 +27,11 @@ pub(crate) enum Body {
     Rows(Vec<(String, u16)>, Vec<Vec<Option<Vec<u8>>>>),
     SetKeyspace(String),
     SchemaChange(Vec<String>),
-    /// Code, text, bytes after the text.
+    /// Error code, message and the code-specific fields.
     Error(i32, String, Vec<u8>),
-    /// No answer at all.
+    /// Sends no response.
     Silence,
-    /// The connection ends.
+    /// Closes the connection.
     Close,
 }
 
@@ -134,7 +134,7 @@ fn encode_body(version: u8, body: &Body) -> Vec<u8> {
     }
 }
 
-/// Full metadata; in v5 marked as changed, since PREPARE gave none.
+/// Encodes rows with full metadata. In v5 it is flagged as changed, because PREPARE returned no columns.
 fn encode_rows(version: u8, columns: &[(String, u16)], rows: &[Vec<Option<Vec<u8>>>]) -> Vec<u8> {
     let flags = if version == 5 { 0x01 | 0x08 } else { 0x01 };
     let mut out = [int(2), int(flags), int(columns.len() as i32)].concat();
@@ -244,7 +244,7 @@ pub(crate) fn segments(envelope: &[u8]) -> Vec<u8> {
     out
 }
 
-/// Bit by bit, as polynomial division.
+/// Computes the CRC bit by bit, by polynomial division.
 fn crc24(bytes: &[u8]) -> [u8; 3] {
     let mut register: u32 = 0x87_5060;
     for bit in bytes.iter().flat_map(|byte| (0..8).rev().map(move |at| byte >> at & 1)) {

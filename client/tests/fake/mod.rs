@@ -1,5 +1,5 @@
-//! A small server for tests: it speaks both protocol versions with code of its own, so that encoder and decoder of the
-//! client are each checked against something that is not themselves.
+//! A fake server for protocol versions 4 and 5. Its codec is independent, so a bug in the client's encoder cannot be
+//! masked by the same bug in the decoder.
 
 #![allow(dead_code, reason = "each test program uses a part")]
 
@@ -63,7 +63,7 @@ impl FakeServer {
         Self { address, state, accepting }
     }
 
-    /// Forgets every prepared statement, as after a restart.
+    /// Evicts every prepared statement, as a restart would.
     pub(crate) fn forget_statements(&self) {
         self.state.statements.lock().unwrap().clear();
     }
@@ -72,12 +72,12 @@ impl FakeServer {
         self.state.prepare_count.load(Ordering::Relaxed)
     }
 
-    /// The port belongs to another cluster from now on.
+    /// Changes the cluster name that the server reports.
     pub(crate) fn join_cluster(&self, name: &str) {
         name.clone_into(&mut self.state.cluster.lock().unwrap());
     }
 
-    /// Ends every connection; the port stays open.
+    /// Closes every connection and keeps listening.
     pub(crate) fn cut_connections(&self) {
         self.state.connections.lock().unwrap().drain(..).for_each(|task| task.abort());
     }
@@ -90,7 +90,7 @@ async fn accept(listener: TcpListener, state: Arc<State>) {
     }
 }
 
-/// One connection: reads requests one by one, answers each before the next, holds back what the handler wants held.
+/// One connection. Handles requests in order and delays the replies that are marked `held`.
 struct Serving {
     socket: TcpStream,
     state: Arc<State>,
@@ -156,7 +156,7 @@ impl Serving {
                 let name = self.state.cluster.lock().unwrap().clone().into_bytes();
                 Reply::rows(&[("cluster_name", 0x0d)], vec![vec![Some(name)]])
             }
-            // it has no tables about itself, like any cluster that is not ours
+            // Like Cassandra, the fake server has no `accord` keyspace.
             Ok(ask) if ask.text.contains("accord.journal") => Reply::error(0x2200, "unknown keyspace accord"),
             Ok(ask) => (self.state.handler)(&ask),
             Err(unknown_id) => Reply::unprepared(&unknown_id),

@@ -1,4 +1,4 @@
-//! Keeps one place of a session connected: replaces a connection that ended, with growing pauses while the node is away.
+//! Keeps each connection slot of a session connected, reconnecting with exponential backoff.
 
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use std::time::Duration;
@@ -8,20 +8,20 @@ use tokio::time::{Instant, sleep};
 use crate::connection::{ConnectOptions, Connection, Local};
 use crate::error::Error;
 
-const PAUSE_MIN: Duration = Duration::from_millis(50);
-const PAUSE_MAX: Duration = Duration::from_secs(5);
-/// A connection that held so long is replaced at once; one that did not may be refused again and again.
-const STEADY: Duration = Duration::from_secs(1);
+const BACKOFF_MIN: Duration = Duration::from_millis(50);
+const BACKOFF_MAX: Duration = Duration::from_secs(5);
+/// A connection that lasted this long is replaced immediately. A shorter one continues the backoff.
+const STABLE_AFTER: Duration = Duration::from_secs(1);
 
-/// A node that did not answer in time is asked for its own keys again after this long; until then others are.
-const SUSPICION: Duration = Duration::from_secs(5);
+/// How long token-aware routing avoids a node after a request to it timed out.
+const TIMEOUT_PENALTY: Duration = Duration::from_secs(5);
 
-/// A place for one connection to one node.
+/// Holds the current connection to one node across reconnects.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub(crate) struct ConnectionSlot {
     pub(crate) address: String,
     options: ConnectOptions,
-    /// The cluster that the session's first connection found.
+    /// The cluster name reported on the session's first connection.
     cluster: Arc<OnceLock<String>>,
     current: Mutex<Current>,
 }
@@ -30,37 +30,37 @@ pub(crate) struct Place {
 struct Current {
     connection: Option<Connection>,
     last_failure: String,
-    /// Of the node, as it told them last.
+    /// The tokens that the node last reported.
     tokens: Vec<i64>,
-    /// When it did not answer in time, the last time.
-    silent_at: Option<Instant>,
+    /// When a request to the node last timed out.
+    timed_out_at: Option<Instant>,
 }
 
-impl Place {
+impl ConnectionSlot {
     pub(crate) fn new(address: String, options: ConnectOptions, cluster: Arc<OnceLock<String>>) -> Self {
         Self { address, options, cluster, current: Mutex::default() }
     }
 
-    /// The connection, if it takes requests.
+    /// Returns the connection if it accepts requests.
     pub(crate) fn live(&self) -> Option<Connection> {
         let current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         current.connection.clone().filter(Connection::is_live)
     }
 
-    /// Tokens of the node; none if it was never reached.
+    /// The node's tokens; empty if it was never reached.
     pub(crate) fn tokens(&self) -> Vec<i64> {
         self.current.lock().unwrap_or_else(PoisonError::into_inner).tokens.clone()
     }
 
-    /// A request has not been answered in time.
-    pub(crate) fn note_silence(&self) {
-        self.current.lock().unwrap_or_else(PoisonError::into_inner).silent_at = Some(Instant::now());
+    /// Records that a request timed out.
+    pub(crate) fn record_timeout(&self) {
+        self.current.lock().unwrap_or_else(PoisonError::into_inner).timed_out_at = Some(Instant::now());
     }
 
-    /// Whether it may still be silent.
+    /// Whether a request to the node timed out recently.
     pub(crate) fn is_suspect(&self) -> bool {
         let current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
-        current.silent_at.is_some_and(|at| at.elapsed() < SUSPICION)
+        current.timed_out_at.is_some_and(|at| at.elapsed() < TIMEOUT_PENALTY)
     }
 
     /// Why the last attempt failed or the last connection ended.
@@ -68,7 +68,7 @@ impl Place {
         self.current.lock().unwrap_or_else(PoisonError::into_inner).last_failure.clone()
     }
 
-    /// Connects once and keeps the outcome.
+    /// Makes one connection attempt and stores the connection or the error.
     pub(crate) async fn connect(&self) -> Result<(), Error> {
         let outcome = self.open().await;
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
@@ -85,7 +85,7 @@ impl Place {
         }
     }
 
-    /// A connection to the session's cluster: the address of a node that is away may have gone to a stranger.
+    /// Connects and checks the cluster name, because another cluster may have taken over a stopped node's address.
     async fn open(&self) -> Result<(Connection, Vec<i64>), Error> {
         let connection = Connection::connect(&self.address, &self.options).await?;
         let Local { cluster: got, tokens } = connection.local().await?;
@@ -96,7 +96,7 @@ impl Place {
         Ok((connection, tokens))
     }
 
-    fn note_end(&self) {
+    fn record_close_reason(&self) {
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(why) = current.connection.as_ref().and_then(Connection::end_reason) {
             current.last_failure = format!("{}: {why}", self.address);
@@ -104,30 +104,30 @@ impl Place {
     }
 }
 
-/// Runs until the session that owns the place is gone.
-pub(crate) async fn keep(place: Weak<Place>) {
-    let mut pause = PAUSE_MIN;
+/// Reconnects the slot whenever its connection closes, until the session is dropped.
+pub(crate) async fn keep_connected(slot: Weak<ConnectionSlot>) {
+    let mut pause = BACKOFF_MIN;
     loop {
-        let Some(watch) = place.upgrade().map(|place| place.live().map(|live| live.watch_over())) else { return };
+        let Some(watch) = slot.upgrade().map(|slot| slot.live().map(|live| live.watch_closed())) else { return };
         if let Some(mut over) = watch {
             let since = Instant::now();
-            // An error means that the connection is gone altogether, which is an end as well.
+            // An error means that the connection was dropped, which also counts as closed.
             let _ = over.wait_for(|over| *over).await;
-            if since.elapsed() >= STEADY {
+            if since.elapsed() >= STABLE_AFTER {
                 pause = Duration::ZERO;
             }
         }
-        let Some(strong) = place.upgrade() else { return };
-        strong.note_end();
+        let Some(strong) = slot.upgrade() else { return };
+        strong.record_close_reason();
         drop(strong);
         sleep(pause).await;
-        pause = (pause * 2).clamp(PAUSE_MIN, PAUSE_MAX);
-        let Some(strong) = place.upgrade() else { return };
+        pause = (pause * 2).clamp(BACKOFF_MIN, BACKOFF_MAX);
+        let Some(strong) = slot.upgrade() else { return };
         reconnect(&strong).await;
     }
 }
 
-/// A failure is kept in the place; the loop around comes back to it.
-async fn reconnect(place: &Arc<Place>) {
-    drop(place.connect().await);
+/// Ignores a failure: the slot records it, and the caller's loop retries.
+async fn reconnect(slot: &Arc<ConnectionSlot>) {
+    drop(slot.connect().await);
 }
