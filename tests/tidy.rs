@@ -5,16 +5,17 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Every room and the rooms it may import; `accordd` itself may import all.
-const ARROWS: [(&str, &[&str]); 13] = [
+const ARROWS: [(&str, &[&str]); 14] = [
     ("protocol", &[]),
     ("auth", &["protocol"]),
     ("command_store", &["protocol", "auth"]),
     ("coordinator", &["protocol", "auth"]),
     ("journal", &["protocol"]),
     ("cql_txn", &["protocol"]),
-    ("cql_server", &["protocol", "cql_txn", "auth"]),
+    ("cql_wire", &[]),
+    ("cql_server", &["protocol", "cql_txn", "cql_wire", "auth"]),
     ("transport", &["protocol", "auth"]),
-    ("client", &["protocol", "auth"]),
+    ("client", &["protocol", "cql_wire", "auth"]),
     ("cql_shell", &["client"]),
     ("sim", &["protocol", "command_store", "coordinator", "journal", "cql_txn", "auth"]),
     ("workload", &["protocol", "client"]),

@@ -73,7 +73,7 @@ impl fmt::Display for ColumnType {
 
 impl ColumnType {
     fn decode(reader: &mut Reader<'_>, depth: usize) -> Result<Self, Error> {
-        let at = reader.at();
+        let at = reader.offset();
         if depth == DEPTH_MAX {
             return Err(Error::Decode { what: "type nested too deeply", at });
         }
@@ -83,7 +83,7 @@ impl ColumnType {
         }
         let nested = |reader: &mut Reader<'_>| Self::decode(reader, depth + 1);
         match id {
-            0x0000 => reader.string("custom type").map(|name| Self::Custom(name.to_owned())),
+            0x0000 => Ok(Self::Custom(reader.string("custom type")?.to_owned())),
             0x0020 => Ok(Self::List(Box::new(nested(reader)?))),
             0x0021 => Ok(Self::Map(Box::new(nested(reader)?), Box::new(nested(reader)?))),
             0x0022 => Ok(Self::Set(Box::new(nested(reader)?))),

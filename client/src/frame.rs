@@ -1,6 +1,9 @@
 //! Builds request envelopes and validates response envelopes.
 
 use crate::error::Error;
+use cql_wire::envelope::{self, HEADER_BYTES, Header, RESPONSE};
+
+pub(crate) use cql_wire::envelope::{flag, opcode, set_stream};
 
 /// Protocol version of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -28,33 +31,6 @@ impl Version {
     }
 }
 
-pub(crate) const HEADER_BYTES: usize = 9;
-const RESPONSE: u8 = 0x80;
-
-/// Bits of the header's flags.
-pub(crate) mod flag {
-    pub(crate) const COMPRESSED: u8 = 0x01;
-    pub(crate) const TRACING: u8 = 0x02;
-    pub(crate) const PAYLOAD: u8 = 0x04;
-    pub(crate) const WARNINGS: u8 = 0x08;
-}
-
-/// Opcodes of the requests we send and the answers we take.
-pub(crate) mod opcode {
-    pub(crate) const ERROR: u8 = 0x00;
-    pub(crate) const STARTUP: u8 = 0x01;
-    pub(crate) const READY: u8 = 0x02;
-    pub(crate) const AUTHENTICATE: u8 = 0x03;
-    pub(crate) const OPTIONS: u8 = 0x05;
-    pub(crate) const SUPPORTED: u8 = 0x06;
-    pub(crate) const QUERY: u8 = 0x07;
-    pub(crate) const RESULT: u8 = 0x08;
-    pub(crate) const PREPARE: u8 = 0x09;
-    pub(crate) const EXECUTE: u8 = 0x0a;
-    pub(crate) const AUTH_RESPONSE: u8 = 0x0f;
-    pub(crate) const AUTH_SUCCESS: u8 = 0x10;
-}
-
 /// A complete response with an undecoded body.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Envelope {
@@ -67,7 +43,7 @@ pub(crate) struct Envelope {
 /// Starts a request envelope in an empty buffer; the length and the stream id are filled in later.
 pub(crate) fn begin(version: Version, flags: u8, opcode: u8) -> Vec<u8> {
     let mut out = Vec::with_capacity(128);
-    out.extend_from_slice(&[version.number(), flags, 0, 0, opcode, 0, 0, 0, 0]);
+    envelope::begin(&mut out, version.number(), flags, 0, opcode);
     out
 }
 
@@ -79,41 +55,27 @@ pub(crate) fn finish(out: &mut [u8], body_max: usize) -> Result<(), Error> {
     if length > body_max {
         return Err(Error::TooLong { what: "request body", length, max: body_max });
     }
-    let length = u32::try_from(length).map_err(|_| Error::TooLong { what: "request body", length, max: body_max })?;
-    out[5..HEADER_BYTES].copy_from_slice(&length.to_be_bytes());
+    envelope::finish(out);
     Ok(())
-}
-
-/// Puts the stream id into a finished envelope.
-pub(crate) fn set_stream(envelope: &mut [u8], stream: i16) {
-    envelope[2..4].copy_from_slice(&stream.to_be_bytes());
-}
-
-/// Length of the envelope at the front of `buffer`, header included; `None` while the header is incomplete.
-pub(crate) fn length(buffer: &[u8]) -> Option<usize> {
-    let field: [u8; 4] = buffer.get(5..HEADER_BYTES)?.try_into().ok()?;
-    Some(HEADER_BYTES + u32::from_be_bytes(field) as usize)
 }
 
 /// Decodes the response at the start of `buffer` and returns it with its length; `None` if it is incomplete.
 ///
 /// Fails with [`Error::Stream`] for a request, an unsupported version, compression or a body over `body_max`.
 pub(crate) fn decode(buffer: &[u8], body_max: usize) -> Result<Option<(Envelope, usize)>, Error> {
-    let Some(total) = length(buffer) else { return Ok(None) };
-    let version = buffer[0];
+    let Some(Header { version, flags, stream, opcode, body_len }) = Header::decode(buffer) else { return Ok(None) };
     if version & RESPONSE == 0 || Version::from_number(version & !RESPONSE).is_none() {
-        return Err(Error::Stream { reason: format!("version byte 0x{version:02x} is no answer of version 4 or 5") });
+        return Err(Error::Stream { reason: format!("version byte 0x{version:02x} is not a v4 or v5 response") });
     }
-    if buffer[1] & flag::COMPRESSED != 0 && version == RESPONSE | 4 {
-        return Err(Error::Stream { reason: "compressed answer, but no compression was agreed".to_owned() });
+    if flags & flag::COMPRESSED != 0 && version == RESPONSE | 4 {
+        return Err(Error::Stream { reason: "compressed response without negotiated compression".to_owned() });
     }
-    if total - HEADER_BYTES > body_max {
-        let length = total - HEADER_BYTES;
-        return Err(Error::Stream { reason: format!("answer of {length} bytes exceeds the limit of {body_max}") });
+    if body_len > body_max {
+        return Err(Error::Stream { reason: format!("response of {body_len} bytes exceeds the limit of {body_max}") });
     }
+    let total = HEADER_BYTES + body_len;
     let Some(body) = buffer.get(HEADER_BYTES..total) else { return Ok(None) };
-    let stream = i16::from_be_bytes([buffer[2], buffer[3]]);
-    Ok(Some((Envelope { flags: buffer[1], stream, opcode: buffer[4], body: body.to_vec() }, total)))
+    Ok(Some((Envelope { flags, stream, opcode, body: body.to_vec() }, total)))
 }
 
 #[cfg(test)]

@@ -9,8 +9,8 @@ use crate::frame::{Envelope, Version, opcode};
 use crate::inbox::Inbox;
 use crate::request;
 use crate::response;
-use crate::segment;
 use crate::wire::Reader;
+use cql_wire::segment;
 
 /// A socket in the middle of its handshake.
 #[derive(Debug)]
@@ -58,7 +58,7 @@ impl<'a> Handshake<'a> {
             Version::V4 => self.send(&envelope).await?,
             Version::V5 => {
                 let mut segments = Vec::new();
-                segment::pack(&envelope, &mut segments);
+                segment::put_envelopes(&mut segments, &envelope);
                 self.send(&segments).await?;
             }
         }
@@ -78,7 +78,7 @@ impl<'a> Handshake<'a> {
             let key = reader.string("option")?;
             let values = reader.string_list("option values")?;
             if key == "CQL_VERSION" {
-                return Ok(values.into_iter().next());
+                return Ok(values.into_iter().next().map(str::to_owned));
             }
         }
         Ok(None)

@@ -2,7 +2,7 @@
 
 use crate::error::Error;
 use crate::frame::{self, Envelope};
-use crate::segment;
+use cql_wire::segment::{SEGMENT_HEADER_BYTES, Segment};
 
 /// Buffer space reserved for each socket read.
 const READ_BYTES: usize = 64 << 10;
@@ -53,14 +53,16 @@ impl Inbox {
     }
 
     fn unwrap_segment(&mut self) -> Result<bool, Error> {
-        let Some(segment) = segment::decode(&self.raw[self.raw_at..])? else { return Ok(false) };
+        let unread = &self.raw[self.raw_at..];
+        let segment = Segment::peek(unread).map_err(|error| Error::Stream { reason: error.to_string() })?;
+        let Some(segment) = segment else { return Ok(false) };
         compact(&mut self.envelopes, &mut self.envelopes_at);
         if segment.self_contained && !self.envelopes.is_empty() {
-            let reason = "a self-contained segment came inside a split envelope".to_owned();
+            let reason = "a self-contained segment interrupted a fragmented envelope".to_owned();
             return Err(Error::Stream { reason });
         }
-        self.envelopes.extend_from_slice(segment.payload);
-        self.raw_at += segment.used;
+        self.envelopes.extend_from_slice(&unread[SEGMENT_HEADER_BYTES..][..segment.payload_len]);
+        self.raw_at += segment.encoded_len();
         Ok(true)
     }
 }
@@ -82,6 +84,7 @@ fn compact(buffer: &mut Vec<u8>, at: &mut usize) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use cql_wire::segment;
 
     fn answer(stream: u8, body_bytes: u32) -> Vec<u8> {
         let mut raw = vec![0x85, 0, 0, stream, 8];
@@ -102,7 +105,7 @@ mod tests {
     fn responses_are_decoded_for_any_read_size() {
         let envelopes = [answer(1, 5), answer(2, 300_000), answer(3, 0), answer(4, 7)].concat();
         let mut segments = Vec::new();
-        segment::pack(&envelopes, &mut segments);
+        segment::put_envelopes(&mut segments, &envelopes);
         for (bytes, segmented) in [(&envelopes, false), (&segments, true)] {
             for step in [7, 1000, bytes.len()] {
                 let mut inbox = Inbox::new(1 << 20);
@@ -122,7 +125,7 @@ mod tests {
     #[test]
     fn an_envelope_over_the_limit_is_refused_inside_segments_too() {
         let mut segments = Vec::new();
-        segment::pack(&answer(1, 300_000), &mut segments);
+        segment::put_envelopes(&mut segments, &answer(1, 300_000));
         let mut inbox = Inbox::new(1000);
         inbox.expect_segments();
         inbox.buffer().extend_from_slice(&segments);

@@ -15,7 +15,6 @@ mod request;
 mod response;
 mod ring;
 mod rows;
-mod segment;
 mod session;
 mod slot;
 mod socket;

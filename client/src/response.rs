@@ -111,13 +111,11 @@ pub(crate) fn server_error(envelope: &Envelope) -> Result<Error, Error> {
 
 fn decode_prefix(reader: &mut Reader<'_>, flags: u8) -> Result<(Payload, Vec<String>), Error> {
     if flags & flag::TRACING != 0 {
-        for _ in 0..16 {
-            reader.u8("tracing id")?;
-        }
+        reader.take(16, "tracing id")?;
     }
     let warnings = match flags & flag::WARNINGS {
         0 => Vec::new(),
-        _ => reader.string_list("warnings")?,
+        _ => reader.string_list("warnings")?.into_iter().map(str::to_owned).collect(),
     };
     let payload = match flags & flag::PAYLOAD {
         0 => Payload::default(),
@@ -132,11 +130,11 @@ fn decode_result(
     version: Version,
     known: Option<&Arc<[Column]>>,
 ) -> Result<Answer, Error> {
-    let at = reader.at();
+    let at = reader.offset();
     match reader.i32("result kind")? {
         1 => Ok(Answer::Void),
         2 => decode_rows(body, reader, known).map(Answer::Rows),
-        3 => reader.string("keyspace").map(|keyspace| Answer::SetKeyspace(keyspace.to_owned())),
+        3 => Ok(Answer::SetKeyspace(reader.string("keyspace")?.to_owned())),
         4 => decode_prepared(reader, version).map(Answer::Prepared),
         5 => decode_schema_change(reader).map(Answer::SchemaChange),
         _ => Err(Error::Decode { what: "result kind", at }),

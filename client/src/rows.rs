@@ -130,7 +130,7 @@ pub(crate) fn decode_metadata(reader: &mut Reader<'_>) -> Result<Metadata, Error
 /// Decodes metadata and cells from the position of `reader` in `body`. `known` supplies the columns if the server omits
 /// them.
 pub(crate) fn decode_rows(body: &[u8], reader: &mut Reader<'_>, known: Option<&Arc<[Column]>>) -> Result<Rows, Error> {
-    let at = reader.at();
+    let at = reader.offset();
     let metadata = decode_metadata(reader)?;
     let columns: Arc<[Column]> = match (metadata.columns, known) {
         (Some(columns), _) => columns.into(),
@@ -141,9 +141,9 @@ pub(crate) fn decode_rows(body: &[u8], reader: &mut Reader<'_>, known: Option<&A
         return Err(Error::Decode { what: "column count that differs from the statement's", at });
     }
     let row_count = decode_row_count(reader, columns.len())?;
-    let mut cells = Vec::with_capacity((row_count * columns.len()).min(reader.left() / 4 + 1));
+    let mut cells = Vec::with_capacity((row_count * columns.len()).min(reader.rest().len() / 4 + 1));
     for _ in 0..row_count * columns.len() {
-        let start = reader.at() + 4;
+        let start = reader.offset() + 4;
         cells.push(reader.bytes("cell")?.map(|cell| start..start + cell.len()));
     }
     let bytes = body.to_vec();
@@ -158,11 +158,11 @@ pub(crate) fn decode_rows(body: &[u8], reader: &mut Reader<'_>, known: Option<&A
 }
 
 fn decode_row_count(reader: &mut Reader<'_>, width: usize) -> Result<usize, Error> {
-    let at = reader.at();
+    let at = reader.offset();
     let count = reader.i32("row count")?;
     let count = usize::try_from(count).map_err(|_| Error::Decode { what: "row count", at })?;
     // Each cell has a four-byte length field, which bounds the row count.
-    if width > 0 && count > reader.left() / 4 / width {
+    if width > 0 && count > reader.rest().len() / 4 / width {
         return Err(Error::Decode { what: "row count", at });
     }
     Ok(count)

@@ -10,8 +10,8 @@ use tokio::sync::{Notify, Semaphore, oneshot, watch};
 
 use crate::frame::{self, Version};
 use crate::inbox::Inbox;
-use crate::segment;
 use crate::streams::{Arrival, Streams, Ticket};
+use cql_wire::segment;
 
 /// Write buffers shrink to this capacity after each write.
 const BUFFER_KEPT_BYTES: usize = 1 << 20;
@@ -225,7 +225,7 @@ async fn write(mut socket: OwnedWriteHalf, version: Version, shared: &Shared) ->
             Version::V4 => &envelopes,
             Version::V5 => {
                 segments.clear();
-                segment::pack(&envelopes, &mut segments);
+                segment::put_envelopes(&mut segments, &envelopes);
                 &segments
             }
         };

@@ -41,7 +41,7 @@ impl<'a> Batch<'a> {
             };
             let count = reader.u16("number of values")?;
             for _ in 0..count {
-                values.push(reader.value("value")?);
+                values.push(crate::wire::bound_value(reader)?);
             }
             statements.push((sent, usize::from(count)));
         }

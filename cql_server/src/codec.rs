@@ -1,7 +1,7 @@
 //! Converts between socket bytes and envelopes. After a version 5 handshake, envelopes travel inside segments.
 
-use crate::envelope::{Fatal, HEADER_BYTES, Header, Prefix, put_envelope};
-use crate::segment::{SEGMENT_HEADER_BYTES, SEGMENT_TRAILER_BYTES, Segment, put_envelopes};
+use crate::envelope::{Fatal, HEADER_BYTES, Header, Prefix, peek_request, put_envelope};
+use cql_wire::segment::{SEGMENT_HEADER_BYTES, SEGMENT_TRAILER_BYTES, Segment, put_envelopes};
 
 /// An oversized envelope of up to this many bytes is skipped; a larger one closes the connection.
 const SKIPPED_MAX: usize = 256 << 20;
@@ -106,7 +106,7 @@ impl Input {
         let dropped = self.skip.min(self.raw.len() - self.start);
         self.start += dropped;
         self.skip -= dropped;
-        let Some(header) = Header::peek(&self.raw[self.start..], self.version)? else { return Ok(None) };
+        let Some(header) = peek_request(&self.raw[self.start..], self.version)? else { return Ok(None) };
         if !self.check(header)? {
             self.start += HEADER_BYTES;
             self.skip = header.body_len;
@@ -127,7 +127,7 @@ impl Input {
             self.assembly_done = false;
         }
         while self.segment_left == 0 {
-            let peeked = Segment::peek(&self.raw[self.start..]).map_err(|error| Fatal { stream: 0, error })?;
+            let peeked = Segment::peek(&self.raw[self.start..]).map_err(|error| Fatal::new(0, error.to_string()))?;
             let Some(segment) = peeked else { return Ok(None) };
             if !segment.self_contained {
                 if let Some(header) = self.take_part(segment)? {
@@ -156,7 +156,7 @@ impl Input {
 
     fn cut_from_segment(&mut self) -> Result<Cut<'_>, Fatal> {
         let payload = &self.raw[self.start..self.start + self.segment_left];
-        let header = Header::peek(payload, self.version)?;
+        let header = peek_request(payload, self.version)?;
         let header = header.filter(|header| header.envelope_len() <= payload.len());
         let header = header.ok_or_else(|| Fatal::new(0, "self-contained segment ends within an envelope"))?;
         let fits = self.check(header)?;
@@ -176,13 +176,13 @@ impl Input {
         let overrun = || Fatal::new(0, "segment holds more than the rest of its envelope");
         let payload = self.start + SEGMENT_HEADER_BYTES;
         let part = payload..payload + segment.payload_len;
-        self.start += segment.len();
+        self.start += segment.encoded_len();
         if self.skip > 0 {
             self.skip = self.skip.checked_sub(segment.payload_len).ok_or_else(overrun)?;
             return Ok(None);
         }
         self.assembly.extend_from_slice(&self.raw[part]);
-        let Some(header) = Header::peek(&self.assembly, self.version)? else { return Ok(None) };
+        let Some(header) = peek_request(&self.assembly, self.version)? else { return Ok(None) };
         let left = header.envelope_len().checked_sub(self.assembly.len()).ok_or_else(overrun)?;
         if !self.check(header)? {
             self.skip = left;
@@ -364,7 +364,7 @@ mod tests {
         let chunk = output.chunk().to_vec();
         assert_eq!(chunk[..9], [0x85, 0, 0, 0, 2, 0, 0, 0, 0]);
         let segment = Segment::peek(&chunk[9..]).expect("valid").expect("whole");
-        assert_eq!((segment.payload_len, segment.len()), (20, chunk.len() - 9));
+        assert_eq!((segment.payload_len, segment.encoded_len()), (20, chunk.len() - 9));
         output.advance(10);
         assert_eq!(output.chunk(), &chunk[10..]);
         output.advance(chunk.len() - 10);

@@ -1,56 +1,17 @@
-//! The envelope: header of every message in both directions.
-//!
-//! *Shape*: version u8, flags u8, stream i16, opcode u8, length u32, body; big-endian. In answers the body starts with what the
-//! flags announce: the id of the tracing session, warnings, then the custom payload. *Source*: [CQL 4.1].
+//! Validates request headers and builds response envelopes.
 
 use crate::error::Error;
 use crate::wire::Put;
+use cql_wire::envelope::{self, RESPONSE};
 
-/// Bytes of the header.
-pub(crate) const HEADER_BYTES: usize = 9;
-/// Oldest version spoken here.
+pub(crate) use cql_wire::envelope::{HEADER_BYTES, Header, flag, opcode};
+
+/// Oldest supported protocol version.
 pub(crate) const VERSION_MIN: u8 = 4;
-/// Newest version spoken here.
+/// Newest supported protocol version.
 pub(crate) const VERSION_MAX: u8 = 5;
 
-const RESPONSE: u8 = 0x80;
-
-/// Flag bits of an envelope.
-pub(crate) mod flag {
-    pub(crate) const COMPRESSED: u8 = 0x01;
-    pub(crate) const TRACING: u8 = 0x02;
-    pub(crate) const PAYLOAD: u8 = 0x04;
-    pub(crate) const WARNINGS: u8 = 0x08;
-}
-
-/// What a message is.
-pub(crate) mod opcode {
-    pub(crate) const ERROR: u8 = 0x00;
-    pub(crate) const STARTUP: u8 = 0x01;
-    pub(crate) const READY: u8 = 0x02;
-    pub(crate) const OPTIONS: u8 = 0x05;
-    pub(crate) const SUPPORTED: u8 = 0x06;
-    pub(crate) const QUERY: u8 = 0x07;
-    pub(crate) const RESULT: u8 = 0x08;
-    pub(crate) const PREPARE: u8 = 0x09;
-    pub(crate) const EXECUTE: u8 = 0x0a;
-    pub(crate) const REGISTER: u8 = 0x0b;
-    pub(crate) const EVENT: u8 = 0x0c;
-    pub(crate) const BATCH: u8 = 0x0d;
-    pub(crate) const AUTH_RESPONSE: u8 = 0x0f;
-}
-
-/// Header of a request.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Header {
-    pub(crate) version: u8,
-    pub(crate) flags: u8,
-    pub(crate) stream: i16,
-    pub(crate) opcode: u8,
-    pub(crate) body_len: usize,
-}
-
-/// The stream cannot be read any further: say so on `stream`, then close.
+/// An unrecoverable framing error. The server reports it on `stream` and closes the connection.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Fatal {
     pub(crate) stream: i16,
@@ -63,34 +24,24 @@ impl Fatal {
     }
 }
 
-impl Header {
-    /// The header at the front of `input`; `None` if it is not complete yet.
-    ///
-    /// A version we do not speak is refused as soon as its stream id is in, since the rest of its header may be shorter than ours.
-    pub(crate) fn peek(input: &[u8], spoken: Option<u8>) -> Result<Option<Self>, Fatal> {
-        let Some(&[first, flags, high, low]) = input.first_chunk::<4>() else { return Ok(None) };
-        let stream = i16::from_be_bytes([high, low]);
-        let version = first & !RESPONSE;
-        if !(VERSION_MIN..=VERSION_MAX).contains(&version) || first & RESPONSE != 0 {
-            return Err(Fatal::new(stream, unsupported(first)));
-        }
-        if let Some(spoken) = spoken.filter(|spoken| *spoken != version) {
-            let text =
-                format!("message of version {version} on a connection that speaks {spoken}. {}", unsupported(first));
-            return Err(Fatal::new(stream, text));
-        }
-        let Some(header) = input.first_chunk::<HEADER_BYTES>() else { return Ok(None) };
-        let body_len = u32::from_be_bytes([header[5], header[6], header[7], header[8]]) as usize;
-        Ok(Some(Self { version, flags, stream, opcode: header[4], body_len }))
+/// Validates the request header at the start of `input`; `None` if it is incomplete.
+///
+/// An unsupported version is rejected once the stream id has arrived, because its header may be shorter than nine bytes.
+pub(crate) fn peek_request(input: &[u8], negotiated: Option<u8>) -> Result<Option<Header>, Fatal> {
+    let Some(&[first, _flags, high, low]) = input.first_chunk::<4>() else { return Ok(None) };
+    let stream = i16::from_be_bytes([high, low]);
+    let version = first & !RESPONSE;
+    if !(VERSION_MIN..=VERSION_MAX).contains(&version) || first & RESPONSE != 0 {
+        return Err(Fatal::new(stream, unsupported(first)));
     }
-
-    /// All bytes of the envelope.
-    pub(crate) fn envelope_len(&self) -> usize {
-        HEADER_BYTES + self.body_len
+    if let Some(negotiated) = negotiated.filter(|negotiated| *negotiated != version) {
+        let text = format!("received a v{version} message on a v{negotiated} connection. {}", unsupported(first));
+        return Err(Fatal::new(stream, text));
     }
+    Ok(Header::decode(input))
 }
 
-/// Drivers look for the first words of this text, and gocql reads the numbers at its end.
+/// Do not reword: drivers match the start of this message, and gocql parses the numbers at its end.
 fn unsupported(first: u8) -> String {
     let shown = first & !RESPONSE;
     format!(
@@ -99,7 +50,7 @@ fn unsupported(first: u8) -> String {
     )
 }
 
-/// What goes before the message in an answer.
+/// The optional fields that start a response body, in wire order.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Prefix<'a> {
     pub(crate) tracing: Option<[u8; 16]>,
@@ -136,7 +87,7 @@ impl Prefix<'_> {
     }
 }
 
-/// Appends an answer whose message `write` produces, and fills in its length.
+/// Appends a response envelope; `write` appends its message.
 pub(crate) fn put_envelope(
     out: &mut Vec<u8>,
     (version, stream, opcode): (u8, i16, u8),
@@ -144,13 +95,10 @@ pub(crate) fn put_envelope(
     write: impl FnOnce(&mut Vec<u8>),
 ) {
     let start = out.len();
-    out.extend_from_slice(&[version | RESPONSE, prefix.flags()]);
-    out.extend_from_slice(&stream.to_be_bytes());
-    out.extend_from_slice(&[opcode, 0, 0, 0, 0]);
+    envelope::begin(out, version | RESPONSE, prefix.flags(), stream, opcode);
     prefix.put(out);
     write(out);
-    let body_len = (out.len() - start - HEADER_BYTES) as u32;
-    out[start + 5..start + HEADER_BYTES].copy_from_slice(&body_len.to_be_bytes());
+    envelope::finish(&mut out[start..]);
 }
 
 #[cfg(test)]
@@ -160,7 +108,7 @@ mod tests {
     #[test]
     fn unknown_version_is_refused_on_its_own_stream() {
         for version in [0x42, 0x06, 0x02, 0x7f, 0x85, 0x16] {
-            let fatal = Header::peek(&[version, 0, 0, 7], None).expect_err("refused");
+            let fatal = peek_request(&[version, 0, 0, 7], None).expect_err("refused");
             assert_eq!(fatal.stream, 7);
             let text = fatal.error.to_string();
             assert!(text.starts_with("Invalid or unsupported protocol version"), "{text}");
@@ -171,8 +119,8 @@ mod tests {
     #[test]
     fn version_may_not_change_within_a_connection() {
         let options = [4, 0, 0, 1, 5, 0, 0, 0, 0];
-        assert!(Header::peek(&options, Some(4)).expect("same").is_some());
-        assert!(Header::peek(&options, Some(5)).is_err());
+        assert!(peek_request(&options, Some(4)).expect("same").is_some());
+        assert!(peek_request(&options, Some(5)).is_err());
     }
 
     #[test]

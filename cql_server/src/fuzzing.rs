@@ -3,7 +3,7 @@
 use crate::codec::{Cut, Input};
 use crate::config::PortConfig;
 use crate::request::Request;
-use crate::segment::{PAYLOAD_MAX, put_segment};
+use cql_wire::segment::{PAYLOAD_MAX, put_segment};
 
 /// The result of decoding a client's byte stream.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -31,7 +31,6 @@ mod request;
 mod response;
 mod scan;
 mod schema_events;
-mod segment;
 mod server;
 mod session;
 mod statement;

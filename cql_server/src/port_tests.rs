@@ -5,8 +5,8 @@ use crate::config::PortConfig;
 use crate::envelope::{HEADER_BYTES, flag, opcode};
 use crate::one_node::OneNode;
 use crate::port::{ClientPort, PortHandle};
-use crate::segment::{SEGMENT_HEADER_BYTES, Segment, put_envelopes};
 use crate::wire::{Put, Reader};
+use cql_wire::segment::{SEGMENT_HEADER_BYTES, Segment, put_envelopes};
 use std::future::Future;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::rc::Rc;
@@ -152,7 +152,7 @@ impl Client {
                 while let Some(segment) = Segment::peek(&self.wire).expect("valid segment") {
                     let payload = SEGMENT_HEADER_BYTES..SEGMENT_HEADER_BYTES + segment.payload_len;
                     self.plain.extend_from_slice(&self.wire[payload]);
-                    self.wire.drain(..segment.len());
+                    self.wire.drain(..segment.encoded_len());
                 }
             } else {
                 self.plain.append(&mut self.wire);

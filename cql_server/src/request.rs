@@ -150,7 +150,7 @@ impl<'a> Parameters<'a> {
             if named {
                 names.push(reader.string("name of a value")?);
             }
-            self.values.push(reader.value("value")?);
+            self.values.push(crate::wire::bound_value(reader)?);
         }
         self.names = named.then_some(names);
         Ok(())

@@ -1,18 +1,16 @@
-//! Segments of protocol version 5: what envelopes travel in once the handshake is done.
+//! Uncompressed segments of protocol version 5, which carry all envelopes after the handshake.
 //!
-//! *Shape* (uncompressed): header of 3 bytes, little-endian = payload length (17 bits), self-contained flag (bit 17), six zero
-//! bits; CRC24 of the header (3 bytes); payload; CRC32 of the payload (4 bytes). The checks find damage, not malice.
-//! *Source*: [CQL 4.2].
+//! Layout, little-endian: a 3-byte header (17 bits of payload length, the self-contained flag, 6 zero bits), the CRC24 of
+//! the header, the payload, and the CRC32 of the payload. The checksums detect corruption, not tampering.
 
-use crate::envelope::HEADER_BYTES;
-use crate::error::Error;
+use crate::envelope::Header;
 
-/// Most bytes of payload one segment carries.
-pub(crate) const PAYLOAD_MAX: usize = (1 << 17) - 1;
-/// Bytes in front of the payload.
-pub(crate) const SEGMENT_HEADER_BYTES: usize = 6;
-/// Bytes behind it.
-pub(crate) const SEGMENT_TRAILER_BYTES: usize = 4;
+/// Maximum payload of one segment, in bytes.
+pub const PAYLOAD_MAX: usize = (1 << 17) - 1;
+/// Size of the header and its checksum.
+pub const SEGMENT_HEADER_BYTES: usize = 6;
+/// Size of the payload checksum.
+pub const SEGMENT_TRAILER_BYTES: usize = 4;
 
 const SELF_CONTAINED: u32 = 1 << 17;
 const CRC24_POLYNOMIAL: u32 = 0x197_4f0b;
@@ -58,33 +56,44 @@ fn u24(bytes: &[u8]) -> u32 {
     u32::from(bytes[0]) | u32::from(bytes[1]) << 8 | u32::from(bytes[2]) << 16
 }
 
-/// One segment found at the front of the input.
+/// A corrupt segment. The rest of the stream cannot be trusted.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum SegmentError {
+    #[error("corrupt segment header: CRC24 is {found:06x}, expected {expected:06x}")]
+    HeaderChecksum { found: u32, expected: u32 },
+    #[error("invalid segment header {0:06x}: reserved bits are set")]
+    ReservedBits(u32),
+    #[error("corrupt segment payload: CRC32 is {found:08x}, expected {expected:08x}")]
+    PayloadChecksum { found: u32, expected: u32 },
+}
+
+/// The header of a complete, verified segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Segment {
+pub struct Segment {
     /// Bytes of payload, which starts after [`SEGMENT_HEADER_BYTES`].
-    pub(crate) payload_len: usize,
-    /// Whether it holds whole envelopes only; otherwise it holds a part of one.
-    pub(crate) self_contained: bool,
+    pub payload_len: usize,
+    /// True if the payload holds complete envelopes, false if it holds a fragment of one.
+    pub self_contained: bool,
 }
 
 impl Segment {
-    /// All bytes of it on the wire.
-    pub(crate) fn len(self) -> usize {
+    /// Encoded size, including header and trailer.
+    pub fn encoded_len(self) -> usize {
         SEGMENT_HEADER_BYTES + self.payload_len + SEGMENT_TRAILER_BYTES
     }
 
-    /// The segment at the front of `input`, checked; `None` if it is not complete yet.
-    pub(crate) fn peek(input: &[u8]) -> Result<Option<Self>, Error> {
+    /// Verifies the segment at the start of `input`; `None` if it is incomplete.
+    pub fn peek(input: &[u8]) -> Result<Option<Self>, SegmentError> {
         if input.len() < SEGMENT_HEADER_BYTES {
             return Ok(None);
         }
         let (header, expected) = (u24(input), u24(&input[3..]));
         let found = crc24(&input[..3]);
         if found != expected {
-            return Err(Error::Protocol(format!("segment header: CRC24 {found:06x}, expected {expected:06x}")));
+            return Err(SegmentError::HeaderChecksum { found, expected });
         }
         if header >> 18 != 0 {
-            return Err(Error::Protocol(format!("segment header: reserved bits set in {header:06x}")));
+            return Err(SegmentError::ReservedBits(header));
         }
         let segment = Self { payload_len: header as usize & PAYLOAD_MAX, self_contained: header & SELF_CONTAINED != 0 };
         let end = SEGMENT_HEADER_BYTES + segment.payload_len;
@@ -92,14 +101,14 @@ impl Segment {
         let expected = u32::from_le_bytes([trailer[0], trailer[1], trailer[2], trailer[3]]);
         let found = crc32(&input[SEGMENT_HEADER_BYTES..end]);
         if found != expected {
-            return Err(Error::Protocol(format!("segment payload: CRC32 {found:08x}, expected {expected:08x}")));
+            return Err(SegmentError::PayloadChecksum { found, expected });
         }
         Ok(Some(segment))
     }
 }
 
 /// Appends one segment around `payload`, which is at most [`PAYLOAD_MAX`] bytes.
-pub(crate) fn put_segment(out: &mut Vec<u8>, payload: &[u8], self_contained: bool) {
+pub fn put_segment(out: &mut Vec<u8>, payload: &[u8], self_contained: bool) {
     debug_assert!(payload.len() <= PAYLOAD_MAX);
     let header = payload.len() as u32 | if self_contained { SELF_CONTAINED } else { 0 };
     let header = header.to_le_bytes();
@@ -109,11 +118,11 @@ pub(crate) fn put_segment(out: &mut Vec<u8>, payload: &[u8], self_contained: boo
     out.extend_from_slice(&crc32(payload).to_le_bytes());
 }
 
-/// Appends whole envelopes as segments: as many to a self-contained segment as fit, a larger one alone and in parts.
-pub(crate) fn put_envelopes(out: &mut Vec<u8>, envelopes: &[u8]) {
+/// Packs complete envelopes into segments. Small envelopes share a segment; one above [`PAYLOAD_MAX`] is fragmented.
+pub fn put_envelopes(out: &mut Vec<u8>, envelopes: &[u8]) {
     let (mut start, mut end) = (0, 0);
     while end < envelopes.len() {
-        let len = envelope_len(&envelopes[end..]);
+        let len = Header::decode(&envelopes[end..]).expect("the input holds complete envelopes").envelope_len();
         if end - start + len > PAYLOAD_MAX && end > start {
             put_segment(out, &envelopes[start..end], true);
             start = end;
@@ -129,15 +138,10 @@ pub(crate) fn put_envelopes(out: &mut Vec<u8>, envelopes: &[u8]) {
     }
 }
 
-/// Length of the envelope at the front of bytes we wrote ourselves.
-fn envelope_len(envelopes: &[u8]) -> usize {
-    let body = u32::from_be_bytes([envelopes[5], envelopes[6], envelopes[7], envelopes[8]]);
-    HEADER_BYTES + body as usize
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::envelope::HEADER_BYTES;
 
     fn envelope(body: usize) -> Vec<u8> {
         let mut bytes = vec![0x85, 0, 0, 0, 8];
@@ -150,14 +154,14 @@ mod tests {
         let mut found = Vec::new();
         while let Some(segment) = Segment::peek(wire).expect("valid") {
             found.push(segment);
-            wire = &wire[segment.len()..];
+            wire = &wire[segment.encoded_len()..];
         }
         assert!(wire.is_empty());
         found
     }
 
     #[test]
-    fn checks_match_the_known_vectors() {
+    fn checksums_match_the_known_vectors() {
         assert_eq!(crc24(&[0x09, 0x00, 0x02]).to_le_bytes()[..3], [0xa4, 0xc8, 0xc1]);
         assert_eq!(crc24(&[0xff, 0xff, 0x01]).to_le_bytes()[..3], [0x38, 0x91, 0xfe]);
         let ready = [0x85, 0, 0, 0, 2, 0, 0, 0, 0];
@@ -181,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn large_envelope_travels_alone_and_in_parts() {
+    fn large_envelope_is_fragmented() {
         let mut envelopes = envelope(5);
         envelopes.extend(envelope(300_000));
         envelopes.extend(envelope(5));
@@ -204,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn half_a_segment_is_no_segment_yet() {
+    fn incomplete_segment_is_not_returned() {
         let mut wire = Vec::new();
         put_envelopes(&mut wire, &envelope(20));
         for len in 0..wire.len() {
