@@ -85,13 +85,13 @@ impl Streams {
 
     /// Fails every waiting caller and clears the table. `unsent` lists the streams whose request was never written.
     pub(crate) fn fail_all(&mut self, unsent: &[i16]) {
-        let lost = |stream: i16| Arrival::Lost { sent: !unsent.contains(&stream) };
-        for (stream, slot) in (0..).zip(&mut self.slots) {
-            if let Slot::Waiting { caller, .. } = std::mem::replace(slot, Slot::Free) {
-                drop(caller.send(lost(stream)));
+        let mut sent = vec![true; self.slots.len()];
+        unsent.iter().for_each(|stream| sent[index(*stream)] = false);
+        for (slot, sent) in self.slots.drain(..).zip(sent) {
+            if let Slot::Waiting { caller, .. } = slot {
+                drop(caller.send(Arrival::Lost { sent }));
             }
         }
-        self.slots.clear();
         self.free.clear();
         self.orphan_count = 0;
     }

@@ -155,6 +155,42 @@ async fn too_many_orphaned_stream_ids_close_the_connection() {
 }
 
 #[tokio::test]
+async fn callers_wait_while_a_stalled_node_holds_every_stream_id() {
+    const STREAM_IDS: usize = 1 << 15;
+    const EXCESS: usize = 100;
+    let (received, mut count) = tokio::sync::watch::channel(0);
+    let server = FakeServer::start(move |_| {
+        received.send_modify(|count| *count += 1);
+        Reply::new(Body::Silence)
+    })
+    .await;
+    let connect = ConnectOptions { in_flight_max: STREAM_IDS, ..options(Version::V4) };
+    let connection = Connection::connect(&server.address, &connect).await.expect("connected");
+    let mut callers = tokio::task::JoinSet::new();
+    for _ in 0..STREAM_IDS + EXCESS {
+        let connection = connection.clone();
+        callers.spawn(async move { connection.query("?", &[], &long_timeout()).await });
+    }
+    count.wait_for(|count| *count == STREAM_IDS).await.expect("the server is running");
+    let timed_out = connection.query("?", &[], &short_timeout()).await;
+    assert!(matches!(timed_out, Err(Error::NotSent { .. })), "{timed_out:?}");
+    assert!(callers.try_join_next().is_none(), "the excess callers must wait");
+
+    server.cut_connections();
+    let errors = callers.join_all().await.into_iter().map(|result| result.expect_err("the connection closed"));
+    assert_eq!(errors.filter(|error| error.class() == Class::DefiniteNo).count(), EXCESS);
+}
+
+#[tokio::test]
+async fn callers_take_turns_with_one_stream_id() {
+    let server = FakeServer::start(echo).await;
+    let connect = ConnectOptions { in_flight_max: 1, ..options(Version::V5) };
+    let connection = Connection::connect(&server.address, &connect).await.expect("connected");
+    let query = async |value| single(connection.query("?", &[bigint(value)], &long_timeout()).await);
+    assert_eq!(tokio::join!(query(1), query(2), query(3)), (Some(1), Some(2), Some(3)));
+}
+
+#[tokio::test]
 async fn a_lost_connection_leaves_sent_requests_unknown() {
     let server = FakeServer::start(|_| Reply::new(Body::Close)).await;
     let connection = Connection::connect(&server.address, &options(Version::V5)).await.expect("connected");
