@@ -113,7 +113,9 @@ pub(crate) struct Metadata {
 
 pub(crate) fn decode_metadata(reader: &mut Reader<'_>) -> Result<Metadata, Error> {
     let flags = reader.i32("metadata flags")?;
-    let count = reader.count("column count")?;
+    // The remaining bytes do not bound this count: an empty result may omit its column specs.
+    let at = reader.offset();
+    let count = usize::try_from(reader.i32("column count")?).map_err(|_| Error::Decode { what: "column count", at })?;
     let paging_state = if flags & flag::MORE_PAGES != 0 { reader.bytes("paging state")? } else { None };
     let paging_state = paging_state.map(<[u8]>::to_vec);
     let changed_id = match flags & flag::METADATA_CHANGED {
@@ -205,6 +207,12 @@ mod tests {
         let mut body = body();
         body[25..29].copy_from_slice(&i32::MAX.to_be_bytes());
         assert!(decode_rows(&body, &mut Reader::new(&body), None).is_err());
+    }
+
+    #[test]
+    fn empty_result_without_metadata_may_have_many_columns() {
+        let body = [0, 0, 0, 4, 0, 0, 0, 9, 0, 0, 0, 0];
+        assert_eq!(decode_metadata(&mut Reader::new(&body)).expect("well formed").count, 9);
     }
 
     #[test]
