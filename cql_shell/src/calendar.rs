@@ -1,37 +1,31 @@
 //! Formats dates, times, timestamps and durations in CQL syntax, in UTC.
 
+use jiff::civil::{self, Time};
+use jiff::{SignedDuration, ToSpan};
+
 const DAY_MS: i64 = 86_400_000;
-const DAY_NS: i64 = DAY_MS * 1_000_000;
+/// Days in 400 years, after which the Gregorian calendar repeats.
+const CYCLE_DAYS: i64 = 146_097;
 
 /// Formats days since 1970-01-01 as `yyyy-mm-dd`.
 pub(crate) fn date(days: i64) -> String {
-    let days = days.saturating_add(719_468);
-    let (era, of_era) = (days.div_euclid(146_097), days.rem_euclid(146_097));
-    let year = (of_era - of_era / 1460 + of_era / 36_524 - of_era / 146_096) / 365;
-    let of_year = of_era - (365 * year + year / 4 - year / 100);
-    let month = (5 * of_year + 2) / 153;
-    let day = of_year - (153 * month + 2) / 5 + 1;
-    let (month, next_year) = if month < 10 { (month + 3, 0) } else { (month - 9, 1) };
-    let year = year + era * 400 + next_year;
+    // CQL dates exceed jiff's range of years, so whole cycles are added separately.
+    let date = civil::date(1970, 1, 1) + days.rem_euclid(CYCLE_DAYS).days();
+    let year = i64::from(date.year()) + 400 * days.div_euclid(CYCLE_DAYS);
     let sign = if year < 0 { "-" } else { "" };
-    format!("{sign}{:04}-{month:02}-{day:02}", year.unsigned_abs())
+    format!("{sign}{:04}-{:02}-{:02}", year.unsigned_abs(), date.month(), date.day())
 }
 
 /// Formats nanoseconds since midnight as `hh:mm:ss.nnnnnnnnn`; `None` if out of range.
 pub(crate) fn time(nanoseconds: i64) -> Option<String> {
-    if !(0..DAY_NS).contains(&nanoseconds) {
-        return None;
-    }
-    let (seconds, rest) = (nanoseconds / 1_000_000_000, nanoseconds % 1_000_000_000);
-    Some(format!("{:02}:{:02}:{:02}.{rest:09}", seconds / 3600, seconds / 60 % 60, seconds % 60))
+    let time = Time::midnight().checked_add(SignedDuration::from_nanos(nanoseconds)).ok()?;
+    Some(format!("{time:.9}"))
 }
 
 /// Formats milliseconds since 1970 as `yyyy-mm-dd hh:mm:ss.mmm+0000`.
 pub(crate) fn timestamp(milliseconds: i64) -> String {
-    let (days, rest) = (milliseconds.div_euclid(DAY_MS), milliseconds.rem_euclid(DAY_MS));
-    let (seconds, rest) = (rest / 1000, rest % 1000);
-    let clock = format!("{:02}:{:02}:{:02}.{rest:03}", seconds / 3600, seconds / 60 % 60, seconds % 60);
-    format!("{} {clock}+0000", date(days))
+    let time = Time::midnight() + SignedDuration::from_millis(milliseconds.rem_euclid(DAY_MS));
+    format!("{} {time:.3}+0000", date(milliseconds.div_euclid(DAY_MS)))
 }
 
 /// Formats a duration such as `1y2mo3d4h5m6s7ns`. A negative duration has a single leading sign.
@@ -59,6 +53,8 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
+    const DAY_NS: i64 = DAY_MS * 1_000_000;
+
     #[test]
     fn dates_of_known_days() {
         let known = [(0, "1970-01-01"), (-1, "1969-12-31"), (19_782, "2024-02-29"), (11_016, "2000-02-29")];
@@ -67,6 +63,7 @@ mod tests {
         }
         assert_eq!(date(-719_528), "0000-01-01");
         assert_eq!(date(-719_529), "-0001-12-31");
+        assert_eq!([i32::MIN, i32::MAX].map(|days| date(days.into())), ["-5877641-06-23", "5881580-07-11"]);
     }
 
     #[test]

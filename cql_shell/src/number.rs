@@ -1,5 +1,7 @@
 //! Formats `varint` and `decimal` values.
 
+use num_bigint::BigInt;
+
 /// Size limit for a formatted number, in bytes, because conversion to decimal takes superlinear time.
 const BYTES_MAX: usize = 4096;
 /// Maximum leading zeros in a fraction before exponent notation is used.
@@ -7,12 +9,7 @@ const ZEROS_MAX: i64 = 30;
 
 /// Formats a big-endian two's complement integer; `None` if it is empty or longer than `BYTES_MAX`.
 pub(crate) fn varint(raw: &[u8]) -> Option<String> {
-    if raw.is_empty() || raw.len() > BYTES_MAX {
-        return None;
-    }
-    let is_negative = raw[0] & 0x80 != 0;
-    let digits = digits(magnitude(raw, is_negative));
-    Some(if is_negative { format!("-{digits}") } else { digits })
+    (1..=BYTES_MAX).contains(&raw.len()).then(|| BigInt::from_signed_bytes_be(raw).to_string())
 }
 
 /// Formats a decimal, serialized as a four-byte scale and an unscaled varint; `None` if malformed.
@@ -31,46 +28,6 @@ pub(crate) fn decimal(raw: &[u8]) -> Option<String> {
         1.. if point >= -ZEROS_MAX => format!("{sign}0.{}{digits}", "0".repeat(point.unsigned_abs() as usize)),
         _ => format!("{unscaled}E{:+}", -scale),
     })
-}
-
-/// The bytes of the number without its sign, the most significant first.
-fn magnitude(raw: &[u8], is_negative: bool) -> Vec<u8> {
-    if !is_negative {
-        return raw.to_vec();
-    }
-    let mut carry = true;
-    let mut bytes: Vec<u8> = raw
-        .iter()
-        .rev()
-        .map(|byte| {
-            let (byte, overflow) = (!byte).overflowing_add(u8::from(carry));
-            carry = overflow;
-            byte
-        })
-        .collect();
-    bytes.reverse();
-    bytes
-}
-
-/// Decimal digits, nine at a time.
-fn digits(mut bytes: Vec<u8>) -> String {
-    let mut groups = Vec::new();
-    let mut start = 0;
-    while start < bytes.len() {
-        let mut rest = 0u64;
-        for byte in &mut bytes[start..] {
-            rest = rest << 8 | u64::from(*byte);
-            *byte = (rest / 1_000_000_000) as u8;
-            rest %= 1_000_000_000;
-        }
-        groups.push(rest);
-        start += bytes[start..].iter().take_while(|byte| **byte == 0).count();
-    }
-    let mut text = groups.pop().unwrap_or_default().to_string();
-    for group in groups.iter().rev() {
-        text.push_str(&format!("{group:09}"));
-    }
-    text
 }
 
 #[cfg(test)]
