@@ -31,6 +31,9 @@ pub struct Args {
     /// Output format: an aligned table, one JSON object per row, or comma-separated values.
     #[arg(long, value_enum, default_value_t = Format::Table)]
     pub format: Format,
+    /// With --format csv, prefix ' to text that a spreadsheet would evaluate as a formula, such as =1+1.
+    #[arg(long)]
+    pub escape_formulas: bool,
     /// Omit the row count, consensus path and latency below each result.
     #[arg(long)]
     pub no_footer: bool,

@@ -17,13 +17,13 @@ pub(crate) enum Command {
     Expand(Option<bool>),
 }
 
-/// What to describe; names are as the server keeps them.
+/// The forms of DESCRIBE.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Describe {
     Keyspaces,
     Tables,
-    Keyspace(Option<String>),
-    Table { keyspace: Option<String>, table: String },
+    /// Any other DESCRIBE statement, which the server evaluates.
+    Server(String),
 }
 
 /// Consistency levels by their CQL names.
@@ -59,7 +59,9 @@ pub(crate) fn parse(text: &str) -> Result<Command, String> {
         ["CONSISTENCY"] => Ok(Command::Consistency(None)),
         ["CONSISTENCY", level] if words.len() == 2 => consistency(level),
         ["SOURCE", ..] => file_name(text).map(Command::Source),
-        ["DESC" | "DESCRIBE", rest @ ..] => describe(rest, &words),
+        ["DESC" | "DESCRIBE", "KEYSPACES"] => Ok(Command::Describe(Describe::Keyspaces)),
+        ["DESC" | "DESCRIBE", "TABLES"] => Ok(Command::Describe(Describe::Tables)),
+        ["DESC" | "DESCRIBE", ..] => Ok(Command::Describe(Describe::Server(text.to_owned()))),
         [first, ..] => Err(format!("invalid arguments for {first}; run HELP for its syntax")),
         [] => Ok(Command::Server),
     }
@@ -81,68 +83,10 @@ fn file_name(text: &str) -> Result<String, String> {
     if name.is_empty() { Err("SOURCE requires a file name, as in SOURCE 'schema.cql'".to_owned()) } else { Ok(name) }
 }
 
-fn describe(kind: &[&str], words: &[&str]) -> Result<Command, String> {
-    let usage = || "DESCRIBE takes KEYSPACES, TABLES, KEYSPACE [name] or TABLE [keyspace.]name".to_owned();
-    // a name that is no plain word may hold blanks
-    let name = || Some(words.get(2..)?.join(" ")).filter(|name| !name.is_empty());
-    let what = match kind {
-        ["KEYSPACES"] => Describe::Keyspaces,
-        ["TABLES"] => Describe::Tables,
-        ["KEYSPACE", ..] => match name().map(|name| names(&name).ok_or_else(usage)).transpose()? {
-            None => Describe::Keyspace(None),
-            Some((None, keyspace)) => Describe::Keyspace(Some(keyspace)),
-            Some((Some(_), _)) => return Err(usage()),
-        },
-        ["TABLE", ..] => {
-            let (keyspace, table) = name().and_then(|name| names(&name)).ok_or_else(usage)?;
-            Describe::Table { keyspace, table }
-        }
-        _ => return Err(usage()),
-    };
-    Ok(Command::Describe(what))
-}
-
-/// Cuts `[keyspace.]name`; either may be in double quotes.
-fn names(text: &str) -> Option<(Option<String>, String)> {
-    let (first, rest) = one_name(text)?;
-    match rest.trim_start().strip_prefix('.') {
-        None if rest.trim().is_empty() => Some((None, first)),
-        None => None,
-        Some(rest) => {
-            let (second, rest) = one_name(rest.trim_start())?;
-            rest.trim().is_empty().then_some((Some(first), second))
-        }
-    }
-}
-
-fn one_name(text: &str) -> Option<(String, &str)> {
-    let Some(quoted) = text.strip_prefix('"') else {
-        let end = text.find(|c: char| c == '.' || c.is_whitespace()).unwrap_or(text.len());
-        return (end > 0).then(|| (text[..end].to_lowercase(), &text[end..]));
-    };
-    let mut name = String::new();
-    let mut rest = quoted;
-    loop {
-        let (before, after) = rest.split_once('"')?;
-        name.push_str(before);
-        match after.strip_prefix('"') {
-            Some(more) => {
-                name.push('"');
-                rest = more;
-            }
-            None => return Some((name, after)),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use proptest::prelude::*;
-
-    fn table(keyspace: Option<&str>, table: &str) -> Result<Command, String> {
-        Ok(Command::Describe(Describe::Table { keyspace: keyspace.map(str::to_owned), table: table.to_owned() }))
-    }
 
     #[test]
     fn shell_commands_are_recognised() {
@@ -157,18 +101,8 @@ mod tests {
     }
 
     #[test]
-    fn described_names_fold_unless_quoted() {
-        assert_eq!(parse("DESC TABLE Bank.Accounts"), table(Some("bank"), "accounts"));
-        assert_eq!(parse("describe table \"A b\".\"c\"\"d\""), table(Some("A b"), "c\"d"));
-        assert_eq!(parse("desc keyspace"), Ok(Command::Describe(Describe::Keyspace(None))));
-        assert_eq!(parse("desc keyspace K"), Ok(Command::Describe(Describe::Keyspace(Some("k".to_owned())))));
-    }
-
-    #[test]
     fn malformed_commands_are_rejected() {
-        for text in
-            ["exit now", "expand maybe", "consistency many", "source", "describe", "desc table", "desc table a.b.c"]
-        {
+        for text in ["exit now", "expand maybe", "consistency many", "source"] {
             assert!(parse(text).is_err(), "{text}");
         }
     }

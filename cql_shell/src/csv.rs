@@ -1,18 +1,30 @@
 //! Formats rows as CSV with a header line (RFC 4180, but with LF line endings).
 
+use client::ColumnType;
+
 use crate::grid::Grid;
 use crate::literal::cell;
 
 /// Writes null as an empty field and the empty string as `""`.
 ///
 /// With `escape_formulas`, prefixes `'` to column names and text values that a spreadsheet would evaluate.
-pub(crate) fn write(grid: &Grid<'_>) -> String {
-    let mut out = line(grid.columns.iter().map(|column| field(Some(&column.name))));
+pub(crate) fn write(grid: &Grid<'_>, escape_formulas: bool) -> String {
+    let text_field = |text: &str| {
+        if escape_formulas && is_formula(text) { field(Some(&format!("'{text}"))) } else { field(Some(text)) }
+    };
+    let mut out = line(grid.columns.iter().map(|column| text_field(&column.name)));
     for row in &grid.rows {
-        let cells = grid.columns.iter().zip(row);
-        out.push_str(&line(cells.map(|(column, raw)| field(cell(&column.kind, *raw).as_deref()))));
+        let fields = grid.columns.iter().zip(row).map(|(column, raw)| match (&column.kind, cell(&column.kind, *raw)) {
+            (ColumnType::Text | ColumnType::Ascii, Some(text)) => text_field(&text),
+            (_, other) => field(other.as_deref()),
+        });
+        out.push_str(&line(fields));
     }
     out
+}
+
+fn is_formula(text: &str) -> bool {
+    text.trim_start().starts_with(['=', '+', '-', '@'])
 }
 
 fn line(fields: impl Iterator<Item = String>) -> String {
@@ -37,8 +49,18 @@ mod tests {
     fn rows_follow_a_header_line() {
         crate::grid::tests::with_sample(|grid| {
             let wanted = "id,Name,tags,balance\n1,\"Ann \"\"銀\"\",\nB\",\"{'a', 'it''s'}\",-1\n256,null,,\n";
-            assert_eq!(write(grid), wanted);
+            assert_eq!(write(grid, false), wanted);
         });
+    }
+
+    #[test]
+    fn formulas_are_escaped_on_request_and_negative_numbers_never() {
+        use crate::grid::tests::column;
+        let columns = [column("@t", ColumnType::Text), column("n", ColumnType::Tinyint)];
+        let rows = ["=1+1", "\t-a,b", "a=b"].map(|text| vec![Some(text.as_bytes()), Some(&[0xff][..])]).to_vec();
+        let grid = Grid { columns: &columns, rows };
+        assert_eq!(write(&grid, false), "@t,n\n=1+1,-1\n\"\t-a,b\",-1\na=b,-1\n");
+        assert_eq!(write(&grid, true), "'@t,n\n'=1+1,-1\n\"'\t-a,b\",-1\na=b,-1\n");
     }
 
     #[test]

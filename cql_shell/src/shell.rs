@@ -30,6 +30,7 @@ pub(crate) enum Outcome {
 pub(crate) struct Shell {
     pub(crate) link: Link,
     format: Format,
+    escape_formulas: bool,
     has_footer: bool,
     is_expanded: bool,
     keep_going: bool,
@@ -46,6 +47,7 @@ impl Shell {
         Self {
             link,
             format: args.format,
+            escape_formulas: args.escape_formulas,
             has_footer: !args.no_footer,
             is_expanded: false,
             keep_going: args.keep_going,
@@ -67,8 +69,7 @@ impl Shell {
             Command::Help => self.print(HELP),
             Command::Exit => Outcome::Exit,
             Command::Describe(what) => match schema::describe(&mut self.link, &what).await {
-                Ok(Ok(text)) => self.print(&clean(&text)),
-                Ok(Err(message)) => self.fail(&format!("error: {}\n", clean(&message))),
+                Ok(text) => self.print(&clean(&text)),
                 Err(error) => self.fail(&failure::describe(statement, source, &error)),
             },
             Command::Consistency(level) => {
@@ -139,7 +140,7 @@ impl Shell {
             (Format::Table, false) => table::write(&grid),
             (Format::Table, true) => table::write_expanded(&grid),
             (Format::Json, _) => json::write(&grid),
-            (Format::Csv, _) => csv::write(&grid),
+            (Format::Csv, _) => csv::write(&grid, self.escape_formulas),
         }
     }
 
@@ -162,25 +163,31 @@ impl Shell {
         outcome
     }
 
-    fn print(&self, text: &str) -> Outcome {
+    fn print(&mut self, text: &str) -> Outcome {
         let mut out = std::io::stdout().lock();
         match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
             Ok(()) => Outcome::Done,
-            Err(_) => Outcome::Exit,
+            Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Outcome::Exit,
+            Err(error) => {
+                self.fail(&format!("error: cannot write to standard output: {error}\n"));
+                Outcome::Exit
+            }
         }
     }
 }
 
 const HELP: &str = "\
-A statement ends with ; and a transaction with COMMIT TRANSACTION, a batch with APPLY BATCH. The shell's own commands:
-  HELP                              this text
-  USE keyspace                      names without a keyspace are of this one
-  DESCRIBE KEYSPACES                all keyspaces; DESC for short
-  DESCRIBE TABLES                   tables, of the keyspace in use if there is one
-  DESCRIBE KEYSPACE [keyspace]      the statements that create it and its tables
-  DESCRIBE TABLE [keyspace.]table   the statement that creates it
-  CONSISTENCY [level]               show or set the level of requests
-  EXPAND [ON|OFF]                   print each row as a block of lines
-  SOURCE 'file'                     run the statements of a file
-  EXIT, QUIT                        leave, as Ctrl-D does; Ctrl-C drops what was typed
+End a statement with ;, a transaction with COMMIT TRANSACTION and a batch with APPLY BATCH. Shell commands:
+  HELP                              show this help
+  USE keyspace                      set the keyspace for unqualified names
+  DESCRIBE KEYSPACES                list keyspaces; DESCRIBE can be shortened to DESC
+  DESCRIBE TABLES                   list tables, only of the current keyspace if one is set
+  DESCRIBE SCHEMA                   print the CREATE statements of all user keyspaces
+  DESCRIBE KEYSPACE [keyspace]      print the CREATE statements of a keyspace, its types and its tables
+  DESCRIBE TABLE [keyspace.]table   print the CREATE statement of a table
+  DESCRIBE TYPE [keyspace.]type     print the CREATE statement of a user-defined type
+  CONSISTENCY [level]               show or set the consistency level
+  EXPAND [ON|OFF]                   print each column on its own line
+  SOURCE 'file'                     run the statements in a file
+  EXIT, QUIT                        exit (also Ctrl-D); Ctrl-C discards the current input
 ";

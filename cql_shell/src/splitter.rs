@@ -66,6 +66,8 @@ pub(crate) struct Splitter {
     /// Offset in `pending` and input position at which the open prefix, string or comment starts.
     mark: (usize, Position),
     too_long: bool,
+    /// Whether the last character was a CR outside quotes.
+    after_cr: bool,
     done: VecDeque<Statement>,
 }
 
@@ -82,6 +84,7 @@ impl Default for Splitter {
             next,
             mark: (0, next),
             too_long: false,
+            after_cr: false,
             done: VecDeque::new(),
         }
     }
@@ -94,7 +97,9 @@ impl Splitter {
             if self.too_long {
                 break;
             }
-            self.step(c);
+            if let Some(c) = self.normalize(c) {
+                self.step(c);
+            }
         }
         match self.too_long {
             true => Err(SplitError::TooLong { start: self.begun.unwrap_or(self.mark.1) }),
@@ -131,6 +136,20 @@ impl Splitter {
         }
         self.emit();
         Ok(())
+    }
+
+    /// Outside quotes, converts CR and CRLF to LF, and blanks the byte-order marks that concatenated files contain.
+    fn normalize(&mut self, c: char) -> Option<char> {
+        if matches!(self.mode, Mode::Quoted(_) | Mode::Dollar { .. }) {
+            return Some(c);
+        }
+        let after_cr = std::mem::replace(&mut self.after_cr, c == '\r');
+        match c {
+            '\n' if after_cr => None,
+            '\r' => Some('\n'),
+            '\u{feff}' => Some(' '),
+            c => Some(c),
+        }
     }
 
     fn step(&mut self, c: char) {
@@ -340,6 +359,16 @@ mod tests {
             texts("HELP\nuse bank -- mine\nSOURCE 'a;\nb'\nexit; DESC TABLES"),
             ["HELP", "use bank", "SOURCE 'a;\nb'", "exit", "DESC TABLES"]
         );
+    }
+
+    #[test]
+    fn cr_and_crlf_end_lines_but_are_kept_in_strings() {
+        let script = "-- title\nUSE k\n\nDELETE FROM t // note\nWHERE k = 1;\n";
+        for ending in ["\r", "\r\n"] {
+            let text = script.replace('\n', ending);
+            assert_eq!(split(&text.split_inclusive('\r').collect::<Vec<_>>()), split(&[script]));
+        }
+        assert_eq!(texts("\u{feff}a '\r\n\u{feff}' $$\r$$;"), ["a '\r\n\u{feff}' $$\r$$"]);
     }
 
     #[test]

@@ -37,7 +37,7 @@ impl Shell {
         out(&output)
     }
 
-    fn file(&self, name: &str, text: &str) -> String {
+    fn file(&self, name: &str, text: impl AsRef<[u8]>) -> String {
         let path = self.scratch.path().join(name);
         std::fs::write(&path, text).expect("written");
         path.to_str().expect("UTF-8").to_owned()
@@ -93,6 +93,8 @@ async fn shell_runs_arguments_files_and_pipes() {
         footer_shows_the_consensus_path(&shell);
         error_stops_a_script_and_shows_its_position(&shell);
         a_pipe_runs_commands_of_the_shell(&shell);
+        scripts_run_in_any_line_ending_and_unicode_encoding(&shell);
+        described_keyspace_loads_again(&shell);
         usage_and_connection_errors_end_the_shell(&shell);
     });
     checks.await.expect("all checks hold");
@@ -107,14 +109,13 @@ fn file_creates_the_schema(shell: &Shell) {
     for line in ["created keyspace bank  ", "using keyspace bank  ", "created table bank.accounts  "] {
         assert!(printed.contains(line), "{printed}");
     }
-    let described = shell.printed("DESC TABLE bank.accounts");
-    let wanted = "CREATE TABLE bank.accounts (\n    owner text,\n    kind text,\n    balance bigint,\n    note text,\n    \
-        PRIMARY KEY (owner, kind)\n) WITH CLUSTERING ORDER BY (kind DESC)\n    AND transactional_mode = 'full';\n";
-    assert_eq!(described, wanted);
+    let table = shell.printed("DESC TABLE bank.accounts");
+    assert!(table.starts_with("CREATE TABLE bank.accounts (\n    owner text,\n    kind text,\n"), "{table}");
+    assert!(table.contains("CLUSTERING ORDER BY (kind DESC)"), "{table}");
     assert_eq!(shell.printed("USE bank; DESCRIBE TABLES"), "bank.accounts\n");
     let described = shell.printed("DESC KEYSPACE bank");
     assert!(described.starts_with("CREATE KEYSPACE bank WITH replication = {"), "{described}");
-    assert!(described.ends_with(wanted), "{described}");
+    assert!(described.ends_with(&table), "{described}");
 }
 
 fn formats_show_the_same_rows(shell: &Shell) {
@@ -195,6 +196,26 @@ fn a_pipe_runs_commands_of_the_shell(shell: &Shell) {
     let output = shell.run(&["-f", &itself]);
     assert_eq!(output.status.code(), Some(1));
     assert!(err(&output).contains("8 files deep"), "{}", err(&output));
+}
+
+fn scripts_run_in_any_line_ending_and_unicode_encoding(shell: &Shell) {
+    let script = "-- title\nUSE bank\nINSERT INTO accounts (owner, kind) VALUES ('Zoë', '=1+1');\n\
+        SELECT owner, kind FROM accounts -- one row\nWHERE owner = 'Zoë';\n";
+    let windows = format!("\u{feff}{}", script.replace('\n', "\r\n"));
+    let utf16 = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for bytes in [script.replace('\n', "\r").into_bytes(), windows.into_bytes(), utf16] {
+        let output = shell.run(&["--format", "csv", "--escape-formulas", "-f", &shell.file("saved.cql", bytes)]);
+        assert_eq!((out(&output).as_str(), err(&output).as_str()), ("owner,kind\nZoë,'=1+1\n", ""));
+    }
+}
+
+fn described_keyspace_loads_again(shell: &Shell) {
+    shell.printed("CREATE TYPE bank.\"Owner\" (name text)");
+    shell.printed("CREATE TABLE bank.cards (id int PRIMARY KEY, o frozen<\"Owner\">) WITH default_time_to_live = 60");
+    let copy = shell.printed("DESCRIBE KEYSPACE bank").replace(" bank", " copy");
+    assert!(copy.contains("default_time_to_live = 60"), "{copy}");
+    shell.printed(&copy);
+    assert_eq!(shell.printed("DESCRIBE KEYSPACE copy"), copy);
 }
 
 fn usage_and_connection_errors_end_the_shell(shell: &Shell) {
