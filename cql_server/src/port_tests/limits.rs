@@ -37,7 +37,7 @@ fn large_messages_span_segments_in_both_directions() {
             while let Some(segment) = Segment::peek(&client.wire).expect("valid") {
                 flags.push((segment.self_contained, segment.payload_len == 131_071));
                 payload_bytes += segment.payload_len;
-                client.wire.drain(..segment.len());
+                client.wire.drain(..segment.encoded_len());
             }
         }
         assert_eq!(flags, [(false, true), (false, true), (false, false)]);
