@@ -1,18 +1,22 @@
-"""A bank through the DataStax Python driver: HOST PORT PROTOCOL_VERSION. Exits 0 and prints "ok" if all is as it should be."""
+"""Runs SimpleBank through the Python driver and prints "ok" on success. Arguments: HOST PORT PROTOCOL_VERSION."""
 
 import sys
+from typing import Any
 
 from cassandra import AlreadyExists, InvalidRequest
-from cassandra.cluster import EXEC_PROFILE_DEFAULT, Cluster, ExecutionProfile
+from cassandra.cluster import EXEC_PROFILE_DEFAULT, Cluster, ExecutionProfile, ResultSet
 from cassandra.policies import RoundRobinPolicy, TokenAwarePolicy
 from cassandra.protocol import SyntaxException
 from cassandra.query import dict_factory
+
+# A customer id, or "?" for a bind marker.
+Customer = int | str
 
 host, port, version = sys.argv[1], int(sys.argv[2]), int(sys.argv[3])
 profile = ExecutionProfile(
     load_balancing_policy=TokenAwarePolicy(RoundRobinPolicy()), row_factory=dict_factory, request_timeout=60
 )
-# a slow machine is no fault, and the schema is asked for where it is looked at
+# Long timeouts allow for slow machines. The test refreshes schema metadata explicitly before it checks it.
 cluster = Cluster(
     [host],
     port=port,
@@ -36,7 +40,7 @@ create = (
 session.execute(create)
 try:
     session.execute(create)
-    raise SystemExit("created twice")
+    raise SystemExit("the duplicate CREATE TABLE succeeded")
 except AlreadyExists as error:
     assert (error.keyspace, error.table) == ("bank", "accounts"), error
 cluster.refresh_schema_metadata()
@@ -54,40 +58,40 @@ for customer in range(1, 5):
         session.execute(insert, (customer, kind, 1000))
 
 
-def let(name, id):
+def let(name: str, id: Customer) -> str:
     return f"LET {name} = (SELECT balance FROM accounts WHERE id={id} AND kind='CHECKING');"
 
 
-def update(sign, amount, id, kind="CHECKING"):
+def update(sign: str, amount: int, id: Customer, kind: str = "CHECKING") -> str:
     return f"UPDATE accounts SET balance {sign}= {amount} WHERE id={id} AND kind='{kind}';"
 
 
-def txn(*parts):
+def txn(*parts: str) -> str:
     return "BEGIN TRANSACTION\n  " + "\n  ".join(parts) + "\nCOMMIT TRANSACTION;"
 
 
-def balance(a):
+def balance(a: Customer) -> str:
     savings = f"LET sav = (SELECT balance FROM accounts WHERE id={a} AND kind='SAVINGS');"
     return txn(let("chk", a), savings, "SELECT chk.balance, sav.balance;")
 
 
-def transfer(a):
+def transfer(a: Customer) -> str:
     return txn(update("-", 1, a), update("+", 1, a, "SAVINGS"))
 
 
-def audit(a1, a2):
+def audit(a1: Customer, a2: Customer) -> str:
     return txn(let("a1", a1), let("a2", a2), "SELECT a1.balance, a2.balance;")
 
 
-def payment(a1, a2):
+def payment(a1: Customer, a2: Customer) -> str:
     return txn(update("-", 1, a1), update("+", 1, a2))
 
 
-def payroll(a1, a2, a3, a4):
+def payroll(a1: Customer, a2: Customer, a3: Customer, a4: Customer) -> str:
     return txn(update("-", 3, a1), *(update("+", 1, a) for a in (a2, a3, a4)))
 
 
-def rows(result):
+def rows(result: ResultSet) -> list[tuple[Any, ...]]:
     return [tuple(row.values()) for row in result]
 
 
@@ -114,18 +118,18 @@ assert rows(result) == [(1001, 1001)], rows(result)
 assert result.column_names == ["chk.balance", "sav.balance"], result.column_names
 assert rows(session.execute(prepared["audit"], (3, 4))) == [(999, 1002)]
 
-# The closed economy keeps its total.
+# The transactions only move money, so the total is unchanged.
 total = sum(sum(rows(session.execute(prepared["balance"], (a, a)))[0]) for a in range(1, 5))
 assert total == 8000, total
 
-# Many in flight.
+# Concurrent requests on one connection.
 futures = [session.execute_async(prepared["payment"], (1 + i % 4, 1 + (i + 1) % 4)) for i in range(500)]
 for future in futures:
     future.result()
 total = sum(sum(rows(session.execute(prepared["balance"], (a, a)))[0]) for a in range(1, 5))
 assert total == 8000, total
 
-# Trace by custom payload, both ways.
+# A response has a trace payload only if the request asked for one.
 future = session.execute_async(payment(1, 2), custom_payload={"accord.trace": b"1"})
 future.result()
 assert future.custom_payload["accord.path"] == b"fast", future.custom_payload
@@ -134,12 +138,12 @@ future = session.execute_async(payment(1, 2))
 future.result()
 assert future.custom_payload is None
 
-# The same in a session of its own, as shells ask for it.
+# Protocol-level tracing, as cqlsh's TRACING ON uses.
 trace = session.execute(payment(1, 2), trace=True).get_query_trace()
 assert trace.duration is not None and trace.events[-1].description == "answered", trace
 assert trace.parameters["path"] == "fast", trace.parameters
 
-# An increment of nothing is told in a warning.
+# Incrementing a missing row returns a warning.
 future = session.execute_async(payment(1, 99))
 future.result()
 assert future.warnings and "accounts" in future.warnings[0], future.warnings
@@ -149,7 +153,7 @@ session.execute(insert, (9, "CHECKING", None))
 assert rows(session.execute("SELECT balance FROM accounts WHERE id = 9 AND kind = 'CHECKING'")) == [(None,)]
 assert len(rows(session.execute("SELECT * FROM accounts WHERE id = %s", (1,)))) == 2
 
-for text, error in [
+for text, expected in [
     ("SELEC", SyntaxException),
     ("SELECT * FROM nowhere WHERE id = 1", InvalidRequest),
     ("SELECT * FROM system.nothing", InvalidRequest),
@@ -157,7 +161,7 @@ for text, error in [
     try:
         session.execute(text)
         raise SystemExit(f"accepted: {text}")
-    except error:
+    except expected:
         pass
 
 # A large value crosses segments.

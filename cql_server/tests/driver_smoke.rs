@@ -1,6 +1,4 @@
-//! The Python driver against a port in front of one node in memory.
-//!
-//! Needs a Python with the package `cassandra-driver`: `ACCORDD_PYTHON=/path/to/python`. Skipped, and says so, without one.
+//! Runs the Python driver against the client port of a single in-memory node.
 
 mod one_node;
 
@@ -34,10 +32,7 @@ async fn run_driver(python: String, version: u8) -> Output {
 }
 
 fn smoke(version: u8) {
-    let Ok(python) = std::env::var("ACCORDD_PYTHON") else {
-        println!("skipped: ACCORDD_PYTHON names no Python with the package cassandra-driver");
-        return;
-    };
+    let python = std::env::var("ACCORDD_PYTHON").expect("set ACCORDD_PYTHON to a Python with cassandra-driver");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("runtime");
     let output = LocalSet::new().block_on(&runtime, run_driver(python, version));
     let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
@@ -45,11 +40,13 @@ fn smoke(version: u8) {
 }
 
 #[test]
+#[ignore = "needs ACCORDD_PYTHON, a Python with cassandra-driver"]
 fn python_driver_runs_a_bank_in_version_four() {
     smoke(4);
 }
 
 #[test]
+#[ignore = "needs ACCORDD_PYTHON, a Python with cassandra-driver"]
 fn python_driver_runs_a_bank_in_version_five() {
     smoke(5);
 }

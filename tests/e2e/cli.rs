@@ -233,15 +233,3 @@ fn serve_names_a_port_that_is_taken() {
     let last = error.lines().last().expect("an error message");
     assert!(last.contains(&address) && last.contains("in use"), "{error}");
 }
-
-#[test]
-fn python_driver_runs_the_bank_on_three_processes() {
-    let Ok(python) = std::env::var("ACCORDD_PYTHON") else {
-        println!("SKIPPED: ACCORDD_PYTHON names no Python with the package cassandra-driver");
-        return;
-    };
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/python/test_driver.py");
-    let output = Command::new(python).arg(script).arg(env!("CARGO_BIN_EXE_accordd")).output().expect("starts");
-    assert!(output.status.success(), "{}\n{}", out(&output), err(&output));
-    println!("{}", err(&output));
-}

@@ -39,6 +39,7 @@ impl Cqlsh {
         let (host, port) = self.processes.contacts[0].split_once(':').expect("an address");
         let mut command = Command::new(&self.program);
         // Isolate cqlsh from the user's own history and settings.
+        command.current_dir(self.processes.dir.path());
         command.env("HOME", self.processes.dir.path()).args([host, port, "--no-color"]);
         command.args(["--connect-timeout", "60", "--request-timeout", "60"]).args(arguments);
         command.output().expect("cqlsh starts")
@@ -74,13 +75,9 @@ fn cells(printed: &str) -> Vec<Vec<&str>> {
 }
 
 #[tokio::test]
+#[ignore = "needs ACCORDD_CQLSH, the path of cqlsh"]
 async fn cqlsh_runs_scripts_and_describes_the_schema() {
-    let Ok(program) = std::env::var("ACCORDD_CQLSH") else {
-        println!(
-            "SKIPPED: ACCORDD_CQLSH names no cqlsh; it could not be installed, or the test was not started by ./test"
-        );
-        return;
-    };
+    let program = std::env::var("ACCORDD_CQLSH").expect("set ACCORDD_CQLSH to the path of cqlsh");
     let mut processes = Processes::prepare("cqlsh");
     processes.start_all().await;
     let cqlsh = Cqlsh { program, processes };
@@ -88,6 +85,7 @@ async fn cqlsh_runs_scripts_and_describes_the_schema() {
     a_table_longer_than_a_page_is_read(&cqlsh);
     names_are_described(&cqlsh);
     statements_are_described_and_run_again(&cqlsh);
+    copy_round_trips_user_types(&cqlsh);
     errors_are_reported(&cqlsh);
     let mut processes = cqlsh.processes;
     for (index, ended) in processes.terminate().into_iter().enumerate() {
@@ -164,6 +162,17 @@ fn statements_are_described_and_run_again(cqlsh: &Cqlsh) {
     let renamed = |text: &str| text.replace("KEYSPACE bank ", "KEYSPACE copy ").replace(" bank.", " copy.");
     cqlsh.file("copy.cql", &renamed(&keyspace));
     assert_eq!(cqlsh.execute("DESCRIBE KEYSPACE copy").trim(), renamed(&keyspace).trim());
+}
+
+fn copy_round_trips_user_types(cqlsh: &Cqlsh) {
+    let csv = "1,\"{street: 'Elm', number: 5}\",\"[{street: 'Oak', number: 6}]\"";
+    let dir = cqlsh.processes.dir.path();
+    fs::write(dir.join("in.csv"), csv).expect("written");
+    cqlsh.execute("CREATE TABLE bank.homes (id int PRIMARY KEY, home frozen<address>, past list<frozen<address>>)");
+    cqlsh.execute("COPY bank.homes FROM 'in.csv'");
+    let printed = cqlsh.execute("SELECT * FROM bank.homes; COPY bank.homes TO 'out.csv'");
+    assert_eq!(cells(&printed)[1], ["1", "{street: 'Elm', number: 5}", "[{street: 'Oak', number: 6}]"]);
+    assert_eq!(fs::read_to_string(dir.join("out.csv")).expect("exported").trim_end(), csv);
 }
 
 fn errors_are_reported(cqlsh: &Cqlsh) {

@@ -11,6 +11,7 @@ mod conformance;
 mod cqlsh;
 mod data_dir;
 mod disk;
+mod drivers;
 mod garbage_collection;
 mod limits;
 mod names;

@@ -1,0 +1,17 @@
+//go:build !v2
+
+package drivers
+
+import "github.com/gocql/gocql"
+
+type session = gocql.Session
+
+func newSession(host string, port int, tokenAware bool) (*session, error) {
+	cluster := gocql.NewCluster(host)
+	cluster.Port = port
+	cluster.Keyspace = "shop"
+	if tokenAware {
+		cluster.PoolConfig.HostSelectionPolicy = gocql.TokenAwareHostPolicy(gocql.RoundRobinHostPolicy())
+	}
+	return cluster.CreateSession()
+}

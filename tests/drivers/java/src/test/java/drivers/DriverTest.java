@@ -1,0 +1,136 @@
+package drivers;
+
+import static org.junit.Assert.assertEquals;
+
+import com.datastax.oss.driver.api.core.CqlSession;
+import com.datastax.oss.driver.api.core.cql.Row;
+import com.datastax.oss.driver.api.core.data.UdtValue;
+import com.datastax.oss.driver.api.core.metadata.Node;
+import com.datastax.oss.driver.api.core.metadata.NodeState;
+import com.datastax.oss.driver.api.core.metadata.schema.KeyspaceMetadata;
+import com.datastax.oss.driver.api.core.type.DataTypes;
+import java.nio.ByteBuffer;
+import java.util.List;
+import java.util.Set;
+import org.junit.AfterClass;
+import org.junit.BeforeClass;
+import org.junit.ClassRule;
+import org.junit.Test;
+import org.junit.rules.TestRule;
+
+/** Tests the Java driver against a healthy cluster. */
+public final class DriverTest {
+  @ClassRule public static final TestRule NO_WARNINGS = new NoWarnings();
+  private static CqlSession session;
+
+  /** Opens the session that all tests share. */
+  @BeforeClass
+  public static void connect() {
+    session = Cluster.sessionBuilder().withKeyspace("shop").build();
+  }
+
+  /** Closes the shared session. */
+  @AfterClass
+  public static void disconnect() {
+    session.close();
+  }
+
+  @Test
+  public void connectsToEveryNode() {
+    assertEquals(3, nodes().size());
+    var healthCheck = session.prepare("SELECT now() FROM system.local").bind();
+    for (Node node : nodes()) {
+      assertEquals(1, session.execute(healthCheck.setNode(node)).one().getUuid(0).version());
+      assertEquals(NodeState.UP, node.getState());
+    }
+  }
+
+  @Test
+  public void schemaMetadata() {
+    var key = shop().getTable("accounts").orElseThrow().getPrimaryKey();
+    var names = key.stream().map(column -> column.getName().asInternal()).toList();
+    assertEquals(List.of("id", "kind"), names);
+    session.execute("CREATE TYPE phone (digits text)");
+    var phone = shop().getUserDefinedType("phone").orElseThrow();
+    assertEquals(List.of(DataTypes.TEXT), phone.getFieldTypes());
+  }
+
+  @Test
+  public void tokenMetadata() {
+    var ring = session.getMetadata().getTokenMap().orElseThrow();
+    assertEquals(3, ring.getTokenRanges().size());
+    for (int key = 0; key < 30; key++) {
+      assertEquals(nodes(), ring.getReplicas("shop", ByteBuffer.allocate(4).putInt(0, key)));
+    }
+  }
+
+  @Test
+  public void userTypes() {
+    var address = shop().getUserDefinedType("address").orElseThrow();
+    UdtValue home = address.newValue("Elm", 5);
+    List<UdtValue> previous = List.of(address.newValue("Oak", null));
+    var insert = session.prepare("INSERT INTO customers (id, home, previous) VALUES (1, ?, ?)");
+    session.execute(insert.bind(home, previous));
+    Row row = session.execute("SELECT * FROM customers WHERE id = 1").one();
+    assertEquals(home, row.getUdtValue("home"));
+    assertEquals(previous, row.getList("previous", UdtValue.class));
+  }
+
+  @Test
+  public void schemaChangeUnderPreparedStatement() {
+    var select = session.prepare("SELECT * FROM notes WHERE id = ?").bind(1);
+    for (Node node : nodes()) {
+      assertEquals("old column", session.execute(select.setNode(node)).one().getString("note"));
+    }
+    session.execute("ALTER TABLE notes ADD added text");
+    session.execute("UPDATE notes SET added = 'new column' WHERE id = 1");
+    for (Node node : nodes()) {
+      Row row = session.execute(select.setNode(node)).one();
+      assertEquals("new column", row.getString("added"));
+      assertEquals("old column", row.getString("note"));
+    }
+  }
+
+  @Test
+  public void simpleBankTransactions() {
+    var insert = session.prepare("INSERT INTO accounts (id, kind, balance) VALUES (?, ?, 1000)");
+    for (long id = 1; id <= 4; id++) {
+      session.execute(insert.bind(id, "CHECKING"));
+      session.execute(insert.bind(id, "SAVINGS"));
+    }
+    String transfer = update("-= 1", "CHECKING") + update("+= 1", "SAVINGS");
+    transaction(transfer, 1L, 1L);
+    String payment = update("-= 1", "CHECKING") + update("+= 1", "CHECKING");
+    transaction(payment, 1L, 2L);
+    String payroll = update("-= 3", "CHECKING") + update("+= 1", "CHECKING").repeat(3);
+    transaction(payroll, 1L, 2L, 3L, 4L);
+    String balance = let("c", "CHECKING") + let("s", "SAVINGS") + "SELECT c.balance, s.balance;";
+    assertEquals(List.of(995L, 1001L), transaction(balance, 1L, 1L));
+    assertEquals(List.of(1001L, 1000L), transaction(balance, 4L, 4L));
+    String audit = let("a", "CHECKING") + let("b", "CHECKING") + "SELECT a.balance, b.balance;";
+    assertEquals(List.of(1002L, 1001L), transaction(audit, 2L, 3L));
+  }
+
+  private static List<Long> transaction(String body, Object... customers) {
+    var prepared = session.prepare("BEGIN TRANSACTION " + body + " COMMIT TRANSACTION");
+    Row row = session.execute(prepared.bind(customers)).one();
+    return row == null ? List.of() : List.of(row.getLong(0), row.getLong(1));
+  }
+
+  private static String update(String change, String kind) {
+    return "UPDATE accounts SET balance %s WHERE id = ? AND kind = '%s';".formatted(change, kind);
+  }
+
+  private static String let(String name, String kind) {
+    return "LET %s = (SELECT balance FROM accounts WHERE id = ? AND kind = '%s');"
+        .formatted(name, kind);
+  }
+
+  private static Set<Node> nodes() {
+    return Set.copyOf(session.getMetadata().getNodes().values());
+  }
+
+  private static KeyspaceMetadata shop() {
+    return session.getMetadata().getKeyspace("shop").orElseThrow();
+  }
+}

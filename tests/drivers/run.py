@@ -1,0 +1,83 @@
+"""Runs one driver's example and tests against a new three-node cluster. Run ./install first.
+
+The tests receive the address of node 1 in ACCORDD_HOST and ACCORDD_PORT, and its process id in ACCORDD_PID.
+Node 1 holds the driver's control connection, and the last scenario of each driver kills it.
+"""
+
+import argparse
+import os
+import signal
+import subprocess
+import sys
+from dataclasses import dataclass
+from pathlib import Path
+
+from nodes import HOSTS, ROOT, TIMEOUT_S, three_nodes
+
+SUITE_TIMEOUT_S = 600
+
+
+@dataclass(frozen=True)
+class Suite:
+    """Commands that run in the repository root."""
+
+    tests: list[str]
+    example: list[str] | None = None
+    kills_node: bool = True
+
+
+def java(project: str, *arguments: str) -> list[str]:
+    classpath = os.pathsep.join(f"{project}/target/{part}" for part in ("classes", "test-classes", "dependency/*"))
+    # These runs are too short to benefit from the optimising JIT compiler.
+    return ["java", "-XX:TieredStopAtLevel=1", "-cp", classpath, *arguments]
+
+
+JUNIT = java("tests/drivers/java", "org.junit.runner.JUnitCore")
+SCALATEST = java("tests/drivers/java", "org.scalatest.tools.Runner", "-oW")
+SUITES = {
+    "python": Suite(
+        [sys.executable, "tests/drivers/test_python.py", "-v"], [sys.executable, "examples/python/transfer.py"]
+    ),
+    "java": Suite([*JUNIT, "drivers.DriverTest", "drivers.NodeFailureTest"], java("examples/java", "Transfer")),
+    "gocql": Suite(["tests/drivers/go/v1.test", "-test.v"], ["examples/go/transfer"]),
+    "gocql-v2": Suite(["tests/drivers/go/v2.test", "-test.v"]),
+    "node": Suite(["node", "tests/drivers/node/driver.test.mjs"], ["node", "examples/node/transfer.mjs"]),
+    "schemas": Suite([*JUNIT, "drivers.SchemaFilesTest"], kills_node=False),
+    "pekko": Suite([*SCALATEST, "-s", "drivers.Pekko$Journal", "-s", "drivers.Pekko$Snapshots"], kills_node=False),
+}
+
+
+def run(binary: str, suite: Suite, schemas: Path) -> None:
+    with three_nodes(binary) as nodes:
+        contact = f"{HOSTS[0]}:{nodes.port}"
+        fixture = ROOT / "tests/drivers/fixture.cql"
+        subprocess.run([binary, "cql", "--contact", contact, "--no-footer", "--file", fixture], check=True)
+        if suite.example:
+            output = subprocess.check_output([*suite.example, contact], cwd=ROOT, text=True, timeout=SUITE_TIMEOUT_S)
+            assert output == "balance: 90\nbalance: 110\n", f"the example printed {output!r}"
+        environment = os.environ | {
+            "ACCORDD_HOST": HOSTS[0],
+            "ACCORDD_PORT": str(nodes.port),
+            "ACCORDD_PID": str(nodes.running[1].pid),
+            "ACCORDD_SCHEMAS": str(schemas.resolve()),
+        }
+        subprocess.run(suite.tests, cwd=ROOT, env=environment, check=True, timeout=SUITE_TIMEOUT_S)
+        if suite.kills_node:
+            assert nodes.running[1].wait(TIMEOUT_S) == -signal.SIGKILL, "node 1 exited before the test killed it"
+            del nodes.running[1]
+        nodes.stop()
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("binary", help="path to accordd")
+    parser.add_argument("suite", choices=SUITES)
+    parser.add_argument(
+        "--schemas", type=Path, default=ROOT / "tests/drivers/schemas", help="folder of .cql files for `schemas`"
+    )
+    arguments = parser.parse_args()
+    run(arguments.binary, SUITES[arguments.suite], arguments.schemas)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,105 @@
+"""Tests the Python driver with its default settings. Started by run.py."""
+
+import logging
+import os
+import signal
+import unittest
+import uuid
+from concurrent.futures import ThreadPoolExecutor
+
+from cassandra import OperationTimedOut, RequestExecutionException
+from cassandra.cluster import Cluster, NoHostAvailable
+
+MOVE = """
+    BEGIN TRANSACTION
+      LET source = (SELECT units FROM shop.stock WHERE id = ?);
+      SELECT source.units;
+      UPDATE shop.stock SET units -= ? WHERE id = ?;
+      UPDATE shop.stock SET units += ? WHERE id = ?;
+    COMMIT TRANSACTION"""
+# With default settings the driver also logs these against Cassandra: it asks for an explicit
+# load-balancing policy, and it tries the DataStax Enterprise protocol versions 66 and 65 first.
+EXPECTED_WARNINGS = (
+    "Cluster.__init__ called with contact_points specified",
+    "Downgrading core protocol version from 66 ",
+    "Downgrading core protocol version from 65 ",
+)
+
+
+class Connected(unittest.TestCase):
+    def setUp(self) -> None:
+        with self.assertLogs("cassandra", logging.INFO) as logs:
+            self.cluster = Cluster([os.environ["ACCORDD_HOST"]], port=int(os.environ["ACCORDD_PORT"]))
+            self.addCleanup(self.cluster.shutdown)
+            self.session = self.cluster.connect(wait_for_all_pools=True)
+        self.warnings = [record.getMessage() for record in logs.records if record.levelno >= logging.WARNING]
+
+    def units(self, *items: int) -> list[int]:
+        select = "SELECT units FROM shop.stock WHERE id = %s"
+        return [self.session.execute(select, [item]).one().units for item in items]
+
+
+class HealthyCluster(Connected):
+    def test_connects_without_warnings(self) -> None:
+        self.assertEqual([text for text in self.warnings if not text.startswith(EXPECTED_WARNINGS)], [])
+        self.assertEqual([host.is_up for host in self.cluster.metadata.all_hosts()], [True] * 3)
+        self.assertEqual(self.session.execute("SELECT now() FROM system.local").one()[0].version, 1)
+
+    def test_schema_metadata(self) -> None:
+        shop = self.cluster.metadata.keyspaces["shop"]
+        self.assertEqual([column.name for column in shop.tables["accounts"].primary_key], ["id", "kind"])
+        self.assertEqual(shop.tables["customers"].columns["home"].cql_type, "frozen<address>")
+        self.assertEqual(shop.user_types["address"].field_types, ["text", "int"])
+        self.session.execute("CREATE TYPE shop.phone (digits text)")
+        self.assertEqual(self.cluster.metadata.keyspaces["shop"].user_types["phone"].field_names, ["digits"])
+
+    def test_token_metadata(self) -> None:
+        replicas = [self.cluster.metadata.get_replicas("shop", key.to_bytes(4, "big")) for key in range(30)]
+        self.assertEqual({len(set(hosts)) for hosts in replicas}, {3})
+        self.assertEqual(len({hosts[0] for hosts in replicas}), 3)
+
+    def test_prepared_transaction(self) -> None:
+        self.assertEqual(self.session.execute(self.session.prepare(MOVE), [1, 7, 1, 7, 2]).one(), (1000,))
+        self.assertEqual(self.units(1, 2), [993, 1007])
+
+    def test_user_types(self) -> None:
+        self.cluster.register_user_type("shop", "address", dict)
+        insert = self.session.prepare("INSERT INTO shop.customers (id, home, previous) VALUES (1, ?, ?)")
+        self.session.execute(insert, [("Elm", 5), [("Oak", None)]])
+        row = self.session.execute("SELECT home, previous FROM shop.customers WHERE id = 1").one()
+        self.assertEqual(row, ({"street": "Elm", "number": 5}, [{"street": "Oak", "number": None}]))
+
+    def test_schema_change_under_prepared_statement(self) -> None:
+        select = self.session.prepare("SELECT * FROM shop.notes WHERE id = 1")
+        for _ in range(6):
+            self.assertEqual(self.session.execute(select).one().note, "old column")
+        self.session.execute("ALTER TABLE shop.notes ADD added text")
+        self.session.execute("UPDATE shop.notes SET added = 'new column' WHERE id = 1")
+        for _ in range(6):
+            row = self.session.execute(select).one()
+            self.assertEqual((row.added, row.note), ("new column", "old column"))
+
+
+class NodeFailure(Connected):
+    def test_transactions_apply_once_when_a_node_is_killed(self) -> None:
+        statement = self.session.prepare(MOVE)
+
+        def move(number: int) -> int:
+            if number == 50:
+                os.kill(int(os.environ["ACCORDD_PID"]), signal.SIGKILL)
+            payload = {"accord.request_id": uuid.UUID(int=number).bytes}
+            errors = []
+            for _ in range(20):
+                try:
+                    return int(self.session.execute(statement, [3, 1, 3, 1, 4], custom_payload=payload).one()[0])
+                except (NoHostAvailable, OperationTimedOut, RequestExecutionException) as error:
+                    errors.append(error)
+            self.fail(f"transaction {number} failed: {errors}")
+
+        with ThreadPoolExecutor(8) as pool:
+            self.assertEqual(sorted(pool.map(move, range(200))), list(range(801, 1001)))
+        self.assertEqual(self.units(3, 4), [800, 1200])
+
+
+if __name__ == "__main__":
+    unittest.main(defaultTest=["HealthyCluster", "NodeFailure"])

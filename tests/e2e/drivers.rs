@@ -1,0 +1,67 @@
+//! Runs the suites in `tests/drivers`, each against its own three processes.
+//!
+//! Run `tests/drivers/install` first, and set `ACCORDD_PYTHON` to the Python in `.venv`.
+
+use std::path::Path;
+use std::process::Command;
+use std::sync::{Mutex, PoisonError};
+
+fn run(script: &str, arguments: &[&str]) {
+    // The drivers keep their short default timeouts, which several JVMs starting at once could exceed.
+    static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
+    let _guard = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
+    let python = std::env::var("ACCORDD_PYTHON").expect("set ACCORDD_PYTHON to a Python with cassandra-driver");
+    let mut command = Command::new(python);
+    command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/drivers").join(script));
+    let output = command.arg(env!("CARGO_BIN_EXE_accordd")).args(arguments).output().expect("Python starts");
+    let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    assert!(output.status.success(), "{out}\n{err}");
+}
+
+#[test]
+#[ignore = "needs tests/drivers/install python"]
+fn python_protocol_versions() {
+    run("test_protocol_versions.py", &[]);
+}
+
+#[test]
+#[ignore = "needs tests/drivers/install python"]
+fn python_driver_and_example() {
+    run("run.py", &["python"]);
+}
+
+#[test]
+#[ignore = "needs tests/drivers/install java"]
+fn java_driver_and_example() {
+    run("run.py", &["java"]);
+}
+
+#[test]
+#[ignore = "needs tests/drivers/install java"]
+fn java_writes_and_reads_every_table_of_the_schema_files() {
+    run("run.py", &["schemas"]);
+}
+
+#[test]
+#[ignore = "needs tests/drivers/install java"]
+fn java_pekko_persistence_tck() {
+    run("run.py", &["pekko"]);
+}
+
+#[test]
+#[ignore = "needs tests/drivers/install go"]
+fn gocql_driver_and_example() {
+    run("run.py", &["gocql"]);
+}
+
+#[test]
+#[ignore = "needs tests/drivers/install go"]
+fn gocql_v2_driver() {
+    run("run.py", &["gocql-v2"]);
+}
+
+#[test]
+#[ignore = "needs tests/drivers/install node"]
+fn node_driver_and_example() {
+    run("run.py", &["node"]);
+}
