@@ -1,6 +1,6 @@
 //! The errors that the port returns to clients, and their native-protocol codes.
 
-use crate::wire::{Put, beginning};
+use crate::wire::{Put, truncate};
 use cql_txn::Class;
 
 /// Error messages are truncated to this many bytes, because they may quote client input.
@@ -90,7 +90,7 @@ impl Error {
     pub(crate) fn put(&self, out: &mut Vec<u8>, version: u8) {
         out.put_i32(self.code());
         let text = self.to_string();
-        match beginning(&text, TEXT_MAX) {
+        match truncate(&text, TEXT_MAX) {
             whole if whole.len() == text.len() => out.put_string(whole),
             cut => out.put_string(&format!("{cut}…")),
         }

@@ -2,7 +2,7 @@
 //!
 //! A driver may read a session and its events from any node, so the coordinator sends each trace to all other nodes.
 
-use crate::wire::beginning;
+use crate::wire::truncate;
 use cql_txn::Moment;
 use protocol::message::{TraceEvent, TraceSession};
 use protocol::{Journey, TxnId};
@@ -57,7 +57,7 @@ pub(crate) struct Traced {
 impl Traced {
     /// Starts the trace of statement `text`, which `client` sent to `coordinator`.
     pub(crate) fn begin(moment: Moment, client: IpAddr, coordinator: SocketAddr, text: &str) -> Self {
-        Self { moment, client, coordinator, request: beginning(text, TEXT_MAX_BYTES).to_owned() }
+        Self { moment, client, coordinator, request: truncate(text, TEXT_MAX_BYTES).to_owned() }
     }
 
     /// The session id that the response carries.
@@ -69,7 +69,7 @@ impl Traced {
     pub(crate) fn finish(&self, now_us: u64, details: &TraceDetails) -> TraceSession {
         let duration_us = now_us.saturating_sub(self.moment.micros);
         let mut steps = details.journey.as_deref().map(steps).unwrap_or_default();
-        steps.push((beginning(&details.summary, TEXT_MAX_BYTES).to_owned(), duration_us));
+        steps.push((truncate(&details.summary, TEXT_MAX_BYTES).to_owned(), duration_us));
         let event = |(nth, (activity, elapsed_us)): (usize, (String, u64))| {
             let moment = Moment { micros: self.moment.micros + elapsed_us, ..self.moment };
             TraceEvent { id: moment.time_uuid(nth as u64 + 1), activity, elapsed_us }

@@ -4,7 +4,7 @@ use crate::error::Error;
 use cql_txn::Value;
 use cql_wire::{DecodeError, Malformed};
 
-pub(crate) use cql_wire::{Put, Reader, truncate as beginning};
+pub(crate) use cql_wire::{Put, Reader, truncate};
 
 impl From<DecodeError> for Error {
     fn from(error: DecodeError) -> Self {

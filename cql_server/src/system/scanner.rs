@@ -1,6 +1,6 @@
 //! A tokenizer for the statements that the client port answers itself: DESCRIBE and reads of system tables.
 
-use crate::wire::beginning;
+use crate::wire::truncate;
 
 /// The length of a uuid literal, in bytes.
 const UUID_LEN: usize = 36;
@@ -28,7 +28,7 @@ impl<'a> Scanner<'a> {
     }
 
     pub(super) fn shown(&self) -> &'a str {
-        beginning(self.rest, 20)
+        truncate(self.rest, 20)
     }
 
     fn skip_blanks(&mut self) {
