@@ -1,8 +1,8 @@
 // Transfers money between two accounts exactly once. Usage: node transfer.mjs [HOST:PORT]
 //
-// When a connection breaks, the driver resends the request to another node, although the first node
-// may have committed it. This example is safe because every attempt carries the same request id:
-// accordd applies the first attempt and returns its result to the others.
+// After a timeout or a broken connection, the transaction may already have committed. Retrying is
+// safe here because every attempt carries the same request id: accordd applies the first attempt
+// and returns its result to the others.
 import { setTimeout as sleep } from "node:timers/promises";
 import cassandra from "cassandra-driver";
 

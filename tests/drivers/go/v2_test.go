@@ -13,7 +13,7 @@ func newSession(host string, port int, tokenAware bool) (*session, error) {
 	// Version 2 logs nothing by default.
 	cluster.Logger = gocql.NewLogger(gocql.LogLevelWarn)
 	if tokenAware {
-		cluster.PoolConfig.HostSelectionPolicy = gocql.TokenAwareHostPolicy(gocql.RoundRobinHostPolicy())
+		cluster.PoolConfig.HostSelectionPolicy = gocql.TokenAwareHostPolicy(gocql.RoundRobinHostPolicy(), gocql.DoNotShuffleReplicas())
 	}
 	return cluster.CreateSession()
 }

@@ -39,6 +39,11 @@ public final class Pekko {
       super(CONFIG);
     }
 
+    @Override
+    public CapabilityFlag supportsMetadata() {
+      return CapabilityFlag.on();
+    }
+
     /** The plugin fails such a write before it reaches the database, instead of rejecting it. */
     @Override
     public CapabilityFlag supportsRejectingNonSerializableObjects() {
@@ -51,6 +56,11 @@ public final class Pekko {
     /** Called by the ScalaTest runner. */
     public Snapshots() {
       super(CONFIG);
+    }
+
+    @Override
+    public CapabilityFlag supportsMetadata() {
+      return CapabilityFlag.on();
     }
   }
 }
