@@ -198,8 +198,26 @@ impl Ddl {
             _ if cluster == ClusterVersion::V1 => DDL_V1,
             _ => DDL_V2,
         };
-        let bytes = rmp_serde::to_vec(self).expect("encoding a DDL statement into a vector cannot fail");
+        let ddl = if version == DDL_V2 { &self.with_v2_order() } else { self };
+        let bytes = rmp_serde::to_vec(ddl).expect("encoding a DDL statement into a vector cannot fail");
         Ok(Blob { kind: crate::BLOB_DDL, version, bytes: bytes.into() })
+    }
+
+    /// Gives new timeuuid columns and fields Cassandra's sort order.
+    fn with_v2_order(&self) -> Self {
+        let mut ddl = self.clone();
+        let types = match &mut ddl {
+            Self::CreateTable { table: Table { columns, .. }, .. }
+            | Self::AlterTable { change: TableChange::Add { columns, .. }, .. } => {
+                columns.iter_mut().map(|column| &mut column.ty).collect()
+            }
+            Self::CreateType { ty, .. } => ty.fields.iter_mut().map(|(_, field)| field).collect(),
+            _ => Vec::new(),
+        };
+        for ty in types {
+            *ty = ty.clone().with_v2_order();
+        }
+        ddl
     }
 
     /// Whether the first release cannot decode the statement.

@@ -76,7 +76,7 @@ impl Binder<'_> {
     }
 }
 
-/// The types of the terms in a bracketed value, in the order in which they are stored.
+/// Pairs the terms of a collection, tuple or user type literal with their types, in serialization order.
 fn part_types<'t>(ty: &Type, kind: &'t TermKind) -> Result<Vec<(Type, Option<&'t Term>)>, String> {
     Ok(match (ty.thawed(), kind) {
         (Type::List(of), TermKind::List(terms)) | (Type::Set(of), TermKind::Set(terms)) => {

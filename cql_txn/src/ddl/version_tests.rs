@@ -47,6 +47,18 @@ fn features_unknown_to_the_first_release_wait_for_version_2() {
 }
 
 #[test]
+fn timeuuid_columns_get_the_signed_order_from_version_2() {
+    use crate::value::Type;
+    for (version, expected) in [(V1, Type::TimeUuid), (V2, Type::SignedTimeUuid)] {
+        let schema =
+            run_all(&["CREATE TABLE t (p timeuuid PRIMARY KEY)", "ALTER TABLE t ADD e set<timeuuid>"], version);
+        let table = schema.table("bank", "t").unwrap();
+        assert_eq!(table.column("p").unwrap().ty, expected);
+        assert_eq!(table.column("e").unwrap().ty, Type::Set(Box::new(expected)));
+    }
+}
+
+#[test]
 fn a_schema_with_unvalidated_definitions_stays_usable() {
     let create = "CREATE TABLE IF NOT EXISTS t (p int PRIMARY KEY) WITH caching = 'x' AND gc_grace_seconds = 'y'";
     let schema = run_all(&[create, "CREATE TYPE z (x int)", "CREATE TYPE a (x z)", "DROP TYPE z"], V1);
