@@ -6,76 +6,37 @@ use super::{cql_type, order};
 use client::{Answer, Bind, Column, ColumnType, Prepared, Response, Row, Rows, ServerError};
 use toml::Value;
 
-/// What a refusal says that knows nothing of the statement's merits; it must not pass for the error a case expects.
-const UNFINISHED: &str = "supported yet";
+/// Marks the error for an unimplemented feature, which must not pass as the validation error that a case expects.
+const UNIMPLEMENTED: &str = "supported yet";
+/// How far a remaining TTL may be from its `@ttl:` value, in seconds.
+const TTL_TOLERANCE: i128 = 600;
 
-/// Why a case did not hold.
-#[derive(Debug)]
-pub(crate) enum Miss {
-    /// The server decided otherwise.
-    Otherwise(String),
-    /// The server decided nothing: the case could not be set up, or the answer is that this is not done yet.
-    NoVerdict(String),
-}
-
-impl From<String> for Miss {
-    fn from(why: String) -> Self {
-        Self::Otherwise(why)
-    }
-}
-
-impl Miss {
-    /// The same with the words that lead to it in front.
-    pub(crate) fn at(self, place: &str) -> Self {
-        match self {
-            Self::Otherwise(why) => Self::Otherwise(format!("{place}: {why}")),
-            Self::NoVerdict(why) => Self::NoVerdict(format!("{place}: {why}")),
-        }
-    }
-}
-
-/// Whether a refusal only says that the server is not finished.
-pub(crate) fn is_unfinished(error: &ServerError) -> bool {
-    error.message.contains(UNFINISHED)
-}
-
-/// Judges an answer; `prepared` is what PREPARE said of the statement, if it was prepared for good.
-///
-/// *Errors*: a text that says what was wanted and what came.
-pub(crate) fn judge(
-    expected: &Expected,
-    answer: &Result<Response, ServerError>,
-    prepared: Option<&Prepared>,
-) -> Result<(), Miss> {
-    match answer {
-        Err(error) if is_unfinished(error) => Err(Miss::NoVerdict(error.to_string())),
-        answer => hold(expected, answer, prepared).map_err(Miss::Otherwise),
-    }
-}
-
-fn hold(
+/// Checks a response, and the result of PREPARE if the case sets `prepare`. The error describes the mismatch.
+pub(crate) fn check_response(
     expected: &Expected,
     answer: &Result<Response, ServerError>,
     prepared: Option<&Prepared>,
 ) -> Result<(), String> {
     let outcome = expected.outcome()?;
     let response = match (answer, outcome) {
-        (Err(error), Outcome::Error(class)) if error.code.number() == class as i32 => {
+        (Err(error), Outcome::Error(class))
+            if error.code.number() == class as i32 && !error.message.contains(UNIMPLEMENTED) =>
+        {
             return mentions("error text", &error.message, &expected.mentions);
         }
-        (Err(error), outcome) => return Err(format!("wanted {}, got {error}", name(outcome))),
+        (Err(error), outcome) => return Err(format!("expected {}, got {error}", name(outcome))),
         (Ok(response), Outcome::Error(_)) => {
-            return Err(format!("wanted {}, got {}", name(outcome), describe(&response.answer)));
+            return Err(format!("expected {}, got {}", name(outcome), describe(&response.answer)));
         }
         (Ok(response), _) => response,
     };
     match (&response.answer, outcome) {
-        (Answer::Rows(rows), Outcome::Rows(wanted)) => judge_rows(expected, wanted, rows)?,
+        (Answer::Rows(rows), Outcome::Rows(wanted)) => check_rows(expected, wanted, rows)?,
         (Answer::Void, Outcome::Void) | (_, Outcome::Good) => {}
-        (answer, outcome) => return Err(format!("wanted {}, got {}", name(outcome), describe(answer))),
+        (answer, outcome) => return Err(format!("expected {}, got {}", name(outcome), describe(answer))),
     }
     if let Some(prepared) = prepared {
-        judge_announced(expected, outcome, prepared)?;
+        check_prepared(expected, outcome, prepared)?;
     }
     mentions("warnings", &response.warnings.join("\n"), &expected.warns)
 }
@@ -106,7 +67,7 @@ fn mentions(what: &str, text: &str, words: &[String]) -> Result<(), String> {
 
 /// PREPARE must report the result columns, or none if the statement returns no rows. Conditional statements are exempt,
 /// because their columns depend on the outcome.
-fn judge_announced(expected: &Expected, outcome: Outcome<'_>, prepared: &Prepared) -> Result<(), String> {
+fn check_prepared(expected: &Expected, outcome: Outcome<'_>, prepared: &Prepared) -> Result<(), String> {
     if matches!(outcome, Outcome::Void) && !prepared.columns.is_empty() {
         return Err(format!("PREPARE announced columns {:?} of a statement without rows", names(&prepared.columns)));
     }
@@ -118,7 +79,7 @@ fn judge_announced(expected: &Expected, outcome: Outcome<'_>, prepared: &Prepare
     }
 }
 
-fn judge_rows(expected: &Expected, wanted: &[Vec<Value>], rows: &Rows) -> Result<(), String> {
+fn check_rows(expected: &Expected, wanted: &[Vec<Value>], rows: &Rows) -> Result<(), String> {
     let columns = rows.columns();
     if let Some(names) = &expected.columns {
         check_names("columns", names, columns)?;
@@ -134,31 +95,46 @@ fn judge_rows(expected: &Expected, wanted: &[Vec<Value>], rows: &Rows) -> Result
             Order::Any => is_permutation(&wanted_cells, found.clone(), columns),
         };
     let wanted: Vec<String> = wanted.iter().map(|row| Value::Array(row.clone()).to_string()).collect();
-    if is_good { Ok(()) } else { Err(format!("rows {}, wanted [{}]", show_rows(rows), wanted.join(", "))) }
+    if is_good { Ok(()) } else { Err(format!("rows {}, expected [{}]", show_rows(rows), wanted.join(", "))) }
 }
 
 fn names(columns: &[Column]) -> Vec<&str> {
     columns.iter().map(|column| column.name.as_str()).collect()
 }
 
-fn check_names(what: &str, wanted: &[String], columns: &[Column]) -> Result<(), String> {
+pub(crate) fn check_names(what: &str, wanted: &[String], columns: &[Column]) -> Result<(), String> {
     let got = names(columns);
-    if got == *wanted { Ok(()) } else { Err(format!("{what} {got:?}, wanted {wanted:?}")) }
+    if got == *wanted { Ok(()) } else { Err(format!("{what} {got:?}, expected {wanted:?}")) }
 }
 
-fn encode_row(row: &[Value], columns: &[Column]) -> Result<Vec<Bind>, String> {
+/// An expected cell.
+enum Cell {
+    Exact(Bind),
+    Ttl(i128),
+}
+
+fn encode_row(row: &[Value], columns: &[Column]) -> Result<Vec<Cell>, String> {
     if row.len() != columns.len() {
-        return Err(format!("columns {:?}, wanted {} cells", names(columns), row.len()));
+        return Err(format!("columns {:?}, expected {} cells", names(columns), row.len()));
     }
-    row.iter().zip(columns).map(|(value, column)| encode(value, &column.kind)).collect()
+    let cell = |(value, column): (&Value, &Column)| match value.as_str().and_then(|text| text.strip_prefix("@ttl:")) {
+        Some(seconds) => seconds.parse().map(Cell::Ttl).map_err(|_| format!("{value} is not a valid TTL")),
+        None => encode(value, &column.kind).map(Cell::Exact),
+    };
+    row.iter().zip(columns).map(cell).collect()
 }
 
-fn is_row(cells: &[Bind], row: &Row<'_>, columns: &[Column]) -> bool {
+fn is_row(cells: &[Cell], row: &Row<'_>, columns: &[Column]) -> bool {
     let mut cells = cells.iter().zip(columns).enumerate();
-    cells.all(|(at, (cell, column))| is_cell(cell, row.bytes(at), &column.kind))
+    cells.all(|(at, (cell, column))| match cell {
+        Cell::Exact(value) => is_cell(value, row.bytes(at), &column.kind),
+        Cell::Ttl(seconds) => {
+            row.bytes(at).and_then(order::integer).is_some_and(|got| (got - seconds).abs() <= TTL_TOLERANCE)
+        }
+    })
 }
 
-fn is_permutation(wanted: &[Vec<Bind>], mut left: Vec<Row<'_>>, columns: &[Column]) -> bool {
+fn is_permutation(wanted: &[Vec<Cell>], mut left: Vec<Row<'_>>, columns: &[Column]) -> bool {
     wanted.iter().all(|cells| {
         let place = left.iter().position(|row| is_row(cells, row, columns));
         place.map(|place| left.swap_remove(place)).is_some()

@@ -24,12 +24,6 @@ pub(crate) struct Case {
     #[serde(default)]
     pub(crate) setup: Vec<String>,
     pub(crate) run: Vec<(String, Expected)>,
-    #[serde(default)]
-    pub(crate) tags: Vec<String>,
-    #[serde(default)]
-    pub(crate) doubtful: bool,
-    #[serde(default, rename = "src")]
-    _src: String,
     #[serde(default, rename = "note")]
     _note: String,
 }
@@ -50,9 +44,11 @@ pub(crate) struct Expected {
     pub(crate) types: Option<Vec<String>>,
     #[serde(default)]
     pub(crate) binds: Binds,
+    pub(crate) bind_names: Option<Vec<String>>,
     pub(crate) bind_types: Option<Vec<String>>,
     #[serde(default)]
     pub(crate) prepare: bool,
+    pub(crate) delay_ms: Option<u64>,
     #[serde(default, rename = "why")]
     _why: String,
     #[serde(default)]
@@ -144,7 +140,7 @@ impl CaseFile {
         for case in &file.cases {
             for (statement, expected) in &case.run {
                 expected.outcome().map_err(|problem| format!("{}: {statement}: {problem}", case.name))?;
-                if expected.bind_types.is_some() && !expected.prepare {
+                if (expected.bind_types.is_some() || expected.bind_names.is_some()) && !expected.prepare {
                     return Err(format!(
                         "{}: {statement}: bind_types and bind_names require prepare = true",
                         case.name

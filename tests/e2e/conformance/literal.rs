@@ -1,9 +1,11 @@
 //! Parses the string values in case files: CQL literals, optionally prefixed by `@uuid:`, `@decimal:` or `@varint:`.
 
 use client::ColumnType;
+use jiff::Timestamp;
+use jiff::civil::{Date, Time};
+use jiff::tz::TimeZone;
+use num_bigint::BigInt;
 use std::net::IpAddr;
-
-const DAY_NS: i64 = 86_400_000_000_000;
 
 /// Serializes `text` as a value of type `kind`; `None` if it is not valid.
 pub(crate) fn parse(text: &str, kind: &ColumnType) -> Option<Vec<u8>> {
@@ -39,11 +41,7 @@ pub(crate) fn hex(digits: &str) -> Option<Vec<u8>> {
 
 /// The shortest two's complement form of a number.
 pub(crate) fn minimal(number: i128) -> Vec<u8> {
-    let wide = number.to_be_bytes();
-    let fill = if number < 0 { 0xff } else { 0 };
-    let is_spare = |at: &usize| wide[*at] == fill && (wide[*at + 1] ^ fill) & 0x80 == 0;
-    let spare = (0..wide.len() - 1).take_while(is_spare).count();
-    wide[spare..].to_vec()
+    BigInt::from(number).to_signed_bytes_be()
 }
 
 /// A decimal of this scale and unscaled number.
@@ -63,34 +61,17 @@ fn decimal(text: &str) -> Option<Vec<u8>> {
 
 /// Days since 1970-01-01 of a date `yyyy-mm-dd`.
 fn days(text: &str) -> Option<i64> {
-    let mut parts = text.splitn(3, '-');
-    let mut next = || parts.next()?.parse::<i64>().ok();
-    let (year, month, day) = (next()?, next()?, next()?);
-    // the year is taken to begin in March, so that a leap day is its last
-    let (year, month) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
-    let leaps = year.div_euclid(4) - year.div_euclid(100) + year.div_euclid(400);
-    Some(365 * year + leaps + (153 * month + 2) / 5 + day - 1 - 719_468)
+    Some(text.parse::<Date>().ok()?.duration_since(Date::constant(1970, 1, 1)).as_hours() / 24)
 }
 
-/// Nanoseconds of a time `hh:mm[:ss[.fraction]]`.
+/// Nanoseconds since midnight of a time `hh:mm[:ss[.fraction]]`.
 fn nanoseconds(text: &str) -> Option<i64> {
-    let mut parts = text.splitn(3, ':');
-    let (hours, minutes): (i64, i64) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
-    let (seconds, fraction) = parts.next().map_or(("0", ""), |rest| rest.split_once('.').unwrap_or((rest, "")));
-    let seconds: i64 = seconds.parse().ok()?;
-    let fraction: i64 = format!("{fraction:0<9}").parse().ok()?;
-    Some((hours * 3600 + minutes * 60 + seconds) * 1_000_000_000 + fraction)
+    text.parse::<Time>().ok()?.duration_since(Time::midnight()).as_nanos().try_into().ok()
 }
 
-/// Milliseconds of `date[(T| )time][Z|(+|-)hhmm]`; without a zone it is UTC.
+/// Milliseconds since 1970 of an ISO 8601 date or timestamp. The default zone is UTC.
 fn timestamp(text: &str) -> Option<i64> {
-    let (date, rest) = text.split_at_checked(10)?;
-    let rest = rest.trim_start_matches(['T', ' ']).trim_end_matches('Z');
-    let (time, zone) = rest.find(['+', '-']).map_or((rest, ""), |at| rest.split_at(at));
-    let time = if time.is_empty() { 0 } else { nanoseconds(time)? };
-    let zone: i64 = if zone.is_empty() { 0 } else { zone.replace(':', "").parse().ok()? };
-    let ahead = (zone / 100 * 60 + zone % 100) * 60_000_000_000;
-    (days(date)? * DAY_NS / 1_000_000 + (time - ahead).div_euclid(1_000_000)).into()
+    text.parse().or_else(|_| TimeZone::UTC.to_timestamp(text.parse()?)).ok().map(Timestamp::as_millisecond)
 }
 
 #[cfg(test)]

@@ -3,31 +3,31 @@
 //! `CONFORMANCE_FILES` names more files, separated by `:` or `,`, absolute or relative to the caller's directory.
 //! `CONFORMANCE_CASE` selects cases by name, separated by `,`; a trailing `*` matches any suffix.
 
-pub(crate) mod compare;
-pub(crate) mod cql_type;
-pub(crate) mod files;
-pub(crate) mod format;
-pub(crate) mod literal;
-pub(crate) mod order;
-pub(crate) mod report;
-pub(crate) mod run;
-pub(crate) mod value;
+mod compare;
+mod cql_type;
+mod files;
+mod format;
+mod literal;
+mod order;
+mod run;
+mod value;
 
 use crate::cluster::{TempDir, three_nodes};
 use accordd::config::Config;
-use report::Report;
 use run::Runner;
 
 #[tokio::test]
 async fn conformance_cases_hold() {
     let dir = TempDir::new("conformance");
     let cluster = three_nodes(&dir, Config::default()).await;
-    let mut report = Report::new(Vec::new());
     let runner = Runner::new(cluster.contacts());
+    let mut results = Vec::new();
     for file in files::case_files() {
-        runner.run_file(&file, &mut report).await;
+        results.extend(runner.run_file(&file).await);
     }
-    report.print();
     assert!(cluster.stop().expect("the cluster stops"), "shutdown timed out");
-    assert!(report.is_good(), "cases failed, see the report above");
+    let total = results.len();
+    let failures: Vec<String> = results.into_iter().filter_map(Result::err).collect();
+    assert!(total > 0, "CONFORMANCE_CASE matches no case");
+    assert!(failures.is_empty(), "{} of {total} cases failed:\n{}", failures.len(), failures.join("\n"));
 }

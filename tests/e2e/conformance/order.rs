@@ -11,7 +11,8 @@ pub(crate) fn compare(kind: &ColumnType, left: &[u8], right: &[u8]) -> Ordering 
         ColumnType::Double => float64(left).zip(float64(right)).map(|(left, right)| left.total_cmp(&right)),
         ColumnType::Float => float32(left).zip(float32(right)).map(|(left, right)| left.total_cmp(&right)),
         ColumnType::Decimal => decimal(left).zip(decimal(right)).map(|(left, right)| compare_decimals(left, right)),
-        ColumnType::Uuid | ColumnType::Timeuuid => Some(uuid_key(left).cmp(&uuid_key(right))),
+        ColumnType::Uuid => Some(uuid_key(left, 0).cmp(&uuid_key(right, 0))),
+        ColumnType::Timeuuid => Some(uuid_key(left, 0x80).cmp(&uuid_key(right, 0x80))),
         _ => compare_parts(kind, left, right),
     };
     known.unwrap_or_else(|| left.cmp(right))
@@ -58,13 +59,13 @@ pub(crate) fn float32(raw: &[u8]) -> Option<f32> {
     raw.try_into().ok().map(f32::from_be_bytes)
 }
 
-/// The sort key of a UUID: version, timestamp (version 1 only), then the bytes.
-fn uuid_key(raw: &[u8]) -> (u8, u64, &[u8]) {
-    let Some(head) = raw.first_chunk::<8>() else { return (0, 0, raw) };
+/// The sort key of a UUID: version, timestamp (version 1 only), then the bytes, signed if `sign` is 0x80.
+fn uuid_key(raw: &[u8], sign: u8) -> (u8, u64, Vec<u8>) {
+    let Some(head) = raw.first_chunk::<8>() else { return (0, 0, raw.to_vec()) };
     let version = head[6] >> 4;
     let word = u64::from_be_bytes(*head);
     let time = (word & 0x0fff) << 48 | (word >> 16 & 0xffff) << 32 | word >> 32;
-    (version, if version == 1 { time } else { 0 }, raw)
+    (version, if version == 1 { time } else { 0 }, raw.iter().map(|byte| byte ^ sign).collect())
 }
 
 fn compare_parts(kind: &ColumnType, left: &[u8], right: &[u8]) -> Option<Ordering> {

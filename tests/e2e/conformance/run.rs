@@ -1,10 +1,9 @@
 //! Runs each case in a new keyspace on its own connection, rotating over the nodes.
 
-use super::compare::{Miss, is_unfinished, judge};
+use super::compare::{check_names, check_response};
 use super::cql_type;
 use super::files::is_wanted;
 use super::format::{Binds, Case, CaseFile, Expected};
-use super::report::Report;
 use super::value::{encode, encode_unannounced};
 use client::{Bind, ConnectOptions, Connection, Error, Prepared, RequestOptions, Response, ServerError};
 use std::path::Path;
@@ -27,31 +26,25 @@ impl Runner {
         Self { contacts, options: ConnectOptions { request_timeout: REQUEST_TIMEOUT, ..ConnectOptions::default() } }
     }
 
-    /// Runs the selected cases of a file.
-    pub(crate) async fn run_file(&self, path: &Path, report: &mut Report) {
+    /// Runs the selected cases of a file and returns the result of each.
+    pub(crate) async fn run_file(&self, path: &Path) -> Vec<Result<(), String>> {
         let text = std::fs::read_to_string(path).map_err(|error| error.to_string());
         let file = match text.and_then(|text| CaseFile::parse(&text)) {
             Ok(file) => file,
-            Err(problem) => return report.add_broken(&path.display().to_string(), &problem),
+            Err(problem) => return vec![Err(format!("{}: {problem}", path.display()))],
         };
-        for (nth, case) in file.cases.iter().enumerate() {
-            if !is_wanted(&case.name) {
-                report.leave_out();
-                continue;
-            }
-            match self.run_case(nth, &file, case).await {
-                Ok(Some(reason)) => report.skip(format!("{}: {reason}", case.name)),
-                Ok(None) => report.add(case, Ok(())),
-                Err(miss) => report.add(case, Err(miss)),
-            }
+        let mut results = Vec::new();
+        for (nth, case) in file.cases.iter().enumerate().filter(|(_, case)| is_wanted(&case.name)) {
+            let result = self.run_case(nth, &file, case).await;
+            results.push(result.map_err(|why| format!("{}: {}\n    {why}", case.name, case.what)));
         }
+        results
     }
 
-    /// Runs a case; the good outcome may be a reason not to run it.
-    async fn run_case(&self, nth: usize, file: &CaseFile, case: &Case) -> Result<Option<String>, Miss> {
+    async fn run_case(&self, nth: usize, file: &CaseFile, case: &Case) -> Result<(), String> {
         let contact = &self.contacts[nth % self.contacts.len()];
         let connection = Connection::connect(contact, &self.options).await;
-        let connection = connection.map_err(|error| Miss::NoVerdict(error.to_string()))?;
+        let connection = connection.map_err(|error| error.to_string())?;
         let keyspace = &file.keyspace;
         let replication = format!("{{'class': 'SimpleStrategy', 'replication_factor': {}}}", self.contacts.len());
         let fresh = [
@@ -60,47 +53,17 @@ impl Runner {
             format!("USE {keyspace}"),
         ];
         let schema = file.schema.iter().filter(|statement| is_needed(statement, case));
-        must_succeed(&connection, fresh.iter().chain(schema)).await?;
-        for tag in &case.tags {
-            if let Some(reason) = lacks(&connection, tag).await? {
-                return Ok(Some(reason));
-            }
+        for statement in fresh.iter().chain(schema).chain(&case.setup) {
+            let outcome = connection.query(statement, &[], &RequestOptions::default()).await;
+            outcome.map_err(|error| format!("setup {statement}: {error}"))?;
         }
-        must_succeed(&connection, case.setup.iter()).await?;
         for (statement, expected) in &case.run {
-            run_statement(&connection, statement, expected).await.map_err(|miss| miss.at(statement))?;
+            if let Some(delay) = expected.delay_ms {
+                tokio::time::sleep(Duration::from_millis(delay)).await;
+            }
+            run_statement(&connection, statement, expected).await.map_err(|why| format!("{statement}: {why}"))?;
         }
-        Ok(None)
-    }
-}
-
-/// Runs statements that must succeed.
-async fn must_succeed(connection: &Connection, statements: impl Iterator<Item = &String>) -> Result<(), Miss> {
-    for statement in statements {
-        let outcome = connection.query(statement, &[], &RequestOptions::default()).await;
-        outcome.map_err(|error| Miss::NoVerdict(format!("setup {statement}: {error}")))?;
-    }
-    Ok(())
-}
-
-/// Why a case with this tag cannot run: the server says of the optional feature itself that it is not there yet.
-async fn lacks(connection: &Connection, tag: &str) -> Result<Option<String>, Miss> {
-    let (probe, undo) = match tag {
-        "udt" => ("CREATE TYPE probe_of_tag (n int)", "DROP TYPE probe_of_tag"),
-        "counter" => ("CREATE TABLE probe_of_tag (id int PRIMARY KEY, n counter)", "DROP TABLE probe_of_tag"),
-        // of the first wave of types: no option of the server
-        "decimal" => return Ok(None),
-        tag => return Err(Miss::NoVerdict(format!("unknown tag {tag:?}"))),
-    };
-    match connection.query(probe, &[], &RequestOptions::default()).await {
-        Ok(_) => {
-            let undone = connection.query(undo, &[], &RequestOptions::default()).await;
-            undone.map(|_| None).map_err(|error| Miss::NoVerdict(format!("{undo}: {error}")))
-        }
-        Err(Error::Server(error)) if is_unfinished(&error) => {
-            Ok(Some(format!("needs the optional feature {tag}: {}", error.message)))
-        }
-        Err(error) => Err(Miss::NoVerdict(format!("{probe}: {error}"))),
+        Ok(())
     }
 }
 
@@ -120,17 +83,20 @@ fn is_needed(statement: &str, case: &Case) -> bool {
     texts.any(|text| words(text).contains(name))
 }
 
-async fn run_statement(connection: &Connection, statement: &str, expected: &Expected) -> Result<(), Miss> {
+async fn run_statement(connection: &Connection, statement: &str, expected: &Expected) -> Result<(), String> {
     let options = RequestOptions::default();
     if !expected.prepare && expected.binds.is_empty() {
         let answer = connection.query(statement, &[], &options).await;
-        return judge(expected, &refusal(answer)?, None);
+        return check_response(expected, &server_result(answer)?, None);
     }
     // PREPARE supplies the marker types, which are also needed to encode the values of a QUERY.
-    let prepared = match refusal(connection.prepare(statement).await)? {
+    let prepared = match server_result(connection.prepare(statement).await)? {
         Ok(prepared) => prepared,
-        Err(error) => return judge(expected, &Err(error), None),
+        Err(error) => return check_response(expected, &Err(error), None),
     };
+    if let Some(names) = &expected.bind_names {
+        check_names("marker names", names, &prepared.parameters)?;
+    }
     if let Some(types) = &expected.bind_types {
         cql_type::check("marker types", types, &prepared.parameters)?;
     }
@@ -140,7 +106,7 @@ async fn run_statement(connection: &Connection, statement: &str, expected: &Expe
     } else {
         query(connection, statement, expected, &prepared).await?
     };
-    judge(expected, &refusal(answer)?, expected.prepare.then_some(&prepared))
+    check_response(expected, &server_result(answer)?, expected.prepare.then_some(&prepared))
 }
 
 async fn query(
@@ -163,11 +129,11 @@ async fn query(
 }
 
 /// Separates server errors, which a case may expect, from connection failures.
-fn refusal<T>(answer: Result<T, Error>) -> Result<Result<T, ServerError>, Miss> {
+fn server_result<T>(answer: Result<T, Error>) -> Result<Result<T, ServerError>, String> {
     match answer {
         Ok(good) => Ok(Ok(good)),
         Err(Error::Server(error)) => Ok(Err(*error)),
-        Err(other) => Err(Miss::NoVerdict(other.to_string())),
+        Err(other) => Err(other.to_string()),
     }
 }
 
