@@ -185,6 +185,7 @@ impl Type {
     /// A collection or user type with one part replaced, or removed if `value` is null.
     ///
     /// *Errors*: a list has no element at that index.
+    /// The error texts are stored in transaction outcomes, so all releases must agree on them.
     pub(crate) fn with_part(
         &self,
         old: Option<&[u8]>,
@@ -192,13 +193,13 @@ impl Type {
         value: Option<&[u8]>,
     ) -> Result<Option<Vec<u8>>, String> {
         const EMPTY: &[u8] = &[0; 4];
-        let malformed = || "the stored value is malformed".to_owned();
+        let malformed = || "the stored value is damaged".to_owned();
         match self.thawed() {
             Self::List(_) => {
                 let mut items = entries(old.unwrap_or(EMPTY), 1).ok_or_else(malformed)?;
                 let at = list_index(key)
                     .filter(|at| *at < items.len())
-                    .ok_or_else(|| format!("list index out of range: the list has {} elements", items.len()))?;
+                    .ok_or_else(|| format!("the list has {} elements; there is none at this index", items.len()))?;
                 match value {
                     Some(value) => items[at] = value,
                     None => drop(items.remove(at)),

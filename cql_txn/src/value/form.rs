@@ -60,7 +60,7 @@ impl Type {
             Self::Inet if matches!(bytes.len(), 4 | 16) => return Ok(()),
             Self::Inet => return Err(format!("an inet value must have 4 or 16 bytes, got {}", bytes.len())),
             Self::VarInt | Self::Decimal if bytes.len() > NUMBER_MAX => {
-                return Err(format!("a value of type {} may have at most {NUMBER_MAX} bytes", self.cql_name()));
+                return Err(format!("a value of type {} has at most {NUMBER_MAX} bytes", self.cql_name()));
             }
             Self::VarInt if !bytes.is_empty() => return Ok(()),
             Self::Decimal if bytes.len() > 4 => return Ok(()),

@@ -31,6 +31,7 @@ pub(super) fn float(bytes: &[u8]) -> f32 {
 /// `old + operand` or `old - operand`. Fixed-width integers wrap; text is concatenated.
 ///
 /// *Errors*: the scales of two decimals differ too much, or the result exceeds the size limit.
+/// The error texts are stored in transaction outcomes, so all releases must agree on them.
 pub(crate) fn add(ty: &Type, old: &[u8], operand: &[u8], subtract: bool) -> Result<Vec<u8>, String> {
     let sum = sum(ty, old, operand, subtract)?;
     if matches!(ty, Type::VarInt | Type::Decimal) { ty.check_scalar(&sum).map(|()| sum) } else { Ok(sum) }
@@ -129,7 +130,7 @@ fn add_decimals(old: &[u8], operand: &[u8], subtract: bool) -> Result<Vec<u8>, S
     let wanted = scale.max(other_scale);
     let gap = |scale: i32| u32::try_from(i64::from(wanted) - i64::from(scale)).unwrap_or(u32::MAX);
     if gap(scale).max(gap(other_scale)) > ALIGN_MAX {
-        return Err(format!("the scales of the two decimals are more than {ALIGN_MAX} digits apart"));
+        return Err(format!("the two decimals lie more than {ALIGN_MAX} digits apart"));
     }
     let aligned = |value: BigInt, scale: i32| value * BigInt::from(10).pow(gap(scale));
     let (one, other) = (aligned(one, scale), aligned(other, other_scale));
