@@ -31,7 +31,6 @@ def expectation(step: Step, aspect: str) -> str:
     fields: dict[str, object] = {
         "binds": [cell(value) for value in statement.values],
         "prepare": statement.prepared,
-        "page_size": statement.page_size,
         "delay_ms": statement.delay_ms,
         "columns": [spec.name for spec in outcome.columns],
         "types": aspect == "column types" and [spec.type for spec in outcome.columns],
@@ -64,6 +63,7 @@ def conformance_case(name: str, difference: Difference, user_types: Sequence[Typ
         "run = [",
         *(f"  [{toml(text)}, {expected}]," for text, expected in run),
         "]",
+        f"# page size: {last.statement.page_size or 'none'}",
         f"# accordd:   {toml(str(last.ours))}",
         f"# Cassandra: {toml(str(last.theirs))}\n",
     ]

@@ -60,7 +60,7 @@ class Step:
 
     @property
     def comparable(self) -> bool:
-        """An internal error or timeout in Cassandra gives nothing to compare with. One in accordd is always reported."""
+        """A failure in Cassandra gives nothing to compare with. One in accordd is always reported."""
         return self.theirs.kind != "failure" or self.ours.kind == "failure"
 
 

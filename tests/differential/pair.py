@@ -35,9 +35,9 @@ class TablePair:
         self.name = ""
 
     async def reset(self) -> None:
-        """Provides an empty table on both servers."""
+        """Provides an empty table with the original definition on both servers."""
         if self.name and self.profile.reuses_table:
-            await asyncio.gather(self.delete_rows(self.ours), self.delete_rows(self.theirs))
+            await self.clear()
             return
         self.name = f"{self.keyspace.name}.t{next(self.keyspace.table_numbers)}"
         async with self.keyspace.ddl_lock:
@@ -45,6 +45,14 @@ class TablePair:
             await self.theirs.query(self.table.create(self.name, transactional=self.profile.accord))
         if self.profile.accord:
             self.keyspace.accord_tables.append(self.name)
+
+    async def clear(self) -> None:
+        for connection in (self.ours, self.theirs):
+            if self.profile.reuses_table:
+                await self.delete_rows(connection)
+            else:
+                async with self.keyspace.ddl_lock:
+                    await connection.query(f"TRUNCATE {self.name}")
 
     async def delete_rows(self, connection: Connection) -> None:
         where = " AND ".join(f"{column.name} = ?" for column in self.table.partition)

@@ -115,7 +115,7 @@ class Runner:
         """Yields the unlisted differences. When the servers' contents may have diverged, the table is emptied."""
         await pair.reset()
         steps: list[Step] = []
-        for index, statement in enumerate(scenario):
+        for statement in scenario:
             step = await pair.run(statement)
             aspect = compare(step.ours, step.theirs)
             self.report.count(step, equal=aspect is None)
@@ -132,8 +132,7 @@ class Runner:
             both_refused = step.comparable and not step.ours.succeeded and not step.theirs.succeeded
             if statement.kind in ("select", "scan") or both_refused:
                 continue
-            if not pair.profile.reuses_table:
-                self.drawn -= sum(skipped.kind != "check" for skipped in scenario[index + 1 :])
+            if statement.kind == "alter":
                 return
-            await pair.reset()
-            steps = []
+            await pair.clear()
+            steps = [step for step in steps if step.statement.kind == "alter"]

@@ -28,10 +28,12 @@ class Shrinker:
         for kept in ([], writes[-1:], writes):
             if await self.attempt([*kept, last.statement]):
                 break
-        await self.remove_statements()
-        for index in reversed(range(len(self.best.steps))):
-            await self.simplify_statement(index)
-        await self.remove_statements()
+        previous = None
+        while self.best is not previous:
+            previous = self.best
+            await self.remove_statements()
+            for index in reversed(range(len(self.best.steps))):
+                await self.simplify_statement(index)
         return self.best
 
     async def attempt(self, statements: Sequence[Statement]) -> bool:

@@ -1,8 +1,9 @@
 """ALTER TABLE and TRUNCATE."""
 
+from collections.abc import Iterator
 from dataclasses import replace
 
-from ..statement import TABLE, Statement, Tag
+from ..statement import TABLE, Statement
 from .context import Context
 from .datatypes import Type
 from .tables import Column, draw_cell
@@ -19,23 +20,18 @@ WITHOUT_EFFECT = (
 def alter(cx: Context, dropped: list[Column], number: int) -> Statement:
     """Draws a schema change and applies it to `cx.table` and `dropped`. `number` makes new column names unique."""
     table = cx.table
-    match cx.rng.choice(("add", "drop", "drop", "restore", "restore", "retype", "option", "truncate", "none", "none")):
+    droppable = [cell for cell in table.cells if cell.type.frozen or not cell.type.fields]
+    match cx.rng.choice(("add", "drop", "drop", "restore", "restore", "option", "truncate", "none", "none")):
         case "add":
             column = draw_cell(cx.rng, f"b{number}", (), static=bool(table.clustering) and cx.chance(0.3))
             cx.table, text = replace(table, cells=(*table.cells, column)), f"ADD {column}"
-        case "drop" if len(table.cells) > 2:
-            column = cx.rng.choice(table.cells)
-            if not (column.type.fields and column.type.is_multi_cell):
-                dropped.append(column)
-                cx.table = replace(table, cells=tuple(cell for cell in table.cells if cell != column))
+        case "drop" if len(droppable) > 2:
+            dropped.append(column := cx.rng.choice(droppable))
+            cx.table = replace(table, cells=tuple(cell for cell in table.cells if cell != column))
             text = f"DROP {column.name}"
         case "restore" if dropped:
             column = dropped.pop()
             cx.table, text = replace(table, cells=(*table.cells, column)), f"ADD {column}"
-        case "retype" if dropped:
-            column = dropped.pop()
-            other = replace(column, static=not column.static), replace(column, type=Type("set", (Type("time"),)))
-            return Statement("alter", (Tag("retype"), f"ALTER TABLE {TABLE} ADD {cx.rng.choice(other)}"))
         case "option":
             text = f"WITH default_time_to_live = {cx.rng.choice((0, 800_000))} AND comment = '{number}'"
         case "truncate":
@@ -43,3 +39,10 @@ def alter(cx: Context, dropped: list[Column], number: int) -> Statement:
         case _:
             text = cx.rng.choice(WITHOUT_EFFECT)
     return Statement("alter", f"ALTER TABLE {TABLE} {text}")
+
+
+def redefine(cx: Context) -> Iterator[Statement]:
+    """Drops a column and adds it with another type. The two schemas may differ afterwards."""
+    column = cx.rng.choice(cx.table.cells)
+    yield Statement("alter", f"ALTER TABLE {TABLE} DROP {column.name}")
+    yield Statement("alter", f"ALTER TABLE {TABLE} ADD {replace(column, type=Type('text'))}")

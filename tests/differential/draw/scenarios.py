@@ -6,7 +6,7 @@ from random import Random
 
 from ..statement import Node, Statement, flatten
 from . import reads, writes
-from .alter import alter
+from .alter import alter, redefine
 from .context import Context
 from .datatypes import Type
 from .spellings import ALL_TYPES, spelling
@@ -73,6 +73,7 @@ def schema_changes(cx: Context) -> Iterator[Statement]:
         yield from mix(cx, EVERYTHING, 12)
         yield alter(cx, dropped, number)
         yield Statement("check", reads.check(cx))
+    yield from redefine(cx)
 
 
 @dataclass(frozen=True)

@@ -18,12 +18,15 @@ TYPES = (
 ALL_TYPES = Table((Column("p", INT),), (), tuple(Column(f"v_{ty.name}", ty) for ty in TYPES))
 
 NUMBERS = (
-    "0", "-0", "1", "007", "+1", "128", "-129", "32768", "2147483648", "4294967296", "86400000000000", "1.", "1.0", "1.50",
-    "9223372036854775808", ".5", "1e2", "1E+2", "1.e2", "1e-2", "1e39", "1e400", "NaN", "-NaN", "nan", "Infinity",
-    "-infinity", "0.1234567890123456789012", "16777217",
+    "0", "-0", "1", "007", "+1", "128", "-129", "32768", "2147483648", "4294967296", "86400000000000", "1.", "1.0",
+    "1.50", "9223372036854775808", ".5", "1e2", "1E+2", "1.e2", "1e-2", "1e39", "1e400", "NaN", "-NaN", "nan",
+    "Infinity", "-infinity", "0.1234567890123456789012", "16777217",
 )  # fmt: skip
 WORDS = ("true", "TRUE", "False", "null", "0x", "0xAb", "0Xab", "0xabc", UUIDS[-2].upper(), TIMEUUIDS[3])
-BRACKETS = ("[]", "{}", "[1, 1]", "[null]", "{2, 1, 2}", "{1: 2, 1: 3}", "{1: null}", "(1, 2)", "(1, null)", "(1, 2, 3)", "(1)", "[1,]")  # fmt: skip
+BRACKETS = (
+    "[]", "{}", "[1, 1]", "[null]", "{2, 1, 2}", "{1: 2, 1: 3}", "{1: null}", "(1, 2)", "(1, null)", "(1, 2, 3)",
+    "(1)", "[1,]",
+)  # fmt: skip
 JSON = (
     "[]",
     "{}",
@@ -40,9 +43,9 @@ JSON = (
 # Only numeric addresses: Cassandra resolves any other string as a host name.
 ADDRESSES = ("1.2.3.4", "1.2.3", "1.2", "1", "001.002.003.010", "::ffff:1.2.3.4", "::1.2.3.4", "[::1]", "FE80::1")
 ZONES = (
-    "Z", "z", "+02", "-0330", "+05:45", "-00", "+2", "+18", "+1801", "+0260", "+02:00:30", "+020030", "UTC", "utc", "GMT",
-    "UT", "GMT+02:00", "UTC-01:30", "GMT+2", "PST", "PDT", "EST", "CET", "CEST", "JST", "Europe/Paris",
-    "America/New_York", "Asia/Kolkata", "Etc/GMT+5", "Nowhere",
+    "Z", "z", "+02", "-0330", "+05:45", "-00", "+2", "+18", "+1801", "+0260", "+02:00:30", "+020030", "UTC", "utc",
+    "GMT", "UT", "GMT+02:00", "UTC-01:30", "GMT+2", "PST", "PDT", "EST", "CET", "CEST", "JST", "Europe/Paris",
+    "America/New_York", "Asia/Kolkata", "Etc/GMT+5", "Nowhere", "Pacific Standard Time", "BST",
 )  # fmt: skip
 TIME_FUNCTIONS = {
     "toDate": "date", "to_date": "date", "toTimestamp": "timestamp", "to_timestamp": "timestamp",

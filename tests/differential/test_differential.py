@@ -1,0 +1,136 @@
+"""Tests of the tester itself. They need no server: `python3 -m unittest tests.differential.test_differential`."""
+
+import asyncio
+import re
+import tomllib
+import unittest
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
+from random import Random
+
+from .case import FILE_HEAD, conformance_case
+from .compare import Difference, Step, compare
+from .draw.context import Context
+from .draw.datatypes import INT, Type, compose, draw_user_types
+from .draw.scalars import SCALARS
+from .draw.scenarios import PROFILES, Profile
+from .draw.tables import Column, Table
+from .listed import RULES, listed_as
+from .outcome import Outcome, Spec
+from .shrink import Shrinker
+from .statement import Items, Marker, Statement, Unset, Values
+
+TABLE = Table((Column("p", INT),), (Column("c", INT),), (Column("s", INT, static=True), Column("v", INT)))
+VOID = Outcome("void")
+
+
+def rows(*values: int | None, name: str = "v", ty: str = "int") -> Outcome:
+    cells = (None if value is None else value.to_bytes(4, "big") for value in values)
+    return Outcome("rows", (Spec(name, ty),), tuple((cell,) for cell in cells))
+
+
+def difference(text: str, ours: Outcome, theirs: Outcome) -> Difference:
+    return Difference(TABLE, [Step(Statement("test", text), ours, theirs)], str(compare(ours, theirs)))
+
+
+class CompareTest(unittest.TestCase):
+    def test_each_aspect_is_detected(self) -> None:
+        for theirs, aspect in [
+            (rows(1, 2), None),
+            (VOID, "rows instead of void"),
+            (rows(1), "row count"),
+            (rows(2, 1), "values"),
+            (rows(1, None), "values"),
+            (rows(1, 2, name="w"), "column names"),
+            (rows(1, 2, ty="date"), "column types"),
+            (replace(rows(1, 2), markers=(Spec("p", "int"),)), "marker names"),
+        ]:
+            self.assertEqual(compare(rows(1, 2), theirs), aspect)
+
+    def test_null_differs_from_an_empty_value(self) -> None:
+        self.assertEqual(compare(rows(None), replace(rows(), rows=((b"",),))), "values")
+
+    def test_errors_are_compared_by_class(self) -> None:
+        self.assertIsNone(compare(Outcome("invalid", message="a"), Outcome("invalid", message="b")))
+        self.assertEqual(compare(Outcome("invalid"), Outcome("syntax")), "invalid instead of syntax")
+
+    def test_ttls_may_differ_slightly(self) -> None:
+        for theirs, aspect in [(99_999, None), (200_000, "values"), (None, "values")]:
+            self.assertEqual(compare(rows(100_000, name="ttl(v)"), rows(theirs, name="ttl(v)")), aspect)
+
+    def test_a_failure_of_accordd_is_never_excused(self) -> None:
+        statement, failure = Statement("test", ""), Outcome("failure")
+        self.assertFalse(Step(statement, VOID, failure).comparable)
+        self.assertTrue(Step(statement, failure, failure).comparable)
+        self.assertIsNotNone(compare(failure, failure))
+
+
+class ListedTest(unittest.TestCase):
+    def test_the_manual_lists_exactly_the_rules(self) -> None:
+        manual = (Path(__file__).parents[2] / "docs/cql.md").read_text(encoding="utf-8")
+        names = re.findall(r"^\| `([a-z-]+)` \|", manual.partition("## Differences from Cassandra")[2], re.MULTILINE)
+        self.assertEqual(set(names), {rule.name for rule in RULES})
+
+    def test_a_listed_column_type_does_not_hide_a_wrong_value(self) -> None:
+        theirs = rows(1, ty="org.apache.cassandra.db.marshal.LegacyTimeUUIDType")
+        self.assertEqual(listed_as(difference("SELECT", rows(1), theirs)), "java-name")
+        self.assertIsNone(listed_as(difference("SELECT", rows(2), theirs)))
+
+    def test_a_wrong_compare_and_set_is_not_listed(self) -> None:
+        applied, refused = (Outcome("rows", (Spec("[applied]", "boolean"),), ((flag,),)) for flag in (b"\1", b"\0"))
+        for text in ("UPDATE t SET s = 9 WHERE p = 1 IF s = null", "INSERT INTO t (p, s) VALUES (1, 1) IF NOT EXISTS"):
+            self.assertIsNone(listed_as(difference(text, applied, refused)))
+
+
+class ShrinkTest(unittest.TestCase):
+    replays = 0
+
+    async def replay(self, statements: Sequence[Statement]) -> Difference | None:
+        """Models a fault: reading v is wrong after a write of 7, and fails in another way without that write."""
+        self.replays += 1
+        *writes, read = statements
+        if "v" not in read.text():
+            return None
+        written = any("7" in write.text() or b"\7" in write.values for write in writes)
+        return Difference(TABLE, [Step(it, VOID, VOID) for it in statements], "values" if written else "row count")
+
+    def shrink(self, replays_max: int) -> list[Statement]:
+        noise = [Statement("delete", "DELETE")] * 9
+        write = Statement("insert", ("INSERT ", Values(("s", "v"), ("1", Marker(b"\7", "7")))), prepared=True)
+        read = Statement("select", ("SELECT ", Items(("p", "v", "s"))), page_size=2)
+        found = Difference(TABLE, [Step(it, VOID, VOID) for it in [*noise, write, *noise, read]], "values")
+        return [step.statement for step in asyncio.run(Shrinker(found, self.replay, replays_max).shrink()).steps]
+
+    def test_only_what_causes_the_same_difference_remains(self) -> None:
+        shrunk = [(it.text(), it.prepared, it.page_size) for it in self.shrink(100)]
+        self.assertEqual(shrunk, [("INSERT (v) VALUES (7)", False, 0), ("SELECT v", False, 0)])
+
+    def test_replays_are_limited(self) -> None:
+        self.assertEqual((len(self.shrink(2)), self.replays), (20, 2))
+
+
+class CaseTest(unittest.TestCase):
+    def test_a_case_expects_cassandras_outcome(self) -> None:
+        statement = Statement("select", ("'\0\n\"\U0001f600' ", Marker(b"\1"), Marker(Unset.UNSET)), prepared=True)
+        found = Difference(TABLE, [Step(statement, rows(1), rows(2, None))], "row count")
+        [case] = tomllib.loads(FILE_HEAD + conformance_case("name", found, []))["case"]
+        expected = {"binds": ["@blob:01", "@unset"], "prepare": True, "columns": ["v"], "rows": [[2], ["@null"]]}
+        self.assertEqual(case["run"], [[statement.text(), expected]])
+
+
+class DrawTest(unittest.TestCase):
+    def test_the_seed_determines_the_statements(self) -> None:
+        def draw(profile: Profile, seed: int) -> list[Statement]:
+            rng = Random(seed)
+            return list(profile.scenario(Context(rng, profile.table(rng, draw_user_types(rng)))))
+
+        for profile in PROFILES:
+            self.assertEqual(draw(profile, 1), draw(profile, 1))
+            self.assertNotEqual(draw(profile, 1), draw(profile, 2))
+
+    def test_a_bound_set_is_sorted_and_its_literal_is_not(self) -> None:
+        lowest, *_, highest = SCALARS["tinyint"]
+        value = compose(Type("set", (Type("tinyint"),)), [highest, lowest, highest])
+        self.assertEqual(value.literal, "{127, -128, 127}")
+        self.assertEqual(value.data, bytes.fromhex("00000002 0000000180 000000017f"))
