@@ -19,7 +19,7 @@ use actix::{Actor, AsyncContext, Context, Handler, Message, Recipient, SpawnHand
 use protocol::message::{KeysListed, Reply, RowsFetched};
 use protocol::{
     Bytes, Chase, Command, CommandDiff, Effect, Effects, Inbox, Key, Lsn, Machine, Micros, NoHooks, NodeClock, NodeId,
-    Note, Now, RowStore, Semantics, StoreId, Tell, Ticket, Timestamp, TxnId,
+    Note, Now, RowStore, Semantics, StoreId, Tell, Ticket, Timestamp, TxnId, paranoid,
 };
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -273,6 +273,7 @@ impl<L: Log> CommandStoreActor<L> {
             self.durable = lsn;
             self.batches.pop_front();
         }
+        paranoid!(self.held.iter().is_sorted_by_key(|held| held.after), "held replies are not in journal order");
         let count = self.held.partition_point(|held| held.after <= self.durable);
         self.free.extend(self.held.drain(..count).map(|held| held.reply));
     }

@@ -5,7 +5,7 @@
 
 use protocol::{
     Cardinality, Command, CommandDiff, Domain, Epoch, Hlc, Key, NodeId, Range, Route, Scope, Status, Timestamp,
-    Topology, TxnId, TxnKind, TxnShape,
+    Topology, TxnId, TxnKind, TxnShape, paranoid,
 };
 use std::sync::Arc;
 
@@ -107,6 +107,10 @@ impl Bounds {
         let shards: Vec<usize> = self.shards(ranges).filter(|shard| self.settled[*shard] < bound).collect();
         shards.iter().for_each(|shard| self.settled[*shard] = bound);
         self.highest_settled = self.highest_settled.max(if shards.is_empty() { Hlc(0) } else { bound });
+        paranoid!(
+            self.settled.iter().zip(&self.closed).all(|(settled, closed)| settled <= closed),
+            "a shard still admits transactions below its GC watermark"
+        );
         !shards.is_empty()
     }
 

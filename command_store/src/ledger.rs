@@ -3,7 +3,7 @@
 //! Kept by every change of an entry, so that a sync point costs a look at some sums however many transactions there were.
 
 use protocol::message::Period;
-use protocol::{Hlc, Key, Micros, TxnId};
+use protocol::{Hlc, Key, Micros, TxnId, invariant};
 use std::collections::BTreeMap;
 
 /// How a transaction stands at one key, as replicas compare it.
@@ -50,8 +50,12 @@ impl Ledger {
         }
         let account = self.account(shard, id.hlc());
         match from {
-            Some(Standing::Open) => account.open -= 1,
+            Some(Standing::Open) => {
+                invariant!(account.open > 0, "{id} was open but its period did not count it");
+                account.open -= 1;
+            }
             Some(Standing::Applied) => {
+                invariant!(account.applied > 0, "{id} was applied but its period did not count it");
                 account.applied -= 1;
                 account.sum = account.sum.wrapping_sub(fingerprint(key, id));
             }

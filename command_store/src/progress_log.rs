@@ -4,7 +4,7 @@
 //! asks around and, if nobody is at work on it, recovers or invalidates it. Every transaction has its own timer and back-off, so a
 //! chain of abandoned ones clears in one sweep. *Source*: [SPEC 11].
 
-use protocol::{Micros, Scope, TxnId};
+use protocol::{Micros, Scope, TxnId, invariant};
 use rustc_hash::FxHashMap;
 use std::collections::BTreeSet;
 
@@ -134,6 +134,7 @@ impl ProgressLog {
 
     /// Takes what is due at `now`, each armed again with a longer wait: the transaction, its scope, and how often it was due before.
     pub(crate) fn fire(&mut self, now: Micros, most: usize) -> Vec<(TxnId, Scope, u32)> {
+        invariant!(self.due.len() == self.watches.len(), "each watched transaction must have exactly one timer");
         let mut chases = Vec::new();
         while let Some((due, id)) = self.due.first().copied().filter(|(due, _)| *due <= now && chases.len() < most) {
             self.due.remove(&(due, id));

@@ -3,7 +3,7 @@
 //! It decides nothing. New transactions come over a [`Desk`] instead of the mailbox, because their completions belong to the thread of
 //! the client port and must not be sendable.
 
-use crate::{Coordinator, CoordinatorInput, CoordinatorLook};
+use crate::{CatchUpStatus, Coordinator, CoordinatorInput, CoordinatorLook};
 use actix::{Actor, AsyncContext, Context, Handler, Message, MessageResult, SpawnHandle};
 use protocol::message::{KeysListed, ListKeys, Message as PeerMessage, Reply, ReplyVerb};
 use protocol::{
@@ -130,6 +130,14 @@ pub struct CountCoordinations;
 
 impl Message for CountCoordinations {
     type Result = usize;
+}
+
+/// Asks whether this node has caught up with its peers.
+#[derive(Clone, Copy, Debug)]
+pub struct GetCatchUpStatus;
+
+impl Message for GetCatchUpStatus {
+    type Result = CatchUpStatus;
 }
 
 /// Asks a coordinator to show itself; for people, never for decisions.
@@ -312,6 +320,14 @@ impl Handler<CountCoordinations> for CoordinatorActor {
 
     fn handle(&mut self, _: CountCoordinations, _: &mut Context<Self>) -> usize {
         self.machine.len()
+    }
+}
+
+impl Handler<GetCatchUpStatus> for CoordinatorActor {
+    type Result = MessageResult<GetCatchUpStatus>;
+
+    fn handle(&mut self, _: GetCatchUpStatus, _: &mut Context<Self>) -> Self::Result {
+        MessageResult(self.machine.catch_up_status())
     }
 }
 

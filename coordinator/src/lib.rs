@@ -9,5 +9,7 @@ mod machine;
 mod rebuild;
 pub mod tracker;
 
-pub use machine::{Coordinator, CoordinatorConfig, CoordinatorInput, CoordinatorLook, Privileged, UnderWay};
+pub use machine::{
+    CatchUpStatus, Coordinator, CoordinatorConfig, CoordinatorInput, CoordinatorLook, Privileged, UnderWay,
+};
 pub use rebuild::{Rebuild, Restored};

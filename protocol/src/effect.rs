@@ -4,13 +4,14 @@ use crate::bytes::{Blob, Bytes};
 use crate::command::CommandDiff;
 use crate::id::{NodeId, RequestId};
 use crate::journey::Journey;
-use crate::key::Key;
+use crate::key::{Key, Range};
 use crate::message::{Apply, FetchRows, KeysListed, ListKeys, Message, Reply, Stable};
 use crate::outcome::{ClientOutcome, NotApplied, Path};
 use crate::route::Scope;
 use crate::semantics::Semantics;
 use crate::status::Durability;
-use crate::timestamp::{Timestamp, TxnId};
+use crate::time::Micros;
+use crate::timestamp::{Hlc, Timestamp, TxnId};
 use crate::topology::NodeSet;
 use crate::txn::Txn;
 
@@ -166,6 +167,19 @@ pub enum Learned {
     Stable(Stable),
     /// The transaction's outcome.
     Applied(Apply),
+    /// The local node is far behind its peers. This concerns no particular transaction.
+    Behind(Behind),
+}
+
+/// Tells the local stores that catch-up is running, so that they limit the work that would wait for it.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Behind {
+    /// Catch-up has requested the missed transactions with ids below this time.
+    pub fetched_below: Hlc,
+    /// Shards whose other replicas currently form a quorum without this node.
+    pub optional_ranges: Vec<Range>,
+    /// Monotonic time at which this notice expires unless it is renewed.
+    pub expires: Micros,
 }
 
 /// A protocol event, for metrics and traces.

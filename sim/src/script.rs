@@ -7,6 +7,7 @@ use crate::list_append::{observations, versions};
 use crate::options::{Generator, Layout, Options, Overrides, TICK};
 use crate::report::{Counters, Violation};
 use crate::world::World;
+use coordinator::{CatchUpStatus, CoordinatorInput};
 use protocol::message::Message;
 use protocol::{Ballot, Chase, ClientOutcome, Command, Mutant, NodeId, Participants, Scope, TxnId};
 
@@ -119,6 +120,8 @@ impl Setting {
             base: 1,
             sync: 0,
             skew: 0,
+            period: 20,
+            lag: 200,
             timeout: self.timeout,
             expire: self.expire,
             progress: self.progress,
@@ -192,7 +195,32 @@ impl Script {
             return;
         };
         let txn = known.and_then(|command| command.txn().cloned());
-        self.world.chase_scripted(NodeId(node), Chase { txn_id, scope, txn, attempt: 0 });
+        self.world.input_scripted(NodeId(node), CoordinatorInput::Chase(Chase { txn_id, scope, txn, attempt: 0 }));
+    }
+
+    /// Starts a sync point for the replica sets in which `node` has the lowest id.
+    pub fn sync_point(&mut self, node: u32) {
+        self.world.input_scripted(NodeId(node), CoordinatorInput::Settle);
+    }
+
+    /// Gives `node` one catch-up tick.
+    pub fn catch_up(&mut self, node: u32) {
+        self.world.input_scripted(NodeId(node), CoordinatorInput::CatchUp);
+    }
+
+    /// The catch-up status that `node` reports.
+    pub fn catch_up_status(&self, node: u32) -> CatchUpStatus {
+        self.world.nodes[node as usize - 1].coordinator.catch_up_status()
+    }
+
+    /// Number of transactions in the progress logs of `node`.
+    pub fn watched_count(&self, node: u32) -> usize {
+        self.world.nodes[node as usize - 1].stores.iter().map(|store| store.machine.watched_count()).sum()
+    }
+
+    /// Number of commands that `node` holds in memory.
+    pub fn command_count(&self, node: u32) -> usize {
+        self.world.nodes[node as usize - 1].stores.iter().map(|store| store.machine.command_count()).sum()
     }
 
     /// Runs until nothing is left to happen.
@@ -207,7 +235,12 @@ impl Script {
 
     /// Kills a node; what its log has not synced is lost.
     pub fn kill(&mut self, node: u32) {
-        self.world.kill(NodeId(node));
+        self.cut_power(node, 0);
+    }
+
+    /// Kills a node. Bit `n` of `written` tells whether its `n`th unsynced journal record reached the disk.
+    pub fn cut_power(&mut self, node: u32, written: u64) {
+        self.world.cut_power(NodeId(node), written);
     }
 
     /// Starts a killed node from its log.

@@ -4,7 +4,7 @@
 
 use super::{CommandsForKey, Entry, EntryStatus};
 use protocol::message::Backlog;
-use protocol::{DepSet, Timestamp, TxnId, TxnKind};
+use protocol::{DepSet, Hlc, Timestamp, TxnId, TxnKind};
 use smallvec::SmallVec;
 
 /// What a visit of the conflicts at one key yields.
@@ -25,6 +25,21 @@ pub(super) struct QuietFrontier {
 }
 
 impl QuietFrontier {
+    /// Computes the frontier of `entries`, which are quiet and in id order.
+    pub(super) fn of(entries: &[Entry]) -> Self {
+        let mut frontier = Self::default();
+        entries.iter().for_each(|entry| frontier.pass(entry));
+        frontier
+    }
+
+    /// Removes the entries whose id and execution time are below `bound`. The entries that they covered are older, so
+    /// they are garbage-collected too and none re-enters the frontier.
+    pub(super) fn remove_below(&mut self, bound: Hlc) {
+        let is_kept = |(id, at): &(TxnId, Timestamp)| id.hlc().max(at.hlc()) >= bound;
+        self.frontier.retain(|entry| is_kept(entry));
+        self.last_write = self.last_write.filter(is_kept);
+    }
+
     /// Takes in the next quiet entry, in id order.
     pub(super) fn pass(&mut self, entry: &Entry) {
         if entry.status == EntryStatus::Invalidated {

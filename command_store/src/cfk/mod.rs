@@ -10,6 +10,7 @@
 //! `Transitive`. *Source*: [SPEC 5.1 to 5.5].
 
 mod deps;
+mod entries;
 #[cfg(test)]
 mod model;
 mod ready;
@@ -18,7 +19,7 @@ mod witness;
 pub(crate) use witness::Witness;
 
 use crate::ledger::Standing;
-use protocol::{Command, DepSet, DepsKnown, Durability, Hlc, Key, Status, Timestamp, TxnId};
+use protocol::{Command, DepSet, DepsKnown, Durability, Hlc, Key, Status, Timestamp, TxnId, invariant, paranoid};
 
 /// How far a transaction has come, as this key sees it. Ordered: later knows more.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -140,7 +141,7 @@ impl Entry {
 /// at the rest only.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct CommandsForKey {
-    entries: Vec<Entry>,
+    entries: entries::Entries,
     quiet: usize,
     quiet_writes: deps::QuietFrontier,
     max_conflict: Timestamp,
@@ -192,7 +193,11 @@ impl CommandsForKey {
         }
         match self.index_of(entry.id) {
             Ok(at) => {
-                debug_assert!(at >= self.quiet || self.entries[at].is_quiet());
+                invariant!(
+                    at >= self.quiet || self.entries[at].is_quiet(),
+                    "{} is in the quiet prefix but still open",
+                    entry.id
+                );
                 let is_spared = self.entries[at].is_spared;
                 self.entries[at] = Entry { is_spared, ..entry };
                 if at < self.quiet {
@@ -225,21 +230,45 @@ impl CommandsForKey {
     /// Takes out what is over and executed, if at all, before `bound`, which is settled. Gives the ids.
     pub(crate) fn forget(&mut self, bound: Hlc) -> Vec<TxnId> {
         let is_over = |entry: &Entry| entry.is_quiet() && entry.id.hlc() < bound && entry.at.hlc() < bound;
-        let forgotten: Vec<TxnId> = self.entries.iter().filter(|entry| is_over(entry)).map(|entry| entry.id).collect();
+        let old = self.entries_below(bound);
+        let forgotten: Vec<TxnId> = old.iter().filter(|entry| is_over(entry)).map(|entry| entry.id).collect();
         if !forgotten.is_empty() {
-            self.entries.retain(|entry| !is_over(entry));
-            let quiet = self.entries.iter().take_while(|entry| entry.is_quiet()).count();
-            self.recount_quiet(quiet);
+            let (old_len, quiet_removed) =
+                (old.len(), old.iter().take(self.quiet).filter(|entry| is_over(entry)).count());
+            self.entries.remove_from_prefix(old_len, is_over);
+            self.quiet -= quiet_removed;
+            self.quiet_writes.remove_below(bound);
+            self.extend_quiet();
+            paranoid!(
+                self.quiet_writes == deps::QuietFrontier::of(&self.entries[..self.quiet]),
+                "the quiet frontier does not match the entries after garbage collection"
+            );
         }
         forgotten
     }
 
+    fn entries_below(&self, bound: Hlc) -> &[Entry] {
+        &self.entries[..self.entries.partition_point(|entry| entry.id.hlc() < bound)]
+    }
+
+    /// Number of entries after the quiet prefix. Each vote on this key visits them.
+    pub(crate) fn active_len(&self) -> usize {
+        self.entries.len() - self.quiet
+    }
+
     /// The latest time that anything on record here was ever meant to execute at; what is below a settled bound can be forgotten.
-    pub(crate) fn latest(&self) -> Hlc {
-        self.entries.iter().map(|entry| entry.id.hlc().max(entry.at.hlc())).fold(self.max_conflict.hlc(), Hlc::max)
+    pub(crate) fn latest(&self, bound: Hlc) -> Hlc {
+        let entries = self.entries_below(bound).iter().chain(self.entries.last());
+        entries.map(|entry| entry.id.hlc().max(entry.at.hlc())).fold(self.max_conflict.hlc(), Hlc::max)
     }
 
     fn insert(&mut self, at: usize, entry: Entry) {
+        invariant!(
+            self.entries[..at].last().is_none_or(|before| before.id < entry.id)
+                && self.entries.get(at).is_none_or(|after| entry.id < after.id),
+            "{} was inserted out of id order",
+            entry.id
+        );
         self.entries.insert(at, entry);
         if at < self.quiet {
             self.recount_quiet(at);
@@ -247,12 +276,8 @@ impl CommandsForKey {
     }
 
     fn recount_quiet(&mut self, upto: usize) {
-        self.quiet = 0;
-        self.quiet_writes = deps::QuietFrontier::default();
-        while self.quiet < upto {
-            self.quiet_writes.pass(&self.entries[self.quiet]);
-            self.quiet += 1;
-        }
+        self.quiet = upto;
+        self.quiet_writes = deps::QuietFrontier::of(&self.entries[..upto]);
     }
 
     fn extend_quiet(&mut self) {

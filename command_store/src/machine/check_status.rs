@@ -36,6 +36,9 @@ impl<H: Hooks> CommandStore<H> {
 
     /// Decided facts from other replicas; adopting them erases no testimony given here.
     pub(super) fn on_propagate(&mut self, turn: &mut Turn<'_>, propagate: Propagate) {
+        if let Learned::Behind(behind) = propagate.learned {
+            return self.lag.renew(behind, turn.now.mono);
+        }
         let id = propagate.txn_id;
         if self.own_keys(propagate.scope.keys()).is_empty() {
             return;
@@ -48,6 +51,7 @@ impl<H: Hooks> CommandStore<H> {
         }
         let Propagate { scope, learned, durability, .. } = propagate;
         match learned {
+            Learned::Behind(_) => {}
             Learned::Invalidated => self.on_commit_invalidate(turn, id, &scope),
             Learned::Stable(stable) => {
                 // refusals need no answer: whoever lacks something asks again

@@ -6,7 +6,7 @@ use super::{CommandStore, Reader, Turn};
 use protocol::message::{ReadOk, ReadSuperseded, Reply, ReplyVerb};
 use protocol::{
     Bytes, CommandDiff, DepSet, Deps, Effect, Hooks, Key, Micros, Mutant, Outcome, Participants, Scope, Status,
-    Timestamp, TxnId,
+    Timestamp, TxnId, invariant,
 };
 use smallvec::SmallVec;
 use std::sync::Arc;
@@ -83,6 +83,7 @@ impl<H: Hooks> CommandStore<H> {
     fn apply_now(&mut self, turn: &mut Turn<'_>, id: TxnId) {
         let Some(tracked) = self.commands.get(&id) else { return };
         let (Some(at), Some(scope)) = (tracked.command.execute_at(), tracked.command.scope().cloned()) else { return };
+        invariant!(tracked.is_scheduled && tracked.waiting_on.is_empty(), "{id} is being applied before its deps");
         self.write_rows(turn, at, tracked.command.outcome());
         self.refuse_readers(turn, id);
         self.update(turn, id, &scope, CommandDiff { status: Some(Status::Applied), ..CommandDiff::default() });

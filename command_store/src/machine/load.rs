@@ -3,7 +3,7 @@
 use super::replay::{can_be_found, is_done};
 use super::{Asked, CommandStore, StoreInput, Tracked, Turn};
 use crate::cfk::EntryStatus;
-use protocol::{Command, Effect, Hooks, Scope, TxnId};
+use protocol::{Command, Effect, Hooks, Scope, TxnId, invariant};
 use std::collections::{BTreeMap, VecDeque};
 
 /// Reloaded commands kept in memory before the oldest is forgotten again.
@@ -37,7 +37,11 @@ impl<H: Hooks> CommandStore<H> {
     fn forget(&mut self, id: TxnId) {
         let must_stay = |tracked: &Tracked| !tracked.readers.is_empty() || !can_be_found(&tracked.command);
         if self.config.evict && !self.commands.get(&id).is_some_and(must_stay) {
-            self.commands.remove(&id);
+            let evicted = self.commands.remove(&id);
+            invariant!(
+                self.hooks.is_planted() || evicted.is_none_or(|tracked| tracked.waiting_on.is_empty()),
+                "{id} was evicted while waiting for its deps"
+            );
         }
     }
 

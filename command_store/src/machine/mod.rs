@@ -5,6 +5,7 @@
 
 mod accept;
 mod apply;
+mod catch_up;
 mod check_status;
 mod commit;
 mod ephemeral;
@@ -15,6 +16,7 @@ mod load;
 mod look;
 mod orphans;
 mod pre_accept;
+mod progress;
 mod recover;
 mod replay;
 mod rewrite;
@@ -31,14 +33,15 @@ use crate::stores::Slices;
 pub use look::{Blocked, StoreLook, Unfinished};
 pub use replay::Replay;
 
+use catch_up::Lag;
 use ephemeral::EphemeralReads;
 use load::Loading;
 use protocol::message::{
     InformDurable, KeysListed, ListKeys, Reply, ReplyVerb, Request, RowsFetched, Unavailable, Verb,
 };
 use protocol::{
-    Ballot, Bytes, Chase, Command, Effect, Effects, Hlc, Hooks, Inbox, Key, Lsn, Machine, Micros, Mutant, NodeClock,
-    NodeId, Now, Participants, Propagate, Range, Scope, Semantics, StoreId, Ticket, Topology, TxnId, TxnKind,
+    Ballot, Bytes, Command, Effect, Effects, Hlc, Hooks, Inbox, Key, Lsn, Machine, Micros, Mutant, NodeClock, NodeId,
+    Now, Participants, Propagate, Range, Scope, Semantics, StoreId, Ticket, Topology, TxnId, TxnKind,
 };
 use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
@@ -195,6 +198,7 @@ pub struct CommandStore<H> {
     ephemeral_reads: EphemeralReads,
     progress: ProgressLog,
     loading: Loading,
+    lag: Lag,
     bounds: Bounds,
     /// The latest time at which anything applied here executed.
     latest_write: Hlc,
@@ -211,9 +215,6 @@ const RUN_MAX: usize = 64;
 
 /// Keys cleared of settled conflicts in one turn.
 const FORGET_MAX: usize = 256;
-
-/// Transactions handed to the coordinator in one turn.
-const CHASE_MAX: usize = 64;
 
 impl<H: Hooks> CommandStore<H> {
     /// An empty store.
@@ -236,6 +237,7 @@ impl<H: Hooks> CommandStore<H> {
             waiters: BTreeMap::new(),
             ephemeral_reads: EphemeralReads::default(),
             loading: Loading::default(),
+            lag: Lag::default(),
             appended: Lsn::default(),
         }
     }
@@ -340,6 +342,10 @@ impl<H: Hooks> CommandStore<H> {
         if is_about_one && self.must_load(request.txn_id, &request.scope) {
             return self.load_first(turn, StoreInput::Request { from, ticket, request });
         }
+        if !self.admit(&request, turn.now.mono) {
+            let asked = Asked { from, ticket, txn_id: request.txn_id, ballot: request.verb.ballot() };
+            return self.refuse(turn, asked, "the replica is catching up");
+        }
         self.serve(turn, from, ticket, request);
     }
 
@@ -370,7 +376,7 @@ impl<H: Hooks> CommandStore<H> {
             Verb::Close(close) => self.on_close(turn, asked, &close),
             Verb::Settle(settle) => self.on_settle(turn, asked, &settle),
             Verb::Forget(forget) => self.on_forget(turn, asked.txn_id, &forget),
-            Verb::Recount(recount) => self.on_recount(turn, asked, &recount),
+            Verb::Recount(recount) => self.on_recount(turn, asked, &recount, scope.keys().first()),
             Verb::Missed(missed) => self.on_missed(turn, &missed),
         }
     }
@@ -412,13 +418,7 @@ impl<H: Hooks> Machine for CommandStore<H> {
         self.run(&mut turn, RUN_MAX);
         self.forget_finished();
         self.forget_some(FORGET_MAX);
-        for (txn_id, scope, attempt) in self.progress.fire(now.mono, CHASE_MAX) {
-            let txn = self.command(txn_id).and_then(|command| command.txn().cloned());
-            turn.out.push(Effect::Chase(Chase { txn_id, scope, txn, attempt }));
-            if self.hooks.mutant(Mutant::ChasedOnce) {
-                self.progress.done(txn_id);
-            }
-        }
+        self.start_progress_checks(&mut turn);
         self.appended = turn.out.appended();
     }
 

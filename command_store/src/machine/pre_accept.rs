@@ -6,7 +6,7 @@ use super::{Asked, CommandStore, Turn};
 use protocol::message::{Backlog, PreAccept, PreAcceptNack, PreAcceptOk, ReplyVerb};
 use protocol::{
     Ballot, Command, CommandDiff, Deps, DepsKnown, Effect, FastPathKind, Hooks, Key, Mutant, Note, Scope, Status,
-    Timestamp, TxnId,
+    Timestamp, TxnId, invariant,
 };
 
 /// How a replica votes.
@@ -52,6 +52,7 @@ impl<H: Hooks> CommandStore<H> {
         let own = self.own_keys(scope.keys());
         let vote = self.vote(turn, id, &own, true);
         let is_fast = vote.witnessed_at == id.as_timestamp();
+        invariant!(!(is_fast && vote.rejected), "the vote for {id} both rejects it and supports its fast path");
         let (deps, backlog) = self.conflicts(id, &own, id.as_timestamp());
         let is_first = id.node() == self.config.node && id.shape().fast_path == FastPathKind::PrivilegedWithDeps;
         // at the coordinator itself they are those it is about to tell

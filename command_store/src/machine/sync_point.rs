@@ -5,16 +5,14 @@
 use super::replay::can_be_found;
 use super::{Asked, CommandStore, Turn};
 use crate::bounds::{self, is_below};
+use crate::cfk::Entry;
 use crate::ledger::Standing;
 use protocol::message::{
     AcceptOutcome, AcceptReply, ApplyOutcome, ApplyReply, CheckStatusReply, Close, Closed, CommitOutcome, CommitReply,
-    Forget, InvalidateReply, Missed, PreAcceptNack, ReadSuperseded, Recount, Recounted, RecoverNack, RecoverRefusal,
-    ReplyVerb, Request, Settle, Settled, SliceReport, StableReply, Verb,
+    Forget, InvalidateReply, Missed, PreAcceptNack, ReadSuperseded, Recount, RecountPage, Recounted, RecoverNack,
+    RecoverRefusal, ReplyVerb, Request, Settle, Settled, SliceReport, StableReply, Verb,
 };
 use protocol::{Ballot, Command, Deps, DepsKnown, Durability, Hooks, Key, Mutant, Participants, Scope, Status, TxnId};
-
-/// Transactions named in one answer to a recount; the rest is found by the next one.
-const RECOUNT_MAX: usize = 16_384;
 
 impl<H: Hooks> CommandStore<H> {
     /// Never closes what is yet to come by the own clock: somebody else's may run ahead.
@@ -31,33 +29,37 @@ impl<H: Hooks> CommandStore<H> {
         let shards = self.bounds.shards(&settle.ranges);
         let settled = self.bounds.settled_in(&settle.ranges);
         let periods = shards.flat_map(|shard| self.ledger.periods(shard, settled, settle.bound));
-        let all = periods.map(|period| Settled { settled, periods: vec![period] });
-        let none = Settled { settled, periods: Vec::new() };
-        self.answer(turn, asked, ReplyVerb::Settled(all.fold(none, Settled::join)), true);
+        // Joining adds up the shards' counts for each period.
+        let counts = Settled { settled, periods: periods.collect() }.join(Settled::default());
+        self.answer(turn, asked, ReplyVerb::Settled(counts), true);
     }
 
-    pub(super) fn on_recount(&self, turn: &mut Turn<'_>, asked: Asked, recount: &Recount) {
-        let mut applied = Vec::new();
-        for period in &recount.periods {
-            if applied.len() >= RECOUNT_MAX {
-                break;
-            }
-            let keys = self.bounds.shards(&recount.ranges).flat_map(|shard| self.ledger.keys(shard, *period));
-            for key in keys {
-                let entries = self.keys.get(&key).into_iter().flat_map(|cfk| cfk.entries());
-                let is_in_period = |id: TxnId| id.hlc().0 / self.config.period.0.max(1) == *period;
-                let here = entries.filter(|entry| entry.standing() == Standing::Applied && is_in_period(entry.id));
-                applied.extend(here.map(|entry| (key.clone(), entry.id)));
+    /// Replies with one page of the applied transactions, at keys above `after`.
+    pub(super) fn on_recount(&self, turn: &mut Turn<'_>, asked: Asked, recount: &Recount, after: Option<&Key>) {
+        let (mut applied, mut page) = (Vec::new(), RecountPage::default());
+        let period_of = |entry: &Entry| entry.id.hlc().0 / self.config.period.0.max(1);
+        'page: for &period in &recount.periods {
+            let keys = self.bounds.shards(&recount.ranges).flat_map(|shard| self.ledger.keys(shard, period));
+            for key in keys.filter(|key| Some(key) > after) {
+                let entries = self.keys.get(&key).map_or(&[][..], |cfk| cfk.entries());
+                let first = entries.partition_point(|entry| period_of(entry) < period);
+                let in_period = entries[first..].iter().take_while(|entry| period_of(entry) == period);
+                for entry in in_period.filter(|entry| entry.standing() == Standing::Applied) {
+                    page.add(&key);
+                    applied.push((key.clone(), entry.id));
+                }
+                if page.is_full() {
+                    break 'page;
+                }
             }
         }
-        applied.truncate(RECOUNT_MAX);
         self.answer(turn, asked, ReplyVerb::Recounted(Recounted { applied }), false);
     }
 
     /// Others have applied what was never heard of here: it is looked after like every transaction known by name alone.
     pub(super) fn on_missed(&mut self, turn: &mut Turn<'_>, missed: &Missed) {
         for (key, id) in &missed.applied {
-            if self.hear_of(*id, key, turn.now.mono) {
+            if !self.lag.will_reach(*id, turn.now.mono) && self.hear_of(*id, key, turn.now.mono) {
                 // others have it stored, so nobody is still about to tell
                 self.hasten(*id, turn.now.mono);
             }
@@ -92,7 +94,7 @@ impl<H: Hooks> CommandStore<H> {
         let (bound, shard) = (self.bounds.settled_at(&key), self.config.topology.shard_index(key.routing));
         let (Some(cfk), Some(shard)) = (self.keys.get_mut(&key), shard) else { return };
         let forgotten = cfk.forget(bound);
-        let latest = cfk.latest();
+        let latest = cfk.latest(bound);
         for id in cfk.entries().iter().map(|entry| entry.id).take_while(|id| id.hlc() < bound) {
             let keys = self.lingering.entry(id).or_default();
             if !keys.contains(&key) {

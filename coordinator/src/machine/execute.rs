@@ -8,7 +8,7 @@ use super::{Env, Phase, Step};
 use protocol::message::{CommitOutcome, ReadOk, ReplyVerb, Stable, StableKind, StableReply, Verb};
 use protocol::{
     Blob, Bytes, Deps, Execution, Hooks, Key, Micros, NodeId, NodeSet, Note, Outcome, Path, Semantics, Timestamp,
-    TxnId, VotingGroup,
+    TxnId, VotingGroup, invariant,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,6 +36,12 @@ pub(super) struct Executing {
 
 impl Executing {
     pub(super) fn start<H: Hooks>(subject: &mut Subject, env: &mut Env<'_, H>, plan: Plan) -> Step {
+        invariant!(
+            plan.kind != StableKind::Fast
+                || (subject.ballot.is_zero() && plan.execute_at == subject.txn_id.as_timestamp()),
+            "the fast path of {} must execute at its id and at ballot zero",
+            subject.txn_id
+        );
         if let Some(journey) = &mut subject.journey {
             journey.follows(&plan.deps);
         }

@@ -9,7 +9,7 @@ use crate::tracker::QuorumTracker;
 use protocol::message::{Apply, CheckStatus, CheckStatusReply, SliceReport, Stable, StableKind, Verb};
 use protocol::{
     Ballot, ClientOutcome, Deps, DepsKnown, Durability, Effect, Hooks, Learned, Micros, NodeId, NodeSet, NotApplied,
-    Path, Propagate, Status,
+    Path, Propagate, Status, Txn,
 };
 
 /// Asking what others know.
@@ -134,21 +134,7 @@ impl Inquiring {
             return true;
         }
         let is_final = |slice: &SliceReport| slice.outcome.is_some() && slice.durability >= Durability::Majority;
-        self.slices.iter().any(is_final) && self.final_deps().covers(subject.scope.keys())
-    }
-
-    /// Final dependencies, of whoever has them.
-    fn final_deps(&self) -> Deps {
-        let mut deps = Deps::NONE;
-        for slice in self.slices.iter().filter(|slice| slice.deps_known == DepsKnown::Known) {
-            // two final sets of one key need not be equal: one of them is enough
-            for (key, set) in slice.deps.sets() {
-                if deps.at(key).is_none() {
-                    deps.set(key, set.clone());
-                }
-            }
-        }
-        deps
+        self.slices.iter().any(is_final) && final_deps(&self.slices).covers(subject.scope.keys())
     }
 
     fn conclude<H: Hooks>(&self, subject: &mut Subject, env: &mut Env<'_, H>) -> Step {
@@ -157,7 +143,7 @@ impl Inquiring {
         // nobody forgets an outcome before a quorum of every shard holds it
         let least = if forgotten > 0 { Durability::Majority } else { Durability::NotDurable };
         let durability = self.slices.iter().map(|slice| slice.durability).fold(least, Durability::max);
-        let learned = self.learned(subject);
+        let learned = learned(&self.slices, subject.txn.clone());
         let is_invalidated = learned == Some(Learned::Invalidated);
         let outcome = self.slices.iter().find_map(|slice| slice.execute_at.zip(slice.outcome.clone()));
         if let Some(learned) = learned {
@@ -255,25 +241,38 @@ impl Inquiring {
             None => self.wait_for_other(subject, env),
         }
     }
+}
 
-    /// The most advanced decided facts; a store whose keys they do not cover leaves them alone.
-    fn learned(&self, subject: &Subject) -> Option<Learned> {
-        if self.slices.iter().any(|slice| slice.status == Status::Invalidated) {
-            return Some(Learned::Invalidated);
-        }
-        let deps = self.final_deps();
-        let decided = self.slices.iter().filter(|slice| slice.status.is_decided());
-        let execute_at = decided.filter_map(|slice| slice.execute_at).next()?;
-        let txn = subject.txn.clone();
-        // at the highest ballot: a fact is no testimony of a race
-        let ballot = Ballot::MAX;
-        let learned = match self.slices.iter().find_map(|slice| slice.outcome.clone()) {
-            Some(outcome) => Learned::Applied(Apply { ballot, execute_at, deps, outcome, txn }),
-            None => {
-                let readers = NodeSet::new();
-                Learned::Stable(Stable { kind: StableKind::Full, ballot, execute_at, deps, txn, readers })
+/// Final dependencies, of whoever has them.
+fn final_deps(slices: &[SliceReport]) -> Deps {
+    let mut deps = Deps::NONE;
+    for slice in slices.iter().filter(|slice| slice.deps_known == DepsKnown::Known) {
+        // two final sets of one key need not be equal: one of them is enough
+        for (key, set) in slice.deps.sets() {
+            if deps.at(key).is_none() {
+                deps.set(key, set.clone());
             }
-        };
-        Some(learned)
+        }
     }
+    deps
+}
+
+/// The most advanced decided facts; a store whose keys they do not cover leaves them alone.
+pub(super) fn learned(slices: &[SliceReport], txn: Option<Txn>) -> Option<Learned> {
+    if slices.iter().any(|slice| slice.status == Status::Invalidated) {
+        return Some(Learned::Invalidated);
+    }
+    let deps = final_deps(slices);
+    let decided = slices.iter().filter(|slice| slice.status.is_decided());
+    let execute_at = decided.filter_map(|slice| slice.execute_at).next()?;
+    // at the highest ballot: a fact is no testimony of a race
+    let ballot = Ballot::MAX;
+    let learned = match slices.iter().find_map(|slice| slice.outcome.clone()) {
+        Some(outcome) => Learned::Applied(Apply { ballot, execute_at, deps, outcome, txn }),
+        None => {
+            let readers = NodeSet::new();
+            Learned::Stable(Stable { kind: StableKind::Full, ballot, execute_at, deps, txn, readers })
+        }
+    };
+    Some(learned)
 }

@@ -4,6 +4,7 @@ mod answer;
 mod arrivals;
 mod await_conflicts;
 mod begin;
+mod catch_up;
 mod chases;
 mod config;
 mod endings;
@@ -28,6 +29,7 @@ mod testimonies;
 
 use arrivals::Arrivals;
 use await_conflicts::Awaiting;
+use catch_up::CatchUp;
 use chases::Chases;
 use endings::Endings;
 use ephemeral::Reading;
@@ -46,6 +48,7 @@ use stabilise::Stabilising;
 use subject::Subject;
 use sync_point::Settling;
 
+pub use catch_up::CatchUpStatus;
 pub use config::{CoordinatorConfig, Privileged};
 pub use look::{CoordinatorLook, UnderWay};
 
@@ -53,7 +56,7 @@ use protocol::message::{CheckStatusReply, ListKeys, Message, Reply, ReplyVerb};
 use protocol::{
     Ballot, Blob, Cardinality, Chase, Domain, Effect, Effects, Hlc, Hooks, Inbox, Journey, Key, Machine, Micros,
     NodeClock, NodeId, NodeSet, NotApplied, Note, Now, Range, RequestId, Route, Scope, Semantics, Status, TxnId,
-    TxnKind, TxnShape, VotingGroup,
+    TxnKind, TxnShape, VotingGroup, invariant, paranoid,
 };
 use rustc_hash::FxHashMap;
 use std::collections::BTreeSet;
@@ -99,6 +102,8 @@ pub enum CoordinatorInput {
     },
     /// A store of this node wants a transaction looked after.
     Chase(Chase),
+    /// Periodic tick: compares this node with its peers and fetches the transactions that it missed.
+    CatchUp,
     /// Time for a sync point.
     Settle,
     /// This node has lost its disk: the others settle without it what it may have voted for, as far as their clocks have passed `bound`.
@@ -195,6 +200,7 @@ pub struct Coordinator<H> {
     arrivals: Arrivals,
     queues: Queues,
     chases: Chases,
+    catch_up: CatchUp,
     durable: DurableTellings,
     endings: Endings,
     laggards: Laggards,
@@ -217,6 +223,7 @@ impl<H: Hooks> Coordinator<H> {
             live_count: 0,
             arrivals: Arrivals::default(),
             chases: Chases::default(),
+            catch_up: CatchUp::default(),
             durable: DurableTellings::default(),
             endings: Endings::default(),
             laggards: Laggards::default(),
@@ -233,6 +240,11 @@ impl<H: Hooks> Coordinator<H> {
     /// Whether there is none.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
+    }
+
+    /// Whether this node has applied what its peers had applied at the last comparison.
+    pub fn catch_up_status(&self) -> CatchUpStatus {
+        self.catch_up.status()
     }
 
     /// Whether `asker` may leave `id` to this node: somebody here is at work on it. Of two nodes that merely ask around, the lower
@@ -324,7 +336,7 @@ impl<H: Hooks> Coordinator<H> {
         subject: Subject,
         start: impl FnOnce(&mut Subject, &mut Env<'_, H>) -> Phase,
     ) {
-        debug_assert!(!self.coordinations.contains_key(&subject.txn_id), "{} is coordinated already", subject.txn_id);
+        invariant!(!self.coordinations.contains_key(&subject.txn_id), "{} already has a coordination", subject.txn_id);
         let mut subject = subject;
         let mut env = Env {
             now,
@@ -502,6 +514,12 @@ impl<H: Hooks> Machine for Coordinator<H> {
                     self.questions.push(Question { request, txn_id, deadline });
                 }
                 CoordinatorInput::List { request, list } => self.list((now, hlc), out, request, list),
+                CoordinatorInput::CatchUp => {
+                    self.catch_up.tick(&mut catch_up::Context { now, hlc, config: &self.config, out })
+                }
+                CoordinatorInput::Reply { from, reply } if CatchUp::expects(&reply) => {
+                    self.catch_up.on_reply(&mut catch_up::Context { now, hlc, config: &self.config, out }, from, reply);
+                }
                 CoordinatorInput::Reply { from, reply } => {
                     if self.config.spares_laggards {
                         self.laggards.heard((now, hlc), from, &reply, self.config.slow_pre_accept);
@@ -532,6 +550,11 @@ impl<H: Hooks> Machine for Coordinator<H> {
         }
         self.chase_waiting((now, hlc), out);
         self.durable.flush_due(now.mono, out);
+        invariant!(self.due.len() == self.coordinations.len(), "each coordination must have exactly one timer");
+        paranoid!(
+            self.live_count == self.coordinations.values().filter(|one| one.subject.client.is_some()).count(),
+            "the count of waiting clients is wrong"
+        );
     }
 
     fn next_wakeup(&self) -> Option<Micros> {

@@ -12,7 +12,7 @@ use super::{Env, Step};
 use crate::machine::execute::{Executing, Plan};
 use crate::tracker::{FastPathTracker, Reached};
 use protocol::message::{AcceptKind, PreAccept, PreAcceptOk, ReplyVerb, StableKind, Verb};
-use protocol::{Deps, FastPathKind, Hooks, Micros, Mutant, NodeId, NotApplied, Note, Path, Shed, Timestamp};
+use protocol::{Deps, FastPathKind, Hooks, Micros, Mutant, NodeId, NotApplied, Note, Path, Shed, Timestamp, invariant};
 
 /// Gathering votes.
 #[derive(Debug)]
@@ -26,6 +26,7 @@ pub(super) struct PreAccepting {
 
 impl PreAccepting {
     pub(super) fn start<H: Hooks>(subject: &mut Subject, env: &mut Env<'_, H>) -> Self {
+        invariant!(subject.ballot.is_zero(), "PreAccept of {} started at a recovery ballot", subject.txn_id);
         let kind = subject.txn_id.shape().fast_path;
         let spared = usize::from(env.hooks.mutant(Mutant::FastQuorumMinusOne));
         let mut tracker = FastPathTracker::new(subject.groups.clone(), kind, env.config.fast_path).sparing(spared);

@@ -5,7 +5,7 @@
 //! bounded number under way at a key, and in all; the others wait here, unknown to any replica, in the order in which they came.
 
 use protocol::message::Backlog;
-use protocol::{Blob, Journey, Key, Micros, RequestId, TxnKind};
+use protocol::{Blob, Journey, Key, Micros, RequestId, TxnKind, invariant, paranoid};
 use rustc_hash::FxHashMap;
 use std::collections::BTreeMap;
 
@@ -163,6 +163,10 @@ impl Queues {
 
     /// Has `arrival` wait where there is no room for it, unless too much waits there.
     pub(super) fn enter(&mut self, arrival: Arrival) -> Turn {
+        paranoid!(
+            arrival.keys.is_sorted_by(|a, b| a < b),
+            "keys must be acquired in ascending order to avoid deadlock"
+        );
         if let Some(backlog) = self.excess(&arrival) {
             return Turn::Never(arrival, backlog);
         }
@@ -216,6 +220,7 @@ impl Queues {
 
     /// One that was under way at `keys` keeps nobody waiting any more.
     pub(super) fn leave(&mut self, keys: &[Key]) {
+        invariant!(self.node.under_way > 0, "a transaction released an admission slot that it did not hold");
         self.node.under_way -= 1;
         self.give_back(keys);
     }
@@ -316,7 +321,7 @@ impl Queues {
 mod tests {
     use super::*;
     use proptest::prelude::*;
-    use protocol::TableId;
+    use protocol::{TableId, Token};
     use std::collections::VecDeque;
 
     fn arrival(number: usize, keys: u8) -> Arrival {
@@ -324,7 +329,7 @@ mod tests {
         Arrival {
             request: RequestId(number as u64),
             kind: TxnKind::Write,
-            keys: chosen.map(|key| Key::new(3, TableId(1), &[key])).collect(),
+            keys: chosen.map(|key| Key::with_token(3, Token(key.into()), TableId(1), &[key])).collect(),
             body: Blob { bytes: vec![0; number % 3].into(), ..Blob::default() },
             journey: None,
             came: Micros(0),

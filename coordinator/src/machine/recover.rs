@@ -16,7 +16,7 @@ use protocol::message::{
 };
 use protocol::{
     Deps, DepsKnown, Hooks, LatestDeps, Mutant, NodeId, NotApplied, Note, Outcome, Path, RecoveryBranch, Status,
-    Timestamp,
+    Timestamp, invariant,
 };
 use std::sync::Arc;
 
@@ -38,6 +38,7 @@ pub(super) struct Found {
 
 impl Recovering {
     pub(super) fn start<H: Hooks>(subject: &mut Subject, env: &mut Env<'_, H>) -> Self {
+        invariant!(!subject.ballot.is_zero(), "recovery of {} started at ballot zero", subject.txn_id);
         env.note(Note::RecoveryStarted);
         let txn = subject.txn.clone().expect("recoveries start only with the definition known");
         let verb = Verb::BeginRecovery(BeginRecovery { ballot: subject.ballot, txn });

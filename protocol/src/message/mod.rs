@@ -10,6 +10,7 @@ mod ephemeral;
 mod list;
 mod pre_accept;
 mod read;
+mod recount_page;
 mod recover;
 mod rows;
 mod sync_point;
@@ -22,6 +23,7 @@ pub use ephemeral::{EphemeralReadDeps, GetEphemeralReadDeps, ReadEphemeral};
 pub use list::{KeysListed, ListKeys};
 pub use pre_accept::{Backlog, PreAccept, PreAcceptNack, PreAcceptOk};
 pub use read::{ReadOk, ReadSuperseded};
+pub use recount_page::RecountPage;
 pub use recover::{
     AwaitUntil, AwaitVerdict, BeginInvalidation, BeginRecovery, CheckStatus, CheckStatusReply, CommitInvalidate,
     InvalidateReply, RecoverAwait, RecoverAwaitReply, RecoverNack, RecoverOk, RecoverRefusal, SliceReport,

@@ -79,7 +79,7 @@ impl World<'_> {
     }
 
     /// What planted bugs of the log's host make of a power cut.
-    fn spoil_log(&mut self, node: NodeId, tail: Tail) {
+    pub(super) fn spoil_log(&mut self, node: NodeId, tail: Tail) {
         let mutant = self.options.mutant;
         let state = self.node(node);
         let Tail::Torn(written) = tail else { return };

@@ -49,6 +49,7 @@ impl World<'_> {
     pub(super) fn settle(&mut self, node: NodeId) {
         if self.node(node).is_up {
             self.give_coordinator(node, CoordinatorInput::Settle);
+            self.give_coordinator(node, CoordinatorInput::CatchUp);
         }
         let percent = self.options.compact_percent;
         let compacts = self.tape.number(|| format!("compact {node}"), 0, || self.schedule.percent(percent).into()) == 1;

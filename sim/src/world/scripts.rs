@@ -5,7 +5,7 @@ use crate::faults::Tail;
 use crate::workload::Begun;
 use coordinator::CoordinatorInput;
 use protocol::message::Message;
-use protocol::{Chase, NodeId, TxnKind};
+use protocol::{NodeId, TxnKind};
 
 impl World<'_> {
     pub(crate) fn begin_scripted(&mut self, node: NodeId, reads: u8, appends: u8) -> u32 {
@@ -38,8 +38,9 @@ impl World<'_> {
         }
     }
 
-    pub(crate) fn kill(&mut self, node: NodeId) {
-        self.node(node).crash(Tail::Torn(0));
+    pub(crate) fn cut_power(&mut self, node: NodeId, written: u64) {
+        self.spoil_log(node, Tail::Torn(written));
+        self.node(node).crash(Tail::Torn(written));
     }
 
     pub(crate) fn stall_syncs(&mut self, node: NodeId, is_stalled: bool) {
@@ -59,7 +60,7 @@ impl World<'_> {
         self.after(1, Event::Deliver { from, to, message: Box::new(message) });
     }
 
-    pub(crate) fn chase_scripted(&mut self, node: NodeId, chase: Chase) {
-        self.give_coordinator(node, CoordinatorInput::Chase(chase));
+    pub(crate) fn input_scripted(&mut self, node: NodeId, input: CoordinatorInput) {
+        self.give_coordinator(node, input);
     }
 }

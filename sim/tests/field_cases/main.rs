@@ -3,11 +3,13 @@
 //! A test is named after its case. Balances are lists here, and a condition is a read: who read what decides who may count as applied.
 //! Privileged coordinators do not exist yet, so where a case asks for them on and off, only off is played.
 
+mod catch_up;
 mod faults;
 mod kit;
 mod load;
 #[cfg(feature = "mutants")]
 mod planted;
+mod progress;
 mod reads;
 mod recovery;
 mod votes;

@@ -61,8 +61,7 @@ impl NodeBackend {
         if short.next().is_some() {
             return Some("too few nodes are connected to this one for a quorum".to_owned());
         }
-        let has_caught_up = self.health.has_caught_up();
-        (!has_caught_up).then(|| "the node has not caught up with the others since it started".to_owned())
+        self.health.lag_reason()
     }
 
     /// Why `txn` cannot be begun.

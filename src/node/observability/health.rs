@@ -1,5 +1,6 @@
 //! Whether a node lives and whether it should be given work.
 
+use coordinator::CatchUpStatus;
 use std::cell::{Cell, RefCell};
 
 /// What a node knows of its own health beyond what can be read off its parts.
@@ -7,6 +8,7 @@ use std::cell::{Cell, RefCell};
 pub(crate) struct Health {
     /// It has taken part in a transaction since it started, and knows the schema in force.
     has_caught_up: Cell<bool>,
+    catch_up: Cell<CatchUpStatus>,
     fatal: RefCell<Option<String>>,
 }
 
@@ -17,6 +19,29 @@ impl Health {
 
     pub(crate) fn has_caught_up(&self) -> bool {
         self.has_caught_up.get()
+    }
+
+    pub(crate) fn set_catch_up(&self, status: CatchUpStatus) {
+        self.catch_up.set(status);
+    }
+
+    /// Missed transactions that the node has yet to apply, counted once for each partition that they touch.
+    pub(crate) fn catch_up_remaining(&self) -> u64 {
+        match self.catch_up.get() {
+            CatchUpStatus::Behind { missing } => missing,
+            CatchUpStatus::Unknown | CatchUpStatus::CaughtUp => 0,
+        }
+    }
+
+    /// Why the node's data or schema may be out of date, or `None` if both are current.
+    pub(crate) fn lag_reason(&self) -> Option<String> {
+        match self.catch_up.get() {
+            CatchUpStatus::Behind { missing } => {
+                Some(format!("the node is catching up: {missing} missed partition operations left to apply"))
+            }
+            CatchUpStatus::CaughtUp if self.has_caught_up() => None,
+            _ => Some("the node has not caught up with the other replicas since it started".to_owned()),
+        }
     }
 
     /// The first reason is the one that is kept.

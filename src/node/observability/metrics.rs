@@ -120,6 +120,8 @@ pub(crate) fn samples(seen: &Seen) -> Vec<Sample> {
 fn add_health(list: &mut List, seen: &Seen) {
     let backend = &seen.backend;
     list.gauge("accordd_ready", u64::from(backend.not_ready().is_none()), "1 if clients should use this node");
+    let help = "missed transactions that this node has yet to apply, counted once per partition";
+    list.gauge("accordd_catch_up_remaining", backend.health.catch_up_remaining(), help);
     let is_fatal = backend.health.fatal().is_some() || seen.durability.failed.is_some();
     list.gauge("accordd_fatal", u64::from(is_fatal), "1 if the node must not go on");
     list.gauge("accordd_uptime_seconds", seen.now.mono.0 / 1_000_000, "time since the process read its clock first");

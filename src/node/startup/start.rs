@@ -541,6 +541,7 @@ impl Groundwork {
             spawn_local(sweep(Rc::clone(backend), cast.stores.clone())),
             spawn_local(weigh(Rc::clone(backend), cast.stores.clone())),
             spawn_local(settle(cast.coordinator.clone().recipient())),
+            spawn_local(super::catch_up::run(cast.coordinator.clone(), Rc::clone(&backend.health))),
         ]
     }
 }

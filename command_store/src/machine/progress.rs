@@ -1,0 +1,41 @@
+//! Starts the progress checks that are due, and ends those that can no longer learn anything.
+
+use super::{CommandStore, Turn};
+use protocol::{Chase, Effect, Hooks, Micros, Mutant, Participants, Scope, TxnId};
+
+/// Maximum progress checks started in one turn.
+const CHECKS_MAX: usize = 64;
+
+impl<H: Hooks> CommandStore<H> {
+    pub(super) fn start_progress_checks(&mut self, turn: &mut Turn<'_>) {
+        let now = turn.now.mono;
+        for (txn_id, scope, attempt) in self.progress.fire(now, CHECKS_MAX) {
+            if self.is_forgotten(txn_id, &scope) {
+                self.unwatch_truncated(txn_id, now);
+            } else if !self.defers_to_catch_up(txn_id, now) {
+                let txn = self.command(txn_id).and_then(|command| command.txn().cloned());
+                turn.out.push(Effect::Chase(Chase { txn_id, scope, txn, attempt }));
+                if self.hooks.mutant(Mutant::ChasedOnce) {
+                    self.progress.done(txn_id);
+                }
+            }
+        }
+    }
+
+    /// Ends the watch on a transaction that the GC watermark has passed at the watched keys.
+    ///
+    /// A watch without an open entry, such as one started by `RecoverAwait`, does not hold the watermark back. The store
+    /// ignores all messages about a truncated transaction, so no update would ever end that watch.
+    fn unwatch_truncated(&mut self, id: TxnId, now: Micros) {
+        self.progress.done(id);
+        // A recovery that is still waiting repeats its request.
+        self.waiters.remove(&id);
+        // The transaction may still be an open dependency at a key outside the watched scope.
+        let mut keys = self.named.remove(&id).unwrap_or_default();
+        keys.retain(|key| self.keys.get(key).and_then(|cfk| cfk.get(id)).is_some_and(|entry| !entry.status.is_done()));
+        if !keys.is_empty() {
+            self.progress.watch_blocker(id, &Scope::Part(Participants::of_keys(keys.to_vec())), now);
+            self.named.insert(id, keys);
+        }
+    }
+}

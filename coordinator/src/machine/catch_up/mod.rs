@@ -1,0 +1,268 @@
+//! Catch-up: a replica pulls the transactions that its peers have applied and it has not.
+//!
+//! 1. [`survey`] compares per-period counts with the peers to find the periods with missing transactions.
+//! 2. [`listing`] lists the missing transactions of the oldest such periods.
+//! 3. [`batch`] fetches their outcomes and passes them to the local stores in id order.
+//!
+//! Dependencies therefore mostly arrive before their dependents, so each transaction is applied and evicted at once.
+//! Memory holds one listing of ids and one batch of outcomes. All requests are read-only, so peers answer them even with
+//! a full journal. Only decided facts are adopted, so safety does not depend on this module.
+//!
+//! Replies drive the work. There are no timers: the host's periodic tick starts surveys and detects lost replies.
+
+mod batch;
+mod listing;
+mod survey;
+
+use super::CoordinatorConfig;
+use batch::Batch;
+use listing::{Listing, Missing};
+use protocol::message::{Message, Reply, ReplyVerb, Request, Verb};
+use protocol::{
+    Ballot, Behind, Cardinality, Domain, Durability, Effect, Effects, Hlc, Learned, Micros, NodeClock, NodeId, NodeSet,
+    Now, Propagate, Range, Scope, TxnId, TxnKind, TxnShape,
+};
+use std::collections::VecDeque;
+use survey::{Gap, Survey};
+
+/// The newest periods differ between replicas because of in-flight transactions. This many are not compared.
+const RECENT_PERIODS: u64 = 3;
+
+/// The stores limit other work while catch-up is more than this many periods behind the newest one.
+const FAR_PERIODS: u64 = 5;
+
+/// A node that has caught up reports that it is behind again once it lacks this many entries.
+const BEHIND_MIN: u64 = 1000;
+
+/// A listing takes no further period beyond this many batches of entries.
+const LISTED_BATCHES: u64 = 4;
+
+/// A listing takes no further period beyond this many gaps.
+const LISTED_GAPS_MAX: usize = 64;
+
+/// A fetch counts as stalled, and the limits at the stores expire, after this many RPC timeouts without a reply.
+const STALL_TIMEOUTS: u64 = 4;
+
+/// Whether this node has applied what its peers have applied.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum CatchUpStatus {
+    /// The node has not compared its state with a quorum since it started.
+    #[default]
+    Unknown,
+    /// The node is fetching missed transactions.
+    Behind {
+        /// Lower bound on the transactions still to apply, counted once for each key that they touch.
+        missing: u64,
+    },
+    /// The node has applied what it missed.
+    CaughtUp,
+}
+
+/// The clocks, settings and effect list of one turn.
+pub(super) struct Context<'a> {
+    pub(super) now: Now,
+    pub(super) hlc: &'a NodeClock,
+    pub(super) config: &'a CoordinatorConfig,
+    pub(super) out: &'a mut Effects,
+}
+
+impl Context<'_> {
+    /// Returns an id for matching replies to a request, or `None` while the clock waits for a reservation.
+    fn request_id(&self) -> Option<TxnId> {
+        let (domain, kind) = (Domain::Range, TxnKind::EphemeralRead);
+        self.hlc.txn_id(self.now, TxnShape { domain, kind, cardinality: Cardinality::Any, ..TxnShape::default() })
+    }
+
+    fn send(&mut self, to: impl IntoIterator<Item = NodeId>, txn_id: TxnId, scope: Scope, verb: Verb) {
+        let to: NodeSet = to.into_iter().collect();
+        if !to.is_empty() {
+            self.out.push(Effect::Send { to, message: Message::Request(Request { txn_id, scope, verb }) });
+        }
+    }
+
+    fn stall_deadline(&self) -> Micros {
+        self.now.mono + Micros(self.config.rpc_timeout.0 * STALL_TIMEOUTS)
+    }
+}
+
+/// The listing or batch in flight.
+#[derive(Debug, Default)]
+enum Fetch {
+    #[default]
+    Idle,
+    Listing(Listing),
+    Batch(Batch),
+}
+
+/// The catch-up state of one node.
+#[derive(Debug, Default)]
+pub(super) struct CatchUp {
+    status: CatchUpStatus,
+    survey: Option<Survey>,
+    /// The peers' newest period in the first survey. The node has not caught up until it has all of this period.
+    startup_period: Option<u64>,
+    /// The peers' newest period in the latest survey, capped by the local wall clock.
+    newest_period: u64,
+    /// Shards that had a quorum without this node in the latest survey.
+    optional_ranges: Vec<Range>,
+    /// The gaps that have not been listed yet, in period order.
+    plan: VecDeque<Gap>,
+    /// The first period of the current listing.
+    first_period: u64,
+    /// The last period of the current listing.
+    last_period: u64,
+    /// The listed transactions that have not been requested yet, in id order.
+    queue: VecDeque<Missing>,
+    fetch: Fetch,
+    /// Whether a reply has arrived since the last stall.
+    has_reply: bool,
+    /// When `fetch` counts as stalled unless another reply arrives.
+    deadline: Micros,
+    batch_len: usize,
+}
+
+impl CatchUp {
+    pub(super) fn status(&self) -> CatchUpStatus {
+        self.status
+    }
+
+    /// Retries a stalled fetch, and starts or repeats the survey.
+    pub(super) fn tick(&mut self, cx: &mut Context<'_>) {
+        if !matches!(self.fetch, Fetch::Idle) && self.deadline <= cx.now.mono {
+            self.on_stall(cx);
+        }
+        // A peer that has been silent for a whole tick is left out.
+        self.finish_survey_if(cx, Survey::has_quorum);
+        self.survey = self.survey.take().or_else(|| Survey::new(cx));
+        if let Some(survey) = &self.survey {
+            survey.send(cx);
+        }
+        self.finish_survey_if(cx, Survey::is_complete);
+    }
+
+    /// Resends the unanswered requests. If the last attempt got no reply at all, abandons the fetch instead, so that the
+    /// next survey can choose other peers.
+    fn on_stall(&mut self, cx: &mut Context<'_>) {
+        self.deadline = cx.stall_deadline();
+        if std::mem::take(&mut self.has_reply) {
+            match &mut self.fetch {
+                Fetch::Listing(listing) => listing.resend(cx),
+                Fetch::Batch(batch) => batch.send(cx),
+                Fetch::Idle => {}
+            }
+            self.notify_stores(cx);
+        } else if let Fetch::Batch(batch) = std::mem::take(&mut self.fetch) {
+            batch.propagate(cx);
+        }
+    }
+
+    /// Whether `reply` answers a catch-up request rather than a coordination.
+    pub(super) fn expects(reply: &Reply) -> bool {
+        match reply.verb {
+            ReplyVerb::Settled(_) | ReplyVerb::Recounted(_) => reply.txn_id.kind() == TxnKind::EphemeralRead,
+            ReplyVerb::CheckStatusReply(_) => reply.ballot == Ballot::MAX,
+            _ => false,
+        }
+    }
+
+    pub(super) fn on_reply(&mut self, cx: &mut Context<'_>, from: NodeId, reply: Reply) {
+        let id = reply.txn_id;
+        match (&mut self.fetch, reply.verb) {
+            (Fetch::Listing(listing), ReplyVerb::Recounted(page)) => listing.on_page(cx, id, page),
+            (Fetch::Batch(batch), ReplyVerb::CheckStatusReply(status)) => batch.on_status(from, id, status),
+            (Fetch::Batch(batch), ReplyVerb::Settled(_)) if batch.barrier == Some(id) => batch.barrier = None,
+            (_, ReplyVerb::Settled(counts)) => {
+                if let Some(survey) = &mut self.survey {
+                    survey.on_counts(from, id, counts);
+                }
+                return self.finish_survey_if(cx, Survey::is_complete);
+            }
+            _ => return,
+        }
+        self.has_reply = true;
+        self.deadline = cx.stall_deadline();
+        match std::mem::take(&mut self.fetch) {
+            Fetch::Listing(listing) if listing.is_complete() => self.queue = listing.into_missing(),
+            Fetch::Batch(batch) if batch.is_complete() => {
+                self.batch_len = batch.next_len(self.batch_len);
+                batch.propagate(cx);
+            }
+            incomplete => {
+                self.fetch = incomplete;
+                return;
+            }
+        }
+        self.fetch_next(cx);
+    }
+
+    /// Updates the status and the plan from the survey, if it has enough replies.
+    fn finish_survey_if(&mut self, cx: &mut Context<'_>, is_enough: fn(&Survey) -> bool) {
+        let Some(survey) = self.survey.take_if(|survey| is_enough(survey)) else { return };
+        let (newest, length) = (survey.newest_period(), cx.config.period.0);
+        self.newest_period = newest.min(cx.now.wall.0 / length);
+        // An idle cluster starts no new period, so a period also stops being recent by age.
+        let aged = cx.now.wall.0.saturating_sub(cx.config.sync_point_lag.0) / length;
+        let startup = *self.startup_period.get_or_insert(newest);
+        let last = self.newest_period.saturating_sub(RECENT_PERIODS).max(aged).max(startup);
+        self.plan = survey.gaps(last);
+        self.optional_ranges = survey.optional_ranges(last);
+
+        let missing = self.plan.iter().map(|gap| gap.missing).fold(0, u64::saturating_add);
+        let threshold = if self.status == CatchUpStatus::CaughtUp { BEHIND_MIN } else { 1 };
+        self.status = if missing < threshold { CatchUpStatus::CaughtUp } else { CatchUpStatus::Behind { missing } };
+
+        if matches!(self.fetch, Fetch::Idle) {
+            // The size of the next transactions is unknown, so start with small batches.
+            (self.queue, self.batch_len) = (VecDeque::new(), 0);
+            self.fetch_next(cx);
+        } else {
+            // Earlier periods that are still incomplete are retried once the plan runs out.
+            self.plan.retain(|gap| gap.period > self.last_period);
+        }
+    }
+
+    /// Requests the next batch, or the next listing if the queue is empty.
+    fn fetch_next(&mut self, cx: &mut Context<'_>) {
+        if self.queue.is_empty() {
+            let gaps = self.take_gaps();
+            let (Some(first), Some(last)) = (gaps.first(), gaps.last()) else { return };
+            (self.first_period, self.last_period) = (first.period, last.period);
+            self.fetch = Fetch::Listing(Listing::start(cx, gaps));
+        } else {
+            let len = self.batch_len.max(batch::LEN_MIN).min(self.queue.len());
+            self.fetch = Batch::start(cx, self.queue.drain(..len)).map_or(Fetch::Idle, Fetch::Batch);
+        }
+        self.deadline = cx.stall_deadline();
+        self.notify_stores(cx);
+    }
+
+    /// Takes the gaps of the next period, and of further small periods so that they share round trips. A period is never
+    /// split, because a transaction may span several replica sets.
+    fn take_gaps(&mut self) -> Vec<Gap> {
+        let (mut gaps, mut listed) = (Vec::<Gap>::new(), 0u64);
+        while let Some(gap) = self.plan.pop_front() {
+            listed = listed.saturating_add(gap.listed);
+            let is_full = listed > self.batch_len as u64 * LISTED_BATCHES || gaps.len() >= LISTED_GAPS_MAX;
+            if is_full && gaps.last().is_some_and(|last| last.period != gap.period) {
+                self.plan.push_front(gap);
+                break;
+            }
+            gaps.push(gap);
+        }
+        gaps
+    }
+
+    /// Renews the limits at the stores while the node is far behind.
+    fn notify_stores(&self, cx: &mut Context<'_>) {
+        if self.first_period >= self.newest_period.saturating_sub(FAR_PERIODS) {
+            return;
+        }
+        let learned = Learned::Behind(Behind {
+            fetched_below: Hlc(self.first_period * cx.config.period.0),
+            optional_ranges: self.optional_ranges.clone(),
+            expires: self.deadline,
+        });
+        let (scope, durability) = (Scope::nowhere(), Durability::NotDurable);
+        cx.out.push(Effect::Propagate(Box::new(Propagate { txn_id: TxnId::NONE, scope, learned, durability })));
+    }
+}

@@ -1,0 +1,81 @@
+//! A node that was down fetches what it missed, reports its progress, and is not ready before it has finished.
+
+use crate::cluster::processes::{PATIENCE, Processes};
+use client::{Connection, RequestOptions, bytes};
+use std::time::{Duration, Instant};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::sleep;
+
+/// The smallest segment that the configuration allows, in bytes.
+const SEGMENT: u64 = 13 << 20;
+
+/// Bytes per partition key. Large keys fill the journal quickly, and need several listing pages per period.
+const KEY_LEN: usize = 60_000;
+
+async fn insert(connection: &Connection, number: u64) -> Result<(), String> {
+    let key = bytes(&number.to_be_bytes().repeat(KEY_LEN / 8));
+    let result = connection.query("INSERT INTO k.t (id) VALUES (?)", &[key], &RequestOptions::default()).await;
+    result.map(drop).map_err(|error| error.to_string())
+}
+
+/// Number of partitions in the node's own stores.
+async fn local_partitions(connection: &Connection) -> i64 {
+    let response = connection.query("SELECT rows FROM accord.stores", &[], &RequestOptions::default()).await;
+    let response = response.expect("the query succeeds");
+    let rows = response.rows().expect("the result has rows");
+    (0..).map_while(|index| rows.row(index)).filter_map(|row| row.bigint(0).expect("the count is a bigint")).sum()
+}
+
+async fn get(processes: &Processes, index: usize, path: &str) -> std::io::Result<String> {
+    let mut stream = TcpStream::connect(processes.metrics(index)).await?;
+    stream.write_all(format!("GET {path} HTTP/1.1\r\nHost: test\r\nConnection: close\r\n\r\n").as_bytes()).await?;
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await?;
+    Ok(response)
+}
+
+#[tokio::test]
+async fn node_catches_up_from_peers_whose_journals_are_full() {
+    let mut processes = Processes::prepare("catch-up");
+    for index in 0..3 {
+        processes.configure(index, |config| {
+            config.client_port.envelope_max = 1 << 20;
+            config.limits.txn_max = 512 << 10;
+            (config.journal.segment_size, config.journal.max_bytes) = (SEGMENT, 4 * SEGMENT);
+        });
+    }
+    processes.start_all().await;
+    let first = processes.connect(0).await;
+    for statement in [
+        "CREATE KEYSPACE k WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 3}",
+        "CREATE TABLE k.t (id blob PRIMARY KEY) WITH transactional_mode = 'full'",
+    ] {
+        first.query(statement, &[], &RequestOptions::default()).await.expect("the schema is created");
+    }
+    let before = local_partitions(&first).await;
+    processes.kill(2);
+    processes.take_log(2);
+    let mut written = 0;
+    while insert(&first, written).await.is_ok() {
+        written += 1;
+    }
+    let status = String::from_utf8_lossy(&processes.status(&[]).stdout).into_owned();
+    assert!(status.contains("max_bytes"), "writes stopped before a journal was full:\n{status}");
+
+    processes.start(2);
+    let deadline = Instant::now() + 2 * PATIENCE;
+    while !get(&processes, 2, "/health/ready").await.is_ok_and(|response| response.starts_with("HTTP/1.1 200")) {
+        assert!(Instant::now() < deadline, "node 3 did not become ready:\n{}", processes.logs());
+        sleep(Duration::from_millis(20)).await;
+    }
+    assert_eq!(local_partitions(&processes.connect(2).await).await, before + written as i64);
+    let log = processes.log(2);
+    assert!(log.contains("catching up: ") && log.contains("caught up with the other replicas"), "{log}");
+    let metrics = get(&processes, 2, "/metrics").await.expect("the metrics port answers");
+    assert!(metrics.contains("\naccordd_catch_up_remaining 0\n"), "{metrics}");
+
+    // Garbage collection resumes, so the peers accept writes again.
+    processes.wait_well().await;
+    assert_eq!(insert(&first, written).await, Ok(()));
+}
