@@ -1,45 +1,78 @@
-//! Planted bugs die: each is found by its checkers within its limit of schedules.
+//! The simulator detects every injected bug. Needs the `mutants` feature.
 //!
-//! The table is `sim/src/planted.rs`, the same that `accordd sim mutants` prints. Needs the feature `mutants`.
+//! Random schedules find most bugs within the limits in `sim/src/planted.rs`. Each bug that needs thousands of seeds has
+//! a scripted schedule instead, which does not depend on the generators. `accordd sim shrink SEED --mutant BUG` writes
+//! such a file, and `accordd sim replay FILE --trace` shows its run.
 #![cfg(feature = "mutants")]
 
-use sim::Mutant;
 use sim::planted::Hunt;
+use sim::{Case, Mutant, Script, Setting};
 
-/// Bugs that show once in thousands of schedules, with a first seed near one that shows them.
-const RARE: [(Mutant, u64); 6] = [
-    (Mutant::StableForgetsProposal, 32_001),
-    (Mutant::NoSimpleWait, 22_001),
-    (Mutant::UnstableCounts, 19_001),
-    (Mutant::ProposalAddsLocal, 123_001),
-    (Mutant::SlowWithoutCommit, 1),
-    (Mutant::HolesReplayed, 1001),
+const SCHEDULES: [(Mutant, &str); 5] = [
+    (Mutant::StableForgetsProposal, include_str!("schedules/stable_forgets_proposal.toml")),
+    (Mutant::NoSimpleWait, include_str!("schedules/no_simple_wait.toml")),
+    (Mutant::UnstableCounts, include_str!("schedules/unstable_counts.toml")),
+    (Mutant::ProposalAddsLocal, include_str!("schedules/proposal_adds_local.toml")),
+    (Mutant::SlowWithoutCommit, include_str!("schedules/slow_without_commit.toml")),
 ];
 
-fn killed(mutants: impl Iterator<Item = Mutant>) {
-    let survives = |mutant: &Mutant| {
-        let rare = RARE.iter().find(|(rare, _)| rare == mutant);
-        let hunt = Hunt::of(*mutant);
-        let (first, limit) = rare.map_or((1, hunt.limit), |(_, first)| (*first, 1000));
-        Hunt { limit, ..hunt }.run(*mutant, first, |_| ()).is_none()
-    };
-    let survivors: Vec<Mutant> = mutants.filter(survives).collect();
-    assert!(survivors.is_empty(), "nobody who should finds {survivors:?}");
+fn assert_found_by_random_schedules(is_selected: impl Fn(Mutant) -> bool) {
+    let is_scripted = |mutant| mutant == Mutant::HolesReplayed || SCHEDULES.iter().any(|(other, _)| *other == mutant);
+    let mutants = Mutant::ALL.into_iter().filter(|mutant| is_selected(*mutant) && !is_scripted(*mutant));
+    let survivors: Vec<Mutant> = mutants.filter(|mutant| Hunt::of(*mutant).run(*mutant, 1, |_| ()).is_none()).collect();
+    assert!(survivors.is_empty(), "the expected checkers did not detect {survivors:?}");
 }
 
 #[test]
-fn bugs_of_the_protocol_are_found() {
-    killed(Mutant::ALL.into_iter().filter(|mutant| !mutant.is_of_language()));
+fn random_schedules_detect_protocol_bugs() {
+    assert_found_by_random_schedules(|mutant| !mutant.is_of_language());
 }
 
 #[test]
-fn bugs_of_the_language_are_found() {
-    killed(Mutant::ALL.into_iter().filter(|mutant| mutant.is_of_language()));
+fn random_schedules_detect_cql_bugs() {
+    assert_found_by_random_schedules(Mutant::is_of_language);
 }
 
-/// What only users' answers show, for the bugs that show soon; the others take `accordd sim mutants --black-box`.
 #[test]
-fn some_are_found_from_outside() {
+fn scripted_schedules_fail_only_with_their_bug() {
+    for (mutant, text) in SCHEDULES {
+        let parse = |text: &str| toml::from_str::<Case>(text).expect("the schedule parses");
+        let failed_checker =
+            |case: &Case| case.replay(None).expect("the schedule is valid").violation.map(|found| found.checker);
+        let (with_bug, without_bug) = (parse(text), parse(&text.replace(&format!("mutant = \"{mutant:?}\""), "")));
+        assert_eq!(failed_checker(&with_bug), Some(with_bug.checker.as_str()), "with {mutant:?}");
+        assert_eq!(failed_checker(&without_bug), None, "without {mutant:?}");
+    }
+}
+
+/// Node 3 applies two appends without syncing. A power cut loses the four records of the first and keeps the rest.
+fn restart_with_a_journal_hole(mutant: Option<Mutant>) {
+    let mut script = Script::new(Setting { mutant, ..Setting::default() });
+    script.stall_syncs(3, true);
+    for _ in 0..2 {
+        script.begin(1, 0, 0b1);
+        script.run_for(100);
+    }
+    script.cut_power(3, !0b1111);
+    script.start(3);
+    script.stall_syncs(3, false);
+    script.finish();
+}
+
+#[test]
+fn scripted_journal_hole_is_harmless_when_replay_stops_at_it() {
+    restart_with_a_journal_hole(None);
+}
+
+#[test]
+#[should_panic(expected = "I4: ")]
+fn scripted_journal_hole_is_detected_when_replay_continues_past_it() {
+    restart_with_a_journal_hole(Some(Mutant::HolesReplayed));
+}
+
+/// Covers the bugs that client-visible results expose quickly. `accordd sim mutants --black-box` covers the rest.
+#[test]
+fn black_box_checkers_detect_frequent_bugs() {
     for mutant in [Mutant::ApplyBeforeDependencies, Mutant::SlowProposesFirst, Mutant::ReplyBeforeSync] {
         assert!(Hunt::from_outside(mutant).run(mutant, 1, |_| ()).is_some(), "{mutant:?}");
     }
