@@ -215,13 +215,13 @@ async fn c9_a_node_that_lost_its_disk_does_not_vote_under_its_old_name() {
     for _ in 0..2 {
         let (code, said) = processes.start_refused(2).await;
         assert_eq!(code, Some(70), "{said}");
-        for words in ["has met this node with another journal", "data/node-3", "accordd rebuild"] {
+        for words in ["has a different journal", "data/node-3", "accordd rebuild"] {
             assert!(said.contains(words), "{said}");
         }
         assert!(!said.contains("takes part from now on"), "{said}");
     }
     let logs = processes.logs();
-    assert!(logs.contains("node 3 comes with another journal"), "{logs}");
+    assert!(logs.contains("node 3 has a different journal"), "{logs}");
     write(&well, 2).await.expect("the others go on");
     fs::remove_dir_all(&data).expect("removed");
     fs::rename(&away, &data).expect("moved back");

@@ -19,6 +19,8 @@ pub enum BatchError {
     CutShort { index: u32, at: usize },
     #[error("frame announces {announced} messages but {left} bytes follow the last of them")]
     Trailing { announced: u32, left: usize },
+    #[error("frame is too short to hold the sender's status")]
+    NoStatus,
 }
 
 impl<'a> Batch<'a> {

@@ -1,10 +1,11 @@
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use auth::{KeyRing, Party};
 
-use crate::{Error, Introduction, Settings};
+use crate::profile::PROFILE_SINCE;
+use crate::{Error, Introduction, Profile, RunPosition, Settings, Status, Versions};
 
 /// A source of unpredictable bytes: nonces of greetings, jitter of reconnects.
 pub trait Entropy: Send + Sync {
@@ -27,7 +28,8 @@ pub struct Endpoint {
     entropy: Box<dyn Entropy>,
     epoch: AtomicU64,
     epoch_floor: AtomicU64,
-    introduction: Mutex<Introduction>,
+    introduction: Mutex<(Introduction, Profile)>,
+    synced: OnceLock<Box<dyn Fn() -> RunPosition + Send + Sync>>,
 }
 
 impl Endpoint {
@@ -48,6 +50,7 @@ impl Endpoint {
             epoch,
             epoch_floor,
             introduction: Mutex::default(),
+            synced: OnceLock::new(),
         }))
     }
 
@@ -72,12 +75,31 @@ impl Endpoint {
     }
 
     /// How this node introduces itself to its peers from now on.
-    pub fn introduce_as(&self, introduction: Introduction) {
-        *self.introduction.lock().unwrap_or_else(PoisonError::into_inner) = introduction;
+    pub fn introduce_as(&self, introduction: Introduction, profile: Profile) {
+        *self.introduction.lock().unwrap_or_else(PoisonError::into_inner) = (introduction, profile);
     }
 
-    pub(crate) fn introduction(&self) -> Introduction {
-        *self.introduction.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Sets the source of [`Status::synced`], which is read for every frame. Only the first call has an effect.
+    pub fn report_synced(&self, source: impl Fn() -> RunPosition + Send + Sync + 'static) {
+        self.synced.get_or_init(|| Box::new(source));
+    }
+
+    pub(crate) fn introduction(&self) -> (Introduction, Profile) {
+        self.introduction.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(crate) fn versions(&self) -> Versions {
+        self.introduction.lock().unwrap_or_else(PoisonError::into_inner).1.versions
+    }
+
+    pub(crate) fn status(&self) -> Status {
+        Status { versions: self.versions(), synced: self.synced.get().map(|source| source()).unwrap_or_default() }
+    }
+
+    /// The oldest wire version accepted. Builds below wire version 4 can read only the formats of cluster version 1.
+    pub(crate) fn wire_min(&self) -> u16 {
+        let configured = *self.settings.wire.start();
+        if self.versions().active > 1 { configured.max(PROFILE_SINCE) } else { configured }
     }
 
     pub(crate) fn epoch(&self) -> u64 {

@@ -17,11 +17,15 @@ use auth::frame::{HEADER_LEN, TAG_LEN, Tag, claimed_len};
 use auth::{ClusterDigest, Opener, Party, Refused, Sealer, Session, Suite};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-use crate::Endpoint;
 use crate::hello::{HELLO_LEN, Hello, common_version};
 use crate::introduction::{INTRODUCED_SINCE, INTRODUCTION_LEN, INTRODUCTION_LEN_V2, Introduction};
+use crate::profile::PROFILE_SINCE;
+use crate::{Candidate, Endpoint, Profile, Refusal, RefusalKind, Versions, verdict};
 
 const PROOF_LEN: usize = HEADER_LEN + TAG_LEN;
+
+/// Size limit of the frame that carries a [`Profile`].
+const PROFILE_FRAME_MAX: u64 = 4096;
 
 /// Why two ends did not come together; the text is the one line the operator reads.
 #[derive(Debug, thiserror::Error)]
@@ -48,7 +52,7 @@ pub enum HandshakeFailure {
     #[error("node {found} answers where node {expected} should be; compare peer_addr in the configuration")]
     WrongNode { found: u32, expected: u32 },
     #[error(
-        "node {node} speaks wire versions {theirs_min} to {theirs_max}, this node {ours_min} to {ours_max}; upgrade one of them"
+        "node {node} speaks wire versions {theirs_min} to {theirs_max}, this node {ours_min} to {ours_max}; upgrade the node that runs the older build"
     )]
     NoCommonVersion { node: u32, theirs_min: u16, theirs_max: u16, ours_min: u16, ours_max: u16 },
     #[error("node {0} does not hold the key of its identity record; compare the record of both nodes on both sides")]
@@ -57,18 +61,17 @@ pub enum HandshakeFailure {
     BadProof { node: u32, refused: Refused },
     #[error("no link key for node {node}: {problem}")]
     NoKey { node: u32, problem: auth::Error },
-    #[error(
-        "node {0} comes with another journal than the one it was met with, or with an older copy of it: its disk was lost or its data_dir is a wrong one, and it may \
-         have forgotten votes; put its own data directory back, or run `accordd rebuild`"
-    )]
-    OtherJournal(u32),
-    #[error("node {0} has met this node with another journal and does not take it for the same")]
-    Disowned(u32),
+    /// This node refused the dialler.
+    #[error("{0}")]
+    PeerRefused(Refusal),
+    /// The acceptor refused this node.
+    #[error("handshake refused: {0}")]
+    RefusedByPeer(Refusal),
 }
 
 impl HandshakeFailure {
     /// Labels of the causes, in the order of [`HandshakeFailure::index`].
-    pub const CAUSES: [&'static str; 16] = [
+    pub const CAUSES: [&'static str; 19] = [
         "timeout",
         "closed",
         "io",
@@ -85,6 +88,9 @@ impl HandshakeFailure {
         "no_key",
         "other_journal",
         "disowned",
+        "placement",
+        "duplicate",
+        "unavailable",
     ];
 
     /// Position of the cause in [`HandshakeFailure::CAUSES`], for counters.
@@ -104,8 +110,13 @@ impl HandshakeFailure {
             Self::WrongKey(_) => 11,
             Self::BadProof { .. } => 12,
             Self::NoKey { .. } => 13,
-            Self::OtherJournal(_) => 14,
-            Self::Disowned(_) => 15,
+            Self::PeerRefused(refusal) | Self::RefusedByPeer(refusal) => match refusal.kind {
+                RefusalKind::Journal if matches!(self, Self::PeerRefused(_)) => 14,
+                RefusalKind::Journal => 15,
+                RefusalKind::Placement => 16,
+                RefusalKind::Duplicate => 17,
+                RefusalKind::Unavailable => 18,
+            },
         }
     }
 
@@ -128,6 +139,8 @@ impl From<io::Error> for HandshakeFailure {
 #[derive(Debug)]
 pub(crate) struct Dialled {
     pub(crate) sealer: Sealer,
+    /// The acceptor's versions; `None` in wire version 1, which has no verdict.
+    pub(crate) admitted_by: Option<Versions>,
     pub(crate) peer: Party,
     pub(crate) wire: u16,
 }
@@ -166,24 +179,26 @@ pub(crate) async fn dial(
     }
     let mut sealer = endpoint.ring.sealer(&session).map_err(no_key)?;
     sealer.set_epoch(endpoint.epoch());
-    let introduction = endpoint.introduction().encode();
+    let (introduction, profile) = endpoint.introduction();
     let mut proof = Vec::with_capacity(PROOF_LEN + INTRODUCTION_LEN);
-    sealer.seal(&introduction[..introduction_len(wire)], 0, &mut proof).map_err(no_key)?;
+    sealer.seal(&introduction.encode()[..introduction_len(wire)], 0, &mut proof).map_err(no_key)?;
+    if proven && wire >= PROFILE_SINCE {
+        sealer.seal(&profile.encode(), 0, &mut proof).map_err(no_key)?;
+    }
     stream.write_all(&proof).await?;
     if !proven {
         return Err(HandshakeFailure::WrongKey(peer));
     }
-    if wire >= INTRODUCED_SINCE {
-        hear_verdict(stream, endpoint, &session).await?;
-    }
-    Ok(Dialled { sealer, peer: theirs.from, wire })
+    let admitted_by =
+        if wire >= INTRODUCED_SINCE { Some(verdict::read(stream, endpoint, &session).await?) } else { None };
+    Ok(Dialled { sealer, admitted_by, peer: theirs.from, wire })
 }
 
 /// Hears a greeting, answers a configured peer, waits for its proof and tells it whether `knows` takes it for the node it says it is.
 pub(crate) async fn accept(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     endpoint: &Endpoint,
-    knows: impl AsyncFnOnce(Party, Introduction) -> bool,
+    admit: impl AsyncFnOnce(Candidate) -> Result<(), Refusal>,
 ) -> Result<Accepted, HandshakeFailure> {
     let (theirs, their_bytes) = read_hello(stream).await?;
     let suite = check_cluster(endpoint, &theirs)?;
@@ -210,20 +225,19 @@ pub(crate) async fn accept(
     opener.set_epoch_floor(endpoint.epoch_floor());
     let introduction = read_proof(stream, &mut opener, introduction_len(wire)).await?;
     if let Some(introduction) = introduction {
-        let is_known = knows(theirs.from, introduction).await;
-        let (verdict, session) = (u8::from(is_known), with_verdict(&session, u8::from(is_known)));
-        let tag = endpoint.ring.greeting_tag(&session).map_err(no_key)?;
-        stream.write_all(&[&[verdict][..], &tag].concat()).await?;
-        if !is_known {
-            return Err(HandshakeFailure::OtherJournal(node));
-        }
+        let profile = if wire >= PROFILE_SINCE { Some(read_profile(stream, &mut opener).await?) } else { None };
+        let admitted = admit(Candidate { party: theirs.from, introduction, profile }).await;
+        verdict::write(stream, endpoint, &session, admitted.as_ref().err()).await?;
+        admitted.map_err(HandshakeFailure::PeerRefused)?;
+    } else if wire >= INTRODUCED_SINCE {
+        return Err(HandshakeFailure::NotAPeer);
     }
     Ok(Accepted { opener, peer: theirs.from, wire })
 }
 
 fn greeting(endpoint: &Endpoint, to: u32) -> Hello {
     Hello {
-        wire: endpoint.settings.wire.clone(),
+        wire: endpoint.wire_min()..=*endpoint.settings.wire.end(),
         suite: endpoint.ring.suite() as u8,
         cluster: endpoint.ring.digest(),
         from: endpoint.party(),
@@ -248,26 +262,18 @@ const fn introduction_len(wire: u16) -> usize {
     }
 }
 
-/// The session, its transcript continued by the acceptor's verdict: the key of the verdict's tag.
-fn with_verdict(session: &Session, verdict: u8) -> Session {
-    Session { transcript: Session::transcript_of(&session.transcript, &[verdict]), ..*session }
-}
-
-async fn hear_verdict(
-    stream: &mut (impl AsyncRead + Unpin),
-    endpoint: &Endpoint,
-    session: &Session,
-) -> Result<(), HandshakeFailure> {
-    let node = session.to.node;
-    let verdict = stream.read_u8().await?;
-    let mut tag: Tag = [0; TAG_LEN];
-    stream.read_exact(&mut tag).await?;
-    let proven = endpoint.ring.check_greeting_tag(&with_verdict(session, verdict), &tag);
-    match (proven.map_err(|problem| HandshakeFailure::NoKey { node, problem })?, verdict) {
-        (true, 1) => Ok(()),
-        (true, _) => Err(HandshakeFailure::Disowned(node)),
-        (false, _) => Err(HandshakeFailure::WrongKey(node)),
+async fn read_profile(stream: &mut (impl AsyncRead + Unpin), opener: &mut Opener) -> Result<Profile, HandshakeFailure> {
+    let mut header = [0; HEADER_LEN];
+    stream.read_exact(&mut header).await?;
+    let len = claimed_len(&header);
+    if len > PROFILE_FRAME_MAX {
+        return Err(HandshakeFailure::NotAPeer);
     }
+    let mut frame = header.to_vec();
+    frame.resize(len as usize, 0);
+    stream.read_exact(&mut frame[HEADER_LEN..]).await?;
+    let payload = opener.open(&frame).map_err(|refused| HandshakeFailure::BadProof { node: opener.from(), refused })?;
+    Profile::decode(payload.get().bytes).ok_or(HandshakeFailure::NotAPeer)
 }
 
 /// Takes a frame of exactly this payload: an end that has proved nothing may not make us buffer more.

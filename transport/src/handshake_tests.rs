@@ -8,6 +8,9 @@ use super::*;
 use crate::Settings;
 use crate::test_rings::{CLUSTER, Cast, entropy};
 
+/// Sizes of the four handshake messages in wire version 4, with an empty profile.
+const LENGTHS: [usize; 4] = [HELLO_LEN, HELLO_LEN + TAG_LEN, 2 * PROOF_LEN + INTRODUCTION_LEN + 6, 7 + TAG_LEN];
+
 type Outcome = (Result<Dialled, HandshakeFailure>, Result<Accepted, HandshakeFailure>);
 
 fn endpoint(ring: KeyRing, settings: Settings) -> Arc<Endpoint> {
@@ -23,8 +26,8 @@ fn run<T>(future: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap().block_on(future)
 }
 
-async fn everybody(_: Party, _: Introduction) -> bool {
-    true
+async fn everybody(_: Candidate) -> Result<(), Refusal> {
+    Ok(())
 }
 
 /// Both ends over a pipe; each closes its end when it is done, as a socket would.
@@ -36,7 +39,7 @@ fn meet_known(
     dialler: &Endpoint,
     acceptor: &Endpoint,
     peer: u32,
-    knows: impl AsyncFnOnce(Party, Introduction) -> bool,
+    knows: impl AsyncFnOnce(Candidate) -> Result<(), Refusal>,
 ) -> Outcome {
     let (mut one, mut two) = duplex(1024);
     run(async {
@@ -65,7 +68,7 @@ fn members_agree_and_the_next_frame_opens() {
     let cast = Cast::new(2);
     let (dialled, accepted) = meet(&node(&cast, 1), &node(&cast, 2), 2);
     let (mut dialled, mut accepted) = (dialled.unwrap(), accepted.unwrap());
-    assert_eq!((dialled.wire, accepted.wire), (3, 3));
+    assert_eq!((dialled.wire, accepted.wire), (4, 4));
     assert_eq!(dialled.peer, Party { node: 2, incarnation: 102 });
     assert_eq!(accepted.peer, Party { node: 1, incarnation: 101 });
     let mut frame = Vec::new();
@@ -147,7 +150,10 @@ fn versions_without_overlap_are_named_at_both_ends() {
     let outcome = meet(&with(1, 1..=2), &with(2, 3..=4), 2);
     assert_eq!(causes(&outcome), ("no_common_version", "no_common_version"));
     let text = outcome.0.unwrap_err().to_string();
-    assert_eq!(text, "node 2 speaks wire versions 3 to 4, this node 1 to 2; upgrade one of them");
+    assert_eq!(
+        text,
+        "node 2 speaks wire versions 3 to 4, this node 1 to 2; upgrade the node that runs the older build"
+    );
     let (dialled, accepted) = meet(&with(1, 1..=4), &with(2, 2..=3), 2);
     assert_eq!((dialled.unwrap().wire, accepted.unwrap().wire), (3, 3));
 }
@@ -171,8 +177,9 @@ fn tampered(one: &Endpoint, two: &Endpoint, part: usize, bit: usize) -> (bool, b
     let middle = async {
         let _ = relay(&mut near, &mut far, HELLO_LEN, flip(0)).await
             && relay(&mut far, &mut near, HELLO_LEN + TAG_LEN, flip(1)).await
-            && relay(&mut near, &mut far, PROOF_LEN + INTRODUCTION_LEN, flip(2)).await
-            && relay(&mut far, &mut near, 1 + TAG_LEN, flip(3)).await;
+            && relay(&mut near, &mut far, LENGTHS[2], flip(2)).await
+            && far.shutdown().await.is_ok()
+            && relay(&mut far, &mut near, LENGTHS[3], flip(3)).await;
         drop((near, far));
     };
     run(async {
@@ -198,14 +205,10 @@ fn no_flipped_bit_of_a_handshake_convinces_both_ends() {
     let cast = Cast::new(2);
     let (one, two) = (node(&cast, 1), node(&cast, 2));
     assert_eq!(tampered(&one, &two, 4, 0), (true, true), "untouched");
-    for (part, len) in [(0, HELLO_LEN), (1, HELLO_LEN + TAG_LEN), (2, PROOF_LEN + INTRODUCTION_LEN), (3, 1 + TAG_LEN)] {
+    for (part, len) in LENGTHS.into_iter().enumerate() {
         for bit in 0..len * 8 {
-            // A bent answer tag or verdict is noticed by the dialler only.
-            let expected = match part {
-                1 if bit >= HELLO_LEN * 8 => (false, true),
-                3 => (false, true),
-                _ => (false, false),
-            };
+            // The acceptor has already finished when the dialler detects a corrupted verdict.
+            let expected = (false, part == 3);
             assert_eq!(tampered(&one, &two, part, bit), expected, "bit {bit} of message {part}");
         }
     }
@@ -239,25 +242,86 @@ fn proof_that_claims_a_payload_is_refused() {
 }
 
 #[test]
-fn a_node_is_told_whether_it_is_known() {
+fn both_ends_learn_the_reason_for_a_refusal() {
     let cast = Cast::new(2);
     let (one, two) = (node(&cast, 1), node(&cast, 2));
+    let old = endpoint(cast.ring(1), Settings { wire: 1..=3, ..Settings::default() });
+    for (kind, at_dialler, at_old_dialler, at_acceptor) in [
+        (RefusalKind::Journal, "disowned", "disowned", "other_journal"),
+        (RefusalKind::Placement, "placement", "closed", "placement"),
+        (RefusalKind::Duplicate, "duplicate", "closed", "duplicate"),
+        (RefusalKind::Unavailable, "unavailable", "closed", "unavailable"),
+    ] {
+        let refuse = async |_| Err(Refusal { kind, reason: "the reason".to_owned() });
+        let outcome = meet_known(&one, &two, 2, refuse);
+        assert_eq!(causes(&outcome), (at_dialler, at_acceptor));
+        assert_eq!(outcome.0.unwrap_err().to_string(), "handshake refused: the reason");
+        assert_eq!(causes(&meet_known(&old, &two, 2, refuse)), (at_old_dialler, at_acceptor));
+    }
+}
+
+#[test]
+fn wire_version_3_is_accepted_until_cluster_version_2_is_active() {
+    let cast = Cast::new(2);
+    let (old, new) = (endpoint(cast.ring(1), Settings { wire: 1..=3, ..Settings::default() }), node(&cast, 2));
+    for (active, cause) in [(1, "ok"), (2, "no_common_version")] {
+        let versions = Versions { supported: 2, required: 2, active, is_founding: false };
+        new.introduce_as(Introduction::default(), Profile { versions, ..Profile::default() });
+        assert_eq!(causes(&meet(&old, &new, 2)), (cause, cause));
+        assert_eq!(causes(&meet(&new, &old, 1)), (cause, cause));
+    }
+}
+
+/// Runs a handshake with fixed keys and nonces. Returns each of its four messages as a line of hex digits.
+fn transcript(wire: u16, verdict: Result<(), Refusal>) -> String {
+    let cast = Cast::new(2);
+    let [one, two] = [1, 2].map(|id| {
+        let settings = Settings { wire: 1..=wire, ..Settings::default() };
+        let ring = cast.ring(id).offering(Suite::HmacSha256);
+        Endpoint::new(ring, id.into(), settings, |bytes: &mut [u8]| bytes.fill(0xaa)).unwrap()
+    });
     let introduction = Introduction { journal: 77, is_settled: true, is_rebuilt: false, clock: 5 };
-    one.introduce_as(introduction);
-    let knows = async |party: Party, heard| (party.node, heard) == (1, introduction);
-    assert_eq!(causes(&meet_known(&one, &two, 2, knows)), ("ok", "ok"));
-    one.introduce_as(Introduction { journal: 78, ..introduction });
-    let refused = meet_known(&one, &two, 2, knows);
-    assert_eq!(causes(&refused), ("disowned", "other_journal"));
-    let text = refused.1.unwrap_err().to_string();
-    assert!(text.starts_with("node 1 comes with another journal") && text.contains("`accordd rebuild`"), "{text}");
+    let profile = Profile { ring: vec![(1, -1), (2, 9)], ..Profile::default() };
+    one.introduce_as(introduction, profile.clone());
+    let admit = async |candidate| {
+        assert_eq!(candidate, Candidate { party: one.party(), introduction, profile: (wire >= 4).then_some(profile) });
+        verdict
+    };
+    let ((mut dialler, mut from), (mut to, mut acceptor)) = (duplex(1024), duplex(1024));
+    let record = async {
+        let (mut lines, mut buffer) = (String::new(), [0; 1024]);
+        for _ in 0..4 {
+            let len = from.read(&mut buffer).await.unwrap();
+            to.write_all(&buffer[..len]).await.unwrap();
+            lines += &(auth::keygen::to_hex(&buffer[..len]) + "\n");
+            std::mem::swap(&mut from, &mut to);
+        }
+        lines
+    };
+    run(async { tokio::join!(record, dial(&mut dialler, &one, 2), accept(&mut acceptor, &two, admit)).0 })
+}
+
+#[test]
+fn handshake_bytes_are_pinned() {
+    let refused = |kind| Err(Refusal { kind, reason: "no".to_owned() });
+    let cases = [
+        (3, Ok(())),
+        (3, refused(RefusalKind::Journal)),
+        (4, Ok(())),
+        (4, refused(RefusalKind::Journal)),
+        (4, refused(RefusalKind::Placement)),
+        (4, refused(RefusalKind::Duplicate)),
+        (4, refused(RefusalKind::Unavailable)),
+    ];
+    let found = cases.map(|(wire, verdict)| transcript(wire, verdict)).join("\n");
+    assert_eq!(found, include_str!("../tests/golden/handshakes.hex"));
 }
 
 #[test]
 fn an_older_peer_is_told_nothing_and_tells_nothing() {
     let cast = Cast::new(2);
     let old = endpoint(cast.ring(1), Settings { wire: 1..=1, ..Settings::default() });
-    let nobody = async |_, _| false;
+    let nobody = async |_| Err(Refusal::other_journal(1));
     assert_eq!(causes(&meet_known(&old, &node(&cast, 2), 2, nobody)), ("ok", "ok"));
     assert_eq!(causes(&meet_known(&node(&cast, 2), &old, 1, nobody)), ("ok", "ok"));
 }

@@ -20,6 +20,7 @@ mod introduction;
 mod link;
 mod link_task;
 mod listener;
+mod profile;
 mod queue;
 mod receive;
 mod registry;
@@ -28,6 +29,7 @@ mod socket;
 #[cfg(test)]
 #[path = "../tests/support/rings.rs"]
 mod test_rings;
+mod verdict;
 
 pub use batch::{Batch, BatchError, Messages};
 pub use counters::{Counter, HandshakeCounters, InboundCounters, LinkCounters, ListenerCounters};
@@ -36,7 +38,9 @@ pub use error::Error;
 pub use frame::{CutError, FrameCutter};
 pub use handshake::HandshakeFailure;
 pub use introduction::Introduction;
-pub use link::{Link, SendError, link};
+pub use link::{Link, LinkState, SendError, link};
 pub use link_task::LinkTask;
 pub use listener::{Inbound, Listener};
+pub use profile::{Profile, RunPosition, Status, Versions};
 pub use settings::Settings;
+pub use verdict::{Candidate, Refusal, RefusalKind};

@@ -1,9 +1,10 @@
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
 
 use crate::queue::{Admission, Queue};
-use crate::{Endpoint, Error, LinkCounters, LinkTask};
+use crate::{Endpoint, Error, LinkCounters, LinkTask, Refusal, RefusalKind, Versions};
 
 /// Why a message did not enter a link's queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -45,9 +46,21 @@ pub(crate) struct Shared {
 struct Status {
     incarnation: Option<u64>,
     failure: Option<String>,
-    /// The peer has taken this process for the node it knows.
-    is_known: bool,
-    is_disowned: bool,
+    state: LinkState,
+    refused_since: Option<Instant>,
+}
+
+/// The results of a link's handshakes since the process started.
+#[derive(Debug, Clone, Default)]
+pub struct LinkState {
+    /// At least one connection attempt has succeeded or failed.
+    pub has_tried: bool,
+    /// The peer's versions when it last admitted this node.
+    pub admitted_by: Option<Versions>,
+    /// Why the peer refused the latest attempt. A refused journal is reported until an attempt succeeds.
+    pub refusal: Option<Refusal>,
+    /// Time from the first to the latest of the consecutive refusals of this kind.
+    pub refused_for: Duration,
 }
 
 /// Makes the two halves of a link: the handle to send with, and the task to be spawned.
@@ -121,14 +134,8 @@ impl Link {
         self.shared.status().failure.clone()
     }
 
-    /// Whether the peer has taken this node for the one it knows, at least once since the process started.
-    pub fn is_known(&self) -> bool {
-        self.shared.status().is_known
-    }
-
-    /// Whether the peer has last refused this node, since it knows it with another journal.
-    pub fn is_disowned(&self) -> bool {
-        self.shared.status().is_disowned
+    pub fn state(&self) -> LinkState {
+        self.shared.status().state.clone()
     }
 
     pub fn counters(&self) -> &LinkCounters {
@@ -154,18 +161,28 @@ impl Drop for Link {
 }
 
 impl Shared {
-    /// `is_introduced`: the peer speaks a wire version in which it says whether it knows this node.
-    pub(crate) fn set_up(&self, incarnation: u64, is_introduced: bool) {
+    pub(crate) fn set_up(&self, incarnation: u64, admitted_by: Option<Versions>) {
         let mut status = self.status();
-        let is_known = status.is_known || is_introduced;
         if status.failure.is_some() {
             self.changed.notify_one();
         }
-        *status = Status { incarnation: Some(incarnation), failure: None, is_known, is_disowned: false };
+        let state = LinkState { has_tried: true, admitted_by, ..LinkState::default() };
+        *status = Status { incarnation: Some(incarnation), state, ..Status::default() };
     }
 
-    pub(crate) fn set_disowned(&self) {
-        self.status().is_disowned = true;
+    /// Records a failed connection, with the peer's refusal if it sent one.
+    pub(crate) fn set_refusal(&self, refusal: Option<&Refusal>) {
+        let mut status = self.status();
+        status.state.has_tried = true;
+        let previous = status.state.refusal.as_ref().map(|refusal| refusal.kind);
+        if previous == Some(RefusalKind::Journal) {
+            return;
+        }
+        if previous != refusal.map(|refusal| refusal.kind) {
+            status.refused_since = refusal.map(|_| Instant::now());
+        }
+        status.state.refusal = refusal.cloned();
+        status.state.refused_for = status.refused_since.map_or(Duration::ZERO, |since| since.elapsed());
     }
 
     /// True if this is another failure than the last one, worth a line in the log.

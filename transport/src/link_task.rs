@@ -12,8 +12,8 @@ use tracing::{debug, info, warn};
 
 use crate::backoff::Backoff;
 use crate::handshake::{Dialled, dial};
-use crate::introduction::INTRODUCED_SINCE;
 use crate::link::Shared;
+use crate::profile::PROFILE_SINCE;
 use crate::queue::Taken;
 use crate::socket::prepare;
 use crate::{Endpoint, HandshakeFailure};
@@ -38,6 +38,8 @@ enum Failure {
     Lost(io::Error),
     #[error("cannot seal a frame: {0}")]
     Seal(auth::Error),
+    #[error("the peer's build is too old for the cluster version; upgrade it")]
+    Outdated,
 }
 
 impl LinkTask {
@@ -94,9 +96,6 @@ impl LinkTask {
             Ok(dialled) => Ok((stream, dialled)),
             Err(failure) => {
                 self.shared.counters.handshake_failures.count(&failure);
-                if matches!(failure, HandshakeFailure::Disowned(_)) {
-                    self.shared.set_disowned();
-                }
                 Err(Failure::Handshake(failure))
             }
         }
@@ -104,20 +103,27 @@ impl LinkTask {
 
     /// Writes whatever is queued until the link is closed (Ok) or the connection fails.
     async fn stay_connected(&self, mut stream: TcpStream, dialled: Dialled) -> Result<(), Failure> {
-        let Dialled { mut sealer, peer, wire } = dialled;
+        let Dialled { mut sealer, admitted_by, peer, wire } = dialled;
         self.shared.counters.connects.add(1);
-        self.shared.set_up(peer.incarnation, wire >= INTRODUCED_SINCE);
+        self.shared.set_up(peer.incarnation, admitted_by);
         info!(peer = self.peer, address = self.address, wire, "link up");
         let (mut read, mut write) = stream.split();
+        let period = self.endpoint.settings.heartbeat;
+        let mut heartbeat = std::pin::pin!(sleep(period));
         loop {
             let closing = tokio::select! {
                 biased;
                 () = self.shared.wake.notified() => false,
                 lost = end_of(&mut read) => return Err(Failure::Lost(lost)),
                 () = self.shared.stop.notified() => true,
+                () = &mut heartbeat, if wire >= PROFILE_SINCE => {
+                    heartbeat.as_mut().reset(Instant::now() + period);
+                    self.write_frame(&mut write, &mut sealer, wire, &mut vec![0; HEADER_LEN], 0).await?;
+                    false
+                }
             };
             while let Some(taken) = self.shared.queue.take() {
-                self.write(&mut write, &mut sealer, taken).await?;
+                self.write(&mut write, &mut sealer, wire, taken).await?;
             }
             if closing {
                 // The peer sees the end in any case; an error here loses nothing that was promised.
@@ -127,18 +133,37 @@ impl LinkTask {
         }
     }
 
-    async fn write(&self, write: &mut WriteHalf<'_>, sealer: &mut Sealer, taken: Taken) -> Result<(), Failure> {
+    /// Appends this node's status to `frame`, which holds `count` messages, then seals and writes it.
+    async fn write_frame(
+        &self,
+        write: &mut WriteHalf<'_>,
+        sealer: &mut Sealer,
+        wire: u16,
+        frame: &mut Vec<u8>,
+        count: u32,
+    ) -> Result<(), Failure> {
+        if wire >= PROFILE_SINCE {
+            frame.extend_from_slice(&self.endpoint.status().encode());
+        } else if wire < self.endpoint.wire_min() {
+            return Err(Failure::Outdated);
+        }
+        sealer.set_epoch(self.endpoint.epoch());
+        sealer.seal_in_place(frame, count).map_err(Failure::Seal)?;
+        let limit = self.endpoint.settings.write_timeout;
+        let written = timeout(limit, write.write_all(frame)).await;
+        written.unwrap_or_else(|_| Err(timed_out("writing", limit))).map_err(Failure::Lost)
+    }
+
+    async fn write(
+        &self,
+        write: &mut WriteHalf<'_>,
+        sealer: &mut Sealer,
+        wire: u16,
+        taken: Taken,
+    ) -> Result<(), Failure> {
         let Taken { mut frame, count } = taken;
         let payload = frame.len() - HEADER_LEN;
-        sealer.set_epoch(self.endpoint.epoch());
-        let limit = self.endpoint.settings.write_timeout;
-        let written = match sealer.seal_in_place(&mut frame, count) {
-            Ok(()) => timeout(limit, write.write_all(&frame))
-                .await
-                .unwrap_or_else(|_| Err(timed_out("writing", limit)))
-                .map_err(Failure::Lost),
-            Err(error) => Err(Failure::Seal(error)),
-        };
+        let written = self.write_frame(write, sealer, wire, &mut frame, count).await;
         let counters = &self.shared.counters;
         match &written {
             Ok(()) => {
@@ -153,9 +178,13 @@ impl LinkTask {
     }
 
     fn report(&self, failure: &Failure) {
-        if matches!(failure, Failure::Lost(_) | Failure::Seal(_)) {
+        if matches!(failure, Failure::Lost(_) | Failure::Seal(_) | Failure::Outdated) {
             self.shared.counters.losses.add(1);
         }
+        self.shared.set_refusal(match failure {
+            Failure::Handshake(HandshakeFailure::RefusedByPeer(refusal)) => Some(refusal),
+            _ => None,
+        });
         let dropped = self.drop_queue();
         let (peer, address) = (self.peer, &self.address);
         if self.shared.set_down(failure.to_string()) {

@@ -15,7 +15,7 @@ use crate::handshake::accept;
 use crate::receive::receive;
 use crate::registry::Registry;
 use crate::socket::prepare;
-use crate::{Batch, Endpoint, Error, HandshakeFailure, Introduction, ListenerCounters};
+use crate::{Batch, Candidate, Endpoint, Error, HandshakeFailure, ListenerCounters, Refusal, Status};
 
 /// Pause after the system refused to hand out a connection (out of descriptors, as a rule).
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -25,13 +25,18 @@ pub trait Inbound {
     /// Takes the messages of one frame of node `from`. Must not block: it runs in the connection's task.
     fn deliver(&self, from: u32, batch: Verified<Batch<'_>>);
 
-    /// Whether `party`, which has proved its key, is the one it was before; refused if not. By default everybody is.
+    /// Admits or refuses an authenticated peer. The default admits every peer.
     ///
-    /// *Durability*: what is learnt of it here must be on disk before the answer, since the node votes on the strength of it.
-    fn knows(&self, party: Party, introduction: Introduction) -> impl Future<Output = bool> {
-        let _ = (party, introduction);
-        std::future::ready(true)
+    /// Anything recorded about the peer must be durable before this returns, because an admitted peer may vote.
+    fn admit(&self, _candidate: Candidate) -> impl Future<Output = Result<(), Refusal>> {
+        std::future::ready(Ok(()))
     }
+
+    /// Called for every frame, including heartbeats, before its messages are delivered.
+    fn on_frame(&self, _from: Party, _status: Status) {}
+
+    /// Called when a peer's connection ends without being replaced by a newer one.
+    fn on_closed(&self, _from: Party) {}
 }
 
 /// The peer port of a node.
@@ -118,8 +123,8 @@ async fn serve<I: Inbound>(port: &Port<I>, mut stream: TcpStream, address: Socke
     let limit = port.endpoint.settings.handshake_timeout;
     let greeted = match prepare(&stream) {
         Ok(()) => {
-            let knows = async |party, introduction| port.inbound.knows(party, introduction).await;
-            timeout(limit, accept(&mut stream, &port.endpoint, knows)).await
+            let admit = async |candidate| port.inbound.admit(candidate).await;
+            timeout(limit, accept(&mut stream, &port.endpoint, admit)).await
         }
         Err(error) => Ok(Err(HandshakeFailure::Io(error))),
     };

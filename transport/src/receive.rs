@@ -1,7 +1,7 @@
 use std::io;
 use std::net::SocketAddr;
 
-use auth::{Opener, Refused};
+use auth::{Payload, Refused};
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tracing::{info, warn};
@@ -9,8 +9,9 @@ use tracing::{info, warn};
 use crate::counters::InboundCounters;
 use crate::handshake::Accepted;
 use crate::listener::{Inbound, Port};
+use crate::profile::PROFILE_SINCE;
 use crate::registry::{Arrival, Place};
-use crate::{Batch, BatchError, CutError, FrameCutter};
+use crate::{Batch, BatchError, CutError, FrameCutter, Status};
 
 /// Why a proven connection ended.
 #[derive(Debug, thiserror::Error)]
@@ -31,13 +32,15 @@ enum End {
     Batch(BatchError),
     #[error("peer {0} is not counted: its key was taken out of the ring")]
     Unknown(u32),
+    #[error("the peer's build is too old for the cluster version; upgrade it")]
+    Outdated,
 }
 
 /// Serves a connection whose peer has proved its key, until either end gives up.
 ///
 /// After any refusal the connection is closed: the stream cannot be trusted further, and a new handshake gives a new key.
 pub(crate) async fn receive<I: Inbound>(port: &Port<I>, stream: TcpStream, accepted: Accepted, address: SocketAddr) {
-    let Accepted { opener, peer, wire } = accepted;
+    let Accepted { peer, wire, .. } = accepted;
     let (mut place, arrival) = port.registry.enter(peer);
     let node = peer.node;
     if arrival == Arrival::Twin {
@@ -46,10 +49,13 @@ pub(crate) async fn receive<I: Inbound>(port: &Port<I>, stream: TcpStream, accep
         info!(node, %address, wire, replaced = (arrival == Arrival::Replaced), "node {node} connected");
     }
     let end = match port.counters.peer(node) {
-        Some(counters) => read_frames(port, counters, stream, opener, &mut place).await,
+        Some(counters) => read_frames(port, counters, stream, accepted, &mut place).await,
         None => End::Unknown(node),
     };
     port.registry.leave(&place);
+    if !matches!(end, End::Replaced) {
+        port.inbound.on_closed(peer);
+    }
     match end {
         End::Closed | End::Replaced => info!(node, %address, "connection of node {node} ended: {end}"),
         _ => warn!(node, %address, "connection of node {node} ended: {end}"),
@@ -60,7 +66,7 @@ async fn read_frames<I: Inbound>(
     port: &Port<I>,
     counters: &InboundCounters,
     mut stream: TcpStream,
-    mut opener: Opener,
+    mut accepted: Accepted,
     place: &mut Place,
 ) -> End {
     counters.connections.add(1);
@@ -80,8 +86,11 @@ async fn read_frames<I: Inbound>(
             Ok(count) => cutter.filled(count),
             Err(error) => return End::Io(error),
         }
-        opener.set_epoch_floor(port.endpoint.epoch_floor());
-        if let Err(end) = take_frames(port, counters, &mut cutter, &mut opener) {
+        if accepted.wire < port.endpoint.wire_min() {
+            return End::Outdated;
+        }
+        accepted.opener.set_epoch_floor(port.endpoint.epoch_floor());
+        if let Err(end) = take_frames(port, counters, &mut cutter, &mut accepted) {
             return end;
         }
     }
@@ -92,27 +101,40 @@ fn take_frames<I: Inbound>(
     port: &Port<I>,
     counters: &InboundCounters,
     cutter: &mut FrameCutter,
-    opener: &mut Opener,
+    accepted: &mut Accepted,
 ) -> Result<(), End> {
     let uncuttable = |error| {
         counters.uncuttable.add(1);
         End::Cut(error)
     };
     while let Some(frame) = cutter.next_frame().map_err(uncuttable)? {
-        let payload = opener.open(frame).map_err(|refused| {
+        let payload = accepted.opener.open(frame).map_err(|refused| {
             counters.count_refused(&refused);
             End::Refused(refused)
         })?;
-        let batch = payload.try_map(Batch::parse).map_err(|error| {
+        let mut status = Status::default();
+        let batch = payload.try_map(|payload| parse(payload, accepted.wire, &mut status)).map_err(|error| {
             counters.malformed.add(1);
             End::Batch(error)
         })?;
-        counters.frames.add(1);
-        counters.bytes.add(frame.len() as u64);
-        counters.messages.add(batch.get().len() as u64);
+        port.inbound.on_frame(accepted.peer, status);
         if !batch.get().is_empty() {
+            counters.frames.add(1);
+            counters.bytes.add(frame.len() as u64);
+            counters.messages.add(batch.get().len() as u64);
+
             port.inbound.deliver(batch.from(), batch);
         }
     }
     Ok(())
+}
+
+/// Parses the messages of a payload, and stores the sender's status in `status` if the wire version has one.
+fn parse<'a>(payload: Payload<'a>, wire: u16, status: &mut Status) -> Result<Batch<'a>, BatchError> {
+    if wire < PROFILE_SINCE {
+        return Batch::parse(payload);
+    }
+    let (bytes, trailer) = payload.bytes.split_last_chunk().ok_or(BatchError::NoStatus)?;
+    *status = Status::decode(trailer);
+    Batch::parse(Payload { bytes, ..payload })
 }

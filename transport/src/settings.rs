@@ -4,6 +4,7 @@ use std::time::Duration;
 use auth::frame::{HEADER_LEN, TAG_LEN};
 
 use crate::Error;
+use crate::profile::STATUS_LEN;
 
 /// Limits and times of the peer port.
 ///
@@ -22,6 +23,8 @@ pub struct Settings {
     pub write_timeout: Duration,
     /// First and longest pause between attempts to connect.
     pub backoff: RangeInclusive<Duration>,
+    /// Interval between heartbeats on each link.
+    pub heartbeat: Duration,
     /// Wire versions this build speaks; 0 is none.
     pub wire: RangeInclusive<u16>,
 }
@@ -36,7 +39,8 @@ impl Default for Settings {
             handshake_timeout: Duration::from_secs(5),
             write_timeout: Duration::from_secs(10),
             backoff: Duration::from_millis(50)..=Duration::from_secs(2),
-            wire: 1..=3,
+            heartbeat: Duration::from_millis(500),
+            wire: 1..=4,
         }
     }
 }
@@ -44,7 +48,7 @@ impl Default for Settings {
 impl Settings {
     /// Longest payload that fits a frame.
     pub(crate) const fn payload_max(&self) -> usize {
-        self.frame_max.saturating_sub(HEADER_LEN + TAG_LEN)
+        self.frame_max.saturating_sub(HEADER_LEN + STATUS_LEN + TAG_LEN)
     }
 
     pub(crate) fn validate(&self) -> Result<(), Error> {

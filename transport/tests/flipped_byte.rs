@@ -9,7 +9,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::spawn_local;
 
 /// Bytes the dialler sends before its first frame of messages: greeting and proof with introduction.
-const HANDSHAKE: usize = 49 + 54 + 17 + 16;
+const HANDSHAKE: usize = 49 + (54 + 17 + 16) + (54 + 6 + 16);
 
 /// Passes connections on to `target`; in the first one, byte `at` of the dialler's stream is altered.
 async fn proxy(listener: TcpListener, target: String, at: usize) {

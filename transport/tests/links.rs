@@ -9,7 +9,7 @@ use support::rings::{CLUSTER, Cast};
 use support::{Port, brisk, connect, endpoint, on_one_thread, until};
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
-use transport::{Batch, Inbound, Listener, SendError, Settings, link};
+use transport::{Batch, Inbound, Introduction, Listener, Profile, SendError, Settings, Versions, link};
 
 #[test]
 fn two_nodes_exchange_100_000_messages_in_order() {
@@ -265,4 +265,22 @@ fn link_to_a_node_without_identity_is_refused() {
     let cast = Cast::new(2);
     let refused = link(endpoint(cast.ring(1), brisk()), 9, "127.0.0.1:1".to_owned()).unwrap_err();
     assert_eq!(refused.to_string(), "node 9 is not in the key ring; add its identity record to the configuration");
+}
+
+#[test]
+fn cluster_version_2_closes_open_links_with_an_older_build() {
+    on_one_thread(async {
+        let cast = Cast::new(2);
+        let (old, new) = (endpoint(cast.ring(1), Settings { wire: 1..=3, ..brisk() }), endpoint(cast.ring(2), brisk()));
+        let ports = [Port::open(&old, "127.0.0.1:0").await, Port::open(&new, "127.0.0.1:0").await];
+        let links = [connect(&new, 1, &ports[0].address), connect(&old, 2, &ports[1].address)];
+        until(|| links.iter().all(|link| link.connected_to().is_some())).await;
+        let versions = Versions { supported: 2, required: 2, active: 2, is_founding: false };
+        new.introduce_as(Introduction::default(), Profile { versions, ..Profile::default() });
+        for (link, port) in links.iter().zip(&ports) {
+            link.send(b"message").unwrap();
+            until(|| link.counters().handshake_failures.of("no_common_version") > 0).await;
+            assert_eq!(port.inbox.len(), 0);
+        }
+    });
 }

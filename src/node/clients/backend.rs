@@ -55,11 +55,15 @@ impl NodeBackend {
         let short =
             self.view.topology.shards().iter().filter(|shard| shard.range.group == self.view.topology.largest_group());
         let mut short = short.filter(|shard| {
-            let alive = shard.nodes.iter().filter(|node| self.view.is_live(*node)).count();
+            let alive = shard
+                .nodes
+                .iter()
+                .filter(|node| self.view.is_live(*node) && self.standing.is_responsive(*node))
+                .count();
             alive <= shard.nodes.len() / 2
         });
         if short.next().is_some() {
-            return Some("too few nodes are connected to this one for a quorum".to_owned());
+            return Some("too few nodes are connected and responding to form a quorum".to_owned());
         }
         self.health.lag_reason()
     }

@@ -9,7 +9,7 @@ use cql_server::{
 };
 use cql_txn::Schema;
 use protocol::message::{ListKeys, TraceSession};
-use protocol::{Journey, NodeId, TxnId};
+use protocol::{ClusterVersion, Journey, NodeId, TxnId};
 use rustc_hash::FxHashMap;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -97,6 +97,10 @@ impl FarNode {
 impl Backend for FarNode {
     fn schema(&self) -> Arc<Schema> {
         self.view.schema.load_full()
+    }
+
+    fn cluster_version(&self) -> ClusterVersion {
+        *self.view.cluster_version.borrow()
     }
 
     fn refuses_all(&self) -> Option<(Reason, String)> {

@@ -8,11 +8,12 @@ use arc_swap::ArcSwap;
 use cql_server::NodeInfo;
 use cql_txn::Schema;
 use protocol::message::{Message, TraceSession};
-use protocol::{NodeId, Topology, codec};
+use protocol::{ClusterVersion, NodeId, Topology, codec};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
+use tokio::sync::watch;
 
 /// How long clients are kept waiting for what the peers of their node know, and one that has just started waits for its peers.
 pub(crate) const MEETING_TIME: Duration = Duration::from_secs(5);
@@ -23,6 +24,7 @@ pub(crate) struct ClusterView {
     pub(crate) config: Arc<Config>,
     pub(crate) topology: Arc<Topology>,
     pub(crate) links: Links,
+    pub(crate) cluster_version: watch::Receiver<ClusterVersion>,
     pub(crate) schema: Arc<ArcSwap<Schema>>,
     pub(crate) doubts: Arc<Doubts>,
     /// Where the client port of this node really listens.

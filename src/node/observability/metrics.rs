@@ -118,6 +118,8 @@ pub(crate) fn samples(seen: &Seen) -> Vec<Sample> {
 }
 
 fn add_health(list: &mut List, seen: &Seen) {
+    let version = *seen.backend.view.cluster_version.borrow();
+    list.gauge("accordd_cluster_version", version as u64, "Cluster version that this node uses");
     let backend = &seen.backend;
     list.gauge("accordd_ready", u64::from(backend.not_ready().is_none()), "1 if clients should use this node");
     let help = "missed transactions that this node has yet to apply, counted once per partition";

@@ -1,8 +1,13 @@
 //! What this node may take part in: nothing that its disk cannot keep, and nothing at all while an earlier life of it may have voted.
 
-use super::metadata::{Facts, judge, witnesses};
+use super::membership::Membership;
+use super::metadata::{Facts, witnesses};
 use super::switch::Links;
+use crate::Error;
 use crate::clock::Clock;
+use crate::config::Sync;
+use crate::node::NodeSetup;
+use crate::node::startup::start::LEAD_MAX;
 use crate::node::storage::durability::{Durability, wait_for};
 use crate::node::storage::log::NodeLog;
 use auth::Party;
@@ -10,19 +15,22 @@ use command_store::actor::Position;
 use cql_server::Reason;
 use journal::{Lsn, Room};
 use protocol::message::Verb;
-use protocol::{Hlc, Micros, NodeId, TxnKind};
+use protocol::{ClusterVersion, Hlc, Micros, NodeId, TxnKind};
 use std::cell::{Cell, OnceCell, RefCell};
-use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::watch;
 use tracing::{info, warn};
-use transport::{Endpoint, Introduction};
+use transport::{Candidate, Endpoint, Introduction, Link, Refusal, RefusalKind, RunPosition, Status};
 
 /// Time between two alarms of one shortage.
 const ALARM_PERIOD: Micros = Micros(60_000_000);
+
+/// Interval at which link states are polled and changed watermarks are written to the journal.
+const POLL_PERIOD: Duration = Duration::from_millis(50);
 
 /// Whether a request is taken while there is so much room. One that is not is as good as lost on the way: the others decide without this
 /// node, and it learns of it later, as a node does that was away.
@@ -47,136 +55,220 @@ pub(crate) struct Standing {
     place: Option<(u64, u64)>,
     log: Rc<RefCell<NodeLog>>,
     news: watch::Receiver<Durability>,
-    facts: RefCell<Facts>,
-    /// Where the facts were written down last.
-    noted_at: Cell<Position>,
-    peers: OnceCell<(Arc<Endpoint>, Links)>,
-    /// The latest time that each peer has put its name to, and in which of its process lives.
-    heard: RefCell<BTreeMap<NodeId, (u64, Hlc)>>,
+    membership: RefCell<Membership>,
+    /// The journal position after the latest change to a peer's journal identity.
+    peers_written_at: Cell<Position>,
+    /// The journal position after the latest change to the required cluster version.
+    required_written_at: Cell<Position>,
+    /// Messages, and so possibly votes, have arrived since the watermarks were last written.
+    has_new_messages: Cell<bool>,
+    /// Durable positions are fsynced. With periodic sync they are not, and the node reports no watermark.
+    is_synced: bool,
+    version: watch::Sender<ClusterVersion>,
+    /// The endpoint, the links, and the time at which they started to dial.
+    peers: OnceCell<(Arc<Endpoint>, Links, Micros)>,
     time: Clock,
-    /// A node that is rebuilt is known by a time this much ahead at most: it could not be rebuilt again before that time has come.
+    /// How far a rebuilt journal's id, which is a timestamp, may be ahead of the local clock. The peer could not be
+    /// rebuilt again before that time.
     ahead_max: Micros,
 }
 
 impl Standing {
+    /// Records the start of this run. Call it before the run appends to the journal.
     pub(crate) fn new(
-        data_dir: PathBuf,
+        setup: &NodeSetup,
         log: Rc<RefCell<NodeLog>>,
         news: watch::Receiver<Durability>,
-        facts: Facts,
-        (time, ahead_max): (Clock, Micros),
-    ) -> Rc<Self> {
-        let (facts, noted_at) = (RefCell::new(facts), Cell::default());
-        let (peers, heard) = (OnceCell::new(), RefCell::default());
-        let place = place_of(&data_dir);
-        Rc::new(Self { data_dir, place, log, news, facts, noted_at, peers, heard, time, ahead_max })
+        metadata: Facts,
+    ) -> Result<Rc<Self>, Error> {
+        let membership =
+            Membership::new(setup.id, metadata.clone(), crate::entropy::number()?, log.borrow().appended().0);
+        if membership.metadata != metadata {
+            log.borrow_mut().note(&membership.metadata).map_err(Error::Failed)?;
+        }
+        Ok(Rc::new(Self {
+            data_dir: setup.data_dir.clone(),
+            place: place_of(&setup.data_dir),
+            log,
+            news,
+            membership: RefCell::new(membership),
+            peers_written_at: Cell::default(),
+            required_written_at: Cell::default(),
+            has_new_messages: Cell::new(false),
+            is_synced: setup.config.journal.sync == Sync::Group,
+            version: watch::Sender::new(metadata.active),
+            peers: OnceCell::new(),
+            time: setup.clock,
+            // Both this node's clock and the peer's may be off by the maximum skew.
+            ahead_max: Micros(2 * setup.config.max_clock_skew().0 + LEAD_MAX.0),
+        }))
     }
 
-    /// From now on the node introduces itself to its peers by these links.
+    /// Sets the endpoint and links through which the node introduces itself. Called once, at startup.
     pub(crate) fn introduce(&self, endpoint: Arc<Endpoint>, links: Links) {
-        endpoint.introduce_as(self.facts.borrow().own.unwrap_or_default());
-        // set once, at the start
-        let _ = self.peers.set((endpoint, links));
+        self.peers.get_or_init(|| (endpoint, links, self.time.now().mono));
+        self.announce();
     }
 
-    /// Whether it may vote: its peers would have told it if an earlier life of it had.
+    /// The active cluster version, readable on any thread.
+    pub(crate) fn cluster_version(&self) -> watch::Receiver<ClusterVersion> {
+        self.version.subscribe()
+    }
+
+    /// Applies `event` to the state machine, journals the metadata if it changed, and announces the new state. The records
+    /// precede every vote that depends on them, so they are durable whenever such a vote is.
+    fn update<T>(&self, event: impl FnOnce(&mut Membership) -> T) -> Result<T, String> {
+        let required = self.durable_required();
+        let mut membership = self.membership.borrow_mut();
+        let before = membership.metadata.clone();
+        let result = event(&mut membership);
+        membership.advance(required);
+        let after = &membership.metadata;
+        if *after != before {
+            let written = self.log.borrow_mut().note(after);
+            // A failed append never becomes durable, so nothing that depends on it is reported to a peer.
+            let position = *written.as_ref().unwrap_or(&Position(u64::MAX));
+            if after.peers != before.peers {
+                self.peers_written_at.set(position);
+            }
+            if after.required != before.required {
+                self.required_written_at.set(position);
+            }
+            if let Some(run) = membership.recorded_run() {
+                self.report_synced(run, position);
+            }
+            written?;
+        }
+        drop(membership);
+        self.announce();
+        Ok(result)
+    }
+
+    fn durable_required(&self) -> ClusterVersion {
+        let is_durable = self.news.borrow().upto >= self.required_written_at.get();
+        if is_durable { self.membership.borrow().metadata.required } else { ClusterVersion::V1 }
+    }
+
+    fn announce(&self) {
+        let Some((endpoint, ..)) = self.peers.get() else { return };
+        let membership = self.membership.borrow();
+        let Facts { own, active, .. } = membership.metadata;
+        // The endpoint must stop sending to older builds before a client thread can use the new formats.
+        endpoint.introduce_as(own.unwrap_or_default(), membership.profile(self.durable_required()));
+        if self.version.send_replace(active) != active {
+            info!("cluster version {} is active", active as u8);
+        }
+    }
+
+    /// Makes frames carry the fsynced position, once the record of `run` that ends at `recorded_at` is fsynced too.
+    fn report_synced(&self, run: u64, recorded_at: Position) {
+        let Some((endpoint, ..)) = self.peers.get().filter(|_| self.is_synced) else { return };
+        let durability = self.news.clone();
+        endpoint.report_synced(move || match durability.borrow().upto {
+            upto if upto >= recorded_at => RunPosition { run, position: upto.0 },
+            _ => RunPosition::default(),
+        });
+    }
+
+    /// Whether this node may vote. Joins the cluster first if the peers' verdicts allow it.
     pub(crate) fn is_settled(&self) -> bool {
-        let own = self.facts.borrow().own;
-        own.is_some_and(|own| own.is_settled) || self.settle()
-    }
-
-    /// Settles if enough peers know this node. The note comes before every vote in the log, so it is there whenever one is.
-    fn settle(&self) -> bool {
-        let Some((endpoint, _)) = self.peers.get() else { return false };
-        let (needed, known) = self.witnesses();
-        if known < needed {
-            return false;
+        if self.membership.borrow().has_joined() {
+            return true;
         }
-        let mut facts = self.facts.borrow().clone();
-        let own = Introduction { is_settled: true, ..facts.own.unwrap_or_default() };
-        facts.own = Some(own);
-        if self.note(facts).is_err() {
-            return false;
+        let Some((_, links, since)) = self.peers.get() else { return false };
+        let links: Vec<_> = links.values().map(Link::state).collect();
+        let waited = Micros(self.time.now().mono.0.saturating_sub(since.0));
+        self.update(|membership| membership.join(&links, waited)).is_ok() && self.membership.borrow().has_joined()
+    }
+
+    /// Drives the state machine and persists watermarks. Returns the error if the journal fails.
+    pub(crate) async fn run(&self) -> Result<(), String> {
+        loop {
+            if self.is_settled() {
+                self.update(|_| ())?;
+            }
+            self.write_watermarks()?;
+            tokio::time::sleep(POLL_PERIOD).await;
         }
-        endpoint.introduce_as(own);
-        info!("its peers know this node: it takes part from now on");
-        true
     }
 
-    /// Votes from now on with a journal that stands for all before it, since the peers settle everything before time `journal`.
-    ///
-    /// *Errors*: a log that has failed.
-    pub(crate) fn begin_anew(&self, journal: u64) -> Result<(), String> {
-        let own = Introduction { journal, is_settled: true, is_rebuilt: true, clock: 0 };
-        let before = self.facts.borrow().clone();
-        self.note(Facts { own: Some(own), ..before })
-    }
-
-    /// Writes down that the log will begin at `end` from now on, and everything else that was noted before; where that is durable.
-    ///
-    /// *Errors*: a log that has failed.
-    pub(crate) fn give_up_below(&self, end: Lsn) -> Result<Position, String> {
-        let before = self.facts.borrow().clone();
-        self.note(Facts { begins_at: end, ..before })?;
-        Ok(self.noted_at.get())
-    }
-
-    fn note(&self, facts: Facts) -> Result<(), String> {
-        self.noted_at.set(self.log.borrow_mut().note(&facts)?);
-        *self.facts.borrow_mut() = facts;
+    /// Journals the peers' watermarks if they may cover new votes, unless disk space is low.
+    pub(crate) fn write_watermarks(&self) -> Result<(), String> {
+        let (membership, mut log) = (self.membership.borrow(), self.log.borrow_mut());
+        let metadata = &membership.metadata;
+        if metadata.required >= ClusterVersion::V2 && log.room() == Room::Ample && self.has_new_messages.take() {
+            log.note(&metadata.watermarks_only())?;
+        }
         Ok(())
     }
 
-    /// `node` has begun something at `id`.
-    pub(crate) fn heard(&self, node: NodeId, id: Hlc) {
-        if let Some((_, latest)) = self.heard.borrow_mut().get_mut(&node) {
-            *latest = id.max(*latest);
+    /// Marks the journal as rebuilt. It supersedes the node's earlier journals, because the peers finish every transaction
+    /// before the timestamp `journal`. Fails if the journal has failed.
+    pub(crate) fn begin_anew(&self, journal: u64) -> Result<(), String> {
+        let own = Introduction { journal, is_settled: true, is_rebuilt: true, clock: 0 };
+        self.update(|membership| membership.metadata.own = Some(own))
+    }
+
+    /// Rewrites all metadata with `end` as the start of the journal. Returns the position that must be durable before the
+    /// segments below `end` are deleted. Fails if the journal has failed.
+    pub(crate) fn give_up_below(&self, end: Lsn) -> Result<Position, String> {
+        let mut membership = self.membership.borrow_mut();
+        membership.metadata.begins_at = end;
+        self.log.borrow_mut().note(&membership.metadata)
+    }
+
+    /// Records that messages from `node` arrived. `latest` is the newest of their transactions that `node` coordinates.
+    pub(super) fn on_messages(&self, node: NodeId, latest: Option<Hlc>) {
+        self.has_new_messages.set(true);
+        if let Some(latest) = latest {
+            self.membership.borrow_mut().on_txn(node, latest);
         }
     }
 
-    /// Whether a peer has forgotten what it said in an earlier life of its process: its log has lost its end, or is an old copy.
-    fn has_forgotten(&self, party: Party, comes: Introduction) -> bool {
-        let mut heard = self.heard.borrow_mut();
-        let (life, latest) = heard.entry(NodeId(party.node)).or_insert((party.incarnation, Hlc(0)));
-        let is_older = *life != party.incarnation && !comes.is_rebuilt && comes.clock != 0 && comes.clock < latest.0;
-        if !is_older {
-            *life = party.incarnation;
+    pub(super) fn on_frame(&self, from: Party, status: Status) {
+        let has_new_versions = self.membership.borrow_mut().on_frame(from, status, self.time.now().mono);
+        if has_new_versions && let Err(error) = self.update(|_| ()) {
+            warn!("cannot record the cluster version: {error}");
         }
-        is_older
     }
 
-    /// Whether a peer is the node it was before; what is learnt of it is durable before the answer.
-    pub(crate) async fn knows(&self, party: Party, comes: Introduction) -> bool {
-        let node = NodeId(party.node);
-        if comes.is_rebuilt && comes.journal > self.time.now().wall.0 + self.ahead_max.0 {
-            warn!(%node, "a rebuilt node has a clock that is far ahead of this one's: set it right, then rebuild it once more");
-            return false;
-        }
-        if self.has_forgotten(party, comes) {
-            return false;
-        }
-        let known = self.facts.borrow().peers.get(&node).copied();
-        let Some(remembered) = judge(known, comes) else { return false };
-        if known != Some(remembered) {
-            let mut facts = self.facts.borrow().clone();
-            facts.peers.insert(node, remembered);
-            if self.note(facts).is_err() {
-                return false;
-            }
-        }
-        wait_for(&mut self.news.clone(), self.noted_at.get()).await.is_ok()
+    pub(super) fn on_closed(&self, from: Party) {
+        self.membership.borrow_mut().on_closed(from);
     }
 
-    /// Why this node must not go on: a peer has met it with another journal.
+    /// Whether `node` has sent a frame recently. A frozen peer keeps its connections open but is not responsive.
+    pub(crate) fn is_responsive(&self, node: NodeId) -> bool {
+        self.membership.borrow().is_responsive(node, self.time.now().mono)
+    }
+
+    /// Admits or refuses a peer. An admitted peer's journal identity is durable when this returns.
+    pub(crate) async fn admit(&self, candidate: Candidate) -> Result<(), Refusal> {
+        let (now, introduction) = (self.time.now(), candidate.introduction);
+        if introduction.is_rebuilt && introduction.journal > now.wall.0 + self.ahead_max.0 {
+            let node = candidate.party.node;
+            let reason = format!("node {node} was rebuilt while its clock was far ahead; correct the clock first");
+            return Err(Refusal { kind: RefusalKind::Journal, reason });
+        }
+        let unavailable = |reason| Refusal { kind: RefusalKind::Unavailable, reason };
+        self.update(|membership| membership.admit(&candidate, now.mono)).map_err(unavailable)??;
+        wait_for(&mut self.news.clone(), self.peers_written_at.get()).await.map_err(unavailable)
+    }
+
+    /// Returns the reason to exit if a peer has refused this process for good.
     pub(crate) fn disowned(&self) -> Option<String> {
-        let (_, links) = self.peers.get()?;
-        let (peer, _) = links.iter().find(|(_, link)| link.is_disowned())?;
-        Some(format!(
-            "{peer} has met this node with another journal than the one in {}: this directory is new, an older copy, or another one than \
-             before, and a node that has forgotten its votes must not vote. Put the node's own data directory back; if its disk is lost, \
-             move this one away and get the state back from the other nodes with `accordd rebuild`; and see that its clock is right",
-            self.data_dir.display()
-        ))
+        let (_, links, _) = self.peers.get()?;
+        let mut states = links.iter().map(|(peer, link)| (peer.0, link.state()));
+        let (peer, state) = states.find(|(_, state)| self.membership.borrow().must_exit(state))?;
+        let refusal = state.refusal?;
+        let remedy = match refusal.kind {
+            RefusalKind::Duplicate => "Check --node and [node] id, or stop the other process first".to_owned(),
+            _ => format!(
+                "Restore the node's latest data directory at {}. If that is lost, move this directory away and run \
+                 `accordd rebuild`",
+                self.data_dir.display()
+            ),
+        };
+        Some(format!("refused by node {peer}: {refusal}. {remedy}"))
     }
 
     /// Why this node must not go on: what it writes goes into files that nobody will find again.
@@ -210,8 +302,8 @@ impl Standing {
 
     /// How many peers must know this node, and how many do.
     fn witnesses(&self) -> (usize, usize) {
-        let links = self.peers.get().map(|(_, links)| links);
-        let known = links.map_or(0, |links| links.values().filter(|link| link.is_known()).count());
+        let links = self.peers.get().map(|(_, links, _)| links);
+        let known = links.map_or(0, |links| links.values().filter(|link| link.state().admitted_by.is_some()).count());
         (witnesses(links.map_or(0, |links| links.len())), known)
     }
 
@@ -220,9 +312,15 @@ impl Standing {
         self.newness().or_else(|| self.shortage())
     }
 
+    /// Why the node has not joined yet. It must not join here: that could raise the cluster version after the client's
+    /// statement was bound.
     fn newness(&self) -> Option<String> {
-        if self.is_settled() {
+        let membership = self.membership.borrow();
+        if membership.has_joined() {
             return None;
+        }
+        if !membership.is_new() {
+            return Some("this node has just started and is waiting for its peers to admit it".to_owned());
         }
         let (needed, known) = self.witnesses();
         Some(format!("this node is new and takes part once {needed} of its peers know it, {known} do: start them"))

@@ -1,19 +1,26 @@
-//! What a node writes down about itself and its peers, beside its transactions.
+//! The metadata that a node persists about itself and its peers.
 //!
-//! Records of kind `NODE_META`, told apart by the first byte of their id; the newest of an id counts:
+//! Each item is a journal record of kind `NODE_META`, version 1. The first byte of the record id is its type, and the
+//! newest record with an id wins. Integers are big-endian.
 //!
 //! ```text
-//! 0, 19 zeros             | number of stores, u16
-//! 1, 19 zeros             | the own journal: an introduction
-//! 2, 15 zeros, node u32   | the journal by which a peer was met: an introduction
-//! 3, 19 zeros             | position at which the log begins, u64
-//! 4, 19 zeros             | the places of the cluster's nodes on the ring: node u32 and token i64 each
+//! 0, 19 zeros           | number of stores: u16
+//! 1, 19 zeros           | identity of this node's journal: an `Introduction`
+//! 2, 15 zeros, node u32 | identity of a peer's journal: an `Introduction`
+//! 3, 19 zeros           | position at which the journal begins: u64
+//! 4, 19 zeros           | token ring: node u32, token i64 per node
+//! 5, 19 zeros           | required and active cluster version: u8 each
+//! 6, 19 zeros           | this node's runs: id u64, start position u64 per run
+//! 7, 19 zeros           | watermarks: node u32, run u64, position u64 per peer
 //! ```
+//!
+//! Types 5 to 7 are written only once cluster version 2 is required, because older builds refuse unknown types.
 
+use super::placement;
 use journal::{Batch, Error, Kind, Lsn, RecordId, Replayed};
-use protocol::{NodeId, Token};
+use protocol::{ClusterVersion, NodeId, Token};
 use std::collections::BTreeMap;
-use transport::Introduction;
+use transport::{Introduction, RunPosition};
 
 const VERSION: u8 = 1;
 const STORES: u8 = 0;
@@ -21,58 +28,120 @@ const OWN: u8 = 1;
 const PEER: u8 = 2;
 const BEGIN: u8 = 3;
 const RING: u8 = 4;
+const CLUSTER_VERSION: u8 = 5;
+const RUNS: u8 = 6;
+const WATERMARKS: u8 = 7;
 
-/// Everything of it; written as a whole whenever something changes, so that older records may be forgotten.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
+/// All node metadata. It is rewritten in full before a journal segment is deleted.
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Facts {
-    /// How many stores the log is split over; it cannot be read back under another number.
+    /// The number of command stores. The journal cannot be replayed with a different number.
     pub(crate) stores: Option<u16>,
-    /// By which rows and votes were spread over the nodes.
+    /// The token ring under which the data was written.
     pub(crate) ring: Vec<(NodeId, Token)>,
-    /// By which the peers know this node.
+    /// The identity of this node's journal.
     pub(crate) own: Option<Introduction>,
-    /// By which this node knows its peers.
+    /// The identity of each peer's journal.
     pub(crate) peers: BTreeMap<NodeId, Introduction>,
-    /// The log has been given up below this: a beginning that is lost must show.
+    /// Compaction deleted the journal below this position. A journal that begins later has lost a segment.
     pub(crate) begins_at: Lsn,
+    /// The cluster version that a build must support to open this journal.
+    pub(crate) required: ClusterVersion,
+    /// The cluster version in use. Never above `required`.
+    pub(crate) active: ClusterVersion,
+    /// Where this node's latest runs started; see `history.rs`.
+    pub(crate) runs: Vec<RunPosition>,
+    /// The latest fsynced position that each peer reported.
+    pub(crate) watermarks: BTreeMap<NodeId, RunPosition>,
+}
+
+impl Default for Facts {
+    fn default() -> Self {
+        Self {
+            stores: None,
+            ring: Vec::new(),
+            own: None,
+            peers: BTreeMap::new(),
+            begins_at: Lsn::ZERO,
+            required: ClusterVersion::V1,
+            active: ClusterVersion::V1,
+            runs: Vec::new(),
+            watermarks: BTreeMap::new(),
+        }
+    }
 }
 
 impl Facts {
-    /// Takes in a record of kind `NODE_META`; false if it is not one of these.
-    pub(crate) fn take(&mut self, record: &Replayed) -> bool {
-        let [kind, .., a, b, c, d] = record.id;
-        let introduction = Introduction::decode(&record.payload);
-        match (kind, introduction) {
-            (STORES, _) => {
-                self.stores = record.payload.as_slice().try_into().ok().map(u16::from_be_bytes);
-                self.stores.is_some()
+    /// Applies a replayed `NODE_META` record. Fails if its version, type or contents are unknown to this build.
+    pub(crate) fn take(&mut self, record: &Replayed) -> Result<(), String> {
+        if record.version == VERSION && self.decode(record.id, &record.payload).is_some() {
+            return Ok(());
+        }
+        Err(format!(
+            "journal segment {}, byte {}: unsupported node metadata record (type {}, version {}, {} bytes); start the \
+             accordd version that last ran on this data directory, or a newer one",
+            record.segment,
+            record.offset,
+            record.id[0],
+            record.version,
+            record.payload.len()
+        ))
+    }
+
+    fn decode(&mut self, [kind, .., a, b, c, d]: RecordId, payload: &[u8]) -> Option<()> {
+        match kind {
+            STORES => self.stores = Some(u16::from_be_bytes(payload.try_into().ok()?)),
+            OWN => self.own = Some(Introduction::decode(payload)?),
+            PEER => {
+                self.peers.insert(NodeId(u32::from_be_bytes([a, b, c, d])), Introduction::decode(payload)?);
             }
-            (OWN, Some(own)) => {
-                self.own = Some(own);
-                true
+            BEGIN => self.begins_at = Lsn(u64::from_be_bytes(payload.try_into().ok()?)),
+            RING => self.ring = entries(payload)?.map(ring_entry).collect(),
+            CLUSTER_VERSION => {
+                let [required, active] = *payload else { return None };
+                (self.required, self.active) = (cluster_version(required)?, cluster_version(active)?);
             }
-            (PEER, Some(peer)) => {
-                self.peers.insert(NodeId(u32::from_be_bytes([a, b, c, d])), peer);
-                true
-            }
-            (BEGIN, _) => {
-                self.begins_at = Lsn(record.payload.as_slice().try_into().map_or(0, u64::from_be_bytes));
-                true
-            }
-            (RING, _) => {
-                let (places, rest) = record.payload.as_chunks::<12>();
-                self.ring = places.iter().map(place).collect();
-                rest.is_empty()
-            }
-            _ => false,
+            RUNS => self.runs = entries(payload)?.map(RunPosition::decode).collect(),
+            WATERMARKS => self.watermarks = entries(payload)?.map(watermark_entry).collect(),
+            _ => return None,
+        }
+        Some(())
+    }
+
+    /// Fails if the node may hold data that was placed by a ring other than `configured`. A node that was never admitted
+    /// holds no data, so a mistake in its first configuration can still be corrected.
+    pub(crate) fn check_ring(&self, configured: &[(NodeId, Token)]) -> Result<(), String> {
+        if self.ring.is_empty() || self.ring == configured || self.own.is_some_and(|own| !own.is_settled) {
+            return Ok(());
+        }
+        match placement::difference([(&self.ring, "in the data directory"), (configured, "in the configuration")]) {
+            Some(difference) => Err(format!(
+                "[cluster] nodes: {difference}; the nodes of a cluster, their order and their tokens are fixed, so \
+                 restore the previous list"
+            )),
+            None => Ok(()),
         }
     }
 
-    /// Adds all of it to a batch.
-    ///
-    /// *Errors*: a log whose records are smaller than these few bytes.
+    /// The smallest subset that can be written to update the watermarks without resetting another item.
+    pub(super) fn watermarks_only(&self) -> Self {
+        let Self { begins_at, required, active, .. } = *self;
+        Self { begins_at, required, active, watermarks: self.watermarks.clone(), ..Self::default() }
+    }
+
+    /// Adds the records to `batch`. Fails if one exceeds the journal's record size limit.
     pub(crate) fn push(&self, batch: &mut Batch) -> Result<(), Error> {
         let mut push = |id: RecordId, payload: &[u8]| batch.push(Kind::NODE_META, VERSION, 0, &id, payload);
+        // These go first, so that a torn write cannot pair a peer's new journal with the watermark of its old one.
+        if self.required >= ClusterVersion::V2 {
+            push(id(CLUSTER_VERSION, 0), &[self.required as u8, self.active as u8])?;
+            if !self.runs.is_empty() {
+                push(id(RUNS, 0), &self.runs.iter().flat_map(|run| run.encode()).collect::<Vec<_>>())?;
+            }
+            let watermarks =
+                self.watermarks.iter().flat_map(|(node, at)| node.0.to_be_bytes().into_iter().chain(at.encode()));
+            push(id(WATERMARKS, 0), &watermarks.collect::<Vec<_>>())?;
+        }
         if let Some(stores) = self.stores {
             push(id(STORES, 0), &stores.to_be_bytes())?;
         }
@@ -81,15 +150,32 @@ impl Facts {
         }
         push(id(BEGIN, 0), &self.begins_at.0.to_be_bytes())?;
         if !self.ring.is_empty() {
-            let places =
-                self.ring.iter().map(|(node, token)| [&node.0.to_be_bytes()[..], &token.0.to_be_bytes()].concat());
-            push(id(RING, 0), &places.collect::<Vec<_>>().concat())?;
+            let ring = self
+                .ring
+                .iter()
+                .flat_map(|(node, token)| node.0.to_be_bytes().into_iter().chain(token.0.to_be_bytes()));
+            push(id(RING, 0), &ring.collect::<Vec<_>>())?;
         }
         self.peers.iter().try_for_each(|(node, peer)| push(id(PEER, node.0), &peer.encode()))
     }
 }
 
-fn place(bytes: &[u8; 12]) -> (NodeId, Token) {
+/// Splits `payload` into entries of `N` bytes; `None` if bytes are left over.
+fn entries<const N: usize>(payload: &[u8]) -> Option<std::slice::Iter<'_, [u8; N]>> {
+    let (entries, rest) = payload.as_chunks();
+    rest.is_empty().then(|| entries.iter())
+}
+
+fn cluster_version(number: u8) -> Option<ClusterVersion> {
+    [ClusterVersion::V1, ClusterVersion::V2].into_iter().find(|version| *version as u8 == number)
+}
+
+fn watermark_entry(bytes: &[u8; 20]) -> (NodeId, RunPosition) {
+    let [a, b, c, d, watermark @ ..] = *bytes;
+    (NodeId(u32::from_be_bytes([a, b, c, d])), RunPosition::decode(&watermark))
+}
+
+fn ring_entry(bytes: &[u8; 12]) -> (NodeId, Token) {
     let [a, b, c, d, token @ ..] = *bytes;
     (NodeId(u32::from_be_bytes([a, b, c, d])), Token(i64::from_be_bytes(token)))
 }
@@ -165,37 +251,72 @@ mod tests {
         assert!((1..64).all(|peers| 2 * witnesses(peers) > peers && witnesses(peers) <= peers));
     }
 
-    #[test]
-    fn facts_come_back_and_their_bytes_are_pinned() {
-        let peers = BTreeMap::from([(NodeId(3), life(9, false))]);
-        let facts = Facts {
-            stores: Some(2),
-            ring: vec![(NodeId(1), Token(-1)), (NodeId(3), Token(7))],
-            own: Some(life(0x0102, true)),
-            peers,
-            begins_at: Lsn(0x0304),
-        };
+    fn record(id: RecordId, version: u8, payload: &[u8]) -> Replayed {
+        Replayed {
+            position: Lsn::ZERO,
+            segment: 1,
+            offset: 0,
+            kind: Kind::NODE_META,
+            version,
+            store: 0,
+            id,
+            payload: payload.to_vec(),
+        }
+    }
+
+    /// Checks that `metadata` round-trips. Returns the type, last id byte and payload of each record.
+    fn records(metadata: &Facts) -> Vec<(u8, u8, Vec<u8>)> {
         let mut batch = Batch::new(&Options::new([0; 32], 0));
-        facts.push(&mut batch).expect("fits");
+        metadata.push(&mut batch).unwrap();
         let mut rest = batch.as_bytes();
         let (mut found, mut seen) = (Facts::default(), Vec::new());
         while let Some((head, after)) = rest.split_first_chunk::<{ journal::RECORD_HEADER_SIZE }>() {
             let (payload, next) = after.split_at(usize::from(head[3]));
-            let record = Replayed {
-                position: Lsn::ZERO,
-                segment: 1,
-                offset: 0,
-                kind: Kind::NODE_META,
-                version: head[5],
-                store: 0,
-                id: head[8..28].try_into().expect("20 bytes"),
-                payload: payload.to_vec(),
-            };
-            assert!(found.take(&record));
+            assert_eq!(head[5], 1, "record version");
+            let record = record(head[8..28].try_into().unwrap(), head[5], payload);
+            found.take(&record).unwrap();
             seen.push((record.id[0], record.id[19], record.payload));
             rest = next;
         }
-        assert_eq!(found, facts);
+        assert_eq!(found, *metadata);
+        seen
+    }
+
+    #[test]
+    fn unknown_versions_types_and_lengths_are_errors() {
+        let cases: [(u8, u8, &[u8]); 5] = [
+            (STORES, 2, &[0, 1]),
+            (8, 1, &[]),
+            (BEGIN, 1, &[0; 7]),
+            (CLUSTER_VERSION, 1, &[3, 2]),
+            (RUNS, 1, &[0; 17]),
+        ];
+        for (kind, version, payload) in cases {
+            let error = Facts::default().take(&record(id(kind, 0), version, payload)).unwrap_err();
+            assert!(error.contains(&format!("(type {kind}, version {version}, ")), "{error}");
+        }
+    }
+
+    #[test]
+    fn records_of_cluster_version_2_are_pinned() {
+        let at = RunPosition { run: 8, position: 9 };
+        let watermarks = BTreeMap::from([(NodeId(3), at)]);
+        let seen = records(&Facts { required: ClusterVersion::V2, runs: vec![at], watermarks, ..Facts::default() });
+        let run = vec![0, 0, 0, 0, 0, 0, 0, 8, 0, 0, 0, 0, 0, 0, 0, 9];
+        let watermark = [&[0, 0, 0, 3], &run[..]].concat();
+        assert_eq!(seen, [(5, 0, vec![2, 1]), (6, 0, run), (7, 0, watermark), (3, 0, vec![0; 8])]);
+    }
+
+    #[test]
+    fn records_of_cluster_version_1_are_pinned() {
+        let seen = records(&Facts {
+            stores: Some(2),
+            ring: vec![(NodeId(1), Token(-1)), (NodeId(3), Token(7))],
+            own: Some(life(0x0102, true)),
+            peers: BTreeMap::from([(NodeId(3), life(9, false))]),
+            begins_at: Lsn(0x0304),
+            ..Facts::default()
+        });
         let own = vec![0, 0, 0, 0, 0, 0, 1, 2, 1, 0, 0, 0, 0, 0, 0, 0, 0];
         let peer = vec![0, 0, 0, 0, 0, 0, 0, 9, 0, 0, 0, 0, 0, 0, 0, 0, 0];
         let ring = [&[0, 0, 0, 1][..], &[0xff; 8], &[0, 0, 0, 3, 0, 0, 0, 0, 0, 0, 0, 7]].concat();

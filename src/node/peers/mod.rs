@@ -1,5 +1,8 @@
 //! Message routing between nodes, and the checks that admit a node to its cluster.
 
 pub(super) mod admission;
+mod history;
+mod membership;
 pub(super) mod metadata;
+mod placement;
 pub(super) mod switch;

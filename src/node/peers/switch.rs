@@ -21,7 +21,7 @@ use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
-use transport::{Batch, Inbound, Introduction, Link, SendError};
+use transport::{Batch, Candidate, Inbound, Link, Refusal, SendError, Status};
 
 /// The links of a node, by peer.
 pub(crate) type Links = Arc<BTreeMap<NodeId, Link>>;
@@ -293,9 +293,7 @@ impl FrameDoor {
             Message::Request(request) if request.txn_id.node() == from => Some(request.txn_id.hlc()),
             _ => None,
         });
-        if let Some(latest) = own.max() {
-            self.standing.heard(from, latest);
-        }
+        self.standing.on_messages(from, own.max());
         let begun = messages.iter().filter_map(|message| match message {
             Message::Request(Request { txn_id, verb: Verb::PreAccept(_), .. }) => Some(*txn_id),
             _ => None,
@@ -309,12 +307,19 @@ impl FrameDoor {
 }
 
 impl Inbound for FrameDoor {
-    async fn knows(&self, party: Party, introduction: Introduction) -> bool {
-        let is_known = self.standing.knows(party, introduction).await;
-        if is_known {
-            self.switch.borrow().peer_called(NodeId(party.node));
-        }
-        is_known
+    async fn admit(&self, candidate: Candidate) -> Result<(), Refusal> {
+        let peer = NodeId(candidate.party.node);
+        self.standing.admit(candidate).await?;
+        self.switch.borrow().peer_called(peer);
+        Ok(())
+    }
+
+    fn on_frame(&self, from: Party, status: Status) {
+        self.standing.on_frame(from, status);
+    }
+
+    fn on_closed(&self, from: Party) {
+        self.standing.on_closed(from);
     }
 
     fn deliver(&self, from: u32, batch: Verified<Batch<'_>>) {

@@ -256,6 +256,7 @@ impl Node {
         let checkpointer = Rc::into_inner(self.checkpointer);
         let checkpointer =
             checkpointer.ok_or_else(|| Error::Failed("the row checkpoint is still at work".to_owned()))?;
+        self.backend.standing.write_watermarks().map_err(Error::Failed)?;
         self.is_closing.set(true);
         checkpointer.finish().await?;
         drop(self.lock);
@@ -313,11 +314,11 @@ impl Groundwork {
         let verified = recover(&setup, &topology)?;
         let journal_dir = setup.data_dir.join("journal");
         let resume_at = verified.resume_at;
-        let NodeSetup { config, id, ring, clock: time, data_dir, .. } = setup;
+        let (config, id, time) = (Arc::clone(&setup.config), setup.id, setup.clock);
         // a node that ends again and again would run ever further ahead of its peers, and in the end be refused by them
         let ahead = Duration::from_micros(resume_at.0.saturating_sub(time.now().wall.0).saturating_sub(LEAD_MAX.0));
         if ahead > LEAD_PATIENCE {
-            return Err(clock_was_ahead(&data_dir, ahead));
+            return Err(clock_was_ahead(&setup.data_dir, ahead));
         }
         if ahead > Duration::from_secs(1) {
             warn!("this node's log holds times ahead of its clock: it begins in {} s", ahead.as_secs());
@@ -331,6 +332,7 @@ impl Groundwork {
         }
         let Recovered { lock, journal, mut news, checkpoint, stores, facts } = verified.open().await?;
         let log = Rc::new(RefCell::new(NodeLog::new(journal)));
+        let standing = Standing::new(&setup, Rc::clone(&log), news.clone(), facts)?;
         let clock = Arc::new(NodeClock::new(id, Epoch(1), resume_at));
         if let Some(upto) = clock.reservation_due(time.now()) {
             let position = log.borrow_mut().reserve(upto.0).map_err(Error::Failed)?;
@@ -338,9 +340,6 @@ impl Groundwork {
             clock.reserved(upto);
         }
         let (counters, clients) = (Rc::new(Counters::default()), Rc::default());
-        // its clock may be off by as much as ours
-        let ahead_max = Micros(2 * config.max_clock_skew().0 + LEAD_MAX.0);
-        let standing = Standing::new(data_dir, Rc::clone(&log), news.clone(), facts, (time, ahead_max));
         let fatal = explained(&standing, fatal);
         let ground = Self {
             id,
@@ -357,7 +356,7 @@ impl Groundwork {
             fatal,
             journal_dir,
         };
-        Ok((ground, Found { lock, news, checkpoint, stores }, ring))
+        Ok((ground, Found { lock, news, checkpoint, stores }, setup.ring))
     }
 
     pub(crate) async fn peers(&self, ring: KeyRing) -> Result<Peers, Error> {
@@ -480,6 +479,7 @@ impl Groundwork {
             doubts: self.schema.doubts(),
             client_address: OnceLock::new(),
             names: Names::default(),
+            cluster_version: self.standing.cluster_version(),
             began: std::time::Instant::now(),
             is_stranger: AtomicBool::new(false),
         };
@@ -534,7 +534,9 @@ impl Groundwork {
     fn tasks(&self, cast: &Cast, backend: &Rc<NodeBackend>, news: watch::Receiver<Durability>) -> Vec<JoinHandle<()>> {
         let reservations = Reservations::new(Rc::clone(&self.log), Arc::clone(&self.clock), self.time);
         let stores = cast.stores.iter().map(|store| store.clone().recipient()).collect();
+        let (standing, fatal) = (Rc::clone(&self.standing), Rc::clone(&self.fatal));
         vec![
+            spawn_local(async move { standing.run().await.unwrap_or_else(|why| fatal(why)) }),
             spawn_local(pass_news_on(news, stores, reservations.clone(), Rc::clone(&self.fatal))),
             spawn_local(tick(reservations, Rc::clone(backend), Rc::clone(&cast.switch), Rc::clone(&self.fatal))),
             spawn_local(keep_up(Rc::clone(backend))),

@@ -11,7 +11,7 @@ use crate::node::peers::switch::Links;
 use crate::node::startup::ports::Port;
 use crate::node::startup::start::{Found, Groundwork, LEAD_MAX, Peers};
 use crate::node::{NodeSetup, stop_process};
-use auth::{Party, Verified};
+use auth::Verified;
 use command_store::actor::Log;
 use coordinator::{Rebuild, Restored};
 use cql_txn::CqlSemantics;
@@ -26,7 +26,7 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::task::spawn_local;
 use tokio::time::{Instant, timeout};
 use tracing::info;
-use transport::{Batch, Inbound, Introduction};
+use transport::{Batch, Candidate, Inbound, Refusal};
 
 /// File in a data directory that is not whole yet.
 const UNFINISHED: &str = "rebuilding";
@@ -201,7 +201,7 @@ impl Inbound for AnswerDoor {
         }
     }
 
-    async fn knows(&self, party: Party, introduction: Introduction) -> bool {
-        self.standing.knows(party, introduction).await
+    async fn admit(&self, candidate: Candidate) -> Result<(), Refusal> {
+        self.standing.admit(candidate).await
     }
 }

@@ -131,7 +131,7 @@ pub(crate) fn recover(setup: &NodeSetup, topology: &Arc<Topology>) -> Result<Ver
             Some(Introduction { journal: crate::entropy::number()?, is_settled: !is_new, ..Introduction::default() });
         facts.stores = Some(setup.config.node.stores);
     }
-    let has_new_metadata = facts.ring.is_empty();
+    let has_new_metadata = facts.ring != setup.config.tokens();
     if has_new_metadata {
         facts.ring = setup.config.tokens();
     }
@@ -244,7 +244,8 @@ impl Folding {
             ))
         };
         if record.kind == Kind::NODE_META {
-            return if self.facts.take(record) { self.check_shape() } else { Err(bad("a fact that is none")) };
+            self.facts.take(record).map_err(Error::Failed)?;
+            return self.check_shape();
         }
         if record.kind == Kind::HLC_RESERVATION {
             // `resume_at` already starts at the highest reservation.
@@ -264,17 +265,7 @@ impl Folding {
     }
 
     fn check_shape(&self) -> Result<(), Error> {
-        if !self.facts.ring.is_empty() && self.facts.ring != self.ring {
-            let named = |ring: &[(NodeId, Token)]| {
-                ring.iter().map(|(node, token)| format!("{} at {}", node.0, token.0)).collect::<Vec<_>>().join(", ")
-            };
-            return Err(Error::Config(format!(
-                "[cluster] nodes: the data of this node lies where the nodes were {}, and now they are {}; the nodes of a cluster, their order \
-                 and their tokens are fixed: set them back",
-                named(&self.facts.ring),
-                named(&self.ring)
-            )));
-        }
+        self.facts.check_ring(&self.ring).map_err(Error::Config)?;
         let Some(stored) = self.facts.stores.filter(|stored| *stored != self.slices.count()) else { return Ok(()) };
         Err(Error::Config(format!(
             "[node] stores = {}: this data directory was written with {stored} and cannot be split anew; set it back to {stored}",

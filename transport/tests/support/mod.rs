@@ -105,5 +105,9 @@ pub(crate) fn on_one_thread(test: impl Future<Output = ()>) {
 
 /// Settings that make a test wait less.
 pub(crate) fn brisk() -> Settings {
-    Settings { backoff: Duration::from_millis(1)..=Duration::from_millis(20), ..Settings::default() }
+    Settings {
+        backoff: Duration::from_millis(1)..=Duration::from_millis(20),
+        heartbeat: Duration::from_secs(3600),
+        ..Settings::default()
+    }
 }
