@@ -15,6 +15,7 @@ mod disk;
 mod drivers;
 mod garbage_collection;
 mod limits;
+mod membership;
 mod names;
 mod observability;
 mod outcomes;

@@ -2,12 +2,26 @@
 
 use crate::cluster::processes::{PATIENCE, Processes};
 use client::{Connection, ErrorCode, RequestOptions};
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
+/// The default request timeout of cqlsh and the Python driver.
+const DRIVER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The first node's HTTP response to a readiness probe.
+fn readiness(processes: &Processes) -> String {
+    let mut stream = TcpStream::connect(processes.metrics(0)).unwrap();
+    stream.write_all(b"GET /health/ready HTTP/1.1\r\nHost: node\r\n\r\n").unwrap();
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    response
+}
+
 async fn refusal(connection: &Connection) -> (ErrorCode, String) {
     let text = "UPDATE k.t SET v = 1 WHERE id = 1";
-    let options = RequestOptions { timeout: Some(PATIENCE), ..RequestOptions::default() };
+    let options = RequestOptions { timeout: Some(DRIVER_TIMEOUT), ..RequestOptions::default() };
     match connection.query(text, &[], &options).await {
         Err(client::Error::Server(error)) => (error.code, error.message),
         other => panic!("a refusal is expected, not {other:?}"),
@@ -31,6 +45,12 @@ async fn o07_silent_and_gone_are_different_things() {
     processes.signal(2, "STOP");
     let (code, message) = refusal(&connection).await;
     assert_eq!(code, ErrorCode::WriteTimeout, "both silent: {message}");
+    assert!(message.contains("txn_id = '["), "the error must name the transaction: {message}");
+    let response = readiness(&processes);
+    assert!(response.starts_with("HTTP/1.1 503") && response.contains("quorum"), "{response}");
+    processes.signal(2, "CONT");
+    processes.wait_until(|| readiness(&processes).starts_with("HTTP/1.1 200")).await;
+    processes.signal(2, "STOP");
 
     processes.kill(1);
     let (code, message) = refusal(&connection).await;

@@ -155,6 +155,15 @@ impl Processes {
         }
     }
 
+    /// Polls `condition` until it holds.
+    pub(crate) async fn wait_until(&self, condition: impl Fn() -> bool) {
+        let deadline = Instant::now() + PATIENCE;
+        while !condition() {
+            assert!(Instant::now() < deadline, "timed out\n{}", self.logs());
+            sleep(Duration::from_millis(50)).await;
+        }
+    }
+
     /// A connection to a node.
     pub(crate) async fn connect(&self, index: usize) -> Connection {
         let connected = Connection::connect(&self.contacts[index], &ConnectOptions::default()).await;
