@@ -1,6 +1,8 @@
 //! HKDF-SHA256 (RFC 5869): one secret in, many independent keys out.
 
-use hmac::{Hmac, KeyInit, Mac};
+use hkdf::Hkdf;
+use hmac::{Hmac, KeyInit};
+use p256::elliptic_curve::zeroize::Zeroize;
 use sha2::Sha256;
 
 use crate::Error;
@@ -13,35 +15,21 @@ const OUTPUT_MAX: usize = 255 * HASH_LEN;
 
 /// A pseudo-random key after the extract step; `Debug` never shows it.
 #[derive(Clone)]
-pub struct Prk(HmacSha256);
+pub struct Prk(Hkdf<Sha256>);
 
 impl Prk {
     /// Concentrates the randomness of `secret` into one key. *Source*: RFC 5869, 2.2.
     pub fn extract(salt: &[u8], secret: &[u8]) -> Self {
-        let prk = keyed(salt).chain_update(secret).finalize();
-        Self(keyed(prk.as_bytes()))
+        let (mut prk, hkdf) = Hkdf::<Sha256>::extract(Some(salt), secret);
+        prk.as_mut_slice().zeroize();
+        Self(hkdf)
     }
 
     /// Fills `out` with key bytes that belong to `info` alone. *Source*: RFC 5869, 2.3.
     ///
     /// *Errors*: `out` longer than 8160 bytes.
     pub fn expand(&self, info: &[u8], out: &mut [u8]) -> Result<(), Error> {
-        if out.len() > OUTPUT_MAX {
-            return Err(Error::DeriveLength { wanted: out.len(), max: OUTPUT_MAX });
-        }
-        let mut previous: Option<hmac::digest::CtOutput<HmacSha256>> = None;
-        for (index, chunk) in out.chunks_mut(HASH_LEN).enumerate() {
-            let mut mac = self.0.clone();
-            if let Some(block) = &previous {
-                mac.update(block.as_bytes());
-            }
-            mac.update(info);
-            mac.update(&[index as u8 + 1]);
-            let block = mac.finalize();
-            chunk.copy_from_slice(&block.as_bytes()[..chunk.len()]);
-            previous = Some(block);
-        }
-        Ok(())
+        self.0.expand(info, out).map_err(|_| Error::DeriveLength { wanted: out.len(), max: OUTPUT_MAX })
     }
 }
 
@@ -58,6 +46,8 @@ pub(crate) fn keyed(key: &[u8]) -> HmacSha256 {
 
 #[cfg(test)]
 mod tests {
+    use hmac::Mac;
+
     use super::*;
     use crate::keygen::{from_hex, to_hex};
 

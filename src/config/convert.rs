@@ -32,7 +32,7 @@ const ROWS_LEFT: u64 = 32 << 20;
 const SCAN_SHARE: usize = 4;
 
 /// Time between the last moment at which a client may be answered and the past that sync points settle.
-const SETTLE_MARGIN: Duration = Duration::from_secs(2);
+const SETTLE_MARGIN: Duration = Duration::from_secs(4);
 
 impl Config {
     /// The cluster's id; all zeros if the value was never checked.

@@ -9,6 +9,7 @@ mod problem;
 mod reference;
 mod sections;
 mod source;
+mod text;
 mod units;
 mod validate;
 
@@ -20,6 +21,7 @@ pub use sections::{
     TableMode, TimeoutsSection, VotesFirst,
 };
 
+pub(crate) use text::read_text;
 pub(crate) use units::duration::parse as parse_duration;
 
 use crate::Error;

@@ -7,6 +7,10 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+/// Default for the waits that delay an answer. It is below the 10 s request timeout of cqlsh and the Python driver, so
+/// that they receive the server's answer, with the transaction id, before they time out.
+const ANSWER_WITHIN: Duration = Duration::from_secs(8);
+
 /// `[node]`: this process.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -124,7 +128,7 @@ impl Default for ClientPortSection {
             login_timeout: Duration::from_secs(10),
             request_timeout: Duration::from_secs(60),
             write_timeout: Duration::from_secs(30),
-            schema_agreement_timeout: Duration::from_secs(10),
+            schema_agreement_timeout: ANSWER_WITHIN,
         }
     }
 }
@@ -394,7 +398,7 @@ impl Default for TimeoutsSection {
             slow_pre_accept: Duration::from_millis(50),
             slow_read: Duration::from_millis(100),
             rpc_timeout: Duration::from_millis(500),
-            client_deadline: Duration::from_secs(10),
+            client_deadline: ANSWER_WITHIN,
             inform_delay: Duration::from_millis(5),
             progress_delay: Duration::from_secs(1),
             progress_blocked_delay: Duration::from_millis(500),

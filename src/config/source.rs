@@ -8,8 +8,6 @@ use std::path::Path;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-/// A configuration is a page of text; anything larger is another file.
-const FILE_MAX: u64 = 1 << 20;
 /// Values longer than this are cut in messages.
 const VALUE_SHOWN: usize = 60;
 
@@ -26,13 +24,10 @@ impl Source {
 
     pub(crate) fn read(path: &Path) -> Result<Self, Error> {
         let name = path.display();
-        let wrong = |error: std::io::Error| Error::Config(format!("{name}: cannot be read: {error}; check the path"));
-        let size = std::fs::metadata(path).map_err(wrong)?.len();
-        if size > FILE_MAX {
-            let text = format!("{name}: {size} bytes; a configuration has at most {FILE_MAX}, is this another file?");
-            return Err(Error::Config(text));
-        }
-        let text = std::fs::read_to_string(path).map_err(wrong)?;
+        let text = super::read_text(path).map_err(|error| match error.kind() {
+            std::io::ErrorKind::InvalidData => Error::Config(format!("{name}: {error}")),
+            _ => Error::Config(format!("{name}: cannot be read: {error}; check the path")),
+        })?;
         Ok(Self::new(&name.to_string(), text))
     }
 
@@ -136,24 +131,8 @@ fn unknown_key(section: &str, name: &str, known: &[&str]) -> String {
 /// The one of `known` that is at most a third of its letters away.
 fn nearest<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
     let name: String = name.chars().take(VALUE_SHOWN).collect();
-    let near = known.iter().map(|key| (distance(&name, key), *key)).min()?;
+    let near = known.iter().map(|key| (strsim::levenshtein(&name, key), *key)).min()?;
     (near.0 <= near.1.len().div_ceil(3)).then_some(near.1)
-}
-
-/// Letters to insert, drop or replace to get from one word to the other.
-fn distance(from: &str, to: &str) -> usize {
-    let to: Vec<char> = to.chars().collect();
-    let mut row: Vec<usize> = (0..=to.len()).collect();
-    for (at, letter) in from.chars().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = at + 1;
-        for column in 0..to.len() {
-            let replaced = diagonal + usize::from(letter != to[column]);
-            diagonal = row[column + 1];
-            row[column + 1] = replaced.min(diagonal + 1).min(row[column] + 1);
-        }
-    }
-    row[to.len()]
 }
 
 /// Section and key whose value covers `span`.

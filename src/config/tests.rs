@@ -97,7 +97,7 @@ fn empty_missing_and_huge_files_are_refused() {
     std::fs::write(&huge, vec![b'#'; 10 << 20]).expect("written");
     let error = Config::read(&huge).expect_err("refused").to_string();
     std::fs::remove_file(&huge).expect("removed");
-    assert!(error.contains("10485760 bytes; a configuration has at most 1048576"), "{error}");
+    assert!(error.contains("larger than the limit of 1048576 bytes"), "{error}");
 }
 
 #[test]
@@ -158,7 +158,8 @@ fn node_is_chosen_by_flag_before_file() {
 #[test]
 fn settings_that_pass_are_taken_by_the_rooms() {
     let config = Config::from_text("a.toml", THREE).expect("valid");
-    assert_eq!(config.port_config(), cql_server::PortConfig::default());
+    let schema_agreement_timeout = Duration::from_secs(8);
+    assert_eq!(config.port_config(), cql_server::PortConfig { schema_agreement_timeout, ..Default::default() });
     let (ours, theirs) = (config.transport_settings(), transport::Settings::default());
     assert_eq!(format!("{ours:?}"), format!("{theirs:?}"));
     let ours = config.journal_options([1; 32], 2);
@@ -169,7 +170,8 @@ fn settings_that_pass_are_taken_by_the_rooms() {
     assert_eq!(config.progress_config(), command_store::ProgressConfig::default());
     let topology = std::sync::Arc::new(config.topology().expect("valid"));
     let ours = config.coordinator_config(NodeId(1), std::sync::Arc::clone(&topology));
-    let theirs = coordinator::CoordinatorConfig::new(NodeId(1), topology);
+    let mut theirs = coordinator::CoordinatorConfig::new(NodeId(1), topology);
+    theirs.client_deadline = protocol::Micros::from_secs(8);
     assert_eq!(format!("{ours:?}"), format!("{theirs:?}"));
     let rows = config.row_options(Path::new("/d"), [1; 32]);
     assert_eq!(format!("{rows:?}"), format!("{:?}", journal::RowOptions::new(Path::new("/d"), [1; 32])));
@@ -202,4 +204,15 @@ fn metrics_port_lies_above_the_client_port_or_where_it_is_told() {
     assert_eq!(listen("address = \"::1\"\nport = 9180").as_deref(), Some("[::1]:9180"));
     assert_eq!(listen("address = \"\""), None);
     assert!(with("[metrics]\naddress = \"here\"").contains("\"here\" is no IP address"));
+}
+
+#[test]
+fn a_cluster_has_at_most_nine_nodes() {
+    let cluster = |count| {
+        let nodes: Vec<_> = (1..=count).map(|id| format!("{{ id = {id}, peer_addr = 'node-{id}:7000' }}")).collect();
+        format!("[cluster]\nid = '{:032}'\nnodes = [{}]", 1, nodes.join(", "))
+    };
+    let nine = Config::from_text("a.toml", &cluster(9)).unwrap();
+    assert_eq!(nine.topology().unwrap().largest_group(), 9, "every node replicates the schema");
+    assert!(refused(&cluster(10)).ends_with("10 nodes are listed; this version supports at most 9"));
 }

@@ -5,8 +5,8 @@ use super::{Config, NodeEntry, Sync};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Nodes of a cluster.
-const NODES_MAX: usize = 64;
+/// Every node must replicate the schema, so a cluster cannot be larger than the largest replica set.
+const NODES_MAX: usize = protocol::GROUP_MAX;
 /// Threads and stores beyond this are a slip of the pen.
 const STORES_MAX: u16 = 256;
 
@@ -44,7 +44,8 @@ impl Config {
             return Err(Problem::new("cluster", "nodes", text));
         }
         if count > NODES_MAX {
-            return Err(Problem::new("cluster", "nodes", format!("{count} nodes; this version takes {NODES_MAX}")));
+            let text = format!("{count} nodes are listed; this version supports at most {NODES_MAX}");
+            return Err(Problem::new("cluster", "nodes", text));
         }
         let names =
             [("name", &self.cluster.name), ("data_centre", &self.cluster.data_centre), ("rack", &self.cluster.rack)];

@@ -71,7 +71,10 @@ fn ring_from_files(config: &Config, id: NodeId) -> Result<KeyRing, Error> {
 }
 
 fn read_text(path: &Path) -> Result<String, Error> {
-    std::fs::read_to_string(path).map_err(|error| {
+    crate::config::read_text(path).map_err(|error| {
+        if error.kind() == std::io::ErrorKind::InvalidData {
+            return Error::Config(format!("{}: {error}", path.display()));
+        }
         Error::Config(format!(
             "{}: cannot read it: {error}; make key files with `accordd keygen` or correct [security]",
             path.display()
