@@ -56,7 +56,7 @@ impl Health {
 
 #[cfg(test)]
 mod tests {
-    use crate::node::Health;
+    use super::Health;
 
     #[test]
     fn the_first_fatal_reason_is_kept() {

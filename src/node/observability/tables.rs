@@ -256,7 +256,7 @@ mod tests {
 
     #[test]
     fn settings_are_shown_and_what_leads_to_secrets_is_not() {
-        let config = Config::from_text("a", include_str!("../../config/three-node.toml")).expect("valid");
+        let config = Config::from_text("a", include_str!("../../../config/three-node.toml")).expect("valid");
         let rows = settings(&config);
         let value = |section: &str, name: &str| {
             let row = rows.iter().find(|row| row[0].1 == text(section) && row[1].1 == text(name));

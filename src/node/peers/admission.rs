@@ -358,7 +358,7 @@ impl Alarm {
 
 #[cfg(test)]
 mod tests {
-    use crate::node::takes;
+    use super::takes;
     use journal::Room;
     use protocol::message::{CheckStatus, CommitInvalidate, PreAccept, Verb};
     use protocol::{Ballot, Blob, Txn};

@@ -37,7 +37,7 @@ impl Doubts {
 
 #[cfg(test)]
 mod tests {
-    use crate::node::Doubts;
+    use super::Doubts;
 
     #[test]
     fn a_doubt_that_comes_meanwhile_stays() {

@@ -49,7 +49,7 @@ mod planted {
 
     #[cfg(test)]
     mod tests {
-        use crate::node::Planted;
+        use super::Planted;
 
         #[test]
         fn a_place_is_due_once_and_no_other_is() {
