@@ -314,7 +314,6 @@ fn handshake_bytes_are_pinned() {
         (4, refused(RefusalKind::Unavailable)),
     ];
     let found = cases.map(|(wire, verdict)| transcript(wire, verdict)).join("\n");
-    std::fs::write("/tmp/peers/hex", &found).unwrap();
     assert_eq!(found, include_str!("../tests/golden/handshakes.hex"));
 }
 
