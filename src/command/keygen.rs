@@ -28,7 +28,7 @@ pub struct Args {
     #[arg(long, value_name = "DIR", requires = "nodes")]
     pub out: Option<PathBuf>,
     /// Number of nodes; their ids are 1, 2, ...
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=64))]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=protocol::GROUP_MAX as i64))]
     pub nodes: Option<u32>,
     /// Id of the cluster, 32 hexadecimal digits; drawn if not given.
     #[arg(long, value_name = "HEX")]

@@ -1,7 +1,7 @@
 //! Which processes a cluster admits, and the version at which a new cluster starts.
 
+use crate::cluster::TempDir;
 use crate::cluster::processes::{PATIENCE, Processes};
-use crate::cluster::{TempDir, prober};
 use accordd::config::Config;
 use accordd::node::LocalCluster;
 use client::{ConnectOptions, Connection, RequestOptions, Response};
@@ -45,7 +45,7 @@ async fn cluster_version(connection: &Connection) -> Option<i64> {
 async fn a_new_cluster_serves_at_version_2_and_keeps_it_after_a_restart() {
     for (members, started) in [(1, 1), (3, 3), (4, 3)] {
         let dir = TempDir::new("version");
-        let mut cluster = LocalCluster::prepare(Config::default(), members, dir.path(), prober()).unwrap();
+        let mut cluster = LocalCluster::prepare(Config::default(), members, dir.path()).unwrap();
         for index in 0..started {
             cluster.start(index).await.unwrap();
         }
