@@ -6,18 +6,16 @@ use sha2::{Digest, Sha256};
 use crate::Error;
 use crate::keygen::{from_hex, to_hex};
 
-/// Identity of a cluster: 16 bytes chosen once, bound into every signature, key and frame.
-///
-/// *Shape*: text form is 32 hexadecimal digits.
+/// A cluster's permanent id, which every signature, key and frame depends on. Its text form is 32 hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClusterId(pub [u8; 16]);
 
-/// First 8 bytes of a hash of the cluster id, as peer frames and greetings carry it.
+/// The first 8 bytes of a hash of the cluster id, sent in frames and handshake messages.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClusterDigest(pub [u8; 8]);
 
 impl ClusterId {
-    /// The short form for frame headers; it tells clusters apart, keys bind the full id.
+    /// The short form for frame headers. Key derivation uses the full id.
     pub fn digest(&self) -> ClusterDigest {
         let hash = Sha256::new().chain_update(b"AHC1.cluster").chain_update(self.0).finalize();
         let mut short = [0; 8];

@@ -1,4 +1,4 @@
-/// Why a key, an identity or a seal could not be made or used. Refusals of frames are [`crate::Refused`].
+/// An error in handling keys or identities, or in sealing a frame. Errors in received frames are [`crate::Refused`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -38,14 +38,14 @@ pub enum Error {
     WrongSide { own: u32, from: u32, to: u32, action: &'static str },
     #[error("signature does not match")]
     Signature,
-    #[error("signature is the high-s twin of another form; only the low-s form is accepted")]
+    #[error("signature is in high-s form; only the low-s form is accepted")]
     HighS,
-    #[error("{wanted} bytes asked of HKDF, at most {max} can be derived")]
+    #[error("cannot derive {wanted} bytes with HKDF; the limit is {max}")]
     DeriveLength { wanted: usize, max: usize },
     #[error("payload of {0} bytes does not fit a frame's 32-bit length")]
     PayloadTooLong(usize),
-    #[error("frame buffer of {0} bytes has no room reserved for the header")]
-    NoHeaderRoom(usize),
+    #[error("frame buffer of {0} bytes is too short for the header")]
+    NoHeaderSpace(usize),
     #[error("sequence numbers of this link are used up; reconnect to get a new key")]
     SequenceExhausted,
 }

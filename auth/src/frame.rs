@@ -1,6 +1,6 @@
 //! Sealing and opening one peer frame.
 //!
-//! Layout, big-endian; the tag covers everything before it:
+//! Layout, big-endian; the MAC covers everything before it:
 //!
 //! | bytes | field |
 //! |---|---|
@@ -14,9 +14,9 @@
 //! | 4 | number of messages |
 //! | 4 | length of the payload |
 //! | n | payload |
-//! | 16 | HMAC-SHA-256 or HMAC-SHA-512 (see [`Suite`](crate::Suite)) under the link's key, cut to its first 16 bytes |
+//! | 16 | HMAC-SHA-256 or HMAC-SHA-512 (see [`Suite`](crate::Suite)) under the link's key, truncated to its first 16 bytes |
 //!
-//! [`Opener::open`] checks header, length, tag and sequence before it hands out a byte of the payload.
+//! [`Opener::open`] checks header, length, MAC and sequence number before it returns the payload.
 
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha512;
@@ -27,17 +27,17 @@ use crate::{ClusterDigest, Error, Verified};
 
 /// First bytes of every peer frame.
 pub const MAGIC: [u8; 4] = *b"ACPF";
-/// Bytes before the payload.
+/// Size of the frame header.
 pub const HEADER_LEN: usize = 54;
-/// Bytes after the payload.
+/// Size of the MAC that follows the payload.
 pub const TAG_LEN: usize = 16;
-/// A tag as it stands on the wire.
+/// A truncated MAC.
 pub type Tag = [u8; TAG_LEN];
 
 const COUNT_AT: usize = 46;
 const LENGTH_AT: usize = 50;
 
-/// Whole length in bytes of the frame that begins with `header`, as the header claims it. Nothing is checked yet.
+/// The total frame size according to `header`, which has not been verified.
 pub fn claimed_len(header: &[u8; HEADER_LEN]) -> u64 {
     HEADER_LEN as u64 + u64::from(payload_len(header)) + TAG_LEN as u64
 }
@@ -50,7 +50,7 @@ fn field<const N: usize>(header: &[u8; HEADER_LEN], at: usize) -> [u8; N] {
     std::array::from_fn(|i| header[at + i])
 }
 
-/// The keyed MAC of one link, cloned for each tag; or none where tags are off.
+/// The keyed MAC state of one link, cloned for each frame.
 #[derive(Clone)]
 pub(crate) enum LinkKey {
     Off,
@@ -79,8 +79,8 @@ impl LinkKey {
         }
     }
 
-    /// Compares in constant time; with tags off only the zero tag passes.
-    pub(crate) fn is_tag(&self, covered: &[u8], tag: &Tag) -> bool {
+    /// Verifies a MAC in constant time. With MACs off, only all zeros is valid.
+    pub(crate) fn verify_mac(&self, covered: &[u8], tag: &Tag) -> bool {
         match self {
             Self::Off => *tag == [0; TAG_LEN],
             Self::Sha256(mac) => mac.clone().chain_update(covered).verify_truncated_left(tag).is_ok(),
@@ -93,7 +93,8 @@ fn cut(full: &[u8]) -> Tag {
     std::array::from_fn(|i| full[i])
 }
 
-/// The fields both ends know beforehand; a frame carries them so that a stray one is named, not only refused.
+/// Header fields that are constant for a link. Frames carry them so that the error for a misdirected frame can name the
+/// cause.
 #[derive(Debug, Clone, Copy)]
 struct Fixed {
     wire: u16,
@@ -110,7 +111,7 @@ impl Fixed {
     }
 }
 
-/// The sending end of one link: writes headers and tags, counts sequence numbers.
+/// The sending side of a link: adds the header, sequence number and MAC to each payload.
 pub struct Sealer {
     fixed: Fixed,
     key: LinkKey,
@@ -123,14 +124,13 @@ impl Sealer {
         Self { fixed: Fixed::new(cluster, session), key, epoch: 0, seq: 0 }
     }
 
-    /// The epoch the next frames carry.
+    /// Sets the epoch of later frames.
     pub const fn set_epoch(&mut self, epoch: u64) {
         self.epoch = epoch;
     }
 
-    /// Appends one whole frame to `out`. `count` is the number of messages in `payload`.
-    ///
-    /// *Errors*: a payload that does not fit 32 bits of length; `out` is then unchanged.
+    /// Appends a frame with the `count` messages in `payload` to `out`. Fails, leaving `out` unchanged, if the payload
+    /// length exceeds 32 bits.
     pub fn seal(&mut self, payload: &[u8], count: u32, out: &mut Vec<u8>) -> Result<(), Error> {
         let start = out.len();
         let header = self.next_header(payload.len(), count)?;
@@ -142,11 +142,10 @@ impl Sealer {
         Ok(())
     }
 
-    /// Makes a frame of a buffer that holds [`HEADER_LEN`] spare bytes and then the payload: nothing is copied.
-    ///
-    /// *Errors*: as [`Sealer::seal`], or no room for the header; `frame` is then unchanged.
+    /// Seals a buffer that holds [`HEADER_LEN`] spare bytes and then the payload, without copying. Fails like
+    /// [`Sealer::seal`] or if the buffer is shorter than a header, and then leaves `frame` unchanged.
     pub fn seal_in_place(&mut self, frame: &mut Vec<u8>, count: u32) -> Result<(), Error> {
-        let payload = frame.len().checked_sub(HEADER_LEN).ok_or(Error::NoHeaderRoom(frame.len()))?;
+        let payload = frame.len().checked_sub(HEADER_LEN).ok_or(Error::NoHeaderSpace(frame.len()))?;
         let header = self.next_header(payload, count)?;
         frame[..HEADER_LEN].copy_from_slice(&header);
         let tag = self.key.tag(frame);
@@ -179,7 +178,7 @@ impl std::fmt::Debug for Sealer {
     }
 }
 
-/// What a checked frame carries.
+/// The payload of a verified frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Payload<'a> {
     pub bytes: &'a [u8],
@@ -200,7 +199,7 @@ impl Opener {
         Self { fixed: Fixed::new(cluster, session), key, epoch_floor: 0, seq: 0 }
     }
 
-    /// Frames of an earlier epoch are refused from now on; those of later ones pass, a peer may learn first.
+    /// Refuses frames from earlier epochs. Later epochs are accepted, because a peer may learn of a new epoch first.
     pub const fn set_epoch_floor(&mut self, epoch: u64) {
         self.epoch_floor = epoch;
     }
@@ -210,9 +209,8 @@ impl Opener {
         self.fixed.from
     }
 
-    /// Checks one whole frame and hands out its payload.
-    ///
-    /// *Errors*: the cause of the first check that failed; the link's state is then unchanged.
+    /// Verifies a complete frame and returns its payload. On failure, returns the first failed check and changes no
+    /// state.
     pub fn open<'a>(&mut self, frame: &'a [u8]) -> Result<Verified<Payload<'a>>, Refused> {
         let found = frame.len();
         let Some((header, rest)) = frame.split_first_chunk::<HEADER_LEN>() else {
@@ -231,11 +229,11 @@ impl Opener {
         if seq <= self.seq {
             return Err(Refused::Replay { found: seq, last: self.seq });
         }
-        // The claimed length was equal to what is there, so the tag is.
+        // The length check above guarantees that the MAC is present.
         let Some((bytes, tag)) = rest.split_last_chunk::<TAG_LEN>() else {
             return Err(Refused::Length { claimed, found });
         };
-        if !self.key.is_tag(&frame[..found - TAG_LEN], tag) {
+        if !self.key.verify_mac(&frame[..found - TAG_LEN], tag) {
             return Err(Refused::BadTag);
         }
         self.seq = seq;
@@ -278,28 +276,28 @@ impl std::fmt::Debug for Opener {
     }
 }
 
-/// Why a frame was refused. It is then dropped as if the network had lost it; the sender is told nothing.
+/// Why a frame was refused. The frame is dropped without a reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
-    #[error("does not begin with the magic of a peer frame")]
+    #[error("wrong magic number for a peer frame")]
     BadMagic,
-    #[error("wire version {found}, the link agreed on {expected}")]
+    #[error("frame has wire version {found}, but the link uses {expected}")]
     Version { found: u16, expected: u16 },
-    #[error("cluster digest {found}, this cluster's is {expected}")]
+    #[error("frame has cluster digest {found}, expected {expected}")]
     Cluster { found: ClusterDigest, expected: ClusterDigest },
     #[error("epoch {found} is older than the oldest accepted, {floor}")]
     Epoch { found: u64, floor: u64 },
-    #[error("says it comes from node {found}, the link is node {expected}'s")]
+    #[error("frame names node {found} as its sender, but the link belongs to node {expected}")]
     WrongSender { found: u32, expected: u32 },
-    #[error("is meant for node {found}, this is node {expected}")]
+    #[error("frame is addressed to node {found}, but this is node {expected}")]
     WrongReceiver { found: u32, expected: u32 },
-    #[error("incarnation {found:016x}, the link was opened by {expected:016x}")]
+    #[error("frame has incarnation {found:016x}, but the link was opened by {expected:016x}")]
     Incarnation { found: u64, expected: u64 },
-    #[error("sequence number {found} after {last}: a replay")]
+    #[error("replayed frame: sequence number {found} after {last}")]
     Replay { found: u64, last: u64 },
-    #[error("tag does not match: altered on the way, or sealed with another key")]
+    #[error("MAC mismatch: the frame was modified in transit or sealed with another key")]
     BadTag,
-    #[error("frame of {found} bytes claims {claimed}")]
+    #[error("frame has {found} bytes, but its header says {claimed}")]
     Length { claimed: u64, found: usize },
 }
 

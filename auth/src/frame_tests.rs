@@ -57,9 +57,9 @@ fn sealing_in_place_makes_the_same_bytes() {
 }
 
 #[test]
-fn buffer_without_header_room_is_refused() {
+fn buffer_without_header_space_is_refused() {
     let mut short = vec![0; HEADER_LEN - 1];
-    assert_eq!(ends().0.seal_in_place(&mut short, 0), Err(Error::NoHeaderRoom(HEADER_LEN - 1)));
+    assert_eq!(ends().0.seal_in_place(&mut short, 0), Err(Error::NoHeaderSpace(HEADER_LEN - 1)));
 }
 
 #[test]
@@ -73,14 +73,14 @@ fn replayed_or_reordered_frame_is_refused() {
 }
 
 #[test]
-fn lost_frame_leaves_a_gap_that_passes() {
+fn gap_in_sequence_numbers_is_accepted() {
     let (mut sealer, mut opener) = ends();
     sealed(&mut sealer, b"lost");
     assert!(opener.open(&sealed(&mut sealer, b"next")).is_ok());
 }
 
 #[test]
-fn forged_sequence_number_does_not_move_the_link() {
+fn forged_sequence_number_does_not_advance_the_receiver() {
     let (mut sealer, mut opener) = ends();
     let good = sealed(&mut sealer, b"x");
     let mut forged = good.clone();
@@ -89,7 +89,7 @@ fn forged_sequence_number_does_not_move_the_link() {
     assert!(opener.open(&good).is_ok());
 }
 
-/// Whether a link under `key` takes a frame it has had before, once it carries the next number.
+/// Whether a link with `key` accepts a replayed frame whose sequence number has been increased.
 fn takes_an_old_frame(key: &LinkKey) -> bool {
     let mut sealer = Sealer::new(CLUSTER, &session(), key.clone());
     let mut opener = Opener::new(CLUSTER, &session(), key.clone());
@@ -102,7 +102,7 @@ fn takes_an_old_frame(key: &LinkKey) -> bool {
 #[test]
 fn an_old_frame_under_a_new_number_is_refused() {
     assert!(!takes_an_old_frame(&key()));
-    assert!(takes_an_old_frame(&LinkKey::off()), "a tag that does not cover the number would show here");
+    assert!(takes_an_old_frame(&LinkKey::off()), "without a MAC the replay must succeed");
 }
 
 #[test]
@@ -127,7 +127,7 @@ fn truncated_and_extended_frames_are_refused() {
 }
 
 #[test]
-fn each_foreign_field_has_its_own_cause() {
+fn each_mismatched_header_field_has_its_own_cause() {
     let (mut sealer, mut opener) = ends();
     let frame = sealed(&mut sealer, b"p");
     let fields = [
@@ -146,20 +146,20 @@ fn each_foreign_field_has_its_own_cause() {
 }
 
 #[test]
-fn tag_of_another_length_or_half_right_is_refused() {
+fn partly_correct_mac_is_refused() {
     let key = key();
     let tag = key.tag(b"covered");
-    assert!(key.is_tag(b"covered", &tag));
-    assert!(!key.is_tag(b"covered", &[0; TAG_LEN]));
+    assert!(key.verify_mac(b"covered", &tag));
+    assert!(!key.verify_mac(b"covered", &[0; TAG_LEN]));
     for at in 0..TAG_LEN {
         let mut wrong = tag;
         wrong[at] ^= 0x80;
-        assert!(!key.is_tag(b"covered", &wrong), "byte {at}");
+        assert!(!key.verify_mac(b"covered", &wrong), "byte {at}");
     }
 }
 
 #[test]
-fn without_mac_only_the_zero_tag_passes() {
+fn with_macs_off_only_zeros_are_accepted() {
     let mut sealer = Sealer::new(CLUSTER, &session(), LinkKey::off());
     let mut opener = Opener::new(CLUSTER, &session(), LinkKey::off());
     let mut frame = sealed(&mut sealer, b"x");
@@ -194,7 +194,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_sealed_opens(payload in proptest::collection::vec(any::<u8>(), 0..2000), count: u32, epoch: u64) {
+    fn sealed_frames_round_trip(payload in proptest::collection::vec(any::<u8>(), 0..2000), count: u32, epoch: u64) {
         let (mut sealer, mut opener) = ends();
         sealer.set_epoch(epoch);
         let mut out = b"before".to_vec();
@@ -205,14 +205,16 @@ proptest! {
     }
 }
 
-/// A key that is padded with zeros is the same to HMAC.
+/// HMAC pads short keys with zeros, so this 32-byte key equals the RFC's key.
 #[test]
-fn wide_tag_matches_rfc_4231_case_2() {
+fn sha512_mac_matches_rfc_4231_case_2() {
     let mut secret = [0; 32];
     secret[..4].copy_from_slice(b"Jefe");
     let key = LinkKey::wide(&secret);
     let tag = key.tag(b"what do ya want for nothing?");
     assert_eq!(to_hex(&tag), "164b7a7bfcf819e2e395fbe73b56e0a3");
-    assert!(key.is_tag(b"what do ya want for nothing?", &tag) && !key.is_tag(b"what do ya want for nothing!", &tag));
-    assert!(!LinkKey::new(&secret).is_tag(b"what do ya want for nothing?", &tag));
+    assert!(
+        key.verify_mac(b"what do ya want for nothing?", &tag) && !key.verify_mac(b"what do ya want for nothing!", &tag)
+    );
+    assert!(!LinkKey::new(&secret).verify_mac(b"what do ya want for nothing?", &tag));
 }

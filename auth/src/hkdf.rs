@@ -1,4 +1,4 @@
-//! HKDF-SHA256 (RFC 5869): one secret in, many independent keys out.
+//! Key derivation with HKDF-SHA256 (RFC 5869).
 
 use hkdf::Hkdf;
 use hmac::{Hmac, KeyInit};
@@ -10,7 +10,7 @@ use crate::Error;
 pub(crate) type HmacSha256 = Hmac<Sha256>;
 
 const HASH_LEN: usize = 32;
-/// Largest output the block counter of one byte allows.
+/// HKDF's output limit: 255 blocks.
 const OUTPUT_MAX: usize = 255 * HASH_LEN;
 
 /// A pseudo-random key after the extract step; `Debug` never shows it.
@@ -18,16 +18,14 @@ const OUTPUT_MAX: usize = 255 * HASH_LEN;
 pub struct Prk(Hkdf<Sha256>);
 
 impl Prk {
-    /// Concentrates the randomness of `secret` into one key. *Source*: RFC 5869, 2.2.
+    /// The extract step (RFC 5869, section 2.2).
     pub fn extract(salt: &[u8], secret: &[u8]) -> Self {
         let (mut prk, hkdf) = Hkdf::<Sha256>::extract(Some(salt), secret);
         prk.as_mut_slice().zeroize();
         Self(hkdf)
     }
 
-    /// Fills `out` with key bytes that belong to `info` alone. *Source*: RFC 5869, 2.3.
-    ///
-    /// *Errors*: `out` longer than 8160 bytes.
+    /// The expand step (RFC 5869, section 2.3): fills `out` with the key for `info`. Fails if `out` exceeds 8160 bytes.
     pub fn expand(&self, info: &[u8], out: &mut [u8]) -> Result<(), Error> {
         self.0.expand(info, out).map_err(|_| Error::DeriveLength { wanted: out.len(), max: OUTPUT_MAX })
     }

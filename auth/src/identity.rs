@@ -1,4 +1,4 @@
-//! The admin-signed record that says which keys speak for which id.
+//! The admin-signed record that binds public keys to a node or client id.
 //!
 //! Layout, big-endian, 183 bytes:
 //!
@@ -31,7 +31,7 @@ const BODY_LEN: usize = 8 + 16 + 4 + 1 + 2 * POINT_LEN + 3 * 8;
 /// Length of an encoded record in bytes.
 pub const RECORD_LEN: usize = BODY_LEN + SIGNATURE_LEN;
 
-/// What the holder of an identity may be.
+/// The role of an identity's holder.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Role {
@@ -56,9 +56,7 @@ impl Role {
     }
 }
 
-/// The claims of a record.
-///
-/// *Units*: `not_before` and `not_after` are Unix seconds, both inclusive.
+/// The signed contents of an identity record. `not_before` and `not_after` are inclusive Unix seconds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Claims {
     pub cluster: ClusterId,
@@ -90,7 +88,7 @@ impl Claims {
     fn decode(body: &[u8; BODY_LEN]) -> Result<Self, Error> {
         let mut rest = &body[..];
         if &take::<8>(&mut rest) != PREFIX {
-            return Err(Error::Layout("does not begin with AHC1.id, layout 1; is this another file?"));
+            return Err(Error::Layout("missing the AHC1.id version 1 prefix; check that this is an identity file"));
         }
         let claims = Self {
             cluster: ClusterId(take(&mut rest)),
@@ -108,7 +106,7 @@ impl Claims {
 
     fn check(&self) -> Result<(), Error> {
         if self.not_before > self.not_after {
-            return Err(Error::Layout("ends before it begins: not_before is later than not_after"));
+            return Err(Error::Layout("not_before is later than not_after"));
         }
         if PublicKey::from(self.verifying) == self.agreement {
             return Err(Error::Layout("the ECDSA key and the ECDH key are the same; they must be separate"));
@@ -117,7 +115,7 @@ impl Claims {
     }
 }
 
-/// A record as it is stored and configured: well-formed, its signature not yet checked.
+/// A well-formed identity record whose signature has not been verified yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct IdentityRecord {
     claims: Claims,
@@ -132,7 +130,8 @@ impl IdentityRecord {
         out
     }
 
-    /// *Errors*: any length but [`RECORD_LEN`], a foreign prefix, an unknown role, a bad point, an empty validity.
+    /// Fails on a length other than [`RECORD_LEN`], a wrong prefix, an unknown role, an invalid key or an empty
+    /// validity period.
     pub fn decode(bytes: &[u8]) -> Result<Self, Error> {
         let record: &[u8; RECORD_LEN] = bytes.try_into().map_err(|_| Error::Length {
             what: "identity record",
@@ -144,14 +143,12 @@ impl IdentityRecord {
         Ok(Self { claims, signature: take(&mut rest) })
     }
 
-    /// What the record says, believed by nobody yet: for messages to the operator.
+    /// The unverified claims, for use in messages only.
     pub const fn claims(&self) -> &Claims {
         &self.claims
     }
 
-    /// Checks the record against the admin key, the cluster and the time.
-    ///
-    /// *Units*: `now` is Unix seconds.
+    /// Verifies the admin signature, the cluster id and validity at `now`, in Unix seconds.
     pub fn verify(&self, admin: &AdminPublic, cluster: ClusterId, now: u64) -> Result<Identity, Error> {
         let Claims { id, role, not_before, not_after, .. } = self.claims;
         let role = role.name();
@@ -203,7 +200,7 @@ impl AdminSecret {
         AdminPublic(*self.0.verifying_key())
     }
 
-    /// Signs the claims. *Errors*: claims that no decoder would accept.
+    /// Signs the claims. Fails if the validity period is empty or both keys are the same.
     pub fn issue(&self, claims: Claims) -> Result<IdentityRecord, Error> {
         claims.check()?;
         let signature = sign(&self.0, &claims.encode());
@@ -228,7 +225,7 @@ fn point(key: &PublicKey) -> [u8; POINT_LEN] {
     out
 }
 
-/// The compressed form only: a record has one encoding.
+/// Accepts only compressed points, so that a record has exactly one encoding.
 fn parse_point(bytes: &[u8; POINT_LEN], problem: &'static str) -> Result<PublicKey, Error> {
     let parsed = PublicKey::from_sec1_bytes(bytes).ok().filter(|_| matches!(bytes[0], 2 | 3));
     parsed.ok_or(Error::Layout(problem))
@@ -240,9 +237,9 @@ fn put(rest: &mut &mut [u8], bytes: &[u8]) {
     *rest = tail;
 }
 
-/// The next `N` bytes of a layout whose total length was checked before.
+/// Consumes the next `N` bytes. The caller has checked the total length.
 fn take<const N: usize>(rest: &mut &[u8]) -> [u8; N] {
-    let (head, tail) = rest.split_first_chunk().expect("a fixed layout is read to its checked length and no further");
+    let (head, tail) = rest.split_first_chunk().expect("the record length was checked");
     *rest = tail;
     *head
 }
@@ -290,8 +287,8 @@ mod tests {
     #[test]
     fn record_of_another_admin_is_refused() {
         let (_, record) = issued();
-        let stranger = AdminSecret::generate(&mut TestRng::new(2)).public();
-        assert_eq!(record.verify(&stranger, CLUSTER, 150), Err(Error::AdminSignature { role: "node", id: 3 }));
+        let other_admin = AdminSecret::generate(&mut TestRng::new(2)).public();
+        assert_eq!(record.verify(&other_admin, CLUSTER, 150), Err(Error::AdminSignature { role: "node", id: 3 }));
     }
 
     #[test]
@@ -319,12 +316,13 @@ mod tests {
         assert!(matches!(admin.issue(claims), Err(Error::Layout(_))));
     }
 
-    /// SEC1 has a tag 5 for points without the sign of y, which the library takes too.
+    /// The p256 crate also accepts compact points (SEC1 tag 5), which would give a record a second encoding.
     #[test]
     fn a_record_has_one_encoding_only() {
         let record = issued().1;
         let point = point(&record.claims().agreement);
-        let at = record.encode().windows(POINT_LEN).position(|window| window == point).expect("it is there");
+        let at =
+            record.encode().windows(POINT_LEN).position(|window| window == point).expect("the record contains the key");
         for at in [at - POINT_LEN, at] {
             let mut bytes = record.encode();
             bytes[at] = 5;
@@ -345,7 +343,7 @@ mod tests {
         }
 
         #[test]
-        fn what_decodes_encodes_to_itself(at in 0..RECORD_LEN, byte: u8) {
+        fn decoded_records_round_trip(at in 0..RECORD_LEN, byte: u8) {
             let mut bytes = issued().1.encode();
             bytes[at] = byte;
             if let Ok(record) = IdentityRecord::decode(&bytes) {

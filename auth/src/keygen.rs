@@ -1,7 +1,7 @@
-//! Key and identity files as text: what `accordd keygen` writes and a node reads at start.
+//! The text formats of key and identity files.
 //!
-//! Secret keys are PKCS#8 PEM, the admin's public key is SPKI PEM, an identity record is one line of hexadecimal digits
-//! below comment lines that begin with `#`. Pure: text in, text out; the caller keeps secret files at mode 0600.
+//! Secret keys are PKCS#8 PEM and the admin's public key is SPKI PEM. An identity file has `#` comment lines and one
+//! line of hexadecimal digits. This module does no I/O; the caller must create secret files with mode 0600.
 
 use p256::elliptic_curve::zeroize::Zeroizing;
 use p256::pkcs8::{DecodePrivateKey, DecodePublicKey, EncodePrivateKey, EncodePublicKey, LineEnding};
@@ -12,9 +12,7 @@ use crate::keys::NodeSecrets;
 use crate::rand_core::CryptoRng;
 use crate::{ClusterId, Error};
 
-/// Which identities to make.
-///
-/// *Units*: validity in Unix seconds, both ends included. Serials run on from `first_serial`.
+/// The identities to generate. Validity bounds are inclusive Unix seconds. Serial numbers count up from `first_serial`.
 #[derive(Debug, Clone)]
 pub struct Request {
     pub cluster: ClusterId,
@@ -24,10 +22,10 @@ pub struct Request {
     pub first_serial: u64,
 }
 
-/// Everything a new cluster needs, as the text of its files.
+/// The contents of all key files of a new cluster.
 #[derive(Debug)]
 pub struct ClusterFiles {
-    /// Goes to the administrator, not to a node.
+    /// Kept by the administrator. Nodes do not need it.
     pub admin_secret: SecretText,
     pub admin_public: String,
     pub nodes: Vec<NodeFiles>,
@@ -49,7 +47,7 @@ pub struct NodeFiles {
 pub struct SecretText(Zeroizing<String>);
 
 impl SecretText {
-    /// The text itself, to be written to a file only its owner may read.
+    /// Returns the secret text. Write it only to a file that other users cannot read.
     pub fn expose(&self) -> &str {
         &self.0
     }
@@ -61,9 +59,8 @@ impl std::fmt::Debug for SecretText {
     }
 }
 
-/// Makes a new admin key and keys and identities for the nodes of `request`.
-///
-/// *Errors*: the same node named twice, or an empty validity.
+/// Generates an admin key, and keys and identities for the requested nodes. Fails on a duplicate node id or an empty
+/// validity period.
 pub fn new_cluster(rng: &mut impl CryptoRng, request: &Request) -> Result<ClusterFiles, Error> {
     let admin = AdminSecret::generate(rng);
     let nodes = more_nodes(rng, &admin, request)?;
@@ -74,7 +71,7 @@ pub fn new_cluster(rng: &mut impl CryptoRng, request: &Request) -> Result<Cluste
     })
 }
 
-/// Makes keys and identities for further nodes under an admin key that exists already.
+/// Generates keys and identities for further nodes, signed with an existing admin key.
 pub fn more_nodes(rng: &mut impl CryptoRng, admin: &AdminSecret, request: &Request) -> Result<Vec<NodeFiles>, Error> {
     let mut seen = std::collections::BTreeSet::new();
     if let Some(twice) = request.nodes.iter().find(|id| !seen.insert(**id)) {
@@ -101,7 +98,7 @@ pub fn admin_public_text(admin: &AdminPublic) -> Result<String, Error> {
         .map_err(|e| pem_error("admin public key", &e.to_string()))
 }
 
-/// The record as a file: comment lines for people, then one line of hexadecimal digits.
+/// Formats an identity file: descriptive comments, then the record in hexadecimal.
 pub fn identity_text(record: &IdentityRecord) -> String {
     let claims = record.claims();
     format!(
@@ -130,23 +127,23 @@ pub fn parse_admin_public(text: &str) -> Result<AdminPublic, Error> {
     Ok(AdminPublic(key.into()))
 }
 
-/// What an error calls the key of `key_file`.
+/// The name of the key from `key_file` in error messages.
 pub const SIGNING_KEY: &str = "signing key";
 
-/// The two secret files of a node: `key_file`, then `ecdh_key_file`.
+/// Parses the contents of `key_file` and `ecdh_key_file`.
 pub fn parse_node_secrets(signing: &str, agreement: &str) -> Result<NodeSecrets, Error> {
     let signing = parse_secret(signing, SIGNING_KEY)?.into();
     Ok(NodeSecrets { signing, agreement: parse_secret(agreement, "ECDH key")? })
 }
 
-/// *Errors*: anything but comment lines and one record; the record's signature is checked later, by `verify`.
+/// Parses an identity file, which must hold only comments and one record. The signature is not verified here.
 pub fn parse_identity(text: &str) -> Result<IdentityRecord, Error> {
     let lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
     let mut digits = String::with_capacity(2 * RECORD_LEN);
     for line in lines {
-        // A wrong file can be large; a record cannot.
+        // Stop early if a large unrelated file was given.
         if digits.len() + line.len() > 2 * RECORD_LEN {
-            return Err(Error::Layout("longer than one record; is this another file?"));
+            return Err(Error::Layout("the file is too long; check that it is an identity file"));
         }
         digits.push_str(line);
     }
@@ -181,7 +178,7 @@ pub fn to_hex(bytes: &[u8]) -> String {
         .collect()
 }
 
-/// Bytes of a text of hexadecimal digits of either case. `what` names the text in errors.
+/// Decodes hexadecimal digits of either case. `what` names the input in errors.
 pub fn from_hex(what: &'static str, text: &str) -> Result<Vec<u8>, Error> {
     let digit = |(at, found): (usize, char)| match found.to_digit(16) {
         Some(value) => Ok(value as u8),
@@ -261,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn hex_errors_say_where() {
+    fn hex_errors_give_the_position() {
         assert_eq!(from_hex("key", "0x"), Err(Error::Hex { what: "key", at: 2, found: 'x' }));
         assert_eq!(from_hex("key", "abc"), Err(Error::HexOdd { what: "key", digits: 3 }));
         assert_eq!(from_hex("key", "aBcD"), Ok(vec![0xab, 0xcd]));

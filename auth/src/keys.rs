@@ -1,7 +1,7 @@
-//! The keys a node holds and what it derives from them.
+//! A node's keys and the link keys derived from them.
 //!
-//! The static ECDH secrets of two nodes give one shared secret per pair; HKDF turns it into one key per direction and
-//! per pair of incarnations, so a frame of one link, direction or process life never passes on another.
+//! Static ECDH gives each pair of nodes a shared secret. HKDF derives a key from it per direction and pair of
+//! incarnations, so a frame is valid only on the link, in the direction and between the processes it was sealed for.
 
 use std::collections::BTreeMap;
 
@@ -19,19 +19,17 @@ use crate::rand_core::CryptoRng;
 use crate::sign::{SignatureBytes, sign};
 use crate::{ClusterDigest, ClusterId, Error, Suite, Verified};
 
-/// One end of a link: a node in one of its process lives.
-///
-/// *Shape*: `incarnation` is random per process start.
+/// One end of a link. `incarnation` is a random id that the node's process chooses at startup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Party {
     pub node: u32,
     pub incarnation: u64,
 }
 
-/// What the two ends of one directed link agreed on; every field is bound into the link's key, the suite by the greetings that name it.
+/// The parameters of one directed link. The link key depends on every field, and on `suite` through the transcript.
 ///
-/// *Shape*: frames go `from` to `to` only, protected by `suite`. `transcript` is a hash over the greetings of both ends with their fresh
-/// nonces (zero where there are none, as in the simulator).
+/// `transcript` is a hash of both handshake hellos, including their nonces. It is zero where there is no handshake, as
+/// in the simulator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Session {
     pub wire: u16,
@@ -41,21 +39,21 @@ pub struct Session {
     pub transcript: [u8; 32],
 }
 
-/// What a key derived for a session may be used for.
+/// The use of a derived key. Each use gets a separate key.
 #[derive(Clone, Copy)]
 #[repr(u8)]
 enum Purpose {
     Frames = 1,
-    Greeting = 2,
+    Handshake = 2,
 }
 
 impl Session {
-    /// Hash over the greetings of both ends, the opener of the connection first.
+    /// Hashes the handshake messages of the dialler and the acceptor.
     pub fn transcript_of(dialler: &[u8], acceptor: &[u8]) -> [u8; 32] {
         let mut hash = Sha256::new().chain_update(b"AHC1.hello");
-        for greeting in [dialler, acceptor] {
-            hash.update((greeting.len() as u64).to_be_bytes());
-            hash.update(greeting);
+        for hello in [dialler, acceptor] {
+            hash.update((hello.len() as u64).to_be_bytes());
+            hash.update(hello);
         }
         hash.finalize().into()
     }
@@ -78,7 +76,7 @@ impl Session {
     }
 }
 
-/// The secret keys of one node or client: one to sign, another to agree on keys.
+/// The secret ECDSA and ECDH keys of one node or client.
 #[derive(Clone)]
 pub struct NodeSecrets {
     pub(crate) signing: SigningKey,
@@ -90,7 +88,7 @@ impl NodeSecrets {
         Self { signing: SecretKey::generate_from_rng(rng).into(), agreement: SecretKey::generate_from_rng(rng) }
     }
 
-    /// The claims an admin signs for the holder of these keys. *Units*: validity in Unix seconds, both ends included.
+    /// The claims for the admin to sign for these keys. Validity bounds are inclusive Unix seconds.
     pub fn claims(
         &self,
         cluster: ClusterId,
@@ -129,13 +127,13 @@ impl std::fmt::Debug for NodeSecrets {
     }
 }
 
-/// The keys one node works with: its own secrets and what it shares with each configured peer.
+/// A node's secret keys and the secret that it shares with each configured peer.
 #[derive(Debug)]
 pub struct KeyRing {
     cluster: ClusterId,
     digest: ClusterDigest,
     own: u32,
-    /// None only where tags are off.
+    /// `None` if MACs are off.
     secrets: Option<NodeSecrets>,
     suite: Suite,
     peers: BTreeMap<u32, Peer>,
@@ -153,9 +151,8 @@ struct Keyed {
 }
 
 impl KeyRing {
-    /// Agrees on a secret with each peer (one ECDH each, about 0.1 ms).
-    ///
-    /// *Errors*: secrets that are not those of `identity`, a peer that is no node, two records of one node or one key.
+    /// Derives a shared secret with each peer (one ECDH each, about 0.1 ms). Fails if `secrets` do not match
+    /// `identity`, an identity is not a node's, or two identities share an id or a key.
     pub fn new(
         cluster: ClusterId,
         secrets: NodeSecrets,
@@ -181,7 +178,7 @@ impl KeyRing {
         Ok(Self { cluster, digest: cluster.digest(), own, secrets: Some(secrets), suite, peers })
     }
 
-    /// A ring without keys, for `mac = off`: anyone who reaches the port can pose as a node.
+    /// A key ring for `mac = "off"`. Any host that reaches the peer port can then impersonate a node.
     pub fn without_keys(cluster: ClusterId, own: u32, peers: impl IntoIterator<Item = u32>) -> Self {
         let peers = peers.into_iter().filter(|id| *id != own).map(|id| (id, Peer { keyed: None })).collect();
         Self { cluster, digest: cluster.digest(), own, secrets: None, suite: Suite::Off, peers }
@@ -199,19 +196,19 @@ impl KeyRing {
         self.digest
     }
 
-    /// What this end offers.
+    /// The MAC suite that this node offers in handshakes.
     pub const fn suite(&self) -> Suite {
         self.suite
     }
 
-    /// The same ring on a machine that is quickest with `suite`; no keys, no protection.
+    /// Overrides the offered MAC suite. A ring without keys keeps [`Suite::Off`].
     #[must_use]
     pub fn offering(self, suite: Suite) -> Self {
         let suite = if self.secrets.is_some() { suite } else { Suite::Off };
         Self { suite, ..self }
     }
 
-    /// Own secrets, to sign statements with; none where tags are off.
+    /// This node's secret keys, or `None` if MACs are off.
     pub const fn secrets(&self) -> Option<&NodeSecrets> {
         self.secrets.as_ref()
     }
@@ -225,42 +222,42 @@ impl KeyRing {
         self.peers.contains_key(&node)
     }
 
-    /// The verified identity of a peer; none where tags are off.
+    /// The verified identity of a peer, or `None` if MACs are off.
     pub fn identity(&self, node: u32) -> Option<&Identity> {
         self.peers.get(&node)?.keyed.as_ref().map(|keyed| &keyed.identity)
     }
 
-    /// The sending end of a session this node is the `from` of.
+    /// Creates the sending side of `session`. This node must be `session.from`.
     pub fn sealer(&self, session: &Session) -> Result<Sealer, Error> {
         self.must_be(session.from.node, session, "seal frames it sends")?;
         Ok(Sealer::new(self.digest, session, self.key(session.to.node, session, Purpose::Frames)?))
     }
 
-    /// The receiving end of a session this node is the `to` of.
+    /// Creates the receiving side of `session`. This node must be `session.to`.
     pub fn opener(&self, session: &Session) -> Result<Opener, Error> {
         self.must_be(session.to.node, session, "open frames sent to it")?;
         Ok(Opener::new(self.digest, session, self.key(session.from.node, session, Purpose::Frames)?))
     }
 
-    /// The tag by which the receiving end of `session` proves its key before the first frame is sent to it.
-    pub fn greeting_tag(&self, session: &Session) -> Result<[u8; TAG_LEN], Error> {
-        self.must_be(session.to.node, session, "greet the end that will send to it")?;
-        Ok(self.greeting_key(session, session.from.node)?.tag(&[]))
+    /// The MAC with which the acceptor of `session` authenticates itself in the handshake.
+    pub fn handshake_mac(&self, session: &Session) -> Result<[u8; TAG_LEN], Error> {
+        self.must_be(session.to.node, session, "create the handshake MAC as the acceptor")?;
+        Ok(self.handshake_key(session, session.from.node)?.tag(&[]))
     }
 
-    /// Whether `tag` is the receiving end's [`KeyRing::greeting_tag`]; compared in constant time.
-    pub fn check_greeting_tag(&self, session: &Session, tag: &Tag) -> Result<bool, Error> {
-        self.must_be(session.from.node, session, "check the greeting of the end it will send to")?;
-        Ok(self.greeting_key(session, session.to.node)?.is_tag(&[], tag))
+    /// Verifies the acceptor's [`KeyRing::handshake_mac`] in constant time.
+    pub fn check_handshake_mac(&self, session: &Session, tag: &Tag) -> Result<bool, Error> {
+        self.must_be(session.from.node, session, "verify the handshake MAC as the dialler")?;
+        Ok(self.handshake_key(session, session.to.node)?.verify_mac(&[], tag))
     }
 
-    /// A value this node says to itself: it never crossed a wire, so there is nothing to check.
+    /// Marks a locally created value as verified.
     pub const fn own_word<T>(&self, value: T, epoch: u64) -> Verified<T> {
         Verified::new(value, self.own, epoch)
     }
 
-    fn greeting_key(&self, session: &Session, peer: u32) -> Result<LinkKey, Error> {
-        self.key(peer, &session.reversed(), Purpose::Greeting)
+    fn handshake_key(&self, session: &Session, peer: u32) -> Result<LinkKey, Error> {
+        self.key(peer, &session.reversed(), Purpose::Handshake)
     }
 
     fn key(&self, peer: u32, session: &Session, purpose: Purpose) -> Result<LinkKey, Error> {
@@ -269,7 +266,7 @@ impl KeyRing {
         };
         let mut key = Zeroizing::new([0; 32]);
         keyed.shared.expand(&session.info(purpose), &mut *key)?;
-        // a greeting comes before the ends have agreed
+        // Handshake MACs always use SHA-256, because they precede agreement on the suite.
         let is_wide = matches!((purpose, session.suite), (Purpose::Frames, Suite::HmacSha512));
         Ok(if is_wide { LinkKey::wide(&key) } else { LinkKey::new(&key) })
     }

@@ -30,38 +30,37 @@ fn session(from: u32, to: u32) -> Session {
 }
 
 #[test]
-fn both_ends_derive_the_same_greeting() {
+fn both_ends_derive_the_same_handshake_mac() {
     let members = members();
     let (one, two) = (ring(&members, 0), ring(&members, 1));
-    let tag = two.greeting_tag(&session(1, 2)).unwrap();
-    assert_eq!(one.check_greeting_tag(&session(1, 2), &tag), Ok(true));
+    let tag = two.handshake_mac(&session(1, 2)).unwrap();
+    assert_eq!(one.check_handshake_mac(&session(1, 2), &tag), Ok(true));
     let other = Session { transcript: [1; 32], ..session(1, 2) };
-    assert_eq!(one.check_greeting_tag(&other, &tag), Ok(false));
+    assert_eq!(one.check_handshake_mac(&other, &tag), Ok(false));
 }
 
-/// Two versions of this program on one cluster derive the same keys. The bytes were computed by another program, from
-/// the curve up.
+/// All builds in a cluster must derive the same keys. The expected bytes come from an independent implementation.
 #[test]
 fn key_derivation_is_pinned() {
     let members = members();
     let (one, two) = (ring(&members, 0), ring(&members, 1));
-    assert_eq!(crate::keygen::to_hex(&two.greeting_tag(&session(1, 2)).unwrap()), "d74e7b565ac903e064f6e1a4f12e26c0");
+    assert_eq!(crate::keygen::to_hex(&two.handshake_mac(&session(1, 2)).unwrap()), "d74e7b565ac903e064f6e1a4f12e26c0");
     let mut frame = Vec::new();
     one.sealer(&session(1, 2)).unwrap().seal(b"x", 1, &mut frame).unwrap();
     assert_eq!(crate::keygen::to_hex(&frame[frame.len() - TAG_LEN..]), "b4ff8b6d69907491ee3b0506f1428ca5");
 }
 
 #[test]
-fn greeting_cannot_be_reflected() {
+fn handshake_mac_cannot_be_reflected() {
     let members = members();
     let (one, two) = (ring(&members, 0), ring(&members, 1));
-    let tag = two.greeting_tag(&session(1, 2)).unwrap();
-    assert_eq!(two.check_greeting_tag(&session(2, 1), &tag), Ok(false));
-    assert_ne!(one.greeting_tag(&session(2, 1)).unwrap(), tag);
+    let tag = two.handshake_mac(&session(1, 2)).unwrap();
+    assert_eq!(two.check_handshake_mac(&session(2, 1), &tag), Ok(false));
+    assert_ne!(one.handshake_mac(&session(2, 1)).unwrap(), tag);
 }
 
 #[test]
-fn transcript_tells_greetings_and_their_order_apart() {
+fn transcript_depends_on_message_boundaries_and_order() {
     assert_ne!(Session::transcript_of(b"ab", b"c"), Session::transcript_of(b"a", b"bc"));
     assert_ne!(Session::transcript_of(b"a", b"b"), Session::transcript_of(b"b", b"a"));
 }
@@ -95,7 +94,7 @@ fn two_records_of_one_node_are_refused() {
 }
 
 #[test]
-fn client_identity_is_no_peer() {
+fn client_identity_is_refused_as_a_peer() {
     let mut rng = TestRng::new(1);
     let admin = AdminSecret::generate(&mut rng);
     let (secrets, identity) = member(&admin, &mut rng, 1, Role::Node);
@@ -144,10 +143,10 @@ proptest! {
         let mut frame = Vec::new();
         one.sealer(&session(1, 2)).unwrap().seal(&payload, 1, &mut frame).unwrap();
         let other = elsewhere(choice, noise);
-        // Of the reversed link node 1 is the receiver: its own frame must not come back to it.
+        // Node 1 receives on the reversed link and must refuse its own frame there.
         let receiver = if other.to.node == 1 { &one } else { &two };
         prop_assert!(receiver.opener(&other).unwrap().open(&frame).is_err());
-        // The header's fields are hints only: rewritten to fit the other link, the tag still refuses.
+        // Even with its header rewritten to match the other link, the frame fails the MAC check.
         frame[4..6].copy_from_slice(&other.wire.to_be_bytes());
         frame[22..26].copy_from_slice(&other.from.node.to_be_bytes());
         frame[26..30].copy_from_slice(&other.to.node.to_be_bytes());
@@ -156,7 +155,7 @@ proptest! {
     }
 
     #[test]
-    fn links_have_keys_of_their_own(choice in 0..6u8, noise in 1u64..) {
+    fn each_link_has_a_distinct_key(choice in 0..6u8, noise in 1u64..) {
         let members = members();
         let (one, two) = (ring(&members, 0), ring(&members, 1));
         let other = elsewhere(choice, noise);
@@ -164,7 +163,7 @@ proptest! {
             if other.from.node == 3 { two.key(3, &other, Purpose::Frames) } else { one.key(2, &other, Purpose::Frames) };
         let usual = one.key(2, &session(1, 2), Purpose::Frames).unwrap();
         prop_assert_ne!(moved.unwrap().tag(b"same bytes"), usual.tag(b"same bytes"));
-        let greeting = one.key(2, &session(1, 2), Purpose::Greeting).unwrap();
-        prop_assert_ne!(greeting.tag(b"same bytes"), usual.tag(b"same bytes"));
+        let hello = one.key(2, &session(1, 2), Purpose::Handshake).unwrap();
+        prop_assert_ne!(hello.tag(b"same bytes"), usual.tag(b"same bytes"));
     }
 }

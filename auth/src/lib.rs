@@ -1,15 +1,15 @@
-//! Who speaks, and proof of it: identities, link keys and the tag of every peer frame.
+//! Peer authentication: identities, link keys and the MAC of every frame.
 //!
-//! Pure: no sockets, no clock, no threads; time and randomness are passed in by the caller.
+//! The crate does no I/O and has no threads. The caller passes in time and randomness.
 //!
-//! * [`identity`]: the admin-signed record that binds a node id to its keys.
-//! * [`keys`]: the secret keys of this node and the [`KeyRing`] that turns them into link keys.
-//! * [`frame`]: sealing and opening one peer frame; [`Opener::open`] checks everything before it hands out a byte.
-//! * [`verified`]: [`Verified`], the proof in the type system that a value came through `open`.
-//! * [`keygen`]: key and identity files as text, written and parsed.
+//! - [`identity`]: the admin-signed record that binds a node id to its keys.
+//! - [`keys`]: a node's secret keys and the [`KeyRing`] that derives link keys.
+//! - [`frame`]: sealing and verifying frames.
+//! - [`verified`]: the [`Verified`] type, which marks data that passed [`Opener::open`].
+//! - [`keygen`]: the text formats of key and identity files.
 //!
-//! What the tags give: an outsider who injects, alters, replays or moves frames is refused, and member A cannot speak
-//! for member B. They do not make a lying member honest.
+//! MACs prevent injected, modified, replayed or redirected frames, and prevent one member from impersonating another.
+//! They do not protect against a malicious member.
 
 mod cluster;
 mod error;

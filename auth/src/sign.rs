@@ -6,9 +6,8 @@ use crate::Error;
 /// Bytes of a signature: r and s, 32 big-endian bytes each.
 pub const SIGNATURE_LEN: usize = 64;
 
-/// An ECDSA P-256 signature in its only accepted form: fixed length, low s.
-///
-/// Never an identity of what it signs: the signer may make as many as it likes.
+/// An ECDSA P-256 signature in fixed-length, low-s form. Do not use it to identify a message: a signer can produce many
+/// valid signatures for one message.
 pub type SignatureBytes = [u8; SIGNATURE_LEN];
 
 /// Signs SHA-256 of `message`, which must begin with its own domain prefix. Deterministic (RFC 6979).
@@ -17,10 +16,10 @@ pub(crate) fn sign(key: &SigningKey, message: &[u8]) -> SignatureBytes {
     signature.normalize_s().to_bytes().into()
 }
 
-/// Accepts exactly what [`sign`] can have made with the secret half of `key`.
+/// Verifies a signature in the form that [`sign`] produces.
 pub(crate) fn verify(key: &VerifyingKey, message: &[u8], signature: &SignatureBytes) -> Result<(), Error> {
     let signature = Signature::from_slice(signature).map_err(|_| Error::Signature)?;
-    // p256 takes both s and n - s; one form only, or one statement could be counted as two.
+    // p256 accepts both s and n - s. Accept only one, so that a third party cannot derive a second valid signature.
     if signature.normalize_s() != signature {
         return Err(Error::HighS);
     }
@@ -44,16 +43,16 @@ mod tests {
         let r = "efd48b2aacb6a8fd1140dd9cd45e81d69d2c877b56aaf991c34d0ea84eaf3716";
         let s = "f7cb1c942d657c41d436c7a1b6e29f65f3e900dbb9aff4064dc4ab2f843acda8";
         assert_eq!(to_hex(&raw.to_bytes()), format!("{r}{s}"));
-        // Here s is high, so what we hand out is its twin n - s.
+        // The RFC's s is high, so `sign` returns n - s.
         let low = "0834e36ad29a83bf2bc9385e491d6099c8fdf9d1ed67aa7ea5f51f93782857a9";
         assert_eq!(to_hex(&sign(&rfc_key(), b"sample")), format!("{r}{low}"));
     }
 
     #[test]
-    fn high_s_twin_is_refused() {
+    fn high_s_form_is_refused() {
         let key = rfc_key();
         let raw: Signature = key.sign(b"sample");
-        assert!(key.verifying_key().verify(b"sample", &raw).is_ok(), "the library itself takes both forms");
+        assert!(key.verifying_key().verify(b"sample", &raw).is_ok(), "p256 accepts both forms");
         let twin: SignatureBytes = raw.to_bytes().into();
         assert_eq!(verify(key.verifying_key(), b"sample", &twin), Err(Error::HighS));
     }

@@ -1,24 +1,24 @@
-//! How the frames between two nodes are protected.
+//! Negotiation of the MAC algorithm for peer frames.
 
-/// What an end offers, and what two of them agree on.
+/// A MAC algorithm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Suite {
-    /// No protection, tags are zero: only to measure what the tags cost.
+    /// No authentication; MACs are all zeros. For benchmarks only.
     Off = 0,
-    /// HMAC-SHA-256 with a 256-bit key, tag cut to 128 bits.
+    /// HMAC-SHA-256 with a 256-bit key, truncated to 128 bits.
     HmacSha256 = 1,
-    /// The same with SHA-512.
+    /// HMAC-SHA-512 with a 256-bit key, truncated to 128 bits.
     HmacSha512 = 2,
 }
 
 impl Suite {
-    /// What costs this machine least: where the processor has no instructions for either, SHA-512 takes half of the time.
+    /// The fastest suite on this CPU. Without SHA instructions, SHA-512 is about twice as fast as SHA-256.
     pub fn quickest() -> Self {
         if has_sha256_instructions() { Self::HmacSha256 } else { Self::HmacSha512 }
     }
 
-    /// `None` for a byte that names none.
+    /// Returns `None` for an unknown suite number.
     pub const fn from_byte(byte: u8) -> Option<Self> {
         match byte {
             0 => Some(Self::Off),
@@ -28,7 +28,7 @@ impl Suite {
         }
     }
 
-    /// What the ends use if they offer these: SHA-512 if one of them is slow with the other. `None` if only one protects its frames.
+    /// The suite for two nodes with these offers: SHA-512 if either prefers it. `None` if only one has MACs off.
     pub const fn common(self, other: Self) -> Option<Self> {
         match (self, other) {
             (Self::Off, Self::Off) => Some(Self::Off),
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_ends_come_to_the_same() {
+    fn negotiation_is_symmetric() {
         let all = [Suite::Off, Suite::HmacSha256, Suite::HmacSha512];
         for (one, other) in all.into_iter().flat_map(|one| all.map(|other| (one, other))) {
             let common = one.common(other);

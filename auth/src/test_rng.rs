@@ -4,7 +4,7 @@ use sha2::{Digest, Sha256};
 
 use crate::rand_core::{TryCryptoRng, TryRng};
 
-/// A repeatable stream for tests: SHA-256 of (seed, counter).
+/// A deterministic RNG for tests: SHA-256 of the seed and a counter.
 pub(crate) struct TestRng {
     seed: u64,
     counter: u64,

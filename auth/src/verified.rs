@@ -1,9 +1,9 @@
-//! A value and the peer that provably sent it.
+//! A wrapper for values whose sender has been authenticated.
 
-/// A value that came out of a checked frame, with its sender.
+/// A value from a verified frame, with its sender.
 ///
-/// *Shape*: the fields are private and only this crate constructs it, so a function that takes `Verified<T>` cannot be
-/// handed an unchecked message. [`Verified::map`] and [`Verified::try_map`] carry the proof from bytes to messages.
+/// Only this crate constructs it, so a function that takes `Verified<T>` cannot receive an unverified message.
+/// [`Verified::map`] and [`Verified::try_map`] keep the wrapper while bytes are decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Verified<T> {
     inner: T,
@@ -16,12 +16,12 @@ impl<T> Verified<T> {
         Self { inner, from, epoch }
     }
 
-    /// The node that sent it.
+    /// The id of the sending node.
     pub const fn from(&self) -> u32 {
         self.from
     }
 
-    /// The epoch its sender stood in when it sealed the frame.
+    /// The sender's epoch when it sealed the frame.
     pub const fn epoch(&self) -> u64 {
         self.epoch
     }
@@ -30,17 +30,17 @@ impl<T> Verified<T> {
         &self.inner
     }
 
-    /// Gives up the proof and keeps the value.
+    /// Unwraps the value.
     pub fn into_inner(self) -> T {
         self.inner
     }
 
-    /// The same proof over what `change` makes of the value.
+    /// Transforms the value and keeps its sender and epoch.
     pub fn map<U>(self, change: impl FnOnce(T) -> U) -> Verified<U> {
         Verified { inner: change(self.inner), from: self.from, epoch: self.epoch }
     }
 
-    /// The same proof over what `change` makes of the value, for instance the message its bytes decode to.
+    /// Like [`Verified::map`], for a transformation that can fail, such as decoding.
     pub fn try_map<U, E>(self, change: impl FnOnce(T) -> Result<U, E>) -> Result<Verified<U>, E> {
         Ok(Verified { inner: change(self.inner)?, from: self.from, epoch: self.epoch })
     }
@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn try_map_hands_the_error_on() {
+    fn try_map_propagates_the_error() {
         let text = Verified::new("x", 3, 9);
         assert!(text.try_map(str::parse::<u32>).is_err());
     }

@@ -1,4 +1,4 @@
-//! Where a node is reached: an IP address or a host name, and a port.
+//! Node addresses: an IP address or host name, with a port.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use std::fmt;
@@ -6,17 +6,17 @@ use std::io;
 use std::net::SocketAddr;
 use std::str::FromStr;
 
-/// One end of a connection, as people write it.
+/// A `host:port` value from the configuration.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Address {
-    /// By number.
+    /// An IP address and port.
     Ip(SocketAddr),
-    /// By name, in small letters, and port. It is looked up whenever it is needed: it may stand for another machine by then.
+    /// A lower-case host name and port. The name is resolved on every use, because its address may change.
     Name(String, u16),
 }
 
 impl Address {
-    /// Its port.
+    /// The TCP port.
     pub fn port(&self) -> u16 {
         match self {
             Self::Ip(address) => address.port(),
@@ -24,7 +24,7 @@ impl Address {
         }
     }
 
-    /// Another port of the same machine.
+    /// The same host with another port.
     pub(super) fn with_port(&self, port: u16) -> Self {
         match self {
             Self::Ip(address) => Self::Ip(SocketAddr::new(address.ip(), port)),
@@ -32,14 +32,12 @@ impl Address {
         }
     }
 
-    /// Whether nobody could connect to it.
-    pub(super) fn is_nowhere(&self) -> bool {
+    /// Whether the address has port 0 or a wildcard IP, so that a peer cannot connect to it.
+    pub(super) fn is_unconnectable(&self) -> bool {
         self.port() == 0 || matches!(self, Self::Ip(address) if address.ip().is_unspecified())
     }
 
-    /// Where that is now: one address or several, those first that others are likely to reach.
-    ///
-    /// *Errors*: a name that nobody knows.
+    /// Resolves the address. IPv4 results come first, and within each family loopback addresses come last.
     pub(crate) async fn look_up(&self) -> io::Result<Vec<SocketAddr>> {
         match self {
             Self::Ip(address) => Ok(vec![*address]),
@@ -51,16 +49,14 @@ impl Address {
         }
     }
 
-    /// The first of these.
-    ///
-    /// *Errors*: a name that nobody knows.
+    /// Returns the first result of [`Address::look_up`].
     pub(crate) async fn resolve(&self) -> io::Result<SocketAddr> {
         let unknown = || io::Error::new(io::ErrorKind::NotFound, "the name has no address");
         self.look_up().await?.first().copied().ok_or_else(unknown)
     }
 
-    /// Whether both are listed as the same machine.
-    pub(super) fn is_beside(&self, other: &Self) -> bool {
+    /// Whether both addresses have the same host, without resolving names.
+    pub(super) fn has_same_host(&self, other: &Self) -> bool {
         self.with_port(0) == other.with_port(0)
     }
 }
@@ -90,18 +86,18 @@ impl FromStr for Address {
         let named = text.rsplit_once(':').and_then(|(name, port)| Some((name, port.parse().ok()?)));
         match named {
             Some((name, port)) if is_name(name) => Ok(Self::Name(name.to_ascii_lowercase(), port)),
-            _ => Err("write host:port, as \"10.0.0.1:7000\" or \"node-1.example:7000\"".to_owned()),
+            _ => Err("expected host:port, such as \"10.0.0.1:7000\" or \"node-1.example:7000\"".to_owned()),
         }
     }
 }
 
-/// Whether this may be a host name; one whose last part is a number is an IP address with a slip of the pen.
+/// Whether `text` is a valid host name. A numeric last label indicates a mistyped IP address.
 fn is_name(text: &str) -> bool {
     let is_part = |part: &str| {
         let fits = part.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_');
         fits && (1..=63).contains(&part.len()) && !part.starts_with('-')
     };
-    // a dot at the end says that the name is whole
+    // A trailing dot marks a fully qualified name.
     let text = text.strip_suffix('.').unwrap_or(text);
     let ends_in_number = text.rsplit('.').next().is_some_and(|part| part.bytes().all(|byte| byte.is_ascii_digit()));
     text.len() <= 253 && text.split('.').all(is_part) && !ends_in_number
@@ -124,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_and_names_read_back() {
+    fn ip_addresses_and_names_round_trip() {
         for text in ["10.0.0.1:7000", "[fe80::1%3]:7000", "node-1:7000", "node_1.example.org:9042", "node-1.local.:1"] {
             assert_eq!(text.parse::<Address>().expect("an address").to_string(), text);
         }
@@ -132,16 +128,16 @@ mod tests {
     }
 
     #[test]
-    fn what_is_neither_is_refused() {
+    fn invalid_addresses_are_refused() {
         for text in
             ["", "10.0.0.1", "node-1", ":7000", "10.0.0.300:7000", "a b:7000", "node-1:70000", "-a:7000", "a..b:1"]
         {
-            assert!(text.parse::<Address>().expect_err(text).starts_with("write host:port"));
+            assert!(text.parse::<Address>().expect_err(text).starts_with("expected host:port"));
         }
     }
 
     #[tokio::test]
-    async fn names_are_looked_up_and_numbers_are_not() {
+    async fn only_names_need_resolving() {
         let resolve = async |text: &str| text.parse::<Address>().expect("an address").resolve().await;
         assert!(resolve("localhost:7000").await.expect("known everywhere").ip().is_loopback());
         assert_eq!(resolve("192.0.2.1:7000").await.expect("a number").to_string(), "192.0.2.1:7000");

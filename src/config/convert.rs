@@ -1,4 +1,4 @@
-//! The sections in the words of the rooms they configure.
+//! Converts the configuration to the settings types of the other crates.
 
 use super::{Address, Config, METRICS_PORT_STEP, NodeEntry, Sync, VotesFirst};
 use auth::ClusterId;
@@ -12,7 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Client port of a node whose entry names none.
+/// Client port of a node without `client_addr`.
 const CLIENT_PORT: u16 = 9042;
 
 impl NodeEntry {
@@ -22,34 +22,32 @@ impl NodeEntry {
     }
 }
 
-/// How much more than `[journal] pending_max` work that is under way may bring before the node has to stop.
-const UNDER_WAY: usize = 16;
+/// Transactions in flight may queue this multiple of `[journal] pending_max` before the node must stop.
+const IN_FLIGHT_FACTOR: usize = 16;
 
-/// Changed rows that the journal leaves room for on the disk, if its segments are not smaller. *Units*: bytes.
+/// Bytes of changed rows for which the journal leaves disk space free, capped at one segment.
 const ROWS_LEFT: u64 = 32 << 20;
 
-/// Scans that read many partitions get one in so many of the transactions that a node may have under way.
+/// Multi-partition scans may use `[limits] under_way_max` divided by this.
 const SCAN_SHARE: usize = 4;
 
-/// Time between the last moment at which a client may be answered and the past that sync points settle.
-const SETTLE_MARGIN: Duration = Duration::from_secs(4);
+/// Sync points lag behind the clock by the client deadline plus this margin.
+const SYNC_POINT_MARGIN: Duration = Duration::from_secs(4);
 
 impl Config {
-    /// The cluster's id; all zeros if the value was never checked.
+    /// The cluster id, or all zeros if an unvalidated configuration has no valid one.
     pub fn cluster_id(&self) -> ClusterId {
         self.cluster.id.as_deref().and_then(|text| text.parse().ok()).unwrap_or(ClusterId([0; 16]))
     }
 
-    /// Nodes and their places on the ring: the tokens of the file, or evenly spaced in its order.
+    /// Each node's token: as configured, or evenly spaced in the order of `[cluster] nodes`.
     pub fn tokens(&self) -> Vec<(NodeId, Token)> {
         let even = Topology::even_tokens(self.cluster.nodes.len());
         let token = |(entry, even): (&NodeEntry, Token)| (NodeId(entry.id), entry.token.map_or(even, Token));
         self.cluster.nodes.iter().zip(even).map(token).collect()
     }
 
-    /// Who replicates what.
-    ///
-    /// *Errors*: what [`Config::check`] refuses too.
+    /// Builds the replica placement. It cannot fail after [`Config::check`] has passed.
     pub fn topology(&self) -> Result<Topology, crate::Error> {
         let refused = |bad: protocol::BadTopology| crate::Error::Config(format!("[cluster] nodes: {bad}"));
         Topology::ring(Epoch(1), &self.tokens()).map_err(refused)
@@ -65,15 +63,15 @@ impl Config {
         self.peer_port.listen.map(Address::from).or_else(|| self.entry(node).map(|entry| entry.peer_addr.clone()))
     }
 
-    /// Whether `own`, an address of this very node, stands for `found` on its machine only: many systems have their own host name stand for
-    /// a loopback address, where nodes on other machines would find themselves.
+    /// Whether this node's host name `own` resolved to a loopback address although other nodes run on other hosts. Many
+    /// systems map their own host name to a loopback address, which those nodes cannot reach.
     pub(crate) fn is_found_by_itself_only(&self, own: &Address, found: SocketAddr) -> bool {
         let is_local = matches!(own, Address::Name(name, _) if name == "localhost");
-        let has_company = || self.cluster.nodes.iter().any(|entry| !entry.peer_addr.is_beside(own));
-        matches!(own, Address::Name(..)) && !is_local && found.ip().is_loopback() && has_company()
+        let has_remote_peer = || self.cluster.nodes.iter().any(|entry| !entry.peer_addr.has_same_host(own));
+        matches!(own, Address::Name(..)) && !is_local && found.ip().is_loopback() && has_remote_peer()
     }
 
-    /// Where metrics and health of a node are served; `None` if they are not.
+    /// The address of a node's metrics and health endpoint, or `None` if it is disabled.
     pub fn metrics_listen(&self, node: NodeId) -> Option<SocketAddr> {
         let address = self.metrics.address.parse().ok()?;
         let client = self.client_listen(node)?.port();
@@ -126,13 +124,13 @@ impl Config {
         }
     }
 
-    /// `owner` is the digest of cluster and node, `salt` a fresh random number.
+    /// Journal options. `owner` identifies the cluster and node, and `salt` is a new random number.
     pub fn journal_options(&self, owner: [u8; 32], salt: u64) -> Options {
         let journal = &self.journal;
         Options {
             segment_size: u32::try_from(journal.segment_size).unwrap_or(u32::MAX),
-            // what is under way was admitted when there was room, and may not be refused any more
-            pending_max: bytes(journal.pending_max).saturating_mul(UNDER_WAY),
+            // Transactions that have been admitted cannot be refused later, so the hard limit is higher.
+            pending_max: bytes(journal.pending_max).saturating_mul(IN_FLIGHT_FACTOR),
             max_bytes: journal.max_bytes,
             left_free: journal::room_for_rows(journal.segment_size.min(ROWS_LEFT)),
             reads_max: journal.reads_max,
@@ -145,7 +143,7 @@ impl Config {
         }
     }
 
-    /// For the row directory below `dir`.
+    /// Options for the row checkpoint under `dir`.
     pub fn row_options(&self, dir: &Path, owner: [u8; 32]) -> RowOptions {
         let rows = &self.rows;
         RowOptions { cache_bytes: rows.cache, pending_max: bytes(rows.pending_max), ..RowOptions::new(dir, owner) }
@@ -178,7 +176,7 @@ impl Config {
             key_waiting_max: self.backlog.key_waiting_max,
             ephemeral_reads: paths.ephemeral_reads,
             thrifty_stable: paths.thrifty_stable,
-            sync_point_lag: micros(timeouts.client_deadline + SETTLE_MARGIN),
+            sync_point_lag: micros(timeouts.client_deadline + SYNC_POINT_MARGIN),
             ..CoordinatorConfig::new(node, topology)
         }
     }

@@ -1,7 +1,6 @@
-//! The configuration file: read once, checked whole, refused with place and remedy.
+//! The configuration file. It is read and validated once, and errors name the line, the key and the remedy.
 //!
-//! One file serves every node of a cluster: `{id}` in a path stands for the node's id, and [`Config::choose_node`] says which
-//! node a process is.
+//! All nodes can share one file: `{id}` in a path is replaced by the node id, which [`Config::choose_node`] selects.
 
 mod address;
 mod convert;
@@ -30,9 +29,7 @@ use serde::{Deserialize, Serialize};
 use source::Source;
 use std::path::{Path, PathBuf};
 
-/// Everything a node is told before it starts.
-///
-/// *Shape*: paths are absolute once read from a file; relative ones in the file start at the file's directory.
+/// A node's configuration. [`Config::read`] resolves relative paths against the file's directory.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Config {
@@ -50,7 +47,7 @@ pub struct Config {
     pub metrics: MetricsSection,
 }
 
-/// Where a node keeps and finds its files.
+/// The paths of one node's data directory and key files.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NodePaths {
     pub data_dir: PathBuf,
@@ -61,9 +58,7 @@ pub struct NodePaths {
 }
 
 impl Config {
-    /// Reads and checks a file.
-    ///
-    /// *Errors*: [`Error::Config`] with file, line, key and remedy.
+    /// Reads and validates a file. Fails with an [`Error::Config`] that names the file, line, key and remedy.
     pub fn read(path: &Path) -> Result<Self, Error> {
         let source = Source::read(path)?;
         let mut config = Self::parse(&source)?;
@@ -71,9 +66,7 @@ impl Config {
         Ok(config)
     }
 
-    /// Reads and checks a text that came from nowhere on disk; paths stay as they are.
-    ///
-    /// *Errors*: as [`Config::read`], with `name` in place of the file.
+    /// Parses and validates `text` without resolving paths. Errors use `name` as the file name.
     pub fn from_text(name: &str, text: &str) -> Result<Self, Error> {
         Self::parse(&Source::new(name, text.to_owned()))
     }
@@ -85,15 +78,13 @@ impl Config {
         Ok(config)
     }
 
-    /// Checks what no single key shows, for a value that was not read from a file.
-    ///
-    /// *Errors*: [`Error::Config`].
+    /// Validates a configuration that was built in code. Fails with [`Error::Config`].
     pub fn check(&self) -> Result<(), Error> {
         self.validate().map_err(|problem| Error::Config(problem.to_string()))
     }
 
     fn start_paths_at(&mut self, file: &Path) -> Result<(), Error> {
-        let place = |error| Error::Config(format!("{}: cannot tell its directory: {error}", file.display()));
+        let place = |error| Error::Config(format!("{}: cannot resolve the path: {error}", file.display()));
         let file = file.canonicalize().map_err(place)?;
         let base = file.parent().unwrap_or(Path::new("/"));
         let SecuritySection { identity_file, key_file, ecdh_key_file, admin_public_file, .. } = &mut self.security;
@@ -105,16 +96,18 @@ impl Config {
         Ok(())
     }
 
-    /// Fixes which node this process is: `asked` (a flag or variable) before `[node] id`.
-    ///
-    /// *Errors*: [`Error::Config`] if neither says so or the cluster has no such node.
+    /// Selects this process's node id: `asked`, from a flag or environment variable, or else `[node] id`. Fails if
+    /// neither is set or the id is not in `[cluster] nodes`.
     pub fn choose_node(&mut self, asked: Option<u32>) -> Result<NodeId, Error> {
         let known = || self.cluster.nodes.iter().map(|node| node.id.to_string()).collect::<Vec<_>>().join(", ");
         let Some(id) = asked.or(self.node.id) else {
-            return Err(Error::Config(format!("which node is this? Give --node with one of {}", known())));
+            return Err(Error::Config(format!("no node id is set; pass --node with one of {}", known())));
         };
         if self.entry(NodeId(id)).is_none() {
-            return Err(Error::Config(format!("node {id} is not among [cluster] nodes; these are {}", known())));
+            return Err(Error::Config(format!(
+                "node {id} is not among [cluster] nodes; the configured ids are {}",
+                known()
+            )));
         }
         self.node.id = Some(id);
         Ok(NodeId(id))
@@ -125,7 +118,7 @@ impl Config {
         self.cluster.nodes.iter().find(|entry| entry.id == node.0)
     }
 
-    /// The files of a node, `{id}` replaced.
+    /// The paths of `node`, with `{id}` replaced.
     pub fn paths_of(&self, node: NodeId) -> NodePaths {
         let security = &self.security;
         let named = self.entry(node).and_then(|entry| entry.identity.as_ref());
@@ -138,13 +131,13 @@ impl Config {
         }
     }
 
-    /// The configuration in force as TOML, for the log; it holds file names and no secrets.
+    /// The effective configuration as TOML. It contains key file names but no secrets.
     pub fn to_text(&self) -> String {
         toml::to_string(self).unwrap_or_else(|error| format!("# cannot be printed: {error}\n"))
     }
 }
 
-/// `path` as seen from `base`, which has no links in it, so that a leading `..` is its parent.
+/// Resolves `path` against `base`. `base` must be canonical, so that a leading `..` refers to its parent.
 fn from_base(base: &Path, path: &Path) -> PathBuf {
     let mut start = base;
     let mut rest = path;

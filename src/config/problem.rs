@@ -1,13 +1,13 @@
 use std::fmt;
 
-/// What is wrong with the value of a key, before it is known where in a file it stands.
+/// A validation error for one key, without its position in the file.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Problem {
     pub(crate) section: &'static str,
     pub(crate) key: &'static str,
-    /// Which entry of `[cluster] nodes`, and which of its keys.
+    /// The index in `[cluster] nodes` and the key within that entry, if the error concerns one.
     pub(crate) entry: Option<(usize, &'static str)>,
-    /// What is wrong and what to do.
+    /// The problem and its remedy.
     pub(crate) text: String,
 }
 

@@ -1,4 +1,4 @@
-//! What every key means; `accordd config` prints it, and refusals quote it.
+//! The description of every key, printed by `accordd config` and quoted in errors.
 
 use super::Config;
 use std::fmt::Write;
@@ -6,7 +6,7 @@ use std::fmt::Write;
 struct Key {
     section: &'static str,
     name: &'static str,
-    /// Shown commented out where there is no default.
+    /// For a key without a default, a value to show commented out.
     example: Option<&'static str>,
     comment: &'static str,
 }
@@ -23,27 +23,31 @@ const fn optional(section: &'static str, name: &'static str, example: &'static s
 const ENTRY_KEYS: [&str; 5] = ["id", "peer_addr", "client_addr", "identity", "token"];
 
 const KEYS: &[Key] = &[
-    optional("node", "id", "1", "which of [cluster] nodes this process is; --node and ACCORDD_NODE come before it"),
-    key("node", "data_dir", "directory of journal and rows; {id} is the node's id, relative paths start at this file"),
+    optional("node", "id", "1", "Id of this node in [cluster] nodes; --node and ACCORDD_NODE override it"),
+    key(
+        "node",
+        "data_dir",
+        "Directory for the journal and rows; {id} is the node id, and a relative path starts at this file's directory",
+    ),
     key(
         "node",
         "arbiters",
-        "threads of this node: 2 give the client port one of its own, which pays with cores to spare and hundreds of clients",
+        "Event loop threads, 1 or 2; 2 gives the client port its own, which helps with spare cores and hundreds of clients",
     ),
     key(
         "node",
         "stores",
-        "slices of the token ring kept apart in this node, 1 to 256; more than one only cost while there is one thread; fixed once there is data",
+        "Command stores (slices of the token ring), 1 to 256; they share a thread, so 1 is fastest; fixed at first start",
     ),
-    key("cluster", "name", "what drivers show"),
+    key("cluster", "name", "Cluster name reported to drivers"),
     optional(
         "cluster",
         "id",
         "\"00112233445566778899aabbccddeeff\"",
-        "required: 32 hexadecimal digits, the same on every node for ever",
+        "Required: 32 hexadecimal digits, identical on every node and never changed",
     ),
-    key("cluster", "data_centre", "what drivers are told in system.local and system.peers"),
-    key("cluster", "rack", "what drivers are told in system.local and system.peers"),
+    key("cluster", "data_centre", "Data centre name reported in system.local and system.peers"),
+    key("cluster", "rack", "Rack name reported in system.local and system.peers"),
     key(
         "cluster",
         "default_transactional_mode",
@@ -53,154 +57,228 @@ const KEYS: &[Key] = &[
         "cluster",
         "nodes",
         "[{ id = 1, peer_addr = \"10.0.0.1:7000\", client_addr = \"10.0.0.1:9042\", token = 0 }]",
-        "required: every node, by IP address or host name; client_addr defaults to port 9042 of peer_addr, identity to [security] identity_file, tokens to even spacing",
+        "Required: all nodes, at most 9, in the same order everywhere; client_addr defaults to the peer_addr host with port 9042, identity to [security] identity_file, and tokens are evenly spaced by default",
     ),
-    optional("client_port", "listen", "\"0.0.0.0:9042\"", "where to listen if not at the node's own client_addr"),
-    key("client_port", "in_flight_max", "requests over all connections; one more is answered Overloaded"),
-    key("client_port", "connection_in_flight_max", "requests of one connection; beyond it the socket is not read"),
+    optional(
+        "client_port",
+        "listen",
+        "\"0.0.0.0:9042\"",
+        "IP address and port to bind; defaults to this node's client_addr",
+    ),
+    key(
+        "client_port",
+        "in_flight_max",
+        "Maximum requests in flight over all connections; further ones get an Overloaded error",
+    ),
+    key(
+        "client_port",
+        "connection_in_flight_max",
+        "Maximum requests in flight per connection; at the limit the node stops reading the socket",
+    ),
     key(
         "client_port",
         "connections_max",
-        "connections; one more is closed at once; fewer where the limit of open files leaves no more",
+        "Maximum client connections, reduced to fit the open file limit; further ones are closed",
     ),
-    key("client_port", "connections_per_address_max", "connections from one address; one more is closed at once"),
-    key("client_port", "envelope_max", "size of one request, 1KiB to 256MiB; a larger one is answered Invalid"),
-    key("client_port", "greeting_max", "size of a request before the handshake is done"),
-    key("client_port", "input_max", "size of all requests that have not arrived in full"),
+    key(
+        "client_port",
+        "connections_per_address_max",
+        "Maximum connections per client IP address; further ones are closed",
+    ),
+    key("client_port", "envelope_max", "Maximum request size, 1KiB to 256MiB; a larger request gets an Invalid error"),
+    key("client_port", "greeting_max", "Maximum request size before the handshake completes"),
+    key("client_port", "input_max", "Maximum total size of partly received requests"),
     key(
         "client_port",
         "output_pause",
-        "size of answers waiting for a client; beyond it no more of its requests are read",
+        "Size of unsent responses on a connection above which the node stops reading its requests",
     ),
-    key("client_port", "output_max", "size of answers waiting for a client; beyond it the connection is closed"),
+    key("client_port", "output_max", "Size of unsent responses on a connection above which it is closed"),
     key(
         "client_port",
         "output_total_max",
-        "size of answers waiting for all clients; beyond it the connection that adds to them is closed",
+        "Maximum size of unsent responses over all connections; a connection that exceeds it is closed",
     ),
-    key("client_port", "prepared_max", "prepared statements kept"),
-    key("client_port", "prepared_memory_max", "size of the texts of prepared statements kept"),
-    key("client_port", "login_timeout", "duration from connecting to STARTUP"),
-    key("client_port", "request_timeout", "duration from the first bytes of a request to its last"),
-    key("client_port", "write_timeout", "duration a client may take none of the answers that wait for it"),
+    key("client_port", "prepared_max", "Maximum number of cached prepared statements"),
+    key("client_port", "prepared_memory_max", "Maximum total text size of cached prepared statements"),
+    key("client_port", "login_timeout", "Time allowed between connecting and sending STARTUP"),
+    key("client_port", "request_timeout", "Time allowed between the first and last byte of a request"),
+    key(
+        "client_port",
+        "write_timeout",
+        "Time after which a client that reads none of its pending responses is disconnected",
+    ),
     key(
         "client_port",
         "schema_agreement_timeout",
-        "duration a schema statement waits for the live nodes to have the new schema",
+        "Maximum time that a schema change waits for all connected nodes to apply it",
     ),
-    optional("peer_port", "listen", "\"0.0.0.0:7000\"", "where to listen if not at the node's own peer_addr"),
-    key("peer_port", "queue_max", "size of what waits for one peer; beyond it new work is refused"),
+    optional(
+        "peer_port",
+        "listen",
+        "\"0.0.0.0:7000\"",
+        "IP address and port to bind; defaults to this node's peer_addr",
+    ),
+    key("peer_port", "queue_max", "Size of the send queue to one peer above which new work is refused"),
     key(
         "peer_port",
         "frame_max",
-        "size of a frame, 12MiB above [limits] txn_max to 4095MiB; at least 1KiB above queue_max",
+        "Maximum frame size: at least [limits] txn_max + 12MiB and queue_max + 1KiB, at most 4095MiB",
     ),
-    key("peer_port", "unauthenticated_max", "connections that have not proved a key yet"),
-    key("peer_port", "connect_timeout", "duration of an attempt to connect"),
-    key("peer_port", "handshake_timeout", "duration of a handshake"),
-    key("peer_port", "write_timeout", "duration one write may wait for a peer that does not read"),
-    key("peer_port", "backoff_min", "duration of the first pause between attempts to connect"),
-    key("peer_port", "backoff_max", "duration of the longest pause between attempts to connect"),
-    key("security", "identity_file", "the admin-signed record of node {id}; peers read each other's from here too"),
-    key("security", "key_file", "secret signing key of node {id}, mode 0600"),
-    key("security", "ecdh_key_file", "secret link key of node {id}, mode 0600"),
-    key("security", "admin_public_file", "the administrator's public key"),
-    key("security", "mac", "\"hmac\", or \"off\" to measure what the tags cost; off is open to anybody on the network"),
+    key("peer_port", "unauthenticated_max", "Maximum inbound connections that have not completed the handshake"),
+    key("peer_port", "connect_timeout", "Timeout for opening a TCP connection to a peer"),
+    key("peer_port", "handshake_timeout", "Timeout for the peer handshake"),
+    key("peer_port", "write_timeout", "Timeout for writing one frame to a peer"),
+    key("peer_port", "backoff_min", "Initial delay between connection attempts"),
+    key("peer_port", "backoff_max", "Maximum delay between connection attempts"),
+    key(
+        "security",
+        "identity_file",
+        "Admin-signed identity record of node {id}; each node reads the records of all nodes",
+    ),
+    key("security", "key_file", "Secret signing key of node {id}; use mode 0600"),
+    key("security", "ecdh_key_file", "Secret ECDH key of node {id}, from which link keys are derived; use mode 0600"),
+    key("security", "admin_public_file", "Public key of the administrator, used to verify identity records"),
+    key(
+        "security",
+        "mac",
+        "\"hmac\" authenticates peer frames; \"off\" is for benchmarks and lets any host impersonate a node",
+    ),
     key(
         "journal",
         "sync",
-        "\"group\": answers wait for the disk; \"periodic\": they do not, and a power cut loses them",
+        "\"group\" replies after fsync; \"periodic\" replies before it, so a power cut can lose acknowledged writes",
     ),
+    key("journal", "sync_window", "Group commit: minimum time between two fsyncs under load, at most 100ms"),
+    key("journal", "sync_interval", "Time between fsyncs with sync = \"periodic\""),
     key(
         "journal",
-        "sync_window",
-        "least duration between two syncs under load, so that more answers share one; at most 100ms",
+        "segment_size",
+        "Size of a journal segment file, which also limits a record: [client_port] envelope_max + 12MiB to 1GiB",
     ),
-    key("journal", "sync_interval", "duration between syncs of sync = \"periodic\""),
-    key("journal", "segment_size", "size of a log file and bound of a record, 1KiB to 1GiB"),
-    key("journal", "max_bytes", "size of all live log files; beyond it new work is refused"),
+    key("journal", "max_bytes", "Total size of journal segments above which new writes are refused"),
     key(
         "journal",
         "pending_max",
-        "size of what waits for the disk; at a quarter of it new transactions are refused, at sixteen times it the node stops",
+        "Budget for unsynced journal data: new transactions are refused at a quarter of it, and the node stops at 16 times it",
     ),
-    key("journal", "reads_max", "reads that wait for the disk"),
-    key("rows", "memory_max", "size of the rows in memory; beyond it writes are refused as Overloaded"),
-    key("rows", "checkpoint_period", "duration between checkpoints of rows to disk"),
-    key("rows", "cache", "size of the page cache of the checkpoint"),
-    key("rows", "pending_max", "size of row changes that wait for the checkpoint"),
-    key("paths", "fast_path", "true: agreement of a fast quorum decides in one round trip"),
-    key("paths", "medium_path", "true: votes at the proposed time spare a round where the fast path is missed"),
+    key("journal", "reads_max", "Maximum queued journal reads"),
+    key("rows", "memory_max", "Memory for rows; above it writes get an Overloaded error"),
+    key("rows", "checkpoint_period", "Time between row checkpoints"),
+    key("rows", "cache", "Size of the row checkpoint's page cache"),
+    key("rows", "pending_max", "Maximum size of row changes queued for the checkpoint writer"),
+    key("paths", "fast_path", "Decide a transaction in one round trip when a fast quorum agrees"),
+    key(
+        "paths",
+        "medium_path",
+        "Save one round after a missed fast path when a quorum voted for the proposed timestamp",
+    ),
     key(
         "paths",
         "privileged",
-        "\"as_needed\": while a replica is late, the coordinator votes first, and two of three decide; \"always\"; \"never\"",
+        "When the coordinator's replica votes first, making 2 of 3 a fast quorum: \"as_needed\" (while a replica is slow), \"always\" or \"never\"",
     ),
     key(
         "paths",
         "privileged_with_deps",
-        "true: whoever votes first tells his dependencies too where that saves a vote, with five replicas or more",
+        "A coordinator that votes first also sends its dependencies, which can save a vote with five or more replicas",
     ),
-    key("paths", "ephemeral_reads", "true: a read of one partition leaves no record; it is as strict as any other"),
-    key("paths", "thrifty_stable", "true: only those who are read from hear of the decision before the outcome"),
-    key("paths", "elide_deps", "true: dependencies that a later one implies are left out"),
-    key("backlog", "min_soft_reject_count", "so many unapplied transactions on the keys of a new one never matter"),
-    key("backlog", "max_soft_reject_count", "more than this are too many for a replica, whatever their age"),
-    key("backlog", "soft_reject_age", "duration the oldest of them may have waited"),
-    key("backlog", "soft_reject_cumulative_age", "duration all of them together may have waited"),
+    key(
+        "paths",
+        "ephemeral_reads",
+        "Serve single-partition reads without journal records; they remain strictly serializable",
+    ),
+    key(
+        "paths",
+        "thrifty_stable",
+        "Send Stable only to the replicas that are read; the others learn the decision from Apply",
+    ),
+    key("paths", "elide_deps", "Omit dependencies that a later dependency implies"),
+    key(
+        "backlog",
+        "min_soft_reject_count",
+        "A replica never reports overload for up to this many unapplied transactions on a new transaction's keys",
+    ),
+    key(
+        "backlog",
+        "max_soft_reject_count",
+        "A replica always reports overload above this many unapplied transactions on those keys",
+    ),
+    key(
+        "backlog",
+        "soft_reject_age",
+        "Between the two counts, age of the oldest unapplied transaction at which a replica reports overload",
+    ),
+    key(
+        "backlog",
+        "soft_reject_cumulative_age",
+        "Between the two counts, summed age of the unapplied transactions at which a replica reports overload",
+    ),
     key(
         "backlog",
         "hard_reject_ratio",
-        "part of the votes that must find it too much for the new one to be answered Overloaded, without effect",
+        "Fraction of votes that must report overload to abort the new transaction with an Overloaded error",
     ),
     key(
         "backlog",
         "key_in_flight_max",
-        "transactions on one partition that a node has under way at once; the others wait their turn at that node",
+        "Maximum transactions per partition that one node coordinates at once; further ones are queued",
     ),
-    key("backlog", "key_waiting_max", "transactions that may wait so at a partition; one more is answered Overloaded"),
+    key(
+        "backlog",
+        "key_waiting_max",
+        "Maximum queued transactions per partition; further ones get an Overloaded error",
+    ),
     key(
         "limits",
         "max_clock_skew",
-        "duration by which another node's clock may be ahead; a transaction beyond it is refused",
+        "Maximum lead of another node's clock; transactions with later timestamps are rejected",
     ),
-    key("limits", "pre_accept_timeout", "duration after which a first message that was under way is refused"),
+    key("limits", "pre_accept_timeout", "Age of a transaction after which replicas reject its PreAccept"),
+    key("limits", "outcome_retention", "How long transaction outcomes can be queried and request ids are remembered"),
+    key("limits", "under_way_max", "Maximum transactions that one node coordinates at once; further ones are queued"),
     key(
         "limits",
-        "outcome_retention",
-        "duration for which the outcome of a transaction can be asked for, and a request id is known",
+        "in_flight_max",
+        "Maximum active and queued transactions per node; further ones get an Overloaded error",
     ),
-    key("limits", "under_way_max", "transactions one node has under way at once; the others wait there for their turn"),
-    key("limits", "in_flight_max", "transactions under way or waiting at one node; one more is answered Overloaded"),
-    key("limits", "attempts_max", "times a round of messages is sent"),
-    key("limits", "txn_keys_max", "keys of one transaction; one with more is answered Invalid"),
+    key("limits", "attempts_max", "Maximum attempts to send each round of protocol messages"),
+    key("limits", "txn_keys_max", "Maximum partitions per transaction; exceeding it gives an Invalid error"),
     key(
         "limits",
         "txn_max",
-        "size of one transaction with its values, at most half of [peer_port] queue_max; a larger one is answered Invalid",
+        "Maximum size of a transaction with its values, up to half of [peer_port] queue_max; exceeding it gives an Invalid error",
     ),
-    key("limits", "result_max", "size of the rows one read returns; a larger result is answered Invalid"),
+    key("limits", "result_max", "Maximum size of the rows that one read returns; exceeding it gives an Invalid error"),
     key(
         "limits",
         "evict_finished",
-        "true: finished transactions leave memory and are read from the journal when asked for",
+        "Evict finished transactions from memory and reload them from the journal on demand",
     ),
-    key("timeouts", "slow_pre_accept", "duration after which a voter counts as slow"),
-    key("timeouts", "slow_read", "duration after which a reader counts as slow"),
-    key("timeouts", "rpc_timeout", "duration after which unanswered messages are sent again"),
-    key("timeouts", "client_deadline", "duration after which a client is told that the outcome is unknown"),
-    key("timeouts", "inform_delay", "duration by which news of stored outcomes may be held to travel together"),
-    key("timeouts", "progress_delay", "duration a transaction without news is left alone before a replica chases it"),
-    key("timeouts", "progress_blocked_delay", "duration an unknown transaction that blocks another is left alone"),
-    key("timeouts", "progress_stagger", "duration added per replica, so that one acts at a time"),
-    key("timeouts", "progress_delay_max", "duration the pauses between chases grow to"),
-    key("timeouts", "drain", "duration a stopping node gives transactions in flight"),
+    key("timeouts", "slow_pre_accept", "Time after which a replica that has not answered PreAccept counts as slow"),
+    key("timeouts", "slow_read", "Time after which a replica that has not answered a read counts as slow"),
+    key("timeouts", "rpc_timeout", "Time after which unanswered messages are resent"),
     key(
-        "metrics",
-        "address",
-        "IP address to serve /metrics and /health at, to whoever reaches it; empty serves nothing",
+        "timeouts",
+        "client_deadline",
+        "Time after which a client is told that the outcome is unknown; keep it below the driver's request timeout",
     ),
-    key("metrics", "port", "TCP port of that; 0 is 1000 above the client port"),
+    key("timeouts", "inform_delay", "Maximum delay for batching notifications that outcomes are durable"),
+    key("timeouts", "progress_delay", "Time without progress after which a replica checks on a transaction"),
+    key(
+        "timeouts",
+        "progress_blocked_delay",
+        "Time after which a replica checks on an unknown transaction that blocks another",
+    ),
+    key(
+        "timeouts",
+        "progress_stagger",
+        "Extra delay per replica, so that replicas do not start progress checks together",
+    ),
+    key("timeouts", "progress_delay_max", "Maximum backoff between progress checks"),
+    key("timeouts", "drain", "Time that a stopping node waits for transactions in flight"),
+    key("metrics", "address", "IP address for /metrics and /health, which have no authentication; \"\" disables them"),
+    key("metrics", "port", "TCP port for /metrics and /health; 0 means the client port + 1000"),
 ];
 
 pub(super) fn sections() -> Vec<&'static str> {
@@ -219,7 +297,7 @@ pub(super) fn entry_keys() -> &'static [&'static str] {
 }
 
 /// The section that a key of this name belongs to.
-pub(super) fn home_of(name: &str) -> Option<&'static str> {
+pub(super) fn section_of(name: &str) -> Option<&'static str> {
     KEYS.iter().find(|key| key.name == name).map(|key| key.section)
 }
 
@@ -227,7 +305,7 @@ pub(super) fn comment_of(section: &str, name: &str) -> Option<&'static str> {
     KEYS.iter().find(|key| key.section == section && key.name == name).map(|key| key.comment)
 }
 
-/// Every key with its default, one comment line each; those without a default are commented out.
+/// Renders every key with its description and default. Keys without a default are commented out.
 pub fn reference_text() -> String {
     let mut text = String::from(
         "# Every key of an accordd configuration with its default; printed by `accordd config`.\n\
@@ -256,7 +334,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn every_key_of_the_code_is_explained_and_no_other() {
+    fn exactly_the_existing_keys_are_described() {
         let defaults = toml::Table::try_from(Config::default()).expect("serialises");
         let with_default = defaults.iter().flat_map(|(section, keys)| {
             keys.as_table().expect("table").keys().map(move |key| (section.as_str(), key.as_str()))
@@ -269,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn the_reference_is_the_defaults() {
+    fn the_reference_parses_to_the_defaults() {
         let read: Config = toml::from_str(&reference_text()).expect("valid TOML");
         assert_eq!(read, Config::default());
     }

@@ -1,4 +1,4 @@
-//! The tables of the file, with their defaults. What a key means is said once, in `reference.rs`.
+//! The sections of the configuration file and their defaults. `reference.rs` describes each key.
 
 use super::Address;
 use super::units::{duration, ratio, size};
@@ -11,7 +11,7 @@ use std::time::Duration;
 /// that they receive the server's answer, with the transaction id, before they time out.
 const ANSWER_WITHIN: Duration = Duration::from_secs(8);
 
-/// `[node]`: this process.
+/// `[node]`: settings of this process.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct NodeSection {
@@ -27,12 +27,12 @@ impl Default for NodeSection {
     }
 }
 
-/// `[cluster]`: all nodes.
+/// `[cluster]`: the cluster's identity and members.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct ClusterSection {
     pub name: String,
-    /// *Shape*: 32 hexadecimal digits once validated.
+    /// 32 hexadecimal digits, once validated.
     pub id: Option<String>,
     pub data_centre: String,
     pub rack: String,
@@ -171,7 +171,7 @@ impl Default for PeerPortSection {
     }
 }
 
-/// How frames between nodes are protected.
+/// Whether peer frames are authenticated.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Mac {
@@ -179,7 +179,7 @@ pub enum Mac {
     Off,
 }
 
-/// `[security]`: who may speak.
+/// `[security]`: key files and peer authentication.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct SecuritySection {
@@ -202,7 +202,7 @@ impl Default for SecuritySection {
     }
 }
 
-/// When an answer may leave.
+/// Whether replies wait for fsync.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Sync {
@@ -210,7 +210,7 @@ pub enum Sync {
     Periodic,
 }
 
-/// `[journal]`: the log.
+/// `[journal]`: the write-ahead log.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct JournalSection {
@@ -242,7 +242,7 @@ impl Default for JournalSection {
     }
 }
 
-/// `[rows]`: the tables' contents.
+/// `[rows]`: table data in memory and its checkpoint.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct RowsSection {
@@ -271,7 +271,7 @@ pub enum VotesFirst {
     Always,
 }
 
-/// `[paths]`: which ways a transaction may take.
+/// `[paths]`: optional protocol optimisations.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct PathsSection {
@@ -298,7 +298,7 @@ impl Default for PathsSection {
     }
 }
 
-/// `[backlog]`: when a transaction is given up because too much waits on its keys. Names and defaults are Cassandra's.
+/// `[backlog]`: admission control for contended keys. The names and defaults of the reject settings follow Cassandra.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct BacklogSection {
@@ -328,7 +328,7 @@ impl Default for BacklogSection {
     }
 }
 
-/// `[limits]`: what is refused.
+/// `[limits]`: limits on transactions and clock skew.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct LimitsSection {
@@ -366,7 +366,7 @@ impl Default for LimitsSection {
     }
 }
 
-/// `[timeouts]`: how long somebody waits.
+/// `[timeouts]`: timers of coordinators and replicas.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct TimeoutsSection {
@@ -409,17 +409,17 @@ impl Default for TimeoutsSection {
     }
 }
 
-/// `[metrics]`: what is served to machines that watch.
+/// `[metrics]`: the HTTP endpoint for metrics and health checks.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct MetricsSection {
-    /// *Shape*: an IP address, or empty.
+    /// An IP address, or empty to disable the endpoint.
     pub address: String,
-    /// Zero is [`METRICS_PORT_STEP`] above the client port.
+    /// 0 selects the client port plus [`METRICS_PORT_STEP`].
     pub port: u16,
 }
 
-/// How far the metrics port lies above the client port unless it is given.
+/// Offset of the default metrics port from the client port.
 pub const METRICS_PORT_STEP: u16 = 1000;
 
 impl Default for MetricsSection {

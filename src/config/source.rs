@@ -1,4 +1,4 @@
-//! The text of a file and where in it things stand, for refusals that name line and key.
+//! Locates keys in the configuration text, so that errors can name the line and key.
 
 use super::problem::Problem;
 use super::reference;
@@ -8,7 +8,7 @@ use std::path::Path;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-/// Values longer than this are cut in messages.
+/// Values in messages are truncated to this many characters.
 const VALUE_SHOWN: usize = 60;
 
 /// A file's name and text.
@@ -40,7 +40,7 @@ impl Source {
         Error::Config(format!("{}:{line}: {text}", self.name))
     }
 
-    /// Refuses keys that mean nothing, with the nearest one that does.
+    /// Refuses unknown sections and keys, and suggests the closest known name.
     pub(crate) fn check_keys(&self) -> Result<(), Error> {
         let table = DeTable::parse(&self.text).map_err(|error| self.refused(&error))?;
         for (section, value) in table.get_ref() {
@@ -72,7 +72,7 @@ impl Source {
         }
     }
 
-    /// What the TOML reader refused, with place, key and value.
+    /// Adds the line, key and value to an error of the TOML parser.
     pub(crate) fn refused(&self, error: &toml::de::Error) -> Error {
         let message = error.message().replace('\n', ", ");
         let message =
@@ -92,9 +92,9 @@ impl Source {
         }
     }
 
-    /// The place of a value that is wrong by the rules of `validate`.
+    /// Adds the file name and line to a validation error.
     pub(crate) fn problem(&self, problem: &Problem) -> Error {
-        let place = DeTable::parse(&self.text).ok().and_then(|table| place_of(table.get_ref(), problem));
+        let place = DeTable::parse(&self.text).ok().and_then(|table| offset_of(table.get_ref(), problem));
         place.map_or_else(
             || Error::Config(format!("{}: {problem}", self.name)),
             |offset| self.at(offset, &problem.to_string()),
@@ -104,8 +104,8 @@ impl Source {
 
 fn unknown_section(name: &str) -> String {
     let sections = reference::sections();
-    if let Some(home) = reference::home_of(name) {
-        return format!("key {name:?} stands outside any section; it belongs to [{home}]");
+    if let Some(home) = reference::section_of(name) {
+        return format!("key {name:?} is outside any section; it belongs to [{home}]");
     }
     if sections.contains(&name) {
         return format!("{name} is a section; write [{name}] on a line of its own");
@@ -113,7 +113,7 @@ fn unknown_section(name: &str) -> String {
     let shown: String = name.chars().take(VALUE_SHOWN).collect();
     match nearest(name, &sections) {
         Some(near) => format!("unknown section [{shown}]; did you mean [{near}]?"),
-        None => format!("unknown section [{shown}]; there are {}", sections.join(", ")),
+        None => format!("unknown section [{shown}]; expected one of {}", sections.join(", ")),
     }
 }
 
@@ -122,13 +122,13 @@ fn unknown_key(section: &str, name: &str, known: &[&str]) -> String {
     if let Some(near) = nearest(name, known) {
         return format!("[{section}] unknown key {shown:?}; did you mean {near:?}?");
     }
-    match reference::home_of(name) {
+    match reference::section_of(name) {
         Some(home) => format!("[{section}] unknown key {shown:?}; it belongs to [{home}]"),
-        None => format!("[{section}] unknown key {shown:?}; there are {}", known.join(", ")),
+        None => format!("[{section}] unknown key {shown:?}; expected one of {}", known.join(", ")),
     }
 }
 
-/// The one of `known` that is at most a third of its letters away.
+/// The closest name in `known`, if its edit distance is at most a third of its length.
 fn nearest<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
     let name: String = name.chars().take(VALUE_SHOWN).collect();
     let near = known.iter().map(|key| (strsim::levenshtein(&name, key), *key)).min()?;
@@ -147,21 +147,21 @@ fn key_at(table: &DeTable<'_>, span: &Range<usize>) -> Option<(String, String)> 
     None
 }
 
-/// Offset of the value a problem is about: the key's, the entry's, else the section's.
-fn place_of(table: &DeTable<'_>, problem: &Problem) -> Option<usize> {
+/// Byte offset of the key that `problem` concerns, or of its entry or section if the key is absent.
+fn offset_of(table: &DeTable<'_>, problem: &Problem) -> Option<usize> {
     let (section, value) = table.iter().find(|(name, _)| name.get_ref() == problem.section)?;
     let DeValue::Table(keys) = value.get_ref() else { return None };
     let Some((name, value)) = keys.iter().find(|(name, _)| name.get_ref() == problem.key) else {
         return Some(section.span().start);
     };
     let entry = match (problem.entry, value.get_ref()) {
-        (Some((at, key)), DeValue::Array(nodes)) => nodes.get(at).map(|node| place_in_entry(node, key)),
+        (Some((at, key)), DeValue::Array(nodes)) => nodes.get(at).map(|node| offset_in_entry(node, key)),
         _ => None,
     };
     Some(entry.unwrap_or(name.span().start))
 }
 
-fn place_in_entry(node: &Spanned<DeValue<'_>>, key: &str) -> usize {
+fn offset_in_entry(node: &Spanned<DeValue<'_>>, key: &str) -> usize {
     let DeValue::Table(keys) = node.get_ref() else { return node.span().start };
     let found = keys.keys().find(|name| name.get_ref() == key);
     found.map_or(node.span().start, |name| name.span().start)

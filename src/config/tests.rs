@@ -14,7 +14,7 @@ fn with(more: &str) -> String {
 }
 
 #[test]
-fn the_files_of_three_and_six_nodes_are_valid_and_serve_each() {
+fn sample_configurations_are_valid_for_every_node() {
     for (name, count) in [("three-node", 3), ("six-node", 6)] {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("config/{name}.toml"));
         for id in 1..=count {
@@ -29,9 +29,8 @@ fn the_files_of_three_and_six_nodes_are_valid_and_serve_each() {
     }
 }
 
-/// Field case O04, as the next ones.
 #[test]
-fn misspelt_key_is_told_with_line_and_suggestion() {
+fn misspelt_key_is_reported_with_line_and_suggestion() {
     let line = THREE.lines().count() + 3;
     let error = with("[journal]\nsinc = \"group\"");
     assert_eq!(error, format!("a.toml:{line}: [journal] unknown key \"sinc\"; did you mean \"sync\"?"));
@@ -39,23 +38,23 @@ fn misspelt_key_is_told_with_line_and_suggestion() {
 }
 
 #[test]
-fn key_in_the_wrong_section_is_sent_home() {
+fn misplaced_key_is_reported_with_its_section() {
     assert!(
         with("[rows]\nsegment_size = \"1MiB\"")
             .contains("[rows] unknown key \"segment_size\"; it belongs to [journal]")
     );
     let error = refused(&format!("slow_read = \"1s\"\n{THREE}"));
     assert!(
-        error.starts_with("a.toml:1: key \"slow_read\" stands outside any section; it belongs to [timeouts]"),
+        error.starts_with("a.toml:1: key \"slow_read\" is outside any section; it belongs to [timeouts]"),
         "{error}"
     );
 }
 
 #[test]
-fn unknown_sections_and_keys_list_what_there_is() {
+fn unknown_sections_and_keys_list_the_valid_ones() {
     assert!(with("[jurnal]").contains("unknown section [jurnal]; did you mean [journal]?"));
-    assert!(with("[hardened]\nf = 1").contains("unknown section [hardened]; there are node, cluster"));
-    assert!(with("[paths]\nf = 1").contains("[paths] unknown key \"f\"; there are fast_path"));
+    assert!(with("[hardened]\nf = 1").contains("unknown section [hardened]; expected one of node, cluster"));
+    assert!(with("[paths]\nf = 1").contains("[paths] unknown key \"f\"; expected one of fast_path"));
     assert!(refused("journal = 3").contains("journal is a section; write [journal]"));
 }
 
@@ -83,7 +82,7 @@ fn value_of_the_wrong_type_names_key_value_and_meaning() {
 }
 
 #[test]
-fn broken_toml_is_told_with_its_line() {
+fn toml_syntax_error_is_reported_with_its_line() {
     assert!(refused("[node]\nid = = 3").starts_with("a.toml:2: "));
     assert!(refused(&format!("{THREE}\n[node]")).starts_with(&format!("a.toml:{}: ", THREE.lines().count() + 2)));
 }
@@ -107,11 +106,11 @@ fn nodes_are_checked_against_each_other() {
     assert!(refused(&THREE.replace("9044", "0")).contains("client_addr: 127.0.0.1:0 cannot be connected to"));
     assert!(refused(&THREE.replacen("id = 1,", "id = 1, token = 5,", 1)).contains("token: missing; give every node"));
     let error = refused(&THREE.replace("127.0.0.1:7402", "10.0.0.300:7402"));
-    assert!(error.contains("write host:port, as \"10.0.0.1:7000\" or \"node-1.example:7000\""), "{error}");
+    assert!(error.contains("expected host:port, such as \"10.0.0.1:7000\""), "{error}");
     let same = THREE.replace("peer_addr", "token = 5, peer_addr");
-    assert!(refused(&same).contains("token: 5 is node 1's; tokens are unique"));
+    assert!(refused(&same).contains("token: 5 is already used by node 1"));
     assert!(refused("[cluster]\nid = \"00112233445566778899aabbccddeeff\"").contains("[cluster] nodes: no node"));
-    assert!(refused("[cluster]\nid = \"xyz\"").contains("a.toml:2: [cluster] id: \"xyz\" is no cluster id"));
+    assert!(refused("[cluster]\nid = \"xyz\"").contains("a.toml:2: [cluster] id: \"xyz\" is not a valid cluster id"));
 }
 
 #[test]
@@ -122,7 +121,7 @@ fn one_directory_for_all_nodes_is_refused() {
 }
 
 #[test]
-fn a_host_name_that_stands_for_its_own_machine_is_of_no_use_to_others() {
+fn loopback_host_name_is_detected_in_a_multi_host_cluster() {
     let mut config = Config::from_text("a.toml", &THREE.replace("127.0.0.1", "vm")).expect("valid");
     let own: Address = "vm:7401".parse().expect("an address");
     let [loopback, network] = [[127, 0, 1, 1], [10, 0, 0, 1]].map(|ip| std::net::SocketAddr::from((ip, 7401)));
@@ -145,25 +144,25 @@ fn contradicting_values_are_refused() {
 }
 
 #[test]
-fn node_is_chosen_by_flag_before_file() {
+fn node_flag_overrides_the_file() {
     let mut config = Config::from_text("a.toml", &THREE.replace("[node]", "[node]\nid = 2")).expect("valid");
     assert_eq!(config.choose_node(None).expect("file"), NodeId(2));
     assert_eq!(config.choose_node(Some(3)).expect("flag"), NodeId(3));
-    assert!(config.choose_node(Some(4)).expect_err("unknown").to_string().contains("these are 1, 2, 3"));
+    assert!(config.choose_node(Some(4)).expect_err("unknown").to_string().contains("the configured ids are 1, 2, 3"));
     let mut config = Config::from_text("a.toml", THREE).expect("valid");
-    assert!(config.choose_node(None).expect_err("unsaid").to_string().contains("Give --node with one of 1, 2, 3"));
+    assert!(config.choose_node(None).expect_err("unsaid").to_string().contains("pass --node with one of 1, 2, 3"));
     assert!(refused(&THREE.replace("[node]", "[node]\nid = 7")).contains("[node] id: 7 is not among"));
 }
 
 #[test]
-fn settings_that_pass_are_taken_by_the_rooms() {
+fn defaults_match_those_of_the_configured_crates() {
     let config = Config::from_text("a.toml", THREE).expect("valid");
     let schema_agreement_timeout = Duration::from_secs(8);
     assert_eq!(config.port_config(), cql_server::PortConfig { schema_agreement_timeout, ..Default::default() });
     let (ours, theirs) = (config.transport_settings(), transport::Settings::default());
     assert_eq!(format!("{ours:?}"), format!("{theirs:?}"));
     let ours = config.journal_options([1; 32], 2);
-    // the one difference: a node has rows on the same disk
+    // Unlike a bare journal, a node reserves disk space for its rows.
     let theirs = journal::Options { left_free: ours.left_free, ..journal::Options::new([1; 32], 2) };
     assert_eq!(format!("{ours:?}"), format!("{theirs:?}"));
     assert!(ours.left_free > 0);
@@ -186,7 +185,7 @@ fn paths_start_at_the_directory_of_the_file() {
 }
 
 #[test]
-fn text_in_force_reads_back() {
+fn effective_configuration_round_trips() {
     let mut config = Config::from_text("a.toml", THREE).expect("valid");
     config.choose_node(Some(2)).expect("known");
     config.timeouts.slow_read = Duration::from_micros(1500);
@@ -195,7 +194,7 @@ fn text_in_force_reads_back() {
 }
 
 #[test]
-fn metrics_port_lies_above_the_client_port_or_where_it_is_told() {
+fn metrics_port_defaults_to_an_offset_from_the_client_port() {
     let listen = |more: &str| {
         let config = Config::from_text("a.toml", &format!("{THREE}\n[metrics]\n{more}\n")).expect("valid");
         config.metrics_listen(NodeId(2)).map(|address| address.to_string())
@@ -203,7 +202,7 @@ fn metrics_port_lies_above_the_client_port_or_where_it_is_told() {
     assert_eq!(listen("").as_deref(), Some("127.0.0.1:10043"));
     assert_eq!(listen("address = \"::1\"\nport = 9180").as_deref(), Some("[::1]:9180"));
     assert_eq!(listen("address = \"\""), None);
-    assert!(with("[metrics]\naddress = \"here\"").contains("\"here\" is no IP address"));
+    assert!(with("\"here\" is not a valid IP address").contains("\"here\" is no IP address"));
 }
 
 #[test]

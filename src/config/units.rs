@@ -1,6 +1,6 @@
-//! Durations and sizes as people write them: `"10s"`, `"64MiB"`.
+//! Parsing and printing of durations (`"10s"`), sizes (`"64MiB"`) and ratios.
 
-/// Serde form of a `Duration`: a number and one of us, ms, s, m, h.
+/// Serde form of a `Duration`, in `humantime` syntax.
 pub(crate) mod duration {
     use serde::de::Error;
     use serde::{Deserialize, Deserializer, Serializer};
@@ -17,7 +17,7 @@ pub(crate) mod duration {
         parse(&String::deserialize(from)?).map_err(D::Error::custom)
     }
 
-    /// The largest unit that holds the value without a fraction.
+    /// Formats the duration in the largest unit that gives a whole number.
     pub(crate) fn print(value: Duration) -> String {
         let micros = u64::try_from(value.as_micros()).unwrap_or(u64::MAX);
         let fits = |(_, unit): &&(&str, u64)| micros > 0 && micros.is_multiple_of(*unit);
@@ -50,7 +50,7 @@ pub(crate) mod size {
         parse(&String::deserialize(from)?).map_err(D::Error::custom)
     }
 
-    /// The largest unit that holds the value without a fraction.
+    /// Formats the size in the largest unit that gives a whole number.
     pub(crate) fn print(value: u64) -> String {
         let fits = |(_, unit): &&(&str, u64)| value > 0 && value.is_multiple_of(*unit);
         let (name, unit) = UNITS.iter().find(fits).unwrap_or(&("B", 1));
@@ -61,14 +61,14 @@ pub(crate) mod size {
         let unit_at = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
         let (number, unit) = text.split_at(unit_at);
         let wrong =
-            || format!("{text:?} is no size; write a whole number and B, KiB, MiB, GiB or TiB, as in \"64MiB\"");
+            || format!("invalid size {text:?}; use a whole number and B, KiB, MiB, GiB or TiB, as in \"64MiB\"");
         let (_, scale) = UNITS.iter().find(|(name, _)| *name == unit).ok_or_else(wrong)?;
         let number: u64 = number.parse().map_err(|_| wrong())?;
         number.checked_mul(*scale).ok_or_else(wrong)
     }
 }
 
-/// Serde form of a part of a whole: a number from 0 to 1, held in thousandths.
+/// Serde form of a ratio from 0 to 1, stored in thousandths.
 pub(crate) mod ratio {
     use serde::de::Error;
     use serde::{Deserialize, Deserializer, Serializer};
@@ -80,7 +80,7 @@ pub(crate) mod ratio {
     pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<u32, D::Error> {
         let value = f64::deserialize(from)?;
         if !(0.0..=1.0).contains(&value) {
-            return Err(D::Error::custom(format!("{value} is no part of a whole; write a number from 0.0 to 1.0")));
+            return Err(D::Error::custom(format!("invalid ratio {value}; use a number from 0.0 to 1.0")));
         }
         Ok((value * 1000.0).round() as u32)
     }
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_forms_say_how_to_write_it() {
+    fn errors_show_the_expected_syntax() {
         for text in ["", "10", "s", "1ns", "10M", "-1s", "10x", "99999999999999999999s", "18446744073709551615h"] {
             let error = duration::parse(text).expect_err(text);
             assert!(error.contains("as in \"10s\""), "{error}");
@@ -118,7 +118,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_printed_reads_back(micros in 0..u64::MAX / 1000, bytes: u64) {
+        fn printed_values_round_trip(micros in 0..u64::MAX / 1000, bytes: u64) {
             let value = Duration::from_micros(micros);
             prop_assert_eq!(duration::parse(&duration::print(value)), Ok(value));
             prop_assert_eq!(size::parse(&size::print(bytes)), Ok(bytes));

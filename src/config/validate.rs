@@ -1,4 +1,4 @@
-//! What no single key shows: values against each other and against the rooms' own rules.
+//! Validates value ranges and the constraints between keys.
 
 use super::problem::Problem;
 use super::{Config, NodeEntry, Sync};
@@ -7,12 +7,12 @@ use std::time::Duration;
 
 /// Every node must replicate the schema, so a cluster cannot be larger than the largest replica set.
 const NODES_MAX: usize = protocol::GROUP_MAX;
-/// Threads and stores beyond this are a slip of the pen.
+/// Maximum number of command stores. A larger value is probably a typo.
 const STORES_MAX: u16 = 256;
 
 type Checked = Result<(), Problem>;
 
-/// What a log record may hold beside the text of a transaction: its outcome, keys and dependencies.
+/// Maximum size of a journal record apart from the transaction body: outcome, keys and dependencies.
 const RECORD_BESIDE_BODY: u64 = protocol::Outcome::BYTES_MAX as u64 + (4 << 20);
 
 impl Config {
@@ -34,13 +34,13 @@ impl Config {
         match &self.cluster.id {
             None => return Err(Problem::new("cluster", "id", format!("missing; give the cluster {example}"))),
             Some(id) if id.parse::<auth::ClusterId>().is_err() => {
-                return Err(Problem::new("cluster", "id", format!("{id:?} is no cluster id; write {example}")));
+                return Err(Problem::new("cluster", "id", format!("{id:?} is not a valid cluster id; use {example}")));
             }
             Some(_) => {}
         }
         let count = self.cluster.nodes.len();
         if count == 0 {
-            let text = "no node; list every node as { id = 1, peer_addr = \"127.0.0.1:7001\" }";
+            let text = "no nodes are listed; list each as { id = 1, peer_addr = \"127.0.0.1:7001\" }";
             return Err(Problem::new("cluster", "nodes", text));
         }
         if count > NODES_MAX {
@@ -50,7 +50,7 @@ impl Config {
         let names =
             [("name", &self.cluster.name), ("data_centre", &self.cluster.data_centre), ("rack", &self.cluster.rack)];
         let empty = names.iter().find(|(_, name)| name.is_empty());
-        empty.map_or(Ok(()), |(key, _)| Err(Problem::new("cluster", key, "empty; give it a name")))
+        empty.map_or(Ok(()), |(key, _)| Err(Problem::new("cluster", key, "must not be empty")))
     }
 
     fn check_nodes(&self) -> Checked {
@@ -58,19 +58,21 @@ impl Config {
         let mut addresses = BTreeMap::new();
         for (at, node) in self.cluster.nodes.iter().enumerate() {
             if node.id == 0 {
-                return Err(Problem::of_entry(at, "id", "0; ids begin at 1"));
+                return Err(Problem::of_entry(at, "id", "must be at least 1"));
             }
             if ids.insert(node.id, at).is_some() {
-                return Err(Problem::of_entry(at, "id", format!("{} is given twice; ids are unique", node.id)));
+                return Err(Problem::of_entry(at, "id", format!("{} is given twice; ids must be unique", node.id)));
             }
             let both = [("peer_addr", node.peer_addr.clone()), ("client_addr", node.client_address())];
             for (key, address) in both {
-                if address.is_nowhere() {
-                    let text = format!("{address} cannot be connected to; write the address others reach it at");
+                if address.is_unconnectable() {
+                    let text = format!(
+                        "{address} cannot be connected to; use the address at which other hosts reach the node"
+                    );
                     return Err(Problem::of_entry(at, key, text));
                 }
                 if let Some(other) = addresses.insert(address.clone(), node.id) {
-                    let text = format!("{address} is taken by node {other}; every port needs an address of its own");
+                    let text = format!("{address} is taken by node {other}; addresses must be unique");
                     return Err(Problem::of_entry(at, key, text));
                 }
             }
@@ -86,11 +88,15 @@ impl Config {
         let mut seen = BTreeMap::new();
         for (at, NodeEntry { id, token, .. }) in nodes.iter().enumerate() {
             let Some(token) = token else {
-                let text = "missing; give every node a token or none, then they are evenly spaced";
+                let text = "missing; give every node a token, or omit all tokens to space them evenly";
                 return Err(Problem::of_entry(at, "token", text));
             };
             if let Some(other) = seen.insert(*token, id) {
-                return Err(Problem::of_entry(at, "token", format!("{token} is node {other}'s; tokens are unique")));
+                return Err(Problem::of_entry(
+                    at,
+                    "token",
+                    format!("{token} is already used by node {other}; tokens must be unique"),
+                ));
             }
         }
         self.topology().map(drop).map_err(|error| Problem::new("cluster", "nodes", error.to_string()))
@@ -126,8 +132,8 @@ impl Config {
         let one_record = self.client_port.envelope_max.saturating_add(RECORD_BESIDE_BODY);
         if journal.segment_size < one_record {
             let text = format!(
-                "cannot hold one transaction; choose {one_record} bytes or more, which is [client_port] envelope_max, {} bytes of \
-                 outcome and what belongs to them",
+                "cannot hold one transaction; choose at least {one_record} bytes, which covers [client_port] \
+                 envelope_max, an outcome of {} bytes, keys and dependencies",
                 protocol::Outcome::BYTES_MAX
             );
             return Err(Problem::new("journal", "segment_size", text));
@@ -146,7 +152,7 @@ impl Config {
             ));
         }
         if journal.sync_window > Duration::from_millis(100) {
-            return Err(Problem::new("journal", "sync_window", "delays every answer; choose at most 100ms"));
+            return Err(Problem::new("journal", "sync_window", "must be at most 100ms, because it delays every reply"));
         }
         if journal.sync == Sync::Periodic {
             nonzero("journal", "sync_interval", journal.sync_interval)?;
@@ -154,7 +160,7 @@ impl Config {
         at_least_one("journal", "reads_max", journal.reads_max)?;
         nonzero("rows", "checkpoint_period", self.rows.checkpoint_period)?;
         if self.rows.memory_max < 1 << 20 {
-            return Err(Problem::new("rows", "memory_max", "less than 1MiB holds no table; choose more"));
+            return Err(Problem::new("rows", "memory_max", "must not be less than 1MiB"));
         }
         Ok(())
     }
@@ -181,7 +187,7 @@ impl Config {
             ));
         }
         if port.output_pause == 0 || port.output_max <= port.output_pause {
-            return Err(Problem::new("client_port", "output_max", "choose more than output_pause, and that above 0B"));
+            return Err(Problem::new("client_port", "output_max", "must exceed output_pause, which must exceed 0B"));
         }
         if port.output_total_max < port.output_max {
             return Err(Problem::new("client_port", "output_total_max", "choose output_max or more"));
@@ -190,7 +196,7 @@ impl Config {
         nonzero("client_port", "write_timeout", port.write_timeout)
     }
 
-    /// The same rules as `transport`, which words them for callers without a file.
+    /// Repeats the checks of `transport::Settings`, so that errors can name the line in the file.
     fn check_peer_port(&self) -> Checked {
         let port = &self.peer_port;
         if port.frame_max > u64::from(u32::MAX) || port.frame_max < 64 << 10 {
@@ -216,7 +222,9 @@ impl Config {
         if address.is_empty() || address.parse::<std::net::IpAddr>().is_ok() {
             return Ok(());
         }
-        let text = format!("{address:?} is no IP address; write one, as \"127.0.0.1\", or \"\" to serve nothing");
+        let text = format!(
+            "{address:?} is not a valid IP address; use one such as \"127.0.0.1\", or \"\" to disable the endpoint"
+        );
         Err(Problem::new("metrics", "address", text))
     }
 
@@ -230,10 +238,10 @@ impl Config {
         at_least_one("limits", "attempts_max", limits.attempts_max as usize)?;
         at_least_one("limits", "txn_keys_max", limits.txn_keys_max)?;
         if limits.txn_max < 1 << 10 || limits.txn_max > self.peer_port.queue_max / 2 {
-            let text = "choose 1KiB to half of [peer_port] queue_max, or no message about it could be sent";
+            let text = "choose 1KiB to half of [peer_port] queue_max, so that a transaction fits the send queue";
             return Err(Problem::new("limits", "txn_max", text));
         }
-        // what one node tells the other of a transaction: its text and outcome, or all that it has read
+        // The largest message holds a transaction's body and outcome, or all the rows that it read.
         let one_message = limits.txn_max + RECORD_BESIDE_BODY;
         if self.peer_port.frame_max < one_message {
             let text = format!(
@@ -262,7 +270,7 @@ impl Config {
 }
 
 fn nonzero(section: &'static str, key: &'static str, time: Duration) -> Checked {
-    if time.is_zero() { Err(Problem::new(section, key, "0; choose a time above it")) } else { Ok(()) }
+    if time.is_zero() { Err(Problem::new(section, key, "must be greater than 0")) } else { Ok(()) }
 }
 
 fn at_least_one(section: &'static str, key: &'static str, count: usize) -> Checked {

@@ -1,15 +1,15 @@
-//! One node: the rooms joined, started and stopped in order. It decides nothing.
+//! Assembles the crates into a node, and starts and stops it.
 //!
-//! Everything of a node lives on the thread that starts it (an actix arbiter): its stores, its coordinator, the switch between them and
-//! the links. The journal, its reader and the row checkpoint have threads of their own, and so may the client port.
+//! The command stores, coordinator, switch and links run on the actix arbiter that starts the node. The journal writer,
+//! the journal reader, the row checkpoint and optionally the client port have their own threads.
 //!
 //! ```text
 //! clients ─ ClientPort ═ NodeBackend ─ Desk ─ CoordinatorActor ─┐
 //!                                                               Switch ─ Link ─ peers
-//!            NodeLog (journal) ─ CommandStoreActor × stores ────┘      ▲ FrameDoor ─ Listener
+//!            NodeLog (journal) ─ CommandStoreActor × stores ────┘      ▲ InboundHandler ─ Listener
 //! ```
 //!
-//! `Observer` asks all of them when somebody looks: the tables of keyspace `accord`, `/metrics`, `accordd status`.
+//! `Observer` queries these parts for the `accord` virtual tables, `/metrics` and `accordd status`.
 
 mod clients;
 mod observability;
@@ -28,24 +28,24 @@ pub use storage::rebuild::rebuild;
 use std::backtrace::Backtrace;
 use tracing::error;
 
-/// Exit code of a process that must not go on.
+/// Exit code for a condition under which the node cannot continue safely.
 pub const EXIT_FATAL: i32 = 70;
 
-/// Ends the process: what the stores or the journal found makes going on wrong.
+/// Logs `why` and exits with [`EXIT_FATAL`].
 pub fn stop_process(why: &str) {
-    last_words(&format!("the node stops: {why}"));
+    log_exit_reason(&format!("fatal error, stopping the node: {why}"));
     std::process::exit(EXIT_FATAL);
 }
 
-/// From now on a panic anywhere ends the process: an actor that vanished silently would be worse.
+/// Installs a panic hook that aborts the process, so that a node never runs on without one of its actors.
 pub fn abort_on_panic() {
     std::panic::set_hook(Box::new(|panic| {
-        last_words(&format!("a bug, please report it: {panic}\n{}", Backtrace::capture()));
+        log_exit_reason(&format!("internal error, please report this bug: {panic}\n{}", Backtrace::capture()));
         std::process::abort();
     }));
 }
 
-/// The same for the threads of nodes only, in a program that has panics of its own, as tests do.
+/// Like [`abort_on_panic`], but only for node and journal threads, so that test assertions can still unwind.
 pub fn abort_on_panic_of_a_node() {
     let before = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
@@ -57,7 +57,7 @@ pub fn abort_on_panic_of_a_node() {
     }));
 }
 
-/// Why the process ends, whatever the log leaves out.
-fn last_words(why: &str) {
+/// Logs `why`, or prints it to stderr if error logging is disabled.
+fn log_exit_reason(why: &str) {
     if tracing::enabled!(tracing::Level::ERROR) { error!("{why}") } else { eprintln!("{why}") }
 }

@@ -215,7 +215,7 @@ fn serve_without_keys_says_how_to_make_them() {
     assert_eq!(output.status.code(), Some(2), "{}", err(&output));
     assert!(err(&output).contains("accordd keygen"), "{}", err(&output));
     let output = accordd(&["serve", "--config", text(&path)]);
-    assert!(err(&output).contains("Give --node with one of 1, 2, 3"), "{}", err(&output));
+    assert!(err(&output).contains("pass --node with one of 1, 2, 3"), "{}", err(&output));
 }
 
 #[test]

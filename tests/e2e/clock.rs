@@ -1,4 +1,4 @@
-//! A node that once ran with a fast clock, between two that did not.
+//! Startup of a node whose clock was fast during its previous run.
 
 use crate::cluster::processes::Processes;
 use accordd::config::Config;
@@ -6,7 +6,7 @@ use journal::{Journal, RealDisk};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// As if the node had run an hour ahead of now: its log has reserved that time.
+/// Appends a clock reservation one hour in the future to a stopped node's journal.
 fn run_ahead(processes: &Processes, index: usize) {
     let config = Config::read(&processes.file).expect("readable");
     let mut owner = [0; 32];
@@ -22,9 +22,9 @@ fn run_ahead(processes: &Processes, index: usize) {
     journal.close().expect("written");
 }
 
-/// It would vote for nothing that the others begin, and nobody for what it begins; the others go on without it.
+/// Such a node and its peers would reject each other's transactions. The other two nodes keep serving.
 #[tokio::test]
-async fn a_node_that_ran_ahead_of_time_waits_for_that_time() {
+async fn a_node_with_future_timestamps_refuses_to_start() {
     let mut processes = Processes::prepare("clock");
     processes.start_all().await;
     processes.wait_well().await;
@@ -32,8 +32,8 @@ async fn a_node_that_ran_ahead_of_time_waits_for_that_time() {
     run_ahead(&processes, 2);
     let (code, said) = processes.start_refused(2).await;
     assert_eq!(code, Some(1), "{said}");
-    for words in ["ahead of this machine's clock", "Set it right", "accordd rebuild"] {
+    for words in ["ahead of this machine's clock", "Correct the clock", "accordd rebuild"] {
         assert!(said.contains(words), "{said}");
     }
-    assert_eq!(processes.status(&[]).status.code(), Some(1), "degraded, and no more");
+    assert_eq!(processes.status(&[]).status.code(), Some(1), "the cluster is degraded but available");
 }

@@ -173,7 +173,7 @@ async fn j05_c6_a_node_with_a_full_disk_refuses_writes_and_takes_them_again_by_i
     let log = processes.log(1);
     let minutes = began.elapsed().as_secs() / 60;
     assert!((1..=1 + minutes as usize).contains(&log.matches("takes no writes").count()), "{log}");
-    assert!(log.contains("there is room for the journal again") && !log.contains("ERROR"), "{log}");
+    assert!(log.contains("the journal has disk space again") && !log.contains("ERROR"), "{log}");
 
     processes.kill(1);
     processes.start(1);

@@ -1,4 +1,4 @@
-//! Nodes that are listed by host name, and what clients hear of them.
+//! Nodes configured by host name, and the addresses and events that clients receive for them.
 
 use crate::cluster::processes::Processes;
 use crate::cluster::raw::Raw;
@@ -7,7 +7,7 @@ use std::fs;
 const REGISTER: u8 = 11;
 const EVENT: u8 = 12;
 
-/// The next event: its word, and the IPv4 address and port it is about.
+/// Reads a STATUS_CHANGE event and returns its status and IPv4 socket address.
 fn next_event(listener: &mut Raw) -> (String, String) {
     let event = listener.read().expect("an event");
     assert_eq!(event.opcode, EVENT);
@@ -20,7 +20,7 @@ fn next_event(listener: &mut Raw) -> (String, String) {
 }
 
 #[tokio::test]
-async fn e2e_nodes_listed_by_name_find_each_other_and_clients_hear_who_is_back() {
+async fn nodes_listed_by_name_connect_and_clients_get_up_events() {
     let mut processes = Processes::prepare("names");
     let listed = fs::read_to_string(&processes.file).expect("a file");
     let named = listed.replace("\"127.0.0.1:", "\"localhost:");
@@ -29,7 +29,7 @@ async fn e2e_nodes_listed_by_name_find_each_other_and_clients_hear_who_is_back()
     processes.start_all().await;
     let mut listener = Raw::open(&processes.contacts[0]);
     let peers = listener.query(b"SELECT rpc_address FROM system.peers").body;
-    // both of them, each with its length before it
+    // Both peers appear as length-prefixed IPv4 addresses.
     assert_eq!(peers.windows(8).filter(|cell| *cell == [0, 0, 0, 4, 127, 0, 0, 1]).count(), 2, "{peers:?}");
     listener.ask(REGISTER, b"\0\x01\0\x0dSTATUS_CHANGE");
     let third = processes.contacts[2].clone();

@@ -1,6 +1,4 @@
-//! What a client can find out, and repeat, after a node that worked for it has died: three processes, SIGSTOP and SIGKILL.
-//!
-//! *Source*: reliability.md P3 [T-OUTCOME]; field cases P06 and P18.
+//! Outcome lookups and idempotent retries after a coordinator dies, tested with SIGSTOP and SIGKILL on three processes.
 
 use crate::cluster::processes::Processes;
 use client::{Class, Connection, Payload, RequestOptions, Response, bigint};
@@ -9,20 +7,20 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
-/// How long anything may take on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(90);
+/// Timeout for any step, long enough for a busy machine.
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 const COUNTERS: i64 = 4;
 
 async fn run(connection: &Connection, text: &str) -> Response {
-    connection.query(text, &[], &patient()).await.unwrap_or_else(|error| panic!("{text}: {error}"))
+    connection.query(text, &[], &long_timeout()).await.unwrap_or_else(|error| panic!("{text}: {error}"))
 }
 
-fn patient() -> RequestOptions {
-    RequestOptions { timeout: Some(PATIENCE), ..RequestOptions::default() }
+fn long_timeout() -> RequestOptions {
+    RequestOptions { timeout: Some(TIMEOUT), ..RequestOptions::default() }
 }
 
-/// Adds one to a counter; sent twice, it adds two.
+/// A statement that increments a counter and so is not idempotent.
 fn increment(of: i64) -> String {
     format!("BEGIN TRANSACTION UPDATE bank.n SET v += 1 WHERE k = {of}; COMMIT TRANSACTION")
 }
@@ -50,10 +48,10 @@ async fn total(connection: &Connection) -> i64 {
     total
 }
 
-/// The definite answer of a node; asks until there is one. With the time of execution, if it executed.
+/// Polls a node until the transaction's outcome is known. Also returns the execution time if it was applied.
 async fn outcome(connection: &Connection, id: &str) -> (String, Option<i64>) {
     let text = format!("SELECT outcome, executed_at_us, detail FROM accord.outcomes WHERE txn_id = '{id}'");
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         let answer = run(connection, &text).await;
         let row = answer.rows().and_then(|rows| rows.row(0)).expect("a row");
@@ -66,13 +64,13 @@ async fn outcome(connection: &Connection, id: &str) -> (String, Option<i64>) {
     }
 }
 
-/// The id in the text of an error that says "unknown".
+/// Extracts the transaction id from an unknown-outcome error.
 fn id_in(text: &str) -> String {
     let (start, end) = (text.find('[').expect("an id"), text.find(']').expect("an id"));
     text[start..=end].to_owned()
 }
 
-/// P06: whoever is told "unknown" learns the truth from any node, though the one that told him is dead.
+/// Every node reports the same outcome, which matches the data.
 #[tokio::test]
 async fn an_unknown_outcome_becomes_definite_after_its_coordinator_died() {
     let mut processes = three_with_counters("outcomes").await;
@@ -83,7 +81,7 @@ async fn an_unknown_outcome_becomes_definite_after_its_coordinator_died() {
             let (connection, known) = (connection.clone(), Arc::clone(&known));
             tokio::spawn(async move {
                 loop {
-                    match connection.query(&increment(nth % COUNTERS), &[], &patient()).await {
+                    match connection.query(&increment(nth % COUNTERS), &[], &long_timeout()).await {
                         Ok(_) => drop(known.fetch_add(1, SeqCst)),
                         Err(error) if error.class() == Class::DefiniteNo => {}
                         Err(error) => return id_in(&error.server().expect("an answer of the server").message),
@@ -95,7 +93,7 @@ async fn an_unknown_outcome_becomes_definite_after_its_coordinator_died() {
     while known.load(SeqCst) < 200 {
         sleep(Duration::from_millis(5)).await;
     }
-    // from one moment to the next nobody answers the first node, whatever stage its transactions are in
+    // Freeze both peers while the first node has transactions in every phase.
     processes.signal(1, "STOP");
     processes.signal(2, "STOP");
     let mut unknown = Vec::new();
@@ -127,7 +125,7 @@ async fn an_unknown_outcome_becomes_definite_after_its_coordinator_died() {
     }
 }
 
-/// A request with an id counts once, however often it is repeated, through whichever node, whoever dies meanwhile.
+/// A request with an id is applied once, even if it is retried through other nodes while nodes are killed.
 #[tokio::test]
 async fn a_repeated_request_does_not_apply_twice() {
     let mut processes = three_with_counters("once").await;
@@ -144,7 +142,7 @@ async fn a_repeated_request_does_not_apply_twice() {
                         break;
                     }
                     let request_id = u128::from(nth) << 64 | u128::from(count);
-                    retries.fetch_add(insist(&contacts, nth, request_id).await, SeqCst);
+                    retries.fetch_add(retry_until_applied(&contacts, nth, request_id).await, SeqCst);
                     done.fetch_add(1, SeqCst);
                 }
             })
@@ -165,7 +163,7 @@ async fn a_repeated_request_does_not_apply_twice() {
     }
     let connection = processes.connect(1).await;
     assert_eq!(total(&connection).await, done.load(SeqCst), "{} were sent again", retries.load(SeqCst));
-    assert!(retries.load(SeqCst) > 0, "nobody had to repeat anything");
+    assert!(retries.load(SeqCst) > 0, "no request was retried");
 }
 
 #[tokio::test]
@@ -173,22 +171,22 @@ async fn a_request_id_belongs_to_one_statement_and_its_values() {
     let processes = three_with_counters("once-values").await;
     let connection = processes.connect(0).await;
     let payload = Payload::default().with("accord.request_id", vec![7; 16]);
-    let options = RequestOptions { payload, ..patient() };
+    let options = RequestOptions { payload, ..long_timeout() };
     let set = connection.prepare("UPDATE bank.n SET v = ? WHERE k = ?").await.expect("prepared");
     for _ in 0..2 {
         connection.execute(&set, &[bigint(5), bigint(0)], &options).await.expect("once or again");
     }
-    let other = connection.execute(&set, &[bigint(6), bigint(0)], &options).await.expect_err("another thing to do");
+    let other = connection.execute(&set, &[bigint(6), bigint(0)], &options).await.expect_err("the values differ");
     assert!(other.to_string().contains("was used for another statement"), "{other}");
     assert_eq!(total(&connection).await, 5);
 }
 
-/// Sends an increment to one node after the other until it is answered; how often it was sent again.
-async fn insist(contacts: &[String], nth: u64, request_id: u128) -> i64 {
+/// Sends an increment to each node in turn until one succeeds. Returns the number of retries.
+async fn retry_until_applied(contacts: &[String], nth: u64, request_id: u128) -> i64 {
     let payload = Payload::default().with("accord.request_id", request_id.to_be_bytes().to_vec());
     let options = RequestOptions { payload, timeout: Some(Duration::from_secs(3)), ..RequestOptions::default() };
     let text = increment(nth as i64 % COUNTERS);
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     for attempt in 0.. {
         let contact = &contacts[(nth as usize + attempt) % contacts.len()];
         if let Ok(connection) = Connection::connect(contact, &client::ConnectOptions::default()).await
@@ -196,8 +194,8 @@ async fn insist(contacts: &[String], nth: u64, request_id: u128) -> i64 {
         {
             return attempt as i64;
         }
-        assert!(Instant::now() < deadline, "nobody answers");
+        assert!(Instant::now() < deadline, "no node answered before the deadline");
         sleep(Duration::from_millis(20)).await;
     }
-    unreachable!("it goes on until the deadline")
+    unreachable!("the loop returns or fails at the deadline")
 }

@@ -81,7 +81,7 @@ impl Bank {
         let ended = ended.unwrap_or_else(|| panic!("a panic at {place} does not end the process\n{log}"));
         println!("{place}: {ended}");
         assert!(!ended.success(), "{place}: {ended}");
-        assert!(log.contains(&format!("planted at {place}")), "{place}\n{log}");
+        assert!(log.contains(&format!("injected panic at {place}")), "{place}\n{log}");
         let mut status = Command::new(PROGRAM);
         let status = status.arg("status").arg("--config").arg(&self.processes.file).output().expect("runs");
         assert_eq!(status.status.code(), Some(1), "{}", String::from_utf8_lossy(&status.stdout));

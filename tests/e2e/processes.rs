@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use workload::simplebank;
 use workload::{Progress, RunArgs, Tick};
 
-/// Kills a node at the second tick and starts it again at the sixth; ends the run when enough was done after that.
+/// Kills a node at the second tick and restarts it at the sixth. Ends the run after 100 further transactions.
 struct Killer<'a> {
     processes: &'a mut Processes,
     ticks: u32,
@@ -32,7 +32,7 @@ impl Progress for Killer<'_> {
 }
 
 #[tokio::test]
-async fn e2e_a_process_killed_under_load_loses_no_acknowledged_write() {
+async fn a_process_killed_under_load_loses_no_acknowledged_write() {
     let mut processes = Processes::prepare("processes");
     (0..3).for_each(|index| processes.start(index));
     for index in 0..3 {
@@ -55,7 +55,7 @@ async fn e2e_a_process_killed_under_load_loses_no_acknowledged_write() {
     other_stores_are_refused(&mut processes).await;
 }
 
-/// A directory stays split as it was made, whatever the default has become.
+/// A data directory cannot be opened with a different number of stores.
 async fn other_stores_are_refused(processes: &mut Processes) {
     processes.configure(0, |config| config.node.stores = 1);
     processes.start(0);
@@ -67,7 +67,7 @@ async fn other_stores_are_refused(processes: &mut Processes) {
 }
 
 #[test]
-fn e2e_a_directory_in_use_and_a_port_in_use_are_one_sentence_each() {
+fn a_directory_or_port_in_use_gives_a_clear_error() {
     let mut processes = Processes::prepare("taken");
     let serve = |processes: &Processes| {
         let mut node = Command::new(PROGRAM);
@@ -91,9 +91,9 @@ fn e2e_a_directory_in_use_and_a_port_in_use_are_one_sentence_each() {
     assert!(text.contains("in use by process"), "{text}");
 }
 
-/// Whoever starts a cluster, or a node again, may send statements as soon as a port is open.
+/// A client may send statements as soon as the client port is open.
 #[tokio::test]
-async fn a_node_that_has_just_started_meets_its_peers_before_it_refuses() {
+async fn a_starting_node_waits_for_its_peers_before_it_refuses_clients() {
     let mut processes = Processes::prepare("meeting");
     for index in [1, 2, 0] {
         processes.start(index);
@@ -104,7 +104,7 @@ async fn a_node_that_has_just_started_meets_its_peers_before_it_refuses() {
     answer.unwrap_or_else(|error| panic!("{error}\n{}", processes.logs()));
 }
 
-/// A column that was dropped and made anew is another one: whoever was away meanwhile would write where nobody reads.
+/// A dropped and re-added column is a new column. A node with the old schema would write cells that no read returns.
 #[tokio::test]
 async fn a_node_that_missed_a_change_of_columns_writes_what_others_read() {
     let mut processes = Processes::prepare("columns");

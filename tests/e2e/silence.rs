@@ -1,4 +1,4 @@
-//! What a client is told when the other nodes are silent, gone, or one of each.
+//! Client errors and readiness while the other nodes are frozen or dead.
 
 use crate::cluster::processes::{PATIENCE, Processes};
 use client::{Connection, ErrorCode, RequestOptions};
@@ -28,9 +28,9 @@ async fn refusal(connection: &Connection) -> (ErrorCode, String) {
     }
 }
 
-/// Field case O07, (a) to (c): whoever may have got the write makes its outcome unknown; where nothing was sent it is certainly not applied.
+/// A frozen replica may have received the write, so the outcome is unknown. With both peers dead, nothing is sent.
 #[tokio::test]
-async fn o07_silent_and_gone_are_different_things() {
+async fn frozen_peers_give_a_timeout_and_dead_peers_give_unavailable() {
     let mut processes = Processes::prepare("silence");
     processes.start_all().await;
     let connection = processes.connect(0).await;

@@ -1,9 +1,8 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-/// Pauses between attempts to reach a peer: doubling, each shortened by chance up to one half.
-///
-/// Without the chance, nodes that lost the same peer would come back in step.
+/// Exponential backoff between connection attempts. Jitter shortens each delay by up to half, so that nodes that lost
+/// the same peer do not reconnect at the same moment.
 #[derive(Debug)]
 pub(crate) struct Backoff {
     range: RangeInclusive<Duration>,
@@ -16,14 +15,14 @@ impl Backoff {
         Self { range, next }
     }
 
-    /// The next pause, `noise` being any random number.
+    /// Returns the next delay. `noise` is a random number that sets the jitter.
     pub(crate) fn pause(&mut self, noise: u32) -> Duration {
         let full = self.next;
         self.next = (full * 2).min(*self.range.end());
         full - full.mul_f64(f64::from(noise) / f64::from(u32::MAX) / 2.0)
     }
 
-    /// The peer was well for a while: begin small again.
+    /// Returns to the shortest delay, after a connection has been stable.
     pub(crate) const fn reset(&mut self) {
         self.next = *self.range.start();
     }
@@ -47,7 +46,7 @@ mod tests {
     }
 
     #[test]
-    fn chance_shortens_by_at_most_half() {
+    fn jitter_shortens_by_at_most_half() {
         let mut backoff = Backoff::new(ms(100)..=ms(100));
         assert_eq!(backoff.pause(u32::MAX), ms(50));
         let middle = backoff.pause(u32::MAX / 2);

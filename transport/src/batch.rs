@@ -1,21 +1,21 @@
 use auth::Payload;
 
-/// Bytes before each message of a frame: its length.
+/// Size of the length prefix of each message in a frame.
 pub(crate) const PREFIX: usize = 4;
 
-/// The messages of one frame, over the frame's own bytes: each is a big-endian u32 length and then the message.
+/// The messages of one frame, borrowed from its payload. Each has a big-endian u32 length prefix.
 ///
-/// *Shape*: checked as a whole when it is made, so iterating cannot fail.
+/// [`Batch::parse`] validates the whole payload, so iteration cannot fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Batch<'a> {
     bytes: &'a [u8],
     count: u32,
 }
 
-/// Why the payload of a well-sealed frame is no batch: the peer has a bug or speaks another version.
+/// An authenticated frame has a malformed payload: the peer has a bug or uses another wire version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
-    #[error("message {index} of a frame is cut short at byte {at}")]
+    #[error("message {index} of a frame is truncated at byte {at}")]
     CutShort { index: u32, at: usize },
     #[error("frame announces {announced} messages but {left} bytes follow the last of them")]
     Trailing { announced: u32, left: usize },
@@ -24,7 +24,7 @@ pub enum BatchError {
 }
 
 impl<'a> Batch<'a> {
-    /// *Errors*: unless exactly the announced number of messages fills the payload.
+    /// Fails unless the payload holds exactly the announced number of messages.
     pub fn parse(payload: Payload<'a>) -> Result<Self, BatchError> {
         let Payload { bytes, count } = payload;
         let mut rest = bytes;
@@ -109,7 +109,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn messages_come_out_as_they_went_in(messages: Vec<Vec<u8>>) {
+        fn messages_round_trip(messages: Vec<Vec<u8>>) {
             let bytes = payload(&messages);
             let count = messages.len() as u32;
             let batch = Batch::parse(Payload { bytes: &bytes, count }).unwrap();

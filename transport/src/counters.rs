@@ -5,7 +5,7 @@ use auth::Refused;
 
 use crate::HandshakeFailure;
 
-/// A number that only rises; read by status pages while tasks count.
+/// A monotonic counter that any thread can read.
 #[derive(Debug, Default)]
 pub struct Counter(AtomicU64);
 
@@ -20,28 +20,28 @@ impl Counter {
     }
 }
 
-/// What one outbound link did. *Units*: bytes include headers, tags and length prefixes.
+/// Counters of one outbound link. Byte counts include headers, MACs and length prefixes. Heartbeats are not counted.
 #[derive(Debug, Default)]
 pub struct LinkCounters {
     pub frames: Counter,
     pub bytes: Counter,
     pub messages: Counter,
-    /// New work refused because the queue was full.
+    /// Messages that [`crate::Link::try_send`] refused because the queue was full.
     pub refused_new: Counter,
-    /// Other messages that did not fit the frame limit and were dropped.
+    /// Messages that [`crate::Link::send`] dropped because the queue had reached the frame size limit.
     pub refused_full: Counter,
     /// Messages and bytes dropped because the peer was lost or could not be reached.
     pub dropped_messages: Counter,
     pub dropped_bytes: Counter,
     pub connects: Counter,
-    /// Connections that ended other than by closing the link.
+    /// Connections that ended with a failure.
     pub losses: Counter,
     /// Attempts that did not reach the peer's port.
     pub unreachable: Counter,
     pub handshake_failures: HandshakeCounters,
 }
 
-/// What came from one peer.
+/// Counters of the traffic received from one peer.
 #[derive(Debug, Default)]
 pub struct InboundCounters {
     pub connections: Counter,
@@ -50,9 +50,9 @@ pub struct InboundCounters {
     pub frames: Counter,
     pub bytes: Counter,
     pub messages: Counter,
-    /// Streams whose bytes were no frames, or frames beyond the limit.
+    /// Connections closed because a frame had a bad magic number or exceeded the size limit.
     pub uncuttable: Counter,
-    /// Well-sealed frames whose payload was no batch of messages.
+    /// Authenticated frames with a malformed payload.
     pub malformed: Counter,
     refused: [Counter; Refused::CAUSES.len()],
 }
@@ -73,11 +73,11 @@ impl InboundCounters {
     }
 }
 
-/// What the listener saw.
+/// Counters of the peer port.
 #[derive(Debug, Default)]
 pub struct ListenerCounters {
     pub accepted: Counter,
-    /// Connections closed unheard because too many had not proved a key yet.
+    /// Connections closed immediately because `unauthenticated_max` was reached.
     pub turned_away: Counter,
     pub handshake_failures: HandshakeCounters,
     peers: BTreeMap<u32, InboundCounters>,
@@ -104,7 +104,7 @@ impl ListenerCounters {
 pub struct HandshakeCounters([Counter; HandshakeFailure::CAUSES.len()]);
 
 impl HandshakeCounters {
-    /// Counts one and tells how many of its cause there were.
+    /// Counts a failure and returns the total for its cause.
     pub(crate) fn count(&self, failure: &HandshakeFailure) -> u64 {
         self.0[failure.index()].add(1)
     }

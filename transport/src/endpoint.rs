@@ -7,7 +7,7 @@ use auth::{KeyRing, Party};
 use crate::profile::PROFILE_SINCE;
 use crate::{Error, Introduction, Profile, RunPosition, Settings, Status, Versions};
 
-/// A source of unpredictable bytes: nonces of greetings, jitter of reconnects.
+/// A source of random bytes for handshake nonces and reconnect jitter.
 pub trait Entropy: Send + Sync {
     fn fill(&self, bytes: &mut [u8]);
 }
@@ -18,9 +18,7 @@ impl<F: Fn(&mut [u8]) + Send + Sync> Entropy for F {
     }
 }
 
-/// What all links and the listener of one node share.
-///
-/// *Shape*: `incarnation` is random per process start.
+/// State shared by a node's links and its listener. `incarnation` is a random id of the current process.
 pub struct Endpoint {
     pub(crate) ring: KeyRing,
     pub(crate) incarnation: u64,
@@ -33,7 +31,7 @@ pub struct Endpoint {
 }
 
 impl Endpoint {
-    /// *Errors*: settings that contradict themselves.
+    /// Fails if the settings are inconsistent.
     pub fn new(
         ring: KeyRing,
         incarnation: u64,
@@ -63,18 +61,18 @@ impl Endpoint {
         &self.ring
     }
 
-    /// The epoch that frames carry from now on.
+    /// Sets the epoch of outgoing frames.
     pub fn set_epoch(&self, epoch: u64) {
         self.epoch.store(epoch, Ordering::Relaxed);
     }
 
-    /// Frames that carry an earlier epoch are refused from now on. Raising it cuts off every peer that has not learnt
-    /// the epoch by other means: for revoked keys, not for ordinary topology changes.
+    /// Sets the oldest epoch accepted in incoming frames. Raising it disconnects every peer that has not learned the
+    /// epoch in another way, so use it for key revocation and not for topology changes.
     pub fn set_epoch_floor(&self, epoch: u64) {
         self.epoch_floor.store(epoch, Ordering::Relaxed);
     }
 
-    /// How this node introduces itself to its peers from now on.
+    /// Sets what this node reports about itself in later handshakes and frames.
     pub fn introduce_as(&self, introduction: Introduction, profile: Profile) {
         *self.introduction.lock().unwrap_or_else(PoisonError::into_inner) = (introduction, profile);
     }

@@ -1,8 +1,6 @@
 use std::io;
 
-/// Why a listener or an endpoint could not be set up.
-///
-/// Failures of single connections are not here: they are logged, counted and tried again.
+/// Why a listener or an endpoint could not be set up. Failed connections are logged, counted and retried instead.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {

@@ -1,66 +1,66 @@
-//! Cuts frames off a byte stream: magic and length are judged before anything is buffered for them.
+//! Splits a byte stream into frames. The magic number and length are checked before a frame's payload is buffered.
 
 use auth::frame::{HEADER_LEN, MAGIC, claimed_len};
 
-/// Room for reads when no frame needs more, in bytes.
-const ROOM: usize = 128 << 10;
-/// Less room than this at the end of the buffer is not worth a read.
+/// Initial size of the read buffer, in bytes.
+const BUFFER_INITIAL: usize = 128 << 10;
+/// The buffer is compacted when fewer bytes than this are free at its end.
 const READ_MIN: usize = 16 << 10;
 
-/// Holds the bytes of one connection that are not yet whole frames.
+/// The read buffer of one connection.
 ///
-/// *Shape*: read into [`FrameCutter::space`], report with [`FrameCutter::filled`], then take
-/// [`FrameCutter::next_frame`] until it has none. Never holds more than one frame of the limit plus the room for reads.
+/// Read into [`FrameCutter::space`], call [`FrameCutter::filled`], then call [`FrameCutter::next_frame`] until it
+/// returns `None`. Memory use is at most one maximum-size frame plus the initial buffer.
 #[derive(Debug)]
 pub struct FrameCutter {
-    /// Always initialised to its full length; bytes `start..end` are waiting.
+    /// Always fully initialised. Bytes `start..end` are received but not yet consumed.
     buffer: Vec<u8>,
     start: usize,
     end: usize,
     frame_max: usize,
 }
 
-/// Why a stream cannot be cut any further; it must be closed, since the next frame's beginning is lost.
+/// A framing error. The connection must be closed, because the start of the next frame is unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum CutError {
-    #[error("bytes that are no peer frame")]
+    #[error("received data that is not a peer frame (bad magic number)")]
     BadMagic,
-    #[error("frame claims {claimed} bytes, the limit is {max} (frame_max)")]
+    #[error("frame of {claimed} bytes exceeds [peer_port] frame_max = {max}")]
     TooLong { claimed: u64, max: usize },
 }
 
 impl FrameCutter {
-    /// *Units*: `frame_max` in bytes, header and tag included.
+    /// `frame_max` is in bytes and includes the header and MAC.
     pub fn new(frame_max: usize) -> Self {
-        Self { buffer: vec![0; ROOM], start: 0, end: 0, frame_max }
+        Self { buffer: vec![0; BUFFER_INITIAL], start: 0, end: 0, frame_max }
     }
 
-    /// Where the next bytes of the stream go; never empty.
+    /// Returns the free part of the buffer, which is never empty.
     pub fn space(&mut self) -> &mut [u8] {
         if self.start == self.end {
             (self.start, self.end) = (0, 0);
-            if self.buffer.len() > ROOM {
-                // A large frame is behind us: give its memory back.
-                self.buffer.truncate(ROOM);
+            if self.buffer.len() > BUFFER_INITIAL {
+                // Release the memory that a large frame needed.
+                self.buffer.truncate(BUFFER_INITIAL);
                 self.buffer.shrink_to_fit();
             }
         }
         let wanted = self.wanted();
-        // At most one copy for each frame that begins in the buffer: afterwards `start` is 0.
+        // Each frame is moved at most once, because `start` is 0 afterwards.
         if self.start > 0 && (self.buffer.len() - self.start < wanted || self.buffer.len() - self.end < READ_MIN) {
             self.buffer.copy_within(self.start..self.end, 0);
             self.end -= self.start;
             self.start = 0;
         }
         if self.end == self.buffer.len() {
-            // Grows as bytes arrive, not as a header promises.
+            // Grow only as bytes arrive, so that a header alone cannot cause a large allocation.
             let grown = (self.buffer.len() * 2).min(wanted).max(self.end + HEADER_LEN);
             self.buffer.resize(grown, 0);
         }
         &mut self.buffer[self.end..]
     }
 
-    /// Bytes that the frame being received needs from `start` on. Its length has passed the limit.
+    /// Size of the frame at `start`, capped at `frame_max`, or the header size if the header is incomplete.
     fn wanted(&self) -> usize {
         match self.waiting().first_chunk() {
             Some(header) => usize::try_from(claimed_len(header)).unwrap_or(self.frame_max).min(self.frame_max),
@@ -68,12 +68,12 @@ impl FrameCutter {
         }
     }
 
-    /// Tells that the first `count` bytes of [`FrameCutter::space`] were written.
+    /// Records that the first `count` bytes of [`FrameCutter::space`] were filled.
     pub fn filled(&mut self, count: usize) {
         self.end = (self.end + count).min(self.buffer.len());
     }
 
-    /// The next whole frame, unchecked but for magic and length.
+    /// Returns the next complete frame. Only its magic number and length have been checked.
     pub fn next_frame(&mut self) -> Result<Option<&[u8]>, CutError> {
         let waiting = &self.buffer[self.start..self.end];
         let seen = waiting.len().min(MAGIC.len());
@@ -98,7 +98,7 @@ impl FrameCutter {
         &self.buffer[self.start..self.end]
     }
 
-    /// Whether the stream stands between two frames.
+    /// Whether all received bytes have been consumed.
     pub const fn is_empty(&self) -> bool {
         self.start == self.end
     }
@@ -120,7 +120,7 @@ mod tests {
         frame
     }
 
-    /// Feeds `stream` in pieces of the given sizes, repeated, and collects what comes out.
+    /// Feeds `stream` in chunks, cycling through `sizes`, and returns the frames and the first error.
     fn cut(stream: &[u8], sizes: &[usize], frame_max: usize) -> (Vec<Vec<u8>>, Option<CutError>) {
         let mut cutter = FrameCutter::new(frame_max);
         let (mut frames, mut rest, mut sizes) = (Vec::new(), stream, sizes.iter().cycle());
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn header_that_promises_much_reserves_little() {
+    fn header_alone_does_not_grow_the_buffer() {
         let mut promise = frame(&[]);
         promise.truncate(HEADER_LEN);
         promise[HEADER_LEN - 4..].copy_from_slice(&(15u32 << 20).to_be_bytes());
@@ -160,11 +160,11 @@ mod tests {
         cutter.space()[..HEADER_LEN].copy_from_slice(&promise);
         cutter.filled(HEADER_LEN);
         assert_eq!(cutter.next_frame(), Ok(None));
-        assert!(cutter.space().len() <= ROOM);
+        assert!(cutter.space().len() <= BUFFER_INITIAL);
     }
 
     #[test]
-    fn memory_of_a_large_frame_is_given_back() {
+    fn memory_of_a_large_frame_is_released() {
         let large = frame(&vec![1; 1 << 20]);
         let mut cutter = FrameCutter::new(16 << 20);
         let mut rest = &large[..];
@@ -177,7 +177,7 @@ mod tests {
         }
         assert_eq!(cutter.next_frame().unwrap(), Some(&large[..]));
         assert!(cutter.is_empty());
-        assert_eq!(cutter.space().len(), ROOM);
+        assert_eq!(cutter.space().len(), BUFFER_INITIAL);
     }
 
     #[test]
@@ -201,9 +201,9 @@ mod tests {
         }
 
         #[test]
-        fn frames_larger_than_the_room_are_cut(len in ROOM..3 * ROOM, sizes in proptest::collection::vec(1..ROOM, 1..5)) {
+        fn frames_larger_than_the_initial_buffer_are_decoded(len in BUFFER_INITIAL..3 * BUFFER_INITIAL, sizes in proptest::collection::vec(1..BUFFER_INITIAL, 1..5)) {
             let frames = vec![frame(b"before"), frame(&vec![3; len]), frame(b"after")];
-            prop_assert_eq!(cut(&frames.concat(), &sizes, 4 * ROOM), (frames, None));
+            prop_assert_eq!(cut(&frames.concat(), &sizes, 4 * BUFFER_INITIAL), (frames, None));
         }
     }
 }

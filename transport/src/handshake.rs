@@ -1,14 +1,14 @@
-//! How two nodes come to believe each other before the first message.
+//! The mutual authentication handshake that starts every peer connection.
 //!
-//! 1. The dialler says hello: versions, cluster, its id and incarnation, a fresh nonce.
-//! 2. The acceptor checks that this is a configured peer and answers with its own hello and a tag over both, under a key
-//!    only the two nodes can derive. Strangers get no answer at all.
-//! 3. The dialler checks the tag and sends a frame without messages, sealed with the link's key, as its own proof.
-//! 4. From wire version 2 on that frame holds an [`Introduction`], and the acceptor answers with one byte, 1 if it takes the
-//!    dialler for the node it has met before, and a tag over it. A node that lost its disk has forgotten its votes, and ends here.
+//! 1. The dialler sends a hello: wire versions, cluster, node id, incarnation and a nonce.
+//! 2. The acceptor replies with its own hello and a MAC over both, under a key that only these two nodes can derive. It
+//!    sends nothing to a node that is not configured.
+//! 3. The dialler checks the MAC and proves its own key with a sealed frame. From wire version 2 the frame holds an
+//!    [`Introduction`], and from version 4 a second frame holds a [`Profile`].
+//! 4. From wire version 2 the acceptor admits or refuses the dialler; see `verdict.rs`.
 //!
-//! Both hellos are part of every derived key, so neither a recorded nor an edited handshake leads anywhere. A dialler that
-//! finds the acceptor's tag wrong still sends its proof: it gives nothing away and lets the acceptor log the same cause.
+//! Every derived key depends on both hellos, so a replayed or modified handshake fails. A dialler that receives a wrong
+//! MAC still sends its proof, which reveals nothing and lets the acceptor log the same cause.
 
 use std::io;
 use std::time::Duration;
@@ -27,37 +27,39 @@ const PROOF_LEN: usize = HEADER_LEN + TAG_LEN;
 /// Size limit of the frame that carries a [`Profile`].
 const PROFILE_FRAME_MAX: u64 = 4096;
 
-/// Why two ends did not come together; the text is the one line the operator reads.
+/// Why a handshake failed. The message is logged for the operator.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum HandshakeFailure {
-    #[error("no greeting within {0:?}; is it a node of this cluster?")]
+    #[error("handshake timed out after {0:?}; check that the address belongs to a running node of this cluster")]
     Timeout(Duration),
-    #[error("connection closed during the handshake; the other end's log says why, it gives strangers no answer")]
+    #[error("the peer closed the connection during the handshake; see its log for the reason")]
     Closed,
     #[error("connection failed during the handshake: {0}")]
     Io(io::Error),
-    #[error("greeting is not one of this protocol; does something else use the peer port?")]
+    #[error("received an invalid handshake message; check whether another program uses the peer port")]
     NotAPeer,
-    #[error("node {node} is of cluster {found}, this is {expected}; compare [cluster] id in both configurations")]
+    #[error("node {node} belongs to cluster {found}, but this node to {expected}; compare their [cluster] id")]
     WrongCluster { node: u32, found: ClusterDigest, expected: ClusterDigest },
-    #[error("node {node} uses protection suite {found}, this node {expected}; set the same mac mode on both")]
+    #[error("node {node} uses MAC suite {found}, but this node uses {expected}; set the same [security] mac on both")]
     SuiteMismatch { node: u32, found: u8, expected: u8 },
     #[error("node {0} is not in this node's configuration; add it to [cluster] nodes with its identity record")]
     NotConfigured(u32),
-    #[error("the peer says it is node {0}, which is this node: two nodes share an id, or peer_addr leads back here")]
+    #[error("the peer has this node's id {0}; either two nodes share an id or a peer_addr points to this node")]
     OwnId(u32),
-    #[error("the peer wants node {found}, this is node {own}; compare peer_addr of both in the configuration")]
+    #[error("the peer dialled node {found} but reached node {own}; check peer_addr in both configurations")]
     WrongAddressee { found: u32, own: u32 },
-    #[error("node {found} answers where node {expected} should be; compare peer_addr in the configuration")]
+    #[error("dialled node {expected} but reached node {found}; check peer_addr in the configuration")]
     WrongNode { found: u32, expected: u32 },
     #[error(
         "node {node} speaks wire versions {theirs_min} to {theirs_max}, this node {ours_min} to {ours_max}; upgrade the node that runs the older build"
     )]
     NoCommonVersion { node: u32, theirs_min: u16, theirs_max: u16, ours_min: u16, ours_max: u16 },
-    #[error("node {0} does not hold the key of its identity record; compare the record of both nodes on both sides")]
+    #[error(
+        "node {0} does not hold the key of its identity record; check that both nodes have the same identity files"
+    )]
     WrongKey(u32),
-    #[error("proof of node {node} refused: {refused}")]
+    #[error("invalid authentication frame from node {node}: {refused}")]
     BadProof { node: u32, refused: Refused },
     #[error("no link key for node {node}: {problem}")]
     NoKey { node: u32, problem: auth::Error },
@@ -135,7 +137,7 @@ impl From<io::Error> for HandshakeFailure {
     }
 }
 
-/// The dialler's result: it may send to the peer.
+/// A completed handshake on the dialler's side, with the key for sending frames.
 #[derive(Debug)]
 pub(crate) struct Dialled {
     pub(crate) sealer: Sealer,
@@ -145,7 +147,7 @@ pub(crate) struct Dialled {
     pub(crate) wire: u16,
 }
 
-/// The acceptor's result: frames of the peer can be opened.
+/// A completed handshake on the acceptor's side, with the key for verifying frames.
 #[derive(Debug)]
 pub(crate) struct Accepted {
     pub(crate) opener: Opener,
@@ -153,13 +155,13 @@ pub(crate) struct Accepted {
     pub(crate) wire: u16,
 }
 
-/// Greets the node that should be `peer` and proves the own key to it.
+/// Runs the dialler's side of the handshake with node `peer`.
 pub(crate) async fn dial(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     endpoint: &Endpoint,
     peer: u32,
 ) -> Result<Dialled, HandshakeFailure> {
-    let ours = greeting(endpoint, peer);
+    let ours = new_hello(endpoint, peer);
     stream.write_all(&ours.encode()).await?;
     let (theirs, their_bytes) = read_hello(stream).await?;
     let mut tag: Tag = [0; TAG_LEN];
@@ -173,7 +175,7 @@ pub(crate) async fn dial(
     let wire = common_version(&ours.wire, &theirs.wire);
     let session = Session { wire, from: ours.from, to: theirs.from, suite, transcript };
     let no_key = |problem| HandshakeFailure::NoKey { node: peer, problem };
-    let proven = endpoint.ring.check_greeting_tag(&session, &tag).map_err(no_key)?;
+    let proven = endpoint.ring.check_handshake_mac(&session, &tag).map_err(no_key)?;
     if proven && wire == 0 {
         return Err(no_common_version(&ours, &theirs));
     }
@@ -194,7 +196,7 @@ pub(crate) async fn dial(
     Ok(Dialled { sealer, admitted_by, peer: theirs.from, wire })
 }
 
-/// Hears a greeting, answers a configured peer, waits for its proof and tells it whether `knows` takes it for the node it says it is.
+/// Runs the acceptor's side of the handshake. `admit` decides on the dialler once it is authenticated.
 pub(crate) async fn accept(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     endpoint: &Endpoint,
@@ -210,13 +212,13 @@ pub(crate) async fn accept(
         return Err(HandshakeFailure::NotConfigured(node));
     }
     check_addressee(endpoint, &theirs)?;
-    let ours = greeting(endpoint, node);
+    let ours = new_hello(endpoint, node);
     let our_bytes = ours.encode();
     let wire = common_version(&ours.wire, &theirs.wire);
     let transcript = Session::transcript_of(&their_bytes, &our_bytes);
     let session = Session { wire, from: theirs.from, to: ours.from, suite, transcript };
     let no_key = |problem| HandshakeFailure::NoKey { node, problem };
-    let tag = endpoint.ring.greeting_tag(&session).map_err(no_key)?;
+    let tag = endpoint.ring.handshake_mac(&session).map_err(no_key)?;
     stream.write_all(&[&our_bytes[..], &tag].concat()).await?;
     if wire == 0 {
         return Err(no_common_version(&ours, &theirs));
@@ -235,7 +237,7 @@ pub(crate) async fn accept(
     Ok(Accepted { opener, peer: theirs.from, wire })
 }
 
-fn greeting(endpoint: &Endpoint, to: u32) -> Hello {
+fn new_hello(endpoint: &Endpoint, to: u32) -> Hello {
     Hello {
         wire: endpoint.wire_min()..=*endpoint.settings.wire.end(),
         suite: endpoint.ring.suite() as u8,
@@ -253,7 +255,7 @@ async fn read_hello(stream: &mut (impl AsyncRead + Unpin)) -> Result<(Hello, [u8
     Ok((hello, bytes))
 }
 
-/// Bytes of the introduction in the dialler's proof.
+/// Size of the introduction in the dialler's authentication frame.
 const fn introduction_len(wire: u16) -> usize {
     match wire {
         0..INTRODUCED_SINCE => 0,
@@ -276,7 +278,7 @@ async fn read_profile(stream: &mut (impl AsyncRead + Unpin), opener: &mut Opener
     Profile::decode(payload.get().bytes).ok_or(HandshakeFailure::NotAPeer)
 }
 
-/// Takes a frame of exactly this payload: an end that has proved nothing may not make us buffer more.
+/// Reads the dialler's authentication frame. Its size is fixed, so an unauthenticated peer cannot cause more buffering.
 async fn read_proof(
     stream: &mut (impl AsyncRead + Unpin),
     opener: &mut Opener,
@@ -297,7 +299,7 @@ async fn read_proof(
     }
 }
 
-/// How frames between the two ends are protected, if they are of one cluster.
+/// Checks that the peer belongs to this cluster and returns the MAC suite to use.
 fn check_cluster(endpoint: &Endpoint, theirs: &Hello) -> Result<Suite, HandshakeFailure> {
     let node = theirs.from.node;
     let (found, expected) = (theirs.cluster, endpoint.ring.digest());

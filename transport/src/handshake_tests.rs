@@ -6,7 +6,7 @@ use tokio::io::{DuplexStream, duplex};
 
 use super::*;
 use crate::Settings;
-use crate::test_rings::{CLUSTER, Cast, entropy};
+use crate::test_rings::{CLUSTER, TestCluster, entropy};
 
 /// Sizes of the four handshake messages in wire version 4, with an empty profile.
 const LENGTHS: [usize; 4] = [HELLO_LEN, HELLO_LEN + TAG_LEN, 2 * PROOF_LEN + INTRODUCTION_LEN + 6, 7 + TAG_LEN];
@@ -18,28 +18,28 @@ fn endpoint(ring: KeyRing, settings: Settings) -> Arc<Endpoint> {
     Endpoint::new(ring, incarnation, settings, entropy).unwrap()
 }
 
-fn node(cast: &Cast, id: u32) -> Arc<Endpoint> {
-    endpoint(cast.ring(id), Settings::default())
+fn node(nodes: &TestCluster, id: u32) -> Arc<Endpoint> {
+    endpoint(nodes.ring(id), Settings::default())
 }
 
 fn run<T>(future: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap().block_on(future)
 }
 
-async fn everybody(_: Candidate) -> Result<(), Refusal> {
+async fn admit_all(_: Candidate) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Both ends over a pipe; each closes its end when it is done, as a socket would.
-fn meet(dialler: &Endpoint, acceptor: &Endpoint, peer: u32) -> Outcome {
-    meet_known(dialler, acceptor, peer, everybody)
+/// Runs both sides of a handshake over a pipe. Each side closes its end when it finishes.
+fn handshake(dialler: &Endpoint, acceptor: &Endpoint, peer: u32) -> Outcome {
+    handshake_with(dialler, acceptor, peer, admit_all)
 }
 
-fn meet_known(
+fn handshake_with(
     dialler: &Endpoint,
     acceptor: &Endpoint,
     peer: u32,
-    knows: impl AsyncFnOnce(Candidate) -> Result<(), Refusal>,
+    admit: impl AsyncFnOnce(Candidate) -> Result<(), Refusal>,
 ) -> Outcome {
     let (mut one, mut two) = duplex(1024);
     run(async {
@@ -50,7 +50,7 @@ fn meet_known(
                 outcome
             },
             async {
-                let outcome = accept(&mut two, acceptor, knows).await;
+                let outcome = accept(&mut two, acceptor, admit).await;
                 drop(two);
                 outcome
             }
@@ -65,8 +65,8 @@ fn causes(outcome: &Outcome) -> (&'static str, &'static str) {
 
 #[test]
 fn members_agree_and_the_next_frame_opens() {
-    let cast = Cast::new(2);
-    let (dialled, accepted) = meet(&node(&cast, 1), &node(&cast, 2), 2);
+    let nodes = TestCluster::new(2);
+    let (dialled, accepted) = handshake(&node(&nodes, 1), &node(&nodes, 2), 2);
     let (mut dialled, mut accepted) = (dialled.unwrap(), accepted.unwrap());
     assert_eq!((dialled.wire, accepted.wire), (4, 4));
     assert_eq!(dialled.peer, Party { node: 2, incarnation: 102 });
@@ -77,12 +77,12 @@ fn members_agree_and_the_next_frame_opens() {
 }
 
 #[test]
-fn ends_with_different_processors_understand_each_other() {
-    let cast = Cast::new(2);
-    let with = |id, suite| endpoint(cast.ring(id).offering(suite), Settings::default());
+fn nodes_that_prefer_different_mac_suites_connect() {
+    let nodes = TestCluster::new(2);
+    let with = |id, suite| endpoint(nodes.ring(id).offering(suite), Settings::default());
     let both = [Suite::HmacSha256, Suite::HmacSha512];
     for (one, two) in both.into_iter().flat_map(|one| both.map(|two| (one, two))) {
-        let (dialled, accepted) = meet(&with(1, one), &with(2, two), 2);
+        let (dialled, accepted) = handshake(&with(1, one), &with(2, two), 2);
         let mut frame = Vec::new();
         dialled.unwrap().sealer.seal(b"first", 1, &mut frame).unwrap();
         assert_eq!(accepted.unwrap().opener.open(&frame).unwrap().get().bytes, b"first", "{one:?}, {two:?}");
@@ -90,11 +90,11 @@ fn ends_with_different_processors_understand_each_other() {
 }
 
 #[test]
-fn each_handshake_has_a_key_of_its_own() {
-    let cast = Cast::new(2);
-    let (one, two) = (node(&cast, 1), node(&cast, 2));
-    let mut earlier = meet(&one, &two, 2).0.unwrap();
-    let mut later = meet(&one, &two, 2).1.unwrap();
+fn each_handshake_derives_a_new_key() {
+    let nodes = TestCluster::new(2);
+    let (one, two) = (node(&nodes, 1), node(&nodes, 2));
+    let mut earlier = handshake(&one, &two, 2).0.unwrap();
+    let mut later = handshake(&one, &two, 2).1.unwrap();
     let mut frame = Vec::new();
     earlier.sealer.seal(b"old", 1, &mut frame).unwrap();
     assert_eq!(later.opener.open(&frame), Err(Refused::BadTag));
@@ -102,63 +102,63 @@ fn each_handshake_has_a_key_of_its_own() {
 
 #[test]
 fn wrong_key_is_named_at_both_ends() {
-    let mut cast = Cast::new(2);
-    let impostor = cast.member(2);
-    let impostor = endpoint(cast.ring_of(&impostor, CLUSTER), Settings::default());
-    let honest = node(&cast, 1);
-    assert_eq!(causes(&meet(&honest, &impostor, 2)), ("wrong_key", "wrong_key"));
-    assert_eq!(causes(&meet(&impostor, &honest, 1)), ("wrong_key", "wrong_key"));
+    let mut nodes = TestCluster::new(2);
+    let impostor = nodes.member(2);
+    let impostor = endpoint(nodes.ring_of(&impostor, CLUSTER), Settings::default());
+    let honest = node(&nodes, 1);
+    assert_eq!(causes(&handshake(&honest, &impostor, 2)), ("wrong_key", "wrong_key"));
+    assert_eq!(causes(&handshake(&impostor, &honest, 1)), ("wrong_key", "wrong_key"));
 }
 
 #[test]
-fn strangers_get_no_answer() {
-    let mut cast = Cast::new(2);
-    let stranger = cast.member(9);
-    let stranger = endpoint(cast.ring_of(&stranger, CLUSTER), Settings::default());
-    assert_eq!(causes(&meet(&stranger, &node(&cast, 2), 2)), ("closed", "not_configured"));
+fn unconfigured_nodes_get_no_reply() {
+    let mut nodes = TestCluster::new(2);
+    let unconfigured = nodes.member(9);
+    let unconfigured = endpoint(nodes.ring_of(&unconfigured, CLUSTER), Settings::default());
+    assert_eq!(causes(&handshake(&unconfigured, &node(&nodes, 2), 2)), ("closed", "not_configured"));
 
     let foreign = KeyRing::without_keys(ClusterId([8; 16]), 1, [2]);
     let foreign = endpoint(foreign, Settings::default());
-    assert_eq!(causes(&meet(&foreign, &node(&cast, 2), 2)), ("closed", "wrong_cluster"));
+    assert_eq!(causes(&handshake(&foreign, &node(&nodes, 2), 2)), ("closed", "wrong_cluster"));
 }
 
 #[test]
 fn unprotected_node_is_refused_by_a_protected_one() {
-    let cast = Cast::new(2);
+    let nodes = TestCluster::new(2);
     let bare = endpoint(KeyRing::without_keys(CLUSTER, 1, [2]), Settings::default());
-    assert_eq!(causes(&meet(&bare, &node(&cast, 2), 2)), ("closed", "suite_mismatch"));
-    assert_eq!(causes(&meet(&node(&cast, 2), &bare, 1)), ("closed", "suite_mismatch"));
+    assert_eq!(causes(&handshake(&bare, &node(&nodes, 2), 2)), ("closed", "suite_mismatch"));
+    assert_eq!(causes(&handshake(&node(&nodes, 2), &bare, 1)), ("closed", "suite_mismatch"));
 }
 
 #[test]
-fn unprotected_nodes_understand_each_other() {
+fn nodes_without_macs_connect() {
     let bare = |own| endpoint(KeyRing::without_keys(CLUSTER, own, [1, 2]), Settings::default());
-    assert_eq!(causes(&meet(&bare(1), &bare(2), 2)), ("ok", "ok"));
+    assert_eq!(causes(&handshake(&bare(1), &bare(2), 2)), ("ok", "ok"));
 }
 
 #[test]
 fn misdirected_connections_are_named() {
-    let cast = Cast::new(3);
-    assert_eq!(causes(&meet(&node(&cast, 1), &node(&cast, 1), 2)), ("closed", "own_id"));
-    assert_eq!(causes(&meet(&node(&cast, 1), &node(&cast, 3), 2)), ("closed", "wrong_addressee"));
+    let nodes = TestCluster::new(3);
+    assert_eq!(causes(&handshake(&node(&nodes, 1), &node(&nodes, 1), 2)), ("closed", "own_id"));
+    assert_eq!(causes(&handshake(&node(&nodes, 1), &node(&nodes, 3), 2)), ("closed", "wrong_addressee"));
 }
 
 #[test]
 fn versions_without_overlap_are_named_at_both_ends() {
-    let cast = Cast::new(2);
-    let with = |id, wire| endpoint(cast.ring(id), Settings { wire, ..Settings::default() });
-    let outcome = meet(&with(1, 1..=2), &with(2, 3..=4), 2);
+    let nodes = TestCluster::new(2);
+    let with = |id, wire| endpoint(nodes.ring(id), Settings { wire, ..Settings::default() });
+    let outcome = handshake(&with(1, 1..=2), &with(2, 3..=4), 2);
     assert_eq!(causes(&outcome), ("no_common_version", "no_common_version"));
     let text = outcome.0.unwrap_err().to_string();
     assert_eq!(
         text,
         "node 2 speaks wire versions 3 to 4, this node 1 to 2; upgrade the node that runs the older build"
     );
-    let (dialled, accepted) = meet(&with(1, 1..=4), &with(2, 2..=3), 2);
+    let (dialled, accepted) = handshake(&with(1, 1..=4), &with(2, 2..=3), 2);
     assert_eq!((dialled.unwrap().wire, accepted.unwrap().wire), (3, 3));
 }
 
-/// Passes `count` bytes on, with bit `flip` of them flipped; false once an end has closed.
+/// Forwards `count` bytes with bit `flip` inverted. Returns false if either side has closed.
 async fn relay(from: &mut DuplexStream, to: &mut DuplexStream, count: usize, flip: Option<usize>) -> bool {
     let mut bytes = vec![0; count];
     if from.read_exact(&mut bytes).await.is_err() {
@@ -170,7 +170,7 @@ async fn relay(from: &mut DuplexStream, to: &mut DuplexStream, count: usize, fli
     to.write_all(&bytes).await.is_ok()
 }
 
-/// A handshake through someone in the middle who flips one bit of message `part` (hello, answer, proof, verdict).
+/// Runs a handshake through a relay that flips one bit of message `part` (hello, reply, proof or verdict).
 fn tampered(one: &Endpoint, two: &Endpoint, part: usize, bit: usize) -> (bool, bool) {
     let ((mut dialler, mut near), (mut far, mut acceptor)) = (duplex(1024), duplex(1024));
     let flip = |at| (at == part).then_some(bit);
@@ -190,7 +190,7 @@ fn tampered(one: &Endpoint, two: &Endpoint, part: usize, bit: usize) -> (bool, b
                 outcome
             },
             async {
-                let outcome = accept(&mut acceptor, two, everybody).await;
+                let outcome = accept(&mut acceptor, two, admit_all).await;
                 drop(acceptor);
                 outcome
             },
@@ -201,9 +201,9 @@ fn tampered(one: &Endpoint, two: &Endpoint, part: usize, bit: usize) -> (bool, b
 }
 
 #[test]
-fn no_flipped_bit_of_a_handshake_convinces_both_ends() {
-    let cast = Cast::new(2);
-    let (one, two) = (node(&cast, 1), node(&cast, 2));
+fn any_flipped_bit_fails_the_handshake() {
+    let nodes = TestCluster::new(2);
+    let (one, two) = (node(&nodes, 1), node(&nodes, 2));
     assert_eq!(tampered(&one, &two, 4, 0), (true, true), "untouched");
     for (part, len) in LENGTHS.into_iter().enumerate() {
         for bit in 0..len * 8 {
@@ -215,37 +215,37 @@ fn no_flipped_bit_of_a_handshake_convinces_both_ends() {
 }
 
 #[test]
-fn garbage_is_no_greeting() {
-    let cast = Cast::new(2);
+fn garbage_is_refused_as_a_hello() {
+    let nodes = TestCluster::new(2);
     let (mut one, mut two) = duplex(1024);
-    let node = node(&cast, 2);
+    let node = node(&nodes, 2);
     let failure = run(async {
         one.write_all(&[b'G'; HELLO_LEN]).await.unwrap();
-        accept(&mut two, &node, everybody).await.unwrap_err()
+        accept(&mut two, &node, admit_all).await.unwrap_err()
     });
     assert_eq!(failure.cause(), "not_a_peer");
 }
 
 #[test]
 fn proof_that_claims_a_payload_is_refused() {
-    let cast = Cast::new(2);
+    let nodes = TestCluster::new(2);
     let (mut one, mut two) = duplex(1024);
-    let (honest, node) = (node(&cast, 1), node(&cast, 2));
+    let (honest, node) = (node(&nodes, 1), node(&nodes, 2));
     let failure = run(async {
-        one.write_all(&greeting(&honest, 2).encode()).await.unwrap();
+        one.write_all(&new_hello(&honest, 2).encode()).await.unwrap();
         let mut proof = [0; PROOF_LEN + INTRODUCTION_LEN];
         proof[HEADER_LEN - 4..HEADER_LEN].fill(0xff);
         one.write_all(&proof).await.unwrap();
-        accept(&mut two, &node, everybody).await.unwrap_err()
+        accept(&mut two, &node, admit_all).await.unwrap_err()
     });
     assert!(matches!(failure, HandshakeFailure::BadProof { node: 1, refused: Refused::Length { .. } }), "{failure}");
 }
 
 #[test]
 fn both_ends_learn_the_reason_for_a_refusal() {
-    let cast = Cast::new(2);
-    let (one, two) = (node(&cast, 1), node(&cast, 2));
-    let old = endpoint(cast.ring(1), Settings { wire: 1..=3, ..Settings::default() });
+    let nodes = TestCluster::new(2);
+    let (one, two) = (node(&nodes, 1), node(&nodes, 2));
+    let old = endpoint(nodes.ring(1), Settings { wire: 1..=3, ..Settings::default() });
     for (kind, at_dialler, at_old_dialler, at_acceptor) in [
         (RefusalKind::Journal, "disowned", "disowned", "other_journal"),
         (RefusalKind::Placement, "placement", "closed", "placement"),
@@ -253,31 +253,31 @@ fn both_ends_learn_the_reason_for_a_refusal() {
         (RefusalKind::Unavailable, "unavailable", "closed", "unavailable"),
     ] {
         let refuse = async |_| Err(Refusal { kind, reason: "the reason".to_owned() });
-        let outcome = meet_known(&one, &two, 2, refuse);
+        let outcome = handshake_with(&one, &two, 2, refuse);
         assert_eq!(causes(&outcome), (at_dialler, at_acceptor));
         assert_eq!(outcome.0.unwrap_err().to_string(), "handshake refused: the reason");
-        assert_eq!(causes(&meet_known(&old, &two, 2, refuse)), (at_old_dialler, at_acceptor));
+        assert_eq!(causes(&handshake_with(&old, &two, 2, refuse)), (at_old_dialler, at_acceptor));
     }
 }
 
 #[test]
 fn wire_version_3_is_accepted_until_cluster_version_2_is_active() {
-    let cast = Cast::new(2);
-    let (old, new) = (endpoint(cast.ring(1), Settings { wire: 1..=3, ..Settings::default() }), node(&cast, 2));
+    let nodes = TestCluster::new(2);
+    let (old, new) = (endpoint(nodes.ring(1), Settings { wire: 1..=3, ..Settings::default() }), node(&nodes, 2));
     for (active, cause) in [(1, "ok"), (2, "no_common_version")] {
         let versions = Versions { supported: 2, required: 2, active, is_founding: false };
         new.introduce_as(Introduction::default(), Profile { versions, ..Profile::default() });
-        assert_eq!(causes(&meet(&old, &new, 2)), (cause, cause));
-        assert_eq!(causes(&meet(&new, &old, 1)), (cause, cause));
+        assert_eq!(causes(&handshake(&old, &new, 2)), (cause, cause));
+        assert_eq!(causes(&handshake(&new, &old, 1)), (cause, cause));
     }
 }
 
 /// Runs a handshake with fixed keys and nonces. Returns each of its four messages as a line of hex digits.
 fn transcript(wire: u16, verdict: Result<(), Refusal>) -> String {
-    let cast = Cast::new(2);
+    let nodes = TestCluster::new(2);
     let [one, two] = [1, 2].map(|id| {
         let settings = Settings { wire: 1..=wire, ..Settings::default() };
-        let ring = cast.ring(id).offering(Suite::HmacSha256);
+        let ring = nodes.ring(id).offering(Suite::HmacSha256);
         Endpoint::new(ring, id.into(), settings, |bytes: &mut [u8]| bytes.fill(0xaa)).unwrap()
     });
     let introduction = Introduction { journal: 77, is_settled: true, is_rebuilt: false, clock: 5 };
@@ -318,10 +318,10 @@ fn handshake_bytes_are_pinned() {
 }
 
 #[test]
-fn an_older_peer_is_told_nothing_and_tells_nothing() {
-    let cast = Cast::new(2);
-    let old = endpoint(cast.ring(1), Settings { wire: 1..=1, ..Settings::default() });
-    let nobody = async |_| Err(Refusal::other_journal(1));
-    assert_eq!(causes(&meet_known(&old, &node(&cast, 2), 2, nobody)), ("ok", "ok"));
-    assert_eq!(causes(&meet_known(&node(&cast, 2), &old, 1, nobody)), ("ok", "ok"));
+fn wire_version_1_has_no_admission_check() {
+    let nodes = TestCluster::new(2);
+    let old = endpoint(nodes.ring(1), Settings { wire: 1..=1, ..Settings::default() });
+    let refuse_all = async |_| Err(Refusal::other_journal(1));
+    assert_eq!(causes(&handshake_with(&old, &node(&nodes, 2), 2, refuse_all)), ("ok", "ok"));
+    assert_eq!(causes(&handshake_with(&node(&nodes, 2), &old, 1, refuse_all)), ("ok", "ok"));
 }

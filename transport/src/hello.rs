@@ -2,15 +2,15 @@ use std::ops::RangeInclusive;
 
 use auth::{ClusterDigest, Party};
 
-/// First bytes of a greeting.
+/// Magic number of a hello.
 const MAGIC: [u8; 4] = *b"ACHI";
-/// Bytes of an encoded greeting.
+/// Size of an encoded hello.
 pub(crate) const HELLO_LEN: usize = 49;
 
-/// What each end says first.
+/// The first handshake message of each side. It holds no secret and is trusted only after a MAC has covered it.
 ///
-/// *Shape*, big-endian: magic 4, wire_min u16, wire_max u16, suite u8, cluster digest 8, sender u32, addressee u32,
-/// incarnation u64, nonce 16. Nothing in it is secret and nothing is believed before a tag that covers it.
+/// Layout, big-endian: magic (4 bytes), wire_min u16, wire_max u16, suite u8, cluster digest (8), sender u32, addressee
+/// u32, incarnation u64, nonce (16).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Hello {
     pub(crate) wire: RangeInclusive<u16>,
@@ -36,7 +36,7 @@ impl Hello {
         out
     }
 
-    /// None if the bytes are no greeting.
+    /// Returns `None` if the magic number is wrong.
     pub(crate) fn decode(bytes: &[u8; HELLO_LEN]) -> Option<Self> {
         if field(bytes, 0) != MAGIC {
             return None;
@@ -59,7 +59,7 @@ fn field<const N: usize>(bytes: &[u8; HELLO_LEN], at: usize) -> [u8; N] {
     std::array::from_fn(|i| bytes[at + i])
 }
 
-/// The highest version both ends speak; 0, which nobody speaks, if there is none.
+/// The highest wire version in both ranges, or 0 if they do not overlap.
 pub(crate) fn common_version(one: &RangeInclusive<u16>, other: &RangeInclusive<u16>) -> u16 {
     let highest = *one.end().min(other.end());
     if one.contains(&highest) && other.contains(&highest) { highest } else { 0 }
@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn greeting_layout_is_pinned() {
+    fn hello_layout_is_pinned() {
         let hello = Hello {
             wire: 1..=3,
             suite: 1,
@@ -98,7 +98,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_decodes_encodes_to_itself(mut bytes: [u8; 32], tail: [u8; 17]) {
+        fn hello_round_trips(mut bytes: [u8; 32], tail: [u8; 17]) {
             bytes[..4].copy_from_slice(&MAGIC);
             let bytes: [u8; HELLO_LEN] = [&bytes[..], &tail].concat().try_into().unwrap();
             prop_assert_eq!(Hello::decode(&bytes).unwrap().encode(), bytes);
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn other_magic_is_no_greeting() {
+    fn wrong_magic_is_refused() {
         assert_eq!(Hello::decode(&[0; HELLO_LEN]), None);
     }
 }

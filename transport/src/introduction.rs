@@ -1,33 +1,33 @@
-/// Bytes of an encoded introduction.
+/// Size of an encoded introduction.
 pub(crate) const INTRODUCTION_LEN: usize = 17;
 
-/// Without the clock.
+/// Size in wire version 2, which omits the clock.
 pub(crate) const INTRODUCTION_LEN_V2: usize = 9;
 
-/// First wire version in which the dialler introduces itself and hears whether it is taken for itself.
+/// First wire version in which the dialler sends an introduction and receives a verdict.
 pub(crate) const INTRODUCED_SINCE: u16 = 2;
 
-/// The journal a node comes with, by which its peers know it again: a restart keeps it, a lost disk does not.
+/// The identity of a node's journal. It survives a restart but not the loss of the disk, so peers can detect that loss.
 ///
-/// An older copy of a journal, or one that has lost its end, is told by its clock: what a node has said bears times that its journal had
-/// reserved before.
+/// `journal` is a random number chosen when the journal is created. For a rebuilt journal it is a timestamp later than
+/// all of the node's earlier votes.
 ///
-/// *Shape*: `journal` is random, drawn when the journal was made; of a journal that was rebuilt, a time that lies behind all votes of its
-/// node before. Encoded: journal u64, big-endian, then 0 if new, 1 if settled, 2 if rebuilt,
-/// then the clock, u64; without it up to wire version 2.
+/// Layout, big-endian: journal u64, state u8 (0 new, 1 admitted, 2 rebuilt) and, from wire version 3, clock u64.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Introduction {
     pub journal: u64,
     /// The node may have voted with this journal.
     pub is_settled: bool,
-    /// The peers have settled everything that the node may have voted for with earlier journals.
+    /// The journal comes from `accordd rebuild`: the peers have finished every transaction that the node voted on
+    /// before.
     pub is_rebuilt: bool,
-    /// The highest time that the journal had reserved when the process started, in microseconds; 0 if nobody says.
+    /// The journal's clock reservation at process start, in microseconds, or 0 if not reported. A value below a
+    /// timestamp that the node has already used reveals an old or truncated journal.
     pub clock: u64,
 }
 
 impl Introduction {
-    /// Its bytes, on the wire and wherever a node remembers it.
+    /// Encodes it for the handshake and for node metadata records.
     pub fn encode(self) -> [u8; INTRODUCTION_LEN] {
         let mut out = [0; INTRODUCTION_LEN];
         out[..8].copy_from_slice(&self.journal.to_be_bytes());
@@ -36,7 +36,7 @@ impl Introduction {
         out
     }
 
-    /// None if the bytes are no introduction.
+    /// Returns `None` for an invalid length or state.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let (journal, rest) = bytes.split_first_chunk::<8>()?;
         let (state, clock) = rest.split_first()?;
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn layout_is_pinned_and_nothing_else_is_taken() {
+    fn layout_is_pinned_and_invalid_bytes_are_refused() {
         for (is_settled, is_rebuilt, last) in [(false, false, 0), (true, false, 1), (true, true, 2)] {
             let introduction = Introduction { journal: 0x0102_0304_0506_0708, is_settled, is_rebuilt, clock: 0x090a };
             let bytes = introduction.encode();

@@ -1,12 +1,11 @@
-//! Frames between nodes: one TCP connection per direction, everything queued goes out in one frame and one write.
+//! Authenticated transport between nodes: one TCP connection per direction, with all queued messages sent as one frame.
 //!
-//! * [`Link`] is the sending end towards one peer, [`LinkTask`] keeps it connected.
-//! * [`Listener`] takes connections, lets only configured peers that prove their key in, and hands each opened frame as
-//!   one [`Batch`] to an [`Inbound`].
-//! * [`Endpoint`] is what both share: the key ring, this process life's incarnation, limits.
+//! - [`Link`] queues messages for one peer, and [`LinkTask`] keeps it connected.
+//! - [`Listener`] accepts configured, authenticated peers and passes each frame to an [`Inbound`] as a [`Batch`].
+//! - [`Endpoint`] holds what they share: the key ring, the process's incarnation and the limits.
 //!
-//! Plain tokio tasks and no actors: the binary ties them to whatever runs the node. Delivery is at most once and in order
-//! within one connection; whatever is lost with a connection is counted and left to the protocol's own timers.
+//! The crate uses plain tokio tasks. Delivery is at most once, and ordered within a connection. Messages lost with a
+//! connection are counted; the consensus protocol's timers resend them.
 
 mod backoff;
 mod batch;

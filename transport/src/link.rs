@@ -11,16 +11,16 @@ use crate::{Endpoint, Error, LinkCounters, LinkTask, Refusal, RefusalKind, Versi
 pub enum SendError {
     #[error("queue to the peer is full")]
     Full,
-    #[error("message of {len} bytes does not fit a frame, at most {max} do")]
+    #[error("message of {len} bytes exceeds the frame payload limit of {max} bytes")]
     TooLong { len: usize, max: usize },
     #[error("link is closed")]
     Closed,
 }
 
-/// The sending end towards one peer; closing or dropping it ends its [`LinkTask`].
+/// The handle for sending to one peer. Closing or dropping it ends its [`LinkTask`].
 ///
-/// Sending copies the message into the queue and never waits. What is queued in one turn of the event loop leaves as one
-/// frame in one write. Messages are dropped and counted when the peer is lost or cannot be reached.
+/// Sending copies the message into a queue and never blocks. Messages queued in one turn of the event loop are written
+/// as one frame. While the peer is unreachable, messages are dropped and counted.
 #[derive(Debug)]
 pub struct Link {
     peer: u32,
@@ -30,13 +30,13 @@ pub struct Link {
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) queue: Queue,
-    /// Something waits.
+    /// Signalled when the queue becomes non-empty.
     pub(crate) wake: Notify,
-    /// The handle was closed.
+    /// Signalled when the [`Link`] is closed.
     pub(crate) stop: Notify,
-    /// The peer was reached, or lost.
+    /// Signalled when the connection is lost or re-established.
     changed: Notify,
-    /// No more pause between two attempts to reach it.
+    /// Signalled to skip the current reconnect delay.
     pub(crate) dial: Notify,
     pub(crate) counters: LinkCounters,
     status: Mutex<Status>,
@@ -63,11 +63,8 @@ pub struct LinkState {
     pub refused_for: Duration,
 }
 
-/// Makes the two halves of a link: the handle to send with, and the task to be spawned.
-///
-/// *Shape*: `address` is `host:port` and is resolved anew on each attempt.
-///
-/// *Errors*: `peer` is not in the key ring.
+/// Creates a link and the task that the caller must spawn for it. `address` is `host:port` and is resolved on every
+/// attempt. Fails if `peer` is not in the key ring.
 pub fn link(endpoint: Arc<Endpoint>, peer: u32, address: String) -> Result<(Link, LinkTask), Error> {
     if !endpoint.ring().is_peer(peer) {
         return Err(Error::UnknownPeer(peer));
@@ -87,16 +84,15 @@ pub fn link(endpoint: Arc<Endpoint>, peer: u32, address: String) -> Result<(Link
 }
 
 impl Link {
-    /// Queues a message that belongs to work already begun (replies, commits): bounded by one frame only.
-    ///
-    /// *Errors*: the message is then dropped, as if the network had lost it, and counted.
+    /// Queues a message of a transaction in flight, such as a reply or commit. The queue may grow to one full frame. On
+    /// an error the message is dropped and counted.
     pub fn send(&self, message: &[u8]) -> Result<(), SendError> {
-        self.push(message, Admission::Begun).inspect_err(|_| {
+        self.push(message, Admission::InFlight).inspect_err(|_| {
             self.shared.counters.refused_full.add(1);
         })
     }
 
-    /// Queues a message that begins new work: refused once `queue_max` bytes wait or are being written.
+    /// Queues a message for new work. Fails if more than `queue_max` bytes would be queued or being written.
     pub fn try_send(&self, message: &[u8]) -> Result<(), SendError> {
         self.push(message, Admission::New).inspect_err(|_| {
             self.shared.counters.refused_new.add(1);
@@ -124,12 +120,12 @@ impl Link {
         self.shared.status().incarnation
     }
 
-    /// Resolves when the peer was lost or reached again since this resolved last; for one task.
+    /// Waits until the connection has been lost or re-established since the previous call. Only one task may wait.
     pub async fn changed(&self) {
         self.shared.changed.notified().await;
     }
 
-    /// What went wrong last, until the next success: for status pages.
+    /// The latest connection failure, or `None` after a successful handshake.
     pub fn failure(&self) -> Option<String> {
         self.shared.status().failure.clone()
     }
@@ -142,12 +138,12 @@ impl Link {
         &self.shared.counters
     }
 
-    /// The peer has just called, so it can be reached: ends the pause before the next attempt, if there is one.
+    /// Skips the current reconnect delay. Call it when the peer has connected to this node and so is reachable.
     pub fn dial_now(&self) {
         self.shared.dial.notify_waiters();
     }
 
-    /// Takes no more messages; the task writes what is queued (or gives up after `write_timeout`) and ends.
+    /// Refuses further messages. The task writes the queued ones, for at most `write_timeout`, and ends.
     pub fn close(&self) {
         self.shared.queue.close();
         self.shared.stop.notify_one();
@@ -185,7 +181,7 @@ impl Shared {
         status.state.refused_for = status.refused_since.map_or(Duration::ZERO, |since| since.elapsed());
     }
 
-    /// True if this is another failure than the last one, worth a line in the log.
+    /// Records a failure. Returns true if it differs from the previous one and should be logged.
     pub(crate) fn set_down(&self, failure: String) -> bool {
         let mut status = self.status();
         if status.incarnation.take().is_some() {

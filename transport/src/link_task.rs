@@ -18,7 +18,7 @@ use crate::queue::Taken;
 use crate::socket::prepare;
 use crate::{Endpoint, HandshakeFailure};
 
-/// Keeps one link connected and writes what is queued; [`LinkTask::run`] is to be spawned once.
+/// Keeps one link connected and writes its queue. Spawn [`LinkTask::run`] once.
 #[derive(Debug)]
 pub struct LinkTask {
     endpoint: Arc<Endpoint>,
@@ -27,10 +27,10 @@ pub struct LinkTask {
     shared: Arc<Shared>,
 }
 
-/// Why there is no connection.
+/// Why a link is down.
 #[derive(Debug, thiserror::Error)]
 enum Failure {
-    #[error("cannot reach it: {0}")]
+    #[error("cannot connect: {0}")]
     Unreachable(io::Error),
     #[error("{0}")]
     Handshake(HandshakeFailure),
@@ -61,7 +61,7 @@ impl LinkTask {
                 Ok((stream, dialled)) => {
                     let since = Instant::now();
                     let outcome = self.stay_connected(stream, dialled).await;
-                    // A peer that takes the greeting and then hangs up must not be dialled at full speed.
+                    // Keep backing off from a peer that completes the handshake and then disconnects.
                     if since.elapsed() >= *settings.backoff.end() {
                         backoff.reset();
                     }
@@ -101,7 +101,7 @@ impl LinkTask {
         }
     }
 
-    /// Writes whatever is queued until the link is closed (Ok) or the connection fails.
+    /// Writes queued messages and heartbeats until the link is closed (`Ok`) or the connection fails.
     async fn stay_connected(&self, mut stream: TcpStream, dialled: Dialled) -> Result<(), Failure> {
         let Dialled { mut sealer, admitted_by, peer, wire } = dialled;
         self.shared.counters.connects.add(1);
@@ -126,7 +126,7 @@ impl LinkTask {
                 self.write(&mut write, &mut sealer, wire, taken).await?;
             }
             if closing {
-                // The peer sees the end in any case; an error here loses nothing that was promised.
+                // All frames are written, and dropping the socket closes it even if shutdown fails.
                 let _ = write.shutdown().await;
                 return Ok(());
             }
@@ -194,7 +194,7 @@ impl LinkTask {
         }
     }
 
-    /// What waits for a lost peer would be stale when it is back.
+    /// Drops the queued messages, which would be stale after a reconnect. Returns their number.
     fn drop_queue(&self) -> u32 {
         let Some(Taken { frame, count }) = self.shared.queue.take() else { return 0 };
         self.count_dropped(count, frame.len() - HEADER_LEN);
@@ -208,11 +208,11 @@ impl LinkTask {
     }
 }
 
-/// Resolves when the peer closes: nothing else ever comes back on a link.
+/// Waits until the peer closes the connection. A peer sends no data on it after the handshake.
 async fn end_of(read: &mut ReadHalf<'_>) -> io::Error {
     match read.read(&mut [0; 1]).await {
-        Ok(0) => io::Error::new(io::ErrorKind::UnexpectedEof, "the peer closed it"),
-        Ok(_) => io::Error::new(io::ErrorKind::InvalidData, "the peer sent bytes on a link that only goes to it"),
+        Ok(0) => io::Error::new(io::ErrorKind::UnexpectedEof, "closed by the peer"),
+        Ok(_) => io::Error::new(io::ErrorKind::InvalidData, "the peer sent data on a send-only connection"),
         Err(error) => error,
     }
 }

@@ -17,12 +17,12 @@ use crate::registry::Registry;
 use crate::socket::prepare;
 use crate::{Batch, Candidate, Endpoint, Error, HandshakeFailure, ListenerCounters, Refusal, Status};
 
-/// Pause after the system refused to hand out a connection (out of descriptors, as a rule).
+/// Delay after `accept` fails, which usually means that the process is out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Where opened frames go.
+/// The handler of inbound peer connections.
 pub trait Inbound {
-    /// Takes the messages of one frame of node `from`. Must not block: it runs in the connection's task.
+    /// Receives the messages of one frame from node `from`. It runs in the connection's task and must not block.
     fn deliver(&self, from: u32, batch: Verified<Batch<'_>>);
 
     /// Admits or refuses an authenticated peer. The default admits every peer.
@@ -47,7 +47,7 @@ pub struct Listener {
     counters: Arc<ListenerCounters>,
 }
 
-/// What the tasks of all connections share.
+/// State shared by the tasks of all inbound connections.
 pub(crate) struct Port<I> {
     pub(crate) endpoint: Arc<Endpoint>,
     pub(crate) counters: Arc<ListenerCounters>,
@@ -56,7 +56,7 @@ pub(crate) struct Port<I> {
 }
 
 impl Listener {
-    /// *Shape*: `address` is `host:port`. *Errors*: the address cannot be resolved or is taken.
+    /// Binds `address`, given as `host:port`. Fails if it cannot be resolved or is in use.
     pub async fn bind(endpoint: Arc<Endpoint>, address: &str) -> Result<Self, Error> {
         let bound = TcpListener::bind(address).await;
         let socket = bound.map_err(|source| Error::Bind { address: address.to_owned(), source })?;
@@ -64,7 +64,7 @@ impl Listener {
         Ok(Self { endpoint, socket, counters })
     }
 
-    /// The address really bound, where the port was given as 0.
+    /// The bound address, with the assigned port if port 0 was requested.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         self.socket.local_addr()
     }
@@ -73,9 +73,8 @@ impl Listener {
         Arc::clone(&self.counters)
     }
 
-    /// Accepts and serves connections for ever; dropping the future closes the port and every connection.
-    ///
-    /// *Panics*: outside a `LocalSet` or an actix arbiter, since connections are local tasks of the caller's thread.
+    /// Serves connections until the future is dropped, which closes the port and all connections. Panics outside a
+    /// `LocalSet` or actix arbiter, because it spawns local tasks.
     pub async fn run<I: Inbound + 'static>(self, inbound: I) {
         let Self { endpoint, socket, counters } = self;
         let unauthenticated = Arc::new(Semaphore::new(endpoint.settings.unauthenticated_max));
@@ -85,7 +84,7 @@ impl Listener {
             let accepted = tokio::select! {
                 accepted = socket.accept() => accepted,
                 Some(ended) = connections.join_next() => {
-                    pass_panic_on(ended);
+                    propagate_panic(ended);
                     continue;
                 }
             };
@@ -94,7 +93,7 @@ impl Listener {
                     port.counters.accepted.add(1);
                     let Ok(permit) = Arc::clone(&unauthenticated).try_acquire_owned() else {
                         port.counters.turned_away.add(1);
-                        debug!(%address, "connection turned away: too many have not proved a key yet");
+                        debug!(%address, "connection refused: [peer_port] unauthenticated_max reached");
                         continue;
                     };
                     let port = Rc::clone(&port);
@@ -109,8 +108,8 @@ impl Listener {
     }
 }
 
-/// A panic in a connection is a bug in this node: it must not pass as one closed connection.
-fn pass_panic_on(ended: Result<(), JoinError>) {
+/// Propagates a panic from a connection task, so that a bug is not mistaken for a closed connection.
+fn propagate_panic(ended: Result<(), JoinError>) {
     if let Err(error) = ended
         && let Ok(panic) = error.try_into_panic()
     {
@@ -118,10 +117,10 @@ fn pass_panic_on(ended: Result<(), JoinError>) {
     }
 }
 
-/// One connection from greeting to end. `permit` is its place among those that have proved nothing.
+/// Serves one connection. `permit` counts against `unauthenticated_max` until the handshake ends.
 async fn serve<I: Inbound>(port: &Port<I>, mut stream: TcpStream, address: SocketAddr, permit: OwnedSemaphorePermit) {
     let limit = port.endpoint.settings.handshake_timeout;
-    let greeted = match prepare(&stream) {
+    let handshake = match prepare(&stream) {
         Ok(()) => {
             let admit = async |candidate| port.inbound.admit(candidate).await;
             timeout(limit, accept(&mut stream, &port.endpoint, admit)).await
@@ -129,12 +128,12 @@ async fn serve<I: Inbound>(port: &Port<I>, mut stream: TcpStream, address: Socke
         Err(error) => Ok(Err(HandshakeFailure::Io(error))),
     };
     drop(permit);
-    match greeted.unwrap_or(Err(HandshakeFailure::Timeout(limit))) {
+    match handshake.unwrap_or(Err(HandshakeFailure::Timeout(limit))) {
         Ok(accepted) => receive(port, stream, accepted, address).await,
         Err(failure) => {
             let count = port.counters.handshake_failures.count(&failure);
             let cause = failure.cause();
-            // Strangers decide how often this happens, so they must not decide how long the log gets.
+            // Warn at exponentially growing intervals, so that unauthenticated connections cannot flood the log.
             if count.is_power_of_two() {
                 warn!(%address, cause, count, "connection from {address} refused: {failure}");
             } else {

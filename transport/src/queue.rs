@@ -5,12 +5,11 @@ use auth::frame::{HEADER_LEN, TAG_LEN};
 use crate::batch::PREFIX;
 use crate::link::SendError;
 
-/// A buffer that grew beyond this in a burst is given back once it is empty.
+/// A buffer that has grown beyond this size is shrunk after its frame is written.
 const KEEP_MAX: usize = 1 << 20;
 
-/// Messages waiting for one peer, laid out as the payload of the frame they will become.
-///
-/// Two buffers take turns: one is filled while the other is being written.
+/// The messages queued for one peer, already laid out as a frame payload. One buffer is filled while another is
+/// written.
 #[derive(Debug)]
 pub(crate) struct Queue {
     state: Mutex<State>,
@@ -23,27 +22,27 @@ struct State {
     /// [`HEADER_LEN`] spare bytes, then the payload.
     waiting: Vec<u8>,
     count: u32,
-    /// The buffer whose turn is next.
+    /// The buffer that replaces `waiting` when a frame is taken.
     spare: Vec<u8>,
     /// Payload bytes being written.
     in_flight: usize,
     closed: bool,
 }
 
-/// A frame's worth of messages taken out of the queue, with room for the header in front.
+/// The messages removed from the queue for one frame, preceded by space for the header.
 #[derive(Debug)]
 pub(crate) struct Taken {
     pub(crate) frame: Vec<u8>,
     pub(crate) count: u32,
 }
 
-/// Whether a message must get in or may be turned away.
+/// Selects the queue limit that applies to a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Admission {
     /// New work: refused beyond `queue_max`, bytes being written included.
     New,
-    /// Work already begun: taken as long as it fits one frame.
-    Begun,
+    /// A transaction in flight: accepted while the queue fits in one frame.
+    InFlight,
 }
 
 impl Queue {
@@ -53,7 +52,7 @@ impl Queue {
         Self { state: Mutex::new(state), queue_max, payload_max }
     }
 
-    /// Copies a message in. True if the queue was empty, so that the writer must be woken.
+    /// Appends a message. Returns true if the queue was empty, in which case the caller must wake the writer.
     pub(crate) fn push(&self, message: &[u8], admission: Admission) -> Result<bool, SendError> {
         let needed = PREFIX + message.len();
         let len = match u32::try_from(message.len()) {
@@ -67,7 +66,7 @@ impl Queue {
         let payload = state.waiting.len() - HEADER_LEN;
         let fits = match admission {
             Admission::New => payload + state.in_flight + needed <= self.queue_max,
-            Admission::Begun => payload + needed <= self.payload_max,
+            Admission::InFlight => payload + needed <= self.payload_max,
         };
         if !fits || state.count == u32::MAX {
             return Err(SendError::Full);
@@ -78,7 +77,7 @@ impl Queue {
         Ok(state.count == 1)
     }
 
-    /// Everything that waits, as one frame to be; none if nothing waits.
+    /// Removes all queued messages, or returns `None` if the queue is empty.
     pub(crate) fn take(&self) -> Option<Taken> {
         let mut state = self.lock();
         if state.count == 0 {
@@ -91,7 +90,7 @@ impl Queue {
         Some(Taken { frame, count: std::mem::take(&mut state.count) })
     }
 
-    /// Takes a written frame's buffer back.
+    /// Returns a written frame's buffer for reuse.
     pub(crate) fn written(&self, mut frame: Vec<u8>) {
         frame.truncate(HEADER_LEN);
         if frame.capacity() > KEEP_MAX {
@@ -108,12 +107,12 @@ impl Queue {
         state.waiting.len() - HEADER_LEN + state.in_flight
     }
 
-    /// Takes no more messages; those inside stay.
+    /// Refuses further messages but keeps the queued ones.
     pub(crate) fn close(&self) {
         self.lock().closed = true;
     }
 
-    /// A poisoned lock means a panic while copying bytes: the state is whole in any case.
+    /// Ignores lock poisoning: a panic while copying bytes leaves the state consistent.
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -135,7 +134,7 @@ mod tests {
     fn everything_waiting_becomes_one_frame() {
         let queue = Queue::new(1000, 2000);
         assert_eq!(queue.push(b"one", Admission::New), Ok(true));
-        assert_eq!(queue.push(b"", Admission::Begun), Ok(false));
+        assert_eq!(queue.push(b"", Admission::InFlight), Ok(false));
         let taken = queue.take().unwrap();
         assert_eq!(messages(&taken), [b"one".to_vec(), vec![]]);
         assert!(queue.take().is_none());
@@ -150,7 +149,7 @@ mod tests {
         queue.push(&[0; 12], Admission::New).unwrap();
         let taken = queue.take().unwrap();
         assert_eq!(queue.push(&[0; 1], Admission::New), Err(SendError::Full));
-        assert_eq!(queue.push(&[0; 1], Admission::Begun), Ok(true));
+        assert_eq!(queue.push(&[0; 1], Admission::InFlight), Ok(true));
         queue.written(taken.frame);
         assert_eq!(queue.len(), 5);
         assert_eq!(queue.push(&[0; 1], Admission::New), Ok(false));
@@ -159,14 +158,14 @@ mod tests {
     #[test]
     fn begun_work_is_bounded_by_one_frame() {
         let queue = Queue::new(20, 30);
-        queue.push(&[0; 20], Admission::Begun).unwrap();
-        assert_eq!(queue.push(&[0; 3], Admission::Begun), Err(SendError::Full));
-        assert_eq!(queue.push(&[0; 2], Admission::Begun), Ok(false));
-        assert_eq!(queue.push(&[0; 27], Admission::Begun), Err(SendError::TooLong { len: 27, max: 26 }));
+        queue.push(&[0; 20], Admission::InFlight).unwrap();
+        assert_eq!(queue.push(&[0; 3], Admission::InFlight), Err(SendError::Full));
+        assert_eq!(queue.push(&[0; 2], Admission::InFlight), Ok(false));
+        assert_eq!(queue.push(&[0; 27], Admission::InFlight), Err(SendError::TooLong { len: 27, max: 26 }));
     }
 
-    /// Bytes kept for a peer that takes nothing, however much there is to say.
-    fn kept_for_a_deaf_peer(queue: &Queue) -> usize {
+    /// Offers 10 MB of messages without draining the queue and returns its size.
+    fn size_when_flooded(queue: &Queue) -> usize {
         for _ in 0..10_000 {
             let _ = queue.push(&[0; 1000], Admission::New);
         }
@@ -174,23 +173,26 @@ mod tests {
     }
 
     #[test]
-    fn a_deaf_peer_costs_no_more_than_its_bound() {
+    fn queue_for_a_stalled_peer_stays_within_its_limit() {
         let bound = 100_000;
-        assert!(kept_for_a_deaf_peer(&Queue::new(bound, bound)) <= bound);
-        assert!(kept_for_a_deaf_peer(&Queue::new(usize::MAX, usize::MAX)) > bound, "a bound left out would show here");
+        assert!(size_when_flooded(&Queue::new(bound, bound)) <= bound);
+        assert!(
+            size_when_flooded(&Queue::new(usize::MAX, usize::MAX)) > bound,
+            "an unbounded queue must exceed the limit"
+        );
     }
 
     #[test]
-    fn closed_queue_takes_nothing_but_keeps_what_it_has() {
+    fn closed_queue_refuses_new_messages_and_keeps_queued_ones() {
         let queue = Queue::new(100, 100);
         queue.push(b"last", Admission::New).unwrap();
         queue.close();
-        assert_eq!(queue.push(b"late", Admission::Begun), Err(SendError::Closed));
+        assert_eq!(queue.push(b"late", Admission::InFlight), Err(SendError::Closed));
         assert_eq!(messages(&queue.take().unwrap()), [b"last"]);
     }
 
     #[test]
-    fn memory_of_a_burst_is_given_back() {
+    fn memory_of_a_burst_is_released() {
         let queue = Queue::new(4 << 20, 4 << 20);
         queue.push(&vec![0; 2 << 20], Admission::New).unwrap();
         queue.written(queue.take().unwrap().frame);

@@ -10,15 +10,15 @@ use crate::counters::InboundCounters;
 use crate::handshake::Accepted;
 use crate::listener::{Inbound, Port};
 use crate::profile::PROFILE_SINCE;
-use crate::registry::{Arrival, Place};
+use crate::registry::{Arrival, Registration};
 use crate::{Batch, BatchError, CutError, FrameCutter, Status};
 
-/// Why a proven connection ended.
+/// Why an authenticated connection ended.
 #[derive(Debug, thiserror::Error)]
 enum End {
-    #[error("the peer closed it")]
+    #[error("closed by the peer")]
     Closed,
-    #[error("the peer closed it in the middle of a frame")]
+    #[error("closed by the peer in the middle of a frame")]
     CutOff,
     #[error("the peer opened a newer connection")]
     Replaced,
@@ -30,29 +30,30 @@ enum End {
     Refused(Refused),
     #[error("{0}")]
     Batch(BatchError),
-    #[error("peer {0} is not counted: its key was taken out of the ring")]
+    #[error("node {0} is not in the key ring")]
     Unknown(u32),
     #[error("the peer's build is too old for the cluster version; upgrade it")]
     Outdated,
 }
 
-/// Serves a connection whose peer has proved its key, until either end gives up.
+/// Reads frames from an authenticated peer until the connection ends.
 ///
-/// After any refusal the connection is closed: the stream cannot be trusted further, and a new handshake gives a new key.
+/// An invalid frame closes the connection, because the rest of the stream cannot be trusted. The peer then reconnects
+/// with a new key.
 pub(crate) async fn receive<I: Inbound>(port: &Port<I>, stream: TcpStream, accepted: Accepted, address: SocketAddr) {
     let Accepted { peer, wire, .. } = accepted;
-    let (mut place, arrival) = port.registry.enter(peer);
+    let (mut registration, arrival) = port.registry.enter(peer);
     let node = peer.node;
-    if arrival == Arrival::Twin {
-        warn!(node, %address, "node {node} connects in turn from two process lives: two processes use its keys");
+    if arrival == Arrival::Duplicate {
+        warn!(node, %address, "two processes are connecting alternately as node {node}; stop one of them");
     } else {
         info!(node, %address, wire, replaced = (arrival == Arrival::Replaced), "node {node} connected");
     }
     let end = match port.counters.peer(node) {
-        Some(counters) => read_frames(port, counters, stream, accepted, &mut place).await,
+        Some(counters) => read_frames(port, counters, stream, accepted, &mut registration).await,
         None => End::Unknown(node),
     };
-    port.registry.leave(&place);
+    port.registry.leave(&registration);
     if !matches!(end, End::Replaced) {
         port.inbound.on_closed(peer);
     }
@@ -67,14 +68,14 @@ async fn read_frames<I: Inbound>(
     counters: &InboundCounters,
     mut stream: TcpStream,
     mut accepted: Accepted,
-    place: &mut Place,
+    registration: &mut Registration,
 ) -> End {
     counters.connections.add(1);
     let mut cutter = FrameCutter::new(port.endpoint.settings.frame_max);
     loop {
         let read = tokio::select! {
             biased;
-            _ = &mut place.replaced => {
+            _ = &mut registration.replaced => {
                 counters.replaced.add(1);
                 return End::Replaced;
             }
@@ -96,7 +97,7 @@ async fn read_frames<I: Inbound>(
     }
 }
 
-/// Opens and delivers every whole frame that has arrived.
+/// Verifies and delivers every complete frame in the buffer.
 fn take_frames<I: Inbound>(
     port: &Port<I>,
     counters: &InboundCounters,

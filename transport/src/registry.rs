@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use auth::Party;
 use tokio::sync::oneshot;
 
-/// The one live inbound connection of each peer.
+/// Tracks the single inbound connection of each peer.
 ///
-/// The newest proven connection wins: an older one is as a rule a dead host's or a broken path's, and refusing the new
-/// one would lock the peer out until the old one times out.
+/// The newest admitted connection wins. The older one usually belongs to a failed host or network path, and keeping it
+/// would lock the peer out until TCP times out.
 #[derive(Debug, Default)]
 pub(crate) struct Registry {
     state: RefCell<State>,
@@ -23,24 +23,24 @@ struct State {
 struct Seen {
     connection: u64,
     incarnation: u64,
-    /// The process life before the current one.
+    /// The peer's previous incarnation.
     earlier: Option<u64>,
     stop: Option<oneshot::Sender<()>>,
 }
 
-/// What a new connection means.
+/// How a new connection relates to the peer's previous one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Arrival {
     First,
     /// An open connection was replaced.
     Replaced,
-    /// A process life that had been followed by another one is back: two processes hold the same keys.
-    Twin,
+    /// A superseded incarnation has reconnected, so two processes hold the same keys.
+    Duplicate,
 }
 
-/// A place in the registry; to be given back with [`Registry::leave`].
+/// A registered connection. Release it with [`Registry::leave`].
 #[derive(Debug)]
-pub(crate) struct Place {
+pub(crate) struct Registration {
     connection: u64,
     node: u32,
     /// Fires when a newer connection of the same peer took over.
@@ -48,7 +48,7 @@ pub(crate) struct Place {
 }
 
 impl Registry {
-    pub(crate) fn enter(&self, peer: Party) -> (Place, Arrival) {
+    pub(crate) fn enter(&self, peer: Party) -> (Registration, Arrival) {
         let (stop, replaced) = oneshot::channel();
         let mut state = self.state.borrow_mut();
         state.next += 1;
@@ -62,17 +62,17 @@ impl Registry {
                 arrival = Arrival::Replaced;
             }
             if !is_same && old.earlier == Some(peer.incarnation) {
-                arrival = Arrival::Twin;
+                arrival = Arrival::Duplicate;
             }
         }
         state.peers.insert(peer.node, seen);
-        (Place { connection, node: peer.node, replaced }, arrival)
+        (Registration { connection, node: peer.node, replaced }, arrival)
     }
 
-    pub(crate) fn leave(&self, place: &Place) {
+    pub(crate) fn leave(&self, registration: &Registration) {
         let mut state = self.state.borrow_mut();
-        if let Some(seen) = state.peers.get_mut(&place.node)
-            && seen.connection == place.connection
+        if let Some(seen) = state.peers.get_mut(&registration.node)
+            && seen.connection == registration.connection
         {
             seen.stop = None;
         }
@@ -83,16 +83,16 @@ impl Registry {
 mod tests {
     use super::*;
 
-    const fn life(incarnation: u64) -> Party {
+    const fn party(incarnation: u64) -> Party {
         Party { node: 2, incarnation }
     }
 
     #[test]
     fn newest_connection_wins() {
         let registry = Registry::default();
-        let (mut old, arrival) = registry.enter(life(1));
+        let (mut old, arrival) = registry.enter(party(1));
         assert_eq!(arrival, Arrival::First);
-        let (mut new, arrival) = registry.enter(life(1));
+        let (mut new, arrival) = registry.enter(party(1));
         assert_eq!(arrival, Arrival::Replaced);
         assert_eq!(old.replaced.try_recv(), Ok(()));
         registry.leave(&old);
@@ -100,12 +100,12 @@ mod tests {
     }
 
     #[test]
-    fn restart_is_no_twin_but_a_return_of_the_old_life_is() {
+    fn only_a_returning_incarnation_is_a_duplicate() {
         let registry = Registry::default();
-        let (place, _) = registry.enter(life(1));
-        registry.leave(&place);
-        let (_place, arrival) = registry.enter(life(2));
+        let (registration, _) = registry.enter(party(1));
+        registry.leave(&registration);
+        let (_place, arrival) = registry.enter(party(2));
         assert_eq!(arrival, Arrival::First);
-        assert_eq!(registry.enter(life(1)).1, Arrival::Twin);
+        assert_eq!(registry.enter(party(1)).1, Arrival::Duplicate);
     }
 }

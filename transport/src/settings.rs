@@ -6,26 +6,24 @@ use auth::frame::{HEADER_LEN, TAG_LEN};
 use crate::Error;
 use crate::profile::STATUS_LEN;
 
-/// Limits and times of the peer port.
-///
-/// *Units*: bytes where a name ends in `_max` unless it counts connections.
+/// Limits and timeouts of the peer port. Sizes are in bytes.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// Bytes towards one peer, waiting or being written, beyond which new work is refused.
+    /// Limit on the bytes queued or being written to one peer, above which new work is refused.
     pub queue_max: usize,
-    /// Longest frame sent or taken; also the bound for work that must not be refused.
+    /// Size limit of a frame in either direction. It also bounds the queue for transactions in flight.
     pub frame_max: usize,
-    /// Connections that have not proved a key yet; further ones are closed at once.
+    /// Limit on connections that have not finished the handshake. Further ones are closed immediately.
     pub unauthenticated_max: usize,
     pub connect_timeout: Duration,
     pub handshake_timeout: Duration,
     /// How long one write may wait for a peer that does not read.
     pub write_timeout: Duration,
-    /// First and longest pause between attempts to connect.
+    /// Initial and maximum delay between connection attempts.
     pub backoff: RangeInclusive<Duration>,
     /// Interval between heartbeats on each link.
     pub heartbeat: Duration,
-    /// Wire versions this build speaks; 0 is none.
+    /// Supported wire versions. 0 is not a valid version.
     pub wire: RangeInclusive<u16>,
 }
 
@@ -68,7 +66,7 @@ impl Settings {
             return wrong("unauthenticated_max = 0: no peer could ever connect; use 1 or more".to_owned());
         }
         if self.backoff.is_empty() || self.backoff.start().is_zero() {
-            return wrong(format!("backoff {:?}: must begin above 0 and not end before it begins", self.backoff));
+            return wrong(format!("backoff {:?}: the range must start above 0 and not be empty", self.backoff));
         }
         if self.wire.is_empty() || *self.wire.start() == 0 {
             return wrong(format!("wire versions {:?}: must begin at 1 or above and not be empty", self.wire));
@@ -100,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn senseless_limits_are_refused() {
+    fn invalid_limits_are_refused() {
         assert!(refused(|s| s.unauthenticated_max = 0).contains("unauthenticated_max"));
         assert!(refused(|s| s.backoff = Duration::ZERO..=Duration::ZERO).contains("backoff"));
         assert!(refused(|s| s.wire = 0..=1).contains("wire"));

@@ -73,7 +73,7 @@ pub(crate) async fn write(
         // An older build exits on any refusal. Closing without a verdict makes it retry instead.
         return Ok(());
     }
-    let mac = endpoint.ring.greeting_tag(&with_verdict(session, &bytes));
+    let mac = endpoint.ring.handshake_mac(&with_verdict(session, &bytes));
     bytes.extend(mac.map_err(|problem| HandshakeFailure::NoKey { node: session.from.node, problem })?);
     Ok(stream.write_all(&bytes).await?)
 }
@@ -94,7 +94,7 @@ pub(crate) async fn read(
     }
     let mut mac = [0; TAG_LEN];
     stream.read_exact(&mut mac).await?;
-    let is_authentic = endpoint.ring.check_greeting_tag(&with_verdict(session, &bytes), &mac);
+    let is_authentic = endpoint.ring.check_handshake_mac(&with_verdict(session, &bytes), &mac);
     if !is_authentic.map_err(|problem| HandshakeFailure::NoKey { node, problem })? {
         return Err(HandshakeFailure::WrongKey(node));
     }

@@ -2,16 +2,16 @@
 
 mod support;
 
-use support::rings::Cast;
-use support::{Port, brisk, connect, endpoint, on_one_thread, until};
+use support::rings::TestCluster;
+use support::{Port, connect, endpoint, on_one_thread, test_settings, until};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::spawn_local;
 
-/// Bytes the dialler sends before its first frame of messages: greeting and proof with introduction.
+/// Bytes that the dialler sends in the handshake: hello, introduction frame and profile frame.
 const HANDSHAKE: usize = 49 + (54 + 17 + 16) + (54 + 6 + 16);
 
-/// Passes connections on to `target`; in the first one, byte `at` of the dialler's stream is altered.
+/// Forwards connections to `target` and corrupts byte `at` of the first connection's outbound stream.
 async fn proxy(listener: TcpListener, target: String, at: usize) {
     let mut flip = Some(at);
     while let Ok((near, _)) = listener.accept().await {
@@ -36,14 +36,14 @@ async fn proxy(listener: TcpListener, target: String, at: usize) {
     }
 }
 
-/// Sends through a proxy that alters byte `at` of the first frame; tells what was counted.
+/// Corrupts byte `at` of the first frame and returns the refusal cause that the receiver counted.
 async fn refused_cause(at: usize) -> String {
-    let cast = Cast::new(2);
-    let port = Port::open(&endpoint(cast.ring(2), brisk()), "127.0.0.1:0").await;
+    let nodes = TestCluster::new(2);
+    let port = Port::open(&endpoint(nodes.ring(2), test_settings()), "127.0.0.1:0").await;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let proxy = spawn_local(proxy(listener, port.address.clone(), HANDSHAKE + at));
-    let link = connect(&endpoint(cast.ring(1), brisk()), 2, &address);
+    let link = connect(&endpoint(nodes.ring(1), test_settings()), 2, &address);
     until(|| link.connected_to().is_some()).await;
     link.send(b"transfer 10 to Anna").unwrap();
     until(|| link.counters().losses.get() == 1).await;

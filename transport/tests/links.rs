@@ -5,8 +5,8 @@ mod support;
 use std::time::Duration;
 
 use auth::Verified;
-use support::rings::{CLUSTER, Cast};
-use support::{Port, brisk, connect, endpoint, on_one_thread, until};
+use support::rings::{CLUSTER, TestCluster};
+use support::{Port, connect, endpoint, on_one_thread, test_settings, until};
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
 use transport::{Batch, Inbound, Introduction, Listener, Profile, SendError, Settings, Versions, link};
@@ -15,8 +15,8 @@ use transport::{Batch, Inbound, Introduction, Listener, Profile, SendError, Sett
 fn two_nodes_exchange_100_000_messages_in_order() {
     const COUNT: usize = 100_000;
     on_one_thread(async {
-        let cast = Cast::new(2);
-        let (one, two) = (endpoint(cast.ring(1), brisk()), endpoint(cast.ring(2), brisk()));
+        let nodes = TestCluster::new(2);
+        let (one, two) = (endpoint(nodes.ring(1), test_settings()), endpoint(nodes.ring(2), test_settings()));
         let (port_one, port_two) = (Port::open(&one, "127.0.0.1:0").await, Port::open(&two, "127.0.0.1:0").await);
         let (to_two, to_one) = (connect(&one, 2, &port_two.address), connect(&two, 1, &port_one.address));
         for number in 0..COUNT {
@@ -46,11 +46,11 @@ fn two_nodes_exchange_100_000_messages_in_order() {
 }
 
 #[test]
-fn everything_of_one_turn_is_one_frame() {
+fn messages_queued_in_one_turn_share_a_frame() {
     on_one_thread(async {
-        let cast = Cast::new(2);
-        let port = Port::open(&endpoint(cast.ring(2), brisk()), "127.0.0.1:0").await;
-        let link = connect(&endpoint(cast.ring(1), brisk()), 2, &port.address);
+        let nodes = TestCluster::new(2);
+        let port = Port::open(&endpoint(nodes.ring(2), test_settings()), "127.0.0.1:0").await;
+        let link = connect(&endpoint(nodes.ring(1), test_settings()), 2, &port.address);
         until(|| link.connected_to() == Some(102)).await;
         for number in 0..50u8 {
             link.send(&[number]).unwrap();
@@ -63,10 +63,10 @@ fn everything_of_one_turn_is_one_frame() {
 #[test]
 fn peer_with_a_wrong_key_is_refused_and_counted() {
     on_one_thread(async {
-        let mut cast = Cast::new(2);
-        let impostor = cast.member(1);
-        let port = Port::open(&endpoint(cast.ring(2), brisk()), "127.0.0.1:0").await;
-        let link = connect(&endpoint(cast.ring_of(&impostor, CLUSTER), brisk()), 2, &port.address);
+        let mut nodes = TestCluster::new(2);
+        let impostor = nodes.member(1);
+        let port = Port::open(&endpoint(nodes.ring(2), test_settings()), "127.0.0.1:0").await;
+        let link = connect(&endpoint(nodes.ring_of(&impostor, CLUSTER), test_settings()), 2, &port.address);
         link.send(b"let me in").unwrap();
         until(|| port.counters.handshake_failures.of("wrong_key") > 1).await;
         assert!(link.counters().handshake_failures.of("wrong_key") > 0);
@@ -80,12 +80,12 @@ fn peer_with_a_wrong_key_is_refused_and_counted() {
 #[test]
 fn link_comes_back_after_the_listener_restarts() {
     on_one_thread(async {
-        let cast = Cast::new(2);
-        let two = endpoint(cast.ring(2), brisk());
-        // where no other test takes the port meanwhile
+        let nodes = TestCluster::new(2);
+        let two = endpoint(nodes.ring(2), test_settings());
+        // Use a separate address, so that no other test takes the port while it is closed.
         let port = Port::open(&two, "127.0.0.2:0").await;
         let address = port.address.clone();
-        let link = connect(&endpoint(cast.ring(1), brisk()), 2, &address);
+        let link = connect(&endpoint(nodes.ring(1), test_settings()), 2, &address);
         link.send(b"before").unwrap();
         port.inbox.wait_for(1).await;
         port.close().await;
@@ -103,15 +103,15 @@ fn link_comes_back_after_the_listener_restarts() {
 }
 
 #[test]
-fn a_peer_that_has_called_is_dialled_without_a_pause() {
+fn dial_now_skips_the_backoff() {
     on_one_thread(async {
-        let cast = Cast::new(2);
-        let two = endpoint(cast.ring(2), brisk());
+        let nodes = TestCluster::new(2);
+        let two = endpoint(nodes.ring(2), test_settings());
         let port = Port::open(&two, "127.0.0.3:0").await;
         let address = port.address.clone();
         port.close().await;
         let pause = Duration::from_secs(3600);
-        let one = endpoint(cast.ring(1), Settings { backoff: pause..=pause, ..Settings::default() });
+        let one = endpoint(nodes.ring(1), Settings { backoff: pause..=pause, ..Settings::default() });
         let link = connect(&one, 2, &address);
         until(|| link.failure().is_some()).await;
         let _port = Port::open(&two, &address).await;
@@ -126,11 +126,11 @@ fn a_peer_that_has_called_is_dialled_without_a_pause() {
 #[test]
 fn queue_to_a_peer_that_does_not_read_is_bounded() {
     on_one_thread(async {
-        let settings = Settings { queue_max: 100_000, frame_max: 200_000, ..brisk() };
-        let cast = Cast::new(2);
-        // Takes the connection and never says a word, so everything sent has to wait.
+        let settings = Settings { queue_max: 100_000, frame_max: 200_000, ..test_settings() };
+        let nodes = TestCluster::new(2);
+        // This listener never answers the handshake, so all messages stay queued.
         let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let link = connect(&endpoint(cast.ring(1), settings), 2, &silent.local_addr().unwrap().to_string());
+        let link = connect(&endpoint(nodes.ring(1), settings), 2, &silent.local_addr().unwrap().to_string());
         let (_held, _) = silent.accept().await.unwrap();
         let mut taken = 0;
         while link.try_send(&[0; 996]).is_ok() {
@@ -148,11 +148,11 @@ fn queue_to_a_peer_that_does_not_read_is_bounded() {
 }
 
 #[test]
-fn strangers_beyond_the_limit_are_turned_away() {
+fn unauthenticated_connections_beyond_the_limit_are_closed() {
     on_one_thread(async {
-        let cast = Cast::new(2);
-        let settings = Settings { unauthenticated_max: 2, ..brisk() };
-        let port = Port::open(&endpoint(cast.ring(2), settings), "127.0.0.1:0").await;
+        let nodes = TestCluster::new(2);
+        let settings = Settings { unauthenticated_max: 2, ..test_settings() };
+        let port = Port::open(&endpoint(nodes.ring(2), settings), "127.0.0.1:0").await;
         let _first = TcpStream::connect(&port.address).await.unwrap();
         let _second = TcpStream::connect(&port.address).await.unwrap();
         let mut third = TcpStream::connect(&port.address).await.unwrap();
@@ -162,11 +162,11 @@ fn strangers_beyond_the_limit_are_turned_away() {
 }
 
 #[test]
-fn silent_stranger_is_closed_after_the_time_limit() {
+fn silent_connection_is_closed_after_the_handshake_timeout() {
     on_one_thread(async {
-        let cast = Cast::new(2);
-        let settings = Settings { handshake_timeout: Duration::from_millis(20), ..brisk() };
-        let port = Port::open(&endpoint(cast.ring(2), settings), "127.0.0.1:0").await;
+        let nodes = TestCluster::new(2);
+        let settings = Settings { handshake_timeout: Duration::from_millis(20), ..test_settings() };
+        let port = Port::open(&endpoint(nodes.ring(2), settings), "127.0.0.1:0").await;
         let mut silent = TcpStream::connect(&port.address).await.unwrap();
         assert_eq!(silent.read(&mut [0; 1]).await.unwrap(), 0);
         assert_eq!(port.counters.handshake_failures.of("timeout"), 1);
@@ -176,11 +176,11 @@ fn silent_stranger_is_closed_after_the_time_limit() {
 #[test]
 fn newer_connection_of_a_peer_replaces_the_older() {
     on_one_thread(async {
-        let cast = Cast::new(2);
-        let port = Port::open(&endpoint(cast.ring(2), brisk()), "127.0.0.1:0").await;
-        // Long pauses, so that the older link does not come back within the test.
+        let nodes = TestCluster::new(2);
+        let port = Port::open(&endpoint(nodes.ring(2), test_settings()), "127.0.0.1:0").await;
+        // A long backoff keeps the older link from reconnecting during the test.
         let pause = Duration::from_secs(100);
-        let one = endpoint(cast.ring(1), Settings { backoff: pause..=pause, ..Settings::default() });
+        let one = endpoint(nodes.ring(1), Settings { backoff: pause..=pause, ..Settings::default() });
         let old = connect(&one, 2, &port.address);
         old.send(b"old").unwrap();
         port.inbox.wait_for(1).await;
@@ -196,9 +196,9 @@ fn newer_connection_of_a_peer_replaces_the_older() {
 #[test]
 fn closing_a_link_writes_what_is_queued() {
     on_one_thread(async {
-        let cast = Cast::new(2);
-        let port = Port::open(&endpoint(cast.ring(2), brisk()), "127.0.0.1:0").await;
-        let link = connect(&endpoint(cast.ring(1), brisk()), 2, &port.address);
+        let nodes = TestCluster::new(2);
+        let port = Port::open(&endpoint(nodes.ring(2), test_settings()), "127.0.0.1:0").await;
+        let link = connect(&endpoint(nodes.ring(1), test_settings()), 2, &port.address);
         until(|| link.connected_to().is_some()).await;
         link.send(b"last words").unwrap();
         link.close();
@@ -211,8 +211,8 @@ fn closing_a_link_writes_what_is_queued() {
 #[test]
 fn frames_of_an_epoch_below_the_floor_are_refused() {
     on_one_thread(async {
-        let cast = Cast::new(2);
-        let (one, two) = (endpoint(cast.ring(1), brisk()), endpoint(cast.ring(2), brisk()));
+        let nodes = TestCluster::new(2);
+        let (one, two) = (endpoint(nodes.ring(1), test_settings()), endpoint(nodes.ring(2), test_settings()));
         let port = Port::open(&two, "127.0.0.1:0").await;
         let link = connect(&one, 2, &port.address);
         until(|| link.connected_to().is_some()).await;
@@ -237,11 +237,11 @@ fn panic_of_the_receiver_is_not_swallowed() {
         }
     }
     on_one_thread(async {
-        let cast = Cast::new(2);
-        let listener = Listener::bind(endpoint(cast.ring(2), brisk()), "127.0.0.1:0").await.unwrap();
+        let nodes = TestCluster::new(2);
+        let listener = Listener::bind(endpoint(nodes.ring(2), test_settings()), "127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let served = tokio::task::spawn_local(listener.run(Faulty));
-        let link = connect(&endpoint(cast.ring(1), brisk()), 2, &address);
+        let link = connect(&endpoint(nodes.ring(1), test_settings()), 2, &address);
         link.send(b"boom").unwrap();
         assert!(served.await.unwrap_err().is_panic());
     });
@@ -252,8 +252,8 @@ fn link_and_its_task_may_live_on_different_threads() {
     fn movable<T: Send + 'static>(value: T) -> T {
         value
     }
-    let cast = Cast::new(2);
-    let (handle, task) = link(endpoint(cast.ring(1), brisk()), 2, "127.0.0.1:1".to_owned()).unwrap();
+    let nodes = TestCluster::new(2);
+    let (handle, task) = link(endpoint(nodes.ring(1), test_settings()), 2, "127.0.0.1:1".to_owned()).unwrap();
     let running = movable(task.run());
     drop(movable(handle));
     // The handle is gone, so the task ends without having connected.
@@ -262,16 +262,19 @@ fn link_and_its_task_may_live_on_different_threads() {
 
 #[test]
 fn link_to_a_node_without_identity_is_refused() {
-    let cast = Cast::new(2);
-    let refused = link(endpoint(cast.ring(1), brisk()), 9, "127.0.0.1:1".to_owned()).unwrap_err();
+    let nodes = TestCluster::new(2);
+    let refused = link(endpoint(nodes.ring(1), test_settings()), 9, "127.0.0.1:1".to_owned()).unwrap_err();
     assert_eq!(refused.to_string(), "node 9 is not in the key ring; add its identity record to the configuration");
 }
 
 #[test]
 fn cluster_version_2_closes_open_links_with_an_older_build() {
     on_one_thread(async {
-        let cast = Cast::new(2);
-        let (old, new) = (endpoint(cast.ring(1), Settings { wire: 1..=3, ..brisk() }), endpoint(cast.ring(2), brisk()));
+        let nodes = TestCluster::new(2);
+        let (old, new) = (
+            endpoint(nodes.ring(1), Settings { wire: 1..=3, ..test_settings() }),
+            endpoint(nodes.ring(2), test_settings()),
+        );
         let ports = [Port::open(&old, "127.0.0.1:0").await, Port::open(&new, "127.0.0.1:0").await];
         let links = [connect(&new, 1, &ports[0].address), connect(&old, 2, &ports[1].address)];
         until(|| links.iter().all(|link| link.connected_to().is_some())).await;

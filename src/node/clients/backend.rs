@@ -1,4 +1,4 @@
-//! What a node does for its clients, on its own thread.
+//! Executes client requests on the node's thread.
 
 use crate::clock::Clock;
 use crate::node::clients::{ClusterView, Room};
@@ -19,7 +19,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use tokio::task::spawn_local;
 
-/// What the clients of one node need.
+/// The parts of a node that client requests use.
 pub(crate) struct NodeBackend {
     pub(crate) view: Arc<ClusterView>,
     pub(crate) schema: Rc<SchemaBoard>,
@@ -31,17 +31,17 @@ pub(crate) struct NodeBackend {
     pub(crate) time: Clock,
     pub(crate) counters: Rc<Counters>,
     pub(crate) health: Rc<Health>,
-    /// Set once everything it asks exists.
+    /// Set once the actors that the observer queries have started.
     pub(crate) observer: OnceCell<Rc<Observer>>,
-    /// Bytes waiting for the disk beyond which no new work is begun.
+    /// New transactions are refused while more journal bytes than this are waiting for the disk.
     pub(crate) pending_max: usize,
-    /// What the rows take in memory, as of a moment ago.
+    /// Memory used by rows, sampled periodically.
     pub(crate) row_bytes: Cell<u64>,
     pub(crate) is_stopping: Cell<bool>,
 }
 
 impl NodeBackend {
-    /// Why clients had better go to another node; `None` if all is well.
+    /// Returns the reason if the node is not ready for clients.
     pub(crate) fn not_ready(&self) -> Option<String> {
         if let Some(why) = self.health.fatal() {
             return Some(why);
@@ -68,17 +68,17 @@ impl NodeBackend {
         self.health.lag_reason()
     }
 
-    /// Why `txn` cannot be begun.
+    /// Returns the reason if `txn` must be refused before it starts.
     fn refusal(&self, txn: &NewTxn) -> Option<(Reason, String)> {
         if self.is_stopping.get() {
-            return Some((Reason::Stopping, "this node is stopping: use another".to_owned()));
+            return Some((Reason::Stopping, "this node is stopping; use another node".to_owned()));
         }
-        // a table can always be dropped
+        // Schema changes are exempt, so that a table can be dropped to free memory.
         let adds_rows = txn.kind == TxnKind::Write && txn.keys.iter().any(|key| key.table != SCHEMA_TABLE);
         let (bytes, most) = (self.row_bytes.get(), self.view.config.rows.memory_max);
         if adds_rows && bytes > most {
             let text = format!(
-                "the rows of this node take {bytes} bytes and may take {most} ([rows] memory_max): raise it, or truncate or drop a table"
+                "this node's rows use {bytes} bytes, above [rows] memory_max = {most}; raise the limit, or truncate or drop a table"
             );
             return Some((Reason::Overloaded, text));
         }
@@ -86,7 +86,7 @@ impl NodeBackend {
             return Some(refusal);
         }
         if self.log.borrow().pending_bytes() > self.pending_max {
-            let text = "the node's disk does not keep up with its journal; try again shortly";
+            let text = "the disk cannot keep up with journal writes; retry shortly";
             return Some((Reason::Overloaded, text.to_owned()));
         }
         let shards = self.view.topology.voting_groups(&txn.keys);
@@ -106,13 +106,13 @@ impl NodeBackend {
         let began = self.time.now().mono;
         if let Some((reason, text)) = self.refusal(&txn) {
             self.counters.ends.count(End::REFUSED, began, began);
-            self.room.give_back();
+            self.room.release();
             return answer(Answer::NotApplied { reason, text, txn_id: None }, None);
         }
         let (counters, time) = (Rc::clone(&self.counters), self.time);
         let completion = Box::new(move |txn_id, outcome, journey| {
             counters.ends.count(End::of(&outcome), began, time.now().mono);
-            answer(told(txn_id, outcome), journey);
+            answer(to_answer(txn_id, outcome), journey);
         });
         let kind = if txn.ephemeral_candidate { TxnKind::EphemeralRead } else { txn.kind };
         let submission = Submission { kind, keys: txn.keys, body: txn.body, is_traced: txn.wants_trace };
@@ -121,7 +121,7 @@ impl NodeBackend {
         }
     }
 
-    /// Finds out what became of a transaction of any node and calls `answer` once.
+    /// Looks up the outcome of a transaction coordinated by any node and calls `answer` once.
     pub(crate) fn find_out(&self, txn_id: TxnId, answer: Box<dyn FnOnce(Ending)>) {
         if self.is_stopping.get() {
             return answer(Ending::Unknown);
@@ -131,10 +131,10 @@ impl NodeBackend {
         }
     }
 
-    /// Finds out which keys there are and calls `answer` once.
+    /// Lists the partition keys in a token range and calls `answer` once.
     pub(crate) fn list_keys(&self, list: ListKeys, answer: Box<dyn FnOnce(Listed)>) {
         if self.is_stopping.get() {
-            return answer(Err((Reason::Stopping, "this node is stopping: use another".to_owned())));
+            return answer(Err((Reason::Stopping, "this node is stopping; use another node".to_owned())));
         }
         let listed = Box::new(move |listed: Result<KeysListed, NotApplied>| {
             answer(listed.map_err(|why| (reason(&why), why.to_string())));
@@ -153,8 +153,8 @@ impl NodeBackend {
     }
 }
 
-/// The end of a transaction in the words of the client port.
-fn told(txn_id: Option<TxnId>, outcome: ClientOutcome) -> Answer {
+/// Converts the coordinator's outcome to the client port's answer.
+fn to_answer(txn_id: Option<TxnId>, outcome: ClientOutcome) -> Answer {
     match (outcome, txn_id) {
         (ClientOutcome::Applied { result, path, .. }, Some(txn_id)) => {
             Answer::Applied { result, txn_id, path: path.name() }
@@ -165,13 +165,13 @@ fn told(txn_id: Option<TxnId>, outcome: ClientOutcome) -> Answer {
         }
         (_, None) => Answer::NotApplied {
             reason: Reason::Internal,
-            text: "a transaction ended without ever having had an id".to_owned(),
+            text: "internal error: the transaction finished without an id".to_owned(),
             txn_id: None,
         },
     }
 }
 
-/// The same for somebody who asks about a transaction.
+/// Converts the coordinator's outcome to the result of an outcome lookup.
 fn ending(outcome: ClientOutcome) -> Ending {
     match outcome {
         ClientOutcome::Applied { result, at, .. } => Ending::Applied { result, at_us: at.hlc().0 },
@@ -181,7 +181,7 @@ fn ending(outcome: ClientOutcome) -> Ending {
     }
 }
 
-/// Why, in the words of the client port.
+/// Converts the coordinator's reason for not applying a transaction to the client port's.
 pub(crate) fn reason(why: &NotApplied) -> Reason {
     match why {
         NotApplied::Overloaded => Reason::Overloaded,
@@ -202,11 +202,11 @@ mod tests {
     use protocol::{Blob, Epoch, Hlc, NodeId, Path, TxnShape};
 
     #[test]
-    fn an_unknown_outcome_is_never_told_as_a_failure() {
+    fn an_unknown_outcome_is_never_reported_as_a_failure() {
         let id = TxnId::new(Epoch(1), Hlc(9), NodeId(1), TxnShape::default());
-        assert_eq!(told(Some(id), ClientOutcome::Unknown), Answer::Unknown { txn_id: id });
+        assert_eq!(to_answer(Some(id), ClientOutcome::Unknown), Answer::Unknown { txn_id: id });
         let applied = ClientOutcome::Applied { result: Blob::default(), path: Path::Medium, at: id.as_timestamp() };
-        let answer = told(Some(id), applied);
+        let answer = to_answer(Some(id), applied);
         assert!(matches!(answer, Answer::Applied { path: "medium", .. }), "{answer:?}");
     }
 }

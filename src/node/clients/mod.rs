@@ -1,27 +1,28 @@
-//! The client port beside the node. It may have a thread of its own: reading requests and writing answers is a third of the work of a node.
+//! Connects the client port to the node. The port can run on its own thread, because reading requests and writing
+//! responses is about a third of a node's work.
 //!
 //! ```text
-//! ClientPort ─ FarNode ─ Courier<Ask> ──▶ NodeBackend
-//!                    ◀── Courier<Told> ─ Clients
+//! ClientPort ─ NodeProxy ─ Batcher<ToNode> ──▶ NodeBackend
+//!                      ◀── Batcher<ToPort> ─ Clients
 //! ```
 
 pub(super) mod backend;
-mod courier;
-mod far;
+mod batcher;
+mod capacity;
 mod names;
-mod room;
+mod proxy;
 mod view;
 
+pub(crate) use capacity::Room;
 pub(crate) use names::{Names, follow_name, look_names_up};
-pub(crate) use room::Room;
 pub(crate) use view::{ClusterView, MEETING_TIME};
 
 use crate::node::clients::backend::NodeBackend;
-use courier::Courier;
+use batcher::Batcher;
 use cql_server::{Answer, ClientPort, PortConfig, PortHandle};
-use far::{Ask, FarNode, Told};
 use protocol::message::TraceSession;
 use protocol::{Journey, NodeId};
+use proxy::{NodeProxy, ToNode, ToPort};
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -30,70 +31,69 @@ use std::thread::JoinHandle;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{LocalSet, spawn_local};
 
-/// What the node may do with its client port; lives on the thread of the node.
+/// The node's handle to its client port. Used on the node's thread.
 #[derive(Clone)]
 pub(crate) struct Clients {
-    tells: Rc<Courier<Told>>,
+    to_port: Rc<Batcher<ToPort>>,
 }
 
 impl Clients {
-    /// The node has a new schema: registered clients are told what changed.
+    /// Sends schema change events to registered clients.
     pub(crate) fn schema_changed(&self) {
         self.with_port(PortHandle::schema_changed);
     }
 
-    /// `peer` is linked again, or has moved: registered clients are told that it is up. That one is gone they notice by themselves, and a
-    /// node that is cut off from the others must not talk its clients out of theirs.
+    /// Sends registered clients an UP event if `peer` has reconnected or moved. DOWN events are never sent: drivers
+    /// detect failures themselves, and a partitioned node must not steer them away from healthy nodes.
     pub(crate) fn peer_changed(&self, peer: NodeId) {
-        self.tells.put(Told::Linked(peer));
+        self.to_port.put(ToPort::Linked(peer));
     }
 
-    /// Another node served a request that was traced.
+    /// Stores the trace of a request that another node served.
     pub(crate) fn traced_elsewhere(&self, session: TraceSession) {
         self.with_port(|port| port.traced_elsewhere(session));
     }
 
-    /// Takes no new connection and no new request.
+    /// Stops accepting connections and requests.
     pub(crate) fn stop(&self) {
         self.with_port(PortHandle::stop);
     }
 
-    fn with_port(&self, errand: impl FnOnce(&PortHandle) + Send + 'static) {
-        self.tells.put(Told::Run(Box::new(errand)));
+    fn with_port(&self, task: impl FnOnce(&PortHandle) + Send + 'static) {
+        self.to_port.put(ToPort::Run(Box::new(task)));
     }
 }
 
-/// A client port at work. Dropping it closes the port, and with a thread of its own every connection.
+/// A running client port. Dropping it closes the port and, if the port has its own thread, all connections.
 pub(crate) struct Serving {
     pub(crate) clients: Clients,
-    /// Ends when every client is answered after [`Clients::stop`].
+    /// Resolves once every client has been answered after [`Clients::stop`].
     pub(crate) served: oneshot::Receiver<()>,
     end: Option<oneshot::Sender<()>>,
-    /// Its own thread, if it has one.
+    /// The port's dedicated thread, if configured.
     thread: Option<JoinHandle<()>>,
 }
 
 impl Serving {
-    /// Binds `address` and serves clients of `node`, on this thread or on one of its own.
-    ///
-    /// *Errors*: those of binding, or of starting a thread.
+    /// Binds `address` and serves the clients of `node`, on a new thread if `has_thread`. Fails if binding or spawning
+    /// fails.
     pub(crate) async fn start(
         node: &Rc<NodeBackend>,
         has_thread: bool,
         address: SocketAddr,
         config: PortConfig,
     ) -> Result<Self, io::Error> {
-        let (asks, mut asked) = mpsc::unbounded_channel();
-        let (tells, told) = mpsc::unbounded_channel();
+        let (to_node, mut asked) = mpsc::unbounded_channel();
+        let (to_port, told) = mpsc::unbounded_channel();
         let (ready, bound) = oneshot::channel();
         let (done, served) = oneshot::channel();
         let (end, ended) = oneshot::channel::<()>();
-        let far = (Arc::clone(&node.view), Arc::clone(&node.room));
+        let proxy = (Arc::clone(&node.view), Arc::clone(&node.room));
         let port = move || async move {
             tokio::select! {
-                // whoever stops the node may have lost patience
-                () = serve(far, (address, config), (asks, told), ready) => drop(done.send(())),
-                // the node has gone, in order or not
+                // Sending fails if the drain timeout has already expired.
+                () = serve(proxy, (address, config), (to_node, told), ready) => drop(done.send(())),
+                // The node was stopped or killed.
                 _ = ended => {}
             }
         };
@@ -101,20 +101,20 @@ impl Serving {
             let thread = std::thread::Builder::new().name(format!("node-{}-clients", node.view.node.0));
             Some(thread.spawn(move || match tokio::runtime::Builder::new_current_thread().enable_all().build() {
                 Ok(runtime) => LocalSet::new().block_on(&runtime, port()),
-                Err(error) => tracing::error!(%error, "no event loop for the client port"),
+                Err(error) => tracing::error!(%error, "cannot create the runtime for the client port"),
             })?)
         } else {
             spawn_local(port());
             None
         };
-        let clients = Clients { tells: Courier::new() };
-        spawn_local(Rc::clone(&clients.tells).run(tells));
+        let clients = Clients { to_port: Batcher::new() };
+        spawn_local(Rc::clone(&clients.to_port).run(to_port));
         let this = Self { clients: clients.clone(), served, end: Some(end), thread };
-        bound.await.unwrap_or_else(|_| Err(io::Error::other("its thread ended")))?;
+        bound.await.unwrap_or_else(|_| Err(io::Error::other("the client port thread exited")))?;
         let node = Rc::clone(node);
         spawn_local(async move {
             while let Some(batch) = asked.recv().await {
-                batch.into_iter().for_each(|ask| do_for(&node, &clients, ask));
+                batch.into_iter().for_each(|ask| handle_request(&node, &clients, ask));
             }
         });
         Ok(this)
@@ -125,71 +125,71 @@ impl Drop for Serving {
     fn drop(&mut self) {
         drop(self.end.take());
         if let Some(thread) = self.thread.take() {
-            // a panic there has ended the process, or is told by the test that had it
+            // The panic hook has already reported any panic on that thread.
             let _ = thread.join();
         }
     }
 }
 
-/// The whole life of the port: until it has stopped and every client is answered.
+/// Runs the client port until it has been stopped and has answered every client.
 async fn serve(
     (view, room): (Arc<ClusterView>, Arc<Room>),
     (address, config): (SocketAddr, PortConfig),
-    (asks, mut told): (mpsc::UnboundedSender<Vec<Ask>>, mpsc::UnboundedReceiver<Vec<Told>>),
+    (to_node, mut told): (mpsc::UnboundedSender<Vec<ToNode>>, mpsc::UnboundedReceiver<Vec<ToPort>>),
     ready: oneshot::Sender<Result<(), io::Error>>,
 ) {
-    let far = Rc::new(FarNode::new(view, room));
-    spawn_local(Rc::clone(&far.asks).run(asks));
-    let port = ClientPort::bind(address, config, Rc::clone(&far) as _).await;
+    let proxy = Rc::new(NodeProxy::new(view, room));
+    spawn_local(Rc::clone(&proxy.to_node).run(to_node));
+    let port = ClientPort::bind(address, config, Rc::clone(&proxy) as _).await;
     let port = port.and_then(|port| {
-        // set once, here
-        let _ = far.view.client_address.set(port.local_addr()?);
+        // This is the only call that sets the cell, so it cannot fail.
+        let _ = proxy.view.client_address.set(port.local_addr()?);
         Ok(port)
     });
     let port = match port {
         Ok(port) => port,
-        // the node waits for it, or has gone
+        // Sending fails only if startup was cancelled.
         Err(error) => return drop(ready.send(Err(error))),
     };
     let _ = ready.send(Ok(()));
     let handle = port.handle();
     spawn_local(async move {
         while let Some(batch) = told.recv().await {
-            batch.into_iter().for_each(|told| far.take(told, &handle));
+            batch.into_iter().for_each(|told| proxy.take(told, &handle));
         }
     });
     port.serve().await;
 }
 
-/// Does on the thread of the node what its clients want.
-fn do_for(node: &Rc<NodeBackend>, clients: &Clients, ask: Ask) {
+/// Handles one request from the client port on the node's thread.
+fn handle_request(node: &Rc<NodeBackend>, clients: &Clients, ask: ToNode) {
     match ask {
-        Ask::Submit(number, txn) => {
-            let promise = Promise { number, tells: Some(Rc::clone(&clients.tells)) };
-            node.submit(txn, move |answer, journey| promise.keep(answer, journey));
+        ToNode::Submit(number, txn) => {
+            let pending = PendingAnswer { number, to_port: Some(Rc::clone(&clients.to_port)) };
+            node.submit(txn, move |answer, journey| pending.send(answer, journey));
         }
-        Ask::Run(errand) => errand(node),
+        ToNode::Run(task) => task(node),
     }
 }
 
-/// The answer that a client waits for; dropped, it tells that there will be none.
-struct Promise {
+/// A pending answer. Dropping it tells the client port that no answer will come.
+struct PendingAnswer {
     number: u64,
-    tells: Option<Rc<Courier<Told>>>,
+    to_port: Option<Rc<Batcher<ToPort>>>,
 }
 
-impl Promise {
-    fn keep(mut self, answer: Answer, journey: Option<Box<Journey>>) {
-        if let Some(tells) = self.tells.take() {
-            tells.put(Told::Answer(self.number, answer, journey));
+impl PendingAnswer {
+    fn send(mut self, answer: Answer, journey: Option<Box<Journey>>) {
+        if let Some(to_port) = self.to_port.take() {
+            to_port.put(ToPort::Answer(self.number, answer, journey));
         }
     }
 }
 
-impl Drop for Promise {
+impl Drop for PendingAnswer {
     fn drop(&mut self) {
-        if let Some(tells) = self.tells.take() {
-            tells.put(Told::Nothing(self.number));
+        if let Some(to_port) = self.to_port.take() {
+            to_port.put(ToPort::Nothing(self.number));
         }
     }
 }

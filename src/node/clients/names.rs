@@ -1,4 +1,4 @@
-//! The IP addresses of nodes that are listed by host name: clients are told numbers.
+//! Resolves the nodes that are configured by host name, because the native protocol gives drivers IP addresses.
 
 use super::{Clients, ClusterView};
 use crate::config::Address;
@@ -11,21 +11,21 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
-/// Time until a name is looked up again: its node may have moved.
-const KNOWN_FOR: Duration = Duration::from_secs(5);
+/// Interval between lookups of a resolved name, whose address may change.
+const REFRESH_PERIOD: Duration = Duration::from_secs(5);
 
-/// The same while it is unknown: its machine may be starting.
+/// Interval between lookups of a name that does not resolve yet.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// How long clients have to wait at the start for names to be looked up: drivers forget nodes that are not in the first list.
-const FIRST: Duration = Duration::from_secs(2);
+/// How long startup waits for the first lookups. Drivers drop nodes that are missing from the first peer list.
+const STARTUP_WAIT: Duration = Duration::from_secs(2);
 
-/// What names stood for when they were last looked up.
+/// The latest resolved address of each node.
 #[derive(Debug, Default)]
 pub(crate) struct Names(Mutex<BTreeMap<NodeId, IpAddr>>);
 
 impl Names {
-    /// Where `node` is, if its name was ever known.
+    /// The address of `node`, if its name has ever resolved.
     pub(super) fn of(&self, node: NodeId) -> Option<IpAddr> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&node).copied()
     }
@@ -42,13 +42,13 @@ impl ClusterView {
         all.filter(|(_, address)| matches!(address, Address::Name(..))).collect()
     }
 
-    /// Looks a name up; true if it stands for a place that clients were not told of.
+    /// Resolves a name. Returns true if the node's address has changed.
     async fn look_up(&self, (node, address): &(NodeId, Address)) -> std::io::Result<bool> {
         let found = address.look_up().await?;
         let is_usable =
             |found: &&SocketAddr| *node != self.node || !self.config.is_found_by_itself_only(address, **found);
         let known = self.names.of(*node);
-        // of several addresses the known one stays, in whatever order they come
+        // Keep the current address while the name still resolves to it, whatever the order of the results.
         let is_known = found.iter().any(|found| Some(found.ip()) == known);
         let new = found.iter().find(is_usable).filter(|_| !is_known);
         if let Some(new) = new {
@@ -58,18 +58,18 @@ impl ClusterView {
     }
 }
 
-/// Looks all names up once, if that does not take long.
+/// Resolves all names once, waiting at most [`STARTUP_WAIT`].
 pub(crate) async fn look_names_up(view: &Arc<ClusterView>) {
     let mut lookups = JoinSet::new();
     for named in view.named() {
         let view = Arc::clone(view);
         lookups.spawn_local(async move { view.look_up(&named).await });
     }
-    // whoever is not found in time is announced later
-    let _ = timeout(FIRST, async { while lookups.join_next().await.is_some() {} }).await;
+    // Nodes that do not resolve in time are announced later.
+    let _ = timeout(STARTUP_WAIT, async { while lookups.join_next().await.is_some() {} }).await;
 }
 
-/// Keeps knowing where a node is, for ever, and has clients told when it moves.
+/// Resolves a node's name periodically and notifies clients when its address changes.
 pub(crate) async fn follow_name(view: Arc<ClusterView>, named: (NodeId, Address), clients: Clients) {
     let (node, address) = &named;
     let mut is_missed = false;
@@ -77,15 +77,15 @@ pub(crate) async fn follow_name(view: Arc<ClusterView>, named: (NodeId, Address)
         let found = view.look_up(&named).await;
         match &found {
             Ok(true) => {
-                info!(node = node.0, %address, "node {node} has an address for clients");
+                info!(node = node.0, %address, "resolved the client address of node {node}");
                 clients.peer_changed(*node);
             }
             Err(error) if !is_missed => {
-                warn!(node = node.0, %address, "clients cannot be told where node {node} is: {error}");
+                warn!(node = node.0, %address, "cannot resolve the client address of node {node}: {error}");
             }
             _ => {}
         }
         is_missed = found.is_err();
-        sleep(if is_missed { PAUSE } else { KNOWN_FOR }).await;
+        sleep(if is_missed { PAUSE } else { REFRESH_PERIOD }).await;
     }
 }

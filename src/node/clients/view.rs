@@ -1,9 +1,9 @@
-//! The cluster as this node sees it; told on whatever thread asks.
+//! This node's view of the cluster, readable on any thread.
 
 use super::Names;
 use crate::config::{Address, Config, NodeEntry};
 use crate::node::peers::switch::Links;
-use crate::node::schema::staleness::Doubts;
+use crate::node::schema::staleness::Staleness;
 use arc_swap::ArcSwap;
 use cql_server::NodeInfo;
 use cql_txn::Schema;
@@ -15,10 +15,11 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// How long clients are kept waiting for what the peers of their node know, and one that has just started waits for its peers.
+/// How long clients wait for a schema refresh, and how long a starting node waits for its peers before it refuses
+/// clients.
 pub(crate) const MEETING_TIME: Duration = Duration::from_secs(5);
 
-/// Who there is, who lives, and the schema in force.
+/// The cluster's members, their connection state and the current schema.
 pub(crate) struct ClusterView {
     pub(crate) node: NodeId,
     pub(crate) config: Arc<Config>,
@@ -26,29 +27,29 @@ pub(crate) struct ClusterView {
     pub(crate) links: Links,
     pub(crate) cluster_version: watch::Receiver<ClusterVersion>,
     pub(crate) schema: Arc<ArcSwap<Schema>>,
-    pub(crate) doubts: Arc<Doubts>,
-    /// Where the client port of this node really listens.
+    pub(crate) doubts: Arc<Staleness>,
+    /// The bound address of this node's client port.
     pub(crate) client_address: OnceLock<SocketAddr>,
-    /// Where the nodes are that the configuration lists by name.
+    /// Resolved addresses of the nodes that are configured by host name.
     pub(crate) names: Names,
-    /// When this node began to call its peers.
+    /// When this node started to dial its peers.
     pub(crate) began: Instant,
-    /// Too few of its peers know this node, and it has given up waiting: whatever a client wants is refused for that reason.
+    /// Set while this node has not been admitted by its peers.
     pub(crate) is_stranger: AtomicBool,
 }
 
 impl ClusterView {
-    /// Whether a node takes part as far as this one can see.
+    /// Whether `node` is this node or a connected peer.
     pub(crate) fn is_live(&self, node: NodeId) -> bool {
         node == self.node || self.links.get(&node).is_some_and(|link| link.connected_to().is_some())
     }
 
-    /// Whether no change of the schema can have been missed, or nobody is there to tell.
+    /// Whether statements can be bound now: the schema is up to date, or cannot be refreshed anyway.
     pub(crate) fn knows_schema(&self) -> bool {
-        self.doubts.are_settled() || !self.may_find_out()
+        self.doubts.is_fresh() || !self.may_find_out()
     }
 
-    /// Whether its peers can tell this node what it has missed; while it has only just started, they may be there in a moment.
+    /// Whether a schema refresh can succeed. Just after startup this is assumed, because peers may be about to connect.
     pub(crate) fn may_find_out(&self) -> bool {
         let is_known = || self.has_quorum() && !self.is_stranger.load(Ordering::Relaxed);
         self.began.elapsed() < MEETING_TIME || is_known()
@@ -59,7 +60,7 @@ impl ClusterView {
         2 * nodes.iter().filter(|node| self.is_live(NodeId(node.id))).count() > nodes.len()
     }
 
-    /// All nodes, as clients are told of them.
+    /// All nodes, as reported to drivers.
     pub(super) fn nodes(&self) -> Vec<NodeInfo> {
         self.config.cluster.nodes.iter().map(|entry| self.info(entry)).collect()
     }
@@ -72,7 +73,7 @@ impl ClusterView {
             Address::Ip(address) => Some(address.ip()),
             Address::Name(..) => self.names.of(id),
         };
-        // a port that listens everywhere has no address of its own to tell
+        // A wildcard address is useless to clients, so fall back to the configured one.
         let ip = own.map(SocketAddr::ip).filter(|own| !own.is_unspecified()).or_else(known);
         let tokens = self.topology.nodes().iter().filter(|(node, _)| *node == id).map(|(_, token)| token.0);
         NodeInfo {
@@ -88,12 +89,12 @@ impl ClusterView {
         }
     }
 
-    /// Lets the client ports of all other nodes know how a request of this one went.
+    /// Sends a request's trace to all peers, so that a driver can read it from any node.
     pub(super) fn spread_trace(&self, session: &TraceSession) {
         let mut bytes = Vec::new();
         codec::encode(&Message::InformTraced(session.clone()), &mut bytes);
         for link in self.links.values() {
-            // a node that cannot be told now knows one trace less
+            // Traces are best effort: skip a peer whose queue is full.
             let _ = link.try_send(&bytes);
         }
     }

@@ -1,4 +1,5 @@
-//! What this node may take part in: nothing that its disk cannot keep, and nothing at all while an earlier life of it may have voted.
+//! Admission of peers, replica requests and client transactions. Performs the effects of the [`Membership`] state
+//! machine and refuses work for which the journal has no disk space.
 
 use super::membership::Membership;
 use super::metadata::{Facts, witnesses};
@@ -26,35 +27,35 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 use transport::{Candidate, Endpoint, Introduction, Link, Refusal, RefusalKind, RunPosition, Status};
 
-/// Time between two alarms of one shortage.
+/// Interval between repeated warnings about low disk space.
 const ALARM_PERIOD: Micros = Micros(60_000_000);
 
 /// Interval at which link states are polled and changed watermarks are written to the journal.
 const POLL_PERIOD: Duration = Duration::from_millis(50);
 
-/// Whether a request is taken while there is so much room. One that is not is as good as lost on the way: the others decide without this
-/// node, and it learns of it later, as a node does that was away.
-fn takes(room: Room, verb: &Verb) -> bool {
+/// Whether a replica accepts `verb` at this level of free disk space. A refused request acts like a lost message: the
+/// other replicas decide without this node, which catches up later.
+fn accepts(room: Room, verb: &Verb) -> bool {
     match room {
         Room::Ample => true,
         Room::Scarce => !matches!(verb, Verb::PreAccept(_)),
-        // they write nothing down, or a few bytes that help to make room
+        // These requests write nothing, or only a few bytes that let garbage collection free space.
         Room::Exhausted => matches!(verb, Verb::CheckStatus(_)) || verb.is_about_shards(),
     }
 }
 
-fn place_of(data_dir: &Path) -> Option<(u64, u64)> {
+fn journal_inode(data_dir: &Path) -> Option<(u64, u64)> {
     let found = std::fs::metadata(data_dir.join("journal")).ok()?;
     Some((found.dev(), found.ino()))
 }
 
-/// The node's own view of whether it can be relied on, and its memory of its peers.
+/// The node's admission state, connected to its journal and links.
 pub(crate) struct Standing {
     data_dir: PathBuf,
-    /// By which the journal's directory is known to the file system.
-    place: Option<(u64, u64)>,
+    /// Device and inode of the journal directory at startup.
+    inode: Option<(u64, u64)>,
     log: Rc<RefCell<NodeLog>>,
-    news: watch::Receiver<Durability>,
+    durability: watch::Receiver<Durability>,
     membership: RefCell<Membership>,
     /// The journal position after the latest change to a peer's journal identity.
     peers_written_at: Cell<Position>,
@@ -78,7 +79,7 @@ impl Standing {
     pub(crate) fn new(
         setup: &NodeSetup,
         log: Rc<RefCell<NodeLog>>,
-        news: watch::Receiver<Durability>,
+        durability: watch::Receiver<Durability>,
         metadata: Facts,
     ) -> Result<Rc<Self>, Error> {
         let membership =
@@ -88,9 +89,9 @@ impl Standing {
         }
         Ok(Rc::new(Self {
             data_dir: setup.data_dir.clone(),
-            place: place_of(&setup.data_dir),
+            inode: journal_inode(&setup.data_dir),
             log,
-            news,
+            durability,
             membership: RefCell::new(membership),
             peers_written_at: Cell::default(),
             required_written_at: Cell::default(),
@@ -145,7 +146,7 @@ impl Standing {
     }
 
     fn durable_required(&self) -> ClusterVersion {
-        let is_durable = self.news.borrow().upto >= self.required_written_at.get();
+        let is_durable = self.durability.borrow().upto >= self.required_written_at.get();
         if is_durable { self.membership.borrow().metadata.required } else { ClusterVersion::V1 }
     }
 
@@ -163,7 +164,7 @@ impl Standing {
     /// Makes frames carry the fsynced position, once the record of `run` that ends at `recorded_at` is fsynced too.
     fn report_synced(&self, run: u64, recorded_at: Position) {
         let Some((endpoint, ..)) = self.peers.get().filter(|_| self.is_synced) else { return };
-        let durability = self.news.clone();
+        let durability = self.durability.clone();
         endpoint.report_synced(move || match durability.borrow().upto {
             upto if upto >= recorded_at => RunPosition { run, position: upto.0 },
             _ => RunPosition::default(),
@@ -251,7 +252,7 @@ impl Standing {
         }
         let unavailable = |reason| Refusal { kind: RefusalKind::Unavailable, reason };
         self.update(|membership| membership.admit(&candidate, now.mono)).map_err(unavailable)??;
-        wait_for(&mut self.news.clone(), self.peers_written_at.get()).await.map_err(unavailable)
+        wait_for(&mut self.durability.clone(), self.peers_written_at.get()).await.map_err(unavailable)
     }
 
     /// Returns the reason to exit if a peer has refused this process for good.
@@ -271,50 +272,51 @@ impl Standing {
         Some(format!("refused by node {peer}: {refusal}. {remedy}"))
     }
 
-    /// Why this node must not go on: what it writes goes into files that nobody will find again.
+    /// Returns the reason to exit if the data directory has been moved or deleted, because further writes would be
+    /// lost.
     pub(crate) fn uprooted(&self) -> Option<String> {
-        (place_of(&self.data_dir) != self.place).then(|| {
+        (journal_inode(&self.data_dir) != self.inode).then(|| {
             format!(
-                "{} was removed, or replaced, while this node ran; put it back, or get the state back from the other nodes with `accordd \
-                 rebuild`",
+                "{} was removed or replaced while this node ran; restore it, or run `accordd rebuild`",
                 self.data_dir.display()
             )
         })
     }
 
-    /// Why a replica's part in `verb` is refused; `None` if it is not.
+    /// Returns the reason if this replica must refuse `verb`.
     pub(crate) fn refuses(&self, verb: &Verb) -> Option<&'static str> {
         if !self.is_settled() {
-            return Some("it is new, and too few of its peers know it yet");
+            return Some("the replica has not been admitted by its peers yet");
         }
-        (!takes(self.log.borrow().room(), verb)).then_some("there is no room for its log")
+        (!accepts(self.log.borrow().room(), verb)).then_some("the replica has no disk space for its journal")
     }
 
-    /// Why a transaction of this kind cannot be begun here; `None` if it can. Reads need no room here: the other replicas serve them.
+    /// Returns the reason if this node cannot coordinate a transaction of this kind. Reads need no local disk space,
+    /// because other replicas can serve them.
     pub(crate) fn refuses_client(&self, kind: TxnKind) -> Option<(Reason, String)> {
         let needs_room = !matches!(kind, TxnKind::Read | TxnKind::EphemeralRead);
-        if let Some(why) = self.newness() {
+        if let Some(why) = self.not_joined() {
             let (needed, known) = self.witnesses();
             return Some((Reason::Unavailable { required: needed as u32 + 1, alive: known as u32 + 1 }, why));
         }
         self.shortage().filter(|_| needs_room).map(|why| (Reason::Overloaded, why))
     }
 
-    /// How many peers must know this node, and how many do.
+    /// The number of peers that must admit a new node, and the number that have admitted this one.
     fn witnesses(&self) -> (usize, usize) {
         let links = self.peers.get().map(|(_, links, _)| links);
         let known = links.map_or(0, |links| links.values().filter(|link| link.state().admitted_by.is_some()).count());
         (witnesses(links.map_or(0, |links| links.len())), known)
     }
 
-    /// Why clients had better go elsewhere.
+    /// Returns the reason if clients should use another node: this one is not admitted or is low on disk space.
     pub(crate) fn objection(&self) -> Option<String> {
-        self.newness().or_else(|| self.shortage())
+        self.not_joined().or_else(|| self.shortage())
     }
 
     /// Why the node has not joined yet. It must not join here: that could raise the cluster version after the client's
     /// statement was bound.
-    fn newness(&self) -> Option<String> {
+    fn not_joined(&self) -> Option<String> {
         let membership = self.membership.borrow();
         if membership.has_joined() {
             return None;
@@ -323,7 +325,9 @@ impl Standing {
             return Some("this node has just started and is waiting for its peers to admit it".to_owned());
         }
         let (needed, known) = self.witnesses();
-        Some(format!("this node is new and takes part once {needed} of its peers know it, {known} do: start them"))
+        Some(format!(
+            "this node is new and must be admitted by {needed} peers, but only {known} have done so; start the other nodes"
+        ))
     }
 
     fn shortage(&self) -> Option<String> {
@@ -332,24 +336,24 @@ impl Standing {
     }
 }
 
-/// Says that the node is short of room, at most once a minute, and when that is over.
+/// Logs low disk space at most once a minute, and logs the recovery.
 #[derive(Debug, Default)]
 pub(crate) struct Alarm {
-    told_at: Option<Micros>,
+    warned_at: Option<Micros>,
 }
 
 impl Alarm {
-    /// To be called often.
+    /// Checks disk space and logs if necessary. Call it periodically.
     pub(crate) fn look(&mut self, standing: &Standing, now: Micros) {
-        match (standing.shortage(), self.told_at) {
-            (Some(_), Some(told_at)) if now < told_at + ALARM_PERIOD => {}
+        match (standing.shortage(), self.warned_at) {
+            (Some(_), Some(warned_at)) if now < warned_at + ALARM_PERIOD => {}
             (Some(why), _) => {
                 warn!("{why}");
-                self.told_at = Some(now);
+                self.warned_at = Some(now);
             }
             (None, Some(_)) => {
-                info!("there is room for the journal again: this node takes writes");
-                self.told_at = None;
+                info!("the journal has disk space again; this node accepts writes");
+                self.warned_at = None;
             }
             (None, None) => {}
         }
@@ -358,13 +362,13 @@ impl Alarm {
 
 #[cfg(test)]
 mod tests {
-    use super::takes;
+    use super::accepts;
     use journal::Room;
     use protocol::message::{CheckStatus, CommitInvalidate, PreAccept, Verb};
     use protocol::{Ballot, Blob, Txn};
 
     #[test]
-    fn less_room_takes_less_and_questions_are_always_answered() {
+    fn low_disk_space_refuses_writes_but_never_status_checks() {
         let begin = Verb::PreAccept(PreAccept {
             txn: Txn { body: Blob::default() },
             coordinator_vote: false,
@@ -372,7 +376,7 @@ mod tests {
         });
         let finish = Verb::CommitInvalidate(CommitInvalidate {});
         let ask = Verb::CheckStatus(CheckStatus { ballot: Ballot::ZERO });
-        let taken = |room| [&begin, &finish, &ask].map(|verb| takes(room, verb));
+        let taken = |room| [&begin, &finish, &ask].map(|verb| accepts(room, verb));
         assert_eq!(taken(Room::Ample), [true, true, true]);
         assert_eq!(taken(Room::Scarce), [false, true, true]);
         assert_eq!(taken(Room::Exhausted), [false, false, true]);

@@ -9,7 +9,7 @@
 //! A new cluster skips both steps; see [`Membership::join`]. A node at version 2 has no links to older builds, and
 //! every frame carries the sender's version, so a new format cannot reach an older build through a third node.
 
-use super::metadata::{Facts, judge, witnesses};
+use super::metadata::{Facts, reconcile, witnesses};
 use super::{history, placement};
 use auth::Party;
 use protocol::{ClusterVersion, Hlc, Micros, NodeId, Token};
@@ -143,7 +143,7 @@ impl Membership {
         // Without a watermark, compare clocks: a journal reserves every timestamp before its node uses it.
         let previous = self.peers.get(&node).filter(|peer| peer.incarnation != party.incarnation);
         let is_behind = previous.is_some_and(|peer| (1..peer.latest_txn.0).contains(&introduction.clock));
-        judge(known, *introduction).filter(|_| introduction.is_rebuilt || !is_behind)
+        reconcile(known, *introduction).filter(|_| introduction.is_rebuilt || !is_behind)
     }
 
     fn peer_mut(&mut self, party: Party) -> Option<&mut Peer> {

@@ -187,26 +187,29 @@ fn id(kind: u8, node: u32) -> RecordId {
     id
 }
 
-/// What to remember of a peer that was `known` and now comes with `comes`; `None`: it is not the node it was, and may have forgotten
-/// votes.
+/// Compares a peer's journal identity with the recorded one. Returns the identity to record, or `None` if the peer may
+/// have lost votes.
 ///
-/// A node is settled, and votes, only once a majority of its peers has remembered its journal. So if two journals pose as one node, at
-/// most one of them can be settled, and it takes the place of one that was met before it and is not. A journal that was rebuilt takes the
-/// place of all before it: its number is the time of that. One whose clock was further on at an earlier start is an old copy.
-pub(crate) fn judge(known: Option<Introduction>, comes: Introduction) -> Option<Introduction> {
+/// A node votes only after a majority of its peers has recorded its journal. So of two journals with one node id at
+/// most one is admitted, and that one replaces a recorded journal that was not. A rebuilt journal replaces all earlier
+/// ones; its id is the time of the rebuild. A journal whose clock reservation has gone backwards is an old copy.
+pub(crate) fn reconcile(known: Option<Introduction>, presented: Introduction) -> Option<Introduction> {
     match known {
-        Some(known) if known.journal == comes.journal && (1..known.clock).contains(&comes.clock) => None,
-        Some(known) if known.journal == comes.journal => {
-            let (is_settled, clock) = (known.is_settled || comes.is_settled, known.clock.max(comes.clock));
-            Some(Introduction { is_settled, clock, ..comes })
+        Some(known) if known.journal == presented.journal && (1..known.clock).contains(&presented.clock) => None,
+        Some(known) if known.journal == presented.journal => {
+            let (is_settled, clock) = (known.is_settled || presented.is_settled, known.clock.max(presented.clock));
+            Some(Introduction { is_settled, clock, ..presented })
         }
-        Some(known) if comes.is_rebuilt && (!known.is_rebuilt || known.journal < comes.journal) => Some(comes),
-        Some(known) if known.is_settled || !comes.is_settled => None,
-        Some(_) | None => Some(comes),
+        Some(known) if presented.is_rebuilt && (!known.is_rebuilt || known.journal < presented.journal) => {
+            Some(presented)
+        }
+        Some(known) if known.is_settled || !presented.is_settled => None,
+        Some(_) | None => Some(presented),
     }
 }
 
-/// How many of so many peers must know a new node before it votes: any two such sets share one, so an earlier life is remembered.
+/// The number of peers that must admit a new node before it votes. Any two majorities intersect, so one of these peers
+/// would know an earlier journal of the node.
 pub(crate) fn witnesses(peers: usize) -> usize {
     if peers == 0 { 0 } else { peers / 2 + 1 }
 }
@@ -216,37 +219,49 @@ mod tests {
     use super::*;
     use journal::{Lsn, Options};
 
-    const fn life(journal: u64, is_settled: bool) -> Introduction {
+    const fn identity(journal: u64, is_settled: bool) -> Introduction {
         Introduction { journal, is_settled, is_rebuilt: false, clock: 0 }
     }
 
     #[test]
-    fn a_peer_is_known_by_its_journal_until_a_settled_one_shows_that_it_was_an_impostor() {
-        assert_eq!(judge(None, life(7, false)), Some(life(7, false)));
-        assert_eq!(judge(Some(life(7, false)), life(7, true)), Some(life(7, true)));
-        assert_eq!(judge(Some(life(7, true)), life(7, false)), Some(life(7, true)), "it lost the note, not its votes");
-        assert_eq!(judge(Some(life(7, true)), life(8, false)), None, "a wiped disk");
-        assert_eq!(judge(Some(life(7, false)), life(8, false)), None, "a wiped disk, as far as anybody can tell");
-        assert_eq!(judge(Some(life(7, true)), life(8, true)), None);
-        assert_eq!(judge(Some(life(8, false)), life(7, true)), Some(life(7, true)), "the right disk is back");
-        let started = |clock| Introduction { clock, ..life(7, true) };
-        assert_eq!(judge(Some(started(5)), started(6)), Some(started(6)));
-        assert_eq!(judge(Some(started(6)), started(5)), None, "an older copy of the disk");
-        assert_eq!(judge(Some(started(6)), started(0)), Some(started(6)), "an older program does not say");
+    fn only_an_admitted_journal_replaces_an_unadmitted_one() {
+        assert_eq!(reconcile(None, identity(7, false)), Some(identity(7, false)));
+        assert_eq!(reconcile(Some(identity(7, false)), identity(7, true)), Some(identity(7, true)));
+        assert_eq!(
+            reconcile(Some(identity(7, true)), identity(7, false)),
+            Some(identity(7, true)),
+            "only the admission record was lost"
+        );
+        assert_eq!(reconcile(Some(identity(7, true)), identity(8, false)), None, "a wiped disk");
+        assert_eq!(
+            reconcile(Some(identity(7, false)), identity(8, false)),
+            None,
+            "indistinguishable from a wiped disk"
+        );
+        assert_eq!(reconcile(Some(identity(7, true)), identity(8, true)), None);
+        assert_eq!(
+            reconcile(Some(identity(8, false)), identity(7, true)),
+            Some(identity(7, true)),
+            "the right disk is back"
+        );
+        let started = |clock| Introduction { clock, ..identity(7, true) };
+        assert_eq!(reconcile(Some(started(5)), started(6)), Some(started(6)));
+        assert_eq!(reconcile(Some(started(6)), started(5)), None, "an older copy of the disk");
+        assert_eq!(reconcile(Some(started(6)), started(0)), Some(started(6)), "an older build sends no clock");
     }
 
     #[test]
-    fn a_rebuilt_journal_ends_all_before_it() {
-        let rebuilt = |journal| Introduction { is_rebuilt: true, ..life(journal, true) };
-        assert_eq!(judge(Some(life(7, true)), rebuilt(5)), Some(rebuilt(5)));
-        assert_eq!(judge(Some(rebuilt(5)), life(7, true)), None, "the lost disk is back");
-        assert_eq!(judge(Some(rebuilt(5)), rebuilt(6)), Some(rebuilt(6)), "lost again");
-        assert_eq!(judge(Some(rebuilt(6)), rebuilt(5)), None, "the first rebuilt disk is back");
-        assert_eq!(judge(Some(rebuilt(6)), rebuilt(6)), Some(rebuilt(6)));
+    fn a_rebuilt_journal_supersedes_earlier_ones() {
+        let rebuilt = |journal| Introduction { is_rebuilt: true, ..identity(journal, true) };
+        assert_eq!(reconcile(Some(identity(7, true)), rebuilt(5)), Some(rebuilt(5)));
+        assert_eq!(reconcile(Some(rebuilt(5)), identity(7, true)), None, "the lost disk is back");
+        assert_eq!(reconcile(Some(rebuilt(5)), rebuilt(6)), Some(rebuilt(6)), "lost again");
+        assert_eq!(reconcile(Some(rebuilt(6)), rebuilt(5)), None, "the first rebuilt disk is back");
+        assert_eq!(reconcile(Some(rebuilt(6)), rebuilt(6)), Some(rebuilt(6)));
     }
 
     #[test]
-    fn any_two_sets_of_witnesses_share_one() {
+    fn any_two_sets_of_witnesses_intersect() {
         assert_eq!(witnesses(0), 0);
         assert!((1..64).all(|peers| 2 * witnesses(peers) > peers && witnesses(peers) <= peers));
     }
@@ -312,8 +327,8 @@ mod tests {
         let seen = records(&Facts {
             stores: Some(2),
             ring: vec![(NodeId(1), Token(-1)), (NodeId(3), Token(7))],
-            own: Some(life(0x0102, true)),
-            peers: BTreeMap::from([(NodeId(3), life(9, false))]),
+            own: Some(identity(0x0102, true)),
+            peers: BTreeMap::from([(NodeId(3), identity(9, false))]),
             begins_at: Lsn(0x0304),
             ..Facts::default()
         });

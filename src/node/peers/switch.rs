@@ -1,8 +1,8 @@
-//! The crossroads of a node: frames of peers to stores and coordinator, their answers and requests to peers.
+//! Routes messages between the peer links, the command stores and the coordinator.
 //!
-//! No actor but a part that all actors of a node share: what one of them hands over is in the mailbox of the next at once. Whatever comes
-//! in one go leaves in one go: one batch per store, one for the coordinator, and what is queued on a link until its task runs is one
-//! frame. Messages to the own node are handed over as values.
+//! The switch is shared by the node's actors and is not an actor itself, which saves a mailbox hop. It preserves
+//! batching: each call sends at most one batch to each store and to the coordinator. Messages to the local node are
+//! passed without encoding.
 
 use super::admission::Standing;
 use crate::clock::Clock;
@@ -26,15 +26,15 @@ use transport::{Batch, Candidate, Inbound, Link, Refusal, SendError, Status};
 /// The links of a node, by peer.
 pub(crate) type Links = Arc<BTreeMap<NodeId, Link>>;
 
-/// The neighbours of a switch.
-pub(crate) struct Neighbours {
+/// The mailboxes of the local actors.
+pub(crate) struct Mailboxes {
     pub(crate) stores: Vec<Recipient<Tell<Inbox<StoreInput>>>>,
     pub(crate) coordinator: Recipient<Tell<Inbox<CoordinatorInput>>>,
     pub(crate) statuses: Recipient<Tell<Statuses>>,
 }
 
-/// What the switch shares with the rest of its node.
-pub(crate) struct Surroundings {
+/// The node state that the switch uses.
+pub(crate) struct SwitchContext {
     pub(crate) node: NodeId,
     pub(crate) topology: Arc<Topology>,
     pub(crate) links: Links,
@@ -45,15 +45,15 @@ pub(crate) struct Surroundings {
     pub(crate) clients: Rc<OnceCell<Clients>>,
 }
 
-/// On the one thread of its node. Nobody is called back while he hands something over: it only fills mailboxes.
+/// Used only on the node's thread. The switch only fills mailboxes and never calls back, so borrows cannot nest.
 pub(crate) type SharedSwitch = Rc<RefCell<Switch>>;
 
-/// The crossroads.
+/// The node's message router.
 pub(crate) struct Switch {
-    around: Surroundings,
+    context: SwitchContext,
     fan_in: FanIn,
-    /// Stores and coordinator exist after the switch, since they know it.
-    neighbours: Option<Neighbours>,
+    /// Set after construction, because the stores and the coordinator need the switch to start.
+    mailboxes: Option<Mailboxes>,
     to_stores: Vec<Inbox<StoreInput>>,
     to_coordinator: Inbox<CoordinatorInput>,
     statuses: Statuses,
@@ -61,11 +61,11 @@ pub(crate) struct Switch {
 }
 
 impl Switch {
-    pub(crate) fn new(around: Surroundings, slices: Slices) -> Self {
+    pub(crate) fn new(context: SwitchContext, slices: Slices) -> Self {
         Self {
-            around,
+            context,
             fan_in: FanIn::new(slices),
-            neighbours: None,
+            mailboxes: None,
             to_stores: (0..slices.count()).map(|_| Vec::new()).collect(),
             to_coordinator: Vec::new(),
             statuses: Vec::new(),
@@ -73,13 +73,13 @@ impl Switch {
         }
     }
 
-    /// Knows its neighbours from now on.
-    pub(crate) fn meet(&mut self, neighbours: Neighbours) {
-        self.neighbours = Some(neighbours);
+    /// Connects the local actors and delivers the messages buffered for them.
+    pub(crate) fn connect(&mut self, mailboxes: Mailboxes) {
+        self.mailboxes = Some(mailboxes);
         self.flush();
     }
 
-    /// Takes the messages of one frame.
+    /// Routes the messages of one frame.
     fn take_frame(&mut self, from: NodeId, messages: Vec<Message>) {
         for message in messages {
             self.deliver(from, message);
@@ -87,26 +87,27 @@ impl Switch {
         self.flush();
     }
 
-    /// The link to `peer` broke or is new.
+    /// Notifies the stores and clients that the link to `peer` went down or came up.
     fn peer_changed(&mut self, peer: NodeId) {
         for store in &mut self.to_stores {
             store.push(StoreInput::PeerChanged(peer));
         }
-        if let Some(clients) = self.around.clients.get() {
+        if let Some(clients) = self.context.clients.get() {
             clients.peer_changed(peer);
         }
         self.flush();
     }
 
-    /// `peer` has a new connection to this node: it can be reached, and may have changed the schema while it had none.
-    fn peer_called(&self, peer: NodeId) {
-        if let Some(link) = self.around.links.get(&peer) {
+    /// Handles a new inbound connection: `peer` is reachable, and may have changed the schema while it was
+    /// disconnected.
+    fn peer_connected(&self, peer: NodeId) {
+        if let Some(link) = self.context.links.get(&peer) {
             link.dial_now();
         }
-        self.around.schema.doubt();
+        self.context.schema.mark_stale();
     }
 
-    /// Takes answers of a store.
+    /// Merges and routes the replies of a command store.
     pub(crate) fn take_replies(&mut self, replies: StoreReplies) {
         for StoreReply { to, ticket, reply } in replies {
             if let Some(reply) = self.fan_in.reduce(ticket, reply) {
@@ -116,7 +117,7 @@ impl Switch {
         self.flush();
     }
 
-    /// Takes what the coordinator has to say.
+    /// Routes the coordinator's output.
     pub(crate) fn take_output(&mut self, output: Output) {
         let Output { sends, propagates, statuses } = output;
         for (to, message) in sends {
@@ -137,7 +138,7 @@ impl Switch {
         match message {
             Message::Request(request) => self.spread(from, request),
             Message::Reply(reply) => {
-                self.around.schema.on_reply(from, &reply);
+                self.context.schema.on_reply(from, &reply);
                 self.to_coordinator.push(CoordinatorInput::Reply { from, reply });
             }
             Message::InformDurable(inform) => {
@@ -146,7 +147,7 @@ impl Switch {
                 }
             }
             Message::InformTraced(session) => {
-                if let Some(clients) = self.around.clients.get() {
+                if let Some(clients) = self.context.clients.get() {
                     clients.traced_elsewhere(session);
                 }
             }
@@ -155,18 +156,19 @@ impl Switch {
 
     fn spread(&mut self, from: NodeId, request: Request) {
         let (id, ballot) = (request.txn_id, request.verb.ballot());
-        if let Some(why) = self.around.standing.refuses(&request.verb) {
+        if let Some(why) = self.context.standing.refuses(&request.verb) {
             let verb = ReplyVerb::Unavailable(Unavailable { why: why.to_owned() });
             return self.answer(from, Reply { txn_id: id, ballot, verb });
         }
         let asks_coordinator = matches!(request.verb, Verb::CheckStatus(_));
         let is_first = matches!(request.verb, Verb::PreAccept(_) | Verb::GetEphemeralReadDeps(_));
-        if is_first && self.around.schema.has_dropped(request.scope.keys()) {
-            // begun by a node that has missed the end of a table: what it would write there is lost to everybody, and what it would read is
-            let verb = ReplyVerb::Unavailable(Unavailable { why: "one of its tables has been dropped".to_owned() });
+        if is_first && self.context.schema.has_dropped(request.scope.keys()) {
+            // The coordinator missed a DROP or TRUNCATE. Its writes would be lost and its reads would be stale.
+            let verb =
+                ReplyVerb::Unavailable(Unavailable { why: "a table of the transaction has been dropped".to_owned() });
             return self.answer(from, Reply { txn_id: id, ballot, verb });
         }
-        let (node, topology) = (self.around.node, &self.around.topology);
+        let (node, topology) = (self.context.node, &self.context.topology);
         let to_stores = &mut self.to_stores;
         let mut is_taken = false;
         let deliver = |store: StoreId, input| {
@@ -175,13 +177,14 @@ impl Switch {
         };
         self.fan_in.spread(from, request, |key| topology.replicates(node, key), deliver);
         if !is_taken && asks_coordinator {
-            // nothing of it is stored here, but it may be coordinated here
+            // This node replicates none of the transaction's keys, but it may be the coordinator.
             let verb = ReplyVerb::CheckStatusReply(CheckStatusReply { is_coordinating: false, slices: Vec::new() });
             self.answer(from, Reply { txn_id: id, ballot, verb });
         }
     }
 
-    /// A whole answer of this node.
+    /// Sends this node's merged reply. Status replies pass through the coordinator, which adds whether it is working on
+    /// the transaction.
     fn answer(&mut self, to: NodeId, reply: Reply) {
         if matches!(reply.verb, ReplyVerb::CheckStatusReply(_)) {
             self.statuses.push((to, reply));
@@ -192,7 +195,7 @@ impl Switch {
 
     fn send_reply(&mut self, to: NodeId, reply: Reply) {
         let message = Message::Reply(reply);
-        if to == self.around.node {
+        if to == self.context.node {
             return self.deliver(to, message);
         }
         self.encode(&message);
@@ -200,9 +203,9 @@ impl Switch {
     }
 
     fn send(&mut self, to: &NodeSet, message: Message) {
-        let own = self.around.node;
+        let own = self.context.node;
         if let Message::Request(request) = &message {
-            self.around.schema.on_request(to, request);
+            self.context.schema.on_request(to, request);
         }
         if to.iter().any(|node| node != own) {
             self.encode(&message);
@@ -219,7 +222,7 @@ impl Switch {
     }
 
     fn is_linked(&self, peer: NodeId) -> bool {
-        self.around.links.get(&peer).is_some_and(|link| link.connected_to().is_some())
+        self.context.links.get(&peer).is_some_and(|link| link.connected_to().is_some())
     }
 
     fn encode(&mut self, message: &Message) {
@@ -227,32 +230,32 @@ impl Switch {
         codec::encode(message, &mut self.buffer);
     }
 
-    /// Work that has begun is always queued; what a link cannot take is lost, as on any network, and counted by the link.
+    /// Queues the encoded message. If the link is full, the message is counted and dropped like a lost packet.
     fn send_encoded(&self, to: NodeId) {
-        match self.around.links.get(&to).map(|link| link.send(&self.buffer)) {
+        match self.context.links.get(&to).map(|link| link.send(&self.buffer)) {
             Some(Ok(())) => {}
-            Some(Err(error)) => self.around.counters.count_unsent(to, error),
-            None => self.around.counters.count_unsent(to, SendError::Closed),
+            Some(Err(error)) => self.context.counters.count_unsent(to, error),
+            None => self.context.counters.count_unsent(to, SendError::Closed),
         }
     }
 
     fn flush(&mut self) {
-        let Some(neighbours) = &self.neighbours else { return };
-        for (inbox, store) in self.to_stores.iter_mut().zip(&neighbours.stores) {
+        let Some(mailboxes) = &self.mailboxes else { return };
+        for (inbox, store) in self.to_stores.iter_mut().zip(&mailboxes.stores) {
             if !inbox.is_empty() {
                 store.do_send(Tell(std::mem::take(inbox)));
             }
         }
         if !self.to_coordinator.is_empty() {
-            neighbours.coordinator.do_send(Tell(std::mem::take(&mut self.to_coordinator)));
+            mailboxes.coordinator.do_send(Tell(std::mem::take(&mut self.to_coordinator)));
         }
         if !self.statuses.is_empty() {
-            neighbours.statuses.do_send(Tell(std::mem::take(&mut self.statuses)));
+            mailboxes.statuses.do_send(Tell(std::mem::take(&mut self.statuses)));
         }
     }
 }
 
-/// The coordination that waits for every answer to `message`: one that asks for first votes, asks around, or asks for keys.
+/// Identifies the coordination if `message` is a request whose coordinator waits for every replica's reply.
 fn waits_for_all(message: &Message) -> Option<(TxnId, Ballot)> {
     match message {
         Message::Request(Request { txn_id, verb, .. }) => {
@@ -263,13 +266,13 @@ fn waits_for_all(message: &Message) -> Option<(TxnId, Ballot)> {
     }
 }
 
-/// The answer of a node that cannot be asked: it counts as failed at once, instead of being waited for. Nothing was sent to it.
+/// A local reply on behalf of a disconnected replica, so that the coordinator counts it as failed without a timeout.
 fn unavailable((txn_id, ballot): (TxnId, Ballot)) -> Message {
-    let verb = ReplyVerb::Unavailable(Unavailable { why: "no link to it".to_owned() });
+    let verb = ReplyVerb::Unavailable(Unavailable { why: "the replica is not connected".to_owned() });
     Message::Reply(Reply { txn_id, ballot, verb })
 }
 
-/// Tells the switch whenever the link to `peer` breaks or is made, for ever.
+/// Notifies the switch each time the link to `peer` goes down or comes up.
 pub(crate) async fn watch_link(links: Links, peer: NodeId, switch: SharedSwitch) {
     let Some(link) = links.get(&peer) else { return };
     loop {
@@ -278,16 +281,16 @@ pub(crate) async fn watch_link(links: Links, peer: NodeId, switch: SharedSwitch)
     }
 }
 
-/// Hands opened frames to the switch.
-pub(crate) struct FrameDoor {
+/// The inbound handler: decodes verified frames and passes their messages to the switch.
+pub(crate) struct InboundHandler {
     pub(crate) switch: SharedSwitch,
     pub(crate) standing: Rc<Standing>,
     pub(crate) counters: Rc<Counters>,
     pub(crate) time: Clock,
 }
 
-impl FrameDoor {
-    /// The newest id that `from` has begun in this frame tells how its clock stands against the own one.
+impl InboundHandler {
+    /// Records the newest transaction id that `from` issued in this frame, and estimates its clock offset from it.
     fn note_lead(&self, from: NodeId, messages: &[Message]) {
         let own = messages.iter().filter_map(|message| match message {
             Message::Request(request) if request.txn_id.node() == from => Some(request.txn_id.hlc()),
@@ -306,11 +309,11 @@ impl FrameDoor {
     }
 }
 
-impl Inbound for FrameDoor {
+impl Inbound for InboundHandler {
     async fn admit(&self, candidate: Candidate) -> Result<(), Refusal> {
         let peer = NodeId(candidate.party.node);
         self.standing.admit(candidate).await?;
-        self.switch.borrow().peer_called(peer);
+        self.switch.borrow().peer_connected(peer);
         Ok(())
     }
 

@@ -1,10 +1,10 @@
-//! The schema in force at this node, and when the others have it too.
+//! The node's current schema, and schema agreement.
 //!
-//! A DDL statement is a transaction on the schema key, which every node stores. It is agreed on once this node has its version and
-//! every peer that is connected has said, in its answer to Apply, that it was applied there: the answers pass through here. Who has only
-//! stored it, because something earlier is missing, is asked again.
+//! A DDL statement is a transaction on the schema key, which every node replicates. A version is agreed once this node
+//! has it and every connected peer has replied to Apply that it applied it. Apply is resent to a peer that has only
+//! stored it because an earlier transaction is missing.
 
-use super::staleness::Doubts;
+use super::staleness::Staleness;
 use crate::node::clients::Clients;
 use arc_swap::ArcSwap;
 use cql_txn::{Schema, schema_key};
@@ -16,35 +16,35 @@ use std::sync::Arc;
 use tokio::sync::Notify;
 use tracing::{error, info};
 
-/// Statements whose outcome is on its way; the oldest are given up beyond it.
+/// Limit on tracked schema transactions. The oldest is dropped beyond it.
 const PENDING_MAX: usize = 64;
 
-/// Looks after which a peer that stays silent is not waited for any more: it learns the outcome from its own progress log.
-const LOOKS_MAX: u32 = 200;
+/// Number of polls after which agreement stops waiting for a silent peer. That peer's progress log fetches the outcome.
+const POLLS_MAX: u32 = 200;
 
-/// Hears whether the others could be asked.
+/// Callback that learns whether a schema refresh succeeded.
 pub(crate) type Asker = Box<dyn FnOnce(bool)>;
 
 struct Waiter {
     version: u64,
-    /// It is enough that this node has it.
+    /// Wait only for this node to have the version.
     is_own: bool,
     agreed: Box<dyn FnOnce()>,
 }
 
-/// An outcome on its way.
+/// A schema transaction that some peers have not applied yet.
 struct Pending {
-    /// What was sent.
+    /// The Apply request, kept for resending.
     apply: Request,
-    /// Peers that have not yet said that it is applied there.
+    /// Peers that have not confirmed that they applied it.
     silent: NodeSet,
-    /// Those of them that have it and still lack something before it.
+    /// The subset of `silent` that has stored it but lacks an earlier transaction.
     behind: NodeSet,
-    /// How often this was looked at.
-    looks: u32,
+    /// Number of polls so far.
+    polls: u32,
 }
 
-/// Snapshot, statements on their way, and clients that wait for them.
+/// The current schema, the schema transactions in flight and the clients that wait for agreement.
 pub(crate) struct SchemaBoard {
     key: Key,
     node: NodeId,
@@ -52,16 +52,14 @@ pub(crate) struct SchemaBoard {
     clients: OnceCell<Clients>,
     pending: RefCell<BTreeMap<TxnId, Pending>>,
     waiters: RefCell<Vec<Waiter>>,
-    /// Who wants to know what the others have agreed on.
+    /// Callbacks waiting for the next schema refresh.
     askers: RefCell<Vec<Asker>>,
-    bell: Notify,
-    doubts: Arc<Doubts>,
+    wake: Notify,
+    doubts: Arc<Staleness>,
 }
 
 impl SchemaBoard {
-    /// With the schema as stored, or that of a new cluster.
-    ///
-    /// *Errors*: stored bytes that are no schema of this build.
+    /// Starts from the `stored` schema, or from an empty one. Fails if this build cannot decode `stored`.
     pub(crate) fn new(node: NodeId, largest_group: u8, stored: Option<&[u8]>) -> Result<Self, cql_txn::Error> {
         let schema = stored.map_or_else(|| Ok(Schema::new(largest_group)), Schema::decode)?;
         Ok(Self {
@@ -72,46 +70,46 @@ impl SchemaBoard {
             pending: RefCell::default(),
             waiters: RefCell::default(),
             askers: RefCell::default(),
-            bell: Notify::new(),
+            wake: Notify::new(),
             doubts: Arc::default(),
         })
     }
 
-    /// Calls `renewed` after the next time that this node has asked the others, with whether it knows all now.
+    /// Requests a schema refresh and calls `renewed` with whether it succeeded.
     pub(crate) fn ask(&self, renewed: Asker) {
         self.askers.borrow_mut().push(renewed);
-        self.bell.notify_one();
+        self.wake.notify_one();
     }
 
-    /// Somebody may know more; asks.
-    pub(crate) fn doubt(&self) {
+    /// Marks the local schema as possibly stale and schedules a refresh.
+    pub(crate) fn mark_stale(&self) {
         self.doubts.raise();
         self.ask(Box::new(|_| {}));
     }
 
-    /// Whether this node may be behind, to be read on any thread.
-    pub(crate) fn doubts(&self) -> Arc<Doubts> {
+    /// The staleness flag, readable on any thread.
+    pub(crate) fn doubts(&self) -> Arc<Staleness> {
         Arc::clone(&self.doubts)
     }
 
-    /// Returns once somebody has asked.
+    /// Waits until a refresh has been requested.
     pub(crate) async fn asked(&self) {
         while self.askers.borrow().is_empty() {
-            self.bell.notified().await;
+            self.wake.notified().await;
         }
     }
 
-    /// Those who have asked so far.
+    /// Removes and returns the pending refresh callbacks.
     pub(crate) fn take_askers(&self) -> Vec<Asker> {
         self.askers.take()
     }
 
-    /// The key under which it is stored.
+    /// The key under which the schema is stored.
     pub(crate) fn key(&self) -> &Key {
         &self.key
     }
 
-    /// Where the schema in force can always be read, on any thread.
+    /// A handle to the current schema, readable on any thread.
     pub(crate) fn shared(&self) -> Arc<ArcSwap<Schema>> {
         Arc::clone(&self.current)
     }
@@ -120,23 +118,23 @@ impl SchemaBoard {
         self.current.load_full()
     }
 
-    /// Whether one of `keys` belongs to a table that is gone: who asks has missed that.
+    /// Whether any of `keys` belongs to a dropped table, which means that the sender's schema is stale.
     pub(crate) fn has_dropped(&self, keys: &[Key]) -> bool {
         let schema = self.current.load();
         keys.iter().any(|key| schema.has_dropped(key.table))
     }
 
-    /// From now on clients are told of changes.
+    /// Starts to notify `clients` of schema changes.
     pub(crate) fn open(&self, clients: Clients) {
         let _ = self.clients.set(clients);
     }
 
-    /// The schema key was written at this node.
+    /// Installs the schema that was just written to the schema key, if it is newer.
     pub(crate) fn written(&self, rows: &[u8]) {
         let schema = match Schema::decode(rows) {
             Ok(schema) => schema,
-            // a newer build wrote it: statements go on with what is known here
-            Err(error) => return error!("the schema that was stored cannot be read: {error}; start a newer accordd"),
+            // A newer build wrote it. Keep using the current schema.
+            Err(error) => return error!("cannot decode the stored schema: {error}; start a newer accordd"),
         };
         if schema.version <= self.current().version {
             return;
@@ -148,7 +146,7 @@ impl SchemaBoard {
         }
     }
 
-    /// A request of this node's coordinator leaves.
+    /// Tracks an outgoing request if it is an Apply on the schema key.
     pub(crate) fn on_request(&self, to: &NodeSet, request: &Request) {
         if matches!(request.verb, Verb::Apply(_)) && request.scope.keys() == [self.key.clone()] {
             let mut pending = self.pending.borrow_mut();
@@ -156,7 +154,7 @@ impl SchemaBoard {
                 apply: request.clone(),
                 silent: to.iter().filter(|node| *node != self.node).collect(),
                 behind: NodeSet::new(),
-                looks: 0,
+                polls: 0,
             });
             if pending.len() > PENDING_MAX {
                 pending.pop_first();
@@ -164,7 +162,7 @@ impl SchemaBoard {
         }
     }
 
-    /// An answer for this node's coordinator arrives.
+    /// Records a peer's reply to a tracked Apply.
     pub(crate) fn on_reply(&self, from: NodeId, reply: &Reply) {
         let mut pending = self.pending.borrow_mut();
         let Some(outcome) = pending.get_mut(&reply.txn_id) else { return };
@@ -174,7 +172,7 @@ impl SchemaBoard {
                 ApplyOutcome::Stored => outcome.behind.insert(from),
                 ApplyOutcome::Insufficient => false,
             },
-            // it takes no part just now, and learns of it later like a node that is away
+            // Treat an unavailable peer as disconnected: it catches up later.
             ReplyVerb::Unavailable(_) => outcome.silent.remove(from),
             _ => false,
         };
@@ -185,20 +183,19 @@ impl SchemaBoard {
         self.waiters.borrow_mut().push(Waiter { version, is_own: false, agreed });
     }
 
-    /// The same once this node has it, whatever the others have.
+    /// Calls `known` once this node has `version`, without waiting for peers.
     pub(crate) fn when_known(&self, version: u64, known: Box<dyn FnOnce()>) {
         self.waiters.borrow_mut().push(Waiter { version, is_own: true, agreed: known });
     }
 
-    /// Answers those whose version is everywhere; `is_live` tells which peers count. To be called every now and then.
-    ///
-    /// Returns what to ask those again that were behind.
+    /// Completes the waiters whose version is agreed among the peers for which `is_live` holds. Returns the Apply
+    /// requests to resend. Call it periodically.
     pub(crate) fn settle(&self, is_live: impl Fn(NodeId) -> bool) -> Vec<(NodeSet, Message)> {
         let mut pending = self.pending.borrow_mut();
         pending.retain(|_, outcome| {
-            outcome.looks += 1;
+            outcome.polls += 1;
             outcome.silent = outcome.silent.iter().filter(|node| is_live(*node)).collect();
-            !outcome.silent.is_empty() && outcome.looks < LOOKS_MAX
+            !outcome.silent.is_empty() && outcome.polls < POLLS_MAX
         });
         let (is_agreed, version) = (pending.is_empty(), self.current().version);
         let behind = pending.values_mut().filter(|outcome| !outcome.behind.is_empty());
@@ -251,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn a_version_is_agreed_once_in_force_here_and_at_every_connected_peer() {
+    fn a_version_is_agreed_once_applied_locally_and_at_every_connected_peer() {
         let board = board();
         let to = [1, 2, 3].into_iter().map(NodeId).collect();
         board.on_request(&to, &apply(&board));
@@ -271,20 +268,20 @@ mod tests {
         };
         board.on_reply(NodeId(2), &reply(ApplyOutcome::Insufficient));
         board.settle(is_live);
-        assert!(!agreed.get(), "node 2 lacks something");
+        assert!(!agreed.get(), "node 2 could not apply it");
         board.on_reply(NodeId(2), &reply(ApplyOutcome::Stored));
         let node_2 = [NodeId(2)].into_iter().collect();
-        assert_eq!(board.settle(is_live), [(node_2, Message::Request(apply(&board)))], "it is asked again");
-        assert!(!agreed.get() && board.settle(is_live).is_empty(), "once for each answer");
+        assert_eq!(board.settle(is_live), [(node_2, Message::Request(apply(&board)))], "Apply is resent");
+        assert!(!agreed.get() && board.settle(is_live).is_empty(), "Apply is resent once per reply");
         board.on_reply(NodeId(2), &reply(ApplyOutcome::Applied));
         board.settle(is_live);
         assert!(agreed.get() && board.waiters.borrow().is_empty());
     }
 
     #[test]
-    fn a_waiter_for_a_later_version_waits_on() {
+    fn a_waiter_for_a_later_version_keeps_waiting() {
         let board = board();
-        board.when_agreed(2, Box::new(|| panic!("told too early")));
+        board.when_agreed(2, Box::new(|| panic!("agreement was reported too early")));
         board.written(&schema_of(1));
         board.settle(|_| true);
         assert_eq!(board.waiters.borrow().len(), 1);

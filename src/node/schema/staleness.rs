@@ -1,27 +1,28 @@
-//! Whether this node may have missed a change of the schema: after its start, and whenever a peer connects anew.
+//! Tracks whether this node may have missed a schema change, which is possible after startup and after a peer
+//! reconnects.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Counted, so that a doubt that comes while an earlier one is looked into is not settled with it.
+/// Uses two counters, so that a refresh does not clear a mark that was set while it ran.
 #[derive(Debug)]
-pub(crate) struct Doubts {
+pub(crate) struct Staleness {
     raised: AtomicU64,
     settled: AtomicU64,
 }
 
-impl Default for Doubts {
-    /// A node that has just started has one.
+impl Default for Staleness {
+    /// The schema is possibly stale at startup.
     fn default() -> Self {
         Self { raised: AtomicU64::new(1), settled: AtomicU64::new(0) }
     }
 }
 
-impl Doubts {
+impl Staleness {
     pub(crate) fn raise(&self) {
         self.raised.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Those until now, for [`settle`](Self::settle).
+    /// The number of marks so far. Read it before a refresh and pass it to [`settle`](Self::settle) afterwards.
     pub(crate) fn raised(&self) -> u64 {
         self.raised.load(Ordering::Relaxed)
     }
@@ -30,23 +31,23 @@ impl Doubts {
         self.settled.fetch_max(upto, Ordering::Relaxed);
     }
 
-    pub(crate) fn are_settled(&self) -> bool {
+    pub(crate) fn is_fresh(&self) -> bool {
         self.settled.load(Ordering::Relaxed) == self.raised()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Doubts;
+    use super::Staleness;
 
     #[test]
-    fn a_doubt_that_comes_meanwhile_stays() {
-        let doubts = Doubts::default();
+    fn a_mark_set_during_a_refresh_survives_it() {
+        let doubts = Staleness::default();
         let first = doubts.raised();
         doubts.raise();
         doubts.settle(first);
-        assert!(!doubts.are_settled());
+        assert!(!doubts.is_fresh());
         doubts.settle(doubts.raised());
-        assert!(doubts.are_settled());
+        assert!(doubts.is_fresh());
     }
 }

@@ -1,64 +1,64 @@
-//! Panics on demand, to prove that a process in which an actor has died ends, and comes back from its disk.
+//! Injected panics, for testing that a node exits when an actor dies and then recovers from disk.
 //!
-//! Only builds with the feature `mutants` have it; elsewhere a place costs nothing and cannot be planted.
+//! Failpoints are compiled only with the `mutants` feature.
 
 #[cfg(feature = "mutants")]
-pub(crate) use planted::hit;
+pub(crate) use injected::hit;
 
-/// Marks a place where a panic can be planted.
+/// Marks a point at which a test can inject a panic.
 #[cfg(not(feature = "mutants"))]
 #[inline(always)]
-pub(crate) fn hit(_place: &str) {}
+pub(crate) fn hit(_name: &str) {}
 
 #[cfg(feature = "mutants")]
-mod planted {
+mod injected {
     use std::sync::OnceLock;
     use std::sync::atomic::{AtomicU64, Ordering};
 
-    /// `PLACE`, or `PLACE:N` for the N-th time that it is passed: a node passes most places while it starts, and must get as far as
-    /// having something in memory that is worth losing.
+    /// Holds `NAME`, or `NAME:N` to panic on the Nth hit. A node hits most failpoints during startup, so a count lets
+    /// it build up state first.
     const VARIABLE: &str = "ACCORDD_PANIC_AT";
 
-    struct Planted {
-        place: String,
+    struct Failpoint {
+        name: String,
         nth: u64,
         passed: AtomicU64,
     }
 
-    impl Planted {
+    impl Failpoint {
         fn parse(text: &str) -> Self {
-            let counted = text.split_once(':').and_then(|(place, nth)| Some((place, nth.parse().ok()?)));
-            let (place, nth) = counted.unwrap_or((text, 1));
-            Self { place: place.to_owned(), nth, passed: AtomicU64::new(0) }
+            let counted = text.split_once(':').and_then(|(name, nth)| Some((name, nth.parse().ok()?)));
+            let (name, nth) = counted.unwrap_or((text, 1));
+            Self { name: name.to_owned(), nth, passed: AtomicU64::new(0) }
         }
 
-        /// Whether this is the place, passed for the N-th time.
-        fn is_due(&self, place: &str) -> bool {
-            self.place == place && self.passed.fetch_add(1, Ordering::Relaxed) + 1 == self.nth
+        /// Counts a hit and returns true if it is the Nth hit of the selected failpoint.
+        fn is_due(&self, name: &str) -> bool {
+            self.name == name && self.passed.fetch_add(1, Ordering::Relaxed) + 1 == self.nth
         }
     }
 
-    /// Panics if this is the place that the environment names.
-    pub(in crate::node) fn hit(place: &str) {
-        static PLANTED: OnceLock<Option<Planted>> = OnceLock::new();
-        let planted = PLANTED.get_or_init(|| std::env::var(VARIABLE).ok().map(|text| Planted::parse(&text)));
-        if planted.as_ref().is_some_and(|planted| planted.is_due(place)) {
-            panic!("planted at {place}");
+    /// Panics if the environment selects this failpoint.
+    pub(in crate::node) fn hit(name: &str) {
+        static SELECTED: OnceLock<Option<Failpoint>> = OnceLock::new();
+        let injected = SELECTED.get_or_init(|| std::env::var(VARIABLE).ok().map(|text| Failpoint::parse(&text)));
+        if injected.as_ref().is_some_and(|injected| injected.is_due(name)) {
+            panic!("injected panic at {name}");
         }
     }
 
     #[cfg(test)]
     mod tests {
-        use super::Planted;
+        use super::Failpoint;
 
         #[test]
-        fn a_place_is_due_once_and_no_other_is() {
-            let planted = Planted::parse("store-apply:2");
-            assert!(!planted.is_due("store-apply"));
-            assert!(!planted.is_due("journal"));
-            assert!(planted.is_due("store-apply"));
-            assert!(!planted.is_due("store-apply"));
-            assert!(Planted::parse("replay").is_due("replay"));
+        fn only_the_nth_hit_of_the_selected_failpoint_fires() {
+            let injected = Failpoint::parse("store-apply:2");
+            assert!(!injected.is_due("store-apply"));
+            assert!(!injected.is_due("journal"));
+            assert!(injected.is_due("store-apply"));
+            assert!(!injected.is_due("store-apply"));
+            assert!(Failpoint::parse("replay").is_due("replay"));
         }
     }
 }

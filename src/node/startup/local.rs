@@ -1,4 +1,4 @@
-//! A cluster in one process: free ports on this machine, keys in memory, one directory.
+//! A cluster inside one process, with loopback ports, in-memory keys and one parent directory.
 
 use crate::Error;
 use crate::clock::Clock;
@@ -14,25 +14,25 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Client ports are sought from here, peer ports from [`PEER_PORTS`]: below what the system hands out to connections, so that a node
-/// that is away does not lose its port.
+/// First client port. Like [`PEER_PORTS`] it is below the ephemeral range, so that an outgoing connection cannot take
+/// the port of a stopped node.
 const CLIENT_PORTS: u16 = 19_042;
 const PEER_PORTS: u16 = 17_000;
 
-/// Who listens on the n-th port from here has the n-th block of both ranges, for as long as he listens.
+/// A cluster reserves block n of both port ranges by listening on port `GUARD_PORTS + n`.
 const GUARD_PORTS: u16 = 16_000;
 
-/// Ports of a block, and with it the most nodes of a cluster.
+/// Ports per block.
 const BLOCK: u16 = 16;
 
-/// Blocks tried before giving up; the ranges must not meet.
+/// Number of blocks. The port ranges must not overlap.
 const BLOCKS: u16 = 60;
 
-/// How long the keys of such a cluster are good.
+/// Validity of the generated identities.
 const KEY_DAYS: u64 = 365;
 
-/// Pause between two looks at the links.
-const LOOK: Duration = Duration::from_millis(20);
+/// Interval at which link states are polled.
+const POLL_PERIOD: Duration = Duration::from_millis(20);
 
 /// Nodes on threads of this process, each with its own directory.
 #[derive(Debug)]
@@ -42,14 +42,13 @@ pub struct LocalCluster {
     dir: PathBuf,
     clock: Clock,
     nodes: Vec<Option<NodeThread>>,
-    /// Keeps other clusters of this machine off the ports of a node that is away.
+    /// Reserves the cluster's ports, including those of stopped nodes.
     _guard: TcpListener,
 }
 
 impl LocalCluster {
-    /// `count` nodes below `dir`, none of them running yet; what `config` says of addresses, ids and files is replaced.
-    ///
-    /// *Errors*: no free ports, or a configuration that is refused.
+    /// Prepares `count` nodes under `dir` without starting them. The addresses, ids and paths in `config` are replaced.
+    /// Fails if no ports are free or the configuration is invalid.
     pub fn prepare(config: Config, count: u32, dir: &Path) -> Result<Self, Error> {
         let mut id = [0; 16];
         crate::entropy::fill(&mut id)?;
@@ -64,7 +63,7 @@ impl LocalCluster {
         });
         let mut config = config;
         let id = ClusterId(id).to_string();
-        // drivers tell clusters apart by their name, and there may be several such on a machine
+        // Drivers identify a cluster by name, and one machine may run several local clusters.
         config.cluster.name = format!("{} {}", config.cluster.name, &id[..8]);
         config.cluster.id = Some(id);
         config.cluster.nodes = entries.collect();
@@ -75,9 +74,7 @@ impl LocalCluster {
         Ok(Self { config, keys, dir, clock, nodes, _guard: guard })
     }
 
-    /// Starts every node that does not run.
-    ///
-    /// *Errors*: those of [`LocalCluster::start`].
+    /// Starts every stopped node. Fails like [`LocalCluster::start`].
     pub async fn start_all(&mut self) -> Result<(), Error> {
         for index in 0..self.nodes.len() {
             if self.nodes[index].is_none() {
@@ -87,38 +84,34 @@ impl LocalCluster {
         Ok(())
     }
 
-    /// Starts node `index`, counted from zero, from what it finds in its directory.
-    ///
-    /// *Errors*: those of [`crate::node::Node::start`].
+    /// Starts the node with zero-based `index` from its data directory. Fails like [`crate::node::Node::start`].
     pub async fn start(&mut self, index: usize) -> Result<(), Error> {
         let thread = NodeThread::start(self.setup(index)?).await?;
         self.nodes[index] = Some(thread);
         Ok(())
     }
 
-    /// Takes node `index` out, to be stopped or killed by the caller.
+    /// Removes the handle of node `index`, so that the caller can stop or kill it.
     pub fn take(&mut self, index: usize) -> Option<NodeThread> {
         self.nodes.get_mut(index).and_then(Option::take)
     }
 
-    /// Waits until every running node can send to every other running one.
-    ///
-    /// *Errors*: not within `patience`.
-    pub async fn wait_linked(&self, patience: Duration) -> Result<(), Error> {
-        let deadline = Instant::now() + patience;
+    /// Waits until all running nodes are connected to each other. Fails after `timeout`.
+    pub async fn wait_linked(&self, timeout: Duration) -> Result<(), Error> {
+        let deadline = Instant::now() + timeout;
         loop {
             let reports = self.reports().await;
             if reports.iter().all(|report| report.connected_count + 1 >= reports.len()) {
                 return Ok(());
             }
             if Instant::now() >= deadline {
-                return Err(Error::Failed(format!("the nodes have not found each other after {patience:?}")));
+                return Err(Error::Failed(format!("the nodes did not connect to each other within {timeout:?}")));
             }
-            sleep(LOOK).await;
+            sleep(POLL_PERIOD).await;
         }
     }
 
-    /// What the running nodes say of themselves.
+    /// Returns a status report from each running node.
     pub async fn reports(&self) -> Vec<NodeReport> {
         let mut reports = Vec::new();
         for node in self.nodes.iter().flatten() {
@@ -127,12 +120,12 @@ impl LocalCluster {
         reports
     }
 
-    /// How many nodes there are, running or not.
+    /// Number of nodes, including stopped ones.
     pub fn len(&self) -> usize {
         self.nodes.len()
     }
 
-    /// Whether there is none.
+    /// Whether the cluster has no nodes.
     pub fn is_empty(&self) -> bool {
         self.nodes.is_empty()
     }
@@ -142,12 +135,11 @@ impl LocalCluster {
         self.config.cluster.nodes.iter().map(|entry| entry.client_address().to_string()).collect()
     }
 
-    /// Stops all nodes in order. True if everything under way ended in time. Blocks the calling thread.
-    ///
-    /// *Errors*: the first one's, after all have been stopped.
+    /// Shuts down all nodes, blocking the calling thread. Returns true if all requests drained in time, or the first
+    /// error once every node has stopped.
     pub fn stop(mut self) -> Result<bool, Error> {
         let threads: Vec<NodeThread> = self.nodes.iter_mut().filter_map(Option::take).collect();
-        // together, since the last ones would wait in vain for those stopped before
+        // Stop in parallel: otherwise the last nodes would wait for replies from nodes that have already stopped.
         let stopping: Vec<_> = threads.into_iter().map(|node| std::thread::spawn(move || node.stop())).collect();
         let ended = stopping.into_iter().map(|thread| {
             thread.join().unwrap_or_else(|_| Err(Error::Failed("the thread that stops a node panicked".to_owned())))
@@ -174,7 +166,7 @@ impl LocalCluster {
         let now_s = self.clock.now().wall.0 / 1_000_000;
         let identity = |text: &str| keygen::parse_identity(text)?.verify(&admin, cluster, now_s);
         let files = self.keys.nodes.iter().find(|files| files.id == id.0);
-        let files = files.ok_or_else(|| Error::Failed(format!("there are no keys of node {}", id.0)))?;
+        let files = files.ok_or_else(|| Error::Failed(format!("no keys were generated for node {}", id.0)))?;
         let secrets = keygen::parse_node_secrets(files.signing.expose(), files.agreement.expose()).map_err(bad)?;
         let own = identity(&files.identity).map_err(bad)?;
         let peers = self.keys.nodes.iter().filter(|files| files.id != id.0);
@@ -183,16 +175,17 @@ impl LocalCluster {
     }
 }
 
-/// The ports of one cluster, and the claim to them.
+/// The ports of one cluster and the listener that reserves them.
 struct Ports {
     guard: TcpListener,
     clients: Vec<u16>,
     peers: Vec<u16>,
 }
 
-/// A block of ports that no other cluster of this machine has, in this process or another.
+/// Reserves a block of ports against all other local clusters on this machine.
 ///
-/// A port that merely is free is not enough: that of a killed node is, and a cluster that took it would be loaded by the other's clients.
+/// Finding free ports is not enough: a killed node's port is free, and its clients would reach the cluster that took
+/// it.
 fn claim_ports(count: u32) -> Result<Ports, Error> {
     let listen = |port: u16| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).ok();
     let count = u16::try_from(count).ok().filter(|count| *count <= BLOCK);

@@ -1,4 +1,4 @@
-//! What a node is told before it starts.
+//! Loads the configuration and keys that a node needs to start.
 
 use crate::Error;
 use crate::clock::Clock;
@@ -14,22 +14,21 @@ use tracing::warn;
 /// Everything a node needs to start.
 #[derive(Debug)]
 pub struct NodeSetup {
-    /// The cluster, limits and times.
+    /// The validated configuration.
     pub config: Arc<Config>,
-    /// Which node of it.
+    /// The id of this node.
     pub id: NodeId,
-    /// Its keys, and what it shares with each peer.
+    /// The node's keys and the secrets that it shares with its peers.
     pub ring: KeyRing,
-    /// Where its files are.
+    /// The node's data directory.
     pub data_dir: PathBuf,
     /// The clocks of the process.
     pub clock: Clock,
 }
 
 impl NodeSetup {
-    /// Of a node whose keys lie where the configuration says.
-    ///
-    /// *Errors*: key files that are missing, broken, foreign or expired; each says which file and what to do.
+    /// Loads the key files named in `config`. The error names any file that is missing, malformed, expired or from
+    /// another cluster.
     pub fn from_files(config: Arc<Config>, id: NodeId) -> Result<Self, Error> {
         let ring = ring_from_files(&config, id)?;
         let data_dir = config.paths_of(id).data_dir;
@@ -62,12 +61,16 @@ fn ring_from_files(config: &Config, id: NodeId) -> Result<KeyRing, Error> {
         if identity.id() == node.0 {
             return Ok(identity);
         }
-        Err(Error::Config(format!("{}: it is the identity of node {}, not of {node}", path.display(), identity.id())))
+        Err(Error::Config(format!(
+            "{}: this identity file belongs to node {}, not to {node}",
+            path.display(),
+            identity.id()
+        )))
     };
     let mine = identity(id)?;
     let peers = ids.filter(|peer| *peer != id).map(identity).collect::<Result<Vec<_>, Error>>()?;
     KeyRing::new(cluster, secrets, &mine, peers)
-        .map_err(|error| Error::Config(format!("[security] the key files of node {} do not fit: {error}", id.0)))
+        .map_err(|error| Error::Config(format!("[security] the key files of node {} are inconsistent: {error}", id.0)))
 }
 
 fn read_text(path: &Path) -> Result<String, Error> {
@@ -76,13 +79,13 @@ fn read_text(path: &Path) -> Result<String, Error> {
             return Error::Config(format!("{}: {error}", path.display()));
         }
         Error::Config(format!(
-            "{}: cannot read it: {error}; make key files with `accordd keygen` or correct [security]",
+            "{}: cannot be read: {error}; create the key files with `accordd keygen` or correct the path in [security]",
             path.display()
         ))
     })
 }
 
-/// *Side effect*: a warning if other users of the machine could do the same.
+/// Reads a secret key file and warns if other users can access it.
 fn read_secret(path: &Path) -> Result<String, Error> {
     let text = read_text(path)?;
     if std::fs::metadata(path).is_ok_and(|metadata| metadata.permissions().mode() & 0o077 != 0) {

@@ -1,4 +1,4 @@
-//! Start and stop of a node, in order.
+//! The startup and shutdown sequence of a node.
 
 use super::failpoint;
 use super::ports::Port;
@@ -14,7 +14,7 @@ use crate::node::observability::health::Health;
 use crate::node::observability::http::MetricsPort;
 use crate::node::observability::observer::Observer;
 use crate::node::peers::admission::Standing;
-use crate::node::peers::switch::{FrameDoor, Links, Neighbours, SharedSwitch, Surroundings, Switch, watch_link};
+use crate::node::peers::switch::{InboundHandler, Links, Mailboxes, SharedSwitch, Switch, SwitchContext, watch_link};
 use crate::node::schema::board::SchemaBoard;
 use crate::node::storage::checkpoint::Checkpointer;
 use crate::node::storage::compaction::{Compactor, ready_max};
@@ -45,25 +45,26 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tracing::{info, warn};
 use transport::{Endpoint, Listener, ListenerCounters, link};
 
-/// Told why the node must not go on.
+/// Callback that receives the reason why the node must stop.
 pub type Fatal = Rc<dyn Fn(String)>;
 
-/// Time that links get to write what is queued when the node stops.
-const LINK_PATIENCE: Duration = Duration::from_secs(1);
+/// How long shutdown waits for the links to write their queues.
+const LINK_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Time that outcomes get to be spread when the node stops.
-const IDLE_PATIENCE: Duration = Duration::from_secs(2);
+/// How long shutdown waits for the coordinator to send outcomes to the replicas.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Pause between two looks at coordinations that end.
+/// Interval at which shutdown polls the number of active coordinations.
 const DRAIN_PAUSE: Duration = Duration::from_millis(10);
 
-/// How far ahead of the wall clock a node may begin: as far as one reservation reaches.
+/// How far the node's logical clock may be ahead of the wall clock at startup: one reservation plus a margin.
 pub(crate) const LEAD_MAX: Micros = Micros(RESERVATION.0 + RESERVATION.0 / 4);
 
-/// Time that the wall clock gets to come closer: it may have been set back, or a peer's fast clock has pulled this node's ballots along.
-const LEAD_PATIENCE: Duration = Duration::from_secs(70);
+/// How long startup waits for the wall clock to catch up with the journal. The wall clock may have been set back, or a
+/// peer's fast clock may have advanced this node's ballots.
+const CLOCK_WAIT_MAX: Duration = Duration::from_secs(70);
 
-/// Part of the journal's room that waits for the disk before clients are refused.
+/// Clients are refused when unsynced journal data exceeds `[journal] pending_max` divided by this.
 const PENDING_SHARE: usize = 4;
 
 /// A running node; lives on the thread that started it.
@@ -79,12 +80,12 @@ pub struct Node {
     tasks: Vec<JoinHandle<()>>,
     checkpointing: JoinHandle<()>,
     checkpointer: Rc<Checkpointer>,
-    /// The journal is being closed: whoever still wants to append has nobody to tell.
+    /// Set while shutdown closes the journal. Failed appends are not fatal from then on.
     is_closing: Rc<Cell<bool>>,
     lock: DirLock,
 }
 
-/// What is made before the first actor.
+/// The shared state that is created before the actors start.
 pub(crate) struct Groundwork {
     pub(crate) id: NodeId,
     pub(crate) config: Arc<Config>,
@@ -101,7 +102,7 @@ pub(crate) struct Groundwork {
     journal_dir: PathBuf,
 }
 
-/// What was found on disk and has no place yet.
+/// Recovered state that has not been passed to its actor yet.
 pub(crate) struct Found {
     lock: DirLock,
     pub(crate) news: watch::Receiver<Durability>,
@@ -109,7 +110,7 @@ pub(crate) struct Found {
     stores: Vec<(CommandStore<NoHooks>, Rows)>,
 }
 
-/// The peer port, bound, and the links to all peers, running.
+/// The bound peer port and the running links to all peers.
 pub(crate) struct Peers {
     pub(crate) listener: Listener,
     address: SocketAddr,
@@ -118,7 +119,7 @@ pub(crate) struct Peers {
 }
 
 /// The actors of a node.
-struct Cast {
+struct Actors {
     switch: SharedSwitch,
     coordinator: Addr<CoordinatorActor>,
     stores: Vec<Addr<CommandStoreActor<NodeLog>>>,
@@ -127,9 +128,8 @@ struct Cast {
 }
 
 impl Node {
-    /// Comes back from disk and serves; must be called on an actix arbiter.
-    ///
-    /// *Errors*: a data directory or port that cannot be used; the text says which and what to do.
+    /// Recovers the node from disk and starts serving. Must be called on an actix arbiter. Fails if the data directory
+    /// or a port cannot be used.
     pub async fn start(setup: NodeSetup, fatal: Fatal) -> Result<Self, Error> {
         rebuild::is_whole(&setup.data_dir)?;
         let is_closing = Rc::new(Cell::new(false));
@@ -137,16 +137,16 @@ impl Node {
         let fatal = until_closing(&is_closing, noted(&health, fatal));
         let (ground, found, ring) = Groundwork::lay(setup, &[Port::Peer, Port::Client], health, fatal).await?;
         let peers = ground.peers(ring).await?;
-        let cast = ground.cast(found.stores, &peers.links);
-        let backend = ground.backend(&cast, &peers.links);
+        let actors = ground.actors(found.stores, &peers.links);
+        let backend = ground.backend(&actors, &peers.links);
         look_names_up(&backend.view).await;
         let serving = ground.client_port(&backend).await?;
         ground.schema.open(serving.clients.clone());
-        // set once, here
+        // This is the only call that sets the cell, so it cannot fail.
         let _ = ground.clients.set(serving.clients.clone());
         let checkpointer = Rc::new(Checkpointer {
             checkpoint: found.checkpoint,
-            stores: cast.stores.clone(),
+            stores: actors.stores.clone(),
             log: Rc::clone(&ground.log),
             news: found.news.clone(),
             fatal: Rc::clone(&ground.fatal),
@@ -155,15 +155,15 @@ impl Node {
             has_failed: Cell::new(false),
             reached: Cell::new(Lsn::ZERO),
         });
-        ground.let_observe(&backend, &cast, peers.listener.counters(), found.news.clone());
-        let mut tasks = ground.tasks(&cast, &backend, found.news);
+        ground.start_observer(&backend, &actors, peers.listener.counters(), found.news.clone());
+        let mut tasks = ground.tasks(&actors, &backend, found.news);
         let follow = |named| spawn_local(follow_name(Arc::clone(&backend.view), named, serving.clients.clone()));
         tasks.extend(backend.view.named().into_iter().map(follow));
         let metrics_address = ground.serve_metrics(&backend, &mut tasks).await;
         let compactor = Compactor {
             dir: ground.journal_dir.clone(),
             log: Rc::clone(&ground.log),
-            stores: cast.stores.clone(),
+            stores: actors.stores.clone(),
             standing: Rc::clone(&ground.standing),
             checkpointer: Rc::clone(&checkpointer),
             news: checkpointer.news.clone(),
@@ -175,16 +175,16 @@ impl Node {
             peers
                 .links
                 .keys()
-                .map(|peer| spawn_local(watch_link(Arc::clone(&peers.links), *peer, Rc::clone(&cast.switch)))),
+                .map(|peer| spawn_local(watch_link(Arc::clone(&peers.links), *peer, Rc::clone(&actors.switch)))),
         );
         let (counters, time) = (Rc::clone(&ground.counters), ground.time);
-        let door = FrameDoor { switch: cast.switch, standing: ground.standing, counters, time };
-        tasks.push(spawn_local(async move { peers.listener.run(door).await }));
+        let handler = InboundHandler { switch: actors.switch, standing: ground.standing, counters, time };
+        tasks.push(spawn_local(async move { peers.listener.run(handler).await }));
         let node = Self {
             id: ground.id,
             backend,
             counters: ground.counters,
-            coordinator: cast.coordinator,
+            coordinator: actors.coordinator,
             serving,
             peer_address: peers.address,
             metrics_address,
@@ -199,18 +199,18 @@ impl Node {
         Ok(node)
     }
 
-    /// Where clients connect.
+    /// The address of the client port.
     pub fn client_address(&self) -> SocketAddr {
         let unset = || SocketAddr::from(([0, 0, 0, 0], 0));
         self.backend.view.client_address.get().copied().unwrap_or_else(unset)
     }
 
-    /// Where peers connect.
+    /// The address of the peer port.
     pub fn peer_address(&self) -> SocketAddr {
         self.peer_address
     }
 
-    /// Where metrics and health are served, if anywhere.
+    /// The address of the metrics and health endpoint, if it is enabled.
     pub fn metrics_address(&self) -> Option<SocketAddr> {
         self.metrics_address
     }
@@ -220,42 +220,41 @@ impl Node {
         self.backend.view.links.keys().filter(|peer| self.backend.view.is_live(**peer)).count()
     }
 
-    /// What it has done so far.
+    /// The node's transaction counters.
     pub fn figures(&self) -> Figures {
         self.counters.figures()
     }
 
-    /// Lets what is under way end, for at most `[timeouts] drain`, and closes everything in order. True if every client was answered.
-    ///
-    /// *Errors*: a disk that refuses at the end; the next start replays.
+    /// Drains requests for at most `[timeouts] drain` and shuts down. Returns true if every client was answered. Fails
+    /// if the final disk writes fail; the next start then replays the journal.
     pub async fn stop(mut self) -> Result<bool, Error> {
         let deadline = Instant::now() + self.backend.view.config.timeouts.drain;
         self.backend.is_stopping.set(true);
         self.serving.clients.stop();
         let is_drained = timeout_at(deadline, &mut self.serving.served).await.is_ok();
-        idle(&self.coordinator, deadline.min(Instant::now() + IDLE_PATIENCE)).await;
+        idle(&self.coordinator, deadline.min(Instant::now() + IDLE_TIMEOUT)).await;
         drop(self.serving);
         for link in self.backend.view.links.values() {
             link.close();
         }
-        let patience = Instant::now() + LINK_PATIENCE;
+        let flush_deadline = Instant::now() + LINK_FLUSH_TIMEOUT;
         for task in self.link_tasks {
-            // a peer that does not read loses what it would have lost in a crash
-            let _ = timeout_at(patience, task).await;
+            // A peer that does not read in time loses the queued messages, as it would in a crash.
+            let _ = timeout_at(flush_deadline, task).await;
         }
         self.checkpointer.end.notify_one();
-        // it holds the checkpointer, and gives it back by ending
+        // The task must end to release its reference to the checkpointer.
         let _ = self.checkpointing.await;
         for task in &self.tasks {
             task.abort();
         }
         for task in self.tasks {
-            // aborted or ended, both is well
+            // A cancellation error is expected here.
             let _ = task.await;
         }
         let checkpointer = Rc::into_inner(self.checkpointer);
-        let checkpointer =
-            checkpointer.ok_or_else(|| Error::Failed("the row checkpoint is still at work".to_owned()))?;
+        let checkpointer = checkpointer
+            .ok_or_else(|| Error::Failed("cannot shut down cleanly: a row checkpoint is still running".to_owned()))?;
         self.backend.standing.write_watermarks().map_err(Error::Failed)?;
         self.is_closing.set(true);
         checkpointer.finish().await?;
@@ -265,7 +264,7 @@ impl Node {
     }
 }
 
-/// `fatal`, until the node closes its journal: a timer of a store may ring after that, and must not turn an orderly end into a failure.
+/// Wraps `fatal` to do nothing once the journal is closing, so that a late store timer cannot fail a clean shutdown.
 fn until_closing(is_closing: &Rc<Cell<bool>>, fatal: Fatal) -> Fatal {
     let is_closing = Rc::clone(is_closing);
     Rc::new(move |why| {
@@ -275,7 +274,7 @@ fn until_closing(is_closing: &Rc<Cell<bool>>, fatal: Fatal) -> Fatal {
     })
 }
 
-/// `fatal`, remembered for whoever asks after the node's health before the process ends.
+/// Wraps `fatal` to record the reason for health checks that arrive before the process exits.
 fn noted(health: &Rc<Health>, fatal: Fatal) -> Fatal {
     let health = Rc::clone(health);
     Rc::new(move |why| {
@@ -284,26 +283,26 @@ fn noted(health: &Rc<Health>, fatal: Fatal) -> Fatal {
     })
 }
 
-/// `fatal` with the cause, where a file that is gone is only how it was noticed.
+/// Wraps `fatal` to report a removed data directory in place of the I/O error that it caused.
 fn explained(standing: &Rc<Standing>, fatal: Fatal) -> Fatal {
     let standing = Rc::clone(standing);
     Rc::new(move |why| fatal(standing.uprooted().unwrap_or(why)))
 }
 
-/// Waits until no coordination runs, for a while: clients have been answered, and others can finish what is left.
+/// Waits until no coordination is active or `deadline` passes. Other nodes recover any unfinished transactions.
 async fn idle(coordinator: &Addr<CoordinatorActor>, deadline: Instant) {
     while let Ok(count) = coordinator.send(CountCoordinations).await
         && count > 0
     {
         if Instant::now() >= deadline {
-            return info!(count, "outcomes are still being spread; the other nodes go on with it");
+            return info!(count, "stopping with unfinished transactions; the other nodes will complete them");
         }
         sleep(DRAIN_PAUSE).await;
     }
 }
 
 impl Groundwork {
-    /// Comes back from disk and reserves the clock: nothing is issued before the first reservation is durable.
+    /// Recovers the state from disk and makes the first clock reservation durable, which must precede any timestamp.
     pub(crate) async fn lay(
         setup: NodeSetup,
         ports: &[Port],
@@ -315,13 +314,13 @@ impl Groundwork {
         let journal_dir = setup.data_dir.join("journal");
         let resume_at = verified.resume_at;
         let (config, id, time) = (Arc::clone(&setup.config), setup.id, setup.clock);
-        // a node that ends again and again would run ever further ahead of its peers, and in the end be refused by them
+        // Without this wait, a node in a restart loop would run further ahead each time, until its peers refused it.
         let ahead = Duration::from_micros(resume_at.0.saturating_sub(time.now().wall.0).saturating_sub(LEAD_MAX.0));
-        if ahead > LEAD_PATIENCE {
+        if ahead > CLOCK_WAIT_MAX {
             return Err(clock_was_ahead(&setup.data_dir, ahead));
         }
         if ahead > Duration::from_secs(1) {
-            warn!("this node's log holds times ahead of its clock: it begins in {} s", ahead.as_secs());
+            warn!("the journal has timestamps ahead of the system clock; delaying startup by {} s", ahead.as_secs());
         }
         sleep(ahead).await;
         let schema = stored_schema(&config, &topology, &verified.stores);
@@ -363,7 +362,7 @@ impl Groundwork {
         let bad = |error: transport::Error| Error::Failed(error.to_string());
         let entropy = |bytes: &mut [u8]| {
             if let Err(error) = crate::entropy::fill(bytes) {
-                // a nonce that is not random would be a lie about freshness
+                // A predictable nonce would allow handshakes to be replayed.
                 crate::node::stop_process(&error.to_string());
             }
         };
@@ -392,8 +391,8 @@ impl Groundwork {
         serving.map_err(|error| Port::Client.bind_error(&format!("cannot listen on {listen}: {error}")))
     }
 
-    fn cast(&self, stores: Vec<(CommandStore<NoHooks>, Rows)>, links: &Links) -> Cast {
-        let around = Surroundings {
+    fn actors(&self, stores: Vec<(CommandStore<NoHooks>, Rows)>, links: &Links) -> Actors {
+        let context = SwitchContext {
             node: self.id,
             topology: Arc::clone(&self.topology),
             links: Arc::clone(links),
@@ -402,7 +401,7 @@ impl Groundwork {
             counters: Rc::clone(&self.counters),
             clients: Rc::clone(&self.clients),
         };
-        let switch = Rc::new(RefCell::new(Switch::new(around, Slices::new(self.config.node.stores))));
+        let switch = Rc::new(RefCell::new(Switch::new(context, Slices::new(self.config.node.stores))));
         let (desk, room) = (Rc::new(Desk::default()), Arc::new(Room::default()));
         let coordinator = self.coordinator(&switch, &desk, &room);
         let stores = stores.into_iter().zip(0..).map(|((machine, rows), store)| {
@@ -411,16 +410,16 @@ impl Groundwork {
             CommandStoreActor::new(StoreId(store), machine, rows, Arc::new(CqlSemantics), log, clock, seams).start()
         });
         let stores: Vec<_> = stores.collect();
-        switch.borrow_mut().meet(Neighbours {
+        switch.borrow_mut().connect(Mailboxes {
             stores: stores.iter().map(|store| store.clone().recipient()).collect(),
             coordinator: coordinator.clone().recipient(),
             statuses: coordinator.clone().recipient(),
         });
         for store in &stores {
-            // an empty batch is a wake-up: what the replay left to do is taken up again
+            // An empty batch makes the store resume the work that the replay left pending.
             store.do_send(Tell(Vec::<StoreInput>::new()));
         }
-        Cast { switch, coordinator, stores, desk, room }
+        Actors { switch, coordinator, stores, desk, room }
     }
 
     fn coordinator(&self, switch: &SharedSwitch, desk: &Rc<Desk>, room: &Arc<Room>) -> Addr<CoordinatorActor> {
@@ -428,7 +427,7 @@ impl Groundwork {
         let machine = Coordinator::new(config, Arc::new(CqlSemantics), NoHooks);
         let switch = Rc::clone(switch);
         let clocks = self.now();
-        // read in every turn of the actor, and by nobody else
+        // Only the coordinator calls this, once per turn, so the failpoint counts its turns.
         let now = Rc::new(move || {
             failpoint::hit("coordinator");
             clocks()
@@ -469,7 +468,7 @@ impl Groundwork {
         Rc::new(move |note| counters.note(note))
     }
 
-    fn backend(&self, cast: &Cast, links: &Links) -> Rc<NodeBackend> {
+    fn backend(&self, actors: &Actors, links: &Links) -> Rc<NodeBackend> {
         let view = ClusterView {
             node: self.id,
             config: Arc::clone(&self.config),
@@ -486,9 +485,9 @@ impl Groundwork {
         Rc::new(NodeBackend {
             view: Arc::new(view),
             schema: Rc::clone(&self.schema),
-            desk: Rc::clone(&cast.desk),
-            room: Arc::clone(&cast.room),
-            coordinator: cast.coordinator.clone().recipient(),
+            desk: Rc::clone(&actors.desk),
+            room: Arc::clone(&actors.room),
+            coordinator: actors.coordinator.clone().recipient(),
             log: Rc::clone(&self.log),
             standing: Rc::clone(&self.standing),
             time: self.time,
@@ -501,11 +500,11 @@ impl Groundwork {
         })
     }
 
-    /// From now on the node can be looked at.
-    fn let_observe(
+    /// Creates the observer that serves metrics and virtual tables.
+    fn start_observer(
         &self,
         backend: &Rc<NodeBackend>,
-        cast: &Cast,
+        actors: &Actors,
         inbound: Arc<ListenerCounters>,
         news: watch::Receiver<Durability>,
     ) {
@@ -513,53 +512,59 @@ impl Groundwork {
             backend: Rc::downgrade(backend),
             time: self.time,
             counters: Rc::clone(&self.counters),
-            stores: cast.stores.clone(),
-            coordinator: cast.coordinator.clone(),
+            stores: actors.stores.clone(),
+            coordinator: actors.coordinator.clone(),
             inbound,
             news,
         };
-        // set once, here
+        // This is the only call that sets the cell, so it cannot fail.
         let _ = backend.observer.set(Rc::new(observer));
     }
 
-    /// Opens the metrics port, if there is to be one.
+    /// Opens the metrics port if it is enabled.
     async fn serve_metrics(&self, backend: &NodeBackend, tasks: &mut Vec<JoinHandle<()>>) -> Option<SocketAddr> {
         let (listen, observer) = (self.config.metrics_listen(self.id)?, backend.observer.get()?);
         let (port, address) = MetricsPort::bind(listen, Rc::clone(observer)).await?;
         tasks.push(spawn_local(port.run()));
-        info!(%address, "metrics and health are served");
+        info!(%address, "serving metrics and health checks");
         Some(address)
     }
 
-    fn tasks(&self, cast: &Cast, backend: &Rc<NodeBackend>, news: watch::Receiver<Durability>) -> Vec<JoinHandle<()>> {
+    fn tasks(
+        &self,
+        actors: &Actors,
+        backend: &Rc<NodeBackend>,
+        news: watch::Receiver<Durability>,
+    ) -> Vec<JoinHandle<()>> {
         let reservations = Reservations::new(Rc::clone(&self.log), Arc::clone(&self.clock), self.time);
-        let stores = cast.stores.iter().map(|store| store.clone().recipient()).collect();
+        let stores = actors.stores.iter().map(|store| store.clone().recipient()).collect();
         let (standing, fatal) = (Rc::clone(&self.standing), Rc::clone(&self.fatal));
         vec![
             spawn_local(async move { standing.run().await.unwrap_or_else(|why| fatal(why)) }),
             spawn_local(pass_news_on(news, stores, reservations.clone(), Rc::clone(&self.fatal))),
-            spawn_local(tick(reservations, Rc::clone(backend), Rc::clone(&cast.switch), Rc::clone(&self.fatal))),
+            spawn_local(tick(reservations, Rc::clone(backend), Rc::clone(&actors.switch), Rc::clone(&self.fatal))),
             spawn_local(keep_up(Rc::clone(backend))),
-            spawn_local(sweep(Rc::clone(backend), cast.stores.clone())),
-            spawn_local(weigh(Rc::clone(backend), cast.stores.clone())),
-            spawn_local(settle(cast.coordinator.clone().recipient())),
-            spawn_local(super::catch_up::run(cast.coordinator.clone(), Rc::clone(&backend.health))),
+            spawn_local(sweep(Rc::clone(backend), actors.stores.clone())),
+            spawn_local(weigh(Rc::clone(backend), actors.stores.clone())),
+            spawn_local(settle(actors.coordinator.clone().recipient())),
+            spawn_local(super::catch_up::run(actors.coordinator.clone(), Rc::clone(&backend.health))),
         ]
     }
 }
 
-/// It would refuse what the others begin, and they what it begins, for as long.
+/// The error for a journal with future timestamps. Until that time, this node and its peers would reject each other's
+/// transactions.
 fn clock_was_ahead(dir: &Path, ahead: Duration) -> Error {
     Error::Failed(format!(
-        "{}: this node's log holds times {} s ahead of this machine's clock: the clock is slow now, or was fast when the node last ran. Set \
-         it right. If it is right, start the node again when that time has come, or move the data directory away and get the state back \
-         from the other nodes with `accordd rebuild`",
+        "{}: the journal has timestamps {} s ahead of this machine's clock, so the clock is slow now \
+         or was fast during the last run. Correct the clock. If it is correct, wait that long before starting the \
+         node, or move the data directory away and run `accordd rebuild`",
         dir.display(),
         ahead.as_secs()
     ))
 }
 
-/// The bytes of the schema in the rows of the store that owns it.
+/// Reads the encoded schema from the store that owns the schema key.
 fn stored_schema(
     config: &Config,
     topology: &Topology,

@@ -1,4 +1,4 @@
-//! A node on a thread of its own, for processes that hold several.
+//! Runs a node on its own thread, so that one process can host several nodes.
 
 use crate::Error;
 use crate::node::{Figures, Node, NodeSetup, stop_process};
@@ -7,16 +7,16 @@ use std::rc::Rc;
 use std::thread::JoinHandle;
 use tokio::sync::{mpsc, oneshot};
 
-/// What a node on another thread says of itself.
+/// A status snapshot of a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct NodeReport {
-    /// Where clients connect.
+    /// The address of the client port.
     pub client_address: SocketAddr,
-    /// Where metrics and health are served, if anywhere.
+    /// The address of the metrics and health endpoint, if it is enabled.
     pub metrics_address: Option<SocketAddr>,
-    /// How many peers it can send to.
+    /// Number of connected peers.
     pub connected_count: usize,
-    /// What it has done so far.
+    /// The node's transaction counters.
     pub figures: Figures,
 }
 
@@ -35,9 +35,8 @@ pub struct NodeThread {
 }
 
 impl NodeThread {
-    /// Starts a node and waits until it serves.
-    ///
-    /// *Errors*: those of [`Node::start`], or no thread to be had.
+    /// Starts a node and waits until its ports are open. Fails like [`Node::start`], or if the thread cannot be
+    /// spawned.
     pub async fn start(setup: NodeSetup) -> Result<Self, Error> {
         let (orders, inbox) = mpsc::unbounded_channel();
         let (ready, started) = oneshot::channel();
@@ -50,40 +49,37 @@ impl NodeThread {
             Ok(client_address) => Ok(Self { orders, thread: Some(thread), client_address }),
             Err(_) => match join(thread) {
                 Err(error) => Err(error),
-                Ok(_) => Err(Error::Failed("the node ended before it served".to_owned())),
+                Ok(_) => Err(Error::Failed("the node stopped during startup".to_owned())),
             },
         }
     }
 
-    /// Where clients connect.
+    /// The address of the client port.
     pub fn client_address(&self) -> SocketAddr {
         self.client_address
     }
 
-    /// What the node says of itself now; `None` if it has ended.
+    /// Returns the node's status, or `None` if it has stopped.
     pub async fn report(&self) -> Option<NodeReport> {
         let (tell, told) = oneshot::channel();
         self.orders.send(Order::Report(tell)).ok()?;
         told.await.ok()
     }
 
-    /// Stops it in order; true if everything under way ended in time. Blocks the calling thread meanwhile.
-    ///
-    /// *Errors*: those of [`Node::stop`].
+    /// Runs [`Node::stop`] and blocks the calling thread until it returns.
     pub fn stop(mut self) -> Result<bool, Error> {
         self.end(Order::Stop)
     }
 
-    /// Ends it at once: nothing is answered, told or drained. Blocks until its threads have let go of the directory.
-    ///
-    /// What was handed to the journal before may still reach the disk, as it may in a real crash.
+    /// Stops the node without draining or answering clients. Blocks until its threads have released the data directory.
+    /// As in a real crash, records already passed to the journal may still reach the disk.
     pub fn kill(mut self) {
-        // the result of a node that was killed is no news
+        // The result of a killed node is irrelevant.
         let _ = self.end(Order::Kill);
     }
 
     fn end(&mut self, order: Order) -> Result<bool, Error> {
-        // a node that has ended by itself takes no orders
+        // Sending fails if the node has already stopped.
         let _ = self.orders.send(order);
         self.thread.take().map_or(Ok(true), join)
     }
@@ -117,7 +113,7 @@ async fn live(
                     connected_count: node.connected_count(),
                     figures: node.figures(),
                 };
-                // whoever asked may have gone
+                // The caller may have stopped waiting.
                 let _ = to.send(report);
             }
             Some(Order::Stop) => return node.stop().await,

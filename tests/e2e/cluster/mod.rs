@@ -1,5 +1,5 @@
-//! Clusters on this machine for end-to-end tests: nodes in this process, real sockets, real files.
-#![allow(dead_code, reason = "each test program uses a part of it")]
+//! Local clusters for end-to-end tests, with real sockets and files.
+#![allow(dead_code, reason = "each test binary uses only some helpers")]
 
 pub(crate) mod processes;
 pub(crate) mod raw;
@@ -12,10 +12,10 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 use workload::{CheckArgs, InitArgs, RunArgs};
 
-/// How long nodes get to find each other.
+/// Timeout for the nodes to connect to each other.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
 
-/// A directory that goes with the value.
+/// A temporary directory that is deleted on drop.
 pub(crate) struct TempDir {
     path: PathBuf,
     is_evidence: bool,
@@ -34,7 +34,7 @@ impl TempDir {
         &self.path
     }
 
-    /// If the test fails, or `TORTURE_KEEP` is set, the directory stays and its place is printed.
+    /// Keeps the directory and prints its path if the test fails or `TORTURE_KEEP` is set.
     pub(crate) fn keep_if_failed(&mut self) {
         self.is_evidence = true;
     }
@@ -49,9 +49,9 @@ impl Drop for TempDir {
     }
 }
 
-/// Three nodes that know each other.
+/// Starts three nodes in this process and waits until they are connected.
 pub(crate) async fn three_nodes(dir: &TempDir, config: Config) -> LocalCluster {
-    // an actor that dies must not leave a test that passes
+    // A panic in an actor must fail the test.
     static HOOK: Once = Once::new();
     HOOK.call_once(accordd::node::abort_on_panic_of_a_node);
     let mut cluster = LocalCluster::prepare(config, 3, dir.path()).expect("prepared");
@@ -60,7 +60,7 @@ pub(crate) async fn three_nodes(dir: &TempDir, config: Config) -> LocalCluster {
     cluster
 }
 
-/// A small bank at these nodes.
+/// Arguments for a small SimpleBank workload against `contacts`.
 pub(crate) fn bank(contacts: Vec<String>) -> (InitArgs, RunArgs, CheckArgs) {
     let mut init = InitArgs::default();
     init.target.cluster.contacts = contacts;

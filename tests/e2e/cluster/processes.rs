@@ -12,30 +12,30 @@ use tokio::time::sleep;
 
 pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_accordd");
 
-/// Names another build of the program for all nodes, as before an upgrade.
+/// Environment variable with the path of another accordd binary to run on all nodes.
 const OTHER_PROGRAM: &str = "ACCORDD_PROGRAM";
 
-/// How long a node gets to serve, on a machine that may stand still for a while.
+/// Timeout for a node to start serving. It is generous because test machines can stall.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
 
-/// Ports are sought in so many blocks from here, below what the system hands out to connections. The ports for metrics lie
-/// [`METRICS`] above those of clients: behind all blocks.
+/// First port of the first block. All blocks are below the ephemeral range, and the metrics ports, at an offset of
+/// [`METRICS`], are above all blocks.
 const PORTS: u16 = 22_000;
 const BLOCK: u16 = 8;
 const BLOCKS: u16 = 125;
 const METRICS: u16 = 1_000;
 
-/// Processes of one cluster; what still runs at the end is killed.
+/// The processes of one cluster. Dropping it kills them.
 pub(crate) struct Processes {
     pub(crate) dir: TempDir,
     pub(crate) file: PathBuf,
     pub(crate) contacts: Vec<String>,
-    /// What each node reads: the common file, unless it was given one of its own.
+    /// Each node's configuration file: the shared one, unless [`Processes::configure`] replaced it.
     files: Vec<PathBuf>,
-    /// What each node has in its environment at every start.
+    /// Extra environment variables of each node.
     environments: Vec<Vec<(String, String)>>,
     nodes: Vec<Option<Child>>,
-    /// Keeps other clusters of this machine off the ports of a node that is away.
+    /// Reserves the cluster's ports, including those of stopped nodes.
     _guard: TcpListener,
 }
 
@@ -45,7 +45,7 @@ impl Processes {
         let file = dir.path().join("cluster.toml");
         let mut config = Config::default();
         config.cluster.id = Some("00112233445566778899aabbccddeeff".into());
-        // so that nodes have to put answers together, and their client ports are on threads of their own; clusters in one process do without
+        // Cover reply merging across stores and the client port thread, which in-process clusters do not use.
         (config.node.stores, config.node.arbiters) = (2, 2);
         let (guard, ports) = claim_ports();
         config.cluster.nodes = (0..3)
@@ -66,12 +66,12 @@ impl Processes {
         Self { dir, file, contacts, files, environments, nodes: vec![None, None, None], _guard: guard }
     }
 
-    /// From now on a node has this in its environment.
+    /// Sets environment variables for all later starts of a node.
     pub(crate) fn surround(&mut self, index: usize, environment: Vec<(String, String)>) {
         self.environments[index] = environment;
     }
 
-    /// Gives a node a configuration of its own, made from the one it has.
+    /// Gives a node its own configuration file, with `change` applied.
     pub(crate) fn configure(&mut self, index: usize, change: impl FnOnce(&mut Config)) {
         let mut config = Config::read(&self.files[index]).expect("a configuration");
         change(&mut config);
@@ -79,7 +79,7 @@ impl Processes {
         fs::write(&self.files[index], config.to_text()).expect("written");
     }
 
-    /// Where a node keeps its files.
+    /// The data directory of a node.
     pub(crate) fn data_dir(&self, index: usize) -> PathBuf {
         self.dir.path().join(format!("data/node-{}", index + 1))
     }
@@ -88,14 +88,14 @@ impl Processes {
         self.start_with(index, &[]);
     }
 
-    /// Starts a node with something more in its environment.
+    /// Starts a node with extra environment variables.
     pub(crate) fn start_with(&mut self, index: usize, environment: &[(&str, &str)]) {
         let mut node = Command::new(std::env::var_os(OTHER_PROGRAM).unwrap_or(PROGRAM.into()));
         node.envs(environment.iter().copied());
         self.spawn(index, node);
     }
 
-    /// Starts a node that may have no more than so many files open.
+    /// Starts a node with a limit of `files_max` open files.
     pub(crate) fn start_with_files(&mut self, index: usize, files_max: u32) {
         let mut shell = Command::new("sh");
         shell.args(["-c", "ulimit -n \"$0\" && exec \"$@\"", &files_max.to_string(), PROGRAM]);
@@ -110,7 +110,7 @@ impl Processes {
         self.nodes[index] = Some(node.spawn().expect("starts"));
     }
 
-    /// *Units*: bytes of memory in use by a node, and the most it ever used.
+    /// The current and peak resident memory of a node, in bytes. Linux only.
     pub(crate) fn memory(&self, index: usize) -> (u64, u64) {
         let id = self.nodes[index].as_ref().expect("running").id();
         let status = fs::read_to_string(format!("/proc/{id}/status")).expect("a status");
@@ -128,14 +128,14 @@ impl Processes {
         address
     }
 
-    /// Asks the program for the state of the cluster.
+    /// Runs `accordd status` with extra arguments.
     pub(crate) fn status(&self, more: &[&str]) -> Output {
-        // nobody waits for one that is dead: its port refuses at once
+        // The long timeout costs nothing for a dead node, whose port refuses connections immediately.
         let mut status = Command::new(PROGRAM);
         status.args(["status", "--timeout", "20", "--config"]).arg(&self.file).args(more).output().expect("runs")
     }
 
-    /// Starts all nodes and waits until they are well.
+    /// Starts all nodes and waits until the cluster is healthy.
     pub(crate) async fn start_all(&mut self) {
         (0..self.nodes.len()).for_each(|index| self.start(index));
         self.wait_well().await;
@@ -186,7 +186,7 @@ impl Processes {
         fs::read_to_string(self.dir.path().join(format!("node-{}.log", index + 1))).unwrap_or_default()
     }
 
-    /// How a node ended by itself; `None` while it runs.
+    /// The exit status of a node, or `None` while it is running.
     pub(crate) fn ended(&mut self, index: usize) -> Option<ExitStatus> {
         let ended = self.nodes[index].as_mut()?.try_wait().expect("a child of this process");
         if ended.is_some() {
@@ -209,19 +209,19 @@ impl Processes {
         }
     }
 
-    /// Waits until a node ends by itself.
+    /// Waits until a node exits.
     pub(crate) async fn wait_ended(&mut self, index: usize) -> ExitStatus {
         let deadline = Instant::now() + PATIENCE;
         loop {
             if let Some(ended) = self.ended(index) {
                 return ended;
             }
-            assert!(Instant::now() < deadline, "node {} does not end\n{}", index + 1, self.log(index));
+            assert!(Instant::now() < deadline, "node {} did not exit\n{}", index + 1, self.log(index));
             sleep(Duration::from_millis(20)).await;
         }
     }
 
-    /// Starts a node that must end by itself; its exit code, and what it said meanwhile.
+    /// Starts a node that is expected to exit. Returns its exit code and the log of this run.
     pub(crate) async fn start_refused(&mut self, index: usize) -> (Option<i32>, String) {
         let before = self.log(index).len();
         self.start(index);
@@ -229,14 +229,14 @@ impl Processes {
         (ended.code(), self.log(index)[before..].to_owned())
     }
 
-    /// The log of a node, which begins anew.
+    /// Returns a node's log and deletes the file.
     pub(crate) fn take_log(&self, index: usize) -> String {
         let log = self.log(index);
         fs::remove_file(self.dir.path().join(format!("node-{}.log", index + 1))).expect("a log file");
         log
     }
 
-    /// Kills nodes with SIGKILL, all of them before the first has ended.
+    /// Sends SIGKILL to all given nodes before it waits for any of them.
     pub(crate) fn kill_together(&mut self, indexes: &[usize]) {
         for index in indexes {
             self.nodes[*index].as_mut().expect("running").kill().expect("SIGKILL");
@@ -244,7 +244,7 @@ impl Processes {
         indexes.iter().for_each(|index| self.kill(*index));
     }
 
-    /// Stops every node in order.
+    /// Stops all nodes with SIGTERM and returns their exit statuses.
     pub(crate) fn terminate(&mut self) -> Vec<ExitStatus> {
         (0..self.nodes.len()).filter(|index| self.nodes[*index].is_some()).for_each(|index| self.signal(index, "TERM"));
         let nodes: Vec<Child> = self.nodes.iter_mut().filter_map(Option::take).collect();
@@ -262,7 +262,7 @@ fn local(port: u16) -> SocketAddr {
     SocketAddr::from((Ipv4Addr::LOCALHOST, port))
 }
 
-/// A block of ports, and its first one taken: whoever listens there has the block, for as long as he listens.
+/// Reserves a block of ports by listening on its first port.
 fn claim_ports() -> (TcpListener, Vec<u16>) {
     let first = (std::process::id() % u32::from(BLOCKS)) as u16;
     let blocks = (0..BLOCKS).map(|nth| PORTS + (first + nth) % BLOCKS * BLOCK);
@@ -270,7 +270,7 @@ fn claim_ports() -> (TcpListener, Vec<u16>) {
     claimed.expect("free ports")
 }
 
-/// The ports of a block behind its guard, if all of them and those for metrics are free.
+/// Returns the block's other ports if they and their metrics ports are free.
 fn claim((listener, guard): (TcpListener, u16)) -> Option<(TcpListener, Vec<u16>)> {
     let ports: Vec<u16> = (guard + 1..guard + BLOCK).collect();
     let is_free = |port: &u16| [0, METRICS].iter().all(|above| TcpListener::bind(local(port + above)).is_ok());

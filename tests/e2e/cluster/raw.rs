@@ -1,11 +1,11 @@
-//! The native protocol, version 4, byte by byte: what a driver would not send.
+//! A minimal native protocol v4 client, for requests that a driver would not send.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-/// How long an answer may take on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Socket timeout, long enough for a busy machine.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// STARTUP { CQL_VERSION: 3.0.0 }.
 pub(crate) const STARTUP: &[u8] = b"\x04\0\0\x01\x01\0\0\0\x16\0\x01\0\x0bCQL_VERSION\0\x053.0.0";
@@ -27,7 +27,7 @@ pub(crate) const INVALID: i32 = 0x2200;
 /// A connection without a driver.
 pub(crate) struct Raw(pub(crate) TcpStream);
 
-/// An envelope that came back.
+/// A response envelope.
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) opcode: u8,
@@ -45,8 +45,8 @@ pub(crate) struct Sent {
 impl Raw {
     pub(crate) fn connect(address: &str) -> Self {
         let stream = TcpStream::connect(address).expect("connected");
-        stream.set_read_timeout(Some(PATIENCE)).expect("set");
-        stream.set_write_timeout(Some(PATIENCE)).expect("set");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("set");
+        stream.set_write_timeout(Some(TIMEOUT)).expect("set");
         Self(stream)
     }
 
@@ -58,7 +58,7 @@ impl Raw {
         raw
     }
 
-    /// Sends an envelope; one that the other side refuses to take ends here as an error.
+    /// Sends an envelope. Fails if the server closes the connection or stops reading.
     pub(crate) fn send(&mut self, opcode: u8, body: &[u8]) -> io::Result<()> {
         self.0.write_all(&envelope(opcode, body))
     }
@@ -90,12 +90,12 @@ impl Raw {
         if prepared.opcode == ERROR {
             return prepared;
         }
-        // kind of the result, then the id with its length in front
+        // The body starts with the result kind (4 bytes) and the length-prefixed statement id.
         let len = usize::from(u16::from_be_bytes([prepared.body[4], prepared.body[5]]));
         self.ask(EXECUTE, &[&prepared.body[4..6 + len], &parameters].concat())
     }
 
-    /// Whether the other side has closed, now or within the time.
+    /// Whether the server closes the connection before the read timeout.
     pub(crate) fn is_closed(&mut self) -> bool {
         let mut bytes = [0; 4096];
         loop {
@@ -109,7 +109,7 @@ impl Raw {
 }
 
 impl Answer {
-    /// Code and text, if it is an ERROR.
+    /// The code and message of an ERROR response.
     pub(crate) fn error(&self) -> Option<(i32, String)> {
         let code = self.body.get(..4).filter(|_| self.opcode == ERROR)?;
         let text = String::from_utf8_lossy(self.body.get(6..)?).into_owned();

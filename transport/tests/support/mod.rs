@@ -1,5 +1,5 @@
 //! Nodes on loopback sockets.
-#![allow(dead_code, reason = "each test program uses a part of it")]
+#![allow(dead_code, reason = "each test binary uses only some helpers")]
 
 pub(crate) mod rings;
 
@@ -17,7 +17,7 @@ use transport::{Batch, Endpoint, Inbound, Link, Listener, ListenerCounters, Sett
 /// The sender and the bytes of a message.
 type Delivered = (u32, Vec<u8>);
 
-/// Remembers what was delivered.
+/// Collects delivered messages.
 #[derive(Clone, Default)]
 pub(crate) struct Inbox {
     messages: Rc<RefCell<Vec<Delivered>>>,
@@ -41,7 +41,7 @@ impl Inbox {
         self.messages.borrow().len()
     }
 
-    /// Waits until at least `count` messages are there.
+    /// Waits until at least `count` messages have arrived.
     pub(crate) async fn wait_for(&self, count: usize) {
         while self.len() < count {
             self.arrived.notified().await;
@@ -81,7 +81,7 @@ pub(crate) fn endpoint(ring: KeyRing, settings: Settings) -> Arc<Endpoint> {
     Endpoint::new(ring, incarnation, settings, rings::entropy).unwrap()
 }
 
-/// A link whose task runs.
+/// Creates a link and spawns its task.
 pub(crate) fn connect(endpoint: &Arc<Endpoint>, peer: u32, address: &str) -> Link {
     let (link, task) = link(Arc::clone(endpoint), peer, address.to_owned()).unwrap();
     spawn_local(task.run());
@@ -95,16 +95,16 @@ pub(crate) async fn until(condition: impl Fn() -> bool) {
     }
 }
 
-/// Runs a test on one thread; a minute without an end is a failure, not a hang.
+/// Runs a test on one thread and fails it after a minute.
 pub(crate) fn on_one_thread(test: impl Future<Output = ()>) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let limited = async { tokio::time::timeout(Duration::from_secs(60), test).await };
     let ended = LocalSet::new().block_on(&runtime, limited);
-    assert!(ended.is_ok(), "the test did not come to its end");
+    assert!(ended.is_ok(), "the test timed out");
 }
 
-/// Settings that make a test wait less.
-pub(crate) fn brisk() -> Settings {
+/// Settings with a short backoff and no heartbeats, so that tests control every frame.
+pub(crate) fn test_settings() -> Settings {
     Settings {
         backoff: Duration::from_millis(1)..=Duration::from_millis(20),
         heartbeat: Duration::from_secs(3600),

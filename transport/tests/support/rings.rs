@@ -1,5 +1,5 @@
 //! Key rings of a small cluster, made from a seed.
-#![allow(dead_code, reason = "each test program uses a part of it")]
+#![allow(dead_code, reason = "each test binary uses only some helpers")]
 
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,7 +11,7 @@ use sha2::{Digest, Sha256};
 pub(crate) const CLUSTER: ClusterId = ClusterId([7; 16]);
 
 /// The administrator and the members of a cluster.
-pub(crate) struct Cast {
+pub(crate) struct TestCluster {
     admin: AdminSecret,
     rng: TestRng,
     members: Vec<Member>,
@@ -23,17 +23,17 @@ pub(crate) struct Member {
     identity: Identity,
 }
 
-impl Cast {
+impl TestCluster {
     /// Nodes 1 to `count`.
     pub(crate) fn new(count: u32) -> Self {
         let mut rng = TestRng(0);
         let admin = AdminSecret::generate(&mut rng);
-        let mut cast = Self { admin, rng, members: Vec::new() };
-        cast.members = (1..=count).map(|id| cast.member(id)).collect();
-        cast
+        let mut nodes = Self { admin, rng, members: Vec::new() };
+        nodes.members = (1..=count).map(|id| nodes.member(id)).collect();
+        nodes
     }
 
-    /// New keys for an id, with a valid record; nobody else knows of them.
+    /// Generates keys and a valid identity record for `id` without adding them to the other members' key rings.
     pub(crate) fn member(&mut self, id: u32) -> Member {
         let secrets = NodeSecrets::generate(&mut self.rng);
         let record = self.admin.issue(secrets.claims(CLUSTER, id, Role::Node, 0, 10, 1)).unwrap();
@@ -41,12 +41,12 @@ impl Cast {
         Member { secrets, identity }
     }
 
-    /// The ring of node `id`, which knows all members.
+    /// The key ring of node `id`.
     pub(crate) fn ring(&self, id: u32) -> KeyRing {
         self.ring_of(&self.members[id as usize - 1], CLUSTER)
     }
 
-    /// The ring of `member`, which knows all members but the one it stands for.
+    /// A key ring with the keys of `member` and the identities of all other node ids.
     pub(crate) fn ring_of(&self, member: &Member, cluster: ClusterId) -> KeyRing {
         let own = member.identity.id();
         let peers = self.members.iter().map(|peer| peer.identity.clone()).filter(|peer| peer.id() != own);
@@ -54,7 +54,7 @@ impl Cast {
     }
 }
 
-/// Numbers nobody repeats within one test program; unpredictable enough for a test.
+/// Fills `bytes` from a hashed counter, so that no two calls in a test binary return the same bytes.
 pub(crate) fn entropy(bytes: &mut [u8]) {
     static DRAWN: AtomicU64 = AtomicU64::new(0);
     let drawn = DRAWN.fetch_add(1, Ordering::Relaxed);
@@ -64,7 +64,7 @@ pub(crate) fn entropy(bytes: &mut [u8]) {
     }
 }
 
-/// A repeatable stream: SHA-256 of a counter.
+/// A deterministic RNG: SHA-256 of a counter.
 pub(crate) struct TestRng(u64);
 
 impl TryRng for TestRng {

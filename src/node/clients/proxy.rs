@@ -1,7 +1,7 @@
-//! The node as its client port sees it, from the port's own thread.
+//! The client port's proxy for the node, which may run on another thread.
 
-use super::courier::Courier;
-use super::room::Room;
+use super::batcher::Batcher;
+use super::capacity::Room;
 use super::view::ClusterView;
 use crate::node::clients::backend::{NodeBackend, reason};
 use cql_server::{
@@ -17,75 +17,75 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 use tokio::task::spawn_local;
 
-/// Something to be done with the node, on its thread.
-type Errand = Box<dyn FnOnce(&Rc<NodeBackend>) + Send>;
+/// A closure to run on the node's thread.
+type NodeTask = Box<dyn FnOnce(&Rc<NodeBackend>) + Send>;
 
-/// What the client port wants of its node.
-pub(super) enum Ask {
-    /// To coordinate a transaction, and to answer under this number.
+/// A request from the client port to the node.
+pub(super) enum ToNode {
+    /// Coordinate a transaction and answer with this request number.
     Submit(u64, NewTxn),
-    /// Anything rarer.
-    Run(Errand),
+    /// Any less frequent request.
+    Run(NodeTask),
 }
 
-/// What a node has for its client port.
-pub(super) enum Told {
-    /// What became of the transaction of this number.
+/// A message from the node to the client port.
+pub(super) enum ToPort {
+    /// The answer to the request with this number.
     Answer(u64, Answer, Option<Box<Journey>>),
-    /// Nobody will ever tell.
+    /// The request with this number was dropped without an answer.
     Nothing(u64),
     /// The link to a node, or its address, has changed.
     Linked(NodeId),
-    /// Anything rarer.
+    /// Any less frequent notification.
     Run(Box<dyn FnOnce(&PortHandle) + Send>),
 }
 
-/// Keeps the completions, which must not leave the thread of the port, and sends the rest across.
-pub(super) struct FarNode {
+/// Forwards requests to the node's thread and keeps their callbacks, which must stay on the port's thread.
+pub(super) struct NodeProxy {
     pub(super) view: Arc<ClusterView>,
-    pub(super) asks: Rc<Courier<Ask>>,
+    pub(super) to_node: Rc<Batcher<ToNode>>,
     room: Arc<Room>,
     last: Cell<u64>,
     waiting: RefCell<FxHashMap<u64, Answered>>,
 }
 
-impl FarNode {
+impl NodeProxy {
     pub(super) fn new(view: Arc<ClusterView>, room: Arc<Room>) -> Self {
-        Self { view, room, asks: Courier::new(), last: Cell::new(0), waiting: RefCell::default() }
+        Self { view, room, to_node: Batcher::new(), last: Cell::new(0), waiting: RefCell::default() }
     }
 
-    pub(super) fn take(&self, told: Told, port: &PortHandle) {
+    pub(super) fn take(&self, told: ToPort, port: &PortHandle) {
         match told {
-            Told::Answer(number, answer, journey) => {
+            ToPort::Answer(number, answer, journey) => {
                 let waiting = self.waiting.borrow_mut().remove(&number);
                 if let Some(answered) = waiting {
                     answered(answer, journey);
                 }
             }
-            Told::Nothing(number) => {
+            ToPort::Nothing(number) => {
                 let waiting = self.waiting.borrow_mut().remove(&number);
-                // to drop it is to say that nobody knows
+                // Dropping the callback reports an unknown outcome to the client.
                 drop(waiting);
             }
-            Told::Linked(node) => {
+            ToPort::Linked(node) => {
                 let node = self.view.nodes().into_iter().find(|known| known.id == node);
                 if let Some(node) = node.filter(|node| node.is_up && !node.address.is_unspecified()) {
                     port.status_changed((node.address, node.port).into(), true);
                 }
             }
-            Told::Run(errand) => errand(port),
+            ToPort::Run(task) => task(port),
         }
     }
 
-    /// Runs `ask` with the node, and `answer` here with what that tells.
+    /// Runs `ask` on the node's thread and passes its result to `answer` on this thread.
     fn ask<T: Send + 'static>(
         &self,
         ask: impl FnOnce(&Rc<NodeBackend>, Box<dyn FnOnce(T)>) + Send + 'static,
         answer: Box<dyn FnOnce(T)>,
     ) {
         let (tell, told) = oneshot::channel();
-        // whoever asked may have gone
-        self.asks.put(Ask::Run(Box::new(move |node| ask(node, Box::new(|told| drop(tell.send(told)))))));
+        // Sending fails if the client port has stopped.
+        self.to_node.put(ToNode::Run(Box::new(move |node| ask(node, Box::new(|told| drop(tell.send(told)))))));
         spawn_local(async move {
             if let Ok(told) = told.await {
                 answer(told);
@@ -94,7 +94,7 @@ impl FarNode {
     }
 }
 
-impl Backend for FarNode {
+impl Backend for NodeProxy {
     fn schema(&self) -> Arc<Schema> {
         self.view.schema.load_full()
     }
@@ -113,7 +113,7 @@ impl Backend for FarNode {
         self.last.set(number);
         self.room.take();
         self.waiting.borrow_mut().insert(number, answer);
-        self.asks.put(Ask::Submit(number, txn));
+        self.to_node.put(ToNode::Submit(number, txn));
     }
 
     fn find_out(&self, txn_id: TxnId, answer: Box<dyn FnOnce(Ending)>) {
