@@ -202,7 +202,7 @@ fn metrics_port_defaults_to_an_offset_from_the_client_port() {
     assert_eq!(listen("").as_deref(), Some("127.0.0.1:10043"));
     assert_eq!(listen("address = \"::1\"\nport = 9180").as_deref(), Some("[::1]:9180"));
     assert_eq!(listen("address = \"\""), None);
-    assert!(with("\"here\" is not a valid IP address").contains("\"here\" is no IP address"));
+    assert!(with("[metrics]\naddress = \"here\"").contains("\"here\" is not a valid IP address"));
 }
 
 #[test]

@@ -88,7 +88,7 @@ fn a_directory_or_port_in_use_gives_a_clear_error() {
     let refused = serve(&processes);
     let text = String::from_utf8_lossy(&refused.stderr).into_owned();
     assert_eq!(refused.status.code(), Some(1), "{text}");
-    assert!(text.contains("in use by process"), "{text}");
+    assert!(text.contains("in use by another process"), "{text}");
 }
 
 /// A client may send statements as soon as the client port is open.
