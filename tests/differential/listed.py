@@ -1,11 +1,14 @@
 """Deliberate differences from Cassandra. docs/cql.md gives the reason for each, under the same name."""
 
+import math
 import re
-from collections.abc import Callable
-from dataclasses import dataclass, replace
+import struct
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 
-from .compare import Difference, compare, different_cells
+from .compare import Difference, different_cells
 from .draw.scalars import varint
+from .outcome import Spec
 
 ACCEPTED = "(void|rows|ok) instead of invalid"
 REFUSED = "invalid instead of (void|rows)"
@@ -34,15 +37,22 @@ class Rule:
         )
 
 
-def only_columns(pattern: str) -> Callable[[Difference], bool]:
-    """The outcomes are equal but for the columns whose name and type in Cassandra match `pattern`."""
+def only_specs(pattern: str) -> Callable[[Difference], bool]:
+    """The outcomes are equal but for the columns and markers whose name and type in Cassandra match `pattern`."""
 
-    def matches(difference: Difference) -> bool:
-        pairs = zip(difference.ours.columns, difference.theirs.columns, strict=True)
-        columns = tuple(ours if re.search(pattern, " ".join(theirs), re.DOTALL) else theirs for ours, theirs in pairs)
-        return compare(difference.ours, replace(difference.theirs, columns=columns)) is None
+    def masked(ours: Sequence[Spec], theirs: Sequence[Spec]) -> bool:
+        pairs = zip(ours, theirs, strict=True)
+        return len(ours) == len(theirs) and all(a == b or re.search(pattern, " ".join(b), re.DOTALL) for a, b in pairs)
 
-    return matches
+    return lambda it: masked(it.ours.columns, it.theirs.columns) and masked(it.ours.markers, it.theirs.markers)
+
+
+def tagged(name: str) -> Callable[[Difference], bool]:
+    return lambda difference: name in difference.cause.tags
+
+
+def has_unset(difference: Difference) -> bool:
+    return "unset" in difference.cause.tags or "DEFAULT UNSET" in difference.cause.text()
 
 
 def not_applied(difference: Difference) -> bool:
@@ -85,6 +95,22 @@ def is_canonical_form(difference: Difference) -> bool:
     return ours == theirs[:start] + varint(int.from_bytes(theirs[start:], signed=True))
 
 
+def is_rounding(spec: Spec, ours: bytes | None, theirs: bytes | None) -> bool:
+    if not (ours and theirs and re.match(r"system\.(sum|avg)", spec.name)):
+        return False
+    if spec.type == "decimal":
+        # Cassandra rounds a running average to the scale of the values that it has seen so far.
+        return spec.name.startswith("system.avg")
+    if spec.type not in ("float", "double"):
+        return False
+    left, right = struct.unpack(">2f" if spec.type == "float" else ">2d", ours + theirs)
+    return not math.isfinite(left + right) or math.isclose(left, right, rel_tol=1e-6, abs_tol=1e-6)
+
+
+def only_rounding(difference: Difference) -> bool:
+    return all(is_rounding(*cell) for cell in different_cells(difference.ours, difference.theirs))
+
+
 DATE = r"[+-]?\d+-0*([1-9]|1[0-2])-0*([1-9]|[12]\d|3[01])"
 TIME = r"0*(1?\d|2[0-4]):[0-5]?\d(:[0-5]?\d)?(\.\d{0,9})?"
 ZONE = r"(?!Nowhere)[A-Za-z/_ ]*([+-](0\d|1[0-8])(:?[0-5]\d){0,2})?|Etc/GMT\+5"
@@ -93,14 +119,16 @@ VALUES = (
     Rule("empty-value", REFUSED, when=binds_bytes(0)),
     Rule("empty-value", REFUSED, cql=r"""VALUES \(0, (''|\$\$\$\$)\)|"v_\w+": ""\}"""),
     Rule("impossible-time", REFUSED, cql=r"-(02-(29|30|31)|11-31)", ours="not a valid timestamp"),
-    Rule("impossible-time", REFUSED, cql=r"v_time\) VALUES \(0, \?", ours="a time must be between"),
+    Rule("impossible-time", REFUSED, cql=r"v_time\) VALUES \(0, (\(bigint\) )?\?", ours="a time must be between"),
     Rule("time-spelling", ACCEPTED, theirs=rf"Unable to parse a date/time from '{DATE}([T ] ?{TIME})? ?({ZONE}) ?'"),
     Rule("time-spelling", ACCEPTED, theirs=rf"Unable to coerce '({DATE}| ?{TIME} ?)' to a formatted"),
     Rule("zone-abbreviation", REFUSED, ours="BST' is not a valid timestamp"),
     Rule("inet-spelling", REFUSED, ours=r"'(\d+(\.\d+){0,2}|00[\d.]+|\[.*\])' is not a valid inet"),
     Rule("inet-spelling", "values", cql=r"v_inet.*::ffff:1"),
     Rule("json-number", "values", cql=r'"v_decimal": -?[\d.]*(\d{17}|[eE])'),
-    Rule("marker-in-collection", ACCEPTED, theirs=r"not supported inside collection literals|has to be a set, .*\?"),
+    Rule(
+        "marker-in-collection", ACCEPTED, theirs=r"not supported inside collection literals|has to be a (set|map), .*\?"
+    ),
     Rule("time-function", ACCEPTED, theirs=r"Ambiguous call to function to|Invalid call to function to.*none of its"),
     Rule("time-function", f"values|{ACCEPTED}", cql=r"to_?[Tt]imestamp\((-?\d+|'[^']*:[^']*')\)"),
     Rule("time-function", "values", cql=r"v_uuid\) VALUES \(0, m(in|ax)_?[Tt]imeuuid"),
@@ -116,10 +144,41 @@ VALUES = (
     Rule("mistyped-literal", REFUSED, ours="found a blob"),
 )
 
+JAVA = r"org\.apache\.cassandra\."
+# User type literals and floating-point numbers.
+RESPELLED = r"""\{"?[abF]"?: |\d[.E]|NaN|Infinity"""
+BAD_VALUE = "Invalid (unset|null) value|didn't validate|Expected .* byte|Not enough bytes|Invalid byte|UUID should be"
+NO_ELEMENT = "list which is null|List index .* out of bound"
+CONDITIONAL = "^(?!BEGIN TRANSACTION).* IF "
+
 STATEMENTS = (
-    Rule("java-name", "column (types|names)", when=only_columns(r"org\.apache\.cassandra\.")),
-    Rule("minimum-token", DATA, cql=r"token\([pq, ]+\) (=|<=?) -9223372036854775808"),
-    Rule("element-ttl", REFUSED, cql="USING TTL", ours="TTL of its own"),
+    Rule("java-name", "column (types|names)|marker names", when=only_specs(JAVA)),
+    Rule("literal-in-name", "(column|marker) names", when=only_specs(rf"\[.*({RESPELLED})|\"Z z\"[.[]|{JAVA}")),
+    Rule("minimum-token", DATA, when=tagged("minimum-token")),
+    Rule("early-validation", "invalid instead of rows", when=not_applied),
+    Rule(
+        "early-validation",
+        "invalid instead of void",
+        cql=r"DELETE (?!FROM).*(<|BETWEEN| IN [(?:])",
+        ours="deleting columns",
+    ),
+    Rule("empty-in", ACCEPTED, theirs=BAD_VALUE, when=tagged("empty-in")),
+    Rule("empty-in", REFUSED, ours="null|unset|empty|bound value", when=tagged("empty-in")),
+    Rule("minimum-token", REFUSED, cql=r"token\((''|0x|\?|:m\d+)\)", ours="key column p .* empty"),
+    Rule("marker-in-token", "marker names", when=only_specs(r"^arg\d\(system\.token\)[.[]")),
+    Rule("unset-value", ACCEPTED, cql=r"\] = \?", theirs=NO_ELEMENT, when=tagged("unset")),
+    Rule("unset-value", ACCEPTED, cql="DEFAULT UNSET", theirs="Invalid unset value for column [cde]$"),
+    Rule(
+        "unset-value",
+        REFUSED,
+        cql=r"""[abF]"?: \?""",
+        ours="field of a value must not be unset",
+        when=tagged("unset"),
+    ),
+    Rule("untested-row", DATA, cql=CONDITIONAL, when=tagged("untested-read")),
+    Rule("untested-row", ACCEPTED, cql=CONDITIONAL, theirs=f"{NO_ELEMENT}|non counter", when=tagged("untested-read")),
+    Rule("aggregate-rounding", "values", cql=r"(sum|avg)\(", when=only_rounding),
+    Rule("element-ttl", REFUSED, cql="USING TTL", ours="changing part of column"),
     Rule("static-in-failed-insert", "values", cql="IF NOT EXISTS", when=only_missing_statics),
     Rule("aggregate-partition-limit", ACCEPTED, theirs="PER PARTITION LIMIT is not allowed with aggregate"),
     Rule("average-of-scan", REFUSED, ours=r"avg\(\) "),
@@ -128,7 +187,20 @@ STATEMENTS = (
     Rule("counter-column", "invalid instead of config", cql=r"ADD \w+ counter"),
 )
 
-TRANSACTIONS = (Rule("let-with-in", REFUSED, cql=r"LET [^;]* IN ", ours="LET"),)
+TXN = "^BEGIN TRANSACTION.*"
+TRANSACTIONS = (
+    Rule("in-in-transaction", REFUSED, cql=TXN + "LET [^;]* IN ", ours="LET"),
+    Rule("in-in-transaction", REFUSED, cql=TXN + " IN [^;]* LIMIT [?:]", ours="LIMIT", when=tagged("unset")),
+    Rule("null-inequality", f"{DATA}|{REFUSED}", when=tagged("nullable-inequality")),
+    Rule("part-of-key", f"{DATA}|column names|marker (names|types)|{ACCEPTED}", when=tagged("part-of-key")),
+    Rule("static-with-clustering", ACCEPTED, cql=TXN, theirs="modifies only static columns"),
+    Rule("static-with-clustering", ACCEPTED, theirs="selecting only static columns"),
+    Rule("repeated-assignment", REFUSED, cql=TXN, ours="earlier statement"),
+    Rule("repeated-assignment", ACCEPTED, cql=TXN + r"(null|UNSET|\?|:m)", theirs="multiple updates to the same key"),
+    Rule("unset-value", ACCEPTED, cql=TXN, theirs="Not enough bytes|Invalid unset value", when=has_unset),
+    Rule("delete-and-write", DATA, cql=TXN + "(DELETE FROM.*; (INSERT|UPDATE)|(INSERT|UPDATE).*; DELETE FROM)"),
+    Rule("null-operand", REFUSED, ours="null cannot be added"),
+)
 
 RULES = VALUES + STATEMENTS + TRANSACTIONS
 

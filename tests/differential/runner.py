@@ -107,6 +107,8 @@ class Runner:
                 name = f"{pair.profile.name}_{self.options.seed}_{number}_{index}"
                 self.cases.write(conformance_case(name, shrunk, self.user_types))
                 self.cases.flush()
+        # A long run would otherwise reach accordd's limit on the number of tables.
+        await pair.ours.query(f"DROP TABLE {pair.name}")
         self.report.tables += 1
         if self.report.tables % TABLES_PER_PROGRESS_LINE == 0:
             print(self.report.summary(), file=sys.stderr)
@@ -116,6 +118,9 @@ class Runner:
         await pair.reset()
         steps: list[Step] = []
         for statement in scenario:
+            if statement.kind == "check" and not statement.delay_ms and not (steps and steps[-1].ours.succeeded):
+                # If a refused write changed anything, the next check finds it.
+                continue
             step = await pair.run(statement)
             aspect = compare(step.ours, step.theirs)
             self.report.count(step, equal=aspect is None)

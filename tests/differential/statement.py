@@ -74,6 +74,10 @@ def flatten(nodes: Iterable[Node], leaves: list[Leaf]) -> list[Leaf]:
     return leaves
 
 
+def tags_of(node: Node) -> set[str]:
+    return {leaf.name for leaf in flatten([node], []) if isinstance(leaf, Tag)}
+
+
 def simpler_nodes(node: Node) -> Iterator[Node]:
     """Yields each tree that results from removing one part or replacing one marker by its literal."""
     match node:
@@ -115,7 +119,7 @@ class Statement:
 
     @cached_property
     def tags(self) -> set[str]:
-        return {leaf.name for leaf in self.leaves if isinstance(leaf, Tag)}
+        return tags_of(self.tree)
 
     @property
     def is_read(self) -> bool:

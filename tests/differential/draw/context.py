@@ -21,7 +21,10 @@ class Context:
         self.rng = rng
         self.table = table
         self.pool = Pool(rng)
-        self.keys = {column: [self.pool.fresh(column.type) for _ in range(4)] for column in table.key}
+        self.keys = {column: [self.pool.fresh(column.type) for _ in range(4)] for column in table.clustering}
+        # All scenarios on a table use the same few partitions, because scans also visit the deleted ones.
+        shared = Pool(Random(repr(table)))
+        self.keys |= {column: [shared.fresh(column.type) for _ in range(4)] for column in table.partition}
         # Whether the current statement has bind markers, and whether it may still get a deliberate mistake.
         self.binds = False
         self.faulty = False
@@ -51,7 +54,8 @@ class Context:
     def value(self, column: Column) -> Value:
         if column not in self.keys:
             return self.pool.draw(column.type)
-        weights = (12, 2, 1, 0) if column in self.table.partition else (5, 3, 1, 1)
+        partition_weights = (12, 2, 1, 0) if len(self.table.partition) == 1 else (6, 1, 0, 0)
+        weights = partition_weights if column in self.table.partition else (5, 3, 1, 1)
         return self.rng.choices(self.keys[column], weights)[0]
 
     def term(self, ty: Type, value: Value | None = None) -> Node:
@@ -67,11 +71,11 @@ class Context:
 
     def bad_term(self, ty: Type) -> Node:
         # No strings: Cassandra would resolve one as a host name if the type is inet.
-        wrong: list[Node] = [(Tag("null"), "null"), self.rng.choice(("1.25", "true", "0x01", "[true]", "{1: true}"))]
+        wrong: list[Node] = ["null", self.rng.choice(("1.25", "true", "0x01", "[true]", "{1: true}"))]
         if self.binds:
-            wrong += [(Tag("null"), Marker(None, "null")), (Tag("unset"), Marker(Unset.UNSET))]
+            wrong += [Marker(None, "null"), (Tag("unset"), Marker(Unset.UNSET))]
             if ty.name not in ("blob", "varint"):
-                wrong.append((Tag("malformed"), Marker(b"\x80\1\2")))
+                wrong.append(Marker(b"\x80\1\2"))
         return self.rng.choice(wrong)
 
     def column_term(self, column: Column) -> Node:
@@ -92,7 +96,7 @@ class Context:
         ty = column.type
         if ty.fields:
             index = self.rng.randrange(len(ty.fields))
-            return (Tag("field"), f"{column.name}.{ty.fields[index]}"), ty.parts[index]
+            return f"{column.name}.{ty.fields[index]}", ty.parts[index]
         key = self.integer(0, 0, 0, 1, 2) if ty.name == "list" else self.term(ty.parts[0])
         return (Tag(f"{ty.name}-element"), column.name, "[", key, "]"), ty.parts[-1]
 
@@ -106,8 +110,7 @@ class Context:
 
     def equal(self, column: Column, in_rate: float = 0) -> Node:
         if self.chance(in_rate) or self.mistake(0.03):
-            tag = Tag("partition-in" if column in self.table.partition else "in")
-            return tag, column.name, self.in_list(column.type, lambda: self.value(column))
+            return column.name, self.in_list(column.type, lambda: self.value(column))
         return column.name, " = ", self.column_term(column)
 
     def bounds(self, column: Column) -> list[Node]:
@@ -132,7 +135,7 @@ class Context:
         if self.mistake():
             column = self.rng.choice(self.table.columns)
             extra = self.rng.choice([self.equal(column), self.bounds(column)[0], "missing = 1"])
-            relations.append((Tag("extra-relation"), extra))
+            relations.append(extra)
         if self.chance(0.2):
             self.rng.shuffle(relations)
         return Items(tuple(relations), " AND ", 0, " WHERE ")

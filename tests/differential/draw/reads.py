@@ -3,7 +3,7 @@
 from ..statement import TABLE, Items, Node, Tag, optional
 from .context import RANGES, Context
 from .datatypes import Type
-from .scalars import NUMBERS
+from .scalars import NUMBERS, SCALARS
 from .tables import Column, names
 
 
@@ -26,7 +26,7 @@ def aggregate(cx: Context, column: Column) -> Node:
     if cx.chance(0.3):
         return cx.rng.choice(("count(*)", "count(*)", "count(1)", column.name))
     function = cx.rng.choice(functions)
-    return Tag(function), f"{function}({column.name})"
+    return f"{function}({column.name})"
 
 
 def selection(cx: Context, aggregate_rate: float = 0.2) -> Node:
@@ -70,8 +70,16 @@ def select(cx: Context) -> Node:
 
 def token_bound(cx: Context, operator: str) -> Node:
     key = cx.table.partition
-    of_key = "token(", Items(tuple(map(cx.column_term, key)), minimum=len(key)), ")"
-    return f"token({names(key)}) {operator} ", of_key if cx.chance(0.5) else cx.term(Type("bigint"))
+    left = f"token({names(key)}) {operator} "
+    if cx.chance(0.5):
+        values = [cx.value(column) for column in key]
+        terms = tuple(cx.term(column.type, value) for column, value in zip(key, values, strict=True))
+        right: Node = "token(", Items(terms, minimum=len(key)), ")"
+        is_minimum = [value.data for value in values] == [b""]
+    else:
+        value = cx.rng.choice(SCALARS["bigint"])
+        right, is_minimum = cx.term(Type("bigint"), value), value.literal == str(-(2**63))
+    return Tag("minimum-token") if is_minimum and ">" not in operator else "", left, right
 
 
 def scan(cx: Context) -> Node:

@@ -3,7 +3,7 @@
 import json
 from random import Random
 
-from ..statement import TABLE, Marker, Node, Statement, Tag
+from ..statement import TABLE, Marker, Node, Statement
 from .datatypes import INT, Type
 from .scalars import SCALARS, TIMEUUIDS, UUIDS, quote
 from .tables import Column, Table
@@ -119,4 +119,4 @@ def spelling(rng: Random) -> list[Statement]:
     if kind == "json":
         write = f"""INSERT INTO {TABLE} JSON '{{"p": 0, "v_{name}": """, term, "}' DEFAULT UNSET"
     read = f"SELECT v_{name} FROM {TABLE} WHERE p = 0"
-    return [Statement(kind, (Tag(name), write), prepared=kind in ("function", "hint")), Statement("check", read)]
+    return [Statement(kind, write, prepared=kind in ("function", "hint")), Statement("check", read)]

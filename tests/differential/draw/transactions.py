@@ -26,7 +26,9 @@ def let(cx: Context, name: str) -> tuple[Node, list[Column]]:
 def reference(cx: Context, references: list[Column]) -> tuple[Node, Type]:
     column = cx.rng.choice(references)
     if (column.type.is_collection or column.type.fields) and cx.chance(0.3):
-        return cx.part(column)
+        part, ty = cx.part(column)
+        is_key = any(column.name.endswith(f".{key.name}") for key in cx.table.key)
+        return (Tag("part-of-key") if is_key else "", part), ty
     return "r0.missing" if cx.mistake() else column.name, column.type
 
 
@@ -35,7 +37,11 @@ def condition(cx: Context, references: list[Column]) -> Node:
     if cx.chance(0.4):
         return "r0" if cx.chance(0.3) else left, cx.rng.choice((" IS NULL", " IS NOT NULL"))
     operator = f" {cx.rng.choice(COMPARISONS)} "
-    return (left, operator, cx.term(ty)) if cx.chance(0.8) else (cx.term(ty), operator, left)
+    comparison = (left, operator, cx.term(ty)) if cx.chance(0.8) else (cx.term(ty), operator, left)
+    if operator != " != ":
+        return comparison
+    # The servers disagree on `null != value`, so most inequalities exclude null.
+    return (left, " IS NOT NULL AND ", comparison) if cx.chance(0.9) else (Tag("nullable-inequality"), comparison)
 
 
 def mutation(cx: Context, references: list[Column]) -> Node:
@@ -46,7 +52,7 @@ def mutation(cx: Context, references: list[Column]) -> Node:
     can_add = column.type.name in (*NUMBERS, "list", "set") and not column.type.frozen
     operator = cx.rng.choice(("=", "+=", "-=")) if can_add else "="
     text = f"UPDATE {TABLE} SET {column.name} {operator} {cx.rng.choice(sources).name}"
-    return Tag("assigned-reference"), text, cx.where(cx.equalities(key_for(cx, [column]))), "; "
+    return text, cx.where(cx.equalities(key_for(cx, [column]))), "; "
 
 
 def returning(cx: Context, references: list[Column]) -> Node:

@@ -5,7 +5,7 @@ import struct
 from collections.abc import Sequence
 from enum import Enum, auto
 
-from ..statement import TABLE, Items, Marker, Node, Tag, Values, optional
+from ..statement import TABLE, Items, Marker, Node, Tag, Values, optional, tags_of
 from .context import COMPARISONS, Context
 from .datatypes import Type
 from .scalars import NULL, NUMBERS, quote
@@ -23,7 +23,7 @@ def using(cx: Context, mode: Mode, ttl_rate: float) -> Node:
     if cx.expiring:
         return " USING TTL 1" if ttl_rate and cx.chance(0.5) else ""
     if cx.chance(ttl_rate) and (mode is not Mode.TRANSACTION or cx.mistake(0.3)):
-        options.append((Tag("ttl"), "TTL ", cx.integer(0, 100_000, 200_000, 300_000)))
+        options.append(("TTL ", cx.integer(0, 100_000, 200_000, 300_000)))
     if cx.timestamp:
         cx.timestamp += 10
         text = str(cx.timestamp)
@@ -41,7 +41,7 @@ def targets(cx: Context, most: int) -> list[Column]:
 
 def key_for(cx: Context, columns: Sequence[Column]) -> tuple[Column, ...]:
     only_static = bool(columns) and all(column.static for column in columns)
-    return cx.table.partition if only_static and cx.chance(0.8) else cx.table.key
+    return cx.table.partition if only_static and cx.chance(0.9) else cx.table.key
 
 
 def condition(cx: Context, column: Column) -> Node:
@@ -64,9 +64,18 @@ def conditions(cx: Context, mode: Mode, key: tuple[Column, ...]) -> Node:
         return ""
     columns = [column for column in cx.table.cells if column.static or key == cx.table.key]
     if not columns or cx.chance(0.25):
-        return optional(" IF EXISTS")
+        return optional(Tag("row-condition"), " IF EXISTS")
     tested = cx.rng.choices(cx.table.columns if cx.mistake() else columns, k=cx.rng.choice((1, 1, 2, 3)))
-    return Items(tuple(condition(cx, column) for column in tested), " AND ", 0, " IF ")
+    return Items(
+        tuple(("" if it.static else Tag("row-condition"), condition(cx, it)) for it in tested), " AND ", 0, " IF "
+    )
+
+
+def with_read_tag(statement: Node) -> Node:
+    """Tags a write that needs the old value of a row on which it has no condition."""
+    tags = tags_of(statement)
+    needs_old_value = tags & {"increment", "list-element", "list-removal"}
+    return (Tag("untested-read"), statement) if needs_old_value and "row-condition" not in tags else statement
 
 
 def json_row(cx: Context, columns: Sequence[Column]) -> Node:
@@ -96,7 +105,8 @@ def arithmetic(cx: Context, column: Column) -> Node:
     operand = cx.assigned(Type("set", ty.parts[:1]) if (ty.name, sign) == ("map", "-") else ty)
     if (ty.name == "list" and cx.chance(0.3)) or cx.mistake():
         return f"{name} = ", operand, f" + {name}"
-    return cx.rng.choice((f"{name} = {name} {sign} ", f"{name} {sign}= ")), operand
+    tag = Tag("list-removal") if (ty.name, sign) == ("list", "-") else ""
+    return tag, cx.rng.choice((f"{name} = {name} {sign} ", f"{name} {sign}= ")), operand
 
 
 def is_editable(cx: Context, ty: Type) -> bool:
@@ -109,8 +119,8 @@ def assignment(cx: Context, column: Column, mode: Mode) -> Node:
     if is_editable(cx, ty) and cx.chance(0.7):
         if ty.fields or (cx.mistake() if ty.name == "set" else cx.chance(0.35)):
             target, part_type = cx.part(column)
-            return Tag("edit"), target, " = ", cx.assigned(part_type)
-        return Tag("edit"), arithmetic(cx, column)
+            return target, " = ", cx.assigned(part_type)
+        return arithmetic(cx, column)
     if (mode is not Mode.PLAIN and ty.name in (*NUMBERS, "text") and cx.chance(0.3)) or cx.mistake(0.02):
         return Tag("increment"), arithmetic(cx, column)
     return f"{column.name} = ", cx.assigned(ty)
@@ -141,7 +151,7 @@ def delete(cx: Context, mode: Mode = Mode.PLAIN) -> Node:
 
 
 def write(cx: Context, mode: Mode) -> Node:
-    return cx.rng.choice((insert, update, update, delete))(cx, mode)
+    return with_read_tag(cx.rng.choice((insert, update, update, delete))(cx, mode))
 
 
 def conditional(cx: Context) -> Node:
