@@ -1,21 +1,21 @@
-//! The only reader of system time for machines.
+//! The source of system time for the state machines, which never read a clock themselves.
 
 use protocol::{Micros, Now};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-/// The two clocks of a process.
+/// The monotonic and wall clocks of a process.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
     started: Instant,
 }
 
 impl Clock {
-    /// Monotonic time counts from here.
+    /// Creates a clock whose monotonic time starts at zero.
     pub fn start() -> Self {
         Self { started: Instant::now() }
     }
 
-    /// Both clocks, read once per turn. A wall before 1970 reads as 1970; the node's own clock never goes back with it.
+    /// Reads both clocks. A wall time before 1970 reads as 1970; the node's hybrid logical clock still never goes back.
     pub fn now(&self) -> Now {
         let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         Now { mono: micros(self.started.elapsed()), wall: micros(wall) }

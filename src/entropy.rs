@@ -1,18 +1,20 @@
-//! The one source of unpredictable bytes: keys, nonces, incarnations, salts.
+//! Cryptographically secure random bytes for keys, nonces, incarnations and salts.
 
 use crate::Error;
 
 /// Fills `bytes` from the operating system.
 ///
-/// *Errors*: [`Error::Failed`] if the system has none to give, which no supported one does once it has started.
+/// # Errors
+/// [`Error::Failed`] if the system's random source fails.
 pub fn fill(bytes: &mut [u8]) -> Result<(), Error> {
     getrandom::fill(bytes)
-        .map_err(|error| Error::Failed(format!("the operating system gives no random bytes: {error}")))
+        .map_err(|error| Error::Failed(format!("cannot read random bytes from the operating system: {error}")))
 }
 
-/// A number nobody can guess.
+/// A random number from the operating system.
 ///
-/// *Errors*: as [`fill`].
+/// # Errors
+/// Those of [`fill`].
 pub fn number() -> Result<u64, Error> {
     let mut bytes = [0; 8];
     fill(&mut bytes)?;

@@ -1,20 +1,20 @@
-/// Why a command did not do what it was asked for.
+/// The error of a sub-command.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// A file or flag must be changed first; the text names place, key and remedy.
+    /// The configuration or an argument is invalid. The message names the setting and the remedy.
     #[error("{0}")]
     Config(String),
-    /// The machine, a peer or a file did not play along; the text says what, where and what to do.
+    /// An operation on the system, a peer or a file failed.
     #[error("{0}")]
     Failed(String),
-    /// The load driver has no report to show.
+    /// The workload failed without producing a report.
     #[error("workload: {0}")]
     Workload(#[from] workload::Error),
 }
 
 impl Error {
-    /// 2 if the words of the user are at fault, else 1.
+    /// The process exit code: 2 for invalid arguments or configuration, otherwise 1.
     pub const fn exit_code(&self) -> u8 {
         match self {
             Self::Config(_) | Self::Workload(workload::Error::Usage(_)) => 2,

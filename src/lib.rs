@@ -1,8 +1,8 @@
-//! The map of the house: this crate joins the rooms and decides nothing.
+//! Assembles the workspace's crates into the `accordd` program. It contains no protocol logic.
 //!
-//! * [`config`]: the file that a cluster is described in.
-//! * [`node`]: one node, all rooms joined.
-//! * [`command`]: one module per sub-command of the binary.
+//! - [`config`]: the configuration file.
+//! - [`node`]: a running node.
+//! - [`command`]: one module per sub-command.
 
 pub mod clock;
 pub mod command;

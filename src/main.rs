@@ -1,7 +1,7 @@
-//! The one binary: reads the command line, runs a sub-command, ends with its exit code.
+//! The `accordd` binary: parses the command line and runs a sub-command.
 //!
-//! 0 is well, 1 is a failure found or something that cannot start, 2 is a word of the user's that is wrong; `status` and
-//! `workload` say more in their help.
+//! Exit code 0 means success, 1 a failure, and 2 invalid arguments or configuration. Some sub-commands define other
+//! codes in their help.
 
 mod memory;
 
@@ -19,27 +19,27 @@ struct Line {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Serve one node of a cluster. Exit code 3: not everything under way had ended when it stopped.
+    /// Run one node of a cluster. Exit code 3: requests were still in flight at shutdown.
     Serve(command::serve::Args),
-    /// Give a node whose disk is lost its state back, from the other nodes; they all have to run, and it must not.
+    /// Restore a node's lost data from the other nodes. The node must be stopped and all others running.
     Rebuild(command::rebuild::Args),
-    /// Start a cluster in this process, run a bank on it, check the books. Exit code 3: an invariant is broken.
+    /// Run a bank workload on an in-process cluster and verify the balances. Exit code 3: an invariant is violated.
     Demo(command::demo::Args),
-    /// Load a bank, run transactions on it, check that no money was made or lost. Exit code 3: an invariant is broken.
+    /// Load, run or verify a benchmark workload. Exit code 3: an invariant is violated.
     Workload(Box<workload::Args>),
-    /// Run the real machines under virtual time, faults and exact checkers.
+    /// Test the protocol in a deterministic simulation with injected faults.
     Sim(command::sim::Args),
-    /// Show the cluster on one screen. Exit code 0: all well, 1: degraded, 2: no node answers.
+    /// Show the state of the cluster. Exit code 0: healthy, 1: degraded, 2: no node is reachable.
     Status(command::status::Args),
-    /// Type CQL, or run the statements of a file. Exit code 1: a statement of a script failed.
+    /// Start a CQL shell or run a script. Exit code 1: a statement in the script failed.
     Cql(Box<command::cql::Args>),
-    /// Make the keys of a new cluster.
+    /// Generate the keys of a new cluster.
     Keygen(command::keygen::Args),
-    /// Check a configuration without starting anything.
+    /// Validate a configuration file without starting a node.
     CheckConfig(command::check_config::Args),
-    /// Print every key of a configuration with its default and meaning.
+    /// Print every configuration key with its default and description.
     Config(command::config::Args),
-    /// Look at a node's log: what it holds, and whether it is whole. Reads only. Exit code 1: damaged.
+    /// Inspect or verify a node's journal without changing it. Exit code 1: the journal is damaged.
     Journal(command::journal::Args),
     #[command(hide = true)]
     ProbeRows(command::probe_rows::Args),

@@ -1,26 +1,27 @@
-//! The allocator of the binary and how it keeps memory.
+//! The global allocator and its tuning.
 //!
-//! The system hands out pages of 2 MiB where it can. The allocator gives free memory back after a second, in small pieces, which breaks them up for
-//! good: the node then pays with page faults and misses of address translation for memory that it needs again at once.
+//! The kernel provides 2 MiB huge pages where it can. By default mimalloc returns free memory after one second in small
+//! pieces, which splits those pages permanently and causes page faults and TLB misses when the memory is reused.
 
 use libmimalloc_sys::{_mi_option_last, mi_malloc, mi_option_set_default, mi_option_t, mi_realloc, mi_zalloc};
 use mimalloc::MiMalloc;
 use std::alloc::{GlobalAlloc, Layout};
 
-/// A sixth of all instructions of a transaction went to the system's allocator.
+/// The system allocator costs about a sixth of a transaction's instructions, so the binary uses mimalloc.
 #[global_allocator]
 static ALLOCATOR: Allocator = Allocator;
 
-/// [`MiMalloc`] asks for an alignment each time and pays for it in every fourth block; nearly all of ours come aligned anyway.
+/// Uses mimalloc's plain allocation functions where they suffice. [`MiMalloc`] always calls the aligned ones, which
+/// take a slow path for about a quarter of the blocks.
 struct Allocator;
 
-/// Whether blocks of this size are aligned well enough by themselves: `MI_MAX_ALIGN_SIZE` in `mimalloc.h`.
+/// Whether mimalloc's natural alignment (`MI_MAX_ALIGN_SIZE` in `mimalloc.h`) satisfies `layout`.
 const fn is_aligned_anyway(layout: Layout) -> bool {
     layout.align() <= 16 && layout.align() <= layout.size()
 }
 
-// SAFETY: each call goes to the allocator's own function for it; all of them give blocks that any of them takes back
-#[expect(unsafe_code, reason = "an allocator has no other door")]
+// SAFETY: every method delegates to mimalloc, which can free or resize a block from any of its allocation functions.
+#[expect(unsafe_code, reason = "GlobalAlloc is an unsafe trait")]
 unsafe impl GlobalAlloc for Allocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         if is_aligned_anyway(layout) {
@@ -51,18 +52,20 @@ unsafe impl GlobalAlloc for Allocator {
     }
 }
 
-/// *Units*: milliseconds that memory must have been free before it is given back.
+/// Option: milliseconds before free memory is returned to the operating system.
 const PURGE_DELAY: mi_option_t = 15;
-/// 2: it is given back in whole large pages only.
+/// Option: with the value 2, memory is returned only in whole huge pages.
 const ALLOW_THP: mi_option_t = 43;
-/// The crate has no names for these; they are those of `mimalloc.h` as long as the list has this length.
-const _: () = assert!(_mi_option_last == 47, "look the numbers up in the new mimalloc.h");
+/// The crate does not export these option numbers. They match `mimalloc.h` as long as the number of options is
+/// unchanged.
+const _: () = assert!(_mi_option_last == 47, "mimalloc's options changed; check the numbers against mimalloc.h");
 
-/// To be called first. What the environment says (`MIMALLOC_PURGE_DELAY`, `MIMALLOC_ALLOW_THP`) goes before it.
-#[expect(unsafe_code, reason = "the allocator's settings have no other door")]
+/// Sets the allocator's defaults. Call it first in `main`. `MIMALLOC_PURGE_DELAY` and `MIMALLOC_ALLOW_THP` override
+/// them.
+#[expect(unsafe_code, reason = "mimalloc's options are only available through FFI")]
 pub(crate) fn keep_pages_whole() {
     for (option, value) in [(PURGE_DELAY, 60_000), (ALLOW_THP, 2)] {
-        // SAFETY: writes a number that the allocator reads later; no other thread runs yet
+        // SAFETY: the call only stores an option value, and no other thread is running yet.
         unsafe { mi_option_set_default(option, value) }
     }
 }
@@ -72,12 +75,12 @@ mod tests {
     use super::*;
 
     #[test]
-    #[expect(unsafe_code, reason = "the allocator is called as the compiler calls it")]
+    #[expect(unsafe_code, reason = "the test calls GlobalAlloc directly")]
     fn blocks_are_aligned_and_keep_their_bytes_when_they_grow() {
         for align in [1, 2, 4, 8, 16, 32, 64, 4096] {
             for size in (1..200).chain([1000, 1001, 5000, 70_000, 3_000_000]) {
                 let layout = Layout::from_size_align(size, align).unwrap();
-                // SAFETY: every block is as large as asked, and given back with the layout it has
+                // SAFETY: all accesses stay within the requested size, and each block is freed with its current layout.
                 unsafe {
                     let block = ALLOCATOR.alloc_zeroed(layout);
                     assert!(block.addr().is_multiple_of(align) && (0..size).all(|at| *block.add(at) == 0));

@@ -27,7 +27,7 @@ fn median(mut times: Vec<Duration>) -> (Duration, Duration) {
     (times[times.len() / 2], times[times.len() * 99 / 100])
 }
 
-/// What the disk itself takes: the same bytes appended to a growing file with one fdatasync each.
+/// Baseline: appends the same bytes to a growing file, with one fdatasync per write.
 fn raw_sync(dir: &Path) -> Result<(Duration, Duration), std::io::Error> {
     let path = dir.join("raw");
     let mut file = std::fs::File::create(&path)?;

@@ -8,18 +8,18 @@ use std::time::Instant;
 
 const ROW_COUNT: u64 = 1_000_000;
 const CHANGE_COUNT: u64 = 700_000;
-/// Changes that make a table.
+/// Number of changes per flushed table.
 const CHANGES_HELD: usize = 150_000;
 const CHECKPOINT_COUNT: u64 = 7;
 
-/// *Units*: bytes that this process has sent to disks.
+/// Bytes that this process has written to disk.
 fn written() -> u64 {
     let counters = std::fs::read_to_string("/proc/self/io").expect("this example needs Linux's /proc/self/io");
     let bytes = counters.lines().find_map(|line| line.strip_prefix("write_bytes: "));
     bytes.and_then(|bytes| bytes.parse().ok()).unwrap_or_default()
 }
 
-/// Row `number` anew; rows lie far apart, as those of hashed keys do.
+/// A new value for row `number`. Keys are scattered like hashed partition keys.
 fn change(number: u64, checkpoint: u64) -> RowChange {
     let place = number.wrapping_mul(0x9E37_79B9_7F4A_7C15);
     let value = (0..12).flat_map(|part| (place ^ checkpoint << part).to_be_bytes()).collect();
@@ -37,7 +37,7 @@ fn run(dir: &Path) -> Result<(), Error> {
             rows.apply(part);
             rows.sync()?;
         }
-        if rows.is_crowded() {
+        if rows.needs_merge() {
             rows.merge()?;
         }
         let took = start.elapsed();

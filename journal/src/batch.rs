@@ -1,9 +1,9 @@
-//! Records on their way to the log.
+//! A batch of encoded records, ready to be appended to the log.
 
 use crate::record::{self, Head, Kind, RECORD_HEADER_SIZE, RecordId};
 use crate::{Error, Options};
 
-/// Records encoded back to back, appended and numbered together. Not atomic: after a crash a prefix may be left.
+/// Records that are appended together. A batch is not atomic: a crash may leave only a prefix of it.
 #[derive(Clone, Debug, Default)]
 pub struct Batch {
     bytes: Vec<u8>,
@@ -18,15 +18,15 @@ impl Batch {
         Self::with_record_max(options.record_max())
     }
 
-    /// An empty batch whose records may have this many bytes, header included.
+    /// An empty batch that accepts records of up to `record_max` bytes, header included.
     pub fn with_record_max(record_max: usize) -> Self {
         Self { bytes: Vec::new(), record_max, largest: 0, count: 0 }
     }
 
-    /// Adds a record. `version` is the payload's own, handed back at replay.
+    /// Adds a record. `version` is the payload's format version, which replay returns unchanged.
     ///
     /// # Errors
-    /// `RecordTooLarge` if no segment could hold it; the batch is unchanged.
+    /// `RecordTooLarge` if the record does not fit in a segment. The batch is then unchanged.
     pub fn push(&mut self, kind: Kind, version: u8, store: u16, id: &RecordId, payload: &[u8]) -> Result<(), Error> {
         let size = payload.len().saturating_add(RECORD_HEADER_SIZE);
         let too_large = Error::RecordTooLarge { size, max: self.record_max };
@@ -45,7 +45,7 @@ impl Batch {
         self.bytes.len()
     }
 
-    /// Whether it holds no record.
+    /// Whether the batch has no records.
     pub fn is_empty(&self) -> bool {
         self.bytes.is_empty()
     }
@@ -60,7 +60,7 @@ impl Batch {
         self.largest
     }
 
-    /// How many records it holds.
+    /// Number of records.
     pub(crate) fn count(&self) -> usize {
         self.count
     }
@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_record_over_the_maximum_is_refused_and_leaves_no_trace() {
+    fn oversized_record_is_rejected_and_leaves_the_batch_unchanged() {
         let mut batch = Batch::with_record_max(100);
         batch.push(Kind::COMMAND_DELTA, 1, 0, &[0; 20], &[1; 68]).expect("exactly the maximum");
         let before = batch.as_bytes().to_vec();

@@ -1,19 +1,19 @@
-//! The index's memory: chains of small blocks of locations, which come and go with the segments they point into.
+//! Arena for the index: linked lists of small blocks of record locations, freed when their segments are deleted.
 
 /// Locations in a block.
 const PER_BLOCK: usize = 4;
-/// Blocks that are given out side by side and let go together.
+/// Number of blocks that are allocated and freed together.
 const CHUNK: usize = 1024;
 
-/// No block.
+/// The null block number, which ends a chain.
 pub(crate) const NONE: u32 = u32::MAX;
 
-/// A location in six bytes: the low half of the segment's number, and the byte in its file.
+/// A location in six bytes: the low 16 bits of the segment number, then the file offset.
 pub(crate) type Packed = [u8; 6];
 
 const EMPTY: Packed = [0xff; 6];
 
-/// Up to four locations, oldest first, and the block of older ones; bytes only, so that no padding is paid.
+/// Up to four locations, oldest first, and a link to the previous block. Byte arrays avoid padding.
 #[derive(Clone, Copy)]
 struct Block {
     packed: [Packed; PER_BLOCK],
@@ -29,33 +29,33 @@ impl Block {
         u32::from_be_bytes(self.older)
     }
 
-    /// Takes the location if there is a free place.
+    /// Stores the location. Returns false if the block is full.
     fn put(&mut self, at: Packed) -> bool {
         let free = self.packed.iter_mut().find(|place| **place == EMPTY);
         free.map(|free| *free = at).is_some()
     }
 }
 
-/// Blocks of one age. What is written together is forgotten together, so nearly all of them end at once.
+/// Consecutively allocated blocks. Records written together are deleted together, so a chunk usually empties at once.
 #[derive(Default)]
 struct Chunk {
-    /// Empty while nobody uses it.
+    /// Empty while the chunk is free.
     blocks: Vec<Block>,
     used: usize,
 }
 
-/// All blocks. A chain is known by its newest one.
+/// The block arena. A chain is identified by the number of its newest block.
 #[derive(Default)]
 pub(crate) struct Blocks {
     chunks: Vec<Chunk>,
-    /// Chunks without blocks.
+    /// Indexes of the free chunks.
     free: Vec<u32>,
-    /// The chunk that blocks are given out of.
+    /// The chunk from which new blocks are allocated.
     open: usize,
 }
 
 impl Blocks {
-    /// Adds a location to a chain, or to a new one for [`NONE`], and gives the chain as it is now.
+    /// Appends a location to `chain` ([`NONE`] starts a new one) and returns the chain's new head.
     pub(crate) fn push(&mut self, chain: u32, at: Packed) -> u32 {
         if chain != NONE && self.chunks[chain as usize / CHUNK].blocks[chain as usize % CHUNK].put(at) {
             return chain;
@@ -78,7 +78,7 @@ impl Blocks {
         blocks.flat_map(|block| block.packed.iter().rev().filter(|place| **place != EMPTY).copied())
     }
 
-    /// Ends a chain.
+    /// Frees the blocks of a chain.
     pub(crate) fn release(&mut self, chain: u32) {
         let mut next = chain;
         while next != NONE {
@@ -87,7 +87,7 @@ impl Blocks {
             next = chunk.blocks[next as usize % CHUNK].older();
             chunk.used -= 1;
             if chunk.used == 0 && number != self.open {
-                self.let_go(number);
+                self.free_chunk(number);
             }
         }
     }
@@ -105,11 +105,11 @@ impl Blocks {
         }
         self.chunks[self.open].blocks.reserve_exact(CHUNK);
         if full != self.open && self.chunks[full].used == 0 {
-            self.let_go(full);
+            self.free_chunk(full);
         }
     }
 
-    fn let_go(&mut self, number: usize) {
+    fn free_chunk(&mut self, number: usize) {
         self.chunks[number].blocks = Vec::new();
         self.free.push(number as u32);
     }

@@ -1,12 +1,13 @@
-//! The row checkpoint: rows behind a thread, and the marker that says up to where they hold.
+//! The row checkpoint: the handle of the thread that writes rows, and the marker file that records which journal
+//! position they cover.
 //!
 //! ```text
-//! rows.marker  | magic 8| format 4| position 8| owner 32| crc32 4|      beside the directory `rows`
+//! rows.marker  | magic 8| format 4| position 8| owner 32| crc32 4|
 //! ```
 
 use crate::disk::{Disk, OpenMode, read_whole, remove_if_there};
-use crate::row_thread::{CheckpointDone, RowOrder, RowThread, Shared};
-use crate::{Error, Lsn, RowChange, Rows};
+use crate::row_thread::{CheckpointDone, RowRequest, RowThread, Shared};
+use crate::{BytePosition, Error, RowChange, Rows};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,17 +16,18 @@ use std::sync::mpsc::{self, Sender};
 use std::thread::{self, JoinHandle};
 
 const MAGIC: &[u8; 8] = b"accordM\n";
-/// Format 1 stood for rows on sled, format 2 for rows on fjall.
+/// Formats 1 and 2 belong to row stores that this build cannot read (sled and fjall).
 const FORMAT: u32 = 3;
 const MARKER_SIZE: usize = 56;
 
-/// What a checkpoint may write beside the changes themselves, and per byte of them: once as a table, and again to merge tables.
-const ROOM_MIN: u64 = 8 << 20;
-const ROOM_PER_BYTE: u64 = 4;
+/// Disk space for a checkpoint: a fixed overhead, plus a multiple of the changed bytes for the new table and later
+/// merges.
+const SPACE_MIN: u64 = 8 << 20;
+const SPACE_PER_BYTE: u64 = 4;
 
-/// What the disk must have free for a checkpoint with changes of this size. *Units*: bytes.
+/// Free disk space, in bytes, needed to checkpoint `size` bytes of changes.
 pub fn room_for_rows(size: u64) -> u64 {
-    ROOM_MIN.saturating_add(size.saturating_mul(ROOM_PER_BYTE))
+    SPACE_MIN.saturating_add(size.saturating_mul(SPACE_PER_BYTE))
 }
 
 /// Settings of the row checkpoint.
@@ -33,11 +35,12 @@ pub fn room_for_rows(size: u64) -> u64 {
 pub struct RowOptions {
     /// Directory that holds the directory `rows` and the marker.
     pub dir: PathBuf,
-    /// Digest of cluster and node; a marker with another one is refused.
+    /// Identifies the cluster and node. A marker with a different owner is rejected.
     pub owner: [u8; 32],
-    /// Cache in bytes, default 16 MiB: rows are served from memory above it.
+    /// Block cache size in bytes, default 16 MiB. Queries do not use it, because the command stores keep all rows in
+    /// memory.
     pub cache_bytes: u64,
-    /// Bytes of changes that may wait for the thread, default 64 MiB.
+    /// Maximum bytes of changes queued for the row thread, default 64 MiB.
     pub pending_max: usize,
 }
 
@@ -47,7 +50,7 @@ impl RowOptions {
         Self { dir: dir.to_path_buf(), owner, cache_bytes: 16 << 20, pending_max: 64 << 20 }
     }
 
-    /// That of the rows.
+    /// Path of the row directory.
     pub fn rows_dir(&self) -> PathBuf {
         self.dir.join("rows")
     }
@@ -56,14 +59,14 @@ impl RowOptions {
         self.dir.join("rows.marker")
     }
 
-    /// Removes the marker durably: the rows do not count any more.
+    /// Durably removes the marker, which invalidates the checkpoint.
     pub(crate) fn remove_marker(&self, disk: &dyn Disk) -> Result<(), Error> {
         remove_if_there(disk, &self.marker())?;
         disk.sync_dir(&self.dir).map_err(Error::io("sync", &self.dir))
     }
 }
 
-pub(crate) fn encode_marker(position: Lsn, owner: &[u8; 32]) -> Vec<u8> {
+pub(crate) fn encode_marker(position: BytePosition, owner: &[u8; 32]) -> Vec<u8> {
     let mut out = Vec::with_capacity(MARKER_SIZE);
     out.extend_from_slice(MAGIC);
     out.extend_from_slice(&FORMAT.to_be_bytes());
@@ -74,31 +77,31 @@ pub(crate) fn encode_marker(position: Lsn, owner: &[u8; 32]) -> Vec<u8> {
     out
 }
 
-fn decode_marker(bytes: &[u8], path: &Path, owner: &[u8; 32]) -> Result<Lsn, Error> {
+fn decode_marker(bytes: &[u8], path: &Path, owner: &[u8; 32]) -> Result<BytePosition, Error> {
     let refuse = |reason: &str| Error::Marker { path: path.to_path_buf(), reason: reason.to_owned() };
-    let (body, crc) = bytes.split_last_chunk::<4>().ok_or(refuse("it is too short"))?;
+    let (body, crc) = bytes.split_last_chunk::<4>().ok_or(refuse("the file is truncated"))?;
     if crc32fast::hash(body).to_be_bytes() != *crc {
         return Err(refuse("its checksum does not match"));
     }
-    let rest = body.strip_prefix(MAGIC).ok_or(refuse("it does not start with the marker's magic"))?;
-    let (format, rest) = rest.split_first_chunk::<4>().ok_or(refuse("it is too short"))?;
+    let rest = body.strip_prefix(MAGIC).ok_or(refuse("the magic number is wrong"))?;
+    let (format, rest) = rest.split_first_chunk::<4>().ok_or(refuse("the file is truncated"))?;
     let found = u64::from(u32::from_be_bytes(*format));
     if (1..u64::from(FORMAT)).contains(&found) {
-        return Err(refuse("it stands for rows as an earlier accordd kept them"));
+        return Err(refuse("it belongs to an older row store format"));
     }
     if found != u64::from(FORMAT) {
         return Err(Error::Unknown { path: path.to_path_buf(), what: "marker format", found, known: "3" });
     }
-    let (position, of) = rest.split_first_chunk::<8>().ok_or(refuse("it is too short"))?;
+    let (position, of) = rest.split_first_chunk::<8>().ok_or(refuse("the file is truncated"))?;
     if of != owner {
         return Err(refuse("it was written by another cluster or node"));
     }
-    Ok(Lsn(u64::from_be_bytes(*position)))
+    Ok(BytePosition(u64::from_be_bytes(*position)))
 }
 
 /// The handle of the row thread. Dropping it applies what is queued and waits for the thread.
 pub struct RowCheckpoint {
-    orders: Option<Sender<RowOrder>>,
+    requests: Option<Sender<RowRequest>>,
     shared: Shared,
     pending_max: usize,
     dir: PathBuf,
@@ -108,11 +111,11 @@ pub struct RowCheckpoint {
 }
 
 impl RowCheckpoint {
-    /// The journal position up to which the rows hold (they may hold more), without opening them; `None`: there is no checkpoint.
+    /// Reads the marker: the journal position that the rows cover at least, or `None` if there is no checkpoint.
     ///
     /// # Errors
-    /// `Marker` if it is damaged, `Unknown` (newer format), `Io`.
-    pub fn marker(options: &RowOptions, disk: &dyn Disk) -> Result<Option<Lsn>, Error> {
+    /// `Marker` if the file is damaged, `Unknown` (newer format), `Io`.
+    pub fn marker(options: &RowOptions, disk: &dyn Disk) -> Result<Option<BytePosition>, Error> {
         let path = options.marker();
         let bytes = match disk.open(&path, OpenMode::Read).and_then(|file| read_whole(&*file, 4096)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -121,14 +124,14 @@ impl RowCheckpoint {
         decode_marker(&bytes, &path, &options.owner).map(Some)
     }
 
-    /// Opens the rows and starts the thread. Read the marker and probe first.
+    /// Opens the rows for writing and starts the row thread. Verify them with [`crate::RowSnapshot`] first.
     ///
     /// # Errors
-    /// `Rows`, `Io`.
+    /// Those of [`Rows::open`].
     pub fn open(options: &RowOptions, disk: Arc<dyn Disk>) -> Result<Self, Error> {
         disk.make_dir(&options.dir).map_err(Error::io("create", &options.dir))?;
         let rows = Rows::open(&options.rows_dir(), options.cache_bytes)?;
-        let (orders, inbox) = mpsc::channel();
+        let (requests, inbox) = mpsc::channel();
         let shared = Shared::default();
         let work =
             RowThread { rows: rows.clone(), options: options.clone(), disk: disk.clone(), shared: shared.clone() };
@@ -136,9 +139,9 @@ impl RowCheckpoint {
             .name("rows".to_owned())
             .spawn(move || work.run(&inbox))
             .map_err(Error::io("start a thread for", &options.dir))?;
-        let (orders, thread) = (Some(orders), Some(thread));
+        let (requests, thread) = (Some(requests), Some(thread));
         let (dir, pending_max) = (options.dir.clone(), options.pending_max);
-        Ok(Self { orders, shared, pending_max, dir, disk, rows, thread })
+        Ok(Self { requests, shared, pending_max, dir, disk, rows, thread })
     }
 
     /// Sets the size of the live rows, from [`crate::RowSnapshot::load_all`]. It determines the disk space kept for merges.
@@ -146,34 +149,35 @@ impl RowCheckpoint {
         self.rows.set_live_bytes(bytes);
     }
 
-    /// Hands over changes; applied in order. Never blocks.
+    /// Queues changes, which the row thread applies in order. Never blocks.
     ///
     /// # Errors
-    /// `RowsFull` (nothing is taken), `Poisoned`, `Closed`.
+    /// `RowsFull` (no change is queued), `Poisoned`, `Closed`.
     pub fn apply(&self, changes: Vec<RowChange>) -> Result<(), Error> {
-        self.send(RowOrder::Apply(changes))
+        self.send(RowRequest::Apply(changes))
     }
 
-    /// Makes all changes handed over so far durable, then the marker; `position` is the journal position they reflect,
-    /// which must be durable in the journal. Only after `done(Ok)` may the journal forget below it.
+    /// Makes all queued changes durable, then writes the marker. `position` is the journal position that they cover,
+    /// and must already be durable. Segments below it may be deleted only after `done(Ok)`.
     ///
     /// # Errors
     /// Those of [`apply`](Self::apply).
-    pub fn checkpoint(&self, position: Lsn, done: CheckpointDone) -> Result<(), Error> {
-        self.send(RowOrder::Checkpoint(position, done))
+    pub fn checkpoint(&self, position: BytePosition, done: CheckpointDone) -> Result<(), Error> {
+        self.send(RowRequest::Checkpoint(position, done))
     }
 
-    fn send(&self, order: RowOrder) -> Result<(), Error> {
+    fn send(&self, request: RowRequest) -> Result<(), Error> {
         self.check()?;
-        let (more, max) = (order.cost(), self.pending_max);
+        let (more, max) = (request.cost(), self.pending_max);
         let pending = self.shared.pending.fetch_add(more, Ordering::Relaxed);
         let closed = || Error::Closed("row checkpoint");
-        // one order alone is taken whatever its size, since it could never go otherwise; and a checkpoint, which is small and ends the matter
-        let is_exempt = pending == 0 || matches!(order, RowOrder::Checkpoint(..));
+        // An empty queue accepts a request of any size, or a large one could never succeed. Checkpoint requests are
+        // small and always accepted.
+        let is_exempt = pending == 0 || matches!(request, RowRequest::Checkpoint(..));
         let sent = if !is_exempt && pending.saturating_add(more) > max {
             Err(Error::RowsFull { pending, more, max })
         } else {
-            self.orders.as_ref().ok_or_else(closed).and_then(|orders| orders.send(order).map_err(|_| closed()))
+            self.requests.as_ref().ok_or_else(closed).and_then(|requests| requests.send(request).map_err(|_| closed()))
         };
         if sent.is_err() {
             self.shared.pending.fetch_sub(more, Ordering::Relaxed);
@@ -181,24 +185,24 @@ impl RowCheckpoint {
         sent
     }
 
-    /// Bytes handed over that no disk has yet.
+    /// Bytes of accepted changes that are not on disk yet.
     pub fn unwritten(&self) -> u64 {
         let Shared { pending, held, .. } = &self.shared;
         (pending.load(Ordering::Relaxed) + held.load(Ordering::Relaxed)) as u64
     }
 
-    /// Whether the disk has room for changes of this size, in bytes.
-    pub fn has_room(&self, size: u64) -> bool {
-        // a disk that does not tell is taken at its word when it refuses
+    /// Whether the disk has enough free space for `size` bytes of changes.
+    pub fn has_space(&self, size: u64) -> bool {
+        // A disk whose free space cannot be queried counts as full.
         self.disk.free(&self.dir).is_ok_and(|free| free >= room_for_rows(size))
     }
 
-    /// What the disk should have free for changes of this size, and for merging the tables that there are. *Units*: bytes.
-    pub fn room_wanted(&self, size: u64) -> u64 {
-        room_for_rows(size).saturating_add(self.rows.merge_room())
+    /// Free disk space, in bytes, needed for `size` bytes of changes and for merging the existing tables.
+    pub fn space_needed(&self, size: u64) -> u64 {
+        room_for_rows(size).saturating_add(self.rows.merge_space())
     }
 
-    /// Fails once rows may be gone that the disk had taken: whoever goes on reads what no disk has.
+    /// Checks that no write or sync has failed. After a failure, rows that appear written may not be on disk.
     ///
     /// # Errors
     /// `Poisoned`.
@@ -221,7 +225,7 @@ impl RowCheckpoint {
     }
 
     fn stop(&mut self) -> Result<(), Error> {
-        self.orders = None;
+        self.requests = None;
         let joined = self.thread.take().map_or(Ok(()), JoinHandle::join);
         joined.map_err(|_| Error::Closed("row checkpoint"))
     }
@@ -250,40 +254,40 @@ mod tests {
                 let marker = encode_marker(position, &options.owner);
                 replace_durably(&*mount, &options.dir, &options.marker(), &marker)
             };
-            write(Lsn(7)).expect("first");
+            write(BytePosition(7)).expect("the first write succeeds");
             if seed % 2 == 0 {
                 disk.fail_write(1);
-                write(Lsn(8)).expect_err("no space");
+                write(BytePosition(8)).expect_err("no space");
             }
             disk.cut_power();
-            let found = RowCheckpoint::marker(&options, &*disk.mount()).expect("readable");
-            assert_eq!(found, Some(Lsn(7)));
-            // A rename whose directory was not synced: either name is right, a mixture is not.
+            let found = RowCheckpoint::marker(&options, &*disk.mount()).expect("the read succeeds");
+            assert_eq!(found, Some(BytePosition(7)));
+            // After a rename without a directory sync, a power cut may leave either marker, but never a mixture.
             let mount = disk.mount();
             let fresh = options.marker().with_extension("new");
             remove_if_there(&*mount, &fresh).expect("remove");
             let mut file = mount.open(&fresh, OpenMode::CreateNew).expect("create");
-            file.write_at(0, &encode_marker(Lsn(9), &options.owner)).expect("write");
+            file.write_at(0, &encode_marker(BytePosition(9), &options.owner)).expect("write");
             file.sync_data().expect("sync");
             mount.rename(&fresh, &options.marker()).expect("rename");
             disk.cut_power();
-            let found = RowCheckpoint::marker(&options, &*disk.mount()).expect("readable");
+            let found = RowCheckpoint::marker(&options, &*disk.mount()).expect("the read succeeds");
             seen.insert(found);
         }
-        assert!(seen.contains(&Some(Lsn(7))) && seen.contains(&Some(Lsn(9))), "{seen:?}");
-        assert!(seen.iter().all(|found| [Some(Lsn(7)), Some(Lsn(9))].contains(found)), "{seen:?}");
+        assert!(seen.contains(&Some(BytePosition(7))) && seen.contains(&Some(BytePosition(9))), "{seen:?}");
+        assert!(seen.iter().all(|found| [Some(BytePosition(7)), Some(BytePosition(9))].contains(found)), "{seen:?}");
     }
 
     #[test]
     fn a_damaged_or_foreign_marker_is_refused() {
         let options = RowOptions::new(Path::new("data"), [3; 32]);
-        let good = encode_marker(Lsn(7), &options.owner);
+        let good = encode_marker(BytePosition(7), &options.owner);
         assert_eq!(good.len(), MARKER_SIZE);
         let read = |bytes: &[u8]| decode_marker(bytes, &options.marker(), &options.owner);
-        assert_eq!(read(&good).expect("good"), Lsn(7));
+        assert_eq!(read(&good).expect("the marker is valid"), BytePosition(7));
         for size in 0..good.len() {
-            assert!(read(&good[..size]).is_err(), "{size} bytes were believed");
+            assert!(read(&good[..size]).is_err(), "a marker truncated to {size} bytes was accepted");
         }
-        assert!(read(&encode_marker(Lsn(7), &[4; 32])).is_err());
+        assert!(read(&encode_marker(BytePosition(7), &[4; 32])).is_err());
     }
 }

@@ -1,4 +1,4 @@
-//! The seam to the file system, so that the log code itself can be run under faults.
+//! The file system interface, which lets tests run the log on a disk that injects faults.
 
 use crate::Error;
 use std::fs::{self, File, OpenOptions};
@@ -17,9 +17,10 @@ pub enum OpenMode {
     CreateNew,
 }
 
-/// A file system as the log needs it.
+/// The file system operations that the log uses.
 ///
-/// Names become durable by [`sync_dir`](Self::sync_dir) only, contents by [`DiskFile::sync_data`] only.
+/// Directory entries become durable only through [`sync_dir`](Self::sync_dir), and file contents only through
+/// [`DiskFile::sync_data`].
 pub trait Disk: Send + Sync {
     /// Makes the directory and its missing parents, durably.
     fn make_dir(&self, dir: &Path) -> io::Result<()>;
@@ -33,23 +34,23 @@ pub trait Disk: Send + Sync {
     fn remove(&self, path: &Path) -> io::Result<()>;
     /// Makes creates, renames and removes in this directory durable.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
-    /// Bytes that files in this directory may still grow by.
+    /// Free space, in bytes, on the file system that holds `dir`.
     fn free(&self, dir: &Path) -> io::Result<u64>;
 }
 
 /// An open file, addressed by byte offset.
 pub trait DiskFile: Send {
-    /// Fills `out` as far as the file goes and returns how many bytes that were.
+    /// Reads until `out` is full or the file ends, and returns the number of bytes read.
     fn read_at(&self, offset: u64, out: &mut [u8]) -> io::Result<usize>;
     /// Writes all of `bytes`; on error any part of them may have been written.
     fn write_at(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()>;
     /// Size in bytes.
     fn size(&self) -> io::Result<u64>;
-    /// Makes sure that later writes below `size` bytes find room; the file's size and contents stay.
+    /// Preallocates disk space for the first `size` bytes, without changing the file's size or contents.
     ///
-    /// On a file system that cannot promise it nothing happens, and a write may fail for want of room.
+    /// Does nothing on a file system without preallocation, where a later write may find the disk full.
     fn reserve(&mut self, size: u64) -> io::Result<()>;
-    /// Cuts or extends (with zeros) to `size` bytes.
+    /// Truncates or zero-extends the file to `size` bytes.
     fn truncate(&mut self, size: u64) -> io::Result<()>;
     /// Makes contents and size durable.
     fn sync_data(&mut self) -> io::Result<()>;

@@ -1,33 +1,33 @@
-//! What can go wrong in this room.
+//! The crate's error type.
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// An error of the journal or of the row checkpoint; the text says what, where and what to do.
+/// An error of the journal or the row checkpoint.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// A file call failed.
+    /// A file system operation failed.
     #[error("{path}: cannot {action}: {source}", path = path.display())]
     Io {
         /// What was attempted, as a verb phrase.
         action: &'static str,
         /// The file or directory.
         path: PathBuf,
-        /// The system's answer.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// Bytes that were once durable are not what was written.
+    /// Durable journal data is damaged or missing.
     #[error(
-        "{path}: damage at byte {offset} (position {position}): {reason}; \
-         the store must not vote from this log: move the data directory away and run `accordd rebuild`",
+        "{path}: damage at byte {offset} (position {position}): {reason}; the node must not vote with this journal: \
+         move the data directory away and run `accordd rebuild`",
         path = path.display()
     )]
     Corrupt {
         /// The segment file.
         path: PathBuf,
-        /// Byte in that file.
+        /// Byte offset in the segment file.
         offset: u64,
         /// Log position reached before the damage.
         position: u64,
@@ -36,28 +36,28 @@ pub enum Error {
     },
     /// The log belongs to another cluster or node.
     #[error(
-        "{path}: this log was written by another cluster or node (owner {found}, this node is {expected}); \
-         point data_dir at this node's own directory, or move the foreign one away",
+        "{path}: this journal was written by another cluster or node (owner {found}, this node is {expected}); set \
+         data_dir to this node's own directory",
         path = path.display()
     )]
     Foreign {
-        /// The segment file that says so.
+        /// The segment file with the wrong owner.
         path: PathBuf,
-        /// First bytes of the digest in the file, hex.
+        /// Prefix of the owner in the file, in hex.
         found: String,
-        /// First bytes of this node's digest, hex.
+        /// Prefix of this node's owner value, in hex.
         expected: String,
     },
-    /// The file was written by a newer program.
-    #[error("{path}: {what} {found} is unknown to this program (it knows {known}); start a newer accordd", path = path.display())]
+    /// The file uses a format that this build does not support.
+    #[error("{path}: unsupported {what} {found} (this build supports {known}); start a newer accordd", path = path.display())]
     Unknown {
         /// The file.
         path: PathBuf,
-        /// What carries the number: a format, a record kind.
+        /// Name of the unsupported field, such as "record kind".
         what: &'static str,
         /// The number found.
         found: u64,
-        /// What is understood.
+        /// The supported values.
         known: &'static str,
     },
     /// The kind byte is not one that may be appended.
@@ -65,7 +65,8 @@ pub enum Error {
     KindNotAssigned(u8),
     /// The record does not fit into a segment.
     #[error(
-        "record of {size} bytes with its header is over the maximum of {max}; raise [journal] segment_size or split the transaction"
+        "record of {size} bytes with its header is over the maximum of {max}; raise [journal] segment_size or split \
+         the transaction"
     )]
     RecordTooLarge {
         /// Header and payload, in bytes.
@@ -73,9 +74,10 @@ pub enum Error {
         /// The largest that fits, in bytes.
         max: usize,
     },
-    /// Too much waits for the disk already.
+    /// The write queue is full.
     #[error(
-        "journal queue is full: {pending} bytes wait for the disk, {more} more would pass the maximum of {max}; shed load and try again"
+        "journal queue is full: {pending} bytes are queued and {more} more would exceed the limit of {max}; reduce \
+         the load and retry"
     )]
     Full {
         /// Bytes appended and not yet written out.
@@ -85,30 +87,30 @@ pub enum Error {
         /// [`Options::pending_max`](crate::Options::pending_max).
         max: usize,
     },
-    /// Too many reads wait already.
-    #[error("journal reader is full: {max} reads wait; try again")]
+    /// The read queue is full.
+    #[error("journal read queue is full ({max} reads); retry later")]
     ReadsFull {
         /// [`Options::reads_max`](crate::Options::reads_max).
         max: usize,
     },
-    /// There is no room for another segment.
+    /// The disk has no space for another segment.
     #[error(
-        "{dir}: no room for another log file of {needed} bytes ({refusal}): free space on this file system; \
-         the node then takes writes again by itself",
+        "{dir}: no disk space for a journal segment of {needed} bytes ({refusal}); free space on this file system, \
+         and a running node resumes writes automatically",
         dir = dir.display()
     )]
-    NoRoom {
+    DiskFull {
         /// The directory of the log.
         dir: PathBuf,
-        /// What was asked for, in bytes.
+        /// The required space in bytes.
         needed: u64,
-        /// The system's answer.
+        /// Why the allocation failed.
         refusal: String,
     },
-    /// The live log has reached its cap.
+    /// The live segments have reached `max_bytes`.
     #[error(
-        "{dir}: the log holds {live} bytes and may hold {max}: raise [journal] max_bytes and restart the node, \
-         or wait until it has forgotten what is finished everywhere",
+        "{dir}: the journal holds {live} bytes and its limit is {max}; raise [journal] max_bytes and restart the \
+         node, or wait for garbage collection, which needs all replicas to be up",
         dir = dir.display()
     )]
     OverCapacity {
@@ -116,25 +118,25 @@ pub enum Error {
         dir: PathBuf,
         /// Bytes in live segments.
         live: u64,
-        /// The cap.
+        /// The limit in bytes.
         max: u64,
     },
-    /// A write or sync failed before; nothing is accepted until a restart.
+    /// An earlier write or sync failed. All operations fail until a restart.
     #[error(
-        "refused, since an earlier write or sync failed: {0}; restart the node, it comes back from what is durable"
+        "storage is disabled because an earlier write or sync failed: {0}; restart the node to recover its durable state"
     )]
     Poisoned(Arc<str>),
-    /// The thread behind the handle has ended.
-    #[error("the {0} thread has ended; restart the node")]
+    /// The named background thread has stopped.
+    #[error("the {0} thread has stopped; restart the node")]
     Closed(&'static str),
-    /// A setting makes no sense.
+    /// A setting is invalid.
     #[error("[{section}] {key}: {reason}")]
     Setting {
         /// Section of the configuration.
         section: &'static str,
-        /// Key in it.
+        /// Key within the section.
         key: &'static str,
-        /// What is wrong and what is right.
+        /// Why the value is invalid, and which values are valid.
         reason: String,
     },
     /// Another process holds the data directory.
@@ -142,15 +144,15 @@ pub enum Error {
     Locked {
         /// The lock file.
         path: PathBuf,
-        /// Who holds it, as far as the file tells.
+        /// Description of the holder, from the lock file.
         holder: String,
     },
     /// The row store failed or is damaged.
-    #[error("{dir}: row store: {source}; set it aside and rebuild it from the journal or from peers", dir = dir.display())]
+    #[error("{dir}: row store error: {source}; check the disk and restart the node; if the error persists, move the data directory away and run `accordd rebuild`", dir = dir.display())]
     Rows {
-        /// Its directory.
+        /// The row directory.
         dir: PathBuf,
-        /// What its library said.
+        /// The error from lsm-tree.
         source: lsm_tree::Error,
     },
     /// A file of the row store is missing or fails verification.
@@ -161,35 +163,37 @@ pub enum Error {
         /// The check that failed.
         reason: &'static str,
     },
-    /// Too many row changes wait already.
-    #[error("row checkpoint is full: {pending} bytes wait, {more} more would pass the maximum of {max}; try again")]
+    /// The row thread's queue is full.
+    #[error(
+        "row checkpoint queue is full: {pending} bytes are queued and {more} more would exceed the limit of {max}; retry later"
+    )]
     RowsFull {
-        /// Bytes handed over and not yet applied.
+        /// Bytes queued and not yet applied.
         pending: usize,
-        /// Bytes of the refused order.
+        /// Bytes of the rejected request.
         more: usize,
         /// [`RowOptions::pending_max`](crate::RowOptions::pending_max).
         max: usize,
     },
-    /// The checkpoint marker cannot be believed.
+    /// The checkpoint marker is damaged, obsolete or from another node.
     #[error("{path}: unusable checkpoint marker: {reason}", path = path.display())]
     Marker {
         /// The marker file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// Why the marker is unusable.
         reason: String,
     },
 }
 
 impl Error {
-    /// Wraps the answer of a file call: `.map_err(Error::io("read", path))`.
+    /// Wraps an I/O error: `.map_err(Error::io("read", path))`.
     pub(crate) fn io(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
         let path = path.to_path_buf();
         move |source| Self::Io { action, path, source }
     }
 
-    /// Whether a disk without room is behind it: nothing was lost then that was once there.
-    pub fn is_lack_of_room(&self) -> bool {
+    /// Whether the cause is a full disk or quota. Such an error loses no data that was already written.
+    pub fn is_disk_full(&self) -> bool {
         let chain = std::iter::successors(Some(self as &dyn std::error::Error), |error| error.source());
         let mut found = chain.filter_map(|error| error.downcast_ref::<io::Error>());
         found.any(|error| matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded))
@@ -206,7 +210,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_says_what_where_and_what_to_do() {
+    fn corruption_message_names_the_file_offset_and_remedy() {
         let error = Error::Corrupt {
             path: PathBuf::from("data/segment-000017.log"),
             offset: 40960,

@@ -1,9 +1,9 @@
-//! A disk in memory that forgets what was not synced.
+//! An in-memory disk that loses unsynced data in simulated power cuts.
 //!
-//! Each file has a durable image, a list of changes since its last sync and the view that reads see. A power cut decides
-//! for every change (and every create, rename and remove whose directory was not synced) whether it is kept, lost or torn
-//! at 512-byte sectors; a size may be kept without the data. A failed sync leaves its changes clean but not durable, and
-//! the next sync succeeds without them, as real kernels do.
+//! Each file has a durable image, a list of changes since its last sync, and the view that reads see. A power cut
+//! randomly keeps, drops or tears (at 512-byte sectors) each change, and keeps or drops each unsynced create, rename
+//! and remove. A new file size may survive without its data. As on real kernels, a failed sync marks its changes clean
+//! without making them durable, and the next sync succeeds without them.
 
 use crate::Mount;
 use std::collections::BTreeMap;
@@ -16,13 +16,13 @@ const SECTOR: usize = 512;
 /// What reads see after a failed sync, until the power is cut.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AfterFailure {
-    /// The lost bytes, from a cache that calls them clean.
+    /// Reads still return the lost bytes, as from a page cache that marked them clean.
     Keep,
-    /// What is durable.
+    /// Reads return only the durable bytes.
     Revert,
 }
 
-/// The machine's disk: survives its own power cuts. Clones are the same disk.
+/// A simulated disk whose durable state survives power cuts. Clones share the same state.
 #[derive(Clone)]
 pub struct FaultDisk {
     shared: Arc<Shared>,
@@ -34,7 +34,7 @@ pub(crate) struct Shared {
 }
 
 pub(crate) struct State {
-    pub(crate) chance: u64,
+    pub(crate) rng: u64,
     pub(crate) run: u64,
     pub(crate) files: BTreeMap<u64, Contents>,
     pub(crate) names: BTreeMap<PathBuf, u64>,
@@ -45,7 +45,7 @@ pub(crate) struct State {
     pub(crate) sync_failure: Option<(u64, AfterFailure)>,
     pub(crate) writes: u64,
     pub(crate) write_failure: Option<u64>,
-    /// Bytes that files may still grow by.
+    /// Free space in bytes.
     pub(crate) free: u64,
     pub(crate) syncs_held: bool,
     pub(crate) syncs_waiting: usize,
@@ -56,7 +56,7 @@ pub(crate) struct Contents {
     pub(crate) view: Vec<u8>,
     pub(crate) durable: Vec<u8>,
     pub(crate) changes: Vec<Change>,
-    /// Room set aside, from the start of the file.
+    /// Preallocated bytes, counted from the start of the file.
     pub(crate) reserved: u64,
 }
 
@@ -75,7 +75,7 @@ impl FaultDisk {
     /// An empty disk; the seed decides what power cuts keep.
     pub fn new(seed: u64) -> Self {
         let state = State {
-            chance: seed,
+            rng: seed,
             run: 0,
             files: BTreeMap::new(),
             names: BTreeMap::new(),
@@ -93,18 +93,18 @@ impl FaultDisk {
         Self { shared: Arc::new(Shared { state: Mutex::new(state), changed: Condvar::new() }) }
     }
 
-    /// The disk for the process that starts now.
+    /// Returns a handle for one simulated process.
     pub fn mount(&self) -> Arc<Mount> {
         Arc::new(Mount::new(self.shared.clone()))
     }
 
-    /// Ends all mounts; what was not synced is kept, lost or torn by chance.
+    /// Invalidates all mounts and randomly keeps, drops or tears each unsynced change.
     pub fn cut_power(&self) {
         self.shared.lock().cut_power();
         self.shared.changed.notify_all();
     }
 
-    /// Ends all mounts like kill -9: the system keeps every byte written.
+    /// Invalidates all mounts but keeps every written byte, like `kill -9`.
     pub fn kill(&self) {
         let mut state = self.shared.lock();
         state.run += 1;
@@ -112,24 +112,24 @@ impl FaultDisk {
         self.shared.changed.notify_all();
     }
 
-    /// Lets the `nth` file sync from now (1 = the next) fail.
+    /// Makes the `nth` file sync from now fail (1 is the next).
     pub fn fail_sync(&self, nth: u64, after: AfterFailure) {
         let mut state = self.shared.lock();
         state.sync_failure = Some((state.syncs + nth, after));
     }
 
-    /// Lets the `nth` write from now (1 = the next) stop half way for want of space.
+    /// Makes the `nth` write from now (1 is the next) fail halfway with a full disk.
     pub fn fail_write(&self, nth: u64) {
         let mut state = self.shared.lock();
         state.write_failure = Some(state.writes + nth);
     }
 
-    /// Leaves so many bytes for files to grow by; `u64::MAX`, as at the start, is no bound.
+    /// Sets the free space. The initial value, `u64::MAX`, means unlimited.
     pub fn set_free(&self, bytes: u64) {
         self.shared.lock().free = bytes;
     }
 
-    /// Lets file syncs wait until [`release_syncs`](Self::release_syncs), a power cut or a kill.
+    /// Blocks file syncs until [`release_syncs`](Self::release_syncs), a power cut or a kill.
     pub fn hold_syncs(&self) {
         self.shared.lock().syncs_held = true;
     }
@@ -148,18 +148,18 @@ impl FaultDisk {
         }
     }
 
-    /// How many file syncs were asked for.
+    /// Number of file syncs requested so far.
     pub fn sync_count(&self) -> u64 {
         self.shared.lock().syncs
     }
 
-    /// What reads see of a file.
+    /// A file's contents as a read would return them.
     pub fn contents(&self, path: &Path) -> Option<Vec<u8>> {
         let state = self.shared.lock();
         Some(state.files.get(state.names.get(path)?)?.view.clone())
     }
 
-    /// Replaces the contents of a file at rest, durably: rot, cuts, foreign files.
+    /// Durably replaces a file's contents, to simulate corruption, truncation or another node's file.
     pub fn replace(&self, path: &Path, bytes: Vec<u8>) {
         let mut state = self.shared.lock();
         let file = match state.names.get(path) {
@@ -185,8 +185,8 @@ impl Shared {
 impl State {
     /// splitmix64: a small generator whose seed may be any number.
     fn draw(&mut self, below: u64) -> u64 {
-        self.chance = self.chance.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.chance;
+        self.rng = self.rng.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mut mixed = self.rng;
         mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         (mixed ^ (mixed >> 31)) % below
@@ -200,10 +200,10 @@ impl State {
         file
     }
 
-    /// Takes room for a file of this size, as far as it has none yet; refused as a whole.
+    /// Allocates the space that `file` lacks to reach `size` bytes, or fails without allocating any.
     pub(crate) fn grow(&mut self, file: u64, size: u64) -> io::Result<()> {
         let contents = self.files.get_mut(&file).ok_or(io::ErrorKind::NotFound)?;
-        let more = size.saturating_sub(contents.room());
+        let more = size.saturating_sub(contents.allocated());
         if more > self.free {
             return Err(io::ErrorKind::StorageFull.into());
         }
@@ -214,18 +214,18 @@ impl State {
         Ok(())
     }
 
-    /// Gives back the room of a file behind this size, as ext4 does.
-    pub(crate) fn give_back(&mut self, file: u64, size: u64) {
+    /// Releases the space preallocated beyond `size`, as ext4 does on truncation.
+    pub(crate) fn release_space(&mut self, file: u64, size: u64) {
         let Some(contents) = self.files.get_mut(&file) else { return };
         let freed = contents.reserved.saturating_sub(size);
         contents.reserved -= freed;
         self.free = self.free.saturating_add(freed);
     }
 
-    /// Gives back the room of a file that is gone.
+    /// Releases the space of a deleted file.
     pub(crate) fn shrink(&mut self, file: u64) {
-        let room = self.files.get(&file).map_or(0, Contents::room);
-        self.free = self.free.saturating_add(room);
+        let allocated = self.files.get(&file).map_or(0, Contents::allocated);
+        self.free = self.free.saturating_add(allocated);
     }
 
     fn cut_power(&mut self) {
@@ -279,7 +279,7 @@ impl State {
 }
 
 impl Contents {
-    fn room(&self) -> u64 {
+    fn allocated(&self) -> u64 {
         self.reserved.max(self.view.len() as u64)
     }
 }
@@ -349,7 +349,7 @@ mod tests {
             mount.sync_dir(Path::new("d")).expect("sync dir");
             file.write_at(1024, &[2; 1024]).expect("write");
             disk.cut_power();
-            let bytes = disk.contents(Path::new("d/a")).expect("named");
+            let bytes = disk.contents(Path::new("d/a")).expect("the file exists");
             assert_eq!(bytes[..1024], [1; 1024], "synced bytes were touched");
             seen.insert(bytes[1024..].chunks(SECTOR).map(|sector| sector[0]).collect::<Vec<u8>>());
         }
@@ -366,10 +366,10 @@ mod tests {
         mount.sync_dir(Path::new("d")).expect("sync dir");
         disk.fail_sync(1, AfterFailure::Keep);
         file.sync_data().expect_err("injected");
-        file.sync_data().expect("pretends");
+        file.sync_data().expect("the next sync succeeds");
         assert_eq!(disk.contents(Path::new("d/a")), Some(b"lost".to_vec()));
         disk.cut_power();
         assert_eq!(disk.contents(Path::new("d/a")), Some(Vec::new()));
-        file.write_at(0, b"x").expect_err("the old run is over");
+        file.write_at(0, b"x").expect_err("the power cut invalidated the mount");
     }
 }

@@ -1,14 +1,14 @@
-//! Clock reservations: a restarted node continues above every timestamp it may have handed out.
+//! Clock reservations, which let a restarted node resume above every timestamp that it may have issued.
 
 use crate::record::Kind;
 use crate::{Batch, Error};
 
 pub(crate) const VERSION: u8 = 1;
 
-/// A promise that the clock stays at or below `upto` until a higher one is durable. Payload: 8 bytes, big-endian.
+/// The clock issues no value above `upto` until a higher reservation is durable. The payload is a big-endian `u64`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HlcReservation {
-    /// Highest value the clock may hand out, in its own unit.
+    /// Highest hybrid logical clock value that may be issued.
     pub upto: u64,
 }
 
@@ -16,7 +16,7 @@ impl HlcReservation {
     /// Adds the reservation to a batch.
     ///
     /// # Errors
-    /// `RecordTooLarge` if the log's records are smaller than 40 bytes.
+    /// `RecordTooLarge` if the batch limits records to less than 40 bytes.
     pub fn push(self, batch: &mut Batch) -> Result<(), Error> {
         batch.push(Kind::HLC_RESERVATION, VERSION, 0, &[0; 20], &self.upto.to_be_bytes())
     }

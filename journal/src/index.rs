@@ -1,8 +1,8 @@
-//! Where the records of each (store, id) are: one lookup, whatever the number of segments.
+//! Maps each (store, id) to the locations of its records, with one lookup regardless of the number of segments.
 //!
-//! Memory: a table slot of 13 bytes (8-byte fingerprint, 4-byte chain number, 1 control byte) and blocks of 28 bytes for
-//! four locations each. Keys are not kept: a reader compares the id in the record, so ids that share a fingerprint only
-//! cost a read.
+//! An entry costs a 13-byte table slot (8-byte fingerprint, 4-byte chain number, control byte) and 28 bytes per four
+//! locations. Keys are not stored. The reader compares the id in the record, so a fingerprint collision only costs an
+//! extra read.
 
 use crate::blocks::{Blocks, NONE, Packed};
 use crate::log::Placement;
@@ -10,19 +10,19 @@ use crate::record::RecordId;
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, DefaultHasher, Hash, Hasher};
 
-/// Parts of the table: none takes long to grow or to be cleared of what is forgotten.
-const DRAWERS: usize = 512;
+/// The table is sharded so that resizing or purging one shard is quick.
+const SHARDS: usize = 512;
 
-/// Place of one record.
+/// The location of one record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Location {
     /// Number of the segment.
     pub segment: u64,
-    /// Byte in the segment file.
+    /// Byte offset in the segment file.
     pub offset: u32,
 }
 
-/// 64 bits of a (store, id); two halves keep a table slot at 12 bytes.
+/// A 64-bit hash of (store, id), stored as two halves to avoid padding in a table slot.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Fingerprint([u32; 2]);
 
@@ -34,9 +34,9 @@ impl Fingerprint {
         Self([(hash >> 32) as u32, hash as u32])
     }
 
-    /// Bits that the drawer's own table does not go by.
-    fn drawer(self) -> usize {
-        self.0[0] as usize % DRAWERS
+    /// Selects a shard, using bits that the shard's hash table does not use.
+    fn shard(self) -> usize {
+        self.0[0] as usize % SHARDS
     }
 }
 
@@ -46,11 +46,11 @@ impl Hash for Fingerprint {
     }
 }
 
-/// A fingerprint is a hash already.
+/// An identity hasher, since a fingerprint is already a hash.
 #[derive(Default)]
-struct Passing(u64);
+struct IdentityHasher(u64);
 
-impl Hasher for Passing {
+impl Hasher for IdentityHasher {
     fn finish(&self) -> u64 {
         self.0
     }
@@ -66,25 +66,25 @@ impl Hasher for Passing {
     }
 }
 
-/// The chains of some ids.
-type Drawer = HashMap<Fingerprint, u32, BuildHasherDefault<Passing>>;
+/// Maps fingerprints to chains of locations.
+type Shard = HashMap<Fingerprint, u32, BuildHasherDefault<IdentityHasher>>;
 
 /// The index of a log.
 pub struct Index {
-    drawers: Vec<Drawer>,
+    shards: Vec<Shard>,
     blocks: Blocks,
-    /// Older segments are forgotten.
+    /// Segments below this number have been deleted.
     first_segment: u64,
-    /// Locations may still be of segments from here on.
+    /// The lowest segment that an entry not yet purged may refer to.
     oldest_segment: u64,
-    /// Drawers that still hold what is forgotten; the first ones.
-    untidy: usize,
+    /// Shards below this index may still hold locations in deleted segments.
+    unpurged: usize,
 }
 
 impl Default for Index {
     fn default() -> Self {
-        let drawers = (0..DRAWERS).map(|_| Drawer::default()).collect();
-        Self { drawers, blocks: Blocks::default(), first_segment: 0, oldest_segment: 0, untidy: 0 }
+        let shards = (0..SHARDS).map(|_| Shard::default()).collect();
+        Self { shards, blocks: Blocks::default(), first_segment: 0, oldest_segment: 0, unpurged: 0 }
     }
 }
 
@@ -96,45 +96,45 @@ impl Index {
     }
 
     fn push(&mut self, key: Fingerprint, at: Location) {
-        let chain = self.drawers[key.drawer()].entry(key).or_insert(NONE);
+        let chain = self.shards[key.shard()].entry(key).or_insert(NONE);
         *chain = self.blocks.push(*chain, pack(at));
     }
 
-    /// Places that may hold records of this (store, id), in append order.
+    /// Locations that may hold records of this (store, id), in append order.
     pub fn locations(&self, store: u16, id: &RecordId) -> Vec<Location> {
         let key = Fingerprint::of(store, id);
-        let chain = self.drawers[key.drawer()].get(&key).copied().unwrap_or(NONE);
+        let chain = self.shards[key.shard()].get(&key).copied().unwrap_or(NONE);
         let mut found: Vec<Location> = self.live(chain).collect();
         found.reverse();
         found
     }
 
-    /// Those of a chain that are not forgotten, newest first.
+    /// The chain's locations in live segments, newest first.
     fn live(&self, chain: u32) -> impl Iterator<Item = Location> {
         let places = self.blocks.locations(chain).map(|packed| unpack(packed, self.oldest_segment));
         places.take_while(|at| at.segment >= self.first_segment)
     }
 
-    /// Forgets all locations in segments below this number. Their memory comes back by [`tidy`](Self::tidy).
-    pub fn forget_below(&mut self, first_segment: u64) {
+    /// Hides all locations in segments below `first_segment`. [`purge_shard`](Self::purge_shard) frees their memory.
+    pub fn purge_below(&mut self, first_segment: u64) {
         if first_segment > self.first_segment {
             self.first_segment = first_segment;
-            self.untidy = DRAWERS;
+            self.unpurged = SHARDS;
             if self.id_count() == 0 {
-                (self.oldest_segment, self.untidy) = (first_segment, 0);
+                (self.oldest_segment, self.unpurged) = (first_segment, 0);
             }
         }
     }
 
-    /// Clears one drawer of what is forgotten; false if there was none left.
-    pub fn tidy(&mut self) -> bool {
-        let Some(nth) = self.untidy.checked_sub(1) else { return false };
-        let mut drawer = std::mem::take(&mut self.drawers[nth]);
+    /// Removes the locations in deleted segments from one shard. Returns false if no shard needed it.
+    pub fn purge_shard(&mut self) -> bool {
+        let Some(nth) = self.unpurged.checked_sub(1) else { return false };
+        let mut shard = std::mem::take(&mut self.shards[nth]);
         let (first, oldest) = (self.first_segment, self.oldest_segment);
-        let is_forgotten = |packed: Packed| unpack(packed, oldest).segment < first;
+        let is_deleted = |packed: Packed| unpack(packed, oldest).segment < first;
         let mut kept = Vec::new();
-        drawer.retain(|key, chain| {
-            if !self.blocks.locations(*chain).last().is_some_and(is_forgotten) {
+        shard.retain(|key, chain| {
+            if !self.blocks.locations(*chain).last().is_some_and(is_deleted) {
                 return true;
             }
             let live = self.live(*chain).map(|at| (*key, at));
@@ -144,43 +144,43 @@ impl Index {
             self.blocks.release(*chain);
             false
         });
-        if drawer.len() < drawer.capacity() / 4 {
-            drawer.shrink_to_fit();
+        if shard.len() < shard.capacity() / 4 {
+            shard.shrink_to_fit();
         }
-        self.drawers[nth] = drawer;
+        self.shards[nth] = shard;
         for (key, at) in kept {
             self.push(key, at);
         }
-        self.untidy = nth;
+        self.unpurged = nth;
         if nth == 0 {
             self.oldest_segment = first;
         }
         true
     }
 
-    /// Number of (store, id) pairs known, forgotten ones in untidy drawers included.
+    /// Number of (store, id) entries, including deleted ones that are not purged yet.
     pub fn id_count(&self) -> usize {
-        self.drawers.iter().map(Drawer::len).sum()
+        self.shards.iter().map(Shard::len).sum()
     }
 
     /// Memory held, in bytes: the table at its capacity and all blocks.
     pub fn memory_bytes(&self) -> usize {
-        let slots = |drawer: &Drawer| match drawer.capacity() {
+        let slots = |shard: &Shard| match shard.capacity() {
             0 => 0,
             capacity => (capacity * 8 / 7).next_power_of_two(),
         };
-        let slots: usize = self.drawers.iter().map(slots).sum();
-        slots * (size_of::<(Fingerprint, u32)>() + 1) + DRAWERS * size_of::<Drawer>() + self.blocks.memory_bytes()
+        let slots: usize = self.shards.iter().map(slots).sum();
+        slots * (size_of::<(Fingerprint, u32)>() + 1) + SHARDS * size_of::<Shard>() + self.blocks.memory_bytes()
     }
 }
 
-/// 16 bits of the segment's number do: fewer than 65,536 segments are alive.
+/// The low 16 bits of the segment number suffice, because fewer than 65,536 segments are live.
 fn pack(at: Location) -> Packed {
     let ([high, low], [a, b, c, d]) = ((at.segment as u16).to_be_bytes(), at.offset.to_be_bytes());
     [high, low, a, b, c, d]
 }
 
-/// A location in `oldest` or in a later segment.
+/// Decodes a location that is known to be in segment `oldest` or later.
 fn unpack([high, low, a, b, c, d]: Packed, oldest: u64) -> Location {
     let ahead = u16::from_be_bytes([high, low]).wrapping_sub(oldest as u16);
     Location { segment: oldest + u64::from(ahead), offset: u32::from_be_bytes([a, b, c, d]) }
@@ -218,26 +218,26 @@ mod tests {
     }
 
     #[test]
-    fn segment_numbers_pass_the_sixteen_bit_border() {
+    fn segment_numbers_survive_sixteen_bit_wraparound() {
         let mut index = Index::default();
-        index.forget_below(65_530);
+        index.purge_below(65_530);
         for segment in 65_530..65_550 {
             put(&mut index, 7, segment, 1);
         }
-        index.forget_below(65_535);
+        index.purge_below(65_535);
         let found: Vec<u64> = index.locations(1, &id(7)).iter().map(|at| at.segment).collect();
         assert_eq!(found, (65_535..65_550).collect::<Vec<u64>>());
     }
 
     #[test]
-    fn forgotten_blocks_are_used_again() {
+    fn purged_blocks_are_reused() {
         let (mut index, mut most) = (Index::default(), 0);
         for round in 0..50 {
             for number in 0..2000 {
                 put(&mut index, round * 2000 + number, u64::from(round), number);
             }
-            index.forget_below(u64::from(round));
-            while index.tidy() {}
+            index.purge_below(u64::from(round));
+            while index.purge_shard() {}
             most = most.max(index.memory_bytes());
         }
         assert!(most < 300_000, "{most} bytes");
@@ -246,22 +246,22 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_agrees_with_a_plain_map(
-            steps in prop::collection::vec((0u32..20, prop::bool::weighted(0.1), 0..DRAWERS / 2), 0..400),
+        fn index_agrees_with_a_plain_map(
+            steps in prop::collection::vec((0u32..20, prop::bool::weighted(0.1), 0..SHARDS / 2), 0..400),
         ) {
             let mut index = Index::default();
             let mut model: BTreeMap<u32, Vec<Location>> = BTreeMap::new();
-            for (nth, (number, forgets, tidied)) in steps.into_iter().enumerate() {
+            for (nth, (number, purges, purge_steps)) in steps.into_iter().enumerate() {
                 let (segment, offset) = (nth as u64 / 10, nth as u32);
                 put(&mut index, number, segment, offset);
                 model.entry(number).or_default().push(Location { segment, offset });
-                if forgets {
+                if purges {
                     let first = segment.saturating_sub(2);
-                    index.forget_below(first);
+                    index.purge_below(first);
                     model.values_mut().for_each(|places| places.retain(|at| at.segment >= first));
                 }
-                for _ in 0..tidied {
-                    index.tidy();
+                for _ in 0..purge_steps {
+                    index.purge_shard();
                 }
             }
             for (number, places) in model {

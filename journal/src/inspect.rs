@@ -1,58 +1,58 @@
-//! Looks at a log without touching it: also beside the node that writes it, and whatever is wrong with it.
+//! Read-only inspection of a log, which may be damaged or in use by a running node.
 
 use crate::disk::{Disk, OpenMode, read_whole};
-use crate::ending::Ending;
 use crate::hlc::HlcReservation;
 use crate::record::{Kind, known_kind};
 use crate::scan::{Item, Scan};
 use crate::segment::{self, BadHeader, SEGMENT_HEADER_SIZE, SegmentHeader};
+use crate::shutdown_marker::ShutdownMarker;
 use crate::spare::check_newest;
-use crate::survey::rot;
-use crate::{Error, Lsn};
+use crate::verify::corruption_reason;
+use crate::{BytePosition, Error};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
 /// One segment of a log.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct SegmentLook {
-    /// Its number.
+pub struct SegmentSummary {
+    /// The segment number.
     pub number: u64,
     /// Position before its first record.
-    pub begin: Lsn,
+    pub begin: BytePosition,
     /// Position after its last good record.
-    pub end: Lsn,
-    /// Size of its good part, in bytes.
+    pub end: BytePosition,
+    /// Size of the segment's valid prefix, in bytes.
     pub bytes: u64,
-    /// Good records.
+    /// Number of valid records.
     pub records: u64,
 }
 
 /// Records of one kind.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct KindLook {
-    /// How many.
+pub struct KindSummary {
+    /// Number of records.
     pub count: u64,
-    /// Their size with headers, in bytes.
+    /// Total size including headers, in bytes.
     pub bytes: u64,
 }
 
 /// What a log directory holds.
 #[derive(Debug, Default)]
 pub struct Inspection {
-    /// In order; a damaged one up to its first damage.
-    pub segments: Vec<SegmentLook>,
-    /// By kind.
-    pub kinds: BTreeMap<Kind, KindLook>,
+    /// The segments in order. A damaged segment is counted up to its first damage.
+    pub segments: Vec<SegmentSummary>,
+    /// Record totals per kind.
+    pub kinds: BTreeMap<Kind, KindSummary>,
     /// The highest clock reservation.
     pub hlc_reserved: Option<u64>,
-    /// Whose log it is: digest of cluster and node.
+    /// Identifies the cluster and node that wrote the log.
     pub owner: Option<[u8; 32]>,
-    /// The log was closed in order, and nobody has opened it since.
+    /// The log was closed cleanly and has not been opened since.
     pub is_closed: bool,
-    /// Bytes behind the last record: a write that goes on just now, or the torn tail of a hard stop. Harmless.
+    /// Bytes after the last record, from a write in progress or a torn tail. They are harmless.
     pub unfinished: u64,
-    /// Damage, each with its place and what to do: a node does not start from such a log.
+    /// Errors that would keep a node from starting.
     pub damage: Vec<Error>,
 }
 
@@ -63,39 +63,39 @@ impl Inspection {
     /// `Io` if the directory or a file in it cannot be read at all.
     pub fn of(dir: &Path, disk: &dyn Disk) -> Result<Self, Error> {
         let mut names = disk.list(dir).map_err(Error::io("list", dir))?;
-        if check_newest(dir, &names, newest(&names), Lsn::ZERO).is_err() {
-            // a segment that began while the names were read may be missing among them, but not twice
+        if check_newest(dir, &names, newest(&names), BytePosition::ZERO).is_err() {
+            // The listing can miss a segment that the running node creates concurrently, so list once more.
             names = disk.list(dir).map_err(Error::io("list", dir))?;
         }
         let mut numbers: Vec<u64> = names.iter().filter_map(|name| segment::number_of(name)).collect();
         numbers.sort_unstable();
         let mut seen = Self::default();
-        let ending = Ending::read(dir, disk).unwrap_or_else(|error| {
+        let shutdown_marker = ShutdownMarker::read(dir, disk).unwrap_or_else(|error| {
             seen.damage.push(error);
             None
         });
-        seen.is_closed = ending.is_some();
+        seen.is_closed = shutdown_marker.is_some();
         for number in &numbers {
             seen.read_segment(dir, disk, *number, Some(number) == numbers.last())?;
         }
         let end = seen.end();
         seen.damage.extend(check_newest(dir, &names, newest(&names), end).err());
         if seen.damage.is_empty() {
-            seen.damage.extend(ending.and_then(|ending| ending.check(dir, end).err()));
+            seen.damage.extend(shutdown_marker.and_then(|shutdown_marker| shutdown_marker.check(dir, end).err()));
         }
         Ok(seen)
     }
 
     /// Position after the last good record.
-    pub fn end(&self) -> Lsn {
-        self.segments.last().map_or(Lsn::ZERO, |segment| segment.end)
+    pub fn end(&self) -> BytePosition {
+        self.segments.last().map_or(BytePosition::ZERO, |segment| segment.end)
     }
 
     fn read_segment(&mut self, dir: &Path, disk: &dyn Disk, number: u64, is_last: bool) -> Result<(), Error> {
         let path = segment::path(dir, number);
         let read = || disk.open(&path, OpenMode::Read).and_then(|file| read_whole(&*file, 1 << 30));
         let bytes = match read() {
-            // forgotten by the running node since the directory was listed
+            // The running node has deleted the segment since the directory was listed.
             Err(error) if error.kind() == io::ErrorKind::NotFound && self.segments.is_empty() => return Ok(()),
             read => read.map_err(Error::io("read", &path))?,
         };
@@ -113,16 +113,19 @@ impl Inspection {
         let owner = *self.owner.get_or_insert(header.owner);
         self.damage.extend(header.check(&path, number, &owner).err());
         if let Some(before) = self.segments.last().filter(|before| before.end != header.base) {
-            let reason =
-                format!("it begins at position {}, what is left before it ends at {}", header.base, before.end);
+            let reason = format!(
+                "the segment starts at position {} but the valid records before it end at {}",
+                header.base, before.end
+            );
             self.damage.push(Error::Corrupt { path: path.clone(), offset: 0, position: before.end.0, reason });
         }
-        // beside a running node, what is read first may be older than what is read last
+        // A read that races with a write can see old bytes followed by new ones, so allow one reread of the last
+        // segment.
         self.read_records(&path, &header, bytes, || read().ok().filter(|_| is_last), is_last);
         Ok(())
     }
 
-    /// What seems to be damaged is read once more with `again`, if that has an answer.
+    /// Counts a segment's records. On apparent damage, retries once with the bytes that `again` returns, if any.
     fn read_records(
         &mut self,
         path: &Path,
@@ -152,7 +155,7 @@ impl Inspection {
                         continue;
                     }
                     let tail = bytes.get(scan.offset()..).unwrap_or_default();
-                    match rot(&reason, tail, header.salt, scan.position(), is_last) {
+                    match corruption_reason(&reason, tail, header.salt, scan.position(), is_last) {
                         None => self.unfinished = tail.len() as u64,
                         Some(reason) => {
                             let (offset, position) = (scan.offset() as u64, scan.position().0);
@@ -164,13 +167,13 @@ impl Inspection {
             }
         }
         let (end, bytes) = (scan.position(), scan.offset() as u64);
-        self.segments.push(SegmentLook { number: header.number, begin: header.base, end, bytes, records });
+        self.segments.push(SegmentSummary { number: header.number, begin: header.base, end, bytes, records });
     }
 
     fn count(&mut self, kind: Kind, size: usize, version: u8, payload: &[u8]) {
-        let look = self.kinds.entry(kind).or_default();
-        look.count += 1;
-        look.bytes += size as u64;
+        let summary = self.kinds.entry(kind).or_default();
+        summary.count += 1;
+        summary.bytes += size as u64;
         if kind == Kind::HLC_RESERVATION {
             let reserved = HlcReservation::decode(version, payload).map(|reservation| reservation.upto);
             self.hlc_reserved = self.hlc_reserved.max(reserved);

@@ -1,20 +1,22 @@
-//! Everything a node keeps on disk: the log of opaque records (the truth) and the row checkpoint.
+//! A node's on-disk state: a write-ahead log of opaque records, and the row checkpoint. See `docs/formats.md`.
 //!
-//! Two layers. [`Log`], [`Index`] and [`RecordReader`] are plain calls over a [`Disk`]: the simulator drives them under
-//! its own faults. [`Journal`] and [`RowCheckpoint`] put them on threads of their own, so that no caller waits for a disk.
+//! [`Log`], [`Index`] and [`RecordReader`] make blocking calls on a [`Disk`], so tests can drive them under injected
+//! faults. [`Journal`] and [`RowCheckpoint`] do their I/O on background threads.
 //!
-//! The order of duties for a caller: [`DirLock::acquire`], [`Journal::open`], fold the [`Replay`], serve; a position may
-//! be relied on once [`Durable`] has published it; after [`Durable::Failed`] nothing that is not yet published may leave.
+//! To start, call [`DirLock::acquire`], load the [`RowSnapshot`], replay the [`VerifiedLog`], then call
+//! [`Journal::start`]. A reply that depends on a position may be sent only once [`Durable`] has reported that position.
+//! No position is reported after [`Durable::Failed`].
 
 mod batch;
 mod blocks;
 mod checkpoint;
+mod deletion_queue;
 mod disk;
-mod ending;
 mod error;
 mod fault_disk;
 mod hlc;
 mod index;
+mod index_queue;
 mod inspect;
 mod lock;
 mod log;
@@ -28,19 +30,18 @@ mod quarantine;
 mod reader;
 mod record;
 mod replay;
-mod retired;
-mod room;
 mod row_manifest;
 mod row_snapshot;
 mod row_thread;
 mod rows;
 mod scan;
 mod segment;
+mod shutdown_marker;
+mod space;
 mod spare;
-mod survey;
+mod verify;
 mod window;
 mod writer;
-mod written;
 
 pub use batch::Batch;
 pub use checkpoint::{RowCheckpoint, RowOptions, room_for_rows};
@@ -49,21 +50,21 @@ pub use error::Error;
 pub use fault_disk::{AfterFailure, FaultDisk};
 pub use hlc::HlcReservation;
 pub use index::{Index, Location};
-pub use inspect::{Inspection, KindLook, SegmentLook};
+pub use inspect::{Inspection, KindSummary, SegmentSummary};
 pub use lock::DirLock;
-pub use log::{Forgotten, Log, Opened, Placement};
+pub use log::{Log, Opened, Placement, Purged};
 pub use mount::Mount;
 pub use oldest::Oldest;
 pub use options::{Options, SyncMode};
-pub use position::Lsn;
+pub use position::BytePosition;
 pub use quarantine::set_aside;
 pub use reader::{Answer, Reader, RecordReader, Stored};
 pub use record::{Kind, RECORD_HEADER_SIZE, RecordId};
 pub use replay::{Replay, Replayed, Warning};
-pub use room::Room;
 pub use row_snapshot::RowSnapshot;
 pub use row_thread::CheckpointDone;
 pub use rows::{RowChange, Rows};
 pub use segment::SEGMENT_HEADER_SIZE;
-pub use survey::VerifiedLog;
+pub use space::Room;
+pub use verify::VerifiedLog;
 pub use writer::{Durable, Journal, OnDurable, Stats};

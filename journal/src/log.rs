@@ -1,20 +1,20 @@
-//! The log as plain calls: write, sync, forget. The journal's thread drives it, and so does the simulator.
+//! The blocking log interface: write, sync and purge segments. The journal's writer thread drives it.
 
 use crate::disk::{Disk, DiskFile, OpenMode};
-use crate::ending::Ending;
 use crate::poison::Poison;
 use crate::record::{Head, Kind, RECORD_HEADER_SIZE, RecordId};
 use crate::segment::{self, MARK_SIZE, Mark, SEGMENT_HEADER_SIZE, SegmentHeader};
+use crate::shutdown_marker::ShutdownMarker;
 use crate::spare::Spares;
-use crate::survey::{Extent, Last, Survey};
-use crate::{Batch, Error, Index, Lsn, Options, Replay, VerifiedLog};
+use crate::verify::{Extent, Last, LogContents};
+use crate::{Batch, BytePosition, Error, Index, Options, Replay, VerifiedLog};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Written ahead of the records. A file that grows with every group costs a sync about half as much again, since its size
-/// and its extents are to be made durable too.
+/// Zero padding written ahead of the records. Growing the file on every write makes each sync about 50% slower, because
+/// the size and extents must be synced too.
 static ZEROS: [u8; 1 << 20] = [0; 1 << 20];
 
 /// Where an indexed record was written.
@@ -26,39 +26,40 @@ pub struct Placement {
     pub id: RecordId,
     /// Number of the segment.
     pub segment: u64,
-    /// Byte of the record in the segment file.
+    /// Byte offset of the record in the segment file.
     pub offset: u32,
 }
 
-/// The newest clock reservation, marker and node facts, which no forgetting may take away.
+/// The newest record of each unindexed kind and id, such as clock reservations and node metadata. They must survive the
+/// deletion of their segments.
 #[derive(Debug, Default)]
-pub(crate) struct Keepers(BTreeMap<(Kind, u16, RecordId), Keeper>);
+pub(crate) struct RetainedRecords(BTreeMap<(Kind, u16, RecordId), RetainedRecord>);
 
 #[derive(Debug)]
-struct Keeper {
+struct RetainedRecord {
     segment: u64,
     version: u8,
     payload: Vec<u8>,
 }
 
-impl Keepers {
+impl RetainedRecords {
     pub(crate) fn note(&mut self, kind: Kind, head: &Head, payload: &[u8], segment: u64) {
-        let keeper = Keeper { segment, version: head.version, payload: payload.to_vec() };
-        self.0.insert((kind, head.store, head.id), keeper);
+        let record = RetainedRecord { segment, version: head.version, payload: payload.to_vec() };
+        self.0.insert((kind, head.store, head.id), record);
     }
 
-    /// Those that stand in segments before `segment`, to be appended again.
+    /// The retained records in segments below `segment`, as a batch to append again.
     fn before(&self, segment: u64, options: &Options) -> Batch {
         let mut batch = Batch::new(options);
-        for ((kind, store, id), keeper) in self.0.iter().filter(|(_, keeper)| keeper.segment < segment) {
-            // it fitted once, and a segment holds far more than it
-            let _ = batch.push(*kind, keeper.version, *store, id, &keeper.payload);
+        for ((kind, store, id), record) in self.0.iter().filter(|(_, record)| record.segment < segment) {
+            // Cannot fail: these records are far smaller than a segment.
+            let _ = batch.push(*kind, record.version, *store, id, &record.payload);
         }
         batch
     }
 }
 
-/// What [`Log::open`] found.
+/// The result of [`Log::open`].
 pub struct Opened {
     /// The log, ready to append.
     pub log: Log,
@@ -68,18 +69,19 @@ pub struct Opened {
     pub replay: Replay,
 }
 
-/// The outcome of a [`Log::forget_below`].
+/// The outcome of a [`Log::purge_below`].
 #[derive(Clone, Debug)]
-pub struct Forgotten {
+pub struct Purged {
     /// Number of the lowest segment that is kept.
     pub first_segment: u64,
-    /// Segments given up; their files are to be removed in this order.
+    /// The purged segments. Their files must be deleted in this order.
     pub segments: Vec<u64>,
-    /// The newest reservation, marker and node facts, if nothing was given up because of them: append them, then forget again.
+    /// Retained records that prevented the purge. If there are any, append them and purge again.
     pub held: Batch,
 }
 
-/// An open log directory. All errors of writes and syncs but `NoRoom` are final ([`Error::Poisoned`]).
+/// An open log directory. Any write or sync error other than `DiskFull` makes all later calls fail with
+/// [`Error::Poisoned`].
 pub struct Log {
     dir: PathBuf,
     options: Options,
@@ -89,37 +91,37 @@ pub struct Log {
     segments: VecDeque<Extent>,
     spares: Spares,
     buffer: Vec<u8>,
-    /// The current file has zeros from its last record up to here.
+    /// File offset at which the current segment's zero padding ends.
     zeroed: u64,
-    appended: Lsn,
-    synced: Lsn,
-    /// Highest synced position that a mark on disk attests.
-    attested: Lsn,
-    keepers: Keepers,
+    appended: BytePosition,
+    synced: BytePosition,
+    /// Highest synced position recorded in a batch mark.
+    attested: BytePosition,
+    retained: RetainedRecords,
     poison: Poison,
 }
 
 impl Log {
-    /// Opens or creates a log: checks every record, cuts a torn tail, makes all that is found durable.
+    /// Opens or creates a log: verifies every record, truncates a torn tail and makes the rest durable.
     ///
     /// # Errors
-    /// `Corrupt` for damage that is no torn tail, `Foreign`, `Unknown` (newer format), `Setting`, `NoRoom`, `Io`.
+    /// Those of [`VerifiedLog::read`], and `DiskFull`.
     pub fn open(dir: &Path, options: &Options, disk: Arc<dyn Disk>) -> Result<Opened, Error> {
         Self::open_verified(VerifiedLog::read(dir, options, disk)?)
     }
 
     pub(crate) fn open_verified(verified: VerifiedLog) -> Result<Opened, Error> {
         let replay = verified.replay();
-        let VerifiedLog { ref dir, ref options, disk, mut survey } = verified;
+        let VerifiedLog { ref dir, ref options, disk, mut contents } = verified;
         let needed = u64::from(options.segment_size);
-        let refuse = |error: io::Error| Error::NoRoom { dir: dir.clone(), needed, refusal: error.to_string() };
+        let refuse = |error: io::Error| Error::DiskFull { dir: dir.clone(), needed, refusal: error.to_string() };
         disk.make_dir(dir).map_err(Error::io("create", dir))?;
-        if let Some(number) = survey.unfinished {
+        if let Some(number) = contents.unfinished {
             let path = segment::path(dir, number);
             disk.remove(&path).map_err(Error::io("remove", &path))?;
         }
         let mut spares = Spares::default();
-        let (mut file, salt) = match (&survey.last, survey.extents.last()) {
+        let (mut file, salt) = match (&contents.last, contents.extents.last()) {
             (Some(last), Some(extent)) => {
                 let path = segment::path(dir, extent.number);
                 let mut file = disk.open(&path, OpenMode::Write).map_err(Error::io("open", &path))?;
@@ -128,14 +130,14 @@ impl Log {
                 repair(&mut *file, &path, extent, last)?;
                 (file, last.salt)
             }
-            _ => Self::begin(dir, options, &*disk, &mut survey, &mut spares)?,
+            _ => Self::begin(dir, options, &*disk, &mut contents, &mut spares)?,
         };
         // Truncating a torn tail releases the preallocated space.
         file.reserve(needed).map_err(refuse)?;
-        // durably gone before the first append, like the torn tail
-        Ending::remove(dir, &*disk)?;
+        // The shutdown marker must be durably removed before the first append.
+        ShutdownMarker::remove(dir, &*disk)?;
         disk.sync_dir(dir).map_err(Error::io("sync", dir))?;
-        let Survey { extents, end, index, keepers, .. } = survey;
+        let LogContents { extents, end, index, retained, .. } = contents;
         let log = Self {
             dir: dir.to_path_buf(),
             options: options.clone(),
@@ -148,36 +150,36 @@ impl Log {
             zeroed: 0,
             appended: end,
             synced: end,
-            attested: Lsn::ZERO,
-            keepers,
+            attested: BytePosition::ZERO,
+            retained,
             poison: Poison::default(),
         };
         Ok(Opened { log, index, replay })
     }
 
-    /// No last segment to repair: the directory is empty, or its last segment was unfinished.
+    /// Creates a segment to append to, when the directory is empty or its last segment was only partly created.
     fn begin(
         dir: &Path,
         options: &Options,
         disk: &dyn Disk,
-        survey: &mut Survey,
+        contents: &mut LogContents,
         spares: &mut Spares,
     ) -> Result<(Box<dyn DiskFile>, u64), Error> {
-        // The number of the removed file is free again; a sealed segment before it stays sealed.
-        let number = survey.unfinished.or_else(|| Some(survey.extents.last()?.number + 1)).unwrap_or(1);
-        let header = SegmentHeader { number, base: survey.end, salt: options.salt, owner: options.owner };
+        // Reuse the number of the removed partial segment. The segment before it stays sealed.
+        let number = contents.unfinished.or_else(|| Some(contents.extents.last()?.number + 1)).unwrap_or(1);
+        let header = SegmentHeader { number, base: contents.end, salt: options.salt, owner: options.owner };
         spares.fill(1, number, dir, (u64::from(options.segment_size), 0), disk)?;
         let file = spares.take(dir, &header, disk)?;
-        survey.extents.push(Extent { number, base: survey.end, size: SEGMENT_HEADER_SIZE as u64 });
+        contents.extents.push(Extent { number, base: contents.end, size: SEGMENT_HEADER_SIZE as u64 });
         Ok((file, options.salt))
     }
 
-    /// Writes batches behind each other, one write per segment touched; durable only after [`sync`](Self::sync).
+    /// Appends the batches, with one write per segment. They are durable only after [`sync`](Self::sync).
     ///
-    /// Returns where the records that reads can find were put.
+    /// Returns the locations of the indexed records.
     ///
     /// # Errors
-    /// `RecordTooLarge` and `NoRoom` (nothing is written, try again), `Poisoned`, `Io` (final).
+    /// `RecordTooLarge` and `DiskFull` write nothing and leave the log usable. `Poisoned` and `Io` are permanent.
     pub fn write(&mut self, batches: &[Batch]) -> Result<Vec<Placement>, Error> {
         self.poison.check()?;
         let (size, max) = (batches.iter().map(Batch::largest).max().unwrap_or(0), self.options.record_max());
@@ -189,11 +191,11 @@ impl Log {
         self.poison_on_error(written)
     }
 
-    /// Sets room aside for `count` more segments, if `left_free` bytes are left to others then.
+    /// Preallocates up to `count` spare segments, provided that `left_free` bytes of the disk remain free.
     ///
     /// # Errors
-    /// `NoRoom`: nothing is harmed, try again; `Poisoned`, `Io` (final).
-    pub fn set_aside(&mut self, count: usize, left_free: u64) -> Result<(), Error> {
+    /// `DiskFull` can be retried. `Poisoned` and `Io` are permanent.
+    pub fn preallocate(&mut self, count: usize, left_free: u64) -> Result<(), Error> {
         self.fill_spares(count, left_free)
     }
 
@@ -201,10 +203,10 @@ impl Log {
         self.poison.check()?;
         let (next, size) = (self.current().number + 1, u64::from(self.options.segment_size));
         let filled = self.spares.fill(count, next, &self.dir, (size, left_free), &*self.disk);
-        if let Err(Error::NoRoom { .. }) = filled { filled } else { self.poison_on_error(filled) }
+        if let Err(Error::DiskFull { .. }) = filled { filled } else { self.poison_on_error(filled) }
     }
 
-    /// How many segments the batches will begin.
+    /// Number of new segments that writing the batches requires.
     fn rolls(&self, batches: &[Batch]) -> usize {
         let (mut rolls, mut used) = (0, self.current().size as usize + MARK_SIZE);
         for size in batches.iter().flat_map(|batch| Head::sizes(batch.as_bytes())) {
@@ -222,10 +224,10 @@ impl Log {
             let mut rest = batch.as_bytes();
             while let Some(head) = Head::peek(rest) {
                 let Some((record, after)) = rest.split_at_checked(head.size()) else { break };
-                let (segment, offset) = self.make_room(head.size())?;
+                let (segment, offset) = self.roll_if_needed(head.size())?;
                 match Kind::from_byte(head.kind) {
                     Some(kind) if !kind.is_indexed() => {
-                        self.keepers.note(kind, &head, record.get(RECORD_HEADER_SIZE..).unwrap_or_default(), segment);
+                        self.retained.note(kind, &head, record.get(RECORD_HEADER_SIZE..).unwrap_or_default(), segment);
                     }
                     _ => placements.push(Placement { store: head.store, id: head.id, segment, offset }),
                 }
@@ -238,8 +240,8 @@ impl Log {
         Ok(placements)
     }
 
-    /// Goes to a new segment if a record of this size does not fit; returns where it will stand.
-    fn make_room(&mut self, size: usize) -> Result<(u64, u32), Error> {
+    /// Rolls to a new segment if a record of `size` bytes does not fit. Returns the record's segment and offset.
+    fn roll_if_needed(&mut self, size: usize) -> Result<(u64, u32), Error> {
         let mark = if self.buffer.is_empty() { MARK_SIZE } else { 0 };
         if self.current().size as usize + self.buffer.len() + mark + size > self.options.segment_size as usize {
             self.flush()?;
@@ -268,20 +270,20 @@ impl Log {
         Ok(())
     }
 
-    /// Zeros behind the records, which end at `end`, once those of before are used up. Where there is no room for them it goes without.
+    /// Extends the zero padding once the records, which end at offset `end`, have used it up. Skips it on a full disk.
     fn write_zeros(&mut self, end: u64) -> io::Result<()> {
         if end <= self.zeroed {
             return Ok(());
         }
-        let room = u64::from(self.options.segment_size).saturating_sub(end).min(ZEROS.len() as u64);
-        self.zeroed = end + room;
-        match self.file.write_at(end, &ZEROS[..room as usize]) {
+        let space = u64::from(self.options.segment_size).saturating_sub(end).min(ZEROS.len() as u64);
+        self.zeroed = end + space;
+        match self.file.write_at(end, &ZEROS[..space as usize]) {
             Err(error) if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => Ok(()),
             written => written,
         }
     }
 
-    /// Takes away the zeros behind the last record, and the room that was reserved there.
+    /// Truncates the zero padding, which also releases the preallocated space.
     fn trim(&mut self) -> Result<(), Error> {
         let extent = self.current();
         if self.zeroed > extent.size {
@@ -305,11 +307,11 @@ impl Log {
         Ok(())
     }
 
-    /// Makes all that was written durable and returns the position.
+    /// Makes all written records durable and returns the position after them.
     ///
     /// # Errors
-    /// `Poisoned`, `Io` (final).
-    pub fn sync(&mut self) -> Result<Lsn, Error> {
+    /// `Poisoned` and `Io`, both permanent.
+    pub fn sync(&mut self) -> Result<BytePosition, Error> {
         self.poison.check()?;
         let synced = if self.synced < self.appended { self.sync_file() } else { Ok(()) };
         self.poison_on_error(synced)?;
@@ -323,18 +325,19 @@ impl Log {
         Ok(())
     }
 
-    /// Writes down what is known synced, if no mark says so yet: rot in the last batch is then told from a torn tail.
+    /// Records the synced position in a batch mark, unless one already has it. Corruption of the last batch can then be
+    /// distinguished from a torn tail.
     ///
     /// # Errors
-    /// `Poisoned`, `Io` (final).
+    /// `Poisoned` and `Io`, both permanent.
     pub fn attest(&mut self) -> Result<(), Error> {
         self.poison.check()?;
-        let has_room = self.current().size as usize + MARK_SIZE <= self.options.segment_size as usize;
+        let has_space = self.current().size as usize + MARK_SIZE <= self.options.segment_size as usize;
         if !self.needs_attest() {
             return Ok(());
         }
-        if !has_room {
-            // The next segment's first mark will say it.
+        if !has_space {
+            // The first batch mark of the next segment will record the position.
             self.attested = self.synced;
             return Ok(());
         }
@@ -343,28 +346,29 @@ impl Log {
         self.poison_on_error(written)
     }
 
-    /// Whether [`attest`](Self::attest) has something to say.
+    /// Whether the synced position is newer than the last one recorded in a batch mark.
     pub fn needs_attest(&self) -> bool {
-        self.attested < self.synced && self.synced > Lsn::ZERO
+        self.attested < self.synced && self.synced > BytePosition::ZERO
     }
 
-    /// Gives up the leading segments that lie wholly below `position`; the caller vouches that nothing in them is needed.
+    /// Purges the leading segments that end at or before `position`. The caller guarantees that their records are no
+    /// longer needed.
     ///
-    /// Only the bookkeeping: drop the index entries below `first_segment`, then remove the files with
-    /// [`remove`](Self::remove). A crash in between leaves files that the next open reads again.
-    pub fn forget_below(&mut self, position: Lsn) -> Forgotten {
+    /// This only updates bookkeeping. The caller then drops the index entries below `first_segment` and calls
+    /// [`remove`](Self::remove). After a crash in between, the next open reads the files again.
+    pub fn purge_below(&mut self, position: BytePosition) -> Purged {
         let first_segment = self.segments.front().map_or(0, |extent| extent.number);
         let count = self.segments.iter().skip(1).take_while(|next| next.base <= position).count();
-        let held = self.keepers.before(first_segment + count as u64, &self.options);
-        let mut forgotten = Forgotten { first_segment, segments: Vec::new(), held };
-        if !forgotten.held.is_empty() {
-            return forgotten;
+        let held = self.retained.before(first_segment + count as u64, &self.options);
+        let mut purged = Purged { first_segment, segments: Vec::new(), held };
+        if !purged.held.is_empty() {
+            return purged;
         }
         for _ in 0..count {
-            forgotten.segments.extend(self.segments.pop_front().map(|extent| extent.number));
+            purged.segments.extend(self.segments.pop_front().map(|extent| extent.number));
         }
-        forgotten.first_segment = self.segments.front().map_or(0, |extent| extent.number);
-        forgotten
+        purged.first_segment = self.segments.front().map_or(0, |extent| extent.number);
+        purged
     }
 
     /// Removes segment files, lowest first and each durably, so that a power cut leaves no gap.
@@ -380,35 +384,35 @@ impl Log {
         Ok(())
     }
 
-    /// Makes all that was written durable and leaves the mark of an orderly end.
+    /// Syncs the log and writes the clean-shutdown marker.
     ///
     /// # Errors
-    /// `Poisoned`, `Io`. A mark that cannot be left is no error: the next open takes the stop for a hard one.
+    /// `Poisoned`, `Io`. Failure to write the marker is ignored: the next open treats the stop as a crash.
     pub fn close(mut self) -> Result<(), Error> {
         let position = self.sync()?;
         self.attest()?;
         self.sync_file()?;
-        let _ = Ending { position, segment: self.current().number }.write(&self.dir, &*self.disk);
+        let _ = ShutdownMarker { position, segment: self.current().number }.write(&self.dir, &*self.disk);
         Ok(())
     }
 
-    /// How many segments could begin without asking the disk for room.
+    /// Number of preallocated spare segments.
     pub fn spare_count(&self) -> usize {
         self.spares.len()
     }
 
-    /// Bytes that the current segment still takes.
+    /// Unused bytes in the current segment.
     pub fn left_in_segment(&self) -> u64 {
         u64::from(self.options.segment_size).saturating_sub(self.current().size)
     }
 
     /// Position after the last record written.
-    pub fn appended(&self) -> Lsn {
+    pub fn appended(&self) -> BytePosition {
         self.appended
     }
 
     /// Position known durable.
-    pub fn synced(&self) -> Lsn {
+    pub fn synced(&self) -> BytePosition {
         self.synced
     }
 
@@ -431,7 +435,7 @@ impl Log {
     }
 
     fn current(&self) -> Extent {
-        // Never empty: open creates the first segment and forgetting keeps the last.
+        // Never empty: `open` creates the first segment, and purging keeps the last.
         self.segments.back().cloned().unwrap_or(Extent { number: 0, base: self.appended, size: 0 })
     }
 
@@ -442,10 +446,10 @@ impl Log {
     }
 }
 
-/// Cuts the torn tail of the last segment and makes the rest of it durable.
+/// Truncates the torn tail of the last segment and makes the rest durable.
 ///
-/// The bytes that no mark attests are written again: if an earlier process died of a failed sync, the system's cache may
-/// show them and call them clean, and a sync alone would not bring them to the disk.
+/// Bytes that no batch mark records as synced are rewritten. If the previous process exited after a failed sync, the
+/// page cache may hold them as clean pages, which a sync alone would not write.
 fn repair(file: &mut dyn DiskFile, path: &Path, extent: &Extent, last: &Last) -> Result<(), Error> {
     if last.is_torn {
         file.truncate(extent.size).map_err(Error::io("cut the torn tail of", path))?;

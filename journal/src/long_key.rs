@@ -1,14 +1,15 @@
-//! Keys that are longer than the tree takes: the key ends in a digest then, and what it stands for lies before the value.
+//! Stores keys that exceed lsm-tree's length limit. The key's tail is replaced by its SHA-256 digest and moved to the
+//! front of the value.
 
 use sha2::{Digest, Sha256};
 
-/// *Units*: bytes of the longest key of the tree; no shorter one is of this sort.
+/// lsm-tree's maximum key length in bytes. A stored key has this length exactly if it was shortened.
 const LONGEST: usize = u16::MAX as usize;
 const DIGEST: usize = 32;
 const KEPT: usize = LONGEST - DIGEST;
 const LENGTH: usize = 4;
 
-/// A long key as the tree has it, and what goes before its value; `None` if the tree takes it as it is.
+/// Returns the stored form of a long key and the prefix for its value, or `None` if the key fits unchanged.
 pub(crate) fn shorten(key: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
     if key.len() < LONGEST {
         return None;
@@ -18,7 +19,7 @@ pub(crate) fn shorten(key: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
     Some(([kept, &Sha256::digest(rest)[..]].concat(), before))
 }
 
-/// The value behind what [`shorten`] put before it, and the whole key; `None` if the key was short.
+/// Reverses [`shorten`]: returns the original key and value, or `None` if the key was not shortened.
 pub(crate) fn restore<'a>(key: &[u8], value: &'a [u8]) -> Option<(Vec<u8>, &'a [u8])> {
     if key.len() < LONGEST {
         return None;
@@ -33,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_of_any_length_come_back_and_stay_apart() {
+    fn long_keys_round_trip_and_stay_distinct() {
         assert_eq!(shorten(&[7; LONGEST - 1]), None);
         let mut seen = Vec::new();
         for length in [LONGEST, LONGEST + 1, LONGEST + 13, 3 * LONGEST] {

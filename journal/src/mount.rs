@@ -1,4 +1,4 @@
-//! How a process sees the faulty disk.
+//! The [`Disk`] implementation of the fault-injecting disk.
 
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::fault_disk::{AfterFailure, Change, Contents, NameChange, Shared, State};
@@ -6,7 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, MutexGuard, PoisonError};
 
-/// The disk as seen by one run of a process: every call fails once the power was cut or the process killed.
+/// One simulated process's handle to the disk. Every call fails after a power cut or kill.
 #[derive(Clone)]
 pub struct Mount {
     shared: Arc<Shared>,
@@ -145,7 +145,7 @@ impl DiskFile for FaultFile {
 
     fn truncate(&mut self, size: u64) -> io::Result<()> {
         self.change(Change::Size(size as usize))?;
-        self.mount.lock()?.give_back(self.file, size);
+        self.mount.lock()?.release_space(self.file, size);
         Ok(())
     }
 

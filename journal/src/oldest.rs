@@ -1,31 +1,31 @@
-//! What the oldest segment of a running log still holds: read from the files alone, so that neither writer nor reader waits for it.
+//! Summarises the oldest segment for compaction. Reads the files directly, so the journal's threads are not delayed.
 
 use crate::disk::{Disk, OpenMode};
 use crate::record::{RecordId, known_kind};
 use crate::scan::{Item, Scan};
 use crate::segment::{self, SEGMENT_HEADER_SIZE, SegmentHeader};
 use crate::window::Window;
-use crate::{Error, Lsn};
+use crate::{BytePosition, Error};
 use std::path::{Path, PathBuf};
 
-/// A segment behind which others follow: it does not change any more.
+/// The contents of a sealed segment, by store and id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Oldest {
     /// Position after its last record.
-    pub end: Lsn,
-    /// Whose records it holds, each once, in order, and their bytes.
-    holds: Vec<(Owner, usize)>,
+    pub end: BytePosition,
+    /// Total payload bytes per (store, id), sorted by that key.
+    holds: Vec<(RecordKey, usize)>,
 }
 
 /// Store and id.
-type Owner = (u16, RecordId);
+type RecordKey = (u16, RecordId);
 
 impl Oldest {
-    /// Reads the oldest one that begins at `from` or later; `None` if there is none but the last, which is still written to.
+    /// Reads the oldest sealed segment that starts at or after `from`, if there is one.
     ///
     /// # Errors
-    /// `Corrupt` for a record that does not match its checksum, `Io`.
-    pub fn read(dir: &Path, disk: &dyn Disk, from: Lsn) -> Result<Option<Self>, Error> {
+    /// `Corrupt` for a checksum mismatch, `Unknown`, `Io`.
+    pub fn read(dir: &Path, disk: &dyn Disk, from: BytePosition) -> Result<Option<Self>, Error> {
         let names = disk.list(dir).map_err(Error::io("list", dir))?;
         let mut numbers: Vec<u64> = names.iter().filter_map(|name| segment::number_of(name)).collect();
         numbers.sort_unstable();
@@ -57,10 +57,10 @@ impl Oldest {
         self.holds.iter().map(|(_, bytes)| bytes).sum()
     }
 
-    fn scan(disk: &dyn Disk, path: PathBuf, header: &SegmentHeader, end: Lsn) -> Result<Self, Error> {
+    fn scan(disk: &dyn Disk, path: PathBuf, header: &SegmentHeader, end: BytePosition) -> Result<Self, Error> {
         let mut window = disk.open(&path, OpenMode::Read).and_then(Window::new).map_err(Error::io("open", &path))?;
         let mut scan = Scan::start(header);
-        let mut holds: Vec<(Owner, usize)> = Vec::new();
+        let mut holds: Vec<(RecordKey, usize)> = Vec::new();
         loop {
             let (offset, position) = (scan.offset() as u64, scan.position());
             let rest = window.rest(scan.offset()).map_err(Error::io("read", &path))?;
@@ -82,9 +82,9 @@ impl Oldest {
     }
 }
 
-/// Each owner once. A sort of what is nearly in order costs less than a look-up for each record.
-fn merged(mut holds: Vec<(Owner, usize)>) -> Vec<(Owner, usize)> {
-    holds.sort_unstable_by_key(|(owner, _)| order(owner));
+/// Sums the sizes per (store, id). Sorting nearly sorted input is cheaper than a map lookup per record.
+fn merged(mut holds: Vec<(RecordKey, usize)>) -> Vec<(RecordKey, usize)> {
+    holds.sort_unstable_by_key(|(key, _)| sort_key(key));
     holds.dedup_by(|next, kept| {
         let is_same = next.0 == kept.0;
         if is_same {
@@ -95,8 +95,8 @@ fn merged(mut holds: Vec<(Owner, usize)>) -> Vec<(Owner, usize)> {
     holds
 }
 
-/// Sorts as the owner does, and numbers are compared faster than bytes.
-fn order((store, id): &Owner) -> (u16, u64, u64, u32) {
+/// A sort key with the same order as (store, id). Integers compare faster than byte arrays.
+fn sort_key((store, id): &RecordKey) -> (u16, u64, u64, u32) {
     let number = |from: usize| id[from..].first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes));
     (*store, number(0), number(8), id.last_chunk().map_or(0, |bytes| u32::from_be_bytes(*bytes)))
 }
@@ -105,7 +105,7 @@ fn header(disk: &dyn Disk, path: &Path) -> Result<SegmentHeader, Error> {
     let file = disk.open(path, OpenMode::Read).map_err(Error::io("open", path))?;
     let mut bytes = [0; SEGMENT_HEADER_SIZE];
     let read = file.read_at(0, &mut bytes).map_err(Error::io("read", path))?;
-    SegmentHeader::decode(&bytes[..read]).map_err(|bad| bad.into_error(path, Lsn::ZERO))
+    SegmentHeader::decode(&bytes[..read]).map_err(|bad| bad.into_error(path, BytePosition::ZERO))
 }
 
 #[cfg(test)]
@@ -113,26 +113,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn order_is_that_of_the_owners() {
-        let owner = |store, at: usize, byte| {
+    fn sort_key_preserves_the_order() {
+        let key = |store, at: usize, byte| {
             let mut id = [5; 20];
             id[at] = byte;
             (store, id)
         };
-        let mut owners: Vec<Owner> =
-            (0..20).flat_map(|at| [owner(1, at, 0), owner(0, at, 9), owner(0, at, 200)]).collect();
-        let mut sorted = owners.clone();
+        let mut keys: Vec<RecordKey> = (0..20).flat_map(|at| [key(1, at, 0), key(0, at, 9), key(0, at, 200)]).collect();
+        let mut sorted = keys.clone();
         sorted.sort();
-        owners.sort_by_key(order);
-        assert_eq!(owners, sorted);
+        keys.sort_by_key(sort_key);
+        assert_eq!(keys, sorted);
     }
 
     #[test]
-    fn owners_come_once_and_in_order() {
+    fn records_are_summed_per_store_and_id() {
         let id = |byte| [byte; 20];
         let records = [(1, 7, 10), (0, 9, 1), (1, 3, 5), (1, 7, 20), (0, 9, 2)];
         let holds = merged(records.map(|(store, byte, bytes)| ((store, id(byte)), bytes)).to_vec());
-        let oldest = Oldest { end: Lsn(100), holds };
+        let oldest = Oldest { end: BytePosition(100), holds };
         assert_eq!(oldest.ids(1).collect::<Vec<_>>(), [&id(3), &id(7)]);
         assert_eq!(oldest.ids(2).count(), 0);
         assert_eq!([oldest.size_of(1, &id(7)), oldest.size_of(0, &id(9)), oldest.size_of(0, &id(7))], [30, 3, 0]);

@@ -7,13 +7,14 @@ use std::time::Duration;
 /// The longest [`Options::sync_window`].
 const WINDOW_MAX: Duration = Duration::from_millis(100);
 
-/// When a position is published.
+/// When the journal reports a position as durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SyncMode {
-    /// After the fdatasync that covers it; all that is queued shares one.
+    /// After the fdatasync that covers the position. All queued batches share one fdatasync.
     Group,
-    /// At once after the write, with an fdatasync per interval: a power cut loses what was answered since the last one.
-    /// For comparison with systems that answer before syncing; the replay carries a warning to print at start.
+    /// Immediately after the write, with one fdatasync per interval. A power cut loses the writes acknowledged since
+    /// the last sync. Intended for comparisons with systems that acknowledge before syncing; opening the log yields a
+    /// warning.
     Periodic {
         /// Time between syncs.
         interval: Duration,
@@ -23,28 +24,29 @@ pub enum SyncMode {
 /// Settings of a log directory.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Digest of cluster and node; a directory with another one is refused.
+    /// Identifies the cluster and node. A log with a different owner is rejected.
     pub owner: [u8; 32],
-    /// A random number, fresh at each start; keeps client bytes from posing as batch marks.
+    /// A random number, new at each start, that keeps client data from being mistaken for a batch mark.
     pub salt: u64,
     /// Largest size of a segment file, in bytes; it also bounds a record. 1 KiB to 1 GiB, default 32 MiB.
     pub segment_size: u32,
-    /// Bytes that may wait for the disk at most, default 1 GiB; whoever appends sheds load long before.
+    /// Maximum bytes queued for writing, default 1 GiB. The caller should shed load well below it.
     pub pending_max: usize,
     /// Cap on the bytes of all live segments, default 8 GiB.
     pub max_bytes: u64,
-    /// Bytes of the disk that segments to come leave to others, default 0: old segments go only once rows are on disk, which takes room too.
+    /// Disk space in bytes that new segments must leave free, default 0. Old segments can only be deleted after a row
+    /// checkpoint, which needs this space.
     pub left_free: u64,
-    /// Reads that may wait for the reader thread, default 1024.
+    /// Maximum number of queued reads, default 1024.
     pub reads_max: usize,
-    /// When positions are published.
+    /// When positions are reported as durable.
     pub sync: SyncMode,
-    /// Least time between two syncs while many records share each, so that more do; default 1.5 ms, zero for none.
+    /// Group commit: the minimum time between syncs under load. The default is 1.5 ms, and zero disables the wait.
     pub sync_window: Duration,
 }
 
 impl Options {
-    /// Defaults for the node with this digest.
+    /// Default settings for the given owner.
     pub fn new(owner: [u8; 32], salt: u64) -> Self {
         Self {
             owner,
@@ -84,12 +86,12 @@ impl Options {
         if self.sync_window > WINDOW_MAX {
             return refuse(
                 "sync_window",
-                format!("{:?} delays every answer; choose at most {WINDOW_MAX:?}", self.sync_window),
+                format!("{:?} would delay every reply; choose at most {WINDOW_MAX:?}", self.sync_window),
             );
         }
         match self.sync {
             SyncMode::Periodic { interval } if interval.is_zero() => {
-                refuse("sync_interval", "0; choose a time or sync = \"group\"".into())
+                refuse("sync_interval", "must be above zero unless sync = \"group\"".into())
             }
             _ => Ok(()),
         }
@@ -101,10 +103,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn defaults_are_valid_and_nonsense_names_its_key() {
+    fn defaults_are_valid_and_errors_name_the_key() {
         let good = Options::new([0; 32], 0);
         assert!(good.validate().is_ok());
-        let refused = |options: Options| options.validate().expect_err("refused").to_string();
+        let refused = |options: Options| options.validate().expect_err("the call fails").to_string();
         assert!(refused(Options { segment_size: 10, ..good.clone() }).contains("segment_size"));
         assert!(refused(Options { pending_max: 10, ..good.clone() }).contains("pending_max"));
         assert!(refused(Options { max_bytes: 10, ..good.clone() }).contains("max_bytes"));

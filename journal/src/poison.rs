@@ -1,16 +1,16 @@
-//! One failed write or sync ends the log for the life of the process.
+//! A failed write or sync disables the log until the process restarts.
 
 use crate::Error;
 use std::sync::{Arc, OnceLock};
 
-/// A flag that is set once and never cleared; shared by the handle and the threads.
+/// A failure flag, shared by a handle and its threads, that is never cleared.
 ///
-/// Why final: after a failed fsync the kernel may call the lost pages clean, so a second fsync that succeeds proves nothing.
+/// After a failed fsync the kernel may mark the lost pages clean, so a later successful fsync proves nothing.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Poison(Arc<OnceLock<Arc<str>>>);
 
 impl Poison {
-    /// Records the first failure; later ones keep the first text. Returns the text that stands.
+    /// Records a failure unless one is recorded already. Returns the message of the first failure.
     pub(crate) fn set(&self, why: &Error) -> Arc<str> {
         if let Error::Poisoned(text) = why {
             return self.0.get_or_init(|| text.clone()).clone();
@@ -31,12 +31,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_failure_stands() {
+    fn first_failure_is_kept() {
         let poison = Poison::default();
         assert!(poison.check().is_ok());
         poison.set(&Error::Closed("first"));
         poison.set(&Error::Closed("second"));
-        let text = poison.clone().check().expect_err("poisoned").to_string();
+        let text = poison.clone().check().expect_err("an earlier failure is reported").to_string();
         assert!(text.contains("first") && !text.contains("second"), "{text}");
     }
 }

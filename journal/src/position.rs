@@ -2,24 +2,24 @@
 
 use std::fmt;
 
-/// A place in the log: how many record bytes were ever appended before and including a record.
+/// A position in the log: the total bytes of all records appended up to that point.
 ///
-/// Counts whole records (header and payload) over the life of the directory, never file headers or batch marks, so the
-/// appending thread can number its records without asking the writer. `Lsn::ZERO` is before every record.
+/// It counts record headers and payloads over the life of the directory. It excludes segment headers and batch marks,
+/// so the appending thread can compute positions without asking the writer thread.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Lsn(pub u64);
+pub struct BytePosition(pub u64);
 
-impl Lsn {
+impl BytePosition {
     /// The position before the first record.
     pub const ZERO: Self = Self(0);
 
-    /// The position `bytes` further on; saturates at the end of the number space.
+    /// Advances the position by `bytes`, saturating at `u64::MAX`.
     pub fn plus(self, bytes: usize) -> Self {
         Self(self.0.saturating_add(bytes as u64))
     }
 }
 
-impl fmt::Display for Lsn {
+impl fmt::Display for BytePosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.0)
     }

@@ -1,10 +1,10 @@
-//! Reads records by (store, id): as a plain call, and on a thread of its own.
+//! Reads records by (store, id), either with blocking calls or on a background thread.
 
+use crate::deletion_queue::{DeletionQueue, OnRemoved};
 use crate::disk::{Disk, DiskFile, OpenMode};
+use crate::index_queue::IndexQueue;
 use crate::record::{self, Head, Kind, RECORD_HEADER_SIZE, RecordId, known_kind};
-use crate::retired::{OnRemoved, Retired};
-use crate::written::Board;
-use crate::{Error, Index, Location, Log, Lsn, segment};
+use crate::{BytePosition, Error, Index, Location, Log, segment};
 use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,24 +15,24 @@ use std::time::Instant;
 /// Segment files kept open for reading.
 const OPEN_FILES_MAX: usize = 16;
 
-/// First read of a record, in bytes: most records need no second one.
+/// Size in bytes of the first read of a record, which is enough for most records.
 const FIRST_READ: usize = 2048;
 
-/// A record as a read finds it.
+/// A record returned by a read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stored {
-    /// What it is about.
+    /// The record kind.
     pub kind: Kind,
-    /// The payload's own version.
+    /// The payload's format version.
     pub version: u8,
     /// The opaque contents.
     pub payload: Vec<u8>,
 }
 
-/// Takes the records of a (store, id) in append order; called on the reader's thread.
+/// Callback that receives the records of a (store, id) in append order. It runs on the reader thread.
 pub type Answer = Box<dyn FnOnce(Result<Vec<Stored>, Error>) + Send>;
 
-/// Reads records at known places.
+/// Reads records at the locations that an [`Index`] gives.
 pub struct RecordReader {
     dir: PathBuf,
     disk: Arc<dyn Disk>,
@@ -59,11 +59,11 @@ impl RecordReader {
     }
 
     /// Closes the files of segments below this number.
-    pub fn forget_below(&mut self, first_segment: u64) {
+    pub fn purge_below(&mut self, first_segment: u64) {
         self.files.retain(|(number, _)| *number >= first_segment);
     }
 
-    /// The record at a place; `None` if it is another id's with the same fingerprint.
+    /// Reads the record at `at`. Returns `None` if it belongs to another id with the same fingerprint.
     fn read_at(&mut self, at: Location, store: u16, id: &RecordId) -> Result<Option<Stored>, Error> {
         let path = segment::path(&self.dir, at.segment);
         let corrupt = |reason| Error::Corrupt { path: path.clone(), offset: u64::from(at.offset), position: 0, reason };
@@ -73,7 +73,7 @@ impl RecordReader {
         bytes.truncate(read);
         let head = Head::peek(&bytes).ok_or_else(|| corrupt("no record header".to_owned()))?;
         if head.size() > bytes.len() {
-            // A damaged length must not become an allocation: the file says how much can be there.
+            // Check against the file size first, so that a corrupt length cannot cause a huge allocation.
             let end = u64::from(at.offset) + head.size() as u64;
             if end > file.size().map_err(Error::io("read", &path))? {
                 return Err(corrupt(format!("record of {} bytes passes the end of the file", head.size())));
@@ -108,57 +108,58 @@ impl RecordReader {
     }
 }
 
-/// What the reader's thread is told.
-pub(crate) enum ReaderOrder {
-    /// Something new is on the [`Board`].
+/// A request to the reader thread.
+pub(crate) enum ReaderRequest {
+    /// The [`IndexQueue`] has new entries.
     Written,
     Read(Read),
-    Forget {
+    Purge {
         first_segment: u64,
         segments: Vec<u64>,
         done: OnRemoved,
     },
     Failed(Arc<str>),
-    /// The writer has ended: nothing more will be written.
+    /// The writer thread has stopped.
     Ended,
 }
 
 pub(crate) struct Read {
     store: u16,
     id: RecordId,
-    after: Lsn,
+    after: BytePosition,
     answer: Answer,
 }
 
-/// A handle to ask the reader's thread; clones ask the same thread.
+/// A handle for sending reads to the reader thread. Clones share the thread.
 #[derive(Clone)]
 pub struct Reader {
-    orders: SyncSender<ReaderOrder>,
+    requests: SyncSender<ReaderRequest>,
     waiting: Arc<AtomicUsize>,
     reads_max: usize,
 }
 
 impl Reader {
-    pub(crate) fn new(orders: SyncSender<ReaderOrder>, reads_max: usize) -> Self {
-        Self { orders, waiting: Arc::default(), reads_max }
+    pub(crate) fn new(requests: SyncSender<ReaderRequest>, reads_max: usize) -> Self {
+        Self { requests, waiting: Arc::default(), reads_max }
     }
 
     pub(crate) fn waiting(&self) -> Arc<AtomicUsize> {
         self.waiting.clone()
     }
 
-    /// Asks for the records of a (store, id), in append order, as soon as all up to `after` is written (not: synced).
+    /// Requests the records of a (store, id) in append order, once the log is written (not necessarily synced) up to
+    /// `after`. Never blocks.
     ///
-    /// A read that meets the end of the journal may be dropped without an answer.
-    /// Pass the position of the last append that concerns the id; `Lsn::ZERO` does not wait. Never blocks.
+    /// Pass the position of the id's last append, or `BytePosition::ZERO` to read at once. If the journal is closing, the
+    /// callback may be dropped without being called.
     ///
     /// # Errors
-    /// `ReadsFull` if too many reads wait (the answer is dropped), `Closed` after the journal has ended.
-    pub fn read(&self, store: u16, id: &RecordId, after: Lsn, answer: Answer) -> Result<(), Error> {
+    /// `ReadsFull` if the queue is full (the callback is dropped), `Closed` after the journal has stopped.
+    pub fn read(&self, store: u16, id: &RecordId, after: BytePosition, answer: Answer) -> Result<(), Error> {
         let pending = self.waiting.fetch_add(1, Ordering::Relaxed);
         let sent = if pending < self.reads_max {
-            let order = ReaderOrder::Read(Read { store, id: *id, after, answer });
-            self.orders.try_send(order).map_err(|refused| match refused {
+            let request = ReaderRequest::Read(Read { store, id: *id, after, answer });
+            self.requests.try_send(request).map_err(|refused| match refused {
                 TrySendError::Full(_) => Error::ReadsFull { max: self.reads_max },
                 TrySendError::Disconnected(_) => Error::Closed("journal reader"),
             })
@@ -176,12 +177,12 @@ impl Reader {
 pub(crate) struct ReaderThread {
     pub(crate) index: Index,
     pub(crate) records: RecordReader,
-    pub(crate) board: Board,
-    pub(crate) written: Lsn,
+    pub(crate) index_queue: IndexQueue,
+    pub(crate) written: BytePosition,
     pub(crate) waiting: Arc<AtomicUsize>,
     pub(crate) ready: VecDeque<Read>,
-    pub(crate) early: BTreeMap<Lsn, Vec<Read>>,
-    pub(crate) retired: Retired,
+    pub(crate) early: BTreeMap<BytePosition, Vec<Read>>,
+    pub(crate) deletions: DeletionQueue,
     pub(crate) failed: Option<Arc<str>>,
     pub(crate) index_bytes: Arc<AtomicUsize>,
 }
@@ -190,7 +191,7 @@ impl ReaderThread {
     pub(crate) fn new(
         index: Index,
         records: RecordReader,
-        (board, written): (Board, Lsn),
+        (index_queue, written): (IndexQueue, BytePosition),
         reader: &Reader,
         bytes: Arc<AtomicUsize>,
     ) -> Self {
@@ -198,43 +199,44 @@ impl ReaderThread {
         Self {
             index,
             records,
-            board,
+            index_queue,
             written,
             waiting: reader.waiting(),
             ready: VecDeque::new(),
             early: BTreeMap::new(),
-            retired: Retired::default(),
+            deletions: DeletionQueue::default(),
             failed: None,
             index_bytes: bytes,
         }
     }
 
     /// Serves until every handle is gone or the writer has ended.
-    pub(crate) fn run(mut self, orders: &Receiver<ReaderOrder>) {
+    pub(crate) fn run(mut self, requests: &Receiver<ReaderRequest>) {
         loop {
-            let is_tidy = !self.index.tidy();
-            let removal = self.retired.wait(Instant::now());
+            let is_purged = !self.index.purge_shard();
+            let removal = self.deletions.wait(Instant::now());
             if removal.is_some_and(|wait| wait.is_zero()) {
                 self.remove_next();
             }
-            // Index updates go before reads, so that a writer never waits behind more than one read, one drawer and one removal.
-            let order = match removal {
-                _ if !(self.ready.is_empty() && is_tidy) => orders.try_recv(),
-                None => orders.recv().map_err(|_| TryRecvError::Disconnected),
-                Some(wait) => orders.recv_timeout(wait).map_err(|error| match error {
+            // Index updates take priority, so the writer waits for at most one read, one shard purge and one file
+            // deletion.
+            let request = match removal {
+                _ if !(self.ready.is_empty() && is_purged) => requests.try_recv(),
+                None => requests.recv().map_err(|_| TryRecvError::Disconnected),
+                Some(wait) => requests.recv_timeout(wait).map_err(|error| match error {
                     RecvTimeoutError::Timeout => TryRecvError::Empty,
                     RecvTimeoutError::Disconnected => TryRecvError::Disconnected,
                 }),
             };
-            match order {
-                Ok(ReaderOrder::Ended) | Err(TryRecvError::Disconnected) => break,
-                Ok(order) => self.take(order),
+            match request {
+                Ok(ReaderRequest::Ended) | Err(TryRecvError::Disconnected) => break,
+                Ok(request) => self.take(request),
                 Err(TryRecvError::Empty) => self.serve_one(),
             }
         }
-        orders.try_iter().for_each(|order| self.take(order));
+        requests.try_iter().for_each(|request| self.take(request));
         self.catch_up();
-        while self.retired.wait(Instant::now()).is_some() {
+        while self.deletions.wait(Instant::now()).is_some() {
             self.remove_next();
         }
         self.refuse_rest();
@@ -242,54 +244,54 @@ impl ReaderThread {
 
     fn remove_next(&mut self) {
         let RecordReader { dir, disk, .. } = &self.records;
-        self.retired.remove_next(Instant::now(), |number| Log::remove(dir, &**disk, &[number]));
+        self.deletions.remove_next(Instant::now(), |number| Log::remove(dir, &**disk, &[number]));
     }
 
-    /// Brings the index up to what is written; whoever waited for that gets his turn.
+    /// Indexes the newly written records and releases the reads that waited for them.
     fn catch_up(&mut self) {
         let last = self.early.last_key_value().map(|(after, _)| *after);
-        let (placements, upto) = self.board.take(|upto| last.is_some_and(|last| last > upto));
+        let (placements, upto) = self.index_queue.take(|upto| last.is_some_and(|last| last > upto));
         if upto <= self.written {
             return;
         }
         placements.iter().for_each(|placement| self.index.insert(placement));
         self.index_bytes.store(self.index.memory_bytes(), Ordering::Relaxed);
         self.written = upto;
-        let later = self.early.split_off(&Lsn(upto.0.saturating_add(1)));
-        let ripe = std::mem::replace(&mut self.early, later);
-        self.ready.extend(ripe.into_values().flatten());
+        let later = self.early.split_off(&BytePosition(upto.0.saturating_add(1)));
+        let ready = std::mem::replace(&mut self.early, later);
+        self.ready.extend(ready.into_values().flatten());
     }
 
-    fn take(&mut self, order: ReaderOrder) {
+    fn take(&mut self, request: ReaderRequest) {
         self.catch_up();
-        match order {
-            ReaderOrder::Written => {}
-            ReaderOrder::Read(read) if read.after <= self.written || self.failed.is_some() => {
+        match request {
+            ReaderRequest::Written => {}
+            ReaderRequest::Read(read) if read.after <= self.written || self.failed.is_some() => {
                 self.ready.push_back(read)
             }
-            ReaderOrder::Read(read) => {
+            ReaderRequest::Read(read) => {
                 self.early.entry(read.after).or_default().push(read);
-                // the writer must know that somebody waits
+                // This also tells the writer that a read is waiting.
                 self.catch_up();
             }
-            ReaderOrder::Forget { first_segment, segments, done } => {
-                self.index.forget_below(first_segment);
+            ReaderRequest::Purge { first_segment, segments, done } => {
+                self.index.purge_below(first_segment);
                 self.index_bytes.store(self.index.memory_bytes(), Ordering::Relaxed);
-                self.records.forget_below(first_segment);
-                self.retired.push(segments, done);
+                self.records.purge_below(first_segment);
+                self.deletions.push(segments, done);
             }
-            ReaderOrder::Failed(text) => {
+            ReaderRequest::Failed(text) => {
                 self.failed = Some(text);
                 self.ready.extend(std::mem::take(&mut self.early).into_values().flatten());
             }
-            ReaderOrder::Ended => {}
+            ReaderRequest::Ended => {}
         }
     }
 
     fn serve_one(&mut self) {
         let Some(read) = self.ready.pop_front() else { return };
         let found = match &self.failed {
-            // A record that was never written would be missing from the answer.
+            // The result would lack the records that were never written.
             Some(text) if read.after > self.written => Err(Error::Poisoned(text.clone())),
             _ => self.records.read(&self.index, read.store, &read.id),
         };
@@ -308,7 +310,7 @@ impl ReaderThread {
     }
 }
 
-/// What the writer uses to keep the reader current.
-pub(crate) fn tell(reader: &SyncSender<ReaderOrder>, order: ReaderOrder) -> Result<(), Error> {
-    reader.send(order).map_err(|_| Error::Closed("journal reader"))
+/// Sends a request from the writer thread to the reader thread.
+pub(crate) fn notify_reader(reader: &SyncSender<ReaderRequest>, request: ReaderRequest) -> Result<(), Error> {
+    reader.send(request).map_err(|_| Error::Closed("journal reader"))
 }

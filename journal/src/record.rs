@@ -15,28 +15,28 @@ pub const RECORD_HEADER_SIZE: usize = 32;
 const CRC_AT: usize = 28;
 const KNOWN_KINDS: &str = "1, 2 and 4";
 
-/// Whose record it is, in the 20-byte form of a transaction id; opaque here.
+/// The key of a record, usually a transaction id. The journal does not interpret it.
 pub type RecordId = [u8; 20];
 
-/// What a record is about. Numbers are never reused.
+/// The type of a record. Numbers are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Kind(u8);
 
 impl Kind {
     /// Changed fields of one command of one store.
     pub const COMMAND_DELTA: Self = Self(1);
-    /// The clock may hand out values up to the one in the payload.
+    /// An upper bound on the timestamps that the node's clock may issue.
     pub const HLC_RESERVATION: Self = Self(2);
-    /// A checkpoint was taken at the position in the payload.
+    /// Reserved for a checkpoint position. No release writes it.
     pub const CHECKPOINT_MARKER: Self = Self(3);
-    /// Facts about the node itself; the newest per (store, id) counts.
+    /// Node metadata. The newest record per (store, id) is current.
     pub const NODE_META: Self = Self(4);
-    /// An evicted CommandsForKey: rebuildable, never testimony.
+    /// Reserved for an evicted CommandsForKey. No release writes it.
     pub const CFK_SNAPSHOT: Self = Self(0x20);
     /// The batch mark: written by the log only.
     pub(crate) const MARK: u8 = 0xff;
 
-    /// The kind with this number, if it may be appended: 1-4, 0x20, 0x40-0x5f (hardened cells).
+    /// The kind with this number, if it is assigned or reserved: 1-4, 0x20 and 0x40-0x5f.
     pub fn from_byte(byte: u8) -> Option<Self> {
         matches!(byte, 1..=4 | 0x20 | 0x40..=0x5f).then_some(Self(byte))
     }
@@ -62,7 +62,7 @@ impl Kind {
         Err(Error::Unknown { path: path.to_path_buf(), what, found: found.into(), known })
     }
 
-    /// Whether reads by (store, id) find it; the others are seen at replay only.
+    /// Whether records of this kind can be read by (store, id). Other kinds are only visible in replay.
     pub fn is_indexed(self) -> bool {
         !matches!(self, Self::HLC_RESERVATION | Self::CHECKPOINT_MARKER | Self::NODE_META)
     }
@@ -88,7 +88,7 @@ pub(crate) enum Damage {
 impl Damage {
     pub(crate) fn reason(self) -> String {
         match self {
-            Self::Short { needed, found } => format!("record needs {needed} bytes, {found} are there"),
+            Self::Short { needed, found } => format!("record needs {needed} bytes but only {found} remain"),
             Self::Checksum { found, expected } => format!("record checksum {found:08x}, expected {expected:08x}"),
         }
     }
@@ -100,7 +100,7 @@ impl Head {
         RECORD_HEADER_SIZE + self.length as usize
     }
 
-    /// Sizes of the records that stand back to back in `bytes`.
+    /// Sizes of the consecutive records in `bytes`.
     pub(crate) fn sizes(bytes: &[u8]) -> impl Iterator<Item = usize> {
         let mut rest = bytes;
         std::iter::from_fn(move || {
@@ -120,7 +120,7 @@ impl Head {
         out
     }
 
-    /// Reads a header without judging it; `None` if fewer than 32 bytes are there.
+    /// Parses a header without verifying the checksum. Returns `None` if there are fewer than 32 bytes.
     pub(crate) fn peek(bytes: &[u8]) -> Option<Self> {
         if bytes.len() < RECORD_HEADER_SIZE {
             return None;
@@ -165,7 +165,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<(Head, &[u8]), Damage> {
     Ok((head, payload))
 }
 
-/// The kind of a checked record, or the refusal of one that a newer program wrote.
+/// The kind of a record with a valid checksum, or `Unknown` if a newer build wrote it.
 pub(crate) fn known_kind(head: &Head, path: &Path) -> Result<Kind, Error> {
     Kind::from_byte(head.kind).ok_or_else(|| {
         let (what, found, known) = match head.kind {
@@ -197,7 +197,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_encoded_is_decoded(version: u8, store: u16, id: [u8; 20], payload: Vec<u8>, tail: Vec<u8>) {
+        fn records_round_trip(version: u8, store: u16, id: [u8; 20], payload: Vec<u8>, tail: Vec<u8>) {
             let head = Head { length: payload.len() as u32, kind: 1, version, store, id };
             let mut bytes = Vec::new();
             encode(&mut bytes, &head, &payload);
@@ -207,7 +207,7 @@ mod tests {
         }
 
         #[test]
-        fn one_flipped_bit_is_seen(payload in prop::collection::vec(any::<u8>(), 0..200), at: prop::sample::Index, bit in 0..8) {
+        fn flipped_bit_is_detected(payload in prop::collection::vec(any::<u8>(), 0..200), at: prop::sample::Index, bit in 0..8) {
             let head = Head { length: payload.len() as u32, kind: 1, version: 0, store: 0, id: [7; 20] };
             let mut bytes = Vec::new();
             encode(&mut bytes, &head, &payload);
@@ -217,7 +217,7 @@ mod tests {
         }
 
         #[test]
-        fn hostile_bytes_never_panic(bytes: Vec<u8>) {
+        fn arbitrary_bytes_never_panic(bytes: Vec<u8>) {
             let _ = decode(&bytes);
         }
     }

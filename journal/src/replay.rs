@@ -4,15 +4,15 @@ use crate::disk::{Disk, OpenMode, read_whole};
 use crate::record::{Kind, RecordId, known_kind};
 use crate::scan::{Item, Scan};
 use crate::segment::{self, SegmentHeader};
-use crate::survey::Extent;
-use crate::{Error, Lsn};
+use crate::verify::Extent;
+use crate::{BytePosition, Error};
 use std::collections::VecDeque;
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Something a person should know about an open that went well; to be logged at WARN.
+/// A condition found during a successful open that the caller should log as a warning.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Warning {
@@ -20,11 +20,11 @@ pub enum Warning {
     TornTail {
         /// The segment.
         path: PathBuf,
-        /// Where it was cut, in bytes.
+        /// Byte offset at which the segment was truncated.
         offset: u64,
         /// How many bytes were cut off.
         lost: u64,
-        /// Why they are no records.
+        /// Why the removed bytes were not a valid record.
         reason: String,
     },
     /// The last segment was being created at the stop and was removed.
@@ -32,7 +32,7 @@ pub enum Warning {
         /// The segment.
         path: PathBuf,
     },
-    /// Positions are published before they are durable.
+    /// Positions are reported as durable before they are synced.
     PeriodicSync {
         /// Time between syncs.
         interval: Duration,
@@ -44,14 +44,14 @@ impl fmt::Display for Warning {
         match self {
             Self::TornTail { path, offset, lost, reason } => write!(
                 f,
-                "{}: torn tail cut off at byte {offset} ({lost} bytes, never published as durable): {reason}",
+                "{}: truncated an incomplete last write at byte {offset} ({lost} bytes removed): {reason}",
                 path.display()
             ),
             Self::UnfinishedSegment { path } => write!(f, "{}: unfinished new segment removed", path.display()),
             Self::PeriodicSync { interval } => write!(
                 f,
-                "journal sync = \"periodic\": answers leave before their records are durable; \
-                 a power cut loses up to {interval:?} of them"
+                "journal sync = \"periodic\": writes are acknowledged before they are durable; a power cut can lose \
+                 the last {interval:?} of them"
             ),
         }
     }
@@ -61,35 +61,35 @@ impl fmt::Display for Warning {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Replayed {
     /// Log position after the record.
-    pub position: Lsn,
+    pub position: BytePosition,
     /// Number of its segment.
     pub segment: u64,
-    /// Byte in the segment file.
+    /// Byte offset in the segment file.
     pub offset: u32,
-    /// What it is about.
+    /// The record kind.
     pub kind: Kind,
-    /// The payload's own version.
+    /// The payload's format version.
     pub version: u8,
     /// The command store.
     pub store: u16,
-    /// The transaction, or what the kind says.
+    /// The transaction id, or another key that depends on the kind.
     pub id: RecordId,
     /// The opaque contents.
     pub payload: Vec<u8>,
 }
 
-/// Iterates all records found at open, in append order; one segment is in memory at a time.
+/// Iterates over all records found at open, in append order, with one segment in memory at a time.
 ///
-/// Reading changes nothing: a clone, or a second open, yields the same. Finish before `forget_below` is called.
+/// Replay is read-only and repeatable. It must finish before `purge_below` is called.
 #[derive(Clone)]
 pub struct Replay {
     dir: PathBuf,
     disk: Arc<dyn Disk>,
     segments: VecDeque<Extent>,
     current: Option<Current>,
-    first: Lsn,
-    from: Lsn,
-    end: Lsn,
+    first: BytePosition,
+    from: BytePosition,
+    end: BytePosition,
     hlc: Option<u64>,
     warnings: Vec<Warning>,
 }
@@ -107,7 +107,7 @@ impl Replay {
         dir: PathBuf,
         disk: Arc<dyn Disk>,
         extents: &[Extent],
-        end: Lsn,
+        end: BytePosition,
         hlc: Option<u64>,
         warnings: Vec<Warning>,
     ) -> Self {
@@ -116,13 +116,13 @@ impl Replay {
         Self { dir, disk, segments, current: None, first, from: first, end, hlc, warnings }
     }
 
-    /// The position below which nothing is kept any more; a checkpoint older than this cannot be caught up.
-    pub fn first(&self) -> Lsn {
+    /// The start of the oldest live segment. Replay cannot bring an older checkpoint up to date.
+    pub fn first(&self) -> BytePosition {
         self.first
     }
 
     /// The position after the last record.
-    pub fn end(&self) -> Lsn {
+    pub fn end(&self) -> BytePosition {
         self.end
     }
 
@@ -131,13 +131,13 @@ impl Replay {
         self.hlc
     }
 
-    /// What to log about the open.
+    /// Warnings from opening the log.
     pub fn warnings(&self) -> &[Warning] {
         &self.warnings
     }
 
     /// Leaves out the records up to this position, without reading segments that lie wholly below it.
-    pub fn skip_to(&mut self, position: Lsn) {
+    pub fn skip_to(&mut self, position: BytePosition) {
         self.from = self.from.max(position);
         while self.segments.get(1).is_some_and(|next| next.base <= self.from) {
             self.segments.pop_front();

@@ -6,7 +6,7 @@
 use crate::long_key::restore;
 use crate::row_manifest::{TableEntry, live_tables};
 use crate::rows::{ENTRY_COST, POSITION};
-use crate::{Error, Lsn};
+use crate::{BytePosition, Error};
 use lsm_tree::merge::Merger;
 use lsm_tree::mvcc_stream::MvccStream;
 use lsm_tree::{Cache, Checksum, DescriptorTable, InternalValue, Table};
@@ -46,13 +46,13 @@ impl RowSnapshot {
     ///
     /// # Errors
     /// `Rows`, `RowsDamaged`.
-    pub fn position(&self) -> Result<Lsn, Error> {
+    pub fn position(&self) -> Result<BytePosition, Error> {
         // The position's key sorts before every row key.
         let first = self.entries().next().transpose()?;
-        let Some(entry) = first.filter(|entry| *entry.key.user_key == POSITION) else { return Ok(Lsn::ZERO) };
+        let Some(entry) = first.filter(|entry| *entry.key.user_key == POSITION) else { return Ok(BytePosition::ZERO) };
         let malformed =
             |_| Error::RowsDamaged { path: self.dir.clone(), reason: "the checkpoint position is malformed" };
-        entry.value[..].try_into().map(|bytes| Lsn(u64::from_be_bytes(bytes))).map_err(malformed)
+        entry.value[..].try_into().map(|bytes| BytePosition(u64::from_be_bytes(bytes))).map_err(malformed)
     }
 
     /// Calls `row` with each key and value. Returns the size to pass to [`crate::RowCheckpoint::set_live_bytes`].

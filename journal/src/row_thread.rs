@@ -1,48 +1,48 @@
-//! The thread behind the row checkpoint: it alone writes rows to the disk.
+//! The background thread that performs all writes to the row store.
 
 use crate::checkpoint::{RowOptions, encode_marker, room_for_rows};
 use crate::disk::{Disk, replace_durably};
 use crate::poison::Poison;
-use crate::{Error, Lsn, RowChange, Rows};
+use crate::{BytePosition, Error, RowChange, Rows};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 
-/// What an order costs beside its bytes, so that orders without any are bounded too.
-const ORDER_COST: usize = 64;
+/// Bytes charged per request, so that the queue limit also bounds empty requests.
+const REQUEST_COST: usize = 64;
 
-/// Pause between two looks at the tables while nobody wants anything.
+/// Interval between maintenance checks while there are no requests.
 const IDLE: Duration = Duration::from_secs(1);
 
-/// *Units*: bytes of changes that are held in memory before they are written as a table of their own.
+/// Bytes of changes buffered in memory before they are flushed to a table.
 const HELD_MAX: usize = 16 << 20;
 
-/// Takes the position that is now checkpointed; called on the row thread.
-pub type CheckpointDone = Box<dyn FnOnce(Result<Lsn, Error>) + Send>;
+/// Callback that receives the checkpointed position. It runs on the row thread.
+pub type CheckpointDone = Box<dyn FnOnce(Result<BytePosition, Error>) + Send>;
 
-pub(crate) enum RowOrder {
+pub(crate) enum RowRequest {
     Apply(Vec<RowChange>),
-    Checkpoint(Lsn, CheckpointDone),
+    Checkpoint(BytePosition, CheckpointDone),
 }
 
-impl RowOrder {
-    /// *Units*: bytes.
+impl RowRequest {
+    /// Bytes that the request counts against the queue limit.
     pub(crate) fn cost(&self) -> usize {
         let changes = match self {
             Self::Apply(changes) => changes.iter().map(RowChange::size).sum(),
             Self::Checkpoint(..) => 0,
         };
-        ORDER_COST + changes
+        REQUEST_COST + changes
     }
 }
 
 /// What the handle and the thread share.
 #[derive(Clone, Default)]
 pub(crate) struct Shared {
-    /// *Units*: bytes of orders that wait for the thread.
+    /// Bytes of queued requests.
     pub(crate) pending: Arc<AtomicUsize>,
-    /// *Units*: bytes of changes that only memory holds.
+    /// Bytes of changes that are applied in memory but not flushed.
     pub(crate) held: Arc<AtomicUsize>,
     pub(crate) poison: Poison,
 }
@@ -55,32 +55,32 @@ pub(crate) struct RowThread {
 }
 
 impl RowThread {
-    pub(crate) fn run(self, inbox: &Receiver<RowOrder>) {
+    pub(crate) fn run(self, inbox: &Receiver<RowRequest>) {
         loop {
             match inbox.recv_timeout(IDLE) {
-                Ok(order) => self.carry_out(order),
-                // a disk that was full may have room now
+                Ok(request) => self.execute(request),
+                // Run maintenance anyway: a full disk may have free space again.
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return,
             }
-            // whoever asks for the next checkpoint hears of a failure
-            let _ = self.guard(|| self.keep_house());
+            // A failure is reported to the next checkpoint request.
+            let _ = self.guard(|| self.maintain());
         }
     }
 
-    fn carry_out(&self, order: RowOrder) {
-        let cost = order.cost();
-        match order {
-            RowOrder::Apply(changes) => {
+    fn execute(&self, request: RowRequest) {
+        let cost = request.cost();
+        match request {
+            RowRequest::Apply(changes) => {
                 self.rows.apply(&changes);
                 self.shared.held.fetch_add(cost, Ordering::Relaxed);
             }
-            RowOrder::Checkpoint(position, done) => done(self.guard(|| self.checkpoint(position))),
+            RowRequest::Checkpoint(position, done) => done(self.guard(|| self.checkpoint(position))),
         }
         self.shared.pending.fetch_sub(cost, Ordering::Relaxed);
     }
 
-    fn checkpoint(&self, position: Lsn) -> Result<Lsn, Error> {
+    fn checkpoint(&self, position: BytePosition) -> Result<BytePosition, Error> {
         self.rows.set_position(position);
         self.write_table()?;
         let marker = encode_marker(position, &self.options.owner);
@@ -94,32 +94,33 @@ impl RowThread {
         Ok(())
     }
 
-    /// Empties the memory before it is large, and merges tables that are many, or large for a disk that is nearly full. Behind the checkpoints,
-    /// since a merge takes as much room again as the rows, and one that fills the disk leaves what it wrote until the next start.
-    fn keep_house(&self) -> Result<(), Error> {
+    /// Flushes a large memtable, and merges tables if there are many or if they waste space on a nearly full disk.
+    /// Checkpoints have priority for disk space: a merge needs as much as the rows take, and one that fills the disk
+    /// leaves its partial output until the next start.
+    fn maintain(&self) -> Result<(), Error> {
         if self.shared.held.load(Ordering::Relaxed) > HELD_MAX {
             self.write_table()?;
         }
-        let room = self.rows.merge_room();
+        let space = self.rows.merge_space();
         let free = self.disk.free(&self.options.dir).unwrap_or(0);
-        if free < room + room_for_rows(0) {
+        if free < space + room_for_rows(0) {
             return Ok(());
         }
-        // after the next table it may be too late
-        let is_tight = free < room + room_for_rows(HELD_MAX as u64);
+        // After one more flush there might not be enough space to merge.
+        let is_tight = free < space + room_for_rows(HELD_MAX as u64);
         match is_tight && self.rows.has_grown() {
             true => self.rows.merge_all(),
-            false if self.rows.is_crowded() => self.rows.merge(),
+            false if self.rows.needs_merge() => self.rows.merge(),
             false => Ok(()),
         }
     }
 
-    /// Runs one step. A disk that is full may have room the next time, and until then the rows stay in memory; any other failure ends all later
-    /// steps, so that a marker never moves over lost rows.
+    /// Runs one step. After a disk-full error the rows stay in memory and the step can be retried. Any other failure
+    /// disables all later steps, so that the marker never covers lost rows.
     fn guard<T>(&self, step: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
         self.shared.poison.check()?;
         step().inspect_err(|error| {
-            if !error.is_lack_of_room() {
+            if !error.is_disk_full() {
                 self.shared.poison.set(error);
             }
         })

@@ -1,12 +1,12 @@
-//! Rows on disk: a checkpoint that stands for what the log has given up.
+//! The row store, which holds the writes of transactions whose journal records have been deleted.
 //!
-//! They lie in an LSM tree (lsm-tree) without a log of its own: what counts is written as tables, and a version of the tree names them all
-//! or none. `docs/decisions.md` says what was here before.
+//! It is an LSM tree (lsm-tree) without its own write-ahead log. Changes become durable as tables, which a new version
+//! of the tree adds atomically.
 
 use crate::long_key::shorten;
 use crate::quarantine::move_stray_files;
 use crate::row_manifest::live_tables;
-use crate::{DirLock, Error, Lsn};
+use crate::{BytePosition, DirLock, Error};
 use lsm_tree::compaction::Leveled;
 use lsm_tree::config::FilterPolicy;
 use lsm_tree::{AbstractTree, AnyTree, Cache, Config, SeqNo, SequenceNumberCounter};
@@ -16,27 +16,27 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Key of the position up to which the rows hold; those of rows are longer.
+/// Key of the entry that holds the checkpoint position. Row keys are longer.
 pub(crate) const POSITION: [u8; 1] = [0];
 
-/// New tables that lie side by side before they are merged with all the others.
+/// Number of level-0 runs that triggers a merge.
 const TABLES: u8 = 16;
-/// The most of them that there may be while the disk has no room to merge them: a version of the tree counts to 255.
+/// Limit on level-0 runs while the disk is too full to merge. lsm-tree stores their count in one byte.
 const TABLES_MAX: usize = 200;
 
-/// What is merged is cut into tables of this size. *Units*: bytes.
+/// Target size in bytes of the tables that a merge writes.
 const TABLE_SIZE: u64 = 64 << 20;
 
-/// The largest merge: the tree's first level of 1 GiB, and what lies above and below it. *Units*: bytes.
+/// Upper bound in bytes on one merge: the tree's 1 GiB first level and the overlapping tables above and below it.
 const MERGE_MAX: u64 = 4 << 30;
 
-/// What a row takes beside its key and value, about. *Units*: bytes.
+/// Approximate overhead per row, in bytes.
 pub(crate) const ENTRY_COST: usize = 16;
 
-/// A row as it is to be, in the caller's encoding.
+/// An update or deletion of one row, in the caller's encoding.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RowChange {
-    /// Sorts as bytes.
+    /// Keys are ordered bytewise.
     pub key: Vec<u8>,
     /// The new value; `None` deletes.
     pub value: Option<Vec<u8>>,
@@ -49,16 +49,16 @@ impl RowChange {
     }
 }
 
-/// What a merge of all tables will leave. *Units*: bytes.
+/// Estimates the size in bytes of the rows after a full merge.
 #[derive(Default)]
-struct Extent {
-    /// All rows, when they were last read or merged.
+struct SizeEstimate {
+    /// Size of all rows when they were last loaded or merged.
     whole: AtomicU64,
-    /// Changes since; some may have replaced others.
+    /// Size of the changes since then, some of which may overwrite others.
     since: AtomicU64,
 }
 
-impl Extent {
+impl SizeEstimate {
     fn set(&self, whole: u64, since: u64) {
         self.whole.store(whole, Ordering::Relaxed);
         self.since.store(since, Ordering::Relaxed);
@@ -70,19 +70,18 @@ impl Extent {
 pub struct Rows {
     dir: PathBuf,
     tree: AnyTree,
-    /// Of the next change.
+    /// Sequence number of the next change.
     next: SequenceNumberCounter,
-    extent: Arc<Extent>,
+    estimate: Arc<SizeEstimate>,
     _lock: Arc<DirLock>,
 }
 
 impl Rows {
-    /// Opens or creates the directory with a cache of this many bytes.
-    ///
-    /// After an unclean stop run [`probe`](crate::probe) in a child process first: a library that panics on damage ends its process.
+    /// Opens or creates the directory for writing. Verify existing tables with [`crate::RowSnapshot`] first, because
+    /// lsm-tree may panic on a damaged one.
     ///
     /// # Errors
-    /// `Rows`, `Locked`, `Io`.
+    /// `Rows`, `RowsDamaged`, `Unknown`, `Locked`, `Io`.
     pub fn open(dir: &Path, cache_bytes: u64) -> Result<Self, Error> {
         fs::create_dir_all(dir).map_err(Error::io("create", dir))?;
         let mut lock = DirLock::acquire(dir)?;
@@ -90,22 +89,22 @@ impl Rows {
         live_tables(dir)?;
         lock.record_pid();
         move_stray_files(dir)?;
-        // opening removes what an older version named: that the newest counts must be certain by then
+        // Opening deletes the files of older versions, so the current version must be durable first.
         File::open(dir).and_then(|dir| dir.sync_all()).map_err(Error::io("sync", dir))?;
         let next = SequenceNumberCounter::default();
         let config = Config::new(dir, next.clone(), SequenceNumberCounter::default());
         let config = config.use_cache(Arc::new(Cache::with_capacity_bytes(cache_bytes)));
-        // rows are read all together, and never looked for
+        // Rows are only read by full scans, so Bloom filters are not needed.
         let tree = config.filter_policy(FilterPolicy::disabled()).open();
         let tree = tree.map_err(Error::rows(dir))?;
         next.set(tree.get_highest_seqno().map_or(0, |last| last + 1));
-        Ok(Self { dir: dir.to_path_buf(), tree, next, extent: Arc::default(), _lock: Arc::new(lock) })
+        Ok(Self { dir: dir.to_path_buf(), tree, next, estimate: Arc::default(), _lock: Arc::new(lock) })
     }
 
     /// Applies changes in order, in memory only until [`sync`](Self::sync). Keys are longer than one byte.
     pub fn apply(&self, changes: &[RowChange]) {
         let bytes: u64 = changes.iter().map(|change| (change.size() + ENTRY_COST) as u64).sum();
-        self.extent.since.fetch_add(bytes, Ordering::Relaxed);
+        self.estimate.since.fetch_add(bytes, Ordering::Relaxed);
         for change in changes {
             let number = self.next.next();
             match (shorten(&change.key), &change.value) {
@@ -118,65 +117,64 @@ impl Rows {
     }
 
     pub(crate) fn set_live_bytes(&self, bytes: u64) {
-        self.extent.set(bytes, 0);
+        self.estimate.set(bytes, 0);
     }
 
-    /// Writes down behind the rows up to which journal position they hold.
-    ///
-    /// Why here as well as in the marker: whoever puts an older directory in the place of this one is found out.
-    pub(crate) fn set_position(&self, position: Lsn) {
+    /// Stores the checkpoint position among the rows. Comparing it with the marker detects a row directory that was
+    /// replaced by an older copy.
+    pub(crate) fn set_position(&self, position: BytePosition) {
         self.tree.insert(POSITION, position.0.to_be_bytes(), self.next.next());
     }
 
-    /// Makes all applied changes durable, as a table of their own.
+    /// Flushes all applied changes to a new durable table.
     ///
     /// # Errors
-    /// `Rows`; final, as with any failed fsync, unless the disk was only full.
+    /// `Rows` or `Io`. As with any failed fsync, the error is permanent unless the disk was merely full.
     pub fn sync(&self) -> Result<(), Error> {
         if self.tree.l0_run_count() >= TABLES_MAX {
             return Err(Error::io("merge the tables in", &self.dir)(io::ErrorKind::StorageFull.into()));
         }
         self.tree.rotate_memtable();
-        // nobody reads what was true before
+        // Overwritten values are never read, so the flush may drop them.
         self.tree.flush(&self.tree.get_flush_lock(), SeqNo::MAX).map_err(Error::rows(&self.dir))?;
         Ok(())
     }
 
     /// Whether it is time to [`merge`](Self::merge).
-    pub fn is_crowded(&self) -> bool {
+    pub fn needs_merge(&self) -> bool {
         self.tree.l0_run_count() >= TABLES.into()
     }
 
-    /// Merges tables, for which the disk must have as much room as they take.
+    /// Runs one leveled compaction, which needs as much free space as its input tables take.
     ///
     /// # Errors
     /// Those of [`sync`](Self::sync).
     pub fn merge(&self) -> Result<(), Error> {
-        let way = Arc::new(Leveled::default().with_l0_threshold(TABLES));
-        self.tree.compact(way, SeqNo::MAX).map_err(Error::rows(&self.dir))
+        let strategy = Arc::new(Leveled::default().with_l0_threshold(TABLES));
+        self.tree.compact(strategy, SeqNo::MAX).map_err(Error::rows(&self.dir))
     }
 
-    /// Makes all tables one, for which the disk must have as much room as the rows take.
+    /// Merges all tables into one run, which needs as much free space as the live rows take.
     ///
     /// # Errors
     /// Those of [`sync`](Self::sync).
     pub fn merge_all(&self) -> Result<(), Error> {
         self.tree.major_compact(TABLE_SIZE, SeqNo::MAX).map_err(Error::rows(&self.dir))?;
-        // what is only in memory as yet was not merged
-        self.extent.set(self.size_on_disk(), self.tree.active_memtable().size());
+        // The memtable was not part of the merge.
+        self.estimate.set(self.size_on_disk(), self.tree.active_memtable().size());
         Ok(())
     }
 
-    /// What a merge may write before it gives anything back: the tree takes larger ones apart. *Units*: bytes.
-    pub(crate) fn merge_room(&self) -> u64 {
-        let Extent { whole, since } = &*self.extent;
+    /// Bytes that a merge may write before it frees any space. The tree splits merges larger than `MERGE_MAX`.
+    pub(crate) fn merge_space(&self) -> u64 {
+        let SizeEstimate { whole, since } = &*self.estimate;
         let rows = whole.load(Ordering::Relaxed) + since.load(Ordering::Relaxed);
         self.size_on_disk().min(rows).min(MERGE_MAX)
     }
 
-    /// Whether all tables in one would be smaller by a quarter, as far as can be known.
+    /// Whether a full merge is estimated to shrink the tables by at least a quarter.
     pub(crate) fn has_grown(&self) -> bool {
-        let (size, whole) = (self.size_on_disk(), self.extent.whole.load(Ordering::Relaxed));
+        let (size, whole) = (self.size_on_disk(), self.estimate.whole.load(Ordering::Relaxed));
         size <= MERGE_MAX && size.saturating_sub(whole) > size / 4
     }
 

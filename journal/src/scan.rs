@@ -1,14 +1,14 @@
-//! Walks the records of one segment's bytes.
+//! Iterates over the records in a segment's bytes.
 
-use crate::Lsn;
+use crate::BytePosition;
 use crate::record::{self, Head};
 use crate::segment::{MARK_VERSION, Mark, SEGMENT_HEADER_SIZE, SegmentHeader};
 
-/// Where a walk stands; the bytes are handed to each step, so that the owner of both may keep them.
+/// A cursor in a segment. Each step borrows the bytes, so one struct can own both the cursor and the bytes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Scan {
     at: usize,
-    position: Lsn,
+    position: BytePosition,
     salt: u64,
 }
 
@@ -22,14 +22,15 @@ impl Scan {
         Self { at: SEGMENT_HEADER_SIZE, position: header.base, salt: header.salt }
     }
 
-    /// The next mark or record; the reason if what stands there is neither. Nothing but zeros is the end: they are written ahead.
+    /// Returns the next batch mark or record, or the reason why the bytes are invalid. Trailing zero padding ends the
+    /// scan.
     pub(crate) fn step<'a>(&mut self, bytes: &'a [u8]) -> Result<Option<Item<'a>>, String> {
         self.step_on(bytes.get(self.at..).unwrap_or_default())
     }
 
-    /// The same, given what stands from [`offset`](Self::offset) on.
+    /// Like [`step`](Self::step), given only the bytes from [`offset`](Self::offset) on.
     pub(crate) fn step_on<'a>(&mut self, rest: &'a [u8]) -> Result<Option<Item<'a>>, String> {
-        // no record begins with so many, so the rest is looked at once
+        // No record has an all-zero header, so the remainder is scanned at most once.
         if rest.iter().take(record::RECORD_HEADER_SIZE).all(|byte| *byte == 0) && rest.iter().all(|byte| *byte == 0) {
             return Ok(None);
         }
@@ -38,7 +39,7 @@ impl Scan {
         // A mark of another version is returned as a record, for `known_kind` to reject. An error here could be
         // mistaken for a torn tail.
         let item = if head.kind == record::Kind::MARK && head.version == MARK_VERSION {
-            let mark = Mark::from_head(&head, self.salt).ok_or("batch mark is not one of this segment")?;
+            let mark = Mark::from_head(&head, self.salt).ok_or("the batch mark does not belong to this segment")?;
             if mark.start != self.position {
                 return Err(format!("batch mark starts at {}, the log is at {}", mark.start, self.position));
             }
@@ -51,13 +52,13 @@ impl Scan {
         Ok(Some(item))
     }
 
-    /// Byte of the next item.
+    /// Byte offset of the next item.
     pub(crate) fn offset(&self) -> usize {
         self.at
     }
 
     /// Log position after the items so far.
-    pub(crate) fn position(&self) -> Lsn {
+    pub(crate) fn position(&self) -> BytePosition {
         self.position
     }
 }

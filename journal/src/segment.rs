@@ -8,7 +8,7 @@
 //! (8 bytes), the position of the batch's start (8) and a tag (4) of both under the segment's salt.
 
 use crate::record::{self, Head, Kind, RECORD_HEADER_SIZE};
-use crate::{Error, Lsn};
+use crate::{BytePosition, Error};
 use std::path::{Path, PathBuf};
 
 /// Size of a segment's header, in bytes.
@@ -22,13 +22,13 @@ const FORMAT: u32 = 1;
 const CRC_AT: usize = 68;
 pub(crate) const MARK_VERSION: u8 = 1;
 
-/// What the start of a segment file says.
+/// The header at the start of a segment file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentHeader {
-    /// Numbers ascend without a gap.
+    /// Segment numbers are consecutive.
     pub(crate) number: u64,
     /// Position of the first record.
-    pub(crate) base: Lsn,
+    pub(crate) base: BytePosition,
     pub(crate) salt: u64,
     pub(crate) owner: [u8; 32],
 }
@@ -36,9 +36,9 @@ pub(crate) struct SegmentHeader {
 /// Why the start of a file is not a header.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum BadHeader {
-    /// Too short, or not what was written: an unfinished create looks the same.
+    /// The header is truncated or corrupt. An interrupted file creation looks the same.
     Damaged(String),
-    /// Checked, but of another format.
+    /// The checksum is valid but the format version is unsupported.
     Format(u32),
 }
 
@@ -73,7 +73,12 @@ impl SegmentHeader {
         }
         let mut owner = [0; 32];
         owner.copy_from_slice(&body[36..CRC_AT]);
-        Ok(Self { number: number(body, 12, 8), base: Lsn(number(body, 20, 8)), salt: number(body, 28, 8), owner })
+        Ok(Self {
+            number: number(body, 12, 8),
+            base: BytePosition(number(body, 20, 8)),
+            salt: number(body, 28, 8),
+            owner,
+        })
     }
 
     /// Refuses a header of another owner or number.
@@ -86,7 +91,7 @@ impl SegmentHeader {
             });
         }
         if self.number != number {
-            let reason = format!("header carries segment number {}, the name says {number}", self.number);
+            let reason = format!("the header has segment number {} but the file name has {number}", self.number);
             return Err(Error::Corrupt { path: path.to_path_buf(), offset: 12, position: self.base.0, reason });
         }
         Ok(())
@@ -94,7 +99,7 @@ impl SegmentHeader {
 }
 
 impl BadHeader {
-    pub(crate) fn into_error(self, path: &Path, position: Lsn) -> Error {
+    pub(crate) fn into_error(self, path: &Path, position: BytePosition) -> Error {
         let path = path.to_path_buf();
         match self {
             Self::Damaged(reason) => Error::Corrupt { path, offset: 0, position: position.0, reason },
@@ -113,11 +118,11 @@ fn short_hex(owner: &[u8; 32]) -> String {
     owner[..20].iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// The start of one write: what was known synced by then, and where it begins.
+/// A batch mark, which precedes each write and records the synced position and the write's start position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Mark {
-    pub(crate) synced: Lsn,
-    pub(crate) start: Lsn,
+    pub(crate) synced: BytePosition,
+    pub(crate) start: BytePosition,
 }
 
 impl Mark {
@@ -137,15 +142,15 @@ impl Mark {
         record::encode(out, &head, &[]);
     }
 
-    /// The mark in a checked record, if it is one of this segment.
+    /// Decodes a batch mark from a verified record. Returns `None` unless it matches this segment's salt.
     pub(crate) fn from_head(head: &Head, salt: u64) -> Option<Self> {
-        let mark = Self { synced: Lsn(number(&head.id, 0, 8)), start: Lsn(number(&head.id, 8, 8)) };
+        let mark = Self { synced: BytePosition(number(&head.id, 0, 8)), start: BytePosition(number(&head.id, 8, 8)) };
         let is_mark = head.kind == Kind::MARK && head.version == MARK_VERSION && head.length == 0 && head.store == 0;
         (is_mark && head.id == mark.id(salt)).then_some(mark)
     }
 
-    /// The highest synced position that any mark in `bytes` attests, at whatever offset it stands.
-    pub(crate) fn highest_synced(bytes: &[u8], salt: u64) -> Option<Lsn> {
+    /// The highest synced position in any batch mark, searching every offset of `bytes`.
+    pub(crate) fn highest_synced(bytes: &[u8], salt: u64) -> Option<BytePosition> {
         const START: [u8; 6] = [0, 0, 0, 0, Kind::MARK, MARK_VERSION];
         bytes
             .windows(MARK_SIZE)
@@ -174,7 +179,7 @@ mod tests {
     use proptest::prelude::*;
 
     fn header() -> SegmentHeader {
-        SegmentHeader { number: 17, base: Lsn(40960), salt: 0x0102_0304_0506_0708, owner: [0xab; 32] }
+        SegmentHeader { number: 17, base: BytePosition(40960), salt: 0x0102_0304_0506_0708, owner: [0xab; 32] }
     }
 
     fn hex(bytes: &[u8]) -> String {
@@ -182,9 +187,9 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_on_disk_are_those_of_the_golden_file() {
+    fn encoded_bytes_match_the_golden_file() {
         let mut mark = Vec::new();
-        Mark { synced: Lsn(40000), start: Lsn(40960) }.encode(header().salt, &mut mark);
+        Mark { synced: BytePosition(40000), start: BytePosition(40960) }.encode(header().salt, &mut mark);
         let mut delta = Vec::new();
         let head = Head { length: 5, kind: 1, version: 2, store: 0x0304, id: *b"twenty bytes of id!!" };
         record::encode(&mut delta, &head, b"hello");
@@ -194,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_header_reads_back_and_damage_or_a_new_format_is_told_apart() {
+    fn header_decoding_distinguishes_damage_from_a_new_format() {
         let bytes = header().encode();
         assert_eq!(SegmentHeader::decode(&bytes), Ok(header()));
         for at in 0..bytes.len() {
@@ -210,10 +215,10 @@ mod tests {
     }
 
     #[test]
-    fn a_mark_of_another_salt_is_none() {
+    fn mark_with_another_salt_is_ignored() {
         let mut bytes = vec![0x55; 13];
-        Mark { synced: Lsn(9), start: Lsn(9) }.encode(1, &mut bytes);
-        assert_eq!(Mark::highest_synced(&bytes, 1), Some(Lsn(9)));
+        Mark { synced: BytePosition(9), start: BytePosition(9) }.encode(1, &mut bytes);
+        assert_eq!(Mark::highest_synced(&bytes, 1), Some(BytePosition(9)));
         assert_eq!(Mark::highest_synced(&bytes, 2), None);
     }
 
@@ -228,7 +233,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn hostile_headers_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..100)) {
+        fn arbitrary_headers_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..100)) {
             let _ = SegmentHeader::decode(&bytes);
             let _ = Mark::highest_synced(&bytes, 0);
         }

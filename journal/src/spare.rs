@@ -1,22 +1,22 @@
-//! Room set aside for segments to come: while there is some, the log cannot run out of it in the midst of a write.
+//! Preallocated files for future segments, so that the log cannot run out of disk space in the middle of a write.
 //!
-//! `spare-000018.log` becomes `segment-000018.log` by a rename, when its header is durable. So its name also vouches that there was a
-//! segment 17: a newest segment that is lost shows.
+//! `spare-000018.log` is renamed to `segment-000018.log` once its header is durable. Its name therefore proves that
+//! segment 17 existed, which detects the loss of the newest segment.
 
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::segment::{self, SegmentHeader};
-use crate::{Error, Lsn};
+use crate::{BytePosition, Error};
 use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// The file of a segment to come.
+/// The preallocated file of a future segment.
 struct Spare {
     number: u64,
     file: Box<dyn DiskFile>,
 }
 
-/// Files of segments to come, the next one first.
+/// The spare files, lowest number first.
 #[derive(Default)]
 pub(crate) struct Spares(VecDeque<Spare>);
 
@@ -25,10 +25,11 @@ impl Spares {
         self.0.len()
     }
 
-    /// Sets room aside until there are `count` of `size` bytes, the first of them for segment `next`, if `left_free` bytes are left then.
+    /// Preallocates files of `size` bytes, numbered from `next`, until there are `count`. Leaves at least `left_free`
+    /// bytes of the disk free.
     ///
     /// # Errors
-    /// `NoRoom`, which harms nothing; `Io` if a name cannot be made durable, which is final.
+    /// `DiskFull`, which can be retried, or `Io` if the directory sync fails, which is permanent.
     pub(crate) fn fill(
         &mut self,
         count: usize,
@@ -42,18 +43,18 @@ impl Spares {
             let path = path(dir, number);
             let reserved = reserve(&path, size, left_free, disk);
             let file = reserved.map_err(|source| {
-                // what little it got is better left to others
+                // Release the partial allocation.
                 let _ = disk.remove(&path);
-                Error::NoRoom { dir: dir.to_path_buf(), needed: size, refusal: source.to_string() }
+                Error::DiskFull { dir: dir.to_path_buf(), needed: size, refusal: source.to_string() }
             })?;
-            // one by one: a name must not outlive a lower one
+            // Sync after each file, so that a power cut cannot keep a spare and lose a lower-numbered one.
             disk.sync_dir(dir).map_err(Error::io("sync", dir))?;
             self.0.push_back(Spare { number, file });
         }
         Ok(())
     }
 
-    /// Makes the first spare the segment of this header, durably before a record can follow.
+    /// Durably turns the first spare into a segment with this header.
     pub(crate) fn take(
         &mut self,
         dir: &Path,
@@ -61,7 +62,7 @@ impl Spares {
         disk: &dyn Disk,
     ) -> Result<Box<dyn DiskFile>, Error> {
         let Some(Spare { number, mut file }) = self.0.pop_front().filter(|spare| spare.number == header.number) else {
-            let reason = format!("no room was set aside for segment {}: a bug", header.number);
+            let reason = format!("internal error: segment {} was not preallocated", header.number);
             return Err(Error::io("begin a segment in", dir)(io::Error::other(reason)));
         };
         let (from, to) = (path(dir, number), segment::path(dir, number));
@@ -73,7 +74,8 @@ impl Spares {
     }
 }
 
-/// A file that an earlier run left is as good as a new one: it holds a header at most. It has its room already, and a later spare may rest on its name.
+/// Creates and preallocates a spare. One left by an earlier run is reused regardless of `left_free`: it holds at most a
+/// header, its space is already allocated, and removing it could leave a gap before a later spare.
 fn reserve(path: &Path, size: u64, left_free: u64, disk: &dyn Disk) -> io::Result<Box<dyn DiskFile>> {
     let (mut file, is_new) = match disk.open(path, OpenMode::CreateNew) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => (disk.open(path, OpenMode::Write)?, false),
@@ -86,7 +88,7 @@ fn reserve(path: &Path, size: u64, left_free: u64, disk: &dyn Disk) -> io::Resul
     Ok(file)
 }
 
-/// Whether others still have their room. A disk that does not tell is taken at its word when it refuses.
+/// Fails if less than `left_free` bytes are free. Succeeds if the free space cannot be queried.
 fn leaves(left_free: u64, path: &Path, disk: &dyn Disk) -> io::Result<()> {
     match disk.free(path.parent().unwrap_or(path)) {
         Ok(free) if free < left_free => {
@@ -96,14 +98,14 @@ fn leaves(left_free: u64, path: &Path, disk: &dyn Disk) -> io::Result<()> {
     }
 }
 
-/// Refuses a log whose newest segment is not there any more, as far as a spare tells.
-pub(crate) fn check_newest(dir: &Path, names: &[String], newest: Option<u64>, end: Lsn) -> Result<(), Error> {
+/// Fails if the lowest spare's number shows that the newest segment is missing.
+pub(crate) fn check_newest(dir: &Path, names: &[String], newest: Option<u64>, end: BytePosition) -> Result<(), Error> {
     let Some(spare) = names.iter().filter_map(|name| number_of(name)).min() else { return Ok(()) };
-    // the first segment of all begins as a spare too
+    // An empty log may have spare 1, since the first segment also starts as a spare.
     if newest.unwrap_or(0) + 1 >= spare {
         return Ok(());
     }
-    let reason = format!("the segment is missing, and {} was made after it", path(dir, spare).display());
+    let reason = format!("the segment is missing, although its successor {} exists", path(dir, spare).display());
     Err(Error::Corrupt { path: segment::path(dir, spare - 1), offset: 0, position: end.0, reason })
 }
 

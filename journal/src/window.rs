@@ -1,18 +1,18 @@
-//! A segment read from front to back, a piece at a time: memory for the whole would cost more than reading it.
+//! Reads a segment sequentially through a small buffer, which is cheaper than allocating memory for the whole file.
 
 use crate::disk::DiskFile;
 use crate::record::{Head, RECORD_HEADER_SIZE};
 use std::io;
 
-/// Bytes read at once, if no record is longer; they stay in a processor's cache.
+/// Bytes per read, unless a record is longer. Small enough to stay in the CPU cache.
 const PIECE: usize = 256 << 10;
 
 /// The part of a file that was read last.
 pub(crate) struct Window {
     file: Box<dyn DiskFile>,
-    /// The file's. *Units*: bytes.
+    /// File size in bytes.
     size: usize,
-    /// Where in the file `bytes` begin.
+    /// File offset of `bytes`.
     from: usize,
     bytes: Vec<u8>,
 }
@@ -23,7 +23,7 @@ impl Window {
         Ok(Self { file, size, from: 0, bytes: Vec::new() })
     }
 
-    /// What follows `at`, where a record may begin: all of that record at least, if the file has it.
+    /// Returns the bytes from offset `at`, including the whole record that starts there unless the file ends first.
     pub(crate) fn rest(&mut self, at: usize) -> io::Result<&[u8]> {
         loop {
             let known = self.known(at);
@@ -45,7 +45,7 @@ impl Window {
         self.bytes.resize(wanted.min(self.size - at), 0);
         let read = self.file.read_at(at as u64, &mut self.bytes)?;
         if read < self.bytes.len() {
-            // it is shorter than it was
+            // The file was truncated after it was opened.
             self.bytes.truncate(read);
             self.size = at + read;
         }

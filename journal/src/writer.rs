@@ -1,12 +1,12 @@
-//! The journal: the log on a thread of its own, with group commit.
+//! The journal: runs the log on a writer thread, with group commit.
 
+use crate::index_queue::IndexQueue;
 use crate::log::{Log, Opened};
 use crate::poison::Poison;
-use crate::reader::{Answer, Reader, ReaderOrder, ReaderThread, RecordReader, tell};
+use crate::reader::{Answer, Reader, ReaderRequest, ReaderThread, RecordReader, notify_reader};
 use crate::record::RecordId;
-use crate::room::Left;
-use crate::written::Board;
-use crate::{Batch, Disk, Error, Forgotten, HlcReservation, Lsn, Options, Replay, Room, SyncMode, VerifiedLog};
+use crate::space::SpaceLeft;
+use crate::{Batch, BytePosition, Disk, Error, HlcReservation, Options, Purged, Replay, Room, SyncMode, VerifiedLog};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender, SyncSender};
@@ -14,48 +14,50 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-/// How long the log is quiet before it writes down what is known synced.
+/// Idle time after which the synced position is recorded in a batch mark.
 const ATTEST_AFTER: Duration = Duration::from_secs(1);
 
-/// Pause before a full disk is asked for room again.
-const ROOM_PAUSE: Duration = Duration::from_secs(1);
+/// Interval between allocation attempts on a full disk.
+const ALLOCATION_RETRY: Duration = Duration::from_secs(1);
 
-/// Records in a group from which on the next one waits for company; one client at a time makes fewer.
-const CROWD: usize = 8;
+/// After a group of at least this many records, the next sync waits for `sync_window`. A single client produces smaller
+/// groups.
+const LARGE_GROUP: usize = 8;
 
-/// News of durability, given on the journal's thread in the order of positions.
+/// A durability notification. The writer thread delivers them in position order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Durable {
     /// All records up to here survive a power cut.
-    Synced(Lsn),
-    /// All records up to here are written but may be lost to a power cut; in mode `Periodic` they count as published.
-    Written(Lsn),
-    /// A write or sync failed. Said once; no position follows, later appends are refused.
+    Synced(BytePosition),
+    /// All records up to here are written but not synced. Only sent in `Periodic` mode, where callers treat it as
+    /// durable.
+    Written(BytePosition),
+    /// A write or sync failed. This is the last notification, and later appends fail.
     Failed(Arc<str>),
 }
 
 /// Called for each [`Durable`]; must not block.
 pub type OnDurable = Box<dyn Fn(Durable) + Send>;
 
-type OnForgotten = Box<dyn FnOnce(Result<Forgotten, Error>) + Send>;
+type OnPurged = Box<dyn FnOnce(Result<Purged, Error>) + Send>;
 
-enum WriterOrder {
+enum WriterRequest {
     Append(Batch),
-    Forget(Lsn, OnForgotten),
+    Purge(BytePosition, OnPurged),
 }
 
-/// Figures of a running journal.
+/// Statistics of a running journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stats {
     /// Bytes in live segments.
     pub live_bytes: u64,
     /// Live segments.
     pub segment_count: usize,
-    /// Bytes appended and not yet published.
+    /// Bytes appended and not yet written.
     pub pending_bytes: usize,
     /// Batches written so far.
     pub batch_count: u64,
-    /// Syncs that published a position so far.
+    /// Number of syncs that advanced the durable position.
     pub sync_count: u64,
     /// Memory of the index, in bytes.
     pub index_bytes: usize,
@@ -70,20 +72,20 @@ struct Gauges {
     sync_count: AtomicU64,
     index_bytes: Arc<AtomicUsize>,
     left_in_segment: AtomicU64,
-    /// The disk has no room for another segment.
+    /// The disk has no space for another segment.
     is_disk_full: AtomicBool,
     /// See [`Journal::leave_free`].
     left_free: AtomicU64,
-    /// What it said when it was asked last.
+    /// Error message of the last failed allocation.
     refusal: Mutex<String>,
 }
 
 /// The handle of a running journal: one owner appends. Dropping it writes what is queued and waits for the threads.
 pub struct Journal {
     dir: PathBuf,
-    orders: Option<Sender<WriterOrder>>,
+    requests: Option<Sender<WriterRequest>>,
     reader: Reader,
-    appended: Lsn,
+    appended: BytePosition,
     options: Options,
     gauges: Arc<Gauges>,
     poison: Poison,
@@ -91,7 +93,7 @@ pub struct Journal {
 }
 
 impl Journal {
-    /// Opens or creates the log in `dir` and starts its threads. All that the replay holds is durable.
+    /// Opens or creates the log in `dir` and starts its threads. All records in the returned replay are durable.
     ///
     /// # Errors
     /// Those of [`Log::open`]; `Io` if a thread cannot be started.
@@ -107,27 +109,27 @@ impl Journal {
     /// Like [`open`](Self::open), for a log that the caller has already verified.
     ///
     /// # Errors
-    /// `NoRoom`, `Io`.
+    /// `DiskFull`, `Io`.
     pub fn start(verified: VerifiedLog, on_durable: OnDurable) -> Result<(Self, Replay), Error> {
         let (dir, options, disk) = (verified.dir.clone(), verified.options.clone(), verified.disk.clone());
         let Opened { log, index, replay } = Log::open_verified(verified)?;
         let gauges = Arc::new(Gauges { left_free: options.left_free.into(), ..Gauges::default() });
-        let (reader_orders, reader_inbox) = mpsc::sync_channel(options.reads_max.saturating_mul(2).max(1024));
-        let reader = Reader::new(reader_orders.clone(), options.reads_max);
+        let (reader_requests, reader_inbox) = mpsc::sync_channel(options.reads_max.saturating_mul(2).max(1024));
+        let reader = Reader::new(reader_requests.clone(), options.reads_max);
         let records = RecordReader::new(&dir, disk);
-        let board = Board::default();
-        let news = (board.clone(), log.appended());
-        let reading = ReaderThread::new(index, records, news, &reader, gauges.index_bytes.clone());
-        let (orders, inbox) = mpsc::channel();
+        let index_queue = IndexQueue::default();
+        let update = (index_queue.clone(), log.appended());
+        let reading = ReaderThread::new(index, records, update, &reader, gauges.index_bytes.clone());
+        let (requests, inbox) = mpsc::channel();
         let (appended, poison) = (log.appended(), log.poison());
         let mut writing = WriterThread {
             log,
             inbox,
             waiting: Vec::new(),
             is_stalled: false,
-            room_due: None,
-            reader: reader_orders,
-            board,
+            allocation_due: None,
+            reader: reader_requests,
+            index_queue,
             on_durable,
             gauges: gauges.clone(),
             mode: options.sync,
@@ -135,10 +137,10 @@ impl Journal {
             group_began: Instant::now(),
             group_size: 0,
             sync_due: None,
-            failure_told: false,
+            failure_reported: false,
             poison: poison.clone(),
         };
-        writing.keep_ahead()?;
+        writing.preallocate_next()?;
         writing.measure();
         let start = |name: &str, work: Box<dyn FnOnce() + Send>| {
             thread::Builder::new().name(name.to_owned()).spawn(work).map_err(Error::io("start a thread for", &dir))
@@ -147,7 +149,7 @@ impl Journal {
             start("journal-reader", Box::new(move || reading.run(&reader_inbox)))?,
             start("journal", Box::new(move || writing.run()))?,
         ];
-        Ok((Self { dir, orders: Some(orders), reader, appended, options, gauges, poison, threads }, replay))
+        Ok((Self { dir, requests: Some(requests), reader, appended, options, gauges, poison, threads }, replay))
     }
 
     /// An empty batch for this journal.
@@ -155,26 +157,27 @@ impl Journal {
         Batch::new(&self.options)
     }
 
-    /// Queues the records and returns the position after them; never blocks. The batch is emptied.
+    /// Queues the records, empties the batch and returns the position after them. Never blocks.
+    ///
+    /// On a full disk the records wait in memory, so check [`room`](Self::room) before admitting new work.
     ///
     /// # Errors
-    /// `Full`, `RecordTooLarge` (the batch keeps its records); `Poisoned` after a failure. A full disk is none: what is appended waits
-    /// for room, unpublished, so look at [`room`](Self::room) before you begin something.
-    pub fn append(&mut self, batch: &mut Batch) -> Result<Lsn, Error> {
+    /// `Full` or `RecordTooLarge`, which leave the batch unchanged; `Poisoned` after a failure.
+    pub fn append(&mut self, batch: &mut Batch) -> Result<BytePosition, Error> {
         self.poison.check()?;
         if batch.is_empty() {
             return Ok(self.appended);
         }
-        self.check_room(batch)?;
-        let orders = self.orders.as_ref().ok_or(Error::Closed("journal"))?;
+        self.check_limits(batch)?;
+        let requests = self.requests.as_ref().ok_or(Error::Closed("journal"))?;
         let position = self.appended.plus(batch.size());
         self.gauges.pending_bytes.fetch_add(batch.size(), Ordering::Relaxed);
-        orders.send(WriterOrder::Append(batch.take())).map_err(|_| Error::Closed("journal"))?;
+        requests.send(WriterRequest::Append(batch.take())).map_err(|_| Error::Closed("journal"))?;
         self.appended = position;
         Ok(position)
     }
 
-    fn check_room(&self, batch: &Batch) -> Result<(), Error> {
+    fn check_limits(&self, batch: &Batch) -> Result<(), Error> {
         let (pending, more, max) = (self.pending_bytes(), batch.size(), self.options.pending_max);
         if pending.saturating_add(more) > max {
             return Err(Error::Full { pending, more, max });
@@ -183,13 +186,13 @@ impl Journal {
         if size > max { Err(Error::RecordTooLarge { size, max }) } else { Ok(()) }
     }
 
-    /// What may still be begun.
+    /// The journal's remaining space, for admission control.
     pub fn room(&self) -> Room {
         let gauges = &self.gauges;
         let pending = self.pending_bytes() as u64;
         let live = gauges.live_bytes.load(Ordering::Relaxed);
         let is_full = gauges.is_disk_full.load(Ordering::Relaxed);
-        let left = Left {
+        let left = SpaceLeft {
             segment_size: u64::from(self.options.segment_size),
             under_cap: self.options.max_bytes.saturating_sub(live + pending),
             on_full_disk: is_full.then(|| gauges.left_in_segment.load(Ordering::Relaxed).saturating_sub(pending)),
@@ -197,12 +200,12 @@ impl Journal {
         left.room()
     }
 
-    /// Leaves so many bytes of the disk to others from now on, or [`Options::left_free`] if that is more.
+    /// Makes new segments leave `bytes` of the disk free, or [`Options::left_free`] if that is more.
     pub fn leave_free(&self, bytes: u64) {
         self.gauges.left_free.store(bytes.max(self.options.left_free), Ordering::Relaxed);
     }
 
-    /// Why there is not ample room, and what to do; `None` if there is.
+    /// The error that explains why space is short, or `None` if it is ample.
     pub fn shortage(&self) -> Option<Error> {
         if self.room() == Room::Ample {
             return None;
@@ -210,7 +213,7 @@ impl Journal {
         let dir = self.dir.clone();
         if self.gauges.is_disk_full.load(Ordering::Relaxed) {
             let refusal = self.gauges.refusal.lock().unwrap_or_else(PoisonError::into_inner).clone();
-            return Some(Error::NoRoom { dir, needed: u64::from(self.options.segment_size), refusal });
+            return Some(Error::DiskFull { dir, needed: u64::from(self.options.segment_size), refusal });
         }
         Some(Error::OverCapacity {
             dir,
@@ -223,18 +226,18 @@ impl Journal {
     ///
     /// # Errors
     /// Those of [`append`](Self::append).
-    pub fn reserve_hlc(&mut self, upto: u64) -> Result<Lsn, Error> {
+    pub fn reserve_hlc(&mut self, upto: u64) -> Result<BytePosition, Error> {
         let mut batch = self.batch();
         HlcReservation { upto }.push(&mut batch)?;
         self.append(&mut batch)
     }
 
     /// Position after the last append.
-    pub fn appended(&self) -> Lsn {
+    pub fn appended(&self) -> BytePosition {
         self.appended
     }
 
-    /// Bytes that wait for the disk: admit new work only well below [`Options::pending_max`].
+    /// Bytes queued for writing. Admit new work only well below [`Options::pending_max`].
     pub fn pending_bytes(&self) -> usize {
         self.gauges.pending_bytes.load(Ordering::Relaxed)
     }
@@ -252,21 +255,21 @@ impl Journal {
         self.reader.clone()
     }
 
-    /// Removes the leading segments that lie wholly below `position`; the caller vouches that nothing in them is needed
-    /// (folded into a durable checkpoint, or appended again). `done` runs when the files are gone.
+    /// Deletes the leading segments that end at or before `position`, then calls `done`. The caller guarantees that
+    /// their records are covered by a durable checkpoint or were appended again.
     ///
     /// # Errors
-    /// `Closed` if the journal's thread has ended.
-    pub fn forget_below(
+    /// `Closed` if the writer thread has stopped.
+    pub fn purge_below(
         &self,
-        position: Lsn,
-        done: impl FnOnce(Result<Forgotten, Error>) + Send + 'static,
+        position: BytePosition,
+        done: impl FnOnce(Result<Purged, Error>) + Send + 'static,
     ) -> Result<(), Error> {
-        let orders = self.orders.as_ref().ok_or(Error::Closed("journal"))?;
-        orders.send(WriterOrder::Forget(position, Box::new(done))).map_err(|_| Error::Closed("journal"))
+        let requests = self.requests.as_ref().ok_or(Error::Closed("journal"))?;
+        requests.send(WriterRequest::Purge(position, Box::new(done))).map_err(|_| Error::Closed("journal"))
     }
 
-    /// Current figures.
+    /// Current statistics.
     pub fn stats(&self) -> Stats {
         Stats {
             live_bytes: self.gauges.live_bytes.load(Ordering::Relaxed),
@@ -278,18 +281,19 @@ impl Journal {
         }
     }
 
-    /// Writes and syncs what is queued and ends the threads.
+    /// Writes and syncs the queued records and stops the threads.
     ///
     /// # Errors
-    /// `Poisoned` if a write or sync failed at any time, or if a full disk had no room for what was queued; `Closed` if a thread panicked.
+    /// `Poisoned` if any write or sync failed or the queued records did not fit on the disk; `Closed` if a thread
+    /// panicked.
     pub fn close(mut self) -> Result<(), Error> {
         self.stop()?;
         self.poison.check()
     }
 
     fn stop(&mut self) -> Result<(), Error> {
-        self.orders = None;
-        // The writer first: it tells the reader to end.
+        self.requests = None;
+        // Join the writer first, because it tells the reader to stop.
         let ended: Vec<_> = self.threads.drain(..).rev().map(JoinHandle::join).collect();
         if ended.iter().all(Result::is_ok) { Ok(()) } else { Err(Error::Closed("journal")) }
     }
@@ -303,28 +307,28 @@ impl Drop for Journal {
 
 struct WriterThread {
     log: Log,
-    inbox: Receiver<WriterOrder>,
-    /// Appended and not written for want of room; bounded by [`Options::pending_max`].
+    inbox: Receiver<WriterRequest>,
+    /// Batches that are waiting for disk space. Bounded by [`Options::pending_max`].
     waiting: Vec<Batch>,
-    /// The current segment is full and there is no other: nothing is written before the disk was asked again.
+    /// The current segment is full and there is no spare. Writes pause until the next allocation attempt.
     is_stalled: bool,
-    /// When a full disk is asked for room again.
-    room_due: Option<Instant>,
-    reader: SyncSender<ReaderOrder>,
-    /// What the reader is to know without being told each time.
-    board: Board,
+    /// Time of the next allocation attempt on a full disk.
+    allocation_due: Option<Instant>,
+    reader: SyncSender<ReaderRequest>,
+    /// Locations of written records, for the reader thread to index.
+    index_queue: IndexQueue,
     on_durable: OnDurable,
     gauges: Arc<Gauges>,
     mode: SyncMode,
     /// See [`Options::sync_window`].
     sync_window: Duration,
-    /// When the last group was taken.
+    /// When the last group was dequeued.
     group_began: Instant,
-    /// Records of the last group.
+    /// Number of records in the last group.
     group_size: usize,
     /// When the next periodic sync is due; `None` if nothing is unsynced.
     sync_due: Option<Instant>,
-    failure_told: bool,
+    failure_reported: bool,
     poison: Poison,
 }
 
@@ -332,7 +336,7 @@ impl WriterThread {
     fn run(mut self) {
         loop {
             let first = match self.wait() {
-                Ok(order) => Some(order),
+                Ok(request) => Some(request),
                 Err(RecvTimeoutError::Timeout) => None,
                 Err(RecvTimeoutError::Disconnected) => break,
             };
@@ -341,71 +345,71 @@ impl WriterThread {
                     self.gather();
                     self.take_queued(first)
                 }
-                None => self.on_quiet(),
+                None => self.on_timeout(),
             };
-            self.settle(step);
+            self.report_failure(step);
         }
         let end = self.end();
-        self.settle(end);
-        let _ = tell(&self.reader, ReaderOrder::Ended);
-        if !self.failure_told {
+        self.report_failure(end);
+        let _ = notify_reader(&self.reader, ReaderRequest::Ended);
+        if !self.failure_reported {
             let closed = self.log.close();
-            // nobody hears of news any more, but whoever closes the journal hears of the failure
+            // No further notification is sent, so `Journal::close` reports this failure.
             let _ = closed.inspect_err(|error| drop(self.poison.set(error)));
         }
     }
 
-    /// The next order, or a time-out when something is due or the log has been quiet.
-    fn wait(&self) -> Result<WriterOrder, RecvTimeoutError> {
-        if self.failure_told {
+    /// Waits for the next request. Times out when a periodic sync, an allocation attempt or an idle batch mark is due.
+    fn wait(&self) -> Result<WriterRequest, RecvTimeoutError> {
+        if self.failure_reported {
             return self.inbox.recv().map_err(|_| RecvTimeoutError::Disconnected);
         }
-        let patience = match self.sync_due.into_iter().chain(self.room_due).min() {
+        let timeout = match self.sync_due.into_iter().chain(self.allocation_due).min() {
             Some(due) => due.saturating_duration_since(Instant::now()),
             None if self.log.needs_attest() => ATTEST_AFTER,
             None => return self.inbox.recv().map_err(|_| RecvTimeoutError::Disconnected),
         };
-        self.inbox.recv_timeout(patience)
+        self.inbox.recv_timeout(timeout)
     }
 
-    /// Waits for others to share the next sync, if others shared the last one: who works alone is not held up.
+    /// Group commit: waits for more appends if the last group was large. A single client is not delayed.
     fn gather(&self) {
-        if self.mode == SyncMode::Group && self.group_size >= CROWD {
+        if self.mode == SyncMode::Group && self.group_size >= LARGE_GROUP {
             thread::sleep(self.sync_window.saturating_sub(self.group_began.elapsed()));
         }
     }
 
-    /// Takes all that is queued: one write, one sync.
-    fn take_queued(&mut self, first: WriterOrder) -> Result<(), Error> {
-        let queued: Vec<WriterOrder> = std::iter::once(first).chain(self.inbox.try_iter()).collect();
-        let mut forgets = Vec::new();
-        for order in queued {
-            match order {
-                WriterOrder::Append(batch) => self.waiting.push(batch),
-                WriterOrder::Forget(position, done) => forgets.push((position, done)),
+    /// Processes all queued requests with one write and one sync.
+    fn take_queued(&mut self, first: WriterRequest) -> Result<(), Error> {
+        let queued: Vec<WriterRequest> = std::iter::once(first).chain(self.inbox.try_iter()).collect();
+        let mut purges = Vec::new();
+        for request in queued {
+            match request {
+                WriterRequest::Append(batch) => self.waiting.push(batch),
+                WriterRequest::Purge(position, done) => purges.push((position, done)),
             }
         }
         (self.group_began, self.group_size) = (Instant::now(), self.waiting.iter().map(Batch::count).sum());
         self.publish()?;
-        let forgotten = forgets.into_iter().try_for_each(|(position, done)| self.forget(position, done));
+        let purged = purges.into_iter().try_for_each(|(position, done)| self.purge(position, done));
         self.measure();
-        forgotten
+        purged
     }
 
-    /// Writes what waits, as far as there is room, and tells how far the log is durable.
+    /// Writes the waiting batches that fit on the disk and reports the durable position.
     fn publish(&mut self) -> Result<(), Error> {
         let committed = self.commit();
-        // Figures first: whoever hears the news finds them true.
+        // Update the statistics first, so that they are current when the notification arrives.
         self.measure();
-        if let Some(news) = committed? {
-            (self.on_durable)(news);
+        if let Some(update) = committed? {
+            (self.on_durable)(update);
         }
-        self.keep_ahead()?;
+        self.preallocate_next()?;
         self.measure();
         Ok(())
     }
 
-    /// Writes the batches and syncs them if it is time; what is to be published.
+    /// Writes the batches and syncs if a sync is due. Returns the notification to send.
     fn commit(&mut self) -> Result<Option<Durable>, Error> {
         let before = self.log.appended();
         self.write()?;
@@ -422,9 +426,9 @@ impl WriterThread {
         self.sync().map(Some)
     }
 
-    /// Writes all batches at once; if there is no room for that, one by one while there is.
+    /// Writes all batches at once or, if they do not fit, one at a time until the disk is full.
     fn write(&mut self) -> Result<(), Error> {
-        if self.is_stalled && self.room_due.is_some_and(|due| due > Instant::now()) {
+        if self.is_stalled && self.allocation_due.is_some_and(|due| due > Instant::now()) {
             return Ok(());
         }
         let mut waiting = std::mem::take(&mut self.waiting);
@@ -439,33 +443,33 @@ impl WriterThread {
         Ok(())
     }
 
-    /// Writes all of these batches or, for want of room, none; how many that were.
+    /// Writes all of the batches, or none if the disk is full. Returns the number written.
     fn write_some(&mut self, batches: &[Batch]) -> Result<usize, Error> {
         let placements = match self.log.write(batches) {
-            Err(Error::NoRoom { refusal, .. }) => {
+            Err(Error::DiskFull { refusal, .. }) => {
                 self.note_full(refusal);
                 return Ok(0);
             }
             written => written?,
         };
-        if self.board.add(placements, self.log.appended()) {
-            tell(&self.reader, ReaderOrder::Written)?;
+        if self.index_queue.add(placements, self.log.appended()) {
+            notify_reader(&self.reader, ReaderRequest::Written)?;
         }
         self.gauges.batch_count.fetch_add(batches.len() as u64, Ordering::Relaxed);
         Ok(batches.len())
     }
 
-    /// Sees to it that the next segment has its room before it is needed.
-    fn keep_ahead(&mut self) -> Result<(), Error> {
+    /// Preallocates the next segment before it is needed.
+    fn preallocate_next(&mut self) -> Result<(), Error> {
         let has_spare = self.log.spare_count() > 0;
-        if self.room_due.map_or(has_spare, |due| due > Instant::now()) {
+        if self.allocation_due.map_or(has_spare, |due| due > Instant::now()) {
             return Ok(());
         }
-        match self.log.set_aside(1, self.gauges.left_free.load(Ordering::Relaxed)) {
-            Err(Error::NoRoom { refusal, .. }) => self.note_full(refusal),
-            set_aside => {
-                set_aside?;
-                self.room_due = None;
+        match self.log.preallocate(1, self.gauges.left_free.load(Ordering::Relaxed)) {
+            Err(Error::DiskFull { refusal, .. }) => self.note_full(refusal),
+            preallocate => {
+                preallocate?;
+                self.allocation_due = None;
                 self.gauges.is_disk_full.store(false, Ordering::Relaxed);
             }
         }
@@ -473,7 +477,7 @@ impl WriterThread {
     }
 
     fn note_full(&mut self, refusal: String) {
-        self.room_due = Some(Instant::now() + ROOM_PAUSE);
+        self.allocation_due = Some(Instant::now() + ALLOCATION_RETRY);
         *self.gauges.refusal.lock().unwrap_or_else(PoisonError::into_inner) = refusal;
         self.gauges.is_disk_full.store(true, Ordering::Relaxed);
     }
@@ -485,13 +489,13 @@ impl WriterThread {
         Ok(Durable::Synced(synced))
     }
 
-    fn on_quiet(&mut self) -> Result<(), Error> {
-        if self.room_due.is_some_and(|due| due <= Instant::now()) {
+    fn on_timeout(&mut self) -> Result<(), Error> {
+        if self.allocation_due.is_some_and(|due| due <= Instant::now()) {
             return self.publish();
         }
         if self.sync_due.is_some() {
-            let news = self.sync()?;
-            (self.on_durable)(news);
+            let update = self.sync()?;
+            (self.on_durable)(update);
             return Ok(());
         }
         self.log.attest()?;
@@ -499,39 +503,39 @@ impl WriterThread {
         Ok(())
     }
 
-    /// The last words: what waits is written, or given up as a crash would.
+    /// Writes the waiting batches at shutdown. Those that do not fit are dropped, as in a crash.
     fn end(&mut self) -> Result<(), Error> {
-        if self.failure_told || self.waiting.is_empty() {
+        if self.failure_reported || self.waiting.is_empty() {
             return Ok(());
         }
-        self.room_due = None;
+        self.allocation_due = None;
         self.publish()?;
         let needed = self.waiting.iter().map(Batch::size).sum::<usize>() as u64;
         let refusal = self.gauges.refusal.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let dir = self.log.dir().to_path_buf();
-        if self.waiting.is_empty() { Ok(()) } else { Err(Error::NoRoom { dir, needed, refusal }) }
+        if self.waiting.is_empty() { Ok(()) } else { Err(Error::DiskFull { dir, needed, refusal }) }
     }
 
-    fn forget(&mut self, position: Lsn, done: OnForgotten) -> Result<(), Error> {
-        // What the caller appended again instead must be durable first.
+    fn purge(&mut self, position: BytePosition, done: OnPurged) -> Result<(), Error> {
+        // Records that the caller copied forward must be durable before their originals are deleted.
         if let Err(error) = self.log.sync() {
             done(Err(Error::Poisoned(self.poison.set(&error))));
             return Err(error);
         }
-        let forgotten = self.log.forget_below(position);
-        let (first_segment, segments) = (forgotten.first_segment, forgotten.segments.clone());
-        let done = Box::new(move |removed: Result<(), Error>| done(removed.map(|()| forgotten)));
-        // A reader that has ended drops the callback; the files are read again at the next open.
-        let _ = tell(&self.reader, ReaderOrder::Forget { first_segment, segments, done });
+        let purged = self.log.purge_below(position);
+        let (first_segment, segments) = (purged.first_segment, purged.segments.clone());
+        let done = Box::new(move |removed: Result<(), Error>| done(removed.map(|()| purged)));
+        // If the reader has stopped, the callback is dropped and the next open reads the files again.
+        let _ = notify_reader(&self.reader, ReaderRequest::Purge { first_segment, segments, done });
         Ok(())
     }
 
-    fn settle(&mut self, step: Result<(), Error>) {
+    fn report_failure(&mut self, step: Result<(), Error>) {
         let Err(error) = step else { return };
         let text = self.poison.set(&error);
-        (self.sync_due, self.room_due) = (None, None);
-        if !std::mem::replace(&mut self.failure_told, true) {
-            let _ = tell(&self.reader, ReaderOrder::Failed(text.clone()));
+        (self.sync_due, self.allocation_due) = (None, None);
+        if !std::mem::replace(&mut self.failure_reported, true) {
+            let _ = notify_reader(&self.reader, ReaderRequest::Failed(text.clone()));
             (self.on_durable)(Durable::Failed(text));
         }
     }

@@ -12,9 +12,9 @@ fn with_checksum(body: &[u8]) -> Vec<u8> {
 #[test]
 fn record_bytes_are_pinned() {
     let mut batch = Batch::new(&options());
-    batch.push(Kind::COMMAND_DELTA, 1, 2, &id(7), b"delta").expect("fits");
-    HlcReservation { upto: 0x0102_0304_0506_0708 }.push(&mut batch).expect("fits");
-    batch.push(Kind::NODE_META, 1, 0, &id(0), &[0, 2]).expect("fits");
+    batch.push(Kind::COMMAND_DELTA, 1, 2, &id(7), b"delta").expect("the record fits");
+    HlcReservation { upto: 0x0102_0304_0506_0708 }.push(&mut batch).expect("the record fits");
+    batch.push(Kind::NODE_META, 1, 0, &id(0), &[0, 2]).expect("the record fits");
     let pinned = [
         "000000050101000200000000000000000000000000000000000000078d03038f64656c7461",
         "000000080201000000000000000000000000000000000000000000006a9981640102030405060708",
@@ -29,13 +29,13 @@ fn unknown_last_record_is_never_a_torn_tail() {
     let unknown = (0..=255).flat_map(|kind| [0, 1, 200].map(|version| (kind, version)));
     for (kind, version) in unknown.filter(|pair| !matches!(pair, (1 | 2 | 4 | 0xff, 1))) {
         let disk = FaultDisk::new(1);
-        let mut log = open_log(&disk, &options()).expect("new").log;
-        write_synced(&mut log, &options(), 1, 10).expect("written");
+        let mut log = open_log(&disk, &options()).expect("a new log opens").log;
+        write_synced(&mut log, &options(), 1, 10).expect("the write succeeds");
         let mut header = [0; 28];
         header[4..6].copy_from_slice(&[kind, version]);
         let bytes = [records(&disk, &log), with_checksum(&header)].concat();
         disk.replace(&segment(1), bytes.clone());
-        let damage = Inspection::of(dir(), &*disk.mount()).expect("readable").damage;
+        let damage = Inspection::of(dir(), &*disk.mount()).expect("the read succeeds").damage;
         assert!(matches!(damage[..], [Error::Unknown { .. }]), "kind {kind}, version {version}: {damage:?}");
         let replayed = open_log(&disk, &options()).and_then(|mut opened| {
             opened

@@ -1,30 +1,30 @@
-//! Looking at a log: what it holds, and every damage that would keep a node from starting.
+//! Log inspection reports the contents and any damage that would keep a node from starting.
 
 mod harness;
 
 use harness::{dir, open, open_log, options, segment, write_synced};
-use journal::{FaultDisk, Inspection, Kind, Lsn};
+use journal::{BytePosition, FaultDisk, Inspection, Kind};
 
-/// A log of several segments that was stopped hard, and its end.
-fn written(disk: &FaultDisk) -> Lsn {
-    let mut log = open_log(disk, &options()).expect("new").log;
+/// Writes several segments, kills the process and returns the end position.
+fn written(disk: &FaultDisk) -> BytePosition {
+    let mut log = open_log(disk, &options()).expect("a new log opens").log;
     for number in 0..30 {
-        write_synced(&mut log, &options(), number, 500).expect("written");
+        write_synced(&mut log, &options(), number, 500).expect("the write succeeds");
     }
     disk.kill();
     log.appended()
 }
 
-fn look(disk: &FaultDisk) -> Inspection {
-    Inspection::of(dir(), &*disk.mount()).expect("readable")
+fn inspect(disk: &FaultDisk) -> Inspection {
+    Inspection::of(dir(), &*disk.mount()).expect("the read succeeds")
 }
 
 #[test]
-fn a_sound_log_is_counted_and_not_touched() {
+fn intact_log_is_counted_and_unchanged() {
     let disk = FaultDisk::new(1);
     let end = written(&disk);
     let before: Vec<_> = disk.names().iter().map(|name| disk.contents(name)).collect();
-    let seen = look(&disk);
+    let seen = inspect(&disk);
     assert_eq!(disk.names().iter().map(|name| disk.contents(name)).collect::<Vec<_>>(), before);
     assert!(seen.damage.is_empty() && !seen.is_closed && seen.unfinished == 0, "{seen:?}");
     assert_eq!((seen.end(), seen.kinds[&Kind::COMMAND_DELTA].count), (end, 30));
@@ -34,36 +34,36 @@ fn a_sound_log_is_counted_and_not_touched() {
 }
 
 #[test]
-fn a_log_in_use_is_read_beside_its_writer() {
+fn log_can_be_inspected_while_it_is_written() {
     let disk = FaultDisk::new(2);
     let mut running = open(&disk, &options());
     running.journal.reserve_hlc(77).expect("reserved");
     for number in 0..200 {
-        let position = running.append(number, 300).expect("appended");
-        let seen = look(&disk);
+        let position = running.append(number, 300).expect("the append succeeds");
+        let seen = inspect(&disk);
         assert!(seen.damage.is_empty(), "{:?}", seen.damage);
         if number % 10 == 0 {
-            running.await_durable(position).expect("durable");
-            assert!(look(&disk).end() >= position);
+            running.await_durable(position).expect("the data becomes durable");
+            assert!(inspect(&disk).end() >= position);
         }
     }
-    assert_eq!(look(&disk).hlc_reserved, Some(77));
+    assert_eq!(inspect(&disk).hlc_reserved, Some(77));
     running.journal.close().expect("closed");
-    assert!(look(&disk).is_closed);
+    assert!(inspect(&disk).is_closed);
 }
 
 #[test]
-fn whatever_keeps_a_node_from_starting_is_found_with_its_place() {
+fn damage_is_reported_with_its_location() {
     for at in [3, 100, 1000, 3000] {
         let disk = FaultDisk::new(3);
         written(&disk);
-        let mut bytes = disk.contents(&segment(2)).expect("there");
+        let mut bytes = disk.contents(&segment(2)).expect("the file exists");
         bytes[at] ^= 4;
         disk.replace(&segment(2), bytes);
-        let mut bytes = disk.contents(&segment(4)).expect("there");
+        let mut bytes = disk.contents(&segment(4)).expect("the file exists");
         bytes.truncate(2000);
         disk.replace(&segment(4), bytes);
-        let damage = look(&disk).damage;
+        let damage = inspect(&disk).damage;
         let places: Vec<String> = damage.iter().map(ToString::to_string).collect();
         assert!(places.iter().any(|text| text.contains("segment-000002.log: damage at byte")), "{places:?}");
         assert!(places.iter().any(|text| text.contains("segment-000005.log") || text.contains("segment-000004.log")));
@@ -72,17 +72,18 @@ fn whatever_keeps_a_node_from_starting_is_found_with_its_place() {
 }
 
 #[test]
-fn a_torn_tail_is_no_damage_and_a_lost_segment_is() {
+fn missing_segment_is_damage_but_a_torn_tail_is_not() {
     let disk = FaultDisk::new(4);
     written(&disk);
-    let (newest, size) = look(&disk).segments.last().map(|last| (last.number, last.bytes)).expect("some");
-    let mut bytes = disk.contents(&segment(newest)).expect("there");
+    let (newest, size) =
+        inspect(&disk).segments.last().map(|last| (last.number, last.bytes)).expect("at least one item");
+    let mut bytes = disk.contents(&segment(newest)).expect("the file exists");
     bytes.truncate(size as usize);
     bytes.extend_from_slice(&[0x77; 100]);
     disk.replace(&segment(newest), bytes);
-    let seen = look(&disk);
+    let seen = inspect(&disk);
     assert_eq!((seen.unfinished, seen.damage.len()), (100, 0));
-    journal::Disk::remove(&*disk.mount(), &segment(3)).expect("removed");
-    let damage = look(&disk).damage;
+    journal::Disk::remove(&*disk.mount(), &segment(3)).expect("the removal succeeds");
+    let damage = inspect(&disk).damage;
     assert!(damage.len() == 1 && damage[0].to_string().contains("segment-000004.log"), "{damage:?}");
 }

@@ -1,9 +1,9 @@
-//! Random histories: no published position is ever lost, a replay is always a prefix of what was appended.
+//! Property tests: a position reported as durable is never lost, and replay returns a prefix of the appended records.
 
 mod harness;
 
 use harness::{batch_of, dir, id, number_of, open, open_log, options};
-use journal::{AfterFailure, FaultDisk, Index, Log, Lsn, Options, RecordReader};
+use journal::{AfterFailure, BytePosition, FaultDisk, Index, Log, Options, RecordReader};
 use proptest::prelude::*;
 
 #[derive(Clone, Debug)]
@@ -12,10 +12,11 @@ enum Step {
     Write(Vec<usize>),
     Sync,
     Attest,
-    Forget,
+    Purge,
     Kill,
     CutPower,
-    /// The nth sync from here fails, be it of records or of a new segment; then the process ends and perhaps the power.
+    /// Fails the nth sync from now, of records or of a segment header. Then restarts, with a power cut if the flag is
+    /// set.
     FailSync(u64, AfterFailure, bool),
     FailWrite(bool),
 }
@@ -26,7 +27,7 @@ fn step() -> impl Strategy<Value = Step> {
         8 => prop::collection::vec(0usize..900, 1..6).prop_map(Step::Write),
         6 => Just(Step::Sync),
         1 => Just(Step::Attest),
-        1 => Just(Step::Forget),
+        1 => Just(Step::Purge),
         1 => Just(Step::Kill),
         2 => Just(Step::CutPower),
         1 => (1u64..8, after, any::<bool>()).prop_map(|(nth, after, cut)| Step::FailSync(nth, after, cut)),
@@ -34,34 +35,34 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// A log under test and what is true of it.
-struct Story {
+/// A log under test and its expected state.
+struct Model {
     disk: FaultDisk,
     options: Options,
     log: Log,
     index: Index,
-    /// Position after each record, its number and size; ids repeat, so that they collect several records.
-    appended: Vec<(Lsn, u64, usize)>,
-    published: Lsn,
-    forgotten: Lsn,
+    /// The end position, id and size of each record. Ids repeat, so each has several records.
+    appended: Vec<(BytePosition, u64, usize)>,
+    published: BytePosition,
+    purged: BytePosition,
     next: u64,
 }
 
-impl Story {
+impl Model {
     fn begin(seed: u64, options: Options) -> Self {
         let disk = FaultDisk::new(seed);
-        let opened = open_log(&disk, &options).expect("new");
+        let opened = open_log(&disk, &options).expect("a new log opens");
         let (log, index) = (opened.log, opened.index);
-        let (published, forgotten) = (Lsn::ZERO, Lsn::ZERO);
-        Self { disk, options, log, index, appended: Vec::new(), published, forgotten, next: 0 }
+        let (published, purged) = (BytePosition::ZERO, BytePosition::ZERO);
+        Self { disk, options, log, index, appended: Vec::new(), published, purged, next: 0 }
     }
 
     fn take(&mut self, step: &Step) {
         match step {
             Step::Write(sizes) => self.write(sizes),
             Step::Sync => self.sync(),
-            Step::Attest => self.log.attest().expect("healthy"),
-            Step::Forget => self.forget(),
+            Step::Attest => self.log.attest().expect("no fault is injected"),
+            Step::Purge => self.purge(),
             Step::Kill => self.restart(false),
             Step::CutPower => self.restart(true),
             Step::FailSync(nth, after, cut) => {
@@ -104,17 +105,17 @@ impl Story {
     }
 
     fn sync(&mut self) {
-        self.published = self.log.sync().expect("healthy");
+        self.published = self.log.sync().expect("no fault is injected");
         assert_eq!(self.published, self.log.appended());
     }
 
-    fn forget(&mut self) {
+    fn purge(&mut self) {
         self.sync();
-        let upto = Lsn(self.published.0 / 2);
-        let forgotten = self.log.forget_below(upto);
-        self.index.forget_below(forgotten.first_segment);
-        Log::remove(dir(), &*self.disk.mount(), &forgotten.segments).expect("healthy");
-        self.forgotten = self.forgotten.max(upto);
+        let upto = BytePosition(self.published.0 / 2);
+        let purged = self.log.purge_below(upto);
+        self.index.purge_below(purged.first_segment);
+        Log::remove(dir(), &*self.disk.mount(), &purged.segments).expect("no fault is injected");
+        self.purged = self.purged.max(upto);
     }
 
     fn restart(&mut self, cuts_power: bool) {
@@ -126,13 +127,13 @@ impl Story {
         let opened = open_log(&self.disk, &self.options).expect("opens after any crash");
         let end = opened.replay.end();
         assert!(end >= self.published, "published {}, found {end}", self.published);
-        assert!(opened.replay.first() <= self.forgotten);
+        assert!(opened.replay.first() <= self.purged);
         self.appended.retain(|(position, ..)| *position <= end);
         let first = opened.replay.first();
         let expected: Vec<_> = self.appended.iter().filter(|(position, ..)| *position > first).copied().collect();
         let found: Vec<_> = opened
             .replay
-            .map(|record| record.expect("readable"))
+            .map(|record| record.expect("the read succeeds"))
             .map(|record| (record.position, number_of(&record), record.payload.len()))
             .collect();
         assert_eq!(found, expected);
@@ -141,10 +142,10 @@ impl Story {
         self.check_reads(first);
     }
 
-    fn check_reads(&self, first: Lsn) {
+    fn check_reads(&self, first: BytePosition) {
         let mut reader = RecordReader::new(dir(), self.disk.mount());
         for number in 0..7 {
-            let found = reader.read(&self.index, 1, &id(number)).expect("readable");
+            let found = reader.read(&self.index, 1, &id(number)).expect("the read succeeds");
             let found: Vec<usize> = found.iter().map(|stored| stored.payload.len()).collect();
             let records = self.appended.iter().filter(|(position, of, _)| *of == number && *position > first);
             assert_eq!(found, records.map(|(.., size)| *size).collect::<Vec<usize>>());
@@ -157,13 +158,13 @@ proptest! {
 
     #[test]
     fn a_published_position_is_never_lost(seed: u64, steps in prop::collection::vec(step(), 1..60)) {
-        let mut story = Story::begin(seed, options());
-        steps.iter().for_each(|step| story.take(step));
-        story.restart(true);
-        // Without an append between them, two crashes find the same.
-        let end = story.log.appended();
-        story.restart(true);
-        prop_assert_eq!(story.log.appended(), end);
+        let mut model = Model::begin(seed, options());
+        steps.iter().for_each(|step| model.take(step));
+        model.restart(true);
+        // Two crashes without an append between them recover the same records.
+        let end = model.log.appended();
+        model.restart(true);
+        prop_assert_eq!(model.log.appended(), end);
     }
 
     #[test]
@@ -176,21 +177,21 @@ proptest! {
         let mut next = 0;
         for (sizes, waits) in rounds {
             let mut running = open(&disk, &options());
-            let found: Vec<u64> = running.replay.clone().map(|record| number_of(&record.expect("readable"))).collect();
+            let found: Vec<u64> = running.replay.clone().map(|record| number_of(&record.expect("the read succeeds"))).collect();
             prop_assert!(found.starts_with(&known), "known {:?}, found {:?}", known, found);
             known = found;
             let mut positions = Vec::new();
             for size in sizes {
-                positions.push((running.append(next, size).expect("appended"), next));
+                positions.push((running.append(next, size).expect("the append succeeds"), next));
                 next += 1;
             }
             if let (true, Some((last, _))) = (waits, positions.last()) {
-                running.await_durable(*last).expect("durable");
+                running.await_durable(*last).expect("the data becomes durable");
             }
             disk.cut_power();
-            let harness::Running { journal, news, .. } = running;
+            let harness::Running { journal, notifications, .. } = running;
             drop(journal);
-            let published = news.try_iter().filter_map(|durable| match durable {
+            let published = notifications.try_iter().filter_map(|durable| match durable {
                 journal::Durable::Synced(position) => Some(position),
                 _ => None,
             }).max().unwrap_or_default();

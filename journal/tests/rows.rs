@@ -1,8 +1,8 @@
 //! The row checkpoint on real files.
 
 use journal::{
-    Disk, DiskFile, Error, FaultDisk, Lsn, OpenMode, RealDisk, RowChange, RowCheckpoint, RowOptions, RowSnapshot, Rows,
-    set_aside,
+    BytePosition, Disk, DiskFile, Error, FaultDisk, OpenMode, RealDisk, RowChange, RowCheckpoint, RowOptions,
+    RowSnapshot, Rows, set_aside,
 };
 use std::collections::BTreeMap;
 use std::io;
@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, mpsc};
 
-/// A directory of its own, removed at the end of the test.
+/// A temporary directory that is removed on drop.
 struct TempDir(PathBuf);
 
 impl TempDir {
@@ -18,7 +18,7 @@ impl TempDir {
         static NEXT: AtomicUsize = AtomicUsize::new(0);
         let name = format!("rows-{}-{}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
         let path = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(name);
-        // a test that was killed has left its own
+        // A killed test run may have left a directory with this name.
         let _ = std::fs::remove_dir_all(&path);
         std::fs::create_dir_all(&path).expect("directory");
         Self(path)
@@ -36,7 +36,7 @@ fn put(key: &str, value: &str) -> RowChange {
 }
 
 fn open(options: &RowOptions) -> RowCheckpoint {
-    RowCheckpoint::open(options, Arc::new(RealDisk)).expect("opens")
+    RowCheckpoint::open(options, Arc::new(RealDisk)).expect("opening succeeds")
 }
 
 fn snapshot(options: &RowOptions) -> RowSnapshot {
@@ -46,44 +46,45 @@ fn snapshot(options: &RowOptions) -> RowSnapshot {
 fn all(options: &RowOptions) -> Vec<(String, String)> {
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).expect("text");
     let mut found = Vec::new();
-    snapshot(options).load_all(|key, value| found.push((text(key), text(value)))).expect("readable");
+    snapshot(options).load_all(|key, value| found.push((text(key), text(value)))).expect("the read succeeds");
     found
 }
 
-fn checkpoint(rows: &RowCheckpoint, position: u64) -> Result<Lsn, Error> {
-    let (tell, done) = mpsc::channel();
-    rows.checkpoint(Lsn(position), Box::new(move |end| tell.send(end).expect("waiting")))?;
-    done.recv().expect("answered")
+fn checkpoint(rows: &RowCheckpoint, position: u64) -> Result<BytePosition, Error> {
+    let (sender, done) = mpsc::channel();
+    rows.checkpoint(BytePosition(position), Box::new(move |end| sender.send(end).expect("the receiver is alive")))?;
+    done.recv().expect("a reply arrives")
 }
 
 #[test]
-fn rows_and_marker_come_back_after_a_checkpoint() {
+fn rows_and_marker_persist_after_a_checkpoint() {
     let dir = TempDir::new();
     let options = RowOptions::new(&dir.0, [1; 32]);
     let found = RowCheckpoint::marker(&options, &RealDisk).expect("empty");
     assert_eq!(found, None);
     let rows = open(&options);
-    rows.apply(vec![put("a", "1"), put("b", "2"), put("a", "3")]).expect("taken");
-    rows.apply(vec![RowChange { key: "b".into(), value: None }, put("c", "4")]).expect("taken");
-    assert_eq!(checkpoint(&rows, 77).expect("durable"), Lsn(77));
-    assert_eq!(RowCheckpoint::marker(&options, &RealDisk).expect("there"), Some(Lsn(77)));
-    rows.close().expect("closes");
-    let found = RowCheckpoint::marker(&options, &RealDisk).expect("there");
-    assert_eq!(found, Some(Lsn(77)));
+    rows.apply(vec![put("a", "1"), put("b", "2"), put("a", "3")]).expect("the request is accepted");
+    rows.apply(vec![RowChange { key: "b".into(), value: None }, put("c", "4")]).expect("the request is accepted");
+    assert_eq!(checkpoint(&rows, 77).expect("the data becomes durable"), BytePosition(77));
+    assert_eq!(RowCheckpoint::marker(&options, &RealDisk).expect("the file exists"), Some(BytePosition(77)));
+    rows.close().expect("closing succeeds");
+    let found = RowCheckpoint::marker(&options, &RealDisk).expect("the file exists");
+    assert_eq!(found, Some(BytePosition(77)));
     assert_eq!(all(&options), [("a".into(), "3".into()), ("c".into(), "4".into())]);
 }
 
-/// A partition key may have 65,535 bytes, and the caller puts a table's name before it.
+/// A partition key may have 65,535 bytes, and the caller adds a prefix to it.
 #[test]
-fn the_longest_keys_come_back_too() {
+fn longest_keys_round_trip() {
     let dir = TempDir::new();
     let options = RowOptions::new(&dir.0, [1; 32]);
     let keys = [65_534, 65_535, 65_536, 65_548].map(|length| "k".repeat(length));
     let rows = open(&options);
-    rows.apply(keys.iter().map(|key| put(key, "1")).collect()).expect("taken");
-    rows.apply(vec![RowChange { key: keys[2].clone().into(), value: None }, put(&keys[3], "2")]).expect("taken");
-    checkpoint(&rows, 1).expect("durable");
-    rows.close().expect("closes");
+    rows.apply(keys.iter().map(|key| put(key, "1")).collect()).expect("the request is accepted");
+    rows.apply(vec![RowChange { key: keys[2].clone().into(), value: None }, put(&keys[3], "2")])
+        .expect("the request is accepted");
+    checkpoint(&rows, 1).expect("the data becomes durable");
+    rows.close().expect("closing succeeds");
     let [first, second, _, last] = keys;
     let mut found = all(&options);
     found.sort();
@@ -96,31 +97,31 @@ fn a_marker_that_cannot_be_written_fails_the_checkpoint_and_all_later_ones() {
     let options = RowOptions::new(&dir.0, [1; 32]);
     // Rows on real files, the marker on a disk that fails.
     let disk = FaultDisk::new(1);
-    let rows = RowCheckpoint::open(&options, disk.mount()).expect("opens");
-    rows.apply(vec![put("a", "1")]).expect("taken");
-    checkpoint(&rows, 5).expect("durable");
+    let rows = RowCheckpoint::open(&options, disk.mount()).expect("opening succeeds");
+    rows.apply(vec![put("a", "1")]).expect("the request is accepted");
+    checkpoint(&rows, 5).expect("the data becomes durable");
     disk.fail_sync(1, journal::AfterFailure::Keep);
     checkpoint(&rows, 6).expect_err("the marker's sync failed");
-    checkpoint(&rows, 7).expect_err("final");
+    checkpoint(&rows, 7).expect_err("the failure is permanent");
     assert!(rows.close().is_err());
     disk.cut_power();
-    let found = RowCheckpoint::marker(&options, &*disk.mount()).expect("readable");
-    assert_eq!(found, Some(Lsn(5)));
+    let found = RowCheckpoint::marker(&options, &*disk.mount()).expect("the read succeeds");
+    assert_eq!(found, Some(BytePosition(5)));
 }
 
 #[test]
-fn too_many_changes_are_refused_and_one_alone_never_is() {
+fn full_queue_rejects_changes_but_an_empty_queue_takes_any_size() {
     let dir = TempDir::new();
     let options = RowOptions { pending_max: 1000, ..RowOptions::new(&dir.0, [1; 32]) };
     let rows = open(&options);
     let change = || vec![put("a", &"x".repeat(2000))];
     rows.apply(change()).expect("nothing else waits");
-    // the thread takes them away meanwhile, though never so fast for long
+    // The row thread drains the queue concurrently, but cannot keep up for long.
     let refused = (0..1_000_000).find_map(|_| rows.apply(change()).err());
     assert!(matches!(refused, Some(Error::RowsFull { max: 1000, .. })), "{refused:?}");
-    checkpoint(&rows, 1).expect("durable");
-    rows.apply(vec![put("b", "1")]).expect("a refusal takes no room");
-    checkpoint(&rows, 1).expect("durable");
+    checkpoint(&rows, 1).expect("the data becomes durable");
+    rows.apply(vec![put("b", "1")]).expect("a rejected request does not occupy the queue");
+    checkpoint(&rows, 1).expect("the data becomes durable");
     assert_eq!(all(&options).last(), Some(&("b".into(), "1".into())));
 }
 
@@ -130,21 +131,21 @@ fn a_damaged_directory_is_set_aside_with_its_marker() {
     let options = RowOptions::new(&dir.0, [1; 32]);
     for round in 1..=2 {
         let rows = open(&options);
-        rows.apply(vec![put("a", "1")]).expect("taken");
-        checkpoint(&rows, 9).expect("durable");
-        rows.close().expect("closes");
-        let place = set_aside(&options, &RealDisk).expect("moved").expect("there was one");
+        rows.apply(vec![put("a", "1")]).expect("the request is accepted");
+        checkpoint(&rows, 9).expect("the data becomes durable");
+        rows.close().expect("closing succeeds");
+        let place = set_aside(&options, &RealDisk).expect("the rename succeeds").expect("there was one");
         assert_eq!(place, dir.0.join(format!("rows.damaged.{round}")));
         assert!(place.join("current").exists() && !options.rows_dir().exists());
-        let found = RowCheckpoint::marker(&options, &RealDisk).expect("there");
+        let found = RowCheckpoint::marker(&options, &RealDisk).expect("the file exists");
         assert_eq!(found, None);
     }
     assert_eq!(set_aside(&options, &RealDisk).expect("nothing to do"), None);
 }
 
-/// Everything below a directory.
+/// All files below a directory.
 fn files(dir: &Path) -> Vec<PathBuf> {
-    let entries = std::fs::read_dir(dir).expect("readable").map(|entry| entry.expect("an entry").path());
+    let entries = std::fs::read_dir(dir).expect("the read succeeds").map(|entry| entry.expect("an entry").path());
     entries.flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] }).collect()
 }
 
@@ -157,8 +158,8 @@ fn overwritten_row(dir: &TempDir) -> RowOptions {
     let options = RowOptions::new(&dir.0, [1; 32]);
     let rows = open(&options);
     for (position, value) in [(1, "old"), (2, "new")] {
-        rows.apply(vec![put("key", value)]).expect("taken");
-        checkpoint(&rows, position).expect("durable");
+        rows.apply(vec![put("key", value)]).expect("the request is accepted");
+        checkpoint(&rows, position).expect("the data becomes durable");
     }
     options
 }
@@ -241,9 +242,9 @@ fn marker_position_entry_and_long_key_bytes_are_pinned() {
     let dir = TempDir::new();
     let options = RowOptions::new(&dir.0, [0xab; 32]);
     let rows = open(&options);
-    rows.apply(vec![put(&"k".repeat(65_535), "value")]).expect("taken");
-    checkpoint(&rows, 0x0102).expect("durable");
-    rows.close().expect("closes");
+    rows.apply(vec![put(&"k".repeat(65_535), "value")]).expect("the request is accepted");
+    checkpoint(&rows, 0x0102).expect("the data becomes durable");
+    rows.close().expect("closing succeeds");
     let position = b"\0\0\0\0\0\0\x01\x02";
     let marker = [&b"accordM\n\0\0\0\x03"[..], position, &[0xab; 32], b"\x84\xb9\x7f\x7a"].concat();
     assert_eq!(std::fs::read(dir.0.join("rows.marker")).expect("read the marker"), marker);
@@ -258,7 +259,7 @@ fn marker_position_entry_and_long_key_bytes_are_pinned() {
     assert_eq!(entries, [(vec![0], position.to_vec()), (long_key, long_value)]);
 }
 
-/// Real files on a disk that says how much room it has.
+/// The real file system, with a configurable value for its free space.
 struct Tight(AtomicU64);
 
 impl Disk for Tight {
@@ -285,70 +286,70 @@ impl Disk for Tight {
     }
 }
 
-/// Tables are merged where there is room for it, and go on without for a while, though not until the tree cannot count them any more.
+/// Without space to merge, tables accumulate. Checkpoints must fail before lsm-tree's run count overflows.
 #[test]
-fn a_disk_without_room_to_merge_ends_in_refusals_that_heal() {
+fn checkpoints_fail_without_merge_space_and_resume_with_it() {
     let dir = TempDir::new();
     let options = RowOptions::new(&dir.0, [1; 32]);
     let disk = Arc::new(Tight(AtomicU64::new(0)));
-    let rows = RowCheckpoint::open(&options, disk.clone()).expect("opens");
+    let rows = RowCheckpoint::open(&options, disk.clone()).expect("opening succeeds");
     let write = |position: u64| {
-        rows.apply(vec![put("a", &position.to_string())]).expect("taken");
+        rows.apply(vec![put("a", &position.to_string())]).expect("the request is accepted");
         checkpoint(&rows, position)
     };
     let refused = (1..).find_map(|position| write(position).err().map(|error| (position, error)));
     let (position, error) = refused.expect("refused some time");
-    assert!((200..255).contains(&position) && error.is_lack_of_room(), "{position}: {error}");
-    write(position).expect_err("still no room");
+    assert!((200..255).contains(&position) && error.is_disk_full(), "{position}: {error}");
+    write(position).expect_err("the disk is still full");
     disk.0.store(1 << 40, Ordering::Relaxed);
-    // merging comes behind the answer
+    // The merge runs after this checkpoint has been answered.
     let _ = write(position);
-    write(position).expect("there is room now");
+    write(position).expect("the tables were merged");
     rows.close().expect("nothing was lost");
-    assert_eq!(snapshot(&options).position().expect("read the position"), Lsn(position));
+    assert_eq!(snapshot(&options).position().expect("read the position"), BytePosition(position));
     assert_eq!(all(&options), [("a".into(), position.to_string())]);
 }
 
-/// On a small disk the journal leaves the rows little room, and many tables of the same rows would fill it.
+/// On a small disk the journal leaves little space, which unmerged copies of the same rows would fill.
 #[test]
 fn rows_on_a_disk_that_is_nearly_full_stay_merged() {
     const LIVE: u64 = 2 << 20;
     const FREE: u64 = 24 << 20;
     let dir = TempDir::new();
     let options = RowOptions::new(&dir.0, [1; 32]);
-    let rows = RowCheckpoint::open(&options, Arc::new(Tight(AtomicU64::new(FREE)))).expect("opens");
+    let rows = RowCheckpoint::open(&options, Arc::new(Tight(AtomicU64::new(FREE)))).expect("opening succeeds");
     for position in 1..50 {
-        rows.apply(vec![put("row", &"x".repeat(LIVE as usize))]).expect("taken");
-        checkpoint(&rows, position).expect("room for a table");
+        rows.apply(vec![put("row", &"x".repeat(LIVE as usize))]).expect("the request is accepted");
+        checkpoint(&rows, position).expect("the table fits");
         assert!(rows.size_on_disk() <= 3 * LIVE, "{} bytes after {position} checkpoints", rows.size_on_disk());
     }
 }
 
-/// Tables that take more than is free can still be merged where most of it is out of date.
+/// Tables larger than the free space can still be merged if most of their contents are overwritten.
 #[test]
-fn old_tables_need_no_more_room_to_go_than_the_rows_that_are_left() {
+fn merge_needs_space_only_for_the_live_rows() {
     const LIVE: u64 = 2 << 20;
     let dir = TempDir::new();
     let options = RowOptions::new(&dir.0, [1; 32]);
     let disk = Arc::new(Tight(AtomicU64::new(0)));
     let write = |rows: &RowCheckpoint, position| {
-        rows.apply(vec![put("row", &"x".repeat(LIVE as usize))]).expect("taken");
-        checkpoint(rows, position).expect("room for a table");
+        rows.apply(vec![put("row", &"x".repeat(LIVE as usize))]).expect("the request is accepted");
+        checkpoint(rows, position).expect("the table fits");
     };
-    let rows = RowCheckpoint::open(&options, disk.clone()).expect("opens");
+    let rows = RowCheckpoint::open(&options, disk.clone()).expect("opening succeeds");
     (1..30).for_each(|position| write(&rows, position));
-    assert!(rows.size_on_disk() > 25 * LIVE, "nothing is merged without room");
+    assert!(rows.size_on_disk() > 25 * LIVE, "tables were merged on a full disk");
     rows.close().expect("closed");
     disk.0.store(16 << 20, Ordering::Relaxed);
     let live_bytes = snapshot(&options).load_all(|_, _| ()).expect("read the rows");
-    let rows = RowCheckpoint::open(&options, disk).expect("opens");
+    let rows = RowCheckpoint::open(&options, disk).expect("opening succeeds");
     rows.set_live_bytes(live_bytes);
     (30..33).for_each(|position| write(&rows, position));
     assert!(rows.size_on_disk() <= 3 * LIVE, "{} bytes", rows.size_on_disk());
 }
 
 #[test]
-fn probing_nothing_makes_nothing() {
+fn reading_a_missing_directory_does_not_create_it() {
     let dir = TempDir::new();
     let missing = dir.0.join("rows");
     assert_eq!(all(&RowOptions::new(&dir.0, [1; 32])), []);
@@ -356,8 +357,8 @@ fn probing_nothing_makes_nothing() {
 }
 
 #[test]
-fn rows_that_change_for_ever_take_bounded_room() {
-    // enough for the tree to have merged its tables, which it does sixteen at a time
+fn repeated_overwrites_use_bounded_disk_space() {
+    // Enough rounds to trigger a merge, which happens at sixteen tables.
     const ROUNDS: u32 = 100;
     const KEYS: u32 = 20 << 10;
     const CHUNK: usize = 1024;
@@ -372,7 +373,7 @@ fn rows_that_change_for_ever_take_bounded_room() {
             }
         }
     }
-    checkpoint(&rows, 1).expect("durable");
+    checkpoint(&rows, 1).expect("the data becomes durable");
     let (size, written) = (rows.size_on_disk(), u64::from(ROUNDS) * u64::from(KEYS) * 200);
     assert!(size < written / 2, "{size} bytes for {KEYS} rows, after {written} were written");
 }

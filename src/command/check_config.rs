@@ -1,4 +1,4 @@
-//! `accordd check-config FILE`: what `serve` would refuse, without starting anything.
+//! `accordd check-config FILE`: validates a configuration as `serve` would, without starting a node.
 
 use super::{OK, say};
 use crate::Error;
@@ -11,14 +11,15 @@ use std::path::PathBuf;
 pub struct Args {
     #[arg(value_name = "FILE")]
     pub file: PathBuf,
-    /// Check it for this node.
+    /// Also check that the configuration is valid for this node.
     #[arg(long, value_name = "ID", env = "ACCORDD_NODE")]
     pub node: Option<u32>,
 }
 
-/// Reads and checks the file, and says what it describes.
+/// Validates the file and prints a summary.
 ///
-/// *Errors*: what is wrong with the file.
+/// # Errors
+/// The file is unreadable or invalid.
 pub fn run(args: &Args) -> Result<u8, Error> {
     let mut config = Config::read(&args.file)?;
     if args.node.is_some() {
@@ -36,11 +37,11 @@ fn summary(name: &str, config: &Config) -> String {
         let _ = writeln!(text, "  node {}: peers {peers}, clients {clients}, token {}", node.id, token.0);
     }
     if config.security.mac == Mac::Off {
-        text.push_str("warning: [security] mac = \"off\": anybody on the network can speak for a node\n");
+        text.push_str("warning: [security] mac = \"off\": any host on the network can impersonate a node\n");
     }
     if config.journal.sync == Sync::Periodic {
         text.push_str(
-            "warning: [journal] sync = \"periodic\": a power cut loses what was answered since the last sync\n",
+            "warning: [journal] sync = \"periodic\": a power cut loses the writes acknowledged since the last sync\n",
         );
     }
     text
@@ -51,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn risky_settings_are_pointed_out() {
+    fn risky_settings_produce_warnings() {
         let text = include_str!("../../config/three-node.toml");
         let config = Config::from_text("a", text).expect("valid");
         assert!(!summary("a", &config).contains("warning"));

@@ -1,4 +1,4 @@
-//! `accordd config`: every key, its default and what it means.
+//! `accordd config`: prints the configuration reference.
 
 use super::{OK, say};
 use crate::Error;
@@ -8,14 +8,15 @@ use std::path::PathBuf;
 /// Options of `config`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Args {
-    /// Print what this file comes to, defaults included, instead of the reference.
+    /// Print this file's effective settings, including defaults, instead of the reference.
     #[arg(value_name = "FILE")]
     pub file: Option<PathBuf>,
 }
 
 /// Prints the reference, or a file with its defaults filled in.
 ///
-/// *Errors*: a file that is refused.
+/// # Errors
+/// The file is unreadable or invalid.
 pub fn run(args: &Args) -> Result<u8, Error> {
     match &args.file {
         Some(file) => say(&Config::read(file)?.to_text()),

@@ -1,12 +1,13 @@
-//! `accordd cql`: the shell on the command line.
+//! `accordd cql`: the CQL shell.
 
 use crate::Error;
 
 pub use cql_shell::Args;
 
-/// Runs the shell until its input ends; 1 if a statement of a script failed.
+/// Runs the shell until its input ends. Returns 1 if a statement in a script failed.
 ///
-/// *Errors*: a file that cannot be read, no node that answers.
+/// # Errors
+/// The script cannot be read, or no node is reachable.
 pub fn run(args: &Args) -> Result<u8, Error> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()

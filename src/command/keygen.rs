@@ -1,4 +1,4 @@
-//! `accordd keygen`: the admin key of a new cluster, and keys and identity of each of its nodes.
+//! `accordd keygen`: generates a new cluster's admin key, and each node's keys and identity.
 
 use super::{OK, say};
 use crate::Error;
@@ -15,22 +15,22 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 const DAY_S: u64 = 24 * 60 * 60;
-/// Clocks that are behind by less than this accept a fresh identity.
+/// Identities are backdated by this many seconds, so that nodes with slow clocks accept them.
 const BEFORE_S: u64 = DAY_S;
 
 /// Options of `keygen`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Args {
-    /// Make what this configuration names, where it names it.
+    /// Generate keys for the nodes in this configuration, at the paths that it specifies.
     #[arg(long, value_name = "FILE", required_unless_present = "out", conflicts_with_all = ["out", "nodes", "cluster_id"])]
     pub config: Option<PathBuf>,
-    /// Make keys in this directory and print the sections to put into a configuration.
+    /// Generate keys in this directory and print the matching configuration sections.
     #[arg(long, value_name = "DIR", requires = "nodes")]
     pub out: Option<PathBuf>,
     /// Number of nodes; their ids are 1, 2, ...
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=protocol::GROUP_MAX as i64))]
     pub nodes: Option<u32>,
-    /// Id of the cluster, 32 hexadecimal digits; drawn if not given.
+    /// Cluster id as 32 hexadecimal digits. Random by default.
     #[arg(long, value_name = "HEX")]
     pub cluster_id: Option<ClusterId>,
     /// How long the identities are valid.
@@ -45,9 +45,10 @@ struct NewFile<'a> {
     is_secret: bool,
 }
 
-/// Writes the files, none of which may exist before.
+/// Generates and writes the key files. Never overwrites a file.
 ///
-/// *Errors*: [`Error::Config`] for a refused configuration, [`Error::Failed`] for a file that exists or cannot be written.
+/// # Errors
+/// [`Error::Config`] for an invalid configuration, [`Error::Failed`] if a file exists or cannot be written.
 pub fn run(args: &Args) -> Result<u8, Error> {
     let (config, drawn) = match (&args.config, &args.out) {
         (Some(file), _) => (Config::read(file)?, false),
@@ -57,11 +58,11 @@ pub fn run(args: &Args) -> Result<u8, Error> {
     let keys = new_keys(&config, args.days)?;
     let files = files_of(&config, &keys);
     write_all(&files)?;
-    say(&told(&files, drawn.then_some(&config)));
+    say(&describe(&files, drawn.then_some(&config)));
     Ok(OK)
 }
 
-/// A configuration of nothing but ids and key files below `out`.
+/// A minimal configuration with only the ids, and key paths in `out`.
 fn plain_config(out: &Path, args: &Args) -> Result<Config, Error> {
     let mut config = Config::default();
     let id = match args.cluster_id {
@@ -100,7 +101,7 @@ pub(crate) fn new_keys(config: &Config, days: u64) -> Result<ClusterFiles, Error
         not_after: now_s + days * DAY_S,
         first_serial: 1,
     };
-    // The generator cannot report a failure of the source half-way, so the source is asked once before.
+    // Key generation would panic if the random source failed, so test the source first.
     crate::entropy::fill(&mut [0; 32])?;
     new_cluster(&mut UnwrapErr(SystemRandom), &request).map_err(|error| Error::Failed(format!("keygen: {error}")))
 }
@@ -143,13 +144,13 @@ fn write(file: &NewFile<'_>) -> std::io::Result<()> {
     out.sync_all()
 }
 
-fn told(files: &[NewFile<'_>], drawn: Option<&Config>) -> String {
+fn describe(files: &[NewFile<'_>], drawn: Option<&Config>) -> String {
     let mut text = String::new();
     for file in files {
         let secret = if file.is_secret { "  (secret, mode 0600)" } else { "" };
         let _ = writeln!(text, "wrote {}{secret}", file.path.display());
     }
-    text.push_str("admin.secret signs identities and is no node's business: keep it away from the nodes.\n");
+    text.push_str("admin.secret signs node identities. Nodes do not need it: store it elsewhere.\n");
     let Some(config) = drawn else { return text };
     let security = &config.security;
     let _ = write!(
@@ -169,7 +170,7 @@ fn told(files: &[NewFile<'_>], drawn: Option<&Config>) -> String {
     text
 }
 
-/// The system's randomness in the form the key makers take.
+/// Adapts the operating system's random source to the `rand_core` traits.
 struct SystemRandom;
 
 impl TryRng for SystemRandom {

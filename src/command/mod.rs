@@ -15,12 +15,12 @@ pub mod workload;
 
 use std::io::Write;
 
-/// All is well.
+/// Exit code for success.
 pub const OK: u8 = 0;
-/// A failure was found, an invariant is broken, or something cannot start.
+/// Exit code for a failed operation or check.
 pub const FAILED: u8 = 1;
 
-/// Writes to standard output; whoever closed it wants no more, and the result counts still.
+/// Writes to standard output. Errors such as a closed pipe are ignored, so they do not change the exit code.
 pub(crate) fn say(text: &str) {
     let mut out = std::io::stdout().lock();
     let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());

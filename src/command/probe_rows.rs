@@ -1,4 +1,4 @@
-//! `accordd probe-rows DIR`: opens and reads a row directory, in a process that may die of it.
+//! `accordd probe-rows DIR`: verifies a stopped node's row directory without changing it.
 
 use super::{FAILED, OK};
 use crate::Error;
@@ -9,18 +9,19 @@ use std::path::PathBuf;
 pub struct Args {
     #[arg(value_name = "DIR")]
     pub dir: PathBuf,
-    /// End as soon as standard input does: with the node that asks, however it ends.
+    /// Exit when standard input is closed, so that the check does not outlive its parent process.
     #[arg(long)]
     pub attached: bool,
 }
 
-/// Reads every row.
+/// Verifies the checksums and reads every row.
 ///
-/// *Errors*: [`Error::Failed`] if one cannot be read.
+/// # Errors
+/// [`Error::Failed`] if a file is damaged or unreadable.
 pub fn run(args: &Args) -> Result<u8, Error> {
     if args.attached {
         std::thread::spawn(|| {
-            // nothing is ever sent: this returns once the other end has gone
+            // The parent never writes, so this returns when the pipe closes.
             let _ = std::io::copy(&mut std::io::stdin(), &mut std::io::sink());
             std::process::exit(FAILED.into());
         });

@@ -1,4 +1,4 @@
-//! `accordd rebuild`: gives a node whose disk is lost its state back.
+//! `accordd rebuild`: restores a node's lost data from the other replicas.
 
 use super::OK;
 use crate::Error;
@@ -10,17 +10,18 @@ use std::sync::Arc;
 /// Options of `rebuild`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Args {
-    /// The configuration, the same file for every node.
+    /// The cluster's configuration file.
     #[arg(long, value_name = "FILE")]
     pub config: PathBuf,
-    /// Which node has lost its disk, if the file does not say.
+    /// Id of the node to rebuild, if the file does not set it.
     #[arg(long, value_name = "ID", env = "ACCORDD_NODE")]
     pub node: Option<u32>,
 }
 
-/// Fills the empty data directory of a node from the other replicas, which all have to run; then it can be served again.
+/// Fills the node's empty data directory from the other replicas, which must all be running.
 ///
-/// *Errors*: [`Error::Config`] for a refused configuration or keys, [`Error::Failed`] for a port or directory that cannot be used.
+/// # Errors
+/// [`Error::Config`] for an invalid configuration or keys, [`Error::Failed`] for an unusable port or directory.
 pub fn run(args: &Args) -> Result<u8, Error> {
     crate::logging::start("info");
     let mut config = Config::read(&args.config)?;
@@ -28,6 +29,6 @@ pub fn run(args: &Args) -> Result<u8, Error> {
     abort_on_panic();
     let setup = NodeSetup::from_files(Arc::new(config), id)?;
     let count = actix::System::new().block_on(node::rebuild(setup))?;
-    super::say(&format!("node {} has its {count} partitions back; start it with `accordd serve`\n", id.0));
+    super::say(&format!("rebuilt node {} with {count} partitions; start it with `accordd serve`\n", id.0));
     Ok(OK)
 }

@@ -1,4 +1,4 @@
-//! `accordd serve`: one node of a cluster, until it is told to stop.
+//! `accordd serve`: runs one node until it receives a signal.
 
 use super::OK;
 use crate::Error;
@@ -10,23 +10,25 @@ use std::sync::Arc;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing::{info, warn};
 
-/// Not everything under way had ended when the node stopped; nothing that was answered is lost.
+/// Exit code when requests were still in flight at shutdown. No acknowledged write is lost.
 const EXIT_LATE: u8 = 3;
 
 /// Options of `serve`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Args {
-    /// The configuration, the same file for every node.
+    /// The cluster's configuration file.
     #[arg(long, value_name = "FILE")]
     pub config: PathBuf,
-    /// Which node this is, if the file does not say.
+    /// Id of this node, if the file does not set it.
     #[arg(long, value_name = "ID", env = "ACCORDD_NODE")]
     pub node: Option<u32>,
 }
 
-/// Serves until SIGTERM or SIGINT, then ends in order; a second signal ends at once. 0: all under way had ended, 3: not all.
+/// Serves until SIGTERM or SIGINT, then shuts down gracefully. A second signal exits immediately. Returns 0 if all
+/// requests finished, otherwise 3.
 ///
-/// *Errors*: [`Error::Config`] for a refused configuration or keys, [`Error::Failed`] for a port or directory that cannot be used.
+/// # Errors
+/// [`Error::Config`] for an invalid configuration or keys, [`Error::Failed`] for an unusable port or directory.
 pub fn run(args: &Args) -> Result<u8, Error> {
     crate::logging::start("info");
     let mut config = Config::read(&args.config)?;
@@ -35,7 +37,7 @@ pub fn run(args: &Args) -> Result<u8, Error> {
     let setup = NodeSetup::from_files(Arc::new(config), id)?;
     let system = actix::System::new();
     let ended = system.block_on(serve(setup));
-    // to drop it is to wait for whatever still looks a name up, though nobody wants to know any more
+    // Dropping the runtime would wait for pending DNS lookups, whose results are no longer needed.
     std::mem::forget(system);
     ended
 }
@@ -48,11 +50,11 @@ async fn serve(setup: NodeSetup) -> Result<u8, Error> {
         () = either(&mut terminate, &mut interrupt) => return Ok(OK),
     };
     either(&mut terminate, &mut interrupt).await;
-    info!("stopping; a second signal ends at once");
+    info!("stopping; send a second signal to exit immediately");
     tokio::select! {
         ended = node.stop() => Ok(if ended? { OK } else { EXIT_LATE }),
         () = either(&mut terminate, &mut interrupt) => {
-            warn!("stopped at once; the next start replays the journal");
+            warn!("exiting without a clean shutdown; the next start replays the journal");
             std::process::exit(i32::from(EXIT_LATE));
         }
     }

@@ -1,46 +1,47 @@
-//! `accordd status`: the cluster on one screen, as its nodes tell it over the clients' protocol.
+//! `accordd status`: queries every node over CQL and summarises the cluster's state.
 
-mod ask;
+mod query;
 mod risk;
 mod screen;
 
 use super::say;
 use crate::Error;
 use crate::config::Config;
-use ask::{NodeStatus, Peer, Subject, ask};
 use protocol::{NodeId, Topology};
+use query::{NodeStatus, Peer, Target, query};
 use risk::{Risk, risk};
 use serde::Serialize;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// A transaction that waits longer for another than this is a problem.
+/// A transaction blocked on a dependency for longer than this is reported as a problem.
 const BLOCKED_US: i64 = 10_000_000;
 
-/// Share of its bound at which a journal or the rows are a problem, in percent.
+/// Journal or row memory usage, in percent of its limit, that is reported as a problem.
 const FULL_PERCENT: i64 = 90;
 
-/// Clocks further apart than this are a problem. A node that has just restarted may seem half a reservation (2.5 s) ahead.
+/// A clock offset above this is reported as a problem. A node that has just restarted may appear ahead by half of a 2.5
+/// s clock reservation.
 const CLOCK_US: i64 = 1_500_000;
 
 /// Options of `status`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Args {
-    /// Ask every node of this configuration.
+    /// Query every node in this configuration file.
     #[arg(long, value_name = "FILE")]
     pub config: PathBuf,
-    /// Print one JSON object instead of a screen.
+    /// Print one JSON object instead of tables.
     #[arg(long)]
     pub json: bool,
-    /// Seconds a node has to answer.
+    /// Timeout for each node, in seconds.
     #[arg(long, value_name = "SECONDS", default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=600))]
     pub timeout: u64,
-    /// Ask again so often, until interrupted.
+    /// Repeat at this interval until interrupted.
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=3600))]
     pub watch: Option<u64>,
 }
 
-/// How the cluster is, all in all.
+/// The overall health of the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 enum Level {
@@ -49,7 +50,7 @@ enum Level {
     Unreachable,
 }
 
-/// What is printed.
+/// The status report, which is also the JSON output.
 #[derive(Debug, Clone, Serialize)]
 struct Report {
     cluster: String,
@@ -61,9 +62,11 @@ struct Report {
     nodes: Vec<NodeStatus>,
 }
 
-/// Asks all nodes at once; 0 if all is well, 1 if something is not, 2 if no node answers.
+/// Queries all nodes concurrently. Returns 0 if the cluster is healthy, 1 if it is degraded and 2 if no node is
+/// reachable.
 ///
-/// *Errors*: a refused configuration.
+/// # Errors
+/// The configuration is invalid.
 pub fn run(args: &Args) -> Result<u8, Error> {
     let config = Config::read(&args.config)?;
     let topology = config.topology()?;
@@ -72,7 +75,7 @@ pub fn run(args: &Args) -> Result<u8, Error> {
         .build()
         .map_err(|error| Error::Failed(format!("cannot start a runtime: {error}")))?;
     loop {
-        let nodes = runtime.block_on(ask_all(&config, Duration::from_secs(args.timeout)));
+        let nodes = runtime.block_on(query_all(&config, Duration::from_secs(args.timeout)));
         let report = Report::of(config.cluster.name.clone(), &topology, nodes);
         let text = match args.json {
             true => serde_json::to_string_pretty(&report).map(|text| text + "\n"),
@@ -83,17 +86,17 @@ pub fn run(args: &Args) -> Result<u8, Error> {
             say(&text);
             return Ok(report.level.exit_code());
         };
-        // clears the screen, unless it is for a program
+        // In text mode, clear the terminal first.
         say(&if args.json { text } else { format!("\x1b[2J\x1b[H{text}") });
         runtime.block_on(tokio::time::sleep(Duration::from_secs(period)));
     }
 }
 
-async fn ask_all(config: &Config, timeout: Duration) -> Vec<NodeStatus> {
+async fn query_all(config: &Config, timeout: Duration) -> Vec<NodeStatus> {
     let mut asked = tokio::task::JoinSet::new();
     for entry in &config.cluster.nodes {
         let (id, address) = (entry.id, entry.client_address().to_string());
-        asked.spawn(ask(Subject { id, address, cluster: config.cluster.name.clone() }, timeout));
+        asked.spawn(query(Target { id, address, cluster: config.cluster.name.clone() }, timeout));
     }
     let mut nodes = asked.join_all().await;
     nodes.sort_by_key(|node| node.id);
@@ -155,8 +158,9 @@ impl Report {
         self.nodes.iter().any(|node| node.id == id && node.up)
     }
 
-    /// How far the clock of `id` is ahead of that of the first node that is up. Each of two nodes sees the other's clock late by the way
-    /// of a message, so half the difference is free of it if both ways are alike. `None` unless both have seen transactions lately.
+    /// How far the clock of `id` is ahead of the first live node's. Each node sees the other's clock delayed by the
+    /// network latency, so half the difference of the two readings cancels a symmetric latency. `None` unless both
+    /// nodes have seen recent transactions.
     fn clock_offset_us(&self, id: u32) -> Option<i64> {
         let first = self.nodes.iter().find(|node| node.up)?;
         if first.id == id {
@@ -172,7 +176,7 @@ fn lead(peer: &Peer) -> Option<i64> {
     peer.clock_lead_us
 }
 
-/// What of a node is too full or too late.
+/// Describes a node's nearly full resources and long-blocked transactions.
 fn full(node: &NodeStatus) -> Vec<String> {
     let Some(figures) = &node.figures else { return Vec::new() };
     let mut problems = Vec::new();
@@ -187,7 +191,10 @@ fn full(node: &NodeStatus) -> Vec<String> {
     }
     if figures.oldest_blocked_us > BLOCKED_US {
         let seconds = figures.oldest_blocked_us / 1_000_000;
-        let text = format!("a transaction waits at node {} for {seconds} s: see accord.blocked_by there", node.id);
+        let text = format!(
+            "a transaction on node {} has been blocked for {seconds} s: query accord.blocked_by on that node",
+            node.id
+        );
         problems.push(text);
     }
     problems
@@ -196,8 +203,8 @@ fn full(node: &NodeStatus) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ask::Figures;
     use protocol::Epoch;
+    use query::Metrics;
 
     fn node(id: u32) -> NodeStatus {
         let peers = (1..=3).filter(|peer| *peer != id).map(|peer| Peer {
@@ -208,7 +215,7 @@ mod tests {
             dropped_messages: 0,
             failure: None,
         });
-        let figures = Figures { journal_max_bytes: 1000, row_max_bytes: 1000, ..Figures::default() };
+        let figures = Metrics { journal_max_bytes: 1000, row_max_bytes: 1000, ..Metrics::default() };
         NodeStatus {
             id,
             up: true,
@@ -225,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn all_well_is_zero_and_a_trouble_is_one_and_nobody_is_two() {
+    fn exit_code_is_zero_if_healthy_one_if_degraded_and_two_if_unreachable() {
         let well = report(vec![node(1), node(2), node(3)]);
         assert_eq!((well.level.exit_code(), &well.problems), (0, &Vec::new()));
         let down = NodeStatus { id: 3, reason: Some("refused".into()), ..NodeStatus::default() };
@@ -235,12 +242,12 @@ mod tests {
         assert_eq!(degraded.writes.text, "1 of 3 nodes down: losing node 1 or 2 stops writes");
         let shown = screen::screen(&degraded);
         assert!(shown.starts_with("cluster \"c\": 2 up, 1 down; degraded\nwrites: 1 of 3"), "{shown}");
-        let nobody = (1..=3).map(|id| NodeStatus { id, ..down.clone() }).collect();
-        assert_eq!(report(nobody).level.exit_code(), 2);
+        let all_down = (1..=3).map(|id| NodeStatus { id, ..down.clone() }).collect();
+        assert_eq!(report(all_down).level.exit_code(), 2);
     }
 
     #[test]
-    fn a_full_journal_a_lost_link_and_a_stuck_transaction_are_told() {
+    fn full_journal_lost_link_and_blocked_transaction_are_reported() {
         let mut nodes = vec![node(1), node(2), node(3)];
         if let Some(figures) = &mut nodes[0].figures {
             (figures.journal_bytes, figures.oldest_blocked_us) = (950, 20_000_000);
@@ -253,9 +260,9 @@ mod tests {
     }
 
     #[test]
-    fn clocks_are_compared_without_the_way_between_them() {
+    fn clock_offset_excludes_network_latency() {
         let mut nodes = vec![node(1), node(2), node(3)];
-        // node 2 is 2 s ahead and a message takes 100 us
+        // Node 2 is 2 s ahead, and a message takes 100 us.
         nodes[0].peers[0].clock_lead_us = Some(2_000_000 - 100);
         nodes[1].peers[0].clock_lead_us = Some(-2_000_000 - 100);
         nodes[2].peers[0].clock_lead_us = None;

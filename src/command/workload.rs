@@ -7,7 +7,8 @@ use workload::{Args, Progress, RunFormat, StressProgress, TextProgress};
 
 /// Runs one workload command and prints its report.
 ///
-/// *Errors*: what left nothing to report; broken invariants are part of the report and of the exit code.
+/// # Errors
+/// A failure that prevents a report. Violated invariants appear in the report and the exit code instead.
 pub fn run(args: &Args) -> Result<u8, Error> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -22,7 +23,7 @@ pub fn run(args: &Args) -> Result<u8, Error> {
     let report = runtime.block_on(workload::run(args, &mut *progress))?;
     say(&report.print(format));
     if matches!(format, RunFormat::Cstress | RunFormat::Ycsb) {
-        // these forms have no place for it
+        // These output formats have no field for remarks.
         let _ = stderr().write_all(report.remarks().as_bytes());
     }
     Ok(report.exit_code())

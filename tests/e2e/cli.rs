@@ -169,7 +169,7 @@ fn sim_run_reads_a_seed_file_and_reports_its_errors() {
     assert_eq!(output.status.code(), Some(2));
     assert!(err(&output).contains("seeds.txt:2: `island`: write generator=NAME"), "{}", err(&output));
     std::fs::write(&path, "# none yet\n").expect("written");
-    assert!(err(&accordd(&["sim", "run", "--file", text(&path)])).contains("names no seed"));
+    assert!(err(&accordd(&["sim", "run", "--file", text(&path)])).contains("contains no seeds"));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Real disks that are full, empty or damaged, under real processes.
+//! Node processes on full, wiped and damaged disks.
 
 use crate::cluster::processes::{PATIENCE, PROGRAM, Processes};
 use accordd::config::Config;
@@ -9,12 +9,12 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
-/// *Units*: bytes written by one transaction.
+/// Bytes written by one transaction.
 const CHUNK: usize = 64 << 10;
 
 const CHECKPOINT_PERIOD: Duration = Duration::from_millis(100);
 
-/// A small file system in memory; goes with the value.
+/// A size-limited tmpfs that is unmounted on drop.
 struct SmallDisk(PathBuf);
 
 impl SmallDisk {
@@ -27,7 +27,7 @@ impl SmallDisk {
         Self(at.to_path_buf())
     }
 
-    /// Leaves no byte to anybody else.
+    /// Uses up all free space.
     fn fill(&self) {
         let mut chunk = 1 << 20;
         let mut file = fs::File::create(self.0.join("filler")).expect("a file");
@@ -39,13 +39,13 @@ impl SmallDisk {
     }
 
     fn free(&self) {
-        fs::remove_file(self.0.join("filler")).expect("removed");
+        fs::remove_file(self.0.join("filler")).expect("the removal succeeds");
     }
 }
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // lazily: a process may still be about to end
+        // Unmount lazily, because a node may still be exiting.
         let _ = Command::new("umount").arg("-l").arg(&self.0).status();
     }
 }
@@ -55,13 +55,13 @@ fn data_of(processes: &Processes, index: usize) -> PathBuf {
     processes.dir.path().join(format!("data/node-{}", index + 1))
 }
 
-/// Lets every node have segments as small as they may be.
+/// Configures small journal segments for every node.
 pub(crate) fn shrink_segments(processes: &Processes) {
-    let mut config = Config::read(&processes.file).expect("readable");
+    let mut config = Config::read(&processes.file).expect("the read succeeds");
     config.client_port.envelope_max = 1 << 20;
     config.limits.txn_max = 512 << 10;
     config.journal.segment_size = 13 << 20;
-    fs::write(&processes.file, config.to_text()).expect("written");
+    fs::write(&processes.file, config.to_text()).expect("the write succeeds");
 }
 
 pub(crate) async fn run(connection: &Connection, text: &str, values: &[Value]) -> Result<(), client::Error> {
@@ -82,8 +82,8 @@ pub(crate) async fn write(connection: &Connection, id: i64) -> Result<(), client
     run(connection, "INSERT INTO k.t (id, body) VALUES (?, ?)", &values).await
 }
 
-/// Repeats a statement at a node until it is taken.
-async fn insist(processes: &Processes, index: usize, statement: impl AsyncFn() -> Result<(), client::Error>) {
+/// Retries a statement until it succeeds.
+async fn retry(processes: &Processes, index: usize, statement: impl AsyncFn() -> Result<(), client::Error>) {
     let deadline = Instant::now() + PATIENCE;
     while let Err(error) = statement().await {
         assert!(Instant::now() < deadline, "{error}\n{}", processes.log(index));
@@ -101,10 +101,9 @@ async fn count(connection: &Connection, ids: impl Iterator<Item = i64>) -> usize
     found
 }
 
-/// Field case J05, and C6 of the torture cases.
 #[tokio::test]
 #[ignore = "needs Linux and permission to mount a tmpfs"]
-async fn j05_c6_a_node_with_a_full_disk_refuses_writes_and_takes_them_again_by_itself() {
+async fn node_with_a_full_disk_refuses_writes_and_resumes_automatically() {
     let mut processes = Processes::prepare("disk-full");
     shrink_segments(&processes);
     let data = data_of(&processes, 1);
@@ -115,7 +114,7 @@ async fn j05_c6_a_node_with_a_full_disk_refuses_writes_and_takes_them_again_by_i
     make_table(&well).await;
     disk.fill();
 
-    // the others go on while the second uses up what it has set aside, and then refuses
+    // Node 2 uses up its preallocated space and then refuses writes. The other nodes continue.
     let (began, deadline) = (Instant::now(), Instant::now() + 2 * PATIENCE);
     let mut written = 0;
     let refusal = loop {
@@ -132,26 +131,26 @@ async fn j05_c6_a_node_with_a_full_disk_refuses_writes_and_takes_them_again_by_i
     for words in ["takes no writes", "data/node-2/journal", "free space on this file system"] {
         assert!(refusal.to_string().contains(words), "{refusal}");
     }
-    // far more than it could hold: it must not end of what the others send it
+    // Write far more than node 2 can store. The replication traffic must not crash it.
     for _ in 0..300 {
         write(&well, written).await.unwrap_or_else(|error| panic!("write {written}: {error}\n{}", processes.logs()));
         written += 1;
     }
     assert!(processes.ended(1).is_none(), "{}", processes.log(1));
-    assert_eq!(count(&full, 0..3).await, 3, "reads go on");
+    assert_eq!(count(&full, 0..3).await, 3, "reads still work");
     let status = processes.status(&[]);
     let text = String::from_utf8_lossy(&status.stdout).into_owned();
     assert!(text.contains("node 2 is not ready: this node takes no writes"), "{text}");
 
-    // it asks for the schema once the others are back, which needs no room either
+    // Node 2 refreshes its schema when its peers reconnect, which must also work on a full disk.
     processes.kill_together(&[0, 2]);
     [0, 2].into_iter().for_each(|index| processes.start(index));
-    insist(&processes, 1, async || run(&full, "SELECT id FROM k.t WHERE id = 0", &[]).await).await;
+    retry(&processes, 1, async || run(&full, "SELECT id FROM k.t WHERE id = 0", &[]).await).await;
     let refusal = write(&full, written).await.expect_err("still full").to_string();
     assert!(refusal.contains("takes no writes"), "{refusal}");
     let well = processes.connect(0).await;
 
-    // with two of three full there is no quorum for writes, and clients are told so instead of being kept waiting
+    // With two of three disks full there is no write quorum. Clients must get an error instead of hanging.
     other_disk.fill();
     let deadline = Instant::now() + 2 * PATIENCE;
     let refusal = loop {
@@ -165,7 +164,7 @@ async fn j05_c6_a_node_with_a_full_disk_refuses_writes_and_takes_them_again_by_i
     other_disk.free();
 
     disk.free();
-    insist(&processes, 1, async || write(&full, written).await).await;
+    retry(&processes, 1, async || write(&full, written).await).await;
     written += 1;
     processes.wait_well().await;
     let some = || (0..written).step_by(7);
@@ -181,49 +180,48 @@ async fn j05_c6_a_node_with_a_full_disk_refuses_writes_and_takes_them_again_by_i
     assert_eq!(count(&processes.connect(1).await, some()).await, some().count());
 }
 
-/// What a journal says of the past can go once rows are on disk, and they need room there too.
+/// Old segments can only be deleted after a row checkpoint, which needs disk space too.
 #[tokio::test]
 #[ignore = "needs Linux and permission to mount a tmpfs"]
-async fn a_journal_as_large_as_its_disk_makes_room_by_itself() {
+async fn journal_that_fills_its_disk_is_compacted_automatically() {
     let mut processes = Processes::prepare("disk-own");
     shrink_segments(&processes);
     let _disk = SmallDisk::mount(&data_of(&processes, 1), "200m");
-    let mut config = Config::read(&processes.file).expect("readable");
-    // the journal's own bound is far away, and nobody writes rows down because it is time
+    let mut config = Config::read(&processes.file).expect("the read succeeds");
+    // Neither the journal's size limit nor the checkpoint period is reached in this test.
     config.rows.checkpoint_period = Duration::from_secs(3600);
-    fs::write(&processes.file, config.to_text()).expect("written");
+    fs::write(&processes.file, config.to_text()).expect("the write succeeds");
     processes.start_all().await;
     let connection = processes.connect(1).await;
     make_table(&connection).await;
     for written in 0..(200 << 20) / CHUNK as i64 {
-        insist(&processes, 1, async || write(&connection, written % 100).await).await;
+        retry(&processes, 1, async || write(&connection, written % 100).await).await;
     }
 }
 
-/// C9 of the torture cases.
 #[tokio::test]
-async fn c9_a_node_that_lost_its_disk_does_not_vote_under_its_old_name() {
+async fn node_that_lost_its_disk_does_not_vote() {
     let mut processes = Processes::prepare("disk-lost");
     processes.start_all().await;
     let well = processes.connect(0).await;
     make_table(&well).await;
-    write(&well, 1).await.expect("written");
+    write(&well, 1).await.expect("the write succeeds");
     processes.kill(2);
     let (data, away) = (data_of(&processes, 2), processes.dir.path().join("away"));
-    fs::rename(&data, &away).expect("moved");
-    // twice, as somebody's supervisor would: the second time the directory is not empty any more
+    fs::rename(&data, &away).expect("the rename succeeds");
+    // Start twice, as a process supervisor would. The second time, the directory is no longer empty.
     for _ in 0..2 {
-        let (code, said) = processes.start_refused(2).await;
-        assert_eq!(code, Some(70), "{said}");
+        let (code, output_text) = processes.start_refused(2).await;
+        assert_eq!(code, Some(70), "{output_text}");
         for words in ["has a different journal", "data/node-3", "accordd rebuild"] {
-            assert!(said.contains(words), "{said}");
+            assert!(output_text.contains(words), "{output_text}");
         }
-        assert!(!said.contains("takes part from now on"), "{said}");
+        assert!(!output_text.contains("takes part from now on"), "{output_text}");
     }
     let logs = processes.logs();
     assert!(logs.contains("node 3 has a different journal"), "{logs}");
-    write(&well, 2).await.expect("the others go on");
-    fs::remove_dir_all(&data).expect("removed");
+    write(&well, 2).await.expect("the other nodes accept writes");
+    fs::remove_dir_all(&data).expect("the removal succeeds");
     fs::rename(&away, &data).expect("moved back");
     processes.start(2);
     processes.wait_well().await;
@@ -231,24 +229,24 @@ async fn c9_a_node_that_lost_its_disk_does_not_vote_under_its_old_name() {
 }
 
 /// Flips one bit of the byte at `at`.
-fn rot(file: &Path, at: usize) {
-    let mut bytes = fs::read(file).expect("readable");
+fn flip_bit(file: &Path, at: usize) {
+    let mut bytes = fs::read(file).expect("the read succeeds");
     bytes[at] ^= 0x10;
-    fs::write(file, bytes).expect("written");
+    fs::write(file, bytes).expect("the write succeeds");
 }
 
 /// Overwrites half of every table of a node's rows.
 fn damage_rows(data: &Path) {
     for table in fs::read_dir(data.join("rows/tables")).expect("tables") {
         let table = table.expect("a table").path();
-        let mut bytes = fs::read(&table).expect("readable");
+        let mut bytes = fs::read(&table).expect("the read succeeds");
         let middle = bytes.len() / 2;
         bytes[..middle].fill(0x5a);
-        fs::write(&table, bytes).expect("written");
+        fs::write(&table, bytes).expect("the write succeeds");
     }
 }
 
-/// Waits for a row checkpoint that began after now: the second that ends.
+/// Waits for two checkpoints to finish, so that the second one started after this call.
 pub(crate) async fn wait_checkpointed(processes: &Processes, index: usize) {
     let marker = data_of(processes, index).join("rows.marker");
     let marked = || fs::metadata(&marker).and_then(|marker| marker.modified()).ok();
@@ -261,16 +259,15 @@ pub(crate) async fn wait_checkpointed(processes: &Processes, index: usize) {
     }
 }
 
-/// Asks the program about a node's log; exit code and text.
+/// Runs `accordd journal` and returns its exit code and output.
 fn journal(action: &str, data: &Path) -> (Option<i32>, String) {
     let output = Command::new(PROGRAM).args(["journal", action]).arg(data).output().expect("runs");
-    let said = [output.stdout, output.stderr].concat();
-    (output.status.code(), String::from_utf8_lossy(&said).into_owned())
+    let output_text = [output.stdout, output.stderr].concat();
+    (output.status.code(), String::from_utf8_lossy(&output_text).into_owned())
 }
 
-/// C7 and C8 of the torture cases.
 #[tokio::test]
-async fn c7_c8_damaged_rows_are_rebuilt_and_a_damaged_log_never_votes() {
+async fn damaged_rows_are_rebuilt_and_a_damaged_log_never_votes() {
     let mut processes = Processes::prepare("disk-rot");
     for index in 0..3 {
         processes.configure(index, |config| config.rows.checkpoint_period = CHECKPOINT_PERIOD);
@@ -279,17 +276,17 @@ async fn c7_c8_damaged_rows_are_rebuilt_and_a_damaged_log_never_votes() {
     let well = processes.connect(0).await;
     make_table(&well).await;
     for id in 0..20 {
-        write(&well, id).await.expect("written");
+        write(&well, id).await.expect("the write succeeds");
     }
     let data = data_of(&processes, 2);
     wait_checkpointed(&processes, 2).await;
 
-    // beside the running node
-    let (code, said) = journal("inspect", &data);
+    // Inspect the journal while the node is running.
+    let (code, output_text) = journal("inspect", &data);
     for words in
-        ["in use, or stopped hard", "changes of transactions", "newest clock reservation", "sound up to position"]
+        ["in use, or not closed cleanly", "command deltas", "newest clock reservation", "intact up to position"]
     {
-        assert!(code == Some(0) && said.contains(words), "{words}: {said}");
+        assert!(code == Some(0) && output_text.contains(words), "{words}: {output_text}");
     }
 
     processes.kill(2);
@@ -301,35 +298,38 @@ async fn c7_c8_damaged_rows_are_rebuilt_and_a_damaged_log_never_votes() {
 
     processes.kill(2);
     let segment = data.join("journal/segment-000001.log");
-    rot(&segment, 5000);
-    let (code, said) = journal("verify", &data);
-    assert!(code == Some(1) && said.starts_with("DAMAGE ") && said.contains("must not vote"), "{said}");
+    flip_bit(&segment, 5000);
+    let (code, output_text) = journal("verify", &data);
+    assert!(
+        code == Some(1) && output_text.starts_with("DAMAGE ") && output_text.contains("must not vote"),
+        "{output_text}"
+    );
     for _ in 0..2 {
-        let (code, said) = processes.start_refused(2).await;
-        assert_eq!(code, Some(1), "{said}");
+        let (code, output_text) = processes.start_refused(2).await;
+        assert_eq!(code, Some(1), "{output_text}");
         for words in ["segment-000001.log: damage at byte", "must not vote", "accordd rebuild"] {
-            assert!(said.contains(words), "{said}");
+            assert!(output_text.contains(words), "{output_text}");
         }
     }
-    write(&well, 20).await.expect("the others go on");
-    rot(&segment, 5000);
+    write(&well, 20).await.expect("the other nodes accept writes");
+    flip_bit(&segment, 5000);
     processes.start(2);
     processes.wait_well().await;
 
-    // after an orderly stop even a log that is cut at a record's end is told from a whole one
+    // A missing segment is detected after a clean shutdown too.
     assert!(processes.terminate().iter().all(|ended| ended.success()), "{}", processes.logs());
-    let (code, said) = journal("inspect", &data);
-    assert!(code == Some(0) && said.contains("closed in order"), "{said}");
+    let (code, output_text) = journal("inspect", &data);
+    assert!(code == Some(0) && output_text.contains("closed cleanly"), "{output_text}");
     assert_eq!(journal("verify", &processes.dir.path().join("nowhere")).0, Some(2));
-    fs::rename(&segment, data.join("journal/away")).expect("moved");
-    let (code, said) = processes.start_refused(2).await;
-    assert!(code == Some(1) && said.contains("is missing"), "{said}");
+    fs::rename(&segment, data.join("journal/away")).expect("the rename succeeds");
+    let (code, output_text) = processes.start_refused(2).await;
+    assert!(code == Some(1) && output_text.contains("is missing"), "{output_text}");
     fs::rename(data.join("journal/away"), &segment).expect("moved back");
     processes.start_all().await;
     assert_eq!(count(&processes.connect(2).await, 0..21).await, 21);
 }
 
-/// A key as long as the language allows is as good as any other, also when its row goes to disk and comes back.
+/// A partition key of the maximum length survives the round trip through the row store.
 #[tokio::test]
 async fn the_longest_key_outlives_a_checkpoint_and_a_kill() {
     let mut processes = Processes::prepare("long-key");
@@ -341,7 +341,7 @@ async fn the_longest_key_outlives_a_checkpoint_and_a_kill() {
         .await
         .expect("a table");
     let key = [bytes(&[7; 65_535])];
-    run(&connection, "INSERT INTO k.long (id, v) VALUES (?, 5)", &key).await.expect("written");
+    run(&connection, "INSERT INTO k.long (id, v) VALUES (?, 5)", &key).await.expect("the write succeeds");
     for node in 0..3 {
         wait_checkpointed(&processes, node).await;
     }
@@ -353,20 +353,20 @@ async fn the_longest_key_outlives_a_checkpoint_and_a_kill() {
     assert_eq!(found.expect("an int"), Some(5));
 }
 
-/// A copy of a whole directory.
+/// Copies a directory recursively.
 fn copy(from: &Path, to: &Path) {
     let copied = Command::new("cp").arg("-a").arg(from).arg(to).status().expect("cp runs");
     assert!(copied.success());
 }
 
 #[tokio::test]
-async fn a_log_that_has_lost_its_end_or_is_an_old_copy_never_votes() {
+async fn node_with_a_truncated_or_stale_journal_never_votes() {
     let mut processes = Processes::prepare("disk-old");
     processes.configure(2, |config| config.rows.checkpoint_period = CHECKPOINT_PERIOD);
     processes.start_all().await;
     let own = processes.connect(2).await;
     make_table(&own).await;
-    write(&own, 1).await.expect("written");
+    write(&own, 1).await.expect("the write succeeds");
     wait_checkpointed(&processes, 2).await;
     processes.kill(2);
     let (data, away) = (data_of(&processes, 2), processes.dir.path().join("away"));
@@ -374,24 +374,30 @@ async fn a_log_that_has_lost_its_end_or_is_an_old_copy_never_votes() {
 
     let segment = fs::OpenOptions::new().write(true).open(data.join("journal/segment-000001.log")).expect("a segment");
     segment.set_len(6000).expect("cut");
-    let (code, said) = processes.start_refused(2).await;
-    assert!(code == Some(1) && said.contains("the journal is truncated") && said.contains("accordd rebuild"), "{said}");
-    fs::remove_dir_all(&data).expect("removed");
+    let (code, output_text) = processes.start_refused(2).await;
+    assert!(
+        code == Some(1) && output_text.contains("the journal is truncated") && output_text.contains("accordd rebuild"),
+        "{output_text}"
+    );
+    fs::remove_dir_all(&data).expect("the removal succeeds");
     copy(&away, &data);
 
-    // the same directory, once with what the node has said since and once without
+    // Let the node write more, then restart it from the earlier copy.
     processes.start(2);
     processes.wait_well().await;
-    // what it says within its last reservation does not tell one from the other
+    // Timestamps within the copy's last clock reservation would not reveal that the copy is stale.
     sleep(Duration::from_micros(2 * protocol::RESERVATION.0)).await;
-    write(&processes.connect(2).await, 2).await.expect("written");
+    write(&processes.connect(2).await, 2).await.expect("the write succeeds");
     processes.kill(2);
     let younger = processes.dir.path().join("younger");
-    fs::rename(&data, &younger).expect("moved");
-    fs::rename(&away, &data).expect("moved");
-    let (code, said) = processes.start_refused(2).await;
-    assert!(code == Some(70) && said.contains("an older copy") && said.contains("accordd rebuild"), "{said}");
-    fs::remove_dir_all(&data).expect("removed");
+    fs::rename(&data, &younger).expect("the rename succeeds");
+    fs::rename(&away, &data).expect("the rename succeeds");
+    let (code, output_text) = processes.start_refused(2).await;
+    assert!(
+        code == Some(70) && output_text.contains("an older copy") && output_text.contains("accordd rebuild"),
+        "{output_text}"
+    );
+    fs::remove_dir_all(&data).expect("the removal succeeds");
     fs::rename(&younger, &data).expect("moved back");
     processes.start(2);
     processes.wait_well().await;
@@ -403,19 +409,22 @@ async fn a_log_that_has_lost_its_end_or_is_an_old_copy_never_votes() {
 }
 
 #[tokio::test]
-async fn damaged_rows_are_rebuilt_after_an_orderly_stop_too_and_the_nodes_of_a_cluster_are_fixed() {
+async fn damaged_rows_are_restored_after_a_clean_stop_and_a_changed_ring_is_refused() {
     let mut processes = Processes::prepare("disk-clean");
     processes.start_all().await;
     let connection = processes.connect(0).await;
     make_table(&connection).await;
     for id in 0..20 {
-        write(&connection, id).await.expect("written");
+        write(&connection, id).await.expect("the write succeeds");
     }
     assert!(processes.terminate().iter().all(|ended| ended.success()), "{}", processes.logs());
     damage_rows(&data_of(&processes, 2));
     processes.configure(2, |config| config.cluster.nodes.swap(0, 1));
-    let (code, said) = processes.start_refused(2).await;
-    assert!(code == Some(2) && said.contains("their order and their tokens are fixed"), "{code:?} {said}");
+    let (code, output_text) = processes.start_refused(2).await;
+    assert!(
+        code == Some(2) && output_text.contains("their order and their tokens are fixed"),
+        "{code:?} {output_text}"
+    );
     processes.configure(2, |config| config.cluster.nodes.swap(0, 1));
     processes.start_all().await;
     assert_eq!(count(&processes.connect(2).await, 0..20).await, 20);

@@ -1,6 +1,6 @@
-//! Field case O02: a panic in one actor ends the whole process, and the next start comes back from the journal alone.
+//! A panic in any actor exits the whole process, and the next start recovers from the journal.
 //!
-//! Needs the feature `mutants`, without which no panic can be planted.
+//! Injecting a panic needs the `mutants` feature.
 
 use crate::cluster::bank;
 use crate::cluster::processes::{PROGRAM, Processes};
@@ -12,10 +12,10 @@ use tokio::time::sleep;
 use workload::simplebank::{self, Ledger};
 use workload::{CheckArgs, Progress, RunArgs, Tick};
 
-/// How long a process may live on, the time until the planted place is reached included.
+/// Timeout for the process to reach the failpoint and exit.
 const LIMIT: Duration = Duration::from_secs(120);
 
-/// Transactions that are acknowledged before the panic, and after the node is back.
+/// Number of transactions acknowledged before the panic, and again after the restart.
 const CYCLES: u64 = 200;
 
 /// Three processes and a bank, all of whose clients talk to the first node.
@@ -27,7 +27,7 @@ struct Bank {
 }
 
 impl Bank {
-    /// A bank with some history, behind a first node that was killed.
+    /// Starts a cluster, runs some transactions and kills the first node.
     async fn without_first_node(name: &str) -> Self {
         let mut processes = Processes::prepare(name);
         (0..3).for_each(|index| processes.start(index));
@@ -35,26 +35,26 @@ impl Bank {
             processes.wait_serving(index).await;
         }
         let (init, run, check) = bank(vec![processes.contacts[0].clone()]);
-        simplebank::init(&init, &mut ()).await.expect("loaded");
-        let ledger = Arc::new(run.target.ledger().expect("books"));
+        simplebank::init(&init, &mut ()).await.expect("the accounts are created");
+        let ledger = Arc::new(run.target.ledger().expect("a ledger"));
         let mut bank = Self { processes, ledger, run, check };
         bank.pay().await;
         bank.processes.kill(0);
         bank
     }
 
-    /// Some transactions through the first node, all of which succeed.
+    /// Runs transactions through the first node and asserts that all succeed.
     async fn pay(&self) {
         let run = RunArgs { cycles: Some(CYCLES), ..self.run.clone() };
         let report = simplebank::run(&run, &self.ledger, &mut ()).await.expect("a report");
         assert_eq!(report.totals.ok, CYCLES, "{:?} {:?}", report.totals.failures, report.notes);
     }
 
-    fn start_planted(&mut self, planted: &str) {
+    fn start_with_failpoint(&mut self, planted: &str) {
         self.processes.start_with(0, &[("ACCORDD_PANIC_AT", planted)]);
     }
 
-    /// Offers load to the first node until it ends, and tells how it ended.
+    /// Sends load to the first node until it exits, and returns its exit status.
     async fn load_until_end(&mut self) -> Option<ExitStatus> {
         let run = RunArgs { duration: LIMIT, interval: Duration::from_millis(50), ..self.run.clone() };
         let mut watch = Watch { processes: &mut self.processes, ended: None };
@@ -63,7 +63,7 @@ impl Bank {
         watch.ended
     }
 
-    /// Waits until the first node ends, and tells how it ended.
+    /// Waits until the first node exits, and returns its exit status.
     async fn wait_end(&mut self) -> Option<ExitStatus> {
         let deadline = Instant::now() + LIMIT;
         loop {
@@ -75,7 +75,7 @@ impl Bank {
         }
     }
 
-    /// The first node has ended with a message, and whoever asks is told.
+    /// Asserts that the first node exited with the panic message and that `accordd status` reports a degraded cluster.
     fn assert_died(&self, place: &str, ended: Option<ExitStatus>) {
         let log = self.processes.log(0);
         let ended = ended.unwrap_or_else(|| panic!("a panic at {place} does not end the process\n{log}"));
@@ -83,11 +83,11 @@ impl Bank {
         assert!(!ended.success(), "{place}: {ended}");
         assert!(log.contains(&format!("injected panic at {place}")), "{place}\n{log}");
         let mut status = Command::new(PROGRAM);
-        let status = status.arg("status").arg("--config").arg(&self.processes.file).output().expect("runs");
+        let status = status.arg("status").arg("--config").arg(&self.processes.file).output().expect("the command runs");
         assert_eq!(status.status.code(), Some(1), "{}", String::from_utf8_lossy(&status.stdout));
     }
 
-    /// Without the planted panic the node serves again, and nothing acknowledged is lost.
+    /// Restarts the node without the failpoint and asserts that no acknowledged write is lost.
     async fn assert_comes_back(mut self) {
         self.processes.start(0);
         self.processes.wait_serving(0).await;
@@ -103,7 +103,7 @@ impl Bank {
     }
 }
 
-/// Ends the load once the first node has ended.
+/// Stops the workload when the first node exits.
 struct Watch<'a> {
     processes: &'a mut Processes,
     ended: Option<ExitStatus>,
@@ -116,10 +116,10 @@ impl Progress for Watch<'_> {
     }
 }
 
-/// The place is passed a hundred times first: the node serves, and has acknowledged writes in memory, when it panics.
+/// Panics only after 100 passes of the failpoint, so that the node has acknowledged writes in memory.
 async fn dies_under_load(place: &str) {
     let mut bank = Bank::without_first_node(place).await;
-    bank.start_planted(&format!("{place}:100"));
+    bank.start_with_failpoint(&format!("{place}:100"));
     bank.processes.wait_serving(0).await;
     let ended = bank.load_until_end().await;
     bank.assert_died(place, ended);
@@ -128,34 +128,34 @@ async fn dies_under_load(place: &str) {
 
 #[tokio::test]
 #[cfg_attr(not(feature = "mutants"), ignore = "needs --features mutants")]
-async fn o02_panic_of_a_store_in_pre_accept_ends_the_process() {
+async fn panic_of_a_store_in_pre_accept_ends_the_process() {
     dies_under_load("store-pre-accept").await;
 }
 
 #[tokio::test]
 #[cfg_attr(not(feature = "mutants"), ignore = "needs --features mutants")]
-async fn o02_panic_of_a_store_in_apply_ends_the_process() {
+async fn panic_of_a_store_in_apply_ends_the_process() {
     dies_under_load("store-apply").await;
 }
 
 #[tokio::test]
 #[cfg_attr(not(feature = "mutants"), ignore = "needs --features mutants")]
-async fn o02_panic_of_the_coordinator_ends_the_process() {
+async fn panic_of_the_coordinator_ends_the_process() {
     dies_under_load("coordinator").await;
 }
 
 #[tokio::test]
 #[cfg_attr(not(feature = "mutants"), ignore = "needs --features mutants")]
-async fn o02_panic_of_the_journal_thread_ends_the_process() {
+async fn panic_of_the_journal_thread_ends_the_process() {
     dies_under_load("journal").await;
 }
 
-/// A part of the log, some thousands of records long, is folded by then.
+/// The panic comes after 500 of the journal's several thousand records.
 #[tokio::test]
 #[cfg_attr(not(feature = "mutants"), ignore = "needs --features mutants")]
-async fn o02_panic_in_replay_ends_the_process() {
+async fn panic_in_replay_ends_the_process() {
     let mut bank = Bank::without_first_node("replay").await;
-    bank.start_planted("replay:500");
+    bank.start_with_failpoint("replay:500");
     let ended = bank.wait_end().await;
     bank.assert_died("replay", ended);
     bank.assert_comes_back().await;

@@ -1,4 +1,4 @@
-//! A node whose disk is lost gets its state back from the others, and counts again.
+//! A node that lost its disk is rebuilt from the other replicas and takes part in quorums again.
 
 use crate::cluster::processes::{PROGRAM, Processes};
 use client::{Connection, RequestOptions, Value, bigint};
@@ -48,20 +48,25 @@ async fn a_lost_disk_is_rebuilt_while_clients_write() {
     run(&connection, "CREATE TABLE k.t (id bigint PRIMARY KEY, v bigint) WITH transactional_mode = 'full'", &[]).await;
     write(&connection, 0..100).await;
 
-    let refused = text(&rebuild(&processes).output().expect("runs"));
+    let refused = text(&rebuild(&processes).output().expect("the command runs"));
     assert!(refused.contains("in use") || refused.contains("lock"), "{refused}");
     processes.kill(2);
-    let refused = text(&rebuild(&processes).output().expect("runs"));
+    let refused = text(&rebuild(&processes).output().expect("the command runs"));
     assert!(refused.contains("this node still has data"), "{refused}");
-    let dir: PathBuf =
-        accordd::config::Config::read(&processes.file).expect("readable").paths_of(protocol::NodeId(3)).data_dir;
-    fs::remove_dir_all(&dir).expect("removed");
+    let dir: PathBuf = accordd::config::Config::read(&processes.file)
+        .expect("the read succeeds")
+        .paths_of(protocol::NodeId(3))
+        .data_dir;
+    fs::remove_dir_all(&dir).expect("the removal succeeds");
 
-    // stopped half-way: nobody may take what is there for a node
+    // Interrupt the rebuild. The node must refuse to start from the incomplete directory.
     processes.signal(1, "STOP");
-    let mut half = rebuild(&processes).spawn().expect("runs");
+    let mut half = rebuild(&processes).spawn().expect("the command runs");
     while !dir.join("rebuilding").exists() {
-        assert!(half.try_wait().expect("a child of this process").is_none(), "it ended before it began");
+        assert!(
+            half.try_wait().expect("a child of this process").is_none(),
+            "the rebuild exited before creating its marker"
+        );
         sleep(Duration::from_millis(20)).await;
     }
     half.kill().and_then(|()| half.wait()).expect("killed");
@@ -72,23 +77,26 @@ async fn a_lost_disk_is_rebuilt_while_clients_write() {
     }
     assert!(processes.log(2).contains("run `accordd rebuild` again"), "{}", processes.log(2));
 
-    let rebuilding = rebuild(&processes).spawn().expect("runs");
+    let rebuilding = rebuild(&processes).spawn().expect("the command runs");
     write(&connection, 100..200).await;
-    let output = rebuilding.wait_with_output().expect("runs");
+    let output = rebuilding.wait_with_output().expect("the command runs");
     assert!(output.status.success(), "{}", text(&output));
     processes.start(2);
     processes.wait_well().await;
     write(&connection, 200..300).await;
 
-    // without it there is no majority now
+    // With node 1 down, every quorum needs the rebuilt node.
     processes.kill(0);
     let connection = processes.connect(2).await;
     assert_eq!(count(&connection, 0..300).await, 300, "{}", processes.logs());
     write(&connection, 300..310).await;
 
-    // what came from the others is in its rows alone
+    // The copied data is only in the row store, so the journal cannot restore it.
     processes.kill(2);
-    fs::rename(dir.join("rows"), dir.join("away")).expect("moved");
-    let (code, said) = processes.start_refused(2).await;
-    assert!(code == Some(1) && said.contains("the rows are lost") && said.contains("accordd rebuild"), "{said}");
+    fs::rename(dir.join("rows"), dir.join("away")).expect("the rename succeeds");
+    let (code, output_text) = processes.start_refused(2).await;
+    assert!(
+        code == Some(1) && output_text.contains("the rows are lost") && output_text.contains("accordd rebuild"),
+        "{output_text}"
+    );
 }

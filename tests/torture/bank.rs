@@ -1,4 +1,4 @@
-//! A bank that goes on beside everything else, on a thread of its own.
+//! A SimpleBank workload on a background thread.
 
 use crate::cluster::bank;
 use std::ops::ControlFlow;
@@ -9,10 +9,10 @@ use std::time::Duration;
 use workload::simplebank::{self, Ledger};
 use workload::{CheckArgs, Pairing, Progress, RunArgs, RunReport, Tick};
 
-/// More than any run takes.
+/// Longer than any test runs.
 const FOR_EVER: Duration = Duration::from_secs(24 * 3600);
 
-/// A few clients that pay and audit; every audit must see all of the money of its pair.
+/// Clients that run payments and audits. Every audit must see the full total of its pair of accounts.
 pub(crate) struct Bank {
     ledger: Arc<Ledger>,
     check: CheckArgs,
@@ -31,8 +31,8 @@ impl Progress for Until {
 impl Bank {
     pub(crate) async fn open(contacts: Vec<String>, seed: u64) -> Self {
         let (init, run, check) = bank(contacts);
-        simplebank::init(&init, &mut ()).await.expect("loaded");
-        let ledger = Arc::new(run.target.ledger().expect("books"));
+        simplebank::init(&init, &mut ()).await.expect("the accounts are created");
+        let ledger = Arc::new(run.target.ledger().expect("a ledger"));
         let run = RunArgs {
             clients: 2,
             duration: FOR_EVER,
@@ -51,7 +51,8 @@ impl Bank {
         Self { ledger, check, is_over, running }
     }
 
-    /// Ends the clients and holds every balance against the books; returns how many transactions were acknowledged, or what is wrong.
+    /// Stops the clients and checks every balance against the ledger. Returns the number of acknowledged transactions,
+    /// or the failed checks.
     pub(crate) async fn close(self) -> Result<u64, String> {
         self.is_over.store(true, Ordering::Relaxed);
         let report = self.running.join().expect("no panic").map_err(|error| error.to_string())?;

@@ -1,14 +1,14 @@
-//! 5.4: what leaves a real node, and when: no promise before it is durable, and an orderly end that owes the disk nothing.
+//! A node sends no vote before it is durable, and leaves no needed data unsynced at a clean shutdown.
 
 use crate::cluster::processes::Processes;
+use crate::harness::{Harness, NODES};
 use crate::power::Disk;
-use crate::scene::{NODES, Scene};
 use crate::setting;
 use client::{Connection, RequestOptions, Response};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// How long an answer that must not come is waited for. One that rests on no sync comes within milliseconds.
+/// How long to wait for a reply that must not arrive. A reply that skipped the sync would take milliseconds.
 const SILENCE: Duration = Duration::from_secs(1);
 
 pub(crate) async fn run(connection: &Connection, text: &str) -> Response {
@@ -16,7 +16,7 @@ pub(crate) async fn run(connection: &Connection, text: &str) -> Response {
     answer.unwrap_or_else(|error| panic!("{text}: {error}"))
 }
 
-/// Two disks of three stand still: their nodes vote, and no vote may leave, so nothing can be decided.
+/// With syncs blocked on two of three nodes, their votes are withheld and no transaction can be decided.
 #[tokio::test]
 #[ignore = "needs Linux with glibc and a C compiler"]
 async fn nothing_is_answered_before_a_quorum_is_durable() {
@@ -35,12 +35,12 @@ async fn nothing_is_answered_before_a_quorum_is_durable() {
     tokio::pin!(insert);
     while !disks[1..].iter().all(Disk::is_held) {
         let early = timeout(Duration::from_millis(10), &mut insert).await;
-        assert!(early.is_err(), "answered while the disks stood still");
+        assert!(early.is_err(), "the write was acknowledged while syncs were blocked");
     }
     assert!(timeout(SILENCE, &mut insert).await.is_err(), "answered though only one node can have synced it");
     disks[1..].iter().for_each(Disk::release);
     if insert.await.is_err() {
-        // on a machine that stood still it has waited for too long
+        // On an overloaded machine the first attempt may have timed out.
         run(&connection, "INSERT INTO k.t (id, v) VALUES (1, 2)").await;
     }
     let read = run(&connection, "SELECT v FROM k.t WHERE id = 1").await;
@@ -49,23 +49,23 @@ async fn nothing_is_answered_before_a_quorum_is_durable() {
     assert!(processes.terminate().iter().all(|ended| ended.code() == Some(0)), "{}", processes.logs());
 }
 
-/// C17: nodes are stopped and started one by one under load, and the power goes when they have ended.
+/// A rolling restart under load, with a power cut after each node has exited.
 #[tokio::test]
 #[ignore = "needs Linux with glibc and a C compiler"]
-async fn c17_nodes_that_stop_in_order_owe_nothing_to_the_disk() {
+async fn clean_shutdown_survives_a_power_cut() {
     let mut disks = Vec::new();
     let prepare = |processes: &mut Processes| disks.extend((0..NODES).map(|node| Disk::watch(processes, node)));
-    let mut scene = Scene::open("rolling", |_| {}, prepare).await;
+    let mut harness = Harness::open("rolling", |_| {}, prepare).await;
     for node in (0..NODES).cycle().take(NODES * setting("TORTURE_ROUNDS", 1)) {
         sleep(Duration::from_millis(500)).await;
-        scene.processes.signal(node, "TERM");
-        let ended = scene.processes.wait_ended(node).await;
-        assert_eq!(ended.code(), Some(0), "node {}\n{}", node + 1, scene.processes.log(node));
-        let taken = disks[node].cut(&[0, 50, 100], &mut scene.rng);
-        println!("rolling: node {} ended; the power cut behind it took {taken:?}", node + 1);
-        scene.start_again(&[node]).await;
-        let log = scene.processes.log(node);
+        harness.processes.signal(node, "TERM");
+        let ended = harness.processes.wait_ended(node).await;
+        assert_eq!(ended.code(), Some(0), "node {}\n{}", node + 1, harness.processes.log(node));
+        let discarded = disks[node].cut(&[0, 50, 100], &mut harness.rng);
+        println!("rolling: node {} stopped; the following power cut discarded {discarded:?}", node + 1);
+        harness.start_again(&[node]).await;
+        let log = harness.processes.log(node);
         assert!(!log.contains("set aside"), "{log}");
     }
-    scene.close().await.assert_faultless();
+    harness.close().await.assert_faultless();
 }

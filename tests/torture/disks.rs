@@ -1,56 +1,56 @@
-//! Disks that fail once, and disks that stand still: what that does to their own node, and to the others.
+//! The effect of a failed or stalled sync on its node and on the cluster.
 
 use crate::barrier::run;
 use crate::cluster::processes::{PATIENCE, Processes};
 use crate::cluster::raw::{OPTIONS, Raw, SUPPORTED};
+use crate::harness::Harness;
 use crate::power::Disk;
-use crate::scene::Scene;
 use accordd::config::Config;
 use std::fs;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
-/// Transactions under way or done before the disk fails.
+/// Number of transactions applied before the disk fails.
 const APPLIED: u64 = 300;
 
-/// J03: what a failed sync was asked for may be gone, and no later sync makes it good. The node ends, and is owed nothing.
+/// Data in a failed sync may be lost even if a later sync succeeds. The node must exit without acknowledging it.
 #[tokio::test]
 #[ignore = "needs Linux with glibc and a C compiler"]
-async fn j03_a_node_ends_with_its_first_failed_sync_and_has_promised_nothing_of_it() {
+async fn node_exits_on_a_failed_sync_without_losing_acknowledged_writes() {
     let mut disks = Vec::new();
-    let mut scene = Scene::open("failed-sync", |_| {}, |processes| disks.push(Disk::watch(processes, 1))).await;
-    scene.wait_applied(APPLIED).await;
-    scene.ends_with_failed_sync(&disks[0], "journal/").await;
-    let taken = disks[0].cut(&[0], &mut scene.rng);
-    println!("failed-sync: the power cut behind it took {taken:?}");
-    scene.start_again(&[1]).await;
-    scene.close().await.assert_faultless();
+    let mut harness = Harness::open("failed-sync", |_| {}, |processes| disks.push(Disk::watch(processes, 1))).await;
+    harness.wait_applied(APPLIED).await;
+    harness.ends_with_failed_sync(&disks[0], "journal/").await;
+    let discarded = disks[0].cut(&[0], &mut harness.rng);
+    println!("failed-sync: the following power cut discarded {discarded:?}");
+    harness.start_again(&[1]).await;
+    harness.close().await.assert_faultless();
 }
 
-/// J03 for the rows: a later checkpoint must not vouch for what a failed sync has lost, though the system shows it and calls it clean.
+/// A later checkpoint must not rely on rows that a failed sync lost, although the page cache still shows them.
 #[tokio::test]
 #[ignore = "needs Linux with glibc and a C compiler"]
-async fn j03_rows_behind_a_failed_sync_are_written_again() {
+async fn rows_lost_in_a_failed_sync_are_written_again() {
     let often = |config: &mut Config| config.rows.checkpoint_period = Duration::from_millis(500);
     let mut disks = Vec::new();
-    let mut scene = Scene::open("failed-rows", often, |processes| disks.push(Disk::watch(processes, 1))).await;
-    scene.wait_applied(APPLIED).await;
-    scene.ends_with_failed_sync(&disks[0], "rows/").await;
-    scene.start_again(&[1]).await;
-    // the first is durable for certain when there is a second
+    let mut harness = Harness::open("failed-rows", often, |processes| disks.push(Disk::watch(processes, 1))).await;
+    harness.wait_applied(APPLIED).await;
+    harness.ends_with_failed_sync(&disks[0], "rows/").await;
+    harness.start_again(&[1]).await;
+    // The first checkpoint is certainly durable once a second one appears.
     for _ in 0..2 {
-        scene.wait_checkpoint(1).await;
+        harness.wait_checkpoint(1).await;
     }
-    scene.kill(&[1]);
-    let taken = disks[0].cut(&[0], &mut scene.rng);
-    println!("failed-rows: the power cut behind a later checkpoint took {taken:?}");
-    scene.start_again(&[1]).await;
-    let log = scene.processes.log(1);
+    harness.kill(&[1]);
+    let discarded = disks[0].cut(&[0], &mut harness.rng);
+    println!("failed-rows: the power cut after a later checkpoint discarded {discarded:?}");
+    harness.start_again(&[1]).await;
+    let log = harness.processes.log(1);
     assert!(!log.contains("restored from the journal"), "{log}");
-    scene.close().await.assert_faultless();
+    harness.close().await.assert_faultless();
 }
 
-impl Scene {
+impl Harness {
     async fn wait_checkpoint(&self, node: usize) {
         let marker = self.processes.data_dir(node).join("rows.marker");
         let (before, deadline) = (fs::read(&marker).ok(), Instant::now() + PATIENCE);
@@ -60,7 +60,7 @@ impl Scene {
         }
     }
 
-    /// Fails the next sync of node 2 below this path in its data directory, and waits until it has ended of it.
+    /// Fails node 2's next sync under the relative path `within`, and waits for the node to exit.
     async fn ends_with_failed_sync(&mut self, disk: &Disk, within: &str) {
         disk.fail_next(within);
         let ended = self.processes.wait_ended(1).await;
@@ -70,10 +70,10 @@ impl Scene {
     }
 }
 
-/// O03: the disk of node 1 does not finish a sync. Its node still talks, and the others do without it.
+/// While a sync hangs on node 1, that node still answers requests and the other nodes commit without it.
 #[tokio::test]
 #[ignore = "needs Linux with glibc and a C compiler"]
-async fn o03_a_disk_that_stands_still_freezes_neither_its_node_nor_the_others() {
+async fn stalled_disk_blocks_neither_its_node_nor_the_cluster() {
     let mut processes = Processes::prepare("slow-disk");
     processes.dir.keep_if_failed();
     let disk = Disk::watch(&mut processes, 0);

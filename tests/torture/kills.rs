@@ -1,15 +1,15 @@
-//! C1 and C2: nodes die by SIGKILL at any time, and right after they have answered.
+//! Kills nodes with SIGKILL at random times and right after they acknowledge a write.
 
-use crate::scene::{NODES, Scene};
+use crate::harness::{Harness, NODES};
 use crate::setting;
 use std::time::Duration;
 use tokio::time::sleep;
 use workload::list_append::Outcome;
 
-/// In a row, of a node that may not have met the others again.
+/// Limit on consecutive refusals by a node that may still be reconnecting to its peers.
 const REFUSALS_MAX: u32 = 10;
 
-/// How a node or all of them die.
+/// Which nodes are killed, and when.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Death {
     /// One node, at any time.
@@ -20,7 +20,7 @@ enum Death {
     All,
 }
 
-impl Scene {
+impl Harness {
     fn draw_death(&mut self) -> Death {
         match self.rng.below(10) {
             0 => Death::All,
@@ -29,11 +29,11 @@ impl Scene {
         }
     }
 
-    /// Kills, and returns who is dead.
+    /// Kills nodes and returns their indexes.
     async fn strike(&mut self, death: Death) -> Vec<usize> {
         let node = self.rng.index(NODES);
         if death == Death::AfterAnswer {
-            // a client that hears nothing good has seen no answer to kill after, and the node dies all the same
+            // Retry refused transactions. After any other outcome, including an unknown one, kill the node.
             let mut refusals = 0;
             while matches!(self.load.run_one(node).await, Ok(Outcome::NotApplied)) {
                 refusals += 1;
@@ -61,18 +61,18 @@ async fn many_kills_lose_no_acknowledged_write() {
 }
 
 async fn run_kills(kills: usize) {
-    let mut scene = Scene::open("kills", |_| {}, |_| {}).await;
+    let mut harness = Harness::open("kills", |_| {}, |_| {}).await;
     let (mut count, mut slowest) = (0, Duration::ZERO);
     while count < kills {
-        let pause = scene.draw(500, 2500);
+        let pause = harness.draw(500, 2500);
         sleep(pause).await;
-        let death = scene.draw_death();
-        let dead = scene.strike(death).await;
+        let death = harness.draw_death();
+        let dead = harness.strike(death).await;
         count += dead.len();
-        let pause = scene.draw(0, 1000);
+        let pause = harness.draw(0, 1000);
         sleep(pause).await;
-        slowest = slowest.max(scene.start_again(&dead).await);
+        slowest = slowest.max(harness.start_again(&dead).await);
     }
     println!("kills: {count} kills; nodes serve again after at most {slowest:?}");
-    scene.close().await.assert_faultless();
+    harness.close().await.assert_faultless();
 }

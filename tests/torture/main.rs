@@ -1,8 +1,9 @@
-//! Torture of real processes: nodes are killed, stopped, cut off and damaged under load, and every answer is judged.
+//! Fault injection on real processes: nodes are killed, paused, partitioned and corrupted under load, and the history
+//! is checked.
 //!
-//! Each test is short by default. A variable of the environment makes it long, as `TORTURE_KILLS=200`; `TORTURE_SEED` draws the
-//! same schedule again, though not the same run. What a failed run leaves is kept, and its place is printed;
-//! with `TORTURE_KEEP=1` that of any run.
+//! Long runs and tests that need `LD_PRELOAD` are ignored by default. Environment variables such as `TORTURE_KILLS=200`
+//! set a run's length. `TORTURE_SEED` selects the fault schedule, but process timing still varies. The files of a
+//! failed run are kept and their path is printed; `TORTURE_KEEP=1` keeps them for every run.
 
 mod absence;
 mod bank;
@@ -12,17 +13,17 @@ mod cluster;
 mod cuts;
 mod damage;
 mod disks;
-mod figures;
+mod harness;
 mod kills;
 mod links;
 mod partitions;
 mod power;
-mod scene;
+mod statistics;
 
 use std::str::FromStr;
 
-/// A number from the environment, or what is given.
+/// Reads a number from the environment variable `name`, or returns `default`.
 fn setting<T: FromStr>(name: &str, default: T) -> T {
     let text = std::env::var(name).ok();
-    text.map_or(default, |text| text.parse().unwrap_or_else(|_| panic!("{name}={text} is no number")))
+    text.map_or(default, |text| text.parse().unwrap_or_else(|_| panic!("{name}={text} is not a number")))
 }

@@ -1,58 +1,58 @@
-//! C3 and C4: nodes that stand still, and links that are silent, slow or cut, in one direction or both.
+//! Paused nodes, and links that are stalled, slow or closed in one or both directions.
 
+use crate::harness::{Harness, NODES};
 use crate::links::pairs;
-use crate::scene::{NODES, Scene};
 use crate::setting;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 use workload::list_append::Outcome;
 
-/// How long a node may need for an answer once all is well again.
+/// Timeout for the nodes to commit a transaction after a fault is removed.
 const HEALED_MAX: Duration = Duration::from_secs(60);
 
-/// What happens between nodes.
+/// A process or network fault.
 #[derive(Debug, Clone, Copy)]
-enum Trouble {
-    /// A process stands still and does not know it afterwards.
+enum Fault {
+    /// The process is suspended with SIGSTOP.
     Pause { node: usize },
-    /// Nobody hears a node, and it hears nobody.
+    /// All traffic to and from the node is held back.
     Isolate { node: usize },
-    /// A node speaks to another and is not heard, but hears.
+    /// Traffic is held back in one direction only.
     OneWay { from: usize, to: usize },
-    /// Every message takes its time.
+    /// All traffic is delayed.
     Slow { delay: Duration },
-    /// Connections end, whatever is on them.
+    /// The connections are closed, and data in transit is lost.
     Cut { from: usize, to: usize },
 }
 
-impl Scene {
-    fn draw_trouble(&mut self) -> Trouble {
+impl Harness {
+    fn draw_fault(&mut self) -> Fault {
         let node = self.rng.index(NODES);
         let other = (node + 1 + self.rng.index(NODES - 1)) % NODES;
         match self.rng.below(5) {
-            0 => Trouble::Pause { node },
-            1 => Trouble::Isolate { node },
-            2 => Trouble::OneWay { from: node, to: other },
-            3 => Trouble::Slow { delay: self.draw(1, 50) },
-            _ => Trouble::Cut { from: node, to: other },
+            0 => Fault::Pause { node },
+            1 => Fault::Isolate { node },
+            2 => Fault::OneWay { from: node, to: other },
+            3 => Fault::Slow { delay: self.draw(1, 50) },
+            _ => Fault::Cut { from: node, to: other },
         }
     }
 
-    fn begin(&self, trouble: Trouble) {
-        match trouble {
-            Trouble::Pause { node } => self.processes.signal(node, "STOP"),
-            Trouble::Isolate { node } => {
-                let ways = pairs(NODES).filter(|(from, to)| [*from, *to].contains(&node));
-                ways.for_each(|(from, to)| self.links.silence(from, to));
+    fn begin(&self, fault: Fault) {
+        match fault {
+            Fault::Pause { node } => self.processes.signal(node, "STOP"),
+            Fault::Isolate { node } => {
+                let directions = pairs(NODES).filter(|(from, to)| [*from, *to].contains(&node));
+                directions.for_each(|(from, to)| self.links.silence(from, to));
             }
-            Trouble::OneWay { from, to } => self.links.silence(from, to),
-            Trouble::Slow { delay } => pairs(NODES).for_each(|(from, to)| self.links.delay(from, to, delay)),
-            Trouble::Cut { from, to } => self.links.cut(from, to),
+            Fault::OneWay { from, to } => self.links.silence(from, to),
+            Fault::Slow { delay } => pairs(NODES).for_each(|(from, to)| self.links.delay(from, to, delay)),
+            Fault::Cut { from, to } => self.links.cut(from, to),
         }
     }
 
-    fn end(&self, trouble: Trouble) {
-        if let Trouble::Pause { node } = trouble {
+    fn end(&self, fault: Fault) {
+        if let Fault::Pause { node } = fault {
             self.processes.signal(node, "CONT");
         }
         self.links.heal();
@@ -63,7 +63,11 @@ impl Scene {
         let began = Instant::now();
         for node in 0..NODES {
             while !matches!(self.load.run_one(node).await, Ok(Outcome::Applied)) {
-                assert!(began.elapsed() < HEALED_MAX, "node {} applies nothing", node + 1);
+                assert!(
+                    began.elapsed() < HEALED_MAX,
+                    "node {} commits no transaction after the fault was removed",
+                    node + 1
+                );
                 sleep(Duration::from_millis(20)).await;
             }
         }
@@ -82,21 +86,21 @@ async fn many_pauses_and_partitions_keep_strict_serializability() {
     run_faults(setting("TORTURE_TROUBLES", 30)).await;
 }
 
-async fn run_faults(troubles: usize) {
+async fn run_faults(faults: usize) {
     let longest = setting("TORTURE_TROUBLE_MS", 3000);
-    let mut scene = Scene::open("partitions", |_| {}, |_| {}).await;
+    let mut harness = Harness::open("partitions", |_| {}, |_| {}).await;
     let mut healed = Vec::new();
-    for _ in 0..troubles {
-        let trouble = scene.draw_trouble();
-        let (before, during) = (scene.draw(100, 1000), scene.draw(100, longest));
+    for _ in 0..faults {
+        let fault = harness.draw_fault();
+        let (before, during) = (harness.draw(100, 1000), harness.draw(100, longest));
         sleep(before).await;
-        scene.begin(trouble);
+        harness.begin(fault);
         sleep(during).await;
-        scene.end(trouble);
-        let took = scene.wait_healed().await;
-        println!("partitions: {trouble:?} for {during:?}, then all nodes applied after {took:?}");
+        harness.end(fault);
+        let took = harness.wait_healed().await;
+        println!("partitions: {fault:?} for {during:?}, then all nodes applied after {took:?}");
         healed.push(took);
     }
-    println!("partitions: {troubles} troubles, healed after at most {:?}", healed.iter().max());
-    scene.close().await.assert_faultless();
+    println!("partitions: {faults} faults, slowest recovery {:?}", healed.iter().max());
+    harness.close().await.assert_faultless();
 }

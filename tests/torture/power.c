@@ -1,10 +1,11 @@
-/* Notes what a process does to the files below one directory, so that a test can take back what no sync has made durable.
+/* Logs a process's changes to the files under one directory, so that a test can undo those that were never synced.
  *
- * Built and preloaded by `power.rs`, which reads the notes. POWER_DATA is the directory, POWER_NOTES holds the file `log` and, in
- * `links`, a second name of each file that lost its own. Making directories is taken as durable at once; sync_file_range,
- * which sled relies on, makes nothing durable, as on a disk with a cache of its own. A sync takes SYNC_US longer than it would, so that
- * more is under way when the power goes; while POWER_NOTES has a file `hold`, it does not end, and says so in a file `held`. A file
- * `fail` names a directory in POWER_DATA: the next sync in there fails, and takes the file away. */
+ * `power.rs` builds and preloads this library and reads the log. POWER_DATA is the watched directory. POWER_NOTES holds
+ * the file `log` and, in `links`, a hard link to each deleted file. mkdir counts as immediately durable, and
+ * sync_file_range as making nothing durable. Each sync is delayed by SYNC_US, so that power cuts find more unsynced data.
+ *
+ * Control files in POWER_NOTES: while `hold` exists, syncs block and create `held`. `fail` contains a path relative to
+ * POWER_DATA; the next sync under that path fails and deletes `fail`. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
@@ -27,7 +28,7 @@
 
 enum { WRITE = 1, RESIZE, SYNC, CREATE, UNLINK, RENAME, LOSE };
 
-/* A note: this head, then `names` bytes of paths (each ends in a zero), then `old` bytes that were overwritten or cut off. */
+/* A log entry: this header, then `names` bytes of paths (each ends in a zero), then `old` bytes that were overwritten or cut off. */
 struct head {
     uint64_t kind, inode, offset, length, size_before, names, old;
 };
@@ -43,8 +44,8 @@ static void *real(const char *name) {
     return found;
 }
 
-/* What is not understood must not pass as a disk that behaves. */
-static void give_up(const char *why) {
+/* Exits on any operation that cannot be logged, so that the test cannot pass by accident. */
+static void fatal(const char *why) {
     dprintf(2, "ERROR power.c: %s\n", why);
     _exit(99);
 }
@@ -57,10 +58,10 @@ __attribute__((constructor)) static void begin(void) {
     char path[PATH_MAX];
     snprintf(path, sizeof path, "%s/log", notes);
     notes_file = REAL(open64)(path, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0644);
-    if (notes_file < 0) give_up("no notes can be written");
+    if (notes_file < 0) fatal("cannot open the change log");
 }
 
-/* Whether it is the noted directory, whose names are noted too, or in it. */
+/* Whether `path` is the watched directory or lies under it. */
 static int is_noted_path(const char *path) {
     size_t size = strlen(data) - 1;
     return notes_file >= 0 && strncmp(path, data, size) == 0 && (path[size] == 0 || path[size] == '/');
@@ -73,7 +74,7 @@ static int is_file_noted(int file) {
 static void note(struct head head, const char *names, const void *old) {
     struct iovec parts[] = {{&head, sizeof head}, {(void *)names, head.names}, {(void *)old, head.old}};
     ssize_t size = sizeof head + head.names + head.old;
-    if (writev(notes_file, parts, 3) != size) give_up("a note was cut short");
+    if (writev(notes_file, parts, 3) != size) fatal("short write to the change log");
 }
 
 static uint64_t parent_inode(const char *path) {
@@ -83,13 +84,13 @@ static uint64_t parent_inode(const char *path) {
     return stat64(dirname(copy), &about) == 0 ? about.st_ino : 0;
 }
 
-/* Keeps the content of a file that is about to lose its name; returns its inode, 0 if there is no such file. */
+/* Hard-links a file that is about to be deleted or replaced; returns its inode, 0 if there is no such file. */
 static uint64_t keep(const char *path) {
     char link_path[PATH_MAX];
     struct stat64 about;
     if (lstat64(path, &about) != 0) return 0;
     snprintf(link_path, sizeof link_path, "%s/links/%lu", notes, (unsigned long)about.st_ino);
-    if (link(path, link_path) != 0 && errno != EEXIST) give_up("a removed file cannot be kept");
+    if (link(path, link_path) != 0 && errno != EEXIST) fatal("a removed file cannot be kept");
     return about.st_ino;
 }
 
@@ -101,14 +102,14 @@ static void *old_bytes(int file, uint64_t offset, uint64_t end, uint64_t size, u
     snprintf(path, sizeof path, "/proc/self/fd/%d", file);
     void *bytes = malloc(*count);
     int readable = REAL(open64)(path, O_RDONLY | O_CLOEXEC);
-    if (!bytes || readable < 0 || pread64(readable, bytes, *count, offset) != (ssize_t)*count) give_up("old bytes cannot be read");
+    if (!bytes || readable < 0 || pread64(readable, bytes, *count, offset) != (ssize_t)*count) fatal("old bytes cannot be read");
     REAL(close)(readable);
     return bytes;
 }
 
 static void note_change(int file, uint64_t kind, uint64_t offset, uint64_t length) {
     struct stat64 about;
-    if (fstat64(file, &about) != 0) give_up("a file has no state");
+    if (fstat64(file, &about) != 0) fatal("fstat failed");
     struct head head = {.kind = kind, .inode = about.st_ino, .offset = offset, .length = length, .size_before = about.st_size};
     uint64_t end = kind == WRITE ? offset + length : UINT64_MAX;
     void *old = old_bytes(file, offset, end, about.st_size, &head.old);
@@ -124,10 +125,10 @@ int open64(const char *path, int flags, ...) {
     if (!is_noted_path(path)) return REAL(open64)(path, flags, mode);
     pthread_mutex_lock(&lock);
     int is_new = (flags & O_CREAT) && access(path, F_OK) != 0;
-    if ((flags & O_TRUNC) && !is_new) give_up("a file is cut while it is opened");
+    if ((flags & O_TRUNC) && !is_new) fatal("O_TRUNC on an existing file is not supported");
     int file = REAL(open64)(path, flags, mode);
     int error = errno;
-    if (file >= FILES_MAX) give_up("too many files");
+    if (file >= FILES_MAX) fatal("too many files");
     if (file >= 0) is_noted[file] = 1;
     if (file >= 0 && is_new) {
         note((struct head){.kind = CREATE, .inode = parent_inode(path), .names = strlen(path) + 1}, path, NULL);
@@ -196,18 +197,18 @@ static int is_to_fail(int file) {
     ssize_t size = read(order, within + start, sizeof within - start - 1);
     REAL(close)(order);
     snprintf(self, sizeof self, "/proc/self/fd/%d", file);
-    if (size <= 0 || readlink(self, path, sizeof path - 1) < 0) give_up("nobody knows which sync is to fail");
+    if (size <= 0 || readlink(self, path, sizeof path - 1) < 0) fatal("cannot read the fail control file");
     return strncmp(path, within, strlen(within)) == 0 && REAL(unlink)(fail) == 0;
 }
 
-/* Only what was noted before a sync began is durable after it. */
+/* A sync makes durable only the changes that were logged before it started. */
 static int synced(int file, int (*sync)(int)) {
     if (!is_file_noted(file)) return sync(file);
     struct stat64 about, so_far;
     pthread_mutex_lock(&lock);
     int is_known = fstat64(file, &about) == 0 && fstat64(notes_file, &so_far) == 0;
     pthread_mutex_unlock(&lock);
-    if (!is_known) give_up("a file has no state");
+    if (!is_known) fatal("fstat failed");
     usleep(SYNC_US);
     wait_while_held();
     int is_lost = is_to_fail(file), done = is_lost ? -1 : sync(file);

@@ -1,7 +1,7 @@
-//! Power loss without a power switch: what a killed process wrote and did not sync is taken back, sector by sector.
+//! Simulates power loss by undoing a killed process's unsynced writes, sector by sector.
 //!
-//! `power.c` is preloaded into the nodes and notes every change of their files together with what it replaced. A cut leaves each file as
-//! its last sync left it, with a random part of what came later.
+//! `power.c` is preloaded into the nodes and logs every file change with the bytes that it replaced. A power cut
+//! restores each file to its last sync, plus a random subset of the later changes.
 
 use crate::cluster::processes::Processes;
 use sim::checker::Rng;
@@ -14,19 +14,20 @@ use std::process::Command;
 const SECTOR: u64 = 512;
 const HEAD: usize = 7 * 8;
 
-/// A change as `power.c` notes it.
+/// An entry in the change log that `power.c` writes.
 #[derive(Debug)]
-struct Note {
+struct LogEntry {
     kind: Kind,
-    /// The file, or the directory whose names changed.
+    /// The changed file or directory.
     inode: u64,
-    /// Where bytes changed; of a sync, done or lost, the place in the notes that it reaches; of a name, the inode that lost it.
+    /// For a write or resize, the file offset. For a sync, the change log offset that it covers. For an unlink or
+    /// rename, the inode of the removed or replaced file.
     offset: u64,
     length: u64,
     size_before: u64,
     names: Vec<PathBuf>,
     old: Vec<u8>,
-    /// Place in the notes.
+    /// Offset of this entry in the change log.
     at: u64,
 }
 
@@ -42,9 +43,9 @@ enum Kind {
     Lose,
 }
 
-/// What cuts took from a disk.
+/// The number of sectors and directory changes that power cuts discarded.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Taken {
+pub(crate) struct Discarded {
     pub(crate) sectors: u64,
     pub(crate) names: u64,
 }
@@ -56,62 +57,63 @@ pub(crate) struct Disk {
 }
 
 impl Disk {
-    /// From now on every start of the node is noted.
+    /// Logs the node's file changes from its next start on.
     pub(crate) fn watch(processes: &mut Processes, node: usize) -> Self {
         let dir = processes.dir.path();
         let library = dir.join("power.so");
         if !library.exists() {
             let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/torture/power.c");
             let built = Command::new("cc").args(["-shared", "-fPIC", "-O2", "-o"]).arg(&library).arg(source).output();
-            let built = built.expect("a C compiler, as the package build-essential has it");
+            let built = built.expect("this test needs a C compiler named cc");
             assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
         }
         let disk = Self { data: processes.data_dir(node), notes: dir.join(format!("notes-{}", node + 1)) };
-        disk.forget();
+        disk.clear_log();
         let variables = [("LD_PRELOAD", &library), ("POWER_DATA", &disk.data), ("POWER_NOTES", &disk.notes)];
         processes.surround(node, variables.map(|(name, path)| (name.to_owned(), path.display().to_string())).into());
         disk
     }
 
-    /// Cuts the power of a node that was killed. Of each file, one of these shares (in percent) of what was not synced survives.
-    pub(crate) fn cut(&self, survival: &[u32], rng: &mut Rng) -> Taken {
-        let notes = parse(&fs::read(self.notes.join("log")).expect("notes"));
-        let mut by_inode: BTreeMap<u64, Vec<&Note>> = BTreeMap::new();
+    /// Cuts the power of a killed node. For each file, a percentage drawn from `survival` of the unsynced data
+    /// survives.
+    pub(crate) fn cut(&self, survival: &[u32], rng: &mut Rng) -> Discarded {
+        let notes = parse(&fs::read(self.notes.join("log")).expect("the change log exists"));
+        let mut by_inode: BTreeMap<u64, Vec<&LogEntry>> = BTreeMap::new();
         notes.iter().for_each(|note| by_inode.entry(note.inode).or_default().push(note));
-        let mut taken = Taken::default();
+        let mut discarded = Discarded::default();
         for notes in by_inode.values() {
             let reached = notes.iter().filter(|note| note.kind == Kind::Sync).map(|note| note.offset).max();
-            let is_name = |note: &&&Note| matches!(note.kind, Kind::Create | Kind::Unlink | Kind::Rename);
+            let is_name = |note: &&&LogEntry| matches!(note.kind, Kind::Create | Kind::Unlink | Kind::Rename);
             let names = notes.iter().filter(is_name).filter(|note| note.at >= reached.unwrap_or(0));
-            taken.names += self.take_names(&names.copied().collect::<Vec<_>>(), rng);
+            discarded.names += self.undo_directory_changes(&names.copied().collect::<Vec<_>>(), rng);
         }
         let mut files = BTreeMap::new();
         list_files(&self.data, &mut files);
         for (inode, notes) in by_inode {
             let changes = changes_since_loss(&notes);
             if let (Some(path), false) = (files.get(&inode), changes.is_empty()) {
-                let mut bytes = fs::read(path).expect("readable");
-                taken.sectors += take_back(&mut bytes, &changes, survival[rng.index(survival.len())], rng);
-                fs::write(path, bytes).expect("written");
+                let mut bytes = fs::read(path).expect("the read succeeds");
+                discarded.sectors += undo_unsynced(&mut bytes, &changes, survival[rng.index(survival.len())], rng);
+                fs::write(path, bytes).expect("the write succeeds");
             }
         }
-        self.forget();
-        taken
+        self.clear_log();
+        discarded
     }
 
-    /// From now on no sync ends, until [`Disk::release`].
+    /// Blocks all syncs until [`Disk::release`].
     pub(crate) fn hold(&self) {
-        fs::write(self.notes.join("hold"), "").expect("written");
+        fs::write(self.notes.join("hold"), "").expect("the write succeeds");
     }
 
-    /// The next sync below a path in the data directory fails. What it was asked for is not durable, nor will a later sync make it so.
+    /// Fails the next sync under the relative path `within`. Its data does not become durable, even after a later sync.
     pub(crate) fn fail_next(&self, within: &str) {
         let order = self.notes.join("order");
-        fs::write(&order, within).expect("written");
+        fs::write(&order, within).expect("the write succeeds");
         fs::rename(order, self.notes.join("fail")).expect("renamed");
     }
 
-    /// Whether a sync waits.
+    /// Whether a sync is blocked.
     pub(crate) fn is_held(&self) -> bool {
         self.notes.join("held").exists()
     }
@@ -120,21 +122,21 @@ impl Disk {
         fs::remove_file(self.notes.join("hold")).expect("a disk that is held");
     }
 
-    /// What is on the disk now is durable.
-    fn forget(&self) {
+    /// Clears the change log, so that the current contents count as durable.
+    fn clear_log(&self) {
         let _ = fs::remove_dir_all(&self.notes);
         fs::create_dir_all(self.notes.join("links")).expect("a directory for notes");
     }
 
-    /// Of the changed names of one directory the first ones stay, as a file system with a log keeps them.
-    fn take_names(&self, changes: &[&Note], rng: &mut Rng) -> u64 {
+    /// Keeps a random prefix of a directory's unsynced changes, as a journaling file system would, and undoes the rest.
+    fn undo_directory_changes(&self, changes: &[&LogEntry], rng: &mut Rng) -> u64 {
         let kept = rng.index(changes.len() + 1);
         let restore = |inode: u64, name: &Path| {
             fs::hard_link(self.notes.join("links").join(inode.to_string()), name).expect("a kept file");
         };
         for change in changes[kept..].iter().rev() {
             match (change.kind, &change.names[..]) {
-                // a process may die between the note and the deed
+                // The process may have been killed between logging an operation and performing it.
                 (Kind::Create, [name]) => drop(fs::remove_file(name)),
                 (Kind::Unlink, [name]) if !name.exists() => restore(change.offset, name),
                 (Kind::Rename, [from, to]) if !from.exists() => {
@@ -151,13 +153,13 @@ impl Disk {
 }
 
 /// A change of a file's bytes, and whether a sync made it durable.
-type Change<'a> = (&'a Note, bool);
+type Change<'a> = (&'a LogEntry, bool);
 
-/// Changes of one file from the first that no sync made durable. What a failed sync was asked for counts as clean: no later one brings it to the
-/// disk, unless it is written again.
-fn changes_since_loss<'a>(notes: &[&'a Note]) -> Vec<Change<'a>> {
-    let syncs: Vec<&&Note> = notes.iter().filter(|note| matches!(note.kind, Kind::Sync | Kind::Lose)).collect();
-    let is_durable = |change: &Note| {
+/// A file's changes, starting at the first one that is not durable. Data in a failed sync counts as clean, so it only
+/// becomes durable if it is written again.
+fn changes_since_loss<'a>(notes: &[&'a LogEntry]) -> Vec<Change<'a>> {
+    let syncs: Vec<&&LogEntry> = notes.iter().filter(|note| matches!(note.kind, Kind::Sync | Kind::Lose)).collect();
+    let is_durable = |change: &LogEntry| {
         let covering = syncs.iter().find(|sync| sync.offset > change.at);
         covering.is_some_and(|sync| sync.kind == Kind::Sync)
     };
@@ -165,11 +167,12 @@ fn changes_since_loss<'a>(notes: &[&'a Note]) -> Vec<Change<'a>> {
     changes.map(|change| (*change, is_durable(change))).skip_while(|(_, is_durable)| *is_durable).collect()
 }
 
-/// Takes back the changes of one file that no sync made durable, but for a random part; returns how many sectors.
-fn take_back(bytes: &mut Vec<u8>, changes: &[Change], percent: u32, rng: &mut Rng) -> u64 {
+/// Undoes a file's unsynced changes, keeping each sector with probability `percent`. Returns the number of sectors
+/// undone.
+fn undo_unsynced(bytes: &mut Vec<u8>, changes: &[Change], percent: u32, rng: &mut Rng) -> u64 {
     let mut kept = BTreeSet::new();
-    let mut taken = 0;
-    // a sync makes the size durable, whatever it was
+    let mut discarded = 0;
+    // A successful sync always makes the file size durable.
     let first_open = changes.iter().rposition(|(_, is_durable)| *is_durable).map_or(0, |last| last + 1);
     let durable = changes.get(first_open).map_or(bytes.len() as u64, |(change, _)| change.size_before);
     for (change, is_durable) in changes.iter().rev() {
@@ -184,22 +187,22 @@ fn take_back(bytes: &mut Vec<u8>, changes: &[Change], percent: u32, rng: &mut Rn
         }
         for sector in sectors {
             if kept.contains(&sector) || rng.percent(percent) {
-                // an earlier change of this sector is on the disk too
+                // Keeping a sector also keeps its earlier changes.
                 kept.insert(sector);
                 continue;
             }
-            taken += 1;
+            discarded += 1;
             for at in change.offset.max(sector * SECTOR)..end.min((sector + 1) * SECTOR) {
                 let old = change.old.get((at - change.offset) as usize);
                 bytes[at as usize] = old.copied().unwrap_or(0);
             }
         }
     }
-    // the size may be that of the last sync, the newest, or any between
+    // The surviving size can be anything between the synced and the latest size.
     let (low, high) = (durable.min(bytes.len() as u64), durable.max(bytes.len() as u64));
     let size = [durable, high, low + rng.below(high - low + 1)][rng.index(3)];
     bytes.resize(size as usize, 0);
-    taken
+    discarded
 }
 
 /// Files below a directory by their inode.
@@ -214,8 +217,8 @@ fn list_files(dir: &Path, files: &mut BTreeMap<u64, PathBuf>) {
     }
 }
 
-/// The notes in order; the last one may have been cut short.
-fn parse(bytes: &[u8]) -> Vec<Note> {
+/// Parses the change log, ignoring a truncated last entry.
+fn parse(bytes: &[u8]) -> Vec<LogEntry> {
     let mut notes = Vec::new();
     let mut at = 0;
     while let Some(head) = bytes.get(at..at + HEAD) {
@@ -224,7 +227,7 @@ fn parse(bytes: &[u8]) -> Vec<Note> {
         let (Some(names), Some(old)) = (bytes.get(at + HEAD..names_end), bytes.get(names_end..end)) else { break };
         let kinds = [Kind::Write, Kind::Resize, Kind::Sync, Kind::Create, Kind::Unlink, Kind::Rename, Kind::Lose];
         let names = names.split(|byte| *byte == 0).filter(|name| !name.is_empty());
-        notes.push(Note {
+        notes.push(LogEntry {
             kind: kinds[number(0) as usize - 1],
             inode: number(1),
             offset: number(2),
@@ -243,13 +246,13 @@ fn parse(bytes: &[u8]) -> Vec<Note> {
 mod tests {
     use super::*;
 
-    fn note(kind: Kind, at: u64, offset: u64, length: u64, size_before: u64, old: &[u8]) -> Note {
-        Note { kind, inode: 1, offset, length, size_before, names: Vec::new(), old: old.to_vec(), at }
+    fn note(kind: Kind, at: u64, offset: u64, length: u64, size_before: u64, old: &[u8]) -> LogEntry {
+        LogEntry { kind, inode: 1, offset, length, size_before, names: Vec::new(), old: old.to_vec(), at }
     }
 
     #[test]
-    fn what_was_synced_stays_and_of_the_rest_any_part() {
-        // a synced file of 600 times 1; then 2 over its end, then 3 behind that
+    fn synced_data_survives_and_unsynced_data_survives_at_random() {
+        // A synced file of 600 ones, then twos written across its end, then threes appended.
         let second = note(Kind::Write, 0, 500, 700, 600, &[1; 100]);
         let third = note(Kind::Write, 1, 1200, 400, 1200, &[]);
         let written = [vec![1; 500], vec![2; 700], vec![3; 400]].concat();
@@ -258,14 +261,14 @@ mod tests {
             let mut bytes = written.clone();
             let percent = [0, 50, 100][seed as usize % 3];
             let changes = changes_since_loss(&[&second, &third]);
-            let taken = take_back(&mut bytes, &changes, percent, &mut Rng::from_seed(seed));
+            let discarded = undo_unsynced(&mut bytes, &changes, percent, &mut Rng::from_seed(seed));
             assert_eq!(bytes[..500], written[..500], "seed {seed}");
             assert!((600..=1600).contains(&bytes.len()), "seed {seed}: {} bytes", bytes.len());
             assert!(bytes[500..600].iter().all(|byte| [1, 2].contains(byte)), "seed {seed}");
             assert!(bytes[600..].iter().all(|byte| [0, 2, 3].contains(byte)), "seed {seed}");
-            assert!(taken > 0 || bytes.iter().zip(&written).all(|(left, right)| left == right), "seed {seed}");
+            assert!(discarded > 0 || bytes.iter().zip(&written).all(|(left, right)| left == right), "seed {seed}");
             seen.insert((
-                taken > 0,
+                discarded > 0,
                 bytes.len() == 600,
                 bytes.len() == 1600,
                 bytes[500] == 1,
@@ -282,9 +285,13 @@ mod tests {
         let again = note(Kind::Write, 2, 0, 512, 1024, &[7; 512]);
         let synced = note(Kind::Sync, 3, 3, 0, 0, &[]);
         let mut bytes = vec![7; 1024];
-        let taken =
-            take_back(&mut bytes, &changes_since_loss(&[&first, &lost, &again, &synced]), 0, &mut Rng::from_seed(1));
-        assert_eq!((taken, bytes), (1, [vec![7; 512], vec![0; 512]].concat()));
+        let discarded = undo_unsynced(
+            &mut bytes,
+            &changes_since_loss(&[&first, &lost, &again, &synced]),
+            0,
+            &mut Rng::from_seed(1),
+        );
+        assert_eq!((discarded, bytes), (1, [vec![7; 512], vec![0; 512]].concat()));
         assert!(changes_since_loss(&[&first, &synced]).is_empty());
     }
 }

@@ -7,7 +7,7 @@
 use super::Dice;
 use super::journal::edited;
 use crate::{Outcome, Target};
-use journal::{Batch, FaultDisk, Kind, Log, Lsn, Options, RowCheckpoint, RowOptions};
+use journal::{Batch, BytePosition, FaultDisk, Kind, Log, Options, RowCheckpoint, RowOptions};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::sync::mpsc;
@@ -18,7 +18,7 @@ pub const TARGET: Target = Target { name: "snapshots", run, seeds, dictionary: D
 const OWNER: [u8; 32] = [0x5a; 32];
 const IS_WHOLE: u8 = 128;
 const RECORDS: usize = 5;
-const CHECKPOINT: Lsn = Lsn(0x0102);
+const CHECKPOINT: BytePosition = BytePosition(0x0102);
 
 const DICTIONARY: &[&[u8]] =
     &[b"accordE\n", b"accordM\n", b"\0\0\0\x01", b"\0\0\0\x02", b"\xff\xff\xff\xff\xff\xff\xff\xff"];

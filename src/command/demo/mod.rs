@@ -1,4 +1,4 @@
-//! `accordd demo`: a whole cluster in one process, a bank on it, and proof that no money was made or lost.
+//! `accordd demo`: runs SimpleBank on an in-process cluster and verifies that money is conserved.
 
 mod chaos;
 mod report;
@@ -18,22 +18,22 @@ use tokio::task::spawn_blocking;
 use workload::simplebank::{self, Ledger};
 use workload::{CheckArgs, CheckReport, Format, InitArgs, Progress, RunArgs, RunReport};
 
-/// Exit code of a broken invariant, as `workload` has it.
+/// Exit code for a violated invariant, the same as in `accordd workload`.
 const EXIT_BROKEN: u8 = 3;
 
-/// How long nodes get to find each other.
-const LINK_PATIENCE: Duration = Duration::from_secs(20);
+/// Timeout for the nodes to connect to each other.
+const LINK_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Load before the measurement begins.
+/// How long the workload runs before measurement starts.
 const WARM_UP: Duration = Duration::from_secs(1);
 
-/// Replicas of each row, if there are as many nodes.
+/// Replication factor, capped at the number of nodes.
 const REPLICAS: u32 = 3;
 
-/// One transaction in so many is asked which path it took.
+/// One in this many transactions is traced to find its protocol path.
 const TRACE_EVERY: u64 = 4;
 
-/// A duration of some length.
+/// Parses a nonzero duration.
 fn positive(text: &str) -> Result<Duration, String> {
     let time = crate::config::parse_duration(text)?;
     if time.is_zero() { Err("must be above zero".to_owned()) } else { Ok(time) }
@@ -42,32 +42,33 @@ fn positive(text: &str) -> Result<Duration, String> {
 /// Options of `demo`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Args {
-    /// Nodes, each on its own thread with its own files.
+    /// Number of nodes, each with its own thread and data directory.
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=9))]
     pub nodes: u32,
     /// How long the load runs.
     #[arg(long, value_name = "TIME", default_value = "20s", value_parser = positive)]
     pub duration: Duration,
-    /// Customers of the bank, two accounts each.
+    /// Number of bank customers, each with two accounts.
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u64).range(4..=10_000_000))]
     pub customers: u64,
-    /// Clients, each with one transaction under way.
+    /// Number of clients, each with one transaction in flight.
     #[arg(long, value_name = "N", default_value_t = 32, value_parser = clap::value_parser!(u32).range(1..=4096))]
     pub clients: u32,
-    /// Kill a node every so often while the load runs, and start it again two seconds later.
+    /// Kill a node at this interval during the run, and restart it two seconds later.
     #[arg(long, value_name = "TIME", value_parser = positive)]
     pub kill_every: Option<Duration>,
     /// Leave the cluster running after the report until Ctrl-C, and keep its files.
     #[arg(long)]
     pub keep: bool,
-    /// A table for people, or one JSON object at the end.
+    /// Output format: a live table, or one JSON object at the end.
     #[arg(long, value_enum, default_value_t = Format::Text)]
     pub format: Format,
 }
 
-/// Runs it; 0 only if every invariant holds, else 3.
+/// Runs the demo. Returns 0 if every invariant holds, otherwise 3.
 ///
-/// *Errors*: no ports, no directory, or a load that leaves nothing to report.
+/// # Errors
+/// The cluster cannot start, or the workload fails without a report.
 pub fn run(args: &Args) -> Result<u8, Error> {
     crate::logging::start("warn");
     abort_on_panic();
@@ -80,7 +81,7 @@ pub fn run(args: &Args) -> Result<u8, Error> {
     if args.keep {
         tell(args, &format!("files are kept in {}\n", dir.display()));
     } else if let Err(error) = std::fs::remove_dir_all(&dir) {
-        tracing::warn!("{}: cannot remove it: {error}", dir.display());
+        tracing::warn!("{}: cannot remove the demo's directory: {error}", dir.display());
     }
     outcome
 }
@@ -89,7 +90,7 @@ async fn demonstrate(args: &Args, dir: &Path) -> Result<u8, Error> {
     let mut cluster = LocalCluster::prepare(Config::default(), args.nodes, dir)?;
     tell(args, &format!("starting {} nodes in {}\n", args.nodes, dir.display()));
     cluster.start_all().await?;
-    cluster.wait_linked(LINK_PATIENCE).await?;
+    cluster.wait_linked(LINK_TIMEOUT).await?;
     let contacts = cluster.contacts();
     tell(args, &report::how_to_connect(&contacts));
     let stop = Stop::on_signal();
@@ -102,7 +103,7 @@ async fn demonstrate(args: &Args, dir: &Path) -> Result<u8, Error> {
         Err(_) => super::FAILED,
     };
     if args.keep && loaded.is_ok() {
-        tell(args, &format!("{}still running; Ctrl-C ends it\n", report::how_to_connect(&contacts)));
+        tell(args, &format!("{}still running; press Ctrl-C to stop\n", report::how_to_connect(&contacts)));
         Stop::again().await;
     }
     let stopped = spawn_blocking(move || cluster.stop()).await;
@@ -113,7 +114,7 @@ async fn demonstrate(args: &Args, dir: &Path) -> Result<u8, Error> {
     loaded.map(|_| code)
 }
 
-/// Loads the bank, runs the mix, checks the books.
+/// Creates the accounts, runs the workload and verifies the balances.
 async fn load(args: &Args, contacts: &[String], cluster: &mut LocalCluster, stop: &Stop) -> Result<Summary, Error> {
     let (init, run, check) = workloads(args, contacts);
     let mut screen = Screen::new(args.format, stop.clone());
@@ -126,12 +127,12 @@ async fn load(args: &Args, contacts: &[String], cluster: &mut LocalCluster, stop
     let chaos = args.kill_every.map(|period| Chaos::new(period, cluster));
     let (run, kills) = run_under(&run, &ledger, &mut screen, chaos).await?;
     screen.close();
-    let check = check_books(&check, &ledger, &mut screen).await?;
+    let check = check_balances(&check, &ledger, &mut screen).await?;
     let figures = figures(&cluster.reports().await);
     Ok(Summary { run, check, kills, figures })
 }
 
-/// The measured run, nodes being killed meanwhile if that is wanted; all nodes are up again afterwards.
+/// Runs the measured workload, killing nodes if `chaos` is set. All nodes are running on return.
 async fn run_under(
     args: &RunArgs,
     ledger: &Arc<Ledger>,
@@ -147,7 +148,8 @@ async fn run_under(
                 report = &mut running => break report?,
                 () = chaos.wait() => {}
             }
-            // the clients go on meanwhile; a start that was given up half-way would hold the directory
+            // The clients keep running. This is outside `select!` because a cancelled start would keep the data
+            // directory locked.
             chaos.act().await?;
         }
     };
@@ -155,7 +157,7 @@ async fn run_under(
     Ok((report, chaos.kills()))
 }
 
-async fn check_books(
+async fn check_balances(
     args: &CheckArgs,
     ledger: &Arc<Ledger>,
     progress: &mut dyn Progress,
@@ -185,7 +187,7 @@ fn figures(reports: &[NodeReport]) -> Figures {
     reports.iter().fold(Figures::default(), |sum, report| sum + report.figures)
 }
 
-/// To people only: JSON stays one object.
+/// Prints only in text mode, so that JSON output stays a single object.
 fn tell(args: &Args, text: &str) {
     if args.format == Format::Text {
         say(text);

@@ -1,11 +1,11 @@
-//! What a demonstration has shown.
+//! The demo's final report.
 
 use crate::node::Figures;
 use serde::Serialize;
 use std::fmt::Write;
 use workload::{CheckReport, Format, Report, RunReport};
 
-/// Everything a demonstration found.
+/// The results of a demo run.
 #[derive(Debug)]
 pub(super) struct Summary {
     pub(super) run: RunReport,
@@ -24,7 +24,7 @@ struct Json<'a> {
     check: &'a CheckReport,
 }
 
-/// Transactions that the nodes now running have decided, by path.
+/// Transaction counts per protocol path, since each node's last start.
 #[derive(Serialize)]
 struct Paths {
     fast: u64,
@@ -50,7 +50,7 @@ impl Summary {
         let Figures { fast, medium, slow, recoveries, .. } = self.figures;
         let paths = Paths { fast, medium, slow, recoveries };
         let form = Json { ok: self.is_ok(), kills: self.kills, paths, run: &self.run, check: &self.check };
-        // plain structs with text keys: nothing in them can fail to be written
+        // Serializing plain structs with string keys cannot fail.
         serde_json::to_string_pretty(&form).unwrap_or_default() + "\n"
     }
 
@@ -76,19 +76,21 @@ fn shares(figures: &Figures) -> String {
     let all = (fast + medium + slow).max(1) as f64;
     let percent = |count: u64| count as f64 / all * 100.0;
     format!(
-        "paths of all transactions since the nodes started: {:.2} % fast, {:.2} % medium, {:.2} % slow; {recoveries} recoveries\n",
+        "paths of all transactions since the nodes started: {:.2} % fast, {:.2} % medium, {:.2} % slow; \
+         {recoveries} recoveries\n",
         percent(fast),
         percent(medium),
         percent(slow)
     )
 }
 
-/// Addresses, and what to type.
+/// The client addresses, with example commands to connect.
 pub(super) fn how_to_connect(contacts: &[String]) -> String {
     let first = contacts.first().map_or("127.0.0.1:9042", String::as_str);
     let (host, port) = first.rsplit_once(':').unwrap_or((first, "9042"));
     format!(
-        "clients connect to {}\n  cqlsh {host} {port}\n  python: cassandra.cluster.Cluster([\"{host}\"], port={port}).connect()\n",
+        "clients connect to {}\n  cqlsh {host} {port}\n  python: cassandra.cluster.Cluster([\"{host}\"], \
+         port={port}).connect()\n",
         contacts.join(", ")
     )
 }

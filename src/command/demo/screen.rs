@@ -6,12 +6,12 @@ use std::ops::ControlFlow;
 use tokio::sync::watch;
 use workload::{Format, Progress, TextProgress, Tick, TickRow};
 
-/// Says when somebody wants the demonstration to end.
+/// Signals that the user has asked the demo to stop.
 #[derive(Clone)]
 pub(super) struct Stop(watch::Receiver<bool>);
 
 impl Stop {
-    /// Ctrl-C or SIGTERM; a second one ends the process.
+    /// Triggers on Ctrl-C or SIGTERM. A second signal exits the process.
     pub(super) fn on_signal() -> Self {
         let (tell, told) = watch::channel(false);
         tokio::spawn(async move {
@@ -23,7 +23,7 @@ impl Stop {
         Self(told)
     }
 
-    /// The next signal.
+    /// Waits for the next Ctrl-C or SIGTERM.
     pub(super) async fn again() {
         use tokio::signal::unix::{SignalKind, signal};
         let Ok(mut terminate) = signal(SignalKind::terminate()) else { return };
@@ -34,7 +34,7 @@ impl Stop {
     }
 
     pub(super) async fn wait(&self) {
-        // an end without a word means that nobody can ask any more
+        // If the sender is gone, no stop request can arrive.
         if self.0.clone().wait_for(|stopped| *stopped).await.is_err() {
             std::future::pending::<()>().await;
         }
@@ -45,32 +45,32 @@ impl Stop {
     }
 }
 
-enum Manner {
+enum Mode {
     Silent,
     Lines(TextProgress<std::io::Stdout>),
-    /// Lines on the screen that the next table replaces.
+    /// Holds the number of terminal lines that the next table overwrites.
     Table(usize),
 }
 
 /// Shows progress.
 pub(super) struct Screen {
-    manner: Manner,
+    mode: Mode,
     stop: Stop,
 }
 
 impl Screen {
     pub(super) fn new(format: Format, stop: Stop) -> Self {
-        let manner = match format {
-            Format::Json => Manner::Silent,
-            Format::Text if stdout().is_terminal() => Manner::Table(0),
-            Format::Text => Manner::Lines(TextProgress::new(stdout())),
+        let mode = match format {
+            Format::Json => Mode::Silent,
+            Format::Text if stdout().is_terminal() => Mode::Table(0),
+            Format::Text => Mode::Lines(TextProgress::new(stdout())),
         };
-        Self { manner, stop }
+        Self { mode, stop }
     }
 
-    /// What is on the screen stays there.
+    /// Keeps the current table on screen, so that later output starts below it.
     pub(super) fn close(&mut self) {
-        if let Manner::Table(lines) = &mut self.manner {
+        if let Mode::Table(lines) = &mut self.mode {
             *lines = 0;
         }
     }
@@ -78,32 +78,32 @@ impl Screen {
     fn draw(lines: &mut usize, text: &str) {
         let mut out = String::new();
         if *lines > 0 {
-            // up to where the last one began, and clear from there
+            // Move the cursor to the start of the previous table and clear the screen from there.
             let _ = write!(out, "\x1b[{lines}A\x1b[J");
         }
         out += text;
         *lines = text.lines().count();
         let mut screen = stdout().lock();
-        // whoever closed it does not look any more
+        // Ignore a closed standard output.
         let _ = screen.write_all(out.as_bytes()).and_then(|()| screen.flush());
     }
 }
 
 impl Progress for Screen {
     fn tick(&mut self, tick: &Tick) -> ControlFlow<()> {
-        match &mut self.manner {
-            Manner::Silent => {}
-            Manner::Lines(lines) => drop(lines.tick(tick)),
-            Manner::Table(lines) => Self::draw(lines, &table(tick)),
+        match &mut self.mode {
+            Mode::Silent => {}
+            Mode::Lines(lines) => drop(lines.tick(tick)),
+            Mode::Table(lines) => Self::draw(lines, &table(tick)),
         }
         if self.stop.is_wanted() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     }
 
     fn step(&mut self, what: &str, done: u64, total: u64) {
-        match &mut self.manner {
-            Manner::Silent => {}
-            Manner::Lines(lines) => lines.step(what, done, total),
-            Manner::Table(lines) => Self::draw(lines, &format!("{what}: {done} of {total}\n")),
+        match &mut self.mode {
+            Mode::Silent => {}
+            Mode::Lines(lines) => lines.step(what, done, total),
+            Mode::Table(lines) => Self::draw(lines, &format!("{what}: {done} of {total}\n")),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! `accordd sim check`: the verdict on a history that real clients wrote.
+//! `accordd sim check`: checks a history recorded by real clients for strict serializability.
 
 use super::say;
 use crate::Error;
@@ -7,7 +7,7 @@ use sim::checker::{self, Anomaly, Observed, Read};
 use std::path::PathBuf;
 use workload::list_append::{History, Op, Outcome};
 
-/// No order of the transactions explains what the clients saw.
+/// Exit code for a history that is not strictly serializable.
 const ANOMALY: u8 = 2;
 
 #[derive(Debug, Clone, clap::Args)]
@@ -17,17 +17,18 @@ pub(super) struct Args {
     history: PathBuf,
 }
 
-/// 0 if the history is strictly serializable, 2 if not.
+/// Returns 0 if the history is strictly serializable, otherwise 2.
 ///
-/// *Errors*: a file that cannot be read, exit code 1.
+/// # Errors
+/// The file cannot be read (exit code 1).
 pub(super) fn run(args: &Args) -> Result<u8, Error> {
     let history = History::load(&args.history).map_err(|error| Error::Failed(error.to_string()))?;
-    let verdict = judge(&history);
-    say(&told(&history, &verdict));
+    let verdict = check_history(&history);
+    say(&describe(&history, &verdict));
     Ok(if verdict.is_ok() { OK } else { ANOMALY })
 }
 
-fn judge(history: &History) -> Result<(), Anomaly> {
+fn check_history(history: &History) -> Result<(), Anomaly> {
     let events = number_events(&history.ops);
     let ops = history.ops.iter().zip(events).map(|(op, (invoke, complete))| checker::Op {
         id: op.id,
@@ -45,7 +46,8 @@ fn judge(history: &History) -> Result<(), Anomaly> {
     checker::check_serializable(&checker::History { ops: ops.collect(), finals: history.finals.clone() })
 }
 
-/// Times as places in their order; of equal ones beginnings come first, so that nothing counts as earlier without proof.
+/// Replaces timestamps with their ranks. On a tie, invocations precede completions, so the operations count as
+/// concurrent.
 fn number_events(ops: &[Op]) -> Vec<(u64, u64)> {
     let begins = ops.iter().enumerate().map(|(at, op)| (op.invoke, false, at));
     let ends = ops.iter().enumerate().map(|(at, op)| (op.complete, true, at));
@@ -58,7 +60,7 @@ fn number_events(ops: &[Op]) -> Vec<(u64, u64)> {
     numbers
 }
 
-fn told(history: &History, verdict: &Result<(), Anomaly>) -> String {
+fn describe(history: &History, verdict: &Result<(), Anomaly>) -> String {
     let count = |outcome| history.ops.iter().filter(|op| op.outcome == outcome).count();
     let elements: usize = history.finals.values().map(Vec::len).sum();
     let text = format!(
@@ -92,25 +94,25 @@ mod tests {
             ops: vec![op(7, (10, 20), &[], &[1]), op(8, (begin, 40), &[], &[])],
             finals: BTreeMap::from([(1, vec![7])]),
         };
-        assert_eq!(judge(&history(20)), Ok(()));
-        let anomaly = judge(&history(21)).expect_err("a stale read");
+        assert_eq!(check_history(&history(20)), Ok(()));
+        let anomaly = check_history(&history(21)).expect_err("a stale read");
         assert_eq!(anomaly.class.to_string(), "G-single-realtime");
-        let text = told(&history(21), &Err(anomaly));
+        let text = describe(&history(21), &Err(anomaly));
         assert!(
             text.starts_with("2 transactions: 2 applied, 0 not applied, 0 unknown; 1 lists with 1 elements\nFAILED G")
         );
     }
 
     #[test]
-    fn an_unknown_write_may_show_or_not_and_a_refused_one_must_not() {
+    fn unknown_write_may_be_visible_but_a_refused_write_must_not() {
         let mut history = History { ops: vec![op(7, (10, 20), &[], &[1])], finals: BTreeMap::new() };
-        assert_eq!(judge(&history).map_err(|anomaly| anomaly.class), Err(checker::Class::LostWrite));
+        assert_eq!(check_history(&history).map_err(|anomaly| anomaly.class), Err(checker::Class::LostWrite));
         for (outcome, is_fine) in [(Outcome::Unknown, true), (Outcome::NotApplied, false)] {
             history.ops[0].outcome = outcome;
             history.finals.clear();
-            assert_eq!(judge(&history), Ok(()));
+            assert_eq!(check_history(&history), Ok(()));
             history.finals.insert(1, vec![7]);
-            assert_eq!(judge(&history).is_ok(), is_fine, "{outcome:?}");
+            assert_eq!(check_history(&history).is_ok(), is_fine, "{outcome:?}");
         }
     }
 }

@@ -1,28 +1,28 @@
-//! What a caller fixes instead of leaving it to the seed.
+//! Simulation parameters that the user can set instead of deriving them from the seed.
 
 use clap::ValueEnum;
 use sim::{Generator, Layout, Overrides, Work};
 use std::fmt;
 
-/// Flags that belong to a seed: a replay needs the same ones.
+/// Flags that affect a seed's run. A replay needs the same flags.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::Args)]
 pub(super) struct Choice {
-    /// Which faults the run is made of; drawn if not given.
+    /// The fault generator. Chosen by the seed by default.
     #[arg(long, value_enum)]
     pub(super) generator: Option<GeneratorName>,
-    /// Nodes and shards; drawn if not given.
+    /// The layout of nodes and shards. Chosen by the seed by default.
     #[arg(long, value_enum)]
     pub(super) layout: Option<LayoutName>,
-    /// What the clients do; drawn if not given.
+    /// The client workload. Chosen by the seed by default.
     #[arg(long, value_enum)]
     pub(super) work: Option<WorkName>,
-    /// Whether coordinators may vote first; drawn if not given.
+    /// Enable the privileged coordinator fast path. Chosen by the seed by default.
     #[arg(long)]
     pub(super) privileged: Option<bool>,
-    /// Whether transactions are given up for a small backlog; drawn if not given.
+    /// Shed load at a small backlog limit. Chosen by the seed by default.
     #[arg(long)]
     pub(super) shedding: Option<bool>,
-    /// Not the seed's own run but one close to it: some of what chance decided is left out.
+    /// Run this variation of the seed, which omits some of its random decisions.
     #[arg(long, value_name = "N")]
     pub(super) variation: Option<u32>,
 }
@@ -31,19 +31,19 @@ pub(super) struct Choice {
 pub(super) enum GeneratorName {
     /// Every fault class with some probability.
     Swarm,
-    /// Any subset of all classes of faults: nodes, logs, links and clocks as well.
+    /// A random subset of all fault classes, including node, journal, link and clock faults.
     Storm,
-    /// Conflicting transactions whose coordinators die on one side of a split.
+    /// Conflicting transactions whose coordinators crash on one side of a network partition.
     Island,
-    /// An island on which coordinators die while proposing, so that ballots compete.
+    /// Like `island`, with coordinators crashing while they propose, so that ballots compete.
     Duel,
-    /// An island on which coordinators answer their client and die before they tell the replicas.
+    /// Like `island`, with coordinators crashing after they answer the client and before they notify the replicas.
     Orphan,
-    /// A duel whose nodes restart again and again.
+    /// Like `duel`, with repeated node restarts.
     Relapse,
-    /// No fault at all.
+    /// No faults.
     Calm,
-    /// One replica is slow all the time, and what is settled is given up at once.
+    /// One replica is always slow, and garbage collection runs as early as possible.
     Lagging,
 }
 
@@ -60,9 +60,9 @@ pub(super) enum LayoutName {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(super) enum WorkName {
-    /// They read lists and append to them.
+    /// Clients read lists and append to them.
     ListAppend,
-    /// They run CQL over drawn tables, and a reference interpreter runs it again.
+    /// Clients run CQL on random tables, and a reference interpreter checks the results.
     Cql,
 }
 
@@ -80,7 +80,7 @@ impl Choice {
     }
 }
 
-/// As flags, with a space in front of each.
+/// Formats the choices as command-line flags, each with a leading space.
 impl fmt::Display for Choice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let generator = self.generator.as_ref().and_then(ValueEnum::to_possible_value);

@@ -1,4 +1,4 @@
-//! A broken invariant ends the process; the seed it broke in must be told first.
+//! Reports the current seed when an invariant violation panics.
 
 use super::choice::Choice;
 use std::cell::Cell;
@@ -7,18 +7,20 @@ thread_local! {
     static RUNNING: Cell<Option<(u64, Choice)>> = const { Cell::new(None) };
 }
 
-/// This thread runs `seed` from now on.
+/// Records the seed that this thread is running.
 pub(super) fn running(seed: u64, choice: &Choice) {
     RUNNING.set(Some((seed, *choice)));
 }
 
-/// Prints the replay line of the thread that panics, then ends the process with the exit code of broken safety.
+/// Installs a panic hook that prints the replay command and exits with the code for a safety violation.
 pub(super) fn name_the_seed() {
     let print = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |info| {
         print(info);
         if let Some((seed, choice)) = RUNNING.get() {
-            super::say(&format!("FAILED seed {seed}: an invariant broke\n  accordd sim replay {seed}{choice}\n"));
+            super::say(&format!(
+                "FAILED seed {seed}: an invariant was violated\n  accordd sim replay {seed}{choice}\n"
+            ));
             std::process::exit(super::verdict::SAFETY.into());
         }
     }));

@@ -1,16 +1,18 @@
-//! Seeds that are known to reach the rare branches of recovery, and runs close to them.
+//! Seeds that are known to reach the rare branches of recovery, and their variations.
 //!
-//! Fresh seeds reach each of these once in some thousands of runs. The directed tier is run before them and counted apart, so that a
-//! short run has seen every branch too. A seed that no longer reaches its branch fails the test below.
+//! A random seed reaches each of these branches once in several thousand runs. The directed seeds run first and are
+//! counted separately, so that a short run covers every branch too. The test below fails if a seed no longer reaches
+//! its branch.
 
 use super::choice::{Choice, GeneratorName, LayoutName, WorkName};
 use sim::{Counters, SeedReport, run_seed};
 use std::collections::BTreeSet;
 
-/// Variations of one seed that are tried at most.
+/// Maximum number of variations tried per seed.
 const VARIATIONS_MAX: u32 = 2000;
 
-/// Seed, layout, and the branch it reaches; all of the island generator, with lists.
+/// Each seed with its layout and the branch that it reaches. All use the `island` generator and the list-append
+/// workload.
 const SEEDS: [(u64, LayoutName, &str); 5] = [
     (3166, LayoutName::Five, "recovery AwaitedThenRejected"),
     (1519, LayoutName::Five, "recovery AwaitedUnknown"),
@@ -19,8 +21,8 @@ const SEEDS: [(u64, LayoutName, &str); 5] = [
     (6701, LayoutName::FourOverlapping, "recovery AwaitedBareKeys"),
 ];
 
-/// Runs the tier: each seed and, until its branch was taken `visits` times, variations of it, with what a replay needs. Runs in which
-/// the same happened in the same order count once.
+/// Runs each seed, then its variations until the branch has been taken `visits` times. Runs with the same event order
+/// count once. Returns each report with its replay flags.
 pub(super) fn run(visits: u64) -> Vec<(Choice, SeedReport)> {
     let mut reports = Vec::new();
     for (seed, layout, branch) in SEEDS {
@@ -51,13 +53,13 @@ fn choice(layout: LayoutName, variation: Option<u32>) -> Choice {
     }
 }
 
-/// Whether `branch` is one that fresh seeds reach once in thousands.
+/// Whether `branch` is one of the rare branches that the directed seeds cover.
 pub(super) fn is_rare(branch: &str) -> bool {
     SEEDS.iter().any(|(.., rare)| *rare == branch)
 }
 
-/// How often the tier took each rare branch, in words.
-pub(super) fn told(directed: &Counters) -> String {
+/// Formats how often the directed runs took each rare branch.
+pub(super) fn describe(directed: &Counters) -> String {
     SEEDS.map(|(.., branch)| format!("{branch} {}", directed.get(branch))).join(", ")
 }
 

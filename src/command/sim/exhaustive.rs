@@ -1,4 +1,4 @@
-//! `accordd sim exhaustive`: a death at every step of the protocol.
+//! `accordd sim exhaustive`: injects a crash at every step of the protocol.
 
 use super::seeds::{self, parse_seed};
 use super::{OK, say, verdict};
@@ -6,22 +6,22 @@ use sim::exhaustive::{Scenario, Tier, all_at_three, some_at_five};
 use std::fmt::Write;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Failures told at most.
-const TOLD_MAX: usize = 20;
+/// Maximum number of failures printed.
+const PRINTED_MAX: usize = 20;
 
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct Args {
-    /// Scenarios drawn at five nodes, beside all of them at three.
+    /// Number of random five-node scenarios, in addition to all three-node scenarios.
     #[arg(long, value_name = "N", default_value_t = 2000)]
     drawn: usize,
-    /// Draws them; taken from the clock and printed if not given.
+    /// Seed for the random scenarios. Defaults to the current time.
     #[arg(long, value_parser = parse_seed)]
     seed: Option<u64>,
-    /// Threads; as many as there are cores if not given.
+    /// Number of threads. Defaults to the number of cores.
     #[arg(long, value_name = "J", value_parser = clap::value_parser!(u16).range(1..=256))]
     jobs: Option<u16>,
-    /// Run the scenario at this place only, and print what happens.
-    #[arg(long, value_name = "PLACE")]
+    /// Run only the scenario with this index, and print its trace.
+    #[arg(long, value_name = "INDEX")]
     only: Option<usize>,
 }
 
@@ -29,29 +29,29 @@ pub(super) fn run(args: &Args) -> u8 {
     let seed = args.seed.unwrap_or_else(seeds::fresh);
     let mut scenarios = all_at_three();
     scenarios.extend(some_at_five(args.drawn, seed));
-    if let Some(place) = args.only {
-        return run_one(&scenarios, place);
+    if let Some(index) = args.only {
+        return run_one(&scenarios, index);
     }
     let jobs = args.jobs.map_or_else(seeds::cores, usize::from);
     let mut tier = run_all(&scenarios, jobs);
-    tier.failures.sort_by_key(|(place, _)| *place);
+    tier.failures.sort_by_key(|(index, _)| *index);
     let Tier { count, complete, events, failures, .. } = &tier;
     let mut text = format!(
-        "{count} scenarios, {complete} in which everybody died who should, at {} different points; {events} events\n",
+        "{count} scenarios, {complete} reached all planned crashes, at {} different points; {events} events\n",
         tier.point_count()
     );
-    for (place, found) in failures.iter().take(TOLD_MAX) {
-        let _ = writeln!(text, "FAILED {}: {}: {}", scenarios[*place], found.checker, found.verdict);
-        let _ = writeln!(text, "  accordd sim exhaustive --drawn {} --seed {seed} --only {place}", args.drawn);
+    for (index, found) in failures.iter().take(PRINTED_MAX) {
+        let _ = writeln!(text, "FAILED {}: {}: {}", scenarios[*index], found.checker, found.verdict);
+        let _ = writeln!(text, "  accordd sim exhaustive --drawn {} --seed {seed} --only {index}", args.drawn);
     }
     let _ = writeln!(text, "{} passed, {} failed", count - failures.len(), failures.len());
     say(&text);
     verdict::worst(failures.iter().map(|(_, found)| found.checker))
 }
 
-fn run_one(scenarios: &[Scenario], place: usize) -> u8 {
-    let Some(scenario) = scenarios.get(place) else {
-        say(&format!("there is no scenario {place}; the last is {}\n", scenarios.len().saturating_sub(1)));
+fn run_one(scenarios: &[Scenario], index: usize) -> u8 {
+    let Some(scenario) = scenarios.get(index) else {
+        say(&format!("there is no scenario {index}; the last is {}\n", scenarios.len().saturating_sub(1)));
         return super::FAILED;
     };
     say(&format!("{scenario}\n"));
@@ -67,14 +67,14 @@ fn run_all(scenarios: &[Scenario], jobs: usize) -> Tier {
     let work = || {
         let mut tier = Tier::default();
         loop {
-            let place = next.fetch_add(1, Ordering::Relaxed);
-            let Some(scenario) = scenarios.get(place) else { return tier };
-            tier.run(place, scenario);
+            let index = next.fetch_add(1, Ordering::Relaxed);
+            let Some(scenario) = scenarios.get(index) else { return tier };
+            tier.run(index, scenario);
         }
     };
     std::thread::scope(|scope| {
         let workers: Vec<_> = (0..jobs).map(|_| scope.spawn(work)).collect();
-        // a panic has ended the process before it can end a worker
+        // `join` cannot fail, because a panic exits the process.
         workers.into_iter().filter_map(|worker| worker.join().ok()).fold(Tier::default(), |mut all, part| {
             all.merge(part);
             all

@@ -1,11 +1,11 @@
-//! When a run has seen enough, and what it lacks.
+//! Coverage goals of a simulation run.
 
 use super::directed;
 use sim::{Counters, Summary};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Instant;
 
-/// What all threads have done together.
+/// Counters shared by all worker threads.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
     pub(super) next: AtomicUsize,
@@ -13,23 +13,23 @@ pub(super) struct Progress {
     pub(super) txns: AtomicU64,
 }
 
-/// What a run has to reach, and when it has to stop.
+/// The coverage that a run must reach, and its deadline.
 #[derive(Debug)]
 pub(super) struct Goal {
     seeds: usize,
     txns: u64,
-    /// Of each branch of recovery; with none asked for, nothing else need be seen either.
+    /// Required visits of each recovery branch. Zero also disables the other branch coverage checks.
     branches: u64,
     end: Instant,
 }
 
 impl Goal {
-    /// *Source*: reliability.md 3.9 and 3.10.
+    /// The goal of the `ci` profile.
     pub(super) fn ci(end: Instant) -> Self {
         Self { seeds: 10_000, txns: 1_000_000, branches: 100, end }
     }
 
-    /// A million transactions, whatever they meet.
+    /// A million transactions, with no branch coverage required.
     pub(super) fn long(end: Instant) -> Self {
         Self { seeds: 0, txns: 1_000_000, branches: 0, end }
     }
@@ -39,14 +39,14 @@ impl Goal {
         self.branches.max(1)
     }
 
-    /// Whether nothing more is to be run.
+    /// Whether the seed and transaction counts are reached or the deadline has passed.
     pub(super) fn is_over(&self, progress: &Progress) -> bool {
         let is_reached =
             progress.next.load(Ordering::Relaxed) >= self.seeds && progress.txns.load(Ordering::Relaxed) >= self.txns;
         is_reached || Instant::now() >= self.end
     }
 
-    /// What is missing, in words. Rare branches may be supplied by the `directed` tier.
+    /// Describes each unmet goal. Visits by the `directed` seeds count for the rare branches.
     pub(super) fn shortfalls(&self, summary: &Summary, directed: &Counters) -> Vec<String> {
         let mut short = Vec::new();
         let mut want = |what: &str, count: u64, least: u64| {
@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_empty_run_lacks_everything_and_is_over_when_its_time_is() {
+    fn empty_run_misses_every_goal_and_stops_at_the_deadline() {
         let goal = Goal::ci(Instant::now());
         let short = goal.shortfalls(&Summary::default(), &Counters::default());
         assert!(short.contains(&"seeds: 0, at least 10000".to_owned()), "{short:?}");

@@ -1,6 +1,6 @@
-//! `accordd sim`: the deterministic cluster on the command line.
+//! `accordd sim`: the command-line interface of the deterministic simulator.
 //!
-//! A seed stands for everything that happens in a run; with the same flags it happens again, in any process.
+//! A seed and its flags determine a run completely, so any process can reproduce it.
 
 mod case;
 mod check;
@@ -10,7 +10,7 @@ mod directed;
 mod exhaustive;
 mod goal;
 #[cfg(feature = "mutants")]
-mod planted;
+mod mutants;
 mod run;
 mod seeds;
 mod verdict;
@@ -32,47 +32,47 @@ pub struct Args {
 
 #[derive(Debug, Clone, clap::Subcommand)]
 enum Action {
-    /// Run many seeds and stop at what a checker finds.
+    /// Run many seeds and report violations.
     Run(run::Args),
-    /// Run one seed, or a case file, again.
+    /// Replay one seed or a case file.
     Replay(ReplayArgs),
-    /// Cut a failing seed down to a small case file.
+    /// Shrink a failing seed to a small case file.
     Shrink(case::Args),
-    /// Let somebody die at every step of the protocol.
+    /// Inject a crash at every step of the protocol.
     Exhaustive(exhaustive::Args),
     /// Run every seed twice and compare.
     Determinism(DeterminismArgs),
-    /// Plant each known bug and count the seeds until a checker finds it.
+    /// Inject each known bug and count the seeds until a checker finds it.
     #[cfg(feature = "mutants")]
-    Mutants(planted::Args),
-    /// Hold the checkers against brute force on tiny histories.
+    Mutants(mutants::Args),
+    /// Compare the checkers with a brute-force search on tiny histories.
     Selftest(SelftestArgs),
-    /// Judge the history of a real run. Exit code 2: no order of its transactions explains it.
+    /// Check the history of a real run. Exit code 2: it is not strictly serializable.
     Check(check::Args),
 }
 
 #[derive(Debug, Clone, clap::Args)]
 struct ReplayArgs {
     /// A seed, or the path of a case file.
-    #[arg(value_name = "SEED|FILE", value_parser = parse_what)]
-    what: What,
+    #[arg(value_name = "SEED|FILE", value_parser = parse_target)]
+    what: ReplayTarget,
     #[command(flatten)]
     choice: Choice,
-    /// Print what happens, line by line.
+    /// Print every event.
     #[arg(long)]
     trace: bool,
 }
 
 #[derive(Debug, Clone)]
-enum What {
+enum ReplayTarget {
     Seed(u64),
     File(PathBuf),
 }
 
-fn parse_what(text: &str) -> Result<What, String> {
+fn parse_target(text: &str) -> Result<ReplayTarget, String> {
     match parse_seed(text) {
-        Ok(seed) => Ok(What::Seed(seed)),
-        Err(_) if text.ends_with(".toml") => Ok(What::File(text.into())),
+        Ok(seed) => Ok(ReplayTarget::Seed(seed)),
+        Err(_) if text.ends_with(".toml") => Ok(ReplayTarget::File(text.into())),
         Err(error) => Err(format!("{error}; a case file ends in .toml")),
     }
 }
@@ -81,7 +81,7 @@ fn parse_what(text: &str) -> Result<What, String> {
 struct DeterminismArgs {
     #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u64).range(1..))]
     seeds: u64,
-    /// First seed; taken from the clock if not given.
+    /// First seed. Defaults to the current time.
     #[arg(long, value_name = "SEED", value_parser = parse_seed)]
     from: Option<u64>,
     #[command(flatten)]
@@ -92,14 +92,15 @@ struct DeterminismArgs {
 struct SelftestArgs {
     #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(1..))]
     histories: u32,
-    /// Taken from the clock if not given.
+    /// Seed for the histories. Defaults to the current time.
     #[arg(long, value_parser = parse_seed)]
     seed: Option<u64>,
 }
 
-/// Runs one of the actions; what a checker found decides the exit code.
+/// Runs the sub-command. The kind of violation found determines the exit code.
 ///
-/// *Errors*: a seed file or a history that cannot be read.
+/// # Errors
+/// A seed, case or history file cannot be read.
 pub fn run(args: &Args) -> Result<u8, Error> {
     crash::name_the_seed();
     match &args.action {
@@ -109,7 +110,7 @@ pub fn run(args: &Args) -> Result<u8, Error> {
         Action::Exhaustive(args) => Ok(exhaustive::run(args)),
         Action::Determinism(args) => Ok(determinism(args)),
         #[cfg(feature = "mutants")]
-        Action::Mutants(args) => Ok(planted::run(args)),
+        Action::Mutants(args) => Ok(mutants::run(args)),
         Action::Selftest(args) => Ok(selftest(args)),
         Action::Check(args) => check::run(args),
     }
@@ -117,17 +118,17 @@ pub fn run(args: &Args) -> Result<u8, Error> {
 
 fn replay(args: &ReplayArgs) -> Result<u8, Error> {
     let seed = match &args.what {
-        What::Seed(seed) => *seed,
-        What::File(path) => return case::replay(path, args.trace),
+        ReplayTarget::Seed(seed) => *seed,
+        ReplayTarget::File(path) => return case::replay(path, args.trace),
     };
     crash::running(seed, &args.choice);
     let mut print = |line: &str| say(&format!("{line}\n"));
     let report = run_seed(seed, &args.choice.overrides(), args.trace.then_some(&mut print));
-    say(&told(&report));
+    say(&describe(&report));
     Ok(report.violation.map_or(OK, |found| verdict::code_of(found.checker)))
 }
 
-fn told(report: &SeedReport) -> String {
+fn describe(report: &SeedReport) -> String {
     let SeedReport { seed, txns, events, trace_hash, .. } = report;
     let mut text = format!("seed {seed}: {txns} transactions, {events} events, trace {trace_hash:016x}\n");
     let _ = write!(text, "{}", report.counters);

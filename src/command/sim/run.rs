@@ -12,29 +12,29 @@ use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-/// With a profile one seed in so many is run twice and compared.
+/// With a profile, one in this many seeds runs twice to check determinism.
 const TWICE: usize = 100;
 
-/// After so many failures the rest would say nothing new.
+/// The run stops after this many failures.
 const FAILURES_MAX: usize = 20;
 
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct Args {
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u64).range(1..))]
     seeds: u64,
-    /// Threads; as many as there are cores if not given.
+    /// Number of threads. Defaults to the number of cores.
     #[arg(long, value_name = "J", value_parser = clap::value_parser!(u16).range(1..=256))]
     jobs: Option<u16>,
-    /// First seed; taken from the clock and printed if not given.
+    /// First seed. Defaults to the current time.
     #[arg(long, value_name = "SEED", value_parser = parse_seed)]
     from: Option<u64>,
-    /// Run until enough has been seen for a commit, instead of so many seeds; what is missing then is a failure.
+    /// Run until this profile's coverage goals are met, instead of a fixed number of seeds. Unmet goals fail the run.
     #[arg(long, value_enum, conflicts_with = "seeds")]
     profile: Option<ProfileName>,
-    /// How long a profile may take.
+    /// Time limit for a profile, in minutes.
     #[arg(long, value_name = "N", default_value_t = 10, requires = "profile")]
     minutes: u64,
-    /// Run the seeds of this file instead, one a line.
+    /// Run the seeds listed in this file, one per line.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["seeds", "from", "profile", "generator", "layout", "work"])]
     file: Option<PathBuf>,
     #[command(flatten)]
@@ -45,7 +45,7 @@ pub(super) struct Args {
 enum ProfileName {
     /// 10,000 fresh seeds, a million transactions, and every branch of recovery a hundred times.
     Ci,
-    /// A million transactions while one replica is slow and what is settled is given up at once.
+    /// A million transactions with one slow replica and eager garbage collection.
     Truncate,
 }
 
@@ -65,7 +65,7 @@ impl ProfileName {
     }
 }
 
-/// The seeds of a run, by their place.
+/// The seeds of a run, addressed by index.
 enum Plan {
     Span { from: u64, count: u64, choice: Choice },
     List(Vec<(u64, Choice)>),
@@ -105,16 +105,16 @@ pub(super) fn run(args: &Args) -> Result<u8, Error> {
     }
     let (summary, found) = run_plan(&plan, jobs, goal.as_ref());
     failures.extend(found);
-    say(&told(&summary, &rare.counters, &failures, jobs, started.elapsed()));
+    say(&describe(&summary, &rare.counters, &failures, jobs, started.elapsed()));
     if !failures.is_empty() {
         return Ok(verdict::worst(failures.iter().map(|(.., found)| found.checker)));
     }
     let short = goal.map_or_else(Vec::new, |goal| goal.shortfalls(&summary, &rare.counters));
-    short.iter().for_each(|short| say(&format!("NOT SEEN ENOUGH: {short}\n")));
+    short.iter().for_each(|short| say(&format!("INSUFFICIENT COVERAGE: {short}\n")));
     Ok(if short.is_empty() { OK } else { verdict::COVERAGE })
 }
 
-/// A failing seed: its number, what its replay needs, and what was found.
+/// A failing seed, its replay flags and the violation.
 type Failure = (u64, Choice, sim::Violation);
 
 fn run_plan(plan: &Plan, jobs: usize, goal: Option<&Goal>) -> (Summary, Vec<Failure>) {
@@ -124,7 +124,7 @@ fn run_plan(plan: &Plan, jobs: usize, goal: Option<&Goal>) -> (Summary, Vec<Fail
     std::thread::scope(|scope| {
         let workers: Vec<_> = (0..jobs).map(|_| scope.spawn(|| work(plan, &progress, goal))).collect();
         for worker in workers {
-            // a panic has ended the process before it can end a worker
+            // `join` cannot fail, because a panic exits the process.
             if let Ok((part, found)) = worker.join() {
                 summary.merge(part);
                 failures.extend(found);
@@ -139,11 +139,11 @@ fn work(plan: &Plan, progress: &Progress, goal: Option<&Goal>) -> (Summary, Vec<
     let mut summary = Summary::default();
     let mut failures = Vec::new();
     while progress.failed.load(Ordering::Relaxed) < FAILURES_MAX && !goal.is_some_and(|goal| goal.is_over(progress)) {
-        let place = progress.next.fetch_add(1, Ordering::Relaxed);
-        let Some((seed, choice)) = plan.seed(place) else { break };
+        let index = progress.next.fetch_add(1, Ordering::Relaxed);
+        let Some((seed, choice)) = plan.seed(index) else { break };
         crash::running(seed, &choice);
         let mut report = run_seed(seed, &choice.overrides(), None);
-        if goal.is_some() && place.is_multiple_of(TWICE) && report != run_seed(seed, &choice.overrides(), None) {
+        if goal.is_some() && index.is_multiple_of(TWICE) && report != run_seed(seed, &choice.overrides(), None) {
             let verdict = "the same seed gave two different runs".to_owned();
             report.violation = Some(sim::Violation { checker: verdict::SAME_RUN, verdict });
         }
@@ -157,7 +157,7 @@ fn work(plan: &Plan, progress: &Progress, goal: Option<&Goal>) -> (Summary, Vec<
     (summary, failures)
 }
 
-fn told(summary: &Summary, rare: &Counters, failures: &[Failure], jobs: usize, took: Duration) -> String {
+fn describe(summary: &Summary, rare: &Counters, failures: &[Failure], jobs: usize, took: Duration) -> String {
     let Summary { seeds, txns, events, events_max, .. } = summary;
     let distinct = summary.distinct_traces();
     let mut text = format!(
@@ -169,7 +169,7 @@ fn told(summary: &Summary, rare: &Counters, failures: &[Failure], jobs: usize, t
     if let Some([middle, most_of, most]) = summary.rests() {
         let _ = writeln!(
             text,
-            "a healed quorum was at rest after {middle} ms in the middle, {most_of} for 99 %, {most} at most"
+            "time to quiescence after a quorum healed: median {middle} ms, p99 {most_of} ms, maximum {most} ms"
         );
     }
     let missing = summary.counters.missing();
@@ -178,7 +178,7 @@ fn told(summary: &Summary, rare: &Counters, failures: &[Failure], jobs: usize, t
     } else {
         let _ = writeln!(text, "missing: {}", missing.join(", "));
     }
-    let _ = writeln!(text, "directed tier: {}", directed::told(rare));
+    let _ = writeln!(text, "directed tier: {}", directed::describe(rare));
     for (seed, choice, found) in failures {
         let _ = writeln!(text, "FAILED seed {seed}: {}: {}", found.checker, found.verdict);
         let _ = writeln!(text, "  accordd sim replay {seed}{choice}");
@@ -199,20 +199,20 @@ mod tests {
     fn number_of_jobs_changes_nothing_but_the_time() {
         let text = |jobs| {
             let (summary, failures) = run_plan(&plan(1, 12), jobs, None);
-            told(&summary, &Counters::default(), &failures, 1, Duration::ZERO)
+            describe(&summary, &Counters::default(), &failures, 1, Duration::ZERO)
         };
         assert_eq!(text(1), text(3));
         assert!(text(1).starts_with("12 seeds: "), "{}", text(1));
     }
 
     #[test]
-    fn failure_is_told_with_its_replay_line() {
+    fn failure_is_printed_with_its_replay_command() {
         let generator = Some(GeneratorName::Island);
         let choice = Choice { generator, ..Choice::default() };
         let found = sim::Violation { checker: "order", verdict: "two orders".into() };
         let mut summary = Summary::default();
         summary.seeds = 1;
-        let text = told(&summary, &Counters::default(), &[(9, choice, found)], 1, Duration::ZERO);
+        let text = describe(&summary, &Counters::default(), &[(9, choice, found)], 1, Duration::ZERO);
         assert!(
             text.contains("FAILED seed 9: order: two orders\n  accordd sim replay 9 --generator island\n"),
             "{text}"

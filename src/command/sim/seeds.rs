@@ -1,4 +1,4 @@
-//! Which seeds are run.
+//! Selects and parses simulation seeds.
 
 use super::choice::{Choice, GeneratorName, LayoutName, WorkName};
 use crate::Error;
@@ -6,7 +6,7 @@ use crate::clock::Clock;
 use clap::ValueEnum;
 use std::path::Path;
 
-/// A first seed nobody has chosen: the wall clock in microseconds.
+/// The default first seed: the wall clock in microseconds.
 pub(super) fn fresh() -> u64 {
     Clock::start().now().wall.0
 }
@@ -16,7 +16,7 @@ pub(super) fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
 
-/// `count` seeds from `from` on; after the last one comes 0.
+/// `count` consecutive seeds starting at `from`, wrapping around at `u64::MAX`.
 pub(super) fn span(from: u64, count: u64) -> impl Iterator<Item = u64> {
     (0..count).map(move |at| from.wrapping_add(at))
 }
@@ -27,10 +27,11 @@ pub(super) fn parse_seed(text: &str) -> Result<u64, String> {
         Some(digits) => u64::from_str_radix(digits, 16),
         None => text.parse(),
     };
-    parsed.map_err(|error| format!("`{text}` is no seed: {error}"))
+    parsed.map_err(|error| format!("invalid seed `{text}`: {error}"))
 }
 
-/// Reads a file of seeds: one a line, flags of its run behind it (`generator=island layout=five work=cql`), `#` begins a comment.
+/// Reads a seed file. Each line has a seed and optional flags (`generator=island layout=five work=cql`). `#` starts a
+/// comment.
 pub(super) fn read_file(path: &Path) -> Result<Vec<(u64, Choice)>, Error> {
     let name = path.display();
     let text =
@@ -42,14 +43,15 @@ pub(super) fn read_file(path: &Path) -> Result<Vec<(u64, Choice)>, Error> {
         .map(|(at, line)| parse_line(line).map_err(|reason| wrong(at, reason)))
         .collect::<Result<Vec<_>, Error>>()?;
     if seeds.is_empty() {
-        return Err(Error::Config(format!("{name}: names no seed; write one a line")));
+        return Err(Error::Config(format!("{name}: the file contains no seeds; list one per line")));
     }
     Ok(seeds)
 }
 
-fn is_no_flag(word: &str) -> String {
+fn invalid_flag(word: &str) -> String {
     format!(
-        "`{word}`: write generator=NAME, layout=NAME, work=NAME, privileged=BOOL, shedding=BOOL or variation=N, where BOOL is true or false"
+        "`{word}`: write generator=NAME, layout=NAME, work=NAME, privileged=BOOL, shedding=BOOL or variation=N, \
+         where BOOL is true or false"
     )
 }
 
@@ -62,10 +64,10 @@ fn parse_line(line: &str) -> Result<(u64, Choice), String> {
             Some(("generator", name)) => choice.generator = Some(GeneratorName::from_str(name, false)?),
             Some(("layout", name)) => choice.layout = Some(LayoutName::from_str(name, false)?),
             Some(("work", name)) => choice.work = Some(WorkName::from_str(name, false)?),
-            Some(("privileged", value)) => choice.privileged = Some(value.parse().map_err(|_| is_no_flag(word))?),
-            Some(("shedding", value)) => choice.shedding = Some(value.parse().map_err(|_| is_no_flag(word))?),
-            Some(("variation", value)) => choice.variation = Some(value.parse().map_err(|_| is_no_flag(word))?),
-            _ => return Err(is_no_flag(word)),
+            Some(("privileged", value)) => choice.privileged = Some(value.parse().map_err(|_| invalid_flag(word))?),
+            Some(("shedding", value)) => choice.shedding = Some(value.parse().map_err(|_| invalid_flag(word))?),
+            Some(("variation", value)) => choice.variation = Some(value.parse().map_err(|_| invalid_flag(word))?),
+            _ => return Err(invalid_flag(word)),
         }
     }
     Ok((seed, choice))
@@ -83,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn span_goes_round_the_end() {
+    fn span_wraps_around() {
         assert_eq!(span(u64::MAX, 3).collect::<Vec<_>>(), [u64::MAX, 0, 1]);
     }
 

@@ -1,20 +1,20 @@
-//! Exit codes of the simulator, by what was found. *Source*: reliability.md 3.10.
+//! The simulator's exit codes, by kind of violation.
 
-/// Something that can never be made good: a lost write, two decisions, a broken invariant.
+/// A safety violation, such as a lost write, conflicting decisions or a broken invariant.
 pub(super) const SAFETY: u8 = 2;
-/// Something never comes to its end.
+/// A transaction or background task never finishes.
 pub(super) const LIVENESS: u8 = 3;
-/// The same seed gave two runs.
+/// The same seed produced two different runs.
 pub(super) const DETERMINISM: u8 = 4;
-/// Nothing is wrong, but not everything has been seen.
+/// No violation was found, but a coverage goal was missed.
 pub(super) const COVERAGE: u8 = 5;
-/// Something grows beyond its bound.
+/// A resource, such as memory, exceeds its limit.
 pub(super) const RESOURCES: u8 = 6;
 
 /// The checker that runs a seed twice.
 pub(super) const SAME_RUN: &str = "T-SAME";
 
-/// The code for what `checker` has found.
+/// The exit code for a violation found by `checker`.
 pub(super) fn code_of(checker: &str) -> u8 {
     match checker {
         "L1" | "L2" | "T-LIVE" => LIVENESS,
@@ -24,7 +24,7 @@ pub(super) fn code_of(checker: &str) -> u8 {
     }
 }
 
-/// The code for all of `checkers` together: the gravest wins, and nothing found is no failure.
+/// The exit code of the most severe violation, or 0 if there is none.
 pub(super) fn worst<'c>(checkers: impl Iterator<Item = &'c str>) -> u8 {
     checkers.map(code_of).min().unwrap_or(super::OK)
 }
@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lost_write_outweighs_a_standstill() {
+    fn safety_outranks_liveness_and_resources() {
         assert_eq!(worst(["L1", "T-MEM", "I1"].into_iter()), SAFETY);
         assert_eq!(worst(["T-MEM", "T-LIVE"].into_iter()), LIVENESS);
         assert_eq!(worst([].into_iter()), 0);

@@ -1,20 +1,20 @@
-//! Which failure would stop writes, as the ring and the nodes that answer have it.
+//! Determines which further node failure would stop writes, given the ring and the live nodes.
 
 use protocol::{NodeId, Topology, quorum};
 use serde::Serialize;
 
-/// How far the cluster is from standing still.
+/// The cluster's remaining fault tolerance.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(super) struct Risk {
     /// Some keys of the largest replication factor have no quorum now.
     pub(super) is_stopped: bool,
-    /// Nodes of which the loss of any one stops writes to some keys.
+    /// Nodes whose failure alone would stop writes to some keys.
     pub(super) next: Vec<u32>,
-    /// The same in a sentence.
+    /// A one-line summary.
     pub(super) text: String,
 }
 
-/// Counts for keys on as many nodes as there may be replicas: those of a smaller replication factor stop earlier.
+/// Evaluates the largest replication factor. Keyspaces with a smaller one lose their quorum sooner.
 pub(super) fn risk(topology: &Topology, up: &[NodeId]) -> Risk {
     let all: Vec<NodeId> = topology.nodes().iter().map(|(node, _)| *node).collect();
     let lost = |without: Option<NodeId>| {
@@ -41,7 +41,7 @@ pub(super) fn risk(topology: &Topology, up: &[NodeId]) -> Risk {
     Risk { is_stopped, next, text }
 }
 
-/// `2`, `2 or 3`, `1, 2 or 3`.
+/// Formats a list as `2`, `2 or 3` or `1, 2 or 3`.
 fn either(nodes: &[u32]) -> String {
     let names: Vec<String> = nodes.iter().map(u32::to_string).collect();
     match names.split_last() {
@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn three_nodes_stand_one_failure() {
+    fn three_nodes_tolerate_one_failure() {
         assert_eq!(of(3, &[1, 2, 3]).text, "no single failure stops writes");
         let one_down = of(3, &[3, 2]);
         assert_eq!(one_down.text, "1 of 3 nodes down: losing node 2 or 3 stops writes");
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn one_node_is_its_own_single_failure() {
+    fn single_node_tolerates_no_failure() {
         assert_eq!(of(1, &[1]).text, "losing node 1 stops writes");
         assert_eq!(either(&[1, 2, 3]), "1, 2 or 3");
     }

@@ -1,10 +1,10 @@
-//! The report as one screen of text.
+//! Formats the status report as text.
 
 use super::Report;
-use super::ask::{Figures, NodeStatus};
+use super::query::{Metrics, NodeStatus};
 use std::fmt::Write;
 
-/// *Units*: seconds that the counts of the last minute stand for.
+/// Length in seconds of the window of the last-minute counters.
 const MINUTE_S: f64 = 60.0;
 
 pub(super) fn screen(report: &Report) -> String {
@@ -59,7 +59,7 @@ fn work(node: &NodeStatus, clock_us: Option<i64>) -> String {
         let count = figures.last_minute.get(path).copied().unwrap_or(0);
         if applied == 0 { "-".to_owned() } else { format!("{:.1}", count as f64 * 100.0 / applied as f64) }
     };
-    let Figures { last_minute_failed, in_flight, recoveries_running, backlog, blocked, .. } = figures;
+    let Metrics { last_minute_failed, in_flight, recoveries_running, backlog, blocked, .. } = figures;
     let rate = format!("{:.1}", applied as f64 / MINUTE_S);
     let clock = clock_us.map_or("-".to_owned(), |us| format!("{:+.1}ms", us as f64 / 1e3));
     format!(
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_is_down_has_a_line_without_figures() {
+    fn down_node_has_a_line_without_metrics() {
         let node = NodeStatus { id: 2, address: "127.0.0.1:9043".into(), ..NodeStatus::default() };
         assert_eq!(work(&node, None).trim(), "2  down");
         assert_eq!(holdings(&node).trim(), "2  127.0.0.1:9043");

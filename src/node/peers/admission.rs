@@ -14,7 +14,7 @@ use crate::node::storage::log::NodeLog;
 use auth::Party;
 use command_store::actor::Position;
 use cql_server::Reason;
-use journal::{Lsn, Room};
+use journal::{BytePosition, Room};
 use protocol::message::Verb;
 use protocol::{ClusterVersion, Hlc, Micros, NodeId, TxnKind};
 use std::cell::{Cell, OnceCell, RefCell};
@@ -212,7 +212,7 @@ impl Standing {
 
     /// Rewrites all metadata with `end` as the start of the journal. Returns the position that must be durable before the
     /// segments below `end` are deleted. Fails if the journal has failed.
-    pub(crate) fn give_up_below(&self, end: Lsn) -> Result<Position, String> {
+    pub(crate) fn give_up_below(&self, end: BytePosition) -> Result<Position, String> {
         let mut membership = self.membership.borrow_mut();
         membership.metadata.begins_at = end;
         self.log.borrow_mut().note(&membership.metadata)

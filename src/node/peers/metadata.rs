@@ -17,7 +17,7 @@
 //! Types 5 to 7 are written only once cluster version 2 is required, because older builds refuse unknown types.
 
 use super::placement;
-use journal::{Batch, Error, Kind, Lsn, RecordId, Replayed};
+use journal::{Batch, BytePosition, Error, Kind, RecordId, Replayed};
 use protocol::{ClusterVersion, NodeId, Token};
 use std::collections::BTreeMap;
 use transport::{Introduction, RunPosition};
@@ -44,7 +44,7 @@ pub(crate) struct Facts {
     /// The identity of each peer's journal.
     pub(crate) peers: BTreeMap<NodeId, Introduction>,
     /// Compaction deleted the journal below this position. A journal that begins later has lost a segment.
-    pub(crate) begins_at: Lsn,
+    pub(crate) begins_at: BytePosition,
     /// The cluster version that a build must support to open this journal.
     pub(crate) required: ClusterVersion,
     /// The cluster version in use. Never above `required`.
@@ -62,7 +62,7 @@ impl Default for Facts {
             ring: Vec::new(),
             own: None,
             peers: BTreeMap::new(),
-            begins_at: Lsn::ZERO,
+            begins_at: BytePosition::ZERO,
             required: ClusterVersion::V1,
             active: ClusterVersion::V1,
             runs: Vec::new(),
@@ -95,7 +95,7 @@ impl Facts {
             PEER => {
                 self.peers.insert(NodeId(u32::from_be_bytes([a, b, c, d])), Introduction::decode(payload)?);
             }
-            BEGIN => self.begins_at = Lsn(u64::from_be_bytes(payload.try_into().ok()?)),
+            BEGIN => self.begins_at = BytePosition(u64::from_be_bytes(payload.try_into().ok()?)),
             RING => self.ring = entries(payload)?.map(ring_entry).collect(),
             CLUSTER_VERSION => {
                 let [required, active] = *payload else { return None };
@@ -217,7 +217,7 @@ pub(crate) fn witnesses(peers: usize) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use journal::{Lsn, Options};
+    use journal::{BytePosition, Options};
 
     const fn identity(journal: u64, is_settled: bool) -> Introduction {
         Introduction { journal, is_settled, is_rebuilt: false, clock: 0 }
@@ -268,7 +268,7 @@ mod tests {
 
     fn record(id: RecordId, version: u8, payload: &[u8]) -> Replayed {
         Replayed {
-            position: Lsn::ZERO,
+            position: BytePosition::ZERO,
             segment: 1,
             offset: 0,
             kind: Kind::NODE_META,
@@ -329,7 +329,7 @@ mod tests {
             ring: vec![(NodeId(1), Token(-1)), (NodeId(3), Token(7))],
             own: Some(identity(0x0102, true)),
             peers: BTreeMap::from([(NodeId(3), identity(9, false))]),
-            begins_at: Lsn(0x0304),
+            begins_at: BytePosition(0x0304),
             ..Facts::default()
         });
         let own = vec![0, 0, 0, 0, 0, 0, 1, 2, 1, 0, 0, 0, 0, 0, 0, 0, 0];

@@ -29,7 +29,7 @@ use command_store::{CommandStore, Slices, StoreInput};
 use coordinator::Coordinator;
 use coordinator::actor::{CoordinatorActor, CoordinatorSeams, CountCoordinations, Desk};
 use cql_txn::{CqlSemantics, schema_key};
-use journal::{DirLock, Lsn, RowCheckpoint};
+use journal::{BytePosition, DirLock, RowCheckpoint};
 use protocol::{Epoch, Micros, NoHooks, NodeClock, NodeId, Note, Now, RESERVATION, RowStore, StoreId, Tell, Topology};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
@@ -153,7 +153,7 @@ impl Node {
             end: Notify::new(),
             wanted: Notify::new(),
             has_failed: Cell::new(false),
-            reached: Cell::new(Lsn::ZERO),
+            reached: Cell::new(BytePosition::ZERO),
         });
         ground.start_observer(&backend, &actors, peers.listener.counters(), found.news.clone());
         let mut tasks = ground.tasks(&actors, &backend, found.news);

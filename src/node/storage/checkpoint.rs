@@ -1,4 +1,4 @@
-//! The row checkpoint: now and then, and at the end, what changed goes to disk.
+//! Writes changed rows to the row store, periodically and at shutdown.
 
 use super::durability::{Durability, wait_for};
 use super::log::NodeLog;
@@ -7,7 +7,7 @@ use crate::Error;
 use crate::node::startup::start::Fatal;
 use actix::Addr;
 use command_store::actor::{CommandStoreActor, CountDirty, Position, TakeDirty};
-use journal::{Journal, Lsn, Room, RowChange, RowCheckpoint};
+use journal::{BytePosition, Journal, Room, RowChange, RowCheckpoint};
 use protocol::{Bytes, Key};
 use std::cell::{Cell, RefCell};
 use std::pin::pin;
@@ -17,49 +17,50 @@ use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::sleep;
 use tracing::{debug, error};
 
-/// Changes handed over at once.
+/// Number of changes sent to the row thread at once.
 const CHUNK: usize = 1024;
 
-/// Pause behind each chunk, and the most that all pauses of a checkpoint come to.
+/// The pause after each chunk, and the limit on the sum of one checkpoint's pauses.
 const CHUNK_PAUSE: Duration = Duration::from_millis(50);
 const PAUSES_MAX: Duration = Duration::from_secs(20);
 
-/// The first checkpoint comes this soon after the start: a node that ends again and again before a period is over would keep its whole
-/// journal, and take ever longer to come back.
+/// Delay before the first checkpoint. It is short because a node that keeps crashing within one period would otherwise
+/// never compact its journal, and each restart would take longer.
 const FIRST: Duration = Duration::from_secs(1);
 
-/// How long a node that stops waits for a journal that may have no room.
-const STOP_PATIENCE: Duration = Duration::from_secs(5);
+/// How long a stopping node waits for a journal that may be stalled on a full disk.
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Pause before changes are handed over again that the row thread had no room for.
+/// Retry interval while the row thread's queue is full.
 const FULL_PAUSE: Duration = Duration::from_millis(5);
 
-/// Brings rows of the stores to the row thread.
+/// Copies changed rows from the command stores to the row thread.
 pub(crate) struct Checkpointer {
     pub(crate) checkpoint: RowCheckpoint,
     pub(crate) stores: Vec<Addr<CommandStoreActor<NodeLog>>>,
     pub(crate) log: Rc<RefCell<NodeLog>>,
     pub(crate) news: watch::Receiver<Durability>,
     pub(crate) fatal: Fatal,
-    /// Rings when the node stops.
+    /// Notified when the node stops.
     pub(crate) end: Notify,
-    /// Rings when the journal is waiting for rows to be written down.
+    /// Notified when journal compaction needs a checkpoint.
     pub(crate) wanted: Notify,
-    /// Rows were taken from the stores and did not arrive: a marker would vouch for what is not there.
+    /// Changes were taken from the stores but not written. No further marker may be written, since it would cover
+    /// missing rows.
     pub(crate) has_failed: Cell<bool>,
-    /// The rows on disk stand for everything in the journal up to here.
-    pub(crate) reached: Cell<Lsn>,
+    /// The journal position that the last checkpoint covers.
+    pub(crate) reached: Cell<BytePosition>,
 }
 
-/// What no checkpoint has yet.
+/// The amount of changed rows that no checkpoint has written yet.
 struct Changed {
     rows: usize,
-    /// About how many.
+    /// Approximate total size.
     bytes: u64,
 }
 
 impl Changed {
-    /// What is left of it once `written` rows are on disk.
+    /// Estimated bytes that remain after `written` rows.
     fn beyond(&self, written: usize) -> u64 {
         let rows = self.rows.max(1) as u64;
         self.bytes / rows * rows.saturating_sub(written as u64)
@@ -71,32 +72,32 @@ impl Changed {
     }
 }
 
-/// Rows, and `None` for one that is gone.
+/// Changed rows, with `None` for a deleted one.
 type ChangedRows = Vec<(Key, Option<Bytes>)>;
 
 impl Checkpointer {
-    /// Takes a checkpoint every `period`, and when one is wanted, until the node stops. A disk that fails is final for the node, as it is under its
-    /// journal: what it had taken may be gone, and without checkpoints the journal would grow for ever.
+    /// Takes a checkpoint every `period` and on request, until the node stops. A disk failure is fatal: written rows
+    /// may be lost, and the journal would grow without bound.
     ///
-    /// Must not be dropped half-way, since rows are taken from the stores only once.
+    /// Not cancel-safe, because the stores hand out each change only once.
     pub(crate) async fn run(self: Rc<Self>, period: Duration) {
         let (mut pause, mut is_first) = (period.min(FIRST), true);
         loop {
             tokio::select! {
                 () = self.end.notified() => return,
                 () = self.wanted.notified() => {}
-                () = self.room_dwindles() => {}
+                () = self.space_runs_low() => {}
                 () = sleep(pause) => {}
             }
             let changed = match self.changed().await {
-                Some(changed) if self.checkpoint.has_room(changed.bytes) => changed,
+                Some(changed) if self.checkpoint.has_space(changed.bytes) => changed,
                 _ => {
-                    debug!("no row checkpoint while the disk is full: the rows stay in memory");
+                    debug!("skipping the row checkpoint because the disk is full; changed rows stay in memory");
                     pause = period.min(FIRST);
                     continue;
                 }
             };
-            // whoever ends again and again would never reach the end of a slow one
+            // Do not throttle the first checkpoint, or a node in a crash loop might never finish one.
             let chunk_pause = if is_first { Duration::ZERO } else { changed.chunk_pause() };
             (pause, is_first) = (period, false);
             match self.take_one(&changed, chunk_pause).await {
@@ -107,24 +108,27 @@ impl Checkpointer {
                     if let Err(lost) = self.checkpoint.check() {
                         return (self.fatal)(lost.to_string());
                     }
-                    return error!("no more row checkpoints, so the next start replays more of the journal: {error}");
+                    return error!(
+                        "row checkpoints are disabled until the node restarts, so the journal will grow: {error}"
+                    );
                 }
             }
         }
     }
 
-    /// Returns when the disk has room for what has changed, and soon will not have it any more.
-    async fn room_dwindles(&self) {
+    /// Returns when the disk still has space for the changed rows, but not for twice as many.
+    async fn space_runs_low(&self) {
         loop {
             sleep(FIRST).await;
             let changed = self.changed().await.map_or(0, |changed| changed.bytes);
-            if self.checkpoint.has_room(changed) && !self.checkpoint.has_room(2 * changed) {
+            if self.checkpoint.has_space(changed) && !self.checkpoint.has_space(2 * changed) {
                 return;
             }
         }
     }
 
-    /// What a checkpoint would write, for which the journal leaves room from now on; `None` if a store does not answer.
+    /// Measures the changed rows and makes the journal leave disk space for them. Returns `None` if a store has
+    /// stopped.
     async fn changed(&self) -> Option<Changed> {
         let mut changed = Changed { rows: 0, bytes: 0 };
         for store in &self.stores {
@@ -132,83 +136,88 @@ impl Checkpointer {
             changed.rows += rows;
             changed.bytes += bytes as u64;
         }
-        // what is too late for the rows is not kept from the journal
-        let is_possible = self.checkpoint.has_room(changed.bytes);
-        self.log.borrow().leave_free(if is_possible { self.checkpoint.room_wanted(changed.bytes) } else { 0 });
+        // If the checkpoint no longer fits, let the journal use the remaining space.
+        let is_possible = self.checkpoint.has_space(changed.bytes);
+        self.log.borrow().leave_free(if is_possible { self.checkpoint.space_needed(changed.bytes) } else { 0 });
         Some(changed)
     }
 
-    /// Why in small steps with pauses: a hundred thousand rows at once make everybody else wait for the stores, the processors and the disk.
+    /// Takes one checkpoint, in chunks with pauses, so that it does not monopolise the stores, the CPU or the disk.
     async fn take_one(&self, changed: &Changed, chunk_pause: Duration) -> Result<usize, Error> {
         let from = self.log.borrow().appended();
         let mut count = 0;
         for store in &self.stores {
             loop {
                 let rest = changed.beyond(count) + self.checkpoint.unwritten();
-                self.log.borrow().leave_free(self.checkpoint.room_wanted(rest));
-                self.wait_for_room(rest).await?;
+                self.log.borrow().leave_free(self.checkpoint.space_needed(rest));
+                self.wait_for_space(rest).await?;
                 let rows = take(store, CHUNK).await?;
                 if rows.is_empty() {
                     break;
                 }
-                // a disk must not know rows that the log may yet lose
+                // Rows must not reach the disk before the journal records that produced them are durable.
                 let upto = self.log.borrow().appended();
                 self.wait_durable(upto).await?;
                 write_rows(&self.checkpoint, &rows).await?;
                 count += rows.len();
-                // a journal that is short of room waits for this
+                // Do not throttle when the journal needs this checkpoint to free space.
                 if self.log.borrow().room() == Room::Ample {
                     self.pause(chunk_pause).await;
                 }
             }
         }
-        self.vouch_in_time(Lsn(from.0)).await?;
-        self.reached.set(Lsn(from.0));
+        self.commit_with_retry(BytePosition(from.0)).await?;
+        self.reached.set(BytePosition(from.0));
         Ok(count)
     }
 
-    /// Vouches as soon as the disk has room: until then, what was handed over stays in memory.
-    async fn vouch_in_time(&self, position: Lsn) -> Result<(), Error> {
+    /// Commits the checkpoint at `position`, retrying while the disk is full. The changes stay in memory meanwhile.
+    async fn commit_with_retry(&self, position: BytePosition) -> Result<(), Error> {
         loop {
-            match vouch(&self.checkpoint, position).await {
-                Err(error) if error.is_lack_of_room() => {
+            match commit_checkpoint(&self.checkpoint, position).await {
+                Err(error) if error.is_disk_full() => {
                     self.wait_while_full().await?;
-                    self.wait_for_room(self.checkpoint.unwritten()).await?;
+                    self.wait_for_space(self.checkpoint.unwritten()).await?;
                 }
                 ended => return ended.map_err(failed),
             }
         }
     }
 
-    /// A pause for a disk that is full.
+    /// Sleeps before a retry on a full disk. Fails if the node is stopping.
     async fn wait_while_full(&self) -> Result<(), Error> {
         let stops = self.pause(FIRST).await;
-        if stops { Err(Error::Failed("the node stops while its disk is full".to_owned())) } else { Ok(()) }
+        if stops {
+            Err(Error::Failed("checkpoint abandoned: the node is stopping and its disk is full".to_owned()))
+        } else {
+            Ok(())
+        }
     }
 
-    /// Waits for the log, which on a full disk may stand still: then a node that stops does not wait for ever.
+    /// Waits until the journal is durable up to `upto`. A stopping node times out, since a full disk can stall the
+    /// journal.
     async fn wait_durable(&self, upto: Position) -> Result<(), Error> {
         let mut news = self.news.clone();
         let durable = pin!(wait_for(&mut news, upto));
         let stopped = async {
             while !self.pause(FIRST).await {}
-            sleep(STOP_PATIENCE).await;
+            sleep(STOP_TIMEOUT).await;
         };
         tokio::select! {
             reached = durable => reached.map_err(Error::Failed),
-            () = stopped => Err(Error::Failed("the node stops while its journal cannot write".to_owned())),
+            () = stopped => Err(Error::Failed("checkpoint abandoned: the node is stopping and its journal is stalled".to_owned())),
         }
     }
 
-    /// The disk may fill up while a checkpoint is at work.
-    async fn wait_for_room(&self, bytes: u64) -> Result<(), Error> {
-        while !self.checkpoint.has_room(bytes) {
+    /// Waits for enough free space, since the disk may fill up during a checkpoint.
+    async fn wait_for_space(&self, bytes: u64) -> Result<(), Error> {
+        while !self.checkpoint.has_space(bytes) {
             self.wait_while_full().await?;
         }
         Ok(())
     }
 
-    /// Whether the node stops, which ends the pause early.
+    /// Sleeps for `pause`. Returns true early if the node is stopping.
     async fn pause(&self, pause: Duration) -> bool {
         tokio::select! {
             () = sleep(pause) => false,
@@ -219,9 +228,9 @@ impl Checkpointer {
         }
     }
 
-    /// The end: the last rows are taken, the journal is closed, and then the rows.
+    /// Shuts down: collects the last changes, closes the journal, then writes a final checkpoint.
     pub(crate) async fn finish(self) -> Result<(), Error> {
-        let has_room = self.changed().await.is_some_and(|changed| self.checkpoint.has_room(changed.bytes));
+        let has_space = self.changed().await.is_some_and(|changed| self.checkpoint.has_space(changed.bytes));
         let from = self.log.borrow().appended();
         let mut rows = Vec::new();
         for store in &self.stores {
@@ -229,23 +238,26 @@ impl Checkpointer {
         }
         let journal = self.log.borrow_mut().take();
         journal.map_or(Ok(()), Journal::close).map_err(failed)?;
-        if self.has_failed.get() || !has_room {
+        if self.has_failed.get() || !has_space {
             return Ok(());
         }
         write_rows(&self.checkpoint, &rows).await?;
-        match vouch(&self.checkpoint, Lsn(from.0)).await {
-            Err(error) if error.is_lack_of_room() => Ok(()),
+        match commit_checkpoint(&self.checkpoint, BytePosition(from.0)).await {
+            Err(error) if error.is_disk_full() => Ok(()),
             ended => ended.and_then(|()| self.checkpoint.close()).map_err(failed),
         }
     }
 }
 
-/// At most so many of the changed rows of a store.
+/// Takes up to `most` changed rows from a store.
 async fn take(store: &Addr<CommandStoreActor<NodeLog>>, most: usize) -> Result<ChangedRows, Error> {
-    store.send(TakeDirty(most)).await.map_err(|error| Error::Failed(format!("a store does not answer: {error}")))
+    store
+        .send(TakeDirty(most))
+        .await
+        .map_err(|error| Error::Failed(format!("cannot collect changed rows from a command store: {error}")))
 }
 
-/// Hands rows to the row thread, as fast as it takes them.
+/// Sends rows to the row thread, waiting while its queue is full.
 pub(crate) async fn write_rows(checkpoint: &RowCheckpoint, rows: &[(Key, Option<Bytes>)]) -> Result<(), Error> {
     let change = |(key, rows): &(Key, Option<Bytes>)| RowChange {
         key: row_key::encode(key),
@@ -262,13 +274,17 @@ pub(crate) async fn write_rows(checkpoint: &RowCheckpoint, rows: &[(Key, Option<
     Ok(())
 }
 
-/// Waits until everything handed over is durable; from then on it stands for the log up to `position`.
+/// Makes all rows sent so far durable and records that they cover the journal up to `position`.
 ///
-/// *Errors*: those of the disk; if it was only full, a later call may succeed.
-pub(crate) async fn vouch(checkpoint: &RowCheckpoint, position: Lsn) -> Result<(), journal::Error> {
+/// # Errors
+/// A disk error. If the disk was merely full, a later call may succeed.
+pub(crate) async fn commit_checkpoint(
+    checkpoint: &RowCheckpoint,
+    position: BytePosition,
+) -> Result<(), journal::Error> {
     let (done, waiting) = oneshot::channel();
     let done = Box::new(move |result| {
-        // whoever waited may have been stopped
+        // The waiting task may have been cancelled.
         let _ = done.send(result);
     });
     checkpoint.checkpoint(position, done)?;

@@ -1,5 +1,5 @@
-//! Gives up the oldest segments of the journal. Sync points have settled nearly all they say of transactions; the few that are left are
-//! written anew, and then rows are awaited on disk that show what all the others have written.
+//! Journal compaction. Most transactions in the oldest segments are below the GC watermark. The remaining ones are
+//! copied forward, and a segment is deleted once a row checkpoint covers the writes of the others.
 
 use super::checkpoint::Checkpointer;
 use super::durability::{Durability, wait_for};
@@ -9,7 +9,7 @@ use crate::node::peers::admission::Standing;
 use actix::Addr;
 use command_store::StoreInput;
 use command_store::actor::{CommandStoreActor, RewritesLeft, Survivors};
-use journal::{Lsn, Oldest, RealDisk, RecordId, Room};
+use journal::{BytePosition, Oldest, RealDisk, RecordId, Room};
 use protocol::{Inbox, Tell, Timestamp, TxnId};
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -21,31 +21,31 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tracing::{debug, warn};
 
-/// Pause between two looks at the oldest segment.
+/// Interval between checks of the oldest segment.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Pause after a failure; the journal goes on growing meanwhile, up to its bound.
+/// Delay after a failure. The journal keeps growing meanwhile, up to its size limit.
 const FAILURE_PAUSE: Duration = Duration::from_secs(30);
 
-/// Pause between two looks at transactions that are being read back.
+/// Poll interval while a store loads transactions to copy them forward.
 const REWRITE_PAUSE: Duration = Duration::from_millis(5);
 
-/// Transactions written anew at once.
+/// Number of transactions copied forward at once.
 const CHUNK: usize = 128;
 
-/// A segment is left alone while more than one in so many of its bytes is needed, and more than so many.
+/// A segment is not compacted while its live records exceed `SURVIVORS_MIN` bytes plus 1/`SURVIVORS_SHARE` of its size.
 const SURVIVORS_SHARE: usize = 20;
 const SURVIVORS_MIN: usize = 64 << 10;
 
-/// Transactions that a store is asked about at once: its clients wait meanwhile.
-const ASKED_MAX: usize = 1024;
+/// Maximum transaction ids per query to a store, which serves no client while it answers.
+const QUERY_IDS_MAX: usize = 1024;
 
-/// As many segments that only wait for rows on disk do not wait for the next checkpoint's time: at first, since a node that ends again and again
-/// would keep them all; and later, or fewer if they come to a quarter of what the journal may hold.
+/// Number of segments awaiting a checkpoint that triggers an early one. The first threshold is lower so that a node in
+/// a crash loop still compacts. Both are capped at a quarter of the journal's size limit.
 const READY_FIRST: usize = 4;
 const READY_MAX: u64 = 16;
 
-/// What it takes to shorten the journal of a node.
+/// The task that compacts a node's journal.
 pub(crate) struct Compactor {
     pub(crate) dir: PathBuf,
     pub(crate) log: Rc<RefCell<NodeLog>>,
@@ -57,30 +57,30 @@ pub(crate) struct Compactor {
     pub(crate) ready_max: usize,
 }
 
-/// A segment that can go as soon as rows are on disk that were taken after `after`.
+/// A segment that can be deleted once a checkpoint covers position `after`.
 struct Ready {
-    end: Lsn,
-    after: Lsn,
+    end: BytePosition,
+    after: BytePosition,
 }
 
-/// How far the compactor has come.
+/// The compactor's state between steps.
 #[derive(Default)]
 struct Progress {
-    /// In the order of the journal.
+    /// Segments awaiting a checkpoint, oldest first.
     ready: VecDeque<Ready>,
-    /// What was read of the next one.
+    /// Cached summary of the next segment to compact.
     next: Option<Oldest>,
-    /// Rows were asked for when they stood for the journal up to here.
-    asked: Option<Lsn>,
+    /// The checkpoint position when an early checkpoint was last requested.
+    asked: Option<BytePosition>,
 }
 
-/// Segments that may wait for rows on disk. *Units*: bytes.
+/// Number of segments that may await a checkpoint. Both arguments are in bytes.
 pub(crate) fn ready_max(journal_max: u64, segment_size: u64) -> usize {
     (journal_max / segment_size.max(1) / 4).clamp(1, READY_MAX) as usize
 }
 
 impl Compactor {
-    /// Goes on until it is dropped.
+    /// Runs until the task is cancelled.
     pub(crate) async fn run(self) {
         let mut progress = Progress::default();
         loop {
@@ -89,7 +89,7 @@ impl Compactor {
                 Ok(true) => Duration::ZERO,
                 Ok(false) => PAUSE,
                 Err(error) => {
-                    warn!("the journal cannot be shortened now: {error}");
+                    warn!("journal compaction failed and will be retried: {error}");
                     FAILURE_PAUSE
                 }
             })
@@ -97,12 +97,12 @@ impl Compactor {
         }
     }
 
-    /// False if there is nothing to do just now.
+    /// Performs one compaction step. Returns false if there was no work.
     async fn step(&self, progress: &mut Progress) -> Result<bool, Error> {
         let reached = self.checkpointer.reached.get();
         let free = progress.ready.iter().take_while(|ready| ready.after <= reached).count();
         if let Some(ready) = progress.ready.drain(..free).next_back() {
-            self.give_up_below(ready.end).await?;
+            self.purge_below(ready.end).await?;
             return Ok(true);
         }
         let is_scarce = !progress.ready.is_empty() && self.log.borrow().room() != Room::Ample;
@@ -111,27 +111,28 @@ impl Compactor {
             self.checkpointer.wanted.notify_one();
         }
         let Some(segment) = self.next(progress).await? else { return Ok(false) };
-        let (end, after) = (segment.end, self.write_anew(segment).await?);
+        let (end, after) = (segment.end, self.copy_forward(segment).await?);
         let Some(after) = after else { return Ok(false) };
         progress.ready.push_back(Ready { end, after });
         progress.next = None;
         Ok(true)
     }
 
-    /// The oldest segment that nobody has looked after yet. What is written anew lies in a later one and may be written anew again: at most
-    /// one byte in twenty each time.
+    /// The oldest segment not yet processed. Copied records may be copied again from their new segment, but only about
+    /// a twentieth of a segment is copied each time.
     async fn next<'a>(&self, progress: &'a mut Progress) -> Result<Option<&'a Oldest>, Error> {
         let count = self.log.borrow().stats().map_or(0, |stats| stats.segment_count);
         if progress.next.is_none() && count > 1 + progress.ready.len() {
-            let (dir, from) = (self.dir.clone(), progress.ready.back().map_or(Lsn::ZERO, |ready| ready.end));
+            let (dir, from) = (self.dir.clone(), progress.ready.back().map_or(BytePosition::ZERO, |ready| ready.end));
             let read = spawn_blocking(move || Oldest::read(&dir, &RealDisk, from)).await;
             progress.next = read.map_err(|error| Error::Failed(error.to_string()))?.map_err(failed)?;
         }
         Ok(progress.next.as_ref())
     }
 
-    /// Has whatever of a segment is still on record written anew, and gives the position after that; `None` if it is too much.
-    async fn write_anew(&self, segment: &Oldest) -> Result<Option<Lsn>, Error> {
+    /// Copies a segment's live transactions forward and returns the position after them, or `None` if too much of the
+    /// segment is live.
+    async fn copy_forward(&self, segment: &Oldest) -> Result<Option<BytePosition>, Error> {
         let mut bytes_left = SURVIVORS_MIN + segment.size() / SURVIVORS_SHARE;
         let mut survivors = Vec::new();
         for (nth, store) in (0..).zip(&self.stores) {
@@ -143,14 +144,14 @@ impl Compactor {
         }
         let rewritten: usize = survivors.iter().map(Vec::len).sum();
         debug!(end = %segment.end, rewritten, "a segment waits for the next row checkpoint");
-        Ok(Some(Lsn(self.log.borrow().appended().0)))
+        Ok(Some(BytePosition(self.log.borrow().appended().0)))
     }
 
-    async fn give_up_below(&self, end: Lsn) -> Result<(), Error> {
+    async fn purge_below(&self, end: BytePosition) -> Result<(), Error> {
         let noted = self.standing.give_up_below(end).map_err(Error::Failed)?;
         wait_for(&mut self.news.clone(), noted).await.map_err(Error::Failed)?;
-        NodeLog::give_up(&self.log, end).await?;
-        debug!(%end, "the journal begins later now");
+        NodeLog::purge_below(&self.log, end).await?;
+        debug!(%end, "deleted compacted journal segments");
         Ok(())
     }
 }
@@ -160,7 +161,7 @@ fn txn_id(id: &RecordId) -> Option<TxnId> {
     Timestamp::from_bytes(id).ok().and_then(TxnId::from_timestamp)
 }
 
-/// The transactions in a segment that a store must keep; `None` once they come to more than `bytes_left`.
+/// The transactions in a segment that a store still needs, or `None` if their records exceed `bytes_left`.
 async fn survivors_of(
     segment: &Oldest,
     nth: u16,
@@ -170,7 +171,7 @@ async fn survivors_of(
     let mut survivors = Vec::new();
     let mut ids = segment.ids(nth).filter_map(txn_id).peekable();
     while ids.peek().is_some() {
-        let asked = ids.by_ref().take(ASKED_MAX).collect();
+        let asked = ids.by_ref().take(QUERY_IDS_MAX).collect();
         for id in store.send(Survivors(asked)).await.map_err(gone)? {
             let Some(left) = bytes_left.checked_sub(segment.size_of(nth, &id.as_timestamp().to_bytes())) else {
                 return Ok(None);
@@ -182,7 +183,7 @@ async fn survivors_of(
     Ok(Some(survivors))
 }
 
-/// Has a store append the whole records of `ids`, and its bounds.
+/// Makes a store append the full state of `ids`, followed by its watermarks.
 async fn rewrite(store: &Addr<CommandStoreActor<NodeLog>>, ids: &[TxnId]) -> Result<(), Error> {
     for chunk in ids.chunks(CHUNK) {
         let inputs: Inbox<StoreInput> = chunk.iter().map(|id| StoreInput::Rewrite { txn_id: *id }).collect();
@@ -195,7 +196,7 @@ async fn rewrite(store: &Addr<CommandStoreActor<NodeLog>>, ids: &[TxnId]) -> Res
 }
 
 fn gone(error: actix::MailboxError) -> Error {
-    Error::Failed(format!("a store does not answer: {error}"))
+    Error::Failed(format!("a command store has stopped: {error}"))
 }
 
 fn failed(error: journal::Error) -> Error {

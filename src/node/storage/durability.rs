@@ -1,4 +1,4 @@
-//! News of durability, from the journal's thread to the node's.
+//! Passes durability notifications from the journal's writer thread to the node's thread.
 
 use crate::node::startup::failpoint;
 use command_store::actor::Position;
@@ -6,15 +6,15 @@ use journal::{Durable, OnDurable};
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// How far the log may be relied on.
+/// The journal's durable position.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Durability {
     pub(crate) upto: Position,
-    /// Why no further position will come.
+    /// The error message, once the journal has failed.
     pub(crate) failed: Option<Arc<str>>,
 }
 
-/// The journal's callback, and where its news arrive; whoever is slow sees only the latest.
+/// Returns the journal's callback and a receiver for its notifications. A slow receiver sees only the latest state.
 pub(crate) fn channel() -> (OnDurable, watch::Receiver<Durability>) {
     let (sender, receiver) = watch::channel(Durability::default());
     let news = move |durable: Durable| {
@@ -27,32 +27,33 @@ pub(crate) fn channel() -> (OnDurable, watch::Receiver<Durability>) {
     (Box::new(news), receiver)
 }
 
-/// Waits until the log is durable up to `position`.
+/// Waits until the journal is durable up to `position`.
 ///
-/// *Errors*: why it never will be.
+/// # Errors
+/// The journal failed or was closed first.
 pub(crate) async fn wait_for(news: &mut watch::Receiver<Durability>, position: Position) -> Result<(), String> {
     let state = news.wait_for(|state| state.upto >= position || state.failed.is_some()).await;
     match state {
         Ok(state) if state.upto >= position => Ok(()),
         Ok(state) => Err(state.failed.as_deref().unwrap_or("the journal failed").to_owned()),
-        Err(_) => Err("the journal has ended".to_owned()),
+        Err(_) => Err("the journal is closed".to_owned()),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use journal::Lsn;
+    use journal::BytePosition;
 
     #[tokio::test]
-    async fn a_position_is_reached_or_never_will_be() {
-        let (tell, mut news) = channel();
-        tell(Durable::Synced(Lsn(7)));
+    async fn waiting_ends_when_the_position_is_durable_or_the_journal_fails() {
+        let (sender, mut news) = channel();
+        sender(Durable::Synced(BytePosition(7)));
         assert_eq!(wait_for(&mut news, Position(7)).await, Ok(()));
-        tell(Durable::Failed("no space".into()));
+        sender(Durable::Failed("no space".into()));
         assert_eq!(wait_for(&mut news, Position(7)).await, Ok(()));
         assert_eq!(wait_for(&mut news, Position(8)).await, Err("no space".to_owned()));
-        drop(tell);
+        drop(sender);
         assert!(wait_for(&mut news, Position(9)).await.is_err());
     }
 }

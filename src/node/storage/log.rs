@@ -1,20 +1,20 @@
-//! The node's log as its stores see it: one journal, one batch per go of a store.
+//! Adapts the journal to the command stores' `Log` trait. Each processing step of a store appends one batch.
 
 use crate::node::peers::metadata::Facts;
 use crate::node::startup::failpoint;
 use command_store::actor::{Loaded, Log, Position};
-use journal::{Batch, Error, Journal, Kind, Lsn, Room, Stats, Stored};
+use journal::{Batch, BytePosition, Error, Journal, Kind, Room, Stats, Stored};
 use protocol::{Command, CommandDiff, Status, StoreId, TxnId, codec};
 use std::cell::RefCell;
 use std::path::Path;
 use tokio::sync::oneshot;
 
-/// Version of a delta record for the journal; the delta carries its own as well.
+/// Version in the record header of a command delta. The payload has its own version as well.
 const DELTA_VERSION: u8 = 1;
 
-/// The journal in the hands of the stores of one thread.
+/// The journal, shared by the command stores of one thread.
 pub(crate) struct NodeLog {
-    /// Gone once the node has closed it.
+    /// `None` once the node has closed the journal.
     journal: Option<Journal>,
     batch: Batch,
     buffer: Vec<u8>,
@@ -25,18 +25,18 @@ impl NodeLog {
         Self { batch: journal.batch(), journal: Some(journal), buffer: Vec::new() }
     }
 
-    /// The journal, to be closed; stores that still run are told that it is gone.
+    /// Takes the journal in order to close it. Later calls from the stores fail.
     pub(crate) fn take(&mut self) -> Option<Journal> {
         self.journal.take()
     }
 
-    /// Asks for a clock reservation; the position at which it is durable.
+    /// Appends a clock reservation and returns the position to wait for.
     pub(crate) fn reserve(&mut self, upto: u64) -> Result<Position, String> {
         let reserved = self.open().and_then(|journal| journal.reserve_hlc(upto));
         reserved.map(position).map_err(|error| error.to_string())
     }
 
-    /// Writes down what the node must know after a restart; the position at which it is durable.
+    /// Appends the node metadata and returns the position to wait for.
     pub(crate) fn note(&mut self, facts: &Facts) -> Result<Position, String> {
         let noted = self.open().and_then(|journal| {
             let mut batch = journal.batch();
@@ -46,24 +46,25 @@ impl NodeLog {
         noted.map(position).map_err(|error| error.to_string())
     }
 
-    /// Gives up all segments that end by `end`. False if there was none.
+    /// Deletes all segments that end at or before `end`. Returns false if there were none.
     ///
-    /// *Errors*: a journal that has failed, or files that cannot be removed.
-    pub(crate) async fn give_up(log: &RefCell<Self>, end: Lsn) -> Result<bool, crate::Error> {
+    /// # Errors
+    /// The journal has failed, or a file cannot be deleted.
+    pub(crate) async fn purge_below(log: &RefCell<Self>, end: BytePosition) -> Result<bool, crate::Error> {
         let failed = |error: Error| crate::Error::Failed(error.to_string());
         loop {
-            let (tell, told) = oneshot::channel();
-            let done = move |forgotten| {
-                // whoever waited may have been stopped
-                let _ = tell.send(forgotten);
+            let (sender, receiver) = oneshot::channel();
+            let done = move |purged| {
+                // The waiting task may have been cancelled.
+                let _ = sender.send(purged);
             };
-            log.borrow_mut().open().and_then(|journal| journal.forget_below(end, done)).map_err(failed)?;
-            let ended = |_| crate::Error::Failed("the journal has ended".to_owned());
-            let mut forgotten = told.await.map_err(ended)?.map_err(failed)?;
-            if forgotten.held.is_empty() {
-                return Ok(!forgotten.segments.is_empty());
+            log.borrow_mut().open().and_then(|journal| journal.purge_below(end, done)).map_err(failed)?;
+            let ended = |_| crate::Error::Failed("the journal is closed".to_owned());
+            let mut purged = receiver.await.map_err(ended)?.map_err(failed)?;
+            if purged.held.is_empty() {
+                return Ok(!purged.segments.is_empty());
             }
-            log.borrow_mut().open().and_then(|journal| journal.append(&mut forgotten.held)).map_err(failed)?;
+            log.borrow_mut().open().and_then(|journal| journal.append(&mut purged.held)).map_err(failed)?;
         }
     }
 
@@ -72,29 +73,29 @@ impl NodeLog {
         self.journal.as_ref().map_or(Position(0), |journal| position(journal.appended()))
     }
 
-    /// Bytes that wait for the disk.
+    /// Bytes queued for writing.
     pub(crate) fn pending_bytes(&self) -> usize {
         self.journal.as_ref().map_or(0, Journal::pending_bytes)
     }
 
-    /// What the disk has room for; a journal that is closed has room for nothing new, and that is not its fault.
+    /// The journal's remaining space. A closed journal reports `Ample`, so that shutdown raises no disk-space warning.
     pub(crate) fn room(&self) -> Room {
         self.journal.as_ref().map_or(Room::Ample, Journal::room)
     }
 
-    /// Leaves the rows what they need to be written down.
+    /// Makes the journal leave `bytes` of disk space for the row checkpoint.
     pub(crate) fn leave_free(&self, bytes: u64) {
         if let Some(journal) = &self.journal {
             journal.leave_free(bytes);
         }
     }
 
-    /// Why there is not ample room, and what to do.
+    /// The error that explains why journal space is short, if it is.
     pub(crate) fn shortage(&self) -> Option<Error> {
         self.journal.as_ref().and_then(Journal::shortage)
     }
 
-    /// Figures of the journal; `None` once it is closed.
+    /// The journal's statistics, or `None` once it is closed.
     pub(crate) fn stats(&self) -> Option<Stats> {
         self.journal.as_ref().map(Journal::stats)
     }
@@ -104,7 +105,7 @@ impl NodeLog {
     }
 }
 
-fn position(lsn: Lsn) -> Position {
+fn position(lsn: BytePosition) -> Position {
     Position(lsn.0)
 }
 
@@ -142,7 +143,7 @@ impl Log for NodeLog {
     }
 }
 
-/// The command that is the fold of its records.
+/// Reconstructs a command by applying its deltas in order.
 fn fold(txn_id: TxnId, records: &[Stored]) -> Result<Command, String> {
     let mut command = Command::default();
     for record in records {
@@ -151,7 +152,8 @@ fn fold(txn_id: TxnId, records: &[Stored]) -> Result<Command, String> {
             .check_version(record.version, Path::new("journal"))
             .map_err(|error| format!("{txn_id}: {error}"))?;
         let diff = codec::decode_diff(&record.payload);
-        command.fold(&diff.map_err(|error| format!("{txn_id}: delta in the journal: {error}"))?);
+        command
+            .fold(&diff.map_err(|error| format!("{txn_id}: cannot decode a command delta in the journal: {error}"))?);
     }
     Ok(command)
 }

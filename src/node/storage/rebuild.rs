@@ -1,7 +1,6 @@
-//! A node whose disk is lost gets a new one: before it serves again, it takes its state from the others. The shell around
-//! [`coordinator::Rebuild`].
+//! Restores a node's lost data directory from the other replicas, by performing the I/O for [`coordinator::Rebuild`].
 
-use super::checkpoint::{vouch, write_rows};
+use super::checkpoint::{commit_checkpoint, write_rows};
 use super::durability::wait_for;
 use super::log::NodeLog;
 use crate::Error;
@@ -15,7 +14,7 @@ use auth::Verified;
 use command_store::actor::Log;
 use coordinator::{Rebuild, Restored};
 use cql_txn::CqlSemantics;
-use journal::{DirLock, Journal, Lsn};
+use journal::{BytePosition, DirLock, Journal};
 use protocol::message::{Message, Reply};
 use protocol::{Bytes, Effect, Effects, Epoch, Hlc, Key, NoHooks, NodeClock, NodeId, StoreId, codec};
 use std::path::Path;
@@ -28,38 +27,39 @@ use tokio::time::{Instant, timeout};
 use tracing::info;
 use transport::{Batch, Candidate, Inbound, Refusal};
 
-/// File in a data directory that is not whole yet.
+/// Marker file that exists while a rebuild is incomplete.
 const UNFINISHED: &str = "rebuilding";
 
-/// What lies in a data directory beside it.
+/// The entries of a data directory that hold data.
 const CONTENTS: [&str; 3] = ["journal", "rows", "rows.marker"];
 
-/// Answers that wait; one that is lost is asked for again.
-const HEARD_MAX: usize = 1024;
+/// Capacity of the reply queue. The request for a dropped reply is retried.
+const REPLIES_MAX: usize = 1024;
 
-/// Longest pause between two turns.
+/// Maximum interval between steps of the state machine.
 const TURN: Duration = Duration::from_millis(50);
 
-/// Time between two lines about how far it is.
+/// Interval between progress log lines.
 const REPORT_PERIOD: Duration = Duration::from_secs(5);
 
-/// Fills an empty data directory with what the other replicas have; the number of rows it got.
+/// Fills an empty data directory from the other replicas and returns the number of partitions copied.
 ///
-/// Waits for as long as a replica is missing. Stopped half-way, it begins anew the next time. Must be called on an actix arbiter.
+/// Waits while any replica is unreachable. An interrupted rebuild starts over. Must be called on an actix arbiter.
 ///
-/// *Errors*: a directory that is not empty, or cannot be used; the text says what to do.
+/// # Errors
+/// The directory is not empty or cannot be written.
 pub async fn rebuild(setup: NodeSetup) -> Result<u64, Error> {
     let dir = setup.data_dir.clone();
     clear(&dir)?;
     let fatal = Rc::new(|why: String| stop_process(&why));
     let (ground, found, ring) = Groundwork::lay(setup, &[Port::Peer], Rc::new(Health::default()), fatal).await?;
-    // its clock was never further ahead, and it voted for nobody's time that was
+    // An upper bound on every timestamp that this node issued or voted for before it lost its data.
     let bound = Hlc(ground.time.now().wall.0 + ground.config.max_clock_skew().0 + LEAD_MAX.0);
     ground.standing.begin_anew(bound.0).map_err(Error::Failed)?;
     let Peers { listener, links, tasks, .. } = ground.peers(ring).await?;
-    let (heard, answers) = channel(HEARD_MAX);
-    let listening = spawn_local(listener.run(AnswerDoor { heard, standing: Rc::clone(&ground.standing) }));
-    let (restored, last, count) = ask(&ground, &found, bound, &links, answers).await?;
+    let (heard, answers) = channel(REPLIES_MAX);
+    let listening = spawn_local(listener.run(ReplyHandler { heard, standing: Rc::clone(&ground.standing) }));
+    let (restored, last, count) = fetch_state(&ground, &found, bound, &links, answers).await?;
     listening.abort();
     tasks.iter().for_each(tokio::task::JoinHandle::abort);
     begin_log(&ground, found, &restored, last).await?;
@@ -67,27 +67,28 @@ pub async fn rebuild(setup: NodeSetup) -> Result<u64, Error> {
     Ok(count)
 }
 
-/// Refuses a data directory that a rebuild has begun and not finished.
+/// Fails if the directory holds an incomplete rebuild.
 pub(crate) fn is_whole(dir: &Path) -> Result<(), Error> {
     if !dir.join(UNFINISHED).exists() {
         return Ok(());
     }
     let dir = dir.display();
-    Err(Error::Failed(format!("{dir}: a rebuild of this node has not come to its end; run `accordd rebuild` again")))
+    Err(Error::Failed(format!("{dir}: the rebuild of this node is incomplete; run `accordd rebuild` again")))
 }
 
-/// Makes sure that nothing is lost here, and that the directory is known as unfinished from now on.
+/// Marks the directory as being rebuilt. Deletes the files of an interrupted rebuild, and fails if there is any other
+/// data.
 fn clear(dir: &Path) -> Result<(), Error> {
     let bad = |error: std::io::Error| unusable(dir, &error);
     std::fs::create_dir_all(dir).map_err(bad)?;
-    // given back at once: whoever lays the groundwork takes it again
+    // Released on return. Startup acquires the lock again.
     let _lock = DirLock::acquire(dir).map_err(|error| Error::Failed(error.to_string()))?;
     let is_unfinished = dir.join(UNFINISHED).exists();
     for path in CONTENTS.map(|name| dir.join(name)).into_iter().filter(|path| path.exists()) {
         if !is_unfinished {
             return Err(Error::Failed(format!(
-                "{}: this node still has data; a rebuild is for a disk that is lost. Start it with `accordd serve`, or, if its files are \
-                 damaged beyond use, move them away first",
+                "{}: this node still has data, and a rebuild needs an empty data directory; start the node with \
+                 `accordd serve` or, if its files are damaged, move them away first",
                 path.display()
             )));
         }
@@ -104,8 +105,8 @@ fn unusable(dir: &Path, error: &std::io::Error) -> Error {
     Error::Failed(format!("{}: cannot prepare the data directory: {error}", dir.display()))
 }
 
-/// Talks to the others until everything is here. Rows go to the checkpoint as they come.
-async fn ask(
+/// Runs the rebuild state machine to completion, sending rows to the row store as they arrive.
+async fn fetch_state(
     ground: &Groundwork,
     found: &Found,
     bound: Hlc,
@@ -115,14 +116,18 @@ async fn ask(
     let config = ground.config.coordinator_config(ground.id, Arc::clone(&ground.topology));
     let mut rebuild = Rebuild::new(config, Arc::new(CqlSemantics), NoHooks, bound);
     let clock = NodeClock::new(ground.id, Epoch(1), bound);
-    // what it issues are questions; the node's clock goes on above the last of them
+    // These timestamps only identify requests, so they need no durable reservation. The node later resumes above the
+    // last one.
     clock.reserved(Hlc(u64::MAX / 4));
-    let (mut count, mut told_at) = (0, Instant::now());
-    info!(node = ground.id.0, "the other replicas settle what this node may have voted for");
+    let (mut count, mut logged_at) = (0, Instant::now());
+    info!(
+        node = ground.id.0,
+        "waiting for the other replicas to finish the transactions that this node may have voted on"
+    );
     loop {
         let mut replies = Vec::new();
-        // a turn without news is one that looks at the time
-        let _ = timeout(TURN, answers.recv_many(&mut replies, HEARD_MAX)).await;
+        // Step even without replies, so that the state machine's timers fire.
+        let _ = timeout(TURN, answers.recv_many(&mut replies, REPLIES_MAX)).await;
         let mut effects = Effects::default();
         rebuild.turn(ground.time.now(), &clock, replies, &mut effects);
         send(links, effects);
@@ -136,11 +141,11 @@ async fn ask(
         if let Some(why) = ground.standing.disowned() {
             return Err(Error::Failed(why));
         }
-        if told_at.elapsed() > REPORT_PERIOD {
+        if logged_at.elapsed() > REPORT_PERIOD {
             let missing: Vec<u32> =
                 links.iter().filter(|(_, link)| link.connected_to().is_none()).map(|(id, _)| id.0).collect();
-            info!(rows = count, ?missing, "rebuilding; it needs all other replicas");
-            told_at = Instant::now();
+            info!(rows = count, ?missing, "rebuild in progress; all other replicas must be reachable");
+            logged_at = Instant::now();
         }
     }
 }
@@ -152,13 +157,13 @@ fn send(links: &Links, mut effects: Effects) {
         buffer.clear();
         codec::encode(&message, &mut buffer);
         for link in to.iter().filter_map(|peer| links.get(&peer)) {
-            // what a link cannot take is asked for again
+            // The state machine retries a request that the link drops.
             let _ = link.send(&buffer);
         }
     }
 }
 
-/// Writes what the stores begin with, and closes everything in order.
+/// Appends the stores' initial watermarks, then closes the journal and the row store.
 async fn begin_log(ground: &Groundwork, mut found: Found, restored: &[Restored], last: Hlc) -> Result<(), Error> {
     let position = {
         let mut log = ground.log.borrow_mut();
@@ -171,8 +176,10 @@ async fn begin_log(ground: &Groundwork, mut found: Found, restored: &[Restored],
     let failed = |error: journal::Error| Error::Failed(error.to_string());
     let journal = ground.log.borrow_mut().take();
     journal.map_or(Ok(()), Journal::close).map_err(failed)?;
-    // nothing in the log can replace these rows, so they are held to a place in it that only they have reached
-    vouch(&found.checkpoint, Lsn(position.0)).await.map_err(|error| Error::Failed(error.to_string()))?;
+    // The journal cannot restore these rows. A checkpoint at a nonzero position lets startup detect their loss.
+    commit_checkpoint(&found.checkpoint, BytePosition(position.0))
+        .await
+        .map_err(|error| Error::Failed(error.to_string()))?;
     found.checkpoint.close().map_err(failed)
 }
 
@@ -185,17 +192,17 @@ fn push_bounds(log: &mut NodeLog, store: StoreId, node: NodeId, restored: &[Rest
     Ok(())
 }
 
-/// Takes answers and nothing else: this node has no vote yet.
-struct AnswerDoor {
+/// Accepts only replies, because a rebuilding node must not vote.
+struct ReplyHandler {
     heard: Sender<(NodeId, Reply)>,
     standing: Rc<Standing>,
 }
 
-impl Inbound for AnswerDoor {
+impl Inbound for ReplyHandler {
     fn deliver(&self, from: u32, batch: Verified<Batch<'_>>) {
         for bytes in batch.into_inner() {
             if let Ok(Message::Reply(reply)) = codec::decode(bytes) {
-                // one too many is asked for again
+                // If the queue is full, the reply is dropped and its request is retried.
                 let _ = self.heard.try_send((NodeId(from), reply));
             }
         }

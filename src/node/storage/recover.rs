@@ -1,4 +1,4 @@
-//! Coming back from disk: lock, journal, rows, and the fold of every store.
+//! Recovers a node's state from its data directory: first read-only, then opening the files for writing.
 
 use super::durability::{self, Durability, wait_for};
 use super::row_check::{JournalRange, RowState, check_rows};
@@ -12,7 +12,9 @@ use crate::node::startup::failpoint;
 use command_store::actor::{Position, Rows};
 use command_store::{CommandStore, Replay, Slices, StoreConfig};
 use cql_txn::{CqlSemantics, SCHEMA_TABLE, rows_are_readable};
-use journal::{DirLock, Journal, Kind, Lsn, RealDisk, Replayed, RowCheckpoint, RowOptions, RowSnapshot, VerifiedLog};
+use journal::{
+    BytePosition, DirLock, Journal, Kind, RealDisk, Replayed, RowCheckpoint, RowOptions, RowSnapshot, VerifiedLog,
+};
 use protocol::{Bytes, CommandDiff, Hlc, Key, NoHooks, NodeId, StoreId, Timestamp, Token, Topology, TxnId, codec};
 use std::path::Path;
 use std::sync::Arc;
@@ -20,14 +22,14 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 use transport::Introduction;
 
-/// A node's state as it was at the last durable position.
+/// A node's recovered state, with its storage open for writing.
 pub(crate) struct Recovered {
     pub(crate) lock: DirLock,
     pub(crate) journal: Journal,
     pub(crate) news: watch::Receiver<Durability>,
     pub(crate) checkpoint: RowCheckpoint,
     pub(crate) stores: Vec<(CommandStore<NoHooks>, Rows)>,
-    /// What it knows of itself and its peers.
+    /// Metadata about this node and its peers.
     pub(crate) facts: Facts,
 }
 
@@ -64,7 +66,7 @@ impl Verified {
             let mut batch = journal.batch();
             let end = facts.push(&mut batch).and_then(|()| journal.append(&mut batch)).map_err(failed)?;
             // The first records must precede the row directory, or a crash here would look like a lost journal.
-            if replay.end() == Lsn::ZERO {
+            if replay.end() == BytePosition::ZERO {
                 wait_for(&mut news, Position(end.0)).await.map_err(Error::Failed)?;
             }
         }
@@ -94,39 +96,36 @@ pub(crate) fn recover(setup: &NodeSetup, topology: &Arc<Topology>) -> Result<Ver
     let journal_dir = dir.join("journal");
     let log = VerifiedLog::read(&journal_dir, &options, Arc::new(RealDisk)).map_err(failed)?;
     let replay = log.replay();
-    let (first, has_records) = (replay.first(), replay.end() > Lsn::ZERO);
+    let (first, has_records) = (replay.first(), replay.end() > BytePosition::ZERO);
     let has_rows = dir.join("rows.marker").exists() || dir.join("rows").exists();
     let row_options = setup.config.row_options(dir, owner);
     let is_synced = setup.config.journal.sync == Sync::Group;
     let row_state = check_rows(&row_options, JournalRange { first, end: replay.end(), is_synced })?;
     let has_checkpoint = matches!(row_state, RowState::Checkpointed(_));
-    let mut folding = Folding::new(setup, topology);
+    let mut replayer = Replayer::new(setup, topology);
     let row_bytes = match &row_state {
-        RowState::Checkpointed(snapshot) | RowState::Unmarked(snapshot) => folding.load_rows(snapshot)?,
+        RowState::Checkpointed(snapshot) | RowState::Unmarked(snapshot) => replayer.load_rows(snapshot)?,
         RowState::Unusable(_) => 0,
     };
-    folding.resume_at = Hlc(replay.hlc_reserved().unwrap_or(0));
+    replayer.resume_at = Hlc(replay.hlc_reserved().unwrap_or(0));
     let is_new = !has_records;
     let mut count = 0u64;
     for record in replay {
         count += 1;
         let record = record.map_err(failed)?;
         record.kind.check_version(record.version, &journal_dir).map_err(failed)?;
-        folding.take(&record)?;
+        replayer.take(&record)?;
     }
-    is_whole(dir, has_records || !has_rows, first <= folding.facts.begins_at)?;
-    if !has_checkpoint && folding.facts.own.is_some_and(|own| own.is_rebuilt) {
-        return Err(needs_rebuild(
-            dir,
-            "the rows are lost, and the log of a node that was rebuilt does not hold them all",
-        ));
+    is_whole(dir, has_records || !has_rows, first <= replayer.facts.begins_at)?;
+    if !has_checkpoint && replayer.facts.own.is_some_and(|own| own.is_rebuilt) {
+        return Err(needs_rebuild(dir, "the rows are lost, and the journal of a rebuilt node cannot restore them"));
     }
     if !is_new {
-        info!(records = count, rows = folding.row_count(), "replayed the journal");
+        info!(records = count, rows = replayer.row_count(), "replayed the journal");
     }
-    let (resume_at, mut facts) = (folding.resume_at, std::mem::take(&mut folding.facts));
+    let (resume_at, mut facts) = (replayer.resume_at, std::mem::take(&mut replayer.facts));
     if facts.own.is_none() {
-        // a log that was begun before nodes had names for their journals may have voted
+        // A journal from before journal ids existed may contain votes, so its node counts as admitted.
         facts.own =
             Some(Introduction { journal: crate::entropy::number()?, is_settled: !is_new, ..Introduction::default() });
         facts.stores = Some(setup.config.node.stores);
@@ -138,30 +137,31 @@ pub(crate) fn recover(setup: &NodeSetup, topology: &Arc<Topology>) -> Result<Ver
     if let Some(own) = &mut facts.own {
         own.clock = resume_at.0;
     }
-    let stores = folding.finish(setup.clock);
+    let stores = replayer.finish(setup.clock);
     Ok(Verified { stores, resume_at, facts, has_new_metadata, log, row_options, row_state, row_bytes, lock })
 }
 
-/// Refuses a log that has lost what it must begin with: a node that forgot its votes must not vote again.
+/// Fails if the journal or its first segments are missing. A node that has lost votes must not vote again.
 fn is_whole(dir: &Path, has_log: bool, has_beginning: bool) -> Result<(), Error> {
     let lost = if !has_log {
-        "there are rows and no log"
+        "the row store exists but the journal is missing"
     } else if !has_beginning {
-        "the log does not begin with its first record"
+        "the oldest journal segment is missing"
     } else {
         return Ok(());
     };
-    Err(needs_rebuild(dir, &format!("{lost}, so this node may have forgotten its votes")))
+    Err(needs_rebuild(dir, &format!("{lost}, so this node may have lost votes")))
 }
 
 pub(super) fn needs_rebuild(dir: &Path, what: &str) -> Error {
     Error::Failed(format!(
-        "{}: {what}; move the data directory away and get the state back from the other nodes with `accordd rebuild`",
+        "{}: {what}. No file was changed. Move the data directory away and run `accordd rebuild` while all other \
+         nodes are up",
         dir.display()
     ))
 }
 
-/// What tells this node's files from another's: cluster, then node.
+/// The owner field of this node's files: the cluster id, then the node id.
 fn owner(setup: &NodeSetup) -> [u8; 32] {
     let mut owner = [0; 32];
     owner[..16].copy_from_slice(&setup.config.cluster_id().0);
@@ -191,8 +191,8 @@ fn store_config(setup: &NodeSetup, topology: &Arc<Topology>, store: StoreId) -> 
     }
 }
 
-/// The stores of a node on their way back.
-struct Folding {
+/// The state of the command stores during replay.
+struct Replayer {
     node: NodeId,
     ring: Vec<(NodeId, Token)>,
     slices: Slices,
@@ -201,7 +201,7 @@ struct Folding {
     facts: Facts,
 }
 
-impl Folding {
+impl Replayer {
     fn new(setup: &NodeSetup, topology: &Arc<Topology>) -> Self {
         let slices = Slices::new(setup.config.node.stores);
         let store = |store| {
@@ -229,8 +229,7 @@ impl Folding {
         let live_bytes = loaded.map_err(failed)?;
         if bad > 0 {
             return Err(Error::Failed(format!(
-                "{bad} rows of the checkpoint cannot be read by this build; move the directory `rows` and the file `rows.marker` \
-                 away, and the node rebuilds them from its journal"
+                "{bad} partitions in the row store have a format that this build does not support; start a newer accordd"
             )));
         }
         Ok(live_bytes)
@@ -239,7 +238,8 @@ impl Folding {
     fn take(&mut self, record: &Replayed) -> Result<(), Error> {
         let bad = |what: &str| {
             Error::Failed(format!(
-                "journal segment {}, byte {}: {what}; move the data directory away and get the state back from the other nodes with `accordd rebuild`",
+                "journal segment {}, byte {}: {what}; if a newer accordd wrote this journal, start that version; \
+                 otherwise move the data directory away and run `accordd rebuild`",
                 record.segment, record.offset
             ))
         };
@@ -252,7 +252,7 @@ impl Folding {
             return Ok(());
         }
         let id = Timestamp::from_bytes(&record.id).ok().and_then(TxnId::from_timestamp);
-        let id = id.ok_or_else(|| bad("a delta of no transaction"))?;
+        let id = id.ok_or_else(|| bad("a command delta has an invalid transaction id"))?;
         let diff = codec::decode_diff(&record.payload).map_err(|error| bad(&error.to_string()))?;
         let store = self.stores.get_mut(usize::from(record.store));
         let (replay, rows) = store.ok_or_else(|| more_stores(self.slices.count(), record.store))?;
@@ -260,7 +260,7 @@ impl Folding {
         replay.fold(id, &diff, rows).map_err(|error| {
             Error::Failed(format!("journal segment {}, byte {}: {error}", record.segment, record.offset))
         })?;
-        self.resume_at = self.resume_at.max(own_reading(self.node, &diff));
+        self.resume_at = self.resume_at.max(highest_own_hlc(self.node, &diff));
         Ok(())
     }
 
@@ -268,7 +268,8 @@ impl Folding {
         self.facts.check_ring(&self.ring).map_err(Error::Config)?;
         let Some(stored) = self.facts.stores.filter(|stored| *stored != self.slices.count()) else { return Ok(()) };
         Err(Error::Config(format!(
-            "[node] stores = {}: this data directory was written with {stored} and cannot be split anew; set it back to {stored}",
+            "[node] stores = {}: this data directory was written with {stored}, and the number cannot change; set \
+             it back to {stored}",
             self.slices.count()
         )))
     }
@@ -279,10 +280,12 @@ impl Folding {
     }
 }
 
-/// The log says how many there were only behind the first of its records.
+/// The error for a delta of a store that is not configured. After compaction, a delta can precede the record of the
+/// store count.
 fn more_stores(count: u16, found: u16) -> Error {
     Error::Config(format!(
-        "[node] stores = {count}: this data directory was written with {} or more and cannot be split anew; set it back (2 was the default once)",
+        "[node] stores = {count}: this data directory was written with {} or more, and the number cannot change; \
+         set it back (earlier versions defaulted to 2)",
         found + 1
     ))
 }
@@ -291,8 +294,8 @@ fn is_readable(key: &Key, rows: &[u8]) -> bool {
     if key.table == SCHEMA_TABLE { cql_txn::Schema::decode(rows).is_ok() } else { rows_are_readable(key.table, rows) }
 }
 
-/// The highest value of this node's own clock that a delta shows.
-fn own_reading(node: NodeId, diff: &CommandDiff) -> Hlc {
+/// The highest timestamp in a delta that this node issued.
+fn highest_own_hlc(node: NodeId, diff: &CommandDiff) -> Hlc {
     let times = [diff.execute_at, diff.promised.map(|ballot| ballot.as_timestamp())];
     times.into_iter().flatten().filter(|time| time.node() == node).map(|time| time.hlc()).max().unwrap_or_default()
 }

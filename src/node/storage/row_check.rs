@@ -2,13 +2,13 @@
 
 use super::recover::{failed, needs_rebuild};
 use crate::Error;
-use journal::{Lsn, RealDisk, RowCheckpoint, RowOptions, RowSnapshot};
+use journal::{BytePosition, RealDisk, RowCheckpoint, RowOptions, RowSnapshot};
 
 /// The range of positions that the journal holds.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct JournalRange {
-    pub(crate) first: Lsn,
-    pub(crate) end: Lsn,
+    pub(crate) first: BytePosition,
+    pub(crate) end: BytePosition,
     /// False with `sync = "periodic"`, where a power cut may take records that a checkpoint already covers.
     pub(crate) is_synced: bool,
 }
@@ -47,8 +47,8 @@ pub(crate) fn check_rows(options: &RowOptions, range: JournalRange) -> Result<Ro
         state => state.map_err(failed)?,
     };
     let problem = match &state {
-        RowState::Unmarked(_) if range.first > Lsn::ZERO => "rows.marker is missing",
-        RowState::Unusable(reason) if range.first > Lsn::ZERO => reason,
+        RowState::Unmarked(_) if range.first > BytePosition::ZERO => "rows.marker is missing",
+        RowState::Unusable(reason) if range.first > BytePosition::ZERO => reason,
         _ => return Ok(state),
     };
     let problem =
@@ -56,7 +56,11 @@ pub(crate) fn check_rows(options: &RowOptions, range: JournalRange) -> Result<Ro
     Err(needs_rebuild(&options.dir, &problem))
 }
 
-fn classify(options: &RowOptions, marker: Option<Lsn>, range: JournalRange) -> Result<RowState, journal::Error> {
+fn classify(
+    options: &RowOptions,
+    marker: Option<BytePosition>,
+    range: JournalRange,
+) -> Result<RowState, journal::Error> {
     let snapshot = RowSnapshot::read(&options.rows_dir())?;
     let Some(marker) = marker else { return Ok(RowState::Unmarked(snapshot)) };
     let JournalRange { first, end, .. } = range;

@@ -1,4 +1,4 @@
-//! Keys of partitions as bytes of the row checkpoint: group, token, table, partition key; sorted as the ring is.
+//! Encodes partition keys for the row store as group, token, table and partition key, so that they sort in ring order.
 
 use protocol::{Key, TableId, Token};
 
@@ -14,7 +14,7 @@ pub(crate) fn encode(key: &Key) -> Vec<u8> {
     bytes
 }
 
-/// The key whose bytes these are; `None` if they are too few.
+/// Decodes a key. Returns `None` if `bytes` is too short.
 pub(crate) fn decode(bytes: &[u8]) -> Option<Key> {
     let (group, rest) = bytes.split_first()?;
     let (token, rest) = rest.split_first_chunk()?;
@@ -28,7 +28,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_come_back_and_sort_as_the_ring_does() {
+    fn keys_round_trip_and_sort_in_ring_order() {
         let key = |token| Key::with_token(3, Token(token), TableId(70), b"customer");
         let mut last = Vec::new();
         for token in [i64::MIN, -5, 0, 7, i64::MAX] {

@@ -1,25 +1,26 @@
-//! The mark of a log that was closed in order: where it ended, so that what is lost at its end while nobody runs is seen.
+//! The clean-shutdown marker. It records where the log ended, so that a truncation while the node is stopped is
+//! detected.
 //!
 //! ```text
 //! closed.mark  | magic 8| format 4| position 8| newest segment 8| crc32 4|
 //! ```
 
 use crate::disk::{Disk, OpenMode, read_whole, remove_if_there, replace_durably};
-use crate::{Error, Lsn, segment};
+use crate::{BytePosition, Error, segment};
 use std::io;
 use std::path::{Path, PathBuf};
 
 const MAGIC: &[u8; 8] = b"accordE\n";
 const FORMAT: u32 = 1;
 
-/// Where a log ended.
+/// The end of the log at a clean shutdown.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Ending {
-    pub(crate) position: Lsn,
+pub(crate) struct ShutdownMarker {
+    pub(crate) position: BytePosition,
     pub(crate) segment: u64,
 }
 
-impl Ending {
+impl ShutdownMarker {
     fn encode(self) -> Vec<u8> {
         let mut out = MAGIC.to_vec();
         out.extend_from_slice(&FORMAT.to_be_bytes());
@@ -42,15 +43,15 @@ impl Ending {
             return Err(Error::Unknown { path, what: "shutdown marker format", found: found.into(), known: "1" });
         }
         let ([position, segment], []) = fields.as_chunks() else { return Ok(None) };
-        Ok(Some(Self { position: Lsn(u64::from_be_bytes(*position)), segment: u64::from_be_bytes(*segment) }))
+        Ok(Some(Self { position: BytePosition(u64::from_be_bytes(*position)), segment: u64::from_be_bytes(*segment) }))
     }
 
-    /// Leaves the mark. A log without one counts as stopped hard.
+    /// Writes the marker. A log without one is treated as crashed.
     pub(crate) fn write(self, dir: &Path, disk: &dyn Disk) -> Result<(), Error> {
         replace_durably(disk, dir, &path(dir), &self.encode())
     }
 
-    /// The mark of the last stop; `None` if there is none that can be believed.
+    /// Reads the marker. Returns `None` if it is missing or damaged.
     pub(crate) fn read(dir: &Path, disk: &dyn Disk) -> Result<Option<Self>, Error> {
         let path = path(dir);
         match disk.open(&path, OpenMode::Read).and_then(|file| read_whole(&*file, 4096)) {
@@ -59,17 +60,17 @@ impl Ending {
         }
     }
 
-    /// Takes the mark away; the caller makes that durable before it appends.
+    /// Removes the marker. The caller must sync the directory before appending.
     pub(crate) fn remove(dir: &Path, disk: &dyn Disk) -> Result<(), Error> {
         remove_if_there(disk, &path(dir))
     }
 
-    /// Refuses a log that ends before the mark.
-    pub(crate) fn check(self, dir: &Path, end: Lsn) -> Result<(), Error> {
+    /// Fails if the log ends before the marker's position.
+    pub(crate) fn check(self, dir: &Path, end: BytePosition) -> Result<(), Error> {
         if end >= self.position {
             return Ok(());
         }
-        let reason = format!("the log was closed in order at position {} and now ends before it", self.position);
+        let reason = format!("the journal was closed cleanly at position {} but now ends earlier", self.position);
         Err(Error::Corrupt { path: segment::path(dir, self.segment), offset: 0, position: end.0, reason })
     }
 }
@@ -83,14 +84,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_mark_reads_back_and_a_damaged_one_is_none() {
-        let ending = Ending { position: Lsn(0x0102_0304), segment: 17 };
-        let bytes = ending.encode();
+    fn marker_bytes_are_pinned_and_a_damaged_marker_is_ignored() {
+        let shutdown_marker = ShutdownMarker { position: BytePosition(0x0102_0304), segment: 17 };
+        let bytes = shutdown_marker.encode();
         let golden = "6163636f7264450a0000000100000000010203040000000000000011860715e2";
         let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
         assert_eq!(hex, golden);
-        let decode = |bytes: &[u8]| Ending::decode(bytes, Path::new("closed.mark")).expect("a known format");
-        assert_eq!(decode(&bytes), Some(ending));
+        let decode = |bytes: &[u8]| ShutdownMarker::decode(bytes, Path::new("closed.mark")).expect("a known format");
+        assert_eq!(decode(&bytes), Some(shutdown_marker));
         for at in 0..bytes.len() {
             let mut bad = bytes.clone();
             bad[at] ^= 1;

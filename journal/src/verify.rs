@@ -1,14 +1,14 @@
-//! What a log directory holds: the reading half of opening it.
+//! The read-only phase of opening a log: verifies all segments and builds the index.
 
 use crate::disk::{Disk, OpenMode, read_whole};
-use crate::ending::Ending;
 use crate::hlc::HlcReservation;
-use crate::log::{Keepers, Placement};
+use crate::log::{Placement, RetainedRecords};
 use crate::record::{Head, Kind, known_kind};
 use crate::scan::{Item, Scan};
 use crate::segment::{self, BadHeader, Mark, SEGMENT_HEADER_SIZE, SegmentHeader};
+use crate::shutdown_marker::ShutdownMarker;
 use crate::spare::check_newest;
-use crate::{Error, Index, Lsn, Options, Replay, SyncMode, Warning};
+use crate::{BytePosition, Error, Index, Options, Replay, SyncMode, Warning};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,7 +18,7 @@ pub struct VerifiedLog {
     pub(crate) dir: PathBuf,
     pub(crate) options: Options,
     pub(crate) disk: Arc<dyn Disk>,
-    pub(crate) survey: Survey,
+    pub(crate) contents: LogContents,
 }
 
 impl VerifiedLog {
@@ -28,26 +28,26 @@ impl VerifiedLog {
     /// `Corrupt` for damage other than a torn tail, `Foreign`, `Unknown` (newer format), `Setting`, `Io`.
     pub fn read(dir: &Path, options: &Options, disk: Arc<dyn Disk>) -> Result<Self, Error> {
         options.validate()?;
-        let mut survey = Survey::read(dir, options, &*disk)?;
+        let mut contents = LogContents::read(dir, options, &*disk)?;
         if let SyncMode::Periodic { interval } = options.sync {
-            survey.warnings.push(Warning::PeriodicSync { interval });
+            contents.warnings.push(Warning::PeriodicSync { interval });
         }
-        Ok(Self { dir: dir.to_path_buf(), options: options.clone(), disk, survey })
+        Ok(Self { dir: dir.to_path_buf(), options: options.clone(), disk, contents })
     }
 
     /// All records before the torn tail, if any. They are only known to be durable once the log is opened for writing.
     pub fn replay(&self) -> Replay {
-        let Survey { extents, end, hlc, warnings, .. } = &self.survey;
+        let LogContents { extents, end, hlc, warnings, .. } = &self.contents;
         Replay::new(self.dir.clone(), self.disk.clone(), extents, *end, *hlc, warnings.clone())
     }
 }
 
-/// A segment and its extent.
+/// The number, start position and size of a segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Extent {
     pub(crate) number: u64,
-    pub(crate) base: Lsn,
-    /// Size of the file in bytes, without what is cut off.
+    pub(crate) base: BytePosition,
+    /// File size in bytes, excluding padding and any torn tail.
     pub(crate) size: u64,
 }
 
@@ -55,26 +55,26 @@ pub(crate) struct Extent {
 pub(crate) struct Last {
     pub(crate) bytes: Vec<u8>,
     pub(crate) salt: u64,
-    /// Bytes from here on were never attested as synced.
+    /// File offset from which no batch mark records the bytes as synced.
     pub(crate) suspect_from: usize,
     pub(crate) is_torn: bool,
 }
 
 /// Everything found by reading all segments once.
 #[derive(Default)]
-pub(crate) struct Survey {
+pub(crate) struct LogContents {
     pub(crate) extents: Vec<Extent>,
     pub(crate) last: Option<Last>,
     /// A last segment whose creation never finished; to be removed.
     pub(crate) unfinished: Option<u64>,
-    pub(crate) end: Lsn,
+    pub(crate) end: BytePosition,
     pub(crate) index: Index,
-    pub(crate) keepers: Keepers,
+    pub(crate) retained: RetainedRecords,
     pub(crate) hlc: Option<u64>,
     pub(crate) warnings: Vec<Warning>,
 }
 
-impl Survey {
+impl LogContents {
     pub(crate) fn read(dir: &Path, options: &Options, disk: &dyn Disk) -> Result<Self, Error> {
         let names = match disk.list(dir) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
@@ -82,13 +82,13 @@ impl Survey {
         };
         let mut numbers: Vec<u64> = names.iter().filter_map(|name| segment::number_of(name)).collect();
         numbers.sort_unstable();
-        let mut survey = Self::default();
+        let mut contents = Self::default();
         for (nth, number) in numbers.iter().enumerate() {
-            survey.read_segment(dir, options, disk, *number, nth + 1 == numbers.len())?;
+            contents.read_segment(dir, options, disk, *number, nth + 1 == numbers.len())?;
         }
-        check_newest(dir, &names, survey.extents.last().map(|extent| extent.number), survey.end)?;
-        Ending::read(dir, disk)?.map_or(Ok(()), |ending| ending.check(dir, survey.end))?;
-        Ok(survey)
+        check_newest(dir, &names, contents.extents.last().map(|extent| extent.number), contents.end)?;
+        ShutdownMarker::read(dir, disk)?.map_or(Ok(()), |shutdown_marker| shutdown_marker.check(dir, contents.end))?;
+        Ok(contents)
     }
 
     fn read_segment(
@@ -100,7 +100,7 @@ impl Survey {
         is_last: bool,
     ) -> Result<(), Error> {
         let path = segment::path(dir, number);
-        // The cap on segment_size, not this start's setting: it may have been lowered since.
+        // Use the largest allowed segment size, since the setting may have been lowered after the file was written.
         let bytes = disk
             .open(&path, OpenMode::Read)
             .and_then(|file| read_whole(&*file, 1 << 30))
@@ -109,7 +109,8 @@ impl Survey {
         let header = match SegmentHeader::decode(&bytes) {
             Ok(header) => header,
             Err(BadHeader::Damaged(_)) if is_last && may_be_unfinished && bytes.len() <= SEGMENT_HEADER_SIZE => {
-                // Nothing is written behind a header before it is synced, and the segment before it is kept until then.
+                // No record is lost: records are only written after the header is synced, and the previous segment is
+                // kept until then.
                 self.unfinished = Some(number);
                 self.warnings.push(Warning::UnfinishedSegment { path });
                 return Ok(());
@@ -124,7 +125,7 @@ impl Survey {
     fn check_follows(&mut self, path: &Path, header: &SegmentHeader) -> Result<(), Error> {
         let Some(before) = self.extents.last() else {
             self.end = header.base;
-            self.index.forget_below(header.number);
+            self.index.purge_below(header.number);
             return Ok(());
         };
         let reason = if header.number != before.number + 1 {
@@ -155,7 +156,7 @@ impl Survey {
                     self.take(&path, header.number, offset, &head, payload)?;
                 }
                 Err(reason) => {
-                    self.judge(&path, header, &scan, &bytes, &reason, is_last)?;
+                    self.classify_damage(&path, header, &scan, &bytes, &reason, is_last)?;
                     is_torn = true;
                     break;
                 }
@@ -165,7 +166,8 @@ impl Survey {
         self.extents.push(Extent { number: header.number, base: header.base, size: scan.offset() as u64 });
         if is_last {
             let synced = marks.iter().map(|(_, mark)| mark.synced).max().unwrap_or_default();
-            // The first mark there, not the one that attests: a mark in between may itself not be durable.
+            // Start at the first mark at the synced position. It may precede the mark that reports that position, and
+            // may not be durable itself.
             let suspect_from = marks.iter().find(|(_, mark)| mark.start >= synced).map_or(0, |(offset, _)| *offset);
             self.last = Some(Last { bytes, salt: header.salt, suspect_from, is_torn });
         }
@@ -188,12 +190,12 @@ impl Survey {
             let placement = Placement { store: head.store, id: head.id, segment: number, offset: offset as u32 };
             self.index.insert(&placement);
         } else {
-            self.keepers.note(kind, head, payload, number);
+            self.retained.note(kind, head, payload, number);
         }
         Ok(())
     }
 
-    fn judge(
+    fn classify_damage(
         &mut self,
         path: &Path,
         header: &SegmentHeader,
@@ -204,7 +206,7 @@ impl Survey {
     ) -> Result<(), Error> {
         let (offset, position) = (scan.offset(), scan.position());
         let tail = bytes.get(offset..).unwrap_or_default();
-        let Some(reason) = rot(reason, tail, header.salt, position, is_last) else {
+        let Some(reason) = corruption_reason(reason, tail, header.salt, position, is_last) else {
             let (path, offset, lost) = (path.to_path_buf(), offset as u64, tail.len() as u64);
             self.warnings.push(Warning::TornTail { path, offset, lost, reason: reason.to_owned() });
             return Ok(());
@@ -213,12 +215,19 @@ impl Survey {
     }
 }
 
-/// Tells rot from a torn tail: damage is rot if a later batch says that it was synced, or if a later segment exists. `tail` begins with
-/// what is no record for this `reason`; returns why it is rot, `None` for a torn tail.
-pub(crate) fn rot(reason: &str, tail: &[u8], salt: u64, position: Lsn, is_last: bool) -> Option<String> {
+/// Distinguishes corruption from a torn tail. `tail` starts with bytes that are invalid for `reason`. They are corrupt
+/// if a later segment exists or a later batch mark records them as synced. Returns the explanation, or `None` for a
+/// torn tail.
+pub(crate) fn corruption_reason(
+    reason: &str,
+    tail: &[u8],
+    salt: u64,
+    position: BytePosition,
+    is_last: bool,
+) -> Option<String> {
     if !is_last {
         return Some(format!("{reason}; later segments exist"));
     }
     let synced = Mark::highest_synced(tail, salt).filter(|synced| *synced > position)?;
-    Some(format!("{reason}; a later batch says that all up to {synced} was durable"))
+    Some(format!("{reason}; a later batch shows that the journal was durable up to position {synced}"))
 }

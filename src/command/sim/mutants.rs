@@ -1,4 +1,4 @@
-//! `accordd sim mutants`: every deliberate bug, and who catches it how soon.
+//! `accordd sim mutants`: shows which checker catches each injected bug, and after how many seeds.
 
 use super::choice::Choice;
 use super::seeds::parse_seed;
@@ -8,21 +8,21 @@ use sim::planted::Hunt;
 
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct Args {
-    /// Schedules tried per bug at most; each bug has a limit of its own if not given.
+    /// Maximum number of seeds per bug. By default each bug has its own limit.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     max_seeds: Option<u64>,
     /// First seed.
     #[arg(long, value_name = "SEED", default_value = "1", value_parser = parse_seed)]
     from: u64,
-    /// Only the bugs whose name holds this text.
+    /// Test only the bugs whose name contains this text.
     #[arg(long, value_name = "TEXT")]
     only: Option<String>,
-    /// Only checkers that see what users see have a say.
+    /// Use only the checkers that rely on client-visible behaviour.
     #[arg(long)]
     black_box: bool,
 }
 
-/// Prints the table.
+/// Tests each mutant and prints one table row for it.
 pub(super) fn run(args: &Args) -> u8 {
     let mut survivors = 0;
     say(&format!("{:<28} {:<8} {:>8}  caught by\n", "bug", "faults", "after"));
@@ -37,15 +37,15 @@ pub(super) fn run(args: &Args) -> u8 {
             }
             None => {
                 survivors += 1;
-                say(&format!("{name:<28} {faults:<8} {:>8}  nobody: SURVIVED\n", hunt.limit));
+                say(&format!("{name:<28} {faults:<8} {:>8}  no checker: SURVIVED\n", hunt.limit));
             }
         }
     }
     if survivors > 0 { FAILED } else { OK }
 }
 
-/// A bug by its name.
+/// Parses the name of a mutant.
 pub(super) fn parse(text: &str) -> Result<Mutant, String> {
     let known = Mutant::ALL.into_iter().find(|mutant| format!("{mutant:?}") == text);
-    known.ok_or_else(|| format!("no planted bug is called `{text}`; `accordd sim mutants` lists them"))
+    known.ok_or_else(|| format!("unknown mutant `{text}`; `accordd sim mutants` lists the names"))
 }

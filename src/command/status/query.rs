@@ -1,52 +1,52 @@
-//! What one node says of itself, over the clients' protocol: `system.local`, and the tables of keyspace `accord`.
+//! Reads one node's status over CQL, from `system.local` and the `accord` keyspace.
 
 use client::{ConnectOptions, Connection, RequestOptions, Row, Rows};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Where and whom to ask.
-pub(super) struct Subject {
+/// The node to query.
+pub(super) struct Target {
     pub(super) id: u32,
     pub(super) address: String,
     pub(super) cluster: String,
 }
 
-/// What is known of a node.
+/// The status of one node.
 #[derive(Debug, Clone, PartialEq, Default, Serialize)]
 pub(super) struct NodeStatus {
     pub(super) id: u32,
     pub(super) address: String,
     pub(super) up: bool,
-    /// It is up and clients should use it.
+    /// The node is up and ready for clients.
     pub(super) ready: bool,
     pub(super) release: Option<String>,
     pub(super) schema_version: Option<String>,
-    /// Why it counts as down or not ready.
+    /// Why the node is down or not ready.
     pub(super) reason: Option<String>,
-    pub(super) figures: Option<Figures>,
-    /// The other nodes as it sees them.
+    pub(super) figures: Option<Metrics>,
+    /// This node's view of the other nodes.
     pub(super) peers: Vec<Peer>,
 }
 
-/// A node in the eyes of another.
+/// One node's view of a peer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(super) struct Peer {
     pub(super) id: u32,
     pub(super) connected: bool,
-    /// How far its clock is seen ahead, less the way of a message.
+    /// The peer's clock offset minus the network latency.
     pub(super) clock_lead_us: Option<i64>,
     pub(super) queued_bytes: i64,
     pub(super) dropped_messages: i64,
     pub(super) failure: Option<String>,
 }
 
-/// What a node counts, as far as a screen has room.
+/// The subset of a node's metrics that the report shows.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
-pub(super) struct Figures {
+pub(super) struct Metrics {
     /// Applied transactions of the last minute, by path.
     pub(super) last_minute: BTreeMap<String, i64>,
-    /// Those of the last minute that were not applied or are unknown.
+    /// Transactions of the last minute that were not applied or whose outcome is unknown.
     pub(super) last_minute_failed: i64,
     pub(super) p50_us: Option<i64>,
     pub(super) p99_us: Option<i64>,
@@ -67,18 +67,18 @@ pub(super) struct Figures {
     pub(super) commands: i64,
 }
 
-/// Asks; a node that does not answer within `timeout` is down.
-pub(super) async fn ask(subject: Subject, timeout: Duration) -> NodeStatus {
-    let nothing = NodeStatus { id: subject.id, address: subject.address.clone(), ..NodeStatus::default() };
-    match tokio::time::timeout(2 * timeout, facts(&subject, timeout)).await {
+/// Queries a node. It counts as down if a request exceeds `timeout`, or all of them together twice that.
+pub(super) async fn query(target: Target, timeout: Duration) -> NodeStatus {
+    let nothing = NodeStatus { id: target.id, address: target.address.clone(), ..NodeStatus::default() };
+    match tokio::time::timeout(2 * timeout, read_status(&target, timeout)).await {
         Ok(Ok(status)) => status,
         Ok(Err(reason)) => NodeStatus { reason: Some(reason), ..nothing },
         Err(_) => NodeStatus { reason: Some(format!("no answer within {:?}", 2 * timeout)), ..nothing },
     }
 }
 
-async fn facts(subject: &Subject, timeout: Duration) -> Result<NodeStatus, String> {
-    let Subject { id, address, cluster } = subject;
+async fn read_status(target: &Target, timeout: Duration) -> Result<NodeStatus, String> {
+    let Target { id, address, cluster } = target;
     let options = ConnectOptions { connect_timeout: timeout, request_timeout: timeout, ..ConnectOptions::default() };
     let connection = Connection::connect(address, &options).await.map_err(|error| error.to_string())?;
     let text = "SELECT cluster_name, release_version, schema_version FROM system.local WHERE key = 'local'";
@@ -89,7 +89,9 @@ async fn facts(subject: &Subject, timeout: Duration) -> Result<NodeStatus, Strin
         return Err(format!("belongs to cluster {name:?}"));
     }
     let own = rows(&connection, &format!("SELECT state, reason FROM accord.nodes WHERE node = {id}")).await?;
-    let own = own.row(0).ok_or("it does not know itself: has it another configuration?")?;
+    let own = own
+        .row(0)
+        .ok_or("the node does not list this id in accord.nodes; check that it uses the same configuration")?;
     Ok(NodeStatus {
         id: *id,
         address: address.clone(),
@@ -107,7 +109,7 @@ const PEERS: &str = "SELECT node, connected, clock_lead_us, queued_bytes, droppe
 
 async fn rows(connection: &Connection, text: &str) -> Result<Rows, String> {
     let response = connection.query(text, &[], &RequestOptions::default()).await.map_err(|error| error.to_string())?;
-    response.rows().cloned().ok_or_else(|| format!("no rows came back from {text}"))
+    response.rows().cloned().ok_or_else(|| format!("the query returned no result set: {text}"))
 }
 
 fn word(row: &Row<'_>, at: usize) -> Result<Option<String>, String> {
@@ -132,22 +134,22 @@ fn peers(rows: &Rows) -> Result<Vec<Peer>, String> {
     rows.iter().map(peer).collect()
 }
 
-fn figures(rows: &Rows) -> Result<Figures, String> {
+fn figures(rows: &Rows) -> Result<Metrics, String> {
     let mut samples = Vec::new();
     for row in rows.iter() {
         let (name, labels) = (word(&row, 0)?.unwrap_or_default(), word(&row, 1)?.unwrap_or_default());
         samples.push((name, labels, number(&row, 2)?.unwrap_or(0)));
     }
-    Ok(figures_of(&samples))
+    Ok(metrics_of(&samples))
 }
 
-fn figures_of(samples: &[(String, String, i64)]) -> Figures {
+fn metrics_of(samples: &[(String, String, i64)]) -> Metrics {
     let labelled = |name: &str, label: &str| {
         let found = samples.iter().find(|(of, labels, _)| of == name && labels == label);
         found.map(|(_, _, value)| *value)
     };
     let of = |name: &str| labelled(name, "").unwrap_or(0);
-    let mut figures = Figures {
+    let mut figures = Metrics {
         p50_us: labelled("accordd_last_minute_latency_microseconds", "quantile=\"0.5\""),
         p99_us: labelled("accordd_last_minute_latency_microseconds", "quantile=\"0.99\""),
         in_flight: of("accordd_coordinations_live"),
@@ -165,7 +167,7 @@ fn figures_of(samples: &[(String, String, i64)]) -> Figures {
         row_bytes: of("accordd_row_bytes"),
         row_max_bytes: of("accordd_row_max_bytes"),
         commands: of("accordd_commands"),
-        ..Figures::default()
+        ..Metrics::default()
     };
     for (_, labels, count) in samples.iter().filter(|(name, ..)| name == "accordd_last_minute_transactions") {
         match labels.strip_prefix("outcome=\"applied\",path=\"").and_then(|rest| rest.strip_suffix('"')) {
@@ -176,7 +178,7 @@ fn figures_of(samples: &[(String, String, i64)]) -> Figures {
     figures
 }
 
-/// Groups of hexadecimal digits, as UUIDs are written.
+/// Formats 16 bytes as a UUID, and fewer as plain hex.
 fn uuid_text(bytes: &[u8]) -> String {
     let digits = auth::keygen::to_hex(bytes);
     let groups = [0..8, 8..12, 12..16, 16..20, 20..32];
@@ -195,9 +197,9 @@ mod tests {
     }
 
     #[test]
-    fn paths_and_failures_of_the_last_minute_are_told_apart() {
+    fn last_minute_paths_and_failures_are_counted_separately() {
         let sample = |name: &str, labels: &str, value| (format!("accordd_{name}"), labels.to_owned(), value);
-        let figures = figures_of(&[
+        let figures = metrics_of(&[
             sample("last_minute_transactions", "outcome=\"applied\",path=\"fast\"", 600),
             sample("last_minute_transactions", "outcome=\"unknown\",path=\"unknown\"", 2),
             sample("last_minute_transactions", "outcome=\"not_applied\",path=\"overloaded\"", 3),

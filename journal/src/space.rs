@@ -1,30 +1,31 @@
-//! Whether the log has room for more.
+//! Classifies the journal's remaining space, for admission control.
 
-/// What may still be begun, as far as room for the log is concerned.
+/// How much space the journal has left, which determines the work that the node admits.
 ///
-/// What has begun is always taken: it was promised. While there is no room at all it waits in memory, unpublished.
+/// Appends for work already admitted are always accepted. If there is no space, they wait in memory and are not
+/// reported durable.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub enum Room {
-    /// Anything.
+    /// All work is admitted.
     #[default]
     Ample,
-    /// Nothing new: the rest is for what has begun.
+    /// New transactions are refused. The remaining space is for those in flight.
     Scarce,
-    /// Nothing that would be written down: the rest is for what the node itself must write.
+    /// Requests that would append are refused. The remaining space is for the node's own records.
     Exhausted,
 }
 
-/// What is left, in bytes.
+/// The journal's remaining space, in bytes.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Left {
+pub(crate) struct SpaceLeft {
     pub(crate) segment_size: u64,
-    /// Up to the cap on live bytes.
+    /// Space left below `max_bytes`.
     pub(crate) under_cap: u64,
-    /// In the current segment, if there is no room on the disk for another one.
+    /// Space left in the current segment, if the disk cannot hold another segment.
     pub(crate) on_full_disk: Option<u64>,
 }
 
-impl Left {
+impl SpaceLeft {
     pub(crate) fn room(self) -> Room {
         let half = self.segment_size / 2;
         let by_cap = match self.under_cap {
@@ -46,8 +47,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_worse_of_cap_and_disk_counts() {
-        let room = |under_cap, on_full_disk| Left { segment_size: 100, under_cap, on_full_disk }.room();
+    fn tighter_of_size_limit_and_disk_space_applies() {
+        let room = |under_cap, on_full_disk| SpaceLeft { segment_size: 100, under_cap, on_full_disk }.room();
         assert_eq!(
             [100, 99, 50, 49].map(|left| room(left, None)),
             [Room::Ample, Room::Scarce, Room::Scarce, Room::Exhausted]

@@ -1,10 +1,10 @@
-//! Three processes behind proxies, two loads on them, and the verdict at the end.
+//! The torture harness: three processes behind proxies, two workloads and the final checks.
 
 use crate::bank::Bank;
 use crate::cluster::processes::{PROGRAM, Processes};
-use crate::figures::{Fall, Wait, blocked, lost, percentile};
 use crate::links::Links;
 use crate::setting;
+use crate::statistics::{Crash, Wait, blocked, lost, percentile};
 use accordd::config::{Address, Config};
 use sim::checker::Rng;
 use std::net::SocketAddr;
@@ -15,26 +15,26 @@ use workload::list_append::{Load, Options};
 
 pub(crate) const NODES: usize = 3;
 
-/// What unfinished transactions have to come to an end after the last blow.
-const SETTLE_PATIENCE: Duration = Duration::from_secs(180);
+/// Timeout for unfinished transactions to complete after the last fault.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// A cluster under load.
-pub(crate) struct Scene {
+pub(crate) struct Harness {
     pub(crate) processes: Processes,
     pub(crate) links: Links,
     pub(crate) load: Load,
     pub(crate) rng: Rng,
     name: &'static str,
     bank: Bank,
-    falls: Vec<Fall>,
-    /// When anybody died, on the clock of the history.
+    crashes: Vec<Crash>,
+    /// Times of all crashes, on the history's clock.
     deaths: Vec<u64>,
 }
 
-impl Scene {
-    /// Starts the cluster and its loads. The seed is printed; everything drawn later comes from it.
+impl Harness {
+    /// Starts the cluster and the workloads, and prints the seed of all later random choices.
     ///
-    /// *Shape*: `change` is done to the configuration of each node, `prepare` to the cluster before its first start.
+    /// `change` edits each node's configuration, and `prepare` runs before the first start.
     pub(crate) async fn open(
         name: &'static str,
         change: impl Fn(&mut Config),
@@ -58,15 +58,15 @@ impl Scene {
             seed,
         });
         let load = load.await.expect("a load");
-        Self { processes, links, load, rng: Rng::from_seed(seed), name, bank, falls: Vec::new(), deaths: Vec::new() }
+        Self { processes, links, load, rng: Rng::from_seed(seed), name, bank, crashes: Vec::new(), deaths: Vec::new() }
     }
 
-    /// A time drawn from a range of milliseconds.
+    /// A random duration between `from` and `to` milliseconds.
     pub(crate) fn draw(&mut self, from: u64, to: u64) -> Duration {
         Duration::from_millis(from + self.rng.below(to - from))
     }
 
-    /// Waits until so many more transactions are acknowledged.
+    /// Waits until `more` further transactions are acknowledged.
     pub(crate) async fn wait_applied(&self, more: u64) {
         let enough = self.load.applied_count() + more;
         while self.load.applied_count() < enough {
@@ -80,7 +80,7 @@ impl Scene {
         println!("{}: {at:.3?}: killed {:?}", self.name, nodes.iter().map(|node| node + 1).collect::<Vec<_>>());
         self.deaths.push(self.load.now());
         if let [node] = nodes {
-            self.falls.push(Fall { at: self.load.now(), node: *node });
+            self.crashes.push(Crash { at: self.load.now(), node: *node });
         }
         self.processes.kill_together(nodes);
     }
@@ -93,15 +93,15 @@ impl Scene {
             self.processes.wait_serving(*node).await;
         }
         if nodes.len() > NODES / 2 {
-            // until now nobody could have gone on
+            // There was no quorum until now, so recovery times count from here.
             self.deaths.push(self.load.now());
         }
         began.elapsed()
     }
 
-    /// Heals everything, ends the loads, prints the figures and says what is wrong.
+    /// Removes all faults, stops the workloads, prints statistics and runs the checks.
     pub(crate) async fn close(self) -> Verdict {
-        let Self { mut processes, links, load, name, bank, falls, deaths, .. } = self;
+        let Self { mut processes, links, load, name, bank, crashes, deaths, .. } = self;
         links.heal();
         for node in 0..NODES {
             processes.wait_serving(node).await;
@@ -112,29 +112,30 @@ impl Scene {
             Err(error) => return Verdict { lost: 0, faults: vec![error.to_string()], processes },
         };
         let file = processes.dir.path().join("history.json");
-        history.save(&file).expect("written");
-        let checked = Command::new(PROGRAM).args(["sim", "check"]).arg(&file).output().expect("runs");
-        let stuck = settle(&processes).await;
+        history.save(&file).expect("the write succeeds");
+        let checked = Command::new(PROGRAM).args(["sim", "check"]).arg(&file).output().expect("the command runs");
+        let stuck = wait_drained(&processes).await;
         let (lost, appends) = lost(&history);
-        let mut waits = blocked(&history, &falls);
+        let mut waits = blocked(&history, &crashes);
         let since = |from: fn(&Wait, &[u64]) -> Duration| {
             let mut times: Vec<Duration> = waits.iter().map(|wait| from(wait, &deaths)).collect();
             times.sort_unstable();
             [50, 99, 100].map(|percent| percentile(&times, percent))
         };
-        let said = String::from_utf8_lossy(&checked.stdout);
+        let output_text = String::from_utf8_lossy(&checked.stdout);
         println!(
-            "{name}: {said}{name}: {appends} acknowledged appends, {lost} lost; bank: {bank:?}; {stuck} transactions stuck"
+            "{name}: {output_text}{name}: {appends} acknowledged appends, {lost} lost; bank: {bank:?}; {stuck} \
+             transactions stuck"
         );
-        let (own, last) = (since(|wait, _| wait.since_fall()), since(Wait::since_last_death));
-        println!("{name}: {} lists held by a killed node, free after (p50, p99, most) {own:.2?}", waits.len());
-        println!("{name}: after the last death before that {last:.2?}");
+        let (own, last) = (since(|wait, _| wait.since_crash()), since(Wait::since_last_death));
+        println!("{name}: {} lists blocked by a killed node, available after (p50, p99, max) {own:.2?}", waits.len());
+        println!("{name}: measured from the latest crash: {last:.2?}");
         waits.sort_unstable_by_key(|wait| std::cmp::Reverse(wait.since_last_death(&deaths)));
         waits.iter().take(SLOWEST).for_each(|wait| println!("{name}: among the slowest: {wait}"));
         let mut faults = stop_in_order(&mut processes);
         faults.extend(bank.as_ref().err().cloned());
         let wrong = [
-            (!checked.status.success(), "no order explains the history"),
+            (!checked.status.success(), "the history is not strictly serializable"),
             (lost > 0, "acknowledged writes are lost"),
             (stuck > 0, "transactions are stuck"),
             (appends == 0 || bank == Ok(0), "nothing was acknowledged"),
@@ -144,26 +145,26 @@ impl Scene {
     }
 }
 
-/// Waits told one by one.
+/// Number of longest waits that are printed.
 const SLOWEST: usize = 8;
 
-/// What a run showed.
+/// The results of a run's checks.
 pub(crate) struct Verdict {
-    /// Acknowledged appends that are gone.
+    /// Number of acknowledged appends that were lost.
     pub(crate) lost: usize,
     faults: Vec<String>,
-    /// Its files are kept if the test fails.
+    /// Held so that the nodes' files are kept if the test fails.
     processes: Processes,
 }
 
 impl Verdict {
-    /// *Panics*: with all that is wrong.
+    /// Panics with the list of failed checks, if there are any.
     pub(crate) fn assert_faultless(self) {
         assert!(self.faults.is_empty(), "{}\n{}", self.processes.dir.path().display(), self.faults.join("\n"));
     }
 }
 
-/// Stops the nodes; whoever does not end in order, or had an error to tell, is a fault.
+/// Stops the nodes and reports each one that exited with a failure or logged an error.
 fn stop_in_order(processes: &mut Processes) -> Vec<String> {
     let ended = processes.terminate().into_iter().enumerate();
     let ended = ended.map(|(node, ended)| (node, ended, processes.log(node)));
@@ -172,7 +173,7 @@ fn stop_in_order(processes: &mut Processes) -> Vec<String> {
 }
 
 fn address(listed: &Address) -> SocketAddr {
-    listed.to_string().parse().expect("given as a number")
+    listed.to_string().parse().expect("a numeric socket address")
 }
 
 /// Gives each node a configuration in which its peers are the proxies.
@@ -191,15 +192,15 @@ fn behind_proxies(processes: &mut Processes, change: impl Fn(&mut Config)) -> Li
     links
 }
 
-/// Waits until no node has anything unfinished; returns how much is left.
-async fn settle(processes: &Processes) -> i64 {
+/// Waits until no node has unfinished transactions. Returns the number left at the timeout.
+async fn wait_drained(processes: &Processes) -> i64 {
     let began = Instant::now();
     loop {
         let mut left = 0;
         for node in 0..NODES {
             left += unfinished(processes, node).await;
         }
-        if left == 0 || began.elapsed() > SETTLE_PATIENCE {
+        if left == 0 || began.elapsed() > DRAIN_TIMEOUT {
             return left;
         }
         sleep(Duration::from_millis(50)).await;
@@ -211,7 +212,7 @@ async fn unfinished(processes: &Processes, node: usize) -> i64 {
     let mut left = 0;
     for name in ["accordd_blocked", "accordd_progress_backlog", "accordd_recoveries_running"] {
         let text = format!("SELECT value FROM accord.metrics WHERE name = '{name}'");
-        let response = connection.query(&text, &[], &client::RequestOptions::default()).await.expect("answered");
+        let response = connection.query(&text, &[], &client::RequestOptions::default()).await.expect("a reply arrives");
         let row = response.rows().and_then(|rows| rows.row(0)).expect("a metric");
         left += row.bigint(0).expect("a bigint").unwrap_or(0);
     }
