@@ -37,6 +37,7 @@ pub(super) fn read_file(path: &Path) -> Result<Vec<(u64, Choice)>, Error> {
     let text =
         std::fs::read_to_string(path).map_err(|error| Error::Config(format!("{name}: cannot be read: {error}")))?;
     let wrong = |line: usize, reason: String| Error::Config(format!("{name}:{}: {reason}", line + 1));
+    let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n");
     let lines = text.lines().enumerate().map(|(at, line)| (at, line.split('#').next().unwrap_or("").trim()));
     let seeds = lines
         .filter(|(_, line)| !line.is_empty())
@@ -100,5 +101,13 @@ mod tests {
         assert_eq!((seed, choice.to_string()), (7, flags.to_owned()));
         assert_eq!(parse_line("7").expect("valid").1, Choice::default());
         assert!(parse_line("7 island").is_err() && parse_line("7 layout=eight").is_err());
+    }
+
+    #[test]
+    fn seed_file_may_have_a_byte_order_mark_and_any_line_ending() {
+        let path = std::env::temp_dir().join(format!("accordd-seed-file-{}", std::process::id()));
+        std::fs::write(&path, "\u{feff}1\r\n# comment\r2\n").expect("write the file");
+        assert_eq!(read_file(&path).expect("a valid file"), [1, 2].map(|seed| (seed, Choice::default())));
+        std::fs::remove_file(path).expect("remove the file");
     }
 }
