@@ -216,7 +216,8 @@ async fn node_that_lost_its_disk_does_not_vote() {
         for words in ["has a different journal", "data/node-3", "accordd rebuild"] {
             assert!(output_text.contains(words), "{output_text}");
         }
-        assert!(!output_text.contains("takes part from now on"), "{output_text}");
+        let (code, records) = journal("inspect", &data);
+        assert!(code == Some(0) && !records.contains("command deltas"), "the node voted: {records}");
     }
     let logs = processes.logs();
     assert!(logs.contains("node 3 has a different journal"), "{logs}");
