@@ -24,7 +24,7 @@
 //! header     BEGIN TRANSACTION u8 | for each table: ids of dropped columns u16*
 //! read       the backwards byte also holds the read mode, shifted left by one; columns may be clustering columns
 //! test       11 = any fetched column has a value
-//! returning  5 | read | columns u16*
+//! returning  5 | read | columns u16*, or 6 | rows | filter* | limit per partition + 1
 //! op         5 = delete the column, 6 = keep a clustering value as written
 //! ```
 
@@ -206,6 +206,8 @@ pub(crate) enum Returning<'a> {
         first: usize,
         reads: usize,
         limit: Option<u32>,
+        /// The most rows to return from each read, counted after filtering (version 2).
+        per_partition: Option<u32>,
         items: Vec<Item<'a>>,
         /// Only rows that pass all of these.
         filters: Vec<Filter<'a>>,

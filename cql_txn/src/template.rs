@@ -20,7 +20,9 @@ pub(crate) use write::{AssignmentUse, OperandUse, Times, WriteUse};
 use crate::ast::{Comparison, Function};
 use crate::encoding::put_count;
 use crate::error::{At, Error};
-use crate::plan::{ColumnRef, Columns, Item, Part, PlanKey, PlanTable, PlanWrite, Read, ReadMode, Returning, Steps};
+use crate::plan::{
+    ColumnRef, Columns, Item, Op, Part, PlanKey, PlanTable, PlanWrite, Read, ReadMode, Returning, Steps,
+};
 use protocol::{Blob, ClusterVersion, Key, TableId};
 use source::Filled;
 use std::borrow::Cow;
@@ -259,7 +261,7 @@ impl Template {
         let mut cells: Vec<(usize, &[u8], usize, usize)> = Vec::with_capacity(writes.len() * 2);
         for (write, statement) in writes.iter().zip(statements) {
             let statics = &self.tables[self.table_of(&keys[write.key])].statics;
-            for assigned in write.assignments.iter().filter(|assigned| assigned.op != crate::plan::Op::KeepKey) {
+            for assigned in write.assignments.iter().filter(|assigned| assigned.op != Op::KeepKey) {
                 let is_static = statics.contains(&assigned.column);
                 let clustering = if is_static { &[][..] } else { &*write.clustering };
                 cells.push((write.key, clustering, assigned.column, *statement));
@@ -395,13 +397,19 @@ impl ReturningUse {
                 let end = if read + 1 < uses.len() { filling.first_reads[read + 1] } else { reads.len() };
                 let limit = limit.as_ref().or(uses[*read].limit.as_ref());
                 let limit = LimitUse::fill_option(limit, filling.values)?;
-                let filters = filters.iter().map(|filter| filter.fill(filling)).collect::<Result<_, Error>>()?;
+                let filters: Vec<_> =
+                    filters.iter().map(|filter| filter.fill(filling)).collect::<Result<_, Error>>()?;
                 let items = items.iter().map(|item| {
                     let (function, column) = (item.function, item.column);
                     Ok(Item { function, column, part: item.part.fill(filling, item.at)? })
                 });
                 let items = items.collect::<Result<_, Error>>()?;
-                Returning::Rows { first, reads: end - first, limit, items, filters }
+                // PER PARTITION LIMIT counts the rows that pass the filters, so it cannot limit the reads.
+                let mut per_partition = None;
+                if !filters.is_empty() {
+                    reads[first..end].iter_mut().for_each(|read| per_partition = read.limit.take());
+                }
+                Returning::Rows { first, reads: end - first, limit, per_partition, items, filters }
             }
             Self::References(references) => {
                 Returning::References(references.iter().map(|of| of.fill(filling)).collect::<Result<_, _>>()?)

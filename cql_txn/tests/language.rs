@@ -297,3 +297,24 @@ fn a_client_timestamp_sets_no_order() {
     world.ok(&txn("UPDATE notes SET n = 2 WHERE id = 1;"));
     assert_eq!(world.rows_of("SELECT n FROM notes WHERE id = 1"), [["2"]]);
 }
+
+#[test]
+fn markers_are_named_as_in_cassandra() {
+    let mut world = World::new();
+    world.ok("CREATE TYPE ty (a int)");
+    world.ok("CREATE TABLE k (p int PRIMARY KEY, m map<text, int>, l list<int>, e set<int>, u ty) \
+        WITH transactional_mode = 'full'");
+    for (text, expected) in [
+        ("UPDATE k SET m[?] = ?, l[?] = ?, u.a = ? WHERE p IN ?", "key(m) value(m) idx(l) value(l) u.a in(p)"),
+        ("DELETE m[?], l[?], e[?] FROM k WHERE p = ?", "key(m) idx(l) value(e) p"),
+        ("DELETE FROM k WHERE p = 1 IF m[?] = ? AND u.a = ? AND m['a'] IN ?", "key(m) m[?] u.'a' in(m['a'])"),
+        ("DELETE FROM k WHERE p = 1 IF m CONTAINS ? AND m CONTAINS KEY ?", "value(m) key(m)"),
+        ("SELECT m[:k] FROM k PER PARTITION LIMIT ? LIMIT ?", "k [per_partition_limit] [limit]"),
+        ("SELECT p FROM k WHERE token(p) > ? AND token(p) < token(?)", "token(p) arg0(system.token)"),
+        ("BEGIN BATCH USING TIMESTAMP ? APPLY BATCH", "[timestamp]"),
+    ] {
+        let prepared = world.prepare(text).unwrap();
+        let names: Vec<&str> = prepared.variables().iter().map(|variable| &*variable.name).collect();
+        assert_eq!(names.join(" "), expected, "{text}");
+    }
+}

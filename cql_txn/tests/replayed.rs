@@ -34,6 +34,7 @@ fn indices_of_one_statement_count_in_the_list_before_it() {
         ),
     ] {
         let mut world = carts();
+        world.version = protocol::ClusterVersion::V1;
         world.ok(statement);
         assert_eq!(world.rows_of("SELECT l FROM carts WHERE p = 1 AND q = 1"), [[left]], "{statement}");
     }

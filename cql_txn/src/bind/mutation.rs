@@ -12,9 +12,15 @@ use crate::plan::{Op, TIME_TO_LIVE, WriteKind};
 use crate::schema::ColumnKind;
 use crate::template::{AssignmentUse, OperandUse, PartUse, ReadUse, Source, Times, WriteUse};
 use crate::value::{Type, is_number};
+use std::collections::BTreeMap;
 
 impl Binder<'_> {
-    pub(super) fn mutation(&mut self, mutation: &Mutation) -> Result<(), Error> {
+    pub(super) fn mutations(&mut self, mutations: &[Mutation]) -> Result<(), Error> {
+        mutations.iter().try_for_each(check_overwrites)?;
+        mutations.iter().try_for_each(|mutation| self.mutation(mutation))
+    }
+
+    fn mutation(&mut self, mutation: &Mutation) -> Result<(), Error> {
         match mutation {
             Mutation::Insert(insert) => self.insert(insert),
             Mutation::Update(update) => self.update(update),
@@ -143,7 +149,7 @@ impl Binder<'_> {
         let twice = || Error::syntax(new.at, format!("column {} is assigned twice", column.name));
         let mut earlier = earlier.iter().filter(|known| known.column == new.column);
         let Some(first) = earlier.clone().next() else { return Ok(()) };
-        if first.op == Op::Set || new.op == Op::Set || !column.ty.is_open() {
+        if !column.ty.is_open() {
             return Err(twice());
         }
         if first.op != Op::Put || new.op != Op::Put {
@@ -432,4 +438,17 @@ impl Binder<'_> {
         self.refuse_from_v2(error.clone());
         self.source_of(spec, term).map_err(|_| error)
     }
+}
+
+/// An UPDATE that overwrites a column may not change it again. This is a syntax error, so it precedes other checks.
+fn check_overwrites(mutation: &Mutation) -> Result<(), Error> {
+    let Mutation::Update(update) = mutation else { return Ok(()) };
+    let mut seen = BTreeMap::new();
+    for Assignment { column, part, op, .. } in &update.assignments {
+        let overwrites = *op == AssignmentOp::Set && part.is_none();
+        if seen.insert(&column.text, overwrites).is_some_and(|earlier| earlier || overwrites) {
+            return Err(Error::syntax(column.at, format!("column {} is assigned twice", column.text)));
+        }
+    }
+    Ok(())
 }

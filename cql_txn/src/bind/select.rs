@@ -7,7 +7,9 @@ use crate::ast::{Comparison, Function, Let, Name, Reference, RelationTest, Selec
 use crate::error::{At, Error};
 use crate::plan::{Columns, TIME_TO_LIVE, WRITE_TIME};
 use crate::schema::ColumnKind;
-use crate::template::{Fetch, ItemUse, LimitUse, PartUse, ReadUse, ReferenceUse, ReturningUse, Source};
+use crate::template::{
+    Choices, Fetch, ItemUse, KeyPart, LimitUse, PartUse, ReadUse, ReferenceUse, ReturningUse, Source,
+};
 use crate::value::{Type, is_number};
 
 impl<'a> Binder<'a> {
@@ -166,7 +168,9 @@ impl<'a> Binder<'a> {
             Some(term) => Some(self.limit("[per_partition_limit]", term, false)?),
             None => None,
         };
-        let backwards = self.backwards(table, select, restricted.is_one_partition)?;
+        let key = &self.template.partitions[restricted.partition].parts;
+        let is_at_most_one = |part: &KeyPart| part.is_one() || part.choices == Choices::Each(Vec::new());
+        let backwards = self.backwards(table, select, !split.is_scan && key.iter().all(is_at_most_one))?;
         let mut wanted: Vec<usize> = Vec::with_capacity(items.len());
         for item in items {
             let what = match item.function {
@@ -182,8 +186,7 @@ impl<'a> Binder<'a> {
         let (partition, rows) = (restricted.partition, restricted.rows);
         let columns = self.fetched(table, &wanted);
         if let Some(limit) = per_partition.as_ref().filter(|_| !split.filters.is_empty()) {
-            let message = "PER PARTITION LIMIT does not go with ALLOW FILTERING yet: leave one of them out";
-            return Err(Error::invalid(limit.at, message));
+            self.require_v2(limit.at, "PER PARTITION LIMIT with ALLOW FILTERING");
         }
         let average = items.iter().find(|item| split.is_scan && item.function == Some(Function::Avg));
         if let Some(item) = average {

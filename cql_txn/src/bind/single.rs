@@ -42,7 +42,7 @@ impl Binder<'_> {
     /// One mutation, or those of a batch.
     pub(super) fn single(&mut self, mutations: &[Mutation]) -> Result<Option<Vec<ColumnSpec>>, Error> {
         self.is_conditional = mutations.iter().any(|mutation| condition_of(mutation).is_some());
-        mutations.iter().try_for_each(|mutation| self.mutation(mutation))?;
+        self.mutations(mutations)?;
         if !self.is_conditional {
             return Ok(None);
         }

@@ -26,7 +26,7 @@ impl<'a> Binder<'a> {
             Some(Returning::References(references, _)) => Some(self.returning_references(references)?),
         };
         self.template.own = (self.template.partitions.len(), self.template.reads.len());
-        of.mutations.iter().try_for_each(|mutation| self.mutation(mutation))?;
+        self.mutations(&of.mutations)?;
         of.conditions.iter().flatten().try_for_each(|condition| self.condition(condition))?;
         Ok(result)
     }

@@ -205,7 +205,7 @@ impl<'a> Context<'a> {
     fn take_returning(&self, from: &mut Reader<'a>) -> Option<Returning<'a>> {
         match from.u8()? {
             0 => Some(Returning::Nothing),
-            kind @ (1 | 4) => {
+            kind @ (1 | 4 | 6) if kind != 6 || self.is_v2() => {
                 let (first, reads, limit) = (from.count()?, from.count()?, take_limit(from)?);
                 let last = first.checked_add(reads).filter(|end| *end <= self.reads.len());
                 // Without a read there is no row that a column could be looked up in.
@@ -214,10 +214,11 @@ impl<'a> Context<'a> {
                     .all(|read| self.table_of(read).is_some() && self.table_of(read) == self.table_of(first));
                 let items = entries(from, 3, |from| take_item(from, bound))?;
                 let filters = match kind {
-                    4 => entries(from, 3, |from| take_filter(from, bound))?,
+                    4 | 6 => entries(from, 3, |from| take_filter(from, bound))?,
                     _ => Vec::new(),
                 };
-                is_one_table.then_some(Returning::Rows { first, reads, limit, items, filters })
+                let per_partition = if kind == 6 { take_limit(from)? } else { None };
+                is_one_table.then_some(Returning::Rows { first, reads, limit, per_partition, items, filters })
             }
             2 => entries(from, 2, |from| self.take_reference(from))
                 .filter(|references| !references.is_empty())

@@ -149,8 +149,12 @@ impl Returning<'_> {
     fn put(&self, out: &mut Vec<u8>) {
         match self {
             Self::Nothing => out.push(0),
-            Self::Rows { first, reads, limit, items, filters } => {
-                out.push(if filters.is_empty() { 1 } else { 4 });
+            Self::Rows { first, reads, limit, per_partition, items, filters } => {
+                out.push(match (filters.is_empty(), per_partition) {
+                    (true, _) => 1,
+                    (false, None) => 4,
+                    (false, Some(_)) => 6,
+                });
                 put_count(out, *first);
                 put_count(out, *reads);
                 put_limit(out, *limit);
@@ -159,6 +163,9 @@ impl Returning<'_> {
                 if !filters.is_empty() {
                     put_count(out, filters.len());
                     filters.iter().for_each(|filter| filter.put(out));
+                    if per_partition.is_some() {
+                        put_limit(out, *per_partition);
+                    }
                 }
             }
             Self::References(references) => {

@@ -15,10 +15,12 @@ pub(super) fn result(plan: &Plan<'_>, slots: &Slots<'_>, is_applied: bool, warni
     let mut out = result::begin(warnings);
     match &plan.steps.returning {
         Returning::Nothing => return Ok(result::void(warnings)),
-        Returning::Rows { first, reads, limit, items, filters } => {
-            let limit = limit.map_or(usize::MAX, |limit| limit as usize);
-            let rows = (*first..first + reads).flat_map(|read| slots.rows(read).map(move |row| (read, row)));
-            let rows = rows.filter(|(read, row)| filters.iter().all(|filter| passes(slots, *read, *row, filter)));
+        Returning::Rows { first, reads, limit, per_partition, items, filters } => {
+            let [limit, per_partition] = [limit, per_partition].map(|of| of.map_or(usize::MAX, |limit| limit as usize));
+            let rows = (*first..first + reads).flat_map(|read| {
+                let matches = move |row: &Found<'_>| filters.iter().all(|filter| passes(slots, read, *row, filter));
+                slots.rows(read).filter(matches).take(per_partition).map(move |row| (read, row))
+            });
             if items.iter().any(|item| item.function.is_some_and(Function::is_aggregate)) {
                 // Without a read, and in no other case, the one table of the statement is all there is.
                 let table = if *reads > 0 { Some(slots.table_of(*first)) } else { plan.tables.first() };

@@ -5,7 +5,6 @@ use super::{Fetch, Filling, ReferenceUse, Source};
 use crate::ast::Comparison;
 use crate::error::{At, Error};
 use crate::plan::{ColumnRef, Columns, Read, ReadMode, Returning, Slice, Test};
-use crate::value::elements;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
@@ -112,12 +111,7 @@ impl ConditionUse {
                 }
                 Test::In(values)
             }
-            TestUse::InList(source) => {
-                let list = self.required(source, filling)?;
-                let items =
-                    elements(&list).ok_or_else(|| Error::invalid(self.at, "the list bound to IN is malformed"))?;
-                Test::In(items.into_iter().map(|item| Some(Cow::Owned(item.to_vec()))).collect())
-            }
+            TestUse::InList(source) => Test::In(source.nullable_elements(filling.values, self.at)?),
             TestUse::Compare(comparison, source)
             | TestUse::CompareOrNull(comparison, source)
             | TestUse::CompareCollection(comparison, source) => self.comparison(*comparison, source, filling)?,

@@ -1,5 +1,6 @@
 //! Where values come from, and what they are once the markers are bound.
 
+use crate::encoding::Reader;
 use crate::error::{At, Error};
 use crate::value::{Type, composite, elements};
 use smallvec::{SmallVec, smallvec};
@@ -77,6 +78,27 @@ impl Source {
             Filled::Null => Ok(None),
             Filled::NotSet => Err(Error::invalid(at, "this value may not be unset")),
         }
+    }
+
+    /// The elements of the list bound to `IF column IN ?`. Unlike the elements of a stored list, they may be null.
+    pub(super) fn nullable_elements<'v>(
+        &self,
+        values: &[Value<'v>],
+        at: At,
+    ) -> Result<Vec<Option<Cow<'v, [u8]>>>, Error> {
+        let malformed = || Error::invalid(at, "the list bound to IN is malformed");
+        let Self::Marker { index, ty: Type::List(ty) } = self else { return Err(malformed()) };
+        let Some(Value::Bytes(list)) = values.get(usize::from(*index)) else {
+            return Err(Error::invalid(at, "IN requires a list, got null or an unset value"));
+        };
+        let (mut from, mut items) = (Reader(list), Vec::new());
+        for _ in 0..from.u32().ok_or_else(malformed)? {
+            let length = usize::try_from(from.u32().ok_or_else(malformed)? as i32).ok();
+            let item = length.map(|length| from.take(length).ok_or_else(malformed)).transpose()?;
+            let item = item.map(|item| ty.canonical(item)).transpose();
+            items.push(item.map_err(|why| Error::invalid(at, format!("bound value {}: {why}", index + 1)))?);
+        }
+        from.end(items).ok_or_else(malformed)
     }
 
     pub(super) fn value<'v>(&'v self, values: &[Value<'v>], at: At) -> Result<Filled<'v>, Error> {

@@ -28,6 +28,8 @@ pub(super) struct Elements<'t> {
     stored: usize,
     /// Where the current statement's writes start in `cells`.
     statement: usize,
+    /// Whether the current statement has deleted the whole column.
+    statement_deleted: bool,
     /// The list positions in use.
     positions: std::ops::Range<i64>,
     /// Elements up to and including this timestamp are deleted.
@@ -38,7 +40,16 @@ pub(super) struct Elements<'t> {
 
 impl<'t> Elements<'t> {
     pub(super) fn new(ty: &'t Type, deleted: Option<Time>) -> Self {
-        Self { ty, cells: Vec::new(), stored: 0, statement: 0, positions: 0..0, deleted, written: None }
+        Self {
+            ty,
+            cells: Vec::new(),
+            stored: 0,
+            statement: 0,
+            statement_deleted: false,
+            positions: 0..0,
+            deleted,
+            written: None,
+        }
     }
 
     /// Loads the stored value. Must precede the first statement.
@@ -49,7 +60,7 @@ impl<'t> Elements<'t> {
     }
 
     pub(super) fn begin_statement(&mut self) {
-        self.statement = self.cells.len();
+        (self.statement, self.statement_deleted) = (self.cells.len(), false);
     }
 
     /// Applies one operation of the current statement. Fails if a list index is out of range.
@@ -61,7 +72,7 @@ impl<'t> Elements<'t> {
         stamp: Stamp,
     ) -> Result<(), String> {
         match (op, operand) {
-            (Op::Delete, _) => self.deleted = self.deleted.max(Some(stamp.time)),
+            (Op::Delete, _) => (self.deleted, self.statement_deleted) = (self.deleted.max(Some(stamp.time)), true),
             (Op::Set, value) => {
                 // An overwrite deletes only older elements, so two overwrites at one timestamp add up.
                 self.deleted = self.deleted.max(Some(stamp.time - 1));
@@ -159,6 +170,9 @@ impl<'t> Elements<'t> {
     /// The list as the current statement sees it: the stored elements with the statement's own earlier operations
     /// applied. The writes of other statements are not visible.
     fn visible(&self) -> Vec<&Cell> {
+        if self.statement_deleted {
+            return Vec::new();
+        }
         self.winners(self.cells[..self.stored].iter().chain(&self.cells[self.statement..]))
     }
 

@@ -1,0 +1,148 @@
+//! Statements during and after an upgrade from cluster version 1 to 2, and the bytes of version 2 plans.
+
+mod world;
+
+use cql_txn::{Class, CqlSemantics, Once, Outcome};
+use protocol::{Blob, Bytes, ClusterVersion, Epoch, Hlc, Key, NodeId, Semantics, Timestamp, TxnId};
+use std::fmt::Write;
+use world::World;
+
+fn world(version: ClusterVersion) -> World {
+    let mut world = World::new();
+    world.version = version;
+    world.ok("CREATE TABLE t (p int, c decimal, s int STATIC, v int, e set<int>, l list<int>, gone int, \
+        PRIMARY KEY (p, c)) WITH transactional_mode = 'full'");
+    world.ok("ALTER TABLE t DROP gone");
+    world.ok("INSERT INTO t (p, c, s, v, e, l) VALUES (1, 1.0, 2, 3, {2}, [1, 2])");
+    world
+}
+
+/// Statements that run at both versions.
+const OLD: [&str; 6] = [
+    "INSERT INTO t (p, c, v) VALUES (1, 2.50, 1)",
+    "SELECT c, v FROM t WHERE p = 1",
+    "INSERT INTO t (p, s) VALUES (1, 1) IF NOT EXISTS",
+    "BEGIN BATCH UPDATE t SET v = 1 WHERE p = 1 AND c = 1 IF v = 0; \
+     DELETE FROM t WHERE p = 1 AND c = 2.5 IF s = 0 AND v = 0; APPLY BATCH",
+    "BEGIN BATCH DELETE e FROM t WHERE p = 1 AND c = 1; DELETE FROM t WHERE p = 1 AND c > 2; \
+     UPDATE t SET e = e + {7}, l[0] = 5 WHERE p = 1 AND c = 1; APPLY BATCH",
+    "BEGIN TRANSACTION UPDATE t SET l += [3], v += 1 WHERE p = 1 AND c = 1; COMMIT TRANSACTION",
+];
+
+/// Statements that a version 1 plan cannot express.
+const NEW: [&str; 3] = [
+    "UPDATE t SET e = e + {1}, e = e - {2} WHERE p = 1 AND c = 1",
+    "UPDATE t SET s = 5 WHERE p = 1 IF EXISTS",
+    "SELECT v FROM t WHERE p = 1 AND v > 0 PER PARTITION LIMIT 1 ALLOW FILTERING",
+];
+
+const ONCE: Once = Once { request_id: [1; 16], statement: [2; 16], retention: 60 };
+
+#[test]
+fn the_plan_version_follows_the_cluster_version() {
+    for version in [ClusterVersion::V1, ClusterVersion::V2] {
+        for text in OLD {
+            let mut world = world(version);
+            let bound = world.prepare(text).unwrap().bind_at(&[], None, &world.schema(), version).unwrap();
+            assert_eq!(bound.body.version, version as u8, "{text}");
+            let guarded = bound.once(&ONCE).unwrap().body;
+            assert_eq!(guarded.version, version as u8, "{text}");
+            CqlSemantics.check_format(&guarded).unwrap();
+            assert_eq!(world.once(text, &ONCE).unwrap(), self::world(version).ok(text), "{text}");
+        }
+    }
+}
+
+#[test]
+fn new_statements_wait_for_the_upgrade() {
+    for text in NEW {
+        let mut world = world(ClusterVersion::V1);
+        let prepared = world.prepare(text).unwrap();
+        assert!(world.execute(&prepared, &[]).unwrap_err().message.contains("finish the upgrade"), "{text}");
+        world.version = ClusterVersion::V2;
+        assert!(!matches!(world.execute(&prepared, &[]).unwrap().outcome, Outcome::Rejected(_)), "{text}");
+    }
+}
+
+#[test]
+fn statements_that_cassandra_refuses_run_until_the_upgrade_is_finished() {
+    for text in [
+        "UPDATE t SET s = 1 WHERE p = 1 AND c = 1",
+        "SELECT s FROM t WHERE p = 1 AND c = 1",
+        "SELECT v FROM t WHERE p = 1 AND c > 0 AND c > 1",
+        "DELETE FROM t WHERE p = 1 IF s = 2",
+        "UPDATE t USING TIMESTAMP 5 SET v = 1 WHERE p = 1 AND c = 1 IF v = 3",
+        "UPDATE t SET v = 1 WHERE p = 1 AND c = 1 IF l > []",
+    ] {
+        world(ClusterVersion::V1).ok(text);
+        assert_eq!(world(ClusterVersion::V2).error(text).class, Class::Invalid, "{text}");
+    }
+}
+
+#[test]
+fn conditions_are_correct_during_the_upgrade() {
+    let mut world = world(ClusterVersion::V1);
+    for (condition, applied) in [("s = null AND v = null", "false"), ("s = 2 AND v = null AND l = []", "true")] {
+        assert_eq!(
+            world.rows_of(&format!("UPDATE t SET s = 9, v = 1 WHERE p = 1 AND c = 7 IF {condition}"))[0][0],
+            applied
+        );
+    }
+    assert_eq!(world.rows_of("UPDATE t SET v = 0 WHERE p = 1 AND c = 7 IF v = 0"), [["false", "1"]]);
+}
+
+#[test]
+fn a_prepared_batch_follows_the_new_rules_after_the_upgrade() {
+    let mut world = world(ClusterVersion::V1);
+    let text = "BEGIN BATCH UPDATE t SET v = 9 WHERE p = 1 AND c = 1; UPDATE t SET v = 4 WHERE p = 1 AND c = 1; \
+        INSERT INTO t (p, c, v) VALUES (1, 2, 0); DELETE FROM t WHERE p = 1 AND c = 2; APPLY BATCH";
+    let batch = world.prepare(text).unwrap();
+    world.execute(&batch, &[]).unwrap();
+    assert_eq!(world.rows_of("SELECT v FROM t WHERE p = 1"), [["4"], ["0"]]);
+    world.version = ClusterVersion::V2;
+    world.execute(&batch, &[]).unwrap();
+    assert_eq!(world.rows_of("SELECT v FROM t WHERE p = 1"), [["9"]]);
+}
+
+fn execute(world: &World, body: &Blob, key: &Key) -> (Bytes, protocol::Execution) {
+    let at = Timestamp::new(Epoch(1), Hlc(1_000), 0, NodeId(1));
+    let data: Bytes = CqlSemantics.read(body, key, world.rows.get(key).map(Vec::as_slice), at).into();
+    (data.clone(), CqlSemantics.execute(body, TxnId::NONE, at, &[(key.clone(), data)]))
+}
+
+/// `UPDATE=1` rewrites the file. Only additions to it are acceptable.
+#[test]
+fn version_2_bytes_match_the_golden_file() {
+    let (mut world, mut actual) = (world(ClusterVersion::V2), String::new());
+    for (number, text) in OLD.iter().chain(&NEW).enumerate() {
+        let bound = world.prepare(text).unwrap().bind(&[], &world.schema()).unwrap();
+        let (data, execution) = execute(&world, &bound.body, &bound.keys[0]);
+        let mut parts = vec![("body", &bound.body.bytes[..]), ("data", &data), ("result", &execution.result.bytes)];
+        parts.extend(execution.writes.iter().map(|(_, write)| ("write", &write[..])));
+        for (name, bytes) in parts {
+            writeln!(actual, "{name}_{number} {}", world::shown(&cql_txn::Type::Blob, Some(bytes))).unwrap();
+        }
+        world.ok(text);
+    }
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/plans_v2.txt");
+    if std::env::var_os("UPDATE").is_some() {
+        std::fs::write(path, &actual).unwrap();
+    }
+    assert_eq!(actual, std::fs::read_to_string(path).unwrap());
+}
+
+#[test]
+fn a_corrupted_version_2_plan_still_gives_a_valid_result() {
+    let world = world(ClusterVersion::V2);
+    for text in OLD.iter().chain(&NEW) {
+        let bound = world.prepare(text).unwrap().bind(&[], &world.schema()).unwrap();
+        for position in 0..bound.body.bytes.len() {
+            for byte in [0, 1, 2, 3, 4, 5, 6, 11, 0x40, 0xff] {
+                let mut bytes = bound.body.bytes.to_vec();
+                bytes[position] = byte;
+                let (_, execution) = execute(&world, &Blob { bytes: bytes.into(), ..bound.body }, &bound.keys[0]);
+                assert!(cql_txn::decode_result(&execution.result).is_ok(), "{text}: byte {position} set to {byte}");
+            }
+        }
+    }
+}
