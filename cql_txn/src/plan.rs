@@ -59,7 +59,7 @@ pub(crate) struct Steps<'a> {
 /// The header of a version 2 plan.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Header {
-    /// In `BEGIN TRANSACTION` an assignment survives a deletion of its row; in a batch the deletion wins.
+    /// In `BEGIN TRANSACTION` an assignment survives a deletion of its row; in a batch the deletion usually wins.
     pub(crate) is_transaction: bool,
     /// For each table, the sorted ids of its dropped columns. Their cells do not keep a row alive.
     pub(crate) dropped: Vec<Vec<u16>>,

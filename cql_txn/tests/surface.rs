@@ -143,7 +143,7 @@ fn a_statement_with_if_tells_whether_it_was_applied_and_what_stood_in_the_way() 
         ("DELETE z FROM grid WHERE p = 1 AND q = 1 IF EXISTS", vec!["true"]),
         (
             "BEGIN BATCH INSERT INTO grid (p, q) VALUES (1, 8); UPDATE grid SET z = 1 WHERE p = 1 AND q = 1 IF z != null; APPLY BATCH",
-            vec!["false"],
+            vec!["false", "1", "1", "null"],
         ),
     ] {
         assert_eq!(world.rows_of(text), [wanted], "{text}");

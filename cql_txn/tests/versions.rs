@@ -68,7 +68,6 @@ fn new_statements_wait_for_the_upgrade() {
 fn statements_that_cassandra_refuses_run_until_the_upgrade_is_finished() {
     for text in [
         "UPDATE t SET s = 1 WHERE p = 1 AND c = 1",
-        "SELECT s FROM t WHERE p = 1 AND c = 1",
         "SELECT v FROM t WHERE p = 1 AND c > 0 AND c > 1",
         "DELETE FROM t WHERE p = 1 IF s = 2",
         "UPDATE t USING TIMESTAMP 5 SET v = 1 WHERE p = 1 AND c = 1 IF v = 3",

@@ -3,6 +3,7 @@
 use super::{Binder, ColumnSpec};
 use crate::ast::{Name, Part, Term, TermKind};
 use crate::error::Error;
+use crate::print::quote_name;
 use crate::template::{PartUse, Source};
 use crate::value::Type;
 
@@ -47,7 +48,8 @@ impl Binder<'_> {
                     (_, Source::Null) => {
                         return Err(Error::invalid(term.at, "the index or key of an element may not be null"));
                     }
-                    (Usage::Selector | Usage::Condition, _) => format!("{column}[{}]", label(term)),
+                    (Usage::Condition, _) => format!("{}[{}]", quote_name(column), label(term)),
+                    (Usage::Selector, _) => format!("{column}[{}]", label(term)),
                     (Usage::Assignment, _) => format!("value({column})"),
                     (Usage::Reference, Source::Bytes(bytes)) => format!("{column}[{}]", hex(bytes)),
                     (Usage::Reference, _) => format!("{column}[?]"),
@@ -61,7 +63,7 @@ impl Binder<'_> {
                 };
                 let name = match usage {
                     Usage::Selector | Usage::Assignment => format!("{column}.{text}"),
-                    Usage::Condition => format!("{column}.'{text}'"),
+                    Usage::Condition => format!("{}.'{text}'", quote_name(column)),
                     Usage::Reference => format!("{column}.0x{number:04x}"),
                 };
                 Ok((PartUse::Field(number as u16), named(&user.fields[number].1, name)))
@@ -78,7 +80,8 @@ fn label(term: &Term) -> String {
     match &term.kind {
         TermKind::Null => "NULL".to_owned(),
         TermKind::Marker(_) => "?".to_owned(),
-        TermKind::Integer(text) | TermKind::Float(text) | TermKind::Uuid(text) => text.clone(),
+        TermKind::Float(text) => text.replace("nan", "NaN").replace("infinity", "Infinity"),
+        TermKind::Integer(text) | TermKind::Uuid(text) => text.clone(),
         TermKind::Text(text) => format!("'{text}'"),
         TermKind::Boolean(value) => value.to_string(),
         TermKind::Blob(bytes) => hex(bytes),

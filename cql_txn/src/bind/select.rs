@@ -6,7 +6,6 @@ use super::{Binder, ColumnSpec, UsedLet};
 use crate::ast::{Comparison, Function, Let, Name, Reference, RelationTest, Select, Selection, Selector, Term};
 use crate::error::{At, Error};
 use crate::plan::{Columns, TIME_TO_LIVE, WRITE_TIME};
-use crate::schema::ColumnKind;
 use crate::template::{
     Choices, Fetch, ItemUse, KeyPart, LimitUse, PartUse, ReadUse, ReferenceUse, ReturningUse, Source,
 };
@@ -28,7 +27,6 @@ impl<'a> Binder<'a> {
         self.tables[table].is_read = true;
         let (mut items, specs) = self.selected(table, &select.selection)?;
         let split = self.split(table, select)?;
-        self.check_static_selection(table, select, &items);
         if split.is_scan && items.iter().any(ItemUse::is_aggregate) {
             // A hidden row count tells the scan which partition holds the first row.
             items.push(ItemUse { function: Some(Function::Count), column: None, part: PartUse::Whole, at: select.at });
@@ -36,20 +34,6 @@ impl<'a> Binder<'a> {
         let (read, limit) = self.read(table, select, &items, false, &split)?;
         self.template.returning = ReturningUse::Rows { read, items, filters: split.filters, limit };
         Ok(specs)
-    }
-
-    /// A SELECT of only static and partition key columns may not restrict clustering columns.
-    fn check_static_selection(&mut self, table: usize, select: &Select, items: &[ItemUse]) {
-        let used = &self.tables[table];
-        let selects = |kind| items.iter().filter_map(|item| item.column).any(|index| used.columns[index].kind == kind);
-        if !selects(ColumnKind::Static) || selects(ColumnKind::Clustering) || selects(ColumnKind::Regular) {
-            return;
-        }
-        let is_clustering = |name: &&Name| used.table.clustering().iter().any(|column| column.name == name.text);
-        if let Some(name) = select.relations.iter().map(|relation| &relation.column).find(is_clustering) {
-            let message = format!("cannot restrict clustering column {} when selecting only static columns", name.text);
-            self.refuse_from_v2(Error::invalid(name.at, message));
-        }
     }
 
     /// What a selection shows: its items, and how they look in a result.
@@ -108,6 +92,8 @@ impl<'a> Binder<'a> {
                 let (word, ty) = (function.name(), spec.ty.cql_name());
                 return Err(Error::invalid(at, format!("column {} of type {ty} has no {word}", spec.name)));
             }
+            self.prefers_v2 |=
+                function == Function::Sum && matches!(spec.ty, Type::Decimal | Type::Float | Type::Double);
             spec.name = format!("system.{}({})", function.name(), spec.name);
             if function == Function::Count {
                 spec.ty = Type::BigInt;

@@ -56,14 +56,14 @@ impl Binder<'_> {
             let at = mutations.iter().find_map(condition_of).map_or_else(Default::default, |condition| condition.at);
             return Err(Error::invalid(at, "a batch with IF stays within one partition of one table"));
         }
-        Ok(Some(self.returning_applied()))
+        Ok(Some(self.returning_applied(mutations)))
     }
 
     /// Sets the result of a statement or batch with IF, and returns the columns that it has when not applied.
     ///
     /// Cassandra returns the rows that it read for the conditions. That read includes regular columns only if a row is
-    /// written, and untested static columns only if a static column is written; the others are returned as null.
-    fn returning_applied(&mut self) -> Vec<ColumnSpec> {
+    /// written, and untested static columns only if a statement with IF writes one; the others are returned as null.
+    fn returning_applied(&mut self, mutations: &[Mutation]) -> Vec<ColumnSpec> {
         self.prefers_v2 = true;
         let Tested { reads, columns: tested } = std::mem::take(&mut self.tested);
         let (used, writes, is_batch) = (&mut self.tables[0], &self.template.writes, self.template.is_batch);
@@ -78,7 +78,8 @@ impl Binder<'_> {
         };
         let writes_rows = used.table.clustering().is_empty()
             || writes.iter().any(|of| !of.rows.prefix.is_empty() || !of.rows.bounds.is_empty());
-        let writes_statics = writes.iter().flat_map(|write| &write.assignments).any(|of| of.is_static);
+        let conditional = writes.iter().zip(mutations).filter(|(_, mutation)| condition_of(mutation).is_some());
+        let writes_statics = conditional.flat_map(|(write, _)| &write.assignments).any(|of| of.is_static);
         // A single IF EXISTS fails only when its row is absent, so it never returns regular values.
         let needs_regular = writes_rows && (is_batch || !expects(Expectation::Exists));
         let mut fetched = tested;

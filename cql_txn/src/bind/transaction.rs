@@ -48,7 +48,11 @@ impl<'a> Binder<'a> {
         let (column, mut spec) = self.column_reference(&condition.reference, "a comparison")?;
         self.refuse_set_element(&condition.reference)?;
         if let Some(name) = &condition.reference.column {
-            spec.name = name.text.clone();
+            spec.name = match &condition.reference.part {
+                None => name.text.clone(),
+                Some(Part::Element(_)) => format!("value({})", name.text),
+                Some(Part::Field(field)) => format!("{}.{}", name.text, field.text),
+            };
         }
         let source = self.source_of(spec, term)?;
         if source == Source::Null {

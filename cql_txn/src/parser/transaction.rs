@@ -107,8 +107,8 @@ impl Parser<'_> {
     }
 
     fn condition(&mut self) -> Result<Condition, Error> {
-        if self.is(Symbol::Open) || self.is_word("token") {
-            return Err(self.unexpected("a reference or a value, without brackets,"));
+        if self.is_word("token") {
+            return Err(self.unexpected("a reference or a value"));
         }
         if !self.at_name() {
             let term = self.term()?;

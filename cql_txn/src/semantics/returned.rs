@@ -24,7 +24,7 @@ pub(super) fn result(plan: &Plan<'_>, slots: &Slots<'_>, is_applied: bool, warni
             if items.iter().any(|item| item.function.is_some_and(Function::is_aggregate)) {
                 // Without a read, and in no other case, the one table of the statement is all there is.
                 let table = if *reads > 0 { Some(slots.table_of(*first)) } else { plan.tables.first() };
-                put_aggregates(slots, table, rows.collect(), items, &mut out)?;
+                put_aggregates(plan, slots, table, rows.collect(), items, &mut out)?;
             } else {
                 put_rows(slots, rows.take(limit).collect(), items, &mut out);
             }
@@ -102,6 +102,7 @@ fn sum<'v>(ty: &Type, mut values: impl Iterator<Item = Cow<'v, [u8]>>) -> Result
 
 /// One row for all rows; beside a function a plain column shows what the first row has, null or not.
 fn put_aggregates(
+    plan: &Plan<'_>,
     slots: &Slots<'_>,
     table: Option<&PlanTable<'_>>,
     rows: Rows<'_>,
@@ -129,7 +130,12 @@ fn put_aggregates(
             }
             Some(Function::Min) => values.reduce(better(Ordering::Less)),
             Some(Function::Max) => values.reduce(better(Ordering::Greater)),
-            Some(Function::Sum) => Some(sum(ty, values).map_err(untold)?),
+            Some(Function::Sum) => {
+                let sum = sum(ty, values).map_err(untold)?;
+                // Version 2 adds zero, as Cassandra does, which turns 1E+2 into 100 and -0.0 into 0.0.
+                let from_zero = plan.steps.header.as_ref().and_then(|_| add(ty, &zero(ty), &sum, false).ok());
+                Some(from_zero.map_or(sum, Cow::Owned))
+            }
             Some(Function::Avg) => Some(Cow::Owned(average(ty, values).map_err(untold)?)),
             Some(Function::WriteTime | Function::Token | Function::Ttl) | None => {
                 rows.first().and_then(|(read, row)| value(slots, *read, *row, item))

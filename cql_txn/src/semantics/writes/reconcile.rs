@@ -7,7 +7,9 @@
 use super::elements::Elements;
 use super::{Building, invalid};
 use crate::error::Error;
-use crate::plan::{Assigned, ColumnRef, Header, Op, Part, PlanColumn, PlanWrite, Slice, TIME_TO_LIVE, WriteKind};
+use crate::plan::{
+    Assigned, ColumnRef, Header, Op, Part, PlanColumn, PlanWrite, Returning, Slice, TIME_TO_LIVE, WriteKind,
+};
 use crate::row::CellWrite;
 use protocol::Timestamp;
 use std::borrow::Cow;
@@ -96,7 +98,7 @@ impl<'p> Building<'p> {
         let mut cells: BTreeMap<(RowId<'p>, usize), Vec<Operation<'p>>> = BTreeMap::new();
         for (index, write) in self.plan.steps.writes.iter().enumerate() {
             let (row, stamp) = ((write.key, &*write.clustering), self.stamp(write, at));
-            let deleted = if header.is_transaction { STORED } else { stamp.time };
+            let deleted = self.deletion_time(header, write, stamp);
             match write.kind {
                 WriteKind::Update => {}
                 WriteKind::Insert => raise(inserts.entry(row).or_default(), stamp),
@@ -130,6 +132,17 @@ impl<'p> Building<'p> {
     fn stamp(&self, write: &PlanWrite<'_>, at: Timestamp) -> Stamp {
         let time = write.shown.map_or_else(|| at.hlc().0.into(), Time::from);
         Stamp { time, expiry: write.ttl.map(|ttl| self.now + u64::from(ttl)) }
+    }
+
+    /// The timestamp up to which a DELETE of rows covers the plan's other writes.
+    fn deletion_time(&self, header: &Header, write: &PlanWrite<'_>, stamp: Stamp) -> Time {
+        let is_clustered_row = write.kind == WriteKind::DeleteRow && !write.clustering.is_empty();
+        match self.plan.steps.returning {
+            _ if header.is_transaction => STORED,
+            // In a batch with IF, Cassandra dates partition and range deletions just before the batch's writes.
+            Returning::Conditional { .. } if !is_clustered_row => STORED + 1,
+            _ => stamp.time,
+        }
     }
 
     fn column(&self, key: usize, column: usize) -> &'p PlanColumn<'p> {

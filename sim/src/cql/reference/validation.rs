@@ -3,9 +3,7 @@
 use super::{Run, Stop, clauses};
 use crate::cql::table::Role;
 use crate::cql::value::value_of;
-use cql_txn::ast::{
-    Comparison, Mutation, RelationTest, RowConditionKind, RowTestKind, Select, Selection, StatementKind,
-};
+use cql_txn::ast::{Comparison, Mutation, RelationTest, RowConditionKind, RowTestKind, Select, StatementKind};
 use std::collections::BTreeMap;
 
 fn refuse_if(is_invalid: bool) -> Result<(), Stop> {
@@ -31,12 +29,7 @@ impl Run<'_> {
     fn validate_select(&self, select: &Select) -> Result<(), Stop> {
         let table = &self.tables[self.table(&select.table)?];
         let of = self.restrict(table, &select.relations)?;
-        refuse_if(of.repeats_bound())?;
-        let Selection::Columns(selectors) = &select.selection else { return Ok(()) };
-        let selects = |role| {
-            selectors.iter().filter_map(|of| table.column(&of.column.text)).any(|at| table.columns[at].role == role)
-        };
-        refuse_if(!of.is_bare() && selects(Role::Static) && !selects(Role::Clustering) && !selects(Role::Regular))
+        refuse_if(of.repeats_bound())
     }
 
     fn validate_mutation(&self, mutation: &Mutation) -> Result<(), Stop> {

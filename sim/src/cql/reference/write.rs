@@ -44,8 +44,10 @@ impl Run<'_> {
                 }
             }
             if matches!(mutation, Mutation::Delete(_)) && operations.is_empty() {
-                // In BEGIN TRANSACTION an assignment survives a deletion of its row.
-                changes.deletions.push((table, of, if self.is_batch { time } else { STORED }));
+                // Assignments survive every deletion in BEGIN TRANSACTION, and all but row deletions in a batch with IF.
+                let is_conditional = mutations.iter().any(|other| clauses(other).1.is_some());
+                let covers_writes = self.is_batch && (!is_conditional || rows.is_some() && !of.is_bare());
+                changes.deletions.push((table, of, if covers_writes { time } else { STORED }));
             }
         }
         Ok((changes.applied_to(self.before().clone(), self.tables), dropped))
