@@ -1,6 +1,4 @@
-//! Statements that a driver sends together (BATCH): they become the text of one `BEGIN BATCH`, a transaction like any other.
-//!
-//! *Source*: [CQL 4.3].
+//! The BATCH request. Its statements are joined into one `BEGIN BATCH` text, which runs as a single transaction.
 
 use crate::error::Error;
 use crate::request::{Parameters, Values};
@@ -8,19 +6,19 @@ use crate::statement::Statement;
 use crate::wire::Reader;
 use std::rc::Rc;
 
-/// What a batch may call itself: logged, unlogged, of counters.
+/// The opening words for each batch type code: logged, unlogged, counter.
 const OPENINGS: [&str; 3] = ["BEGIN BATCH", "BEGIN UNLOGGED BATCH", "BEGIN COUNTER BATCH"];
 
-/// A batch as it comes.
+/// A decoded BATCH request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Batch<'a> {
     opening: &'static str,
     statements: Vec<(Sent<'a>, usize)>,
-    /// With the values of all statements, one after the other.
+    /// The request's parameters, with the values of all statements concatenated.
     pub(crate) parameters: Parameters<'a>,
 }
 
-/// One of its statements.
+/// One statement of a batch: a text or a prepared id.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Sent<'a> {
     Text(&'a str),
@@ -31,13 +29,13 @@ impl<'a> Batch<'a> {
     pub(crate) fn decode(reader: &mut Reader<'a>, version: u8) -> Result<Self, Error> {
         let kind = reader.u8("BATCH type")?;
         let opening = OPENINGS.get(usize::from(kind));
-        let opening = opening.ok_or_else(|| Error::Protocol(format!("BATCH type {kind}: only 0 to 2 are known")))?;
+        let opening = opening.ok_or_else(|| Error::Protocol(format!("invalid BATCH type {kind}: expected 0 to 2")))?;
         let (mut statements, mut values) = (Vec::new(), Values::new());
         for _ in 0..reader.u16("number of statements")? {
             let sent = match reader.u8("kind of a statement")? {
                 0 => Sent::Text(reader.long_string("text of a statement")?),
                 1 => Sent::Prepared(reader.short_bytes("id of a statement")?),
-                other => return Err(Error::Protocol(format!("kind {other} of a statement: only 0 and 1 are known"))),
+                other => return Err(Error::Protocol(format!("invalid BATCH statement kind {other}: expected 0 or 1"))),
             };
             let count = reader.u16("number of values")?;
             for _ in 0..count {
@@ -47,14 +45,15 @@ impl<'a> Batch<'a> {
         }
         let parameters = Parameters::decode(reader, version)?;
         if parameters != (Parameters { keyspace: parameters.keyspace, ..Parameters::default() }) {
-            return Err(Error::Protocol("a BATCH has values with its statements, and no pages".into()));
+            return Err(Error::Protocol("BATCH flags must not request values, paging or skipped metadata".into()));
         }
         Ok(Self { opening, statements, parameters: Parameters { values, ..parameters } })
     }
 
-    /// The text of the whole and the keyspace of its unqualified names, from what `find` makes of each statement.
+    /// Returns the `BEGIN BATCH` text and the keyspace of its unqualified names. `find` resolves each statement.
     ///
-    /// *Errors*: those of `find`; values that are too many or too few; names of several keyspaces; a text of more than `most` bytes.
+    /// Fails if `find` does, a statement has the wrong number of values, unqualified names belong to different
+    /// keyspaces, or the text exceeds `most` bytes.
     pub(crate) fn join(
         &self,
         most: usize,
@@ -70,7 +69,7 @@ impl<'a> Batch<'a> {
             match (&keyspace, statement.keyspace()) {
                 (Some(known), Some(own)) if known != own => {
                     return wrong(format!(
-                        "is of keyspace {own}, others of {known}: write it before the names of tables"
+                        "uses keyspace {own}, but earlier ones use {known}: qualify the table names"
                     ));
                 }
                 (None, Some(own)) => keyspace = Some(own.to_owned()),
@@ -80,7 +79,7 @@ impl<'a> Batch<'a> {
             if text.len() + own.len() > most {
                 return wrong(format!("makes it longer than {most} bytes (txn_max): split it"));
             }
-            // a comment may be what the statement ends in
+            // The newline ends any trailing comment before the semicolon.
             text.extend(["\n", own, "\n;"]);
         }
         text.push_str("\nAPPLY BATCH");

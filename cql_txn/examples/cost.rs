@@ -1,4 +1,5 @@
-//! What a SimpleBank payment and balance cost in this room: `cargo run --release -p cql_txn --example cost`.
+//! Measures this crate's CPU time for a SimpleBank payment and balance: `cargo run --release -p cql_txn --example
+//! cost`.
 #![allow(clippy::disallowed_methods, reason = "a stopwatch reads the clock")]
 
 use cql_txn::{Action, CqlSemantics, Prepared, Schema, Value, apply_ddl, parse, prepare};
@@ -28,7 +29,7 @@ const BALANCE: &str = "BEGIN TRANSACTION
   SELECT chk.balance, sav.balance;
 COMMIT TRANSACTION;";
 
-/// The best of many batches: what is left when nobody else wants the processor.
+/// Prints the time per call in the fastest batch, which is the least disturbed by other processes.
 fn measure(what: &str, mut work: impl FnMut()) {
     let mut batch = || {
         let start = Instant::now();
@@ -49,7 +50,7 @@ fn schema() -> Result<Schema, cql_txn::Error> {
     Ok(schema)
 }
 
-/// Runs a bound transaction once; its data.
+/// Runs a bound transaction once and returns the data that it read.
 fn read_all(bound: &cql_txn::Bound, rows: &BTreeMap<Key, Vec<u8>>, at: Timestamp) -> Vec<(Key, Bytes)> {
     let read = |key: &Key| CqlSemantics.read(&bound.body, key, rows.get(key).map(Vec::as_slice), at);
     bound.keys.iter().map(|key| (key.clone(), read(key).into())).collect()

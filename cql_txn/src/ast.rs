@@ -1,4 +1,4 @@
-//! What a text says, before names have a meaning.
+//! The syntax tree of a statement, before names are resolved.
 
 mod ddl;
 
@@ -7,7 +7,7 @@ pub use ddl::*;
 use crate::error::At;
 use std::cmp::Ordering;
 
-/// A parsed text: one statement and the bind markers in it.
+/// A parsed statement and its bind markers.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Statement {
     /// The statement.
@@ -40,9 +40,9 @@ pub enum StatementKind {
     DropType(DropTable),
     /// `BEGIN BATCH … APPLY BATCH`
     Batch(Batch),
-    /// A SELECT of its own.
+    /// A SELECT outside a transaction.
     Select(Select),
-    /// An INSERT, UPDATE or DELETE of its own.
+    /// An INSERT, UPDATE or DELETE outside a transaction or batch.
     Mutation(Mutation),
     /// `BEGIN TRANSACTION … COMMIT TRANSACTION`
     Transaction(Transaction),
@@ -53,11 +53,11 @@ pub enum StatementKind {
 pub struct Name {
     /// The name.
     pub text: String,
-    /// Where it stands.
+    /// The position in the text.
     pub at: At,
 }
 
-/// A table, perhaps with its keyspace.
+/// A table name with an optional keyspace.
 #[derive(Clone, PartialEq, Debug)]
 pub struct TableName {
     /// The keyspace, if written.
@@ -71,32 +71,32 @@ pub struct TableName {
 pub struct Marker {
     /// The name of `:name`; `None` for `?`.
     pub name: Option<String>,
-    /// Where it stands.
+    /// The position in the text.
     pub at: At,
 }
 
 /// A constant or a marker.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Term {
-    /// What it is.
+    /// The kind of term and its contents.
     pub kind: TermKind,
-    /// Where it stands.
+    /// The position in the text.
     pub at: At,
 }
 
-/// Kinds of term. Numbers keep their digits: their width is known only beside a column.
+/// Kinds of term. Numbers are kept as text, because their type is known only once the column is resolved.
 #[derive(Clone, PartialEq, Debug)]
 #[non_exhaustive]
 pub enum TermKind {
     /// `null`
     Null,
-    /// Digits, perhaps with a sign.
+    /// An integer with an optional sign.
     Integer(String),
-    /// Digits with a point or an exponent, NaN or Infinity.
+    /// A number with a decimal point or exponent, NaN or Infinity.
     Float(String),
     /// `0x…`
     Blob(Vec<u8>),
-    /// Digits in five groups.
+    /// A UUID literal.
     Uuid(String),
     /// `[…]`
     List(Vec<Term>),
@@ -112,7 +112,7 @@ pub enum TermKind {
     Text(String),
     /// `true` or `false`
     Boolean(bool),
-    /// The marker of this index.
+    /// A bind marker, as an index into [`Statement::markers`].
     Marker(u16),
     /// `function(terms)`
     Call(Name, Vec<Term>),
@@ -149,7 +149,7 @@ impl Comparison {
         }
     }
 
-    /// As written.
+    /// The operator in CQL syntax.
     pub fn symbol(self) -> &'static str {
         match self {
             Self::Eq => "=",
@@ -161,7 +161,7 @@ impl Comparison {
         }
     }
 
-    /// Whether it holds of a left side that stands in `order` to the right one.
+    /// Whether the comparison is true, given the `order` of its left side relative to its right.
     pub(crate) fn holds(self, order: Ordering) -> bool {
         match self {
             Self::Eq => order.is_eq(),
@@ -179,7 +179,7 @@ impl Comparison {
 pub struct Relation {
     /// The restricted column.
     pub column: Name,
-    /// How.
+    /// The operator and its operands.
     pub test: RelationTest,
 }
 
@@ -202,9 +202,9 @@ pub enum RelationTest {
 pub struct TokenTest {
     /// The columns of the partition key.
     pub columns: Vec<Name>,
-    /// How.
+    /// The operator.
     pub comparison: Comparison,
-    /// With what.
+    /// The right-hand side.
     pub bound: TokenBound,
 }
 
@@ -220,21 +220,21 @@ pub enum TokenBound {
 /// An ordinary SELECT.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Select {
-    /// What is selected.
+    /// The select list.
     pub selection: Selection,
-    /// From where.
+    /// The table after FROM.
     pub table: TableName,
-    /// Which rows.
+    /// The WHERE clause.
     pub relations: Vec<Relation>,
     /// `GROUP BY`, `ORDER BY` and the others.
     pub clauses: Clauses,
-    /// At most this many.
+    /// `LIMIT`
     pub limit: Option<Term>,
-    /// Where it begins.
+    /// The position of the first token.
     pub at: At,
 }
 
-/// The rarer clauses of a SELECT.
+/// The optional clauses of a SELECT other than WHERE and LIMIT.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Clauses {
     /// `GROUP BY`
@@ -256,18 +256,18 @@ pub enum Selection {
     Columns(Vec<Selector>),
 }
 
-/// One selected thing.
+/// One entry of a select list.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Selector {
-    /// A function around it.
+    /// The function applied to the column, if any.
     pub function: Option<Function>,
     /// The column; `*` for `count(*)`.
     pub column: Name,
     /// The columns after the first in `token(column, …)`.
     pub others: Vec<Name>,
-    /// A part of it.
+    /// The selected element or field, if any.
     pub part: Option<Part>,
-    /// Its name in the result, if given.
+    /// The name after AS.
     pub alias: Option<Name>,
 }
 
@@ -294,16 +294,16 @@ pub enum Function {
 }
 
 impl Function {
-    /// New ones are added at the end: their place is their number in a plan.
+    /// All functions. Add new ones at the end, because plans encode a function by its position here.
     pub(crate) const ALL: [Self; 8] =
         [Self::Count, Self::Min, Self::Max, Self::Sum, Self::WriteTime, Self::Token, Self::Ttl, Self::Avg];
 
-    /// Whether it makes one row of many.
+    /// Whether the function combines all rows into one.
     pub(crate) fn is_aggregate(self) -> bool {
         matches!(self, Self::Count | Self::Min | Self::Max | Self::Sum | Self::Avg)
     }
 
-    /// Its name.
+    /// The function's name in CQL.
     pub fn name(self) -> &'static str {
         match self {
             Self::Count => "count",
@@ -363,7 +363,7 @@ pub enum Mutation {
 pub struct Insert {
     /// The table.
     pub table: TableName,
-    /// Columns and values, as many of one as of the other.
+    /// Each column with its value.
     pub values: Vec<(Name, Operand)>,
     /// `JSON …` instead of columns and values.
     pub json: Option<Json>,
@@ -371,7 +371,7 @@ pub struct Insert {
     pub condition: Option<RowCondition>,
     /// `USING …`
     pub using: Using,
-    /// Where it begins.
+    /// The position of the first token.
     pub at: At,
 }
 
@@ -380,9 +380,9 @@ pub struct Insert {
 pub struct Json {
     /// An object with a field for each column: a string or a marker.
     pub text: Term,
-    /// `DEFAULT UNSET`: columns that it does not name are left alone instead of becoming null.
+    /// `DEFAULT UNSET`: omitted columns stay unchanged instead of becoming null.
     pub keeps_others: bool,
-    /// Where it stands.
+    /// The position in the text.
     pub at: At,
 }
 
@@ -395,28 +395,28 @@ pub struct Update {
     pub using: Using,
     /// The assignments.
     pub assignments: Vec<Assignment>,
-    /// Which row.
+    /// The WHERE clause.
     pub relations: Vec<Relation>,
     /// `IF …`
     pub condition: Option<RowCondition>,
-    /// Where it begins.
+    /// The position of the first token.
     pub at: At,
 }
 
 /// `DELETE columns FROM table WHERE …`
 #[derive(Clone, PartialEq, Debug)]
 pub struct Delete {
-    /// Columns, or parts of them, to clear; none means the row.
+    /// The columns, elements or fields to delete. Empty if whole rows are deleted.
     pub columns: Vec<(Name, Option<Part>)>,
     /// The table.
     pub table: TableName,
     /// `USING …`
     pub using: Using,
-    /// Which row or partition.
+    /// The WHERE clause.
     pub relations: Vec<Relation>,
     /// `IF …`
     pub condition: Option<RowCondition>,
-    /// Where it begins.
+    /// The position of the first token.
     pub at: At,
 }
 
@@ -427,7 +427,7 @@ pub struct Assignment {
     pub column: Name,
     /// The part that is assigned.
     pub part: Option<Part>,
-    /// What happens to it.
+    /// The assignment operator.
     pub op: AssignmentOp,
     /// The right-hand side.
     pub operand: Operand,
@@ -447,7 +447,7 @@ pub enum AssignmentOp {
     Prepend,
 }
 
-/// Time clauses of a mutation.
+/// The USING clause of a mutation or batch.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Using {
     /// `USING TIMESTAMP`
@@ -459,9 +459,9 @@ pub struct Using {
 /// The IF clause of a single statement.
 #[derive(Clone, PartialEq, Debug)]
 pub struct RowCondition {
-    /// What is asked.
+    /// The condition.
     pub kind: RowConditionKind,
-    /// Where it begins.
+    /// The position of the first token.
     pub at: At,
 }
 
@@ -481,9 +481,9 @@ pub enum RowConditionKind {
 pub struct RowTest {
     /// The column.
     pub column: Name,
-    /// The part that is looked at.
+    /// The tested element or field, if any.
     pub part: Option<Part>,
-    /// What must hold.
+    /// The operator and its operands.
     pub kind: RowTestKind,
 }
 
@@ -511,7 +511,7 @@ pub struct Batch {
     pub using: Using,
     /// The statements in order.
     pub mutations: Vec<Mutation>,
-    /// Where it begins.
+    /// The position of the first token.
     pub at: At,
 }
 
@@ -526,7 +526,7 @@ pub struct Transaction {
     pub conditions: Option<Vec<Condition>>,
     /// The mutations in order.
     pub mutations: Vec<Mutation>,
-    /// Where it begins.
+    /// The position of the first token.
     pub at: At,
 }
 
@@ -539,7 +539,7 @@ pub struct Let {
     pub select: Select,
 }
 
-/// What a transaction gives back.
+/// The SELECT of a transaction.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Returning {
     /// The rows of a SELECT.
@@ -551,9 +551,9 @@ pub enum Returning {
 /// One condition of IF.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Condition {
-    /// What is looked at.
+    /// The tested row, column, element or field.
     pub reference: Reference,
-    /// What must hold.
+    /// The operator and its operand.
     pub test: ConditionTest,
 }
 

@@ -1,6 +1,6 @@
-//! Bytes in and out: the few shapes from which plans, rows, write sets and results are built.
+//! Encoding primitives for plans, rows, writes and results.
 //!
-//! A reader never panics and answers `None` on anything it does not expect.
+//! A reader never panics; it returns `None` for malformed input.
 
 /// Reads from the front of a byte string.
 #[derive(Clone, Copy, Debug)]
@@ -41,7 +41,7 @@ impl<'a> Reader<'a> {
         self.array().map(|bytes| u64::from_be_bytes(*bytes))
     }
 
-    /// A count or length: seven bits a byte, lowest first, in its shortest form only.
+    /// Reads a count or length as a varint (seven bits per byte, lowest first). Only the shortest encoding is accepted.
     pub(crate) fn count(&mut self) -> Option<usize> {
         let mut value = 0u32;
         for shift in [0, 7, 14, 21, 28] {
@@ -58,7 +58,7 @@ impl<'a> Reader<'a> {
         None
     }
 
-    /// A count of things of at least `size` bytes each, refused if they cannot all be there.
+    /// Reads a count of entries of at least `size` bytes each; `None` if the remaining input cannot hold them.
     pub(crate) fn count_of(&mut self, size: usize) -> Option<usize> {
         self.count().filter(|count| count.saturating_mul(size) <= self.0.len())
     }
@@ -80,7 +80,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// `value`, if nothing is left over.
+    /// Returns `value` if all input was consumed.
     pub(crate) fn end<T>(&self, value: T) -> Option<T> {
         self.is_empty().then_some(value)
     }
@@ -111,14 +111,14 @@ pub(crate) fn put_nullable(out: &mut Vec<u8>, value: Option<&[u8]>) {
     }
 }
 
-/// Appends a number or version where there is one. Not byte by byte, as `extend` would.
+/// Appends the bytes if present, in one copy. `extend` over the option would copy them one at a time.
 pub(crate) fn put_some<const N: usize>(out: &mut Vec<u8>, bytes: Option<&[u8; N]>) {
     if let Some(bytes) = bytes {
         out.extend_from_slice(bytes);
     }
 }
 
-/// Two hexadecimal digits for each byte.
+/// Decodes hexadecimal digits, two per byte.
 pub(crate) fn unhex(digits: &str) -> Option<Vec<u8>> {
     let digit = |byte: u8| char::from(byte).to_digit(16).map(|value| value as u8);
     let (pairs, rest) = digits.as_bytes().as_chunks::<2>();
@@ -135,7 +135,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn law_counts_come_back_and_garbage_is_refused_quietly(count: u32, noise: Vec<u8>) {
+        fn counts_round_trip_and_arbitrary_bytes_never_panic(count: u32, noise: Vec<u8>) {
             let mut out = Vec::new();
             put_count(&mut out, count as usize);
             let mut reader = Reader(&out);

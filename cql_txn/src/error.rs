@@ -1,46 +1,45 @@
-//! What is wrong with a statement, where, and how a client is told.
+//! Statement errors: class, message and position.
 
 use serde::{Deserialize, Serialize};
 
-/// A place in a statement's text.
+/// A position in a statement's text.
 ///
-/// *Units*: lines and columns count from one, columns in bytes. Line zero means "no place": the error is about a bound value or
-/// about the state of the schema.
+/// Line zero means that there is no position, as for an error about a bound value or the state of the schema.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct At {
-    /// Line, from one; zero if there is no place to point at.
+    /// The line, starting at 1; zero if there is no position.
     pub line: u32,
-    /// Column in bytes, from one.
+    /// The column in bytes, starting at 1.
     pub column: u32,
 }
 
 impl At {
-    /// No place.
+    /// No position.
     pub const NOWHERE: Self = Self { line: 0, column: 0 };
 }
 
-/// The family of an error, which decides its code on the client port. *Source*: [CQL 1.8].
+/// The class of an error, which determines its native protocol error code.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Class {
     /// The text does not follow the grammar (0x2000).
     Syntax,
-    /// The role may not do this (0x2100).
+    /// The operation is not permitted (0x2100).
     Unauthorized,
-    /// The text is well formed but means nothing here (0x2200).
+    /// The statement is well formed but not valid (0x2200).
     Invalid,
-    /// It names something that this schema does not have; a newer one may (0x2200).
+    /// The statement names an object that this schema lacks; a newer schema may have it (0x2200).
     Missing,
-    /// An option of a keyspace or table has a value that cannot be (0x2300).
+    /// A keyspace or table option has an invalid value (0x2300).
     Config,
     /// The keyspace or table exists (0x2400); `table` is empty for a keyspace.
     AlreadyExists {
         /// The keyspace.
         keyspace: String,
-        /// The table, or nothing.
+        /// The table; empty if the keyspace is meant.
         table: String,
     },
-    /// Bytes that this build cannot read (0x0000).
+    /// An internal error, such as data that this build cannot decode (0x0000).
     Server,
 }
 
@@ -49,11 +48,11 @@ pub enum Class {
 #[non_exhaustive]
 #[error("{}{message}", self.place())]
 pub struct Error {
-    /// The family.
+    /// The error class.
     pub class: Class,
     /// A plain sentence: what is wrong and what to do.
     pub message: String,
-    /// Where.
+    /// The position in the statement's text.
     pub at: At,
 }
 
@@ -63,12 +62,12 @@ impl Error {
         Self { class, message: message.into(), at }
     }
 
-    /// Line of the mistake, from one; zero if it has no place in the text.
+    /// The line of the error, starting at 1; zero if it has no position.
     pub fn line(&self) -> u32 {
         self.at.line
     }
 
-    /// Column of the mistake in bytes, from one; zero if it has no place in the text.
+    /// The column of the error in bytes, starting at 1; zero if it has no position.
     pub fn column(&self) -> u32 {
         self.at.column
     }
@@ -106,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_error_prints_its_place_only_if_it_has_one() {
+    fn an_error_prints_its_position_only_if_it_has_one() {
         assert_eq!(Error::syntax(At { line: 2, column: 7 }, "no").to_string(), "[2:7] no");
         assert_eq!(Error::server("no").to_string(), "no");
     }

@@ -1,9 +1,10 @@
-//! CQL with transactions: text to plan, plan to reads, writes and rows.
+//! The CQL language with transactions: parsing, planning, execution and the row format.
 //!
-//! The way of a statement: [`parse`] (grammar) → [`prepare`] (names and types) → [`Prepared::bind`] (values; keys and body) → the
-//! protocol → [`CqlSemantics`] at the replicas and the coordinator → [`decode_result`].
+//! A statement passes through [`parse`] (grammar), [`prepare`] (names and types) and [`Prepared::bind`] (values, giving
+//! keys and a body). Accord orders it, [`CqlSemantics`] executes it on the replicas and the coordinator, and
+//! [`decode_result`] reads the result.
 //!
-//! Pure: no clock, no randomness, no threads, no hashing order. *Source*: [CQL 1, 2].
+//! The crate is deterministic: it uses no clock, randomness, threads or hash iteration order.
 #![deny(missing_docs)]
 
 /// The parsed form of statements.
@@ -45,19 +46,19 @@ pub use semantics::{CqlSemantics, rows_are_readable};
 pub use template::{Moment, Value};
 pub use value::{Type, UserType};
 
-/// Kind of a body that is a plan.
+/// Blob kind of a plan.
 pub const BLOB_PLAN: u8 = 1;
 
-/// Kind of a result.
+/// Blob kind of a transaction result.
 pub const BLOB_RESULT: u8 = 2;
 
-/// Kind of a body that is a DDL statement.
+/// Blob kind of a DDL statement.
 pub const BLOB_DDL: u8 = 3;
 
-/// Kind of a body that is a plan behind a request id.
+/// Blob kind of a plan with a request id.
 pub const BLOB_ONCE: u8 = 4;
 
-/// Version of every kind.
+/// The first format version of every blob kind.
 pub const BLOB_VERSION: u8 = 1;
 
 /// Version of a plan, with or without a request id, that needs [`protocol::ClusterVersion::V2`].

@@ -1,49 +1,49 @@
-//! A transaction that runs once however often its client sends it: the outcome of the first is kept under the client's request id.
+//! Request ids: a transaction takes effect once, however often the client sends it.
 //!
-//! The id lies in one more partition that the transaction reads and writes. If it is there, the transaction changes nothing and
-//! answers as the first one did. So consensus itself gives the guarantee: of two with one id, at any nodes, the later sees the earlier.
+//! The id and the first result are stored in an extra partition that the transaction reads and writes. If the id is
+//! already there, the transaction writes nothing and returns the stored result. Accord orders two transactions with the
+//! same id, even on different coordinators, so the later one always sees the earlier.
 //!
-//! *Shape*: ids are spread over 65,536 partitions of a reserved table. Every write there leaves out what has expired, so they need no
-//! other cleaning. All bytes depend on the log alone.
+//! Ids are spread over 65,536 partitions of a reserved table. Each write drops the partition's expired ids, so no
+//! cleanup task is needed. The stored bytes depend only on the executed transactions.
 
 use crate::encoding::{Reader, put_bytes, put_count};
 use crate::error::{At, Error};
 use crate::result;
 use protocol::{Blob, Bytes, Execution, Key, TableId, Timestamp, TxnKind};
 
-/// The table of request ids; never that of a statement.
+/// The reserved table that stores request ids. Statements cannot name it.
 pub const REQUESTS_TABLE: TableId = TableId(u32::MAX);
 
-/// Ids that one partition holds; one more is refused until some have expired.
+/// The most unexpired ids in one partition. Further ids are refused until some expire.
 const BUCKET_MAX: usize = 1024;
 
-/// *Units*: bytes of a result that is kept; a transaction with a larger one is refused.
+/// The largest result that is stored, in bytes. A transaction with a larger one is refused.
 const RESULT_MAX: usize = 64 << 10;
 
-/// Version of the stored form.
+/// Format version of a stored partition.
 const FORMAT: u8 = 1;
 
-/// *Units*: bytes before the plan in a body.
+/// The size in bytes of the header that precedes the plan in a body.
 const HEAD: usize = 16 + 16 + 4;
 
-/// What makes two requests one.
+/// Identifies a request across retries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Once {
-    /// Chosen by the client, a fresh one for each thing that shall happen once.
+    /// Chosen by the client: new for each operation, and the same for its retries.
     pub request_id: [u8; 16],
-    /// Names the statement: an id that comes with another one is refused.
+    /// A digest of the statement and its values. Reusing an id with another digest is refused.
     pub statement: [u8; 16],
-    /// How long the id is known. *Units*: seconds.
+    /// How long the id is retained, in seconds.
     pub retention: u32,
 }
 
 impl Once {
-    /// Binds `keys` and `body` to this id. What only reads stays as it is: it may run again.
-    ///
-    /// *Errors*: a statement on the schema.
+    /// Adds the request id to `body` and its partition to `keys`. A read is left unchanged, because it is safe to
+    /// repeat. Fails for DDL.
     pub(crate) fn guard(&self, kind: TxnKind, keys: &mut Vec<Key>, body: &mut Blob) -> Result<(), Error> {
         if body.kind != crate::BLOB_PLAN {
-            let message = "a schema statement takes no request id: repeat it with IF NOT EXISTS or IF EXISTS";
+            let message = "a schema statement cannot have a request id; retry it with IF NOT EXISTS or IF EXISTS";
             return Err(Error::invalid(At::NOWHERE, message));
         }
         let Some(group) = keys.iter().map(|key| key.routing.group).max().filter(|_| kind == TxnKind::Write) else {
@@ -62,16 +62,16 @@ impl Once {
         Ok(())
     }
 
-    /// The partition of the id among those of `group`.
+    /// The partition that stores this id in replication group `group`.
     fn key(&self, group: u8) -> Key {
-        // the id may be anything but random, so its token spreads it
+        // Client ids need not be random, so they are hashed to spread them evenly.
         let place = Key::new(group, REQUESTS_TABLE, &self.request_id).routing.token.0 as u64;
         let bucket = (place >> 48) as u16;
         Key::new(group, REQUESTS_TABLE, &bucket.to_be_bytes())
     }
 }
 
-/// The head of a guarded body, and its plan.
+/// Splits a body with a request id into its header and its plan.
 pub(crate) fn open(body: &Blob) -> Option<(Once, &[u8])> {
     if body.kind != crate::BLOB_ONCE || !matches!(body.version, crate::BLOB_VERSION | crate::PLAN_VERSION_2) {
         return None;
@@ -81,17 +81,17 @@ pub(crate) fn open(body: &Blob) -> Option<(Once, &[u8])> {
     Some((Once { request_id, statement, retention }, from.0))
 }
 
-/// What is kept of one id.
+/// The stored record of one request id.
 #[derive(Clone, Copy)]
-struct Kept<'a> {
+struct Record<'a> {
     request_id: &'a [u8; 16],
     statement: &'a [u8; 16],
-    /// *Units*: microseconds, as the clock of execution times.
+    /// Microseconds on the executeAt clock.
     expires: u64,
     result: &'a [u8],
 }
 
-impl<'a> Kept<'a> {
+impl<'a> Record<'a> {
     fn take(from: &mut Reader<'a>) -> Option<Self> {
         let (request_id, statement) = (from.array()?, from.array()?);
         Some(Self { request_id, statement, expires: from.u64()?, result: from.bytes()? })
@@ -105,8 +105,8 @@ impl<'a> Kept<'a> {
     }
 }
 
-/// The execution time of the last write of a partition, and all it keeps; `None` if it cannot be read.
-fn open_rows(rows: Option<&[u8]>) -> Option<(&[u8], Vec<Kept<'_>>)> {
+/// Decodes a partition into the executeAt of its last write and its records; `None` if it is malformed.
+fn open_rows(rows: Option<&[u8]>) -> Option<(&[u8], Vec<Record<'_>>)> {
     let Some(rows) = rows else { return Some((&[], Vec::new())) };
     let mut from = Reader(rows);
     let (format, last) = (from.u8()?, from.take(Timestamp::NONE.to_bytes().len())?);
@@ -114,11 +114,11 @@ fn open_rows(rows: Option<&[u8]>) -> Option<(&[u8], Vec<Kept<'_>>)> {
         return None;
     }
     let count = from.count()?;
-    let kept = (0..count).map(|_| Kept::take(&mut from)).collect::<Option<Vec<_>>>()?;
+    let kept = (0..count).map(|_| Record::take(&mut from)).collect::<Option<Vec<_>>>()?;
     from.end((last, kept))
 }
 
-/// Whether stored rows of the table can be opened by this build.
+/// Whether this build can decode a stored request-id partition.
 pub(crate) fn is_readable(rows: &[u8]) -> bool {
     open_rows(Some(rows)).is_some()
 }
@@ -128,7 +128,7 @@ const TAKEN: u8 = 1;
 const FULL: u8 = 2;
 const UNREADABLE: u8 = 3;
 
-/// What a transaction with `body` sees of its id at `at`.
+/// Looks up the request id of `body` as of `at`. Returns a status byte, followed by the record if the id is taken.
 pub(crate) fn read(body: &Blob, rows: Option<&[u8]>, at: Timestamp) -> Vec<u8> {
     let (Some((once, _)), Some((_, kept))) = (open(body), open_rows(rows)) else { return vec![UNREADABLE] };
     let live = || kept.iter().filter(|kept| kept.expires > at.hlc().0);
@@ -142,7 +142,7 @@ pub(crate) fn read(body: &Blob, rows: Option<&[u8]>, at: Timestamp) -> Vec<u8> {
     }
 }
 
-/// Runs the plan with `run` unless the id is taken; `data` is that of all keys.
+/// Executes the plan with `run` unless the id is already taken. `data` includes the request-id partition.
 pub(crate) fn execute(
     (once, plan): (Once, &[u8]),
     at: Timestamp,
@@ -158,7 +158,7 @@ pub(crate) fn execute(
         Some(FREE) => {}
         Some(TAKEN) => {
             let first =
-                Kept::take(&mut seen).ok_or_else(|| Error::server("what is kept of a request id is damaged"))?;
+                Record::take(&mut seen).ok_or_else(|| Error::server("what is kept of a request id is damaged"))?;
             if *first.statement != once.statement {
                 return refused("this request id was used for another statement: take a fresh one for each");
             }
@@ -176,7 +176,7 @@ pub(crate) fn execute(
     let expires = at.hlc().0.saturating_add(u64::from(once.retention) * 1_000_000);
     let (request_id, statement) = (&once.request_id, &once.statement);
     let mut write = Vec::new();
-    Kept { request_id, statement, expires, result: &execution.result.bytes }.put(&mut write);
+    Record { request_id, statement, expires, result: &execution.result.bytes }.put(&mut write);
     let place = execution.writes.partition_point(|(other, _)| *other < key);
     execution.writes.insert(place, (key, write.into()));
     Ok(execution)
@@ -186,10 +186,10 @@ pub(crate) fn execute(
 ///
 /// Returns `None` if the write or the partition cannot be decoded.
 pub(crate) fn apply(at: Timestamp, write: &[u8], rows: Option<&[u8]>) -> Option<Vec<u8>> {
-    let ((last, mut kept), new) = (open_rows(rows)?, Kept::take(&mut Reader(write))?);
+    let ((last, mut kept), new) = (open_rows(rows)?, Record::take(&mut Reader(write))?);
     let now = at.to_bytes();
     if *last >= now[..] {
-        // a partition is written in order of execution: this is in it already
+        // Writes are applied in executeAt order, so the partition already contains this one.
         return rows.map(<[u8]>::to_vec);
     }
     kept.retain(|kept| kept.expires > at.hlc().0);

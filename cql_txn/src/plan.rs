@@ -37,14 +37,14 @@ use protocol::TableId;
 use std::borrow::Cow;
 use std::fmt;
 
-/// A decoded body; indices within it have been checked.
+/// A decoded transaction body. All indices in it have been checked.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Plan<'a> {
     pub(crate) tables: Vec<PlanTable<'a>>,
     pub(crate) steps: Steps<'a>,
 }
 
-/// All of a plan but its tables, which are encoded once per prepared statement.
+/// A plan without its tables, which are encoded once per prepared statement.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Steps<'a> {
     /// Present in version 2 only.
@@ -65,11 +65,11 @@ pub(crate) struct Header {
     pub(crate) dropped: Vec<Vec<u16>>,
 }
 
-/// A table and those of its columns that the plan names; the columns of its key come first.
+/// A table and the columns that the plan uses, primary key columns first.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct PlanTable<'a> {
     pub(crate) id: TableId,
-    /// Keyspace and table, for warnings.
+    /// `keyspace.table`, for warnings and errors.
     pub(crate) name: Name<'a>,
     pub(crate) partition_count: usize,
     pub(crate) clustering_count: usize,
@@ -85,7 +85,7 @@ pub(crate) struct PlanColumn<'a> {
     pub(crate) name: Name<'a>,
 }
 
-/// Hardly ever shown, so it is not looked at before.
+/// A table or column name. It is rarely displayed, so UTF-8 decoding is deferred until then.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(crate) struct Name<'a>(pub(crate) Cow<'a, [u8]>);
 
@@ -101,17 +101,17 @@ pub(crate) struct PlanKey<'a> {
     pub(crate) partition: Cow<'a, [u8]>,
 }
 
-/// The rows of one key whose clustering keys lie in any of the slices.
+/// A read of the rows of one partition whose clustering keys lie in any of the slices.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Read<'a> {
     pub(crate) key: usize,
-    /// In order, none within another.
+    /// Sorted and disjoint.
     pub(crate) slices: Slices<'a>,
     pub(crate) limit: Option<u32>,
-    /// From the last row to the first.
+    /// Whether rows are read in reverse clustering order.
     pub(crate) backwards: bool,
     pub(crate) mode: ReadMode,
-    /// Values fetched, none of them part of the key; with [`WRITE_TIME`] or [`TIME_TO_LIVE`] that of the value.
+    /// The columns to fetch. [`WRITE_TIME`] or [`TIME_TO_LIVE`] in an index fetches that property instead of the value.
     pub(crate) columns: Columns<'a>,
 }
 
@@ -130,22 +130,22 @@ pub(crate) enum ReadMode {
 
 pub(crate) type Slices<'a> = Vec<Slice<'a>>;
 
-/// A run of clustering keys.
+/// A range of clustering keys.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Slice<'a> {
-    /// Those that begin with this.
+    /// The keys that start with these bytes.
     Prefix(Cow<'a, [u8]>),
-    /// From the first on up to, and without, the second, or to the end.
+    /// An inclusive start and an exclusive end; `None` is unbounded.
     Between(Cow<'a, [u8]>, Option<Cow<'a, [u8]>>),
 }
 
-/// Bit of a fetched column that asks for the time of writing instead of the value.
+/// Flag in a fetched column's index: fetch the write time instead of the value.
 pub(crate) const WRITE_TIME: u16 = 0x8000;
 
-/// The same for the seconds that the value still lives.
+/// Flag in a fetched column's index: fetch the remaining TTL instead of the value.
 pub(crate) const TIME_TO_LIVE: u16 = 0x4000;
 
-/// What is fetched of a column, and its index.
+/// Splits a fetched column into the requested property and the column index.
 pub(crate) fn fetched_of(column: usize) -> (Fetched, usize) {
     let index = column & !usize::from(WRITE_TIME | TIME_TO_LIVE);
     let has = |bit: u16| column & usize::from(bit) != 0;
@@ -188,11 +188,11 @@ pub(crate) enum Test<'a> {
     Null,
     NotNull,
     Compare(Comparison, Cow<'a, [u8]>),
-    /// One of these, `None` being null.
+    /// The column equals one of these values; `None` is null.
     In(Vec<Option<Cow<'a, [u8]>>>),
-    /// A list or set with this element, a map with this value.
+    /// A list or set contains this element, or a map contains this value.
     Contains(Cow<'a, [u8]>),
-    /// A map with this key.
+    /// A map contains this key.
     ContainsKey(Cow<'a, [u8]>),
     /// Any fetched column of the row has a value (version 2).
     AnyValue,
@@ -201,7 +201,7 @@ pub(crate) enum Test<'a> {
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) enum Returning<'a> {
     Nothing,
-    /// The rows of so many reads, one after the other.
+    /// The rows of `reads` consecutive reads, starting at `first`.
     Rows {
         first: usize,
         reads: usize,
@@ -209,11 +209,11 @@ pub(crate) enum Returning<'a> {
         /// The most rows to return from each read, counted after filtering (version 2).
         per_partition: Option<u32>,
         items: Vec<Item<'a>>,
-        /// Only rows that pass all of these.
+        /// A row is returned only if it passes every filter.
         filters: Vec<Filter<'a>>,
     },
     References(Vec<ColumnRef<'a>>),
-    /// Whether the conditions held; if not, and this read found a row, these columns of it.
+    /// `[applied]`. If it is false and `read` found a row, also these columns of the first row.
     Applied {
         read: Option<usize>,
         columns: Columns<'a>,
@@ -225,12 +225,12 @@ pub(crate) enum Returning<'a> {
     },
 }
 
-/// What a column must be for its row to be shown; null is nothing of it.
+/// An ALLOW FILTERING restriction. A null column never passes.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Filter<'a> {
     pub(crate) column: usize,
     pub(crate) comparison: Comparison,
-    /// Any of these will do.
+    /// The row passes if the comparison holds for any of these values.
     pub(crate) values: Vec<Cow<'a, [u8]>>,
 }
 
@@ -238,7 +238,7 @@ pub(crate) struct Filter<'a> {
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Item<'a> {
     pub(crate) function: Option<Function>,
-    /// `None` counts rows.
+    /// `None` is `count(*)`.
     pub(crate) column: Option<usize>,
     pub(crate) part: Part<'a>,
 }
@@ -248,18 +248,18 @@ pub(crate) struct PlanWrite<'a> {
     pub(crate) key: usize,
     pub(crate) kind: WriteKind,
     pub(crate) clustering: Cow<'a, [u8]>,
-    /// What `writetime()` will show.
+    /// The USING TIMESTAMP value, which `writetime()` returns.
     pub(crate) shown: Option<i64>,
-    /// How long the values will live; never zero. *Units*: seconds.
+    /// The TTL in seconds; never zero.
     pub(crate) ttl: Option<u32>,
     pub(crate) assignments: Vec<Assigned<'a>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum WriteKind {
-    /// Assigns.
+    /// Assigns columns.
     Update,
-    /// Assigns and makes the row exist.
+    /// Assigns columns and sets the row's liveness marker.
     Insert,
     /// Deletes one row.
     DeleteRow,
@@ -274,9 +274,9 @@ pub(crate) struct Assigned<'a> {
     pub(crate) column: usize,
     pub(crate) op: Op,
     pub(crate) value: Value<'a>,
-    /// The read of the old value, for every [`Op`] but Set.
+    /// The read of the old value, if [`Op::reads_old_value`].
     pub(crate) read: Option<usize>,
-    /// For [`Op::Put`].
+    /// The element or field that [`Op::Put`] changes.
     pub(crate) part: Part<'a>,
 }
 
@@ -286,11 +286,11 @@ pub(crate) enum Op {
     Set = 0,
     /// Adds to the old value.
     Add = 1,
-    /// Subtracts from it.
+    /// Subtracts from the old value.
     Subtract = 2,
-    /// Puts elements in front of it.
+    /// Prepends elements to a list.
     Prepend = 3,
-    /// Replaces or removes a part of it.
+    /// Replaces or removes one element or field.
     Put = 4,
     /// `DELETE column` (version 2). Unlike setting a collection to null, it also removes elements that the same batch adds.
     Delete = 5,
@@ -325,7 +325,7 @@ impl Slice<'_> {
         }
     }
 
-    /// Whether a clustering key not before the start lies within.
+    /// Whether the slice contains `clustering`, which must not precede the slice's start.
     pub(crate) fn reaches(&self, clustering: &[u8]) -> bool {
         match self {
             Self::Prefix(prefix) => clustering.starts_with(prefix),
@@ -339,7 +339,7 @@ impl<'a> Columns<'a> {
         Columns(Cow::Owned(indices.iter().flat_map(|index| index.to_be_bytes()).collect()))
     }
 
-    /// With the bits [`WRITE_TIME`] and [`TIME_TO_LIVE`] where they are set.
+    /// The indices, including their [`WRITE_TIME`] and [`TIME_TO_LIVE`] flags.
     pub(crate) fn iter(&self) -> impl Iterator<Item = usize> {
         self.0.as_chunks().0.iter().map(|pair| usize::from(u16::from_be_bytes(*pair)))
     }
@@ -353,7 +353,7 @@ impl<'a> Columns<'a> {
     }
 }
 
-/// Numbers on the wire: position here plus two.
+/// A comparison is encoded as its position here plus [`FIRST_COMPARISON`].
 const COMPARISONS: [Comparison; 6] =
     [Comparison::Eq, Comparison::Ne, Comparison::Lt, Comparison::Le, Comparison::Gt, Comparison::Ge];
 
@@ -367,5 +367,5 @@ const CONTAINS_KEY: u8 = 10;
 
 const ANY_VALUE: u8 = 11;
 
-/// Numbers on the wire: position here plus one.
+/// A function is encoded as its position here plus one.
 const FUNCTIONS: [Function; 8] = Function::ALL;

@@ -1,4 +1,4 @@
-//! What a transaction tells its client.
+//! Encodes and decodes the result that a transaction returns to its client.
 
 use crate::ddl::Change;
 use crate::encoding::{Reader, put_bytes, put_count, put_nullable};
@@ -8,29 +8,27 @@ use protocol::Blob;
 /// The decoded result of a transaction.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TxnResult {
-    /// The answer.
+    /// The rows, schema change or error.
     pub outcome: Outcome,
-    /// Things that went otherwise than the text may suggest, for the client's eyes.
+    /// Warnings for the client, for example about an increment that found no value.
     pub warnings: Vec<String>,
 }
 
-/// The answer of a transaction.
+/// The result of a transaction, without its warnings.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Outcome {
-    /// Nothing to show.
+    /// Success without rows.
     Void,
     /// Rows; their columns are those of [`crate::Prepared::result_columns`]. `None` is null.
     Rows(Vec<Vec<Option<Vec<u8>>>>),
     /// The schema has changed and is now at this version.
     Schema(Change, u64),
-    /// Refused while it ran; nothing was written.
+    /// The transaction failed during execution and wrote nothing.
     Rejected(Error),
 }
 
-/// Reads a result.
-///
-/// *Errors*: [`Class::Server`] if the bytes are not exactly one result of a known version.
+/// Decodes a result. Fails with [`Class::Server`] if it is malformed or of an unknown version.
 pub fn decode_result(blob: &Blob) -> Result<TxnResult, Error> {
     let known = blob.kind == crate::BLOB_RESULT && blob.version == crate::BLOB_VERSION;
     let result = if known { take_result(&blob.bytes) } else { None };
@@ -57,7 +55,7 @@ pub(crate) fn void(warnings: &[String]) -> Blob {
     blob(out)
 }
 
-/// Starts rows; every value follows by [`put_nullable`], row by row.
+/// Writes the header of a row set. The caller appends the values row by row with [`put_value`].
 pub(crate) fn put_rows_head(out: &mut Vec<u8>, columns: usize, rows: usize) {
     out.push(ROWS);
     put_count(out, columns);
@@ -146,7 +144,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn every_outcome_comes_back() {
+    fn every_outcome_round_trips() {
         let change = Change { kind: ChangeKind::Dropped, keyspace: "k".into(), table: "t".into() };
         let class = Class::AlreadyExists { keyspace: "k".into(), table: "t".into() };
         let error = Error::new(class, At { line: 1, column: 2 }, "no");
@@ -164,7 +162,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn law_garbage_is_refused_quietly(noise: Vec<u8>, kind in 0u8..4, version in 0u8..3) {
+        fn arbitrary_bytes_never_panic(noise: Vec<u8>, kind in 0u8..4, version in 0u8..3) {
             let _ = decode_result(&Blob { kind, version, bytes: noise.into() });
         }
     }

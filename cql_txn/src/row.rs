@@ -4,18 +4,18 @@
 //! partition  format=1 | flags | [deletion 20] | row*          rows in clustering order
 //! row        length u32 | clustering | flags | [liveness 20] | [its expiry 8] | [deletion 20] | cell*
 //! cell       column u16 | flags | version 20 | [shown 8] | [expiry 8] | [value]       cells in column order
-//! write      format=1 | flags | row*                          the same without versions: they are the time of execution
+//! write      format=1 | flags | row*                          without versions: the executeAt supplies them
 //! write row  clustering | flags | [expiry 8] | cell count | cell*     cell: column u16 | flags | [shown 8] | [expiry 8] | [value]
 //! ```
-//! An expiry is the second since 1970 from which a value or liveness is gone. It is judged against the time at which the reading
-//! transaction executes, nowhere else, and merging takes no notice of it: what has expired stays stored until something newer
-//! replaces or deletes it, so the order of arrival still makes no difference.
 //!
-//! Clustering keys are ordered bytes ([`crate::value::Type::put_ordered`]), so rows are compared without a schema. A cell's full
-//! version is (executeAt, sub): sub 0 for a deletion, 1 for an assignment, so an assignment beats a deletion of its own
-//! transaction. The higher version wins, whatever the order of arrival; therefore deletions are kept, and everything that a
-//! deletion covers is dropped: what is stored and not a tombstone is alive. The time that `writetime()` shows is that of the
-//! version unless the client gave another one, which is kept beside it and decides nothing.
+//! An expiry is the second since 1970 from which a value or liveness marker no longer counts. Only readers compare it,
+//! against their executeAt. Merging ignores it, so expired data stays stored until it is overwritten or deleted, and
+//! the stored bytes do not depend on the order in which writes arrive.
+//!
+//! Clustering keys are ordered bytes ([`crate::value::Type::put_ordered`]), so rows are compared without a schema. A
+//! cell's version is the executeAt of its write. The higher version wins; at equal versions a value beats a deletion.
+//! Tombstones are kept, because an older write may arrive later, and the data that they cover is dropped. `writetime()`
+//! returns the version's time, or `shown` if the client supplied a timestamp. `shown` does not affect merging.
 //!
 //! Ordered bytes drop a decimal's trailing zeros. Such a clustering value is also stored as written, in a cell with the
 //! clustering column's id and an expiry of 0, so that the cell never keeps its row alive.
@@ -40,26 +40,26 @@ const LIVE: u8 = 2;
 /// The cell has a value; otherwise it is a tombstone.
 const VALUE: u8 = 1;
 
-/// The cell shows a time of the client's choice.
+/// The cell has a client-supplied write time (USING TIMESTAMP).
 const SHOWN: u8 = 2;
 
 /// The row's liveness, or the cell's value, has an expiry.
 const EXPIRES: u8 = 4;
 
-/// executeAt in its ordered 20 bytes.
+/// The executeAt of a write, as 20 bytes that sort in timestamp order.
 pub(crate) type Version = [u8; protocol::TIMESTAMP_BYTES];
 
-/// Seconds since 1970, as of a time of execution.
+/// Converts an executeAt to seconds since 1970.
 pub(crate) fn seconds_of(at: protocol::Timestamp) -> u64 {
     at.hlc().0 / 1_000_000
 }
 
-/// A stored partition, seen at a time.
+/// A stored partition as seen at a given time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Partition<'a> {
     deleted: Option<&'a Version>,
     rows: &'a [u8],
-    /// *Units*: seconds since 1970.
+    /// Seconds since 1970.
     now: u64,
 }
 
@@ -73,7 +73,7 @@ pub(crate) struct Row<'a> {
     now: u64,
 }
 
-/// That a row was inserted, and until when that counts.
+/// The liveness marker that an INSERT puts on a row.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 struct Live<'a> {
     version: &'a Version,
@@ -89,14 +89,13 @@ struct Cell<'a> {
     value: Option<&'a [u8]>,
 }
 
-fn is_over(expiry: Option<u64>, now: u64) -> bool {
+fn is_expired(expiry: Option<u64>, now: u64) -> bool {
     expiry.is_some_and(|expiry| expiry <= now)
 }
 
 impl<'a> Partition<'a> {
-    /// Opens stored bytes as they are at `now`; `None` bytes are the empty partition, unreadable ones are `None`.
-    ///
-    /// *Units*: seconds since 1970.
+    /// Opens a stored partition as of `now` (seconds since 1970). Absent bytes are an empty partition. Returns `None`
+    /// if the header cannot be decoded.
     pub(crate) fn open(bytes: Option<&'a [u8]>, now: u64) -> Option<Self> {
         let Some(bytes) = bytes else { return Some(Self { deleted: None, rows: &[], now }) };
         let mut reader = Reader(bytes);
@@ -111,9 +110,9 @@ impl<'a> Partition<'a> {
         Some(Self { deleted, rows: reader.0, now })
     }
 
-    /// A way through the rows, from the first one.
-    pub(crate) fn walk(self) -> Walk<'a> {
-        Walk { partition: self, rest: self.rows, passed: None }
+    /// A cursor positioned at the first row.
+    pub(crate) fn cursor(self) -> Cursor<'a> {
+        Cursor { partition: self, rest: self.rows, passed: None }
     }
 
     /// The static columns, if any has a value.
@@ -123,27 +122,27 @@ impl<'a> Partition<'a> {
     }
 }
 
-/// A place among the rows of a partition: whoever asks for them in order goes through them once.
-pub(crate) struct Walk<'a> {
+/// A cursor over the rows of a partition. Slices requested in ascending order are served in one pass.
+pub(crate) struct Cursor<'a> {
     partition: Partition<'a>,
     rest: &'a [u8],
     /// The clustering key of the last row before `rest`.
     passed: Option<&'a [u8]>,
 }
 
-impl<'a> Walk<'a> {
-    /// The rows that exist, in order, whose clustering key lies in `slice`.
+impl<'a> Cursor<'a> {
+    /// The live rows in `slice`, in clustering order.
     pub(crate) fn rows<'s>(&mut self, slice: &'s Slice<'_>) -> impl Iterator<Item = Row<'a>> + use<'a, 's> {
-        self.go_to(slice.start());
+        self.seek(slice.start());
         let (mut rest, now) = (Reader(self.rest), self.partition.now);
         std::iter::from_fn(move || next_row(&mut rest).map(|(row, _)| Row { now, ..row }))
             .take_while(move |row| slice.reaches(row.clustering))
             .filter(Row::exists)
     }
 
-    fn go_to(&mut self, start: &[u8]) {
+    fn seek(&mut self, start: &[u8]) {
         if self.passed.is_some_and(|passed| passed >= start) {
-            *self = self.partition.walk();
+            *self = self.partition.cursor();
         }
         let mut rest = Reader(self.rest);
         while let Some((row, _)) = next_row(&mut rest)
@@ -154,7 +153,7 @@ impl<'a> Walk<'a> {
     }
 }
 
-/// The next row and all its bytes.
+/// Decodes the next row and also returns its encoded bytes.
 fn next_row<'a>(rest: &mut Reader<'a>) -> Option<(Row<'a>, &'a [u8])> {
     let start = rest.0;
     let length = rest.u32()? as usize;
@@ -170,7 +169,7 @@ fn next_row<'a>(rest: &mut Reader<'a>) -> Option<(Row<'a>, &'a [u8])> {
     Some((Row { clustering, live, deleted, cells: body.0, now: 0 }, &start[..4 + length]))
 }
 
-/// The outer `None`: it is cut short.
+/// Reads the expiry if `flags` announce one. The outer `None` means that the input is truncated.
 fn take_expiry(from: &mut Reader<'_>, flags: u8) -> Option<Option<u64>> {
     if flags & EXPIRES == 0 { Some(None) } else { from.u64().map(Some) }
 }
@@ -187,9 +186,9 @@ impl<'a> Row<'a> {
         })
     }
 
-    /// Whether a cell has a value now.
+    /// Whether a cell has an unexpired value.
     fn has(&self, cell: &Cell<'_>) -> bool {
-        cell.value.is_some() && !is_over(cell.expiry, self.now)
+        cell.value.is_some() && !is_expired(cell.expiry, self.now)
     }
 
     /// A row exists if it was inserted or has any value.
@@ -204,7 +203,7 @@ impl<'a> Row<'a> {
 
     /// Whether the row has an unexpired liveness marker from an INSERT.
     pub(crate) fn is_inserted(&self) -> bool {
-        self.live.is_some_and(|live| !is_over(live.expiry, self.now))
+        self.live.is_some_and(|live| !is_expired(live.expiry, self.now))
     }
 
     /// The value that [`CellWrite::key_as_written`] stored for a clustering column.
@@ -212,24 +211,22 @@ impl<'a> Row<'a> {
         self.cells().find(|cell| cell.column == column)?.value
     }
 
-    /// The cell of the column of this number, if it has a value now.
+    /// The cell with this column id, if it has an unexpired value.
     fn cell(&self, column: u16) -> Option<Cell<'a>> {
         self.cells().find(|cell| cell.column == column).filter(|cell| self.has(cell))
     }
 
-    /// The value of the column of this number.
+    /// The value of the column with this id.
     pub(crate) fn value(&self, column: u16) -> Option<&'a [u8]> {
         self.cell(column)?.value
     }
 
-    /// How long the value of the column of this number still lives; `None` if there is none or no end to it.
-    ///
-    /// *Units*: seconds.
+    /// The remaining TTL of a column in seconds; `None` if it is null or does not expire.
     pub(crate) fn time_to_live(&self, column: u16) -> Option<i32> {
         i32::try_from(self.cell(column)?.expiry?.saturating_sub(self.now)).ok()
     }
 
-    /// When the value of the column of this number was written, as `writetime()` shows it. *Units*: microseconds.
+    /// The `writetime()` of a column, in microseconds.
     pub(crate) fn write_time(&self, column: u16) -> Option<[u8; 8]> {
         let cell = self.cell(column)?;
         Some(cell.shown.copied().unwrap_or_else(|| {
@@ -239,38 +236,38 @@ impl<'a> Row<'a> {
     }
 }
 
-/// What one transaction does to one partition.
+/// One transaction's changes to one partition.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Write {
-    /// Everything older goes.
+    /// Deletes all older data in the partition.
     pub(crate) delete: bool,
-    /// By clustering key, each once.
+    /// Sorted by clustering key, without duplicates.
     pub(crate) rows: Vec<RowWrite>,
 }
 
-/// What one transaction does to one row.
+/// One transaction's changes to one row.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct RowWrite {
     pub(crate) clustering: Vec<u8>,
-    /// Everything older in the row goes.
+    /// Deletes all older data in the row.
     pub(crate) delete: bool,
-    /// The row exists from now on even without values.
+    /// Sets the liveness marker, so that the row exists even without values.
     pub(crate) live: bool,
-    /// Until when it does, if not for ever. *Units*: seconds since 1970.
+    /// When the liveness marker expires, in seconds since 1970.
     pub(crate) live_expiry: Option<u64>,
-    /// By column, each once.
+    /// Sorted by column id, without duplicates.
     pub(crate) cells: Vec<CellWrite>,
 }
 
-/// What one transaction does to one cell.
+/// One transaction's change to one cell.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct CellWrite {
     pub(crate) column: u16,
-    /// `None` clears it.
+    /// `None` writes a tombstone.
     pub(crate) value: Option<Vec<u8>>,
-    /// What `writetime()` shows, if the client chose it. *Units*: microseconds.
+    /// The USING TIMESTAMP value in microseconds, which `writetime()` returns.
     pub(crate) shown: Option<i64>,
-    /// When the value will be gone, if ever. *Units*: seconds since 1970.
+    /// When the value expires, in seconds since 1970.
     pub(crate) expiry: Option<u64>,
 }
 
@@ -301,7 +298,7 @@ impl Write {
     }
 }
 
-/// Beside the version: the time shown and the expiry. What has no value does not expire.
+/// A cell's client-supplied write time and its expiry. A tombstone has no expiry.
 type Times<'a> = (Option<&'a [u8; 8]>, Option<u64>);
 
 fn put_cell(
@@ -361,7 +358,7 @@ mod tests {
         writes.iter().fold(None, |rows, (at, write)| merge(rows.as_deref(), write, &version(*at)).unwrap())
     }
 
-    /// What a reader sees, by the obvious way: for each cell the newest write, unless a newer deletion covers it.
+    /// Reference model of a read: each cell has its newest write, unless a newer deletion covers it.
     fn naive(writes: &[(u8, Write)], now: u64) -> BTreeMap<u8, BTreeMap<u16, Vec<u8>>> {
         let mut seen = BTreeMap::new();
         for ck in 0..3u8 {
@@ -391,7 +388,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn law_writes_merge_to_the_same_bytes_in_any_order_and_any_number(
+        fn merge_is_commutative_and_idempotent(
             writes in prop::collection::vec(a_write(), 1..6),
             order in Just((0..12usize).collect::<Vec<_>>()).prop_shuffle(),
             now in 0u64..8,
@@ -406,25 +403,25 @@ mod tests {
 
             let numbered: Vec<_> = writes.iter().enumerate().map(|(at, w)| (at as u8 + 1, w.clone())).collect();
             let partition = Partition::open(straight.as_deref(), now).unwrap();
-            let seen: BTreeMap<_, _> = partition.walk().rows(&ALL).map(|row| {
+            let seen: BTreeMap<_, _> = partition.cursor().rows(&ALL).map(|row| {
                 let cells = (0..3).filter_map(|column| row.value(column).map(|value| (column, value.to_vec())));
                 (row.clustering[0], cells.collect::<BTreeMap<_, _>>())
             }).collect();
-            let mut walk = partition.walk();
+            let mut cursor = partition.cursor();
             for clustering in order.iter().map(|place| *place as u8 % 4) {
-                let there = walk.rows(&Slice::Prefix(vec![clustering].into())).count();
+                let there = cursor.rows(&Slice::Prefix(vec![clustering].into())).count();
                 prop_assert_eq!(there, usize::from(seen.contains_key(&clustering)));
             }
             prop_assert_eq!(seen, naive(&numbered, now));
         }
 
         #[test]
-        fn law_garbage_is_refused_quietly(rows: Vec<u8>, write: Vec<u8>, at: u8) {
+        fn arbitrary_bytes_never_panic(rows: Vec<u8>, write: Vec<u8>, at: u8) {
             let with_head = |bytes: &[u8]| [&[FORMAT, 0][..], bytes].concat();
             let _ = merge(Some(&rows), &write, &version(at));
             let _ = merge(Some(&with_head(&rows)), &with_head(&write), &version(at));
             if let Some(partition) = Partition::open(Some(&with_head(&rows)), 0) {
-                partition.walk().rows(&ALL).for_each(drop);
+                partition.cursor().rows(&ALL).for_each(drop);
             }
         }
     }
@@ -445,7 +442,7 @@ mod tests {
         let write = Write { delete: true, rows: vec![row(1, true, true, &[(7, Some(b"v"))])] };
         let rows = merge(None, &write.encode(), &version(5)).unwrap();
         let found: Vec<_> =
-            Partition::open(rows.as_deref(), 0).unwrap().walk().rows(&ALL).map(|row| row.value(7)).collect();
+            Partition::open(rows.as_deref(), 0).unwrap().cursor().rows(&ALL).map(|row| row.value(7)).collect();
         assert_eq!(found, [Some(&b"v"[..])]);
     }
 
@@ -456,32 +453,32 @@ mod tests {
             let rows = merge(None, &write.encode(), &version(1)).unwrap();
             let write = Write { delete: false, rows: vec![row(1, false, false, &[(7, None)])] };
             let rows = merge(rows.as_deref(), &write.encode(), &version(2)).unwrap();
-            assert_eq!(Partition::open(rows.as_deref(), 0).unwrap().walk().rows(&ALL).count(), left);
+            assert_eq!(Partition::open(rows.as_deref(), 0).unwrap().cursor().rows(&ALL).count(), left);
         }
     }
 
     #[test]
-    fn the_time_shown_is_that_of_execution_unless_the_client_chose_one() {
+    fn write_time_is_execute_at_unless_the_client_supplied_one() {
         let cells = vec![
             CellWrite { column: 1, value: Some(vec![1]), shown: None, expiry: None },
             CellWrite { column: 2, value: Some(vec![2]), shown: Some(-7), expiry: None },
         ];
         let write = Write { delete: false, rows: vec![RowWrite { clustering: vec![1], cells, ..RowWrite::default() }] };
         let rows = merge(None, &write.encode(), &version(9)).unwrap();
-        let row = Partition::open(rows.as_deref(), 0).unwrap().walk().rows(&ALL).next().unwrap();
+        let row = Partition::open(rows.as_deref(), 0).unwrap().cursor().rows(&ALL).next().unwrap();
         assert_eq!(row.write_time(1), Some(9u64.to_be_bytes()));
         assert_eq!(row.write_time(2), Some((-7i64).to_be_bytes()));
         assert_eq!(row.write_time(3), None);
     }
 
     #[test]
-    fn values_and_rows_are_gone_from_their_expiry_on() {
+    fn values_and_rows_disappear_at_their_expiry() {
         let cell = |column, expiry| CellWrite { column, value: Some(vec![1]), shown: None, expiry };
         let cells = vec![cell(1, Some(10)), cell(2, Some(20))];
         let row = RowWrite { clustering: vec![1], live: true, live_expiry: Some(30), cells, ..RowWrite::default() };
         let rows = merge(None, &Write { delete: false, rows: vec![row] }.encode(), &version(1)).unwrap();
         let at = |now| {
-            let row = Partition::open(rows.as_deref(), now).unwrap().walk().rows(&ALL).next()?;
+            let row = Partition::open(rows.as_deref(), now).unwrap().cursor().rows(&ALL).next()?;
             Some((row.value(1).is_some(), row.value(2).is_some(), row.time_to_live(2), row.write_time(1).is_some()))
         };
         assert_eq!(at(9), Some((true, true, Some(11), true)));
@@ -492,7 +489,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_write_on_nothing_stores_nothing() {
+    fn empty_write_to_an_absent_partition_stores_nothing() {
         assert_eq!(merge(None, &Write::default().encode(), &version(1)), Some(None));
     }
 }

@@ -1,7 +1,7 @@
-//! A SELECT over partitions that it does not name, under way: which keys to ask for, which to read, and what it all comes to.
+//! The state machine of a SELECT that does not name its partitions: it lists keys, reads them and combines the rows.
 //!
-//! Each partition is read by itself, as it stands when its turn comes, which leaves no record: every one is linearizable, all together are
-//! no snapshot. *Source*: [CQL 1.7, 2], [SPEC 9.4].
+//! Each partition is read with its own ephemeral read. Every partition's rows are linearizable, but the whole result is
+//! not a snapshot.
 
 mod combine;
 mod page;
@@ -14,41 +14,41 @@ use crate::error::{At, Error};
 use crate::schema::Schema;
 use crate::template::{Moment, Value};
 use combine::Combined;
-use page::Place;
+use page::PagingState;
 use protocol::message::{KeysListed, ListKeys};
 use protocol::{ClusterVersion, Key, Range, TableId};
 use std::collections::VecDeque;
 
-/// Partitions asked for at once.
+/// The most partition keys requested in one listing.
 const LISTED_MAX: u32 = 4096;
 
-/// Partitions read at once, and to begin with, while their size is not known.
+/// The most partitions read concurrently. The first round reads only [`READ_FIRST`], because their size is unknown.
 const READ_MAX: usize = 32;
 const READ_FIRST: usize = 4;
 
-/// *Units*: bytes that partitions read at once should not exceed together, as far as one can tell from the last ones.
+/// The target for the total bytes of concurrent reads, estimated from the previous round.
 const READ_MAX_BYTES: usize = 4 << 20;
 
-/// Values of a row, as many as the statement has columns.
+/// One value per result column; `None` is null.
 pub type Row = Vec<Option<Vec<u8>>>;
 
 /// What a scan needs next.
 #[derive(Clone, PartialEq, Debug)]
 pub enum ScanStep {
-    /// The answer goes to [`Scan::listed`].
+    /// List keys, and pass the reply to [`Scan::listed`].
     List(ListKeys),
-    /// Reads that may run side by side; the rows of each go to [`Scan::read`], in this order.
+    /// Run these reads, possibly concurrently, and pass the rows of each to [`Scan::read`] in this order.
     Read(Vec<Bound>),
-    /// Nothing: take [`Scan::finish`].
+    /// The page is complete; call [`Scan::finish`].
     Done,
 }
 
-/// What a scan has found.
+/// One page of a scan's result.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Scanned {
-    /// In the order of their tokens.
+    /// The rows in token order.
     pub rows: Vec<Row>,
-    /// Where to go on, if there may be more.
+    /// The paging state, if there may be more rows.
     pub next: Option<Vec<u8>>,
 }
 
@@ -58,7 +58,7 @@ pub struct Scan {
     values: Vec<Option<Option<Vec<u8>>>>,
     table: TableId,
     version: ClusterVersion,
-    /// `None` if the bounds leave nothing.
+    /// The token range; `None` if it is empty.
     range: Option<Range>,
     /// The last key that was read or is about to be.
     after: Option<Key>,
@@ -67,24 +67,24 @@ pub struct Scan {
     is_all_listed: bool,
     /// Rows that LIMIT still allows.
     left: Option<u32>,
-    /// Rows after which to stop.
+    /// The page ends once it has this many rows.
     page_size: Option<usize>,
     rows: Vec<Row>,
     bytes: usize,
-    /// *Units*: bytes of the largest partition among those that were read at once last.
+    /// The size in bytes of the largest partition in the previous round of reads.
     largest: Option<usize>,
     combined: Option<Combined>,
 }
 
-/// How many partitions to read at once after some of which the largest had so many bytes.
+/// How many partitions to read concurrently, given the size of the largest in the previous round.
 fn next_count(largest: Option<usize>) -> usize {
     largest.map_or(READ_FIRST, |bytes| (READ_MAX_BYTES / bytes.max(1)).clamp(1, READ_MAX))
 }
 
 impl Prepared {
-    /// Begins to scan, if this is a SELECT whose partitions must be found first: then it cannot be bound.
+    /// Starts a scan if this is a SELECT that does not name its partitions. Such a statement cannot be bound directly.
     ///
-    /// *Errors*: those of [`Prepared::bind`], and a place to go on from that this statement never gave.
+    /// Fails like [`Prepared::bind`], and also for an invalid paging state.
     pub fn scan(
         &self,
         values: &[Value<'_>],
@@ -100,9 +100,9 @@ impl Prepared {
         let Some(table) = self.template().tables.first() else { return Ok(None) };
         let combined = Combined::of(self.template(), self.result_columns().unwrap_or_default());
         let limit = self.template().limit(&values)?;
-        let place = match page.state {
-            Some(state) => Place::open(state, table.group, table.id)?,
-            None => Place { after: None, left: limit.unwrap_or(u32::MAX) },
+        let position = match page.state {
+            Some(state) => PagingState::open(state, table.group, table.id)?,
+            None => PagingState { after: None, left: limit.unwrap_or(u32::MAX) },
         };
         let held = |value: &Value<'_>| match value {
             Value::NotSet => None,
@@ -114,10 +114,10 @@ impl Prepared {
             table: table.id,
             version,
             range: range::of(of, table, &values)?,
-            after: place.after,
+            after: position.after,
             keys: VecDeque::new(),
             is_all_listed: false,
-            left: limit.map(|limit| limit.min(place.left)),
+            left: limit.map(|limit| limit.min(position.left)),
             page_size: page.size.map(|size| size.max(1) as usize).filter(|_| combined.is_none()),
             rows: Vec::new(),
             bytes: 0,
@@ -140,9 +140,7 @@ impl Prepared {
 }
 
 impl Scan {
-    /// What is needed next. `prepared` is the statement it was made from.
-    ///
-    /// *Errors*: the table has gone.
+    /// Returns the next step. `prepared` must be the statement that started the scan. Fails if the table was dropped.
     pub fn step(&mut self, prepared: &Prepared, schema: &Schema) -> Result<ScanStep, Error> {
         let is_full = self.page_size.is_some_and(|size| self.rows.len() >= size) || self.left == Some(0);
         let Some(range) = self.range.filter(|_| !is_full) else { return Ok(ScanStep::Done) };
@@ -153,28 +151,24 @@ impl Scan {
             let after = self.after.clone();
             return Ok(ScanStep::List(ListKeys { range, table: self.table, after, most: LISTED_MAX }));
         }
-        let room = self.page_size.map_or(usize::MAX, |size| size - self.rows.len());
-        let count = next_count(self.largest.take()).min(room).min(self.keys.len());
+        let remaining = self.page_size.map_or(usize::MAX, |size| size - self.rows.len());
+        let count = next_count(self.largest.take()).min(remaining).min(self.keys.len());
         let keys: Vec<Key> = self.keys.drain(..count).collect();
         self.after = keys.last().cloned();
         prepared.read(self, &keys, schema).map(ScanStep::Read)
     }
 
-    /// Takes in keys that were asked for.
-    ///
-    /// *Errors*: an answer that leads nowhere.
+    /// Accepts the reply to [`ScanStep::List`]. Fails if it is empty but not final, because the scan could not advance.
     pub fn listed(&mut self, listed: KeysListed) -> Result<(), Error> {
         if listed.keys.is_empty() && !listed.is_all {
-            return Err(Error::server("the keys of the table cannot be told just now; try again"));
+            return Err(Error::server("the table's partition keys cannot be listed at the moment; try again"));
         }
         self.is_all_listed = listed.is_all;
         self.keys = listed.keys.into();
         Ok(())
     }
 
-    /// Takes in the rows of a partition.
-    ///
-    /// *Errors*: numbers that cannot be added up.
+    /// Accepts the rows of one partition. Fails if a sum cannot be represented.
     pub fn read(&mut self, mut rows: Vec<Row>) -> Result<(), Error> {
         self.largest = self.largest.max(Some(size(&rows)));
         if let Some(combined) = &mut self.combined {
@@ -189,15 +183,15 @@ impl Scan {
         Ok(())
     }
 
-    /// *Units*: bytes of the rows found so far, without their headers.
+    /// The total size in bytes of the values found so far.
     pub fn size(&self) -> usize {
         self.bytes
     }
 
-    /// What was found.
+    /// Returns the page's rows and the paging state.
     pub fn finish(self) -> Scanned {
         let is_over = self.range.is_none() || self.left == Some(0) || (self.keys.is_empty() && self.is_all_listed);
-        let next = self.after.filter(|_| !is_over).map(|after| Place::seal(&after, self.left));
+        let next = self.after.filter(|_| !is_over).map(|after| PagingState::encode(&after, self.left));
         let rows = match self.combined {
             Some(combined) => vec![combined.finish()],
             None => self.rows,
@@ -210,8 +204,8 @@ fn size(rows: &[Row]) -> usize {
     rows.iter().flatten().flatten().map(Vec::len).sum()
 }
 
-/// An answer that is no rows, or a page state nobody gave.
-fn strange(what: &str) -> Error {
+/// An Invalid error without a position in the text.
+fn invalid(what: &str) -> Error {
     Error::invalid(At::NOWHERE, what)
 }
 
@@ -220,7 +214,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn large_partitions_are_read_few_at_once() {
+    fn large_partitions_reduce_read_concurrency() {
         let sizes = [None, Some(0), Some(100), Some(READ_MAX_BYTES / 8), Some(READ_MAX_BYTES * 2)];
         assert_eq!(sizes.map(next_count), [READ_FIRST, READ_MAX, READ_MAX, 8, 1]);
     }

@@ -1,4 +1,7 @@
-//! The seam to the protocol: reading for a plan, executing it, applying what it writes. *Source*: [CQL 1.3, 1.4, 1.6].
+//! Implements the protocol's [`Semantics`] interface: reads for a plan, executes it, and applies its writes.
+//!
+//! Errors and warnings raised during execution are part of the replicated outcome. Nodes of different releases must
+//! produce the same bytes, so these texts cannot change within a plan version.
 
 mod execute;
 #[cfg(feature = "mutants")]
@@ -19,7 +22,7 @@ use crate::row::{self, Partition};
 use crate::schema::{SCHEMA_TABLE, Schema, stored_version};
 use protocol::{Blob, Bytes, Execution, Key, Semantics, TableId, Timestamp, TxnId, UnknownFormat};
 
-/// CQL as the meaning of transaction bodies.
+/// Interprets transaction bodies as CQL plans or DDL.
 ///
 /// A malformed body of a known version is rejected in the same way by every build. An unknown version is an error.
 #[derive(Clone, Copy, Debug, Default)]
@@ -123,7 +126,7 @@ fn execute_ddl(body: &Blob, data: &[(Key, Bytes)]) -> Execution {
     };
     match run() {
         Err(error) => reject(&error),
-        // its client learns which schema it was judged by
+        // The client is told which schema version the statement was checked against.
         Ok((_, schema, change)) if change.kind == ChangeKind::Nothing => {
             Execution { writes: Vec::new(), result: result::schema(&change, schema.version) }
         }
@@ -134,9 +137,7 @@ fn execute_ddl(body: &Blob, data: &[(Key, Bytes)]) -> Execution {
     }
 }
 
-/// Whether stored rows of `table` can be opened by this build.
-///
-/// A cheap test, for those who load rows from disk.
+/// Whether this build can open a stored partition of `table`. Cheap enough to call for each partition loaded from disk.
 pub fn rows_are_readable(table: TableId, rows: &[u8]) -> bool {
     if table == REQUESTS_TABLE { once::is_readable(rows) } else { Partition::open(Some(rows), 0).is_some() }
 }

@@ -1,4 +1,4 @@
-//! A prepared plan: a plan whose values may still be bind markers, and what filling them in yields.
+//! Plan templates. A template may contain bind markers; filling in their values gives a plan.
 
 mod call;
 mod condition;
@@ -30,42 +30,42 @@ use std::borrow::Cow;
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(crate) struct Template {
     pub(crate) tables: Vec<TableUse>,
-    /// The tables as the body has them.
+    /// The tables section of the body, encoded once.
     pub(crate) encoded_tables: Vec<u8>,
     pub(crate) partitions: Vec<PartitionUse>,
     pub(crate) reads: Vec<ReadUse>,
     pub(crate) conditions: Vec<ConditionUse>,
     pub(crate) returning: ReturningUse,
     pub(crate) writes: Vec<WriteUse>,
-    /// The partitions are found first.
+    /// Present if the statement does not name its partitions, so that a scan must list them.
     pub(crate) scan: Option<ScanUse>,
     /// Unlike the statements of a transaction, those of a batch may assign the same cell.
     pub(crate) is_batch: bool,
-    /// How many partitions and reads come before those of the writes.
+    /// How many entries of `partitions` and `reads` belong to LET and SELECT. The rest belong to the writes.
     pub(crate) own: (usize, usize),
     pub(crate) versions: Versions,
 }
 
-/// A template with values in the place of its markers.
+/// The plan that results from binding values to a template.
 pub(crate) struct FilledPlan {
-    /// Sorted, each once; none if there is nothing to look at.
+    /// Sorted and unique. Empty if the statement selects no partition.
     pub(crate) keys: Vec<Key>,
     pub(crate) body: Blob,
     pub(crate) is_read_only: bool,
 }
 
-/// What a key and a check after a schema change need to know of a table.
+/// The table metadata needed to build keys and to detect that the table was dropped.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct TableUse {
     pub(crate) id: TableId,
     pub(crate) group: u8,
     pub(crate) keyspace: String,
     pub(crate) name: String,
-    /// Those of its columns that are static.
+    /// The indices of the static columns.
     pub(crate) statics: Vec<usize>,
 }
 
-/// The partitions that a statement names: one, or several by IN. Without parts: those that were found.
+/// The partitions that a statement names with `=` or IN. Without `parts`, a scan supplies them.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct PartitionUse {
     pub(crate) table: usize,
@@ -75,9 +75,9 @@ pub(crate) struct PartitionUse {
 /// The rows that a statement names within each of its partitions.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(crate) struct RowsUse {
-    /// Clustering columns given by `=` or IN, from the first.
+    /// The leading clustering columns, restricted by `=` or IN.
     pub(crate) prefix: Vec<KeyPart>,
-    /// Bounds of the clustering column after them.
+    /// Bounds on the next clustering column.
     pub(crate) bounds: Vec<(Comparison, KeyPart)>,
 }
 
@@ -85,10 +85,10 @@ pub(crate) struct RowsUse {
 pub(crate) struct ReadUse {
     pub(crate) partition: usize,
     pub(crate) rows: RowsUse,
-    /// One read for each row instead of one for each partition: the old values of a write.
+    /// Makes one read per row instead of one per partition. Used to read the old values for a write.
     pub(crate) by_row: bool,
     pub(crate) limit: Option<LimitUse>,
-    /// The same for the rows of each partition.
+    /// PER PARTITION LIMIT.
     pub(crate) per_partition: Option<LimitUse>,
     pub(crate) backwards: bool,
     pub(crate) columns: Fetch,
@@ -133,7 +133,7 @@ pub(crate) enum ReturningUse {
         read: usize,
         items: Vec<ItemUse>,
         filters: Vec<FilterUse>,
-        /// Of the rows that pass; without filters that of the read serves.
+        /// The LIMIT, if it applies after filters or aggregates. Otherwise it is stored in the read.
         limit: Option<LimitUse>,
     },
     References(Vec<ReferenceUse>),
@@ -148,16 +148,16 @@ pub(crate) struct ItemUse {
     pub(crate) at: At,
 }
 
-/// What bound values make of the parts of a template: where the keys and reads of each have come to stand.
+/// The state of one binding: the values, and where each template entry ended up in the plan.
 struct Filling<'f> {
     values: &'f [Value<'f>],
     /// Whether the cluster is at version 2, where bound values are validated as in Cassandra.
     is_strict: bool,
     /// Whether a version 2 plan is being built.
     is_v2: bool,
-    /// By partition use: places among the keys, in the order of the values of the key.
-    places: Vec<expand::Places>,
-    /// By read use: its first read.
+    /// For each [`PartitionUse`], the indices of its keys, ordered by partition key value.
+    key_indices: Vec<expand::KeyIndices>,
+    /// For each [`ReadUse`], the index of its first read in the plan.
     first_reads: Vec<usize>,
 }
 
@@ -168,7 +168,7 @@ impl Template {
         tables.iter().for_each(|table| table.put(&mut self.encoded_tables));
     }
 
-    /// The keys, sorted and unique, and the body; `found` are the partitions of a scan.
+    /// Binds `values` and encodes the plan in a format that `version` allows. `found` holds the partitions of a scan.
     pub(crate) fn fill(
         &self,
         values: &[Value<'_>],
@@ -178,10 +178,10 @@ impl Template {
         if self.writes_nothing(values)? {
             return self.without_writes().fill(values, found, version);
         }
-        let (keys, places) = expand::keys(&self.partitions, &self.tables, values, found)?;
+        let (keys, key_indices) = expand::keys(&self.partitions, &self.tables, values, found)?;
         if keys.len() > 1 && matches!(self.returning, ReturningUse::Applied(_)) {
             let at = self.writes.first().map_or(At::NOWHERE, |write| write.at);
-            return Err(Error::invalid(at, "a batch with IF stays within one partition of one table"));
+            return Err(Error::invalid(at, "a batch with IF must stay within one partition of one table"));
         }
         let is_strict = version >= ClusterVersion::V2;
         let header = self.versions.header.as_ref().filter(|_| is_strict).map(Cow::Borrowed);
@@ -189,7 +189,7 @@ impl Template {
             values,
             is_strict,
             is_v2: header.is_some(),
-            places,
+            key_indices,
             first_reads: Vec::with_capacity(self.reads.len()),
         };
         let mut reads: Vec<Read<'_>> = Vec::with_capacity(self.reads.len());
@@ -221,7 +221,7 @@ impl Template {
         Ok(FilledPlan { keys, body, is_read_only: self.writes.is_empty() })
     }
 
-    /// Whether there are writes, and none of them selects a row. *Source*: [CQL 1.5].
+    /// Whether the statement has writes but none of them selects a row.
     fn writes_nothing(&self, values: &[Value<'_>]) -> Result<bool, Error> {
         if self.writes.is_empty() || matches!(self.returning, ReturningUse::Applied(_)) {
             return Ok(false);
@@ -234,7 +234,7 @@ impl Template {
         Ok(true)
     }
 
-    /// What is left without the writes: it reads and returns, whatever the conditions said.
+    /// The template reduced to its LET and SELECT clauses.
     fn without_writes(&self) -> Self {
         let (partitions, reads) = self.own;
         Self {
@@ -256,7 +256,7 @@ impl Template {
         self.tables.iter().position(|table| table.id == key.table).unwrap_or_default()
     }
 
-    /// Two statements may not assign one cell: there is no order between them. *Source*: [CQL 1.6, duplicate rule].
+    /// Fails if two statements of a transaction assign the same cell, because they have no order.
     fn refuse_overlap(&self, writes: &[PlanWrite<'_>], statements: &[usize], keys: &[Key]) -> Result<(), Error> {
         let mut cells: Vec<(usize, &[u8], usize, usize)> = Vec::with_capacity(writes.len() * 2);
         for (write, statement) in writes.iter().zip(statements) {
@@ -308,7 +308,7 @@ impl ReadUse {
             Read { key, slices, limit, backwards: self.backwards, mode: ReadMode::Select, columns }
         };
         let slices = self.rows.slices(filling.values)?;
-        for key in &filling.places[self.partition] {
+        for key in &filling.key_indices[self.partition] {
             if self.by_row {
                 out.extend(slices.iter().map(|slice| read(*key, vec![slice.clone()])));
             } else {
@@ -320,7 +320,7 @@ impl ReadUse {
 }
 
 impl ItemUse {
-    /// Whether it makes one value of all rows.
+    /// Whether the item is an aggregate such as `count` or `sum`.
     pub(crate) fn is_aggregate(&self) -> bool {
         self.function.is_some_and(Function::is_aggregate)
     }
@@ -332,7 +332,7 @@ impl LimitUse {
         Self { source: Source::Bytes(1i32.to_be_bytes().to_vec()), must_be_one: false, at: At::NOWHERE }
     }
 
-    /// Refuses a constant that can never do.
+    /// Validates a constant limit when the statement is prepared.
     pub(crate) fn check(&self) -> Result<(), Error> {
         self.fill(&[]).map(|_| ())
     }
@@ -350,14 +350,14 @@ impl LimitUse {
             Filled::Null => return Err(Error::invalid(self.at, "LIMIT must not be null")),
         };
         if self.must_be_one && limit != 1 {
-            let message = "LET reads one row: restrict every primary key column by '=' or say LIMIT 1";
+            let message = "LET must read one row: restrict every primary key column with '=' or add LIMIT 1";
             return Err(Error::invalid(self.at, message));
         }
         u32::try_from(limit)
             .ok()
             .filter(|limit| *limit > 0)
             .map(Some)
-            .ok_or_else(|| Error::invalid(self.at, format!("LIMIT must be above zero, not {limit}")))
+            .ok_or_else(|| Error::invalid(self.at, format!("LIMIT must be greater than zero, got {limit}")))
     }
 }
 

@@ -1,4 +1,4 @@
-//! A small bank for the tests of this room.
+//! Schemas and statements for this crate's unit tests.
 
 use crate::bind::{Action, Bound};
 use crate::ddl::{Ddl, apply_ddl};
@@ -38,7 +38,7 @@ pub(crate) const SIMPLE_BANK: [&str; 5] = [
 pub(crate) const WIDE_TABLE: &str = "CREATE TABLE wide (p int, q text, r int, s int static, li list<int>, mp map<text, int>, \
      tp tuple<text, int>, n int, PRIMARY KEY (p, q, r)) WITH CLUSTERING ORDER BY (q DESC, r ASC) AND transactional_mode = 'full'";
 
-/// Statements whose plans have every form.
+/// Statements that cover the sections of the plan format.
 pub(crate) const WIDE: [&str; 8] = [
     "SELECT p, mp['k'], writetime(n), ttl(n), token(p), s FROM wide WHERE p IN (2, 1) AND q = 'a' AND r > 1 AND r <= 5 LIMIT 3",
     "SELECT count(*), max(n) FROM wide WHERE p = 1 ORDER BY q ASC",

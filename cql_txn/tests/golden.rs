@@ -1,4 +1,5 @@
-//! Formats that must open for ever, as bytes in a file. `UPDATE=1` writes the file anew; a person looks at the difference.
+//! Pins the bytes of the version 1 formats, which every later build must read. `UPDATE=1` rewrites the golden file;
+//! review the diff.
 
 mod world;
 
@@ -29,7 +30,7 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Every format by a name: bodies, data, writes, results, rows, schema.
+/// A named sample of each format: bodies, read data, writes, results, rows and the schema.
 fn now() -> Vec<(String, Vec<u8>)> {
     let world = world::World::new();
     let schema = world.schema();
@@ -67,7 +68,7 @@ fn now() -> Vec<(String, Vec<u8>)> {
 }
 
 #[test]
-fn formats_are_those_of_the_file() {
+fn formats_match_the_golden_file() {
     let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden/formats.txt");
     let text: String = now().iter().map(|(name, bytes)| format!("{name} {}\n", hex(bytes))).collect();
     if std::env::var_os("UPDATE").is_some() {

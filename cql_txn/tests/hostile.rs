@@ -1,4 +1,4 @@
-//! Texts and bytes from outside: never a panic, always a sentence with a place. Field case C07.
+//! Malformed statements and bytes give an error with a position, never a panic.
 
 mod world;
 
@@ -66,7 +66,7 @@ fn syntax_errors() -> Vec<String> {
 }
 
 #[test]
-fn what_the_grammar_excludes_is_a_syntax_error_with_a_place() {
+fn syntax_errors_have_a_position() {
     for text in syntax_errors() {
         let error = parse(&text).expect_err(&text);
         assert!(error.class == Class::Syntax && error.line() >= 1 && error.column() >= 1, "{text}: {error:?}");
@@ -75,7 +75,7 @@ fn what_the_grammar_excludes_is_a_syntax_error_with_a_place() {
 }
 
 #[test]
-fn what_is_not_offered_is_said_plainly() {
+fn unsupported_cql_is_reported_as_unsupported() {
     for text in [
         "ALTER TYPE x ADD a int",
         "BEGIN COUNTER BATCH INSERT INTO t (p) VALUES (1); APPLY BATCH",
@@ -90,7 +90,7 @@ fn what_is_not_offered_is_said_plainly() {
 }
 
 #[test]
-fn columns_may_be_called_like_most_words() {
+fn unreserved_keywords_are_valid_column_names() {
     for text in [
         "SELECT json, distinct, key, list, transaction, commit, \"select\" FROM t WHERE type = 1",
         "SELECT json FROM t WHERE p = 1",
@@ -103,7 +103,7 @@ fn columns_may_be_called_like_most_words() {
 }
 
 #[test]
-fn depth_and_length_cost_no_stack() {
+fn deep_or_long_input_does_not_overflow_the_stack() {
     let deep = "(".repeat(10_000);
     for text in [
         format!("SELECT * FROM t WHERE {deep}"),
@@ -146,7 +146,7 @@ fn a_piece() -> impl Strategy<Value = String> {
 
 proptest! {
     #[test]
-    fn law_token_soup_never_panics(pieces in prop::collection::vec(a_piece(), 0..40), in_txn: bool) {
+    fn random_tokens_never_panic(pieces in prop::collection::vec(a_piece(), 0..40), in_txn: bool) {
         let start = if in_txn { "begin transaction " } else { "" };
         let text = format!("{start}{}", pieces.join(" "));
         if let Ok(statement) = parse(&text) {
@@ -155,7 +155,7 @@ proptest! {
     }
 
     #[test]
-    fn law_foreign_bytes_never_panic(kind in 0u8..5, body: Vec<u8>, data: Vec<u8>, rows: Vec<u8>, table in 0u32..2) {
+    fn arbitrary_bytes_never_panic(kind in 0u8..5, body: Vec<u8>, data: Vec<u8>, rows: Vec<u8>, table in 0u32..2) {
         let at = Timestamp::new(Epoch(1), Hlc(1), 0, NodeId(1));
         let blob = Blob { kind, version: 1, bytes: body.clone().into() };
         let key = Key::new(3, TableId(table), b"k");
@@ -166,7 +166,7 @@ proptest! {
     }
 
     #[test]
-    fn law_a_damaged_body_or_damaged_data_never_panics(which in 0usize..3, place: prop::sample::Index, byte: u8, of_data: bool) {
+    fn a_corrupted_body_or_read_never_panics(which in 0usize..3, place: prop::sample::Index, byte: u8, of_data: bool) {
         let mut world = world::World::new();
         world.ok("INSERT INTO accounts (id, kind, balance) VALUES (1, 'a', 5)");
         let text = [

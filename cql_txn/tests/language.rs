@@ -1,4 +1,4 @@
-//! Rules of the language beyond the bank: conditions, assignments, rows, DDL, refusals.
+//! Language rules that SimpleBank does not cover: conditions, assignments, rows, DDL and validation.
 
 mod world;
 
@@ -19,9 +19,9 @@ fn txn(body: &str) -> String {
     format!("BEGIN TRANSACTION {body} COMMIT TRANSACTION")
 }
 
-/// C01: comparing with null is an error that names the way out, with a literal and with a bound value.
+/// Comparing with a literal or bound null is an error that suggests IS NULL.
 #[test]
-fn nothing_compares_with_null() {
+fn comparison_with_null_is_refused() {
     let mut world = grid();
     for op in ["=", "!=", "<", "<=", ">", ">="] {
         let text = |value: &str| {
@@ -68,7 +68,8 @@ fn a_null_column_satisfies_only_not_equal_and_is_null() {
     }
 }
 
-/// C04: two statements that assign one cell have no order, so they are refused; a deletion beside an insert is not one.
+/// Two statements that assign one cell have no order, so they are refused. A row deletion and an insert do not
+/// conflict.
 #[test]
 fn one_cell_is_assigned_by_one_statement() {
     let mut world = grid();
@@ -107,7 +108,7 @@ fn reads_see_the_state_before_so_values_swap() {
 }
 
 #[test]
-fn every_form_of_arithmetic_counts_and_wraps() {
+fn every_form_of_arithmetic_works_and_wraps() {
     let mut world = grid();
     world.ok("INSERT INTO grid (p, q, w, z) VALUES (1, 1, 10, 2147483647)");
     world.ok("INSERT INTO notes (id, body, n) VALUES (1, 'ab', 1)");
@@ -147,7 +148,7 @@ fn rows_come_in_clustering_order_and_a_prefix_selects() {
 }
 
 #[test]
-fn an_update_makes_no_row_that_outlives_its_values() {
+fn a_row_created_by_update_disappears_with_its_last_value() {
     let mut world = grid();
     world.ok("UPDATE notes SET n = 1, ok = true WHERE id = 1");
     assert_eq!(world.rows_of("SELECT * FROM notes WHERE id = 1"), [["1", "null", "1", "true"]]);
@@ -188,9 +189,9 @@ fn ddl_answers_with_its_change_and_the_new_version() {
     assert_eq!(world.error("CREATE TABLE notes (id int PRIMARY KEY)").class, exists);
 }
 
-/// C06: a statement prepared before a DROP does not reach the table of the same name made afterwards.
+/// A statement prepared before a DROP must not reach a new table of the same name.
 #[test]
-fn a_dropped_table_takes_its_prepared_statements_along() {
+fn dropping_a_table_invalidates_its_prepared_statements() {
     let mut world = grid();
     let prepared = world.prepare("SELECT * FROM notes WHERE id = 1").unwrap();
     world.ok("DROP TABLE flat");
@@ -212,7 +213,7 @@ fn select_star_lists_key_clustering_and_the_rest_by_name() {
 }
 
 #[test]
-fn refusals_of_the_binder_have_their_class_and_place() {
+fn binder_errors_have_a_class_and_position() {
     let mut world = grid();
     let write = "UPDATE grid SET w = 1 WHERE p = 1 AND q = 1;";
     for text in [
@@ -273,7 +274,7 @@ fn refusals_of_the_binder_have_their_class_and_place() {
 }
 
 #[test]
-fn options_that_cannot_be_are_config_errors() {
+fn invalid_options_are_config_errors() {
     let mut world = grid();
     for text in [
         "CREATE TABLE t (a int PRIMARY KEY) WITH transactional_mode = 'mixed_reads'",
@@ -289,7 +290,7 @@ fn options_that_cannot_be_are_config_errors() {
 }
 
 #[test]
-fn a_client_timestamp_sets_no_order() {
+fn a_client_timestamp_does_not_order_transactions() {
     let mut world = grid();
     let prepared = world.prepare("UPDATE notes USING TIMESTAMP 9999999999999999 SET n = 1 WHERE id = 1").unwrap();
     assert_eq!(prepared.bind(&[], &world.schema()).unwrap().warnings.len(), 1);

@@ -1,4 +1,4 @@
-//! A request id: the first request with it runs, the others are told what became of it.
+//! Request ids: the first request with an id executes, and retries receive its result.
 
 mod world;
 
@@ -22,7 +22,7 @@ fn balance(world: &mut World) -> String {
 }
 
 #[test]
-fn a_second_request_with_the_id_changes_nothing_and_is_told_the_same() {
+fn a_retry_writes_nothing_and_returns_the_first_result() {
     let mut world = world();
     let seen = "BEGIN TRANSACTION LET a = (SELECT balance FROM accounts WHERE id = 1 AND kind = 'A'); SELECT a.balance; \
                 UPDATE accounts SET balance += 10 WHERE id = 1 AND kind = 'A'; COMMIT TRANSACTION";
@@ -35,7 +35,7 @@ fn a_second_request_with_the_id_changes_nothing_and_is_told_the_same() {
 }
 
 #[test]
-fn a_condition_that_did_not_hold_is_not_judged_again() {
+fn a_failed_condition_is_not_evaluated_again() {
     let mut world = world();
     let insert = "INSERT INTO accounts (id, kind, balance) VALUES (1, 'A', 5) IF NOT EXISTS";
     let first = world.once(insert, &once(1, 1)).expect("runs");
@@ -45,7 +45,7 @@ fn a_condition_that_did_not_hold_is_not_judged_again() {
 }
 
 #[test]
-fn an_id_is_known_for_its_retention_and_then_leaves_no_trace() {
+fn an_id_is_removed_after_its_retention() {
     let mut world = world();
     world.once(PAY, &once(1, 1)).expect("runs");
     world.wait(599);
@@ -59,11 +59,11 @@ fn an_id_is_known_for_its_retention_and_then_leaves_no_trace() {
     world.wait(2);
     world.once(PAY, &once(1, 1)).expect("runs again");
     assert_eq!(balance(&mut world), "120");
-    assert_eq!(kept(&world), before, "the expired one has gone");
+    assert_eq!(kept(&world), before, "the expired record was removed");
 }
 
 #[test]
-fn an_id_belongs_to_one_statement_and_not_to_the_schema() {
+fn an_id_is_refused_for_another_statement_and_for_ddl() {
     let mut world = world();
     world.once(PAY, &once(1, 1)).expect("runs");
     let other = world.once(PAY, &once(1, 2)).expect("refused as it runs").outcome;
@@ -74,7 +74,7 @@ fn an_id_belongs_to_one_statement_and_not_to_the_schema() {
 }
 
 #[test]
-fn what_only_reads_runs_each_time() {
+fn a_read_executes_on_every_retry() {
     let mut world = world();
     let read = "SELECT balance FROM accounts WHERE id = 1 AND kind = 'A'";
     let first = world.once(read, &once(1, 1)).expect("runs");

@@ -1,4 +1,4 @@
-//! Faults that the replay oracle of the simulator has found: most are parts of a statement that did not count from the rows before it.
+//! Regression tests for bugs that the simulator's replay oracle found.
 
 mod world;
 
@@ -21,7 +21,7 @@ fn list(items: &[i32]) -> String {
 
 /// *Source*: [CQL 1.3], all reads observe one state.
 #[test]
-fn indices_of_one_statement_count_in_the_list_before_it() {
+fn in_version_1_list_indices_refer_to_the_list_before_the_statement() {
     for (statement, left) in [
         ("DELETE l[0], l[1] FROM carts WHERE p = 1 AND q = 1", list(&[3])),
         ("DELETE l[1], l[0] FROM carts WHERE p = 1 AND q = 1", list(&[3])),
@@ -40,7 +40,7 @@ fn indices_of_one_statement_count_in_the_list_before_it() {
     }
 }
 
-/// A static column is one cell, however many rows a statement names. *Source*: [CQL 1.6].
+/// A static column is one cell, however many rows a statement names.
 #[test]
 fn a_static_column_is_changed_once_for_all_rows_of_a_statement() {
     let mut world = carts();
@@ -53,14 +53,14 @@ fn a_static_column_is_changed_once_for_all_rows_of_a_statement() {
 }
 
 #[test]
-fn beside_a_count_a_plain_column_shows_the_first_row_even_if_it_is_null() {
+fn a_column_beside_an_aggregate_comes_from_the_first_row_even_if_null() {
     let mut world = carts();
     world.ok("INSERT INTO carts (p, q, n) VALUES (1, 0, 5)");
     assert_eq!(world.rows_of("SELECT count(*), q, l, n FROM carts WHERE p = 1"), [["2", "0", "null", "5"]]);
     assert_eq!(world.rows_of("SELECT max(q), l FROM carts WHERE p = 9"), [["null", "null"]]);
 }
 
-/// A driver binds the key of every statement of a batch on its own. *Source*: [CQL 1.9].
+/// A driver binds the partition key separately for each statement of a batch.
 #[test]
 fn a_batch_with_if_may_name_its_one_partition_by_markers() {
     let mut world = carts();

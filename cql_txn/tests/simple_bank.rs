@@ -73,7 +73,7 @@ fn expected(rows: [(i64, i64); 4]) -> Vec<(String, String)> {
 }
 
 #[test]
-fn literals_move_the_money_they_name() {
+fn transactions_with_literals_update_the_balances() {
     let mut world = bank();
     world.ok(&transfer_text("1"));
     assert_eq!(all(&mut world), expected([(99, 1001), (100, 1000), (100, 1000), (100, 1000)]));
@@ -106,7 +106,7 @@ fn markers_do_the_same_as_literals() {
 }
 
 #[test]
-fn kinds_and_keys_are_those_of_the_table_of_transactions() {
+fn each_transaction_has_the_expected_kind_and_keys() {
     let world = bank();
     for (text, keys, kind, ephemeral) in [
         (balance_text("1"), 1, TxnKind::Read, true),
@@ -128,7 +128,7 @@ fn a_named_marker_gives_its_name_to_the_variable() {
     assert_eq!(names, ["payer", "payee"]);
 }
 
-/// C03: an increment of what does not exist writes nothing, says so, and leaves the rest of the transaction alone.
+/// An increment of a missing value writes nothing and warns. The rest of the transaction still applies.
 #[test]
 fn arithmetic_on_a_missing_row_or_null_writes_nothing_and_warns() {
     let mut world = bank();
@@ -145,7 +145,7 @@ fn arithmetic_on_a_missing_row_or_null_writes_nothing_and_warns() {
 }
 
 #[test]
-fn a_guard_keeps_the_debit_when_there_is_no_one_to_credit() {
+fn a_condition_prevents_the_debit_when_the_payee_is_missing() {
     let mut world = bank();
     let text = in_transaction(
         "LET to = (SELECT balance FROM accounts WHERE id=9 AND kind='CHECKING');
@@ -160,7 +160,7 @@ fn a_guard_keeps_the_debit_when_there_is_no_one_to_credit() {
     assert_eq!(world.rows_of("SELECT balance FROM accounts WHERE id = 1 AND kind = 'CHECKING'"), [["100"]]);
 }
 
-/// C05: names and number of columns are fixed by the text, whatever there is.
+/// The statement alone determines the result columns, whether or not the rows exist.
 #[test]
 fn a_missing_account_is_a_null_in_a_row_of_fixed_shape() {
     let mut world = bank();

@@ -83,7 +83,7 @@ fn one_static_cell_is_assigned_by_one_statement() {
 }
 
 #[test]
-fn a_collection_changed_beside_a_deletion_starts_empty() {
+fn a_transaction_that_deletes_a_row_changes_its_collection_from_empty() {
     let mut world = world();
     world.ok("INSERT INTO bag (id, st, n) VALUES (1, {1, 2}, 5)");
     world.ok(&txn("UPDATE bag SET st += {3} WHERE id = 1; DELETE FROM bag WHERE id = 1;"));
@@ -131,7 +131,7 @@ fn markers_stand_inside_collections_and_bound_sets_are_sorted() {
 }
 
 #[test]
-fn a_statement_with_if_tells_whether_it_was_applied_and_what_stood_in_the_way() {
+fn a_conditional_statement_returns_applied_and_the_tested_values() {
     let mut world = world();
     world.ok("INSERT INTO grid (p, q, w, z) VALUES (1, 1, 10, 5)");
     for (text, wanted) in [
@@ -155,7 +155,7 @@ fn a_statement_with_if_tells_whether_it_was_applied_and_what_stood_in_the_way() 
 }
 
 #[test]
-fn of_two_statements_of_a_batch_the_later_one_wins() {
+fn a_batch_keeps_the_greater_value_and_all_appends() {
     let mut world = world();
     world.ok("BEGIN BATCH UPDATE grid SET w = 1 WHERE p = 1 AND q = 1; UPDATE grid SET w = 2 WHERE p = 1 AND q = 1; \
          UPDATE bag SET li += [1] WHERE id = 1; UPDATE bag SET li += [2] WHERE id = 1; APPLY BATCH");
@@ -176,7 +176,7 @@ fn aggregates_count_all_rows_whatever_the_limit() {
 }
 
 #[test]
-fn a_table_changes_and_is_emptied() {
+fn alter_and_truncate_take_effect() {
     let mut world = world();
     world.ok("INSERT INTO grid (p, q, w, z) VALUES (1, 1, 10, 5)");
     world.ok("ALTER TABLE grid DROP z");
@@ -199,7 +199,7 @@ fn a_table_changes_and_is_emptied() {
 }
 
 #[test]
-fn a_type_in_use_stays_and_its_fields_change_alone() {
+fn a_type_in_use_cannot_be_dropped_and_its_fields_are_assignable() {
     let mut world = world();
     world.ok("CREATE TYPE person (height int, age int)");
     world.ok("CREATE TABLE people (id int PRIMARY KEY, who person) WITH transactional_mode = 'full'");
@@ -307,7 +307,7 @@ fn in_with_a_list_selects_rows_to_write_too() {
 }
 
 #[test]
-fn writes_that_select_nothing_leave_a_read_or_nothing() {
+fn writes_that_select_no_row_bind_as_a_read_or_no_transaction() {
     let mut world = world();
     world.ok("INSERT INTO grid (p, q, w) VALUES (1, 1, 10)");
     let before = world.rows.clone();
@@ -337,7 +337,7 @@ fn writes_that_select_nothing_leave_a_read_or_nothing() {
 }
 
 #[test]
-fn conditions_of_a_statement_look_into_values() {
+fn conditions_test_elements_and_fields() {
     let mut world = world();
     world.ok("CREATE TYPE pt (x int, y int)");
     world.ok("CREATE TABLE spot (id int PRIMARY KEY, at pt, n int) WITH transactional_mode = 'full'");
@@ -431,7 +431,7 @@ fn values_with_a_ttl_are_gone_after_it() {
 }
 
 #[test]
-fn a_ttl_is_bound_within_its_bounds() {
+fn a_bound_ttl_is_range_checked() {
     let mut world = world();
     let insert = world.prepare("INSERT INTO grid (p, q, w) VALUES (1, 1, 1) USING TTL ?").unwrap();
     assert_eq!((&*insert.variables()[0].name, &insert.variables()[0].ty), ("[ttl]", &Type::Int));
@@ -478,7 +478,7 @@ fn functions_give_values_when_a_statement_is_bound() {
 }
 
 #[test]
-fn a_cast_says_the_type_of_a_value() {
+fn a_cast_sets_the_type_of_a_value() {
     let mut world = world();
     world.ok("INSERT INTO grid (p, q, w) VALUES ((int) 1, 1, (int) 5)");
     assert_eq!(world.rows_of("SELECT w FROM grid WHERE p = (int) 1 AND q IN ((int) 1)"), [["5"]]);
@@ -486,7 +486,7 @@ fn a_cast_says_the_type_of_a_value() {
     assert_eq!(prepared.variables()[0].ty, Type::List(Box::new(Type::Int)));
     for wrong in ["(bigint) 5", "(text) 'x'", "(int) 'x'", "(nosuch) 5"] {
         let error = world.error(&format!("UPDATE grid SET w = {wrong} WHERE p = 1 AND q = 1"));
-        // a type that is not known may have been made elsewhere
+        // An unknown type may have been created through another node.
         assert_eq!(error.class, if wrong.contains("nosuch") { Class::Missing } else { Class::Invalid }, "{wrong}");
     }
 }

@@ -1,4 +1,4 @@
-//! Names and types: a parsed statement and a schema become a prepared one. *Source*: [CQL 1.4, 1.5, 1.8].
+//! The binder: resolves names and checks types against a schema, turning a parsed statement into a prepared one.
 
 mod ddl;
 mod function;
@@ -27,13 +27,13 @@ use crate::value::{Type, parts};
 use prepared::Extra;
 use std::borrow::Cow;
 
-/// Gives meaning to `statement` under `schema`; unqualified tables are those of `keyspace`.
+/// Prepares `statement` against `schema`. Unqualified table names refer to `keyspace`.
 ///
-/// *Errors*: everything of [CQL 1.8] that can be told before values are bound, in the order given there.
+/// Reports the errors that depend neither on bound values nor on the cluster version.
 pub fn prepare(statement: &Statement, schema: &Schema, keyspace: Option<&str>) -> Result<Prepared, Error> {
     if let Some(action) = ddl::action(&statement.kind, schema, keyspace)? {
         return match statement.markers.first() {
-            Some(marker) => Err(Error::syntax(marker.at, "a statement on the schema takes no bind markers")),
+            Some(marker) => Err(Error::syntax(marker.at, "a schema statement cannot contain bind markers")),
             None => Ok(Prepared::without_template(action, schema.version)),
         };
     }
@@ -43,12 +43,12 @@ pub fn prepare(statement: &Statement, schema: &Schema, keyspace: Option<&str>) -
         StatementKind::Mutation(mutation) => binder.single(std::slice::from_ref(mutation))?,
         StatementKind::Batch(batch) => binder.batch(batch)?,
         StatementKind::Transaction(transaction) => binder.transaction(transaction)?,
-        _ => return Err(Error::server("a statement on the schema was not recognised as one")),
+        _ => return Err(Error::server("internal error: the binder does not handle this schema statement")),
     };
     Ok(binder.finish(result))
 }
 
-/// A table that the statement names, and those of its columns that it uses: the key first.
+/// A table and the columns that the statement uses, primary key columns first.
 struct UsedTable<'a> {
     keyspace: &'a Keyspace,
     table: &'a Table,
@@ -62,11 +62,11 @@ struct UsedLet<'a> {
     name: &'a str,
     read: usize,
     table: usize,
-    /// `None` is all of them.
+    /// `None` is `SELECT *`.
     columns: Option<Vec<usize>>,
 }
 
-/// A statement on its way from names to numbers.
+/// The state of preparing one statement.
 struct Binder<'a> {
     schema: &'a Schema,
     keyspace: Option<&'a str>,
@@ -75,13 +75,13 @@ struct Binder<'a> {
     tables: Vec<UsedTable<'a>>,
     lets: Vec<UsedLet<'a>>,
     template: Template,
-    /// Computed when values are bound, and numbered behind the markers.
+    /// Function calls and JSON rows. Their values are computed at bind time and numbered after the markers.
     extras: Vec<Extra>,
-    /// How many values they give.
+    /// The number of values that `extras` produce.
     hidden: usize,
     warnings: Vec<String>,
     in_transaction: bool,
-    /// A statement with IF of its own, or a batch with one.
+    /// Whether the statement, or any statement of the batch, has an IF clause.
     is_conditional: bool,
     /// What the IF clauses of the statement or batch test.
     tested: single::Tested,
@@ -148,7 +148,7 @@ impl<'a> UsedTable<'a> {
         Self { keyspace, table, columns, is_read: false, is_written: false }
     }
 
-    /// The place of `column` among the columns used, which it joins if it is new.
+    /// The index of `column` among the used columns. Adds it if necessary.
     fn index_of(&mut self, column: &'a Column) -> usize {
         self.columns.iter().position(|known| known.id == column.id).unwrap_or_else(|| {
             self.columns.push(column);

@@ -1,4 +1,4 @@
-//! Writes: INSERT, UPDATE and DELETE.
+//! Binds INSERT, UPDATE and DELETE.
 
 use super::names::{Given, GivenValues, Restricted};
 use super::part::Usage;
@@ -241,7 +241,7 @@ impl Binder<'_> {
         self.template.writes.push(WriteUse { partition, kind, rows, times, assignments, at });
     }
 
-    /// A column that is not part of the key.
+    /// Resolves a column to be written. Fails for a primary key column.
     fn assignable(&mut self, table: usize, name: &Name) -> Result<usize, Error> {
         let column = self.column(table, name)?;
         if !self.tables[table].is_key(column) {
@@ -275,21 +275,27 @@ impl Binder<'_> {
             let operand = self.operand(table, column, &of.operand)?;
             return Ok(self.set(table, column, operand, at));
         }
-        let knows = match (&ty, of.op) {
+        let is_supported = match (&ty, of.op) {
             (Type::List(_), _) => true,
             (_, AssignmentOp::Prepend) => {
-                return Err(Error::invalid(at, format!("column {name} is no list; write {name} = {name} + value")));
+                return Err(Error::invalid(
+                    at,
+                    format!("cannot prepend to column {name}, which is not a list; write {name} = {name} + value"),
+                ));
             }
             (Type::Set(_) | Type::Map(_), _) => true,
             (Type::Text | Type::Ascii, op) => op == AssignmentOp::Add,
             (ty, _) => is_number(ty),
         };
-        if !knows {
+        if !is_supported {
             let sign = if of.op == AssignmentOp::Add { '+' } else { '-' };
-            return Err(Error::invalid(at, format!("column {name} of type {} knows no '{sign}'", ty.cql_name())));
+            return Err(Error::invalid(
+                at,
+                format!("column {name} of type {} does not support '{sign}'", ty.cql_name()),
+            ));
         }
         if !self.in_transaction && !self.is_conditional && !ty.is_open_collection() {
-            let message = format!("column {name} depends on its old value; do this inside BEGIN TRANSACTION");
+            let message = format!("arithmetic on column {name} requires an IF condition or BEGIN TRANSACTION");
             return Err(Error::invalid(at, message));
         }
         let mut spec = self.tables[table].spec(self.column_at(table, column));
@@ -313,7 +319,7 @@ impl Binder<'_> {
         Ok(AssignmentUse { column, op, operand, read, is_static, part: PartUse::Whole, at })
     }
 
-    /// A part of a column is assigned, or removed if `operand` is null.
+    /// Assigns an element or field, or removes it if `operand` is null.
     fn part_assignment(
         &mut self,
         table: usize,
@@ -325,7 +331,8 @@ impl Binder<'_> {
         let is_removal = operand == OperandUse::Value(Source::Null);
         let is_fitting = spec.ty.is_open() && (is_removal || !matches!(spec.ty, Type::Set(_)));
         if !is_fitting {
-            let message = format!("no part of column {} of type {} can be assigned", name.text, spec.ty.cql_name());
+            let message =
+                format!("cannot assign an element or field of column {} of type {}", name.text, spec.ty.cql_name());
             return Err(Error::invalid(name.at, message));
         }
 
@@ -334,9 +341,9 @@ impl Binder<'_> {
         Ok(AssignmentUse { column, op: Op::Put, operand, read, is_static, part, at: name.at })
     }
 
-    /// Adds the read of the value that an assignment starts from.
+    /// Adds the read of the column's old value, and returns its index.
     fn old_value(&mut self, table: usize, restricted: &Restricted, column: usize) -> usize {
-        // Adding to a set is no reading for the one who may only write, although it is done by reading.
+        // Changing a set, map or user type needs no SELECT permission, although it is implemented with a read.
         let ty = &self.column_at(table, column).ty;
         self.tables[table].is_read |= !ty.is_open() || matches!(ty, Type::List(_));
         let with_ttl = [column, column | usize::from(TIME_TO_LIVE)];
@@ -379,7 +386,7 @@ impl Binder<'_> {
     ) -> Result<(), Error> {
         let Some(condition) = of else { return Ok(()) };
         if self.in_transaction {
-            let message = "a statement inside a transaction takes no IF; use IF … THEN … END IF";
+            let message = "a statement inside a transaction cannot have its own IF; use IF … THEN … END IF";
             return Err(Error::invalid(condition.at, message));
         }
         if let Some(at) = using.timestamp.as_ref().or(self.batch_time.as_ref()).map(|term| term.at) {
@@ -388,16 +395,17 @@ impl Binder<'_> {
         self.row_condition(table, restricted, condition)
     }
 
-    /// A collection is one value with one expiry: a part of it cannot have another. *Source*: docs/decisions.md, Language.
+    /// Refuses USING TTL on a partial update, because a collection is stored as one cell with one expiry.
     fn refuse_ttl_of_parts(&self, table: usize, using: &Using, assignments: &[AssignmentUse]) -> Result<(), Error> {
         let is_part = |of: &&AssignmentUse| of.op != Op::Set && self.column_at(table, of.column).ty.is_open();
         let (Some(ttl), Some(part)) = (&using.ttl, assignments.iter().find(is_part)) else { return Ok(()) };
         let name = &self.column_at(table, part.column).name;
-        let message = format!("a part of column {name} has no TTL of its own; assign the whole column");
+        let message =
+            format!("USING TTL is not supported when changing part of column {name}; assign the whole column");
         Err(Error::invalid(ttl.at, message))
     }
 
-    /// What a statement says about the times of its values.
+    /// Binds the USING clause of a statement.
     fn times(&mut self, table: usize, using: &Using) -> Result<Times, Error> {
         let key = self.tables[table].spec(self.column_at(table, 0));
         let spec = |name: &str, ty| ColumnSpec { name: name.to_owned(), ty, ..key.clone() };
@@ -405,7 +413,7 @@ impl Binder<'_> {
         let timestamp = using.timestamp.as_ref().or(batch_time.as_ref());
         for (clause, term) in [("TIMESTAMP", timestamp), ("TTL", using.ttl.as_ref())] {
             if let Some(term) = term.filter(|_| self.in_transaction) {
-                let message = format!("USING {clause} has no meaning inside a transaction; leave it out");
+                let message = format!("USING {clause} is not allowed inside a transaction; remove it");
                 return Err(Error::invalid(term.at, message));
             }
         }

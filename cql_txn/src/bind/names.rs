@@ -1,4 +1,4 @@
-//! Tables, columns, terms and WHERE clauses.
+//! Resolves table and column names, and binds the primary key restrictions of a WHERE clause.
 
 use super::{Binder, ColumnSpec, UsedTable};
 use crate::ast::{Comparison, Name, Relation, RelationTest, TableName, Term};
@@ -9,13 +9,13 @@ use crate::value::Type;
 
 /// What a WHERE clause selects.
 pub(super) struct Restricted {
-    /// Index of the partition use.
+    /// Index into the template's partitions.
     pub(super) partition: usize,
-    /// The rows within it.
+    /// The rows within each partition.
     pub(super) rows: RowsUse,
     /// Whether every clustering column is given by `=` or IN.
     pub(super) is_every_row: bool,
-    /// Whether it is one row at most.
+    /// Whether the clause selects at most one row.
     pub(super) is_one_row: bool,
     /// Whether the partition key is given by `=`.
     pub(super) is_one_partition: bool,
@@ -42,7 +42,7 @@ pub(super) enum GivenValues<'t> {
 }
 
 impl GivenValues<'_> {
-    /// Where they stand, or else `at`.
+    /// The position of the first value in the text, or `at` if there is none.
     fn at(&self, at: At) -> At {
         match self {
             Self::One(term) | Self::List(term) => term.at,
@@ -52,7 +52,7 @@ impl GivenValues<'_> {
 }
 
 impl<'a> Binder<'a> {
-    /// The index of the table called `name` among those used.
+    /// Resolves a table name to its index among the used tables.
     pub(super) fn table(&mut self, name: &TableName) -> Result<usize, Error> {
         let keyspace_name = match (&name.keyspace, self.keyspace) {
             (Some(keyspace), _) => &*keyspace.text,
@@ -77,7 +77,7 @@ impl<'a> Binder<'a> {
         }))
     }
 
-    /// The index of the column called `name` among those used of `table`.
+    /// Resolves a column name to its index among the used columns of `table`.
     pub(super) fn column(&mut self, table: usize, name: &Name) -> Result<usize, Error> {
         let used = &mut self.tables[table];
         match used.table.column(&name.text) {
@@ -106,7 +106,7 @@ impl<'a> Binder<'a> {
         Ok(KeyPart { choices, ty, descending, name, at: given.at(At::NOWHERE) })
     }
 
-    /// `IN ?`
+    /// Binds the marker of `IN ?`.
     pub(super) fn list(&mut self, table: usize, column: usize, term: &Term) -> Result<Choices, Error> {
         let spec = self.tables[table].spec(self.column_at(table, column));
         let (name, ty) = (format!("in({})", spec.name), Type::List(Box::new(spec.ty.clone())));
@@ -122,7 +122,8 @@ impl<'a> Binder<'a> {
         Ok(source)
     }
 
-    /// The rows that `relations` select: a whole partition key, clustering columns from the first on, and bounds of the next.
+    /// Binds a WHERE clause. It must give the whole partition key, and may give leading clustering columns and bounds
+    /// on the next one.
     pub(super) fn restrict(&mut self, table: usize, relations: &[Relation], at: At) -> Result<Restricted, Error> {
         let (mut given, mut bounds): (Vec<Given<'_>>, Vec<(usize, Comparison, &Term)>) = (Vec::new(), Vec::new());
         for relation in relations {
@@ -131,12 +132,12 @@ impl<'a> Binder<'a> {
             if matches!(relation.test, RelationTest::Token(_)) {
                 return Err(Error::invalid(
                     name.at,
-                    "a range of tokens cannot be read here; restrict the partition key by '='",
+                    "token() is not allowed in this statement; restrict the partition key with '='",
                 ));
             }
             if !self.tables[table].is_key(column) {
                 let message =
-                    format!("column {} is not part of the primary key; rows are found by their key", name.text);
+                    format!("column {} is not part of the primary key and cannot be restricted here", name.text);
                 return Err(Error::invalid(name.at, message));
             }
             let twice = || Error::invalid(name.at, format!("column {} is restricted twice", name.text));
@@ -145,7 +146,10 @@ impl<'a> Binder<'a> {
                 RelationTest::In(terms) => GivenValues::Each(terms),
                 RelationTest::InList(term) => GivenValues::List(term),
                 RelationTest::Compare(Comparison::Ne, _) => {
-                    return Err(Error::invalid(name.at, "'!=' does not select rows"));
+                    return Err(Error::invalid(
+                        name.at,
+                        "'!=' in WHERE is supported only in a SELECT with ALLOW FILTERING",
+                    ));
                 }
                 RelationTest::Compare(..) if given.iter().any(|(known, _)| *known == column) => return Err(twice()),
                 RelationTest::Compare(comparison, term) => {
@@ -162,7 +166,7 @@ impl<'a> Binder<'a> {
         self.restricted(table, &given, &bounds, at)
     }
 
-    /// The same of key columns and their terms.
+    /// Like [`Self::restrict`], for key columns that are already resolved.
     pub(super) fn restricted(
         &mut self,
         table: usize,
@@ -177,7 +181,7 @@ impl<'a> Binder<'a> {
         for column in 0..partition_count {
             let Some(values) = values_of(column) else {
                 let name = &self.column_at(table, column).name;
-                let message = format!("column {name} of the partition key is not given; restrict it by '='");
+                let message = format!("partition key column {name} is missing; restrict it with '=' or IN");
                 return Err(Error::invalid(at, message));
             };
             parts.push(self.key_part(table, column, values)?);
@@ -191,7 +195,8 @@ impl<'a> Binder<'a> {
                 && !is_next
             {
                 let name = &self.column_at(table, column).name;
-                let message = format!("clustering column {name} is given, but not the one before it");
+                let message =
+                    format!("clustering column {name} requires '=' or IN on all preceding clustering columns");
                 return Err(Error::invalid(at, message));
             }
             if let Some(values) = values_of(column) {

@@ -1,4 +1,4 @@
-//! A prepared statement and its bindings.
+//! Prepared statements, and binding values to them.
 
 use super::json::JsonRow;
 use crate::ddl::Ddl;
@@ -13,13 +13,13 @@ use protocol::{Blob, ClusterVersion, Key, Semantics, Timestamp, TxnId, TxnKind};
 /// A column of a result or a bind variable.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ColumnSpec {
-    /// Its keyspace.
+    /// The keyspace name.
     pub keyspace: String,
-    /// Its table.
+    /// The table name.
     pub table: String,
-    /// Its name in the result; of a variable the name of the marker or of the column it is for.
+    /// The result column's name. For a variable, the marker's name or one derived from its column.
     pub name: String,
-    /// Its type.
+    /// The CQL type.
     pub ty: Type,
 }
 
@@ -33,7 +33,7 @@ impl Default for ColumnSpec {
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Action {
-    /// Changes the keyspace of the connection; it exists. Runs no transaction.
+    /// Switches the connection to this existing keyspace. Runs no transaction.
     Use(String),
     /// Changes the schema, by a transaction on the schema's key.
     Ddl(Ddl),
@@ -44,13 +44,13 @@ pub enum Action {
 /// A table that a statement touches, for permissions.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TableAccess {
-    /// Its keyspace.
+    /// The keyspace name.
     pub keyspace: String,
-    /// Its name.
+    /// The table name.
     pub table: String,
-    /// SELECT is needed.
+    /// Whether the statement needs SELECT permission.
     pub is_read: bool,
-    /// MODIFY is needed.
+    /// Whether the statement needs MODIFY permission.
     pub is_written: bool,
 }
 
@@ -68,16 +68,16 @@ pub struct Prepared {
     extras: Vec<Extra>,
 }
 
-/// What gives values of its own when a statement is bound.
+/// An expression that is evaluated at bind time.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) enum Extra {
-    /// One value.
+    /// A function call, which gives one value.
     Call(Call),
-    /// One for each column of a table.
+    /// An INSERT JSON object, which gives one value per column of the table.
     Json(JsonRow),
 }
 
-/// A value that a statement gives itself.
+/// A value computed from an [`Extra`].
 pub(crate) enum Given {
     Null,
     NotSet,
@@ -100,22 +100,20 @@ impl Given {
 pub struct Bound {
     /// Read or Write.
     pub kind: TxnKind,
-    /// Its keys, sorted, each once; none only if it is settled.
+    /// The keys, sorted and unique. Empty exactly when `settled` is set.
     pub keys: Vec<Key>,
-    /// Its body.
+    /// The encoded plan or DDL statement.
     pub body: Blob,
-    /// Whether it may be run as an ephemeral read instead: it only reads, and one key only.
+    /// Whether the transaction only reads one key, so that it can run as an ephemeral read.
     pub ephemeral_candidate: bool,
-    /// What the client should know beside the result.
+    /// Warnings to send with the result.
     pub warnings: Vec<String>,
-    /// Its result, if that is known without running it: it names no key.
+    /// The result, if the statement selects no partition and so needs no transaction.
     pub settled: Option<Blob>,
 }
 
 impl Bound {
-    /// The same, to run once for all requests with the id of `once`.
-    ///
-    /// *Errors*: a statement on the schema.
+    /// Attaches a request id, so that retries take effect only once. Fails for DDL.
     pub fn once(mut self, once: &Once) -> Result<Self, Error> {
         once.guard(self.kind, &mut self.keys, &mut self.body)?;
         Ok(self)
@@ -139,7 +137,7 @@ impl Prepared {
             .partitions
             .iter()
             .find_map(|partition| partition.parts.iter().map(KeyPart::only_marker).collect::<Option<Vec<u16>>>());
-        // What a function gives is no value that a client could route by.
+        // A driver cannot route by a value that the server computes.
         let are_values = |markers: &Vec<u16>| markers.iter().all(|index| usize::from(*index) < variables.len());
         let key_markers = key_markers.filter(are_values).unwrap_or_default();
         let (action, extras) = (Action::Txn, Vec::new());
@@ -150,12 +148,12 @@ impl Prepared {
         Self { extras, ..self }
     }
 
-    /// Whether it calls functions, so that it is bound by [`Self::bind_at`].
+    /// Whether the statement calls functions, so that [`Self::bind_at`] needs a [`Moment`].
     pub fn needs_moment(&self) -> bool {
         self.extras.iter().any(|extra| matches!(extra, Extra::Call(_)))
     }
 
-    /// What it does.
+    /// The kind of statement.
     pub fn action(&self) -> &Action {
         &self.action
     }
@@ -169,24 +167,23 @@ impl Prepared {
         &self.variables
     }
 
-    /// Which variables make up a partition key, in the order of the key; empty if none is bound as a whole.
-    ///
-    /// A hint for routing, nothing more.
+    /// The variables that make up a partition key, in key order, as a routing hint for drivers. Empty if no partition
+    /// key consists of markers alone.
     pub fn partition_key_markers(&self) -> &[u16] {
         &self.key_markers
     }
 
-    /// The columns of its rows; `None` if it answers with none.
+    /// The result columns; `None` if the statement returns no rows.
     pub fn result_columns(&self) -> Option<&[ColumnSpec]> {
         self.result.as_deref()
     }
 
-    /// The tables it touches.
+    /// The tables that the statement reads or writes.
     pub fn accesses(&self) -> &[TableAccess] {
         &self.accesses
     }
 
-    /// The version of the schema under which it was prepared.
+    /// The schema version against which the statement was prepared.
     pub fn schema_version(&self) -> u64 {
         self.schema_version
     }
@@ -196,17 +193,18 @@ impl Prepared {
         self.template.versions.check(version)
     }
 
-    /// Fills in `values`, one for each variable.
+    /// Binds one value per variable, for a cluster at the latest version.
     ///
-    /// *Shape*: the same values under the same schema give the same bytes. A transaction whose writes select no row is bound as
-    /// one that only reads; one that names no key at all comes settled.
-    /// *Errors*: wrong number or form of values, null where none may be, two statements that assign one cell, a table that has
-    /// gone since the statement was prepared.
+    /// The same values and schema always give the same bytes. A transaction whose writes select no row is bound as a
+    /// read. One that has no key at all carries its result in [`Bound::settled`].
+    ///
+    /// Fails if the number or form of the values is wrong, two statements of a transaction assign the same cell, or a
+    /// table was dropped after the statement was prepared.
     pub fn bind(&self, values: &[Value<'_>], schema: &Schema) -> Result<Bound, Error> {
         self.bind_at(values, None, schema, ClusterVersion::LATEST)
     }
 
-    /// The same of a statement that may call functions such as `now()`: what they give is decided by `moment`.
+    /// Like [`Self::bind`], for a cluster at `version`. `moment` determines the results of functions such as `now()`.
     pub fn bind_at(
         &self,
         values: &[Value<'_>],
@@ -215,11 +213,11 @@ impl Prepared {
         version: ClusterVersion,
     ) -> Result<Bound, Error> {
         if self.template.scan.is_some() {
-            return Err(Error::server("the partitions of this statement must be found before they can be read"));
+            return Err(Error::server("internal error: a SELECT without a partition key must be run as a scan"));
         }
         self.check(values, schema, version)?;
         match &self.action {
-            Action::Use(_) => Err(Error::server("USE runs no transaction; set the keyspace of the connection")),
+            Action::Use(_) => Err(Error::server("internal error: USE cannot be run as a transaction")),
             Action::Ddl(ddl) => {
                 Ok(self.bound(vec![schema_key(schema.largest_group)], ddl.encode(schema, version)?, TxnKind::Write))
             }
@@ -232,20 +230,20 @@ impl Prepared {
         }
     }
 
-    /// Whether `values` are as many as there are markers, and what the statement names is still there.
+    /// Checks the cluster version, the number of values, and that the statement's tables still exist.
     pub(crate) fn check(&self, values: &[Value<'_>], schema: &Schema, version: ClusterVersion) -> Result<(), Error> {
         self.check_version(version)?;
         if values.len() != self.variables.len() {
             let (wanted, got) = (self.variables.len(), values.len());
             return Err(Error::invalid(
                 At::NOWHERE,
-                format!("the statement has {wanted} bind markers, but {got} values came"),
+                format!("the statement has {wanted} bind markers, but {got} values were given"),
             ));
         }
         self.tables_are_still_there(schema)
     }
 
-    /// With all values, those among them that the statement gives itself, and the partitions that a scan has found.
+    /// Binds `values`, which include the computed ones, and the partitions that a scan has found.
     pub(crate) fn bind_found(
         &self,
         values: &[Value<'_>],
@@ -258,13 +256,13 @@ impl Prepared {
 
     fn bound(&self, keys: Vec<Key>, body: Blob, kind: TxnKind) -> Bound {
         let ephemeral_candidate = kind == TxnKind::Read && keys.len() == 1;
-        // Without a key there is neither an order nor a time to be judged at.
+        // A plan without keys reads no data, so its id and timestamp do not matter.
         let run = || CqlSemantics.execute(&body, TxnId::NONE, Timestamp::NONE, &[]).result;
         let settled = keys.is_empty().then(run);
         Bound { kind, keys, body, ephemeral_candidate, warnings: self.warnings.clone(), settled }
     }
 
-    /// The values that the statement gives itself.
+    /// Evaluates the statement's function calls and JSON rows.
     pub(crate) fn given(
         &self,
         values: &[Value<'_>],
@@ -276,8 +274,9 @@ impl Prepared {
             match extra {
                 Extra::Json(row) => given.extend(row.values(values, schema)?),
                 Extra::Call(call) => {
-                    let moment =
-                        moment.ok_or_else(|| Error::server("a statement with functions was bound without a moment"))?;
+                    let moment = moment.ok_or_else(|| {
+                        Error::server("internal error: a function call was bound without the current time")
+                    })?;
                     given.push(call.value(values, moment, &mut nth)?.map_or(Given::Null, Given::Bytes));
                 }
             }

@@ -1,4 +1,4 @@
-//! SELECT of partitions that it does not name: by token, or all of them; and filters of rows. *Source*: [CQL 1.7, 1.9].
+//! Binds token ranges, full-table scans and ALLOW FILTERING.
 
 use super::names::{GivenValues, Restricted};
 use super::{Binder, ColumnSpec};
@@ -7,17 +7,17 @@ use crate::error::Error;
 use crate::template::{Choices, FilterUse, PartitionUse, RowsUse, Source, TokenUse};
 use crate::value::Type;
 
-/// A WHERE clause, by what becomes of its parts.
+/// A WHERE clause split into key restrictions and filters.
 pub(super) struct Split {
-    /// Whether the partitions must be found first.
+    /// Whether the clause does not name its partitions, so that a scan must list them.
     pub(super) is_scan: bool,
-    /// Those that name rows.
+    /// The relations that select rows by primary key.
     pub(super) keyed: Vec<Relation>,
     pub(super) filters: Vec<FilterUse>,
 }
 
 impl Binder<'_> {
-    /// Tells the relations of a SELECT apart.
+    /// Sorts the relations of a SELECT into key restrictions, token bounds and filters.
     pub(super) fn split(&mut self, table: usize, select: &Select) -> Result<Split, Error> {
         self.check_relations(&select.relations);
         let partition = self.tables[table].table.partition_key();
@@ -61,14 +61,13 @@ impl Binder<'_> {
         let used = &self.tables[table].table;
         let key: Vec<&str> = used.partition_key().iter().map(|column| &*column.name).collect();
         let message = format!(
-            "a restriction of {name} without '=' on all of the partition key ({}) reads every partition in question; \
-             if that is meant, add ALLOW FILTERING",
+            "the restriction on {name} requires filtering; restrict only primary key columns, including the whole partition key ({}), or add ALLOW FILTERING",
             key.join(", ")
         );
         Error::invalid(relation.column.at, message)
     }
 
-    /// Stands for partitions that will be found.
+    /// A placeholder for the partitions that a scan will list.
     pub(super) fn found_partitions(&mut self, table: usize) -> Restricted {
         self.template.partitions.push(PartitionUse { table, parts: Vec::new() });
         Restricted {
@@ -91,7 +90,7 @@ impl Binder<'_> {
             return Err(Error::invalid(at, message));
         }
         if test.comparison == Comparison::Ne {
-            return Err(Error::invalid(at, "'!=' does not make a range of tokens"));
+            return Err(Error::invalid(at, "token() cannot be restricted with '!='"));
         }
         match &test.bound {
             TokenBound::Value(term) => {
@@ -136,7 +135,7 @@ impl Binder<'_> {
             }
             RelationTest::InList(term) => (Comparison::Eq, self.list(table, column, term)?),
             RelationTest::Token(_) => {
-                return Err(Error::invalid(at, "a range of tokens goes with no '=' on the partition key"));
+                return Err(Error::invalid(at, "token() cannot be combined with '=' on the partition key"));
             }
         };
         Ok(FilterUse { column, comparison, choices, at })
@@ -145,7 +144,7 @@ impl Binder<'_> {
     fn compared(&mut self, table: usize, column: usize, term: &Term, relation: &Relation) -> Result<Source, Error> {
         match self.source(table, column, term)? {
             Source::Null => {
-                let message = format!("column {} is compared with null, which no row passes", relation.column.text);
+                let message = format!("column {} cannot be compared with null in WHERE", relation.column.text);
                 Err(Error::invalid(term.at, message))
             }
             source => Ok(source),

@@ -1,4 +1,4 @@
-//! Reads: the SELECT of a statement, of a LET, and references to what was read.
+//! Binds SELECT, LET, and references to the rows of a LET.
 
 use super::part::Usage;
 use super::scan::Split;
@@ -12,12 +12,12 @@ use crate::template::{
 use crate::value::{Type, is_number};
 
 impl<'a> Binder<'a> {
-    /// A SELECT that answers with rows; their columns.
+    /// Binds a SELECT that returns rows to the client, and returns its result columns.
     pub(super) fn returning_select(&mut self, select: &Select) -> Result<Vec<ColumnSpec>, Error> {
         if self.in_transaction {
             let first = select.clauses.order_by.first().map(|(name, _)| name.at);
             if let Some(at) = first.or(select.clauses.group_by.first().map(|name| name.at)) {
-                return Err(Error::invalid(at, "the SELECT of a transaction takes neither ORDER BY nor GROUP BY"));
+                return Err(Error::invalid(at, "ORDER BY and GROUP BY are not allowed inside a transaction"));
             }
         }
         if let Some(name) = select.clauses.group_by.first() {
@@ -36,7 +36,7 @@ impl<'a> Binder<'a> {
         Ok(specs)
     }
 
-    /// What a selection shows: its items, and how they look in a result.
+    /// Binds the select list. Returns its items and their result columns.
     fn selected(&mut self, table: usize, selection: &Selection) -> Result<(Vec<ItemUse>, Vec<ColumnSpec>), Error> {
         let (mut items, mut specs) = (Vec::new(), Vec::new());
         match selection {
@@ -82,7 +82,7 @@ impl<'a> Binder<'a> {
         if matches!(function, Function::WriteTime | Function::Ttl) {
             let word = function.name();
             if self.tables[table].is_key(column) {
-                return Err(Error::invalid(at, format!("column {} of the key has no {word}", spec.name)));
+                return Err(Error::invalid(at, format!("{word}() cannot be used on primary key column {}", spec.name)));
             }
             let ty = if function == Function::Ttl { Type::Int } else { Type::BigInt };
             spec = ColumnSpec { name: format!("{word}({})", spec.name), ty, ..spec };
@@ -90,7 +90,10 @@ impl<'a> Binder<'a> {
             self.refuse_aggregate(at)?;
             if matches!(function, Function::Sum | Function::Avg) && !is_number(&spec.ty) {
                 let (word, ty) = (function.name(), spec.ty.cql_name());
-                return Err(Error::invalid(at, format!("column {} of type {ty} has no {word}", spec.name)));
+                return Err(Error::invalid(
+                    at,
+                    format!("{word}() requires a number, but column {} has type {ty}", spec.name),
+                ));
             }
             self.prefers_v2 |=
                 function == Function::Sum && matches!(spec.ty, Type::Decimal | Type::Float | Type::Double);
@@ -102,14 +105,14 @@ impl<'a> Binder<'a> {
         Ok((ItemUse { function: Some(function), column: Some(column), part, at }, spec))
     }
 
-    /// `token(…)` of all columns of the partition key in their order.
+    /// Binds `token(…)`, which must name all partition key columns in order.
     fn selected_token(&self, table: usize, selector: &Selector) -> Result<(ItemUse, ColumnSpec), Error> {
         let at = selector.column.at;
         let key = self.tables[table].table.partition_key();
         let names: Vec<&str> = key.iter().map(|column| &*column.name).collect();
         let given = std::iter::once(&selector.column).chain(&selector.others);
         if !given.map(|name| &*name.text).eq(names.iter().copied()) {
-            let message = format!("token takes the columns of the partition key in their order: {}", names.join(", "));
+            let message = format!("token() requires the partition key columns in order: {}", names.join(", "));
             return Err(Error::invalid(at, message));
         }
         let spec = self.tables[table].spec(self.column_at(table, 0));
@@ -119,12 +122,13 @@ impl<'a> Binder<'a> {
 
     fn refuse_aggregate(&self, at: At) -> Result<(), Error> {
         match self.in_transaction {
-            true => Err(Error::invalid(at, "a transaction selects no aggregates such as count")),
+            true => Err(Error::invalid(at, "aggregates such as count() are not allowed inside a transaction")),
             false => Ok(()),
         }
     }
 
-    /// Adds a read of what `items` and filters need; its index, and the limit if it is one of rows that pass the filters.
+    /// Adds the read for `items` and the filters. Returns its index, and the LIMIT if that applies after filters or
+    /// aggregates.
     fn read(
         &mut self,
         table: usize,
@@ -138,12 +142,12 @@ impl<'a> Binder<'a> {
             false => self.restrict(table, &split.keyed, select.at)?,
         };
         if self.in_transaction && !restricted.is_one_partition && (is_let || select.limit.is_some()) {
-            let message = "IN on the partition key goes with neither LET nor LIMIT in a transaction";
+            let message = "in a transaction, IN on the partition key cannot be used with LET or LIMIT";
             return Err(Error::invalid(select.at, message));
         }
         let must_be_one = is_let && !restricted.is_one_row;
         if must_be_one && select.limit.is_none() {
-            let message = "LET reads one row: restrict every primary key column by '=' or say LIMIT 1";
+            let message = "LET must read one row: restrict every primary key column with '=' or add LIMIT 1";
             return Err(Error::invalid(select.at, message));
         }
         let limit = match &select.limit {
@@ -176,14 +180,14 @@ impl<'a> Binder<'a> {
         }
         let average = items.iter().find(|item| split.is_scan && item.function == Some(Function::Avg));
         if let Some(item) = average {
-            let message = "avg() needs the partition key by '=': over all partitions ask for sum() and count()";
+            let message = "avg() needs the partition key; across all partitions select sum() and count() instead";
             return Err(Error::invalid(item.at, message));
         }
         self.template.reads.push(ReadUse { partition, rows, by_row: false, limit, per_partition, backwards, columns });
         Ok((self.template.reads.len() - 1, limit_of_passing))
     }
 
-    /// Whether ORDER BY asks for the rows from last to first.
+    /// Whether ORDER BY reverses the table's clustering order.
     fn backwards(&mut self, table: usize, select: &Select, is_one_partition: bool) -> Result<bool, Error> {
         let Some((first, _)) = select.clauses.order_by.first() else { return Ok(false) };
         if !is_one_partition {
@@ -199,22 +203,22 @@ impl<'a> Binder<'a> {
                 }
             })
         };
-        let mut turned = Vec::new();
+        let mut reversed = Vec::new();
         for (name, descends) in &select.clauses.order_by {
             let next = clustering.find(|column| column.name == name.text || !is_fixed(&column.name));
             match next.filter(|column| column.name == name.text) {
-                Some(column) => turned.push(column.descending != *descends),
+                Some(column) => reversed.push(column.descending != *descends),
                 None => {
-                    let message = "ORDER BY names clustering columns in the order of the primary key";
+                    let message = "ORDER BY must name clustering columns in primary key order";
                     return Err(Error::invalid(name.at, message));
                 }
             }
         }
-        if turned.iter().any(|turn| *turn != turned[0]) {
-            let message = "ORDER BY follows the order of the table, or turns all of it round";
+        if reversed.iter().any(|is_reversed| *is_reversed != reversed[0]) {
+            let message = "ORDER BY must follow the table's clustering order or reverse it for all columns";
             return Err(Error::invalid(first.at, message));
         }
-        Ok(turned[0])
+        Ok(reversed[0])
     }
 
     /// What a read must fetch to return `columns`: all but those that can be decoded from the primary key.
@@ -258,7 +262,7 @@ impl<'a> Binder<'a> {
         Ok(())
     }
 
-    /// Resolves a reference to its LET; the table too. Its part is left to the caller.
+    /// Resolves a reference and returns it with its table's index. The caller resolves any element or field.
     pub(super) fn reference(&mut self, reference: &Reference) -> Result<(ReferenceUse, usize), Error> {
         let name = &reference.name;
         let Some(place) = self.lets.iter().position(|known| known.name == name.text) else {
@@ -275,7 +279,7 @@ impl<'a> Binder<'a> {
         Ok((of(Some(column)), table))
     }
 
-    /// Resolves a reference that must name a column or a part of one; what it is and of what type.
+    /// Resolves a reference to a column, element or field, and returns it with its name and type.
     pub(super) fn column_reference(
         &mut self,
         reference: &Reference,

@@ -1,4 +1,4 @@
-//! Statements of their own and batches: INSERT, UPDATE and DELETE, perhaps with IF. *Source*: [CQL 1.9].
+//! Binds batches, and INSERT, UPDATE and DELETE outside a transaction, including their IF clauses.
 
 use super::names::Restricted;
 use super::part::Usage;
@@ -21,12 +21,12 @@ pub(super) struct Tested {
 }
 
 impl Binder<'_> {
-    /// The result's columns, or `None`.
+    /// Binds a batch. Returns the result columns if it has conditions.
     pub(super) fn batch(&mut self, of: &Batch) -> Result<Option<Vec<ColumnSpec>>, Error> {
         self.template.is_batch = true;
         let Using { timestamp, ttl } = &of.using;
         if let Some(ttl) = ttl {
-            return Err(Error::invalid(ttl.at, "a batch takes no TTL"));
+            return Err(Error::invalid(ttl.at, "USING TTL is not allowed on a batch; set it on each statement"));
         }
         if let Some(timestamp) = timestamp {
             self.batch_time = Some(timestamp.clone());
@@ -39,14 +39,14 @@ impl Binder<'_> {
         self.single(&of.mutations)
     }
 
-    /// One mutation, or those of a batch.
+    /// Binds one mutation or those of a batch. Returns the result columns if there are conditions.
     pub(super) fn single(&mut self, mutations: &[Mutation]) -> Result<Option<Vec<ColumnSpec>>, Error> {
         self.is_conditional = mutations.iter().any(|mutation| condition_of(mutation).is_some());
         self.mutations(mutations)?;
         if !self.is_conditional {
             return Ok(None);
         }
-        // keys with markers are compared when they are bound
+        // Keys with markers are compared at bind time.
         let constants = |of: &PartitionUse| {
             of.parts.iter().map(|part| part.constant().map(<[u8]>::to_vec)).collect::<Option<Vec<_>>>()
         };
@@ -54,7 +54,7 @@ impl Binder<'_> {
         let is_one = keys.next().is_none_or(|first| keys.all(|other| other == first));
         if self.tables.len() != 1 || !is_one {
             let at = mutations.iter().find_map(condition_of).map_or_else(Default::default, |condition| condition.at);
-            return Err(Error::invalid(at, "a batch with IF stays within one partition of one table"));
+            return Err(Error::invalid(at, "a batch with IF must stay within one partition of one table"));
         }
         Ok(Some(self.returning_applied(mutations)))
     }
@@ -104,7 +104,7 @@ impl Binder<'_> {
         ColumnSpec { name: "[applied]".to_owned(), ty: Type::Boolean, ..key }
     }
 
-    /// The IF of a statement: a read of its row, and conditions on it.
+    /// Adds the reads and conditions for the IF clause of a statement.
     pub(super) fn row_condition(
         &mut self,
         table: usize,
@@ -233,12 +233,12 @@ impl Binder<'_> {
     fn contained(&mut self, spec: ColumnSpec, term: &Term, is_key: bool) -> Result<Source, Error> {
         let word = if is_key { "CONTAINS KEY" } else { "CONTAINS" };
         let Some(ty) = spec.ty.contained(is_key).cloned() else {
-            let message = format!("column {} of type {} knows no {word}", spec.name, spec.ty.cql_name());
+            let message = format!("column {} of type {} does not support {word}", spec.name, spec.ty.cql_name());
             return Err(Error::invalid(term.at, message));
         };
         let name = format!("{}({})", if is_key { "key" } else { "value" }, spec.name);
         match self.source_of(ColumnSpec { name, ty, ..spec }, term)? {
-            Source::Null => Err(Error::invalid(term.at, format!("{word} takes a value; null is none"))),
+            Source::Null => Err(Error::invalid(term.at, format!("{word} requires a value, got null"))),
             source => Ok(source),
         }
     }

@@ -1,4 +1,4 @@
-//! The parts of a transaction, checked in the order of [CQL 1.8].
+//! Binds BEGIN TRANSACTION. Errors are reported in this order: LET, SELECT, writes, conditions.
 
 use super::{Binder, ColumnSpec};
 use crate::ast::{Condition, ConditionTest, Part, Reference, Returning, Transaction};
@@ -7,7 +7,7 @@ use crate::template::{ConditionUse, Source, TestUse, compared_with_null};
 use crate::value::Type;
 
 impl<'a> Binder<'a> {
-    /// The result's columns, or `None`.
+    /// Binds a transaction. Returns the result columns if it has a SELECT.
     pub(super) fn transaction(&mut self, of: &'a Transaction) -> Result<Option<Vec<ColumnSpec>>, Error> {
         self.in_transaction = true;
         if of.mutations.is_empty() && of.returning.is_none() {
@@ -62,13 +62,13 @@ impl<'a> Binder<'a> {
         Ok(())
     }
 
-    /// An element of a set is itself: there is nothing to compare. *Source*: [CQL 1.4, 1.8 row 23].
+    /// Refuses a comparison with `set[element]`, whose value can only be that element or null.
     fn refuse_set_element(&mut self, reference: &Reference) -> Result<(), Error> {
         let Some(Part::Element(term)) = &reference.part else { return Ok(()) };
         let (of, table) = self.reference(reference)?;
         let is_set = of.column.is_some_and(|column| matches!(self.column_at(table, column).ty.thawed(), Type::Set(_)));
         if is_set {
-            return Err(Error::invalid(term.at, "an element of a set is only IS NULL or IS NOT NULL"));
+            return Err(Error::invalid(term.at, "a set element can only be tested with IS NULL or IS NOT NULL"));
         }
         Ok(())
     }

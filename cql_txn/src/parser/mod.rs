@@ -1,7 +1,6 @@
-//! Tokens to statements: recursive descent with one token of lookahead, and positions kept in the tree.
+//! A recursive-descent parser with one token of lookahead. The tree keeps text positions for error messages.
 //!
-//! The rules that call themselves (values, types) count their depth and stop at [`DEPTH_MAX`].
-//! *Source*: [CQL 1.2, 2].
+//! The recursive rules (values and types) stop at a depth of [`DEPTH_MAX`].
 
 mod ddl;
 mod mutation;
@@ -16,22 +15,22 @@ use crate::error::{At, Error};
 use crate::keyword;
 use crate::lexer::{Kind, Lexer, Symbol, Token};
 
-/// Longest text that is parsed. *Units*: bytes.
+/// The maximum length of a statement, in bytes.
 pub const TEXT_MAX: usize = 16 << 20;
 
-/// Longest list of anything in a text: columns, conditions, statements, markers.
+/// The maximum length of any list in a statement: columns, conditions, statements or markers.
 const LIST_MAX: usize = 4096;
 
-/// Deepest nesting of values and types.
+/// The maximum nesting depth of values and types.
 const DEPTH_MAX: usize = 16;
 
-/// Parses one statement, perhaps followed by semicolons.
+/// Parses one statement with optional trailing semicolons.
 ///
-/// *Errors*: [`crate::Class::Syntax`] where the text leaves the grammar, [`crate::Class::Invalid`] where it uses a part of CQL
-/// that is not offered; both with line and column.
+/// Fails with [`crate::Class::Syntax`] for a grammar error and with [`crate::Class::Invalid`] for unsupported CQL. Both
+/// carry a line and column.
 pub fn parse(text: &str) -> Result<Statement, Error> {
     if text.len() > TEXT_MAX {
-        let message = format!("the statement has {} bytes; the longest accepted has {TEXT_MAX}", text.len());
+        let message = format!("the statement has {} bytes; the maximum is {TEXT_MAX}", text.len());
         return Err(Error::invalid(At { line: 1, column: 1 }, message));
     }
     let mut parser = Parser::new(text)?;
@@ -49,7 +48,7 @@ struct Parser<'a> {
     markers: Vec<Marker>,
     /// References are values only inside a transaction.
     in_transaction: bool,
-    /// Brackets around this place.
+    /// The current nesting depth.
     depth: usize,
 }
 
@@ -120,7 +119,8 @@ impl<'a> Parser<'a> {
         Ok(std::mem::replace(&mut self.token, next))
     }
 
-    /// The kind of the token after this one; a broken one counts as the end and is reported when it is reached.
+    /// Peeks at the token after the current one. An invalid token counts as the end; it is reported when the parser
+    /// reaches it.
     fn second(&self) -> (Kind, &'a str) {
         let mut ahead = self.lexer;
         ahead.next_token().map_or((Kind::End, ""), |token| (token.kind, ahead.slice(token)))
@@ -166,7 +166,7 @@ impl<'a> Parser<'a> {
         Error::invalid(self.token.at, format!("{what} is not supported yet (at {})", self.found()))
     }
 
-    /// This token in words, cut to a readable length.
+    /// The current token for an error message, truncated if it is long.
     fn found(&self) -> String {
         const SHOWN: usize = 40;
         let slice = self.slice();
@@ -177,7 +177,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// An identifier; `what` says in an error what it would have named.
+    /// Parses an identifier. `what` describes the expected name in an error.
     fn name(&mut self, what: &str) -> Result<Name, Error> {
         let text = match self.token.kind {
             Kind::Word if !keyword::is_reserved(self.slice()) => self.slice().to_ascii_lowercase(),
@@ -217,11 +217,11 @@ impl<'a> Parser<'a> {
         if count < LIST_MAX {
             return Ok(());
         }
-        Err(Error::invalid(self.token.at, format!("more than {LIST_MAX} in one list; split the statement")))
+        Err(Error::invalid(self.token.at, format!("a list has more than {LIST_MAX} entries; split the statement")))
     }
 }
 
-/// The inside of a quoted token, its doubled quotes made single.
+/// Strips the quotes from a token and unescapes doubled quotes.
 fn unquote(slice: &str, quote: char) -> String {
     let inside = slice.get(1..slice.len().saturating_sub(1)).unwrap_or_default();
     if !inside.contains(quote) {

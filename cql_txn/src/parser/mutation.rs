@@ -1,4 +1,4 @@
-//! INSERT, UPDATE and DELETE.
+//! Parses INSERT, UPDATE and DELETE.
 
 use super::Parser;
 use crate::ast::{
@@ -85,7 +85,7 @@ impl Parser<'_> {
         let table = self.table_name()?;
         let using = self.using()?;
         if let Some(ttl) = &using.ttl {
-            return Err(Error::syntax(ttl.at, "a DELETE takes no TTL; what it deletes is gone"));
+            return Err(Error::syntax(ttl.at, "USING TTL is not allowed on DELETE"));
         }
         self.expect_word("where")?;
         let relations = self.relations()?;
@@ -111,7 +111,7 @@ impl Parser<'_> {
                 return Err(self.unexpected("TIMESTAMP or TTL"));
             };
             if slot.is_some() {
-                return Err(Error::syntax(self.token.at, "this clause is given twice"));
+                return Err(Error::syntax(self.token.at, "USING may set TTL and TIMESTAMP only once each"));
             }
             self.advance()?;
             *slot = Some(self.term()?);
@@ -174,7 +174,7 @@ impl Parser<'_> {
         Ok(Assignment { column, part, op, operand })
     }
 
-    /// After `column =`, a name: `column + term`, `column - term`, `column -3`, or a reference.
+    /// Parses a right-hand side that starts with a name: `column + term`, `column - term`, `column -3`, or a reference.
     fn assigned_name(&mut self, column: &Name) -> Result<(AssignmentOp, Operand), Error> {
         let source = self.reference()?;
         let is_integer = self.token.kind == Kind::Integer;
@@ -201,7 +201,7 @@ impl Parser<'_> {
         Ok((op, Operand::Term(self.term()?)))
     }
 
-    /// After `column =`, a term: alone, or `term + column`.
+    /// Parses a right-hand side that starts with a term: `term` or `term + column`.
     fn assigned_term(&mut self, column: &Name) -> Result<(AssignmentOp, Operand), Error> {
         let term = self.term()?;
         if !self.accept(Symbol::Plus)? {

@@ -1,4 +1,4 @@
-//! SELECT and its restrictions.
+//! Parses SELECT and WHERE.
 
 use super::Parser;
 use crate::ast::{
@@ -17,7 +17,7 @@ impl Parser<'_> {
         self.select_rest(selection, at)
     }
 
-    /// The SELECT of a LET: no alias, no modifier, a WHERE, and nothing behind it but a LIMIT.
+    /// Parses the SELECT of a LET. It requires WHERE and allows LIMIT, but no aliases, modifiers or other clauses.
     pub(super) fn let_select(&mut self) -> Result<Select, Error> {
         let at = self.token.at;
         self.expect_word("select")?;
@@ -33,7 +33,7 @@ impl Parser<'_> {
         Ok(Select { selection, table, relations, clauses: Clauses::default(), limit, at })
     }
 
-    /// The SELECT of a transaction: rows of a table, or a list of references. What follows the list tells which.
+    /// Parses the SELECT of a transaction. It reads a table if FROM follows the list, and otherwise returns references.
     pub(super) fn returning(&mut self) -> Result<Returning, Error> {
         let at = self.token.at;
         self.expect_word("select")?;
@@ -64,14 +64,14 @@ impl Parser<'_> {
         }
         self.expect_word("from")?;
         if let Some(reference) = items.iter().find_map(|(_, reference, _)| reference.as_ref()) {
-            let message = "a SELECT with FROM names columns of its table, not references";
+            let message = "a SELECT with FROM must select columns of its table, not references";
             return Err(Error::syntax(reference.name.at, message));
         }
         let columns = items.into_iter().map(|(selector, _, alias)| Selector { alias, ..selector });
         self.select_rest(Selection::Columns(columns.collect()), at).map(|select| Returning::Select(Box::new(select)))
     }
 
-    /// JSON or DISTINCT in their role as modifiers, not as names of columns.
+    /// Whether the current token is the modifier JSON or DISTINCT, as opposed to a column of that name.
     fn is_modifier(&self) -> bool {
         let (kind, word) = self.second();
         (self.is_word("json") || self.is_word("distinct"))
@@ -219,7 +219,7 @@ impl Parser<'_> {
         Ok(Relation { column, test: RelationTest::In(self.listed_terms()?) })
     }
 
-    /// `(term, …)`, perhaps without any.
+    /// Parses `(term, …)`, which may be empty.
     pub(super) fn listed_terms(&mut self) -> Result<Vec<Term>, Error> {
         self.expect(Symbol::Open)?;
         let terms = if self.is(Symbol::Close) { Vec::new() } else { self.list(Self::term)? };

@@ -1,4 +1,4 @@
-//! BEGIN TRANSACTION … COMMIT TRANSACTION. *Source*: [CQL 1.2].
+//! Parses BEGIN TRANSACTION and BEGIN BATCH.
 
 use super::Parser;
 use crate::ast::{Batch, Condition, ConditionTest, Let, Mutation, Reference, StatementKind, Transaction};
@@ -20,7 +20,7 @@ impl Parser<'_> {
 
     fn batch(&mut self, at: At) -> Result<Batch, Error> {
         if self.is_word("counter") {
-            return Err(self.not_offered("a batch of counters"));
+            return Err(self.not_offered("a counter batch"));
         }
         let unlogged = self.accept_word("unlogged")?;
         self.expect_word("batch")?;
@@ -83,10 +83,10 @@ impl Parser<'_> {
     fn let_clause(&mut self) -> Result<Let, Error> {
         self.expect_word("let")?;
         if self.token.kind == Kind::Word && keyword::is_keyword(self.slice()) {
-            return Err(self.unexpected("a name that is no word of the language"));
+            return Err(self.unexpected("a name that is not a keyword"));
         }
         if self.token.kind != Kind::Word {
-            return Err(self.unexpected("a plain name after LET"));
+            return Err(self.unexpected("an unquoted name after LET"));
         }
         let name = self.name("a LET")?;
         self.expect(Symbol::Eq)?;
@@ -96,7 +96,7 @@ impl Parser<'_> {
         Ok(Let { name, select })
     }
 
-    /// The conditions up to and with THEN.
+    /// Parses the conditions and the THEN that ends them.
     fn conditions(&mut self) -> Result<Vec<Condition>, Error> {
         let mut conditions = vec![self.condition()?];
         while self.accept_word("and")? {

@@ -1,4 +1,4 @@
-//! Bytes to a plan; every index is checked here, so that nobody else has to.
+//! Decodes a plan. Every index is checked here, so execution can use indices without checks.
 
 use super::{
     ANY_VALUE, Assigned, COMPARISONS, CONTAINS, CONTAINS_KEY, ColumnRef, Columns, FIRST_COMPARISON, FUNCTIONS, Filter,
@@ -12,7 +12,7 @@ use protocol::TableId;
 use std::borrow::Cow;
 
 impl<'a> Plan<'a> {
-    /// Reads a body; `None` unless it is exactly one plan whose indices all lead somewhere.
+    /// Decodes a body; `None` if it is malformed, has trailing bytes or holds an index out of range.
     pub(crate) fn decode(bytes: &'a [u8], version: u8) -> Option<Self> {
         let mut from = Reader(bytes);
         let context = Context::take(&mut from, version)?;
@@ -28,7 +28,7 @@ impl<'a> Plan<'a> {
         from.end(Self { tables, steps }).filter(|_| conditions_fit)
     }
 
-    /// Only the front of a body: what a replica needs that reads for it. The rest comes out empty.
+    /// Decodes only the tables, keys and reads, which is all that a replica needs to serve a read.
     pub(crate) fn decode_reads(bytes: &'a [u8], version: u8) -> Option<Self> {
         let Context { header, tables, keys, reads } = Context::take(&mut Reader(bytes), version)?;
         let steps = Steps {
@@ -52,7 +52,7 @@ impl<'a> Columns<'a> {
     }
 }
 
-/// A count and so many entries of at least `size` bytes.
+/// Decodes a count followed by that many entries of at least `size` bytes each.
 fn entries<'a, T>(
     from: &mut Reader<'a>,
     size: usize,
@@ -138,7 +138,7 @@ fn take_test<'a>(from: &mut Reader<'a>, is_v2: bool) -> Option<Test<'a>> {
     }
 }
 
-/// What later entries refer to.
+/// The leading sections of a plan, against which later indices are checked.
 struct Context<'a> {
     header: Option<Header>,
     tables: Vec<PlanTable<'a>>,
@@ -208,7 +208,7 @@ impl<'a> Context<'a> {
             kind @ (1 | 4 | 6) if kind != 6 || self.is_v2() => {
                 let (first, reads, limit) = (from.count()?, from.count()?, take_limit(from)?);
                 let last = first.checked_add(reads).filter(|end| *end <= self.reads.len());
-                // Without a read there is no row that a column could be looked up in.
+                // Without a read there are no rows, so column indices are never used.
                 let bound = if reads == 0 { usize::MAX } else { self.read_columns(first)? };
                 let is_one_table = (first..last?)
                     .all(|read| self.table_of(read).is_some() && self.table_of(read) == self.table_of(first));
@@ -317,9 +317,9 @@ mod tests {
     }
 
     #[test]
-    fn a_plan_comes_back_from_its_body() {
+    fn plan_encoding_round_trips() {
         for (body, version) in bodies() {
-            let plan = Plan::decode(&body, version).expect("our own body");
+            let plan = Plan::decode(&body, version).expect("the binder's output decodes");
             let mut tables = Vec::new();
             put_count(&mut tables, plan.tables.len());
             plan.tables.iter().for_each(|table| table.put(&mut tables));
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn a_body_cut_short_or_lengthened_is_refused() {
+    fn truncated_or_extended_body_is_rejected() {
         for (body, version) in bodies() {
             assert!((0..body.len()).all(|end| Plan::decode(&body[..end], version).is_none()));
             assert!(Plan::decode(&[&body[..], &[0]].concat(), version).is_none());
@@ -337,7 +337,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn law_garbage_is_refused_quietly(noise: Vec<u8>, version in 1u8..=2) {
+        fn arbitrary_bytes_never_panic(noise: Vec<u8>, version in 1u8..=2) {
             let _ = Plan::decode(&noise, version);
         }
     }

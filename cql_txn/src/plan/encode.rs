@@ -1,4 +1,4 @@
-//! A plan to bytes.
+//! Encodes a plan.
 
 use super::{
     ANY_VALUE, COMPARISONS, CONTAINS, CONTAINS_KEY, ColumnRef, Columns, FIRST_COMPARISON, FUNCTIONS, Filter, Header,
@@ -42,7 +42,7 @@ impl PlanTable<'_> {
 }
 
 impl Steps<'_> {
-    /// The body; `tables` are encoded by [`PlanTable::put`] after their count.
+    /// Encodes the body. `tables` holds the table count followed by the output of [`PlanTable::put`] for each.
     pub(crate) fn encode(&self, tables: &[u8]) -> Vec<u8> {
         let mut out =
             Vec::with_capacity(tables.len() + 32 * (self.keys.len() + self.reads.len() + self.writes.len()) + 32);

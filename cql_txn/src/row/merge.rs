@@ -1,4 +1,4 @@
-//! A write merged into a stored partition; what each looks like stands in [`super`].
+//! Merges a write into a stored partition. [`super`] describes both formats.
 
 use super::{
     Cell, DELETED, EXPIRES, FORMAT, LIVE, Live, Partition, Row, SHOWN, VALUE, Version, next_row, put_cell, take_expiry,
@@ -42,9 +42,10 @@ impl<'a> NewRow<'a> {
     }
 }
 
-/// The partition `rows` after `write` at `at`; the inner `None` if nothing remains stored.
+/// Applies `write`, executed at `at`, to the partition `rows`. The inner `None` means that nothing remains stored; the
+/// outer `None` means that an input cannot be decoded.
 ///
-/// Idempotent, and the same for every order in which several writes arrive. *Errors*: `None` if either is unreadable.
+/// The merge is idempotent and does not depend on the order in which writes arrive.
 pub(crate) fn merge(rows: Option<&[u8]>, write: &[u8], at: &Version) -> Option<Option<Vec<u8>>> {
     let old = Partition::open(rows, 0)?;
     let mut new_rows = Reader(write);
@@ -64,9 +65,9 @@ pub(crate) fn merge(rows: Option<&[u8]>, write: &[u8], at: &Version) -> Option<O
 
 struct Merging<'a> {
     at: &'a Version,
-    /// Deletion of the whole partition.
+    /// The version of the latest partition deletion.
     floor: Option<&'a Version>,
-    /// Whether stored rows may be covered by it.
+    /// Whether this write raised `floor`, so that stored rows must be checked against it.
     is_floor_new: bool,
 }
 
@@ -147,7 +148,7 @@ impl Merging<'_> {
 }
 
 impl Cell<'_> {
-    /// The full version.
+    /// Orders cells by version. At equal versions a value beats a tombstone.
     fn rank(&self) -> (&Version, bool) {
         (self.version, self.value.is_some())
     }

@@ -1,4 +1,4 @@
-//! Functions of all rows, out of those of some rows each.
+//! Combines per-partition aggregates into the aggregates of a whole scan.
 
 use super::Row;
 use crate::ast::Function;
@@ -7,7 +7,7 @@ use crate::error::{At, Error};
 use crate::template::{ReturningUse, Template};
 use crate::value::{Type, add, zero};
 
-/// One row in the making.
+/// The running aggregates.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) struct Combined {
     columns: Vec<(Option<Function>, Type)>,
@@ -17,7 +17,7 @@ pub(super) struct Combined {
 }
 
 impl Combined {
-    /// `None` if the statement shows rows as they are.
+    /// `None` if the statement has no aggregates.
     pub(super) fn of(template: &Template, specs: &[ColumnSpec]) -> Option<Self> {
         let ReturningUse::Rows { items, .. } = &template.returning else { return None };
         if !items.iter().any(crate::template::ItemUse::is_aggregate) {
@@ -64,5 +64,5 @@ impl Combined {
 }
 
 fn sum(ty: &Type, before: &[u8], next: &[u8]) -> Result<Vec<u8>, Error> {
-    add(ty, before, next, false).map_err(|why| Error::invalid(At::NOWHERE, format!("sum of the column: {why}")))
+    add(ty, before, next, false).map_err(|why| Error::invalid(At::NOWHERE, format!("cannot compute the sum: {why}")))
 }

@@ -1,13 +1,13 @@
-//! Bounds of tokens to the stretch of the ring within all of them.
+//! Intersects token bounds into one range of the ring.
 
 use crate::ast::Comparison;
 use crate::error::Error;
 use crate::template::{ScanUse, TableUse, Value};
 use protocol::{Range, Token};
 
-/// `None` if no token lies within.
+/// The range that satisfies all bounds; `None` if it is empty.
 pub(super) fn of(scan: &ScanUse, table: &TableUse, values: &[Value<'_>]) -> Result<Option<Range>, Error> {
-    // start excluded and end included, wider than the ring so that nothing overflows
+    // The start is exclusive and the end inclusive. i128 avoids overflow at the ends of the ring.
     let (mut start, mut end) = (i128::from(i64::MIN) - 1, i128::from(i64::MAX));
     for (comparison, bound) in &scan.bounds {
         let token = i128::from(bound.token(table, values)?.0);
@@ -36,12 +36,12 @@ mod tests {
         let table = TableUse { id: TableId(1), group: 3, keyspace: "k".into(), name: "t".into(), statics: vec![] };
         let source = |token: i64| TokenUse::Value(Source::Bytes(token.to_be_bytes().to_vec()), At::NOWHERE);
         let scan = ScanUse { bounds: bounds.iter().map(|(comparison, token)| (*comparison, source(*token))).collect() };
-        let range = of(&scan, &table, &[]).expect("bounds that can be told");
+        let range = of(&scan, &table, &[]).expect("constant bounds are valid");
         range.map(|range| (range.start.map(|start| start.0), range.end.0))
     }
 
     #[test]
-    fn bounds_meet_in_the_middle_and_at_the_ends_of_the_ring() {
+    fn bounds_intersect_including_at_the_ends_of_the_ring() {
         use Comparison::{Eq, Ge, Gt, Le, Lt};
         assert_eq!(range(&[]), Some((None, i64::MAX)));
         assert_eq!(range(&[(Gt, 5), (Le, 9)]), Some((Some(5), 9)));

@@ -1,4 +1,5 @@
-//! Running a plan over what it has read: conditions, then writes; the result shows the state before.
+//! Executes a plan on the data that it read: first the conditions, then the writes. The result shows the state before
+//! the writes.
 
 use super::slots::Slots;
 use super::{returned, writes};
@@ -9,7 +10,7 @@ use crate::value::Type;
 use protocol::{Bytes, Execution, Key, Timestamp};
 use std::borrow::Cow;
 
-/// *Errors*: the transaction is rejected and writes nothing.
+/// Executes `plan`. On an error the transaction is rejected and writes nothing.
 pub(super) fn run(plan: &Plan<'_>, at: Timestamp, data: &[(Key, Bytes)]) -> Result<Execution, Error> {
     let slots = Slots::open(plan, data)?;
     let is_applied = all_hold(plan, &slots)?;
@@ -39,7 +40,7 @@ fn has_negative_index(slots: &Slots<'_>, at: &ColumnRef<'_>) -> bool {
         && !slots.is_null(&ColumnRef { part: Part::Whole, ..*at })
 }
 
-/// Null equals nothing: a comparison with a null column is false, except that `!=` is true. *Source*: [CQL 1.4].
+/// Evaluates one condition. A comparison with a null column is false, except that `!=` is true.
 fn holds(slots: &Slots<'_>, at: &ColumnRef<'_>, test: &Test<'_>) -> bool {
     let (comparison, right) = match test {
         Test::Null => return slots.is_null(at),

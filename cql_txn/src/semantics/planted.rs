@@ -1,6 +1,5 @@
-//! The language with a bug planted: the plan, or what a replica reads for it, is falsified on its way to the real meaning.
-//!
-//! *Source*: reliability.md 4.10.
+//! Mutants of the CQL semantics, which check that the simulator detects such bugs. Each alters the plan or its reads
+//! before passing them to the real implementation.
 
 use super::CqlSemantics;
 use super::slots::Slots;
@@ -9,7 +8,7 @@ use crate::once::REQUESTS_TABLE;
 use crate::plan::{Op, Part, Plan, PlanTable, Test, Value, WriteKind};
 use protocol::{Blob, Bytes, Execution, Key, Mutant, Semantics, Timestamp, TxnId, UnknownFormat};
 
-/// [`CqlSemantics`] with one of the bugs of the language.
+/// [`CqlSemantics`] with one injected bug.
 #[derive(Clone, Copy, Debug)]
 pub struct Planted(pub Mutant);
 
@@ -18,13 +17,13 @@ impl Semantics for Planted {
         if self.0 == Mutant::RequestIdIgnored && key.table == REQUESTS_TABLE {
             return CqlSemantics.read(body, key, None, at);
         }
-        let falsified = self.falsified(body, |plan| {
+        let mutated = self.mutated(body, |plan| {
             if self.0 == Mutant::StaticReadFromRow {
                 let columns = plan.tables.iter_mut().flat_map(|table| &mut table.columns);
                 columns.for_each(|column| column.is_static = false);
             }
         });
-        CqlSemantics.read(falsified.as_ref().unwrap_or(body), key, rows, at)
+        CqlSemantics.read(mutated.as_ref().unwrap_or(body), key, rows, at)
     }
 
     fn is_blind(&self, body: &Blob) -> bool {
@@ -32,8 +31,8 @@ impl Semantics for Planted {
     }
 
     fn execute(&self, body: &Blob, id: TxnId, at: Timestamp, data: &[(Key, Bytes)]) -> Execution {
-        let falsified = self.falsified(body, |plan| self.falsify(plan, data));
-        CqlSemantics.execute(falsified.as_ref().unwrap_or(body), id, at, data)
+        let mutated = self.mutated(body, |plan| self.mutate(plan, data));
+        CqlSemantics.execute(mutated.as_ref().unwrap_or(body), id, at, data)
     }
 
     fn refuse(&self, why: &str) -> Execution {
@@ -52,8 +51,8 @@ impl Semantics for Planted {
 }
 
 impl Planted {
-    /// The body after `change`; `None` if it is no plan.
-    fn falsified(&self, body: &Blob, change: impl FnOnce(&mut Plan<'_>)) -> Option<Blob> {
+    /// The body with `change` applied to its plan; `None` if the body is not a plan.
+    fn mutated(&self, body: &Blob, change: impl FnOnce(&mut Plan<'_>)) -> Option<Blob> {
         if body.kind != crate::BLOB_PLAN {
             return None;
         }
@@ -65,11 +64,11 @@ impl Planted {
         Some(Blob { bytes: plan.steps.encode(&tables).into(), ..body.clone() })
     }
 
-    fn falsify(&self, plan: &mut Plan<'_>, data: &[(Key, Bytes)]) {
+    fn mutate(&self, plan: &mut Plan<'_>, data: &[(Key, Bytes)]) {
         match self.0 {
             Mutant::ConditionDropped => drop(plan.steps.conditions.pop()),
             Mutant::SeesOwnWrite => see_own_writes(plan),
-            Mutant::NullCountsAsZero => count_from_zero(plan, data),
+            Mutant::NullCountsAsZero => treat_null_as_zero(plan, data),
             Mutant::NullComparesTrue => {
                 let seen = plan.clone();
                 let Ok(slots) = Slots::open(&seen, data) else { return };
@@ -106,7 +105,7 @@ fn see_own_writes(plan: &mut Plan<'_>) {
     }
 }
 
-fn count_from_zero(plan: &mut Plan<'_>, data: &[(Key, Bytes)]) {
+fn treat_null_as_zero(plan: &mut Plan<'_>, data: &[(Key, Bytes)]) {
     let seen = plan.clone();
     let Ok(slots) = Slots::open(&seen, data) else { return };
     for write in &mut plan.steps.writes {

@@ -1,4 +1,4 @@
-//! What a transaction shows of the state before it.
+//! Builds a transaction's result from the state before its writes.
 
 use super::slots::{Found, Slots, part_of};
 use crate::ast::Function;
@@ -10,7 +10,7 @@ use protocol::Blob;
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
-/// *Errors*: a sum that cannot be told.
+/// Encodes the result. Fails if a sum or average cannot be represented.
 pub(super) fn result(plan: &Plan<'_>, slots: &Slots<'_>, is_applied: bool, warnings: &[String]) -> Result<Blob, Error> {
     let mut out = result::begin(warnings);
     match &plan.steps.returning {
@@ -22,7 +22,7 @@ pub(super) fn result(plan: &Plan<'_>, slots: &Slots<'_>, is_applied: bool, warni
                 slots.rows(read).filter(matches).take(per_partition).map(move |row| (read, row))
             });
             if items.iter().any(|item| item.function.is_some_and(Function::is_aggregate)) {
-                // Without a read, and in no other case, the one table of the statement is all there is.
+                // With `IN ()` there is no read. A SELECT with aggregates has exactly one table, so use that.
                 let table = if *reads > 0 { Some(slots.table_of(*first)) } else { plan.tables.first() };
                 put_aggregates(plan, slots, table, rows.collect(), items, &mut out)?;
             } else {
@@ -94,13 +94,13 @@ fn value<'p>(slots: &Slots<'p>, read: usize, row: Found<'p>, item: &Item<'_>) ->
     part_of(slots.type_of(read, column), value, &item.part)
 }
 
-/// The sum of nothing is zero.
+/// The sum of no values is zero.
 fn sum<'v>(ty: &Type, mut values: impl Iterator<Item = Cow<'v, [u8]>>) -> Result<Cow<'v, [u8]>, String> {
     let first = values.next().unwrap_or_else(|| Cow::Owned(zero(ty)));
     values.try_fold(first, |sum, next| add(ty, &sum, &next, false).map(Cow::Owned))
 }
 
-/// One row for all rows; beside a function a plain column shows what the first row has, null or not.
+/// Writes the single row of an aggregate query. A plain column has its value in the first row, even if that is null.
 fn put_aggregates(
     plan: &Plan<'_>,
     slots: &Slots<'_>,
@@ -114,7 +114,7 @@ fn put_aggregates(
         let values = rows.iter().filter_map(|(read, row)| value(slots, *read, *row, item));
         let column = table.zip(item.column).and_then(|(table, column)| table.columns.get(column));
         let ty = column.map_or(&Type::BigInt, |column| &column.ty);
-        let untold = |why: String| {
+        let sum_error = |why: String| {
             let name = column.map_or_else(Name::default, |column| column.name.clone());
             Error::invalid(At::NOWHERE, format!("the numbers of {name} cannot be added up: {why}"))
         };
@@ -131,12 +131,12 @@ fn put_aggregates(
             Some(Function::Min) => values.reduce(better(Ordering::Less)),
             Some(Function::Max) => values.reduce(better(Ordering::Greater)),
             Some(Function::Sum) => {
-                let sum = sum(ty, values).map_err(untold)?;
+                let sum = sum(ty, values).map_err(sum_error)?;
                 // Version 2 adds zero, as Cassandra does, which turns 1E+2 into 100 and -0.0 into 0.0.
                 let from_zero = plan.steps.header.as_ref().and_then(|_| add(ty, &zero(ty), &sum, false).ok());
                 Some(from_zero.map_or(sum, Cow::Owned))
             }
-            Some(Function::Avg) => Some(Cow::Owned(average(ty, values).map_err(untold)?)),
+            Some(Function::Avg) => Some(Cow::Owned(average(ty, values).map_err(sum_error)?)),
             Some(Function::WriteTime | Function::Token | Function::Ttl) | None => {
                 rows.first().and_then(|(read, row)| value(slots, *read, *row, item))
             }

@@ -1,17 +1,17 @@
-//! What a plan reads: gathered where the rows are, looked up where the plan runs.
+//! The data that a plan reads: collected on a replica, and looked up on the node that executes the plan.
 //!
-//! Data of one key: a byte (1, or 0 if the rows could not be read), then for each read of that key, in the order of the plan, a
-//! count of rows and of each its clustering key and the values of the read's columns.
+//! The data of one key starts with a status byte (1, or 0 if the partition cannot be decoded). For each read of that
+//! key, in plan order, follow a row count and each row's clustering key and fetched values.
 
 use crate::encoding::{Reader, put_bytes, put_count, put_nullable};
 use crate::error::Error;
 use crate::plan::{ColumnRef, Fetched, Part, Plan, PlanTable, Read, ReadMode, Slice, fetched_of};
-use crate::row::{Partition, Row, Walk, seconds_of};
+use crate::row::{Cursor, Partition, Row, seconds_of};
 use crate::value::{Type, element, field, partition_component, parts};
 use protocol::{Bytes, Key, Timestamp};
 use std::borrow::Cow;
 
-/// Data of `key` for every read of `plan` as it is at `at`; empty if it reads nothing there.
+/// Performs the plan's reads of `key` as of `at`. The result is empty if the plan does not read that key.
 pub(super) fn collect(plan: &Plan<'_>, key: &Key, rows: Option<&[u8]>, at: Timestamp) -> Vec<u8> {
     let is_it = |of: &Read<'_>| {
         let known = &plan.steps.keys[of.key];
@@ -22,14 +22,20 @@ pub(super) fn collect(plan: &Plan<'_>, key: &Key, rows: Option<&[u8]>, at: Times
         return Vec::new();
     }
     let Some(partition) = Partition::open(rows, seconds_of(at)) else { return vec![UNREADABLE] };
-    let (mut out, mut walk) = (vec![READ], partition.walk());
+    let (mut out, mut cursor) = (vec![READ], partition.cursor());
     for read in reads {
-        put_rows(plan, read, partition, &mut walk, &mut out);
+        put_rows(plan, read, partition, &mut cursor, &mut out);
     }
     out
 }
 
-fn put_rows<'a>(plan: &Plan<'_>, read: &Read<'_>, partition: Partition<'a>, walk: &mut Walk<'a>, out: &mut Vec<u8>) {
+fn put_rows<'a>(
+    plan: &Plan<'_>,
+    read: &Read<'_>,
+    partition: Partition<'a>,
+    cursor: &mut Cursor<'a>,
+    out: &mut Vec<u8>,
+) {
     let limit = read.limit.map_or(usize::MAX, |limit| limit as usize);
     let index = plan.steps.keys[read.key].table;
     let table = &plan.tables[index];
@@ -42,9 +48,9 @@ fn put_rows<'a>(plan: &Plan<'_>, read: &Read<'_>, partition: Partition<'a>, walk
     let statics = if table.clustering_count == 0 { None } else { partition.static_row().filter(is_live) };
     let mut found: Vec<Row<'_>> = Vec::new();
     for slice in &read.slices {
-        // the last ones are known at the end only
+        // Rows can only be decoded forwards, so a reversed read must visit all of them.
         let wanted = if read.backwards { usize::MAX } else { limit - found.len() };
-        found.extend(walk.rows(slice).filter(is_row).take(wanted));
+        found.extend(cursor.rows(slice).filter(is_row).take(wanted));
     }
     if read.backwards {
         found.reverse();
@@ -86,7 +92,7 @@ fn put_column(table: &PlanTable<'_>, column: usize, row: Row<'_>, statics: Optio
     }
 }
 
-/// All that a plan has read.
+/// The results of all reads of a plan.
 pub(super) struct Slots<'p> {
     plan: &'p Plan<'p>,
     slots: Vec<Slot<'p>>,
@@ -108,7 +114,7 @@ impl<'p> Found<'p> {
     }
 }
 
-/// What one read has found.
+/// The encoded rows of one read.
 #[derive(Clone, Copy, Default)]
 struct Slot<'p> {
     count: usize,
@@ -123,7 +129,7 @@ pub(super) struct Found<'p> {
 }
 
 impl<'p> Slots<'p> {
-    /// Takes apart `data`, one entry for each key of the plan in the same order.
+    /// Splits `data`, which has one entry per key of the plan, in the same order.
     pub(super) fn open(plan: &'p Plan<'p>, data: &'p [(Key, Bytes)]) -> Result<Self, Error> {
         let keys = &plan.steps.keys;
         let is_same = |(key, known): (&Key, &crate::plan::PlanKey<'_>)| {
@@ -145,7 +151,7 @@ impl<'p> Slots<'p> {
         Ok(Self { plan, slots })
     }
 
-    /// The rows of a read, in clustering order.
+    /// The rows of a read, in the order in which it returned them.
     pub(super) fn rows(&self, read: usize) -> impl ExactSizeIterator<Item = Found<'p>> {
         let Slot { count, rows } = self.slots[read];
         let columns = self.plan.steps.reads[read].columns.iter().count();
@@ -153,14 +159,14 @@ impl<'p> Slots<'p> {
         (0..count).map(move |_| take_row(&mut rest, columns).unwrap_or(Found { clustering: &[], values: &[] }))
     }
 
-    /// The value of a reference; `None` is null. A reference to a row is never asked for its value.
+    /// The value of a column reference; `None` is null. Not meaningful for a reference to a whole row.
     pub(super) fn value(&self, of: &ColumnRef<'_>) -> Option<Cow<'p, [u8]>> {
         let column = of.column?;
         let value = self.value_in(of.read, column, self.rows(of.read).next()?)?;
         part_of(self.type_of(of.read, column), value, &of.part)
     }
 
-    /// A column of a row of a read.
+    /// The value of `column` in a row that `read` returned.
     pub(super) fn value_in(&self, read: usize, column: usize, row: Found<'p>) -> Option<Cow<'p, [u8]>> {
         let read = &self.plan.steps.reads[read];
         let key = &self.plan.steps.keys[read.key];
@@ -182,12 +188,12 @@ impl<'p> Slots<'p> {
         std::iter::from_fn(|| values.nullable()).any(|value| value.is_some())
     }
 
-    /// The token of the partition of a read, as `token()` shows it.
+    /// The `token()` of the partition that a read addresses.
     pub(super) fn token(&self, read: usize) -> i64 {
         protocol::murmur3(&self.plan.steps.keys[self.plan.steps.reads[read].key].partition)
     }
 
-    /// Whether a reference is null. A row that shows nothing but static values does not exist.
+    /// Whether a reference is null. A row reference is null if the partition has only static values.
     pub(super) fn is_null(&self, of: &ColumnRef<'_>) -> bool {
         match of.column {
             None => self.rows(of.read).next().is_none_or(|row| self.is_static_only(of.read, row)),
@@ -204,12 +210,12 @@ impl<'p> Slots<'p> {
         &self.plan.tables[self.plan.steps.keys[self.plan.steps.reads[read].key].table]
     }
 
-    /// The type of a column of the table of a read.
+    /// The type of a column in the table that `read` addresses.
     pub(super) fn type_of(&self, read: usize, column: usize) -> &'p Type {
         &self.table_of(read).columns[column].ty
     }
 
-    /// The type of what a reference to a column names.
+    /// The type of the column, element or field that a reference names.
     pub(super) fn type_of_part(&self, of: &ColumnRef<'_>) -> Option<&'p Type> {
         let ty = self.type_of(of.read, of.column?);
         match (&of.part, ty.thawed()) {
@@ -222,7 +228,7 @@ impl<'p> Slots<'p> {
     }
 }
 
-/// A part of a value of type `ty`.
+/// Extracts an element or field from a value of type `ty`.
 pub(super) fn part_of<'v>(ty: &Type, value: Cow<'v, [u8]>, part: &Part<'_>) -> Option<Cow<'v, [u8]>> {
     fn cut<'b>(ty: &Type, value: &'b [u8], part: &Part<'_>) -> Option<&'b [u8]> {
         match part {

@@ -20,7 +20,7 @@ use smallvec::SmallVec;
 use std::borrow::Cow;
 use std::cmp::Reverse;
 
-/// Encoded writes by index of the key, in its order; warnings.
+/// The encoded writes, sorted by key index, and the warnings for the client.
 pub(super) type Built = (Vec<(usize, Vec<u8>)>, Vec<String>);
 
 pub(super) fn build(plan: &Plan<'_>, slots: &Slots<'_>, at: Timestamp) -> Result<Built, Error> {
@@ -43,9 +43,9 @@ fn encode_sorted(mut write: Write) -> Vec<u8> {
 struct Building<'p> {
     plan: &'p Plan<'p>,
     slots: &'p Slots<'p>,
-    /// *Units*: seconds since 1970.
+    /// Seconds since 1970.
     now: u64,
-    /// By index of the key, in order of first use.
+    /// The write for each key index, in order of first use.
     writes: Vec<(usize, Write)>,
     warnings: Vec<String>,
 }
@@ -74,9 +74,9 @@ impl<'p> Building<'p> {
             (row.live, row.live_expiry) = (true, expiry);
         }
         let table = &self.plan.tables[self.plan.steps.keys[write.key].table];
-        let mut in_turn: SmallVec<[&Assigned<'p>; 4]> = write.assignments.iter().collect();
-        in_turn.sort_by_key(|assigned| self.removed_place(table, assigned).map(Reverse));
-        for assigned in in_turn {
+        let mut ordered: SmallVec<[&Assigned<'p>; 4]> = write.assignments.iter().collect();
+        ordered.sort_by_key(|assigned| self.removed_index(table, assigned).map(Reverse));
+        for assigned in ordered {
             let column = &table.columns[assigned.column];
             let clustering = if column.is_static { &[] } else { &*write.clustering };
             let Some(value) = self.assigned(write.key, clustering, table, assigned)? else { continue };
@@ -92,9 +92,9 @@ impl<'p> Building<'p> {
         Ok(())
     }
 
-    /// Which element of a list an assignment removes: those go last and from the end, so that every index of a statement counts in
-    /// the list before it.
-    fn removed_place(&self, table: &PlanTable<'p>, assigned: &Assigned<'p>) -> Option<[u8; 4]> {
+    /// The list index that an assignment removes, if any. Removals run last, from the highest index down, so that all
+    /// indices of a statement refer to the list as it was before the statement.
+    fn removed_index(&self, table: &PlanTable<'p>, assigned: &Assigned<'p>) -> Option<[u8; 4]> {
         let is_list = matches!(table.columns[assigned.column].ty, Type::List(_));
         let is_removal = match &assigned.value {
             Value::Null => true,
@@ -132,7 +132,8 @@ impl<'p> Building<'p> {
         &mut rows[at]
     }
 
-    /// The value that a collection's change starts from.
+    /// The collection to change: the plan's own earlier write, else null if the plan deletes the row, else the stored
+    /// value.
     fn old_part(&self, key: usize, clustering: &[u8], column: &PlanColumn<'p>, at: &ColumnRef<'p>) -> NewValue<'p> {
         let written = self.writes.iter().find(|(known, _)| *known == key).map(|(_, write)| write);
         let row = written.and_then(|write| {
@@ -146,7 +147,7 @@ impl<'p> Building<'p> {
         if is_deleted { None } else { self.slots.value(at) }
     }
 
-    /// `None` if nothing is to be written.
+    /// The value that an assignment writes; `None` if it writes nothing.
     fn assigned(
         &mut self,
         key: usize,
@@ -178,7 +179,7 @@ impl<'p> Building<'p> {
     }
 }
 
-/// A collection or user type after a change; `None` if there is none.
+/// Applies a partial update to a collection or user type; `None` if it writes nothing.
 fn changed<'p>(
     table: &PlanTable<'_>,
     column: &PlanColumn<'_>,

@@ -1,4 +1,4 @@
-//! Keys and rows from the values of a WHERE clause: every combination of what IN lists.
+//! Expands the values of a WHERE clause into partition keys and clustering slices, one per combination of IN values.
 
 use super::source::{KEY_MAX, KeyPart, Known, Value};
 use super::{PartitionUse, RowsUse, TableUse};
@@ -10,20 +10,20 @@ use smallvec::{SmallVec, smallvec};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-/// Places among the keys.
-pub(super) type Places = SmallVec<[usize; 1]>;
+/// Indices into the plan's keys.
+pub(super) type KeyIndices = SmallVec<[usize; 1]>;
 
-/// Most rows or partitions that one WHERE clause may name.
+/// The most rows or partitions that one WHERE clause may name.
 const COMBINATIONS_MAX: usize = 10_000;
 
-/// The keys of all uses (`listed` those of a scan), sorted, each once; and of each use where its keys stand, in the order
-/// of their values.
+/// Returns the sorted, unique keys of all `uses`, and for each use the indices of its keys in value order. `listed`
+/// holds the keys that a scan found.
 pub(super) fn keys(
     uses: &[PartitionUse],
     tables: &[TableUse],
     values: &[Value<'_>],
     listed: &[Key],
-) -> Result<(Vec<Key>, Vec<Places>), Error> {
+) -> Result<(Vec<Key>, Vec<KeyIndices>), Error> {
     let mut found: Vec<Key> = Vec::with_capacity(uses.len());
     let mut ends = Vec::with_capacity(uses.len());
     for of in uses {
@@ -38,15 +38,15 @@ pub(super) fn keys(
     keys.sort_unstable();
     keys.dedup();
     let mut start = 0;
-    let places = ends.into_iter().map(|end| {
+    let key_indices = ends.into_iter().map(|end| {
         let found = &found[std::mem::replace(&mut start, end)..end];
         found.iter().map(|key| keys.binary_search(key).unwrap_or_default()).collect()
     });
-    let places = places.collect();
-    Ok((keys, places))
+    let key_indices = key_indices.collect();
+    Ok((keys, key_indices))
 }
 
-/// Whether a part has no value at all. What it is given by `=` is not looked at.
+/// Whether any key column is restricted by an empty IN list. Values given by `=` are not evaluated.
 fn names_nothing(parts: &[KeyPart], values: &[Value<'_>]) -> Result<bool, Error> {
     for part in parts.iter().filter(|part| !part.is_one()) {
         if part.values(values)?.is_empty() {
@@ -57,7 +57,7 @@ fn names_nothing(parts: &[KeyPart], values: &[Value<'_>]) -> Result<bool, Error>
 }
 
 impl PartitionUse {
-    /// The token of the one key that it names.
+    /// The token of the partition key, which must have one value per column.
     pub(super) fn token(&self, table: &TableUse, values: &[Value<'_>]) -> Result<Token, Error> {
         let known = self.parts.iter().map(|part| part.values(values)).collect::<Result<Chosen<'_>, _>>()?;
         let only: SmallVec<[&[u8]; 2]> =
@@ -90,7 +90,7 @@ impl PartitionUse {
         Ok(())
     }
 
-    /// The key of one choice of values.
+    /// Serializes one value per partition key column into a key.
     fn key(&self, table: &TableUse, choice: &[&[u8]]) -> Result<Key, Error> {
         if let ([part], [value]) = (&self.parts[..], choice) {
             if value.is_empty() {
@@ -112,15 +112,18 @@ impl PartitionUse {
     }
 }
 
-/// Of each part the values that it may have.
+/// The allowed values of each key column.
 type Chosen<'v> = SmallVec<[Known<'v>; 2]>;
 
-/// Every choice of one value for each part.
+/// The Cartesian product of the key columns' values.
 fn combinations<'k>(parts: &[KeyPart], known: &'k [Known<'_>]) -> Result<Vec<Vec<&'k [u8]>>, Error> {
     let mut choices: Vec<Vec<&[u8]>> = vec![Vec::new()];
     for (part, values) in parts.iter().zip(known) {
         if choices.len() * values.len() > COMBINATIONS_MAX {
-            return Err(Error::invalid(part.at, format!("IN names more than {COMBINATIONS_MAX} rows; split it")));
+            return Err(Error::invalid(
+                part.at,
+                format!("IN selects more than {COMBINATIONS_MAX} rows; split the statement"),
+            ));
         }
         let with = |choice: &Vec<&'k [u8]>, value: &'k Cow<'_, [u8]>| [&choice[..], &[&**value]].concat();
         choices = choices.iter().flat_map(|choice| values.iter().map(move |value| with(choice, value))).collect();
@@ -129,7 +132,7 @@ fn combinations<'k>(parts: &[KeyPart], known: &'k [Known<'_>]) -> Result<Vec<Vec
 }
 
 impl RowsUse {
-    /// Whether no row can lie within.
+    /// Whether the restrictions exclude every row.
     pub(super) fn is_empty(&self, values: &[Value<'_>]) -> Result<bool, Error> {
         if self.bounds.is_empty() {
             return names_nothing(&self.prefix, values);
@@ -141,7 +144,7 @@ impl RowsUse {
         Ok(self.slices(values)?.iter().all(is_empty))
     }
 
-    /// The clustering keys, or their beginnings, in order and each once.
+    /// The encoded clustering keys or key prefixes, sorted and unique.
     pub(super) fn prefixes(&self, values: &[Value<'_>]) -> Result<SmallVec<[Vec<u8>; 1]>, Error> {
         let known = self.prefix.iter().map(|part| part.values(values)).collect::<Result<Chosen<'_>, _>>()?;
         if self.prefix.iter().all(KeyPart::is_one) {
@@ -181,7 +184,7 @@ impl RowsUse {
         prefixes.into_iter().map(|prefix| self.slice(prefix, values)).collect()
     }
 
-    /// The rows behind `prefix` within all bounds.
+    /// The slice of rows that start with `prefix` and satisfy all bounds.
     fn slice<'v>(&'v self, prefix: Vec<u8>, values: &[Value<'v>]) -> Result<Slice<'v>, Error> {
         let mut end = successor(&prefix);
         let mut start = prefix.clone();
@@ -191,15 +194,15 @@ impl RowsUse {
                 part.ty.put_ordered(&mut at, &value, part.descending);
             }
             let comparison = if part.descending { comparison.mirrored() } else { *comparison };
-            let behind = successor(&at);
+            let after = successor(&at);
             match comparison {
-                Comparison::Gt => match behind {
-                    Some(behind) => start = start.max(behind),
+                Comparison::Gt => match after {
+                    Some(after) => start = start.max(after),
                     None => end = Some(start.clone()),
                 },
                 Comparison::Ge => start = start.max(at),
-                Comparison::Lt => end = sooner(end, Some(at)),
-                Comparison::Le => end = sooner(end, behind),
+                Comparison::Lt => end = lower_end(end, Some(at)),
+                Comparison::Le => end = lower_end(end, after),
                 Comparison::Eq | Comparison::Ne => {}
             }
         }
@@ -207,15 +210,15 @@ impl RowsUse {
     }
 }
 
-/// The earlier of two ends; none is the end of everything.
-fn sooner(one: Option<Vec<u8>>, other: Option<Vec<u8>>) -> Option<Vec<u8>> {
+/// The lower of two end bounds; `None` is unbounded.
+fn lower_end(one: Option<Vec<u8>>, other: Option<Vec<u8>>) -> Option<Vec<u8>> {
     match (one, other) {
         (Some(one), Some(other)) => Some(one.min(other)),
         (one, other) => one.or(other),
     }
 }
 
-/// The first byte string behind all that begin with `prefix`; `None` if nothing is.
+/// The smallest byte string greater than all that start with `prefix`; `None` if there is none.
 fn successor(prefix: &[u8]) -> Option<Vec<u8>> {
     let kept = prefix.iter().rposition(|byte| *byte != 0xff)?;
     let mut next = prefix[..=kept].to_vec();
@@ -230,7 +233,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn law_a_successor_lies_behind_everything_with_the_prefix(prefix: Vec<u8>, tail: Vec<u8>, other: Vec<u8>) {
+        fn successor_is_the_least_upper_bound_of_a_prefix(prefix: Vec<u8>, tail: Vec<u8>, other: Vec<u8>) {
             let longer = [&prefix[..], &tail].concat();
             match successor(&prefix) {
                 Some(end) => {

@@ -1,4 +1,4 @@
-//! What a template of a scan has beside others: bounds of tokens, and filters of rows.
+//! The parts of a template that describe token bounds and row filters.
 
 use super::source::Filled;
 use super::{Choices, Filling, PartitionUse, ReturningUse, Source, TableUse, Template, Value};
@@ -9,7 +9,7 @@ use crate::value::elements;
 use protocol::Token;
 use std::borrow::Cow;
 
-/// Where the partitions of a SELECT are looked for: within all of these bounds of their tokens.
+/// The token bounds within which a scan lists partitions.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(crate) struct ScanUse {
     pub(crate) bounds: Vec<(Comparison, TokenUse)>,
@@ -18,22 +18,22 @@ pub(crate) struct ScanUse {
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) enum TokenUse {
     Value(Source, At),
-    /// That of a key.
+    /// The token of a partition key: `token(values)`.
     Of(PartitionUse),
 }
 
-/// What a column must be for its row to be shown.
+/// An ALLOW FILTERING restriction on one column.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct FilterUse {
     pub(crate) column: usize,
     pub(crate) comparison: Comparison,
-    /// Any of these will do.
+    /// The row passes if the comparison holds for any of these values.
     pub(crate) choices: Choices,
     pub(crate) at: At,
 }
 
 impl Template {
-    /// LIMIT of the rows that are returned.
+    /// The statement's LIMIT, if any.
     pub(crate) fn limit(&self, values: &[Value<'_>]) -> Result<Option<u32>, Error> {
         let ReturningUse::Rows { read, limit, .. } = &self.returning else { return Ok(None) };
         let of_read = self.reads.get(*read).and_then(|read| read.limit.as_ref());
@@ -56,23 +56,22 @@ impl TokenUse {
 }
 
 fn no_token(at: At) -> Error {
-    Error::invalid(at, "a token is a bigint, neither null nor unset")
+    Error::invalid(at, "a token bound must be a bigint that is not null or unset")
 }
 
 impl FilterUse {
     pub(super) fn fill<'v>(&'v self, filling: &Filling<'v>) -> Result<Filter<'v>, Error> {
         let value = |source: &'v Source| match source.value(filling.values, self.at)? {
             Filled::Bytes(bytes) => Ok(bytes),
-            Filled::Null | Filled::NotSet => {
-                Err(Error::invalid(self.at, "a compared value may be neither null nor unset"))
-            }
+            Filled::Null | Filled::NotSet => Err(Error::invalid(self.at, "a value in WHERE must not be null or unset")),
         };
         let values = match &self.choices {
             Choices::One(source) => vec![value(source)?],
             Choices::Each(sources) => sources.iter().map(value).collect::<Result<_, Error>>()?,
             Choices::List(source) => {
                 let list = value(source)?;
-                let items = elements(&list).ok_or_else(|| Error::invalid(self.at, "the list of IN is damaged"))?;
+                let items =
+                    elements(&list).ok_or_else(|| Error::invalid(self.at, "the list bound to IN is malformed"))?;
                 items.into_iter().map(|item| Cow::Owned(item.to_vec())).collect()
             }
         };

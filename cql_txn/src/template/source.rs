@@ -1,4 +1,4 @@
-//! Where values come from, and what they are once the markers are bound.
+//! Sources of values (constants and bind markers) and their evaluation.
 
 use crate::encoding::Reader;
 use crate::error::{At, Error};
@@ -6,12 +6,12 @@ use crate::value::{Type, composite, elements};
 use smallvec::{SmallVec, smallvec};
 use std::borrow::Cow;
 
-/// A bound value, as the native protocol knows them.
+/// A bound value of the native protocol.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Value<'a> {
     /// Null.
     Null,
-    /// Unset: the column is left alone.
+    /// Unset: the column is left unchanged.
     NotSet,
     /// The serialized value.
     Bytes(&'a [u8]),
@@ -33,10 +33,10 @@ pub(crate) enum Source {
     },
 }
 
-/// A value of the key, or several by IN, with the name of its column for errors.
+/// The restriction of one primary key column. The name is kept for error messages.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct KeyPart {
-    /// What it may be.
+    /// The allowed values.
     pub(crate) choices: Choices,
     pub(crate) ty: Type,
     pub(crate) descending: bool,
@@ -55,23 +55,21 @@ pub(crate) enum Choices {
     List(Source),
 }
 
-/// Values of a column of the key, now that they are known.
+/// The values of a key column after binding.
 pub(super) type Known<'v> = SmallVec<[Cow<'v, [u8]>; 1]>;
 
-/// A value that is known.
+/// A value after binding.
 pub(super) enum Filled<'v> {
     Null,
     NotSet,
     Bytes(Cow<'v, [u8]>),
 }
 
-/// Longest key or clustering component. *Units*: bytes.
+/// The maximum size of a partition key or clustering value, in bytes.
 pub(super) const KEY_MAX: usize = 65_535;
 
 impl Source {
-    /// Its bytes; `None` is null.
-    ///
-    /// *Errors*: it is unset, or no value of its type.
+    /// The serialized value; `None` is null. Fails if it is unset or invalid for its type.
     pub(crate) fn bytes(&self, values: &[Value<'_>], at: At) -> Result<Option<Vec<u8>>, Error> {
         match self.value(values, at)? {
             Filled::Bytes(bytes) => Ok(Some(bytes.into_owned())),
@@ -120,7 +118,9 @@ impl Source {
                     filled.push(match part.value(values, at)? {
                         Filled::Bytes(bytes) => Some(bytes),
                         Filled::Null => None,
-                        Filled::NotSet => return Err(Error::invalid(at, "a part of a value may not be unset")),
+                        Filled::NotSet => {
+                            return Err(Error::invalid(at, "an element or field of a value must not be unset"));
+                        }
                     });
                 }
                 let value = composite(ty, filled).map_err(|why| Error::invalid(at, why))?;
@@ -131,7 +131,7 @@ impl Source {
 }
 
 impl KeyPart {
-    /// Its only value, if no marker is in it.
+    /// The column's value, if it is a single constant.
     pub(crate) fn constant(&self) -> Option<&[u8]> {
         match &self.choices {
             Choices::One(Source::Bytes(bytes)) => Some(bytes),
@@ -143,7 +143,7 @@ impl KeyPart {
         }
     }
 
-    /// Whether it is one value, by `=` or by a list of one.
+    /// Whether the column has exactly one value, by `=` or by an IN list of one.
     pub(crate) fn is_one(&self) -> bool {
         match &self.choices {
             Choices::One(_) => true,
@@ -152,7 +152,7 @@ impl KeyPart {
         }
     }
 
-    /// The marker that is its only value.
+    /// The marker's index, if the column's value is a single marker.
     pub(crate) fn only_marker(&self) -> Option<u16> {
         match &self.choices {
             Choices::One(Source::Marker { index, .. }) => Some(*index),
@@ -164,7 +164,7 @@ impl KeyPart {
         }
     }
 
-    /// Every value it may have, in the order given.
+    /// The column's values in the order given.
     pub(super) fn values<'v>(&'v self, values: &[Value<'v>]) -> Result<Known<'v>, Error> {
         match &self.choices {
             Choices::One(source) => Ok(smallvec![self.value(source, values)?]),
@@ -172,10 +172,10 @@ impl KeyPart {
             Choices::List(source) => {
                 let list = match source.value(values, self.at)? {
                     Filled::Bytes(list) => list,
-                    Filled::Null => return Err(self.invalid("IN takes a list; null is none")),
-                    Filled::NotSet => return Err(self.invalid("the list of IN may not be unset")),
+                    Filled::Null => return Err(self.invalid("IN requires a list, got null")),
+                    Filled::NotSet => return Err(self.invalid("IN requires a list, got an unset value")),
                 };
-                let items = elements(&list).ok_or_else(|| self.invalid("the list of IN is damaged"))?;
+                let items = elements(&list).ok_or_else(|| self.invalid("the list bound to IN is malformed"))?;
                 items.into_iter().map(|item| self.checked(Cow::Owned(item.to_vec()))).collect()
             }
         }

@@ -64,7 +64,7 @@ impl WriteUse {
         let rows = if is_whole { std::iter::once(Vec::new()).collect() } else { self.rows.prefixes(filling.values)? };
         let keeps_keys = filling.is_v2 && self.assignments.iter().any(|of| of.op == Op::KeepKey);
         let as_written = if keeps_keys { self.rows.as_written(filling.values)? } else { Vec::new() };
-        for (partition, key) in filling.places[self.partition].iter().enumerate() {
+        for (partition, key) in filling.key_indices[self.partition].iter().enumerate() {
             for (row, clustering) in rows.iter().enumerate() {
                 let as_written = as_written.get(row).map_or(&[][..], Vec::as_slice);
                 let mut assignments = Vec::with_capacity(self.assignments.len());

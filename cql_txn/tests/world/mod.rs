@@ -1,6 +1,7 @@
-//! One replica without a protocol: a map of rows, and every transaction run at once, twice where the law says that this is the same.
+//! A single replica without consensus. It executes and applies each transaction twice, to check determinism and
+//! idempotence.
 
-#![allow(dead_code, reason = "every test program uses its part of it")]
+#![allow(dead_code, reason = "each test binary uses a different subset")]
 
 use cql_txn::{
     Action, Bound, CqlSemantics, Error, Moment, Once, Outcome, Prepared, Schema, TxnResult, Value, schema_key,
@@ -26,14 +27,14 @@ impl World {
         world
     }
 
-    /// Lets time pass. *Units*: seconds.
+    /// Advances the clock.
     pub(crate) fn wait(&mut self, seconds: u64) {
         self.clock += seconds * 1_000_000;
     }
 
     pub(crate) fn schema(&self) -> Schema {
         match self.rows.get(&schema_key(3)) {
-            Some(bytes) => Schema::decode(bytes).expect("our own schema"),
+            Some(bytes) => Schema::decode(bytes).expect("the stored schema decodes"),
             None => Schema::new(3),
         }
     }
@@ -48,7 +49,7 @@ impl World {
         self.run_bound(&prepared.bind_at(values, Some(&moment), &self.schema(), self.version)?)
     }
 
-    /// Runs a statement behind a request id.
+    /// Runs a statement with a request id.
     pub(crate) fn once(&mut self, text: &str, once: &Once) -> Result<TxnResult, Error> {
         let bound = self.prepare(text)?.bind_at(&[], None, &self.schema(), self.version)?;
         self.run_bound(&bound.once(once)?)

@@ -1,6 +1,5 @@
-//! Transactions in CQL: a drawn schema, drawn statements, the language's own meaning of them, and a second meaning to judge it by.
-//!
-//! *Source*: reliability.md 4.2b.
+//! The simulator's CQL workload: random schemas and statements, executed by `cql_txn` and checked against a reference
+//! interpreter.
 
 mod draw;
 pub(crate) mod oracle;
@@ -17,16 +16,16 @@ use crate::report::Counters;
 use cql_txn::ast::Statement;
 use cql_txn::{Action, Bound, CqlSemantics, Once, Schema, apply_ddl, parse, prepare};
 use protocol::{Bytes, Epoch, Hlc, Key, Mutant, NodeId, RowStore, Semantics, Timestamp, Token, TxnId, murmur3};
-use reference::Place;
+use reference::PartitionId;
 use std::fmt;
 use std::sync::Arc;
 use table::{KEYSPACE, Table, partition_bytes};
 use value::Given;
 
-/// The replication group of every key: the simulator's topologies have one.
+/// The replication group of every key. Simulated topologies have only one.
 const GROUP: u8 = 1;
 
-/// What a run of many seeds must have seen.
+/// Counters that must be non-zero after a run of many seeds.
 pub(crate) const COUNTED: [&str; 11] = [
     "cql seeds",
     "cql transactions replayed",
@@ -41,21 +40,21 @@ pub(crate) const COUNTED: [&str; 11] = [
     "cql request sent again",
 ];
 
-/// The CQL side of one run.
+/// The CQL state of one run.
 pub(crate) struct Cql {
     tables: Vec<Table>,
     schema: Schema,
     /// The partitions that transactions touch.
-    places: Vec<Place>,
+    places: Vec<PartitionId>,
     keys: Vec<Key>,
-    /// What every replica holds from the start, and the statements that made it.
+    /// The rows that every replica starts with. `initial` holds the statements that wrote them.
     initial_rows: Rows,
     initial: Vec<Sent>,
     semantics: Arc<dyn Semantics>,
     has_request_ids: bool,
 }
 
-/// A statement and what its markers are bound to.
+/// A statement and its bound values.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Text {
     pub(crate) text: String,
@@ -68,13 +67,13 @@ pub(crate) struct Sent {
     text: Text,
     statement: Statement,
     keys: Vec<Key>,
-    /// When it ran, of those that ran at the start.
+    /// The execution time. Set only for the statements that create the initial rows.
     time: i64,
-    /// The request id it came with.
+    /// The request id, if any.
     once: Option<Once>,
 }
 
-/// Where a statement is refused.
+/// The stage that refuses a statement.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Stage {
     Parse,
@@ -93,7 +92,7 @@ impl Stage {
 }
 
 impl Cql {
-    /// Draws schema, partitions and first rows for a run of `options`.
+    /// Generates the schema, partitions and initial rows for a run.
     pub(crate) fn draw(rng: &mut Rng, options: &Options) -> Self {
         let tables = Table::draw_all(rng);
         let schema = schema(&tables);
@@ -105,8 +104,8 @@ impl Cql {
             initial_rows: Rows::default(),
             initial: Vec::new(),
             semantics: semantics(options.mutant),
-            // ids lie anywhere on the ring, and with an island keys must not
-            has_request_ids: request::aside(rng).percent(30) && !options.has_island(),
+            // Request ids hash to any token, but an island scenario needs its keys in fixed ranges.
+            has_request_ids: request::forked(rng).percent(30) && !options.has_island(),
         };
         cql.keys = cql.places.iter().map(|place| cql.key(place)).collect();
         for text in draw::first_rows(rng, &cql) {
@@ -127,7 +126,7 @@ impl Cql {
         &self.keys
     }
 
-    /// What a store holds from the start, of the keys that `owns` names.
+    /// The initial rows of the keys for which `owns` is true.
     pub(crate) fn initial_rows(&self, owns: impl Fn(&Key) -> bool) -> Rows {
         Rows(
             self.initial_rows
@@ -139,7 +138,7 @@ impl Cql {
         )
     }
 
-    fn key(&self, place: &Place) -> Key {
+    fn key(&self, place: &PartitionId) -> Key {
         let table = self.schema.table(KEYSPACE, &self.tables[place.0].name).expect("a table of this schema");
         Key::new(GROUP, table.id, &partition_bytes(&place.1))
     }
@@ -152,9 +151,9 @@ impl Cql {
         self.initial_rows.apply(&CqlSemantics, at, &execution.writes).expect("a known format");
     }
 
-    /// The next statement of a client; now and then one that must be refused is tried before.
+    /// Generates a client's next valid statement, sometimes after checking that an invalid one is refused.
     ///
-    /// *Errors*: the language refuses what it must accept, or accepts what it must refuse.
+    /// Fails if `cql_txn` refuses a valid statement or accepts an invalid one.
     fn draw_statement(
         &self,
         rng: &mut Rng,
@@ -188,14 +187,14 @@ impl Cql {
         }
     }
 
-    /// A read of the whole partition of this number.
+    /// A read of the whole partition with this index.
     pub(crate) fn closing_read(&self, number: usize) -> (Sent, Bound) {
         let text = draw::whole(self, &self.places[number]);
         let (statement, bound) = self.compile(&text).expect("a read of a partition");
         (Sent { text, statement, keys: bound.keys.clone(), time: 0, once: None }, bound)
     }
 
-    /// Text to a transaction that can be sent, as the client port does it.
+    /// Parses, prepares and binds a statement, as the CQL server does.
     pub(crate) fn compile(&self, of: &Text) -> Result<(Statement, Bound), (Stage, cql_txn::Error)> {
         let statement = parse(&of.text).map_err(|error| (Stage::Parse, error))?;
         let prepared = prepare(&statement, &self.schema, Some(KEYSPACE)).map_err(|error| (Stage::Prepare, error))?;
@@ -236,7 +235,7 @@ impl fmt::Display for Text {
     }
 }
 
-/// The language itself, or the language with a bug planted.
+/// The real semantics, or a mutant of them.
 fn semantics(mutant: Option<Mutant>) -> Arc<dyn Semantics> {
     #[cfg(feature = "mutants")]
     if let Some(mutant) = mutant.filter(|mutant| mutant.is_of_language()) {
@@ -259,9 +258,9 @@ fn schema(tables: &[Table]) -> Schema {
     })
 }
 
-/// Partitions that lie where the keys of `options` lie, each in a table of its own choice; sometimes the same key in a second table.
-fn draw_places(rng: &mut Rng, options: &Options, tables: &[Table]) -> Vec<Place> {
-    let mut places: Vec<Place> = Vec::new();
+/// Picks a partition of a random table for each key slot of `options`, sometimes with a second one in another table.
+fn draw_places(rng: &mut Rng, options: &Options, tables: &[Table]) -> Vec<PartitionId> {
+    let mut places: Vec<PartitionId> = Vec::new();
     for slot in (0..8).filter(|slot| options.keys >> slot & 1 == 1) {
         let first = rng.index(tables.len());
         places.push((first, draw_partition(rng, options, slot, &tables[first])));
@@ -286,5 +285,5 @@ fn draw_partition(rng: &mut Rng, options: &Options, slot: u32, table: &Table) ->
         table.of_role(table::Role::Partition).map(part).collect()
     };
     let fits = |key: &Vec<value::Value>| quarter(Token(murmur3(&partition_bytes(key)))) == wanted;
-    (start..).map(partition).find(fits).expect("a quarter of all numbers lies there")
+    (start..).map(partition).find(fits).expect("a quarter of all keys hash to the wanted range")
 }

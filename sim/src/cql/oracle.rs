@@ -1,6 +1,6 @@
-//! The replay oracle: every transaction that took effect, run once more, one by one in order of execution, by the reference.
+//! The replay oracle. It runs every committed transaction through the reference interpreter in executeAt order.
 //!
-//! Each client must have been told, and each replica must hold, what comes out. *Source*: reliability.md 4.2b.
+//! Each client's result and each replica's rows must match the reference.
 
 use super::reference::{Answer, Reference, Replayed};
 use super::request::Replayer;
@@ -15,12 +15,12 @@ use protocol::{Blob, Bytes, ClientOutcome, Key, Path, RowStore, Semantics, Times
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// What the run has left to judge.
+/// The final state of a run, to be checked.
 pub(crate) struct Case<'c> {
     pub(crate) cql: &'c Cql,
     pub(crate) options: &'c Options,
     pub(crate) nodes: &'c [SimNode],
-    /// What each client sent; `None` for none.
+    /// The statements that clients sent, indexed by operation number.
     pub(crate) sent: &'c [Sent],
     pub(crate) ops: &'c [Op],
     pub(crate) ids: &'c BTreeMap<u32, TxnId>,
@@ -28,13 +28,13 @@ pub(crate) struct Case<'c> {
 }
 
 /// A transaction that took effect.
-struct Took<'c> {
+struct Committed<'c> {
     at: Timestamp,
     number: u32,
     outcome: &'c protocol::Outcome,
 }
 
-/// Judges a run at rest.
+/// Checks a finished run and records any violation in `ghost`.
 pub(crate) fn judge(case: &Case<'_>, ghost: &mut Ghost, counters: &mut Counters) {
     let verdict = replay(case, ghost, counters);
     if let Err((checker, verdict)) = verdict {
@@ -42,34 +42,41 @@ pub(crate) fn judge(case: &Case<'_>, ghost: &mut Ghost, counters: &mut Counters)
     }
 }
 
-/// What a read that left no record was told. It may have seen any state of its key: which, comes out as the others are run.
-struct Glimpse {
+/// The result of an ephemeral read. The read has no executeAt in the replay, so it is compared with every state of its
+/// key.
+struct EphemeralRead {
     number: u32,
     time: i64,
-    told: (Answer, usize),
-    /// How many writes of the key the states had that show it.
+    received: (Answer, usize),
+    /// The states that match the result, each identified by the number of writes to the key before it.
     seen: BTreeSet<usize>,
 }
 
-impl Glimpse {
-    fn look(&mut self, case: &Case<'_>, replayer: &mut Replayer<'_>, written: &BTreeMap<&Key, usize>) -> Verdict<()> {
+impl EphemeralRead {
+    fn compare(
+        &mut self,
+        case: &Case<'_>,
+        replayer: &mut Replayer<'_>,
+        written: &BTreeMap<&Key, usize>,
+    ) -> Verdict<()> {
         let sent = &case.sent[self.number as usize];
         let shown = run(replayer, sent, self.time, &mut Counters::default())?;
-        if (&shown.answer, shown.dropped) == (&self.told.0, self.told.1) {
+        if (&shown.answer, shown.dropped) == (&self.received.0, self.received.1) {
             self.seen.insert(sent.keys.first().and_then(|key| written.get(key)).copied().unwrap_or(0));
         }
         Ok(())
     }
 }
 
-fn glimpses(case: &Case<'_>) -> Verdict<Vec<Glimpse>> {
+fn ephemeral_reads(case: &Case<'_>) -> Verdict<Vec<EphemeralRead>> {
     let ephemeral = case.answers.iter().filter_map(|(number, outcome)| match outcome {
         ClientOutcome::Applied { result, path: Path::Ephemeral, at } => Some((*number, result, at.hlc().0 as i64)),
         _ => None,
     });
-    let glimpse =
-        |(number, result, time)| Ok(Glimpse { number, time, told: answer_of(result)?, seen: BTreeSet::new() });
-    ephemeral.map(glimpse).collect()
+    let read = |(number, result, time)| {
+        Ok(EphemeralRead { number, time, received: answer_of(result)?, seen: BTreeSet::new() })
+    };
+    ephemeral.map(read).collect()
 }
 
 type Verdict<T> = Result<T, (&'static str, String)>;
@@ -77,57 +84,57 @@ type Verdict<T> = Result<T, (&'static str, String)>;
 const REPLAY: &str = "T-REPLAY";
 
 fn replay(case: &Case<'_>, ghost: &Ghost, counters: &mut Counters) -> Verdict<()> {
-    let took = in_order(case, ghost)?;
+    let committed = in_order(case, ghost)?;
     counters.add("cql seeds", 1);
     let mut replayer = Replayer::new(&case.cql.tables);
     for sent in &case.cql.initial {
         run(&mut replayer, sent, sent.time, counters)?;
     }
-    let (mut glimpses, mut written) = (glimpses(case)?, BTreeMap::new());
-    for glimpse in &mut glimpses {
-        glimpse.look(case, &mut replayer, &written)?;
+    let (mut ephemeral_reads, mut written) = (ephemeral_reads(case)?, BTreeMap::new());
+    for read in &mut ephemeral_reads {
+        read.compare(case, &mut replayer, &written)?;
     }
-    for Took { at, number, outcome } in &took {
+    for Committed { at, number, outcome } in &committed {
         let sent = &case.sent[*number as usize];
         let expected = run(&mut replayer, sent, at.hlc().0 as i64, counters)?;
         outcome.writes.iter().for_each(|(key, _)| *written.entry(key).or_insert(0) += 1);
-        for glimpse in glimpses.iter_mut().filter(|_| !outcome.writes.is_empty()) {
-            glimpse.look(case, &mut replayer, &written)?;
+        for read in ephemeral_reads.iter_mut().filter(|_| !outcome.writes.is_empty()) {
+            read.compare(case, &mut replayer, &written)?;
         }
         counters.add("cql transactions replayed", 1);
-        let mut told = vec![&outcome.result];
+        let mut received = vec![&outcome.result];
         if let Some(ClientOutcome::Applied { result, .. }) = case.answers.get(number) {
-            told.push(result);
+            received.push(result);
         }
-        for result in told {
+        for result in received {
             let (answer, warnings) = answer_of(result)?;
             if (&answer, warnings) != (&expected.answer, expected.dropped) {
-                let (told, right) = (Told(&answer), Told(&expected.answer));
+                let (received, right) = (Formatted(&answer), Formatted(&expected.answer));
                 let warned = format!("{warnings} warnings, not {}", expected.dropped);
-                let verdict = format!("op {number} `{}` is told {told}, not {right}; {warned}", sent.text);
-                return Err((REPLAY, format!("{verdict}{}", blame(case, &took))));
+                let verdict = format!("op {number} `{}` returned {received}, expected {right}; {warned}", sent.text);
+                return Err((REPLAY, format!("{verdict}{}", first_divergence(case, &committed))));
             }
         }
     }
-    if let Some(Glimpse { number, told, .. }) = glimpses.iter().find(|glimpse| glimpse.seen.is_empty()) {
-        let (text, told) = (&case.sent[*number as usize].text, Told(&told.0));
-        return Err((REPLAY, format!("op {number} `{text}` is told {told}, which its key never held")));
+    if let Some(EphemeralRead { number, received, .. }) = ephemeral_reads.iter().find(|read| read.seen.is_empty()) {
+        let (text, received) = (&case.sent[*number as usize].text, Formatted(&received.0));
+        return Err((REPLAY, format!("op {number} `{text}` returned {received}, which its key never held")));
     }
-    counters.add("cql ephemeral reads", glimpses.len() as u64);
-    all_told_took_effect(case, &took)?;
-    rows_agree(case, &took, &replayer.reference, counters)?;
-    check_serializable(&history(case, &took, &glimpses)).map_err(|anomaly| ("T-DSG", anomaly.to_string()))
+    counters.add("cql ephemeral reads", ephemeral_reads.len() as u64);
+    check_acknowledged(case, &committed)?;
+    rows_agree(case, &committed, &replayer.reference, counters)?;
+    check_serializable(&history(case, &committed, &ephemeral_reads)).map_err(|anomaly| ("T-DSG", anomaly.to_string()))
 }
 
-/// The first transaction after which stored rows and the reference part, if any does.
-fn blame(case: &Case<'_>, took: &[Took<'_>]) -> String {
+/// Describes the first transaction after which the stored rows differ from the reference, if any.
+fn first_divergence(case: &Case<'_>, committed: &[Committed<'_>]) -> String {
     let cql = case.cql;
     let (mut replayer, mut uncounted) = (Replayer::new(&cql.tables), Counters::default());
     let mut rows = cql.initial_rows(|_| true);
     for sent in &cql.initial {
         let _ = replayer.run(sent, sent.time, &mut uncounted);
     }
-    for Took { at, number, outcome } in took {
+    for Committed { at, number, outcome } in committed {
         let sent = &case.sent[*number as usize];
         let before = replayer.reference.clone();
         let _ = replayer.run(sent, at.hlc().0 as i64, &mut uncounted);
@@ -137,18 +144,18 @@ fn blame(case: &Case<'_>, took: &[Took<'_>]) -> String {
             let stored = select(cql, key, place, rows.get(key).as_ref()).unwrap_or(Answer::Refused);
             if stored != right {
                 let before = Answer::Rows(before.shown(place));
-                let (before, stored, right) = (Told(&before), Told(&stored), Told(&right));
-                return format!(". Op {number} `{}` makes of {before} {stored}, not {right}", sent.text);
+                let (before, stored, right) = (Formatted(&before), Formatted(&stored), Formatted(&right));
+                return format!(". Op {number} `{}` changed {before} to {stored}, expected {right}", sent.text);
             }
         }
     }
     String::new()
 }
 
-/// Rows as a person reads them.
-struct Told<'t>(&'t Answer);
+/// Formats a result for failure messages.
+struct Formatted<'t>(&'t Answer);
 
-impl fmt::Display for Told<'_> {
+impl fmt::Display for Formatted<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Answer::Rows(rows) = self.0 else { return write!(f, "{:?}", self.0) };
         for row in rows {
@@ -169,23 +176,23 @@ impl fmt::Display for Told<'_> {
     }
 }
 
-/// All that took effect, in order of execution.
-fn in_order<'c>(case: &Case<'c>, ghost: &'c Ghost) -> Verdict<Vec<Took<'c>>> {
+/// The committed transactions in executeAt order.
+fn in_order<'c>(case: &Case<'c>, ghost: &'c Ghost) -> Verdict<Vec<Committed<'c>>> {
     let numbers: BTreeMap<TxnId, u32> = case.ids.iter().map(|(number, id)| (*id, *number)).collect();
-    let mut took = Vec::new();
+    let mut committed = Vec::new();
     for (id, txn) in &ghost.txns {
         let (Some(Decision::Commit(at)), Some(outcome)) = (txn.decided, &txn.outcome) else { continue };
-        let number = *numbers.get(id).ok_or_else(|| (REPLAY, format!("nobody has begun {id}, which took effect")))?;
-        took.push(Took { at, number, outcome });
+        let number = *numbers.get(id).ok_or_else(|| (REPLAY, format!("{id} committed, but no client started it")))?;
+        committed.push(Committed { at, number, outcome });
     }
-    took.sort_by_key(|took| took.at);
-    Ok(took)
+    committed.sort_by_key(|committed| committed.at);
+    Ok(committed)
 }
 
 fn run(replayer: &mut Replayer<'_>, sent: &Sent, time: i64, counters: &mut Counters) -> Verdict<Replayed> {
     let replayed = replayer.run(sent, time, counters);
     let replayed =
-        replayed.map_err(|what| (REPLAY, format!("the reference does not know {what} of `{}`", sent.text)))?;
+        replayed.map_err(|what| (REPLAY, format!("the reference does not support {what} in `{}`", sent.text)))?;
     if let Some(holds) = replayed.condition {
         counters.add(if holds { "cql condition true" } else { "cql condition false" }, 1);
     }
@@ -204,26 +211,29 @@ fn answer_of(result: &Blob) -> Verdict<(Answer, usize)> {
         Outcome::Void => Answer::Void,
         Outcome::Rows(rows) => Answer::Rows(rows),
         Outcome::Rejected(error) if error.class == cql_txn::Class::Invalid => Answer::Refused,
-        other => return Err((REPLAY, format!("a client is told {other:?}"))),
+        other => return Err((REPLAY, format!("a client received the unexpected result {other:?}"))),
     };
     Ok((answer, result.warnings.len()))
 }
 
-fn all_told_took_effect(case: &Case<'_>, took: &[Took<'_>]) -> Verdict<()> {
+fn check_acknowledged(case: &Case<'_>, committed: &[Committed<'_>]) -> Verdict<()> {
     let is_lost = |(number, outcome): &(&u32, &ClientOutcome)| {
         matches!(outcome, ClientOutcome::Applied { path, .. } if *path != Path::Ephemeral)
-            && took.iter().all(|took| took.number != **number)
+            && committed.iter().all(|committed| committed.number != **number)
     };
     match case.answers.iter().find(is_lost) {
-        Some((number, _)) => {
-            Err((REPLAY, format!("the client of op {number} is told that it took effect, and it never did")))
-        }
+        Some((number, _)) => Err((REPLAY, format!("op {number} was acknowledged but never committed"))),
         None => Ok(()),
     }
 }
 
-/// T-CONV: all live replicas hold the same bytes, and `SELECT *` over them shows what the reference holds.
-fn rows_agree(case: &Case<'_>, took: &[Took<'_>], reference: &Reference<'_>, counters: &mut Counters) -> Verdict<()> {
+/// T-CONV: all live replicas hold the same bytes, and `SELECT *` on them matches the reference.
+fn rows_agree(
+    case: &Case<'_>,
+    committed: &[Committed<'_>],
+    reference: &Reference<'_>,
+    counters: &mut Counters,
+) -> Verdict<()> {
     let cql = case.cql;
     for (place, key) in cql.places.iter().zip(&cql.keys) {
         let store = case.options.slices().store_of(key.routing);
@@ -236,20 +246,22 @@ fn rows_agree(case: &Case<'_>, took: &[Took<'_>], reference: &Reference<'_>, cou
         let shown = select(cql, key, place, rows)?;
         let expected = Answer::Rows(reference.shown(place));
         if shown != expected {
-            let (shown, expected) = (Told(&shown), Told(&expected));
-            let blamed = blame(case, took);
-            return Err((REPLAY, format!("{key:?} is {shown} at {first}, not {expected}{blamed}")));
+            let (shown, expected) = (Formatted(&shown), Formatted(&expected));
+            let divergence = first_divergence(case, committed);
+            return Err((REPLAY, format!("{key:?} is {shown} at {first}, not {expected}{divergence}")));
         }
         counters.add("cql partitions compared", 1);
     }
     match reference.places().into_iter().find(|place| !cql.places.contains(place)) {
-        Some(place) => Err((REPLAY, format!("the reference holds rows at {place:?}, which nobody drew"))),
+        Some(place) => {
+            Err((REPLAY, format!("the reference holds rows in {place:?}, which is not a generated partition")))
+        }
         None => Ok(()),
     }
 }
 
-/// What `SELECT *` shows of stored rows.
-fn select(cql: &Cql, key: &Key, place: &super::Place, rows: Option<&Bytes>) -> Verdict<Answer> {
+/// Runs `SELECT *` on a stored partition.
+fn select(cql: &Cql, key: &Key, place: &super::PartitionId, rows: Option<&Bytes>) -> Verdict<Answer> {
     let text = draw::whole(cql, place);
     let (_, bound) = cql.compile(&text).map_err(|(_, error)| (REPLAY, format!("`{text}` is refused: {error}")))?;
     let read = CqlSemantics.read(&bound.body, key, rows.map(|rows| &rows[..]), Timestamp::MAX);
@@ -257,14 +269,15 @@ fn select(cql: &Cql, key: &Key, place: &super::Place, rows: Option<&Bytes>) -> V
     Ok(answer_of(&execution.result)?.0)
 }
 
-/// The order of execution as lists: a key's list is who wrote it, and whoever touches it has seen those before.
+/// Converts the execution order into a list-append history. A key's list holds the transactions that wrote it, and each
+/// transaction on that key reads the earlier ones.
 ///
-/// The order itself may disagree with the clock; only a cycle of real time and shared keys is wrong.
-fn history(case: &Case<'_>, took: &[Took<'_>], glimpses: &[Glimpse]) -> History {
+/// The execution order may differ from real time; only a cycle through real-time and key dependencies is a violation.
+fn history(case: &Case<'_>, committed: &[Committed<'_>], ephemeral_reads: &[EphemeralRead]) -> History {
     let mut ops = case.ops.to_vec();
     let mut finals: BTreeMap<u32, Vec<u32>> = BTreeMap::new();
     let number_of = |key: &Key| case.cql.keys.iter().position(|known| known == key).map(|at| at as u32);
-    for Took { number, outcome, .. } in took {
+    for Committed { number, outcome, .. } in committed {
         let op = &mut ops[*number as usize];
         for key in case.sent[*number as usize].keys.iter().filter_map(number_of) {
             let list = finals.entry(key).or_default();
@@ -275,8 +288,8 @@ fn history(case: &Case<'_>, took: &[Took<'_>], glimpses: &[Glimpse]) -> History 
             finals.entry(key).or_default().push(*number);
         }
     }
-    for Glimpse { number, seen, .. } in glimpses {
-        // of several states that look the same it may have seen any
+    for EphemeralRead { number, seen, .. } in ephemeral_reads {
+        // If several states match the result, the read may have seen any of them and adds no dependency.
         let key = case.sent[*number as usize].keys.first().and_then(number_of);
         if let (Some(key), 1, Some(len)) = (key, seen.len(), seen.first()) {
             let list = finals.get(&key).map_or(&[][..], |list| &list[..*len]);
@@ -293,7 +306,7 @@ mod tests {
     use crate::options::{Generator, Language, Overrides, Work};
     use crate::world::World;
 
-    /// A clean run of more than a few transactions, at rest and judged.
+    /// A finished run of 40 transactions without faults or violations.
     fn run(seed: u64) -> World<'static> {
         let overrides = Overrides { generator: Some(Generator::Calm), work: Some(Work::Cql), ..Overrides::default() };
         let mut options = Options::draw(&mut Rng::from_seed(seed), &overrides);
@@ -306,7 +319,7 @@ mod tests {
         world
     }
 
-    /// How often each checker finds what `tamper` has done to one of a few runs.
+    /// Applies `tamper` to several runs and counts which checker detects it.
     fn found(tamper: impl Fn(&mut World<'_>) -> bool) -> BTreeMap<&'static str, u32> {
         let mut found = BTreeMap::new();
         for seed in 1..=12 {
@@ -323,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_that_is_told_something_else_is_found() {
+    fn a_wrong_client_result_is_detected() {
         let found = found(|world| {
             let result = |outcome: &ClientOutcome| match outcome {
                 ClientOutcome::Applied { result, .. } => answer_of(result).ok(),
@@ -352,7 +365,7 @@ mod tests {
         };
         let one = found(|world| lose(world, 1));
         assert!(one.keys().eq(["T-CONV"].iter()), "{one:?}");
-        // a partition of which nothing is left but deletions shows nothing either way
+        // Losing a partition that holds only tombstones changes no result.
         let all = found(|world| lose(world, usize::MAX));
         assert!(all.get("T-REPLAY") > Some(&6) && !all.contains_key("T-CONV"), "{all:?}");
     }
@@ -373,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn an_order_against_the_clock_is_found() {
+    fn a_real_time_order_violation_is_detected() {
         let found = found(|world| {
             let writers = writers(world);
             let of = |number: u32| world.workload.ops[number as usize].complete.is_some();
@@ -391,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn an_execution_at_another_time_is_found() {
+    fn a_wrong_execute_at_is_detected() {
         let found = found(|world| {
             let writers = writers(world);
             let (Some((first, ..)), Some((last, _, id))) = (writers.first(), writers.last()) else { return false };

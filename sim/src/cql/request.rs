@@ -1,4 +1,4 @@
-//! Request ids: clients send a statement again under the id it had, and it takes effect once.
+//! Request ids in the simulator: clients resend a statement with the same id, and it must take effect once.
 
 use super::reference::{Answer, Reference, Replayed};
 use super::table::Table;
@@ -10,18 +10,16 @@ use cql_txn::{Bound, Once};
 use protocol::TxnKind;
 use std::collections::BTreeMap;
 
-/// *Units*: seconds; longer than any run.
+/// Request id retention in seconds; longer than any run.
 const RETENTION: u32 = 1 << 20;
 
-/// A source of chance that shifts nothing in the one it comes from.
-pub(super) fn aside(rng: &Rng) -> Rng {
+/// Derives a second RNG without advancing `rng`.
+pub(super) fn forked(rng: &Rng) -> Rng {
     Rng::resumed(rng.state().map(|word| word ^ 0x6a09_e667_f3bc_c908))
 }
 
 impl Cql {
-    /// The next statement of a client, which may be an earlier one of `sent` once more.
-    ///
-    /// *Errors*: as [`Cql::draw_statement`].
+    /// A client's next request, which may be a retry of one in `sent`. Fails like [`Cql::draw_statement`].
     pub(crate) fn draw_request(
         &self,
         rng: &mut Rng,
@@ -29,20 +27,20 @@ impl Cql {
         counters: &mut Counters,
         sent: &[Sent],
     ) -> Result<(Sent, Bound), String> {
-        let mut aside = aside(rng);
+        let mut forked = forked(rng);
         let guarded: Vec<&Sent> = sent.iter().filter(|sent| sent.once.is_some()).collect();
-        if !guarded.is_empty() && aside.percent(25) {
+        if !guarded.is_empty() && forked.percent(25) {
             rng.next_u64();
-            let again = guarded[aside.index(guarded.len())];
+            let again = guarded[forked.index(guarded.len())];
             return self.guarded(&again.text, again.once);
         }
         let (plain, bound) = self.draw_statement(rng, options, counters)?;
-        if !self.has_request_ids || bound.kind != TxnKind::Write || aside.percent(50) {
+        if !self.has_request_ids || bound.kind != TxnKind::Write || forked.percent(50) {
             return Ok((plain, bound));
         }
         let own = (sent.len() as u128).to_be_bytes();
-        // now and then the id of another statement
-        let taken = guarded.last().and_then(|other| other.once).filter(|_| aside.percent(10));
+        // Sometimes reuse the id of a different statement, which must be refused.
+        let taken = guarded.last().and_then(|other| other.once).filter(|_| forked.percent(10));
         let request_id = taken.map_or(own, |taken| taken.request_id);
         self.guarded(&plain.text, Some(Once { request_id, statement: own, retention: RETENTION }))
     }
@@ -58,7 +56,7 @@ impl Cql {
     }
 }
 
-/// The reference, and what it answered to each request id.
+/// The reference interpreter, with its result for each request id.
 #[derive(Clone)]
 pub(super) struct Replayer<'t> {
     pub(super) reference: Reference<'t>,
@@ -70,9 +68,8 @@ impl<'t> Replayer<'t> {
         Self { reference: Reference::new(tables), answered: BTreeMap::new() }
     }
 
-    /// Runs what was sent at `time`, unless its request id is known: then it changes nothing.
-    ///
-    /// *Errors*: a form that the reference does not know.
+    /// Executes `sent` at `time`, unless its request id was seen before. Fails if the reference does not support the
+    /// statement.
     pub(super) fn run(&mut self, sent: &Sent, time: i64, counters: &mut Counters) -> Result<Replayed, &'static str> {
         let known = sent.once.and_then(|once| Some((once, self.answered.get(&once.request_id)?)));
         if let Some((once, (statement, first))) = known {

@@ -1,9 +1,9 @@
-//! A drawn schema: what its maker knows of it, and its text.
+//! Random table definitions and values.
 
 use super::value::{Type, Value};
 use crate::checker::Rng;
 
-/// The keyspace of every drawn schema.
+/// The keyspace of every generated table.
 pub(crate) const KEYSPACE: &str = "k";
 
 /// The role of a column, in the order of `SELECT *`.
@@ -23,7 +23,7 @@ pub(crate) struct Column {
     pub(crate) descending: bool,
 }
 
-/// A table; its columns stand in the order of `SELECT *`.
+/// A table with its columns in the order of `SELECT *`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Table {
     pub(crate) name: String,
@@ -31,7 +31,7 @@ pub(crate) struct Table {
 }
 
 impl Table {
-    /// One to three tables.
+    /// Generates one to three tables.
     pub(crate) fn draw_all(rng: &mut Rng) -> Vec<Self> {
         let count = 1 + rng.index(3);
         (0..count).map(|nth| Self::draw(rng, format!("t{nth}"))).collect()
@@ -56,7 +56,7 @@ impl Table {
         for nth in 0..statics {
             add(format!("s{nth}"), value_type(rng), Role::Static, false);
         }
-        // a number for certain: most of what can go wrong is about numbers
+        // Every table gets a numeric column, so that arithmetic is always exercised.
         add("v0".to_owned(), Type::BigInt, Role::Regular, false);
         for nth in 1..1 + rng.index(4) {
             add(format!("v{nth}"), value_type(rng), Role::Regular, false);
@@ -64,12 +64,12 @@ impl Table {
         Self { name, columns }
     }
 
-    /// The place of the column called `name`.
+    /// The index of the column called `name`.
     pub(crate) fn column(&self, name: &str) -> Option<usize> {
         self.columns.iter().position(|column| column.name == name)
     }
 
-    /// The places of all columns of `role`.
+    /// The indices of all columns of `role`.
     pub(crate) fn of_role(&self, role: Role) -> impl Iterator<Item = usize> {
         (0..self.columns.len()).filter(move |at| self.columns[*at].role == role)
     }
@@ -78,7 +78,7 @@ impl Table {
         self.of_role(Role::Clustering).next().is_some()
     }
 
-    /// Its CREATE TABLE.
+    /// The CREATE TABLE statement.
     pub(crate) fn ddl(&self) -> String {
         let of_role = |role| self.of_role(role).map(|at| self.columns[at].name.as_str()).collect::<Vec<_>>().join(", ");
         let column = |column: &Column| {
@@ -115,7 +115,7 @@ fn value_type(rng: &mut Rng) -> Type {
     }
 }
 
-/// A value of `ty`, from few enough that the same ones come again.
+/// A random value of `ty`, from a small domain so that values repeat.
 pub(crate) fn draw_value(rng: &mut Rng, ty: &Type) -> Value {
     match ty {
         Type::BigInt => Value::Integer(match rng.index(20) {
@@ -139,7 +139,7 @@ pub(crate) fn draw_value(rng: &mut Rng, ty: &Type) -> Value {
     }
 }
 
-/// What stands in the brackets of an element of a `ty`.
+/// A random index or key for an element of `ty`.
 pub(crate) fn draw_element_key(rng: &mut Rng, ty: &Type, key: &Type) -> Value {
     match ty {
         Type::List(_) => Value::Int(rng.below(3) as i32),
@@ -147,7 +147,7 @@ pub(crate) fn draw_element_key(rng: &mut Rng, ty: &Type, key: &Type) -> Value {
     }
 }
 
-/// A value of a clustering column, from even fewer.
+/// A random clustering value, from a very small domain so that statements hit the same rows.
 pub(crate) fn draw_key(rng: &mut Rng, ty: &Type) -> Value {
     match ty {
         Type::Text => Value::Text(["", "a", "ab"][rng.index(3)].to_owned()),
@@ -157,7 +157,7 @@ pub(crate) fn draw_key(rng: &mut Rng, ty: &Type) -> Value {
     }
 }
 
-/// The serialized partition key: a value alone, or of several each with its length before and a zero byte behind.
+/// Serializes a partition key. In a composite key each value has a length prefix and a trailing zero byte.
 pub(crate) fn partition_bytes(key: &[Value]) -> Vec<u8> {
     if let [only] = key {
         return only.encoded();
@@ -177,7 +177,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn drawn_columns_stand_in_the_order_of_a_star() {
+    fn generated_columns_are_in_select_star_order() {
         let mut rng = Rng::from_seed(1);
         for table in (0..200).flat_map(|_| Table::draw_all(&mut rng)) {
             let order: Vec<(Role, &str)> = table.columns.iter().map(|of| (of.role, of.name.as_str())).collect();

@@ -1,9 +1,9 @@
-//! Values as the reference sees them: nothing of the language's own types, orders or encodings.
+//! The reference interpreter's values. They share no types, ordering or encoding with `cql_txn`.
 
 use cql_txn::ast::{Term, TermKind};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A type of the drawn schemas.
+/// A column type in generated schemas.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Type {
     BigInt,
@@ -27,11 +27,11 @@ pub(crate) enum Value {
     Map(BTreeMap<Self, Self>),
 }
 
-/// What a bind marker is given, and what a term comes to.
+/// A bound value, or the value of a term.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Given {
     Null,
-    /// The column is left alone.
+    /// The column is left unchanged.
     NotSet,
     Value(Value),
 }
@@ -45,7 +45,7 @@ impl Type {
         matches!(self, Self::List(_) | Self::Set(_) | Self::Map(_))
     }
 
-    /// The type of `column[…]`, and of what stands in the brackets.
+    /// The type of `column[…]`, and the type of its index or key.
     pub(crate) fn element(&self) -> Option<(&Self, &Self)> {
         match self {
             Self::List(of) => Some((of, &Self::Int)),
@@ -55,7 +55,7 @@ impl Type {
         }
     }
 
-    /// The type of what `-=` takes.
+    /// The operand type of `-=`.
     pub(crate) fn subtracted(&self) -> Self {
         match self {
             Self::Map(of) => Self::Set(Box::new(of.0.clone())),
@@ -63,7 +63,7 @@ impl Type {
         }
     }
 
-    /// As a CREATE TABLE writes it.
+    /// The type's name in CQL.
     pub(crate) fn name(&self) -> String {
         match self {
             Self::BigInt => "bigint".to_owned(),
@@ -91,7 +91,7 @@ impl Value {
         }
     }
 
-    /// As a statement writes it.
+    /// The value as a CQL literal.
     pub(crate) fn literal(&self) -> String {
         match self {
             Self::Integer(number) => number.to_string(),
@@ -107,7 +107,7 @@ impl Value {
         }
     }
 
-    /// Whether it is a collection without elements, which is null when it is stored.
+    /// Whether this is an empty collection, which is stored as null.
     pub(crate) fn is_empty_collection(&self) -> bool {
         match self {
             Self::List(items) => items.is_empty(),
@@ -138,7 +138,7 @@ fn sequence<'v>(count: usize, values: impl Iterator<Item = &'v Value>) -> Vec<u8
     out
 }
 
-/// What `term` comes to as a value of `ty`, once the markers are bound to `binds`.
+/// Evaluates `term` as a value of `ty`, taking markers from `binds`.
 pub(crate) fn given(term: &Term, ty: &Type, binds: &[Given]) -> Given {
     let items =
         |terms: &[Term], of: &Type| terms.iter().filter_map(|term| value_of(term, of, binds)).collect::<Vec<_>>();
@@ -150,7 +150,7 @@ pub(crate) fn given(term: &Term, ty: &Type, binds: &[Given]) -> Given {
         (TermKind::Boolean(truth), _) => Value::Boolean(*truth),
         (TermKind::List(terms), Type::List(of)) => Value::List(items(terms, of)),
         (TermKind::Set(terms), Type::Set(of)) => Value::Set(items(terms, of).into_iter().collect()),
-        // without elements a set and a map look the same
+        // The parser reads `{}` as a set.
         (TermKind::Set(_), Type::Map(_)) => Value::Map(BTreeMap::new()),
         (TermKind::Map(entries), Type::Map(of)) => {
             let entry =
@@ -161,7 +161,7 @@ pub(crate) fn given(term: &Term, ty: &Type, binds: &[Given]) -> Given {
     })
 }
 
-/// The same where null has no place.
+/// Like [`given`], but null and unset give `None`.
 pub(crate) fn value_of(term: &Term, ty: &Type, binds: &[Given]) -> Option<Value> {
     match given(term, ty, binds) {
         Given::Value(value) => Some(value),

@@ -1,4 +1,4 @@
-//! Statements that must be refused before anything runs, and where. *Source*: [CQL 1.2, 1.8].
+//! Generates invalid statements, each with the stage that must refuse it.
 
 use super::draw::{Draw, whole};
 use super::table::{Role, Table};
@@ -6,12 +6,12 @@ use super::value::Given;
 use super::{Cql, Stage, Text};
 use crate::checker::Rng;
 
-/// What the forms are made of.
+/// Text fragments from which the invalid statements are built.
 struct Parts<'p> {
     table: &'p Table,
     /// `SELECT * FROM … WHERE …` for one partition.
     select: String,
-    /// The WHERE of one row, and of perhaps another one.
+    /// The WHERE clause of one row. `other` is a second one, possibly of the same row.
     row: String,
     other: String,
     /// Key columns and their values, for an INSERT.
@@ -49,7 +49,7 @@ fn transaction(inside: &str) -> String {
     format!("BEGIN TRANSACTION {inside} COMMIT TRANSACTION")
 }
 
-/// The grammar refuses it.
+/// A statement that the parser must refuse.
 fn syntax(of: &Parts<'_>, rng: &mut Rng) -> (Stage, Text) {
     let Parts { table, select, row, column, .. } = of;
     let name = &table.name;
@@ -69,7 +69,7 @@ fn syntax(of: &Parts<'_>, rng: &mut Rng) -> (Stage, Text) {
     (Stage::Parse, Text { text, binds: Vec::new() })
 }
 
-/// It is well formed and means nothing.
+/// A well-formed statement that the binder must refuse.
 fn meaning(of: &Parts<'_>, rng: &mut Rng) -> (Stage, Text) {
     let Parts { table, select, row, column, names, values, .. } = of;
     let name = &table.name;
@@ -96,7 +96,7 @@ fn meaning(of: &Parts<'_>, rng: &mut Rng) -> (Stage, Text) {
     (Stage::Prepare, Text { text, binds: Vec::new() })
 }
 
-/// Only the bound values tell.
+/// A statement that must be refused when its values are bound.
 fn value(of: &Parts<'_>, rng: &mut Rng) -> (Stage, Text) {
     let Parts { table, select, row, other, column, names, values } = of;
     let name = &table.name;
@@ -106,7 +106,7 @@ fn value(of: &Parts<'_>, rng: &mut Rng) -> (Stage, Text) {
             let insert = format!("INSERT INTO {name} ({names}, {column}) VALUES ({values}, 1);");
             (transaction(&format!("{insert} UPDATE {name} SET {column} += 1 WHERE {row};")), Vec::new())
         }
-        // one cell, whatever rows it is reached by
+        // A static column is one cell, whichever rows the statements name.
         4 if of_statics.is_some() => {
             let column = of_statics.unwrap_or(column);
             let update = format!("UPDATE {name} SET {column} = null WHERE {other};");

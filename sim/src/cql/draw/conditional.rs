@@ -1,49 +1,49 @@
-//! Statements of their own with IF, and batches.
+//! Generates statements with IF, and batches.
 
 use super::Draw;
-use crate::cql::reference::Place;
+use crate::cql::reference::PartitionId;
 use crate::cql::table::Role;
 use crate::cql::value::{Given, Value};
 
 impl Draw<'_> {
-    /// What `writetime()` shall show, if the client chooses it.
+    /// Sometimes appends USING TIMESTAMP, where it is allowed.
     pub(super) fn using(&mut self, words: &str) {
-        if !self.in_transaction && !self.may_count && self.percent(15) {
-            self.say(words);
+        if !self.in_transaction && !self.allows_arithmetic && self.percent(15) {
+            self.emit(words);
             let time = self.rng.below(1 << 40) as i64;
             self.value(Value::Integer(time));
         }
     }
 
-    /// The IF of a statement of its own.
-    pub(super) fn row_condition(&mut self, place: &Place) {
+    /// Appends an IF clause if the statement is conditional.
+    pub(super) fn row_condition(&mut self, place: &PartitionId) {
         if !self.is_conditional {
             return;
         }
         if self.percent(25) {
-            return self.say(" IF EXISTS");
+            return self.emit(" IF EXISTS");
         }
         let roles: &[Role] = if self.percent(30) { &[Role::Static] } else { &[Role::Static, Role::Regular] };
         self.tests(place, roles);
     }
 
-    /// IF with tests of columns of `roles`.
-    pub(super) fn tests(&mut self, place: &Place, roles: &[Role]) {
+    /// Appends an IF clause that tests columns of `roles`, or IF EXISTS.
+    pub(super) fn tests(&mut self, place: &PartitionId, roles: &[Role]) {
         let columns = self.some_columns(place, roles, 1);
         if columns.is_empty() || self.percent(10) {
-            return self.say(" IF EXISTS");
+            return self.emit(" IF EXISTS");
         }
         for (nth, column) in columns.into_iter().take(2).enumerate() {
             let column = &self.table(place).columns[column];
-            self.say(if nth == 0 { " IF " } else { " AND " });
-            self.say(&column.name);
+            self.emit(if nth == 0 { " IF " } else { " AND " });
+            self.emit(&column.name);
             if self.percent(30) {
                 let comparison = if self.percent(50) { " = " } else { " != " };
-                self.say(comparison);
+                self.emit(comparison);
                 self.term(Given::Null);
             } else {
                 let comparison = ["=", "!=", "<", "<=", ">", ">="][self.rng.index(6)];
-                self.say(&format!(" {comparison} "));
+                self.emit(&format!(" {comparison} "));
                 self.drawn_value(&column.ty);
             }
         }
@@ -53,7 +53,7 @@ impl Draw<'_> {
     pub(super) fn conditional(&mut self) {
         let place = self.place();
         self.is_conditional = true;
-        self.may_count = true;
+        self.allows_arithmetic = true;
         match self.rng.index(10) {
             0 if self.table(&place).of_role(Role::Static).next().is_some() => {
                 let columns = self.some_columns(&place, &[Role::Static], 1);
@@ -68,7 +68,7 @@ impl Draw<'_> {
             _ => {
                 let table = self.table(&place);
                 let row = self.row(table);
-                self.say(&format!("DELETE FROM {} WHERE ", table.name));
+                self.emit(&format!("DELETE FROM {} WHERE ", table.name));
                 self.partition(&place);
                 self.clustering(&place, &row);
                 self.row_condition(&place);
@@ -76,32 +76,32 @@ impl Draw<'_> {
         }
     }
 
-    /// A batch with IF stays within one partition.
+    /// A batch with IF, on one partition.
     pub(super) fn conditional_batch(&mut self) {
         self.places.truncate(1);
         let place = self.places[0].clone();
-        (self.is_conditional, self.may_count) = (true, true);
-        self.say("BEGIN BATCH ");
+        (self.is_conditional, self.allows_arithmetic) = (true, true);
+        self.emit("BEGIN BATCH ");
         for nth in 0..2 + self.rng.index(2) {
             self.is_conditional = nth == 0 || self.percent(40);
             let (text, binds, taken) = (self.text.len(), self.binds.len(), self.taken.clone());
             if self.update(&place) {
-                self.say("; ");
+                self.emit("; ");
             } else {
                 self.text.truncate(text);
                 self.binds.truncate(binds);
                 self.taken = taken;
             }
         }
-        self.say("APPLY BATCH");
+        self.emit("APPLY BATCH");
     }
 
-    /// A few statements as one, without a transaction around them.
+    /// A batch of up to four statements without conditions.
     pub(super) fn batch(&mut self) {
         let head = if self.percent(50) { "BEGIN BATCH " } else { "BEGIN UNLOGGED BATCH " };
-        self.say(head);
+        self.emit(head);
         self.using("USING TIMESTAMP ");
-        self.say(" ");
+        self.emit(" ");
         for _ in 0..1 + self.rng.index(4) {
             // Statements of a batch may write the same cell.
             if self.percent(40) {
@@ -109,14 +109,14 @@ impl Draw<'_> {
             }
             if self.mutation() {
                 let end = if self.percent(70) { "; " } else { " " };
-                self.say(end);
+                self.emit(end);
             }
         }
         if !self.text.contains(" INTO ") && !self.text.contains(" WHERE ") {
             let place = self.place();
             self.delete_partition_or_row(&place);
-            self.say(" ");
+            self.emit(" ");
         }
-        self.say("APPLY BATCH");
+        self.emit("APPLY BATCH");
     }
 }

@@ -1,11 +1,11 @@
-//! Drawing statements: texts that must be accepted, with values few enough to meet again.
+//! Generates random statements. Values come from small domains, so that statements conflict.
 
 mod assignment;
 mod conditional;
 mod mutation;
 mod read;
 
-use super::reference::Place;
+use super::reference::PartitionId;
 use super::table::{Role, Table, draw_key, draw_value};
 use super::value::{Given, Type, Value};
 use super::{Cql, Text};
@@ -13,26 +13,26 @@ use crate::checker::Rng;
 use crate::options::Options;
 use std::collections::BTreeSet;
 
-/// A statement on its way.
+/// A statement being generated.
 pub(super) struct Draw<'d> {
     rng: &'d mut Rng,
     tables: &'d [Table],
-    /// The partitions that it may touch.
-    places: Vec<Place>,
+    /// The partitions that the statement may touch.
+    places: Vec<PartitionId>,
     text: String,
     binds: Vec<Given>,
     marker_percent: u32,
     in_transaction: bool,
-    /// It has an IF of its own.
+    /// Whether the statement gets an IF clause.
     is_conditional: bool,
-    /// `+=` may count.
-    may_count: bool,
+    /// Whether arithmetic on numbers and text is allowed.
+    allows_arithmetic: bool,
     lets: Vec<DrawnLet>,
-    /// Cells that are assigned: a second statement may not assign them again.
-    taken: BTreeSet<(Place, Vec<Value>, usize)>,
-    /// Partitions of which something is deleted, and those of which an element is assigned: one of both only.
-    deleted: BTreeSet<Place>,
-    indexed: BTreeSet<Place>,
+    /// The cells assigned so far. Another statement of a transaction may not assign them again.
+    taken: BTreeSet<(PartitionId, Vec<Value>, usize)>,
+    /// Partitions with a row deletion; `indexed` holds those with a list index operation. No partition is in both.
+    deleted: BTreeSet<PartitionId>,
+    indexed: BTreeSet<PartitionId>,
 }
 
 /// A LET, and the columns that may be referred to.
@@ -42,7 +42,7 @@ struct DrawnLet {
     columns: Vec<usize>,
 }
 
-/// Some rows that every replica holds from the start.
+/// The INSERTs for the rows that every replica starts with.
 pub(super) fn first_rows(rng: &mut Rng, cql: &Cql) -> Vec<Text> {
     let mut texts = Vec::new();
     for place in &cql.places {
@@ -84,7 +84,7 @@ pub(super) fn statement(rng: &mut Rng, cql: &Cql, options: &Options) -> Text {
 }
 
 /// A read of a whole partition.
-pub(super) fn whole(cql: &Cql, place: &Place) -> Text {
+pub(super) fn whole(cql: &Cql, place: &PartitionId) -> Text {
     let table = &cql.tables[place.0];
     let test = |(at, value): (usize, &Value)| format!("{} = {}", table.columns[at].name, value.literal());
     let tests: Vec<String> = table.of_role(Role::Partition).zip(&place.1).map(test).collect();
@@ -92,7 +92,7 @@ pub(super) fn whole(cql: &Cql, place: &Place) -> Text {
 }
 
 impl<'d> Draw<'d> {
-    pub(super) fn new(rng: &'d mut Rng, cql: &'d Cql, places: Vec<Place>) -> Self {
+    pub(super) fn new(rng: &'d mut Rng, cql: &'d Cql, places: Vec<PartitionId>) -> Self {
         let marker_percent = if rng.percent(40) { 50 } else { 0 };
         Self {
             rng,
@@ -103,7 +103,7 @@ impl<'d> Draw<'d> {
             marker_percent,
             in_transaction: false,
             is_conditional: false,
-            may_count: false,
+            allows_arithmetic: false,
             lets: Vec::new(),
             taken: BTreeSet::new(),
             deleted: BTreeSet::new(),
@@ -115,19 +115,19 @@ impl<'d> Draw<'d> {
         Text { text: self.text, binds: self.binds }
     }
 
-    fn say(&mut self, text: &str) {
+    fn emit(&mut self, text: &str) {
         self.text.push_str(text);
     }
 
-    fn place(&mut self) -> Place {
+    fn place(&mut self) -> PartitionId {
         self.places[self.rng.index(self.places.len())].clone()
     }
 
-    fn table(&self, place: &Place) -> &'d Table {
+    fn table(&self, place: &PartitionId) -> &'d Table {
         &self.tables[place.0]
     }
 
-    /// One of `items`.
+    /// A random element of `items`.
     fn one<T: Clone>(&mut self, items: &[T]) -> Option<T> {
         items.get(self.rng.index(items.len())).cloned()
     }
@@ -136,16 +136,16 @@ impl<'d> Draw<'d> {
         self.rng.percent(percent)
     }
 
-    /// A constant, or a marker bound to it.
+    /// Appends `given` as a literal or as a bound marker.
     fn term(&mut self, given: Given) {
         if self.rng.percent(self.marker_percent) || given == Given::NotSet {
-            self.say("?");
+            self.emit("?");
             self.binds.push(given);
             return;
         }
         match given {
-            Given::Value(value) => self.say(&value.literal()),
-            Given::Null | Given::NotSet => self.say("null"),
+            Given::Value(value) => self.emit(&value.literal()),
+            Given::Null | Given::NotSet => self.emit("null"),
         }
     }
 
@@ -158,19 +158,19 @@ impl<'d> Draw<'d> {
         self.value(value);
     }
 
-    /// A clustering key.
+    /// A random clustering key.
     fn row(&mut self, table: &Table) -> Vec<Value> {
         table.of_role(Role::Clustering).map(|at| draw_key(self.rng, &table.columns[at].ty)).collect()
     }
 
     fn transaction(&mut self, is_read: bool) {
-        (self.in_transaction, self.may_count) = (true, true);
-        self.say("BEGIN TRANSACTION ");
+        (self.in_transaction, self.allows_arithmetic) = (true, true);
+        self.emit("BEGIN TRANSACTION ");
         let has_condition = !is_read && self.percent(45);
         let lets = if has_condition || self.percent(50) { 1 + self.rng.index(2) } else { 0 };
         for nth in 0..lets {
             self.let_clause(nth);
-            self.say("; ");
+            self.emit("; ");
         }
         let returns = is_read || self.percent(40);
         if returns {
@@ -179,44 +179,44 @@ impl<'d> Draw<'d> {
             } else {
                 self.select();
             }
-            self.say("; ");
+            self.emit("; ");
         }
         if !is_read {
             self.changes(has_condition);
         }
         let end = if self.percent(90) { "COMMIT TRANSACTION" } else { "APPLY TRANSACTION" };
-        self.say(end);
+        self.emit(end);
     }
 
     fn changes(&mut self, has_condition: bool) {
         if has_condition {
-            self.say("IF ");
+            self.emit("IF ");
             self.condition();
             if self.percent(25) {
-                self.say(" AND ");
+                self.emit(" AND ");
                 self.condition();
             }
             if self.percent(20) {
-                self.say(" AND ");
+                self.emit(" AND ");
                 self.failing_condition();
             }
-            self.say(" THEN ");
+            self.emit(" THEN ");
         }
         let count = 1 + self.rng.index(3);
-        let mut said = 0;
+        let mut emitted = 0;
         for _ in 0..count {
             if self.mutation() {
-                said += 1;
-                self.say("; ");
+                emitted += 1;
+                self.emit("; ");
             }
         }
-        if said == 0 {
+        if emitted == 0 {
             let place = self.place();
             self.delete_partition_or_row(&place);
-            self.say("; ");
+            self.emit("; ");
         }
         if has_condition {
-            self.say("END IF ");
+            self.emit("END IF ");
         }
     }
 }

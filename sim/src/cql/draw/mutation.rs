@@ -1,16 +1,16 @@
-//! What statements write.
+//! Generates INSERT, UPDATE and DELETE.
 
 use super::Draw;
-use crate::cql::reference::Place;
+use crate::cql::reference::PartitionId;
 use crate::cql::table::{Role, draw_key};
 use crate::cql::value::{Given, Type, Value};
 
-/// Tries to find a statement that touches no cell of another.
+/// The number of attempts to generate a statement that assigns no cell of an earlier one.
 const TRIES: usize = 4;
 
 impl Draw<'_> {
-    /// An INSERT of a row with every column, some of them null.
-    pub(super) fn first_row(&mut self, place: &Place) {
+    /// An INSERT of an initial row with a random subset of the columns.
+    pub(super) fn first_row(&mut self, place: &PartitionId) {
         let row = self.row(self.table(place));
         let columns: Vec<usize> = self.table(place).of_role(Role::Static).collect();
         let columns = if self.percent(60) { columns } else { Vec::new() };
@@ -25,7 +25,7 @@ impl Draw<'_> {
         }
     }
 
-    /// An INSERT, UPDATE or DELETE that agrees with those before it; `false` if none was found.
+    /// Appends an INSERT, UPDATE or DELETE that does not conflict with the earlier ones; `false` if all attempts fail.
     pub(super) fn mutation(&mut self) -> bool {
         for _ in 0..TRIES {
             let (text, binds) = (self.text.len(), self.binds.len());
@@ -46,20 +46,21 @@ impl Draw<'_> {
         false
     }
 
-    /// Notes that `column` of `rows` is assigned; `false` if another statement does so.
-    fn take(&mut self, place: &Place, rows: &[Vec<Value>], column: usize) -> bool {
+    /// Records that `column` of `rows` is assigned; `false` if another statement already assigns it.
+    fn take(&mut self, place: &PartitionId, rows: &[Vec<Value>], column: usize) -> bool {
         let is_static = self.table(place).columns[column].role == Role::Static;
         let of_statics = [Vec::new()];
         let rows = if is_static { &of_statics[..] } else { rows };
         let mut rows: Vec<&Vec<Value>> = rows.iter().collect();
         rows.sort();
         rows.dedup();
-        // the statics of a partition and the only row of one without clustering columns are told apart by the column
+        // The static row shares the empty key with the row of a table without clustering columns; the column tells them
+        // apart.
         rows.into_iter().all(|row| self.taken.insert((place.clone(), row.clone(), column)))
     }
 
-    /// Some columns of `roles`, each once, at least `at_least`.
-    pub(super) fn some_columns(&mut self, place: &Place, roles: &[Role], at_least: usize) -> Vec<usize> {
+    /// At least `at_least` distinct random columns of `roles`, if the table has that many.
+    pub(super) fn some_columns(&mut self, place: &PartitionId, roles: &[Role], at_least: usize) -> Vec<usize> {
         let table = self.table(place);
         let mut all: Vec<usize> =
             (0..table.columns.len()).filter(|at| roles.contains(&table.columns[*at].role)).collect();
@@ -71,7 +72,7 @@ impl Draw<'_> {
         some
     }
 
-    fn drawn_insert(&mut self, place: &Place) -> bool {
+    fn drawn_insert(&mut self, place: &PartitionId) -> bool {
         let row = self.row(self.table(place));
         let has_statics = self.table(place).of_role(Role::Static).next().is_some();
         let (row, columns) = if has_statics && self.percent(15) {
@@ -87,26 +88,26 @@ impl Draw<'_> {
         true
     }
 
-    pub(super) fn insert(&mut self, place: &Place, row: Option<&[Value]>, columns: &[usize]) {
+    pub(super) fn insert(&mut self, place: &PartitionId, row: Option<&[Value]>, columns: &[usize]) {
         let table = self.table(place);
         let mut named: Vec<(usize, Option<Value>)> = Vec::new();
         named.extend(table.of_role(Role::Partition).zip(place.1.iter().cloned().map(Some)));
         named.extend(table.of_role(Role::Clustering).zip(row.unwrap_or_default().iter().cloned().map(Some)));
         named.extend(columns.iter().map(|column| (*column, None)));
         let names: Vec<&str> = named.iter().map(|(at, _)| table.columns[*at].name.as_str()).collect();
-        self.say(&format!("INSERT INTO {} ({}) VALUES (", table.name, names.join(", ")));
+        self.emit(&format!("INSERT INTO {} ({}) VALUES (", table.name, names.join(", ")));
         for (nth, (at, value)) in named.into_iter().enumerate() {
             if nth > 0 {
-                self.say(", ");
+                self.emit(", ");
             }
             match value {
                 Some(value) => self.value(value),
                 None => self.new_value(&table.columns[at].ty),
             }
         }
-        self.say(")");
+        self.emit(")");
         if self.is_conditional {
-            self.say(" IF NOT EXISTS");
+            self.emit(" IF NOT EXISTS");
         }
         self.using(" USING TIMESTAMP ");
     }
@@ -116,7 +117,7 @@ impl Draw<'_> {
         if self.percent(35)
             && let Some(reference) = self.reference_to(ty)
         {
-            return self.say(&reference);
+            return self.emit(&reference);
         }
         if self.percent(10) {
             return self.term(Given::Null);
@@ -127,7 +128,7 @@ impl Draw<'_> {
         self.drawn_value(ty);
     }
 
-    pub(super) fn update(&mut self, place: &Place) -> bool {
+    pub(super) fn update(&mut self, place: &PartitionId) -> bool {
         let table = self.table(place);
         let has_statics = table.of_role(Role::Static).next().is_some();
         let is_static_only = has_statics && self.percent(25);
@@ -149,7 +150,7 @@ impl Draw<'_> {
             return false;
         }
         self.assignments(&places, &columns);
-        self.say(" WHERE ");
+        self.emit(" WHERE ");
         match &places[..] {
             [only] => self.partition(only),
             several => self.partitions(several),
@@ -163,9 +164,9 @@ impl Draw<'_> {
         match table.of_role(Role::Clustering).last().filter(|_| !others.is_empty()) {
             Some(last) => {
                 self.clustering(place, start);
-                self.say(&format!(" AND {} IN (", table.columns[last].name));
+                self.emit(&format!(" AND {} IN (", table.columns[last].name));
                 self.listed(others);
-                self.say(")");
+                self.emit(")");
             }
             None => self.clustering(place, &row),
         }
@@ -173,8 +174,8 @@ impl Draw<'_> {
         true
     }
 
-    /// Values of the last clustering column, if IN shall name a few rows by it.
-    fn other_rows(&mut self, place: &Place) -> Vec<Value> {
+    /// Values for an IN on the last clustering column; usually empty, which means no IN.
+    fn other_rows(&mut self, place: &PartitionId) -> Vec<Value> {
         let table = self.table(place);
         match table.of_role(Role::Clustering).last() {
             Some(last) if !self.is_conditional && self.percent(12) => {
@@ -185,20 +186,20 @@ impl Draw<'_> {
     }
 
     /// `UPDATE … SET …`
-    fn assignments(&mut self, places: &[Place], columns: &[usize]) {
+    fn assignments(&mut self, places: &[PartitionId], columns: &[usize]) {
         let table = self.table(&places[0]);
-        self.say(&format!("UPDATE {}", table.name));
+        self.emit(&format!("UPDATE {}", table.name));
         self.using(" USING TIMESTAMP ");
-        self.say(" SET ");
+        self.emit(" SET ");
         for (nth, column) in columns.iter().enumerate() {
             if nth > 0 {
-                self.say(", ");
+                self.emit(", ");
             }
             self.assignment(places, &table.columns[*column]);
         }
     }
 
-    fn delete(&mut self, place: &Place) -> bool {
+    fn delete(&mut self, place: &PartitionId) -> bool {
         let table = self.table(place);
         if self.percent(35) && !self.indexed.contains(place) {
             self.delete_partition_or_row(place);
@@ -206,7 +207,7 @@ impl Draw<'_> {
         }
         if table.has_clustering() && self.percent(40) && !self.indexed.contains(place) {
             self.deleted.insert(place.clone());
-            self.say(&format!("DELETE FROM {} WHERE ", table.name));
+            self.emit(&format!("DELETE FROM {} WHERE ", table.name));
             self.partition(place);
             self.some_rows(place);
             return true;
@@ -216,23 +217,23 @@ impl Draw<'_> {
         if !columns.iter().all(|column| self.take(place, std::slice::from_ref(&row), *column)) {
             return false;
         }
-        self.say("DELETE ");
+        self.emit("DELETE ");
         for (nth, column) in columns.iter().enumerate() {
             if nth > 0 {
-                self.say(", ");
+                self.emit(", ");
             }
             self.deleted_column(place, &table.columns[*column]);
         }
-        self.say(&format!(" FROM {} WHERE ", table.name));
+        self.emit(&format!(" FROM {} WHERE ", table.name));
         self.partition(place);
         self.clustering(place, &row);
         true
     }
 
-    pub(super) fn delete_partition_or_row(&mut self, place: &Place) {
+    pub(super) fn delete_partition_or_row(&mut self, place: &PartitionId) {
         let table = self.table(place);
         self.deleted.insert(place.clone());
-        self.say(&format!("DELETE FROM {} WHERE ", table.name));
+        self.emit(&format!("DELETE FROM {} WHERE ", table.name));
         self.partition(place);
         if self.percent(70) {
             let row = self.row(table);

@@ -1,59 +1,59 @@
-//! What statements read: SELECT, LET, references and conditions.
+//! Generates SELECT, LET, references and transaction conditions.
 
 use super::{Draw, DrawnLet};
-use crate::cql::reference::Place;
+use crate::cql::reference::PartitionId;
 use crate::cql::table::{Column, Role, draw_element_key, draw_key, draw_value};
 use crate::cql::value::{Type, Value};
 
-/// What a reference may name.
+/// A column or element that a reference may name.
 #[derive(Clone)]
 pub(super) struct Referable {
     name: String,
     ty: Type,
-    /// An element of a set is only there or not.
+    /// False for a set element, which can only be tested for null.
     is_comparable: bool,
 }
 
 impl Draw<'_> {
     /// `p = … AND …` for the partition key.
-    pub(super) fn partition(&mut self, place: &Place) {
+    pub(super) fn partition(&mut self, place: &PartitionId) {
         let table = self.table(place);
         for (nth, (at, value)) in table.of_role(Role::Partition).zip(place.1.clone()).enumerate() {
             if nth > 0 {
-                self.say(" AND ");
+                self.emit(" AND ");
             }
-            self.say(&table.columns[at].name);
-            self.say(" = ");
+            self.emit(&table.columns[at].name);
+            self.emit(" = ");
             self.value(value);
         }
     }
 
     /// The partitions that IN may name together with `place`, if there are others.
-    pub(super) fn alike(&self, place: &Place) -> Vec<Place> {
+    pub(super) fn alike(&self, place: &PartitionId) -> Vec<PartitionId> {
         let is_single = self.table(place).of_role(Role::Partition).count() == 1;
         self.places.iter().filter(|other| is_single && other.0 == place.0).cloned().collect()
     }
 
     /// `p IN (…)`
-    pub(super) fn partitions(&mut self, places: &[Place]) {
-        self.say(&format!("{} IN (", self.table(&places[0]).columns[0].name));
+    pub(super) fn partitions(&mut self, places: &[PartitionId]) {
+        self.emit(&format!("{} IN (", self.table(&places[0]).columns[0].name));
         self.listed(places.iter().rev().map(|place| place.1[0].clone()).collect());
-        self.say(")");
+        self.emit(")");
     }
 
     /// ` AND q = …` for the first columns of a clustering key.
-    pub(super) fn clustering(&mut self, place: &Place, row: &[Value]) {
+    pub(super) fn clustering(&mut self, place: &PartitionId, row: &[Value]) {
         let table = self.table(place);
         for (at, value) in table.of_role(Role::Clustering).zip(row.to_vec()) {
-            self.say(" AND ");
-            self.say(&table.columns[at].name);
-            self.say(" = ");
+            self.emit(" AND ");
+            self.emit(&table.columns[at].name);
+            self.emit(" = ");
             self.value(value);
         }
     }
 
-    /// The WHERE of one row, in constants.
-    pub(in crate::cql) fn row_text(mut self, place: &Place) -> String {
+    /// The WHERE clause of one random row, without markers.
+    pub(in crate::cql) fn row_text(mut self, place: &PartitionId) -> String {
         self.marker_percent = 0;
         let row = self.row(self.table(place));
         self.partition(place);
@@ -61,8 +61,8 @@ impl Draw<'_> {
         self.text
     }
 
-    /// ` AND q0 = … AND q1 > …`: a run of rows, some of them, or nothing at all.
-    pub(super) fn some_rows(&mut self, place: &Place) {
+    /// Appends random clustering restrictions: a prefix, a range, an IN list, or none.
+    pub(super) fn some_rows(&mut self, place: &PartitionId) {
         let table = self.table(place);
         let columns: Vec<usize> = table.of_role(Role::Clustering).collect();
         if columns.is_empty() || self.percent(35) {
@@ -80,15 +80,15 @@ impl Draw<'_> {
             0 => {}
             1 => self.one_of(column),
             2 => {
-                self.say(&format!(" AND {} BETWEEN ", column.name));
+                self.emit(&format!(" AND {} BETWEEN ", column.name));
                 self.key_of(column);
-                self.say(" AND ");
+                self.emit(" AND ");
                 self.key_of(column);
             }
             _ => {
                 for _ in 0..1 + self.rng.index(2) {
                     let comparison = ["<", "<=", ">", ">="][self.rng.index(4)];
-                    self.say(&format!(" AND {} {comparison} ", column.name));
+                    self.emit(&format!(" AND {} {comparison} ", column.name));
                     self.key_of(column);
                 }
             }
@@ -100,20 +100,20 @@ impl Draw<'_> {
         self.value(value);
     }
 
-    /// ` AND column IN (…)`, now and then of nothing.
+    /// Appends ` AND column IN (…)`, sometimes with an empty list.
     fn one_of(&mut self, column: &Column) {
-        self.say(&format!(" AND {} IN (", column.name));
+        self.emit(&format!(" AND {} IN (", column.name));
         let count = usize::from(!self.percent(10)) + self.rng.index(3);
         let values = (0..count).map(|_| draw_key(self.rng, &column.ty)).collect();
         self.listed(values);
-        self.say(")");
+        self.emit(")");
     }
 
     /// Values, separated by commas.
     pub(super) fn listed(&mut self, values: Vec<Value>) {
         for (nth, value) in values.into_iter().enumerate() {
             if nth > 0 {
-                self.say(", ");
+                self.emit(", ");
             }
             self.value(value);
         }
@@ -123,28 +123,28 @@ impl Draw<'_> {
         let place = self.place();
         let table = self.table(&place);
         let name = format!("r{nth}");
-        self.say(&format!("LET {name} = (SELECT "));
+        self.emit(&format!("LET {name} = (SELECT "));
         let columns: Vec<usize> = if self.percent(60) {
-            self.say("*");
+            self.emit("*");
             (0..table.columns.len()).collect()
         } else {
             let count = 1 + self.rng.index(table.columns.len());
             let start = self.rng.index(table.columns.len());
             let columns: Vec<usize> = (start..start + count).map(|at| at % table.columns.len()).collect();
             let names: Vec<&str> = columns.iter().map(|at| table.columns[*at].name.as_str()).collect();
-            self.say(&names.join(", "));
+            self.emit(&names.join(", "));
             columns
         };
-        self.say(&format!(" FROM {} WHERE ", table.name));
+        self.emit(&format!(" FROM {} WHERE ", table.name));
         self.partition(&place);
         if self.percent(70) {
             let row = self.row(table);
             self.clustering(&place, &row);
         } else {
             self.some_rows(&place);
-            self.say(" LIMIT 1");
+            self.emit(" LIMIT 1");
         }
-        self.say(")");
+        self.emit(")");
         self.lets.push(DrawnLet { name, table: place.0, columns });
     }
 
@@ -164,60 +164,60 @@ impl Draw<'_> {
     }
 
     /// `SELECT … FROM table WHERE `
-    fn selection(&mut self, place: &Place) {
+    fn selection(&mut self, place: &PartitionId) {
         let table = self.table(place);
-        self.say("SELECT ");
+        self.emit("SELECT ");
         if self.percent(50) {
-            self.say("*");
+            self.emit("*");
         } else {
             for nth in 0..1 + self.rng.index(3) {
                 if nth > 0 {
-                    self.say(", ");
+                    self.emit(", ");
                 }
                 let column = &table.columns[self.rng.index(table.columns.len())];
                 self.selector(column);
             }
         }
-        self.say(&format!(" FROM {} WHERE ", table.name));
+        self.emit(&format!(" FROM {} WHERE ", table.name));
     }
 
-    /// A column, an element of it, or when it was written.
+    /// Appends a column, one of its elements, or its `writetime()`.
     fn selector(&mut self, column: &Column) {
         let is_cell = matches!(column.role, Role::Static | Role::Regular);
         if let Some((_, key)) = column.ty.element()
             && self.percent(50)
         {
-            self.say(&format!("{}[", column.name));
+            self.emit(&format!("{}[", column.name));
             let key = draw_element_key(self.rng, &column.ty, key);
             self.value(key);
-            self.say("]");
+            self.emit("]");
         } else if is_cell && !column.ty.is_collection() && self.percent(25) {
-            self.say(&format!("writetime({})", column.name));
+            self.emit(&format!("writetime({})", column.name));
         } else {
-            self.say(&column.name);
+            self.emit(&column.name);
         }
     }
 
-    /// Counts and extremes, perhaps with a plain column beside them.
-    fn aggregates(&mut self, place: &Place) {
+    /// Selects `count`, `min` and `max`, sometimes with a plain column.
+    fn aggregates(&mut self, place: &PartitionId) {
         let table = self.table(place);
-        self.say("SELECT ");
+        self.emit("SELECT ");
         for nth in 0..1 + self.rng.index(3) {
             if nth > 0 {
-                self.say(", ");
+                self.emit(", ");
             }
             let column = &table.columns[self.rng.index(table.columns.len())];
             let name = &column.name;
             match self.rng.index(5) {
-                0 => self.say("count(*)"),
-                1 => self.say(&format!("count({name})")),
-                2 if !column.ty.is_collection() => self.say(&format!("min({name})")),
-                3 if !column.ty.is_collection() => self.say(&format!("max({name})")),
-                _ if nth > 0 => self.say(name),
-                _ => self.say("count(*)"),
+                0 => self.emit("count(*)"),
+                1 => self.emit(&format!("count({name})")),
+                2 if !column.ty.is_collection() => self.emit(&format!("min({name})")),
+                3 if !column.ty.is_collection() => self.emit(&format!("max({name})")),
+                _ if nth > 0 => self.emit(name),
+                _ => self.emit("count(*)"),
             }
         }
-        self.say(&format!(" FROM {} WHERE ", table.name));
+        self.emit(&format!(" FROM {} WHERE ", table.name));
     }
 
     pub(super) fn plain_select(&mut self) {
@@ -238,7 +238,7 @@ impl Draw<'_> {
                 let column = &table.columns[at];
                 let turn = if is_turned != column.descending { "DESC" } else { "ASC" };
                 let before = if nth == 0 { " ORDER BY" } else { "," };
-                self.say(&format!("{before} {} {turn}", column.name));
+                self.emit(&format!("{before} {} {turn}", column.name));
             }
         }
         self.limit(40);
@@ -246,7 +246,7 @@ impl Draw<'_> {
 
     fn limit(&mut self, percent: u32) {
         if self.percent(percent) {
-            self.say(" LIMIT ");
+            self.emit(" LIMIT ");
             let limit = 1 + self.rng.below(3) as i32;
             self.value(Value::Int(limit));
         }
@@ -273,11 +273,11 @@ impl Draw<'_> {
     }
 
     pub(super) fn references(&mut self) {
-        self.say("SELECT ");
+        self.emit("SELECT ");
         for nth in 0..1 + self.rng.index(3) {
             if let Some(of) = self.referable(None) {
-                self.say(if nth > 0 { ", " } else { "" });
-                self.say(&of.name);
+                self.emit(if nth > 0 { ", " } else { "" });
+                self.emit(&of.name);
             }
         }
     }
@@ -293,30 +293,30 @@ impl Draw<'_> {
         if let Some(name) = self.one(&names)
             && self.percent(20)
         {
-            return self.say(&format!("{name} {test}"));
+            return self.emit(&format!("{name} {test}"));
         }
         let Some(Referable { name, ty, is_comparable }) = self.referable(None) else { return };
         if !is_comparable || self.percent(25) {
-            return self.say(&format!("{name} {test}"));
+            return self.emit(&format!("{name} {test}"));
         }
         let comparison = ["=", "!=", "!=", "<", "<=", ">", ">=", ">="][self.rng.index(8)];
         let value = draw_value(self.rng, &ty);
         if self.percent(20) {
             self.value(value);
-            return self.say(&format!(" {comparison} {name}"));
+            return self.emit(&format!(" {comparison} {name}"));
         }
-        self.say(&format!("{name} {comparison} "));
+        self.emit(&format!("{name} {comparison} "));
         self.value(value);
     }
 
-    /// One that cannot hold.
+    /// Appends a condition that is always false.
     pub(super) fn failing_condition(&mut self) {
         let number = self.referable(Some(&Type::BigInt)).filter(|of| of.is_comparable);
         let Some(Referable { name, ty, is_comparable }) = number.or_else(|| self.referable(None)) else { return };
         if is_comparable && ty == Type::BigInt {
-            self.say(&format!("{name} = -777"));
+            self.emit(&format!("{name} = -777"));
         } else {
-            self.say(&format!("{name} IS NULL AND {name} IS NOT NULL"));
+            self.emit(&format!("{name} IS NULL AND {name} IS NOT NULL"));
         }
     }
 }

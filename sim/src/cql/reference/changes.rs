@@ -3,7 +3,7 @@
 //! Every column is a map of elements; a column that is not a collection has one. For each element the higher timestamp
 //! wins, then a deletion, then the greater serialized value.
 
-use super::rows::{Cell, Partition, Partitions, Place};
+use super::rows::{Cell, Partition, PartitionId, Partitions};
 use super::select::Where;
 use crate::cql::table::{Role, Table};
 use crate::cql::value::{Type, Value};
@@ -14,7 +14,7 @@ pub(super) const STORED: i64 = i64::MIN;
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct CellId {
-    pub(super) partition: Place,
+    pub(super) partition: PartitionId,
     /// Empty for a static column.
     pub(super) row: Vec<Value>,
     pub(super) column: usize,
@@ -25,7 +25,7 @@ pub(super) struct Changes {
     /// Table, rows and timestamp.
     pub(super) deletions: Vec<(usize, Where, i64)>,
     /// Partition, clustering key and timestamp.
-    pub(super) inserts: Vec<(Place, Vec<Value>, i64)>,
+    pub(super) inserts: Vec<(PartitionId, Vec<Value>, i64)>,
     pub(super) columns: BTreeMap<CellId, ColumnChanges>,
 }
 
@@ -58,7 +58,7 @@ impl Changes {
     }
 
     /// The timestamp of the latest deletion of a row, or for `None` of the static columns.
-    fn deleted(&self, partition: &Place, row: Option<&[Value]>) -> Option<i64> {
+    fn deleted(&self, partition: &PartitionId, row: Option<&[Value]>) -> Option<i64> {
         let covers =
             |of: &Where| of.partitions.contains(&partition.1) && row.map_or(of.is_bare(), |row| of.accepts(row));
         let covering = self.deletions.iter().filter(|(table, of, _)| *table == partition.0 && covers(of));

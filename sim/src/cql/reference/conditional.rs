@@ -1,6 +1,6 @@
 //! Statements and batches outside a transaction, with or without IF.
 
-use super::rows::{Found, Partition, Place};
+use super::rows::{Found, Partition, PartitionId};
 use super::select::{Where, compare};
 use super::{Answer, Done, Run, Stop, clauses, encoded};
 use crate::cql::table::Role;
@@ -55,11 +55,11 @@ impl Run<'_> {
         })
     }
 
-    fn stored(&self, id: &Place) -> Partition {
+    fn stored(&self, id: &PartitionId) -> Partition {
         self.before().get(id).cloned().unwrap_or_default()
     }
 
-    fn condition_holds(&self, id: &Place, mutation: &Mutation, kind: &RowConditionKind) -> Result<bool, Stop> {
+    fn condition_holds(&self, id: &PartitionId, mutation: &Mutation, kind: &RowConditionKind) -> Result<bool, Stop> {
         let (partition, rows) = (self.stored(id), self.tested_rows(mutation)?);
         let RowConditionKind::Columns(tests) = kind else {
             let exists = rows[0].as_ref().map_or(!partition.statics.is_empty(), |row| partition.rows.contains_key(row));
@@ -68,7 +68,7 @@ impl Run<'_> {
         let mut holds = true;
         for (test, row) in tests.iter().zip(rows) {
             let (RowTestKind::Compare(comparison, term), None) = (&test.kind, &test.part) else {
-                return Err(Stop::Beyond("this condition"));
+                return Err(Stop::Unsupported("this condition"));
             };
             let at = self.column(id.0, &test.column.text)?;
             let column = &self.tables[id.0].columns[at];
@@ -110,7 +110,7 @@ impl Run<'_> {
     }
 
     /// The result of a request whose conditions do not hold.
-    fn failure(&self, id: &Place, mutations: &[Mutation]) -> Result<Answer, Stop> {
+    fn failure(&self, id: &PartitionId, mutations: &[Mutation]) -> Result<Answer, Stop> {
         let (table, partition, read) = (&self.tables[id.0], self.stored(id), self.condition_read(mutations)?);
         let is_read = |at: &usize| match table.columns[*at].role {
             Role::Static => read.all_statics || read.tested.contains(at),

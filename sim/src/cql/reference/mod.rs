@@ -1,6 +1,6 @@
-//! The language once more, in the plainest way: statements run one by one on maps, straight from their parsed form.
+//! The reference interpreter: it executes syntax trees one at a time on plain maps.
 //!
-//! It shares nothing with the language's own room but the parsed form of a text. *Source*: [CQL 1.3 to 1.6, 1.9].
+//! It shares only the parser with `cql_txn`.
 
 mod changes;
 mod conditional;
@@ -9,7 +9,7 @@ mod select;
 mod validation;
 mod write;
 
-pub(crate) use rows::Place;
+pub(crate) use rows::PartitionId;
 
 use super::table::Table;
 use super::value::{Given, Type, Value, value_of};
@@ -20,31 +20,31 @@ use cql_txn::ast::{
 use rows::{Found, Partitions};
 use std::collections::BTreeSet;
 
-/// What a client must be told.
+/// The result that the client must receive.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Answer {
     Void,
     Rows(Vec<Vec<Option<Vec<u8>>>>),
-    /// Refused while it ran; nothing is written.
+    /// The statement failed during execution and wrote nothing.
     Refused,
 }
 
-/// What became of a statement.
+/// The outcome of a statement.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Replayed {
     pub(crate) answer: Answer,
-    /// Increments that found nothing to increment.
+    /// The number of increments that found a null value.
     pub(crate) dropped: usize,
     /// Whether its conditions held, if it had any.
     pub(crate) condition: Option<bool>,
 }
 
-/// Why a statement is not run to its end.
+/// Why a statement stopped early.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Stop {
     Refused,
-    /// The reference does not know this form: its maker drew what it cannot judge.
-    Beyond(&'static str),
+    /// The generator produced a construct that the reference does not support.
+    Unsupported(&'static str),
 }
 
 /// All rows of all tables.
@@ -54,19 +54,19 @@ pub(crate) struct Reference<'m> {
     partitions: Partitions,
 }
 
-/// One statement on its way over the state before it.
+/// The execution of one statement against the state before it.
 struct Run<'r> {
     tables: &'r [Table],
     before: &'r Partitions,
     binds: &'r [Given],
-    /// *Units*: microseconds.
+    /// The execution time in microseconds.
     time: i64,
     lets: Vec<(&'r str, usize, Option<Found>)>,
     /// In a batch, a deletion also covers the batch's own writes.
     is_batch: bool,
 }
 
-/// What a run comes to: its answer, the rows after it, dropped increments and conditions.
+/// The outcome of a [`Run`]. `after` is the new state, if the statement's writes were applied.
 struct Done {
     answer: Answer,
     after: Option<Partitions>,
@@ -79,9 +79,7 @@ impl<'m> Reference<'m> {
         Self { tables, partitions: Partitions::new() }
     }
 
-    /// Runs `statement` at `time`.
-    ///
-    /// *Errors*: a form that the reference does not know.
+    /// Executes `statement` at `time`. Fails if the reference does not support it.
     pub(crate) fn run(&mut self, statement: &Statement, binds: &[Given], time: i64) -> Result<Replayed, &'static str> {
         let is_batch = matches!(statement.kind, StatementKind::Batch(_));
         let run = Run { tables: self.tables, before: &self.partitions, binds, time, lets: Vec::new(), is_batch };
@@ -93,7 +91,7 @@ impl<'m> Reference<'m> {
                 Ok(Replayed { answer, dropped, condition })
             }
             Err(Stop::Refused) => Ok(Replayed { answer: Answer::Refused, dropped: 0, condition: Some(true) }),
-            Err(Stop::Beyond(what)) => Err(what),
+            Err(Stop::Unsupported(what)) => Err(what),
         }
     }
 
@@ -104,8 +102,8 @@ impl<'m> Reference<'m> {
         run.validate(&statement.kind) == Err(Stop::Refused)
     }
 
-    /// What `SELECT *` shows of a partition.
-    pub(crate) fn shown(&self, place: &Place) -> Vec<Vec<Option<Vec<u8>>>> {
+    /// The result of `SELECT *` on a partition.
+    pub(crate) fn shown(&self, place: &PartitionId) -> Vec<Vec<Option<Vec<u8>>>> {
         let (before, lets) = (&self.partitions, Vec::new());
         let run = Run { tables: self.tables, before, binds: &[], time: 0, lets, is_batch: false };
         let of = select::Where::of_partition(place.1.clone());
@@ -114,8 +112,8 @@ impl<'m> Reference<'m> {
         run.found(place.0, &of, false, None).iter().map(row).collect()
     }
 
-    /// The partitions that hold anything.
-    pub(crate) fn places(&self) -> BTreeSet<Place> {
+    /// The partitions that are not empty.
+    pub(crate) fn places(&self) -> BTreeSet<PartitionId> {
         self.partitions.keys().cloned().collect()
     }
 }
@@ -143,7 +141,7 @@ impl<'r> Run<'r> {
             }
             StatementKind::Mutation(of) => self.plain(std::slice::from_ref(of), None),
             StatementKind::Batch(of) => self.plain(&of.mutations, of.using.timestamp.as_ref()),
-            _ => Err(Stop::Beyond("this kind of statement")),
+            _ => Err(Stop::Unsupported("this kind of statement")),
         }
     }
 
@@ -170,7 +168,7 @@ impl<'r> Run<'r> {
     }
 
     fn table(&self, name: &TableName) -> Result<usize, Stop> {
-        self.tables.iter().position(|table| table.name == name.name.text).ok_or(Stop::Beyond("an unknown table"))
+        self.tables.iter().position(|table| table.name == name.name.text).ok_or(Stop::Unsupported("an unknown table"))
     }
 
     /// The table and rows that a statement writes.
@@ -191,7 +189,7 @@ impl<'r> Run<'r> {
             None => None,
             Some(term) => match value_of(term, &Type::Int, self.binds) {
                 Some(Value::Int(limit)) => Some(limit as usize),
-                _ => return Err(Stop::Beyond("this LIMIT")),
+                _ => return Err(Stop::Unsupported("this LIMIT")),
             },
         };
         let first = select.clauses.order_by.first();
@@ -226,28 +224,28 @@ impl<'r> Run<'r> {
     }
 
     fn selected(&self, table: &Table, row: &Found, of: &Selector) -> Result<Option<Vec<u8>>, Stop> {
-        let column = table.column(&of.column.text).ok_or(Stop::Beyond("an unknown column"))?;
+        let column = table.column(&of.column.text).ok_or(Stop::Unsupported("an unknown column"))?;
         match of.function {
             None => Ok(encoded(self.part(row.value(table, column), &table.columns[column].ty, of.part.as_ref())?)),
             Some(Function::WriteTime) => Ok(row.time(column).map(|time| time.to_be_bytes().to_vec())),
-            Some(_) => Err(Stop::Beyond("this function")),
+            Some(_) => Err(Stop::Unsupported("this function")),
         }
     }
 
-    /// One value for all rows; a plain column shows that of the first one.
+    /// Aggregates `rows` into one value. A plain column gives its value in the first row.
     fn aggregated(&self, table: &Table, rows: &[Found], of: &Selector) -> Result<Option<Vec<u8>>, Stop> {
         let count = |count: usize| Ok(Some((count as i64).to_be_bytes().to_vec()));
         if of.column.text == "*" {
             return count(rows.len());
         }
-        let column = table.column(&of.column.text).ok_or(Stop::Beyond("an unknown column"))?;
+        let column = table.column(&of.column.text).ok_or(Stop::Unsupported("an unknown column"))?;
         let values = rows.iter().filter_map(|row| row.value(table, column));
         match of.function {
             Some(Function::Count) => count(values.count()),
             Some(Function::Min) => Ok(encoded(values.min())),
             Some(Function::Max) => Ok(encoded(values.max())),
             None => rows.first().map_or(Ok(None), |row| self.selected(table, row, of)),
-            Some(_) => Err(Stop::Beyond("this function")),
+            Some(_) => Err(Stop::Unsupported("this function")),
         }
     }
 
@@ -257,15 +255,15 @@ impl<'r> Run<'r> {
             (None, _) => Ok(value),
             (Some(Part::Element(term)), Some((_, key))) => match value_of(term, key, self.binds) {
                 Some(key) => Ok(value.and_then(|value| value.element(&key))),
-                None => Err(Stop::Beyond("this index")),
+                None => Err(Stop::Unsupported("this index")),
             },
-            _ => Err(Stop::Beyond("a part of this")),
+            _ => Err(Stop::Unsupported("a part of a column that is not a collection")),
         }
     }
 
     fn referred(&self, of: &Named) -> Result<(usize, Option<&Found>), Stop> {
         let found = self.lets.iter().find(|(name, ..)| *name == of.name.text);
-        found.map(|(_, table, row)| (*table, row.as_ref())).ok_or(Stop::Beyond("an unknown reference"))
+        found.map(|(_, table, row)| (*table, row.as_ref())).ok_or(Stop::Unsupported("an unknown reference"))
     }
 
     fn value(&self, of: &Named) -> Result<Option<Value>, Stop> {
@@ -276,8 +274,8 @@ impl<'r> Run<'r> {
     }
 
     fn column_of(&self, of: &Named) -> Result<usize, Stop> {
-        let name = of.column.as_ref().ok_or(Stop::Beyond("a row as a value"))?;
-        self.tables[self.referred(of)?.0].column(&name.text).ok_or(Stop::Beyond("an unknown column"))
+        let name = of.column.as_ref().ok_or(Stop::Unsupported("a row as a value"))?;
+        self.tables[self.referred(of)?.0].column(&name.text).ok_or(Stop::Unsupported("an unknown column"))
     }
 
     fn is_null(&self, of: &Named) -> Result<bool, Stop> {
@@ -287,24 +285,24 @@ impl<'r> Run<'r> {
         }
     }
 
-    /// Null equals nothing, and is different from everything.
+    /// Evaluates a transaction's condition. A comparison with a null column is false, except for `!=`.
     fn holds(&self, of: &Condition) -> Result<bool, Stop> {
         let (comparison, term) = match &of.test {
             ConditionTest::Null => return self.is_null(&of.reference),
             ConditionTest::NotNull => return self.is_null(&of.reference).map(|is_null| !is_null),
             ConditionTest::Compare(comparison, term) => (*comparison, term),
-            _ => return Err(Stop::Beyond("this condition")),
+            _ => return Err(Stop::Unsupported("this condition")),
         };
         let ty = &self.tables[self.referred(&of.reference)?.0].columns[self.column_of(&of.reference)?].ty;
         let ty = if of.reference.part.is_some() { ty.element().map_or(ty, |(element, _)| element) } else { ty };
-        let right = value_of(term, ty, self.binds).ok_or(Stop::Beyond("a comparison with null"))?;
+        let right = value_of(term, ty, self.binds).ok_or(Stop::Unsupported("a comparison with null"))?;
         Ok(match self.value(&of.reference)? {
             Some(left) => select::compare(comparison, left.cmp(&right)),
             None => comparison == cql_txn::ast::Comparison::Ne,
         })
     }
 
-    /// What an assignment of a `ty` takes its value from.
+    /// Evaluates the right-hand side of an assignment as a value of `ty`.
     fn operand(&self, of: &Operand, ty: &Type) -> Result<Given, Stop> {
         match of {
             Operand::Term(term) => Ok(super::value::given(term, ty, self.binds)),

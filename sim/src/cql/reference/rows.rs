@@ -1,21 +1,21 @@
-//! Rows of the reference: maps, nothing else.
+//! The reference interpreter's storage: nested maps.
 
 use crate::cql::table::{Role, Table};
 use crate::cql::value::Value;
 use std::collections::BTreeMap;
 
 /// A table and a partition key.
-pub(crate) type Place = (usize, Vec<Value>);
+pub(crate) type PartitionId = (usize, Vec<Value>);
 
-pub(super) type Partitions = BTreeMap<Place, Partition>;
+pub(super) type Partitions = BTreeMap<PartitionId, Partition>;
 
-/// Values by place of the column; null is absent.
+/// Cells by column index. Null columns are absent.
 pub(super) type Cells = BTreeMap<usize, Cell>;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Cell {
     pub(super) value: Value,
-    /// What `writetime()` shows.
+    /// The result of `writetime()`.
     pub(super) time: i64,
 }
 
@@ -28,13 +28,13 @@ pub(super) struct Partition {
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Row {
-    /// It exists without values too.
+    /// Whether the row was inserted, so that it exists even without values.
     pub(super) is_inserted: bool,
     pub(super) cells: Cells,
 }
 
 impl Partition {
-    /// Forgets rows that do not exist.
+    /// Removes rows that have no values and were not inserted.
     pub(super) fn prune(&mut self) {
         self.rows.retain(|_, row| row.is_inserted || !row.cells.is_empty());
     }
@@ -69,12 +69,12 @@ pub(super) struct Found {
 }
 
 impl Found {
-    pub(super) fn of_row(place: &Place, partition: &Partition, clustering: &[Value], row: &Row) -> Self {
+    pub(super) fn of_row(place: &PartitionId, partition: &Partition, clustering: &[Value], row: &Row) -> Self {
         let cells = partition.statics.iter().chain(&row.cells).map(|(column, cell)| (*column, cell.clone())).collect();
         Self { partition: place.1.clone(), clustering: Some(clustering.to_vec()), cells }
     }
 
-    pub(super) fn of_statics(place: &Place, partition: &Partition) -> Self {
+    pub(super) fn of_statics(place: &PartitionId, partition: &Partition) -> Self {
         Self { partition: place.1.clone(), clustering: None, cells: partition.statics.clone() }
     }
 

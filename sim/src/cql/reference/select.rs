@@ -1,6 +1,6 @@
-//! Which rows a WHERE clause means.
+//! Evaluates WHERE clauses.
 
-use super::rows::{Found, Partitions, Place};
+use super::rows::{Found, PartitionId, Partitions};
 use super::{Run, Stop};
 use crate::cql::table::{Role, Table};
 use crate::cql::value::{Type, Value, value_of};
@@ -9,9 +9,9 @@ use std::cmp::Ordering;
 
 /// The values of a WHERE clause.
 pub(super) struct Where {
-    /// Partition keys in order of their values, each once.
+    /// The partition keys, sorted by value and unique.
     pub(super) partitions: Vec<Vec<Value>>,
-    /// Tests on clustering columns, by number among them.
+    /// Restrictions, each with the position of its column in the clustering key.
     tests: Vec<(usize, Test)>,
 }
 
@@ -20,7 +20,7 @@ enum Test {
     Compare(Comparison, Value),
 }
 
-/// Every choice of one value of each list, in order, each once.
+/// The Cartesian product of `lists`, sorted and unique.
 fn choices(lists: &[Vec<Value>]) -> Vec<Vec<Value>> {
     let mut all: Vec<Vec<Value>> = vec![Vec::new()];
     for list in lists {
@@ -72,7 +72,7 @@ impl Where {
         })
     }
 
-    /// The clustering keys that are named one by one; `None` if some column is not.
+    /// The clustering keys selected by `=` and IN; `None` unless every clustering column is restricted that way.
     pub(super) fn rows(&self, table: &Table) -> Option<Vec<Vec<Value>>> {
         let count = table.of_role(Role::Clustering).count();
         let named = |nth: usize| {
@@ -88,30 +88,30 @@ impl Where {
 impl Run<'_> {
     pub(super) fn restrict(&self, table: &Table, relations: &[Relation]) -> Result<Where, Stop> {
         let values = |ty: &Type, terms: &[&Term]| {
-            let value = |term: &&Term| value_of(term, ty, self.binds).ok_or(Stop::Beyond("a key that is null"));
+            let value = |term: &&Term| value_of(term, ty, self.binds).ok_or(Stop::Unsupported("a key that is null"));
             terms.iter().map(value).collect::<Result<Vec<_>, _>>()
         };
         let partition_count = table.of_role(Role::Partition).count();
         let (mut keys, mut tests) = (vec![Vec::new(); partition_count], Vec::new());
         for relation in relations {
-            let column = table.column(&relation.column.text).ok_or(Stop::Beyond("an unknown column"))?;
+            let column = table.column(&relation.column.text).ok_or(Stop::Unsupported("an unknown column"))?;
             let ty = &table.columns[column].ty;
             let test = match &relation.test {
                 RelationTest::Compare(Comparison::Eq, term) => Test::In(values(ty, &[term])?),
                 RelationTest::In(terms) => Test::In(values(ty, &terms.iter().collect::<Vec<_>>())?),
                 RelationTest::Compare(comparison, term) => Test::Compare(*comparison, values(ty, &[term])?.remove(0)),
-                _ => return Err(Stop::Beyond("this restriction")),
+                _ => return Err(Stop::Unsupported("this restriction")),
             };
             match (column.checked_sub(partition_count), test) {
                 (Some(nth), test) => tests.push((nth, test)),
                 (None, Test::In(values)) => keys[column] = values,
-                (None, Test::Compare(..)) => return Err(Stop::Beyond("a range of partitions")),
+                (None, Test::Compare(..)) => return Err(Stop::Unsupported("a range of partitions")),
             }
         }
         Ok(Where { partitions: choices(&keys), tests })
     }
 
-    /// The rows that `of` means, partition by partition in the order of the table.
+    /// The rows that `of` selects, partition by partition in clustering order.
     pub(super) fn found(&self, table: usize, of: &Where, backwards: bool, limit: Option<usize>) -> Vec<Found> {
         let limit = limit.unwrap_or(usize::MAX);
         let places = of.partitions.iter().map(|key| (table, key.clone()));
@@ -119,7 +119,7 @@ impl Run<'_> {
         rows.take(limit).collect()
     }
 
-    pub(super) fn found_in(&self, place: &Place, of: &Where, backwards: bool, limit: usize) -> Vec<Found> {
+    pub(super) fn found_in(&self, place: &PartitionId, of: &Where, backwards: bool, limit: usize) -> Vec<Found> {
         let table = &self.tables[place.0];
         let Some(partition) = self.before.get(place) else { return Vec::new() };
         let accepted = partition.rows.iter().filter(|(clustering, _)| of.accepts(clustering));

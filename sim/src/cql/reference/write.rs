@@ -57,13 +57,13 @@ impl Run<'_> {
         match term.map(|term| value_of(term, &Type::BigInt, self.binds)) {
             None => Ok(None),
             Some(Some(Value::Integer(time))) => Ok(Some(time)),
-            Some(_) => Err(Stop::Beyond("this time")),
+            Some(_) => Err(Stop::Unsupported("this time")),
         }
     }
 
     pub(super) fn inserted(&self, table: usize, insert: &Insert) -> Result<Inserted, Stop> {
         if insert.json.is_some() || insert.using.ttl.is_some() {
-            return Err(Stop::Beyond("this INSERT"));
+            return Err(Stop::Unsupported("this INSERT"));
         }
         let (mut relations, mut assigned) = (Vec::new(), Vec::new());
         for (name, operand) in &insert.values {
@@ -74,7 +74,7 @@ impl Run<'_> {
                     let test = RelationTest::In(vec![term.clone()]);
                     relations.push(Relation { column: name.clone(), test });
                 }
-                (Role::Partition | Role::Clustering, _) => return Err(Stop::Beyond("a key from a reference")),
+                (Role::Partition | Role::Clustering, _) => return Err(Stop::Unsupported("a key from a reference")),
                 _ => assigned.push((number, self.operand(operand, &column.ty)?)),
             }
         }
@@ -119,12 +119,14 @@ impl Run<'_> {
     }
 
     fn key(&self, ty: &Type, part: &Part) -> Result<Value, Stop> {
-        let (Part::Element(term), Some((_, key))) = (part, ty.element()) else { return Err(Stop::Beyond("a field")) };
-        value_of(term, key, self.binds).ok_or(Stop::Beyond("a null index"))
+        let (Part::Element(term), Some((_, key))) = (part, ty.element()) else {
+            return Err(Stop::Unsupported("a field"));
+        };
+        value_of(term, key, self.binds).ok_or(Stop::Unsupported("a null index"))
     }
 
     pub(super) fn column(&self, table: usize, name: &str) -> Result<usize, Stop> {
-        self.tables[table].column(name).ok_or(Stop::Beyond("an unknown column"))
+        self.tables[table].column(name).ok_or(Stop::Unsupported("an unknown column"))
     }
 
     fn column_of_cell(&self, cell: &CellId) -> &Column {
@@ -171,6 +173,6 @@ fn arithmetic(old: &Value, op: AssignmentOp, operand: &Given) -> Result<Value, S
         (Value::Int(old), Value::Int(by), false) => Value::Int(old.wrapping_add(*by)),
         (Value::Int(old), Value::Int(by), true) => Value::Int(old.wrapping_sub(*by)),
         (Value::Text(old), Value::Text(tail), false) => Value::Text(format!("{old}{tail}")),
-        _ => return Err(Stop::Beyond("this assignment")),
+        _ => return Err(Stop::Unsupported("this assignment")),
     })
 }
