@@ -313,6 +313,11 @@ fn markers_are_named_as_in_cassandra() {
         ("SELECT m[:k] FROM k PER PARTITION LIMIT ? LIMIT ?", "k [per_partition_limit] [limit]"),
         ("SELECT p FROM k WHERE token(p) > ? AND token(p) < token(?)", "token(p) arg0(system.token)"),
         ("BEGIN BATCH USING TIMESTAMP ? APPLY BATCH", "[timestamp]"),
+        (
+            "BEGIN TRANSACTION LET r = (SELECT * FROM k WHERE p = 1); IF r.m[?] = ? AND (int) ? < r.u.a THEN \
+             DELETE FROM k WHERE p = 1; END IF COMMIT TRANSACTION",
+            "key(m) value(m) u.a",
+        ),
     ] {
         let prepared = world.prepare(text).unwrap();
         let names: Vec<&str> = prepared.variables().iter().map(|variable| &*variable.name).collect();

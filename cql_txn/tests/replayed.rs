@@ -19,7 +19,6 @@ fn list(items: &[i32]) -> String {
     format!("{:08x}{items}", items.len() / 16)
 }
 
-/// *Source*: [CQL 1.3], all reads observe one state.
 #[test]
 fn in_version_1_list_indices_refer_to_the_list_before_the_statement() {
     for (statement, left) in [

@@ -16,7 +16,7 @@ pub(super) enum Usage {
     Assignment,
     /// `m['x']`, `u.'a'`
     Condition,
-    /// `row.m[0x78]`, `row.u.0x0000`
+    /// `m[0x78]`, `u.0x0000`
     Reference,
 }
 
@@ -42,8 +42,7 @@ impl Binder<'_> {
                     Type::Map(of) => ("key", &of.0, &of.1),
                     _ => return Err(lacks(term.at, "elements")),
                 };
-                let marker = if usage == Usage::Reference { column.clone() } else { format!("{role}({column})") };
-                let source = self.source_of(named(key, marker), term)?;
+                let source = self.source_of(named(key, format!("{role}({column})")), term)?;
                 let name = match (usage, &source) {
                     (_, Source::Null) => {
                         return Err(Error::invalid(term.at, "the index or key of an element may not be null"));

@@ -286,13 +286,13 @@ impl<'a> Binder<'a> {
         role: &str,
     ) -> Result<(ReferenceUse, ColumnSpec), Error> {
         let (mut of, table) = self.reference(reference)?;
-        let (Some(column), Some(name)) = (of.column, &reference.column) else {
+        let Some(column) = of.column else {
             let Name { text, at } = &reference.name;
             return Err(Error::invalid(*at, format!("{role} needs a column: write {text}.column, not the row {text}")));
         };
-        let mut spec = self.tables[table].spec(self.column_at(table, column));
-        spec.name = format!("{}.{}", reference.name.text, name.text);
-        let (part, spec) = self.part_of(&spec, reference.part.as_ref(), Usage::Reference)?;
+        let spec = self.tables[table].spec(self.column_at(table, column));
+        let (part, mut spec) = self.part_of(&spec, reference.part.as_ref(), Usage::Reference)?;
+        spec.name = format!("{}.{}", reference.name.text, spec.name);
         of.part = part;
         Ok((of, spec))
     }
