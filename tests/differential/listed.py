@@ -51,8 +51,9 @@ def tagged(name: str) -> Callable[[Difference], bool]:
     return lambda difference: name in difference.cause.tags
 
 
-def has_unset(difference: Difference) -> bool:
-    return "unset" in difference.cause.tags or "DEFAULT UNSET" in difference.cause.text()
+def only_static_lists(difference: Difference) -> bool:
+    lists = {column.name for column in difference.table.cells if column.static and column.type.name == "list"}
+    return all(spec.name in lists for spec, _, _ in different_cells(difference.ours, difference.theirs))
 
 
 def not_applied(difference: Difference) -> bool:
@@ -136,6 +137,7 @@ VALUES = (
     Rule("time-overflow", REFUSED, cql=r"to_?[Dd]ate\(", ours="argument is out of range"),
     Rule("time-overflow", "values", cql=r"m(in|ax)_?[Tt]imeuuid\(", when=is_clamped),
     Rule("json-number", ACCEPTED, cql=r'"v_(date|time|timestamp)": -?\d+\}', theirs="but got a (Integer|Long)"),
+    Rule("json-number", ACCEPTED, theirs="Unable to make (float|double) from '(nan|-infinity)'"),
     Rule("huge-exponent", "(void|invalid) instead of syntax", cql="1e400", theirs="NumberFormatException"),
     Rule("canonical-value", "values", cql=r"v_(varint|decimal|tuple)\)", when=is_canonical_form),
     Rule("canonical-value", ACCEPTED, theirs="Expected 2 elements in value for tuple .* but got 1"),
@@ -178,6 +180,8 @@ STATEMENTS = (
     Rule("untested-row", DATA, cql=CONDITIONAL, when=tagged("untested-read")),
     Rule("untested-row", ACCEPTED, cql=CONDITIONAL, theirs=f"{NO_ELEMENT}|non counter", when=tagged("untested-read")),
     Rule("aggregate-rounding", "values", cql=r"(sum|avg)\(", when=only_rounding),
+    Rule("static-list-with-in", "values", cql=r"UPDATE .*\b[cde] IN ", when=only_static_lists),
+    Rule("literal-in-name", "marker names", cql=r" IF .*\[[({]", when=only_specs(r"\[\?\]")),
     Rule("element-ttl", REFUSED, cql="USING TTL", ours="changing part of column"),
     Rule("static-in-failed-insert", "values", cql="IF NOT EXISTS", when=only_missing_statics),
     Rule("aggregate-partition-limit", ACCEPTED, theirs="PER PARTITION LIMIT is not allowed with aggregate"),
@@ -190,15 +194,20 @@ STATEMENTS = (
 TXN = "^BEGIN TRANSACTION.*"
 TRANSACTIONS = (
     Rule("in-in-transaction", REFUSED, cql=TXN + "LET [^;]* IN ", ours="LET"),
-    Rule("in-in-transaction", REFUSED, cql=TXN + " IN [^;]* LIMIT [?:]", ours="LIMIT", when=tagged("unset")),
     Rule("null-inequality", f"{DATA}|{REFUSED}", when=tagged("nullable-inequality")),
     Rule("part-of-key", f"{DATA}|column names|marker (names|types)|{ACCEPTED}", when=tagged("part-of-key")),
     Rule("static-with-clustering", ACCEPTED, cql=TXN, theirs="modifies only static columns"),
     Rule("static-with-clustering", ACCEPTED, theirs="selecting only static columns"),
     Rule("repeated-assignment", REFUSED, cql=TXN, ours="earlier statement"),
-    Rule("repeated-assignment", ACCEPTED, cql=TXN + r"(null|UNSET|\?|:m)", theirs="multiple updates to the same key"),
-    Rule("unset-value", ACCEPTED, cql=TXN, theirs="Not enough bytes|Invalid unset value", when=has_unset),
+    Rule("repeated-assignment", ACCEPTED, cql=TXN + r"(null|\?|:m)", theirs="multiple updates to the same key"),
     Rule("delete-and-write", DATA, cql=TXN + "(DELETE FROM.*; (INSERT|UPDATE)|(INSERT|UPDATE).*; DELETE FROM)"),
+    Rule(
+        "redundant-clause",
+        "(void|rows|invalid) instead of syntax",
+        cql=TXN + r"(\.\S+ = ).*\1",
+        theirs="Multiple incompatible",
+    ),
+    Rule("redundant-clause", ACCEPTED, cql=TXN, theirs="[Mm]ore than one (restriction|relation)"),
     Rule("null-operand", REFUSED, ours="null cannot be added"),
 )
 

@@ -9,7 +9,7 @@ from .draw.scenarios import Profile
 from .draw.tables import Table, names
 from .listed import listed_as
 from .statement import Statement
-from .wire import Connection
+from .wire import Connection, ServerError
 
 
 class Keyspace:
@@ -18,7 +18,6 @@ class Keyspace:
     def __init__(self, name: str) -> None:
         self.name = name
         self.table_numbers = count()
-        self.accord_tables: list[str] = []
         # Concurrent schema changes can hang Cassandra.
         self.ddl_lock = asyncio.Lock()
 
@@ -38,21 +37,27 @@ class TablePair:
         """Provides an empty table with the original definition on both servers."""
         if self.name and self.profile.reuses_table:
             await self.clear()
-            return
+        else:
+            await self.create()
+
+    async def create(self) -> None:
         self.name = f"{self.keyspace.name}.t{next(self.keyspace.table_numbers)}"
         async with self.keyspace.ddl_lock:
             await self.ours.query(self.table.create(self.name, transactional=True))
             await self.theirs.query(self.table.create(self.name, transactional=self.profile.accord))
-        if self.profile.accord:
-            self.keyspace.accord_tables.append(self.name)
 
     async def clear(self) -> None:
-        for connection in (self.ours, self.theirs):
-            if self.profile.reuses_table:
-                await self.delete_rows(connection)
-            else:
-                async with self.keyspace.ddl_lock:
+        if not self.profile.reuses_table:
+            async with self.keyspace.ddl_lock:
+                for connection in (self.ours, self.theirs):
                     await connection.query(f"TRUNCATE {self.name}")
+            return
+        await self.delete_rows(self.ours)
+        try:
+            await self.delete_rows(self.theirs)
+        except ServerError:
+            # A transaction that fails during execution can block its keys in Cassandra permanently.
+            await self.create()
 
     async def delete_rows(self, connection: Connection) -> None:
         where = " AND ".join(f"{column.name} = ?" for column in self.table.partition)

@@ -78,11 +78,10 @@ class Runner:
                 await self.drop_keyspace(*connections)
 
     async def drop_keyspace(self, ours: Connection, theirs: Connection) -> None:
+        # Cassandra refuses to drop a keyspace with Accord tables, and dropping such a table can hang.
+        uses_accord = any(profile.accord for profile in self.options.profiles)
         try:
-            # Cassandra refuses to drop a keyspace that has Accord tables.
-            for table in self.keyspace.accord_tables:
-                await theirs.query(f"DROP TABLE {table}")
-            for connection in (theirs, ours):
+            for connection in (ours,) if uses_accord else (ours, theirs):
                 await connection.query(f"DROP KEYSPACE {self.keyspace.name}")
         except (ServerError, OSError, EOFError) as error:
             print(f"could not drop keyspace {self.keyspace.name}: {error!r}", file=sys.stderr)

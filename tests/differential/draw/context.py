@@ -32,6 +32,8 @@ class Context:
         self.timestamp: int | None = None
         # Whether TTLs are short enough to expire during the scenario.
         self.expiring = False
+        # Whether values may be unset.
+        self.unsets = True
 
     def chance(self, probability: float) -> bool:
         return self.rng.random() < probability
@@ -73,7 +75,9 @@ class Context:
         # No strings: Cassandra would resolve one as a host name if the type is inet.
         wrong: list[Node] = ["null", self.rng.choice(("1.25", "true", "0x01", "[true]", "{1: true}"))]
         if self.binds:
-            wrong += [Marker(None, "null"), (Tag("unset"), Marker(Unset.UNSET))]
+            wrong.append(Marker(None, "null"))
+            if self.unsets:
+                wrong.append((Tag("unset"), Marker(Unset.UNSET)))
             if ty.name not in ("blob", "varint"):
                 wrong.append(Marker(b"\x80\1\2"))
         return self.rng.choice(wrong)
@@ -85,7 +89,11 @@ class Context:
         return self.term(ty, NULL if self.chance(0.15) else None)
 
     def assigned(self, ty: Type) -> Node:
-        return (Tag("unset"), Marker(Unset.UNSET)) if self.binds and self.chance(0.08) else self.nullable(ty)
+        return (
+            (Tag("unset"), Marker(Unset.UNSET))
+            if self.binds and self.unsets and self.chance(0.08)
+            else self.nullable(ty)
+        )
 
     def integer(self, *choices: int) -> Node:
         number = self.rng.choice((-1, 0, 2**31 - 1) if self.mistake() else choices)

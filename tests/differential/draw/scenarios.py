@@ -44,6 +44,7 @@ def plain(cx: Context) -> Iterator[Statement]:
 
 
 def transactions(cx: Context) -> Iterator[Statement]:
+    cx.unsets = False
     yield from mix(cx, [transaction], 40)
 
 

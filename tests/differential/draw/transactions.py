@@ -36,8 +36,9 @@ def condition(cx: Context, references: list[Column]) -> Node:
     left, ty = reference(cx, references)
     if cx.chance(0.4):
         return "r0" if cx.chance(0.3) else left, cx.rng.choice((" IS NULL", " IS NOT NULL"))
-    operator = f" {cx.rng.choice(COMPARISONS)} "
-    comparison = (left, operator, cx.term(ty)) if cx.chance(0.8) else (cx.term(ty), operator, left)
+    value = cx.pool.draw(ty)
+    operator = f" {cx.rng.choice(('=', '!=') if ty.is_multi_cell and not value.parts else COMPARISONS)} "
+    comparison = (left, operator, cx.term(ty, value)) if cx.chance(0.8) else (cx.term(ty, value), operator, left)
     if operator != " != ":
         return comparison
     # The servers disagree on `null != value`, so most inequalities exclude null.

@@ -83,7 +83,7 @@ def json_row(cx: Context, columns: Sequence[Column]) -> Node:
     fields = [f"{json.dumps(column.name)}: {value.json}" for column, value in zip(columns, values, strict=True)]
     text = "{" + ", ".join(fields) + "}"
     literal = "'{", Items(tuple(field.replace("'", "''") for field in fields)), "}'"
-    default = cx.rng.choice(("", " DEFAULT NULL", " DEFAULT UNSET"))
+    default = cx.rng.choice(("", " DEFAULT NULL", " DEFAULT UNSET" if cx.unsets else ""))
     return "JSON ", Marker(text.encode(), quote(text)) if cx.binds else literal, default
 
 
