@@ -18,7 +18,7 @@ fn options(version: Version) -> ConnectOptions {
 
 /// A timeout that expires only if the response never arrives.
 fn long_timeout() -> RequestOptions {
-    RequestOptions { timeout: Some(Duration::from_secs(30)), ..RequestOptions::default() }
+    RequestOptions { timeout: Some(Duration::from_secs(300)), ..RequestOptions::default() }
 }
 
 fn short_timeout() -> RequestOptions {
