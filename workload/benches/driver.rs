@@ -1,10 +1,10 @@
-//! What the driver itself can do: transfers against a server that answers everything at once and does nothing.
+//! Measures the load driver's own throughput limit, using a stub server that acknowledges every request immediately.
 //!
-//! `cargo bench -p workload --bench driver` prints a closed loop of 128 clients and an open loop at 100,000 a second. Both share the
-//! machine with the server.
+//! `cargo bench -p workload --bench driver` runs transfers in a closed loop of 128 clients and in an open loop at
+//! 100,000 per second. The stub server runs on the same machine.
 
 #[path = "../../client/tests/fake/bytes.rs"]
-#[allow(dead_code, reason = "a part is enough")]
+#[allow(dead_code, reason = "the benchmark uses only some of the encoders")]
 mod bytes;
 
 use std::io::{Read, Write};
@@ -17,7 +17,7 @@ use workload::{Kind, RateArgs, RunArgs, RunReport, simplebank};
 
 const VERSION: u8 = 4;
 
-/// Answers one request; all but EXECUTE come once.
+/// Appends the response to one request to `out`. Only EXECUTE is on the measured path.
 fn answer(request: &[u8], out: &mut Vec<u8>) {
     let stream = [request[2], request[3]];
     let reply = match request[4] {
@@ -32,7 +32,7 @@ fn answer(request: &[u8], out: &mut Vec<u8>) {
             let rows = Reply::rows(&[("cluster_name", 0x0d)], vec![vec![Some(b"none".to_vec())]]);
             bytes::encode(VERSION, stream, &rows)
         }
-        _ => bytes::encode(VERSION, stream, &Reply::error(0x2200, "there is nothing here")),
+        _ => bytes::encode(VERSION, stream, &Reply::error(0x2200, "the stub server has no tables")),
     };
     out.extend(reply);
 }
@@ -72,7 +72,7 @@ async fn measure(address: &str, rate: Option<f64>) -> RunReport {
     };
     args.target.cluster.contacts = vec![address.to_owned()];
     args.target.cluster.protocol = VERSION;
-    let ledger = Arc::new(args.target.ledger().expect("books"));
+    let ledger = Arc::new(args.target.ledger().expect("create the ledger"));
     simplebank::run(&args, &ledger, &mut ()).await.expect("a report")
 }
 
@@ -90,7 +90,7 @@ fn main() {
     let open = runtime.block_on(measure(&address, Some(100_000.0)));
     let (offered, started) = open.schedule.map_or((0, 0), |schedule| (schedule.offered, schedule.started));
     println!(
-        "open loop: {:.0} requests/s of 100,000; {started} of {offered} begun, p99 of waiting {:.2} ms, driver busy {:.0} %",
+        "open loop: {:.0} requests/s of 100,000; {started} of {offered} started, p99 wait {:.2} ms, driver busy {:.0} %",
         open.totals.tps,
         open.totals.wt.map_or(0.0, |wait| wait.p99),
         open.driver_busy_percent

@@ -1,7 +1,7 @@
-//! Wakes a client when its transaction is due.
+//! A high-resolution timer that wakes a client when its transaction is due.
 //!
-//! The runtime's timer goes by milliseconds, and each would be part of a response time of perhaps one more. The kernel's own timers are
-//! some ten microseconds late.
+//! The tokio timer has millisecond resolution, which would distort response times of about a millisecond. A Linux
+//! timerfd fires within tens of microseconds.
 
 #[cfg(target_os = "linux")]
 use std::os::fd::{AsFd, AsRawFd, RawFd};
@@ -13,20 +13,20 @@ use nix::sys::timerfd::{ClockId, Expiration, TimerFd, TimerFlags, TimerSetTimeFl
 use tokio::io::unix::AsyncFd;
 use tokio::time::Instant;
 
-/// Shortest sleep: at a high rate one waking serves many transactions.
+/// Minimum sleep, so that at high rates one wake-up starts several transactions.
 const SLEEP_MIN: Duration = Duration::from_micros(100);
 
 /// A timer for one waiter at a time.
 #[derive(Debug)]
 pub(crate) enum Alarm {
-    /// The runtime's: up to two milliseconds late.
+    /// The tokio timer, which fires up to two milliseconds late.
     Runtime,
     #[cfg(target_os = "linux")]
     Kernel(AsyncFd<KernelTimer>),
 }
 
 impl Alarm {
-    /// The finest there is; must be called inside a tokio runtime.
+    /// Returns the most precise timer available. Must be called inside a tokio runtime.
     pub(crate) fn finest() -> Self {
         #[cfg(target_os = "linux")]
         if let Some(timer) = KernelTimer::new() {
@@ -35,7 +35,7 @@ impl Alarm {
         Self::Runtime
     }
 
-    /// Returns at that time or a little later, never before.
+    /// Sleeps until `at`. Never returns early.
     pub(crate) async fn until(&self, at: Instant) {
         while let Some(left) = at.checked_duration_since(Instant::now()).filter(|left| !left.is_zero()) {
             self.sleep(left.max(SLEEP_MIN)).await;
@@ -72,7 +72,7 @@ impl KernelTimer {
         let timer = TimerFd::new(ClockId::CLOCK_MONOTONIC, flags).ok()?;
         #[expect(
             deprecated,
-            reason = "its successor is unsafe code; the descriptor is this value's own and stays the same"
+            reason = "the replacement needs unsafe code; the timer owns the descriptor and never replaces it"
         )]
         AsyncFd::new(Self(timer)).ok()
     }
@@ -80,7 +80,7 @@ impl KernelTimer {
 
 #[cfg(target_os = "linux")]
 async fn ring_after(timer: &AsyncFd<KernelTimer>, time: Duration) -> std::io::Result<()> {
-    // Setting it anew also takes back an earlier ring that nobody waited for.
+    // Re-arming the timer also clears an earlier expiration that was never read.
     timer.get_ref().0.set(Expiration::OneShot(time.into()), TimerSetTimeFlags::empty())?;
     timer.readable().await?.clear_ready();
     Ok(())

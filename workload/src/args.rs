@@ -25,13 +25,14 @@ pub struct Args {
 /// The workloads.
 #[derive(Debug, Clone, Subcommand)]
 pub enum Workload {
-    /// Money moving between customers in a closed economy.
+    /// Banking transactions that move money between accounts and preserve the total.
     Simplebank(Box<SimplebankArgs>),
     /// The core workloads of YCSB.
     Ycsb(Box<YcsbArgs>),
-    /// Draw what runs measured.
+    /// Plot JSON run reports as SVG or HTML.
     Plot(PlotArgs),
-    /// Two results side by side, and which of their differences are more than noise. Exit code 4: a --fail-if is met.
+    /// Compare two run reports and show which differences exceed noise. Exits with code 4 if a --fail-if condition is
+    /// met.
     Compare(CompareArgs),
 }
 
@@ -42,37 +43,37 @@ pub struct SimplebankArgs {
     pub action: Action,
 }
 
-/// What to do with the bank.
+/// SimpleBank sub-commands.
 #[derive(Debug, Clone, Subcommand)]
 pub enum Action {
     /// Create keyspace and table, load every row and count them.
     Init(InitArgs),
-    /// Issue transactions and measure.
+    /// Run transactions and report throughput and latency.
     Run(RunArgs),
-    /// Find the highest rate at which a condition holds, by a short run at one rate after another.
-    #[command(mut_arg("rate", |rate| rate.help("The rate to begin with, and the first step above it; 100 unless given")))]
-    #[command(mut_arg("clients", |clients| clients.default_value("2048").help("Transactions in flight at most")))]
+    /// Search for the highest rate that meets the --sla conditions, using one short run per rate.
+    #[command(mut_arg("rate", |rate| rate.help("Initial rate and step size, in transactions per second [default: 100]")))]
+    #[command(mut_arg("clients", |clients| clients.default_value("2048").help("Maximum number of transactions in flight")))]
     #[command(mut_arg("warmup", |warmup| warmup.default_value("2s")))]
     #[command(mut_arg("duration", |duration| duration.default_value("10s")))]
     #[command(mut_arg("drain", |drain| drain.default_value("5s")))]
     FindMax(Box<FindMaxArgs>),
-    /// Find the most that the cluster does, offer twice as much, then half: what is still done, how soon the rest is refused, and whether
-    /// all is well again.
-    #[command(mut_arg("rate", |rate| rate.help("The rate to begin with, a third more each time; 1000 unless given")))]
-    #[command(mut_arg("clients", |clients| clients.default_value("2048").help("Transactions in flight at most")))]
+    /// Find peak throughput, then offer twice and half that rate. Reports throughput under overload, rejection latency
+    /// and recovery time.
+    #[command(mut_arg("rate", |rate| rate.help("Initial rate, raised by 30 % per step [default: 1000]")))]
+    #[command(mut_arg("clients", |clients| clients.default_value("2048").help("Maximum number of transactions in flight")))]
     #[command(mut_arg("warmup", |warmup| warmup.default_value("2s")))]
     #[command(mut_arg("drain", |drain| drain.default_value("1s")))]
     Overload(Box<RunArgs>),
-    /// Run a known experiment point by point on a running cluster, with a result each.
+    /// Run a predefined experiment against a running cluster and write one report per parameter combination.
     #[command(mut_arg("customers", |customers| {
-        customers.default_value("0").help("Customers instead of the experiment's, which 0 stands for")
+        customers.default_value("0").help("Number of customers; 0 uses the experiment's default")
     }))]
     Sweep(Box<SweepArgs>),
-    /// Read every row and compare with the books.
+    /// Read every row and verify the total balance and, with --ledger, each account's balance.
     Check(CheckArgs),
 }
 
-/// Which cluster and which bank.
+/// Options that select the cluster and the SimpleBank data set.
 #[derive(Debug, Clone, clap::Args)]
 pub struct TargetArgs {
     #[command(flatten)]
@@ -87,7 +88,7 @@ pub struct TargetArgs {
     pub initial_balance: i64,
     #[arg(long, value_enum, default_value_t = RunFormat::Text)]
     pub format: RunFormat,
-    /// Books of every balance: `init` starts them, `run` adds to them, `check` compares with them.
+    /// File of expected balances: `init` creates it, `run` updates it and `check` verifies the rows against it.
     #[arg(long, value_name = "FILE")]
     pub ledger: Option<PathBuf>,
 }
@@ -110,7 +111,7 @@ pub struct CheckArgs {
     /// Reads in flight.
     #[arg(long, default_value_t = 128, value_parser = clap::value_parser!(u32).range(1..=32_768))]
     pub in_flight: u32,
-    /// Passes to take before a mismatch counts, while transactions of unknown outcome may still settle.
+    /// Maximum passes over the rows before a mismatch is reported, to let transactions with unknown outcome finish.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
     pub passes: u32,
 }
@@ -120,7 +121,7 @@ pub struct CheckArgs {
 pub struct RunArgs {
     #[command(flatten)]
     pub target: TargetArgs,
-    /// Skew of the choice of customers: 0 is uniform, any finite number above is Zipf.
+    /// Zipf exponent for choosing customers: 0 is uniform, larger values are more skewed.
     #[arg(long, default_value_t = 0.0)]
     pub theta: f64,
     /// Spread hot customers over the ids by a seeded bijection.
@@ -129,16 +130,17 @@ pub struct RunArgs {
     /// Relative frequency of each type.
     #[arg(long, default_value_t = Mix::default(), conflicts_with = "kind")]
     pub mix: Mix,
-    /// Nothing but this type.
+    /// Run only this transaction type.
     #[arg(long = "type", value_name = "TYPE", value_enum)]
     pub kind: Option<Kind>,
-    /// Draw each type for itself, or deal shuffled decks that hold the mix exactly.
+    /// Choose each transaction's type independently (random), or in shuffled rounds that match the mix exactly (deck).
     #[arg(long, value_enum, default_value_t = MixMode::Random)]
     pub mix_mode: MixMode,
-    /// Whom payments and audits join: anybody, or customer 2i with 2i+1 so that audits can be verified.
+    /// Customers in a payment or audit: any two (open), or ids 2i and 2i+1 so that audits can be verified (closed).
     #[arg(long, value_enum, default_value_t = Pairing::Open)]
     pub pairing: Pairing,
-    /// Clients, each with one request outstanding; with --rate the most in flight, 2048 unless given.
+    /// Number of clients, each with one request in flight. With --rate this is the concurrency limit and defaults to
+    /// 2048.
     #[arg(long, alias = "threads", default_value_t = 32, default_value_if("rate", ArgPredicate::IsPresent, "2048"),
           value_parser = clap::value_parser!(u32).range(1..=65_536))]
     pub clients: u32,
@@ -147,13 +149,13 @@ pub struct RunArgs {
     /// Time measured, after the warm-up.
     #[arg(long, default_value = "30s", value_parser = parse_duration)]
     pub duration: Duration,
-    /// Time before the measurement; its transactions count for the books only.
+    /// Warm-up time. Warm-up transactions update the ledger but are not measured.
     #[arg(long, default_value = "10s", value_parser = parse_duration)]
     pub warmup: Duration,
-    /// Issue exactly so many transactions, all of them measured, instead of running for a time.
+    /// Run exactly N transactions and measure all of them, ignoring --warmup and --duration.
     #[arg(long, alias = "ops", value_name = "N")]
     pub cycles: Option<u64>,
-    /// Issue this one cycle of the seed and nothing else.
+    /// Run only transaction number N of the sequence that --seed generates.
     #[arg(long, value_name = "N", conflicts_with_all = ["cycles", "rate"])]
     pub only_cycle: Option<u64>,
     #[arg(long, default_value_t = 1)]
@@ -161,25 +163,25 @@ pub struct RunArgs {
     /// Prepare each statement once and send values only (the default).
     #[arg(long, conflicts_with = "literals")]
     pub prepared: bool,
-    /// Send each transaction as a text with its values in it.
+    /// Send unprepared statements with literal values.
     #[arg(long)]
     pub literals: bool,
-    /// Ask for the path of every N-th transaction; 0 asks for none.
+    /// Trace the consensus path of every N-th transaction; 0 disables tracing.
     #[arg(long, value_name = "N", default_value_t = 16)]
     pub trace_every: u64,
-    /// Time between two ticks.
+    /// Time between progress lines.
     #[arg(long, default_value = "1s", value_parser = parse_duration)]
     pub interval: Duration,
     /// Fail (exit code 1) if more than this percentage of the measured transactions failed.
     #[arg(long, default_value_t = 100.0)]
     pub errors_max: f64,
-    /// Size of this run against the experiment that it stands for, as reports repeat it.
+    /// The sweep's `--scale` factor, copied into the report.
     #[arg(skip = 1.0)]
     pub scale: f64,
 }
 
 impl RunArgs {
-    /// The mix that `--type` and `--mix` come to.
+    /// Returns the mix selected by `--type` or `--mix`.
     pub fn mix(&self) -> Mix {
         self.kind.map_or_else(|| self.mix.clone(), Mix::only)
     }
@@ -192,20 +194,20 @@ pub enum Format {
     Json,
 }
 
-/// How the results of a run are printed; other commands print text where only a run has the form.
+/// Output format. Commands other than `run` print text for `cstress` and `ycsb`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum RunFormat {
     Text,
     Json,
-    /// As cassandra-stress does, for scripts that read it; latencies in ms.
+    /// The output format of cassandra-stress; latencies in ms.
     Cstress,
-    /// As YCSB does, for scripts that read it; latencies in µs.
+    /// The output format of YCSB; latencies in µs.
     Ycsb,
 }
 
 impl RunFormat {
-    /// The form of a command that is no run: text if only a run has the form.
-    pub(crate) fn beyond_runs(self) -> Self {
+    /// Returns the format for commands other than `run`, which support only text and JSON.
+    pub(crate) fn text_or_json(self) -> Self {
         if self == Self::Json { Self::Json } else { Self::Text }
     }
 }
@@ -219,21 +221,21 @@ impl From<Format> for RunFormat {
     }
 }
 
-/// How types are drawn.
+/// How the type of each transaction is chosen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum MixMode {
     Random,
     Deck,
 }
 
-/// How the customers of payments and audits are joined.
+/// How the two customers of a payment or audit are chosen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Pairing {
     Open,
     Closed,
 }
 
-/// Options with nothing given on the command line, so that the defaults are written once.
+/// Parses an empty command line, so that defaults are declared only in the clap attributes.
 fn defaults<T: clap::Args + FromArgMatches>() -> T {
     let command = T::augment_args(clap::Command::new("defaults").no_binary_name(true));
     let matches = command.get_matches_from(std::iter::empty::<&str>());
@@ -258,7 +260,7 @@ impl Default for CheckArgs {
     }
 }
 
-/// Longest time an option takes; clocks can be added to it.
+/// Upper bound for duration options, so that adding one to an `Instant` cannot overflow.
 const DURATION_MAX: Duration = Duration::from_secs(1000 * 24 * 3600);
 
 /// Reads `250ms`, `30s`, `5m` or `1h`.
@@ -330,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rate_opens_the_loop_and_raises_the_clients() {
+    fn rate_selects_an_open_loop_with_more_clients() {
         let open = run(&["--rate", "1000.5", "--arrival", "poisson"]).expect("valid");
         assert_eq!((open.pace.rate, open.pace.arrival, open.clients), (Some(1000.5), Arrival::Poisson, 2048));
         assert_eq!(run(&["--rate", "10", "--clients", "8"]).expect("valid").clients, 8);
@@ -342,17 +344,17 @@ mod tests {
         let words = ["find-max", "--sla", "p99<50ms", "--type", "transfer"];
         let Ok(Action::FindMax(args)) = action(&words) else { panic!("{:?}", action(&words)) };
         assert_eq!((args.run.clients, args.run.pace.rate, args.run.kind), (2048, None, Some(Kind::Transfer)));
-        assert!(action(&words[..1]).is_err(), "nothing is asked for");
+        assert!(action(&words[..1]).is_err(), "--sla is required");
     }
 
     #[test]
-    fn overload_takes_them_too_and_drains_for_a_second() {
+    fn overload_accepts_run_options_and_drains_for_one_second() {
         let Ok(Action::Overload(args)) = action(&["overload", "--type", "payment"]) else { panic!("no overload") };
         assert_eq!((args.clients, args.pace.rate, args.pace.drain), (2048, None, Duration::from_secs(1)));
     }
 
     #[test]
-    fn contradictions_are_refused() {
+    fn invalid_and_conflicting_options_are_rejected() {
         for options in [
             &["--mix", "balance=1", "--type", "transfer"][..],
             &["--prepared", "--literals"],

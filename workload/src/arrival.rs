@@ -6,12 +6,12 @@ use clap::ValueEnum;
 
 use crate::random::{Purpose, Random};
 
-/// How the times of an open loop follow each other.
+/// Arrival process of an open loop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Arrival {
-    /// Evenly.
+    /// Constant gaps between transactions.
     Const,
-    /// With gaps drawn from the exponential law, as independent users come.
+    /// Exponentially distributed gaps, which model independent users.
     Poisson,
 }
 
@@ -25,13 +25,13 @@ impl Arrival {
     }
 }
 
-/// The times at which cycles 0, 1, 2, … are due, counted from the start of the run.
+/// The due times of cycles 0, 1, 2, …, relative to the start of the run.
 ///
-/// Each even time is computed from its number and not from the one before, so that rounding does not add up.
+/// Constant arrivals are computed from the cycle number, so rounding errors do not accumulate.
 #[derive(Debug, Clone)]
 pub(crate) struct Arrivals {
     arrival: Arrival,
-    /// Per second.
+    /// Transactions per second.
     rate: f64,
     seed: u64,
     cycle: u64,
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn even_times_are_exact_after_an_hour_at_the_highest_rate() {
+    fn constant_arrivals_do_not_drift_in_an_hour() {
         let mut arrivals = Arrivals::new(Arrival::Const, 128_000.0, 1);
         arrivals.cycle = 128_000 * 3_600 - 1;
         arrivals.advance();
@@ -90,12 +90,12 @@ mod tests {
     }
 
     #[test]
-    fn drawn_gaps_have_the_mean_and_the_spread_of_their_law() {
+    fn poisson_gaps_are_exponentially_distributed() {
         let times = take(&mut Arrivals::new(Arrival::Poisson, 1_000.0, 7), 100_000);
         let gaps: Vec<f64> = times.windows(2).map(|pair| pair[1] - pair[0]).collect();
         let mean = gaps.iter().sum::<f64>() / gaps.len() as f64;
         let above_mean = gaps.iter().filter(|gap| **gap > 1e-3).count() as f64 / gaps.len() as f64;
-        // Four standard errors each; of an exponential law, 1/e lies above the mean.
+        // The tolerance is four standard errors. In an exponential distribution, 1/e of the samples exceed the mean.
         assert!((mean - 1e-3).abs() < 4.0 * 1e-3 / 316.0, "{mean}");
         assert!((above_mean - (-1.0f64).exp()).abs() < 4.0 * 0.4823 / 316.0, "{above_mean}");
     }

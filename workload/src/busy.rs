@@ -1,14 +1,14 @@
-//! How busy the driver was, to tell its own limit from the cluster's.
+//! Measures the load driver's utilisation, to detect runs in which the driver was the bottleneck.
 
 use std::time::Duration;
 
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
-/// Above this share of its time the driver, and not the cluster, may have set the pace.
+/// Utilisation above which the report warns that the driver may have limited throughput.
 const BUSY_PERCENT_MAX: f64 = 90.0;
 
-/// A measurement of the runtime's threads, from its making on.
+/// Busy time of the tokio worker threads since this value was created.
 #[derive(Debug)]
 pub(crate) struct Busy {
     since: Instant,
@@ -16,12 +16,12 @@ pub(crate) struct Busy {
 }
 
 impl Busy {
-    /// Must be made inside a tokio runtime.
+    /// Starts measuring. Must be called inside a tokio runtime.
     pub(crate) fn begin() -> Self {
         Self { since: Instant::now(), worked: worked() }
     }
 
-    /// Share of the time in which a thread of the driver had work, in percent.
+    /// Returns the mean utilisation of the worker threads, in percent.
     pub(crate) fn percent(&self) -> f64 {
         let elapsed_s = self.since.elapsed().as_secs_f64();
         let worked_s = worked().saturating_sub(self.worked).as_secs_f64();
@@ -29,16 +29,13 @@ impl Busy {
     }
 }
 
-/// What a reader must know of a driver that was so busy.
+/// Returns a warning for the report if utilisation exceeds [`BUSY_PERCENT_MAX`].
 pub(crate) fn note(percent: f64) -> Option<String> {
-    (percent > BUSY_PERCENT_MAX).then(|| {
-        format!(
-            "the driver itself was busy {percent:.0} % of the time: it may have been the limit, and not the cluster"
-        )
-    })
+    (percent > BUSY_PERCENT_MAX)
+        .then(|| format!("the load driver was busy {percent:.0} % of the time and may have been the bottleneck"))
 }
 
-/// Time worked so far, on average over the threads.
+/// Returns the mean total busy time per worker thread.
 fn worked() -> Duration {
     let metrics = Handle::current().metrics();
     let threads = metrics.num_workers();
@@ -51,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_busy_driver_is_told_of() {
+    fn warns_only_above_the_utilisation_threshold() {
         assert_eq!(note(90.0), None);
         assert!(note(99.6).expect("busy").contains("busy 100 %"));
     }

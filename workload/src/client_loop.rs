@@ -1,4 +1,4 @@
-//! The loop of one client: wait for its turn, draw, send, settle, again.
+//! The loop of one client: wait for the next start time, generate a transaction, send it and record the outcome.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -6,33 +6,33 @@ use std::time::Duration;
 use client::{PATH_KEY, Payload, RequestOptions, Response, Session};
 use tokio::time::Instant;
 
-use crate::books::{Entry, PATHS, Shelves};
 use crate::error::Error;
-use crate::load::{Load, Seen, TxnType};
+use crate::load::{Load, TxnType, Verification};
 use crate::outcome::{Failure, FailureClass};
-use crate::turns::{Turn, Turns};
+use crate::pacer::{Pacer, Turn};
+use crate::stats::{Entry, PATHS, ShardedStats};
 use crate::window::Window;
 
-/// Pause after a request that found no connection, so that a cluster that is away is not asked a million times a second; a
-/// schedule needs none.
-const AWAY_PAUSE: Duration = Duration::from_millis(20);
-/// Violations a report quotes.
+/// Back-off after a connection failure, so that a closed loop does not spin while the cluster is unreachable. An open
+/// loop is already paced by its schedule.
+const RECONNECT_BACKOFF: Duration = Duration::from_millis(20);
+/// Maximum number of invariant violations quoted in a report.
 const VIOLATIONS_MAX: usize = 10;
 
-/// What all clients of a run share.
+/// State shared by all clients of a run.
 pub(crate) struct Run<L> {
     pub(crate) session: Session,
     pub(crate) load: L,
-    pub(crate) shelves: Shelves,
+    pub(crate) shards: ShardedStats,
     pub(crate) window: Window,
     pub(crate) trace_every: u64,
-    pub(crate) turns: Turns,
+    pub(crate) pacer: Pacer,
     pub(crate) traced: RequestOptions,
     pub(crate) plain: RequestOptions,
     pub(crate) events: Events,
 }
 
-/// Rare things the clients come upon.
+/// Errors, server warnings and read verification results collected by the clients.
 #[derive(Debug, Default)]
 pub(crate) struct Events {
     inner: Mutex<EventsInner>,
@@ -65,25 +65,25 @@ impl Events {
         self.with(|events| events.verified_count)
     }
 
-    /// Sentences for the report: warnings of the server, and one error text per class.
+    /// Returns notes for the report: the first server warning and the first error of each class.
     pub(crate) fn notes(&self) -> Vec<String> {
         self.with(|events| {
             let warning = events
                 .first_warning
                 .iter()
-                .map(|first| format!("{} answers carried warnings, the first: {first}", events.warning_count));
+                .map(|first| format!("{} responses carried warnings; first warning: {first}", events.warning_count));
             let errors = FailureClass::ALL.iter().zip(&events.first_error);
             let errors = errors.filter_map(|(class, text)| {
-                text.as_ref().map(|text| format!("first of class {}: {text}", class.name()))
+                text.as_ref().map(|text| format!("first error of class {}: {text}", class.name()))
             });
             warning.chain(errors).collect()
         })
     }
 }
 
-/// Runs client number `client` until no turn is left.
+/// Runs client number `client` until the run ends.
 pub(crate) async fn run_client<L: Load>(run: Arc<Run<L>>, client: usize) {
-    while let Some(Turn { cycle, due }) = run.turns.next().await {
+    while let Some(Turn { cycle, due }) = run.pacer.next().await {
         let transaction = run.load.transaction(cycle);
         let kind = run.load.kind(&transaction);
         let options = if run.is_traced(cycle, kind) { &run.traced } else { &run.plain };
@@ -91,15 +91,15 @@ pub(crate) async fn run_client<L: Load>(run: Arc<Run<L>>, client: usize) {
         let outcome = run.load.send(&run.session, &transaction, options).await;
         let ended = Instant::now();
         let (failure, path) = match &outcome {
-            Ok(response) => (None, run.settle(cycle, &transaction, response)),
+            Ok(response) => (None, run.on_success(cycle, &transaction, response)),
             Err(error) => (Some(run.fail(cycle, &transaction, error)), None),
         };
         let times = run.window.times(due, began, ended);
-        run.shelves.record(client, &Entry { kind, times, failure, path });
+        run.shards.record(client, &Entry { kind, times, failure, path });
         if due.is_none() && failure.is_some_and(|failure| failure.class == FailureClass::Connection) {
-            tokio::time::sleep(AWAY_PAUSE).await;
+            tokio::time::sleep(RECONNECT_BACKOFF).await;
         }
-        // A server on this very thread, or an answer that was there at once, must not keep the other clients waiting.
+        // Yield periodically, so that immediate responses cannot starve the other clients on this thread.
         tokio::task::consume_budget().await;
     }
 }
@@ -109,20 +109,20 @@ impl<L: Load> Run<L> {
         self.load.is_traced(kind) || (self.trace_every > 0 && cycle.is_multiple_of(self.trace_every))
     }
 
-    /// Books a success; returns the path if it was told.
-    fn settle(&self, cycle: u64, transaction: &L::Transaction, response: &Response) -> Option<usize> {
-        match self.load.settle(cycle, transaction, response) {
-            Ok(Seen::Nothing) => {}
-            Ok(Seen::Kept) => self.events.with(|events| events.verified_count += 1),
-            Ok(Seen::Broken(violation)) => {
-                self.turns.stop();
+    /// Records a success. Returns the consensus path if the response reports one.
+    fn on_success(&self, cycle: u64, transaction: &L::Transaction, response: &Response) -> Option<usize> {
+        match self.load.on_success(cycle, transaction, response) {
+            Ok(Verification::Unchecked) => {}
+            Ok(Verification::Valid) => self.events.with(|events| events.verified_count += 1),
+            Ok(Verification::Violation(violation)) => {
+                self.pacer.stop();
                 self.events.with(|events| {
                     if events.violations.len() < VIOLATIONS_MAX {
                         events.violations.push(violation);
                     }
                 });
             }
-            Err(error) => self.give_up(error),
+            Err(error) => self.abort(error),
         }
         if let Some(warning) = response.warnings.first() {
             self.events.with(|events| {
@@ -141,23 +141,23 @@ impl<L: Load> Run<L> {
         });
         if failure.class == FailureClass::Invalid {
             let kind = self.load.kind(transaction).name();
-            self.give_up(Error::Refused { cycle, kind, source: error.clone() });
+            self.abort(Error::Refused { cycle, kind, source: error.clone() });
         }
         failure
     }
 
-    fn give_up(&self, error: Error) {
-        self.turns.stop();
+    fn abort(&self, error: Error) {
+        self.pacer.stop();
         self.events.with(|events| {
             events.failure.get_or_insert(error);
         });
     }
 }
 
-/// Position of the told path in [`PATHS`].
+/// Returns the index in [`PATHS`] of the path named in the response payload.
 fn path(payload: &Payload) -> Option<usize> {
-    let told = payload.text(PATH_KEY)?;
-    PATHS.iter().position(|path| *path == told)
+    let reported = payload.text(PATH_KEY)?;
+    PATHS.iter().position(|path| *path == reported)
 }
 
 #[cfg(test)]
@@ -165,9 +165,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_path_is_known_by_its_name() {
-        let told = |name: &str| path(&Payload::default().with(PATH_KEY, name.as_bytes().to_vec()));
-        assert_eq!((told("fast"), told("recovery"), told("scenic")), (Some(1), Some(4), None));
+    fn parses_the_path_from_the_payload() {
+        let reported = |name: &str| path(&Payload::default().with(PATH_KEY, name.as_bytes().to_vec()));
+        assert_eq!((reported("fast"), reported("recovery"), reported("scenic")), (Some(1), Some(4), None));
         assert_eq!(path(&Payload::default()), None);
     }
 }

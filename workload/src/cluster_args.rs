@@ -1,4 +1,4 @@
-//! Options that say where the cluster is and how to talk to it.
+//! Cluster connection options.
 
 use std::time::Duration;
 
@@ -7,20 +7,21 @@ use client::{ConnectOptions, Credentials, Session, SessionOptions, Version};
 use crate::args::parse_duration;
 use crate::error::Error;
 
-/// Stream ids per connection: enough that a few lost ones do not end it, and no more than the protocol has.
+/// Bounds on stream ids per connection. The minimum leaves spare ids for timed-out requests; the maximum is the
+/// protocol's limit. Requests beyond it wait in the client for a free id.
 const IN_FLIGHT_MIN: usize = 2048;
 const IN_FLIGHT_MAX: usize = 32_768;
 
-/// Half of what a node takes up at once on one connection.
-const CLIENTS_A_CONNECTION: u32 = 1024;
+/// Default number of clients per connection: half of a node's per-connection request limit.
+const CLIENTS_PER_CONNECTION: u32 = 1024;
 
-/// Which cluster, and how to speak to it.
+/// Cluster connection options.
 #[derive(Debug, Clone, clap::Args)]
 pub struct ClusterArgs {
     /// A node's client port as host:port; repeat for several nodes.
     #[arg(long = "contact", value_name = "HOST:PORT", default_values_t = ["127.0.0.1:9042".to_owned()])]
     pub contacts: Vec<String>,
-    /// Replication factor of the keyspace: `init` creates it so, reports repeat it.
+    /// Replication factor: `init` creates the keyspace with it, and `run` records it in the report.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..))]
     pub rf: u8,
     /// Version of the native protocol.
@@ -29,10 +30,10 @@ pub struct ClusterArgs {
     /// Connections to each contact; one for every 1,024 clients if not given.
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=64))]
     pub connections: Option<u16>,
-    /// Longest wait for an answer.
+    /// Request timeout.
     #[arg(long, default_value = "12s", value_parser = parse_duration)]
     pub timeout: Duration,
-    /// User to log in as, where the cluster asks for it.
+    /// User name, for clusters that require authentication.
     #[arg(long, requires = "password")]
     pub user: Option<String>,
     #[arg(long, requires = "user")]
@@ -40,7 +41,7 @@ pub struct ClusterArgs {
 }
 
 impl ClusterArgs {
-    /// Connects for as many requests in flight as `in_flight`, even should all of them go to one node.
+    /// Opens a session sized for `in_flight` concurrent requests to any single node.
     pub(crate) async fn connect(&self, in_flight: u32) -> Result<Session, Error> {
         let credentials = self.user.clone().zip(self.password.clone());
         let connect = ConnectOptions {
@@ -52,7 +53,7 @@ impl ClusterArgs {
             ..ConnectOptions::default()
         };
         let contacts = self.contacts.clone();
-        let needed = in_flight.div_ceil(CLIENTS_A_CONNECTION).clamp(1, 64);
+        let needed = in_flight.div_ceil(CLIENTS_PER_CONNECTION).clamp(1, 64);
         let connections_per_node = self.connections.map_or(needed as usize, usize::from);
         Session::connect(SessionOptions { contacts, connections_per_node, connect }).await.map_err(Error::Connect)
     }

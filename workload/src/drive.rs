@@ -1,4 +1,4 @@
-//! Starts the clients of a run, tells what happens while they are at it, and sums up.
+//! Starts the clients of a run, reports progress and aggregates the results.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -9,76 +9,76 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use crate::alarm::Alarm;
 use crate::arrival::Arrivals;
-use crate::books::{Books, Shelves};
 use crate::busy::{self, Busy};
 use crate::client_loop::{Events, Run, run_client};
 use crate::error::Error;
 use crate::host::Host;
 use crate::journals::Journals;
 use crate::load::Load;
+use crate::pacer::Pacer;
 use crate::progress::Progress;
 use crate::rate_args::RateArgs;
 use crate::report::CheckLine;
 use crate::schedule::{Limits, Schedule};
 use crate::schedule_report::ScheduleReport;
 use crate::speed::Gauge;
+use crate::stats::{ShardedStats, Stats};
 use crate::ticker::{SeriesPoint, Ticker};
-use crate::turns::Turns;
 use crate::window::Window;
 
 const INTERVAL_MIN: Duration = Duration::from_millis(10);
-/// A schedule starts so much later than its clients: else the first transactions would be due before anybody is there.
+/// Delay before an open-loop schedule starts, so that the clients are running when the first transaction is due.
 const HEAD_START: Duration = Duration::from_millis(50);
 
-/// How hard to load, and for how long.
+/// Concurrency, pacing and length of a run.
 #[derive(Debug, Clone)]
-pub(crate) struct Effort {
+pub(crate) struct RunConfig {
     pub(crate) clients: u32,
-    /// When transactions begin.
+    /// Open-loop pacing options.
     pub(crate) pace: RateArgs,
-    /// Decides how the transactions of a rate follow each other, where that is random.
+    /// Seed for Poisson arrival times.
     pub(crate) seed: u64,
-    /// Size against the experiment that the run stands for.
+    /// The sweep's `--scale` factor.
     pub(crate) scale: f64,
     pub(crate) warmup: Duration,
     pub(crate) duration: Duration,
-    /// The first cycle and how many, all of them measured, instead of running for a time.
+    /// First cycle and cycle count. If set, all cycles are measured and `warmup` and `duration` are ignored.
     pub(crate) cycles: Option<(u64, u64)>,
-    /// Ask for the path of every N-th transaction; 0 asks for none.
+    /// Trace the consensus path of every N-th transaction; 0 disables tracing.
     pub(crate) trace_every: u64,
-    /// Time between two ticks.
+    /// Time between progress reports.
     pub(crate) interval: Duration,
     /// Failures tolerated, in percent.
     pub(crate) errors_max: f64,
 }
 
-/// What came of it.
+/// Raw measurements of a run.
 #[derive(Debug)]
 pub(crate) struct Measured {
     pub(crate) started_at: SystemTime,
     pub(crate) host: Host,
-    /// Length of the window; throughput is successes inside it divided by it.
+    /// Length of the measurement window, the denominator of throughput.
     pub(crate) seconds: f64,
-    pub(crate) books: Books,
+    pub(crate) stats: Stats,
     pub(crate) series: Vec<SeriesPoint>,
     pub(crate) stopped_early: bool,
-    /// What became of the schedule, if there was one.
+    /// Schedule counters; `None` in a closed loop.
     pub(crate) schedule: Option<ScheduleReport>,
-    /// Share of the time in which the driver itself had work.
+    /// Utilisation of the load driver.
     pub(crate) busy_percent: f64,
     pub(crate) notes: Vec<String>,
     verified_count: u64,
     violations: Vec<String>,
 }
 
-impl Effort {
-    /// *Errors*: [`Error::Usage`].
+impl RunConfig {
+    /// Returns [`Error::Usage`] if an option is out of range.
     pub(crate) fn validate(&self) -> Result<(), Error> {
         if self.interval < INTERVAL_MIN {
             return Err(Error::Usage(format!("--interval must be at least {INTERVAL_MIN:?}")));
         }
         if !(0.0..=100.0).contains(&self.errors_max) {
-            return Err(Error::Usage(format!("--errors-max is a percentage, not {}", self.errors_max)));
+            return Err(Error::Usage(format!("--errors-max must be between 0 and 100, got {}", self.errors_max)));
         }
         if self.duration.is_zero() && self.cycles.is_none() {
             return Err(Error::Usage("--duration must be more than 0".to_owned()));
@@ -86,30 +86,30 @@ impl Effort {
         Ok(())
     }
 
-    /// The measured window and whose turn it is when; a fixed number of cycles is measured from the first on.
-    fn turns(&self) -> (Window, Turns) {
+    /// Creates the measurement window and the pacer. A run with a fixed cycle count has no warm-up.
+    fn pacer(&self) -> (Window, Pacer) {
         let now = Instant::now() + self.pace.rate.map_or(Duration::ZERO, |_| HEAD_START);
         let window = match self.cycles {
             Some(_) => Window { begin: now, end: None },
             None => Window { begin: now + self.warmup, end: Some(now + self.warmup + self.duration) },
         };
-        let turns = match (self.pace.rate, self.cycles) {
-            (Some(rate), _) => Turns::open(self.schedule(rate), now, Alarm::finest()),
-            (None, Some((first, count))) => Turns::closed(first, Some(count), None),
-            (None, None) => Turns::closed(0, None, window.end),
+        let pacer = match (self.pace.rate, self.cycles) {
+            (Some(rate), _) => Pacer::open(self.schedule(rate), now, Alarm::finest()),
+            (None, Some((first, count))) => Pacer::closed(first, Some(count), None),
+            (None, None) => Pacer::closed(0, None, window.end),
         };
-        (window, turns)
+        (window, pacer)
     }
 
     fn schedule(&self, rate: f64) -> Schedule {
         let pace = &self.pace;
         let limits = match self.cycles {
             Some((_, cycles)) => {
-                Limits { counted_from: Duration::ZERO, end: Duration::MAX, give_up: Duration::MAX, cycles }
+                Limits { counted_from: Duration::ZERO, end: Duration::MAX, drain_end: Duration::MAX, cycles }
             }
             None => {
                 let end = self.warmup + self.duration;
-                Limits { counted_from: self.warmup, end, give_up: end + pace.drain, cycles: u64::MAX }
+                Limits { counted_from: self.warmup, end, drain_end: end + pace.drain, cycles: u64::MAX }
             }
         };
         Schedule::new(Arrivals::new(pace.arrival, rate, self.seed), pace.overflow, pace.burst, limits)
@@ -127,7 +127,7 @@ impl Effort {
 }
 
 impl Measured {
-    /// Whether every answer that was looked at showed what it must; `kept` says what that is.
+    /// Summarises read verification as a report line. `kept` describes what the valid reads returned.
     pub(crate) fn check(&self, name: &'static str, kept: &str) -> CheckLine {
         let detail = match self.violations.is_empty() {
             true => format!("{} reads {kept}", self.verified_count),
@@ -137,40 +137,40 @@ impl Measured {
     }
 }
 
-/// Issues transactions of these types in a closed loop or at a rate, and measures them.
+/// Runs and measures transactions of the given types, in a closed or open loop.
 ///
-/// *Errors*: [`Error::Refused`], and what [`Load::settle`] finds, if going on makes no sense.
+/// *Errors*: [`Error::Refused`], or a fatal error from [`Load::on_success`].
 pub(crate) async fn measure<L: Load>(
     session: Session,
     load: L,
     kinds: impl Iterator<Item = L::Kind>,
-    effort: &Effort,
+    config: &RunConfig,
     progress: &mut dyn Progress,
 ) -> Result<Measured, Error> {
     let started_at = SystemTime::now();
-    let (window, turns) = effort.turns();
+    let (window, pacer) = config.pacer();
     let run = Arc::new(Run {
         session,
         load,
-        shelves: Shelves::new(effort.clients as usize),
+        shards: ShardedStats::new(config.clients as usize),
         window,
-        trace_every: effort.trace_every,
-        turns,
+        trace_every: config.trace_every,
+        pacer,
         traced: RequestOptions { payload: Payload::trace(), ..RequestOptions::default() },
         plain: RequestOptions::default(),
         events: Events::default(),
     });
     let mut ticker = Ticker::new(kinds, window);
     let (busy, mut gauge) = (Busy::begin(), Gauge::begin());
-    let stopped_early = drive(&run, effort, (&mut ticker, &mut gauge), progress).await?;
+    let stopped_early = drive(&run, config, (&mut ticker, &mut gauge), progress).await?;
     if let Some(error) = run.events.take_failure() {
         return Err(error);
     }
     let violations = run.events.violations();
-    let seconds = effort.measured_seconds(window, stopped_early || !violations.is_empty());
-    let (books, busy_percent) = (run.shelves.measured(), busy.percent());
-    let counts = run.turns.close().await;
-    let schedule = counts.map(|counts| ScheduleReport::new(effort.pace.overflow.name(), counts, &books.total()));
+    let seconds = config.measured_seconds(window, stopped_early || !violations.is_empty());
+    let (stats, busy_percent) = (run.shards.measured(), busy.percent());
+    let counts = run.pacer.close().await;
+    let schedule = counts.map(|counts| ScheduleReport::new(config.pace.overflow.name(), counts, &stats.total()));
     let mut notes: Vec<_> = busy::note(busy_percent).into_iter().collect();
     notes.extend(schedule.iter().flat_map(ScheduleReport::notes));
     notes.extend(run.events.notes());
@@ -178,7 +178,7 @@ pub(crate) async fn measure<L: Load>(
         started_at,
         host: Host::read(gauge),
         seconds,
-        books,
+        stats,
         series: ticker.into_series(),
         stopped_early,
         schedule,
@@ -189,18 +189,18 @@ pub(crate) async fn measure<L: Load>(
     })
 }
 
-/// Runs the clients to their end; true if `progress` ended the run.
+/// Runs the clients to completion. Returns true if `progress` stopped the run early.
 async fn drive<L: Load>(
     run: &Arc<Run<L>>,
-    effort: &Effort,
+    config: &RunConfig,
     (ticker, gauge): (&mut Ticker, &mut Gauge),
     progress: &mut dyn Progress,
 ) -> Result<bool, Error> {
     let mut clients = JoinSet::new();
-    for client in 0..effort.clients as usize {
+    for client in 0..config.clients as usize {
         clients.spawn(run_client(run.clone(), client));
     }
-    let mut ticks = interval(effort.interval);
+    let mut ticks = interval(config.interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     ticks.tick().await;
     let journals = Journals::watch(run.session.clone());
@@ -214,15 +214,15 @@ async fn drive<L: Load>(
             },
             _ = ticks.tick() => {
                 (ticker.segments, ticker.speed) = (journals.segments(), gauge.recent());
-                if progress.tick(&ticker.tick(&run.shelves)).is_break() && !stopped {
+                if progress.tick(&ticker.tick(&run.shards)).is_break() && !stopped {
                     stopped = true;
-                    run.turns.stop();
+                    run.pacer.stop();
                 }
             }
         }
     }
-    if let Some(last) = ticker.last_tick(&run.shelves) {
-        // The run is over; there is nothing left to break.
+    if let Some(last) = ticker.last_tick(&run.shards) {
+        // The run has ended, so a `Break` has no effect.
         let _ = progress.tick(&last);
     }
     Ok(stopped)

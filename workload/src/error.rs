@@ -1,47 +1,47 @@
-//! What ends a workload command without a report.
+//! Errors that abort a workload command before it produces a report.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Everything this crate reports.
+/// A fatal workload error.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// Options that make no sense together; the text says which and why.
+    /// Invalid or conflicting options.
     #[error("{0}")]
     Usage(String),
-    /// No session with the cluster.
+    /// No contact point could be reached.
     #[error("cannot reach the cluster: {0}")]
     Connect(#[source] client::Error),
-    /// A statement the workload cannot do without.
+    /// A required setup or verification statement failed.
     #[error("{what}: {source}")]
     Statement { what: String, source: client::Error },
-    /// The server refuses what the workload sends; more of it would not help.
-    #[error("cycle {cycle} ({kind}): the server refuses the statement: {source}")]
+    /// The server rejected a workload statement as invalid, so retrying cannot succeed.
+    #[error("cycle {cycle} ({kind}): the server rejected the statement: {source}")]
     Refused { cycle: u64, kind: &'static str, source: client::Error },
-    /// A customer without rows: money would vanish without an error.
+    /// An account row is missing. Updates to it would silently lose money.
     #[error("customer {id} has no {account} row; run `workload simplebank init` with the same --customers first")]
     MissingRow { id: u64, account: &'static str },
-    /// A record that `init` should have loaded.
+    /// A YCSB record that `init` should have loaded is missing.
     #[error("record {name} is missing; run `workload ycsb init` with the same --records first")]
     MissingRecord { name: String },
-    /// An answer that is not what the statement returns.
-    #[error("{what}: the answer has {got}")]
+    /// A response does not have the expected rows or columns.
+    #[error("{what}: unexpected response: {got}")]
     Answer { what: String, got: String },
-    /// The ledger file.
+    /// The ledger file cannot be read, parsed or written.
     #[error("ledger {}: {reason}", path.display())]
     Ledger { path: PathBuf, reason: String },
-    /// A file of results.
+    /// A run report cannot be read, parsed or written.
     #[error("result {}: {reason}", path.display())]
     Result { path: PathBuf, reason: String },
-    /// The history file of a list-append run.
+    /// A list-append history file cannot be read, parsed or written.
     #[error("history {}: {reason}", path.display())]
     History { path: PathBuf, reason: String },
-    /// A report or the picture to be made of it.
+    /// A plot's input is unusable or its output cannot be written.
     #[error("{}: {reason}", path.display())]
     Plot { path: PathBuf, reason: String },
-    /// A list that could not be read when all was over.
-    #[error("{node}: no list could be read within {waited:?} after the end")]
+    /// The final reads of a list-append run timed out.
+    #[error("{node}: the final list reads did not succeed within {waited:?}")]
     Closing { node: String, waited: Duration },
     /// A worker task ended without a result.
     #[error("a worker stopped: {0}")]

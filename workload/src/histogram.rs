@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 const MICROS_MAX: u64 = 600_000_000;
 
-/// Latencies from 1 µs to 600 s with three significant digits; anything outside counts at the border.
+/// Latencies from 1 µs to 600 s with three significant digits. Values outside that range are clamped.
 #[derive(Debug, Clone)]
 pub(crate) struct Latencies {
     micros: Histogram<u64>,
@@ -27,7 +27,7 @@ impl Latencies {
     }
 
     pub(crate) fn add(&mut self, other: &Self) {
-        // Both have the same bounds, so there is nothing that could not be added.
+        // Cannot fail: both histograms have the same bounds.
         let _ = self.micros.add(&other.micros);
     }
 
@@ -44,7 +44,7 @@ impl Latencies {
         self.micros.value_at_quantile(percentile / 100.0) as f64 / 1e3
     }
 
-    /// In milliseconds; 0 if nothing was recorded.
+    /// Returns the mean in milliseconds, or 0 if the histogram is empty.
     pub(crate) fn mean_ms(&self) -> f64 {
         if self.micros.is_empty() { 0.0 } else { self.micros.mean() / 1e3 }
     }
@@ -67,23 +67,22 @@ impl Latencies {
         }
     }
 
-    /// The whole histogram in the interchange form: V2, deflated, base64.
+    /// Encodes the histogram as deflated HdrHistogram V2 in base64.
     fn encoded(&self) -> String {
         let mut raw = Vec::new();
         match V2DeflateSerializer::new().serialize(&self.micros, &mut raw) {
             Ok(_) => BASE64.encode(&raw),
-            // Only writing can fail, and a vector takes everything.
+            // Unreachable in practice: writing to a `Vec` cannot fail.
             Err(_) => String::new(),
         }
     }
 
-    /// Reads what [`Summary::hdr`] holds.
-    ///
-    /// *Errors*: the reason in words.
+    /// Decodes [`Summary::hdr`], or returns a message if it is malformed.
     pub(crate) fn decoded(text: &str) -> Result<Self, String> {
-        let raw = BASE64.decode(text).map_err(|error| format!("the histogram is no base64: {error}"))?;
-        let read: Histogram<u64> =
-            Deserializer::new().deserialize(&mut raw.as_slice()).map_err(|error| format!("the histogram: {error}"))?;
+        let raw = BASE64.decode(text).map_err(|error| format!("the histogram is not valid base64: {error}"))?;
+        let read: Histogram<u64> = Deserializer::new()
+            .deserialize(&mut raw.as_slice())
+            .map_err(|error| format!("invalid histogram: {error}"))?;
         let mut latencies = Self::new();
         for bucket in read.iter_recorded() {
             latencies

@@ -1,4 +1,4 @@
-//! The machine a report was made on, and the date.
+//! Host information and timestamps for reports.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -6,18 +6,18 @@ use serde::Serialize;
 
 use crate::speed::{Gauge, Speed};
 
-/// The client's machine.
+/// The machine that runs the load driver.
 #[derive(Debug, Clone, Serialize)]
 pub struct Host {
     pub cpus: usize,
-    /// Memory in bytes, where the system tells.
+    /// Total memory in bytes, if the operating system reports it.
     pub mem_bytes: Option<u64>,
     pub kernel: Option<String>,
     pub speed: Speed,
 }
 
 impl Host {
-    /// The machine that `gauge` has looked at until now.
+    /// Reads the host information and finishes the CPU speed measurement of `gauge`.
     pub(crate) fn read(gauge: Gauge) -> Self {
         let cpus = std::thread::available_parallelism().map_or(1, usize::from);
         let read = |path| std::fs::read_to_string(path).ok();

@@ -1,4 +1,4 @@
-//! Counts the journal segments of the nodes while a run is under way: whether they grow tells whether a run can go on for ever.
+//! Polls the nodes' journal segment counts during a run. Continuous growth means that the load is not sustainable.
 
 use client::{Connection, RequestOptions, Session};
 use std::sync::Arc;
@@ -7,13 +7,13 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-/// Between two looks.
+/// Polling interval.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Not all have told: one has just gone, or the cluster is not ours.
+/// Stored when a node did not report a count because it is down or is not accordd.
 const UNKNOWN: u64 = u64::MAX;
 
-/// A look at the nodes every second, until it is dropped.
+/// A background polling task, aborted on drop.
 pub(crate) struct Journals {
     segments: Arc<AtomicU64>,
     watcher: JoinHandle<()>,
@@ -34,7 +34,7 @@ impl Journals {
         Self { segments, watcher }
     }
 
-    /// Those of all nodes that the run has contact with.
+    /// Returns the latest segment count, summed over the connected nodes.
     pub(crate) fn segments(&self) -> Option<u64> {
         Some(self.segments.load(Ordering::Relaxed)).filter(|segments| *segments != UNKNOWN)
     }
@@ -46,12 +46,12 @@ impl Drop for Journals {
     }
 }
 
-/// `None` if a node does not tell.
+/// Sums the segment counts of `nodes`. Returns `None` if any query fails.
 async fn sum(nodes: &[Connection]) -> Option<u64> {
     let mut sum = 0;
     for node in nodes {
-        let told = node.query("SELECT segments FROM accord.journal", &[], &RequestOptions::default()).await.ok()?;
-        sum += u64::try_from(told.rows()?.row(0)?.bigint(0).ok()??).ok()?;
+        let reported = node.query("SELECT segments FROM accord.journal", &[], &RequestOptions::default()).await.ok()?;
+        sum += u64::try_from(reported.rows()?.row(0)?.bigint(0).ok()??).ok()?;
     }
     Some(sum).filter(|_| !nodes.is_empty())
 }

@@ -1,8 +1,8 @@
-//! The keyspace a workload lives in.
+//! Creates a workload's keyspace and table.
 
 use crate::error::Error;
 
-/// *Errors*: [`Error::Usage`] for a name that would need quotes.
+/// Returns [`Error::Usage`] unless `keyspace` is a valid unquoted keyspace name.
 pub(crate) fn check_name(keyspace: &str) -> Result<(), Error> {
     let mut letters = keyspace.chars();
     let plain = letters.next().is_some_and(|first| first.is_ascii_alphabetic())
@@ -25,7 +25,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_cannot_carry_other_text() {
+    fn names_that_need_quoting_are_rejected() {
         for (name, good) in [("bank", true), ("Bank_2", true), ("", false), ("2bank", false), ("b; DROP", false)] {
             assert_eq!(check_name(name).is_ok(), good, "{name}");
         }

@@ -1,13 +1,14 @@
-//! The workload driver: loads a bank over the native protocol, runs transactions on it, measures, and checks that no money was
-//! made or lost.
+//! The load driver: loads data over the native protocol, runs and measures transactions, and verifies the results.
 //!
-//! [`run`] serves the command line; [`simplebank`] is the same for a program that keeps the books in memory. [`list_append`] is a
-//! load whose history can be judged exactly. [`ycsb`] is for figures that others have too, [`plot`] draws what was measured.
+//! [`run`] implements the command line. [`simplebank`] offers the same commands with an in-memory ledger,
+//! [`list_append`] records histories for serializability checking, [`ycsb`] implements the YCSB core workloads, and
+//! [`plot`] renders reports.
+//!
+//! A *cycle* is the sequence number of a transaction within a run. A *tick* is one progress-reporting interval.
 
 mod alarm;
 mod args;
 mod arrival;
-mod books;
 mod busy;
 mod client_loop;
 mod cluster_args;
@@ -17,7 +18,6 @@ mod error;
 mod find_max;
 mod histogram;
 mod host;
-mod insist;
 mod journals;
 mod keyspace;
 pub mod list_append;
@@ -26,23 +26,25 @@ mod measure;
 mod mix;
 mod outcome;
 mod overload;
+mod pacer;
 pub mod plot;
 mod pool;
 mod progress;
 mod random;
 mod rate_args;
 mod report;
+mod report_cstress;
 mod report_text;
 mod report_ycsb;
+mod retry;
 mod schedule;
 mod schedule_report;
 mod scramble;
 pub mod simplebank;
 mod speed;
-mod stress_form;
+mod stats;
 mod sweep;
 mod ticker;
-mod turns;
 mod window;
 pub mod ycsb;
 mod zipf;
@@ -66,18 +68,18 @@ pub use overload::OverloadReport;
 pub use progress::{Progress, TextProgress, Tick, TickRow};
 pub use rate_args::RateArgs;
 pub use report::{CheckLine, CheckReport, Cluster, InitReport, LoadInfo, Report, RunReport, TypeReport, WorkloadInfo};
+pub use report_cstress::StressProgress;
 pub use schedule::Overflow;
 pub use schedule_report::ScheduleReport;
 pub use simplebank::{Ledger, SimplebankInfo};
 pub use speed::Speed;
-pub use stress_form::StressProgress;
 pub use sweep::{Experiment, PointReport, SweepArgs, SweepReport};
 pub use ticker::SeriesPoint;
 pub use zipf::Zipf;
 
-/// Runs a command of the command line; must be called inside a tokio runtime.
+/// Runs a `workload` sub-command. Must be called inside a tokio runtime.
 ///
-/// *Errors*: those that leave nothing to report. Broken invariants and failed transactions are part of the report.
+/// *Errors*: only failures that prevent a report. Violated invariants and failed transactions are part of the report.
 pub async fn run(args: &Args, progress: &mut dyn Progress) -> Result<Report, Error> {
     match &args.workload {
         Workload::Simplebank(bank) => simplebank::command(&bank.action, progress).await,

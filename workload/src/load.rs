@@ -1,4 +1,4 @@
-//! What a workload is to the clients that issue it.
+//! The interface between a workload and the client loop.
 
 use std::future::Future;
 
@@ -8,18 +8,18 @@ use serde::Serialize;
 use crate::error::Error;
 use crate::outcome::Failure;
 
-/// A type of transaction, as books and reports tell them apart.
+/// A transaction type. Statistics and reports are grouped by type.
 pub(crate) trait TxnType: Copy + Send + Sync + 'static {
     fn name(self) -> &'static str;
 
     /// Position among the workload's types, below [`TYPES_MAX`].
     fn index(self) -> usize;
 
-    /// What one of them reads or writes.
+    /// Returns how many partitions and rows one such transaction accesses.
     fn touches(self) -> Touched;
 }
 
-/// Partitions and rows that successes read or wrote.
+/// Numbers of partitions and rows accessed by successful transactions.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub struct Touched {
     pub partitions: u64,
@@ -27,7 +27,7 @@ pub struct Touched {
 }
 
 impl Touched {
-    /// The same, `count` times.
+    /// Multiplies both numbers by `count`.
     pub(crate) fn times(self, count: u64) -> Self {
         Self { partitions: self.partitions * count, rows: self.rows * count }
     }
@@ -37,23 +37,23 @@ impl Touched {
     }
 }
 
-/// Most types a workload has.
+/// Maximum number of transaction types in a workload.
 pub(crate) const TYPES_MAX: usize = 5;
 
-/// Draws transactions, sends them and keeps book of them; many clients do so at once.
+/// Generates and sends transactions and records their outcomes. Called concurrently by all clients.
 pub(crate) trait Load: Send + Sync + 'static {
     type Kind: TxnType;
     type Transaction: Send + Sync;
 
-    /// The transaction of a cycle.
+    /// Generates the transaction with sequence number `cycle`.
     fn transaction(&self, cycle: u64) -> Self::Transaction;
 
     fn kind(&self, transaction: &Self::Transaction) -> Self::Kind;
 
-    /// Whether every answer of this type must tell its path and transaction id.
+    /// Whether all transactions of this type are traced, so that responses carry the path and transaction id.
     fn is_traced(&self, kind: Self::Kind) -> bool;
 
-    /// Sends it, once.
+    /// Sends the transaction without retrying.
     fn send(
         &self,
         session: &Session,
@@ -61,21 +61,24 @@ pub(crate) trait Load: Send + Sync + 'static {
         options: &RequestOptions,
     ) -> impl Future<Output = Result<Response, client::Error>> + Send;
 
-    /// Books a success and looks at what it returned.
-    ///
-    /// *Errors*: an answer after which going on makes no sense.
-    fn settle(&self, cycle: u64, transaction: &Self::Transaction, response: &Response) -> Result<Seen, Error>;
+    /// Records a success and verifies the response. An error aborts the run.
+    fn on_success(
+        &self,
+        cycle: u64,
+        transaction: &Self::Transaction,
+        response: &Response,
+    ) -> Result<Verification, Error>;
 
-    /// Books a failure. What may have taken effect is never sent again.
+    /// Records a failure. A transaction that may have taken effect is never resent.
     fn fail(&self, transaction: &Self::Transaction, failure: Failure);
 }
 
-/// What an answer says about the invariants.
+/// The result of verifying one response.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Seen {
-    Nothing,
-    /// It is as it must be.
-    Kept,
-    /// It is not: what was wrong. Ends the run.
-    Broken(String),
+pub(crate) enum Verification {
+    Unchecked,
+    /// The response satisfies the invariant.
+    Valid,
+    /// The response violates the invariant, as the message describes. This ends the run.
+    Violation(String),
 }

@@ -1,4 +1,4 @@
-//! Figures of a run that conditions and comparisons name.
+//! The metrics that `--sla` and `--fail-if` conditions refer to.
 
 use std::str::FromStr;
 
@@ -7,7 +7,7 @@ use serde::Deserialize;
 use crate::histogram::Summary;
 use crate::report::TypeReport;
 
-/// A figure by its name.
+/// A named metric of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Measure {
     /// Successes per second.
@@ -25,7 +25,7 @@ pub enum Measure {
 }
 
 impl Measure {
-    /// All of them, in the order of tables.
+    /// All metrics, in report order.
     pub const ALL: [Self; 9] =
         [Self::Tps, Self::Mean, Self::P50, Self::P90, Self::P95, Self::P99, Self::P999, Self::Max, Self::Failed];
 
@@ -34,7 +34,7 @@ impl Measure {
         ["tps", "mean", "p50", "p90", "p95", "p99", "p999", "max", "failed"][self as usize]
     }
 
-    /// What one number of it counts.
+    /// Returns the metric's unit.
     pub fn unit(self) -> &'static str {
         match self {
             Self::Tps => "/s",
@@ -43,7 +43,7 @@ impl Measure {
         }
     }
 
-    /// Share of the successes that may be slower than the figure; `None` if it is no latency.
+    /// Returns the fraction of transactions that may exceed this latency metric, or `None` for other metrics.
     pub(crate) fn share_above(self) -> Option<f64> {
         match self {
             Self::Tps | Self::Failed => None,
@@ -63,14 +63,14 @@ impl FromStr for Measure {
     fn from_str(text: &str) -> Result<Self, String> {
         Self::ALL.into_iter().find(|measure| measure.name() == text).ok_or_else(|| {
             let known = Self::ALL.map(Self::name).join(", ");
-            format!("unknown figure `{text}`; there are {known}")
+            format!("unknown metric `{text}`; expected one of {known}")
         })
     }
 }
 
-/// The figures of a run, from its report or from the JSON of it.
+/// The metric values of a run, taken from its in-memory or JSON report.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
-pub(crate) struct Figures {
+pub(crate) struct Metrics {
     pub(crate) tps: f64,
     pub(crate) failed_percent: f64,
     st: Summary,
@@ -78,7 +78,7 @@ pub(crate) struct Figures {
     rt: Option<Summary>,
 }
 
-impl Figures {
+impl Metrics {
     pub(crate) fn of(&self, measure: Measure) -> f64 {
         let latency = self.rt.as_ref().unwrap_or(&self.st);
         match measure {
@@ -95,7 +95,7 @@ impl Figures {
     }
 }
 
-impl From<&TypeReport> for Figures {
+impl From<&TypeReport> for Metrics {
     fn from(report: &TypeReport) -> Self {
         let TypeReport { tps, failed_percent, st, rt, .. } = report;
         Self { tps: *tps, failed_percent: *failed_percent, st: st.clone(), rt: rt.clone() }
@@ -118,10 +118,10 @@ mod tests {
     fn latency_is_response_time_where_there_is_one() {
         let summary =
             |p99: f64| format!(r#"{{"mean":1,"p50":1,"p90":1,"p95":1,"p99":{p99},"p999":1,"max":1,"hdr":""}}"#);
-        let figures = |rt: &str| {
+        let metrics = |rt: &str| {
             let text = format!(r#"{{"tps":5,"failed_percent":0.5,"st":{},"rt":{rt},"ops":7}}"#, summary(3.0));
-            serde_json::from_str::<Figures>(&text).expect("figures").of(Measure::P99)
+            serde_json::from_str::<Metrics>(&text).expect("figures").of(Measure::P99)
         };
-        assert_eq!((figures("null"), figures(&summary(9.0))), (3.0, 9.0));
+        assert_eq!((metrics("null"), metrics(&summary(9.0))), (3.0, 9.0));
     }
 }

@@ -36,7 +36,7 @@ impl Kind {
         ["balance", "payment", "transfer", "audit", "payroll"][self.index()]
     }
 
-    /// Distinct customers it names.
+    /// Returns the number of distinct customers that the transaction accesses.
     pub fn customer_count(self) -> usize {
         match self {
             Self::Balance | Self::Transfer => 1,
@@ -45,7 +45,7 @@ impl Kind {
         }
     }
 
-    /// Whether it changes balances.
+    /// Whether the transaction changes balances.
     pub fn is_write(self) -> bool {
         !matches!(self, Self::Balance | Self::Audit)
     }
@@ -66,9 +66,7 @@ impl TxnType for Kind {
     }
 }
 
-/// Relative frequency of each type.
-///
-/// *Shape*: weights in the order of [`Kind::ALL`]; their sum is at least 1.
+/// Relative frequency of each type. The weights follow the order of [`Kind::ALL`] and sum to at least 1.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Mix {
     weights: [u32; 5],
@@ -81,31 +79,31 @@ impl Default for Mix {
 }
 
 impl Mix {
-    /// Nothing but one type.
+    /// Returns a mix that contains only `kind`.
     pub fn only(kind: Kind) -> Self {
         let mut weights = [0; 5];
         weights[kind.index()] = 1;
         Self { weights }
     }
 
-    /// Types that can be drawn.
+    /// Returns the types with a non-zero weight.
     pub fn kinds(&self) -> impl Iterator<Item = Kind> {
         Kind::ALL.into_iter().filter(|kind| self.weights[kind.index()] > 0)
     }
 
-    /// The type of a cycle, each drawn for itself.
+    /// Chooses the type of `cycle` independently of other cycles.
     pub(crate) fn draw(&self, seed: u64, cycle: u64) -> Kind {
         let at = Random::new(seed, cycle, Purpose::Kind).below(self.total());
         self.at(at)
     }
 
-    /// The type of a cycle when each run of `total` cycles holds the mix exactly, shuffled anew each time.
+    /// Chooses the type of `cycle` so that each round of `total` cycles matches the mix exactly, in shuffled order.
     pub(crate) fn deal(&self, seed: u64, cycle: u64) -> Kind {
         let total = self.total();
         let (round, place) = (cycle / total, cycle % total);
         let mut random = Random::new(seed, round, Purpose::Deck);
         let mut deck: Vec<u64> = (0..total).collect();
-        // Shuffled from the end down; cards above `place` are dealt first, so the walk may stop once `place` is fixed.
+        // Fisher-Yates shuffle from the end, stopping once the entry at `place` is fixed.
         for last in (place..total).rev() {
             let other = random.below(last + 1);
             deck.swap(last as usize, other as usize);
@@ -129,7 +127,7 @@ impl Mix {
     }
 }
 
-/// Largest sum of weights: a deck of that many cards is shuffled per draw.
+/// Maximum sum of weights. Deck mode shuffles this many entries per transaction.
 const TOTAL_MAX: u64 = 10_000;
 
 impl FromStr for Mix {
@@ -148,7 +146,7 @@ impl FromStr for Mix {
             })?;
             let weight = weight.trim();
             weights[kind.index()] =
-                weight.parse().map_err(|_| format!("`{weight}` is no whole number (for {name})"))?;
+                weight.parse().map_err(|_| format!("the weight of {name} must be a whole number, got `{weight}`"))?;
         }
         let mix = Self { weights };
         match mix.total() {
@@ -178,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn the_default_mix_is_the_decks() {
+    fn default_mix_has_the_published_weights() {
         assert_eq!(Mix::default().to_string(), "balance=60,payment=25,transfer=10,audit=4,payroll=1");
         assert_eq!("payroll=1, audit=4,transfer=10,payment=25,balance=60".parse(), Ok(Mix::default()));
     }
@@ -206,7 +204,7 @@ mod tests {
         let message = |text: &str| text.parse::<Mix>().expect_err("bad");
         assert!(message("balance=60,payments=1").contains("the types are balance"));
         assert!(message("balance").contains("type=weight"));
-        assert!(message("balance=x").contains("no whole number"));
+        assert!(message("balance=x").contains("must be a whole number"));
         assert!(message("balance=0").contains("above 0"));
         assert!(message("balance=4000000000,payment=4000000000").contains("at most"));
     }

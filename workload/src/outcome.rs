@@ -1,21 +1,21 @@
-//! How a transaction ended, as the books and the report need it.
+//! Classifies failed transactions for the ledger and the report.
 
 use client::{Class, Error, ErrorCode};
 
 /// Why a transaction failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum FailureClass {
-    /// Turned away by backlog control.
+    /// Rejected by admission control.
     Rejected,
-    /// No answer in time, from the client's or the coordinator's clock.
+    /// The client or the coordinator timed out.
     Timeout,
-    /// Too few replicas alive to begin.
+    /// Too few replicas were available to start the transaction.
     Unavailable,
     /// The connection was lost, or there was none.
     Connection,
-    /// The server does not take such a statement; ends the run.
+    /// The statement is invalid or unauthorised. This ends the run.
     Invalid,
-    /// Any other error the server tells, or an answer that cannot be read.
+    /// Any other server error, or a response that cannot be decoded.
     Server,
 }
 
@@ -39,7 +39,7 @@ impl FailureClass {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Failure {
     pub class: FailureClass,
-    /// Whether it may have taken effect all the same.
+    /// Whether the transaction may have taken effect despite the error.
     pub unknown: bool,
 }
 

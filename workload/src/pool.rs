@@ -1,4 +1,4 @@
-//! Bounded concurrency over numbered items: so many workers, each taking the next number when its last is done.
+//! Processes numbered items with a fixed number of concurrent workers.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -19,9 +19,9 @@ struct Shared<F> {
     work: F,
 }
 
-/// Runs `work` for each of 0..total, `workers` at a time, telling `progress` now and then.
+/// Runs `work` for each item in `0..total`, `workers` at a time, and reports progress every second.
 ///
-/// *Errors*: the first one; no further item is begun after it.
+/// Returns the first error. No item is started after an error.
 pub(crate) async fn for_each<F, W>(
     what: &str,
     total: u64,

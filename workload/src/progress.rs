@@ -1,25 +1,25 @@
-//! What a command tells while it runs.
+//! Progress reporting for running commands.
 
 use std::io::Write;
 use std::ops::ControlFlow;
 
 use crate::load::Touched;
 
-/// Receives news of a running command; every method has an empty default.
+/// Receives progress updates. Every method does nothing by default.
 pub trait Progress {
-    /// Called every interval of a run. `Break` ends the run early, with a report of what ran.
+    /// Called once per reporting interval. `Break` stops the run early; a report is still produced.
     fn tick(&mut self, _tick: &Tick) -> ControlFlow<()> {
         ControlFlow::Continue(())
     }
 
-    /// Called now and then while rows are loaded or read: what is done, how much, of how much.
+    /// Called periodically while rows are loaded or read, with a label and the completed and total counts.
     fn step(&mut self, _what: &str, _done: u64, _total: u64) {}
 
     /// Called with a line of text when a part of a longer command has ended.
     fn say(&mut self, _line: &str) {}
 }
 
-/// Says nothing.
+/// Discards all updates.
 impl Progress for () {}
 
 /// One interval of a run.
@@ -27,17 +27,17 @@ impl Progress for () {}
 pub struct Tick {
     /// Seconds since the first transaction.
     pub elapsed_s: f64,
-    /// Whether the measurement has not begun.
+    /// Whether this interval is part of the warm-up.
     pub is_warmup: bool,
-    /// Whether the measurement has ended, and what is under way is waited for.
+    /// Whether the measurement has ended and outstanding transactions are draining.
     pub is_over: bool,
-    /// The types that are in the mix.
+    /// One row per transaction type in the mix.
     pub by_type: Vec<TickRow>,
     /// All types together.
     pub total: TickRow,
 }
 
-/// One line of a tick.
+/// Statistics of one reporting interval, for one transaction type or for all.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TickRow {
     /// Name of the type, or `total`.
@@ -54,7 +54,7 @@ pub struct TickRow {
     pub tps: f64,
     /// Successes per second since the start.
     pub tps_total: f64,
-    /// What the successes since the last tick read or wrote.
+    /// Partitions and rows accessed by successful transactions since the last tick.
     pub touched: Touched,
     /// Latency of successes: response time in an open loop, else service time.
     pub mean_ms: f64,
@@ -63,7 +63,7 @@ pub struct TickRow {
     pub p99_ms: f64,
     pub p999_ms: f64,
     pub max_ms: f64,
-    /// Shares of fast, medium, slow and ephemeral paths among the traced, in percent.
+    /// Percentages of traced transactions on the fast, medium, slow and ephemeral paths.
     pub fast_percent: f64,
     pub medium_percent: f64,
     pub slow_percent: f64,
@@ -81,13 +81,13 @@ const HEADING: &str = "_elapsed___errors__ops/sec(inst)___ops/sec(cum)__p50(ms)_
                        __fast%__med%__slow%__eph%";
 
 impl<W: Write> TextProgress<W> {
-    /// Writes to `out`; a terminal that went away ends nothing.
+    /// Writes progress to `out`, ignoring write errors.
     pub fn new(out: W) -> Self {
         Self { out, line_count: 0 }
     }
 
     fn line(&mut self, text: &str) {
-        // Whoever read the ticks is gone; the run and its report matter more.
+        // A closed progress stream must not abort the run.
         let _ = writeln!(self.out, "{text}").and_then(|()| self.out.flush());
     }
 }
@@ -138,7 +138,7 @@ fn tick_line(elapsed_s: f64, row: &TickRow) -> String {
 pub(crate) mod tests {
     use super::*;
 
-    /// A second of transfers.
+    /// Returns a sample one-second tick of transfers.
     pub(crate) fn tick() -> Tick {
         let row = TickRow {
             name: "transfer",

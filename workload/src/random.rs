@@ -1,4 +1,4 @@
-//! Numbers that depend on a seed and a cycle alone, so that any cycle can be drawn again by itself.
+//! Random numbers derived only from a seed and a cycle number, so that any transaction can be regenerated on its own.
 
 /// A short sequence of random numbers, one per (seed, cycle, purpose).
 #[derive(Debug, Clone)]
@@ -6,7 +6,7 @@ pub(crate) struct Random {
     state: u64,
 }
 
-/// What a sequence is for; two purposes of one cycle share nothing.
+/// Selects one of a cycle's independent random streams.
 #[derive(Debug, Clone, Copy)]
 #[repr(u64)]
 pub(crate) enum Purpose {
@@ -19,12 +19,12 @@ pub(crate) enum Purpose {
     Resample = 6,
 }
 
-/// 2^64 over the golden ratio, odd: steps of it visit every state.
+/// 2^64 divided by the golden ratio. The increment is odd, so the generator visits every state.
 const STEP: u64 = 0x9e37_79b9_7f4a_7c15;
 
 impl Random {
     pub(crate) fn new(seed: u64, cycle: u64, purpose: Purpose) -> Self {
-        // Mixed between each part, so that seeds or cycles that differ by little give unrelated states.
+        // Mix after each input, so that nearby seeds or cycles give unrelated states.
         let state = mix(mix(mix(seed.wrapping_add(STEP)) ^ cycle).wrapping_add(purpose as u64));
         Self { state }
     }
@@ -42,7 +42,7 @@ impl Random {
     /// Uniform in [0, bound), without bias; `bound` is at least 1.
     pub(crate) fn below(&mut self, bound: u64) -> u64 {
         let bound = bound.max(1);
-        // Of the 2^64 products the lowest `2^64 mod bound` per column are one too many.
+        // Reject products whose low word is below `2^64 mod bound`; they would bias the result.
         let excess = bound.wrapping_neg() % bound;
         loop {
             let product = u128::from(self.bits()) * u128::from(bound);
@@ -81,7 +81,7 @@ mod tests {
             counts[Random::new(7, cycle, Purpose::Keys).below(100) as usize] += 1;
         }
         let chi_square: f64 = counts.iter().map(|count| (f64::from(*count) - 1000.0).powi(2) / 1000.0).sum();
-        // 99 degrees of freedom, one in a thousand.
+        // Critical value for 99 degrees of freedom at p = 0.001.
         assert!(chi_square < 148.2, "{chi_square}");
     }
 

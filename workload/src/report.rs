@@ -1,14 +1,13 @@
-//! Results: what a command found, as values that print as text or JSON.
+//! Command reports, printable as text or JSON.
 
 use std::collections::BTreeMap;
 
 use serde::Serialize;
 
 use crate::args::RunFormat;
-use crate::books::{PATHS, TypeBook};
 use crate::cluster_args::ClusterArgs;
 use crate::compare::CompareReport;
-use crate::drive::{Effort, Measured};
+use crate::drive::{Measured, RunConfig};
 use crate::find_max::FindMaxReport;
 use crate::histogram::Summary;
 use crate::host::{Host, rfc3339};
@@ -18,11 +17,12 @@ use crate::overload::OverloadReport;
 use crate::plot::PlotReport;
 use crate::schedule_report::ScheduleReport;
 use crate::simplebank::SimplebankInfo;
+use crate::stats::{PATHS, TypeStats};
 use crate::sweep::SweepReport;
 use crate::ticker::{SeriesPoint, rate};
 use crate::ycsb::{YcsbInfo, YcsbInitReport};
 
-/// Version of the JSON form.
+/// Version of the JSON report format.
 const SCHEMA: u32 = 1;
 
 /// The result of any command.
@@ -43,7 +43,8 @@ pub enum Report {
 }
 
 impl Report {
-    /// 0 if all is well, 1 if more failed than allowed, 3 if an invariant was broken.
+    /// Returns 0 on success, 1 if too many transactions failed or no rate passed, 3 if an invariant was violated, and 4
+    /// if a `--fail-if` condition was met.
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::Init(_) | Self::YcsbInit(_) | Self::Plot(_) => 0,
@@ -63,7 +64,7 @@ impl Report {
         }
     }
 
-    /// The result as asked for; text where there is no such form.
+    /// Formats the report, falling back to text if the command does not support `format`.
     pub fn print(&self, format: RunFormat) -> String {
         match (self, format) {
             (_, RunFormat::Json) => self.json() + "\n",
@@ -73,14 +74,14 @@ impl Report {
         }
     }
 
-    /// The JSON form, one object.
+    /// Formats the report as one JSON object.
     pub fn json(&self) -> String {
-        // Plain structs with text keys: nothing in them can fail to be written.
+        // Serialising plain structs with string keys cannot fail.
         serde_json::to_string_pretty(self).unwrap_or_default()
     }
 }
 
-/// One invariant and how it fared.
+/// The result of checking one invariant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct CheckLine {
     pub name: &'static str,
@@ -94,27 +95,27 @@ impl CheckLine {
     }
 }
 
-/// What `init` did.
+/// The report of `simplebank init`.
 #[derive(Debug, Clone, Serialize)]
 pub struct InitReport {
     pub keyspace: String,
     pub customers: u64,
     /// Rows read back, two per customer.
     pub rows_counted: u64,
-    /// Inserts that ended without an answer and were sent again.
+    /// Inserts that were retried after an unknown outcome.
     pub unknown_inserts: u64,
     pub load_s: f64,
     pub total_s: f64,
 }
 
-/// What `check` found.
+/// The report of `simplebank check`.
 #[derive(Debug, Clone, Serialize)]
 pub struct CheckReport {
     pub keyspace: String,
     pub customers: u64,
     pub rows: u64,
     pub sum: i128,
-    /// Passes over all rows until the result stood.
+    /// Number of passes made over the rows.
     pub passes: u32,
     pub checks: Vec<CheckLine>,
 }
@@ -126,7 +127,7 @@ impl CheckReport {
     }
 }
 
-/// What `run` measured.
+/// The report of a `run` command.
 #[derive(Debug, Clone, Serialize)]
 pub struct RunReport {
     pub schema: u32,
@@ -137,25 +138,25 @@ pub struct RunReport {
     pub cluster: Cluster,
     pub workload: WorkloadInfo,
     pub totals: TypeReport,
-    /// What became of the schedule; `None` in a closed loop, which has none.
+    /// Schedule counters; `None` in a closed loop.
     pub schedule: Option<ScheduleReport>,
-    /// The types of the mix, by name.
+    /// Results for each transaction type in the mix.
     pub by_type: BTreeMap<&'static str, TypeReport>,
     pub series: Vec<SeriesPoint>,
     pub checks: Vec<CheckLine>,
     pub notes: Vec<String>,
-    /// Share of the time in which the driver itself had work, in percent.
+    /// Utilisation of the load driver, in percent.
     pub driver_busy_percent: f64,
-    /// Whether it ended before its time.
+    /// Whether the run was stopped early.
     pub stopped_early: bool,
     /// Failures tolerated, in percent.
     pub errors_max: f64,
 }
 
-/// The cluster as the client knows it.
+/// The cluster as described by the command-line options.
 #[derive(Debug, Clone, Serialize)]
 pub struct Cluster {
-    /// Contact points given.
+    /// Number of contact points.
     pub nodes: usize,
     pub contacts: Vec<String>,
     pub rf: u8,
@@ -163,7 +164,7 @@ pub struct Cluster {
     pub durability: Option<String>,
 }
 
-/// What was run.
+/// The parameters of a run.
 #[derive(Debug, Clone, Serialize)]
 pub struct WorkloadInfo {
     #[serde(flatten)]
@@ -172,19 +173,19 @@ pub struct WorkloadInfo {
     pub arrival: &'static str,
     /// Transactions begun per second, in an open loop.
     pub rate: Option<f64>,
-    /// Clients; in an open loop the most in flight.
+    /// Number of clients; in an open loop, the concurrency limit.
     pub threads: u32,
     pub protocol: u8,
     pub trace_every: u64,
     pub warmup_s: f64,
-    /// Time measured; throughput is successes inside it divided by it.
+    /// Length of the measurement window, the denominator of throughput.
     pub duration_s: f64,
-    /// Size against the experiment that the run stands for: below 1, customers, rate and times are smaller than there.
+    /// The sweep's `--scale` factor. Below 1, customers, rates and durations were reduced by it.
     pub scale: f64,
     pub cycles: Option<u64>,
 }
 
-/// What is particular to a workload; `name` in the JSON form.
+/// Workload-specific parameters, distinguished by `name` in JSON.
 #[derive(Debug, Clone, Serialize)]
 #[serde(tag = "name", rename_all = "lowercase")]
 pub enum LoadInfo {
@@ -192,13 +193,13 @@ pub enum LoadInfo {
     Ycsb(YcsbInfo),
 }
 
-/// Results of one type, or of all.
+/// Results for one transaction type, or for all types together.
 #[derive(Debug, Clone, Serialize)]
 pub struct TypeReport {
-    /// Transactions of the window: those due in it, or in a closed loop begun in it.
+    /// Transactions that were due (open loop) or started (closed loop) in the measurement window.
     pub ops: u64,
     pub ok: u64,
-    /// Successes per second: those that ended in the window.
+    /// Successful transactions completed in the measurement window, per second.
     pub tps: f64,
     #[serde(flatten)]
     pub touched: Touched,
@@ -208,8 +209,8 @@ pub struct TypeReport {
     pub failed_percent: f64,
     /// Service time of successes.
     pub st: Summary,
-    /// Response time of successes, from when they were due to the answer, and how long they waited to be sent. A closed loop has
-    /// no schedule to be late against, so none.
+    /// Response time (due until answered) and wait time (due until sent) of successes. Both are `None` in a closed
+    /// loop.
     pub rt: Option<Summary>,
     pub wt: Option<Summary>,
     /// Service time of failures.
@@ -219,30 +220,30 @@ pub struct TypeReport {
 }
 
 impl TypeReport {
-    fn new(book: &TypeBook, touched: Touched, measured_s: f64) -> Self {
-        let failures = FailureClass::ALL.iter().map(|class| (class.name(), book.failures[class.index()]));
+    fn new(type_stats: &TypeStats, touched: Touched, measured_s: f64) -> Self {
+        let failures = FailureClass::ALL.iter().map(|class| (class.name(), type_stats.failures[class.index()]));
         Self {
-            ops: book.ok + book.failed(),
-            ok: book.ok,
-            tps: rate(book.ok_inside, measured_s),
+            ops: type_stats.ok + type_stats.failed(),
+            ok: type_stats.ok,
+            tps: rate(type_stats.ok_inside, measured_s),
             touched,
             failures: failures.filter(|(_, count)| *count > 0).collect(),
-            unknown: book.unknown,
-            failed_percent: book.failed_percent(),
-            st: book.service.summary(),
-            rt: book.scheduled.as_ref().map(|scheduled| scheduled.response.summary()),
-            wt: book.scheduled.as_ref().map(|scheduled| scheduled.wait.summary()),
-            failed_st: book.failed_service.summary(),
-            paths: PATHS.into_iter().zip(book.paths).collect(),
+            unknown: type_stats.unknown,
+            failed_percent: type_stats.failed_percent(),
+            st: type_stats.service.summary(),
+            rt: type_stats.scheduled.as_ref().map(|scheduled| scheduled.response.summary()),
+            wt: type_stats.scheduled.as_ref().map(|scheduled| scheduled.wait.summary()),
+            failed_st: type_stats.failed_service.summary(),
+            paths: PATHS.into_iter().zip(type_stats.paths).collect(),
         }
     }
 
-    /// What a user waits for: response time in an open loop, else service time.
+    /// Returns response time in an open loop and service time in a closed loop.
     pub fn latency(&self) -> &Summary {
         self.rt.as_ref().unwrap_or(&self.st)
     }
 
-    /// Transactions turned away by backlog control.
+    /// Returns the number of transactions rejected by admission control.
     pub fn rejected(&self) -> u64 {
         self.failures.get(FailureClass::Rejected.name()).copied().unwrap_or(0)
     }
@@ -255,19 +256,19 @@ impl TypeReport {
 }
 
 impl RunReport {
-    /// The report on a run of these types.
+    /// Builds the report from a run's measurements.
     pub(crate) fn new(
         cluster: &ClusterArgs,
         load: LoadInfo,
         kinds: impl Iterator<Item = impl TxnType>,
-        effort: &Effort,
+        config: &RunConfig,
         measured: Measured,
     ) -> Self {
-        let books = &measured.books;
+        let stats = &measured.stats;
         let by_type: BTreeMap<_, _> = kinds
             .map(|kind| {
-                let book = &books.by_kind[kind.index()];
-                (kind.name(), TypeReport::new(book, kind.touches().times(book.ok), measured.seconds))
+                let type_stats = &stats.by_kind[kind.index()];
+                (kind.name(), TypeReport::new(type_stats, kind.touches().times(type_stats.ok), measured.seconds))
             })
             .collect();
         let touched = by_type.values().fold(Touched::default(), |sum, result| sum.and(result.touched));
@@ -279,8 +280,8 @@ impl RunReport {
             started_at: rfc3339(measured.started_at),
             host: measured.host,
             cluster: Cluster { nodes: contacts.len(), contacts, rf: cluster.rf, config_digest: None, durability: None },
-            workload: WorkloadInfo::new(cluster, load, effort, measured.seconds),
-            totals: TypeReport::new(&books.total(), touched, measured.seconds),
+            workload: WorkloadInfo::new(cluster, load, config, measured.seconds),
+            totals: TypeReport::new(&stats.total(), touched, measured.seconds),
             schedule: measured.schedule,
             by_type,
             series: measured.series,
@@ -288,24 +289,24 @@ impl RunReport {
             notes: measured.notes,
             driver_busy_percent: measured.busy_percent,
             stopped_early: measured.stopped_early,
-            errors_max: effort.errors_max,
+            errors_max: config.errors_max,
         }
     }
 }
 
 impl WorkloadInfo {
-    pub(crate) fn new(cluster: &ClusterArgs, load: LoadInfo, effort: &Effort, measured_s: f64) -> Self {
+    pub(crate) fn new(cluster: &ClusterArgs, load: LoadInfo, config: &RunConfig, measured_s: f64) -> Self {
         Self {
             load,
-            arrival: effort.pace.rate.map_or("closed", |_| effort.pace.arrival.name()),
-            rate: effort.pace.rate,
-            threads: effort.clients,
+            arrival: config.pace.rate.map_or("closed", |_| config.pace.arrival.name()),
+            rate: config.pace.rate,
+            threads: config.clients,
             protocol: cluster.protocol,
-            trace_every: effort.trace_every,
-            warmup_s: if effort.cycles.is_some() { 0.0 } else { effort.warmup.as_secs_f64() },
+            trace_every: config.trace_every,
+            warmup_s: if config.cycles.is_some() { 0.0 } else { config.warmup.as_secs_f64() },
             duration_s: measured_s,
-            scale: effort.scale,
-            cycles: effort.cycles.map(|(_, count)| count),
+            scale: config.scale,
+            cycles: config.cycles.map(|(_, count)| count),
         }
     }
 }

@@ -1,20 +1,20 @@
-//! Reports as text for people.
+//! Human-readable report formatting.
 
 use std::fmt::Write;
 
-use crate::books::percent;
 use crate::histogram::Summary;
 use crate::host::Host;
 use crate::report::{CheckLine, InitReport, LoadInfo, Report, RunReport, TypeReport, WorkloadInfo};
 use crate::schedule_report::ScheduleReport;
 use crate::speed::Speed;
+use crate::stats::percent;
 use crate::ycsb::YcsbInitReport;
 
 const HEADING: &str =
     "_elapsed___errors_____ops(total)___ops/sec(cum)__avg(ms)__p50(ms)__p95(ms)__p99(ms)_pMax(ms)__total";
 
 impl Report {
-    /// The text form, several lines, ending in a line break.
+    /// Formats the report as newline-terminated text.
     pub fn text(&self) -> String {
         match self {
             Self::Init(report) => init_text(report),
@@ -34,11 +34,11 @@ impl Report {
                 let YcsbInitReport { keyspace, records, total_s } = report;
                 format!("{keyspace}.usertable: {records} records loaded in {total_s:.1} s\n")
             }
-            Self::Plot(report) => format!("{}: reports drawn: {}\n", report.path, report.runs),
+            Self::Plot(report) => format!("{}: reports plotted: {}\n", report.path, report.runs),
         }
     }
 
-    /// Invariants and notes of a run, a line each, which forms made for figures alone leave out.
+    /// Returns a run's notes and invariant checks, one per line. The `cstress` and `ycsb` formats omit them.
     pub fn remarks(&self) -> String {
         let Self::Run(report) = self else { return String::new() };
         let notes: String = report.notes.iter().map(|note| format!("note: {note}\n")).collect();
@@ -49,11 +49,11 @@ impl Report {
 fn init_text(report: &InitReport) -> String {
     let InitReport { keyspace, customers, rows_counted, unknown_inserts, load_s, total_s } = report;
     let mut text = format!(
-        "bank {keyspace}: {customers} customers, {rows_counted} rows counted; loaded in {load_s:.1} s, {total_s:.1} s in all\n"
+        "bank {keyspace}: {customers} customers, {rows_counted} rows counted; loaded in {load_s:.1} s, {total_s:.1} s total\n"
     );
     if *unknown_inserts > 0 {
         text += &format!(
-            "warning: {unknown_inserts} inserts ended without an answer and were sent again; should the first one settle \
+            "warning: {unknown_inserts} inserts had an unknown outcome and were retried; if an earlier attempt commits \
              late, it resets a balance. If `check` fails, drop the keyspace and run init again.\n"
         );
     }
@@ -76,13 +76,13 @@ fn machine_text(host: &Host) -> String {
     let Host { cpus, speed, .. } = host;
     let Speed { given_percent, stolen_percent, scaling, .. } = speed;
     let stolen = stolen_percent.filter(|percent| *percent >= 1.0);
-    let stolen = stolen.map_or_else(String::new, |percent| format!(", and for {percent:.0} % of the time nothing"));
+    let stolen = stolen.map_or_else(String::new, |percent| format!(", {percent:.0} % steal time"));
     let text = format!(
-        "machine: a processor gave {given_percent:.0} % of what it gives alone{stolen}; {cpus} do {scaling:.2} times as much as one"
+        "machine: CPUs ran at {given_percent:.0} % of peak speed{stolen}; {cpus} CPUs are {scaling:.2} times as fast as one"
     );
-    // the design's bound for two processors: 1.8
+    // Below 90 % of peak speed or of linear scaling, the CPUs are probably shared.
     let is_shared = *given_percent < 90.0 || *scaling < 0.9 * *cpus as f64;
-    if is_shared { text + "; compare ratios, not numbers" } else { text }
+    if is_shared { text + "; CPUs appear shared, so compare ratios only" } else { text }
 }
 
 fn result_line(elapsed_s: f64, name: &str, result: &TypeReport) -> String {
@@ -110,7 +110,10 @@ fn closing_block(report: &RunReport) -> String {
     )];
     lines.extend(report.schedule.as_ref().map(schedule_text));
     lines.extend(
-        totals.wt.as_ref().map(|wait| format!("of it {}; {}", times("wait", wait), times("service", &totals.st))),
+        totals
+            .wt
+            .as_ref()
+            .map(|wait| format!("latency breakdown: {}; {}", times("wait", wait), times("service", &totals.st))),
     );
     lines.extend([
         format!(
@@ -126,7 +129,7 @@ fn closing_block(report: &RunReport) -> String {
             shares(totals.failures.iter().map(|(name, count)| (*name, *count)), totals.ops)
         ),
         format!(
-            "paths of the traced: {}",
+            "paths of traced transactions: {}",
             shares(totals.paths.iter().map(|(name, count)| (*name, *count)), totals.paths.values().sum())
         ),
         format!(
@@ -140,7 +143,7 @@ fn closing_block(report: &RunReport) -> String {
         machine_text(&report.host),
     ]);
     if report.stopped_early {
-        lines.push("stopped early: the figures are of what ran".to_owned());
+        lines.push("stopped early: the results cover only the completed part of the run".to_owned());
     }
     lines.extend(report.notes.iter().map(|note| format!("note: {note}")));
     lines.join("\n") + "\n"

@@ -1,7 +1,6 @@
-//! Results in the form of YCSB, for scripts that read it.
+//! Formats reports like YCSB's text exporter: `[OPERATION], Measurement, value`.
 //!
-//! *Source*: its text exporter, as its users publish it: `[OPERATION], Measurement, value`, latencies in microseconds. Failures are not
-//! part of the latencies there either.
+//! Latencies are in microseconds and, as in YCSB, exclude failures.
 
 use std::fmt::Write;
 
@@ -9,7 +8,8 @@ use crate::histogram::Summary;
 use crate::report::{RunReport, TypeReport};
 
 impl RunReport {
-    /// One measurement a line. At a rate, operations are there twice: from when they were sent, and `Intended-` from when they were due.
+    /// Formats one measurement per line. An open loop lists each operation twice: service time under its name and
+    /// response time under `Intended-`.
     pub(crate) fn ycsb(&self) -> String {
         let mut text = format!(
             "[OVERALL], RunTime(ms), {:.0}\n[OVERALL], Throughput(ops/sec), {}\n",

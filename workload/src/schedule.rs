@@ -1,6 +1,6 @@
-//! The slots of an open loop: who takes the next one, when it begins, and what happens while all clients are busy.
+//! The open-loop schedule: assigns start times (slots) to clients and handles overflow when all clients are busy.
 //!
-//! All times are counted from the start of the run.
+//! All times are relative to the start of the run.
 
 use std::time::Duration;
 
@@ -8,12 +8,12 @@ use clap::ValueEnum;
 
 use crate::arrival::Arrivals;
 
-/// What becomes of a transaction whose time comes while every client is busy.
+/// What to do with a transaction that is due while all clients are busy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Overflow {
-    /// It waits for a client, and its wait is part of its response time.
+    /// Wait for a free client and include the wait in the response time.
     Queue,
-    /// It is never sent, and counted as dropped.
+    /// Skip the transaction and count it as dropped.
     Drop,
 }
 
@@ -27,19 +27,19 @@ impl Overflow {
     }
 }
 
-/// Lateness made up for at once: timers are a millisecond or two late, and a busy machine some more.
+/// Lateness that is caught up without applying the burst limit. It absorbs timer and scheduling jitter.
 const SLACK: Duration = Duration::from_millis(10);
 
-/// Where a schedule begins to count and where it ends.
+/// Time and count limits of a schedule.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Limits {
-    /// Slots due before it are warm-up and not counted.
+    /// Slots due before this time are warm-up and are not counted.
     pub(crate) counted_from: Duration,
-    /// Slots due from here on do not exist.
+    /// No slot is due at or after this time.
     pub(crate) end: Duration,
-    /// From here on nothing is begun, be it due or not.
-    pub(crate) give_up: Duration,
-    /// Slots there are at most.
+    /// No transaction starts at or after this time, even if it is overdue.
+    pub(crate) drain_end: Duration,
+    /// Maximum number of slots.
     pub(crate) cycles: u64,
 }
 
@@ -48,35 +48,35 @@ pub(crate) struct Limits {
 pub(crate) struct Schedule {
     arrivals: Arrivals,
     overflow: Overflow,
-    /// A backlog is worked off at this many times the rate, at least 1.
+    /// Maximum catch-up speed as a multiple of the rate; at least 1.
     burst: f64,
     limits: Limits,
     last_due: Duration,
-    /// How far behind its times the schedule runs.
+    /// How far the schedule is currently behind.
     lag: Duration,
     counts: Counts,
 }
 
-/// What became of the slots of the window.
+/// Slot counters for the measurement window.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
-    /// All that were due.
+    /// Slots that became due.
     pub(crate) offered: u64,
-    /// Those whose time came while every client was busy, or while others still waited.
+    /// Slots that became due while all clients were busy or earlier slots were waiting.
     pub(crate) delayed: u64,
-    /// The delayed ones that were left out.
+    /// Delayed slots that were skipped.
     pub(crate) dropped: u64,
 }
 
-/// One transaction's place in the schedule.
+/// One scheduled transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Slot {
     pub(crate) cycle: u64,
-    /// When it should begin.
+    /// The scheduled start time.
     pub(crate) due: Duration,
-    /// When it may begin: later than `due` while a backlog is worked off.
+    /// The earliest allowed start time; later than `due` while catching up.
     pub(crate) start: Duration,
-    /// Whether it had to wait for a client or behind others that had.
+    /// Whether the slot waited for a client or behind other delayed slots.
     delayed: bool,
 }
 
@@ -86,11 +86,12 @@ impl Schedule {
         Self { arrivals, overflow, burst, limits, last_due, lag, counts }
     }
 
-    /// The next slot, for a client that has been free since `free_since`; `None` when nothing more is to be begun.
+    /// Returns the next slot for a client that has been idle since `free_since`, or `None` when the schedule has ended.
     ///
-    /// *Shape*: clients come in the order in which they became free. So if this one was not free when the slot was due, no other was.
+    /// Clients must call in the order in which they became idle. Then, if this client was busy when the slot was due,
+    /// all were.
     pub(crate) fn take(&mut self, free_since: Duration, now: Duration) -> Option<Slot> {
-        while now < self.limits.give_up {
+        while now < self.limits.drain_end {
             let (cycle, due) = self.next_before(self.limits.end)?;
             let all_were_busy = due < free_since;
             if all_were_busy && self.overflow == Overflow::Drop {
@@ -103,12 +104,12 @@ impl Schedule {
         None
     }
 
-    /// Counts a slot whose transaction begins; a run may be stopped before.
+    /// Counts a slot as started. Separate from `take`, because the run may stop in between.
     pub(crate) fn begin(&mut self, slot: &Slot) {
         self.count(slot.due, slot.delayed, false);
     }
 
-    /// Counts the slots that were due by `now` and that nobody took, and tells the sums.
+    /// Counts the untaken slots due before `now` as delayed, and returns the totals.
     pub(crate) fn close(&mut self, now: Duration) -> Counts {
         while let Some((_, due)) = self.next_before(self.limits.end.min(now)) {
             self.count(due, true, false);
@@ -132,9 +133,9 @@ impl Schedule {
         }
     }
 
-    /// How much later than due the next slot begins.
+    /// Returns the delay to apply to the next slot.
     ///
-    /// After a stall the schedule is played back `burst` times as fast as it was written, gaps and all, until it has caught up.
+    /// After a stall, the gaps between slots are divided by `burst` until the schedule has caught up.
     fn lag(&mut self, due: Duration, now: Duration) -> Duration {
         let made_up = (due - self.last_due).mul_f64(1.0 - 1.0 / self.burst);
         let overdue = now.saturating_sub(due).saturating_sub(SLACK);
@@ -152,7 +153,7 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     fn schedule(rate: f64, overflow: Overflow, burst: f64) -> Schedule {
-        let limits = Limits { counted_from: SECOND, end: 10 * SECOND, give_up: 15 * SECOND, cycles: u64::MAX };
+        let limits = Limits { counted_from: SECOND, end: 10 * SECOND, drain_end: 15 * SECOND, cycles: u64::MAX };
         Schedule::new(Arrivals::new(Arrival::Const, rate, 1), overflow, burst, limits)
     }
 
@@ -165,7 +166,7 @@ mod tests {
         let mut schedule = schedule(1000.0, Overflow::Drop, 1.1);
         for cycle in 0..10_000 {
             let due = Duration::from_millis(cycle);
-            // Woken up to two milliseconds late, as timers are.
+            // Simulate a timer that fires up to two milliseconds late.
             let slot = begin(&mut schedule, due, due + Duration::from_millis(cycle % 3)).expect("a slot");
             assert_eq!((slot.cycle, slot.due, slot.start), (cycle, due, due));
         }
@@ -178,21 +179,24 @@ mod tests {
         let mut schedule = schedule(1000.0, Overflow::Queue, 1.25);
         let mut now = 4 * SECOND;
         let mut begun = 0;
-        // The clients are there again after four seconds, and take each slot as soon as they may.
+        // After a four-second stall, the clients take each slot as early as allowed.
         while now < 5 * SECOND {
             now = now.max(schedule.take(now, now).expect("a slot").start);
             begun += 1;
         }
-        assert!((1_250..=1_265).contains(&begun), "{begun} in a second, of which some 12 at once");
+        assert!(
+            (1_250..=1_265).contains(&begun),
+            "expected 1,250 starts in one second plus about 12 from the slack, got {begun}"
+        );
         while let Some(slot) = schedule.take(now, now) {
             now = now.max(slot.start);
         }
-        // Ten seconds of the schedule, played in eight.
+        // With a burst factor of 1.25, ten seconds of schedule take eight.
         assert!((now.as_secs_f64() - (4.0 + 8.0)).abs() < 0.02, "{now:?}");
     }
 
     #[test]
-    fn what_comes_while_all_are_busy_is_dropped_if_so_wished() {
+    fn drop_mode_skips_slots_due_while_all_clients_are_busy() {
         let mut schedule = schedule(10.0, Overflow::Drop, 1.1);
         begin(&mut schedule, Duration::ZERO, Duration::ZERO).expect("the first");
         let busy_until = Duration::from_millis(2_350);
@@ -202,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_begun_after_the_drain_and_what_is_left_is_counted() {
+    fn slots_left_after_the_drain_are_counted_but_not_started() {
         let mut schedule = schedule(10.0, Overflow::Queue, 1.1);
         assert!(begin(&mut schedule, 14 * SECOND, 14 * SECOND).is_some());
         assert_eq!(schedule.take(15 * SECOND, 15 * SECOND), None);
@@ -212,7 +216,7 @@ mod tests {
     #[test]
     fn a_run_that_was_stopped_offered_only_what_was_due_by_then() {
         let mut schedule = schedule(10.0, Overflow::Queue, 1.1);
-        assert!(schedule.take(SECOND, SECOND).is_some(), "taken, but not begun");
+        assert!(schedule.take(SECOND, SECOND).is_some(), "a slot must be available");
         assert_eq!(schedule.close(2 * SECOND).offered, 10);
     }
 }

@@ -1,34 +1,34 @@
-//! What an open loop tells of its schedule, and what to make of it.
+//! Schedule counters and warnings for open-loop reports.
 
 use serde::Serialize;
 
-use crate::books::{TypeBook, percent};
 use crate::schedule::Counts;
+use crate::stats::{TypeStats, percent};
 
-/// What became of the transactions that were due in the measured window.
+/// Counters for the transactions that were due in the measurement window.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct ScheduleReport {
     /// `queue` or `drop`.
     pub overflow: &'static str,
-    /// All that were due.
+    /// Transactions that became due.
     pub offered: u64,
-    /// Those sent to the cluster.
+    /// Transactions sent to the cluster.
     pub started: u64,
-    /// Those sent whose outcome is known, be it a failure.
+    /// Sent transactions with a known outcome, including definite failures.
     pub completed: u64,
-    /// Those that waited for a client, or behind others that did.
+    /// Transactions that waited for a client or behind other delayed transactions.
     pub delayed: u64,
-    /// Delayed ones left out, as `--overflow drop` says.
+    /// Delayed transactions skipped because of `--overflow drop`.
     pub dropped: u64,
-    /// Delayed ones for which there was no client until the end of the drain.
+    /// Delayed transactions that were still unsent when the drain ended.
     pub unstarted: u64,
 }
 
-/// Delayed transactions that are not worth a word: a busy machine always has some.
+/// Percentage of delayed transactions below which no warning is given. A busy machine always delays a few.
 const TOLERATED_PERCENT: f64 = 0.1;
 
 impl ScheduleReport {
-    pub(crate) fn new(overflow: &'static str, counts: Counts, total: &TypeBook) -> Self {
+    pub(crate) fn new(overflow: &'static str, counts: Counts, total: &TypeStats) -> Self {
         let Counts { offered, delayed, dropped } = counts;
         let started = total.ok + total.failed();
         let unstarted = offered.saturating_sub(started + dropped);
@@ -40,38 +40,41 @@ impl ScheduleReport {
         percent(self.dropped + self.unstarted, self.offered) / 100.0
     }
 
-    /// What a reader of the figures must know if the schedule was not kept.
+    /// Returns warnings if the driver fell behind the schedule.
     pub(crate) fn notes(&self) -> Vec<String> {
         let missing = self.dropped + self.unstarted;
         let waited = self.delayed.saturating_sub(missing);
         let mut notes = Vec::new();
         if percent(waited, self.offered) >= TOLERATED_PERCENT {
-            notes.push(self.note(waited, "waited for a client, or behind others that did"));
+            notes.push(self.note(waited, "waited in the driver's queue"));
         }
         if missing > 0 {
-            notes.push(self.note(missing, "found no client and were never sent; the latencies are of the rest"));
+            notes.push(self.note(missing, "found no free client and were never sent; latencies exclude them"));
         }
         notes
     }
 
     fn note(&self, count: u64, what: &str) -> String {
         let share = percent(count, self.offered);
-        format!("the rate was not kept up with: {count} of {} transactions ({share:.1} %) {what}", self.offered)
+        format!("the offered rate was not sustained: {count} of {} transactions ({share:.1} %) {what}", self.offered)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::books::Shelves;
+    use crate::stats::ShardedStats;
 
     #[test]
-    fn what_nobody_started_is_told() {
-        let total = Shelves::new(1).measured().total();
+    fn unsent_and_delayed_transactions_produce_warnings() {
+        let total = ShardedStats::new(1).measured().total();
         let report = ScheduleReport::new("queue", Counts { offered: 10, delayed: 10, dropped: 3 }, &total);
         assert_eq!((report.started, report.unstarted), (0, 7));
         let notes = report.notes();
-        assert!(notes.len() == 1 && notes[0].contains("10 of 10 transactions (100.0 %) found no client"), "{notes:?}");
+        assert!(
+            notes.len() == 1 && notes[0].contains("10 of 10 transactions (100.0 %) found no free client"),
+            "{notes:?}"
+        );
         let slow = ScheduleReport { offered: 1000, delayed: 60, dropped: 0, unstarted: 0, ..report };
         assert!(slow.notes()[0].contains("60 of 1000 transactions (6.0 %) waited"));
         let kept = ScheduleReport::new("queue", Counts { offered: 0, delayed: 0, dropped: 0 }, &total);

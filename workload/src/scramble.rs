@@ -1,10 +1,10 @@
-//! A seeded bijection on [0, n): spreads hot ranks over the ids without two ranks ever meeting.
+//! A seeded bijection on [0, n) that spreads hot ranks over the ids without collisions.
 
 use crate::random::{Purpose, Random, mix};
 
 const ROUNDS: usize = 4;
 
-/// Feistel network over the smallest even number of bits that holds n; results outside [0, n) are run again.
+/// A Feistel network over the smallest even number of bits that holds n, with cycle walking to stay in [0, n).
 #[derive(Debug, Clone)]
 pub(crate) struct Scramble {
     n: u64,
@@ -22,8 +22,8 @@ impl Scramble {
 
     /// The image of `value`, which lies in [0, n).
     pub(crate) fn apply(&self, value: u64) -> u64 {
-        // At most four times as many states as n, so the walk back into the range is short; it ends because the network is a
-        // bijection: going on from a value in the range leads back into the range.
+        // The domain has at most 4n values, so few iterations are needed. The loop terminates because the cycle of a
+        // permutation returns to its starting value, which is in range.
         let mut walked = self.permute(value);
         while walked >= self.n {
             walked = self.permute(walked);

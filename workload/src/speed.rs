@@ -1,8 +1,8 @@
-//! What the machine of the driver gives while a run lasts, and right after it.
+//! Samples the CPU speed of the load driver's machine during and after a run.
 //!
-//! Virtual processors share real ones. With another guest's thread on the same core one of them does little more than half of what it does
-//! alone, for minutes on end, and nothing that the system counts says so. Arithmetic on many numbers at once does say so: it keeps all
-//! units of a core busy.
+//! A virtual CPU that shares a physical core with another guest can run at little more than half speed for minutes, and
+//! no operating system counter shows it. A loop of independent arithmetic operations does, because it saturates the
+//! core's execution units.
 
 use std::hint::black_box;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
@@ -13,61 +13,61 @@ use std::time::Duration;
 use nix::time::{ClockId, clock_gettime};
 use serde::Serialize;
 
-/// Time between two looks: they take a hundredth of one processor.
+/// Time between samples, chosen so that sampling uses 1 % of one CPU.
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// Steps of a look, about 50 µs of work.
-const LOOK: u32 = 12_000;
+/// Loop iterations per sample, about 50 µs of work.
+const SAMPLE_STEPS: u32 = 12_000;
 
-/// Steps whose numbers stay in registers.
-const UNSEEN: u32 = 200;
+/// Iterations between `black_box` calls, during which the values stay in registers.
+const BATCH_STEPS: u32 = 200;
 
-/// Steps of a turn of the last measurement, and how many there are of each kind.
-const TURN: u32 = 4_000_000;
-const TURNS: usize = 5;
+/// Iterations per round of the final scaling measurement, and the number of rounds.
+const ROUND_STEPS: u32 = 4_000_000;
+const ROUNDS: usize = 5;
 
 /// The speed of a machine in a fixed loop of arithmetic.
 #[derive(Debug, Clone, Copy, Serialize)]
 pub struct Speed {
-    /// Million steps a second of one thread at its fastest: on a processor that nobody else needs.
+    /// Peak single-thread speed, in millions of iterations per second. It approximates an unshared core.
     pub alone: f64,
-    /// What a processor gave on average while it worked during the run, in percent of that. Whoever else used the same core counts, the
-    /// run's own processes too.
+    /// Mean speed during the run as a percentage of `alone`. Any load on the same core lowers it, including the run's
+    /// own processes.
     pub given_percent: f64,
-    /// Share of their time in which the host let others have the processors that were wanted here, in percent, where the system tells.
+    /// CPU steal time in percent, if the operating system reports it.
     pub stolen_percent: Option<f64>,
-    /// How many times as many steps all processors do together as one, right after the run.
+    /// Speed-up of all CPUs over one CPU, measured right after the run.
     pub scaling: f64,
 }
 
-/// Rates of some looks.
+/// An aggregate of speed samples.
 #[derive(Debug, Clone, Copy, Default)]
-struct Looks {
+struct Samples {
     count: u32,
     sum: f64,
     fastest: f64,
 }
 
-impl Looks {
+impl Samples {
     fn add(&mut self, other: Self) {
         self.count += other.count;
         self.sum += other.sum;
         self.fastest = self.fastest.max(other.fastest);
     }
 
-    /// Never above the fastest, which the rounded sum of equal rates can be.
+    /// Returns the mean, capped at the maximum because rounding in the sum could push it higher.
     fn mean(self) -> Option<f64> {
         (self.count > 0).then(|| (self.sum / f64::from(self.count)).min(self.fastest))
     }
 }
 
-/// Looks again and again how fast a thread of its own is, from its making on.
+/// Samples CPU speed on a background thread.
 #[derive(Debug)]
 pub(crate) struct Gauge {
-    /// Since they were last asked for.
-    recent: Arc<Mutex<Looks>>,
-    earlier: Looks,
-    /// Of all processors at the start.
+    /// Samples taken since the last call to `recent`.
+    recent: Arc<Mutex<Samples>>,
+    earlier: Samples,
+    /// System CPU times when sampling started.
     times: Option<Times>,
     stop: Sender<()>,
     thread: Option<JoinHandle<()>>,
@@ -75,58 +75,58 @@ pub(crate) struct Gauge {
 
 impl Gauge {
     pub(crate) fn begin() -> Self {
-        let (recent, (stop, stopped)) = (Arc::new(Mutex::new(Looks::default())), channel());
+        let (recent, (stop, stopped)) = (Arc::new(Mutex::new(Samples::default())), channel());
         let shared = recent.clone();
-        let look = move || {
+        let sample = move || {
             while stopped.recv_timeout(PAUSE) == Err(RecvTimeoutError::Timeout) {
-                let rate = timed(LOOK, &worked);
-                let one = Looks { count: 1, sum: rate, fastest: rate };
+                let rate = timed(SAMPLE_STEPS, &thread_cpu_time);
+                let one = Samples { count: 1, sum: rate, fastest: rate };
                 shared.lock().unwrap_or_else(PoisonError::into_inner).add(one);
             }
         };
-        // without a thread to be had, nothing is known of the machine
-        let thread = thread::Builder::new().name("gauge".to_owned()).spawn(look).ok();
-        Self { recent, earlier: Looks::default(), times: Times::read(), stop, thread }
+        // If the thread cannot be spawned, the run continues without samples.
+        let thread = thread::Builder::new().name("gauge".to_owned()).spawn(sample).ok();
+        Self { recent, earlier: Samples::default(), times: Times::read(), stop, thread }
     }
 
-    /// Million steps a second since this was last asked, if there was a look.
+    /// Returns the mean speed since the last call, in millions of iterations per second, or `None` without samples.
     pub(crate) fn recent(&mut self) -> Option<f64> {
         let recent = std::mem::take(&mut *self.recent.lock().unwrap_or_else(PoisonError::into_inner));
         self.earlier.add(recent);
         recent.mean()
     }
 
-    /// Ends it, and measures once more with all `cpus`, for a fifth of a second.
+    /// Stops sampling, then measures scaling across `cpus` threads for about 200 ms.
     pub(crate) fn end(mut self, cpus: usize) -> Speed {
-        // whoever looks has gone if this fails
+        // Sending fails only if the sampling thread is not running.
         let _ = self.stop.send(());
         let _ = self.thread.take().map(JoinHandle::join);
         self.recent();
         let stolen_percent = self.times.and_then(|before| Times::read()?.stolen_percent_since(before));
         let (mut one, mut all, mut alone) = (0.0, 0.0, self.earlier.fastest);
-        let turn = || timed(TURN, &uptime);
-        for _ in 0..TURNS {
-            let rate = turn();
+        let round = || timed(ROUND_STEPS, &uptime);
+        for _ in 0..ROUNDS {
+            let rate = round();
             (one, alone) = (one + rate, alone.max(rate));
             all += thread::scope(|scope| {
-                let others: Vec<_> = (1..cpus).map(|_| scope.spawn(turn)).collect();
-                turn() + others.into_iter().map(|other| other.join().unwrap_or_default()).sum::<f64>()
+                let others: Vec<_> = (1..cpus).map(|_| scope.spawn(round)).collect();
+                round() + others.into_iter().map(|other| other.join().unwrap_or_default()).sum::<f64>()
             });
         }
-        let given = self.earlier.mean().unwrap_or(one / TURNS as f64);
-        // in this order, else rounding makes more than all of it
+        let given = self.earlier.mean().unwrap_or(one / ROUNDS as f64);
+        // Divide first, so that rounding cannot produce more than 100 %.
         Speed { alone, given_percent: 100.0 * (given / alone), stolen_percent, scaling: all / one }
     }
 }
 
-/// Million steps a second by `clock`.
+/// Runs the loop and returns millions of iterations per second according to `clock`.
 ///
-/// Work is timed in two halves and the slower one counts: a clock that jumps must not look like a fast machine.
+/// The slower of two halves is reported, so that a clock jump cannot inflate the result.
 fn timed(steps: u32, clock: &impl Fn() -> Duration) -> f64 {
     let half = || {
         let (began, mut lanes) = (clock(), [1_u64, 2, 3, 4, 5, 6, 7, 8]);
-        for _ in 0..steps / 2 / UNSEEN {
-            for _ in 0..UNSEEN {
+        for _ in 0..steps / 2 / BATCH_STEPS {
+            for _ in 0..BATCH_STEPS {
                 for lane in &mut lanes {
                     *lane = (lane.rotate_left(5) ^ (*lane >> 3)).wrapping_add(0x9e37);
                 }
@@ -138,9 +138,9 @@ fn timed(steps: u32, clock: &impl Fn() -> Duration) -> f64 {
     f64::min(half(), half())
 }
 
-/// How long this thread has had a processor.
-fn worked() -> Duration {
-    // there is such a clock wherever this is built
+/// Returns the CPU time used by this thread.
+fn thread_cpu_time() -> Duration {
+    // All supported platforms provide this clock.
     clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map_or(Duration::ZERO, Duration::from)
 }
 
@@ -148,7 +148,7 @@ fn uptime() -> Duration {
     clock_gettime(ClockId::CLOCK_MONOTONIC).map_or(Duration::ZERO, Duration::from)
 }
 
-/// What all processors have done since the system started, in its ticks.
+/// Cumulative CPU times since boot, in kernel ticks.
 #[derive(Debug, Clone, Copy)]
 struct Times {
     all: u64,
@@ -178,7 +178,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_machine_is_compared_with_itself_at_its_fastest() {
+    fn speed_is_relative_to_the_fastest_sample() {
         let mut gauge = Gauge::begin();
         let recent = loop {
             if let Some(rate) = gauge.recent() {
@@ -193,12 +193,12 @@ mod tests {
     }
 
     #[test]
-    fn the_mean_of_equal_looks_is_not_above_them() {
+    fn mean_of_equal_samples_does_not_exceed_them() {
         for rate in (1..1000).map(|n| f64::from(n) / 10.0) {
-            let mut looks = Looks::default();
+            let mut samples = Samples::default();
             for count in 1..20 {
-                looks.add(Looks { count: 1, sum: rate, fastest: rate });
-                let mean = looks.mean().expect("there were some");
+                samples.add(Samples { count: 1, sum: rate, fastest: rate });
+                let mean = samples.mean().expect("at least one sample");
                 assert!(mean <= rate && mean > 0.999 * rate, "{mean} of {count} times {rate}");
             }
         }
@@ -206,7 +206,7 @@ mod tests {
 
     #[test]
     fn stolen_time_is_a_share_of_all_time() {
-        let times = |text| Times::of(text).expect("a line of all processors");
+        let times = |text| Times::of(text).expect("a valid cpu line");
         let (before, after) = (times("cpu  50 0 20 20 0 0 0 10 0 0\ncpu0 1"), times("cpu  80 0 40 50 0 0 0 30 0 0"));
         assert_eq!(after.stolen_percent_since(before), Some(20.0));
         assert!(before.stolen_percent_since(before).is_none() && Times::of("cpu  1 2 3").is_none());

@@ -1,11 +1,11 @@
-//! Turns what came in since the last tick into rows, and keeps the series for the report.
+//! Builds the progress rows for each reporting interval and the time series for the report.
 
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::books::{Books, Shelves, TypeBook, percent};
 use crate::load::{TYPES_MAX, Touched, TxnType};
 use crate::progress::{Tick, TickRow};
+use crate::stats::{ShardedStats, Stats, TypeStats, percent};
 use crate::window::Window;
 
 /// One interval in the report.
@@ -21,28 +21,28 @@ pub struct SeriesPoint {
     /// Latency in milliseconds: response time in an open loop, else service time.
     pub p50: f64,
     pub p99: f64,
-    /// Journal segments of all nodes, where they tell.
+    /// Total journal segments of all nodes, if they report them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub segments: Option<u64>,
-    /// Million steps a second that a processor of the driver's machine gave, as in [`crate::Speed`].
+    /// CPU speed of the driver's machine in millions of iterations per second; see [`crate::Speed`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub speed: Option<f64>,
 }
 
-/// Points kept of a series; a longer run keeps every second one, then every fourth.
+/// Maximum length of the time series. Each time it is reached, the series is downsampled by two.
 const SERIES_MAX: usize = 20_000;
 
-/// A type that is drawn.
-struct Drawn {
+/// A transaction type in the mix.
+struct TypeInfo {
     name: &'static str,
     index: usize,
-    /// What one of them reads or writes.
+    /// Partitions and rows accessed per transaction.
     touches: Touched,
 }
 
 pub(crate) struct Ticker {
-    /// The types that are drawn.
-    kinds: Vec<Drawn>,
+    /// The transaction types in the mix.
+    kinds: Vec<TypeInfo>,
     begun: Instant,
     window: Window,
     last: Instant,
@@ -51,7 +51,7 @@ pub(crate) struct Ticker {
     series: Vec<SeriesPoint>,
     stride: u64,
     tick_count: u64,
-    /// As somebody has counted them for the next tick.
+    /// Latest journal segment count and CPU speed, set by the caller before each tick.
     pub(crate) segments: Option<u64>,
     pub(crate) speed: Option<f64>,
 }
@@ -61,7 +61,7 @@ impl Ticker {
         let begun = Instant::now();
         Self {
             kinds: kinds
-                .map(|kind| Drawn { name: kind.name(), index: kind.index(), touches: kind.touches() })
+                .map(|kind| TypeInfo { name: kind.name(), index: kind.index(), touches: kind.touches() })
                 .collect(),
             begun,
             window,
@@ -75,42 +75,42 @@ impl Ticker {
         }
     }
 
-    pub(crate) fn tick(&mut self, shelves: &Shelves) -> Tick {
-        self.tick_of(&shelves.take_tick(), Instant::now())
+    pub(crate) fn tick(&mut self, shards: &ShardedStats) -> Tick {
+        self.tick_of(&shards.take_tick(), Instant::now())
     }
 
-    /// What is left since the last tick, if anything.
-    pub(crate) fn last_tick(&mut self, shelves: &Shelves) -> Option<Tick> {
-        let books = shelves.take_tick();
-        let total = books.total();
-        (total.ok + total.failed() > 0).then(|| self.tick_of(&books, Instant::now()))
+    /// Returns the final partial interval, if any transaction completed in it.
+    pub(crate) fn last_tick(&mut self, shards: &ShardedStats) -> Option<Tick> {
+        let stats = shards.take_tick();
+        let total = stats.total();
+        (total.ok + total.failed() > 0).then(|| self.tick_of(&stats, Instant::now()))
     }
 
-    fn tick_of(&mut self, books: &Books, now: Instant) -> Tick {
-        // the first transaction may be due a moment after the clock was started
+    fn tick_of(&mut self, stats: &Stats, now: Instant) -> Tick {
+        // Classify the interval by its midpoint, because the schedule may start slightly after the ticker.
         let middle = self.last + (now - self.last) / 2;
         let is_warmup = middle < self.window.begin;
         let is_over = self.window.end.is_some_and(|end| middle >= end);
         let span_s = (now - self.last).as_secs_f64();
         let elapsed_s = (now - self.begun).as_secs_f64();
         self.last = now;
-        for (sum, book) in self.sums.iter_mut().zip(&books.by_kind) {
-            sum.0 += book.ok;
-            sum.1 += book.failed();
+        for (sum, type_stats) in self.sums.iter_mut().zip(&stats.by_kind) {
+            sum.0 += type_stats.ok;
+            sum.1 += type_stats.failed();
         }
         let spans = (span_s, elapsed_s);
         let by_type: Vec<_> = self
             .kinds
             .iter()
-            .map(|&Drawn { name, index, touches }| {
-                let book = &books.by_kind[index];
-                row(name, book, touches.times(book.ok), self.sums[index], spans)
+            .map(|&TypeInfo { name, index, touches }| {
+                let type_stats = &stats.by_kind[index];
+                row(name, type_stats, touches.times(type_stats.ok), self.sums[index], spans)
             })
             .collect();
         let sums = self.sums.iter().fold((0, 0), |sum, kind| (sum.0 + kind.0, sum.1 + kind.1));
         let touched = by_type.iter().fold(Touched::default(), |sum, row| sum.and(row.touched));
-        let total = row("total", &books.total(), touched, sums, spans);
-        // While a run drains, its throughput says nothing.
+        let total = row("total", &stats.total(), touched, sums, spans);
+        // Throughput during the drain is not representative.
         if !is_over {
             self.keep(&total, elapsed_s, is_warmup);
         }
@@ -142,20 +142,20 @@ impl Ticker {
 
 fn row(
     name: &'static str,
-    book: &TypeBook,
+    type_stats: &TypeStats,
     touched: Touched,
     sums: (u64, u64),
     (span_s, elapsed_s): (f64, f64),
 ) -> TickRow {
-    let (latencies, traced) = (book.latencies(), book.paths.iter().sum());
-    let [ephemeral, fast, medium, slow, _] = book.paths.map(|count| percent(count, traced));
+    let (latencies, traced) = (type_stats.latencies(), type_stats.paths.iter().sum());
+    let [ephemeral, fast, medium, slow, _] = type_stats.paths.map(|count| percent(count, traced));
     TickRow {
         name,
-        ok: book.ok,
-        failed: book.failed(),
-        unknown: book.unknown,
+        ok: type_stats.ok,
+        failed: type_stats.failed(),
+        unknown: type_stats.unknown,
         failed_total: sums.1,
-        tps: rate(book.ok, span_s),
+        tps: rate(type_stats.ok, span_s),
         tps_total: rate(sums.0, elapsed_s),
         touched,
         mean_ms: latencies.mean_ms(),
@@ -171,7 +171,7 @@ fn row(
     }
 }
 
-/// Per second; 0 over no time.
+/// Returns `count` per second, or 0 if no time has elapsed.
 pub(crate) fn rate(count: u64, seconds: f64) -> f64 {
     if seconds > 0.0 { count as f64 / seconds } else { 0.0 }
 }
@@ -179,17 +179,17 @@ pub(crate) fn rate(count: u64, seconds: f64) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::books::Entry;
     use crate::mix::Kind;
+    use crate::stats::Entry;
     use crate::window::Times;
     use std::time::Duration;
 
-    fn shelves(count: usize) -> Shelves {
-        let shelves = Shelves::new(1);
+    fn shards(count: usize) -> ShardedStats {
+        let shards = ShardedStats::new(1);
         let times = Times { service: Duration::from_millis(2), wait: None, measured: true, inside: true };
         let entry = Entry { kind: Kind::Audit, times, failure: None, path: Some(1) };
-        (0..count).for_each(|_| shelves.record(0, &entry));
-        shelves
+        (0..count).for_each(|_| shards.record(0, &entry));
+        shards
     }
 
     fn ticker(seconds: Option<u64>) -> Ticker {
@@ -199,30 +199,30 @@ mod tests {
     }
 
     #[test]
-    fn sums_go_on_while_ticks_begin_anew() {
+    fn totals_accumulate_while_interval_counts_reset() {
         let mut ticker = ticker(None);
         let start = ticker.begun;
         let at = |seconds| start + Duration::from_secs(seconds);
-        ticker.tick_of(&shelves(10).take_tick(), at(1));
-        let tick = ticker.tick_of(&shelves(30).take_tick(), at(2));
+        ticker.tick_of(&shards(10).take_tick(), at(1));
+        let tick = ticker.tick_of(&shards(30).take_tick(), at(2));
         assert_eq!((tick.total.ok, tick.total.tps, tick.total.tps_total), (30, 30.0, 20.0));
         assert_eq!((tick.by_type.len(), tick.by_type[0].name, tick.total.fast_percent), (1, "audit", 100.0));
-        assert!(ticker.last_tick(&shelves(0)).is_none());
+        assert!(ticker.last_tick(&shards(0)).is_none());
     }
 
     #[test]
     fn a_tick_with_nothing_in_it_is_all_zeros() {
         let mut ticker = ticker(None);
-        let tick = ticker.tick_of(&shelves(0).take_tick(), ticker.begun);
+        let tick = ticker.tick_of(&shards(0).take_tick(), ticker.begun);
         assert_eq!((tick.total.tps, tick.total.p99_ms, tick.total.fast_percent), (0.0, 0.0, 0.0));
     }
 
     #[test]
-    fn the_drain_is_told_but_not_part_of_the_series() {
+    fn drain_is_reported_but_excluded_from_the_series() {
         let mut ticker = ticker(Some(2));
         let start = ticker.begun;
         for second in 1..=4 {
-            let tick = ticker.tick_of(&shelves(5).take_tick(), start + Duration::from_secs(second));
+            let tick = ticker.tick_of(&shards(5).take_tick(), start + Duration::from_secs(second));
             assert_eq!(tick.total.ok, 5);
         }
         assert_eq!(ticker.into_series().iter().map(|point| point.t_s).collect::<Vec<_>>(), [1.0, 2.0]);
@@ -233,14 +233,14 @@ mod tests {
         let mut ticker = ticker(Some(2));
         ticker.window.begin += Duration::from_millis(50);
         let end = ticker.begun + Duration::from_secs(1);
-        assert!(!ticker.tick_of(&shelves(5).take_tick(), end).is_warmup);
+        assert!(!ticker.tick_of(&shards(5).take_tick(), end).is_warmup);
     }
 
     #[test]
-    fn a_long_series_is_thinned_and_not_cut() {
+    fn long_series_is_downsampled() {
         let mut ticker = ticker(None);
-        let (books, start) = (shelves(0).take_tick(), ticker.begun);
-        let total = ticker.tick_of(&books, start).total;
+        let (stats, start) = (shards(0).take_tick(), ticker.begun);
+        let total = ticker.tick_of(&stats, start).total;
         for second in 0..50_000 {
             ticker.keep(&total, f64::from(second), false);
         }

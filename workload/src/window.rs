@@ -1,10 +1,10 @@
-//! The measured window, and where one transaction lies in it.
+//! The measurement window and the timing of transactions relative to it.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// What is measured: from `begin` on, and before `end` if there is one.
+/// The measurement window: from `begin` (inclusive) to the optional `end` (exclusive).
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Window {
     pub(crate) begin: Instant,
@@ -16,7 +16,7 @@ impl Window {
         at >= self.begin && self.end.is_none_or(|end| at < end)
     }
 
-    /// Times of a transaction that began and ended so; `due` is when it should have begun, where there is a schedule.
+    /// Computes a transaction's timings. `due` is its scheduled start in an open loop.
     pub(crate) fn times(&self, due: Option<Instant>, began: Instant, ended: Instant) -> Times {
         Times {
             service: ended.saturating_duration_since(began),
@@ -27,16 +27,16 @@ impl Window {
     }
 }
 
-/// How long one transaction took, and whether it counts.
+/// A transaction's latencies and its relation to the measurement window.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Times {
-    /// From sending it to its answer.
+    /// Time from sending the request to receiving the response.
     pub(crate) service: Duration,
-    /// From the time it was due to sending it; `None` without a schedule.
+    /// Time from the scheduled start until the request was sent; `None` in a closed loop.
     pub(crate) wait: Option<Duration>,
-    /// Whether it was due inside the window: what outcomes and latencies count.
+    /// Whether the transaction was due inside the window, so that its outcome and latency are counted.
     pub(crate) measured: bool,
-    /// Whether it ended inside the window: what throughput counts.
+    /// Whether the transaction completed inside the window, so that it counts toward throughput.
     pub(crate) inside: bool,
 }
 

@@ -1,9 +1,9 @@
-//! Ranks by the Zipf law: P(rank k) proportional to k^-theta, for any theta >= 0.
+//! Exact Zipf sampler: P(rank k) is proportional to k^-theta, for any theta >= 0.
 //!
-//! Rejection-inversion after Hörmann and Derflinger (1996): the histogram of k^-theta lies under the curve x^-theta, shifted by
-//! half a step; a point below the curve is drawn by inverting its integral and taken if it lies in its column of the histogram.
-//! Exact, no table, about one draw in ten rejected at worst. The integral is written with `expm1` and `log1p`, so that theta = 1,
-//! where x^(1-theta)/(1-theta) breaks down, is an ordinary value.
+//! Uses rejection-inversion (Hörmann and Derflinger, 1996). The histogram of k^-theta lies under the curve x^-theta
+//! shifted by half a step. A point under the curve is sampled by inverting its integral and accepted if it falls in its
+//! histogram column. No table is needed, and at most about one sample in ten is rejected. The integral uses `expm1` and
+//! `log1p` to avoid the singularity of x^(1-theta)/(1-theta) at theta = 1.
 
 use crate::error::Error;
 use crate::random::Random;
@@ -17,9 +17,9 @@ pub struct Zipf {
     whole: Span,
 }
 
-/// The area under the curve for ranks `first..=n`, in the scale where the column of `first` has area 1 per unit of `first`.
+/// The area under the curve for ranks `first..=n`, scaled so that the column of `first` has area 1.
 ///
-/// Scaling by `first` keeps the digits: unscaled, the areas of all ranks above 1 are equal in a double for a large theta.
+/// Scaling preserves precision: for a large theta, the unscaled areas of all ranks above 1 round to the same `f64`.
 #[derive(Debug, Clone, Copy)]
 struct Span {
     first: f64,
@@ -50,12 +50,11 @@ impl Zipf {
         self.draw_span(self.whole, 1, random)
     }
 
-    /// Draws a rank under the condition that it is none of `taken`.
-    ///
-    /// *Shape*: `taken` are distinct ranks, fewer than n; at most a handful.
-    pub(crate) fn draw_besides(&self, taken: &[u64], random: &mut Random) -> u64 {
-        // Redrawing alone could go on for ever: with a large theta the taken ranks hold nearly all the mass. The hottest rank
-        // that is free outweighs each taken one above it, so redrawing from there on ends soon, by the same law.
+    /// Samples a rank that is not in `taken`, which must be a short list of fewer than n distinct ranks.
+    pub(crate) fn draw_excluding(&self, taken: &[u64], random: &mut Random) -> u64 {
+        // With a large theta the taken ranks hold nearly all the probability, so plain rejection might never finish.
+        // Sampling from the first free rank gives the same distribution and ends quickly, because that rank outweighs
+        // each taken rank after it.
         let first = (1..=self.n).find(|rank| !taken.contains(rank)).unwrap_or(self.n);
         let span = if first == 1 { self.whole } else { Span::new(first, self.n, self.theta) };
         loop {
@@ -94,7 +93,7 @@ impl Span {
         self.first * integral(x / self.first, theta)
     }
 
-    /// Where the column of `rank` begins: its upper end less its area.
+    /// Returns the area at which the column of `rank` starts: its upper end minus its weight.
     fn column_start(self, rank: u64, theta: f64) -> f64 {
         let rank = rank as f64;
         self.area_to(rank + 0.5, theta) - (rank / self.first).powf(-theta)
@@ -109,7 +108,7 @@ fn integral(x: f64, theta: f64) -> f64 {
 
 /// The x whose integral is `area`.
 fn inverse_integral(area: f64, theta: f64) -> f64 {
-    // Rounding may push the argument of the logarithm below its end at -1.
+    // Clamp, because rounding may push the argument of `ln_1p` below -1.
     let scaled = (area * (1.0 - theta)).max(-1.0);
     (area * log1p_over(scaled)).exp()
 }
@@ -137,7 +136,7 @@ mod tests {
         (rank as f64).powf(-theta)
     }
 
-    /// Sum of the weights, the small ones first so that they count.
+    /// Sums the weights, smallest first to limit rounding error.
     fn harmonic(n: u64, theta: f64) -> f64 {
         (1..=n).rev().map(|rank| weight(rank, theta)).sum()
     }
@@ -158,7 +157,7 @@ mod tests {
     ];
 
     #[test]
-    fn sums_agree_with_the_published_table() {
+    fn sums_match_the_reference_table() {
         for (n, theta, h, p1, _, _) in TABLE {
             let sum = harmonic(n, theta);
             assert!((sum / h - 1.0).abs() < 1e-6 && (1.0 / sum / p1 - 1.0).abs() < 1e-6, "n {n} theta {theta}: {sum}");
@@ -166,9 +165,9 @@ mod tests {
     }
 
     #[test]
-    fn sampled_shares_agree_with_the_published_table() {
+    fn sampled_shares_match_the_reference_table() {
         const DRAWS: u32 = 200_000;
-        // Of 33 comparisons one may well miss three standard errors; four leaves one failure in 16,000 per comparison.
+        // With 33 comparisons, three standard errors is too tight. Four fails once in 16,000 comparisons.
         let close = |got: u32, p: f64| {
             let error = (p * (1.0 - p) / f64::from(DRAWS)).sqrt();
             (f64::from(got) / f64::from(DRAWS) - p).abs() < 4.0 * error
@@ -179,7 +178,7 @@ mod tests {
             let (mut hottest, mut in_top, mut in_pair) = (0, 0, 0);
             for _ in 0..DRAWS {
                 let first = zipf.draw(&mut random);
-                let second = zipf.draw_besides(&[first], &mut random);
+                let second = zipf.draw_excluding(&[first], &mut random);
                 hottest += u32::from(first == 1);
                 in_top += u32::from(first <= 10);
                 in_pair += u32::from(first == 1 || second == 1);
@@ -189,7 +188,6 @@ mod tests {
         }
     }
 
-    /// Field case W01.
     #[test]
     fn frequencies_follow_the_law_for_exponents_zero_one_and_above() {
         const DRAWS: u32 = 1_000_000;
@@ -210,7 +208,7 @@ mod tests {
                 let error = (expected * (1.0 - p)).sqrt();
                 assert!(rank > 10 || off.abs() <= 4.0 * error, "theta {theta} rank {rank}: off by {off}");
             }
-            // 999 degrees of freedom, one in a thousand (Wilson-Hilferty).
+            // Critical value for 999 degrees of freedom at p = 0.001 (Wilson-Hilferty approximation).
             assert!(chi_square < 1143.9, "theta {theta}: {chi_square}");
         }
     }
@@ -227,14 +225,14 @@ mod tests {
     }
 
     #[test]
-    fn draws_besides_follow_the_conditional_law() {
-        // Ranks 1 and 3 of 5 are taken, so 2, 4 and 5 share by weight.
+    fn sampling_with_exclusions_follows_the_conditional_distribution() {
+        // Ranks 1 and 3 are excluded, so ranks 2, 4 and 5 occur in proportion to their weights.
         let zipf = Zipf::new(5, 1.2).expect("valid");
         let total: f64 = [2, 4, 5].map(|rank| weight(rank, 1.2)).iter().sum();
         let mut counts = [0u32; 6];
         let mut random = random(9);
         for _ in 0..100_000 {
-            counts[zipf.draw_besides(&[3, 1], &mut random) as usize] += 1;
+            counts[zipf.draw_excluding(&[3, 1], &mut random) as usize] += 1;
         }
         assert_eq!((counts[1], counts[3]), (0, 0));
         for rank in [2, 4, 5] {
@@ -255,15 +253,15 @@ mod tests {
                 }
             }
             let zipf = Zipf::new(4, theta).expect("valid");
-            assert_eq!(zipf.draw_besides(&[1, 2, 3], &mut random(6)), 4);
+            assert_eq!(zipf.draw_excluding(&[1, 2, 3], &mut random(6)), 4);
             if theta >= 1e3 {
-                assert_eq!(zipf.draw_besides(&[1, 3], &mut random(6)), 2, "theta {theta}");
+                assert_eq!(zipf.draw_excluding(&[1, 3], &mut random(6)), 2, "theta {theta}");
             }
         }
     }
 
     #[test]
-    fn senseless_parameters_are_refused() {
+    fn invalid_parameters_are_rejected() {
         for (n, theta) in [(0, 1.0), (5, -0.1), (5, f64::NAN), (5, f64::INFINITY)] {
             assert!(Zipf::new(n, theta).is_err());
         }

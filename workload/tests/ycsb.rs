@@ -1,4 +1,4 @@
-//! The core workloads against a table that keeps its records, but for those it is told to lose.
+//! Tests the YCSB driver against a fake server that stores records and can reject or lose inserts.
 
 #[path = "../../client/tests/fake/mod.rs"]
 mod fake;
@@ -11,18 +11,18 @@ use clap::Parser;
 use fake::{Ask, FakeServer, Reply};
 use workload::{Args, Error, Report, RunReport};
 
-/// What becomes of an insert.
+/// How the fake server handles an insert.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Fate {
+enum Handling {
     Done,
     Rejected,
-    /// Answered, but not done.
+    /// Acknowledged, but not stored.
     Lost,
 }
 
 #[derive(Default)]
 struct State {
-    /// Fields by name.
+    /// Field values by record key.
     records: HashMap<String, Vec<String>>,
     insert_count: usize,
 }
@@ -42,11 +42,11 @@ fn parsed(words: impl Iterator<Item = OsString>) -> Args {
 }
 
 impl Table {
-    /// `fate` is told the number of each insert, from 0.
-    async fn start(fate: impl Fn(usize) -> Fate + Send + Sync + 'static) -> Self {
+    /// Starts the server. `handling` receives the zero-based sequence number of each insert.
+    async fn start(handling: impl Fn(usize) -> Handling + Send + Sync + 'static) -> Self {
         let state = Arc::<Mutex<State>>::default();
         let shared = state.clone();
-        let server = FakeServer::start(move |ask| shared.lock().unwrap().answer(ask, &fate)).await;
+        let server = FakeServer::start(move |ask| shared.lock().unwrap().answer(ask, &handling)).await;
         Self { server, state }
     }
 
@@ -68,17 +68,17 @@ impl Table {
 }
 
 impl State {
-    fn answer(&mut self, ask: &Ask, fate: &impl Fn(usize) -> Fate) -> Reply {
+    fn answer(&mut self, ask: &Ask, handling: &impl Fn(usize) -> Handling) -> Reply {
         let text = |value: &Option<Vec<u8>>| String::from_utf8(value.clone().expect("not null")).expect("text");
         let values: Vec<String> = ask.values.iter().map(text).collect();
         match ask.text.split(' ').next() {
             Some("CREATE") => {}
             Some("INSERT") => {
                 self.insert_count += 1;
-                match fate(self.insert_count - 1) {
-                    Fate::Rejected => return Reply::error(0x1001, "backlog"),
-                    Fate::Lost => {}
-                    Fate::Done => _ = self.records.insert(values[0].clone(), values[1..].to_vec()),
+                match handling(self.insert_count - 1) {
+                    Handling::Rejected => return Reply::error(0x1001, "backlog"),
+                    Handling::Lost => {}
+                    Handling::Done => _ = self.records.insert(values[0].clone(), values[1..].to_vec()),
                 }
             }
             Some("SELECT") => return self.read(&values[0]),
@@ -102,14 +102,14 @@ impl State {
     fn write(&mut self, text: &str, content: &str, name: &str) {
         let (_, field) = text.split_once("SET field").expect("an update");
         let field: usize = field.split(' ').next().expect("a word").parse().expect("a number");
-        content.clone_into(&mut self.records.get_mut(name).expect("it is there")[field]);
+        content.clone_into(&mut self.records.get_mut(name).expect("the record exists")[field]);
     }
 }
 
 #[tokio::test]
 async fn records_have_the_names_and_sizes_of_ycsb() {
-    let table = Table::start(|_| Fate::Done).await;
-    let report = table.command("init --records 200 --fields 3 --field-length 17").await.expect("loaded");
+    let table = Table::start(|_| Handling::Done).await;
+    let report = table.command("init --records 200 --fields 3 --field-length 17").await.expect("load the data");
     assert!(report.text().starts_with("ycsb.usertable: 200 records loaded"), "{}", report.text());
     let state = table.state.lock().unwrap();
     assert_eq!(state.records.len(), 200);
@@ -127,8 +127,8 @@ async fn every_workload_runs_its_operations() {
         ("f", &["read", "read-modify-write"]),
         ("f --ycsb-f paper", &["read-modify-write", "update"]),
     ] {
-        let table = Table::start(|_| Fate::Done).await;
-        table.command("init").await.expect("loaded");
+        let table = Table::start(|_| Handling::Done).await;
+        table.command("init").await.expect("load the data");
         let report = table.run(&format!("--workload {letter} --ops 2000")).await;
         assert_eq!((report.totals.ok, report.totals.failed_percent), (2000, 0.0));
         assert_eq!(report.by_type.keys().copied().collect::<Vec<_>>(), operations, "{letter}");
@@ -141,17 +141,18 @@ async fn every_workload_runs_its_operations() {
 }
 
 #[tokio::test]
-async fn rejected_inserts_leave_no_gap_for_a_read_to_fall_into() {
-    let table = Table::start(|number| if number > 1000 && number % 3 == 0 { Fate::Rejected } else { Fate::Done }).await;
-    table.command("init").await.expect("loaded");
+async fn reads_never_target_rejected_inserts() {
+    let table =
+        Table::start(|number| if number > 1000 && number % 3 == 0 { Handling::Rejected } else { Handling::Done }).await;
+    table.command("init").await.expect("load the data");
     let report = table.run("--workload d --ops 20000").await;
     assert!(report.totals.rejected() > 200 && report.checks[0].ok, "{:?}", report.checks);
 }
 
 #[tokio::test]
 async fn a_lost_insert_is_found() {
-    let table = Table::start(|number| if number == 1100 { Fate::Lost } else { Fate::Done }).await;
-    table.command("init").await.expect("loaded");
+    let table = Table::start(|number| if number == 1100 { Handling::Lost } else { Handling::Done }).await;
+    table.command("init").await.expect("load the data");
     let report = table.run("--workload d --ops 1000000").await;
     let check = &report.checks[0];
     assert!(!check.ok && check.detail.contains("was inserted in this run and is not found"), "{check:?}");
@@ -159,21 +160,21 @@ async fn a_lost_insert_is_found() {
 }
 
 #[tokio::test]
-async fn a_table_with_too_few_records_is_told() {
-    let table = Table::start(|_| Fate::Done).await;
-    table.command("init --records 10").await.expect("loaded");
+async fn missing_records_are_reported() {
+    let table = Table::start(|_| Handling::Done).await;
+    table.command("init --records 10").await.expect("load the data");
     let error = table.command("run --workload c --records 1000 --ops 5000").await.expect_err("most are missing");
     assert!(error.to_string().contains("run `workload ycsb init` with the same --records"), "{error}");
 }
 
 #[tokio::test]
-async fn its_report_can_be_drawn() {
-    let table = Table::start(|_| Fate::Done).await;
-    table.command("init").await.expect("loaded");
+async fn report_can_be_plotted() {
+    let table = Table::start(|_| Handling::Done).await;
+    table.command("init").await.expect("load the data");
     let report = table.run("--workload a --ops 20000 --interval 10ms").await;
     let dir = std::path::Path::new(env!("CARGO_TARGET_TMPDIR"));
     let (json, out) = (dir.join("ycsb.json"), dir.join("ycsb.svg"));
-    std::fs::write(&json, Report::Run(Box::new(report)).json()).expect("written");
+    std::fs::write(&json, Report::Run(Box::new(report)).json()).expect("write the output");
     for (kind, texts) in [
         ("cdf", &[">YCSB · workload a · 1,000 records · 32 clients<", ">read<", ">update<", ">Service time (ms)<"][..]),
         ("timeline", &[">99th percentile<"]),
@@ -181,10 +182,10 @@ async fn its_report_can_be_drawn() {
     ] {
         let words = ["workload", "plot", "--kind", kind, "-o"].map(Into::into);
         let files = [&out, &json].map(|path| path.clone().into_os_string());
-        workload::run(&parsed(words.into_iter().chain(files)), &mut ()).await.expect("drawn");
-        let picture = std::fs::read_to_string(&out).expect("a picture");
+        workload::run(&parsed(words.into_iter().chain(files)), &mut ()).await.expect("render the plot");
+        let svg = std::fs::read_to_string(&out).expect("read the plot");
         for text in texts {
-            assert!(picture.contains(text), "{kind}: {text}");
+            assert!(svg.contains(text), "{kind}: {text}");
         }
     }
 }

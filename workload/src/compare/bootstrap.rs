@@ -1,22 +1,23 @@
-//! How much of a difference between two series may be noise.
+//! Bootstrap confidence interval for the difference between two time series.
 
 use crate::random::{Purpose, Random};
 
 const RESAMPLES: u64 = 2000;
-/// Intervals a series needs for a word on its noise.
+/// Minimum series length for estimating a confidence interval.
 const LENGTH_MIN: usize = 10;
 
-/// Where the relative change of the mean lies with a probability of 95 %, in percent; `None` for series that are too short or zero.
+/// Returns the 95 % confidence interval of the relative change in the mean, in percent. Returns `None` if a series is
+/// too short or the baseline is zero.
 ///
-/// Neighbouring seconds of a run resemble each other. So whole blocks are drawn, with replacement and around the end, as long as the
-/// cube root of the series: single draws would find too little noise.
+/// Adjacent samples are correlated, so resampling them individually would underestimate the noise. This uses a circular
+/// block bootstrap whose block length is the cube root of the series length.
 pub(super) fn interval(base: &[f64], new: &[f64]) -> Option<[f64; 2]> {
     if base.len().min(new.len()) < LENGTH_MIN {
         return None;
     }
     let mut changes = Vec::with_capacity(RESAMPLES as usize);
     for round in 0..RESAMPLES {
-        // A seed of its own: the same two results give the same answer each time.
+        // A fixed seed makes the comparison reproducible.
         let mut random = Random::new(1, round, Purpose::Resample);
         let (before, after) = (resampled_mean(base, &mut random), resampled_mean(new, &mut random));
         if before <= 0.0 {
@@ -45,25 +46,25 @@ fn resampled_mean(series: &[f64], random: &mut Random) -> f64 {
 mod tests {
     use super::*;
 
-    /// Seconds around a mean, each a tenth off at most.
+    /// Returns 60 samples within 10 % of `mean`.
     fn noisy(mean: f64, seed: u64) -> Vec<f64> {
         (0..60).map(|second| mean * (0.9 + 0.2 * Random::new(seed, second, Purpose::Keys).unit())).collect()
     }
 
     #[test]
-    fn a_real_change_is_outside_and_noise_is_inside() {
+    fn interval_separates_a_real_change_from_noise() {
         let [low, high] = interval(&noisy(1000.0, 1), &noisy(900.0, 2)).expect("long enough");
         assert!(low > -14.0 && high < -6.0, "{low}..{high}");
         let covered = (0..100).filter(|seed| {
             let [low, high] = interval(&noisy(1000.0, 2 * seed), &noisy(1000.0, 2 * seed + 1)).expect("long enough");
             low <= 0.0 && high >= 0.0
         });
-        // 95 are expected, and somewhat fewer for series of 60.
+        // Nominal coverage is 95 of 100, and slightly lower for series of only 60 samples.
         assert!(covered.count() >= 85);
     }
 
     #[test]
-    fn slow_waves_are_more_noise_than_fast_ones() {
+    fn autocorrelation_widens_the_interval() {
         let wave = |period: usize| {
             (0..64usize).map(|at| if (at / period).is_multiple_of(2) { 90.0 } else { 110.0 }).collect::<Vec<_>>()
         };
@@ -72,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn too_little_says_nothing() {
+    fn short_or_zero_series_have_no_interval() {
         assert_eq!(interval(&[1.0; 9], &[1.0; 60]), None);
         assert_eq!(interval(&[0.0; 20], &[1.0; 20]), None);
     }

@@ -1,4 +1,4 @@
-//! Changes that must not be: conditions such as `tps<-5%`.
+//! Regression thresholds for `--fail-if`, such as `tps<-5%`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,18 +6,18 @@ use std::str::FromStr;
 use crate::compare::Difference;
 use crate::measure::Measure;
 
-/// A figure and the change at which a comparison fails.
+/// A metric and the change at which a comparison fails.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct FailIf {
     measure: Measure,
-    /// Whether it fails above the bound, else below.
+    /// True if changes above the threshold fail (`>`), false if changes below it do (`<`).
     above: bool,
-    /// In percent; for `failed`, in percentage points.
+    /// Threshold in percent; for `failed`, in percentage points.
     change: f64,
 }
 
 impl FailIf {
-    /// What is wrong, if the condition is met by more than noise.
+    /// Returns a failure message if the change crosses the threshold and is not classified as noise.
     pub(super) fn broken_by(&self, differences: &[Difference]) -> Option<String> {
         let difference = differences.iter().find(|difference| difference.figure == self.measure.name())?;
         let change = difference.change?;

@@ -1,4 +1,4 @@
-//! Two results side by side, and which of their differences are more than noise.
+//! Compares two run reports and identifies the differences that exceed noise.
 
 mod bootstrap;
 mod condition;
@@ -18,27 +18,28 @@ use result::RunResult;
 /// Options of `compare`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct CompareArgs {
-    /// Result of a run, as `--format json` prints it.
+    /// Baseline report, as printed by `run --format json`.
     #[arg(value_name = "BASE.json")]
     pub base: PathBuf,
-    /// The one to compare with it.
+    /// Report to compare with the baseline.
     #[arg(value_name = "NEW.json")]
     pub new: PathBuf,
-    /// Exit code 4 if a figure changed by so much and by more than noise: "tps<-5%", "p99>+20%"; repeat for several.
+    /// Exit with code 4 if a metric changed by more than this threshold and more than noise, such as "tps<-5%" or
+    /// "p99>+20%". May be repeated.
     #[arg(long, value_name = "CONDITION")]
     pub fail_if: Vec<FailIf>,
     #[arg(long, value_enum, default_value_t = Format::Text)]
     pub format: Format,
 }
 
-/// Compares two results.
+/// Compares two run reports.
 ///
-/// *Errors*: [`Error::Result`] for a file that is not there or no result of a run.
+/// *Errors*: [`Error::Result`] if a file is unreadable or is not a run report.
 pub(crate) fn compare(args: &CompareArgs) -> Result<CompareReport, Error> {
     let (base, new) = (RunResult::read(&args.base)?, RunResult::read(&args.new)?);
     let differences: Vec<_> = Measure::ALL.into_iter().map(|measure| Difference::new(measure, &base, &new)).collect();
     let failed = args.fail_if.iter().filter_map(|condition| condition.broken_by(&differences)).collect();
-    Ok(CompareReport { differences, failed, notes: base.notes_beside(&new) })
+    Ok(CompareReport { differences, failed, notes: base.option_differences(&new) })
 }
 
 #[cfg(test)]
@@ -46,7 +47,7 @@ mod tests {
     use super::*;
     use serde_json::{Value, json};
 
-    /// A result of sixty seconds, the first ten of them warm-up.
+    /// Builds a 60-second report whose first 10 seconds are warm-up.
     fn result(theta: f64, tps: f64, p99: f64, failed_percent: f64) -> Value {
         let second = |t_s: u32| {
             let sway = f64::from(t_s % 7) / 100.0;
@@ -64,18 +65,18 @@ mod tests {
     fn compared(name: &str, base: &Value, new: &Value, fail_if: &[&str]) -> CompareReport {
         let path = |side: &str| std::env::temp_dir().join(format!("compare-{name}-{side}-{}", std::process::id()));
         for (side, value) in [("base", base), ("new", new)] {
-            std::fs::write(path(side), value.to_string()).expect("written");
+            std::fs::write(path(side), value.to_string()).expect("write the output");
         }
         let fail_if = fail_if.iter().map(|text| text.parse().expect("a condition")).collect();
         let report = compare(&CompareArgs { base: path("base"), new: path("new"), fail_if, format: Format::Text });
         for side in ["base", "new"] {
-            std::fs::remove_file(path(side)).expect("removed");
+            std::fs::remove_file(path(side)).expect("remove test files");
         }
         report.expect("compared")
     }
 
     #[test]
-    fn a_loss_beyond_the_noise_fails_where_it_is_asked_for() {
+    fn regression_beyond_noise_fails_the_matching_conditions() {
         let (base, new) = (result(0.5, 1000.0, 10.0, 0.0), result(0.5, 900.0, 12.5, 2.0));
         let conditions = ["tps<-5%", "tps<-15%", "p99>+20%", "p99<-1%", "failed>1%", "mean>0%"];
         let report = compared("loss", &base, &new, &conditions);
@@ -95,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_result_is_told_with_its_file() {
+    fn invalid_report_error_names_the_file() {
         let path = std::env::temp_dir().join(format!("compare-nothing-{}", std::process::id()));
         let args = |path: &PathBuf| CompareArgs {
             base: path.clone(),
@@ -105,13 +106,13 @@ mod tests {
         };
         let text = compare(&args(&path)).expect_err("not there").to_string();
         assert!(text.contains("compare-nothing"), "{text}");
-        std::fs::write(&path, r#"{"command":"init"}"#).expect("written");
-        assert!(compare(&args(&path)).expect_err("no run").to_string().contains("no result of a run"));
-        std::fs::remove_file(&path).expect("removed");
+        std::fs::write(&path, r#"{"command":"init"}"#).expect("write the output");
+        assert!(compare(&args(&path)).expect_err("no run").to_string().contains("not a run report"));
+        std::fs::remove_file(&path).expect("remove test files");
     }
 
     #[test]
-    fn conditions_without_sense_are_refused() {
+    fn malformed_conditions_are_rejected() {
         for text in ["tps", "tps<5", "tps<-x%", "p98>1%", "tps<NaN%"] {
             assert!(text.parse::<FailIf>().is_err(), "{text}");
         }

@@ -1,4 +1,4 @@
-//! What a comparison found.
+//! The report of `workload compare`.
 
 use std::fmt::Write;
 
@@ -8,17 +8,17 @@ use crate::compare::bootstrap;
 use crate::compare::result::RunResult;
 use crate::measure::Measure;
 
-/// Two results side by side.
+/// Comparison of two run reports.
 #[derive(Debug, Clone, Serialize)]
 pub struct CompareReport {
     pub differences: Vec<Difference>,
     /// Conditions of `--fail-if` that are met.
     pub failed: Vec<String>,
-    /// What the two runs did differently.
+    /// Workload options that differ between the runs.
     pub notes: Vec<String>,
 }
 
-/// One figure of both.
+/// One metric's value in both runs.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Difference {
     pub figure: &'static str,
@@ -27,9 +27,9 @@ pub struct Difference {
     pub new: f64,
     /// In percent of the base, for `failed` in percentage points; `None` if the base is 0.
     pub change: Option<f64>,
-    /// Where the change of the mean over the series lies with a probability of 95 %, in percent; `None` where there is no series.
+    /// 95 % confidence interval of the change in the series mean, in percent; `None` without a usable series.
     pub interval: Option<[f64; 2]>,
-    /// Whether no change at all lies in the interval as well.
+    /// Whether the confidence interval includes zero.
     pub is_noise: Option<bool>,
 }
 

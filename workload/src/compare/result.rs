@@ -1,4 +1,4 @@
-//! Results of runs as they are read back from JSON.
+//! Reads JSON run reports for comparison.
 
 use std::path::Path;
 
@@ -6,28 +6,28 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::error::Error;
-use crate::measure::{Figures, Measure};
+use crate::measure::{Measure, Metrics};
 use crate::ticker::SeriesPoint;
 
-/// What a comparison needs of a result.
+/// The fields of a run report that a comparison uses.
 #[derive(Debug, Deserialize)]
 pub(super) struct RunResult {
     workload: serde_json::Map<String, Value>,
-    pub(super) totals: Figures,
+    pub(super) totals: Metrics,
     series: Vec<SeriesPoint>,
 }
 
-/// What may differ between two runs that are to be compared.
-const OWN_TO_A_RUN: [&str; 3] = ["seed", "keyspace", "trace_every"];
+/// Options that may differ between comparable runs.
+const IGNORED_OPTIONS: [&str; 3] = ["seed", "keyspace", "trace_every"];
 
 impl RunResult {
     pub(super) fn read(path: &Path) -> Result<Self, Error> {
         let fail = |reason: String| Error::Result { path: path.to_owned(), reason };
         let text = std::fs::read_to_string(path).map_err(|error| fail(error.to_string()))?;
-        serde_json::from_str(&text).map_err(|error| fail(format!("no result of a run: {error}")))
+        serde_json::from_str(&text).map_err(|error| fail(format!("not a run report: {error}")))
     }
 
-    /// A figure of each measured interval; `None` if the series does not have it.
+    /// Returns the metric for each measured interval, or `None` if the time series does not record it.
     pub(super) fn series(&self, measure: Measure) -> Option<Vec<f64>> {
         let value: fn(&SeriesPoint) -> f64 = match measure {
             Measure::Tps => |point| point.tps,
@@ -38,13 +38,13 @@ impl RunResult {
         Some(self.series.iter().filter(|point| !point.is_warmup).map(value).collect())
     }
 
-    /// What the two runs did differently, in words.
-    pub(super) fn notes_beside(&self, new: &Self) -> Vec<String> {
+    /// Returns one note for each workload option that differs between the runs.
+    pub(super) fn option_differences(&self, new: &Self) -> Vec<String> {
         let mut keys: Vec<&String> = self.workload.keys().chain(new.workload.keys()).collect();
         keys.sort_unstable();
         keys.dedup();
         let shown = |run: &Self, key: &str| run.workload.get(key).map_or_else(|| "none".to_owned(), Value::to_string);
-        let differing = keys.into_iter().filter(|key| !OWN_TO_A_RUN.contains(&key.as_str()));
+        let differing = keys.into_iter().filter(|key| !IGNORED_OPTIONS.contains(&key.as_str()));
         let differing = differing.filter(|key| self.workload.get(*key) != new.workload.get(*key));
         differing.map(|key| format!("the runs differ in {key}: {} and {}", shown(self, key), shown(new, key))).collect()
     }

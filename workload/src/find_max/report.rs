@@ -1,4 +1,4 @@
-//! What a search found.
+//! The report of `find-max`.
 
 use std::fmt::Write;
 
@@ -7,26 +7,26 @@ use serde::Serialize;
 use crate::report::{CheckLine, RunReport};
 use crate::report_text::check_lines;
 
-/// The highest rate that held, and every rate that was tried.
+/// The highest passing rate and all trials.
 #[derive(Debug, Clone, Serialize)]
 pub struct FindMaxReport {
-    /// What was asked of each rate.
+    /// The `--sla` conditions.
     pub sla: Vec<String>,
-    /// Per second; `None` if no rate held.
+    /// Transactions per second; `None` if no rate passed.
     pub max_rate: Option<f64>,
     pub trials: Vec<Trial>,
-    /// The run at the highest rate that held.
+    /// Report of the run at the highest passing rate.
     pub best: Option<Box<RunReport>>,
-    /// Invariants that a run found broken; the first ends the search.
+    /// Violated invariants. A violation ends the search.
     pub broken: Vec<CheckLine>,
-    /// Whether it ended before the gap was small enough.
+    /// Whether the search stopped before reaching the requested precision.
     pub stopped_early: bool,
 }
 
 /// One rate that was tried.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Trial {
-    /// Per second.
+    /// Offered transactions per second.
     pub rate: f64,
     /// Successes per second.
     pub tps: f64,
@@ -34,7 +34,7 @@ pub struct Trial {
     pub p50: f64,
     pub p99: f64,
     pub failed_percent: f64,
-    /// Why it does not hold; `None` if it does.
+    /// Why the rate failed; `None` if it passed.
     pub refused: Option<String>,
 }
 
@@ -52,9 +52,9 @@ impl Trial {
         }
     }
 
-    /// One line of text.
+    /// Formats the trial as a table row.
     pub(crate) fn line(&self) -> String {
-        let verdict = self.refused.as_ref().map_or_else(|| "holds".to_owned(), |why| format!("refused: {why}"));
+        let verdict = self.refused.as_ref().map_or_else(|| "passed".to_owned(), |why| format!("failed: {why}"));
         let Self { rate, tps, p50, p99, failed_percent, .. } = self;
         format!("{rate:10.0} {tps:12.1} {p50:9.1} {p99:9.1} {failed_percent:9.2}  {verdict}")
     }
@@ -84,7 +84,7 @@ impl FindMaxReport {
             None => format!("no rate was found at which {sla}\n"),
         };
         if self.stopped_early {
-            text += "stopped early: a higher rate may hold\n";
+            text += "stopped early: a higher rate may pass\n";
         }
         text + &check_lines(&self.broken)
     }

@@ -1,14 +1,14 @@
-//! What is asked of a rate: conditions such as `p99<50ms`.
+//! Service-level conditions such as `p99<50ms`.
 
 use std::fmt;
 use std::str::FromStr;
 
 use crate::args::parse_duration;
-use crate::measure::{Figures, Measure};
+use crate::measure::{Measure, Metrics};
 use crate::report::RunReport;
 use crate::schedule_report::ScheduleReport;
 
-/// A figure and the value it must stay below.
+/// A metric and its exclusive upper bound.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Sla {
     measure: Measure,
@@ -17,20 +17,20 @@ pub struct Sla {
 }
 
 impl Sla {
-    /// *Errors*: why the run does not meet it.
+    /// Returns the reason if the run does not meet the condition.
     pub(crate) fn check(&self, report: &RunReport) -> Result<(), String> {
         if report.totals.ok == 0 {
             return Err("no transaction succeeded".to_owned());
         }
         let missing = report.schedule.as_ref().map_or(0.0, ScheduleReport::missing_share);
-        self.check_figures(&Figures::from(&report.totals), missing)
+        self.check_metrics(&Metrics::from(&report.totals), missing)
     }
 
-    /// `missing` is the share of transactions that were never sent: they are later than any bound.
-    fn check_figures(&self, figures: &Figures, missing: f64) -> Result<(), String> {
-        let (name, unit, value) = (self.measure.name(), self.measure.unit(), figures.of(self.measure));
+    /// `missing` is the fraction of transactions that were never sent. Their latency counts as infinite.
+    fn check_metrics(&self, metrics: &Metrics, missing: f64) -> Result<(), String> {
+        let (name, unit, value) = (self.measure.name(), self.measure.unit(), metrics.of(self.measure));
         if self.measure.share_above().is_some_and(|allowed| missing > allowed) {
-            return Err(format!("{:.1} % were never sent, so {name} has no end", missing * 100.0));
+            return Err(format!("{:.1} % of transactions were never sent, so {name} is unbounded", missing * 100.0));
         }
         if value < self.below { Ok(()) } else { Err(format!("{name} was {value:.1} {unit}, not below {}", self.below)) }
     }
@@ -45,13 +45,13 @@ impl FromStr for Sla {
         let bound = bound.trim();
         let below = match measure {
             Measure::Tps => {
-                return Err("throughput is what is searched for; ask for a latency or for `failed`".to_owned());
+                return Err("tps cannot be used in --sla; use a latency metric or `failed`".to_owned());
             }
             Measure::Failed => {
                 let number = bound.strip_suffix('%').and_then(|number| number.trim().parse().ok());
                 number
                     .filter(|number: &f64| *number > 0.0)
-                    .ok_or_else(|| format!("`{bound}` is no percentage, as in failed<1%"))?
+                    .ok_or_else(|| format!("expected a positive percentage, as in failed<1%, got `{bound}`"))?
             }
             _ => parse_duration(bound)?.as_secs_f64() * 1e3,
         };
@@ -78,11 +78,11 @@ mod tests {
     }
 
     #[test]
-    fn what_was_never_sent_is_later_than_any_bound() {
+    fn unsent_transactions_count_as_infinite_latency() {
         let latency = r#"{"mean":1,"p50":1,"p90":1,"p95":2,"p99":40,"p999":60,"max":70,"hdr":""}"#;
-        let figures: Figures =
+        let metrics: Metrics =
             serde_json::from_str(&format!(r#"{{"tps":5,"failed_percent":0.5,"st":{latency}}}"#)).expect("figures");
-        let check = |sla: &str, missing| sla.parse::<Sla>().expect("valid").check_figures(&figures, missing);
+        let check = |sla: &str, missing| sla.parse::<Sla>().expect("valid").check_metrics(&metrics, missing);
         assert_eq!(
             (check("p99<50ms", 0.0), check("p99<50ms", 0.009), check("failed<1%", 0.5)),
             (Ok(()), Ok(()), Ok(()))
@@ -93,12 +93,12 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_asked_is_refused_with_the_reason() {
+    fn invalid_conditions_are_rejected_with_a_reason() {
         let message = |text: &str| text.parse::<Sla>().expect_err("bad");
         assert!(message("p99=50ms").contains("form p99<50ms"));
-        assert!(message("p98<50ms").contains("unknown figure"));
+        assert!(message("p98<50ms").contains("unknown metric"));
         assert!(message("p99<50").contains("unit"));
-        assert!(message("tps<50").contains("what is searched for"));
+        assert!(message("tps<50").contains("cannot be used in --sla"));
         assert!(message("failed<1").contains("percentage"));
     }
 }

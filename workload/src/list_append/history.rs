@@ -1,4 +1,4 @@
-//! What the clients of a run did and saw, as a value and as a file.
+//! The history of a list-append run and its JSON file format.
 
 use std::collections::BTreeMap;
 use std::io::{BufReader, BufWriter, Write};
@@ -8,20 +8,20 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
 
-/// A finished run; `accordd sim check` judges its file.
+/// All operations of a finished run. `accordd sim check` verifies the saved file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct History {
     pub ops: Vec<Op>,
-    /// Every list as it was left, by its key; a key that is missing has the empty one.
+    /// Final contents of each list, by key. A missing key means an empty list.
     pub finals: BTreeMap<u32, Vec<u32>>,
 }
 
 /// One transaction of one client.
 ///
-/// *Shape*: `id` is unique, and what the transaction appends. `reads` are lists as they were before its own append, empty unless it
-/// was applied. `appends` names each key once.
-/// *Units*: nanoseconds of one monotonic clock; equal times count as overlapping.
+/// `id` is unique and is the value that the transaction appends. `reads` holds the lists as they were before that
+/// append, and is empty unless the transaction was applied. `appends` has no duplicate keys. Times are nanoseconds on
+/// one monotonic clock; equal times count as concurrent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Op {
@@ -34,12 +34,12 @@ pub struct Op {
     pub outcome: Outcome,
     pub reads: Vec<(u32, Vec<u32>)>,
     pub appends: Vec<u32>,
-    /// Why it was not applied, or why nobody knows.
+    /// The error, if the transaction was not applied or its outcome is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }
 
-/// What a client knows of its transaction.
+/// The outcome of a transaction as observed by its client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
@@ -63,7 +63,7 @@ impl History {
 
     /// Reads a history written by [`History::save`].
     ///
-    /// *Errors*: [`Error::History`] with line and column of what cannot be understood.
+    /// *Errors*: [`Error::History`], with the line and column of a parse error.
     pub fn load(path: &Path) -> Result<Self, Error> {
         let fail = |reason: String| Error::History { path: path.to_owned(), reason };
         let file = std::fs::File::open(path).map_err(|error| fail(error.to_string()))?;
@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_history_survives_its_file_and_a_damaged_one_is_refused() {
+    fn history_round_trips_and_a_corrupt_file_is_rejected() {
         let op = Op {
             id: 7,
             client: 1,
@@ -90,11 +90,11 @@ mod tests {
         };
         let history = History { ops: vec![op], finals: BTreeMap::from([(3, vec![5, 6, 7])]) };
         let path = std::env::temp_dir().join(format!("history-{}", std::process::id()));
-        history.save(&path).expect("written");
+        history.save(&path).expect("write the output");
         assert_eq!(History::load(&path).expect("read"), history);
-        std::fs::write(&path, r#"{"ops": [], "finals": {"x": []}}"#).expect("written");
+        std::fs::write(&path, r#"{"ops": [], "finals": {"x": []}}"#).expect("write the output");
         let refused = History::load(&path).expect_err("damaged").to_string();
         assert!(refused.contains("line 1"), "{refused}");
-        std::fs::remove_file(&path).expect("removed");
+        std::fs::remove_file(&path).expect("remove test files");
     }
 }

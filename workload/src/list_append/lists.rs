@@ -1,10 +1,11 @@
-//! Which lists are in use: a few at a time, so that transactions meet, and none for ever, so that reads stay short.
+//! Chooses the active lists. Few are active at once so that transactions conflict, and full lists are retired so that
+//! reads stay small.
 
 use std::sync::{Mutex, PoisonError};
 
 use crate::random::{Purpose, Random};
 
-/// Keys one transaction touches at most.
+/// Maximum number of keys per transaction.
 const TOUCHED_MAX: u64 = 3;
 
 /// Lists in use, and how often each was appended to.
@@ -20,9 +21,7 @@ struct InUse {
     next: u32,
 }
 
-/// What a transaction is to do.
-///
-/// *Shape*: one to three keys, each read, appended to, or both.
+/// The operations of a transaction: one to three keys, each read, appended to, or both.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Plan {
     pub(super) reads: Vec<u32>,
@@ -35,7 +34,7 @@ impl Lists {
         Self { inner: Mutex::new(InUse { keys, next: count }), appends_max }
     }
 
-    /// Draws the transaction of this number.
+    /// Generates the plan of transaction `id`.
     pub(super) fn plan(&self, seed: u64, id: u32) -> Plan {
         let mut random = Random::new(seed, u64::from(id), Purpose::Keys);
         let mut in_use = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
@@ -68,7 +67,7 @@ impl Lists {
 }
 
 impl InUse {
-    /// A list that has its fill makes room for a new one.
+    /// Counts an append, and replaces the list with a new key after `appends_max` appends.
     fn count_append(&mut self, place: usize, appends_max: u32) {
         self.keys[place].1 += 1;
         if self.keys[place].1 >= appends_max {

@@ -1,10 +1,10 @@
-//! List-append: transactions read whole lists and append their own number, so that every answer can be judged exactly.
+//! List-append: transactions read whole lists and append their own id, so the reads reveal the execution order.
 //!
-//! *Source*: Kingsbury and Alvaro, "Elle".
+//! The method is from Kingsbury and Alvaro, "Elle" (VLDB 2020).
 
 mod history;
 mod lists;
-mod seat;
+mod rotation;
 mod statement;
 
 use std::collections::BTreeMap;
@@ -16,37 +16,37 @@ use client::{Class, Connection, RequestOptions, Session, SessionOptions};
 use tokio::task::JoinSet;
 
 use crate::error::Error;
-use crate::insist::{Harmless, insist};
 use crate::keyspace::create_keyspace;
 use crate::outcome::{Failure, FailureClass};
+use crate::retry::{Idempotent, send_with_retry};
 use lists::{Lists, Plan};
-use seat::Seat;
+use rotation::RotatingConnection;
 
 pub use history::{History, Op, Outcome};
 
-/// Lists read by one transaction at the end.
-const CLOSING_KEYS: usize = 32;
-/// How long the cluster has to answer a closing read.
-const CLOSING_PATIENCE: Duration = Duration::from_secs(60);
-const CLOSING_PAUSE: Duration = Duration::from_millis(100);
+/// Number of lists per transaction in the final reads.
+const FINAL_READ_KEYS: usize = 32;
+/// How long each final read is retried.
+const FINAL_READ_TIMEOUT: Duration = Duration::from_secs(60);
+const FINAL_READ_BACKOFF: Duration = Duration::from_millis(100);
 
-/// What to run, and where.
+/// Options of a list-append run.
 #[derive(Debug, Clone)]
 pub struct Options {
     /// Client ports as `host:port`.
     pub contacts: Vec<String>,
     pub keyspace: String,
     pub clients: u32,
-    /// Lists in use at any time: the fewer, the more transactions meet.
+    /// Number of active lists. Fewer lists cause more conflicts.
     pub lists: u32,
-    /// Appends after which a list makes room for a new one.
+    /// Number of appends after which a list is replaced by a new one.
     pub appends_max: u32,
     /// Pause of a client after each transaction.
     pub pause: Duration,
     pub seed: u64,
 }
 
-/// A running load. Dropping it ends its clients and forgets what they did.
+/// A running workload. Dropping it aborts the clients and discards the history.
 #[derive(Debug)]
 pub struct Load {
     shared: Arc<Shared>,
@@ -66,15 +66,15 @@ struct Shared {
 }
 
 impl Load {
-    /// Creates keyspace and table if they are not there, and starts the clients; must be called inside a tokio runtime.
+    /// Creates the keyspace and table if needed and starts the clients. Must be called inside a tokio runtime.
     ///
-    /// *Errors*: [`Error::Connect`], [`Error::Statement`].
+    /// *Errors*: [`Error::Connect`], [`Error::Statement`], [`Error::SchemaDisagreement`].
     pub async fn start(options: Options) -> Result<Self, Error> {
         let session = Session::connect(SessionOptions::new(options.contacts.clone())).await.map_err(Error::Connect)?;
         let keyspace = create_keyspace(&options.keyspace, 3);
-        insist(&session, Harmless::Query(&keyspace), "create keyspace").await?;
+        send_with_retry(&session, Idempotent::Query(&keyspace), "create keyspace").await?;
         let table = statement::create_table(&options.keyspace);
-        insist(&session, Harmless::Query(&table), "create table").await?;
+        send_with_retry(&session, Idempotent::Query(&table), "create table").await?;
         let shared = Arc::new(Shared {
             lists: Lists::new(options.lists, options.appends_max),
             options,
@@ -90,7 +90,7 @@ impl Load {
         Ok(Self { shared, clients })
     }
 
-    /// Now, on the clock of the history.
+    /// Returns the current time on the history's clock, in nanoseconds.
     pub fn now(&self) -> u64 {
         self.shared.now()
     }
@@ -100,20 +100,22 @@ impl Load {
         self.shared.applied.load(Ordering::Relaxed)
     }
 
-    /// Runs one transaction more, at one node, and returns as soon as its outcome is known.
+    /// Runs one additional transaction on `node` and returns its outcome.
     ///
     /// *Errors*: [`Error::Connect`] if the node cannot be reached.
     pub async fn run_one(&self, node: usize) -> Result<Outcome, Error> {
-        let connection = seat::connect(&self.shared.options.contacts[node]).await.map_err(Error::Connect)?;
+        let connection = rotation::connect(&self.shared.options.contacts[node]).await.map_err(Error::Connect)?;
         let id = self.shared.take_id();
         let plan = self.shared.lists.plan(self.shared.options.seed, id);
         Ok(self.shared.issue(self.shared.options.clients, node, &connection, id, plan).await)
     }
 
-    /// Ends the clients, reads every list at every node, and returns all that was seen.
+    /// Stops the clients, reads every list through every node and returns the history.
     ///
-    /// The closing reads are part of the history, so replicas that differ are an anomaly in it.
-    /// *Errors*: [`Error::Refused`] if the server found fault with a statement; [`Error::Closing`] if a list cannot be read.
+    /// The final reads are part of the history, so diverged replicas show up as an anomaly.
+    ///
+    /// *Errors*: [`Error::Refused`] if the server rejected a statement as invalid; [`Error::Closing`] if a list cannot
+    /// be read.
     pub async fn finish(mut self) -> Result<History, Error> {
         self.shared.is_over.store(true, Ordering::Relaxed);
         while let Some(ended) = self.clients.join_next().await {
@@ -121,7 +123,7 @@ impl Load {
         }
         let mut finals = BTreeMap::new();
         for node in 0..self.shared.options.contacts.len() {
-            for keys in self.shared.lists.all().chunks(CLOSING_KEYS) {
+            for keys in self.shared.lists.all().chunks(FINAL_READ_KEYS) {
                 finals.extend(self.shared.read_at(node, keys).await?);
             }
         }
@@ -134,9 +136,9 @@ impl Load {
 }
 
 async fn run_client(shared: Arc<Shared>, client: u32) {
-    let mut seat = Seat::new(client);
+    let mut rotating = RotatingConnection::new(client);
     while !shared.is_over.load(Ordering::Relaxed) {
-        let Some((node, connection)) = seat.take(&shared.options.contacts).await else { continue };
+        let Some((node, connection)) = rotating.take(&shared.options.contacts).await else { continue };
         let id = shared.take_id();
         let plan = shared.lists.plan(shared.options.seed, id);
         shared.issue(client, node, &connection, id, plan).await;
@@ -153,7 +155,7 @@ impl Shared {
         self.next_id.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Sends a transaction, once, and notes what became of it.
+    /// Sends a transaction without retrying and records it in the history.
     async fn issue(&self, client: u32, node: usize, connection: &Connection, id: u32, plan: Plan) -> Outcome {
         let text = statement::text(&self.options.keyspace, &plan, id);
         let invoke = self.now();
@@ -179,11 +181,11 @@ impl Shared {
         outcome
     }
 
-    /// Reads some lists at one node, again and again until it answers.
+    /// Reads lists through `node`, retrying until the read succeeds or the timeout expires.
     async fn read_at(&self, node: usize, keys: &[u32]) -> Result<Vec<(u32, Vec<u32>)>, Error> {
         let began = Instant::now();
-        while began.elapsed() < CLOSING_PATIENCE {
-            if let Ok(connection) = seat::connect(&self.options.contacts[node]).await {
+        while began.elapsed() < FINAL_READ_TIMEOUT {
+            if let Ok(connection) = rotation::connect(&self.options.contacts[node]).await {
                 let plan = Plan { reads: keys.to_vec(), appends: Vec::new() };
                 let outcome = self.issue(self.options.clients, node, &connection, self.take_id(), plan).await;
                 let ops = self.ops.lock().unwrap_or_else(PoisonError::into_inner);
@@ -191,8 +193,8 @@ impl Shared {
                     return Ok(last.reads.clone());
                 }
             }
-            tokio::time::sleep(CLOSING_PAUSE).await;
+            tokio::time::sleep(FINAL_READ_BACKOFF).await;
         }
-        Err(Error::Closing { node: self.options.contacts[node].clone(), waited: CLOSING_PATIENCE })
+        Err(Error::Closing { node: self.options.contacts[node].clone(), waited: FINAL_READ_TIMEOUT })
     }
 }

@@ -1,4 +1,4 @@
-//! The words of a transaction, and the lists in its answer.
+//! Builds list-append CQL statements and decodes their results.
 
 use std::fmt::Write;
 
@@ -12,7 +12,7 @@ pub(super) fn create_table(keyspace: &str) -> String {
     )
 }
 
-/// The transaction that does what is planned; it appends `element`.
+/// Returns the CQL transaction for `plan`, appending `element`.
 pub(super) fn text(keyspace: &str, plan: &Plan, element: u32) -> String {
     let mut text = String::from("BEGIN TRANSACTION ");
     for (at, key) in plan.reads.iter().enumerate() {
@@ -28,9 +28,9 @@ pub(super) fn text(keyspace: &str, plan: &Plan, element: u32) -> String {
     text + "COMMIT TRANSACTION"
 }
 
-/// The lists that were read, in the order of the plan.
+/// Decodes the lists that were read, in plan order.
 ///
-/// *Errors*: an answer that is not one row of so many lists of transaction numbers.
+/// *Errors*: the response is not a row of lists of transaction ids.
 pub(super) fn lists(plan: &Plan, response: &Response) -> Result<Vec<(u32, Vec<u32>)>, Error> {
     if plan.reads.is_empty() {
         return Ok(Vec::new());
@@ -41,14 +41,14 @@ pub(super) fn lists(plan: &Plan, response: &Response) -> Result<Vec<(u32, Vec<u3
     plan.reads.iter().enumerate().map(read).collect()
 }
 
-/// A list<bigint> on the wire: a count, then each element behind its length.
+/// Decodes a `list<bigint>`: an element count followed by length-prefixed elements.
 fn list(bytes: &[u8]) -> Result<Vec<u32>, Error> {
-    let strange = || Error::Value { wanted: "list of transaction numbers", length: bytes.len() };
-    let (_count, mut rest) = bytes.split_first_chunk::<4>().ok_or_else(strange)?;
+    let malformed = || Error::Value { wanted: "list of transaction numbers", length: bytes.len() };
+    let (_count, mut rest) = bytes.split_first_chunk::<4>().ok_or_else(malformed)?;
     let mut elements = Vec::new();
     while let Some((_length, after)) = rest.split_first_chunk::<4>() {
-        let (element, after) = after.split_first_chunk::<8>().ok_or_else(strange)?;
-        elements.push(u32::try_from(decode_bigint(element)?).map_err(|_| strange())?);
+        let (element, after) = after.split_first_chunk::<8>().ok_or_else(malformed)?;
+        elements.push(u32::try_from(decode_bigint(element)?).map_err(|_| malformed())?);
         rest = after;
     }
     Ok(elements)

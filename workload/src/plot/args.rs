@@ -8,37 +8,38 @@ use clap::ValueEnum;
 /// Options of `workload plot`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct PlotArgs {
-    /// Reports of runs in JSON; NAME=FILE gives the curve of a file its name.
+    /// JSON run reports. Use NAME=FILE to label a file's curve.
     #[arg(required = true, value_name = "RESULT.json")]
     pub results: Vec<Source>,
-    /// What to draw.
+    /// Kind of plot.
     #[arg(long, value_enum)]
-    pub kind: Picture,
-    /// Where to write it; the ending decides: .svg, or .html with values under the pointer and curves that can be hidden.
+    pub kind: PlotKind,
+    /// Output file: .svg, or .html for an interactive page with tooltips and curves that can be hidden.
     #[arg(short, long, value_name = "FILE")]
     pub out: PathBuf,
-    /// Latency from the intended start (response) or from the moment of sending (service); response where all runs have it.
+    /// Measure latency from the scheduled start (response) or from sending (service). Defaults to response if all runs
+    /// have it.
     #[arg(long, value_enum)]
     pub latency: Option<Latency>,
-    /// Which latency stands for a run.
+    /// Latency statistic to plot for each run.
     #[arg(long, value_enum, default_value_t = Stat::Mean)]
     pub stat: Stat,
     /// Logarithmic axis for latencies.
     #[arg(long)]
     pub log: bool,
-    /// Heading of the picture, instead of what it shows.
+    /// Title to use instead of the default.
     #[arg(long)]
     pub title: Option<String>,
 }
 
 impl PlotArgs {
-    /// Draws the results as `kind` into `out`, everything else by default.
-    pub(crate) fn new(results: Vec<Source>, kind: Picture, out: PathBuf) -> Self {
+    /// Returns default options for plotting `results` to `out`.
+    pub(crate) fn new(results: Vec<Source>, kind: PlotKind, out: PathBuf) -> Self {
         Self { results, kind, out, latency: None, stat: Stat::Mean, log: false, title: None }
     }
 }
 
-/// A file, and what its run is to be called.
+/// A report file and an optional label for its curve.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Source {
     pub name: Option<String>,
@@ -49,7 +50,7 @@ impl FromStr for Source {
     type Err = std::convert::Infallible;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        // A slash before the sign means that the sign is part of a path.
+        // An `=` that follows a slash is part of the path.
         Ok(
             match text
                 .split_once('=')
@@ -62,29 +63,29 @@ impl FromStr for Source {
     }
 }
 
-/// The pictures.
+/// The kinds of plot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Picture {
+pub enum PlotKind {
     /// Throughput and latency (or journal segments) over the time of a run.
     Timeline,
-    /// Throughput over the number of clients, one run a point.
+    /// Throughput against the number of clients, one point per run.
     Threads,
-    /// Latency over throughput, one run a point.
+    /// Latency against throughput, one point per run.
     TputLatency,
-    /// Throughput, latency, fast path and failures over the skew, one run a point.
+    /// Throughput, latency, fast-path share and failures against skew, one point per run.
     Zipf,
-    /// Which share of the transactions was answered by when.
+    /// Cumulative latency distribution.
     Cdf,
 }
 
-/// What a latency is counted from.
+/// The starting point from which latency is measured.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Latency {
     Response,
     Service,
 }
 
-/// A number that stands for many latencies.
+/// A summary statistic of latency.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Stat {
     Mean,

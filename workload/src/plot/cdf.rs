@@ -1,18 +1,16 @@
-//! Which share of the transactions was answered by when, with the slowest ones spread out.
+//! Plots the cumulative latency distribution on an axis that expands the tail.
 
 use crate::histogram::Latencies;
 use crate::plot::features::{Group, grouped};
-use crate::plot::figure::{Axis, Curve, Figure, Line, Look, Panel, Point};
+use crate::plot::figure::{Axis, Curve, CurveStyle, Figure, Line, Panel, Point};
 use crate::plot::measure::Measure;
 use crate::plot::result::{RunResult, Times};
 use crate::plot::ruler::Scale;
 
-/// Points from one nine to the next.
+/// Points per decade of the tail, for example between 99 % and 99.9 %.
 const POINTS_PER_NINE: u32 = 24;
 
-/// A curve for every run, or for every type of a single run.
-///
-/// *Errors*: the reason in words, if a histogram is missing or cannot be read.
+/// Plots one curve per run, or one per transaction type for a single run. Fails if a histogram is missing or malformed.
 pub(crate) fn cdf<'a>(runs: &'a [RunResult], measure: Measure) -> Result<Figure, String> {
     let (groups, subtitle) = grouped(runs, &[]);
     let named: Vec<(String, Vec<Option<&'a Times>>)> = match runs {
@@ -35,14 +33,10 @@ pub(crate) fn cdf<'a>(runs: &'a [RunResult], measure: Measure) -> Result<Figure,
             latencies.add(&Latencies::decoded(text)?);
         }
         let name = if name.is_empty() { "all transactions".to_owned() } else { name };
-        curves.push(Curve { name, look: Look::Plain, ink: at });
+        curves.push(Curve { name, style: CurveStyle::Plain, palette_index: at });
         lines.push(Line { curve: at, points: points(&latencies) });
     }
-    let y = Axis {
-        label: "Share of successful transactions answered by then".to_owned(),
-        scale: Scale::Nines,
-        from_zero: true,
-    };
+    let y = Axis { label: "Percentile of successful transactions".to_owned(), scale: Scale::Nines, from_zero: true };
     let name = measure.time_name();
     let label = format!("{}{} (ms)", name[..1].to_uppercase(), &name[1..]);
     Ok(Figure {
@@ -52,11 +46,11 @@ pub(crate) fn cdf<'a>(runs: &'a [RunResult], measure: Measure) -> Result<Figure,
         panels: vec![Panel { y, lines, remark: String::new() }],
         curves,
         shade: None,
-        note: "The vertical axis gives every further nine the same room.".to_owned(),
+        note: "The vertical axis spaces 90 %, 99 %, 99.9 % and so on equally.".to_owned(),
     })
 }
 
-/// Quantiles at even steps along the nines, up to what the number of transactions can tell.
+/// Returns quantiles evenly spaced on the tail axis, up to the highest that the sample count can resolve.
 fn points(latencies: &Latencies) -> Vec<Point> {
     let count = latencies.count();
     let steps = (count as f64).log10() * f64::from(POINTS_PER_NINE);

@@ -1,14 +1,14 @@
-//! What runs differ in names their curves; what they have in common is said once.
+//! Groups runs into curves. Parameters that differ label the curves; common parameters form the subtitle.
 
 use std::cmp::Ordering;
 
 use crate::plot::result::RunResult;
 use crate::plot::ruler::number;
 
-/// Something that was chosen for a run.
+/// A parameter of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Feature {
-    /// The reader's own name for it.
+    /// The label given as `NAME=FILE`.
     Name,
     Workload,
     Mix,
@@ -39,7 +39,7 @@ impl Feature {
         Self::Version,
     ];
 
-    /// Whether it is worth words only where runs differ in it.
+    /// Whether the parameter is shown only when it differs between runs.
     fn is_minor(self) -> bool {
         matches!(self, Self::Contacts | Self::Replication | Self::Statements | Self::Version)
     }
@@ -81,7 +81,7 @@ impl Feature {
         }
     }
 
-    /// By number where there is one, else by who came first on the command line.
+    /// Orders runs by this parameter: numerically if possible, otherwise by position on the command line.
     fn order(self, runs: &[RunResult], one: &RunResult, other: &RunResult) -> Ordering {
         if let (Some(one), Some(other)) = (self.number(one), self.number(other)) {
             return one.total_cmp(&other);
@@ -91,7 +91,7 @@ impl Feature {
     }
 }
 
-/// A mix of one type is that type.
+/// Formats a mix. A mix with one type is shown as that type's name.
 fn mix(text: &str) -> String {
     match text.split_once('=') {
         Some((only, weight)) if !weight.contains('=') => only.to_owned(),
@@ -102,12 +102,13 @@ fn mix(text: &str) -> String {
 /// Runs that belong to one curve.
 #[derive(Debug)]
 pub(crate) struct Group<'a> {
-    /// What sets it apart; empty if there is no other.
+    /// The parameters that distinguish this group; empty if it is the only group.
     pub(crate) name: String,
     pub(crate) runs: Vec<&'a RunResult>,
 }
 
-/// Puts together the runs that differ in nothing, or only in what lies `along` a curve; and says what all have in common.
+/// Groups runs that differ only in the parameters `along`. Also returns a description of the parameters common to all
+/// runs.
 pub(crate) fn grouped<'a>(runs: &'a [RunResult], along: &[Feature]) -> (Vec<Group<'a>>, String) {
     let is_varied = |feature: &Feature| runs.windows(2).any(|pair| feature.text(&pair[0]) != feature.text(&pair[1]));
     let (varied, common): (Vec<_>, Vec<_>) =
@@ -158,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_the_reader_keep_the_order_of_the_command_line() {
+    fn user_labels_keep_command_line_order() {
         let named = |name: &str| RunResult { name: Some(name.to_owned()), ..run("a=1,b=2", 1.0, 1.0) };
         let runs = [named("before"), named("after")];
         let (groups, common) = grouped(&runs, &[]);

@@ -1,35 +1,35 @@
-//! A picture as a value: what it says, before anybody thinks of pixels.
+//! The data model of a plot, independent of pixel layout.
 
 use crate::plot::ruler::{Scale, rounded};
 
-/// Panels above each other that share the horizontal axis.
+/// Vertically stacked panels that share the horizontal axis.
 #[derive(Debug, Clone)]
 pub(crate) struct Figure {
     pub(crate) title: String,
-    /// What all the runs have in common.
+    /// Parameters common to all runs.
     pub(crate) subtitle: String,
     pub(crate) x: Axis,
     pub(crate) panels: Vec<Panel>,
-    /// In the order of the legend.
+    /// Curves in legend order.
     pub(crate) curves: Vec<Curve>,
-    /// Span of x that was not measured, and its name.
+    /// Start, end and label of a shaded x range, used for the warm-up.
     pub(crate) shade: Option<(f64, f64, &'static str)>,
-    /// How to read it, below the picture.
+    /// Caption below the plot.
     pub(crate) note: String,
 }
 
-/// What is written at an axis and how values lie along it.
+/// The label and scale of an axis.
 #[derive(Debug, Clone)]
 pub(crate) struct Axis {
-    /// With its unit in brackets.
+    /// The label, with the unit in parentheses.
     pub(crate) label: String,
     pub(crate) scale: Scale,
-    /// Whether 0 belongs to it whatever the values are; a logarithmic axis has none.
+    /// Whether the axis always includes 0. Ignored for a logarithmic scale.
     pub(crate) from_zero: bool,
 }
 
 impl Axis {
-    /// A value on it, without its unit.
+    /// Formats a value on this axis for a tooltip.
     pub(crate) fn value_text(&self, value: f64) -> String {
         match self.scale {
             Scale::Linear | Scale::Log => rounded(value),
@@ -42,7 +42,7 @@ impl Axis {
 pub(crate) struct Panel {
     pub(crate) y: Axis,
     pub(crate) lines: Vec<Line>,
-    /// A finding, written above the panel.
+    /// Summary text shown above the panel.
     pub(crate) remark: String,
 }
 
@@ -50,13 +50,13 @@ pub(crate) struct Panel {
 #[derive(Debug, Clone)]
 pub(crate) struct Curve {
     pub(crate) name: String,
-    pub(crate) look: Look,
-    /// Which colour and mark, see [`ink`](crate::plot::ink).
-    pub(crate) ink: usize,
+    pub(crate) style: CurveStyle,
+    /// Palette index, see [`palette`](crate::plot::palette).
+    pub(crate) palette_index: usize,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Look {
+pub(crate) enum CurveStyle {
     /// Points with marks, joined by straight lines.
     Marked,
     /// A line alone, for points too dense to mark.
@@ -77,7 +77,7 @@ pub(crate) struct Line {
 pub(crate) struct Point {
     pub(crate) x: f64,
     pub(crate) y: f64,
-    /// Lowest and highest of what `y` is the mean of.
+    /// Minimum and maximum of the values averaged into `y`.
     pub(crate) low: f64,
     pub(crate) high: f64,
 }

@@ -1,16 +1,16 @@
-//! A figure as one page: the same SVG, and a script that tells values and hides curves. Nothing is loaded from anywhere.
+//! Renders a figure as a self-contained HTML page: the SVG plus a script for tooltips and hiding curves.
 
 use serde::Serialize;
 
-use crate::plot::figure::{Figure, Look, Point};
-use crate::plot::ink;
+use crate::plot::figure::{CurveStyle, Figure, Point};
 use crate::plot::layout::{Area, Layout};
+use crate::plot::palette;
 use crate::plot::svg::{self, escaped, tenths};
 
 const SCRIPT: &str = include_str!("page.js");
 const STYLE: &str = include_str!("page.css");
 
-/// What the script knows of the figure.
+/// Figure data embedded for the page script.
 #[derive(Serialize)]
 struct Data<'a> {
     x: &'a str,
@@ -19,23 +19,23 @@ struct Data<'a> {
     panels: Vec<Vec<Spot>>,
 }
 
-/// A point that can be pointed at: curve, place in pixels, and both values as text.
+/// A tooltip target: curve index, pixel coordinates and formatted x and y values.
 type Spot = (usize, f64, f64, String, String);
 
-/// The whole page.
+/// Renders the HTML document.
 pub(crate) fn document(figure: &Figure) -> String {
     let layout = Layout::new(figure);
     let data = Data {
         x: &figure.x.label,
-        curves: figure.curves.iter().map(|curve| (curve.name.as_str(), ink::colour(curve.ink))).collect(),
+        curves: figure.curves.iter().map(|curve| (curve.name.as_str(), palette::colour(curve.palette_index))).collect(),
         panels: layout.areas.iter().map(|area| spots(&layout, area)).collect(),
     };
-    // Texts and finite numbers: nothing in it can fail to be written. No name in it may end the script it stands in.
+    // Serialising strings and numbers cannot fail. Escape `<` so that a label cannot close the script element.
     let data = serde_json::to_string(&data).unwrap_or_default().replace('<', "\\u003c");
-    let (title, picture) = (escaped(&figure.title), svg::draw(&layout));
+    let (title, image) = (escaped(&figure.title), svg::draw(&layout));
     format!(
         "<!DOCTYPE html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n<title>{title}</title>\n<style>\n{STYLE}</style>\n\
-         </head>\n<body>\n<figure>\n{picture}<div id=\"tip\" hidden></div>\n</figure>\n\
+         </head>\n<body>\n<figure>\n{image}<div id=\"tip\" hidden></div>\n</figure>\n\
          <script>\nconst figure = {data};\n{SCRIPT}</script>\n</body>\n</html>\n"
     )
 }
@@ -45,6 +45,6 @@ fn spots(layout: &Layout<'_>, area: &Area<'_>) -> Vec<Spot> {
         let (x, y) = (tenths(layout.x_at(point.x)), tenths(area.y_at(point.y)));
         (curve, x, y, layout.figure.x.value_text(point.x), area.panel.y.value_text(point.y))
     };
-    let lines = area.panel.lines.iter().filter(|line| layout.figure.curves[line.curve].look != Look::Band);
+    let lines = area.panel.lines.iter().filter(|line| layout.figure.curves[line.curve].style != CurveStyle::Band);
     lines.flat_map(|line| line.points.iter().map(move |point| spot(line.curve, point))).collect()
 }

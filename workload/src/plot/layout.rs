@@ -1,18 +1,18 @@
-//! Pixels: where everything of a figure lies. Nothing is drawn here.
+//! Computes the pixel positions of a figure's elements.
 
-use crate::plot::figure::{Figure, Line, Look, Panel};
+use crate::plot::figure::{CurveStyle, Figure, Line, Panel};
 use crate::plot::ruler::Ruler;
 
 pub(crate) const WIDTH: f64 = 960.0;
-/// Where titles and legend begin.
+/// Left margin of the titles and legend.
 pub(crate) const MARGIN: f64 = 28.0;
 const RIGHT: f64 = 32.0;
 const LEFT_MIN: f64 = 56.0;
-/// Heights of the areas that hold the lines, by the number of panels.
+/// Panel height for figures with one, two, three, and four or more panels.
 const HEIGHTS: [f64; 4] = [420.0, 250.0, 190.0, 160.0];
-/// Room above a panel for its label.
+/// Space above a panel for its label.
 const HEAD: f64 = 44.0;
-/// Room below the last panel for numbers and label.
+/// Space below the last panel for tick labels and the axis label.
 const FOOT: f64 = 56.0;
 
 pub(crate) const TITLE_SIZE: f64 = 20.0;
@@ -20,28 +20,28 @@ pub(crate) const TEXT_SIZE: f64 = 13.0;
 pub(crate) const TICK_SIZE: f64 = 12.0;
 const LINE_HEIGHT: f64 = 18.0;
 const KEY_HEIGHT: f64 = 22.0;
-/// Length of the sample before a name in the legend, with the gap behind it.
+/// Width of the line sample in a legend entry, including the gap before the name.
 pub(crate) const KEY_SAMPLE: f64 = 36.0;
 const KEY_GAP: f64 = 22.0;
 
-/// A figure with its places.
+/// A figure and the positions of its elements.
 #[derive(Debug)]
 pub(crate) struct Layout<'a> {
     pub(crate) figure: &'a Figure,
     pub(crate) left: f64,
-    /// Room for marks between the ends of the horizontal axis and its first and last value.
+    /// Padding at both ends of the horizontal axis, so that markers fit.
     inset: f64,
     pub(crate) height: f64,
-    /// Lines of text: position of their baseline.
+    /// Baseline and text of each subtitle line.
     pub(crate) subtitle: Vec<(f64, String)>,
     pub(crate) note: Vec<(f64, String)>,
-    /// Left end and middle of each entry of the legend.
+    /// Left edge and vertical centre of each legend entry.
     pub(crate) keys: Vec<(f64, f64)>,
     pub(crate) x: Ruler,
     pub(crate) areas: Vec<Area<'a>>,
 }
 
-/// Where the lines of a panel go.
+/// The plotting area of a panel.
 #[derive(Debug)]
 pub(crate) struct Area<'a> {
     pub(crate) panel: &'a Panel,
@@ -74,7 +74,7 @@ impl<'a> Layout<'a> {
         let x = Ruler::new(&figure.x, points.map(|point| point.x), 10, false);
         let note = lines(&figure.note, text_width, top + FOOT + 14.0);
         let height = top + FOOT + LINE_HEIGHT * note.len() as f64 + 8.0;
-        let inset = if figure.curves.iter().any(|curve| curve.look == Look::Marked) { 10.0 } else { 0.0 };
+        let inset = if figure.curves.iter().any(|curve| curve.style == CurveStyle::Marked) { 10.0 } else { 0.0 };
         Self { figure, left, inset, height, subtitle, note, keys, x, areas }
     }
 
@@ -86,7 +86,7 @@ impl<'a> Layout<'a> {
         self.x_of(self.x.place(value))
     }
 
-    /// Pixels of a place from 0 to 1.
+    /// Converts an axis position between 0 and 1 to pixels.
     pub(crate) fn x_of(&self, place: f64) -> f64 {
         self.left + self.inset + place * (self.right() - self.left - 2.0 * self.inset)
     }
@@ -108,11 +108,11 @@ impl Area<'_> {
 
 /// All values of y that a line shows.
 fn extent<'a>(figure: &Figure, line: &'a Line) -> impl Iterator<Item = f64> + 'a {
-    let has_spans = figure.curves[line.curve].look != Look::Plain;
+    let has_spans = figure.curves[line.curve].style != CurveStyle::Plain;
     line.points.iter().flat_map(move |point| if has_spans { [point.low, point.high] } else { [point.y; 2] })
 }
 
-/// Places of the legend's entries, in as many rows as they need, and where the last row ends.
+/// Lays out the legend in rows. Returns the entry positions and the bottom of the last row.
 fn keys(figure: &Figure, top: f64) -> (Vec<(f64, f64)>, f64) {
     let (mut x, mut row) = (MARGIN, top);
     let mut places = Vec::new();
@@ -127,7 +127,7 @@ fn keys(figure: &Figure, top: f64) -> (Vec<(f64, f64)>, f64) {
     (places, row + KEY_HEIGHT / 2.0)
 }
 
-/// A text cut at spaces into lines no wider than `width`, with their baselines from `first` on.
+/// Word-wraps `text` to `width`. Returns each line with its baseline, starting at `first`.
 fn lines(text: &str, width: f64, first: f64) -> Vec<(f64, String)> {
     let mut lines: Vec<String> = Vec::new();
     for word in text.split(' ').filter(|word| !word.is_empty()) {
@@ -142,16 +142,16 @@ fn lines(text: &str, width: f64, first: f64) -> Vec<(f64, String)> {
     lines.into_iter().enumerate().map(|(at, line)| (first + LINE_HEIGHT * at as f64, line)).collect()
 }
 
-/// Width of a text in pixels, rather too much than too little: which font the reader has is not known.
+/// Estimates text width in pixels. It overestimates because the viewer's font is unknown.
 pub(crate) fn text_width_of(text: &str, size: f64) -> f64 {
     let em: f64 = text.chars().map(char_width).sum();
     em * size * WIDEST
 }
 
-/// How much wider than Helvetica the widest font is that a page falls back to, DejaVu Sans.
+/// Width of the widest fallback font, DejaVu Sans, relative to Helvetica.
 const WIDEST: f64 = 1.14;
 
-/// Width in parts of the size, in Helvetica.
+/// Returns the approximate width of a Helvetica character, in em.
 fn char_width(c: char) -> f64 {
     match c {
         'i' | 'j' | 'l' | '\'' | '|' => 0.23,
@@ -163,7 +163,7 @@ fn char_width(c: char) -> f64 {
         'W' | '%' | '@' => 0.95,
         'A'..='Z' => 0.66,
         _ if (c as u32) < 0x2e80 => 0.57,
-        // Chinese, Japanese and Korean fill a square.
+        // CJK characters are one em wide.
         _ => 1.0,
     }
 }

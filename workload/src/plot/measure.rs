@@ -1,4 +1,4 @@
-//! Which latency of a run is drawn.
+//! Selects the latency statistic to plot.
 
 use crate::plot::args::{Latency, PlotArgs, Stat};
 use crate::plot::figure::Axis;
@@ -19,7 +19,7 @@ impl Measure {
         Self { latency, stat: args.stat, is_log: args.log }
     }
 
-    /// The times it looks at.
+    /// Returns the selected latency summary: response or service time.
     pub(crate) fn times(self, totals: &Totals) -> Option<&Times> {
         match self.latency {
             Latency::Response => totals.rt.as_ref(),
@@ -27,7 +27,7 @@ impl Measure {
         }
     }
 
-    /// Milliseconds; `None` where nothing succeeded.
+    /// Returns the selected statistic in milliseconds, or `None` if no transaction succeeded.
     pub(crate) fn of(self, run: &RunResult) -> Option<f64> {
         let times = self.times(&run.totals)?;
         let value = match self.stat {
@@ -59,7 +59,7 @@ impl Measure {
         self.axis_of(&format!("{stat} {} (ms)", self.time_name()))
     }
 
-    /// An axis of milliseconds under another name.
+    /// Returns a latency axis with the given label.
     pub(crate) fn axis_of(self, label: &str) -> Axis {
         let scale = if self.is_log { Scale::Log } else { Scale::Linear };
         Axis { label: label.to_owned(), scale, from_zero: true }

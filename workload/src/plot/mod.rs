@@ -1,8 +1,8 @@
-//! Pictures of what runs measured, in the forms in which such figures are usually shown.
+//! Plots run reports.
 //!
-//! Reports are read ([`result`]), grouped into curves ([`features`]) and made into a [`Figure`](figure::Figure) by one file per
-//! picture; [`layout`] finds the pixels, [`svg`] and [`html`] write them. No clock, no chance, no system font is asked, so the same
-//! reports always give the same bytes.
+//! Reports are read ([`result`]), grouped into curves ([`features`]) and turned into a [`Figure`](figure::Figure).
+//! [`layout`] positions the elements, and [`svg`] or [`html`] renders them. Rendering uses no clock, randomness or
+//! system font, so the same reports always produce the same bytes.
 
 use std::path::Path;
 
@@ -15,9 +15,9 @@ mod cdf;
 mod features;
 mod figure;
 mod html;
-mod ink;
 mod layout;
 mod measure;
+mod palette;
 mod points;
 mod result;
 mod ruler;
@@ -25,23 +25,24 @@ mod spans;
 mod svg;
 mod timeline;
 
-pub use args::{Latency, Picture, PlotArgs, Source, Stat};
+pub use args::{Latency, PlotArgs, PlotKind, Source, Stat};
 
-use figure::{Figure, Line, Look, Point};
+use figure::{CurveStyle, Figure, Line, Point};
 use measure::Measure;
 use result::RunResult;
 
-/// A picture that was written.
+/// The report of `workload plot`.
 #[derive(Debug, Clone, Serialize)]
 pub struct PlotReport {
     pub path: String,
-    /// Reports that went into it.
+    /// Number of input reports.
     pub runs: usize,
 }
 
-/// Reads the reports, draws them and writes the file.
+/// Reads the reports and writes the plot.
 ///
-/// *Errors*: [`Error::Usage`] for an ending that is not offered, [`Error::Plot`] for a file that cannot be read, drawn or written.
+/// *Errors*: [`Error::Usage`] for an unsupported file extension; [`Error::Plot`] if a file cannot be read, plotted or
+/// written.
 pub fn plot(args: &PlotArgs) -> Result<PlotReport, Error> {
     let write = writer(&args.out)?;
     let read = |source: &Source| RunResult::read(&source.path, source.name.clone());
@@ -51,16 +52,16 @@ pub fn plot(args: &PlotArgs) -> Result<PlotReport, Error> {
     Ok(PlotReport { path: args.out.display().to_string(), runs: runs.len() })
 }
 
-/// What the ending of the file asks for.
+/// Selects the renderer by file extension.
 fn writer(path: &Path) -> Result<fn(&Figure) -> String, Error> {
-    let ending = path.extension().and_then(|ending| ending.to_str()).map(str::to_lowercase);
-    match ending.as_deref() {
+    let extension = path.extension().and_then(|extension| extension.to_str()).map(str::to_lowercase);
+    match extension.as_deref() {
         Some("svg") => Ok(svg::document),
         Some("html") => Ok(html::document),
         Some("png") => {
             let svg = path.with_extension("svg");
             Err(Error::Usage(format!(
-                "--out {path}: PNG is not offered. Write {svg} and turn it into one: `rsvg-convert --zoom 2 {svg} -o {path}`",
+                "--out {path}: PNG is not supported. Write {svg} and convert it: `rsvg-convert --zoom 2 {svg} -o {path}`",
                 path = path.display(),
                 svg = svg.display()
             )))
@@ -69,23 +70,23 @@ fn writer(path: &Path) -> Result<fn(&Figure) -> String, Error> {
     }
 }
 
-/// *Errors*: the reason in words, if the reports lack what the picture shows.
+/// Builds the requested figure. Fails if the reports lack the data that it needs.
 fn figure(args: &PlotArgs, runs: &[RunResult]) -> Result<Figure, String> {
     let measure = Measure::new(args, runs);
     let mut figure = match args.kind {
-        Picture::Timeline => timeline::timeline(runs, measure),
-        Picture::Threads => points::threads(runs),
-        Picture::TputLatency => points::tput_latency(runs, measure),
-        Picture::Zipf => points::zipf(runs, measure),
-        Picture::Cdf => cdf::cdf(runs, measure)?,
+        PlotKind::Timeline => timeline::timeline(runs, measure),
+        PlotKind::Threads => points::threads(runs),
+        PlotKind::TputLatency => points::tput_latency(runs, measure),
+        PlotKind::Zipf => points::zipf(runs, measure),
+        PlotKind::Cdf => cdf::cdf(runs, measure)?,
     };
     if figure.panels.iter().flat_map(|panel| &panel.lines).all(|line| line.points.is_empty()) {
-        return Err("the reports have nothing that this picture shows".to_owned());
+        return Err("the reports contain no data for this kind of plot".to_owned());
     }
     let has_bar =
-        |line: &Line| figure.curves[line.curve].look == Look::Marked && line.points.iter().any(Point::has_span);
+        |line: &Line| figure.curves[line.curve].style == CurveStyle::Marked && line.points.iter().any(Point::has_span);
     if figure.panels.iter().flat_map(|panel| &panel.lines).any(has_bar) {
-        figure.note = "Bars reach from the lowest to the highest of repeated runs.".to_owned();
+        figure.note = "Bars show the minimum and maximum of repeated runs.".to_owned();
     }
     if let Some(title) = &args.title {
         figure.title.clone_from(title);

@@ -1,10 +1,10 @@
-// `figure` is written above: { x, curves: [[name, colour]], panels: [[[curve, x, y, x as text, y as text]]] }.
+// The page defines `figure`: { x, curves: [[name, colour]], panels: [[[curve, x, y, x text, y text]]] }.
 const svg = document.querySelector("svg");
 const tip = document.getElementById("tip");
 const hidden = new Set();
 const rings = svg.appendChild(document.createElementNS(svg.namespaceURI, "g"));
 
-// An entry of the legend hides its curve and shows it again.
+// Clicking a legend entry toggles its curve.
 for (const key of document.querySelectorAll("[data-key]")) {
   const curve = Number(key.dataset.key);
   const toggle = () => {
@@ -25,7 +25,7 @@ for (const key of document.querySelectorAll("[data-key]")) {
   });
 }
 
-// The point next to the pointer, and all points right above and below it in the same panel.
+// Returns the point nearest to the pointer and all points with the same x in that panel.
 function pointed(x, y) {
   let best = { distance: 60, points: [] };
   for (const panel of figure.panels) {

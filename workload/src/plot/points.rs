@@ -1,31 +1,27 @@
-//! Figures whose every point is a run: `threads`, `tput-latency` and `zipf`.
+//! Plots with one point per run: `threads`, `tput-latency` and `zipf`.
 
 use crate::plot::features::{Feature, Group, grouped};
-use crate::plot::figure::{Axis, Curve, Figure, Line, Look, Panel, Point};
+use crate::plot::figure::{Axis, Curve, CurveStyle, Figure, Line, Panel, Point};
 use crate::plot::measure::Measure;
 use crate::plot::result::RunResult;
 use crate::plot::ruler::Scale;
 
-/// A number of a run, if it has it.
+/// Extracts an optional value from a run.
 type Number<'f> = &'f dyn Fn(&RunResult) -> Option<f64>;
 
-/// Throughput over clients.
-///
-/// *Source*: \[SLIDES\], scalability.
+/// Plots throughput against the number of clients.
 pub(crate) fn threads(runs: &[RunResult]) -> Figure {
     let (groups, common) = grouped(runs, &[Feature::Clients]);
     let clients: Number<'_> = &|run| run.workload.threads;
     Figure {
         title: "Throughput by number of clients".to_owned(),
-        x: linear("Clients, each with one transaction under way"),
+        x: linear("Clients, each with one transaction in flight"),
         panels: vec![panel(throughput(), &groups, clients, clients, &|run| run.totals.tps)],
         ..base(&groups, common, "throughput")
     }
 }
 
-/// Latency over throughput, joined in the order of the load.
-///
-/// *Source*: \[SLIDES\], transaction types.
+/// Plots latency against throughput, connecting the points in order of offered load.
 pub(crate) fn tput_latency(runs: &[RunResult], measure: Measure) -> Figure {
     let (groups, common) = grouped(runs, &[Feature::Rate, Feature::Clients]);
     let load: Number<'_> = &|run| run.workload.rate.or(run.workload.threads);
@@ -37,9 +33,7 @@ pub(crate) fn tput_latency(runs: &[RunResult], measure: Measure) -> Figure {
     }
 }
 
-/// Four panels over the skew.
-///
-/// *Source*: \[SLIDES\], contention.
+/// Plots throughput, latency, fast-path share and failures against the Zipf exponent.
 pub(crate) fn zipf(runs: &[RunResult], measure: Measure) -> Figure {
     let (groups, common) = grouped(runs, &[Feature::Theta]);
     let theta: Number<'_> = &|run| run.workload.theta;
@@ -47,7 +41,7 @@ pub(crate) fn zipf(runs: &[RunResult], measure: Measure) -> Figure {
     let failed = linear("Failed (%)");
     Figure {
         title: "Throughput, latency and failures by skew".to_owned(),
-        x: linear("Zipf exponent theta: 0 is uniform, more is more skewed"),
+        x: linear("Zipf exponent theta (0 is uniform)"),
         panels: vec![
             panel(throughput(), &groups, theta, theta, &|run| run.totals.tps),
             panel(measure.axis(), &groups, theta, theta, &|run| measure.of(run)),
@@ -66,11 +60,11 @@ pub(crate) fn throughput() -> Axis {
     linear("Throughput (successful transactions/s)")
 }
 
-/// What these figures have in common; `alone` names a curve that has no other beside it.
+/// Returns a figure with only a legend and subtitle. `alone` labels the curve if there is just one.
 fn base(groups: &[Group<'_>], common: String, alone: &str) -> Figure {
-    let curve = |(ink, group): (usize, &Group<'_>)| {
+    let curve = |(palette_index, group): (usize, &Group<'_>)| {
         let name = if group.name.is_empty() { alone.to_owned() } else { group.name.clone() };
-        Curve { name, look: Look::Marked, ink }
+        Curve { name, style: CurveStyle::Marked, palette_index }
     };
     Figure {
         title: String::new(),
@@ -89,7 +83,7 @@ fn panel(y: Axis, groups: &[Group<'_>], key: Number<'_>, x: Number<'_>, value: N
     Panel { y, lines: lines.collect(), remark: String::new() }
 }
 
-/// One point for each `key`, in its order: the mean of the runs that share it. Runs that lack a number are left out.
+/// Returns one point per distinct `key`, in key order, averaging repeated runs. Skips runs that lack a value.
 fn points(runs: &[&RunResult], key: Number<'_>, x: Number<'_>, y: Number<'_>) -> Vec<Point> {
     let mut found: Vec<_> = runs.iter().filter_map(|run| Some((key(run)?, x(run)?, y(run)?))).collect();
     found.sort_by(|one, other| one.0.total_cmp(&other.0));

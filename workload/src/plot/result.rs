@@ -1,4 +1,4 @@
-//! A run's JSON report as a plot reads it: whatever the plot at hand does not need may be missing.
+//! Lenient reader for JSON run reports. Fields that the requested plot does not use may be missing.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -7,11 +7,11 @@ use serde::Deserialize;
 
 use crate::error::Error;
 
-/// What a plot can use of a report; see [`RunReport`](crate::RunReport) for the meaning of each field.
+/// The report fields used by plots; see [`RunReport`](crate::RunReport) for their meaning.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct RunResult {
-    /// What the reader calls this run.
+    /// The label given as `NAME=FILE`.
     #[serde(skip)]
     pub(crate) name: Option<String>,
     pub(crate) command: Option<String>,
@@ -43,7 +43,7 @@ pub(crate) struct Workload {
     pub(crate) statements: Option<String>,
     pub(crate) rate: Option<f64>,
     pub(crate) threads: Option<f64>,
-    /// Size against the experiment that the run stands for.
+    /// The sweep's `--scale` factor.
     pub(crate) scale: Option<f64>,
 }
 
@@ -59,7 +59,7 @@ pub(crate) struct Totals {
     pub(crate) paths: BTreeMap<String, f64>,
 }
 
-/// Milliseconds.
+/// Latency statistics in milliseconds.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Times {
@@ -75,18 +75,18 @@ pub(crate) struct Times {
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Sample {
-    /// Its end, in seconds since the start.
+    /// End of the interval, in seconds since the start of the run.
     pub(crate) t_s: f64,
     pub(crate) is_warmup: bool,
     pub(crate) tps: Option<f64>,
     pub(crate) p50: Option<f64>,
     pub(crate) p99: Option<f64>,
-    /// Journal segments of all nodes, where somebody counted them.
+    /// Total journal segments of all nodes, if reported.
     pub(crate) segments: Option<f64>,
 }
 
 impl RunResult {
-    /// *Errors*: [`Error::Plot`] if the file cannot be read or is no report of a run.
+    /// Reads a report. Returns [`Error::Plot`] if the file is unreadable or is not a run report.
     pub(crate) fn read(path: &Path, name: Option<String>) -> Result<Self, Error> {
         let text = std::fs::read_to_string(path).map_err(|error| Error::plot(path, error.to_string()))?;
         let result = Self::parse(&text).map_err(|reason| Error::plot(path, reason))?;
@@ -94,21 +94,21 @@ impl RunResult {
     }
 
     fn parse(text: &str) -> Result<Self, String> {
-        let hint = "a plot needs what `workload … run --format json` prints";
+        let hint = "expected the output of `workload … run --format json`";
         let result: Self = serde_json::from_str(text).map_err(|error| format!("{error}; {hint}"))?;
         match result.command.as_deref() {
             None | Some("run") => {}
             Some(other) => return Err(format!("this is a report of `{other}`; {hint}")),
         }
         if result.totals.tps.is_none() && result.series.is_empty() {
-            return Err(format!("it has neither `totals` nor `series`; {hint}"));
+            return Err(format!("the report has neither `totals` nor `series`; {hint}"));
         }
         Ok(result)
     }
 
-    /// Successes that went through consensus in one round trip, in percent; `None` if none was traced.
+    /// Returns the percentage of traced transactions that took the fast path, or `None` if none was traced.
     ///
-    /// Ephemeral reads take another way, on which there is nothing to decide, and are left out.
+    /// Ephemeral reads are excluded because they do not go through consensus.
     pub(crate) fn fast_percent(&self) -> Option<f64> {
         let paths = &self.totals.paths;
         let decided: f64 = paths.iter().filter(|(path, _)| *path != "ephemeral").map(|(_, count)| count).sum();
@@ -121,13 +121,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_there_or_null_is_no_error() {
-        let result = RunResult::parse(r#"{"totals": {"tps": 5, "rt": null}, "news": [1]}"#).expect("enough");
+    fn missing_null_and_unknown_fields_are_accepted() {
+        let result = RunResult::parse(r#"{"totals": {"tps": 5, "rt": null}, "news": [1]}"#).expect("valid input");
         assert_eq!((result.totals.tps, result.totals.rt.is_none(), result.fast_percent()), (Some(5.0), true, None));
     }
 
     #[test]
-    fn a_file_that_is_no_report_of_a_run_says_so() {
+    fn other_files_are_rejected_with_a_hint() {
         for (text, part) in [
             ("_elapsed___errors", "expected value at line 1"),
             (r#"{"command": "init", "keyspace": "bank"}"#, "a report of `init`"),
@@ -139,8 +139,8 @@ mod tests {
     }
 
     #[test]
-    fn ephemeral_reads_are_no_slow_path() {
+    fn fast_path_share_excludes_ephemeral_reads() {
         let text = r#"{"totals": {"tps": 1, "paths": {"ephemeral": 60, "fast": 38, "medium": 1, "slow": 1}}}"#;
-        assert_eq!(RunResult::parse(text).expect("enough").fast_percent(), Some(95.0));
+        assert_eq!(RunResult::parse(text).expect("valid input").fast_percent(), Some(95.0));
     }
 }

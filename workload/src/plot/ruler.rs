@@ -1,34 +1,34 @@
-//! Where a value lies along an axis, and which values are written beside it.
+//! Axis scaling and tick placement.
 
 use crate::plot::figure::Axis;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Scale {
     Linear,
-    /// For values above 0; what is not lies at the low end.
+    /// Logarithmic. Values of 0 or less are placed at the low end.
     Log,
-    /// For shares below 1: 90 %, 99 % and 99.9 % are equally far apart.
+    /// For quantiles below 1: 90 %, 99 % and 99.9 % are equally spaced.
     Nines,
 }
 
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Tick {
-    /// Place from 0 to 1.
+    /// Position along the axis, from 0 to 1.
     pub(crate) at: f64,
     pub(crate) text: String,
 }
 
-/// An axis with its ends fixed.
+/// An axis with a fixed range and ticks.
 #[derive(Debug, Clone)]
 pub(crate) struct Ruler {
     scale: Scale,
-    /// Ends, on the scale.
+    /// Range of the axis, after applying the scale.
     low: f64,
     high: f64,
     pub(crate) ticks: Vec<Tick>,
 }
 
-/// Shares that [`Scale::Nines`] writes.
+/// Ticks of [`Scale::Nines`].
 const NINES: [(f64, &str); 9] = [
     (0.0, "0 %"),
     (0.5, "50 %"),
@@ -42,7 +42,8 @@ const NINES: [(f64, &str); 9] = [
 ];
 
 impl Ruler {
-    /// An axis for `values` with about `count` ticks. With `whole` it ends at ticks, else where the values end.
+    /// Fits an axis with about `count` ticks to `values`. If `whole` is set, the range is extended to the enclosing
+    /// ticks.
     pub(crate) fn new(axis: &Axis, values: impl Iterator<Item = f64>, count: usize, whole: bool) -> Self {
         let is_usable = |value: &f64| value.is_finite() && (axis.scale != Scale::Log || *value > 0.0);
         let ends = values.filter(is_usable).fold(None, |ends: Option<(f64, f64)>, value| {
@@ -62,20 +63,20 @@ impl Ruler {
         }
     }
 
-    /// Place of a value, from 0 at the low end to 1 at the high end; what is outside lies at an end.
+    /// Maps a value to its position along the axis, clamped to the range 0 to 1.
     pub(crate) fn place(&self, value: f64) -> f64 {
         ((self.scale.forward(value) - self.low) / (self.high - self.low)).clamp(0.0, 1.0)
     }
 
     fn linear(low: f64, high: f64, count: usize, whole: bool) -> Self {
-        // One value alone gets an axis around it: below 100 % rather than above, above 0 rather than below.
+        // Widen an empty range: downwards from 100 (a percentage), otherwise upwards.
         let (low, high) = match high - low {
             span if span > high.abs() * 1e-9 => (low, high),
             _ if high == 100.0 => (90.0, 100.0),
             _ => (low, low + low.abs().max(1.0)),
         };
         let step = step((high - low) / count.max(1) as f64);
-        // A hair of slack, so that an end that is a tick but for rounding counts as one.
+        // The epsilon treats an endpoint within rounding error of a tick as that tick.
         let (first, last) = match whole {
             true => ((low / step + 1e-9).floor(), (high / step - 1e-9).ceil()),
             false => ((low / step - 1e-9).ceil(), (high / step + 1e-9).floor()),
@@ -88,7 +89,7 @@ impl Ruler {
     }
 
     fn log(low: f64, high: f64) -> Self {
-        // Decades from the one that holds `low`, each cut at 1, 2 and 5.
+        // Candidate ticks are 1, 2 and 5 times each power of ten, starting in the decade of `low`.
         let first = low.log10().floor() as i32;
         let marks = (first..first + 40).flat_map(|decade| [1.0, 2.0, 5.0].map(|lead| lead * 10f64.powi(decade)));
         let marks: Vec<f64> = marks.collect();
@@ -121,14 +122,14 @@ impl Scale {
     }
 }
 
-/// The round number at or above `least`: 1, 2, 2.5 or 5 and zeros.
+/// Rounds `least` up to 1, 2, 2.5 or 5 times a power of ten.
 fn step(least: f64) -> f64 {
     let power = 10f64.powi(least.log10().floor() as i32);
     let lead = least / power;
     power * [1.0, 2.0, 2.5, 5.0].into_iter().find(|round| lead <= round * (1.0 + 1e-9)).unwrap_or(10.0)
 }
 
-/// Decimals that a multiple of `step`, a round number, needs.
+/// Returns the decimal places needed to print multiples of the tick spacing `step`.
 fn decimals(step: f64) -> usize {
     let power = (step * (1.0 + 1e-9)).log10().floor();
     let lead = step / 10f64.powf(power);
@@ -153,7 +154,7 @@ pub(crate) fn number(value: f64, decimals: usize) -> String {
     text + rest
 }
 
-/// A measured value: three digits, or all before the point; no zeros at the end.
+/// Formats a value with about three significant digits, keeping all integer digits and trimming trailing zeros.
 pub(crate) fn rounded(value: f64) -> String {
     let text = number(value, [100.0, 10.0, 1.0].iter().filter(|bound| value.abs() < **bound).count());
     if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.').to_owned() } else { text }
@@ -211,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_written_for_people() {
+    fn numbers_are_grouped_and_rounded() {
         assert_eq!((number(1_234_567.0, 0), number(999.5, 1)), ("1,234,567".to_owned(), "999.5".to_owned()));
         assert_eq!((number(-18.54, 1), number(-0.01, 1)), ("−18.5".to_owned(), "0.0".to_owned()));
         let measured = [24_903.4, 123.4, 12.34, 1.234, 0.25, 0.0, 100.0].map(rounded);

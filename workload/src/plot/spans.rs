@@ -2,40 +2,39 @@
 
 use crate::plot::result::Sample;
 
-/// Lengths that means are taken over, in seconds.
+/// Candidate averaging window lengths, in seconds.
 const LENGTHS_S: [f64; 17] =
     [0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0, 15.0, 30.0, 60.0, 120.0, 300.0, 600.0, 900.0, 1800.0, 3600.0];
 
-/// The round length at or above `least_s`.
+/// Rounds `least_s` up to a window length.
 pub(crate) fn length_s(least_s: f64) -> f64 {
-    // A run, and each of its intervals, lasts a little longer than it was told to.
+    // Allow 1 % of slack, because runs and intervals slightly overrun their nominal length.
     let least = least_s * 0.99;
     LENGTHS_S.into_iter().find(|length| *length >= least).unwrap_or(least)
 }
 
-/// `30 s` or `5 min`.
+/// Formats a window length, such as `30 s` or `5 min`.
 pub(crate) fn length_text(length_s: f64) -> String {
     if length_s < 60.0 { format!("{length_s} s") } else { format!("{} min", length_s / 60.0) }
 }
 
-/// A piece of the series and what a number did in it.
+/// Statistics of one metric over one averaging window.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct Span {
     pub(crate) from_s: f64,
     pub(crate) to_s: f64,
-    /// Longer intervals weigh more.
+    /// Mean weighted by interval length.
     pub(crate) mean: f64,
     pub(crate) low: f64,
     pub(crate) high: f64,
 }
 
-/// Reads a number of an interval.
+/// Extracts a metric from one interval.
 pub(crate) type Value = fn(&Sample) -> Option<f64>;
 
-/// Cuts a series, or the end of one, into spans. One that is covered by less than half is left out: it would say little, and
-/// mostly it is what was left when the run had ended.
+/// Splits a series, or a suffix of one, into ordered, non-overlapping windows of `length_s`. Intervals are never split.
 ///
-/// *Shape*: by time, without overlap; at most as fine as the series is.
+/// A window that is less than half covered is omitted as unrepresentative; it is usually the tail of the run.
 pub(crate) fn spans(series: &[Sample], length_s: f64, value: Value) -> Vec<Span> {
     // The first interval is taken to be as long as the second.
     let start_s = match series {
@@ -72,14 +71,14 @@ mod tests {
     }
 
     #[test]
-    fn thirty_minutes_are_cut_as_the_slides_cut_them() {
+    fn thirty_minutes_use_30_second_and_5_minute_windows() {
         assert_eq!((length_s(1800.4 / 60.0), length_s(1800.4 / 6.0)), (30.0, 300.0));
         assert_eq!((length_s(1.002), length_s(1e6) > 3600.0), (1.0, true));
         assert_eq!((length_text(30.0), length_text(300.0)), ("30 s".to_owned(), "5 min".to_owned()));
     }
 
     #[test]
-    fn longer_intervals_weigh_more_and_a_rest_is_left_out() {
+    fn means_are_time_weighted_and_a_short_tail_is_omitted() {
         let series = series(&[(1.0, 10.0), (2.0, 10.0), (4.0, 40.0), (5.0, 6.0), (8.0, 2.0), (8.3, 900.0)]);
         let spans = spans(&series, 4.0, |sample| sample.tps);
         let span = |from_s, to_s, mean, low, high| Span { from_s, to_s, mean, low, high };
@@ -87,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn a_series_that_goes_back_or_stands_still_gives_no_nonsense() {
+    fn non_increasing_timestamps_give_finite_means() {
         let series = series(&[(1.0, 1.0), (1.0, 5.0), (0.5, 7.0), (2.0, 1.0)]);
         assert!(spans(&series, 1.0, |sample| sample.tps).iter().all(|span| span.mean.is_finite()));
         assert!(spans(&[], 1.0, |sample| sample.tps).is_empty());

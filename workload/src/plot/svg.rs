@@ -1,10 +1,10 @@
-//! A figure as SVG text: the same bytes for the same figure.
+//! Renders a figure as deterministic SVG.
 
 use std::fmt::Write;
 
-use crate::plot::figure::{Curve, Figure, Line, Look, Point};
-use crate::plot::ink;
+use crate::plot::figure::{Curve, CurveStyle, Figure, Line, Point};
 use crate::plot::layout::{Area, KEY_SAMPLE, Layout, MARGIN, TEXT_SIZE, TICK_SIZE, TITLE_SIZE, WIDTH};
+use crate::plot::palette;
 
 const FONT: &str = "Helvetica, Arial, 'Liberation Sans', 'DejaVu Sans', sans-serif";
 const TEXT: &str = "#1f2933";
@@ -14,7 +14,7 @@ const BASE: &str = "#9aa5b1";
 const SHADE: &str = "#f3f5f7";
 const SHADE_NAME_WIDTH: f64 = 70.0;
 
-/// The whole document.
+/// Renders the SVG document.
 pub(crate) fn document(figure: &Figure) -> String {
     draw(&Layout::new(figure))
 }
@@ -69,28 +69,29 @@ impl Svg {
         }
     }
 
-    /// A piece of the curve, before its name.
+    /// Draws the line sample of a legend entry.
     fn sample(&mut self, curve: &Curve, x: f64, y: f64) {
         let end = x + KEY_SAMPLE - 8.0;
-        if curve.look == Look::Band {
+        if curve.style == CurveStyle::Band {
             let (x, y, width) = (px(x), px(y - 6.0), px(end - x));
             self.line(&format!(r#"<rect x="{x}" y="{y}" width="{width}" height="12"{}/>"#, paint(curve)));
             return;
         }
         self.line(&format!(r#"<path d="M{} {}H{}"{}/>"#, px(x), px(y), px(end), paint(curve)));
-        if curve.look == Look::Marked {
+        if curve.style == CurveStyle::Marked {
             self.marks(curve, &[((x + end) / 2.0, y)]);
         }
     }
 
-    /// What lies behind the curves of a panel.
+    /// Draws a panel's background: shading, labels and grid.
     fn ground(&mut self, layout: &Layout<'_>, area: &Area<'_>) {
         let (left, right) = (layout.left, layout.right());
         if let Some((from, to, name)) = layout.figure.shade {
             let (from, to) = (layout.x_at(from), layout.x_at(to));
             let (x, y, width, height) = (px(from), px(area.top), px(to - from), px(area.height));
             self.line(&format!(r#"<rect x="{x}" y="{y}" width="{width}" height="{height}" fill="{SHADE}"/>"#));
-            // Low in the first panel, where throughput seldom is; beside a shade that is too narrow for it.
+            // Put the label at the bottom of the first panel, clear of the curve, and beside the shaded area if that is
+            // too narrow.
             if std::ptr::eq(area, &layout.areas[0]) {
                 let x = if to - from < SHADE_NAME_WIDTH { to } else { from };
                 self.text(
@@ -136,21 +137,24 @@ impl Svg {
         let place = |point: &Point, value| (layout.x_at(point.x), area.y_at(value));
         let points: Vec<_> = line.points.iter().map(|point| place(point, point.y)).collect();
         self.line(&format!(r#"<g data-curve="{}">"#, line.curve));
-        if curve.look == Look::Band {
+        if curve.style == CurveStyle::Band {
             let upper = line.points.iter().map(|point| place(point, point.high));
             let lower = line.points.iter().rev().map(|point| place(point, point.low));
             self.line(&format!(r#"<path d="{}Z"{}/>"#, path(upper.chain(lower)), paint(curve)));
         } else {
             self.line(&format!(r#"<path d="{}"{}/>"#, path(points.iter().copied()), paint(curve)));
         }
-        if curve.look == Look::Marked {
+        if curve.style == CurveStyle::Marked {
             let spans = line.points.iter().filter(|point| point.has_span());
             let spans = spans.fold(String::new(), |spans, point| {
                 let ((x, low), (_, high)) = (place(point, point.low), place(point, point.high));
                 spans + &format!("M{} {}h8m-4 0V{}m-4 0h8", px(x - 4.0), px(low), px(high))
             });
             if !spans.is_empty() {
-                self.line(&format!(r#"<path d="{spans}" stroke="{}" fill="none"/>"#, ink::colour(curve.ink)));
+                self.line(&format!(
+                    r#"<path d="{spans}" stroke="{}" fill="none"/>"#,
+                    palette::colour(curve.palette_index)
+                ));
             }
             self.marks(curve, &points);
         }
@@ -158,7 +162,7 @@ impl Svg {
     }
 
     fn marks(&mut self, curve: &Curve, places: &[(f64, f64)]) {
-        let (mark, colour) = (ink::mark(curve.ink), ink::colour(curve.ink));
+        let (mark, colour) = (palette::mark(curve.palette_index), palette::colour(curve.palette_index));
         for (x, y) in places {
             let place = format!("translate({} {})", px(*x), px(*y));
             self.line(&format!(r##"<path d="{mark}" transform="{place}" fill="{colour}" stroke="#ffffff"/>"##));
@@ -166,13 +170,13 @@ impl Svg {
     }
 }
 
-/// How a curve is painted, marks aside.
+/// Returns the SVG stroke and fill attributes of a curve.
 fn paint(curve: &Curve) -> String {
-    let colour = ink::colour(curve.ink);
-    if curve.look == Look::Band {
+    let colour = palette::colour(curve.palette_index);
+    if curve.style == CurveStyle::Band {
         return format!(r#" fill="{colour}" fill-opacity="0.18""#);
     }
-    let dash = match ink::dash(curve.ink) {
+    let dash = match palette::dash(curve.palette_index) {
         "" => String::new(),
         lengths => format!(r#" stroke-dasharray="{lengths}""#),
     };
@@ -187,7 +191,7 @@ fn path(points: impl Iterator<Item = (f64, f64)>) -> String {
     })
 }
 
-/// A length with one decimal at most: finer than any screen, and coarser than what two machines may compute differently.
+/// Formats a length with at most one decimal, which hides floating-point differences between platforms.
 fn px(length: f64) -> String {
     tenths(length).to_string()
 }
@@ -197,7 +201,7 @@ pub(crate) fn tenths(length: f64) -> f64 {
     (length * 10.0).round() / 10.0 + 0.0
 }
 
-/// A text that may stand in an element or attribute.
+/// Escapes text for an XML element or attribute.
 pub(crate) fn escaped(text: &str) -> String {
     let mut safe = String::with_capacity(text.len());
     for c in text.chars() {

@@ -1,23 +1,23 @@
-//! The course of a run: throughput above, journal segments or latencies below.
+//! Plots a run over time: throughput in the upper panel, journal segments or latency in the lower one.
 //!
-//! *Source*: \[SLIDES\], stability: means over 30 s and over 5 minutes of a run of 30 minutes.
+//! Averaging windows scale with the run. A 30-minute run uses 30 s and 5 min.
 
 use crate::plot::features::{Group, grouped};
-use crate::plot::figure::{Curve, Figure, Line, Look, Panel, Point};
+use crate::plot::figure::{Curve, CurveStyle, Figure, Line, Panel, Point};
 use crate::plot::measure::Measure;
 use crate::plot::points::{linear, throughput};
 use crate::plot::result::{RunResult, Sample};
 use crate::plot::ruler::number;
 use crate::plot::spans::{Span, Value, length_s, length_text, spans};
 
-/// From this length on a run is told in minutes.
+/// Runs at least this long have a time axis in minutes.
 const MINUTES_FROM_S: f64 = 300.0;
 
-/// How time is cut and written.
+/// The time axis unit and the averaging windows.
 #[derive(Debug, Clone, Copy)]
 struct Time {
     unit_s: f64,
-    /// Lengths that fine and coarse means are taken over.
+    /// Lengths of the short and long averaging windows.
     short_s: f64,
     long_s: f64,
 }
@@ -45,7 +45,7 @@ pub(crate) fn timeline(runs: &[RunResult], measure: Measure) -> Figure {
         panels,
         curves,
         shade: is_common.then_some((0.0, warmup_s / unit_s, "warm-up")),
-        note: format!("Means over {} where nothing else is said.", length_text(time.short_s)),
+        note: format!("Values are means over {} unless labelled otherwise.", length_text(time.short_s)),
     }
 }
 
@@ -58,18 +58,18 @@ fn measured_from(run: &RunResult) -> usize {
     run.series.iter().position(|sample| !sample.is_warmup).unwrap_or(run.series.len())
 }
 
-/// Both means of the throughput, with its range; below it what the servers or the clients had to bear.
+/// Plots one run: both throughput means and the range above, journal segments (or latency if they are missing) below.
 fn detail(run: &RunResult, time: Time, measure: Measure) -> (Vec<Curve>, Vec<Panel>) {
-    let curve = |name: &str, look, ink| Curve { name: name.to_owned(), look, ink };
+    let curve = |name: &str, style, palette_index| Curve { name: name.to_owned(), style, palette_index };
     let short = length_text(time.short_s);
     let tps = fine(run, time, |sample| sample.tps);
     let coarse = spans(&run.series[measured_from(run)..], time.long_s, |sample| sample.tps);
     let mut above = vec![
-        (curve(&format!("mean of {short}"), Look::Plain, 0), tps.clone()),
-        (curve(&format!("mean of {}", length_text(time.long_s)), Look::Plain, 1), levels(&coarse, time)),
+        (curve(&format!("mean of {short}"), CurveStyle::Plain, 0), tps.clone()),
+        (curve(&format!("mean of {}", length_text(time.long_s)), CurveStyle::Plain, 1), levels(&coarse, time)),
     ];
     if tps.iter().any(Point::has_span) {
-        above.insert(0, (curve(&format!("range within {short}"), Look::Band, 0), tps));
+        above.insert(0, (curve(&format!("range within {short}"), CurveStyle::Band, 0), tps));
     }
     let (y, below): (_, &[(&str, Value)]) = if run.series.iter().any(|sample| sample.segments.is_some()) {
         (linear("Journal segments (all nodes)"), &[("journal segments", |sample| sample.segments)])
@@ -78,7 +78,8 @@ fn detail(run: &RunResult, time: Time, measure: Measure) -> (Vec<Curve>, Vec<Pan
         (y, &[("median", |sample| sample.p50), ("99th percentile", |sample| sample.p99)])
     };
     let below = below.iter().enumerate();
-    let below = below.map(|(at, (name, value))| (curve(name, Look::Plain, 2 + at), fine(run, time, *value))).collect();
+    let below =
+        below.map(|(at, (name, value))| (curve(name, CurveStyle::Plain, 2 + at), fine(run, time, *value))).collect();
 
     let mut curves = Vec::new();
     let mut panel = |y, remark, drawn: Vec<(Curve, Vec<Point>)>| {
@@ -92,7 +93,7 @@ fn detail(run: &RunResult, time: Time, measure: Measure) -> (Vec<Curve>, Vec<Pan
     (curves, panels)
 }
 
-/// Every run with a name of its own.
+/// Gives each run a unique label.
 fn named<'a>(groups: &[Group<'a>]) -> Vec<(String, &'a RunResult)> {
     let of_group = |group: &Group<'a>| {
         let is_alone = group.runs.len() == 1;
@@ -104,8 +105,11 @@ fn named<'a>(groups: &[Group<'a>]) -> Vec<(String, &'a RunResult)> {
 }
 
 fn side_by_side(runs: &[(String, &RunResult)], time: Time, measure: Measure) -> (Vec<Curve>, Vec<Panel>) {
-    let curve =
-        |(ink, (name, _)): (usize, &(String, _))| Curve { name: name.trim().to_owned(), look: Look::Plain, ink };
+    let curve = |(palette_index, (name, _)): (usize, &(String, _))| Curve {
+        name: name.trim().to_owned(),
+        style: CurveStyle::Plain,
+        palette_index,
+    };
     let panel = |y, value: Value| {
         let lines = runs.iter().enumerate();
         let lines = lines.map(|(curve, (_, run))| Line { curve, points: fine(run, time, value) });
@@ -118,7 +122,7 @@ fn side_by_side(runs: &[(String, &RunResult)], time: Time, measure: Measure) -> 
     (runs.iter().enumerate().map(curve).collect(), panels)
 }
 
-/// Fine means, each in the middle of its span.
+/// Returns the short-window means, each placed at the centre of its window.
 fn fine(run: &RunResult, time: Time, value: Value) -> Vec<Point> {
     let spans = spans(&run.series, time.short_s, value).into_iter();
     let point = |span: Span| Point {
@@ -130,13 +134,13 @@ fn fine(run: &RunResult, time: Time, value: Value) -> Vec<Point> {
     spans.map(point).collect()
 }
 
-/// Coarse means as steps.
+/// Returns the long-window means as a step line.
 fn levels(spans: &[Span], time: Time) -> Vec<Point> {
     let ends = |span: &Span| [span.from_s, span.to_s].map(|at_s| Point::new(at_s / time.unit_s, span.mean));
     spans.iter().flat_map(ends).collect()
 }
 
-/// What became of the throughput between the first coarse mean and the last.
+/// Describes the change in throughput from the first long window to the last.
 fn change(spans: &[Span], time: Time) -> String {
     let [first, .., last] = spans else { return String::new() };
     if first.mean <= 0.0 {
@@ -158,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_change_of_the_slides_is_told_as_they_tell_it() {
+    fn change_compares_the_first_and_last_window() {
         let span = |mean| Span { from_s: 0.0, to_s: 300.0, mean, low: mean, high: mean };
         let time = Time { unit_s: 60.0, short_s: 30.0, long_s: 300.0 };
         let spans = [span(24_903.0), span(22_000.0), span(20_294.0)];

@@ -1,4 +1,4 @@
-//! `check`: reads every row when the bank is quiet and holds it against the invariants and the books.
+//! `check`: reads every row while no workload is running, and verifies the invariants and the ledger.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -15,15 +15,14 @@ use crate::simplebank::ledger::Ledger;
 use crate::simplebank::plan::Account;
 use crate::simplebank::rows::{Customer, Reader};
 
-/// Rows outside their bounds that a report names; the rest is counted.
+/// Maximum number of out-of-bounds balances quoted in a report.
 const EXAMPLES_MAX: usize = 10;
 const PAUSE_BETWEEN_PASSES: Duration = Duration::from_secs(2);
 
-/// Verifies that no money was made or lost and, given the books, that every balance lies where acknowledged and unanswered
-/// transactions allow.
+/// Verifies the total balance and, given a ledger, that each balance is within its expected bounds.
 ///
-/// A mismatch counts after the last pass only: a transaction whose client saw no answer may still be settled by recovery, and a
-/// pass that reads one side before and the other after sees money in flight. A lost or doubled write stays so in each pass.
+/// Only a mismatch in the last pass is reported. Recovery may commit a transaction with unknown outcome during a pass,
+/// which then sees only half of its writes. A lost or duplicated write shows in every pass.
 pub async fn check(
     args: &CheckArgs,
     ledger: Option<&Arc<Ledger>>,
@@ -34,7 +33,7 @@ pub async fn check(
         args.target.match_ledger(ledger)?;
     }
     let session = args.target.cluster.connect(args.in_flight).await?;
-    // Without doubt nothing is in flight, and the first mismatch is final. Without books there may be doubt.
+    // If the ledger has no unknown outcomes, no transaction can be in flight and one pass is enough.
     let passes = if ledger.is_some_and(|ledger| !ledger.has_unknown()) { 1 } else { args.passes };
     let mut pass = 1;
     loop {
@@ -56,12 +55,12 @@ async fn read_all(
 ) -> Result<Found, Error> {
     let reader = Arc::new(Reader::new(session, &args.target).await?);
     let found = Arc::new(Mutex::new(Found::default()));
-    let (sums, books) = (found.clone(), ledger.cloned());
+    let (sums, ledger) = (found.clone(), ledger.cloned());
     let work = move |id| {
-        let (reader, sums, books) = (reader.clone(), sums.clone(), books.clone());
+        let (reader, sums, ledger) = (reader.clone(), sums.clone(), ledger.clone());
         async move {
             let customer = reader.read(id).await?;
-            sums.lock().unwrap_or_else(PoisonError::into_inner).add(id, &customer, books.as_deref());
+            sums.lock().unwrap_or_else(PoisonError::into_inner).add(id, &customer, ledger.as_deref());
             Ok(())
         }
     };
@@ -70,7 +69,7 @@ async fn read_all(
     Ok(found.clone())
 }
 
-/// What one pass over all customers found.
+/// Totals from one pass over all customers.
 #[derive(Debug, Clone, Default)]
 struct Found {
     rows: u64,
@@ -104,7 +103,7 @@ impl Found {
         }
     }
 
-    fn report(&self, args: &CheckArgs, has_books: bool, passes: u32) -> CheckReport {
+    fn report(&self, args: &CheckArgs, has_ledger: bool, passes: u32) -> CheckReport {
         let customers = args.target.customers;
         let (rows, sum) =
             (u128::from(customers) * 2, i128::from(customers) * 2 * i128::from(args.target.initial_balance));
@@ -116,7 +115,7 @@ impl Found {
             ),
             CheckLine::new("total_is_kept", self.sum == sum, format!("sum {}, {sum} expected", self.sum)),
         ];
-        if has_books {
+        if has_ledger {
             checks.push(self.outside[1].line("savings_are_as_booked"));
             checks.push(self.outside[0].line("checking_is_as_booked"));
         }
@@ -134,8 +133,8 @@ impl Found {
 impl Outside {
     fn line(&self, name: &'static str) -> CheckLine {
         let detail = match self.count {
-            0 => "every balance lies where acknowledged and unanswered transactions allow".to_owned(),
-            count => format!("{count} balances outside; {}", self.examples.join("; ")),
+            0 => "every balance is within the bounds recorded in the ledger".to_owned(),
+            count => format!("{count} balances are out of bounds; {}", self.examples.join("; ")),
         };
         CheckLine::new(name, self.count == 0, detail)
     }

@@ -1,4 +1,4 @@
-//! The actions of the command line, and the file that carries the books from one to the next.
+//! Dispatches SimpleBank sub-commands, and loads and saves the ledger file.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use crate::progress::Progress;
 use crate::report::Report;
 use crate::simplebank::{self, Ledger};
 
-/// Does what the command line says.
+/// Runs one sub-command.
 pub(crate) async fn command(action: &Action, progress: &mut dyn Progress) -> Result<Report, Error> {
     match action {
         Action::Init(args) => {
@@ -20,17 +20,17 @@ pub(crate) async fn command(action: &Action, progress: &mut dyn Progress) -> Res
             Ok(Report::Init(report))
         }
         Action::Run(args) => {
-            let books = with_books(&args.target, async |ledger| simplebank::run(args, ledger, progress).await);
-            books.await.map(|report| Report::Run(Box::new(report)))
+            let outcome = with_ledger(&args.target, async |ledger| simplebank::run(args, ledger, progress).await);
+            outcome.await.map(|report| Report::Run(Box::new(report)))
         }
         Action::FindMax(args) => {
             let target = &args.run.target;
-            let books = with_books(target, async |ledger| simplebank::find_max(args, ledger, progress).await);
-            books.await.map(Report::FindMax)
+            let outcome = with_ledger(target, async |ledger| simplebank::find_max(args, ledger, progress).await);
+            outcome.await.map(Report::FindMax)
         }
         Action::Overload(args) => {
-            let books = with_books(&args.target, async |ledger| simplebank::overload(args, ledger, progress).await);
-            books.await.map(Report::Overload)
+            let outcome = with_ledger(&args.target, async |ledger| simplebank::overload(args, ledger, progress).await);
+            outcome.await.map(Report::Overload)
         }
         Action::Sweep(args) => simplebank::sweep(args, progress).await.map(Report::Sweep),
         Action::Check(args) => {
@@ -40,8 +40,8 @@ pub(crate) async fn command(action: &Action, progress: &mut dyn Progress) -> Res
     }
 }
 
-/// Does some work whose books go on from those in the ledger file, if there is one, and are written back whatever becomes of it.
-async fn with_books<T>(
+/// Runs `work` with the ledger from `--ledger`, if given, and saves the ledger even if `work` fails.
+async fn with_ledger<T>(
     target: &TargetArgs,
     work: impl AsyncFnOnce(&Arc<Ledger>) -> Result<T, Error>,
 ) -> Result<T, Error> {
@@ -50,7 +50,7 @@ async fn with_books<T>(
     let ledger = Arc::new(match (known, path) {
         (Some(ledger), _) => ledger,
         (None, Some(_)) => target.ledger()?,
-        // Earlier runs may have moved money and left no word of it.
+        // Without a ledger file, the effects of earlier runs are unknown.
         (None, None) => target.ledger()?.begun_late(),
     });
     let outcome = work(&ledger).await;
@@ -65,11 +65,11 @@ impl Action {
     pub(crate) fn format(&self) -> RunFormat {
         match self {
             Self::Run(args) => args.target.format,
-            Self::Init(args) => args.target.format.beyond_runs(),
-            Self::FindMax(args) => args.run.target.format.beyond_runs(),
-            Self::Overload(args) => args.target.format.beyond_runs(),
-            Self::Sweep(args) => args.target.format.beyond_runs(),
-            Self::Check(args) => args.target.format.beyond_runs(),
+            Self::Init(args) => args.target.format.text_or_json(),
+            Self::FindMax(args) => args.run.target.format.text_or_json(),
+            Self::Overload(args) => args.target.format.text_or_json(),
+            Self::Sweep(args) => args.target.format.text_or_json(),
+            Self::Check(args) => args.target.format.text_or_json(),
         }
     }
 }

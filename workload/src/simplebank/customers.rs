@@ -1,4 +1,4 @@
-//! Which customers a transaction names.
+//! Chooses the customers of a transaction.
 
 use crate::args::{Pairing, RunArgs};
 use crate::error::Error;
@@ -7,7 +7,7 @@ use crate::random::Random;
 use crate::scramble::Scramble;
 use crate::zipf::Zipf;
 
-/// Most customers one transaction names.
+/// Maximum number of customers per transaction.
 pub(crate) const CUSTOMERS_PER_TXN_MAX: usize = 4;
 
 /// One to four distinct customer ids.
@@ -23,7 +23,7 @@ impl Ids {
     }
 }
 
-/// Draws customers: the first by the Zipf law, each further one by that law among those not yet named.
+/// Samples customers from a Zipf distribution without replacement.
 #[derive(Debug, Clone)]
 pub(crate) struct Customers {
     zipf: Zipf,
@@ -40,7 +40,7 @@ impl Customers {
             if n < wanted as u64 {
                 let name = kind.name();
                 return Err(Error::Usage(format!(
-                    "{name} names {wanted} different customers, but --customers is {n}: raise it or leave {name} out of --mix"
+                    "{name} needs {wanted} different customers, but --customers is {n}: raise it or leave {name} out of --mix"
                 )));
             }
         }
@@ -62,7 +62,7 @@ impl Customers {
         for at in 0..ids.count {
             ranks[at] = match at {
                 0 => self.zipf.draw(random),
-                _ => self.zipf.draw_besides(&ranks[..at], random),
+                _ => self.zipf.draw_excluding(&ranks[..at], random),
             };
             ids.ids[at] = self.id(ranks[at]);
         }
@@ -86,11 +86,10 @@ mod tests {
         args
     }
 
-    /// Field case W04.
     #[test]
     fn payroll_among_four_customers_names_each_once() {
         for theta in [1.2, 30.0] {
-            let customers = Customers::new(&args(4, Kind::Payroll, theta)).expect("enough");
+            let customers = Customers::new(&args(4, Kind::Payroll, theta)).expect("valid input");
             for cycle in 0..10_000 {
                 let mut ids = customers.draw(Kind::Payroll, &mut Random::new(1, cycle, Purpose::Keys)).ids;
                 ids.sort_unstable();
@@ -99,19 +98,18 @@ mod tests {
         }
     }
 
-    /// Field case W04.
     #[test]
     fn too_few_customers_are_refused_with_the_reason() {
         let message = |customers, kind| Customers::new(&args(customers, kind, 0.0)).expect_err("too few").to_string();
-        assert!(message(3, Kind::Payroll).contains("payroll names 4 different customers, but --customers is 3"));
-        assert!(message(1, Kind::Payment).contains("payment names 2 different customers"));
+        assert!(message(3, Kind::Payroll).contains("payroll needs 4 different customers, but --customers is 3"));
+        assert!(message(1, Kind::Payment).contains("payment needs 2 different customers"));
         assert!(Customers::new(&args(1, Kind::Transfer, 0.0)).is_ok());
     }
 
     #[test]
     fn scrambled_customers_stay_distinct() {
         let args = RunArgs { scramble: true, ..args(50, Kind::Payroll, 1.0) };
-        let customers = Customers::new(&args).expect("enough");
+        let customers = Customers::new(&args).expect("valid input");
         for cycle in 0..2_000 {
             let ids = customers.draw(Kind::Payroll, &mut Random::new(3, cycle, Purpose::Keys));
             let mut sorted = ids.as_slice().to_vec();
@@ -125,7 +123,7 @@ mod tests {
     #[test]
     fn closed_pairs_are_an_even_id_and_the_next() {
         let closed = |customers| RunArgs { pairing: Pairing::Closed, ..args(customers, Kind::Payment, 0.9) };
-        let customers = Customers::new(&closed(10)).expect("even");
+        let customers = Customers::new(&closed(10)).expect("valid input");
         for cycle in 0..100 {
             let ids = customers.draw(Kind::Payment, &mut Random::new(4, cycle, Purpose::Keys));
             assert_eq!(ids.as_slice()[0] ^ 1, ids.as_slice()[1]);

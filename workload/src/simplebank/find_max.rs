@@ -1,4 +1,4 @@
-//! `find-max`: runs at one rate after another, as the search has it.
+//! `find-max`: runs one trial for each rate that the search proposes.
 
 use std::sync::Arc;
 
@@ -9,9 +9,7 @@ use crate::progress::Progress;
 use crate::simplebank::ledger::Ledger;
 use crate::simplebank::run::run;
 
-/// Finds the highest rate that holds; the effects of all runs go into `ledger`.
-///
-/// *Errors*: those of [`run`], of any rate.
+/// Finds the highest rate that meets the SLA, recording all trials in `ledger`. Returns any error from [`run`].
 pub async fn find_max(
     args: &FindMaxArgs,
     ledger: &Arc<Ledger>,
@@ -26,8 +24,8 @@ pub async fn find_max(
             stopped_early = true;
             break;
         }
-        let asked = args.sla.iter().try_for_each(|sla| sla.check(&report));
-        let verdict = search.judge(rate, report.totals.tps, asked);
+        let sla_result = args.sla.iter().try_for_each(|sla| sla.check(&report));
+        let verdict = search.judge(rate, report.totals.tps, sla_result);
         let trial = Trial::new(rate, &report, &verdict);
         progress.say(&trial.line());
         trials.push(trial);

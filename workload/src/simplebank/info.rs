@@ -1,4 +1,4 @@
-//! What a report tells of a bank and of what was done to it.
+//! SimpleBank parameters in run reports.
 
 use std::fmt;
 
@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use crate::args::{MixMode, Pairing, RunArgs};
 
-/// The options that are the bank's own.
+/// The options specific to SimpleBank.
 #[derive(Debug, Clone, Serialize)]
 pub struct SimplebankInfo {
     pub keyspace: String,

@@ -1,4 +1,4 @@
-//! `init`: schema, rows, and a count that proves they are all there.
+//! `init`: creates the schema, loads the rows and verifies their count.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,29 +9,29 @@ use tokio::time::{Duration, sleep};
 
 use crate::args::InitArgs;
 use crate::error::Error;
-use crate::insist::{Harmless, insist, may_help};
 use crate::keyspace::create_keyspace;
 use crate::pool;
 use crate::progress::Progress;
 use crate::report::InitReport;
+use crate::retry::{Idempotent, is_retryable, send_with_retry};
 use crate::simplebank::plan::Account;
 use crate::simplebank::rows::Reader;
 use crate::simplebank::statements;
 
 const INSERT_TRIES: u32 = 8;
 
-/// Creates the bank if it is not there, gives every row its initial balance, and reads all of them back.
+/// Creates the schema if needed, sets every row to the initial balance and reads all rows back.
 ///
-/// *Errors*: among others [`Error::MissingRow`] if a loaded row cannot be read.
+/// *Errors*: include [`Error::MissingRow`] if a loaded row is not found.
 pub async fn init(args: &InitArgs, progress: &mut dyn Progress) -> Result<InitReport, Error> {
     let target = &args.target;
     target.validate()?;
     let began = Instant::now();
     let session = target.cluster.connect(args.in_flight).await?;
     let keyspace = create_keyspace(&target.keyspace, target.cluster.rf);
-    insist(&session, Harmless::Query(&keyspace), "create keyspace").await?;
+    send_with_retry(&session, Idempotent::Query(&keyspace), "create keyspace").await?;
     let table = statements::create_table(&target.keyspace);
-    insist(&session, Harmless::Query(&table), "create table").await?;
+    send_with_retry(&session, Idempotent::Query(&table), "create table").await?;
 
     let loader = Arc::new(Loader::new(&session, args).await?);
     let work = loader.clone();
@@ -57,7 +57,7 @@ struct Loader {
     session: Session,
     statement: Statement,
     initial_balance: i64,
-    /// Inserts that ended without an answer; each was sent again, but the first may still arrive late.
+    /// Inserts retried after an unknown outcome. The earlier attempt may still commit later.
     unknown: AtomicU64,
 }
 
@@ -82,7 +82,7 @@ impl Loader {
             if source.class() == Class::Unknown {
                 self.unknown.fetch_add(1, Ordering::Relaxed);
             }
-            if attempt >= INSERT_TRIES || !may_help(&source) {
+            if attempt >= INSERT_TRIES || !is_retryable(&source) {
                 return Err(Error::Statement {
                     what: format!("insert the {} row of customer {id}", account.name()),
                     source,

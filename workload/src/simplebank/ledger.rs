@@ -1,4 +1,5 @@
-//! The books: for each balance, what acknowledged transactions did to it and what unanswered ones may have done.
+//! The ledger: for each account, the net effect of acknowledged transactions and the possible effect of those with
+//! unknown outcome.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, BufWriter, Write};
@@ -11,20 +12,20 @@ use serde::{Deserialize, Serialize};
 use crate::error::Error;
 use crate::simplebank::plan::{Account, Transaction};
 
-/// Customers a ledger is kept for; 48 bytes each.
+/// Maximum number of customers in a ledger. Each takes 48 bytes of memory.
 const CUSTOMERS_MAX: u64 = 50_000_000;
 const SCHEMA: u32 = 1;
 
-/// Books of a bank; many clients write into them at once.
+/// Expected balances of all accounts, updated concurrently by the clients.
 #[derive(Debug)]
 pub struct Ledger {
     head: Head,
     entries: Box<[Entry]>,
-    /// Whether money may have moved before they were begun.
+    /// Whether balances may have changed before this ledger was created.
     begun_late: bool,
 }
 
-/// What bank the books are of; the first line of the file.
+/// The first line of the ledger file, which identifies the data set.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Head {
     schema: u32,
@@ -39,7 +40,7 @@ struct Entry {
     savings: Cell,
 }
 
-/// *Shape*: `unknown_down` is at most 0, `unknown_up` at least 0.
+/// Changes to one account. `unknown_down` is at most 0 and `unknown_up` at least 0.
 #[derive(Debug, Default)]
 struct Cell {
     acknowledged: AtomicI64,
@@ -60,18 +61,18 @@ impl Cell {
 }
 
 impl Ledger {
-    /// Empty books of a freshly loaded bank.
+    /// Creates an empty ledger for freshly loaded data.
     ///
-    /// *Errors*: [`Error::Usage`] beyond 50,000,000 customers.
+    /// *Errors*: [`Error::Usage`] for more than 50,000,000 customers.
     pub fn new(keyspace: &str, customers: u64, initial_balance: i64) -> Result<Self, Error> {
         if customers > CUSTOMERS_MAX {
-            return Err(Error::Usage(format!("--customers is {customers}; the books hold at most {CUSTOMERS_MAX}")));
+            return Err(Error::Usage(format!("--customers must be at most {CUSTOMERS_MAX}, got {customers}")));
         }
         let head = Head { schema: SCHEMA, keyspace: keyspace.to_owned(), customers, initial_balance };
         Ok(Self { head, entries: (0..customers).map(|_| Entry::default()).collect(), begun_late: false })
     }
 
-    /// The same books, if they are begun when money has moved already: they know what changes, but not what balances add up to.
+    /// Marks the starting balances as unknown, which disables read verification during a run.
     pub fn begun_late(self) -> Self {
         Self { begun_late: true, ..self }
     }
@@ -81,20 +82,20 @@ impl Ledger {
         self.head.customers
     }
 
-    /// Whether the books are of this bank.
+    /// Whether the ledger was created with these parameters.
     pub fn is_of(&self, keyspace: &str, customers: u64, initial_balance: i64) -> bool {
         let Head { schema: _, keyspace: own, customers: count, initial_balance: initial } = &self.head;
         own == keyspace && *count == customers && *initial == initial_balance
     }
 
-    /// Balances a row may have, as far as the books tell; `None` for a customer they do not know.
+    /// Returns the range of valid balances for an account, or `None` for an unknown customer.
     pub fn bounds(&self, id: u64, account: Account) -> Option<RangeInclusive<i64>> {
         let [acknowledged, down, up] = self.cell(id, account)?.numbers();
-        let settled = self.head.initial_balance + acknowledged;
-        Some(settled + down..=settled + up)
+        let expected = self.head.initial_balance + acknowledged;
+        Some(expected + down..=expected + up)
     }
 
-    /// Whether some transaction ended without an answer.
+    /// Whether any write had an unknown outcome.
     pub fn has_unknown(&self) -> bool {
         self.entries.iter().any(|entry| {
             [&entry.checking, &entry.savings].iter().any(|cell| {
@@ -104,8 +105,8 @@ impl Ledger {
         })
     }
 
-    /// Whether checking and savings of each customer still add up to what they were.
-    pub(crate) fn keeps_customers_even(&self) -> bool {
+    /// Whether each customer's checking and savings balances still have their initial sum.
+    pub(crate) fn preserves_customer_sums(&self) -> bool {
         !self.begun_late
             && self.entries.iter().all(|entry| {
                 let ([checking, down, up], [savings, savings_down, savings_up]) =
@@ -114,8 +115,8 @@ impl Ledger {
             })
     }
 
-    /// Whether the checking accounts of customers 2i and 2i+1 still add up to what they were.
-    pub(crate) fn keeps_pairs_even(&self) -> bool {
+    /// Whether the checking balances of customers 2i and 2i+1 still have their initial sum.
+    pub(crate) fn preserves_pair_sums(&self) -> bool {
         !self.begun_late
             && self.entries.chunks_exact(2).all(|pair| {
                 let ([first, first_down, first_up], [second, second_down, second_up]) =
@@ -130,7 +131,7 @@ impl Ledger {
         }
     }
 
-    pub(crate) fn doubt(&self, transaction: &Transaction) {
+    pub(crate) fn record_unknown(&self, transaction: &Transaction) {
         for (id, account, amount) in transaction.deltas() {
             self.add(id, account, [0, amount.min(0), amount.max(0)]);
         }
@@ -150,12 +151,13 @@ impl Ledger {
         })
     }
 
-    /// Writes the books to a file, replacing it as a whole.
+    /// Atomically replaces the ledger file.
     ///
-    /// *Shape*: a line of JSON, a line per customer that was touched (id and six numbers), a line `end` and their count.
+    /// The file has a JSON header line, one line per changed customer (the id and six numbers), and a final `end COUNT`
+    /// line.
     pub fn save(&self, path: &Path) -> Result<(), Error> {
-        let beside = path.with_extension("partial");
-        let written = self.write(&beside).and_then(|()| std::fs::rename(&beside, path));
+        let temporary = path.with_extension("partial");
+        let written = self.write(&temporary).and_then(|()| std::fs::rename(&temporary, path));
         written.map_err(|error| Error::Ledger { path: path.to_owned(), reason: error.to_string() })
     }
 
@@ -174,9 +176,9 @@ impl Ledger {
         file.into_inner().map_err(std::io::IntoInnerError::into_error)?.sync_all()
     }
 
-    /// Reads books written by [`Ledger::save`].
+    /// Reads a file written by [`Ledger::save`].
     ///
-    /// *Errors*: [`Error::Ledger`] naming the line that cannot be understood, or that the end is missing.
+    /// *Errors*: [`Error::Ledger`] if a line is malformed or the file is truncated.
     pub fn load(path: &Path) -> Result<Self, Error> {
         let fail = |reason: String| Error::Ledger { path: path.to_owned(), reason };
         let file = std::fs::File::open(path).map_err(|error| fail(error.to_string()))?;
@@ -184,7 +186,7 @@ impl Ledger {
         let first = lines.next().transpose().map_err(|error| fail(error.to_string()))?.unwrap_or_default();
         let head: Head = serde_json::from_str(&first).map_err(|error| fail(format!("line 1: {error}")))?;
         if head.schema != SCHEMA {
-            return Err(fail(format!("schema {} is not {SCHEMA}", head.schema)));
+            return Err(fail(format!("unsupported format version {}; expected {SCHEMA}", head.schema)));
         }
         let ledger = Self::new(&head.keyspace, head.customers, head.initial_balance)?;
         let mut seen = BTreeSet::new();
@@ -193,15 +195,20 @@ impl Ledger {
             if let Some(count) = line.strip_prefix("end ") {
                 return match count.parse() == Ok(seen.len()) {
                     true => Ok(ledger),
-                    false => Err(fail(format!("line {at}: {} customers read, but the end says {count}", seen.len()))),
+                    false => Err(fail(format!(
+                        "line {at}: read {} customers, but the end marker declares {count}",
+                        seen.len()
+                    ))),
                 };
             }
-            let id = ledger.read_line(&line).ok_or_else(|| fail(format!("line {at}: not understood: `{line}`")))?;
+            let id = ledger.read_line(&line).ok_or_else(|| {
+                fail(format!("line {at}: expected a valid customer id and six integers, got `{line}`"))
+            })?;
             if !seen.insert(id) {
-                return Err(fail(format!("line {at}: customer {id} comes twice")));
+                return Err(fail(format!("line {at}: duplicate customer {id}")));
             }
         }
-        Err(fail("the end is missing; the file was cut".to_owned()))
+        Err(fail("the file is truncated: the end marker is missing".to_owned()))
     }
 
     fn read_line(&self, line: &str) -> Option<u64> {
@@ -228,8 +235,8 @@ mod tests {
         Plan::new(&args).expect("valid").transaction(0)
     }
 
-    fn books() -> Ledger {
-        Ledger::new("bank", 8, 1000).expect("small")
+    fn new_ledger() -> Ledger {
+        Ledger::new("bank", 8, 1000).expect("create the ledger")
     }
 
     fn path(name: &str) -> std::path::PathBuf {
@@ -238,32 +245,32 @@ mod tests {
 
     #[test]
     fn acknowledged_moves_the_bounds_and_unknown_widens_them() {
-        let (ledger, transfer) = (books(), transaction(Kind::Transfer));
+        let (ledger, transfer) = (new_ledger(), transaction(Kind::Transfer));
         let id = transfer.ids.as_slice()[0];
         ledger.acknowledge(&transfer);
         assert_eq!(ledger.bounds(id, Account::Savings), Some(1001..=1001));
-        ledger.doubt(&transfer);
+        ledger.record_unknown(&transfer);
         assert_eq!(ledger.bounds(id, Account::Savings), Some(1001..=1002));
         assert_eq!(ledger.bounds(id, Account::Checking), Some(998..=999));
-        assert!(ledger.has_unknown() && ledger.keeps_customers_even() && !ledger.keeps_pairs_even());
+        assert!(ledger.has_unknown() && ledger.preserves_customer_sums() && !ledger.preserves_pair_sums());
     }
 
     #[test]
-    fn a_payment_makes_customers_uneven() {
-        let ledger = books();
+    fn payment_changes_per_customer_sums() {
+        let ledger = new_ledger();
         ledger.acknowledge(&transaction(Kind::Payment));
-        assert!(!ledger.keeps_customers_even() && !ledger.has_unknown());
+        assert!(!ledger.preserves_customer_sums() && !ledger.has_unknown());
     }
 
     #[test]
-    fn books_survive_the_file() {
-        let ledger = books();
+    fn ledger_round_trips_through_a_file() {
+        let ledger = new_ledger();
         for kind in [Kind::Transfer, Kind::Payment, Kind::Payroll] {
             ledger.acknowledge(&transaction(kind));
-            ledger.doubt(&transaction(kind));
+            ledger.record_unknown(&transaction(kind));
         }
         let path = path("round-trip");
-        ledger.save(&path).expect("written");
+        ledger.save(&path).expect("write the output");
         let back = Ledger::load(&path).expect("read");
         assert!(back.is_of("bank", 8, 1000) && !back.is_of("bank", 9, 1000));
         for id in 0..8 {
@@ -272,22 +279,22 @@ mod tests {
             }
         }
         assert_eq!(back.bounds(8, Account::Checking), None);
-        std::fs::remove_file(&path).expect("removed");
+        std::fs::remove_file(&path).expect("remove test files");
     }
 
     #[test]
-    fn a_cut_or_damaged_file_is_refused_with_the_line() {
+    fn truncated_or_corrupt_file_is_rejected() {
         let path = path("damaged");
         let head = r#"{"schema":1,"keyspace":"bank","customers":4,"initial_balance":0}"#;
         let message = |rest: &str| {
-            std::fs::write(&path, format!("{head}\n{rest}")).expect("written");
+            std::fs::write(&path, format!("{head}\n{rest}")).expect("write the output");
             Ledger::load(&path).expect_err("damaged").to_string()
         };
-        assert!(message("0 1 0 0 -1 0 0\n").contains("the file was cut"));
+        assert!(message("the file is truncated").contains("the file was cut"));
         assert!(message("0 1 0 0 -1 0\nend 1\n").contains("line 2"));
         assert!(message("4 1 0 0 -1 0 0\nend 1\n").contains("line 2"));
-        assert!(message("0 1 0 0 0 0 0\n0 1 0 0 0 0 0\nend 2\n").contains("comes twice"));
-        assert!(message("end 1\n").contains("0 customers read"));
-        std::fs::remove_file(&path).expect("removed");
+        assert!(message("0 1 0 0 0 0 0\n0 1 0 0 0 0 0\nend 2\n").contains("duplicate customer 0"));
+        assert!(message("end 1\n").contains("read 0 customers"));
+        std::fs::remove_file(&path).expect("remove test files");
     }
 }

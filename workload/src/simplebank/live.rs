@@ -1,4 +1,4 @@
-//! What every read of a run must show, where the mix leaves something constant.
+//! Verifies reads during a run, for mixes that keep a sum of balances constant.
 
 use client::{Payload, Response, TXN_ID_KEY};
 
@@ -8,36 +8,36 @@ use crate::mix::Kind;
 use crate::simplebank::ledger::Ledger;
 use crate::simplebank::plan::{Account, Transaction};
 
-/// An invariant that single reads can break.
+/// An invariant that can be checked on each read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LiveCheck {
     None,
-    /// Transfers only move money within a customer: every balance sees twice the initial one.
+    /// Transfers stay within one customer, so each Balance read must sum to twice the initial balance.
     Balance,
-    /// Payments only move money within a pair: every audit of it sees twice the initial balance.
+    /// Payments stay within a pair of customers, so each Audit read must sum to twice the initial balance.
     Audit,
 }
 
 impl LiveCheck {
-    /// The check this mix allows, given what the books say of earlier runs; and why there is none, if that is worth saying.
+    /// Selects the check that the mix allows. Returns a note if earlier runs make that check invalid.
     pub(crate) fn of(args: &RunArgs, ledger: &Ledger) -> (Self, Option<String>) {
         let mix = args.mix();
         let only = |allowed: &[Kind]| mix.kinds().all(|kind| allowed.contains(&kind));
         let has = |kind| mix.kinds().any(|other| other == kind);
         let (check, even) = if only(&[Kind::Balance, Kind::Transfer]) && has(Kind::Balance) {
-            (Self::Balance, ledger.keeps_customers_even())
+            (Self::Balance, ledger.preserves_customer_sums())
         } else if args.pairing == Pairing::Closed
             && only(&[Kind::Payment, Kind::Audit, Kind::Balance])
             && has(Kind::Audit)
         {
-            (Self::Audit, ledger.keeps_pairs_even())
+            (Self::Audit, ledger.preserves_pair_sums())
         } else {
             return (Self::None, None);
         };
         if even {
             return (check, None);
         }
-        let why = "reads are not verified: earlier runs moved money, or may have, across what this mix keeps constant; a --ledger from `init` on tells";
+        let why = "reads are not verified because earlier runs may have changed the expected sums; to verify them, run `init` and `run` with the same --ledger";
         (Self::None, Some(why.to_owned()))
     }
 
@@ -58,21 +58,21 @@ impl LiveCheck {
     }
 }
 
-/// The two numbers a read returns.
+/// Decodes the two balances returned by a read.
 ///
-/// *Errors*: [`Error::MissingRow`] for a null, [`Error::Answer`] for anything but one row of two bigints.
+/// *Errors*: [`Error::MissingRow`] for a null; [`Error::Answer`] unless the response is a row of two bigints.
 pub(crate) fn numbers(transaction: &Transaction, response: &Response) -> Result<[i64; 2], Error> {
     let ids = transaction.ids.as_slice();
-    let strange =
+    let malformed =
         |got: String| Error::Answer { what: format!("{} of customers {ids:?}", transaction.kind.name()), got };
-    let row = response.rows().and_then(|rows| rows.row(0)).ok_or_else(|| strange("no row".to_owned()))?;
+    let row = response.rows().and_then(|rows| rows.row(0)).ok_or_else(|| malformed("no row".to_owned()))?;
     let places = match transaction.kind {
         Kind::Balance => [(ids[0], Account::Checking), (ids[0], Account::Savings)],
         _ => [(ids[0], Account::Checking), (ids[1 % ids.len()], Account::Checking)],
     };
     let mut numbers = [0; 2];
     for (at, (id, account)) in places.into_iter().enumerate() {
-        let number = row.bigint(at).map_err(|error| strange(error.to_string()))?;
+        let number = row.bigint(at).map_err(|error| malformed(error.to_string()))?;
         numbers[at] = number.ok_or_else(|| Error::MissingRow { id, account: account.name() })?;
     }
     Ok(numbers)
@@ -81,7 +81,7 @@ pub(crate) fn numbers(transaction: &Transaction, response: &Response) -> Result<
 /// Describes a read that broke the invariant.
 pub(crate) fn violation(cycle: u64, transaction: &Transaction, numbers: [i64; 2], payload: &Payload) -> String {
     let ids = transaction.ids.as_slice();
-    let txn_id = payload.text(TXN_ID_KEY).unwrap_or("not told");
+    let txn_id = payload.text(TXN_ID_KEY).unwrap_or("id not reported");
     let [first, second] = numbers;
     format!(
         "cycle {cycle}: {} of customers {ids:?} returned {first} and {second}, transaction {txn_id}",
@@ -102,8 +102,8 @@ mod tests {
 
     #[test]
     fn only_a_mix_that_keeps_something_constant_is_checked() {
-        let books = Ledger::new("bank", 10, 1000).expect("small");
-        let of = |mix, pairing| LiveCheck::of(&args(mix, pairing), &books).0;
+        let ledger = Ledger::new("bank", 10, 1000).expect("create the ledger");
+        let of = |mix, pairing| LiveCheck::of(&args(mix, pairing), &ledger).0;
         assert_eq!(of("balance=1,transfer=1", Pairing::Open), LiveCheck::Balance);
         assert_eq!(of("balance=1,payment=1", Pairing::Open), LiveCheck::None);
         assert_eq!(of("audit=1,payment=1", Pairing::Open), LiveCheck::None);
@@ -114,10 +114,10 @@ mod tests {
 
     #[test]
     fn earlier_payments_switch_the_check_off_and_say_so() {
-        let books = Ledger::new("bank", 10, 1000).expect("small");
+        let ledger = Ledger::new("bank", 10, 1000).expect("create the ledger");
         let payments = Plan::new(&args("payment=1", Pairing::Open)).expect("valid");
-        books.acknowledge(&payments.transaction(0));
-        let (check, why) = LiveCheck::of(&args("balance=1,transfer=1", Pairing::Open), &books);
+        ledger.acknowledge(&payments.transaction(0));
+        let (check, why) = LiveCheck::of(&args("balance=1,transfer=1", Pairing::Open), &ledger);
         assert_eq!(check, LiveCheck::None);
         assert!(why.is_some_and(|why| why.contains("earlier runs")));
     }

@@ -1,4 +1,4 @@
-//! SimpleBank: customers with a checking and a savings account, and money that only moves.
+//! SimpleBank: each customer has a checking and a savings account, and transactions preserve the total balance.
 
 mod check;
 mod command;

@@ -1,4 +1,4 @@
-//! `overload`: finds the most that a cluster does, asks for twice as much, and then for half.
+//! `overload`: finds peak throughput, then offers twice and half that rate.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,36 +7,36 @@ use tokio::time::Instant;
 
 use crate::args::RunArgs;
 use crate::error::Error;
-use crate::overload::{Climb, OverloadReport};
+use crate::overload::{OverloadReport, Ramp};
 use crate::progress::Progress;
 use crate::simplebank::ledger::Ledger;
 use crate::simplebank::run::run;
 
-/// At each rate while the most is sought, and half of the time after the overload, if the overload itself does not last less.
+/// Maximum length of each ramp-up run. The recovery run lasts twice as long as a ramp-up run.
 const SHORT: Duration = Duration::from_secs(5);
 
-/// Measures a cluster below, above and again below what it can do; the effects of all runs go into `ledger`.
+/// Measures the cluster before, during and after overload, recording all runs in `ledger`.
 ///
-/// *Errors*: [`Error::Usage`] if nothing can be measured, and those of [`run`], of any rate.
+/// *Errors*: [`Error::Usage`] if a cycle count is set or no transaction succeeds; any error from [`run`].
 pub async fn overload(
     args: &RunArgs,
     ledger: &Arc<Ledger>,
     progress: &mut dyn Progress,
 ) -> Result<OverloadReport, Error> {
     if args.cycles.is_some() || args.only_cycle.is_some() {
-        return Err(Error::Usage("overload measures for a time: give --duration instead of --cycles".to_owned()));
+        return Err(Error::Usage("overload needs timed runs: use --duration instead of --cycles".to_owned()));
     }
     let short = args.duration.min(SHORT);
-    let mut climb = Climb::new(args.pace.rate);
+    let mut ramp = Ramp::new(args.pace.rate);
     loop {
-        let rate = climb.rate();
+        let rate = ramp.rate();
         let done = run(&at(args, rate, short), ledger, progress).await?.totals.tps;
-        progress.say(&format!("at {rate:.0}/s: {done:.0}/s done"));
-        if !climb.goes_on(done) {
+        progress.say(&format!("at {rate:.0}/s: {done:.0}/s completed"));
+        if !ramp.advance(done) {
             break;
         }
     }
-    let most = climb.most();
+    let most = ramp.most();
     if most <= 0.0 {
         return Err(Error::Usage("no transaction succeeded: begin with a lower --rate".to_owned()));
     }

@@ -31,7 +31,7 @@ pub(crate) struct Transaction {
 }
 
 impl Transaction {
-    /// What it adds to which balance; empty for reads. The amounts add up to zero.
+    /// Returns the change to each account; empty for reads. The amounts sum to zero.
     pub(crate) fn deltas(&self) -> impl Iterator<Item = (u64, Account, i64)> {
         let ids = self.ids;
         let amounts: &'static [(usize, Account, i64)] = match self.kind {
@@ -49,7 +49,7 @@ impl Transaction {
     }
 }
 
-/// Draws the transaction of any cycle.
+/// Generates the transaction for any cycle number.
 #[derive(Debug, Clone)]
 pub(crate) struct Plan {
     seed: u64,
@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn the_keys_of_a_type_do_not_depend_on_how_the_type_was_drawn() {
-        // Type and keys come from separate sequences: among balances, hot customers are as hot as among all.
+        // Types and keys use separate random streams, so Balance transactions have the same skew as the whole mix.
         let plan = plan(2);
         let (mut hot, mut all) = (0u32, 0u32);
         for cycle in 0..100_000 {

@@ -4,7 +4,7 @@ use client::{Session, Statement, bigint};
 
 use crate::args::TargetArgs;
 use crate::error::Error;
-use crate::insist::{Harmless, insist};
+use crate::retry::{Idempotent, send_with_retry};
 use crate::simplebank::plan::Account;
 use crate::simplebank::statements;
 
@@ -13,7 +13,7 @@ use crate::simplebank::statements;
 pub(crate) struct Customer {
     pub(crate) checking: Option<i64>,
     pub(crate) savings: Option<i64>,
-    /// Rows of the partition, whatever they are called.
+    /// Number of rows in the customer's partition.
     pub(crate) row_count: u64,
 }
 
@@ -40,23 +40,23 @@ impl Reader {
         Ok(Self { session: session.clone(), statement })
     }
 
-    /// Reads one customer; a read has no effect, so it is sent again until it is answered.
+    /// Reads one customer, retrying transient failures.
     pub(crate) async fn read(&self, id: u64) -> Result<Customer, Error> {
         let values = [bigint(id as i64)];
         let what = format!("read customer {id}");
-        let response = insist(&self.session, Harmless::Execute(&self.statement, &values), &what).await?;
-        let strange = |got: &str| Error::Answer { what: what.clone(), got: got.to_owned() };
-        let rows = response.rows().ok_or_else(|| strange("no rows"))?;
+        let response = send_with_retry(&self.session, Idempotent::Execute(&self.statement, &values), &what).await?;
+        let malformed = |got: &str| Error::Answer { what: what.clone(), got: got.to_owned() };
+        let rows = response.rows().ok_or_else(|| malformed("no rows"))?;
         let mut customer = Customer { row_count: rows.len() as u64, ..Customer::default() };
         for row in rows.iter() {
             let (Some(kind), Some(balance)) = (row.position("kind"), row.position("balance")) else {
-                return Err(strange("other columns than kind and balance"));
+                return Err(malformed("the kind or balance column is missing"));
             };
-            let balance = row.bigint(balance).map_err(|error| strange(&error.to_string()))?;
+            let balance = row.bigint(balance).map_err(|error| malformed(&error.to_string()))?;
             match row.bytes(kind) {
                 Some(b"CHECKING") => customer.checking = balance,
                 Some(b"SAVINGS") => customer.savings = balance,
-                _ => return Err(strange("a row that is neither CHECKING nor SAVINGS")),
+                _ => return Err(malformed("a row that is neither CHECKING nor SAVINGS")),
             }
         }
         Ok(customer)

@@ -1,13 +1,13 @@
-//! `run`: issues transactions on the bank, and verifies what their reads return where the mix allows it.
+//! `run`: runs SimpleBank transactions, and verifies reads if the mix allows it.
 
 use std::sync::Arc;
 
 use client::{RequestOptions, Response, Session};
 
 use crate::args::RunArgs;
-use crate::drive::{Effort, measure};
+use crate::drive::{RunConfig, measure};
 use crate::error::Error;
-use crate::load::{Load, Seen};
+use crate::load::{Load, Verification};
 use crate::mix::Kind;
 use crate::outcome::Failure;
 use crate::progress::Progress;
@@ -18,24 +18,23 @@ use crate::simplebank::live::{self, LiveCheck};
 use crate::simplebank::plan::{Plan, Transaction};
 use crate::simplebank::statements::Issue;
 
-/// Issues transactions, in a closed loop or at a rate, and measures them; every effect, warm-up included, goes into `ledger`.
+/// Runs and measures transactions. All writes, including warm-up, are recorded in `ledger`, even if the run fails.
 ///
-/// *Errors*: [`Error::Usage`] before anything is sent; [`Error::Refused`] or [`Error::MissingRow`] if going on makes no sense. The
-/// ledger holds what was issued in either case.
+/// *Errors*: [`Error::Usage`] before any request is sent; [`Error::Refused`] or [`Error::MissingRow`] during the run.
 pub async fn run(args: &RunArgs, ledger: &Arc<Ledger>, progress: &mut dyn Progress) -> Result<RunReport, Error> {
     args.target.validate()?;
     args.target.match_ledger(ledger)?;
-    let effort = Effort::from(args);
-    effort.validate()?;
+    let config = RunConfig::from(args);
+    config.validate()?;
     let plan = Plan::new(args)?;
     let session = args.target.cluster.connect(args.clients).await?;
     let issue = prepare(args, &session).await?;
     let (live, note) = LiveCheck::of(args, ledger);
     let live_sum = 2 * i128::from(args.target.initial_balance);
     let bank = Bank { issue, plan, ledger: ledger.clone(), live, live_sum };
-    let measured = measure(session, bank, args.mix().kinds(), &effort, progress).await?;
-    let check = live.kind().map(|_| measured.check(live.name(), &format!("returned {live_sum} in all")));
-    let mut report = RunReport::new(&args.target.cluster, load_info(args), args.mix().kinds(), &effort, measured);
+    let measured = measure(session, bank, args.mix().kinds(), &config, progress).await?;
+    let check = live.kind().map(|_| measured.check(live.name(), &format!("returned the expected sum {live_sum}")));
+    let mut report = RunReport::new(&args.target.cluster, load_info(args), args.mix().kinds(), &config, measured);
     report.notes.splice(0..0, note);
     report.checks.extend(check);
     Ok(report)
@@ -45,9 +44,9 @@ fn load_info(args: &RunArgs) -> LoadInfo {
     LoadInfo::Simplebank(SimplebankInfo::new(args))
 }
 
-/// What the report will say of a run that lasts its time.
+/// Returns the parameters that the report of a complete run would contain.
 pub(crate) fn workload_info(args: &RunArgs) -> WorkloadInfo {
-    WorkloadInfo::new(&args.target.cluster, load_info(args), &Effort::from(args), args.duration.as_secs_f64())
+    WorkloadInfo::new(&args.target.cluster, load_info(args), &RunConfig::from(args), args.duration.as_secs_f64())
 }
 
 async fn prepare(args: &RunArgs, session: &Session) -> Result<Issue, Error> {
@@ -59,7 +58,7 @@ async fn prepare(args: &RunArgs, session: &Session) -> Result<Issue, Error> {
     prepared.map_err(|source| Error::Statement { what: "prepare the transactions".to_owned(), source })
 }
 
-/// The bank as its clients see it.
+/// The SimpleBank implementation of [`Load`].
 struct Bank {
     issue: Issue,
     plan: Plan,
@@ -94,28 +93,28 @@ impl Load for Bank {
         self.issue.send(session, transaction, options).await
     }
 
-    fn settle(&self, cycle: u64, transaction: &Transaction, response: &Response) -> Result<Seen, Error> {
+    fn on_success(&self, cycle: u64, transaction: &Transaction, response: &Response) -> Result<Verification, Error> {
         if transaction.kind.is_write() {
             self.ledger.acknowledge(transaction);
-            return Ok(Seen::Nothing);
+            return Ok(Verification::Unchecked);
         }
         let numbers = live::numbers(transaction, response)?;
         if !self.is_traced(transaction.kind) {
-            return Ok(Seen::Nothing);
+            return Ok(Verification::Unchecked);
         }
         let sum: i128 = numbers.map(i128::from).iter().sum();
         let violation = || live::violation(cycle, transaction, numbers, &response.payload);
-        Ok(if sum == self.live_sum { Seen::Kept } else { Seen::Broken(violation()) })
+        Ok(if sum == self.live_sum { Verification::Valid } else { Verification::Violation(violation()) })
     }
 
     fn fail(&self, transaction: &Transaction, failure: Failure) {
         if failure.unknown {
-            self.ledger.doubt(transaction);
+            self.ledger.record_unknown(transaction);
         }
     }
 }
 
-impl From<&RunArgs> for Effort {
+impl From<&RunArgs> for RunConfig {
     fn from(args: &RunArgs) -> Self {
         Self {
             clients: args.clients,

@@ -20,9 +20,8 @@ pub(crate) fn select_customer(keyspace: &str) -> String {
     format!("SELECT kind, balance FROM {keyspace}.accounts WHERE id = ?")
 }
 
-/// The text of a transaction; `id(n)` is what stands for the n-th customer: a marker or a number.
-///
-/// *Shape*: customers come in the order of [`markers`].
+/// Returns the CQL of a transaction. `id(n)` supplies a bind marker or literal for the n-th customer, in the order of
+/// [`markers`].
 fn transaction_text(kind: Kind, keyspace: &str, id: impl Fn(usize) -> String) -> String {
     let row = |at: usize, account: Account| format!("WHERE id = {} AND kind = '{}'", id(at), account.name());
     let read = |name: &str, at, account| {
@@ -49,7 +48,7 @@ fn transaction_text(kind: Kind, keyspace: &str, id: impl Fn(usize) -> String) ->
     format!("BEGIN TRANSACTION {body}COMMIT TRANSACTION")
 }
 
-/// Which customer each marker of a transaction stands for, in text order.
+/// Returns the customer index for each bind marker, in statement order.
 fn markers(kind: Kind) -> &'static [usize] {
     match kind {
         Kind::Balance | Kind::Transfer => &[0, 0],
@@ -63,7 +62,7 @@ fn markers(kind: Kind) -> &'static [usize] {
 pub(crate) enum Issue {
     /// Statements in the order of [`Kind::ALL`], `None` for types not in the mix.
     Prepared(Box<[Option<Statement>; 5]>),
-    /// Texts with the values in them.
+    /// Unprepared statements with literal values.
     Literals { keyspace: String },
 }
 
@@ -82,7 +81,7 @@ impl Issue {
         Ok(Self::Prepared(Box::new(statements)))
     }
 
-    /// Sends a transaction, once.
+    /// Sends a transaction without retrying.
     pub(crate) async fn send(
         &self,
         session: &Session,
@@ -112,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_are_the_workloads() {
+    fn generates_the_expected_cql() {
         let text = |kind| transaction_text(kind, "bank", |at| format!("<{at}>"));
         assert_eq!(
             text(Kind::Payment),

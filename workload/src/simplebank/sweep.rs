@@ -1,4 +1,4 @@
-//! `sweep`: runs the points of an experiment that have no result yet, on a cluster that is there.
+//! `sweep`: runs the remaining points of an experiment against a running cluster.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use serde::Deserialize;
 
 use crate::args::{InitArgs, TargetArgs};
 use crate::error::Error;
-use crate::measure::Figures;
+use crate::measure::Metrics;
 use crate::outcome::{Failure, FailureClass};
 use crate::plot::{PlotArgs, Source, plot};
 use crate::progress::Progress;
@@ -17,12 +17,12 @@ use crate::simplebank::rows::{Customer, Reader};
 use crate::simplebank::run::{run, workload_info};
 use crate::sweep::{Point, PointReport, SweepArgs, SweepReport, plan};
 
-/// Runs a sweep; a point whose result is there is kept, so a sweep that was broken off goes on where it stood.
+/// Runs a sweep. Points that already have a report are skipped, so an interrupted sweep resumes.
 ///
-/// *Errors*: [`Error::Usage`] if a file of a point's name holds the result of another run; those of [`run`], of any point.
+/// *Errors*: [`Error::Usage`] if an existing report used different options; any error from [`run`].
 pub async fn sweep(args: &SweepArgs, progress: &mut dyn Progress) -> Result<SweepReport, Error> {
     if args.target.ledger.is_some() {
-        return Err(Error::Usage("a sweep keeps no books: leave --ledger out".to_owned()));
+        return Err(Error::Usage("sweep does not support --ledger; remove the option".to_owned()));
     }
     let points = plan(args)?;
     std::fs::create_dir_all(&args.out).map_err(|error| file_error(&args.out, error))?;
@@ -39,7 +39,7 @@ pub async fn sweep(args: &SweepArgs, progress: &mut dyn Progress) -> Result<Swee
     for point in points {
         let path = args.out.join(&point.file);
         let done = match kept(&path, &point)? {
-            Some(figures) => PointReport::new(point.file, true, &figures),
+            Some(metrics) => PointReport::new(point.file, true, &metrics),
             None => {
                 if !is_loaded {
                     load_if_missing(&point.run.target, progress).await?;
@@ -50,9 +50,9 @@ pub async fn sweep(args: &SweepArgs, progress: &mut dyn Progress) -> Result<Swee
                 if result.stopped_early || !report.broken.is_empty() {
                     break;
                 }
-                let figures = Figures::from(&result.totals);
+                let metrics = Metrics::from(&result.totals);
                 save(&path, result)?;
-                PointReport::new(point.file, false, &figures)
+                PointReport::new(point.file, false, &metrics)
             }
         };
         progress.say(&done.line());
@@ -62,35 +62,35 @@ pub async fn sweep(args: &SweepArgs, progress: &mut dyn Progress) -> Result<Swee
     if report.left == 0 {
         match draw(args, &report) {
             Ok(picture) => report.picture = Some(picture),
-            // the results are there all the same
+            // The reports are already saved, so a plotting error is not fatal.
             Err(error) => progress.say(&error.to_string()),
         }
     }
     Ok(report)
 }
 
-/// Draws all points in the form that shows best what the experiment asks.
+/// Plots all points and returns the path of the HTML file.
 fn draw(args: &SweepArgs, report: &SweepReport) -> Result<PathBuf, Error> {
     let source = |point: &PointReport| Source { name: None, path: args.out.join(&point.file) };
     let out = args.out.join(format!("{}.html", args.experiment.name()));
-    let plot_args = PlotArgs::new(report.points.iter().map(source).collect(), args.experiment.picture(), out.clone());
+    let plot_args = PlotArgs::new(report.points.iter().map(source).collect(), args.experiment.plot_kind(), out.clone());
     plot(&plot_args).map(|_| out)
 }
 
 async fn measure(point: &Point, progress: &mut dyn Progress) -> Result<RunReport, Error> {
-    // Earlier points moved money, perhaps in another process: the books of this one say nothing of what a read must show.
+    // Earlier points changed balances, possibly in another process, so reads cannot be verified.
     let ledger = Arc::new(point.run.target.ledger()?.begun_late());
     run(&point.run, &ledger, progress).await
 }
 
-/// The figures of a point that was run before.
+/// Reads the metrics from a point's existing report, if there is one.
 ///
-/// *Errors*: [`Error::Usage`] if the file is of another run; what was measured differently must not stand beside the rest.
-fn kept(path: &Path, point: &Point) -> Result<Option<Figures>, Error> {
+/// *Errors*: [`Error::Usage`] if the report used different options and is therefore not comparable.
+fn kept(path: &Path, point: &Point) -> Result<Option<Metrics>, Error> {
     #[derive(Deserialize)]
     struct Kept {
         workload: serde_json::Value,
-        totals: Figures,
+        totals: Metrics,
     }
     let text = match std::fs::read_to_string(path) {
         Ok(text) => text,
@@ -99,7 +99,7 @@ fn kept(path: &Path, point: &Point) -> Result<Option<Figures>, Error> {
     };
     let kept: Kept = serde_json::from_str(&text).map_err(|error| file_error(path, error))?;
     let wanted = workload_info(&point.run);
-    // Through text and back, as the kept one went.
+    // Round-trip through JSON text, so that floats compare equal to those in the saved report.
     let wanted: serde_json::Value = serde_json::to_string(&wanted)
         .and_then(|text| serde_json::from_str(&text))
         .map_err(|error| file_error(path, error))?;
@@ -112,11 +112,11 @@ fn kept(path: &Path, point: &Point) -> Result<Option<Figures>, Error> {
     Ok(Some(kept.totals))
 }
 
-/// Writes a result as a whole or not at all.
+/// Writes a report atomically.
 fn save(path: &Path, result: RunReport) -> Result<(), Error> {
-    let beside = path.with_extension("partial");
+    let temporary = path.with_extension("partial");
     let text = Report::Run(Box::new(result)).json();
-    let written = std::fs::write(&beside, text).and_then(|()| std::fs::rename(&beside, path));
+    let written = std::fs::write(&temporary, text).and_then(|()| std::fs::rename(&temporary, path));
     written.map_err(|error| file_error(path, error))
 }
 
@@ -124,10 +124,11 @@ fn file_error(path: &Path, error: impl ToString) -> Error {
     Error::Result { path: path.to_owned(), reason: error.to_string() }
 }
 
-/// Customers read to see whether the bank is loaded: as many as `init` may have had under way when it was broken off.
+/// Number of trailing customers read to detect an incomplete load. It covers the inserts that an interrupted `init` had
+/// in flight.
 const LAST_CUSTOMERS: u64 = 128;
 
-/// Loads the bank unless its last rows are there, which are the last that `init` loads.
+/// Runs `init` unless the rows that it loads last already exist.
 async fn load_if_missing(target: &TargetArgs, progress: &mut dyn Progress) -> Result<(), Error> {
     if is_loaded(target).await? {
         return Ok(());

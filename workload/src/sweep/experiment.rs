@@ -1,20 +1,20 @@
-//! The experiments, as a table.
+//! Definitions of the predefined experiments.
 
 use std::time::Duration;
 
 use clap::ValueEnum;
 
 use crate::mix::{Kind, Mix};
-use crate::plot::Picture;
+use crate::plot::PlotKind;
 
-/// An experiment of the slides on the performance of Accord.
+/// An experiment from NTT's "A Preliminary Performance Evaluation of Cassandra Accord".
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Experiment {
-    /// Half an hour of transfers from 128 clients: does throughput stay?
+    /// Throughput over 30 minutes of transfers from 128 clients.
     Stability,
-    /// The mix with more and more clients: how much can the cluster do?
+    /// Throughput of the default mix with 1 to 1,024 clients.
     Scalability,
-    /// Each type alone at rising rates: what does each cost?
+    /// Latency and throughput of each transaction type at increasing rates.
     Types,
     /// Transfers with rising skew, at several rates.
     ContentionTransfer,
@@ -22,22 +22,22 @@ pub enum Experiment {
     ContentionPayment,
 }
 
-/// What an experiment runs at full size: every combination of its lists.
+/// The unscaled parameters of an experiment. Every combination of the lists is run.
 #[derive(Debug, Clone)]
 pub(crate) struct Design {
     pub(crate) customers: u64,
-    /// Each with the name it has in results.
+    /// Each mix with its name in report file names.
     pub(crate) mixes: Vec<(&'static str, Mix)>,
     pub(crate) thetas: Vec<f64>,
     pub(crate) threads: Vec<u32>,
-    /// Per second; empty for a closed loop.
+    /// Transactions per second; empty for a closed loop.
     pub(crate) rates: Vec<f64>,
     pub(crate) warmup: Duration,
     pub(crate) duration: Duration,
 }
 
 const MINUTE: Duration = Duration::from_secs(60);
-/// Clients of all open loops.
+/// Concurrency limit of the open-loop experiments.
 const THREADS: u32 = 2048;
 
 impl Experiment {
@@ -52,17 +52,17 @@ impl Experiment {
         }
     }
 
-    /// How its results are drawn.
-    pub(crate) fn picture(self) -> Picture {
+    /// Returns the kind of plot used for the experiment's results.
+    pub(crate) fn plot_kind(self) -> PlotKind {
         match self {
-            Self::Stability => Picture::Timeline,
-            Self::Scalability => Picture::Threads,
-            Self::Types => Picture::TputLatency,
-            Self::ContentionTransfer | Self::ContentionPayment => Picture::Zipf,
+            Self::Stability => PlotKind::Timeline,
+            Self::Scalability => PlotKind::Threads,
+            Self::Types => PlotKind::TputLatency,
+            Self::ContentionTransfer | Self::ContentionPayment => PlotKind::Zipf,
         }
     }
 
-    /// *Source*: \[SLIDES\] figures 3 to 8.
+    /// Returns the parameters used for figures 3 to 8 of NTT's evaluation.
     pub(crate) fn design(self, nodes: usize) -> Design {
         let only = |kind: Kind| (kind.name(), Mix::only(kind));
         let base = Design {

@@ -1,4 +1,4 @@
-//! Known experiments, point by point, each with a result of its own.
+//! Parameter sweeps: predefined experiments with one run and one report per point.
 
 mod args;
 mod experiment;

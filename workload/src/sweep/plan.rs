@@ -1,4 +1,4 @@
-//! From an experiment to its points.
+//! Expands an experiment into individual runs.
 
 use std::time::Duration;
 
@@ -10,19 +10,19 @@ use crate::sweep::experiment::Design;
 /// One run of a sweep.
 #[derive(Debug, Clone)]
 pub(crate) struct Point {
-    /// Name of its result, without directory.
+    /// File name of the report, without the directory.
     pub(crate) file: String,
     pub(crate) run: RunArgs,
 }
 
-/// Fewest customers of a scaled experiment; some transactions name four.
+/// Minimum customer count after scaling. A Payroll transaction needs four distinct customers.
 const CUSTOMERS_MIN: u64 = 100;
-/// Shortest time a scaled experiment measures, so that there is something to count.
+/// Minimum measurement time after scaling.
 const DURATION_MIN: Duration = Duration::from_secs(1);
 
-/// All points in the order they are run: every combination once, then all of them again.
+/// Returns all points in run order. Each repetition covers every combination before the next one starts.
 ///
-/// *Errors*: [`Error::Usage`] for a scale that is none.
+/// *Errors*: [`Error::Usage`] if `--scale` is outside (0, 1].
 pub(crate) fn plan(args: &SweepArgs) -> Result<Vec<Point>, Error> {
     if !(args.scale > 0.0 && args.scale <= 1.0) {
         return Err(Error::Usage(format!("--scale must be above 0 and at most 1, not {}", args.scale)));
@@ -76,7 +76,7 @@ fn scaled(full: Design, scale: f64) -> Design {
     }
 }
 
-/// What the command line says goes before what the experiment has, and is not scaled.
+/// Applies the command-line overrides, which are not scaled.
 fn with_options(design: Design, args: &SweepArgs) -> Design {
     fn given<T: Clone>(list: &[T], own: Vec<T>) -> Vec<T> {
         if list.is_empty() { own } else { list.to_vec() }
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn the_experiments_have_the_points_of_their_figures() {
+    fn experiments_have_the_published_parameters() {
         let count = |name| points(&[name]).expect("valid").len();
         let names = ["stability", "scalability", "types", "contention-transfer", "contention-payment"];
         assert_eq!(names.map(count), [1, 11, 5 * 8, 7 * 6, 7 * 6]);
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_given_is_taken_as_it_stands() {
+    fn overrides_are_not_scaled() {
         let options =
             ["contention-payment", "--scale", "0.1", "--rate", "50,70.5", "--theta", "1,1.2", "--threads", "9"];
         let more = ["--customers", "777", "--duration", "5s", "--repeat", "3"];
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scale_of_nothing_is_refused() {
+    fn out_of_range_scale_is_rejected() {
         for scale in ["0", "-1", "NaN", "2"] {
             assert!(points(&["types", &format!("--scale={scale}")]).is_err(), "{scale}");
         }

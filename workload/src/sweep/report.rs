@@ -1,11 +1,11 @@
-//! What a sweep did.
+//! The report of `sweep`.
 
 use std::fmt::Write;
 use std::path::PathBuf;
 
 use serde::Serialize;
 
-use crate::measure::{Figures, Measure};
+use crate::measure::{Measure, Metrics};
 use crate::report::CheckLine;
 use crate::report_text::check_lines;
 
@@ -14,22 +14,22 @@ use crate::report_text::check_lines;
 pub struct SweepReport {
     pub experiment: &'static str,
     pub scale: f64,
-    /// Where the results are.
+    /// The output directory.
     pub out: PathBuf,
     pub points: Vec<PointReport>,
-    /// Points that were not run, since the sweep was stopped.
+    /// Number of points not run because the sweep stopped early.
     pub left: usize,
-    /// Invariants that a run found broken; the first ends the sweep.
+    /// Violated invariants. A violation ends the sweep.
     pub broken: Vec<CheckLine>,
-    /// All points in one picture, once none is left.
+    /// Path of the plot, written once all points have run.
     pub picture: Option<PathBuf>,
 }
 
-/// One point in short.
+/// Summary of one point.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct PointReport {
     pub file: String,
-    /// Whether its result was there already.
+    /// Whether an existing report was reused.
     pub kept: bool,
     /// Successes per second.
     pub tps: f64,
@@ -40,15 +40,15 @@ pub struct PointReport {
 }
 
 impl PointReport {
-    pub(crate) fn new(file: String, kept: bool, figures: &Figures) -> Self {
+    pub(crate) fn new(file: String, kept: bool, metrics: &Metrics) -> Self {
         let [tps, mean, p99, failed_percent] =
-            [Measure::Tps, Measure::Mean, Measure::P99, Measure::Failed].map(|measure| figures.of(measure));
+            [Measure::Tps, Measure::Mean, Measure::P99, Measure::Failed].map(|measure| metrics.of(measure));
         Self { file, kept, tps, mean, p99, failed_percent }
     }
 
     pub(crate) fn line(&self) -> String {
         let Self { file, kept, tps, mean, p99, failed_percent } = self;
-        let kept = if *kept { " (was there)" } else { "" };
+        let kept = if *kept { " (reused)" } else { "" };
         format!("{tps:12.1} {mean:9.1} {p99:9.1} {failed_percent:9.2}  {file}{kept}")
     }
 }
@@ -70,10 +70,10 @@ impl SweepReport {
         let (points, out) = (self.points.len(), self.out.display());
         let _ = writeln!(text, "{} at scale {}: {points} points in {out}", self.experiment, self.scale);
         if let Some(picture) = &self.picture {
-            let _ = writeln!(text, "picture: {}", picture.display());
+            let _ = writeln!(text, "plot: {}", picture.display());
         }
         if self.left > 0 {
-            let _ = writeln!(text, "stopped early: {} points are left; the same command goes on with them", self.left);
+            let _ = writeln!(text, "stopped early: {} points remain; run the same command to resume", self.left);
         }
         text + &check_lines(&self.broken)
     }

@@ -17,33 +17,33 @@ pub struct YcsbArgs {
     pub action: YcsbAction,
 }
 
-/// What to do with the table.
+/// YCSB sub-commands.
 #[derive(Debug, Clone, Subcommand)]
 pub enum YcsbAction {
     /// Create keyspace and table and load every record.
     Init(YcsbInitArgs),
-    /// Issue requests and measure.
+    /// Run requests and report throughput and latency.
     Run(YcsbRunArgs),
 }
 
-/// Which table.
+/// Options that select the cluster and the YCSB data set.
 #[derive(Debug, Clone, clap::Args)]
 pub struct RecordArgs {
     #[command(flatten)]
     pub cluster: ClusterArgs,
     #[arg(long, default_value = "ycsb")]
     pub keyspace: String,
-    /// Records that `init` loads; with --preset paper 100,000.
+    /// Number of records that `init` loads (100,000 with --preset paper).
     #[arg(long, default_value_t = 1000, default_value_if("preset", is_paper(), "100000"),
           value_parser = clap::value_parser!(u64).range(1..=1_000_000_000))]
     pub records: u64,
-    /// Fields of a record.
+    /// Fields per record.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..=100))]
     pub fields: u16,
     /// Characters in a field.
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub field_length: u32,
-    /// Numbers of a published experiment, for whatever is not given.
+    /// Take option defaults from a published experiment.
     #[arg(long, value_enum)]
     pub preset: Option<Preset>,
     #[arg(long, default_value_t = 1)]
@@ -52,10 +52,11 @@ pub struct RecordArgs {
     pub format: RunFormat,
 }
 
-/// Experiments to repeat.
+/// Published experiments whose parameters can be used as defaults.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Preset {
-    /// Friedman and Licher, "Hardening Cassandra Against Byzantine Failures": 100,000 records, operations by 100 clients.
+    /// Friedman and Licher, "Hardening Cassandra Against Byzantine Failures": 100,000 records and operations, 100
+    /// clients.
     Paper,
 }
 
@@ -81,10 +82,11 @@ pub struct YcsbRunArgs {
     /// Core workload by its letter.
     #[arg(long, value_enum, ignore_case = true)]
     pub workload: Letter,
-    /// Which description workload F follows.
+    /// Variant of workload F.
     #[arg(long, value_enum, default_value_t = YcsbF::Core)]
     pub ycsb_f: YcsbF,
-    /// Clients, each with one request outstanding; with --rate the most in flight; with --preset paper 100.
+    /// Number of clients, each with one request in flight (100 with --preset paper). With --rate, the concurrency
+    /// limit.
     #[arg(long, alias = "threads", default_value_t = 32, default_value_if("preset", is_paper(), "100"),
           value_parser = clap::value_parser!(u32).range(1..=65_536))]
     pub clients: u32,
@@ -96,13 +98,13 @@ pub struct YcsbRunArgs {
     /// Time before the measurement.
     #[arg(long, default_value = "10s", value_parser = parse_duration)]
     pub warmup: Duration,
-    /// Issue exactly so many requests, all of them measured, instead of running for a time; with --preset paper 100,000.
+    /// Run exactly N requests and measure all of them, ignoring --warmup and --duration (100,000 with --preset paper).
     #[arg(long, alias = "cycles", value_name = "N", default_value_if("preset", is_paper(), "100000"))]
     pub ops: Option<u64>,
-    /// Ask for the path of every N-th request; 0 asks for none.
+    /// Trace the consensus path of every N-th request; 0 disables tracing.
     #[arg(long, value_name = "N", default_value_t = 16)]
     pub trace_every: u64,
-    /// Time between two ticks.
+    /// Time between progress lines.
     #[arg(long, default_value = "1s", value_parser = parse_duration)]
     pub interval: Duration,
     /// Fail (exit code 1) if more than this percentage of the measured requests failed.
@@ -113,7 +115,7 @@ pub struct YcsbRunArgs {
 impl YcsbAction {
     pub(crate) fn format(&self) -> RunFormat {
         match self {
-            Self::Init(args) => args.table.format.beyond_runs(),
+            Self::Init(args) => args.table.format.text_or_json(),
             Self::Run(args) => args.table.format,
         }
     }

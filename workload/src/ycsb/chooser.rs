@@ -1,4 +1,4 @@
-//! Which record a request names.
+//! Chooses the record that a request accesses.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -6,17 +6,17 @@ use crate::random::Random;
 use crate::ycsb::gray::{Gray, weight};
 use crate::ycsb::hash::spread;
 
-/// Ranks are drawn over so many items however many records there are, so that the same records stay hot as a table grows.
+/// Size of the rank space. It is independent of the record count, so that the hot ranks do not change as a table grows.
 const ITEMS: u64 = 10_000_000_000;
-/// Sum of k^-0.99 over all of them, the constant that YCSB has for it.
+/// Sum of k^-0.99 for k from 1 to [`ITEMS`], as precomputed by YCSB.
 const ITEMS_ZETA: f64 = 26.469_028_201_783_02;
 
 /// How records are chosen.
 #[derive(Debug)]
 pub(crate) enum Chooser {
-    /// Some are hot, and lie anywhere.
+    /// Zipfian, with the hot records scattered by a hash.
     Scrambled { gray: Gray, records: u64 },
-    /// The newest are hot.
+    /// Zipfian, favouring the most recently inserted records.
     Latest(Mutex<Sum>),
 }
 
@@ -36,7 +36,7 @@ impl Chooser {
         Self::Latest(Mutex::default())
     }
 
-    /// The number of a record, given how many there are by now; at least 1.
+    /// Chooses a record number. `count` is the current number of records and must be at least 1.
     pub(crate) fn draw(&self, count: u64, random: &mut Random) -> u64 {
         match self {
             Self::Scrambled { gray, records } => spread(gray.draw(random)) % records,
@@ -49,7 +49,7 @@ impl Chooser {
 }
 
 impl Sum {
-    /// A sampler of `n` ranks. Records are only added, so the sum grows by little each time.
+    /// Returns a sampler for `n` ranks, extending the sum incrementally as records are added.
     fn up_to(&mut self, n: u64) -> Gray {
         if n < self.n {
             *self = Self::default();
@@ -73,9 +73,9 @@ mod tests {
         draws.iter().filter(|drawn| **drawn == record).count() as f64 / draws.len() as f64
     }
 
-    /// The constant is a sum of ten billion terms; Euler and Maclaurin give it in three.
+    /// Approximates the ten billion terms with the Euler-Maclaurin formula.
     #[test]
-    fn the_constant_is_the_sum_it_stands_for() {
+    fn zeta_constant_matches_the_series() {
         let tail = |n: f64| n.powf(0.01) / 0.01 + n.powf(-0.99) / 2.0 - 0.99 * n.powf(-1.99) / 12.0;
         let head: f64 = (1..=1000).rev().map(weight).sum();
         let sum = head + tail(ITEMS as f64) - tail(1000.0);
@@ -85,7 +85,7 @@ mod tests {
     #[test]
     fn the_hottest_records_are_scattered_and_as_hot_as_they_should_be() {
         let draws = draws(&Chooser::scrambled(1000), 1000);
-        // Ranks 0 and 1 fall on these, with shares of 1 and 2^-0.99 in the constant, and some of the tail on top.
+        // Ranks 0 and 1 hash to these records. Each also receives about 1/1000 of the remaining ranks.
         for (record, weight) in [(211, 1.0), (620, weight(2))] {
             let p = weight / ITEMS_ZETA + 0.001;
             assert!((share(&draws, record) - p).abs() < 0.003, "{record}: {} of {p}", share(&draws, record));

@@ -1,13 +1,14 @@
-//! Ranks as YCSB draws them: after Gray and others, "Quickly generating billion-record synthetic databases", for theta = 0.99 only.
+//! YCSB's Zipfian generator for theta = 0.99, after Gray et al., "Quickly generating billion-record synthetic
+//! databases".
 //!
-//! An approximation of the Zipf law, kept so that hot records are as hot as in other people's figures. SimpleBank draws by the exact
-//! law, see [`Zipf`](crate::Zipf).
+//! It only approximates the Zipf distribution, and is used so that results are comparable with YCSB's. SimpleBank uses
+//! the exact sampler, [`Zipf`](crate::Zipf).
 
 use crate::random::Random;
 
 const THETA: f64 = 0.99;
 
-/// Draws ranks from 0 on, 0 being the hottest.
+/// Samples zero-based ranks. Rank 0 is the most frequent.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Gray {
     n: f64,
@@ -17,7 +18,7 @@ pub(crate) struct Gray {
 }
 
 impl Gray {
-    /// *Shape*: `zeta` is the sum of k^-theta for k from 1 to `n`; `n` at least 1.
+    /// `zeta` must be the sum of k^-theta for k from 1 to `n`, and `n` at least 1.
     pub(crate) fn new(n: u64, zeta: f64) -> Self {
         let n = n as f64;
         let eta = (1.0 - (2.0 / n).powf(1.0 - THETA)) / (1.0 - (1.0 + weight(2)) / zeta);
@@ -43,7 +44,7 @@ impl Gray {
     }
 }
 
-/// The share of a rank, counted from 1, before it is divided by the sum of all.
+/// Returns the unnormalised probability of a one-based rank.
 pub(crate) fn weight(rank: u64) -> f64 {
     (rank as f64).powf(-THETA)
 }

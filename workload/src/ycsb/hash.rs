@@ -1,11 +1,9 @@
-//! Names of records: their numbers, spread by a hash, as YCSB spreads them.
+//! Derives record keys by hashing record numbers, as YCSB does.
 
 const BASIS: u64 = 0xcbf2_9ce4_8422_2325;
 const PRIME: u64 = 0x0100_0000_01b3;
 
-/// FNV-1a over the eight bytes of a number, lowest first, without its sign.
-///
-/// *Source*: FNV by Fowler, Noll and Vo; YCSB takes the magnitude of the result as a signed number.
+/// Hashes the little-endian bytes of `number` with FNV-1a. Like YCSB, returns the absolute value of the signed result.
 pub(crate) fn spread(number: u64) -> u64 {
     let hash = number.to_le_bytes().iter().fold(BASIS, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(PRIME));
     (hash as i64).unsigned_abs()
@@ -20,7 +18,7 @@ pub(crate) fn name(number: u64) -> String {
 mod tests {
     use super::*;
 
-    /// The first names of any table that YCSB has loaded.
+    /// These are the first keys that YCSB loads into any table.
     #[test]
     fn names_are_those_of_ycsb() {
         let names = [0, 1, 2, 3].map(name);

@@ -1,4 +1,4 @@
-//! What a report tells of a YCSB run.
+//! YCSB parameters in run reports.
 
 use std::fmt;
 
@@ -7,7 +7,7 @@ use serde::Serialize;
 use crate::ycsb::args::YcsbRunArgs;
 use crate::ycsb::operation::{Letter, Shares};
 
-/// The options that are YCSB's own.
+/// The options specific to YCSB.
 #[derive(Debug, Clone, Serialize)]
 pub struct YcsbInfo {
     pub keyspace: String,
@@ -15,7 +15,7 @@ pub struct YcsbInfo {
     pub workload: char,
     /// Operations and their shares in percent.
     pub mix: String,
-    /// Which records are hot: `zipfian`, scattered, or `latest`.
+    /// Request distribution: `zipfian` or `latest`.
     pub distribution: &'static str,
     pub records: u64,
     pub fields: u16,

@@ -1,4 +1,4 @@
-//! `init`: schema and records.
+//! `init`: creates the schema and loads the records.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -6,16 +6,16 @@ use std::time::Instant;
 use serde::Serialize;
 
 use crate::error::Error;
-use crate::insist::{Harmless, insist};
 use crate::keyspace::{check_name, create_keyspace};
 use crate::pool;
 use crate::progress::Progress;
 use crate::random::{Purpose, Random};
+use crate::retry::{Idempotent, send_with_retry};
 use crate::ycsb::args::YcsbInitArgs;
 use crate::ycsb::operation::Operation;
 use crate::ycsb::statements::{Statements, create_table};
 
-/// What `init` did.
+/// The report of `ycsb init`.
 #[derive(Debug, Clone, Serialize)]
 pub struct YcsbInitReport {
     pub keyspace: String,
@@ -23,17 +23,17 @@ pub struct YcsbInitReport {
     pub total_s: f64,
 }
 
-/// Creates the table if it is not there, and writes every record, whatever stood in it.
+/// Creates the table if needed and writes every record, overwriting existing ones.
 ///
-/// *Errors*: [`Error::Statement`] for a record that could not be written.
+/// *Errors*: [`Error::Statement`] if a record cannot be written.
 pub async fn init(args: &YcsbInitArgs, progress: &mut dyn Progress) -> Result<YcsbInitReport, Error> {
     let table = &args.table;
     check_name(&table.keyspace)?;
     let began = Instant::now();
     let session = table.cluster.connect(args.in_flight).await?;
     let keyspace = create_keyspace(&table.keyspace, table.cluster.rf);
-    insist(&session, Harmless::Query(&keyspace), "create keyspace").await?;
-    insist(&session, Harmless::Query(&create_table(table)), "create table").await?;
+    send_with_retry(&session, Idempotent::Query(&keyspace), "create keyspace").await?;
+    send_with_retry(&session, Idempotent::Query(&create_table(table)), "create table").await?;
     let statements = Arc::new(Statements::prepare(&session, table, std::iter::once(Operation::Insert)).await?);
     let seed = table.seed;
     let insert = move |number| {
@@ -43,8 +43,8 @@ pub async fn init(args: &YcsbInitArgs, progress: &mut dyn Progress) -> Result<Yc
             let what = format!("insert record {number}");
             let bound = statements.bind(Operation::Insert, number, &mut random);
             let (statement, values) = bound.map_err(|source| Error::Statement { what: what.clone(), source })?;
-            // The same values each time, and nobody else writes yet.
-            insist(&session, Harmless::Execute(statement, &values), &what).await.map(drop)
+            // Safe to retry: the values are fixed and the record has no other writer yet.
+            send_with_retry(&session, Idempotent::Execute(statement, &values), &what).await.map(drop)
         }
     };
     pool::for_each("records loaded", table.records, args.in_flight, insert, progress).await?;

@@ -1,4 +1,4 @@
-//! The core workloads of YCSB, with its names, contents and choice of records, so that figures can be held against other people's.
+//! The YCSB core workloads, with YCSB's keys, record sizes and request distributions so that results are comparable.
 
 mod args;
 mod chooser;
@@ -21,7 +21,7 @@ pub use init::{YcsbInitReport, init};
 pub use operation::{Letter, YcsbF};
 pub use run::run;
 
-/// Runs a command of the command line.
+/// Runs one sub-command.
 pub(crate) async fn command(action: &YcsbAction, progress: &mut dyn Progress) -> Result<Report, Error> {
     match action {
         YcsbAction::Init(args) => init(args, progress).await.map(Report::YcsbInit),

@@ -1,4 +1,4 @@
-//! The core workloads: which operations, how often, on which records.
+//! The operation mix of each core workload.
 
 use std::fmt;
 
@@ -55,12 +55,12 @@ impl Letter {
     }
 }
 
-/// Which of two descriptions workload F follows.
+/// Variant of workload F.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum YcsbF {
-    /// YCSB's own: half reads, half read-modify-writes.
+    /// As defined by YCSB: half reads, half read-modify-writes.
     Core,
-    /// That of Friedman and Licher: half updates, half read-modify-writes.
+    /// As used by Friedman and Licher: half updates, half read-modify-writes.
     Paper,
 }
 
@@ -69,7 +69,7 @@ pub enum YcsbF {
 pub(crate) struct Shares([(Operation, u64); 2]);
 
 impl Shares {
-    /// *Source*: the workload files of YCSB's distribution.
+    /// Returns the proportions defined in YCSB's workload files.
     pub(crate) fn new(letter: Letter, f: YcsbF) -> Self {
         use Operation::{Insert, Read, ReadModifyWrite, Update};
         Self(match (letter, f) {
@@ -82,7 +82,7 @@ impl Shares {
         })
     }
 
-    /// Those that occur.
+    /// Returns the operations with a non-zero share.
     pub(crate) fn operations(self) -> impl Iterator<Item = Operation> {
         self.0.into_iter().filter(|(_, share)| *share > 0).map(|(operation, _)| operation)
     }

@@ -1,9 +1,9 @@
-//! Which records are there while some are being inserted.
+//! Tracks which records exist while inserts are in flight.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// Numbers from 0 on, without gaps up to the newest that is surely there.
+/// Allocates record numbers and tracks the contiguous prefix of acknowledged inserts.
 #[derive(Debug)]
 pub(crate) struct Records {
     inner: Mutex<Inner>,
@@ -11,12 +11,12 @@ pub(crate) struct Records {
 
 #[derive(Debug)]
 struct Inner {
-    /// Records that are surely there: 0..count.
+    /// Records `0..count` are known to exist.
     count: u64,
-    /// Inserted ones beyond a gap.
+    /// Acknowledged inserts beyond the contiguous prefix.
     ahead: BTreeSet<u64>,
     next: u64,
-    /// Numbers whose insert failed, or may have: whoever inserts next takes them, so that no gap stays.
+    /// Numbers whose insert failed or had an unknown outcome. Later inserts reuse them to close the gap.
     given_back: Vec<u64>,
 }
 
@@ -27,12 +27,12 @@ impl Records {
         }
     }
 
-    /// How many there are, without gaps.
+    /// Returns the length of the contiguous prefix of existing records.
     pub(crate) fn count(&self) -> u64 {
         self.lock().count
     }
 
-    /// A number to insert.
+    /// Allocates the record number for an insert.
     pub(crate) fn take(&self) -> u64 {
         let mut inner = self.lock();
         inner.given_back.pop().unwrap_or_else(|| {

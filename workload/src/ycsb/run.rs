@@ -2,10 +2,10 @@
 
 use client::{RequestOptions, Response, Session};
 
-use crate::drive::{Effort, measure};
+use crate::drive::{RunConfig, measure};
 use crate::error::Error;
 use crate::keyspace::check_name;
-use crate::load::{Load, Seen};
+use crate::load::{Load, Verification};
 use crate::outcome::Failure;
 use crate::progress::Progress;
 use crate::random::{Purpose, Random};
@@ -18,14 +18,15 @@ use crate::ycsb::operation::{Letter, Operation, Shares};
 use crate::ycsb::records::Records;
 use crate::ycsb::statements::Statements;
 
-/// Issues requests in a closed loop and measures them.
+/// Runs and measures requests, in a closed or open loop.
 ///
-/// *Errors*: [`Error::Usage`] before anything is sent; [`Error::Refused`] or [`Error::MissingRecord`] if going on makes no sense.
+/// *Errors*: [`Error::Usage`] before any request is sent; [`Error::Refused`] or [`Error::MissingRecord`] during the
+/// run.
 pub async fn run(args: &YcsbRunArgs, progress: &mut dyn Progress) -> Result<RunReport, Error> {
     let table = &args.table;
     check_name(&table.keyspace)?;
-    let effort = Effort::from(args);
-    effort.validate()?;
+    let config = RunConfig::from(args);
+    config.validate()?;
     let shares = Shares::new(args.workload, args.ycsb_f);
     let session = table.cluster.connect(args.clients).await?;
     let statements = Statements::prepare(&session, table, shares.operations()).await?;
@@ -35,10 +36,10 @@ pub async fn run(args: &YcsbRunArgs, progress: &mut dyn Progress) -> Result<RunR
     };
     let records = Records::new(table.records);
     let load = Table { shares, chooser, records, statements, seed: table.seed, loaded: table.records };
-    let measured = measure(session, load, shares.operations(), &effort, progress).await?;
+    let measured = measure(session, load, shares.operations(), &config, progress).await?;
     let check = measured.check("records_that_are_there_are_found", "found their record");
     let info = LoadInfo::Ycsb(YcsbInfo::new(args));
-    let mut report = RunReport::new(&table.cluster, info, shares.operations(), &effort, measured);
+    let mut report = RunReport::new(&table.cluster, info, shares.operations(), &config, measured);
     report.checks.push(check);
     Ok(report)
 }
@@ -51,17 +52,17 @@ struct Request {
     record: u64,
 }
 
-/// The table as its clients see it.
+/// The YCSB implementation of [`Load`].
 ///
-/// Operations, and records unless some are inserted, depend on seed and cycle alone. Which records are there while others are
-/// inserted depends on the answers.
+/// Requests depend only on the seed and cycle, except in workloads with inserts, where the record also depends on which
+/// inserts have been acknowledged.
 struct Table {
     shares: Shares,
     chooser: Chooser,
     records: Records,
     statements: Statements,
     seed: u64,
-    /// Records that were there before the run.
+    /// Number of records loaded before the run.
     loaded: u64,
 }
 
@@ -96,32 +97,34 @@ impl Load for Table {
         self.statements.send(session, request.operation, request.record, &mut random, options).await
     }
 
-    fn settle(&self, cycle: u64, request: &Request, response: &Response) -> Result<Seen, Error> {
+    fn on_success(&self, cycle: u64, request: &Request, response: &Response) -> Result<Verification, Error> {
         match request.operation {
-            Operation::Update => return Ok(Seen::Nothing),
+            Operation::Update => return Ok(Verification::Unchecked),
             Operation::Insert => {
                 self.records.inserted(request.record);
-                return Ok(Seen::Nothing);
+                return Ok(Verification::Unchecked);
             }
             Operation::Read | Operation::ReadModifyWrite => {}
         }
         let name = name(request.record);
         match response.rows() {
-            Some(rows) if !rows.is_empty() => Ok(Seen::Kept),
+            Some(rows) if !rows.is_empty() => Ok(Verification::Valid),
             _ if request.record < self.loaded => Err(Error::MissingRecord { name }),
-            _ => Ok(Seen::Broken(format!("cycle {cycle}: record {name} was inserted in this run and is not found"))),
+            _ => Ok(Verification::Violation(format!(
+                "cycle {cycle}: record {name} was inserted in this run and is not found"
+            ))),
         }
     }
 
     fn fail(&self, request: &Request, _: Failure) {
-        // Whatever became of it: to insert the record once more leaves it there in any case.
+        // Inserting the record again is safe whether or not this attempt took effect.
         if request.operation == Operation::Insert {
             self.records.give_back(request.record);
         }
     }
 }
 
-impl From<&YcsbRunArgs> for Effort {
+impl From<&YcsbRunArgs> for RunConfig {
     fn from(args: &YcsbRunArgs) -> Self {
         Self {
             clients: args.clients,

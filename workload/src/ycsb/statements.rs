@@ -36,14 +36,15 @@ fn request_text(operation: Operation, table: &RecordArgs, field: u16) -> String 
 /// Prepared requests.
 #[derive(Debug)]
 pub(crate) struct Statements {
-    /// By operation; one for each field where only one is written, else a single one. Empty for what is not in the mix.
+    /// Statements indexed by operation: one per field for single-field writes, one otherwise, and none for operations
+    /// outside the mix.
     by_operation: [Vec<Statement>; 4],
     fields: u16,
     field_length: u32,
 }
 
 impl Statements {
-    /// *Errors*: [`Error::Statement`].
+    /// Prepares the statements for `operations`, or returns [`Error::Statement`].
     pub(crate) async fn prepare(
         session: &Session,
         table: &RecordArgs,
@@ -62,9 +63,8 @@ impl Statements {
         Ok(Self { by_operation, fields: table.fields, field_length: table.field_length })
     }
 
-    /// Statement and values for a record; `random` gives the contents, and the field where one is written.
-    ///
-    /// *Errors*: if the operation was not prepared.
+    /// Returns the statement and values for a request. `random` chooses the contents and the field to write. Fails if
+    /// the operation was not prepared.
     pub(crate) fn bind(
         &self,
         operation: Operation,
@@ -88,7 +88,7 @@ impl Statements {
         Ok((statement, values))
     }
 
-    /// Sends a request, once.
+    /// Sends a request without retrying.
     pub(crate) async fn send(
         &self,
         session: &Session,
@@ -104,12 +104,12 @@ impl Statements {
 
 const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
-/// A text that no compression makes much smaller.
+/// Generates random text that compresses poorly.
 fn letters(length: u32, random: &mut Random) -> String {
     let mut text = String::with_capacity(length as usize);
     let mut bits = 0;
     for at in 0..length {
-        // Ten letters of six bits each from a number.
+        // Each 64-bit random number supplies ten 6-bit characters.
         if at % 10 == 0 {
             bits = random.bits();
         }

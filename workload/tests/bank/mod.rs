@@ -1,4 +1,4 @@
-//! A bank behind the fake server: it understands the driver's statements by their words, and can be told to misbehave.
+//! An in-memory bank for the fake server. It pattern-matches the driver's statements and can inject faults.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -7,25 +7,25 @@ use crate::fake::{Ask, Body, FakeServer, Reply};
 
 type Accounts = HashMap<(i64, String), i64>;
 
-/// What the bank does to a request, by its number among the transactions, from 0.
+/// How the fake bank handles a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum Handling {
     Normal,
-    /// Refused by backlog control, nothing done.
+    /// Rejected by admission control and not applied.
     Rejected,
-    /// Done, but answered as a timeout.
+    /// Applied, but answered with a timeout.
     DoneUnknown,
-    /// Done, and the answer lost.
+    /// Applied, but never answered.
     DoneSilent,
-    /// Not done, and answered as a timeout.
+    /// Not applied, and answered with a timeout.
     NotDoneUnknown,
-    /// Answered, but not done.
+    /// Acknowledged, but not applied.
     LostApply,
-    /// Done twice.
+    /// Applied twice.
     DoubleApply,
-    /// A read that misses the second half of the last write.
+    /// Returns inconsistent balances, as a read of a partly applied write would.
     DirtyRead,
-    /// Refused as a statement.
+    /// Rejected as an invalid statement.
     Invalid,
 }
 
@@ -42,10 +42,10 @@ struct State {
 }
 
 impl Bank {
-    pub(crate) async fn start(fate: impl Fn(usize) -> Fate + Send + Sync + 'static) -> Self {
+    pub(crate) async fn start(handling: impl Fn(usize) -> Handling + Send + Sync + 'static) -> Self {
         let state = Arc::new(Mutex::new(State::default()));
         let shared = state.clone();
-        let server = FakeServer::start(move |ask| shared.lock().unwrap().answer(ask, &fate)).await;
+        let server = FakeServer::start(move |ask| shared.lock().unwrap().answer(ask, &handling)).await;
         Self { server, state }
     }
 
@@ -67,7 +67,7 @@ fn bigint(value: Option<&Vec<u8>>) -> i64 {
 }
 
 impl State {
-    fn answer(&mut self, ask: &Ask, fate: &impl Fn(usize) -> Fate) -> Reply {
+    fn answer(&mut self, ask: &Ask, handling: &impl Fn(usize) -> Handling) -> Reply {
         if ask.text.starts_with("CREATE") {
             return Reply::new(Body::SchemaChange(["CREATED", "KEYSPACE", "bank"].map(str::to_owned).into()));
         }
@@ -79,7 +79,7 @@ impl State {
         if ask.text.starts_with("SELECT kind, balance FROM bank.accounts") {
             return self.customer(bigint(ask.values[0].as_ref()));
         }
-        self.transaction(ask, fate)
+        self.transaction(ask, handling)
     }
 
     fn customer(&self, id: i64) -> Reply {
@@ -90,7 +90,7 @@ impl State {
         Reply::rows(&[("kind", 13), ("balance", 2)], ["CHECKING", "SAVINGS"].into_iter().filter_map(row).collect())
     }
 
-    fn transaction(&mut self, ask: &Ask, fate: &impl Fn(usize) -> Fate) -> Reply {
+    fn transaction(&mut self, ask: &Ask, handling: &impl Fn(usize) -> Handling) -> Reply {
         let mut values = ask.values.iter();
         let text: String =
             ask.text
@@ -104,25 +104,25 @@ impl State {
         self.log.push(text.clone());
         let body = text.strip_prefix("BEGIN TRANSACTION ").and_then(|rest| rest.strip_suffix("COMMIT TRANSACTION"));
         let steps: Vec<&str> = body.expect("a transaction").split("; ").filter(|step| !step.is_empty()).collect();
-        let reply = match fate(number) {
-            Fate::Normal => self.apply(&steps),
-            Fate::Rejected => return Reply::error(0x1001, "backlog"),
-            Fate::Invalid => return Reply::error(0x2200, "no such table"),
-            Fate::DoneUnknown => {
+        let reply = match handling(number) {
+            Handling::Normal => self.apply(&steps),
+            Handling::Rejected => return Reply::error(0x1001, "backlog"),
+            Handling::Invalid => return Reply::error(0x2200, "no such table"),
+            Handling::DoneUnknown => {
                 self.apply(&steps);
                 timeout()
             }
-            Fate::DoneSilent => {
+            Handling::DoneSilent => {
                 self.apply(&steps);
                 return Reply::new(Body::Silence);
             }
-            Fate::NotDoneUnknown => timeout(),
-            Fate::LostApply => Reply::void(),
-            Fate::DoubleApply => {
+            Handling::NotDoneUnknown => timeout(),
+            Handling::LostApply => Reply::void(),
+            Handling::DoubleApply => {
                 self.apply(&steps);
                 self.apply(&steps)
             }
-            Fate::DirtyRead => self.read(&steps, 1),
+            Handling::DirtyRead => self.read(&steps, 1),
         };
         let traced = ask.payload.iter().any(|(key, _)| key == "accord.trace");
         if traced { reply.with_payload("accord.path", "fast").with_payload("accord.txn_id", "[1,2,3]") } else { reply }
@@ -137,7 +137,7 @@ impl State {
             assert_eq!(words[..4], ["UPDATE", "bank.accounts", "SET", "balance"], "{step}");
             let sign = if words[4] == "-=" { -1 } else { 1 };
             let amount: i64 = words[5].parse().expect("a number");
-            // A missing row is left missing, as the language has it.
+            // As in a real transaction, `+=` does not create a missing row.
             if let Some(balance) = self.accounts.get_mut(&place(step)) {
                 *balance += sign * amount;
             }
@@ -152,7 +152,7 @@ impl State {
     }
 }
 
-/// The row that `… WHERE id = 7 AND kind = 'SAVINGS'…` names.
+/// Extracts the primary key from `… WHERE id = 7 AND kind = 'SAVINGS'…`.
 fn place(step: &str) -> (i64, String) {
     let (_, place) = step.split_once("WHERE id = ").expect("a row");
     let (id, kind) = place.split_once(" AND kind = '").expect("a key");

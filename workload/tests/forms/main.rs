@@ -1,4 +1,4 @@
-//! The forms a report is printed in, from one fixed run.
+//! Golden tests of each output format, using one fixed report.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -30,7 +30,7 @@ fn result(ok: u64, failed: u64, touched: Touched, mean: f64) -> TypeReport {
     }
 }
 
-/// Ten seconds of transfers and payments at a rate.
+/// Returns the report of a ten-second open-loop run of transfers and payments.
 fn report() -> Report {
     let by_type = BTreeMap::from([
         ("payment", result(40_000, 8, Touched { partitions: 80_000, rows: 80_000 }, 4.0)),
@@ -109,7 +109,7 @@ fn report() -> Report {
 }
 
 #[test]
-fn every_form_is_as_it_was() {
+fn every_format_matches_its_golden_file() {
     for (format, name) in [
         (RunFormat::Text, "text"),
         (RunFormat::Json, "json"),
@@ -119,15 +119,15 @@ fn every_form_is_as_it_was() {
         let text = report().print(format);
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/forms/golden").join(name);
         if std::env::var_os("UPDATE").is_some() {
-            std::fs::write(&path, &text).expect("written");
+            std::fs::write(&path, &text).expect("write the output");
         }
-        let golden = std::fs::read_to_string(&path).expect("the golden file is there; UPDATE=1 writes it");
-        assert!(golden == text, "{name} has changed:\n{text}\nif that is meant, run with UPDATE=1 and look at it");
+        let golden = std::fs::read_to_string(&path).expect("read the golden file; UPDATE=1 creates it");
+        assert!(golden == text, "{name} has changed:\n{text}\nif intended, run with UPDATE=1 and review the diff");
     }
 }
 
 #[test]
-fn what_a_form_leaves_out_is_remarked() {
+fn remarks_contain_notes_and_checks() {
     let remarks = report().remarks();
     assert!(remarks.contains("note: the driver was not the limit\n") && remarks.contains("atomic reads"), "{remarks}");
 }

@@ -1,4 +1,4 @@
-//! Reports of runs that nobody made, with the shapes of the slides: figures 3, 5, 6 and 7.
+//! Synthetic reports that resemble the results of the sweep experiments. None of these numbers is measured.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -6,7 +6,7 @@ use hdrhistogram::Histogram;
 use hdrhistogram::serialization::{Serializer, V2DeflateSerializer};
 use serde_json::{Value, json};
 
-/// What is told of a run; everything else is left out of its report.
+/// The fields included in a synthetic report.
 #[derive(Clone, Default)]
 pub(crate) struct Run {
     pub(crate) called: Option<String>,
@@ -46,7 +46,7 @@ impl Run {
     }
 }
 
-/// A quarter of the mean for everybody, the rest falls off exponentially.
+/// Encodes a latency histogram: a constant quarter of the mean plus an exponential tail.
 fn histogram(mean_ms: f64) -> String {
     let mut micros = Histogram::<u64>::new_with_bounds(1, 600_000_000, 3).expect("bounds");
     for at in 0..20_000 {
@@ -54,16 +54,16 @@ fn histogram(mean_ms: f64) -> String {
         micros.saturating_record((mean_ms * 1e3 * (0.25 - 0.75 * (1.0 - share).ln())) as u64);
     }
     let mut raw = Vec::new();
-    V2DeflateSerializer::new().serialize(&micros, &mut raw).expect("written");
+    V2DeflateSerializer::new().serialize(&micros, &mut raw).expect("write the output");
     STANDARD.encode(&raw)
 }
 
-/// From -1 to 1, without a pattern.
+/// Returns deterministic noise between -1 and 1.
 fn noise(at: u32) -> f64 {
     f64::from(at.wrapping_mul(2_654_435_761) >> 16) / 32_768.0 - 1.0
 }
 
-/// Half an hour after a warm-up of two minutes: throughput sinks while the journal grows and is cleared now and then.
+/// A 30-minute run after a 2-minute warm-up. Throughput declines, with periodic dips, as the journal grows.
 pub(crate) fn stability() -> Run {
     let sample = |second: u32| {
         let minutes = f64::from(second) / 60.0;
@@ -86,7 +86,7 @@ pub(crate) fn stability() -> Run {
     }
 }
 
-/// Half a minute, as reports are by default.
+/// A run of the default length, 30 seconds.
 pub(crate) fn short() -> Run {
     let sample = |second: u32| {
         let (tps, p50) = (9_000.0 * (1.0 + 0.1 * noise(second)), 6.0 + noise(second));
@@ -103,7 +103,7 @@ pub(crate) fn short() -> Run {
     }
 }
 
-/// Three and six nodes under more and more clients; the last point was run three times.
+/// Runs on three and six nodes with increasing client counts. The last point has three repetitions.
 pub(crate) fn scalability() -> Vec<Run> {
     let run = |(nodes, threads, luck): (u32, u32, f64)| {
         let (most, clients) = (f64::from(nodes) * 14_000.0, f64::from(threads));
@@ -117,7 +117,7 @@ pub(crate) fn scalability() -> Vec<Run> {
     loads.map(run).collect()
 }
 
-/// Each type alone under rising rates; beyond what it can bear, latency explodes and throughput sinks.
+/// Runs of each type at increasing rates. Beyond saturation, latency rises sharply and throughput falls.
 pub(crate) fn types() -> Vec<Run> {
     let types =
         [("balance=1", 100.0), ("transfer=1", 24.0), ("payment=1", 16.0), ("audit=1", 20.0), ("payroll=1", 9.0)];
@@ -136,7 +136,7 @@ pub(crate) fn types() -> Vec<Run> {
 pub(crate) fn contention() -> Vec<Run> {
     let run = |thousands: u32, theta: f64| {
         let rate = f64::from(thousands) * 1e3;
-        // One customer can bear so many a second.
+        // Model a hot customer that saturates at 13,000 transactions per second.
         let strain = (rate * theta.powi(6) / 13_000.0).min(1.2);
         let lost = (strain - 0.8).max(0.0);
         Run {

@@ -1,7 +1,7 @@
-//! Ticks and results in the form of cassandra-stress, for scripts that read it.
+//! Progress and results in the output format of cassandra-stress.
 //!
-//! *Source*: names, order and widths of `StressMetrics` in Cassandra 5. There is no garbage collector, so what it did is 0. Unlike there,
-//! only successes count as operations.
+//! Column names, order and widths follow `StressMetrics` in Cassandra 5. The JVM garbage collection columns are 0.
+//! Unlike in cassandra-stress, only successes count as operations.
 
 use std::io::Write;
 use std::ops::ControlFlow;
@@ -31,25 +31,25 @@ const COLUMNS: [(&str, usize); 18] = [
     ("mb", 8),
 ];
 
-/// Writes a line per type and tick, if there are several, and one for all. Warm-up and drain are left out.
+/// Writes a total line per interval, plus a line per type if there are several. Omits warm-up and drain.
 #[derive(Debug)]
 pub struct StressProgress<W> {
     out: W,
     /// Seconds until the measurement began.
     warmup_s: f64,
-    /// Successes since then: of the types, then of all.
+    /// Successes since the warm-up ended: one entry per type, then the total.
     ops: Vec<u64>,
     rates: Rates,
 }
 
 impl<W: Write> StressProgress<W> {
-    /// Writes to `out`; a reader that went away ends nothing.
+    /// Writes progress to `out`, ignoring write errors.
     pub fn new(out: W) -> Self {
         Self { out, warmup_s: 0.0, ops: Vec::new(), rates: Rates::default() }
     }
 
     fn line(&mut self, text: &str) {
-        // Whoever read the lines is gone; the run and its report matter more.
+        // A closed progress stream must not abort the run.
         let _ = writeln!(self.out, "{text}").and_then(|()| self.out.flush());
     }
 
@@ -88,7 +88,7 @@ impl<W: Write> Progress for StressProgress<W> {
     }
 }
 
-/// How much of it one success touched.
+/// Returns the mean number of partitions or rows per successful transaction.
 fn share(touched: u64, ok: u64) -> f64 {
     if ok == 0 { 0.0 } else { touched as f64 / ok as f64 }
 }
@@ -98,7 +98,7 @@ fn aligned<'a>(name: &str, cells: impl Iterator<Item = &'a str>) -> String {
     format!("{name:<50}{}", cells.join(","))
 }
 
-/// Throughput of the ticks so far.
+/// Running sums of per-interval throughput.
 #[derive(Debug, Default)]
 struct Rates {
     count: f64,
@@ -113,7 +113,7 @@ impl Rates {
         self.squares += rate * rate;
     }
 
-    /// Standard error of the mean as a share of it; 0 while there is nothing to compare.
+    /// Returns the relative standard error of the mean, or 0 with fewer than two samples.
     fn uncertainty(&self) -> f64 {
         if self.count < 2.0 || self.sum <= 0.0 {
             return 0.0;
@@ -160,12 +160,12 @@ impl RunReport {
     }
 }
 
-/// Hours, minutes and seconds.
+/// Formats seconds as `HH:MM:SS`.
 fn clock(seconds: u64) -> String {
     format!("{:02}:{:02}:{:02}", seconds / 3600, seconds / 60 % 60, seconds % 60)
 }
 
-/// A whole number with a comma before every three digits.
+/// Formats a whole number with thousands separators.
 fn grouped(value: f64) -> String {
     let digits = format!("{value:.0}");
     let mut text = String::new();
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_have_the_columns_of_the_original_and_only_what_was_measured() {
+    fn rows_match_cassandra_stress_and_omit_warmup_and_drain() {
         let (warmup, drain) = (Tick { is_warmup: true, ..tick() }, Tick { is_over: true, ..tick() });
         let lines = lines(&[warmup, Tick { elapsed_s: 2.0, ..tick() }, Tick { elapsed_s: 3.0, ..tick() }, drain]);
         assert_eq!(
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_grouped_as_there() {
+    fn number_formats_match_cassandra_stress() {
         for (value, text) in [(0.0, "0"), (999.4, "999"), (1000.0, "1,000"), (1_234_567.0, "1,234,567")] {
             assert_eq!(grouped(value), text);
         }

@@ -10,29 +10,29 @@ use crate::window::Times;
 /// Paths a traced transaction may have taken, in the order of reports.
 pub(crate) const PATHS: [&str; 5] = ["ephemeral", "fast", "medium", "slow", "recovery"];
 
-/// What is counted of one transaction type.
+/// Counters and latency histograms of one transaction type.
 #[derive(Debug, Clone)]
-pub(crate) struct TypeBook {
+pub(crate) struct TypeStats {
     pub(crate) ok: u64,
-    /// Successes that ended inside the window, whenever they were due: what throughput counts.
+    /// Successes that completed inside the measurement window, regardless of due time. Used for throughput.
     pub(crate) ok_inside: u64,
     pub(crate) failures: [u64; FailureClass::ALL.len()],
     /// Failures, of any class, that may have taken effect.
     pub(crate) unknown: u64,
     pub(crate) paths: [u64; PATHS.len()],
-    /// Of successes, as the following.
+    /// Service times of successful transactions.
     pub(crate) service: Latencies,
-    /// `None` as long as nothing came that had a time to be late against.
+    /// `None` until a successful open-loop transaction is recorded.
     pub(crate) scheduled: Option<Box<Scheduled>>,
     pub(crate) failed_service: Latencies,
 }
 
-/// Latencies of successes against a schedule.
+/// Open-loop latencies of successful transactions.
 #[derive(Debug, Clone)]
 pub(crate) struct Scheduled {
-    /// From the time it was due to the answer.
+    /// Time from the scheduled start to the response.
     pub(crate) response: Latencies,
-    /// From the time it was due to sending it.
+    /// Time from the scheduled start until the request was sent.
     pub(crate) wait: Latencies,
 }
 
@@ -42,7 +42,7 @@ impl Scheduled {
     }
 }
 
-impl TypeBook {
+impl TypeStats {
     fn new() -> Self {
         Self {
             ok: 0,
@@ -60,12 +60,12 @@ impl TypeBook {
         self.failures.iter().sum()
     }
 
-    /// Failures in percent of all; 0 if there was nothing.
+    /// Returns the percentage of transactions that failed, or 0 if none ran.
     pub(crate) fn failed_percent(&self) -> f64 {
         percent(self.failed(), self.ok + self.failed())
     }
 
-    /// What a user waits for: response time where there is a schedule, else service time.
+    /// Returns response times in an open loop and service times in a closed loop.
     pub(crate) fn latencies(&self) -> &Latencies {
         self.scheduled.as_ref().map_or(&self.service, |scheduled| &scheduled.response)
     }
@@ -121,7 +121,7 @@ impl TypeBook {
     }
 }
 
-/// Share of `part` in `whole` in percent; 0 of nothing.
+/// Returns `part` as a percentage of `whole`, or 0 if `whole` is 0.
 pub(crate) fn percent(part: u64, whole: u64) -> f64 {
     if whole == 0 { 0.0 } else { part as f64 * 100.0 / whole as f64 }
 }
@@ -132,84 +132,84 @@ pub(crate) struct Entry<Kind> {
     pub(crate) kind: Kind,
     pub(crate) times: Times,
     pub(crate) failure: Option<Failure>,
-    /// Position in [`PATHS`], if it was traced.
+    /// Index into [`PATHS`], if the transaction was traced.
     pub(crate) path: Option<usize>,
 }
 
-/// Books of all types.
+/// Statistics for each transaction type.
 #[derive(Debug, Clone)]
-pub(crate) struct Books {
-    pub(crate) by_kind: [TypeBook; TYPES_MAX],
+pub(crate) struct Stats {
+    pub(crate) by_kind: [TypeStats; TYPES_MAX],
 }
 
-impl Books {
+impl Stats {
     pub(crate) fn new() -> Self {
-        Self { by_kind: [(); TYPES_MAX].map(|()| TypeBook::new()) }
+        Self { by_kind: [(); TYPES_MAX].map(|()| TypeStats::new()) }
     }
 
-    /// All types together.
-    pub(crate) fn total(&self) -> TypeBook {
-        let mut total = TypeBook::new();
-        self.by_kind.iter().for_each(|book| total.add(book));
+    /// Returns the sum over all transaction types.
+    pub(crate) fn total(&self) -> TypeStats {
+        let mut total = TypeStats::new();
+        self.by_kind.iter().for_each(|type_stats| total.add(type_stats));
         total
     }
 
     fn add(&mut self, other: &Self) {
-        self.by_kind.iter_mut().zip(&other.by_kind).for_each(|(sum, book)| sum.add(book));
+        self.by_kind.iter_mut().zip(&other.by_kind).for_each(|(sum, type_stats)| sum.add(type_stats));
     }
 }
 
-/// Several copies of the books, so that clients on different threads seldom meet.
+/// Statistics sharded by client, to reduce lock contention between threads.
 #[derive(Debug)]
-pub(crate) struct Shelves {
-    shelves: Vec<Mutex<Shelf>>,
+pub(crate) struct ShardedStats {
+    shards: Vec<Mutex<StatsShard>>,
 }
 
 #[derive(Debug)]
-struct Shelf {
-    measured: Books,
-    since_tick: Books,
+struct StatsShard {
+    measured: Stats,
+    since_tick: Stats,
 }
 
-const SHELVES_MAX: usize = 4;
+const SHARDS_MAX: usize = 4;
 
-impl Shelves {
+impl ShardedStats {
     pub(crate) fn new(clients: usize) -> Self {
-        let shelf = || Mutex::new(Shelf { measured: Books::new(), since_tick: Books::new() });
-        Self { shelves: (0..clients.clamp(1, SHELVES_MAX)).map(|_| shelf()).collect() }
+        let shard = || Mutex::new(StatsShard { measured: Stats::new(), since_tick: Stats::new() });
+        Self { shards: (0..clients.clamp(1, SHARDS_MAX)).map(|_| shard()).collect() }
     }
 
     pub(crate) fn record(&self, client: usize, entry: &Entry<impl TxnType>) {
-        let mut shelf = lock(&self.shelves[client % self.shelves.len()]);
-        shelf.since_tick.by_kind[entry.kind.index()].record(entry);
-        let measured = &mut shelf.measured.by_kind[entry.kind.index()];
+        let mut shard = lock(&self.shards[client % self.shards.len()]);
+        shard.since_tick.by_kind[entry.kind.index()].record(entry);
+        let measured = &mut shard.measured.by_kind[entry.kind.index()];
         if entry.times.measured {
             measured.record(entry);
         }
         measured.ok_inside += u64::from(entry.times.inside && entry.failure.is_none());
     }
 
-    /// What came in since the last call.
-    pub(crate) fn take_tick(&self) -> Books {
-        let mut sum = Books::new();
-        for shelf in &self.shelves {
-            let mut shelf = lock(shelf);
-            sum.add(&shelf.since_tick);
-            shelf.since_tick.by_kind.iter_mut().for_each(TypeBook::clear);
+    /// Returns and resets the statistics of the current reporting interval.
+    pub(crate) fn take_tick(&self) -> Stats {
+        let mut sum = Stats::new();
+        for shard in &self.shards {
+            let mut shard = lock(shard);
+            sum.add(&shard.since_tick);
+            shard.since_tick.by_kind.iter_mut().for_each(TypeStats::clear);
         }
         sum
     }
 
-    /// Everything measured so far.
-    pub(crate) fn measured(&self) -> Books {
-        let mut sum = Books::new();
-        self.shelves.iter().for_each(|shelf| sum.add(&lock(shelf).measured));
+    /// Returns the statistics of the measurement window so far.
+    pub(crate) fn measured(&self) -> Stats {
+        let mut sum = Stats::new();
+        self.shards.iter().for_each(|shard| sum.add(&lock(shard).measured));
         sum
     }
 }
 
-fn lock(shelf: &Mutex<Shelf>) -> MutexGuard<'_, Shelf> {
-    shelf.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(shard: &Mutex<StatsShard>) -> MutexGuard<'_, StatsShard> {
+    shard.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]
@@ -223,36 +223,35 @@ mod tests {
         Entry { kind: Kind::Transfer, times, failure, path: Some(1) }
     }
 
-    /// Field case W03.
     #[test]
     fn rejected_and_unknown_are_neither_throughput_nor_latency() {
-        let shelves = Shelves::new(2);
-        shelves.record(0, &entry(None, true));
-        shelves.record(1, &entry(Some(Failure { class: FailureClass::Rejected, unknown: false }), true));
-        shelves.record(2, &entry(Some(Failure { class: FailureClass::Timeout, unknown: true }), true));
-        let total = shelves.measured().total();
+        let shards = ShardedStats::new(2);
+        shards.record(0, &entry(None, true));
+        shards.record(1, &entry(Some(Failure { class: FailureClass::Rejected, unknown: false }), true));
+        shards.record(2, &entry(Some(Failure { class: FailureClass::Timeout, unknown: true }), true));
+        let total = shards.measured().total();
         assert_eq!((total.ok, total.ok_inside, total.failed(), total.unknown), (1, 1, 2, 1));
         assert!((total.failed_percent() - 66.666).abs() < 0.01);
         assert!(total.service.max_ms() > 0.0 && total.failed_service.max_ms() > 0.0);
     }
 
     #[test]
-    fn a_backlog_of_the_warm_up_is_throughput_when_it_is_worked_off_and_its_latency_is_not_counted() {
-        let shelves = Shelves::new(1);
+    fn warmup_backlog_counts_toward_throughput_but_not_latency() {
+        let shards = ShardedStats::new(1);
         let mut late = entry(None, false);
         (late.times.wait, late.times.inside) = (Some(Duration::from_secs(2)), true);
-        shelves.record(0, &late);
-        let total = shelves.measured().total();
+        shards.record(0, &late);
+        let total = shards.measured().total();
         assert_eq!((total.ok, total.ok_inside, total.latencies().max_ms()), (0, 1, 0.0));
     }
 
     #[test]
-    fn response_is_wait_and_service() {
-        let shelves = Shelves::new(1);
+    fn response_time_is_wait_plus_service_time() {
+        let shards = ShardedStats::new(1);
         let mut late = entry(None, true);
         late.times.wait = Some(Duration::from_millis(40));
-        shelves.record(0, &late);
-        let total = shelves.measured().total();
+        shards.record(0, &late);
+        let total = shards.measured().total();
         let scheduled = total.scheduled.as_ref().expect("a schedule");
         let millis = [&total.service, &scheduled.wait, total.latencies()].map(|one| one.max_ms().round());
         assert_eq!(millis, [3.0, 40.0, 43.0]);
@@ -260,15 +259,15 @@ mod tests {
 
     #[test]
     fn warm_up_shows_in_ticks_only_and_a_tick_is_taken_once() {
-        let shelves = Shelves::new(1);
-        shelves.record(0, &entry(None, false));
-        assert_eq!(shelves.measured().total().ok, 0);
-        assert_eq!(shelves.take_tick().total().ok, 1);
-        assert_eq!(shelves.take_tick().total().ok, 0);
+        let shards = ShardedStats::new(1);
+        shards.record(0, &entry(None, false));
+        assert_eq!(shards.measured().total().ok, 0);
+        assert_eq!(shards.take_tick().total().ok, 1);
+        assert_eq!(shards.take_tick().total().ok, 0);
     }
 
     #[test]
-    fn nothing_is_zero_percent() {
+    fn percent_of_zero_total_is_zero() {
         assert_eq!(percent(0, 0), 0.0);
     }
 }

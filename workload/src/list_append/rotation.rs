@@ -1,32 +1,33 @@
-//! A client's place at one of the nodes; it moves on now and then, and whenever the node is away.
+//! A client connection that moves to the next node periodically and whenever its node is unreachable.
 
 use std::time::Duration;
 
 use client::{ConnectOptions, Connection, Error};
 
-/// Transactions after which the first client goes to the next node, so that one that came back is used again. Each other client stays
-/// a little longer, or all would end up at one node.
-const STAY: u32 = 30;
+/// Base number of transactions before a client switches nodes, so that restarted nodes get traffic again. Each client
+/// adds its own offset; otherwise all clients would converge on one node.
+const ROTATE_AFTER: u32 = 30;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-const AWAY_PAUSE: Duration = Duration::from_millis(20);
+const RECONNECT_BACKOFF: Duration = Duration::from_millis(20);
 
 #[derive(Debug)]
-pub(super) struct Seat {
+pub(super) struct RotatingConnection {
     node: usize,
     connection: Option<Connection>,
     served: u32,
-    stay: u32,
+    rotate_after: u32,
 }
 
-impl Seat {
+impl RotatingConnection {
     pub(super) fn new(client: u32) -> Self {
-        Self { node: client as usize, connection: None, served: 0, stay: STAY + client % STAY }
+        Self { node: client as usize, connection: None, served: 0, rotate_after: ROTATE_AFTER + client % ROTATE_AFTER }
     }
 
-    /// The node and connection for the next transaction; `None` if the node whose turn it was is away.
+    /// Returns the node index and connection for the next transaction, or `None` if that node is unreachable.
     pub(super) async fn take(&mut self, contacts: &[String]) -> Option<(usize, Connection)> {
         self.served += 1;
-        let current = self.connection.take().filter(|connection| connection.is_live() && self.served < self.stay);
+        let current =
+            self.connection.take().filter(|connection| connection.is_live() && self.served < self.rotate_after);
         if current.is_none() {
             self.node = (self.node + 1) % contacts.len();
             self.served = 0;
@@ -36,7 +37,7 @@ impl Seat {
             None => connect(&contacts[self.node]).await.ok(),
         };
         if self.connection.is_none() {
-            tokio::time::sleep(AWAY_PAUSE).await;
+            tokio::time::sleep(RECONNECT_BACKOFF).await;
         }
         Some((self.node, self.connection.clone()?))
     }

@@ -1,4 +1,4 @@
-//! Whose turn it is: when a free client begins its next transaction, in a closed and in an open loop.
+//! Decides when an idle client starts its next transaction, in a closed or open loop.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -8,9 +8,9 @@ use tokio::time::Instant;
 use crate::alarm::Alarm;
 use crate::schedule::{Counts, Schedule};
 
-/// Shared by all clients of a run.
+/// Paces all clients of a run.
 #[derive(Debug)]
-pub(crate) struct Turns {
+pub(crate) struct Pacer {
     pace: Pace,
     stopped: AtomicBool,
     /// Wakes the one client that waits for a slot.
@@ -30,16 +30,16 @@ struct OpenLoop {
     alarm: Alarm,
 }
 
-/// One transaction to begin now.
+/// Permission to start one transaction now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Turn {
     pub(crate) cycle: u64,
-    /// When it should have begun; `None` in a closed loop, which has no schedule.
+    /// The scheduled start time; `None` in a closed loop.
     pub(crate) due: Option<Instant>,
 }
 
-impl Turns {
-    /// A closed loop: each client goes on at once, until `count` cycles from `first` on are taken or the deadline has passed.
+impl Pacer {
+    /// Creates a closed loop that starts at cycle `first` and ends after `count` cycles or at `deadline`.
     pub(crate) fn closed(first: u64, count: Option<u64>, deadline: Option<Instant>) -> Self {
         let end = count.map_or(u64::MAX, |count| first.saturating_add(count));
         Self::new(Pace::Closed { next: AtomicU64::new(first), end, deadline })
@@ -54,7 +54,7 @@ impl Turns {
         Self { pace, stopped: AtomicBool::new(false), stop: Notify::new() }
     }
 
-    /// Waits for the caller's next turn; `None` when there is none any more.
+    /// Waits until the caller may start a transaction. Returns `None` when the run has ended.
     pub(crate) async fn next(&self) -> Option<Turn> {
         match &self.pace {
             Pace::Closed { next, end, deadline } => {
@@ -68,10 +68,10 @@ impl Turns {
         }
     }
 
-    /// Free clients queue for the schedule, and its holder waits until the next slot is due.
+    /// Idle clients queue on the schedule's lock, and the lock holder sleeps until the next slot is due.
     ///
-    /// So one timer serves them all: when it fires late, those behind find their slots due and begin them without waiting. A rate of
-    /// many slots per tick of the timer is held in this way.
+    /// One timer therefore serves all clients. If it fires late, the queued clients find their slots already due and
+    /// start immediately, which sustains rates above the timer's resolution.
     async fn next_slot(&self, open: &OpenLoop) -> Option<Turn> {
         let begun = open.begun;
         let free_since = begun.elapsed();
@@ -91,7 +91,7 @@ impl Turns {
         Some(Turn { cycle: slot.cycle, due: Some(begun + slot.due) })
     }
 
-    /// No further turn is given.
+    /// Stops the run: no further transaction starts.
     pub(crate) fn stop(&self) {
         self.stopped.store(true, Ordering::Relaxed);
         self.stop.notify_one();
@@ -101,7 +101,7 @@ impl Turns {
         self.stopped.load(Ordering::Relaxed)
     }
 
-    /// What became of the schedule's slots, now that no client takes any more; `None` in a closed loop.
+    /// Returns the final schedule counters, or `None` in a closed loop. Call after all clients have stopped.
     pub(crate) async fn close(&self) -> Option<Counts> {
         match &self.pace {
             Pace::Closed { .. } => None,
@@ -114,52 +114,56 @@ impl Turns {
 mod tests {
     use super::*;
     use crate::arrival::{Arrival, Arrivals};
-    use crate::books::{Entry, Shelves, TypeBook};
     use crate::mix::Kind;
     use crate::schedule::{Limits, Overflow};
+    use crate::stats::{Entry, ShardedStats, TypeStats};
     use crate::window::Window;
     use std::sync::Arc;
     use std::time::Duration;
     use tokio::task::JoinSet;
 
-    /// A run against a server of one millisecond that stands still now and then, in virtual time.
+    /// A run in virtual time against a server that responds in 1 ms and stalls periodically.
     #[derive(Clone, Copy)]
-    struct Scene {
+    struct Scenario {
         rate: f64,
         clients: usize,
         seconds: u64,
         overflow: Overflow,
         burst: f64,
-        /// The server stands still from the first to the second of these milliseconds of every `period`.
+        /// Start and end of the stall within each `period`, in milliseconds.
         stall: (u64, u64),
         period: u64,
     }
 
-    impl Scene {
-        async fn play(self) -> (TypeBook, Counts) {
+    impl Scenario {
+        async fn play(self) -> (TypeStats, Counts) {
             let begun = Instant::now();
             let end = Duration::from_secs(self.seconds);
-            let limits =
-                Limits { counted_from: Duration::ZERO, end, give_up: end + Duration::from_secs(30), cycles: u64::MAX };
+            let limits = Limits {
+                counted_from: Duration::ZERO,
+                end,
+                drain_end: end + Duration::from_secs(30),
+                cycles: u64::MAX,
+            };
             let arrivals = Arrivals::new(Arrival::Const, self.rate, 1);
             let schedule = Schedule::new(arrivals, self.overflow, self.burst, limits);
-            let turns = Arc::new(Turns::open(schedule, begun, Alarm::Runtime));
-            let shelves = Arc::new(Shelves::new(1));
+            let pacer = Arc::new(Pacer::open(schedule, begun, Alarm::Runtime));
+            let shards = Arc::new(ShardedStats::new(1));
             let window = Window { begin: begun, end: Some(begun + end) };
             let mut clients = JoinSet::new();
             for _ in 0..self.clients {
-                let (turns, shelves) = (turns.clone(), shelves.clone());
+                let (pacer, shards) = (pacer.clone(), shards.clone());
                 clients.spawn(async move {
-                    while let Some(turn) = turns.next().await {
+                    while let Some(turn) = pacer.next().await {
                         let began = Instant::now();
                         self.serve(begun).await;
                         let times = window.times(turn.due, began, Instant::now());
-                        shelves.record(0, &Entry { kind: Kind::Transfer, times, failure: None, path: None });
+                        shards.record(0, &Entry { kind: Kind::Transfer, times, failure: None, path: None });
                     }
                 });
             }
             clients.join_all().await;
-            (shelves.measured().total(), turns.close().await.expect("an open loop"))
+            (shards.measured().total(), pacer.close().await.expect("an open loop"))
         }
 
         async fn serve(&self, begun: Instant) {
@@ -172,41 +176,43 @@ mod tests {
         }
     }
 
-    fn one_stall_of_five_seconds(clients: usize) -> Scene {
+    fn one_stall_of_five_seconds(clients: usize) -> Scenario {
         let (overflow, burst) = (Overflow::Queue, 1.1);
-        Scene { rate: 1000.0, clients, seconds: 60, overflow, burst, stall: (20_000, 25_000), period: 60_000 }
+        Scenario { rate: 1000.0, clients, seconds: 60, overflow, burst, stall: (20_000, 25_000), period: 60_000 }
     }
 
-    fn a_second_of_stall_in_ten(clients: usize) -> Scene {
+    fn a_second_of_stall_in_ten(clients: usize) -> Scenario {
         let (overflow, burst) = (Overflow::Queue, 1.1);
-        Scene { rate: 1000.0, clients, seconds: 60, overflow, burst, stall: (5_000, 6_000), period: 10_000 }
+        Scenario { rate: 1000.0, clients, seconds: 60, overflow, burst, stall: (5_000, 6_000), period: 10_000 }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn w02_a_stall_is_in_the_response_times_of_all_that_were_due_in_it() {
-        let (book, counts) = one_stall_of_five_seconds(8192).play().await;
-        assert_eq!((counts, book.ok), (Counts { offered: 60_000, delayed: 0, dropped: 0 }, 60_000));
-        let response = &book.scheduled.expect("an open loop").response;
+    async fn stall_affects_the_response_time_of_every_transaction_due_during_it() {
+        let (type_stats, counts) = one_stall_of_five_seconds(8192).play().await;
+        assert_eq!((counts, type_stats.ok), (Counts { offered: 60_000, delayed: 0, dropped: 0 }, 60_000));
+        let response = &type_stats.scheduled.expect("an open loop").response;
         assert!(response.percentile_ms(99.0) >= 3_500.0 && response.max_ms() >= 4_900.0);
-        // 5,000 of 60,000 are the last 8.3 %.
+        // The 5,000 transactions due during the stall are the slowest 8.3 % of 60,000.
         assert!(response.percentile_ms(91.6) < 10.0 && response.percentile_ms(91.8) > 10.0);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn w02_a_stall_counts_in_full_though_few_clients_met_it() {
-        let (book, counts) = one_stall_of_five_seconds(8).play().await;
-        assert_eq!((counts.offered, counts.dropped, book.ok), (60_000, 0, 60_000));
-        // Five seconds of backlog are made up for by a tenth a second: until the end nobody begins in time.
+    async fn few_clients_do_not_hide_a_stall() {
+        let (type_stats, counts) = one_stall_of_five_seconds(8).play().await;
+        assert_eq!((counts.offered, counts.dropped, type_stats.ok), (60_000, 0, 60_000));
+        // The 5 s backlog shrinks by only 0.1 s per second, so all remaining transactions start late.
         assert!((39_900..=40_000).contains(&counts.delayed), "{counts:?}");
-        let scheduled = book.scheduled.expect("an open loop");
-        assert!(book.service.percentile_ms(99.0) < 5.0, "eight requests of service time");
+        let scheduled = type_stats.scheduled.expect("an open loop");
+        assert!(
+            type_stats.service.percentile_ms(99.0) < 5.0,
+            "the stall must affect the service time of only eight requests"
+        );
         assert!(scheduled.response.percentile_ms(99.0) >= 3_500.0 && scheduled.response.max_ms() >= 4_900.0);
         assert!(scheduled.wait.percentile_ms(99.0) >= 3_500.0);
     }
 
-    /// Acceptance 2 of the driver.
     #[tokio::test(start_paused = true)]
-    async fn w02_repeated_stalls_are_waits_with_few_clients_and_service_with_many() {
+    async fn stalls_count_as_wait_with_few_clients_and_as_service_with_many() {
         let (few, _) = a_second_of_stall_in_ten(8).play().await;
         assert!(few.service.percentile_ms(99.0) < 5.0);
         assert!(few.scheduled.expect("an open loop").response.percentile_ms(99.0) >= 900.0);
@@ -216,43 +222,44 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_rate_of_many_slots_per_tick_of_the_timer_is_held() {
+    async fn rate_above_timer_resolution_is_sustained() {
         let (overflow, burst) = (Overflow::Drop, 1.1);
-        let scene = Scene { rate: 128_000.0, clients: 2048, seconds: 2, overflow, burst, stall: (0, 0), period: 1000 };
-        let (book, counts) = scene.play().await;
-        assert_eq!((counts, book.ok), (Counts { offered: 256_000, delayed: 0, dropped: 0 }, 256_000));
-        assert!(book.scheduled.expect("an open loop").wait.max_ms() <= 2.0);
+        let scenario =
+            Scenario { rate: 128_000.0, clients: 2048, seconds: 2, overflow, burst, stall: (0, 0), period: 1000 };
+        let (type_stats, counts) = scenario.play().await;
+        assert_eq!((counts, type_stats.ok), (Counts { offered: 256_000, delayed: 0, dropped: 0 }, 256_000));
+        assert!(type_stats.scheduled.expect("an open loop").wait.max_ms() <= 2.0);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_client_that_waits_for_a_far_slot_hears_the_end() {
+    async fn stop_wakes_waiting_clients() {
         let limits =
-            Limits { counted_from: Duration::ZERO, end: Duration::MAX, give_up: Duration::MAX, cycles: u64::MAX };
+            Limits { counted_from: Duration::ZERO, end: Duration::MAX, drain_end: Duration::MAX, cycles: u64::MAX };
         let schedule = Schedule::new(Arrivals::new(Arrival::Const, 1e-3, 1), Overflow::Queue, 1.1, limits);
-        let turns = Arc::new(Turns::open(schedule, Instant::now(), Alarm::Runtime));
-        assert_eq!(turns.next().await.map(|turn| turn.cycle), Some(0));
+        let pacer = Arc::new(Pacer::open(schedule, Instant::now(), Alarm::Runtime));
+        assert_eq!(pacer.next().await.map(|turn| turn.cycle), Some(0));
         let waiting: Vec<_> =
-            (0..3).map(|_| turns.clone()).map(|turns| tokio::spawn(async move { turns.next().await })).collect();
+            (0..3).map(|_| pacer.clone()).map(|pacer| tokio::spawn(async move { pacer.next().await })).collect();
         tokio::time::sleep(Duration::from_secs(1)).await;
-        turns.stop();
+        pacer.stop();
         let stopped = Instant::now();
         for client in waiting {
             assert_eq!(client.await.expect("no panic"), None);
         }
         assert!(stopped.elapsed() < Duration::from_secs(1));
-        assert_eq!(turns.close().await, Some(Counts { offered: 1, delayed: 0, dropped: 0 }));
+        assert_eq!(pacer.close().await, Some(Counts { offered: 1, delayed: 0, dropped: 0 }));
     }
 
     #[tokio::test]
     async fn a_closed_loop_ends_at_its_count_and_when_stopped() {
         let cycle = |turn: Option<Turn>| turn.map(|turn| turn.cycle);
-        let turns = Turns::closed(5, Some(2), None);
-        assert_eq!(cycle(turns.next().await), Some(5));
-        assert_eq!(cycle(turns.next().await), Some(6));
-        assert_eq!(turns.next().await, None);
-        let turns = Turns::closed(0, None, None);
-        assert!(turns.next().await.is_some());
-        turns.stop();
-        assert_eq!(turns.next().await, None);
+        let pacer = Pacer::closed(5, Some(2), None);
+        assert_eq!(cycle(pacer.next().await), Some(5));
+        assert_eq!(cycle(pacer.next().await), Some(6));
+        assert_eq!(pacer.next().await, None);
+        let pacer = Pacer::closed(0, None, None);
+        assert!(pacer.next().await.is_some());
+        pacer.stop();
+        assert_eq!(pacer.next().await, None);
     }
 }
