@@ -78,6 +78,7 @@ pub enum Action {
 pub struct TargetArgs {
     #[command(flatten)]
     pub cluster: ClusterArgs,
+    /// Keyspace that holds the `accounts` table.
     #[arg(long, default_value = "bank")]
     pub keyspace: String,
     /// Number of customers, two rows each.
@@ -86,6 +87,7 @@ pub struct TargetArgs {
     /// Balance of every row after init.
     #[arg(long, default_value_t = 1000, allow_negative_numbers = true)]
     pub initial_balance: i64,
+    /// Output format.
     #[arg(long, value_enum, default_value_t = RunFormat::Text)]
     pub format: RunFormat,
     /// File of expected balances: `init` creates it, `run` updates it and `check` verifies the rows against it.
@@ -158,6 +160,7 @@ pub struct RunArgs {
     /// Run only transaction number N of the sequence that --seed generates.
     #[arg(long, value_name = "N", conflicts_with_all = ["cycles", "rate"])]
     pub only_cycle: Option<u64>,
+    /// Random seed for the generated requests.
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
     /// Prepare each statement once and send values only (the default).
@@ -263,22 +266,22 @@ impl Default for CheckArgs {
 /// Upper bound for duration options, so that adding one to an `Instant` cannot overflow.
 const DURATION_MAX: Duration = Duration::from_secs(1000 * 24 * 3600);
 
-/// Reads `250ms`, `30s`, `5m` or `1h`.
+/// Parses a duration such as `250ms`, `1.5m` or `1h 30m`.
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
-    let unit_at = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
-    let (number, unit) = text.split_at(unit_at);
-    let scale = match unit {
-        "ms" => 1e-3,
-        "s" => 1.0,
-        "m" => 60.0,
-        "h" => 3600.0,
-        _ => return Err(format!("`{text}` needs a number and a unit: ms, s, m or h, as in 30s")),
-    };
-    let number: f64 = number.parse().map_err(|_| format!("`{number}` is no number"))?;
-    match Duration::try_from_secs_f64(number * scale) {
-        Ok(duration) if duration <= DURATION_MAX => Ok(duration),
-        _ => Err(format!("`{text}` is more than 1000 days")),
+    let duration = humantime::parse_duration(text).or_else(|error| {
+        decimal_duration(text).ok_or_else(|| format!("invalid duration `{text}`: {error}; use a number and a unit, as in 30s"))
+    })?;
+    if duration > DURATION_MAX {
+        return Err(format!("`{text}` is more than 1000 days"));
     }
+    Ok(duration)
+}
+
+/// Parses the decimal spellings that humantime rejects: `.5s`, `5.s`, and fractions that need rounding.
+fn decimal_duration(text: &str) -> Option<Duration> {
+    let number = text.trim_end_matches(char::is_alphabetic);
+    let unit = humantime::parse_duration(&format!("1{}", &text[number.len()..])).ok()?;
+    Duration::try_from_secs_f64(number.parse::<f64>().ok()? * unit.as_secs_f64()).ok()
 }
 
 #[cfg(test)]
@@ -370,6 +373,16 @@ mod tests {
             &["--overflow", "drop"],
         ] {
             assert!(run(options).is_err(), "{options:?}");
+        }
+    }
+
+    #[test]
+    fn durations_accept_decimals_and_combined_units() {
+        for (text, micros) in [("0s", 0), ("250ms", 250_000), ("0.25ms", 250), (".5s", 500_000), ("5.s", 5_000_000), ("007s", 7_000_000), ("1.5m", 90_000_000), ("0.0001h", 360_000), ("1.00000000001s", 1_000_000), ("1h 30m", 5_400_000_000), ("24000h", 86_400_000_000_000)] {
+            assert_eq!(parse_duration(text), Ok(Duration::from_micros(micros)), "{text}");
+        }
+        for text in ["", "s", "30", "-1s", ".s", "1.2.3s", "5x", "infs", "24001h"] {
+            assert!(parse_duration(text).is_err(), "{text}");
         }
     }
 }

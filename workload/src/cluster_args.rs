@@ -36,6 +36,7 @@ pub struct ClusterArgs {
     /// User name, for clusters that require authentication.
     #[arg(long, requires = "password")]
     pub user: Option<String>,
+    /// Password for --user.
     #[arg(long, requires = "user")]
     pub password: Option<String>,
 }

@@ -44,6 +44,7 @@ pub mod simplebank;
 mod speed;
 mod stats;
 mod sweep;
+mod text_file;
 mod ticker;
 mod window;
 pub mod ycsb;

@@ -412,3 +412,16 @@ fn a_type_alone_is_a_mix_of_one() {
     let args = RunArgs { kind: Some(Kind::Transfer), ..RunArgs::default() };
     assert_eq!(args.mix().kinds().collect::<Vec<_>>(), [Kind::Transfer]);
 }
+
+#[tokio::test]
+async fn more_clients_than_stream_ids_on_a_stalled_node_fail_without_a_panic() {
+    const CLIENTS: u32 = 33_000;
+    let bank = Bank::start(|_| Handling::DoneSilent).await;
+    init(&bank).await;
+    let mut args = RunArgs { clients: CLIENTS, ..run_args(&bank, "transfer=1", CLIENTS.into()) };
+    args.target.cluster.connections = Some(1);
+    args.target.cluster.timeout = Duration::from_secs(3);
+    let totals = run(&args, &new_ledger(&bank)).await.totals;
+    assert_eq!((totals.ops, totals.ok), (CLIENTS.into(), 0));
+    assert!(totals.unknown >= bank.log().len() as u64, "every request that was sent must count as unknown");
+}

@@ -81,6 +81,7 @@ impl State {
                     Handling::Done => _ = self.records.insert(values[0].clone(), values[1..].to_vec()),
                 }
             }
+            Some("SELECT") if ask.text.contains("schema_version") => return schema_version(1),
             Some("SELECT") => return self.read(&values[0]),
             Some("UPDATE") => self.write(&ask.text, &values[0], &values[1]),
             Some("BEGIN") => {
@@ -188,4 +189,46 @@ async fn report_can_be_plotted() {
             assert!(svg.contains(text), "{kind}: {text}");
         }
     }
+}
+
+fn schema_version(version: u8) -> Reply {
+    Reply::rows(&[("schema_version", 12)], vec![vec![Some(vec![version; 16])]])
+}
+
+#[tokio::test]
+async fn init_waits_until_every_contact_has_the_schema() {
+    /// Two nodes. A schema change reaches the other node only after that node has been polled three times.
+    #[derive(Default)]
+    struct Cluster {
+        version: u8,
+        stale_polls: [u8; 2],
+        inserts: usize,
+    }
+    let cluster = Arc::<Mutex<Cluster>>::default();
+    let start = |node: usize| {
+        let cluster = cluster.clone();
+        FakeServer::start(move |ask| {
+            let mut cluster = cluster.lock().unwrap();
+            let is_stale = cluster.stale_polls[node] > 0;
+            if ask.text.contains("schema_version") {
+                cluster.stale_polls[node] -= u8::from(is_stale);
+                return schema_version(cluster.version - u8::from(is_stale));
+            }
+            if is_stale {
+                return Reply::error(0x2200, "unknown keyspace or table");
+            }
+            if ask.text.starts_with("CREATE") {
+                cluster.version += 1;
+                cluster.stale_polls[1 - node] = 3;
+            } else {
+                cluster.inserts += 1;
+            }
+            Reply::void()
+        })
+    };
+    let (first, second) = (start(0).await, start(1).await);
+    let line = format!("workload ycsb init --records 20 --contact {} --contact {}", first.address, second.address);
+    workload::run(&parsed(line.split(' ').map(Into::into)), &mut ()).await.expect("load the data");
+    let cluster = cluster.lock().unwrap();
+    assert_eq!((cluster.version, cluster.stale_polls, cluster.inserts), (2, [0, 0], 20));
 }

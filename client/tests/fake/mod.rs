@@ -152,7 +152,7 @@ impl Serving {
     async fn ask(&mut self, version: u8, stream: [u8; 2], raw: &[u8]) -> Option<()> {
         let statements = self.state.statements.lock().unwrap().clone();
         let reply = match bytes::ask(raw, &statements) {
-            Ok(ask) if ask.text.contains("system.local") => {
+            Ok(ask) if ask.text.contains("system.local") && !ask.text.starts_with("SELECT schema_version") => {
                 let name = self.state.cluster.lock().unwrap().clone().into_bytes();
                 Reply::rows(&[("cluster_name", 0x0d)], vec![vec![Some(name)]])
             }

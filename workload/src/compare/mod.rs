@@ -28,6 +28,7 @@ pub struct CompareArgs {
     /// "p99>+20%". May be repeated.
     #[arg(long, value_name = "CONDITION")]
     pub fail_if: Vec<FailIf>,
+    /// Output format.
     #[arg(long, value_enum, default_value_t = Format::Text)]
     pub format: Format,
 }

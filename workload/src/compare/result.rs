@@ -5,6 +5,7 @@ use std::path::Path;
 use serde::Deserialize;
 use serde_json::Value;
 
+use crate::text_file;
 use crate::error::Error;
 use crate::measure::{Measure, Metrics};
 use crate::ticker::SeriesPoint;
@@ -23,7 +24,7 @@ const IGNORED_OPTIONS: [&str; 3] = ["seed", "keyspace", "trace_every"];
 impl RunResult {
     pub(super) fn read(path: &Path) -> Result<Self, Error> {
         let fail = |reason: String| Error::Result { path: path.to_owned(), reason };
-        let text = std::fs::read_to_string(path).map_err(|error| fail(error.to_string()))?;
+        let text = text_file::read(path).map_err(|error| fail(error.to_string()))?;
         serde_json::from_str(&text).map_err(|error| fail(format!("not a run report: {error}")))
     }
 

@@ -1,11 +1,12 @@
 //! The history of a list-append run and its JSON file format.
 
 use std::collections::BTreeMap;
-use std::io::{BufReader, BufWriter, Write};
+use std::io::{BufWriter, Write};
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
+use crate::text_file;
 use crate::error::Error;
 
 /// All operations of a finished run. `accordd sim check` verifies the saved file.
@@ -66,8 +67,8 @@ impl History {
     /// *Errors*: [`Error::History`], with the line and column of a parse error.
     pub fn load(path: &Path) -> Result<Self, Error> {
         let fail = |reason: String| Error::History { path: path.to_owned(), reason };
-        let file = std::fs::File::open(path).map_err(|error| fail(error.to_string()))?;
-        serde_json::from_reader(BufReader::new(file)).map_err(|error| fail(error.to_string()))
+        let text = text_file::read(path).map_err(|error| fail(error.to_string()))?;
+        serde_json::from_str(&text).map_err(|error| fail(error.to_string()))
     }
 }
 

@@ -16,9 +16,8 @@ use client::{Class, Connection, RequestOptions, Session, SessionOptions};
 use tokio::task::JoinSet;
 
 use crate::error::Error;
-use crate::keyspace::create_keyspace;
+use crate::keyspace::create_schema;
 use crate::outcome::{Failure, FailureClass};
-use crate::retry::{Idempotent, send_with_retry};
 use lists::{Lists, Plan};
 use rotation::RotatingConnection;
 
@@ -71,10 +70,7 @@ impl Load {
     /// *Errors*: [`Error::Connect`], [`Error::Statement`], [`Error::SchemaDisagreement`].
     pub async fn start(options: Options) -> Result<Self, Error> {
         let session = Session::connect(SessionOptions::new(options.contacts.clone())).await.map_err(Error::Connect)?;
-        let keyspace = create_keyspace(&options.keyspace, 3);
-        send_with_retry(&session, Idempotent::Query(&keyspace), "create keyspace").await?;
-        let table = statement::create_table(&options.keyspace);
-        send_with_retry(&session, Idempotent::Query(&table), "create table").await?;
+        create_schema(&session, &options.keyspace, 3, &statement::create_table(&options.keyspace)).await?;
         let shared = Arc::new(Shared {
             lists: Lists::new(options.lists, options.appends_max),
             options,

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use serde::Deserialize;
 
+use crate::text_file;
 use crate::error::Error;
 
 /// The report fields used by plots; see [`RunReport`](crate::RunReport) for their meaning.
@@ -88,7 +89,7 @@ pub(crate) struct Sample {
 impl RunResult {
     /// Reads a report. Returns [`Error::Plot`] if the file is unreadable or is not a run report.
     pub(crate) fn read(path: &Path, name: Option<String>) -> Result<Self, Error> {
-        let text = std::fs::read_to_string(path).map_err(|error| Error::plot(path, error.to_string()))?;
+        let text = text_file::read(path).map_err(|error| Error::plot(path, error.to_string()))?;
         let result = Self::parse(&text).map_err(|reason| Error::plot(path, reason))?;
         Ok(Self { name, ..result })
     }

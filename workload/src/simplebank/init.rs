@@ -9,11 +9,11 @@ use tokio::time::{Duration, sleep};
 
 use crate::args::InitArgs;
 use crate::error::Error;
-use crate::keyspace::create_keyspace;
+use crate::keyspace::create_schema;
 use crate::pool;
 use crate::progress::Progress;
 use crate::report::InitReport;
-use crate::retry::{Idempotent, is_retryable, send_with_retry};
+use crate::retry::is_retryable;
 use crate::simplebank::plan::Account;
 use crate::simplebank::rows::Reader;
 use crate::simplebank::statements;
@@ -28,10 +28,7 @@ pub async fn init(args: &InitArgs, progress: &mut dyn Progress) -> Result<InitRe
     target.validate()?;
     let began = Instant::now();
     let session = target.cluster.connect(args.in_flight).await?;
-    let keyspace = create_keyspace(&target.keyspace, target.cluster.rf);
-    send_with_retry(&session, Idempotent::Query(&keyspace), "create keyspace").await?;
-    let table = statements::create_table(&target.keyspace);
-    send_with_retry(&session, Idempotent::Query(&table), "create table").await?;
+    create_schema(&session, &target.keyspace, target.cluster.rf, &statements::create_table(&target.keyspace)).await?;
 
     let loader = Arc::new(Loader::new(&session, args).await?);
     let work = loader.clone();

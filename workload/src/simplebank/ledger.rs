@@ -2,13 +2,14 @@
 //! unknown outcome.
 
 use std::collections::BTreeSet;
-use std::io::{BufRead, BufReader, BufWriter, Write};
+use std::io::{BufWriter, Write};
 use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use serde::{Deserialize, Serialize};
 
+use crate::text_file;
 use crate::error::Error;
 use crate::simplebank::plan::{Account, Transaction};
 
@@ -181,17 +182,16 @@ impl Ledger {
     /// *Errors*: [`Error::Ledger`] if a line is malformed or the file is truncated.
     pub fn load(path: &Path) -> Result<Self, Error> {
         let fail = |reason: String| Error::Ledger { path: path.to_owned(), reason };
-        let file = std::fs::File::open(path).map_err(|error| fail(error.to_string()))?;
-        let mut lines = BufReader::new(file).lines();
-        let first = lines.next().transpose().map_err(|error| fail(error.to_string()))?.unwrap_or_default();
-        let head: Head = serde_json::from_str(&first).map_err(|error| fail(format!("line 1: {error}")))?;
+        let text = text_file::read(path).map_err(|error| fail(error.to_string()))?;
+        let mut lines = text.lines();
+        let first = lines.next().unwrap_or_default();
+        let head: Head = serde_json::from_str(first).map_err(|error| fail(format!("line 1: {error}")))?;
         if head.schema != SCHEMA {
             return Err(fail(format!("unsupported format version {}; expected {SCHEMA}", head.schema)));
         }
         let ledger = Self::new(&head.keyspace, head.customers, head.initial_balance)?;
         let mut seen = BTreeSet::new();
         for (at, line) in (2..).zip(lines) {
-            let line = line.map_err(|error| fail(error.to_string()))?;
             if let Some(count) = line.strip_prefix("end ") {
                 return match count.parse() == Ok(seen.len()) {
                     true => Ok(ledger),
@@ -201,7 +201,7 @@ impl Ledger {
                     ))),
                 };
             }
-            let id = ledger.read_line(&line).ok_or_else(|| {
+            let id = ledger.read_line(line).ok_or_else(|| {
                 fail(format!("line {at}: expected a valid customer id and six integers, got `{line}`"))
             })?;
             if !seen.insert(id) {

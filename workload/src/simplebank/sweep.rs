@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use serde::Deserialize;
 
+use crate::text_file;
 use crate::args::{InitArgs, TargetArgs};
 use crate::error::Error;
 use crate::measure::Metrics;
@@ -92,7 +93,7 @@ fn kept(path: &Path, point: &Point) -> Result<Option<Metrics>, Error> {
         workload: serde_json::Value,
         totals: Metrics,
     }
-    let text = match std::fs::read_to_string(path) {
+    let text = match text_file::read(path) {
         Ok(text) => text,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(file_error(path, error)),

@@ -31,6 +31,7 @@ pub enum YcsbAction {
 pub struct RecordArgs {
     #[command(flatten)]
     pub cluster: ClusterArgs,
+    /// Keyspace that holds `usertable`.
     #[arg(long, default_value = "ycsb")]
     pub keyspace: String,
     /// Number of records that `init` loads (100,000 with --preset paper).
@@ -46,8 +47,10 @@ pub struct RecordArgs {
     /// Take option defaults from a published experiment.
     #[arg(long, value_enum)]
     pub preset: Option<Preset>,
+    /// Random seed for the generated requests.
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
+    /// Output format.
     #[arg(long, value_enum, default_value_t = RunFormat::Text)]
     pub format: RunFormat,
 }

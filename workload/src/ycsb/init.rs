@@ -6,7 +6,7 @@ use std::time::Instant;
 use serde::Serialize;
 
 use crate::error::Error;
-use crate::keyspace::{check_name, create_keyspace};
+use crate::keyspace::{check_name, create_schema};
 use crate::pool;
 use crate::progress::Progress;
 use crate::random::{Purpose, Random};
@@ -31,9 +31,7 @@ pub async fn init(args: &YcsbInitArgs, progress: &mut dyn Progress) -> Result<Yc
     check_name(&table.keyspace)?;
     let began = Instant::now();
     let session = table.cluster.connect(args.in_flight).await?;
-    let keyspace = create_keyspace(&table.keyspace, table.cluster.rf);
-    send_with_retry(&session, Idempotent::Query(&keyspace), "create keyspace").await?;
-    send_with_retry(&session, Idempotent::Query(&create_table(table)), "create table").await?;
+    create_schema(&session, &table.keyspace, table.cluster.rf, &create_table(table)).await?;
     let statements = Arc::new(Statements::prepare(&session, table, std::iter::once(Operation::Insert)).await?);
     let seed = table.seed;
     let insert = move |number| {

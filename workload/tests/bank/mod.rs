@@ -68,6 +68,9 @@ fn bigint(value: Option<&Vec<u8>>) -> i64 {
 
 impl State {
     fn answer(&mut self, ask: &Ask, handling: &impl Fn(usize) -> Handling) -> Reply {
+        if ask.text.starts_with("SELECT schema_version") {
+            return Reply::rows(&[("schema_version", 12)], vec![vec![Some(vec![1; 16])]]);
+        }
         if ask.text.starts_with("CREATE") {
             return Reply::new(Body::SchemaChange(["CREATED", "KEYSPACE", "bank"].map(str::to_owned).into()));
         }

@@ -1,5 +1,7 @@
 //! Golden tests of each output format, using one fixed report.
 
+mod encodings;
+
 use std::collections::BTreeMap;
 use std::path::Path;
 
