@@ -1,10 +1,12 @@
-//! One Transfer and one Payment through pure nodes: no socket, no disk, no actor; messages go as bytes.
+//! Benchmarks Transfer and Payment on the protocol state machines alone. Messages are encoded and decoded, but there
+//! are no sockets, disks or actors.
 //!
-//! `cargo bench --bench coordination` prints microseconds of CPU and allocations per transaction, everything of three replicas and one
-//! coordinator included, with 1, 8 and 40 finished transactions per key; then the same in larger clusters. A replica of the first key
-//! coordinates, as drivers that know the tokens have it. `-- slices` does the same work 400 times and tells how much slower the machine is
-//! than at its best: another guest on the same core takes a third of it. For instructions:
-//! `valgrind --tool=callgrind <bench binary> --bench once transfer 8`.
+//! `cargo bench --bench coordination` prints time and allocations per transaction, summed over the coordinator and all
+//! replicas, with 1, 8 and 40 completed transactions per key and then for larger clusters. A replica of the first key
+//! coordinates, as with a token-aware driver.
+//!
+//! `-- slices` times 400 equal batches and compares the median with the fastest, which reveals a shared CPU core.
+//! To count instructions, run `valgrind --tool=callgrind <bench binary> --bench once transfer 8`.
 
 use command_store::{BacklogLimits, CommandStore, FanIn, ProgressConfig, Slices, StoreConfig, StoreInput};
 use coordinator::{Coordinator, CoordinatorConfig, CoordinatorInput};
@@ -19,13 +21,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-/// The allocator of the binary, with a count.
+/// Wraps the production allocator and counts allocations.
 struct Counting;
 
 static ALLOCATIONS: AtomicU64 = AtomicU64::new(0);
 
-// SAFETY: every call is handed on as it is
-#[expect(unsafe_code, reason = "no allocator can be wrapped without")]
+// SAFETY: every call is forwarded to `MiMalloc` unchanged.
+#[expect(unsafe_code, reason = "GlobalAlloc is an unsafe trait")]
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         ALLOCATIONS.fetch_add(1, Ordering::Relaxed);
@@ -54,7 +56,7 @@ struct Node {
     fan_in: FanIn,
 }
 
-/// Nodes whose messages are carried by hand; time advances by a microsecond a delivery.
+/// Nodes connected by in-memory queues. Each delivery advances time by one microsecond.
 struct Cluster {
     nodes: Vec<Node>,
     topology: Arc<Topology>,
@@ -105,9 +107,9 @@ impl Cluster {
         Now { mono: Micros(self.time), wall: Micros(self.time) }
     }
 
-    /// Has one of the replicas of its first key coordinate the `nth`.
+    /// Runs transaction `nth` to completion, coordinated by a replica of its first key.
     fn run(&mut self, nth: usize, bound: &cql_txn::Bound) {
-        let shard = self.topology.shard_of(bound.keys[0].routing).expect("placed");
+        let shard = self.topology.shard_of(bound.keys[0].routing).expect("the key has a shard");
         let node = shard.nodes.iter().nth(nth % shard.nodes.len()).expect("a replica").0 as usize - 1;
         let begin = CoordinatorInput::Begin {
             request: RequestId(0),
@@ -122,10 +124,10 @@ impl Cluster {
             if let Some((node, message)) = self.local.pop_front() {
                 self.take(node, node, message);
             } else if let Some((from, to, bytes)) = self.wire.pop_front() {
-                let message = decode(&bytes).expect("our own bytes");
+                let message = decode(&bytes).expect("an encoded message decodes");
                 self.take(from, to, message);
             } else {
-                // the batch of stored outcomes is told a little later
+                // Advance time so that the coordinators flush their batched InformDurable messages.
                 self.time += 5_000;
                 let before = self.messages;
                 for node in 0..self.nodes.len() {
@@ -284,12 +286,12 @@ const PAYMENT: &str = "BEGIN TRANSACTION UPDATE accounts SET balance -= 1 WHERE 
                        UPDATE accounts SET balance += 1 WHERE id=? AND kind='CHECKING'; COMMIT TRANSACTION";
 const INSERT: &str = "INSERT INTO accounts (id, kind, balance) VALUES (?, 'CHECKING', 1000)";
 
-/// What to time.
+/// Parameters of one benchmark case.
 #[derive(Clone, Copy)]
 struct Case {
     is_payment: bool,
     node_count: usize,
-    /// Transactions that every key has seen before.
+    /// Number of completed transactions per key before the measurement.
     depth: usize,
     count: usize,
 }
@@ -335,7 +337,7 @@ fn time(schema: &Schema, case: Case) {
     );
 }
 
-/// Transfers of a slice, and how many slices there are.
+/// Transfers per timed batch, and the number of batches.
 const SLICE: usize = 500;
 const SLICES: usize = 400;
 
@@ -353,7 +355,7 @@ fn time_slices(schema: &Schema) {
     slices.sort_by(f64::total_cmp);
     let (best, median) = (slices[SLICES / 20], slices[SLICES / 2]);
     println!(
-        "transfer: {best:.1} us in the best twentieth of the time, {median:.1} us in the middle ({:.0} %)",
+        "transfer: 5th percentile {best:.1} us, median {median:.1} us ({:.0} %)",
         100.0 * best / median
     );
 }

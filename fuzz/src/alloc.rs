@@ -1,18 +1,18 @@
-//! How much memory a call took: an allocator that counts for the thread that asks.
+//! A per-thread counting allocator for measuring the memory that a call uses.
 #![allow(unsafe_code, reason = "the allocator is the only place that sees every allocation")]
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 
-/// The system's allocator, counting. A test program makes it its global one.
+/// Wraps the system allocator. A test binary installs it with `#[global_allocator]`.
 pub struct CountingAllocator;
 
-/// *Units*: bytes.
+/// Memory used by a call, in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Spent {
-    /// Most held at once beyond what was held before.
+pub struct MemoryUse {
+    /// Peak live memory above the level before the call.
     pub peak: usize,
-    /// All that was asked for, given back or not.
+    /// Total allocated, including memory that was freed again.
     pub total: usize,
 }
 
@@ -28,7 +28,7 @@ thread_local! {
 }
 
 fn count(change: isize) {
-    // A thread that is ending has no counts any more.
+    // The thread-local may be unavailable while the thread exits.
     let _ = COUNTS.try_with(|counts| {
         let mut now = counts.get();
         now.held += change;
@@ -59,12 +59,12 @@ unsafe impl GlobalAlloc for CountingAllocator {
     }
 }
 
-/// Runs `call` and tells what it took; zeros where [`CountingAllocator`] is not the global one.
-pub fn spent_by<T>(call: impl FnOnce() -> T) -> (T, Spent) {
+/// Runs `call` and returns its memory use, which is zero unless [`CountingAllocator`] is the global allocator.
+pub fn measure_memory<T>(call: impl FnOnce() -> T) -> (T, MemoryUse) {
     let before = COUNTS.get();
     COUNTS.set(Counts { held: before.held, peak: before.held, total: 0 });
     let result = call();
     let after = COUNTS.get();
     COUNTS.set(Counts { total: before.total + after.total, peak: before.peak.max(after.peak), ..after });
-    (result, Spent { peak: (after.peak - before.held).max(0) as usize, total: after.total })
+    (result, MemoryUse { peak: (after.peak - before.held).max(0) as usize, total: after.total })
 }

@@ -1,30 +1,33 @@
-//! The inputs that are kept: `fuzz/corpus/<target>/`, one file each. Every input that failed once is among them for ever.
+//! The saved corpus: one file per input in `fuzz/corpus/<target>/`. Inputs that once failed stay as regression tests.
 
 use crate::Target;
 use std::fs;
 use std::io;
 use std::path::PathBuf;
 
-/// Where the inputs of a target are.
+/// Returns the corpus directory of `target`.
 pub fn directory(target: &Target) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("corpus").join(target.name)
 }
 
-/// All kept inputs of a target, by file name.
-pub fn kept(target: &Target) -> Vec<(String, Vec<u8>)> {
-    let Ok(entries) = fs::read_dir(directory(target)) else { return Vec::new() };
+/// Returns the file name and contents of each saved input, sorted by name. Panics if one is unreadable.
+pub fn load_corpus(target: &Target) -> Vec<(String, Vec<u8>)> {
+    let entries = match fs::read_dir(directory(target)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Vec::new(),
+        entries => entries.expect("open the corpus directory"),
+    };
     let mut found: Vec<_> = entries
-        .filter_map(|entry| {
-            let entry = entry.ok()?;
-            Some((entry.file_name().into_string().ok()?, fs::read(entry.path()).ok()?))
+        .map(|entry| {
+            let entry = entry.expect("list the corpus directory");
+            (entry.file_name().to_string_lossy().into_owned(), fs::read(entry.path()).expect("read a corpus file"))
         })
         .collect();
     found.sort();
     found
 }
 
-/// Writes an input down under a name made of `kind` and its contents.
-pub(crate) fn keep(target: &Target, kind: &str, input: &[u8]) -> io::Result<PathBuf> {
+/// Saves an input in a file named after `kind` and a hash of the input.
+pub(crate) fn save_input(target: &Target, kind: &str, input: &[u8]) -> io::Result<PathBuf> {
     let directory = directory(target);
     fs::create_dir_all(&directory)?;
     let path = directory.join(format!("{kind}-{:016x}", digest(input)));
@@ -32,7 +35,7 @@ pub(crate) fn keep(target: &Target, kind: &str, input: &[u8]) -> io::Result<Path
     Ok(path)
 }
 
-/// FNV-1a: names files, protects nothing.
+/// FNV-1a, used only for file names.
 fn digest(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3))
 }

@@ -1,41 +1,41 @@
-//! Bytes from outside, by the million.
+//! Fuzz targets for untrusted input, and a mutational fuzzer that runs on stable Rust.
 //!
-//! A target is a plain function from bytes to an [`Outcome`]; it panics where a law is broken. [`campaign`] calls it with inputs
-//! mutated from seeds and from the kept corpus (`fuzz/corpus/<target>/`), keeps those that show an outcome not seen before, and
-//! shrinks and writes down the first that panics. Nothing here needs a nightly toolchain, and the same seed does the same.
+//! A target maps bytes to an [`Outcome`] and panics if a property is violated. [`campaign`] mutates the target's seed
+//! inputs and saved corpus (`fuzz/corpus/<target>/`), and keeps inputs that produce a new outcome for further mutation.
+//! It shrinks and saves the first input that panics. A given random seed always produces the same inputs.
 
 mod alloc;
 mod corpus;
 mod mutate;
 mod rng;
 mod runner;
-/// The targets, by the thing they attack.
+/// One module per fuzz target.
 pub mod targets;
 
-pub use alloc::{CountingAllocator, Spent, spent_by};
-pub use corpus::{directory, kept};
-pub use runner::{Failure, Report, campaign, replay};
+pub use alloc::{CountingAllocator, MemoryUse, measure_memory};
+pub use corpus::{directory, load_corpus};
+pub use runner::{Budget, Failure, Report, campaign, replay};
 
-/// One thing that takes bytes from outside.
+/// A fuzz target.
 pub struct Target {
-    /// Names its corpus.
+    /// Name of the target and its corpus directory.
     pub name: &'static str,
-    /// Runs one input; panics if a law is broken.
+    /// Runs one input. Panics if a property is violated.
     pub run: fn(&[u8]) -> Outcome,
-    /// Where mutation starts.
+    /// Returns the initial inputs for mutation.
     pub seeds: fn() -> Vec<Vec<u8>>,
-    /// Pieces worth inserting.
+    /// Tokens that the mutator inserts into inputs.
     pub dictionary: &'static [&'static [u8]],
-    /// *Units*: bytes of the longest input.
+    /// Maximum input length in bytes.
     pub input_max: usize,
 }
 
-/// What became of an input, in words coarse enough that few inputs share none: a new one makes its input worth keeping.
+/// A coarse classification of a target's result. It stands in for code coverage: an input with a new outcome is kept.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Outcome(String);
 
 impl Outcome {
-    /// `text` without what differs from input to input: digits, quoted parts, and everything beyond its beginning.
+    /// Classifies `text` by its prefix, ignoring digits and quoted parts, which vary between inputs.
     pub fn of(text: &str) -> Self {
         let mut class = String::new();
         let mut quoted = None;
@@ -53,12 +53,12 @@ impl Outcome {
         Self(class)
     }
 
-    /// A count to the next power of two.
+    /// Returns the power-of-two bucket of `count`.
     pub fn size(count: usize) -> u32 {
         usize::BITS - count.leading_zeros()
     }
 
-    /// A count that is part of a class, in letters, which [`Outcome::of`] leaves alone.
+    /// Encodes the bucket of `count` as a letter, because [`Outcome::of`] removes digits.
     pub fn letter(count: usize) -> char {
         char::from(b'a' + Self::size(count).min(25) as u8)
     }
@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn classes_forget_numbers_and_quoted_words() {
+    fn outcomes_ignore_numbers_and_quoted_words() {
         assert_eq!(Outcome::of("line 3: unknown \"abc\" here"), Outcome::of("line 17: unknown \"x y\" here"));
         assert_ne!(Outcome::of("line 3: unknown"), Outcome::of("line 3: known"));
         assert_eq!([0, 1, 2, 3, 4].map(Outcome::size), [0, 1, 2, 2, 3]);

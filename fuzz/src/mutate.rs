@@ -1,13 +1,13 @@
-//! From inputs that are known to one that is not.
+//! Input mutation and shrinking.
 
 use crate::Target;
 use crate::rng::Rng;
 
-/// Changes made to one input at most.
+/// Maximum number of mutations per input.
 const CHANGES_MAX: usize = 6;
-/// Bytes inserted, copied or removed at once at most.
+/// Maximum number of bytes that one mutation inserts, copies or removes.
 const RUN_MAX: usize = 4096;
-/// Numbers at which lengths and counts break.
+/// Boundary values for length and count fields.
 const EDGES: [u32; 16] = [
     0,
     1,
@@ -27,7 +27,7 @@ const EDGES: [u32; 16] = [
     0xffff_ffff,
 ];
 
-/// A changed copy of one of `pool`, which is not empty.
+/// Returns a mutated copy of a random input from `pool`, which must not be empty.
 pub(crate) fn mutated(target: &Target, pool: &[Vec<u8>], rng: &mut Rng) -> Vec<u8> {
     let mut input = pool[rng.below(pool.len())].clone();
     for _ in 0..=rng.below(CHANGES_MAX) {
@@ -65,7 +65,7 @@ fn insert_bytes(input: &mut Vec<u8>, at: usize, rng: &mut Rng) {
     input.splice(at..at, bytes);
 }
 
-/// Repeats a part of the input elsewhere, often many times: nesting and lists grow that way.
+/// Inserts copies of part of the input, which produces deep nesting and long lists.
 fn copy_within(input: &mut Vec<u8>, at: usize, rng: &mut Rng) {
     let end = at + rng.small((input.len() - at).min(RUN_MAX));
     let part = input[at..end].to_vec();
@@ -75,7 +75,7 @@ fn copy_within(input: &mut Vec<u8>, at: usize, rng: &mut Rng) {
     input.splice(to..to, copies);
 }
 
-/// The beginning of this input and the end of another.
+/// Replaces the tail of `input` with the tail of another input.
 fn splice(input: &mut Vec<u8>, at: usize, pool: &[Vec<u8>], rng: &mut Rng) {
     let other = &pool[rng.below(pool.len())];
     input.truncate(at);
@@ -97,7 +97,7 @@ fn put_word(input: &mut Vec<u8>, at: usize, dictionary: &[&[u8]], rng: &mut Rng)
     input.splice(at..at + replaced, word.iter().copied());
 }
 
-/// Smaller versions of `input`, largest cuts first; for shrinking.
+/// Returns shrink candidates: `input` with one range removed, largest ranges first.
 pub(crate) fn smaller(input: &[u8]) -> impl Iterator<Item = Vec<u8>> {
     let halvings = (0..).map(|halving| input.len() >> halving).take_while(|len| *len > 0);
     halvings.flat_map(move |len| {
@@ -115,7 +115,7 @@ mod tests {
     use crate::Outcome;
 
     #[test]
-    fn inputs_keep_their_bound_and_differ() {
+    fn mutations_are_diverse_and_respect_the_size_limit() {
         let target =
             Target { name: "none", run: |_| Outcome::of(""), seeds: Vec::new, dictionary: &[b"word"], input_max: 100 };
         let pool = [b"the first of them".to_vec(), Vec::new(), vec![7; 90]];

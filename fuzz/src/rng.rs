@@ -1,4 +1,4 @@
-//! A source of chance that is the same on every machine.
+//! A platform-independent random number generator.
 
 /// SplitMix64.
 #[derive(Clone, Debug)]
@@ -17,7 +17,7 @@ impl Rng {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number below `bound`; 0 if that is 0.
+    /// Returns a number below `bound`, or 0 if `bound` is 0.
     pub(crate) fn below(&mut self, bound: usize) -> usize {
         if bound == 0 { 0 } else { (self.next() % bound as u64) as usize }
     }
@@ -26,7 +26,7 @@ impl Rng {
         (self.next() >> 56) as u8
     }
 
-    /// Small numbers far more often than large ones, below `bound`.
+    /// Returns a number below `bound`, strongly biased towards small values.
     pub(crate) fn small(&mut self, bound: usize) -> usize {
         let cut = self.below(usize::BITS as usize - bound.leading_zeros() as usize + 1);
         self.below(bound.min(1 << cut))

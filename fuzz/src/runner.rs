@@ -1,6 +1,6 @@
-//! Runs a target with input after input.
+//! The fuzzing loop.
 
-use crate::corpus::{keep, kept};
+use crate::corpus::{save_input, load_corpus};
 use crate::mutate::{mutated, smaller};
 use crate::rng::Rng;
 use crate::{Outcome, Target};
@@ -10,27 +10,34 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-/// Inputs that mutation starts from at most.
+/// Maximum number of inputs in the mutation pool.
 const POOL_MAX: usize = 4096;
-/// Calls spent on making a failing input smaller.
+/// Maximum number of executions spent shrinking a failing input.
 const SHRINK_MAX: usize = 5_000;
-/// Calls between two looks at the clock.
-const CALLS_PER_LOOK: u64 = 16;
 
-/// What a campaign did.
+/// The length of a campaign.
+#[derive(Clone, Copy, Debug)]
+pub enum Budget {
+    /// A number of generated inputs, which gives the same run on every machine.
+    Iterations(u64),
+    /// A wall-clock duration.
+    Time(Duration),
+}
+
+/// Statistics of a fuzzing campaign.
 #[derive(Clone, Debug)]
 pub struct Report {
-    /// The target.
+    /// Name of the target.
     pub name: &'static str,
-    /// Inputs run.
+    /// Number of inputs executed.
     pub executions: u64,
-    /// Different outcomes among them.
+    /// Number of distinct outcomes.
     pub outcomes: usize,
-    /// Inputs kept, the start included.
+    /// Size of the mutation pool, including the initial inputs.
     pub pool: usize,
-    /// The slowest input.
+    /// Execution time of the slowest input.
     pub slowest: Duration,
-    /// *Units*: bytes of that input.
+    /// Length of the slowest input in bytes.
     pub slowest_bytes: usize,
     /// Time spent.
     pub time: Duration,
@@ -49,37 +56,41 @@ impl fmt::Display for Report {
     }
 }
 
-/// An input that breaks a law.
+/// An input that made the target panic.
 #[derive(Clone, Debug)]
 pub struct Failure {
-    /// The smallest found.
+    /// The input after shrinking.
     pub input: Vec<u8>,
-    /// What the target said.
+    /// The panic message.
     pub message: String,
-    /// Where it was written down; `None` if that failed.
+    /// The corpus file that holds the input; `None` if saving failed.
     pub file: Option<PathBuf>,
 }
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { input, message, file } = self;
-        let file = file.as_ref().map_or("not written down".to_owned(), |path| path.display().to_string());
+        let file = file.as_ref().map_or("the input could not be saved".to_owned(), |path| path.display().to_string());
         write!(f, "{message}\n{file}\n{:?}", input.escape_ascii().to_string())
     }
 }
 
-/// Runs `target` for `budget` with inputs drawn from `seed`.
+/// Runs `target` on inputs generated from `seed` until `budget` is used up.
 ///
-/// *Errors*: the first input that panics, made smaller and kept in the corpus.
-pub fn campaign(target: &Target, budget: Duration, seed: u64) -> Result<Report, Box<Failure>> {
+/// *Errors*: the first input that panics, shrunk and saved in the corpus.
+pub fn campaign(target: &Target, budget: Budget, seed: u64) -> Result<Report, Box<Failure>> {
     let start = Instant::now();
     let mut run = Run { target, pool: Vec::new(), seen: BTreeMap::new(), executions: 0, slowest: (Duration::ZERO, 0) };
-    for input in (target.seeds)().into_iter().chain(kept(target).into_iter().map(|(_, input)| input)) {
+    for input in (target.seeds)().into_iter().chain(load_corpus(target).into_iter().map(|(_, input)| input)) {
         run.try_input(input, true)?;
     }
     run.try_input(Vec::new(), true)?;
     let mut rng = Rng::new(seed);
-    while !run.executions.is_multiple_of(CALLS_PER_LOOK) || start.elapsed() < budget {
+    let has_budget = |iteration: &u64| match budget {
+        Budget::Iterations(limit) => *iteration < limit,
+        Budget::Time(limit) => start.elapsed() < limit,
+    };
+    for _ in (0..).take_while(has_budget) {
         let input = mutated(target, &run.pool, &mut rng);
         run.try_input(input, false)?;
     }
@@ -91,18 +102,16 @@ pub fn campaign(target: &Target, budget: Duration, seed: u64) -> Result<Report, 
     Ok(Report { name: target.name, executions: run.executions, outcomes, pool, slowest, slowest_bytes, time })
 }
 
-/// Runs every kept input once.
-///
-/// *Errors*: the first that panics.
+/// Runs every corpus input once. Returns their number, or the first one that panics.
 pub fn replay(target: &Target) -> Result<usize, Box<Failure>> {
-    let kept = kept(target);
-    for (name, input) in &kept {
+    let corpus = load_corpus(target);
+    for (name, input) in &corpus {
         if let Err(message) = call(target, input) {
             let file = Some(crate::directory(target).join(name));
             return Err(Box::new(Failure { input: input.clone(), message, file }));
         }
     }
-    Ok(kept.len())
+    Ok(corpus.len())
 }
 
 struct Run<'t> {
@@ -151,15 +160,15 @@ impl Run<'_> {
             break;
         }
         let (input, message) = smallest;
-        let file = keep(self.target, "failed", &input).ok();
+        let file = save_input(self.target, "failed", &input).ok();
         Box::new(Failure { input, message, file })
     }
 
     /// Adds the shortest input of each outcome to the corpus.
     fn keep_shortest(&self) {
         for input in self.seen.values() {
-            if let Err(error) = keep(self.target, "outcome", input) {
-                eprintln!("fuzz {}: cannot keep an input: {error}", self.target.name);
+            if let Err(error) = save_input(self.target, "outcome", input) {
+                eprintln!("fuzz {}: cannot save an input to the corpus: {error}", self.target.name);
                 return;
             }
         }
@@ -182,12 +191,12 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_law_is_found_and_made_small() {
+    fn failing_input_is_found_shrunk_and_saved() {
         let broken = target(|input| {
             assert!(!input.windows(2).any(|pair| pair == b"XY"), "X before Y");
             Outcome::of("fine")
         });
-        let failure = campaign(&broken, Duration::from_secs(20), 1).expect_err("found");
+        let failure = campaign(&broken, Budget::Iterations(1000), 1).expect_err("found");
         assert_eq!((&failure.input[..], &failure.message[..]), (&b"XY"[..], "X before Y"));
         let file = failure.file.expect("kept");
         assert_eq!(replay(&broken).expect_err("still broken").input, b"XY");
@@ -196,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_seed_does_the_same() {
+    fn same_seed_generates_the_same_inputs() {
         let fine = target(|input| Outcome::of(&format!("{}", Outcome::letter(input.len()))));
         let [one, two] = [(), ()].map(|()| {
             let mut run = Run {
@@ -206,11 +215,11 @@ mod tests {
                 executions: 0,
                 slowest: Default::default(),
             };
-            run.try_input(b"abcdef".to_vec(), true).expect("fine");
+            run.try_input(b"abcdef".to_vec(), true).expect("the target does not panic");
             let mut rng = Rng::new(7);
             for _ in 0..2000 {
                 let input = mutated(&fine, &run.pool, &mut rng);
-                run.try_input(input, false).expect("fine");
+                run.try_input(input, false).expect("the target does not panic");
             }
             (run.pool, run.seen)
         });

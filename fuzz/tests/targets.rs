@@ -1,79 +1,92 @@
-//! Every target: the kept inputs first, then new ones for as long as `FUZZ_SECONDS` says (2).
+//! Replays each target's corpus, then runs a fixed number of inputs generated from a fixed seed.
 //!
-//! `FUZZ_SEED` chooses other inputs, `FUZZ_KEEP=1` adds the shortest input of each outcome to the corpus.
+//! - `FUZZ_SEED=N` uses another seed, and `FUZZ_SEED=random` a fresh one. The seed is printed.
+//! - `FUZZ_ITERATIONS=N` sets the number of generated inputs per target.
+//! - `FUZZ_SECONDS=N` runs each target for that long instead.
+//! - `FUZZ_KEEP=1` adds the shortest input for each outcome to the corpus.
 
-use fuzz::{CountingAllocator, Target, campaign, replay, spent_by, targets};
+use fuzz::{Budget, CountingAllocator, Target, campaign, replay, measure_memory, targets};
+use std::hash::{BuildHasher, RandomState};
 use std::io::Write;
 use std::time::Duration;
 
 #[global_allocator]
 static ALLOCATOR: CountingAllocator = CountingAllocator;
 
-fn number(name: &str, default: u64) -> u64 {
-    std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
+fn env_number(name: &str) -> Option<u64> {
+    let text = std::env::var(name).ok()?;
+    Some(text.parse().unwrap_or_else(|_| panic!("{name} must be a whole number, got {text:?}")))
 }
 
-fn attack(target: &Target) {
-    replay(target).unwrap_or_else(|failure| panic!("{}: a kept input: {failure}", target.name));
-    let budget = Duration::from_secs(number("FUZZ_SECONDS", 2));
-    let report = campaign(target, budget, number("FUZZ_SEED", 1));
-    let report = report.unwrap_or_else(|failure| panic!("{}: {failure}", target.name));
-    // Past the harness, which keeps what a passing test prints to itself.
-    let _ = writeln!(std::io::stderr(), "{report}");
-    assert!(report.outcomes > 10, "{report}: most inputs come to the same");
-}
-
-#[test]
-fn f1_client_frames() {
-    attack(&targets::client_frames::TARGET);
-}
-
-#[test]
-fn f2_cql() {
-    attack(&targets::cql::TARGET);
-}
-
-#[test]
-fn f3_peer_messages() {
-    attack(&targets::peer_messages::TARGET);
+/// Fuzzes `target`. The default `iterations` take about two seconds in a debug build.
+fn fuzz(target: &Target, iterations: u64) {
+    replay(target).unwrap_or_else(|failure| panic!("{}: a corpus input failed: {failure}", target.name));
+    let budget = match env_number("FUZZ_SECONDS") {
+        Some(seconds) => Budget::Time(Duration::from_secs(seconds)),
+        None => Budget::Iterations(env_number("FUZZ_ITERATIONS").unwrap_or(iterations)),
+    };
+    let seed = match std::env::var("FUZZ_SEED").as_deref() {
+        Ok("random") => RandomState::new().hash_one(target.name),
+        _ => env_number("FUZZ_SEED").unwrap_or(1),
+    };
+    let report = campaign(target, budget, seed);
+    let report = report.unwrap_or_else(|failure| panic!("{} with FUZZ_SEED={seed}: {failure}", target.name));
+    // Write directly to stderr, because the test harness captures `eprintln!` in passing tests.
+    let _ = writeln!(std::io::stderr(), "{report}, seed {seed}");
+    assert!(report.outcomes > 10, "{report}: too few distinct outcomes; the inputs do not exercise the target");
 }
 
 #[test]
-fn f4_journal() {
-    attack(&targets::journal::TARGET);
+fn client_frames() {
+    fuzz(&targets::client_frames::TARGET, 1_000);
 }
 
 #[test]
-fn f5_snapshots() {
-    attack(&targets::snapshots::TARGET);
+fn cql() {
+    fuzz(&targets::cql::TARGET, 1_000);
 }
 
 #[test]
-fn f6_config() {
-    attack(&targets::config::TARGET);
+fn peer_messages() {
+    fuzz(&targets::peer_messages::TARGET, 1_000);
 }
 
 #[test]
-fn f8_operations() {
-    attack(&targets::operations::TARGET);
+fn journal() {
+    fuzz(&targets::journal::TARGET, 1_000);
 }
 
 #[test]
-fn f9_sets() {
-    attack(&targets::sets::TARGET);
+fn snapshots() {
+    fuzz(&targets::snapshots::TARGET, 1_000);
 }
 
 #[test]
-fn f10_stamps() {
-    attack(&targets::stamps::TARGET);
+fn config() {
+    fuzz(&targets::config::TARGET, 1_000);
 }
 
 #[test]
-fn the_allocator_counts_what_a_call_holds_at_once() {
-    let (_, spent) = spent_by(|| {
+fn operations() {
+    fuzz(&targets::operations::TARGET, 1_000);
+}
+
+#[test]
+fn sets() {
+    fuzz(&targets::sets::TARGET, 1_000);
+}
+
+#[test]
+fn stamps() {
+    fuzz(&targets::stamps::TARGET, 1_000);
+}
+
+#[test]
+fn allocator_reports_peak_and_total_memory() {
+    let (_, memory) = measure_memory(|| {
         let first = vec![0u8; 100_000];
         drop(first);
         vec![0u8; 50_000]
     });
-    assert!((100_000..110_000).contains(&spent.peak) && spent.total >= 150_000, "{spent:?}");
+    assert!((100_000..110_000).contains(&memory.peak) && memory.total >= 150_000, "{memory:?}");
 }

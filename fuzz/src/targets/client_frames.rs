@@ -1,18 +1,21 @@
-//! F1: the stream of a client. Cut at any borders it gives the same requests; what is held is bounded by what arrived.
+//! Fuzzes native-protocol decoding. The decoded requests must not depend on how the stream is split into reads, and
+//! memory must be proportional to the bytes received.
 //!
-//! *Shape* of an input: a byte that says how the rest becomes the stream, then the rest. 0: as it is. 1: a version 5 greeting,
-//! then as it is. 2: that greeting, then segments with valid checksums: two bytes of length, a byte whose lowest bit is the
-//! self-contained flag, the payload.
+//! The first input byte selects how the rest becomes a stream:
+//! - 0: unchanged.
+//! - 1: unchanged, after a v5 STARTUP.
+//! - 2: after a v5 STARTUP, as segments with valid checksums. Each is given as a two-byte length, a shift for that
+//!   length, a byte whose lowest bit is the self-contained flag, and the payload.
 
-use super::Dice;
-use crate::{Outcome, Target, spent_by};
+use super::InputReader;
+use crate::{Outcome, Target, measure_memory};
 use cql_server::fuzzing::{Decoded, decode_stream, put_valid_segment};
 
-/// See the module.
+/// The fuzz target described in the module documentation.
 pub const TARGET: Target = Target { name: "client_frames", run, seeds, dictionary: DICTIONARY, input_max: 200_000 };
 
 /// STARTUP { CQL_VERSION: 3.0.0 } of version 5.
-const GREETING: &[u8] = b"\x05\0\0\x01\x01\0\0\0\x16\0\x01\0\x0bCQL_VERSION\0\x053.0.0";
+const STARTUP: &[u8] = b"\x05\0\0\x01\x01\0\0\0\x16\0\x01\0\x0bCQL_VERSION\0\x053.0.0";
 
 const DICTIONARY: &[&[u8]] = &[
     b"\x04\0\0\x01\x05\0\0\0\0",
@@ -32,15 +35,15 @@ const DICTIONARY: &[&[u8]] = &[
 ];
 
 fn stream_of(input: &[u8]) -> Vec<u8> {
-    let mut dice = Dice::new(input);
-    match dice.byte() % 3 {
-        0 => dice.rest().to_vec(),
-        1 => [GREETING, dice.rest()].concat(),
+    let mut fields = InputReader::new(input);
+    match fields.byte() % 3 {
+        0 => fields.rest().to_vec(),
+        1 => [STARTUP, fields.rest()].concat(),
         _ => {
-            let mut wire = GREETING.to_vec();
-            while !dice.is_empty() {
-                let (len, flags) = (dice.u16() << (dice.byte() % 3), dice.byte());
-                dice = Dice::new(put_valid_segment(&mut wire, dice.rest(), len, flags & 1 == 1));
+            let mut wire = STARTUP.to_vec();
+            while !fields.is_empty() {
+                let (len, flags) = (fields.u16() << (fields.byte() % 3), fields.byte());
+                fields = InputReader::new(put_valid_segment(&mut wire, fields.rest(), len, flags & 1 == 1));
             }
             wire
         }
@@ -49,25 +52,25 @@ fn stream_of(input: &[u8]) -> Vec<u8> {
 
 fn run(input: &[u8]) -> Outcome {
     let wire = stream_of(input);
-    let (whole, spent) = spent_by(|| decode_stream(&wire, &[]));
-    // Every request is printed, values byte by byte, and a stream of empty segments is longer than it looks.
-    assert!(spent.peak <= 4096 * wire.len() + (64 << 10), "{} bytes held for {} on the wire", spent.peak, wire.len());
+    let (whole, memory) = measure_memory(|| decode_stream(&wire, &[]));
+    // The factor is large because `decode_stream` formats each request as text, with values listed byte by byte.
+    assert!(memory.peak <= 4096 * wire.len() + (64 << 10), "{} bytes held for {} on the wire", memory.peak, wire.len());
     let seed = input.iter().fold(1usize, |hash, byte| hash.wrapping_mul(31).wrapping_add((*byte).into()));
     for portions in [&[1][..], &[1 + seed % 7, 1 + seed % 4099], &[9, 1 + seed % 70_000, 3]] {
         if portions == [1] && wire.len() > 4096 {
             continue;
         }
         let parts = decode_stream(&wire, portions);
-        assert_eq!(parts.requests, whole.requests, "requests differ in portions of {portions:?}");
-        assert_eq!(parts.fatal, whole.fatal, "the end differs in portions of {portions:?}");
-        assert!(whole.fatal.is_some() || parts.buffered == whole.buffered, "held input differs");
+        assert_eq!(parts.requests, whole.requests, "requests differ with read sizes {portions:?}");
+        assert_eq!(parts.fatal, whole.fatal, "the fatal error differs with read sizes {portions:?}");
+        assert!(whole.fatal.is_some() || parts.buffered == whole.buffered, "the number of buffered bytes differs");
         assert!(parts.buffered <= wire.len());
     }
     class_of(&whole)
 }
 
 fn class_of(decoded: &Decoded) -> Outcome {
-    // The last request says most: its kind if it was understood, the beginning of the refusal if not.
+    // Classify by the last request: its kind if it decoded, otherwise the start of the error.
     let last = decoded.requests.last().map_or("", String::as_str);
     let last = last.split_once(" } ").map_or(last, |(_, request)| request);
     let shown = if last.starts_with("Ok(") { last.split([' ', '{']).next().unwrap_or_default() } else { last };

@@ -1,9 +1,9 @@
-//! F6: the configuration file. Never a panic; a refusal says where and is of readable length; what is accepted prints and reads back.
+//! Fuzzes the configuration parser. Errors must be short and give a location; accepted configurations must round-trip.
 
 use crate::{Outcome, Target};
 use accordd::config::{Config, reference_text};
 
-/// See the module.
+/// The fuzz target described in the module documentation.
 pub const TARGET: Target = Target { name: "config", run, seeds, dictionary: DICTIONARY, input_max: 16 << 10 };
 
 const THREE: &str = include_str!("../../../config/three-node.toml");
@@ -48,17 +48,17 @@ fn run(input: &[u8]) -> Outcome {
     match Config::from_text("fuzz.toml", &text) {
         Ok(config) => {
             let again = Config::from_text("again.toml", &config.to_text()).unwrap_or_else(|error| panic!("{error}"));
-            assert_eq!(again, config, "what is printed reads back as another configuration");
+            assert_eq!(again, config, "the printed configuration does not round-trip");
             Outcome::of(&format!("accepted {}", Outcome::letter(config.cluster.nodes.len())))
         }
         Err(error) => {
             let shown = error.to_string();
-            assert!(shown.len() <= 2000, "a refusal of {} bytes", shown.len());
-            let place = shown.strip_prefix("fuzz.toml:").unwrap_or_else(|| panic!("says nothing of the file: {shown}"));
+            assert!(shown.len() <= 2000, "the error message is too long: {} bytes", shown.len());
+            let place = shown.strip_prefix("fuzz.toml:").unwrap_or_else(|| panic!("the error does not name the file: {shown}"));
             let line = place.split(':').next().and_then(|line| line.parse::<usize>().ok());
             let lines = text.bytes().filter(|byte| *byte == b'\n').count() + 1;
             let names_part = ["[", "the file as a whole"].iter().any(|part| place.trim_start().starts_with(part));
-            assert!(line.map_or(names_part, |line| (1..=lines).contains(&line)), "says not where: {shown}");
+            assert!(line.map_or(names_part, |line| (1..=lines).contains(&line)), "the error gives no valid location: {shown}");
             Outcome::of(place)
         }
     }

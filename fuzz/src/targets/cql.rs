@@ -1,12 +1,13 @@
-//! F2: the text of a statement. No panic, memory in proportion to the text, and what is printed parses to the same statement.
+//! Fuzzes the CQL parser. Memory must be proportional to the text, and a printed statement must parse to the same
+//! syntax tree.
 
-use crate::{Outcome, Target, spent_by};
+use crate::{Outcome, Target, measure_memory};
 use cql_txn::ast::Statement;
 use cql_txn::{parse, prepare};
 
 use super::operations::schema;
 
-/// See the module.
+/// The fuzz target described in the module documentation.
 pub const TARGET: Target = Target { name: "cql", run, seeds, dictionary: DICTIONARY, input_max: 64 << 10 };
 
 const DICTIONARY: &[&[u8]] = &[
@@ -64,8 +65,8 @@ const DICTIONARY: &[&[u8]] = &[
 
 fn run(input: &[u8]) -> Outcome {
     let text = String::from_utf8_lossy(input);
-    let (parsed, spent) = spent_by(|| parse(&text));
-    assert!(spent.total <= 1024 * text.len() + (64 << 10), "{} bytes for a text of {}", spent.total, text.len());
+    let (parsed, memory) = measure_memory(|| parse(&text));
+    assert!(memory.total <= 1024 * text.len() + (64 << 10), "{} bytes for a text of {}", memory.total, text.len());
     let statement = match parsed {
         Ok(statement) => statement,
         Err(error) => {
@@ -73,7 +74,7 @@ fn run(input: &[u8]) -> Outcome {
             return Outcome::of(&format!("{:.48}", error.message));
         }
     };
-    prints_as_it_parses(&statement);
+    check_print_round_trip(&statement);
     match prepare(&statement, &schema(), Some("bank")) {
         Ok(prepared) => {
             let [markers, columns] =
@@ -84,15 +85,15 @@ fn run(input: &[u8]) -> Outcome {
     }
 }
 
-fn prints_as_it_parses(statement: &Statement) {
+fn check_print_round_trip(statement: &Statement) {
     let printed = statement.to_string();
     let again = parse(&printed).unwrap_or_else(|error| panic!("printed {printed:?}: {error}"));
-    assert_eq!(again.to_string(), printed, "prints otherwise the second time");
-    assert_eq!(without_places(&again), without_places(statement), "{printed:?}");
+    assert_eq!(again.to_string(), printed, "printing is not stable across a round trip");
+    assert_eq!(without_positions(&again), without_positions(statement), "{printed:?}");
 }
 
-/// The statement without where its parts stood.
-fn without_places(statement: &Statement) -> String {
+/// Returns the statement's debug representation without source positions.
+fn without_positions(statement: &Statement) -> String {
     let shown = format!("{statement:?}");
     let mut parts = shown.split("at: At");
     let first = parts.next().unwrap_or_default().to_owned();

@@ -1,17 +1,16 @@
-//! F4: a log file after anything may have happened to it. It is refused, or gives a beginning of what was written, never a record
-//! that was not.
+//! Fuzzes recovery from corrupt journal segments. Opening must fail or return a prefix of the written records.
 //!
-//! *Shape* of an input: which of the log's files, then edits of five bytes each: an operation, an offset of two bytes, an
-//! argument, a length. A first byte of 128 or more: the rest of the input takes the place of the newest file, whatever it is.
+//! The first input byte selects a segment file. Five-byte edits follow: an operation, a two-byte offset, an argument
+//! and a length. If the first byte is 128 or more, the rest of the input replaces the newest segment instead.
 
-use super::Dice;
+use super::InputReader;
 use crate::{Outcome, Target};
 use journal::{Batch, Error, FaultDisk, Kind, Log, Options, RecordReader, Replayed};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-/// See the module.
+/// The fuzz target described in the module documentation.
 pub const TARGET: Target = Target { name: "journal", run, seeds, dictionary: DICTIONARY, input_max: 8 << 10 };
 
 const OWNER: [u8; 32] = [0x5a; 32];
@@ -30,7 +29,7 @@ fn options() -> Options {
     Options { segment_size: 1024, max_bytes: 1 << 20, pending_max: 1 << 16, ..Options::new(OWNER, 0xfeed) }
 }
 
-/// A log that was written and synced once; every input begins with a copy of it.
+/// A valid, synced journal. Each input corrupts a copy of it.
 struct Written {
     files: Vec<(PathBuf, Vec<u8>)>,
     records: Vec<Replayed>,
@@ -47,7 +46,7 @@ fn written() -> &'static Written {
             for part in 0..=number % 3 {
                 let kind = [Kind::COMMAND_DELTA, Kind::NODE_META, Kind::COMMAND_DELTA][usize::from(part)];
                 let payload = vec![number ^ part; usize::from(number) * 5];
-                batch.push(kind, 1, u16::from(part), &[number; 20], &payload).expect("fits");
+                batch.push(kind, 1, u16::from(part), &[number; 20], &payload).expect("the record fits in the batch");
             }
             log.write(&[batch]).expect("written");
             if number % 5 == 0 {
@@ -59,7 +58,7 @@ fn written() -> &'static Written {
         }
         log.sync().expect("synced");
         drop(log);
-        let files = disk.names().into_iter().map(|name| (name.clone(), disk.contents(&name).expect("there")));
+        let files = disk.names().into_iter().map(|name| (name.clone(), disk.contents(&name).expect("the file exists")));
         let files: Vec<_> = files.collect();
         let records = read(&disk).unwrap_or_else(|error| panic!("{error}"));
         assert!(files.len() >= 3 && records.len() == 48, "{} files, {} records", files.len(), records.len());
@@ -67,7 +66,7 @@ fn written() -> &'static Written {
     })
 }
 
-/// Opens, replays and reads by id; what a node does at its start.
+/// Opens and replays the journal as a starting node does, then looks up each record by id.
 fn read(disk: &FaultDisk) -> Result<Vec<Replayed>, Error> {
     let opened = Log::open(Path::new(DIRECTORY), &options(), disk.mount())?;
     let records = opened.replay.collect::<Result<Vec<_>, _>>()?;
@@ -75,7 +74,7 @@ fn read(disk: &FaultDisk) -> Result<Vec<Replayed>, Error> {
     for record in &records {
         let found = reader.read(&opened.index, record.store, &record.id)?;
         let is_there = found.iter().any(|stored| stored.payload == record.payload);
-        assert!(is_there || !record.kind.is_indexed(), "the index does not lead to a record of the replay");
+        assert!(is_there || !record.kind.is_indexed(), "a replayed record is missing from the index");
     }
     Ok(records)
 }
@@ -84,45 +83,45 @@ fn run(input: &[u8]) -> Outcome {
     let Written { files, records } = written();
     let disk = FaultDisk::new(1);
     files.iter().for_each(|(name, bytes)| disk.replace(name, bytes.clone()));
-    let mut dice = Dice::new(input);
-    let first = dice.byte();
+    let mut fields = InputReader::new(input);
+    let first = fields.byte();
     let is_whole = first >= IS_WHOLE;
     let (name, bytes) = &files[usize::from(first) % files.len()];
     if is_whole {
-        disk.replace(&files[files.len() - 1].0, dice.rest().to_vec());
+        disk.replace(&files[files.len() - 1].0, fields.rest().to_vec());
     } else {
-        disk.replace(name, edited(bytes.clone(), &mut dice));
+        disk.replace(name, edited(bytes.clone(), &mut fields));
     }
     match read(&disk) {
         Ok(found) => {
             let lost = records.len().saturating_sub(found.len());
-            is_of_what_was_written(&found, records, is_whole);
+            assert_only_written_records(&found, records, is_whole);
             Outcome::of(&format!("{} read, {} lost", Outcome::letter(found.len()), Outcome::letter(lost)))
         }
         Err(error) => {
             let text = error.to_string();
-            assert!(text.len() <= 1000, "a refusal of {} bytes", text.len());
+            assert!(text.len() <= 1000, "the error message is too long: {} bytes", text.len());
             Outcome::of(&text)
         }
     }
 }
 
-fn is_of_what_was_written(found: &[Replayed], records: &[Replayed], is_whole: bool) {
+fn assert_only_written_records(found: &[Replayed], records: &[Replayed], is_whole: bool) {
     let contents = |record: &Replayed| (record.kind, record.version, record.store, record.id, record.payload.clone());
     if is_whole {
-        // Valid records copied to other places are no damage that a checksum of each can show.
+        // Per-record checksums cannot detect valid records that were moved, so order is not checked here.
         let known: BTreeSet<_> = records.iter().map(contents).collect();
-        assert!(found.iter().all(|record| known.contains(&contents(record))), "a record that was never written");
+        assert!(found.iter().all(|record| known.contains(&contents(record))), "replay returned a record that was never written");
     } else {
         assert!(found.len() <= records.len(), "more records than were written");
         let same = found.iter().zip(records).all(|(found, record)| found == record);
-        assert!(same, "not a beginning of what was written");
+        assert!(same, "the replayed records are not a prefix of the written ones");
     }
 }
 
-pub(super) fn edited(mut bytes: Vec<u8>, dice: &mut Dice<'_>) -> Vec<u8> {
-    while !dice.is_empty() {
-        let (operation, offset, argument, len) = (dice.byte(), dice.u16(), dice.byte(), usize::from(dice.byte()));
+pub(super) fn edited(mut bytes: Vec<u8>, fields: &mut InputReader<'_>) -> Vec<u8> {
+    while !fields.is_empty() {
+        let (operation, offset, argument, len) = (fields.byte(), fields.u16(), fields.byte(), usize::from(fields.byte()));
         let at = offset.min(bytes.len());
         let end = (at + len).min(bytes.len());
         match operation % 4 {

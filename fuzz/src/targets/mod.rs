@@ -1,20 +1,11 @@
-/// F1: the bytes of a client.
 pub mod client_frames;
-/// F6: the configuration file.
 pub mod config;
-/// F2: the text of a statement.
 pub mod cql;
-/// F4: a log file.
 pub mod journal;
-/// F8: operations against a model.
 pub mod operations;
-/// F3: the bytes of a peer.
 pub mod peer_messages;
-/// F9: sets of dependencies, and routes.
 pub mod sets;
-/// F5: the small files beside the log.
 pub mod snapshots;
-/// F10: timestamps, ids and ballots.
 pub mod stamps;
 
 use crate::Target;
@@ -34,10 +25,10 @@ pub fn all() -> [&'static Target; 9] {
     ]
 }
 
-/// Takes small numbers off the front of an input; zeros once it is used up.
-pub(crate) struct Dice<'a>(&'a [u8]);
+/// Reads integers from the front of a fuzz input, and zeros once it is exhausted.
+pub(crate) struct InputReader<'a>(&'a [u8]);
 
-impl<'a> Dice<'a> {
+impl<'a> InputReader<'a> {
     pub(crate) fn new(input: &'a [u8]) -> Self {
         Self(input)
     }

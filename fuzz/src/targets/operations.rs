@@ -1,8 +1,8 @@
-//! F8: operations on a table against a model of it in a map.
+//! Compares CQL operations on a table with a simple in-memory model.
 //!
-//! *Shape* of an input: operations of four bytes: what, which row, which other row, an amount.
+//! Each operation is four input bytes: the statement, two rows and an amount.
 
-use super::Dice;
+use super::InputReader;
 use crate::{Outcome, Target};
 use cql_txn::{Outcome as Answer, Prepared, Schema, Value};
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ mod world;
 
 use world::World;
 
-/// See the module.
+/// The fuzz target described in the module documentation.
 pub const TARGET: Target = Target { name: "operations", run, seeds, dictionary: DICTIONARY, input_max: 400 };
 
 const DICTIONARY: &[&[u8]] = &[b"\0\x01\x02\x05", b"\x04\x01\x02\x05", b"\x05\x01\x02\x05", b"\x07\x01\x02\x01"];
@@ -35,7 +35,7 @@ const TRANSFER: &str = "BEGIN TRANSACTION \
     END IF COMMIT TRANSACTION";
 const TEXTS: [&str; 8] = [INSERT, SET, ADD, DELETE, DELETE_PARTITION, GET, PARTITION, TRANSFER];
 
-/// The schema of the table, for others too.
+/// Returns the test schema, which the `cql` target also uses.
 pub(crate) fn schema() -> Schema {
     static SCHEMA: OnceLock<Schema> = OnceLock::new();
     SCHEMA.get_or_init(|| World::new().schema()).clone()
@@ -50,7 +50,7 @@ fn statements() -> &'static [Prepared] {
 type Row = (i64, &'static str);
 type Cells = Vec<Vec<Option<Vec<u8>>>>;
 
-/// A row is there from its INSERT until it is deleted, or while it has a balance.
+/// A row in the model. It exists from an INSERT until it is deleted, or while its balance is not null.
 #[derive(Clone, Copy, Default)]
 struct State {
     is_inserted: bool,
@@ -85,29 +85,29 @@ fn row(byte: u8) -> Row {
     (i64::from(byte % 3), ["a", "b", ""][usize::from(byte / 3) % 3])
 }
 
-struct Both {
+struct Harness {
     world: World,
     model: Model,
-    told: [usize; TEXTS.len()],
+    counts: [usize; TEXTS.len()],
 }
 
 fn run(input: &[u8]) -> Outcome {
-    let mut both = Both { world: World::new(), model: Model::default(), told: [0; TEXTS.len()] };
-    let mut dice = Dice::new(input);
-    while !dice.is_empty() {
-        let which = usize::from(dice.byte()) % TEXTS.len();
-        let (from, to, amount) = (row(dice.byte()), row(dice.byte()), i64::from(dice.byte() as i8));
-        both.step(which, from, to, amount);
+    let mut harness = Harness { world: World::new(), model: Model::default(), counts: [0; TEXTS.len()] };
+    let mut fields = InputReader::new(input);
+    while !fields.is_empty() {
+        let which = usize::from(fields.byte()) % TEXTS.len();
+        let (from, to, amount) = (row(fields.byte()), row(fields.byte()), i64::from(fields.byte() as i8));
+        harness.step(which, from, to, amount);
     }
     for id in 0..3 {
-        both.step(6, (id, ""), (id, ""), 0);
+        harness.step(6, (id, ""), (id, ""), 0);
     }
-    let rows = both.model.0.len();
-    let told: String = both.told.map(Outcome::letter).iter().collect();
-    Outcome::of(&format!("{} {told}", Outcome::letter(rows)))
+    let rows = harness.model.0.len();
+    let counts: String = harness.counts.map(Outcome::letter).iter().collect();
+    Outcome::of(&format!("{} {counts}", Outcome::letter(rows)))
 }
 
-impl Both {
+impl Harness {
     fn step(&mut self, which: usize, from: Row, to: Row, amount: i64) {
         let values = values(which, from, to, amount);
         let bound: Vec<Value<'_>> =
@@ -127,7 +127,7 @@ impl Both {
             }
             _ => panic!("{} gave {answer:?}, expected {expected:?}", TEXTS[which]),
         }
-        self.told[which] += 1;
+        self.counts[which] += 1;
     }
 
     fn expect(&mut self, which: usize, from: Row, to: Row, amount: i64) -> Option<Cells> {
@@ -157,7 +157,7 @@ impl Both {
     }
 }
 
-/// The values of a statement in marker order; an amount of -1 stands for null where one may be.
+/// Returns the bind values in marker order. An amount of -1 means null where null is allowed.
 fn values(which: usize, from: Row, to: Row, amount: i64) -> Vec<Option<Vec<u8>>> {
     let number = |value: i64| Some(value.to_be_bytes().to_vec());
     let word = |text: &str| Some(text.as_bytes().to_vec());

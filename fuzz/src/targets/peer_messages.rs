@@ -1,11 +1,10 @@
-//! F3: the bytes of a peer. Decoding takes memory in proportion to the message; what is decoded encodes to bytes that decode to the
-//! same value: to the same bytes, if a peer of ours wrote them.
+//! Fuzzes peer message decoding. Memory must be proportional to the message, and decoded values must round-trip.
 //!
-//! *Shape* of an input: a byte that says what the rest is. 0: one message. 1: the payload of a frame, with its count in the next
-//! byte. 2: a journal delta. 3: a stream of frames.
+//! The first input byte selects the meaning of the rest: 0 is one message, 1 a message count and a frame payload, 2 a
+//! journal delta, and 3 a stream of frames.
 
-use super::Dice;
-use crate::{Outcome, Target, spent_by};
+use super::InputReader;
+use crate::{Outcome, Target, measure_memory};
 use auth::Payload;
 use protocol::codec::{DecodeError, decode, decode_diff, encode, encode_diff};
 use protocol::message::*;
@@ -13,15 +12,15 @@ use protocol::*;
 use std::sync::Arc;
 use transport::{Batch, CutError, FrameCutter};
 
-/// See the module.
+/// The fuzz target described in the module documentation.
 pub const TARGET: Target = Target { name: "peer_messages", run, seeds, dictionary: DICTIONARY, input_max: 64 << 10 };
 
-/// *Units*: bytes of memory per byte of message.
+/// Bytes of memory allowed per byte of input.
 const MEMORY_PER_BYTE: usize = 4;
-/// The goal is 64 KiB; but serde reserves up to 1 MiB for a sequence that promises many elements before it sees the first, and
-/// sequences nest three deep. Only a peer that holds a key gets this far.
-const MEMORY_ALWAYS: usize = (64 << 10) + (3 << 20);
-/// Limit of the frames of streams.
+/// Fixed memory allowance. serde preallocates up to 1 MiB for a sequence's declared length, and sequences nest three
+/// deep. Only authenticated peers reach the decoder.
+const MEMORY_FIXED: usize = (64 << 10) + (3 << 20);
+/// Maximum frame size in fuzzed streams.
 const FRAME_MAX: usize = 20_000;
 
 const DICTIONARY: &[&[u8]] = &[
@@ -43,15 +42,15 @@ const DICTIONARY: &[&[u8]] = &[
 ];
 
 fn run(input: &[u8]) -> Outcome {
-    let mut dice = Dice::new(input);
-    match dice.byte() % 4 {
-        0 => message(dice.rest()),
+    let mut fields = InputReader::new(input);
+    match fields.byte() % 4 {
+        0 => message(fields.rest()),
         1 => {
-            let count = dice.byte().into();
-            batch(dice.rest(), count)
+            let count = fields.byte().into();
+            batch(fields.rest(), count)
         }
-        2 => delta(dice.rest()),
-        _ => frames(dice.rest()),
+        2 => delta(fields.rest()),
+        _ => frames(fields.rest()),
     }
 }
 
@@ -63,7 +62,7 @@ fn message(bytes: &[u8]) -> Outcome {
             let form = form_of(bytes, &again);
             assert!(
                 decode(&again) == Ok(message),
-                "decodes to another value the second time: {}",
+                "the message does not round-trip: {}",
                 again.escape_ascii()
             );
             Outcome::of(&format!("message {} {form}", Outcome::letter(1 << (bytes[0] % 26))))
@@ -81,7 +80,7 @@ fn delta(bytes: &[u8]) -> Outcome {
             let form = form_of(bytes, &again);
             assert!(
                 decode_diff(&again) == Ok(diff),
-                "decodes to another value the second time: {}",
+                "the delta does not round-trip: {}",
                 again.escape_ascii()
             );
             Outcome::of(&format!("delta {given:?} {form}"))
@@ -91,20 +90,20 @@ fn delta(bytes: &[u8]) -> Outcome {
 }
 
 fn within_memory<T>(bytes: &[u8], decode: impl FnOnce() -> T) -> T {
-    let (decoded, spent) = spent_by(decode);
-    let allowed = MEMORY_PER_BYTE * bytes.len() + MEMORY_ALWAYS;
-    assert!(spent.peak <= allowed, "{} bytes of memory for a message of {}", spent.peak, bytes.len());
+    let (decoded, memory) = measure_memory(decode);
+    let allowed = MEMORY_PER_BYTE * bytes.len() + MEMORY_FIXED;
+    assert!(memory.peak <= allowed, "{} bytes of memory for a message of {}", memory.peak, bytes.len());
     decoded
 }
 
-/// MessagePack has several forms of a number and of a struct; we write one and read all.
+/// Classifies the input's encoding. MessagePack has several encodings per value; accordd writes one and reads all.
 fn form_of(bytes: &[u8], again: &[u8]) -> &'static str {
-    if again == bytes { "as we write it" } else { "in another form" }
+    if again == bytes { "canonical" } else { "non-canonical" }
 }
 
 fn refused(error: &DecodeError) -> Outcome {
     let text = error.to_string();
-    assert!(text.len() <= 1000, "a refusal of {} bytes", text.len());
+    assert!(text.len() <= 1000, "the error message is too long: {} bytes", text.len());
     Outcome::of(&text)
 }
 
@@ -119,12 +118,12 @@ fn batch(bytes: &[u8], count: u32) -> Outcome {
     }
 }
 
-/// Cut in one or in portions, the same frames come out.
+/// Checks that the frames do not depend on how the stream is split into reads.
 fn frames(stream: &[u8]) -> Outcome {
     let whole = cut(stream, usize::MAX);
     for portion in [1, 7, 4099] {
         if portion > 1 || stream.len() < 4096 {
-            assert_eq!(cut(stream, portion), whole, "portions of {portion}");
+            assert_eq!(cut(stream, portion), whole, "frames differ with read size {portion}");
         }
     }
     Outcome::of(&format!("frames {} {:?}", Outcome::letter(whole.0.len()), whole.1))

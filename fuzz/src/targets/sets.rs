@@ -1,14 +1,14 @@
-//! F9: dependencies and routes against naive sets.
+//! Compares dependency sets and routes with naive implementations.
 //!
-//! *Shape* of an input: steps of four bytes: what, which set, a key, an id with its mark. The sets are worked on in place, so that
-//! every operation meets what the others have made.
+//! Each step is four input bytes: the operation, the set, a key, and an id with its unstable flag. Steps update the
+//! sets in place, so each operates on the results of earlier steps.
 
-use super::Dice;
+use super::InputReader;
 use crate::{Outcome, Target};
 use protocol::{Dep, DepSet, Deps, Epoch, Hlc, Key, NodeId, Participants, Route, TableId, Token, TxnId, TxnShape};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// See the module.
+/// The fuzz target described in the module documentation.
 pub const TARGET: Target = Target { name: "sets", run, seeds, dictionary: DICTIONARY, input_max: 800 };
 
 const DICTIONARY: &[&[u8]] = &[b"\0\0\x01\x05", b"\x01\0\0\0", b"\x02\x01\0\0", b"\x05\0\x01\x07"];
@@ -16,7 +16,7 @@ const DICTIONARY: &[&[u8]] = &[b"\0\0\x01\x05", b"\x01\0\0\0", b"\x02\x01\0\0", 
 /// Per key covered, the ids and whether each is unstable.
 type Naive = BTreeMap<u8, BTreeMap<u8, bool>>;
 
-/// Sets worked on, each twice.
+/// Number of sets. Each has a real and a naive copy.
 const SETS: usize = 3;
 
 fn key(number: u8) -> Key {
@@ -35,10 +35,10 @@ fn run(input: &[u8]) -> Outcome {
     let mut real: [Deps; SETS] = Default::default();
     let mut naive: [Naive; SETS] = Default::default();
     let mut done = [0usize; 8];
-    let mut dice = Dice::new(input);
-    while !dice.is_empty() {
-        let what = usize::from(dice.byte()) % done.len();
-        let (set, key, entry) = (usize::from(dice.byte()) % SETS, dice.byte() % 8, dice.byte());
+    let mut fields = InputReader::new(input);
+    while !fields.is_empty() {
+        let what = usize::from(fields.byte()) % done.len();
+        let (set, key, entry) = (usize::from(fields.byte()) % SETS, fields.byte() % 8, fields.byte());
         let other = (set + 1) % SETS;
         done[what] += 1;
         (real[set], naive[set]) =
@@ -48,11 +48,11 @@ fn run(input: &[u8]) -> Outcome {
     }
     laws(&real);
     routes(&naive);
-    let told: String = done.map(Outcome::letter).iter().collect();
-    Outcome::of(&format!("{} {told}", Outcome::letter(real[0].ids().count())))
+    let counts: String = done.map(Outcome::letter).iter().collect();
+    Outcome::of(&format!("{} {counts}", Outcome::letter(real[0].ids().count())))
 }
 
-/// One operation, in both worlds.
+/// Applies one operation to both the real and the naive set.
 fn step(
     what: usize,
     (real, other): (&Deps, &Deps),
@@ -106,7 +106,7 @@ fn shown(deps: &Deps) -> Naive {
     deps.sets().iter().map(|(key, of)| (number_of(key), set(of))).collect()
 }
 
-/// A union does not depend on the order of its parts, and what is in it twice counts once.
+/// Checks that union is commutative, associative and idempotent.
 fn laws([a, b, c]: &[Deps; SETS]) {
     let union = |one: &Deps, other: &Deps| one.clone().union(other);
     assert_eq!(union(a, b), union(b, a));
@@ -115,7 +115,7 @@ fn laws([a, b, c]: &[Deps; SETS]) {
     assert!(a.without(a).ids().next().is_none() && a.without(a).covers(a.sets().iter().map(|(key, _)| key)));
 }
 
-/// A route holds each of its keys once, in order, and its home among them; so do participants.
+/// Checks that routes and participants hold sorted, distinct keys, and that a route keeps its home key.
 fn routes(naive: &[Naive; SETS]) {
     let keys: Vec<u8> = naive.iter().rev().flat_map(|set| set.keys().copied()).collect();
     let Some(home) = keys.last() else { return };

@@ -1,10 +1,10 @@
-//! F5: the small files beside the log, after anything may have happened to them: the mark of an orderly end and the marker of the row
-//! checkpoint. Neither costs a record, and no position is believed that was not written.
+//! Fuzzes the clean-shutdown marker and the row checkpoint marker. Corruption must not lose a record or yield a
+//! checkpoint position that was never written.
 //!
-//! *Shape* of an input: which file, even for the mark of the log and odd for that of the rows; below 128 edits of it follow, as in F4,
-//! else its new contents.
+//! An even first input byte selects the shutdown marker, an odd one the checkpoint marker. Below 128, edits follow as
+//! in the `journal` target; otherwise the rest of the input replaces the file.
 
-use super::Dice;
+use super::InputReader;
 use super::journal::edited;
 use crate::{Outcome, Target};
 use journal::{Batch, BytePosition, FaultDisk, Kind, Log, Options, RowCheckpoint, RowOptions};
@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::sync::mpsc;
 
-/// See the module.
+/// The fuzz target described in the module documentation.
 pub const TARGET: Target = Target { name: "snapshots", run, seeds, dictionary: DICTIONARY, input_max: 1 << 10 };
 
 const OWNER: [u8; 32] = [0x5a; 32];
@@ -23,7 +23,7 @@ const CHECKPOINT: BytePosition = BytePosition(0x0102);
 const DICTIONARY: &[&[u8]] =
     &[b"accordE\n", b"accordM\n", b"\0\0\0\x01", b"\0\0\0\x02", b"\xff\xff\xff\xff\xff\xff\xff\xff"];
 
-/// A data directory at rest.
+/// The files of a cleanly closed data directory.
 struct Written {
     files: Vec<(PathBuf, Vec<u8>)>,
     mark: PathBuf,
@@ -38,25 +38,25 @@ fn written() -> &'static Written {
     static WRITTEN: OnceLock<Written> = OnceLock::new();
     WRITTEN.get_or_init(|| {
         let disk = FaultDisk::new(1);
-        // rows want a real directory; what is attacked lies on the other disk
+        // The row store needs a real directory. The fuzzed markers are on the simulated disk.
         let dir = std::env::temp_dir().join(format!("accordd-fuzz-{}", std::process::id()));
         let (journal, rows) = (dir.join("journal"), RowOptions::new(&dir, OWNER));
         let mut log = Log::open(&journal, &options(), disk.mount()).unwrap_or_else(|error| panic!("{error}")).log;
         for number in 0..RECORDS as u8 {
             let mut batch = Batch::new(&options());
-            batch.push(Kind::COMMAND_DELTA, 1, 0, &[number; 20], &[number; 30]).expect("fits");
+            batch.push(Kind::COMMAND_DELTA, 1, 0, &[number; 20], &[number; 30]).expect("the record fits in the batch");
             log.write(&[batch]).expect("written");
         }
         log.close().expect("closed");
         let checkpoint = RowCheckpoint::open(&rows, disk.mount()).expect("opened");
         let (done, waiting) = mpsc::channel();
         let done = Box::new(move |reached| done.send(reached).expect("waiting"));
-        checkpoint.checkpoint(CHECKPOINT, done).expect("asked");
+        checkpoint.checkpoint(CHECKPOINT, done).expect("request a checkpoint");
         assert_eq!(waiting.recv().expect("answered").expect("durable"), CHECKPOINT);
         drop(checkpoint);
         let _ = std::fs::remove_dir_all(&dir);
         let files: Vec<_> =
-            disk.names().into_iter().map(|name| (name.clone(), disk.contents(&name).expect("there"))).collect();
+            disk.names().into_iter().map(|name| (name.clone(), disk.contents(&name).expect("the file exists"))).collect();
         let (mark, marker) = (journal.join("closed.mark"), dir.join("rows.marker"));
         assert!([&mark, &marker].iter().all(|path| files.iter().any(|(name, _)| name == *path)), "{files:?}");
         Written { files, mark, marker }
@@ -67,18 +67,18 @@ fn run(input: &[u8]) -> Outcome {
     let Written { files, mark, marker } = written();
     let disk = FaultDisk::new(1);
     files.iter().for_each(|(name, bytes)| disk.replace(name, bytes.clone()));
-    let mut dice = Dice::new(input);
-    let first = dice.byte();
+    let mut fields = InputReader::new(input);
+    let first = fields.byte();
     let is_whole = first >= IS_WHOLE;
     let path = if first.is_multiple_of(2) { mark } else { marker };
-    let bytes = if is_whole { dice.rest().to_vec() } else { edited(disk.contents(path).expect("there"), &mut dice) };
+    let bytes = if is_whole { fields.rest().to_vec() } else { edited(disk.contents(path).expect("the file exists"), &mut fields) };
     disk.replace(path, bytes);
-    let text = if path == mark { open_log(&disk, path) } else { look_at_rows(&disk, path, is_whole) };
-    assert!(text.len() <= 1000, "a refusal of {} bytes", text.len());
+    let text = if path == mark { open_log(&disk, path) } else { read_checkpoint_marker(&disk, path, is_whole) };
+    assert!(text.len() <= 1000, "the error message is too long: {} bytes", text.len());
     Outcome::of(&text)
 }
 
-/// A mark that is damaged is none; one that is not, and says more than there is, stops the node.
+/// Opens the journal. A corrupt marker is ignored; a valid marker that points beyond the journal's end is an error.
 fn open_log(disk: &FaultDisk, mark: &Path) -> String {
     let size = disk.contents(mark).map_or(0, |bytes| bytes.len());
     match Log::open(mark.parent().unwrap_or(Path::new("")), &options(), disk.mount()) {
@@ -90,13 +90,13 @@ fn open_log(disk: &FaultDisk, mark: &Path) -> String {
     }
 }
 
-fn look_at_rows(disk: &FaultDisk, marker: &Path, is_whole: bool) -> String {
+fn read_checkpoint_marker(disk: &FaultDisk, marker: &Path, is_whole: bool) -> String {
     let options = RowOptions::new(marker.parent().unwrap_or(Path::new("")), OWNER);
     match RowCheckpoint::marker(&options, &*disk.mount()) {
         Ok(found) => {
-            // whoever writes all of it may make its checksum fit
+            // An input that replaces the whole file may contain a valid checksum for another position.
             assert!(is_whole || found == Some(CHECKPOINT), "{found:?} was never written");
-            "believed".to_owned()
+            "accepted".to_owned()
         }
         Err(error) => error.to_string(),
     }

@@ -1,12 +1,13 @@
-//! F10: timestamps, transaction ids and ballots as bytes and text: what is read comes back the same, and bytes sort as the values do.
+//! Fuzzes timestamps, transaction ids and ballots. Their encodings must round-trip, and byte order must match value
+//! order.
 //!
-//! *Shape* of an input: two timestamps of 20 bytes, taken as they are.
+//! The input is two raw 20-byte timestamps.
 
-use super::Dice;
+use super::InputReader;
 use crate::{Outcome, Target};
 use protocol::{Ballot, Timestamp, TxnId};
 
-/// See the module.
+/// The fuzz target described in the module documentation.
 pub const TARGET: Target = Target { name: "stamps", run, seeds, dictionary: DICTIONARY, input_max: 48 };
 
 const DICTIONARY: &[&[u8]] = &[&[0; 8], &[0xff; 8], b"\x7f\xff\xff\xff\xff\xff\xff\xff", b"\x80"];
@@ -14,14 +15,14 @@ const DICTIONARY: &[&[u8]] = &[&[0; 8], &[0xff; 8], b"\x7f\xff\xff\xff\xff\xff\x
 const BYTES: usize = 20;
 
 fn run(input: &[u8]) -> Outcome {
-    let mut dice = Dice::new(input);
-    let [one, other] = [(); 2].map(|()| std::array::from_fn::<u8, BYTES, _>(|_| dice.byte()));
+    let mut fields = InputReader::new(input);
+    let [one, other] = [(); 2].map(|()| std::array::from_fn::<u8, BYTES, _>(|_| fields.byte()));
     match (Timestamp::from_bytes(&one), Timestamp::from_bytes(&other)) {
         (Ok(a), Ok(b)) => {
             assert_eq!((a.to_bytes(), b.to_bytes()), (one, other));
-            assert_eq!(a.cmp(&b), one.cmp(&other), "{a} and {b} sort otherwise than their bytes");
+            assert_eq!(a.cmp(&b), one.cmp(&other), "{a} and {b} sort differently from their encodings");
             merged(a, b);
-            let ids = [a, b].map(|of| TxnId::from_timestamp(of).map(id_comes_back));
+            let ids = [a, b].map(|of| TxnId::from_timestamp(of).map(check_id_round_trip));
             let kinds: Vec<String> = ids.iter().map(|id| id.map_or("none".into(), shape)).collect();
             Outcome::of(&format!("{:?} {}", a.cmp(&b), kinds.join(" ")))
         }
@@ -29,7 +30,7 @@ fn run(input: &[u8]) -> Outcome {
     }
 }
 
-/// The larger of two keeps what makes it unique, and does not depend on who asks.
+/// Checks that `merge_max` is commutative and takes its HLC, flags and node from a single operand.
 fn merged(a: Timestamp, b: Timestamp) {
     let larger = a.merge_max(b);
     assert_eq!(larger, b.merge_max(a));
@@ -38,8 +39,8 @@ fn merged(a: Timestamp, b: Timestamp) {
     assert!([a, b].map(unique).contains(&unique(larger)), "{larger} mixes {a} and {b}");
 }
 
-/// Text and back; a ballot of the same reading sorts as the id does.
-fn id_comes_back(id: TxnId) -> TxnId {
+/// Checks that an id round-trips as text and that a ballot with the same clock value does not sort after it.
+fn check_id_round_trip(id: TxnId) -> TxnId {
     assert_eq!(id.to_string().parse::<TxnId>().ok(), Some(id));
     let stamp = id.as_timestamp();
     let ballot = Ballot::new(stamp.epoch(), stamp.hlc(), stamp.node());
