@@ -1,5 +1,5 @@
-//! Limits of whole processes: file descriptors, floods, clients that never read, configurations with a slip in them. One node is
-//! attacked; the others and their clients must not notice more than its absence.
+//! Resource limits of real processes: file descriptors, connection floods, oversized requests, clients that never read,
+//! and invalid configurations. Stress on one node must not disturb the other nodes or their clients.
 
 use crate::cluster::processes::{PROGRAM, Processes};
 use crate::cluster::raw::{self, Raw, STARTUP, envelope};
@@ -15,9 +15,9 @@ use tokio::time::sleep;
 use workload::simplebank::{self, Ledger};
 use workload::{CheckArgs, RunArgs};
 
-/// Transactions run beside an attack.
+/// Number of transactions per batch of background load.
 const CYCLES: u64 = 200;
-/// How long something that must happen may take on a busy machine.
+/// Timeout for expected events, generous enough for a busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 struct Bank {
@@ -28,28 +28,28 @@ struct Bank {
 }
 
 impl Bank {
-    /// Three nodes started by `start`, and a bank whose clients talk to all but the first.
+    /// Starts three nodes with `start` and loads SimpleBank. The workload connects to all nodes except the first.
     async fn beside_first_node(mut processes: Processes, start: impl Fn(&mut Processes, usize)) -> Self {
         (0..3).for_each(|index| start(&mut processes, index));
         processes.wait_well().await;
         let (init, run, check) = bank(processes.contacts[1..].to_vec());
         simplebank::init(&init, &mut ()).await.expect("loaded");
-        let ledger = Arc::new(run.target.ledger().expect("books"));
+        let ledger = Arc::new(run.target.ledger().expect("create the ledger"));
         Self { processes, ledger, run: RunArgs { cycles: Some(CYCLES), ..run }, check }
     }
 
-    /// Some transactions at the other nodes, all of which succeed.
+    /// Runs a batch of transactions through the other nodes and asserts that all succeed.
     async fn pay(&self) {
         let report = simplebank::run(&self.run, &self.ledger, &mut ()).await.expect("a report");
         assert_eq!(report.totals.ok, CYCLES, "{:?} {:?}", report.totals.failures, report.notes);
     }
 
-    /// A connection to the node that is attacked.
+    /// Opens a raw connection to the node under stress.
     fn victim(&self) -> Raw {
         Raw::connect(&self.processes.contacts[0])
     }
 
-    /// The node that is attacked serves somebody who comes now.
+    /// Asserts that the node under stress serves a new client.
     async fn serves(&self) {
         self.processes.wait_serving(0).await;
         let connection = self.processes.connect(0).await;
@@ -58,7 +58,7 @@ impl Bank {
         assert_eq!(answer.rows().map(client::Rows::len), Some(1));
     }
 
-    /// All nodes live, agree on the books and end in order.
+    /// Asserts that all nodes are running, the balances match the ledger, and shutdown is clean.
     async fn finish(mut self) {
         assert!((0..3).all(|index| self.processes.ended(index).is_none()), "{}", self.processes.log(0));
         self.serves().await;
@@ -71,15 +71,16 @@ impl Bank {
     }
 }
 
-/// C10: no crash, the loops that accept back off, peers keep working, and connections are served again afterwards.
+/// The node must not crash, its accept loops must back off, and it must serve clients again afterwards.
 #[tokio::test]
-async fn c10_a_node_out_of_descriptors_keeps_its_peers() {
+async fn node_out_of_file_descriptors_keeps_its_peers() {
     let bank = Bank::beside_first_node(Processes::prepare("files"), |processes, index| {
         processes.start_with_files(index, 64);
     })
     .await;
     assert!(bank.processes.log(0).contains("connections_max is 16 instead of"), "{}", bank.processes.log(0));
-    // Far more than the node has descriptors, at both ports: some get a place and keep it, the rest wait or are turned away.
+    // Open far more client and metrics connections than the node has descriptors. Some are accepted; the rest wait or
+    // are rejected.
     let mut flood: Vec<Raw> = (0..300).map(|_| bank.victim()).collect();
     for raw in &mut flood {
         let _ = raw.0.write_all(STARTUP);
@@ -97,23 +98,23 @@ async fn c10_a_node_out_of_descriptors_keeps_its_peers() {
     drop((flood, watchers));
     bank.serves().await;
     let lines = bank.processes.log(0).lines().count();
-    assert!(lines < 1000, "{lines} lines in the log: a loop that does not back off\n{}", bank.processes.log(0));
+    assert!(lines < 1000, "{lines} log lines suggest an accept loop without back-off\n{}", bank.processes.log(0));
     bank.finish().await;
 }
 
-/// C12: strangers who come and go as fast as they can, some of whom say something first.
+/// Clients connect and disconnect as fast as possible, some after sending a partial or invalid handshake.
 #[tokio::test]
-async fn c12_a_flood_of_connections_stops_nobody() {
+async fn connection_flood_does_not_disrupt_transactions() {
     let bank = Bank::beside_first_node(Processes::prepare("flood"), Processes::start).await;
     bank.pay().await;
     let (before, _) = bank.processes.memory(0);
     let address = bank.processes.contacts[0].clone();
     let flood = std::thread::spawn(move || {
-        let mut came = 0;
+        let mut connected = 0;
         for nth in 0..5_000 {
-            // the backlog of the system may be full; that is no fault of the node
+            // A connect can fail because the kernel's listen backlog is full, which is not the node's fault.
             let Ok(mut stream) = TcpStream::connect(&address) else { continue };
-            came += 1;
+            connected += 1;
             let _ = match nth % 4 {
                 0 => Ok(()),
                 1 => stream.write_all(&STARTUP[..9]),
@@ -121,20 +122,21 @@ async fn c12_a_flood_of_connections_stops_nobody() {
                 _ => stream.write_all(b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03"),
             };
         }
-        came
+        connected
     });
     while !flood.is_finished() {
         bank.pay().await;
     }
-    let came = flood.join().expect("ends");
-    assert!(came > 1_000, "{came} connections");
+    let connected = flood.join().expect("ends");
+    assert!(connected > 1_000, "{connected} connections");
     bank.serves().await;
-    let (_, most) = bank.processes.memory(0);
-    assert!(most < before + (50 << 20), "{before} bytes before, at most {most}");
+    let (_, peak) = bank.processes.memory(0);
+    assert!(peak < before + (50 << 20), "memory grew from {before} bytes to a peak of {peak}");
     bank.finish().await;
 }
 
-/// What must be answered with one of these codes; the connection goes on unless it is a protocol error.
+/// A malformed or oversized request and its acceptable error codes. Except after a protocol error or an oversized
+/// envelope, the connection must stay usable.
 struct Bomb {
     name: &'static str,
     bytes: Vec<u8>,
@@ -163,7 +165,7 @@ fn bombs() -> Vec<Bomb> {
         let value = format!("{}1{}", open.repeat(depth), close.repeat(depth));
         format!("INSERT INTO bombs.t (k, v) VALUES (1, {value})")
     };
-    // a BATCH that announces more statements than it has
+    // A BATCH that declares more statements than it contains.
     let batch = [&[0, 0xff, 0xff, 0][..], &[0; 64]].concat();
     vec![
         Bomb::new("4 GiB declared", declared(u32::MAX), &[raw::PROTOCOL, raw::INVALID]),
@@ -191,49 +193,49 @@ fn bombs() -> Vec<Bomb> {
     ]
 }
 
-/// C13: each is an error in the words of the protocol, costs no more memory than its bytes are worth, and hurts nobody else.
+/// Each request must get an error response, use bounded memory and leave other clients unaffected.
 #[tokio::test]
-async fn c13_bombs_are_answered_with_errors() {
+async fn malformed_and_oversized_requests_get_errors() {
     let bank = Bank::beside_first_node(Processes::prepare("bombs"), Processes::start).await;
     let connection = bank.processes.connect(0).await;
     for text in [
         "CREATE KEYSPACE bombs WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 3}",
         "CREATE TABLE bombs.t (k int PRIMARY KEY, v int) WITH transactional_mode = 'full'",
     ] {
-        connection.query(text, &[], &RequestOptions::default()).await.expect("made");
+        connection.query(text, &[], &RequestOptions::default()).await.expect("create the schema");
     }
     let (before, _) = bank.processes.memory(0);
     for bomb in bombs() {
         let (_, earlier) = bank.processes.memory(0);
         let mut raw = Raw::open(&bank.processes.contacts[0]);
-        // a server that has seen enough need not read the rest
+        // The server may close the connection before it has read the whole request.
         let _ = raw.0.write_all(&bomb.bytes);
         let answer = raw.read().unwrap_or_else(|error| panic!("{}: {error}", bomb.name));
         let (code, text) = answer.error().unwrap_or_else(|| panic!("{}: {answer:?}", bomb.name));
-        let (_, most) = bank.processes.memory(0);
-        println!("{}: {code:#06x} {text:.120}; {} KiB more", bomb.name, most.saturating_sub(earlier) >> 10);
+        let (_, peak) = bank.processes.memory(0);
+        println!("{}: {code:#06x} {text:.120}; {} KiB more", bomb.name, peak.saturating_sub(earlier) >> 10);
         assert!(bomb.codes.contains(&code), "{}: {code:#06x} {text}", bomb.name);
         assert!(text.len() < 1100, "{}: {} bytes of text", bomb.name, text.len());
         if code != raw::PROTOCOL && bomb.bytes.len() < 16 << 20 {
             assert_eq!(raw.ask(raw::OPTIONS, &[]).opcode, raw::SUPPORTED, "{}", bomb.name);
         }
     }
-    let (_, most) = bank.processes.memory(0);
-    assert!(most < before + (256 << 20), "{before} bytes before, at most {most}");
+    let (_, peak) = bank.processes.memory(0);
+    assert!(peak < before + (256 << 20), "memory grew from {before} bytes to a peak of {peak}");
     let row = connection.query("SELECT * FROM bombs.t", &[], &RequestOptions::default()).await.expect("read");
-    assert_eq!(row.rows().map(client::Rows::len), Some(0), "a bomb wrote something");
+    assert_eq!(row.rows().map(client::Rows::len), Some(0), "a rejected request wrote a row");
     bank.pay().await;
     bank.finish().await;
 }
 
-/// Field case N07, and C12 with those that stall.
+/// Connections that stall or send garbage before STARTUP must be closed.
 #[tokio::test]
-async fn n07_c12_strangers_cost_no_memory() {
-    let bank = Bank::beside_first_node(Processes::prepare("strangers"), Processes::start).await;
+async fn unfinished_handshakes_use_bounded_memory() {
+    let bank = Bank::beside_first_node(Processes::prepare("handshakes"), Processes::start).await;
     bank.pay().await;
     let (before, _) = bank.processes.memory(0);
-    let mut strangers: Vec<Raw> = (0..600).map(|_| bank.victim()).collect();
-    for (nth, stream) in strangers.iter_mut().enumerate() {
+    let mut stalled: Vec<Raw> = (0..600).map(|_| bank.victim()).collect();
+    for (nth, stream) in stalled.iter_mut().enumerate() {
         let first: &[u8] = match nth % 3 {
             0 => &[4, 0, 0, 1, 1, 0x7f, 0xff, 0xff, 0xff],
             1 => b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03",
@@ -242,23 +244,22 @@ async fn n07_c12_strangers_cost_no_memory() {
         let _ = stream.0.write_all(first);
     }
     bank.pay().await;
-    for stream in &mut strangers {
-        assert!(stream.is_closed(), "a stranger is still there after {PATIENCE:?}");
+    for stream in &mut stalled {
+        assert!(stream.is_closed(), "a connection without a handshake is still open after {PATIENCE:?}");
     }
-    let (_, most) = bank.processes.memory(0);
-    assert!(most < before + (50 << 20), "{before} bytes before, at most {most}");
+    let (_, peak) = bank.processes.memory(0);
+    assert!(peak < before + (50 << 20), "memory grew from {before} bytes to a peak of {peak}");
     bank.finish().await;
 }
 
-/// Field case N08, C11.
 #[tokio::test]
-async fn n08_c11_a_client_that_never_reads_is_bounded_and_goes() {
+async fn client_that_never_reads_uses_bounded_memory_and_is_disconnected() {
     let processes = Processes::prepare("deaf");
     let text = fs::read_to_string(&processes.file).expect("a file");
     let shorter = text.replace("write_timeout = \"30s\"", "write_timeout = \"2s\"");
     fs::write(&processes.file, shorter).expect("written");
     let bank = Bank::beside_first_node(processes, Processes::start).await;
-    let mut deaf = Raw::open(&bank.processes.contacts[0]);
+    let mut non_reader = Raw::open(&bank.processes.contacts[0]);
     let create =
         "CREATE KEYSPACE IF NOT EXISTS big WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 3}";
     for text in [
@@ -266,34 +267,34 @@ async fn n08_c11_a_client_that_never_reads_is_bounded_and_goes() {
         "CREATE TABLE big.t (a int PRIMARY KEY, b text) WITH transactional_mode = 'full'".to_owned(),
         format!("INSERT INTO big.t (a, b) VALUES (1, '{}')", "x".repeat(50 << 10)),
     ] {
-        assert_eq!(deaf.query(text.as_bytes()).opcode, raw::RESULT);
+        assert_eq!(non_reader.query(text.as_bytes()).opcode, raw::RESULT);
     }
     let (before, _) = bank.processes.memory(0);
     let flood = envelope(raw::QUERY, &raw::query(b"SELECT b FROM big.t WHERE a = 1")).repeat(30_000);
-    deaf.0.set_write_timeout(Some(Duration::from_secs(1))).expect("set");
+    non_reader.0.set_write_timeout(Some(Duration::from_secs(1))).expect("set");
     let mut left = &flood[..];
-    while let Ok(len) = deaf.0.write(left) {
+    while let Ok(len) = non_reader.0.write(left) {
         left = &left[len..];
         if left.is_empty() {
             break;
         }
     }
     bank.pay().await;
-    let (_, most) = bank.processes.memory(0);
-    // 2048 requests of one connection are taken up at once, each with a result of 50 KiB in a few copies on its way
-    assert!(most < before + (800 << 20), "{before} bytes before, at most {most}");
+    let (_, peak) = bank.processes.memory(0);
+    // A connection can have 2,048 requests in flight, each holding a few copies of a 50 KiB result.
+    assert!(peak < before + (800 << 20), "memory grew from {before} bytes to a peak of {peak}");
     let deadline = Instant::now() + PATIENCE;
     while !bank.processes.log(0).contains("closed a client that does not read its answers") {
         assert!(Instant::now() < deadline, "{}", bank.processes.log(0));
         sleep(Duration::from_millis(50)).await;
     }
-    assert!(deaf.is_closed());
+    assert!(non_reader.is_closed());
     bank.finish().await;
 }
 
-/// Field case O04: `serve` and `check-config` refuse in the same words, and nothing is left behind.
+/// `serve` and `check-config` must report the same error and create no files.
 #[test]
-fn o04_a_slip_in_the_configuration_stops_the_start() {
+fn invalid_configuration_prevents_startup() {
     let dir = TempDir::new("slip");
     let good = fs::read_to_string("config/three-node.toml").expect("a file");
     let slips = [
@@ -312,7 +313,7 @@ fn o04_a_slip_in_the_configuration_stops_the_start() {
     }
     refuses(&dir.path().join("nowhere.toml"), "cannot be read");
     let left = fs::read_dir(dir.path()).expect("a directory").count();
-    assert_eq!(left, slips.len(), "a refused start made something");
+    assert_eq!(left, slips.len(), "a failed start created files");
 }
 
 async fn run(connection: &Connection, text: &str, values: &[Value]) -> Result<client::Response, client::Error> {
@@ -329,9 +330,9 @@ async fn make_table(connection: &Connection, factor: u8) {
 
 const INSERT: &str = "INSERT INTO k.t (id, body) VALUES (?, ?)";
 
-/// Data that no message can carry used to be dropped between nodes, and what wanted it blocked its keys for ever.
+/// If the oversized reply were dropped between nodes, the transaction would block its keys forever.
 #[tokio::test]
-async fn reading_more_than_a_message_holds_is_refused_and_blocks_nobody() {
+async fn oversized_read_is_rejected_and_blocks_no_keys() {
     const KEYS: i32 = 24;
     let mut processes = Processes::prepare("much");
     processes.start_all().await;
@@ -348,13 +349,13 @@ async fn reading_more_than_a_message_holds_is_refused_and_blocks_nobody() {
     let refused = run(&connection, &text, &[]).await.expect_err("45 MB").to_string();
     assert!(refused.contains("more than"), "{refused}");
     for key in 0..KEYS {
-        run(&connection, INSERT, &[int(key), bytes(b"small")]).await.expect("nothing blocks it");
+        run(&connection, INSERT, &[int(key), bytes(b"small")]).await.expect("the key must not be blocked");
     }
     assert!(processes.terminate().iter().all(|ended| ended.success()), "{}", processes.logs());
 }
 
 #[tokio::test]
-async fn rows_beyond_their_memory_are_refused_until_a_table_goes() {
+async fn writes_beyond_memory_max_are_rejected_until_a_truncate() {
     let mut processes = Processes::prepare("memory");
     (0..3).for_each(|node| processes.configure(node, |config| config.rows.memory_max = 1 << 20));
     processes.start_all().await;
@@ -364,12 +365,12 @@ async fn rows_beyond_their_memory_are_refused_until_a_table_goes() {
     let refused = loop {
         let key = began.elapsed().as_millis() as i32;
         match run(&connection, INSERT, &[int(key), bytes(&vec![7; 100_000])]).await {
-            Ok(_) => assert!(began.elapsed() < PATIENCE, "never refused"),
+            Ok(_) => assert!(began.elapsed() < PATIENCE, "no write was rejected"),
             Err(error) => break error,
         }
     };
     assert!(refused.to_string().contains("memory_max"), "{refused}");
-    run(&connection, "SELECT id FROM k.t", &[]).await.expect("reading goes on");
+    run(&connection, "SELECT id FROM k.t", &[]).await.expect("reads must still succeed");
     run(&connection, "TRUNCATE k.t", &[]).await.expect("truncated");
     while let Err(error) = run(&connection, INSERT, &[int(1), bytes(b"small")]).await {
         assert!(began.elapsed() < PATIENCE, "{error}");

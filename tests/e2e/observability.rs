@@ -1,4 +1,4 @@
-//! What operators see of three processes: tables over a driver's protocol, the metrics port, and `accordd status`.
+//! Tests the virtual tables, the metrics port and `accordd status` against three processes.
 
 use crate::cluster::bank;
 use crate::cluster::processes::{PATIENCE, Processes};
@@ -30,13 +30,13 @@ async fn number(connection: &Connection, text: &str) -> i64 {
 async fn load(processes: &Processes) {
     let (init, run, _) = bank(processes.contacts.clone());
     simplebank::init(&init, &mut ()).await.expect("loaded");
-    let ledger = Arc::new(run.target.ledger().expect("books"));
+    let ledger = Arc::new(run.target.ledger().expect("create the ledger"));
     let run = RunArgs { cycles: Some(300), ..run };
     let report = simplebank::run(&run, &ledger, &mut ()).await.expect("a report");
     assert_eq!(report.totals.ok, 300, "{:?} {:?}", report.totals.failures, report.notes);
 }
 
-/// One request on a connection of its own; head and body of the answer.
+/// Sends one HTTP request on a new connection and returns the response head and body.
 async fn ask(address: SocketAddr, request: &str) -> (String, String) {
     let mut stream = TcpStream::connect(address).await.expect("connected");
     stream.write_all(request.as_bytes()).await.expect("sent");
@@ -59,7 +59,7 @@ fn json(output: &Output) -> serde_json::Value {
 async fn tables_are_described_and_read(connection: &Connection) {
     let described = rows(connection, "SELECT table_name, comment FROM system_virtual_schema.tables").await;
     let names: Vec<&str> = described.iter().map(|row| row.text(0).expect("text").expect("a name")).collect();
-    // which is asked for one transaction only
+    // `outcomes` can only be queried by transaction id, so it cannot be scanned like the others.
     let (one, whole): (Vec<&str>, Vec<&str>) = names.into_iter().partition(|name| *name == "outcomes");
     assert_eq!((one, whole), (vec!["outcomes"], TABLES.to_vec()));
     for table in TABLES {
@@ -120,7 +120,7 @@ async fn metrics_and_health_are_served(address: SocketAddr) {
     assert!(ask(address, &format!("GET /{} HTTP/1.1\r\n", "a".repeat(8 << 10))).await.0.starts_with("HTTP/1.1 431 "));
 }
 
-fn status_says_all_well(processes: &Processes) {
+fn status_reports_healthy(processes: &Processes) {
     let well = processes.status(&["--json"]);
     let report = json(&well);
     assert_eq!(well.status.code(), Some(0), "{report:#}");
@@ -145,7 +145,7 @@ fn status_says_all_well(processes: &Processes) {
     assert!(text.lines().count() < 16 && text.lines().all(|line| line.len() <= 132), "{text}");
 }
 
-/// Polls until the node says 503 for this reason.
+/// Polls `/health/ready` until it returns 503 with `reason`.
 async fn becomes_not_ready(address: SocketAddr, reason: &str) {
     let deadline = Instant::now() + PATIENCE;
     loop {
@@ -159,7 +159,7 @@ async fn becomes_not_ready(address: SocketAddr, reason: &str) {
 }
 
 #[tokio::test]
-async fn e2e_a_cluster_is_seen_while_it_is_well_degraded_and_gone() {
+async fn reports_a_healthy_degraded_and_unreachable_cluster() {
     let mut processes = Processes::prepare("seeing");
     processes.start_all().await;
     load(&processes).await;
@@ -168,7 +168,7 @@ async fn e2e_a_cluster_is_seen_while_it_is_well_degraded_and_gone() {
     work_is_counted(&connection).await;
     let address = processes.metrics(0);
     metrics_and_health_are_served(address).await;
-    status_says_all_well(&processes);
+    status_reports_healthy(&processes);
 
     processes.kill(2);
     let degraded = processes.status(&["--json"]);

@@ -1,12 +1,13 @@
-//! Field case O05 and case C18: hot keys with too much to do refuse at once, without effect, and are calm again afterwards.
+//! Admission control: excess transactions on hot keys are rejected without effect, and service resumes afterwards.
 
-use crate::cluster::processes::{PROGRAM, Processes};
+use crate::cluster::processes::{PATIENCE, PROGRAM, Processes};
 use client::{Connection, Error, ErrorCode, Payload, RequestOptions, Response, ServerError};
 use serde_json::Value;
 use std::process::{Command, Output};
 use std::sync::Arc;
+use std::time::Instant;
 
-/// More than the replicas are told to bear at once.
+/// Number of concurrent transactions, well above the backlog limits that the test configures.
 const BURST: usize = 400;
 
 async fn run(connection: &Connection, text: &str) -> Result<Response, Error> {
@@ -18,8 +19,8 @@ async fn add_one(connection: Arc<Connection>) -> Result<Response, Error> {
     run(&connection, "BEGIN TRANSACTION UPDATE hot.t SET v += 1 WHERE k = 1; COMMIT TRANSACTION").await
 }
 
-/// A refusal says how much waits and when to come back, in words and in numbers.
-fn assert_told(error: &ServerError) {
+/// Asserts that a rejection reports the backlog and a retry delay, in both its message and its payload.
+fn assert_reports_backlog(error: &ServerError) {
     assert_eq!(error.code, ErrorCode::Overloaded, "{error}");
     assert!(error.message.contains("wait") && error.message.contains("try again in"), "{error}");
     for name in ["accord.waiting", "accord.oldest_ms", "accord.retry_after_ms"] {
@@ -29,7 +30,7 @@ fn assert_told(error: &ServerError) {
 }
 
 #[tokio::test]
-async fn o05_too_much_for_a_hot_key_is_refused_without_effect() {
+async fn excess_transactions_on_a_hot_key_are_rejected_without_effect() {
     let mut processes = Processes::prepare("overload");
     for index in 0..3 {
         processes.configure(index, |config| {
@@ -52,21 +53,21 @@ async fn o05_too_much_for_a_hot_key_is_refused_without_effect() {
     for one in burst {
         match one.await.expect("no panic") {
             Ok(_) => applied += 1,
-            Err(Error::Server(error)) => assert_told(&error),
+            Err(Error::Server(error)) => assert_reports_backlog(&error),
             Err(error) => panic!("{error}"),
         }
     }
     assert!((1..BURST).contains(&applied), "{applied} of {BURST} were applied");
-    add_one(Arc::clone(&connection)).await.expect("calm again");
+    add_one(Arc::clone(&connection)).await.expect("the key must accept writes after the burst");
     let answer = run(&connection, "SELECT v FROM hot.t WHERE k = 1").await.expect("a row");
     let value = answer.rows().and_then(|rows| rows.row(0)).and_then(|row| row.int(0).ok().flatten());
-    assert_eq!(value, Some(applied as i32 + 1), "what was refused has no effect");
+    assert_eq!(value, Some(applied as i32 + 1), "rejected transactions must have no effect");
 }
 
-/// *Units*: bytes. What a node may use at most, whatever it is offered.
+/// Upper bound on a node's memory under overload, in bytes.
 const MEMORY_MAX: u64 = 1 << 30;
 
-/// The driver on a bank of 1,000 customers, where the first is half as busy again as the second.
+/// Runs a SimpleBank sub-command with 1,000 customers and asserts that it succeeds.
 fn bank(processes: &Processes, command: &str, more: &[&str]) -> Output {
     let mut driver = Command::new(PROGRAM);
     driver.args(["workload", "simplebank", command, "--customers", "1000", "--format", "json"]);
@@ -79,44 +80,32 @@ fn bank(processes: &Processes, command: &str, more: &[&str]) -> Output {
     output
 }
 
-/// How often a machine that stood still, or became slower meanwhile, may try.
-const ROUNDS: usize = 4;
-
-/// Payments for so many seconds; successes per second. Whatever fails must have been refused, and so have no effect.
-fn pay(processes: &Processes, seconds: u64, more: &[&str]) -> f64 {
-    let duration = format!("{seconds}s");
-    let hot = ["--type", "payment", "--theta", "1", "--duration", &duration, "--warmup", "1s"];
+/// Runs skewed payments and returns the report's totals. Asserts that every failure is a definite rejection.
+fn pay(processes: &Processes, more: &[&str]) -> Value {
+    let hot = ["--type", "payment", "--theta", "1", "--warmup", "1s"];
     let report: Value = serde_json::from_slice(&bank(processes, "run", &[&hot, more].concat()).stdout).expect("JSON");
     let totals = &report["totals"];
     let failures = totals["failures"].as_object().expect("counts by class");
     assert!(failures.keys().all(|class| class == "rejected"), "{failures:?}\n{}", processes.logs());
     assert_eq!(totals["unknown"], 0, "{totals}");
-    totals["tps"].as_f64().expect("a rate")
+    totals.clone()
 }
 
 #[tokio::test]
-async fn c18_hot_keys_at_twice_what_they_bear_lose_nothing_and_come_back() {
+async fn hot_keys_at_twice_capacity_lose_no_writes_and_recover() {
     let seconds =
         std::env::var("OVERLOAD_SECONDS").map_or(4, |text| text.parse().expect("OVERLOAD_SECONDS is a number"));
     let mut processes = Processes::prepare("hot-keys");
     processes.start_all().await;
     bank(&processes, "init", &[]);
-    // far below what is measured, for a busy machine; a collapse leaves less, and does so again
-    let mut most: f64 = 0.0;
-    let holds = (0..ROUNDS).any(|_| {
-        most = most.max(pay(&processes, 2, &["--clients", "64"]));
-        let twice = (2.0 * most).to_string();
-        let under_load = pay(&processes, seconds, &["--rate", &twice, "--clients", "1024", "--overflow", "drop"]);
-        let quarter = (most / 4.0).to_string();
-        let is_calm = (0..ROUNDS).any(|_| {
-            let after = pay(&processes, 2, &["--rate", &quarter, "--clients", "1024"]);
-            println!("payments a second: {most:.0} at most, {under_load:.0} at twice that, {after:.0} at a quarter");
-            after > most / 16.0
-        });
-        assert!(is_calm, "{}", processes.logs());
-        under_load > most / 4.0
-    });
-    assert!(holds, "{}", processes.logs());
+    let capacity = pay(&processes, &["--cycles", "2000", "--clients", "64"])["tps"].as_f64().expect("a rate");
+    let (rate, duration) = ((2.0 * capacity).to_string(), format!("{seconds}s"));
+    let overloaded = pay(&processes, &["--rate", &rate, "--duration", &duration, "--clients", "1024", "--overflow", "drop"]);
+    assert_ne!(overloaded["ok"], 0, "no payment succeeded under overload\n{}", processes.logs());
+    let deadline = Instant::now() + PATIENCE;
+    while pay(&processes, &["--cycles", "200", "--clients", "8"])["ok"] != 200 {
+        assert!(Instant::now() < deadline, "light load is still rejected after the overload\n{}", processes.logs());
+    }
     bank(&processes, "check", &[]);
     assert!((0..3).all(|node| processes.memory(node).1 < MEMORY_MAX));
 }

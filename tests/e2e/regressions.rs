@@ -1,4 +1,4 @@
-//! Field cases C01 to C08 over three processes: what statements mean at their edges, sent as they are and prepared, and after restarts.
+//! Edge cases of statement semantics on three processes: unprepared, prepared, and after restarts.
 
 use crate::cluster::processes::{PATIENCE, Processes};
 use crate::cluster::raw::{self, Raw, Sent};
@@ -29,7 +29,7 @@ async fn run(connection: &Connection, way: Way, text: &str) -> Response {
     send(connection, way, text).await.unwrap_or_else(|error| panic!("{way:?} {text}: {error}"))
 }
 
-/// The refusal of a statement that the server must refuse so.
+/// Asserts that the statement fails with `code` and returns the error message.
 async fn refused(connection: &Connection, way: Way, text: &str, code: ErrorCode) -> String {
     match send(connection, way, text).await {
         Err(client::Error::Server(error)) if error.code == code => error.message,
@@ -68,7 +68,7 @@ fn in_transaction(statements: &[String]) -> String {
     format!("BEGIN TRANSACTION {} COMMIT TRANSACTION", statements.join(" "))
 }
 
-/// Three processes with the tables of the cases, and a connection to each.
+/// Three processes with the test tables, and a connection to each.
 struct Cluster {
     processes: Processes,
     connections: Vec<Connection>,
@@ -103,7 +103,7 @@ impl Cluster {
         }
     }
 
-    /// Kills nodes with SIGKILL, starts them again and waits until all is well.
+    /// Kills nodes with SIGKILL, restarts them and waits until the cluster is healthy.
     async fn kill_and_start(&mut self, indexes: &[usize]) {
         self.connections.clear();
         indexes.iter().for_each(|index| self.processes.kill(*index));
@@ -112,7 +112,7 @@ impl Cluster {
         self.connect().await;
     }
 
-    /// What every node says the balance is.
+    /// Asserts that every node returns the expected balance.
     async fn balance_everywhere(&self, id: i64, expected: Option<Option<i64>>) {
         for (index, connection) in self.connections.iter().enumerate() {
             assert_eq!(balance(connection, id).await, expected, "account {id} at node {}", index + 1);
@@ -128,10 +128,10 @@ impl Cluster {
     }
 }
 
-/// C01: nothing can be compared with null; the refusal names what to write, and no transaction comes of it.
+/// The error must suggest IS NULL or IS NOT NULL.
 #[tokio::test]
-async fn c01_a_comparison_with_null_is_refused_and_leaves_no_transaction() {
-    let cluster = Cluster::new("c01").await;
+async fn comparison_with_null_is_rejected_before_a_transaction_starts() {
+    let cluster = Cluster::new("null-comparison").await;
     let connection = cluster.first();
     let states = ["SELECT k FROM bank.t WHERE k = 5", "INSERT INTO bank.t (k, v) VALUES (5, null)"];
     for state in states.iter().chain(&["INSERT INTO bank.t (k, v) VALUES (5, 1)"]) {
@@ -166,21 +166,21 @@ async fn bound_null_is_refused(connection: &Connection) {
     }
 }
 
-/// How many transactions this node has coordinated to an end.
+/// Returns the number of completed transactions that this node coordinated.
 async fn begun(connection: &Connection) -> i64 {
     let text = "SELECT value FROM accord.metrics WHERE name = 'accordd_transactions_total'";
     rows(connection, text).await.iter().map(|row| row.bigint(0).expect("a bigint").unwrap_or(0)).sum()
 }
 
-/// C02: whatever the request says beside it, a condition that does not hold holds the write back.
+/// A false condition prevents the write at any consistency level, with or without a serial consistency.
 #[tokio::test]
-async fn c02_a_condition_is_part_of_the_statement() {
-    let cluster = Cluster::new("c02").await;
+async fn condition_applies_regardless_of_request_options() {
+    let cluster = Cluster::new("condition").await;
     run(cluster.first(), Way::Query, "INSERT INTO bank.t (k, s) VALUES (1, 'orig')").await;
     let plain = "UPDATE bank.t SET s = 'x' WHERE k = 1 IF s = 'nope'";
     let transaction = "BEGIN TRANSACTION LET r = (SELECT * FROM bank.t WHERE k = 1); IF r.s = 'nope' THEN \
                        UPDATE bank.t SET s = 'x' WHERE k = 1; END IF COMMIT TRANSACTION";
-    // one row: [applied] = false, s = 'orig'
+    // The encoding of one row with [applied] = false and s = 'orig'.
     let not_applied = [&[0, 0, 0, 1, 0, 0, 0, 1, 0, 0, 0, 0, 4][..], b"orig"].concat();
     let mut connection = Raw::open(&cluster.processes.contacts[0]);
     let mut runs = 0;
@@ -201,10 +201,10 @@ async fn c02_a_condition_is_part_of_the_statement() {
     cluster.finish();
 }
 
-/// C03: an increment of what is not there writes nothing and makes no row, and the rest of its transaction applies.
+/// Incrementing a null or missing value writes nothing and creates no row. The rest of the transaction still applies.
 #[tokio::test]
-async fn c03_arithmetic_on_what_is_missing_writes_nothing() {
-    let mut cluster = Cluster::new("c03").await;
+async fn increment_of_a_missing_value_writes_nothing() {
+    let mut cluster = Cluster::new("increment").await;
     let connection = cluster.first();
     let mut rest = 100;
     run(connection, Way::Query, &insert(1, "100")).await;
@@ -214,7 +214,7 @@ async fn c03_arithmetic_on_what_is_missing_writes_nothing() {
         if absent.is_some() {
             run(connection, way, &insert(9, "null")).await;
         }
-        // alone and plain it is no statement of the language: what depends on an old value belongs into a transaction
+        // Arithmetic on the stored value is valid only inside a transaction.
         refused(connection, way, &set(9, "+= 5"), ErrorCode::Invalid).await;
         warns(&run(connection, way, &in_transaction(&[set(9, "+= 5")])).await);
         assert_eq!(balance(connection, 9).await, absent, "{way:?}");
@@ -235,15 +235,15 @@ async fn c03_arithmetic_on_what_is_missing_writes_nothing() {
     cluster.finish();
 }
 
-/// The answer carries a warning that names the table.
+/// Asserts that the response has a warning that names the table.
 fn warns(answer: &Response) {
     assert!(answer.warnings.iter().any(|text| text.contains("bank.accounts")), "{:?}", answer.warnings);
 }
 
-/// C04: the same row twice has one meaning everywhere, or is refused before anything is written.
+/// Two writes to one row either have the same result on every node, or are rejected without effect.
 #[tokio::test]
-async fn c04_the_same_row_twice_is_in_order_or_refused() {
-    let mut cluster = Cluster::new("c04").await;
+async fn two_writes_to_one_row_apply_consistently_or_are_rejected() {
+    let mut cluster = Cluster::new("same-row").await;
     let connection = cluster.first();
     let delete = format!("DELETE FROM bank.accounts {};", of(4));
     let cases = [
@@ -268,14 +268,14 @@ async fn c04_the_same_row_twice_is_in_order_or_refused() {
     cluster.finish();
 }
 
-/// C05: the shape of a result is that of its text, whether the rows are there or not.
+/// The result columns depend only on the statement, not on which rows exist.
 #[tokio::test]
-async fn c05_a_missing_row_does_not_change_the_shape_of_a_result() {
-    let cluster = Cluster::new("c05").await;
+async fn missing_row_does_not_change_the_result_columns() {
+    let cluster = Cluster::new("result-columns").await;
     let connection = cluster.first();
     run(connection, Way::Query, &insert(1, "100")).await;
-    let letter = |name: &str, id| format!("LET {name} = (SELECT balance FROM bank.accounts {});", of(id));
-    let audit = in_transaction(&[letter("a1", 1), letter("a2", 99), "SELECT a1.balance, a2.balance;".to_owned()]);
+    let let_clause = |name: &str, id| format!("LET {name} = (SELECT balance FROM bank.accounts {});", of(id));
+    let audit = in_transaction(&[let_clause("a1", 1), let_clause("a2", 99), "SELECT a1.balance, a2.balance;".to_owned()]);
     let one = format!("SELECT balance FROM bank.accounts {}", of(99));
     let options = RequestOptions::default();
     let (prepared_audit, prepared_one) =
@@ -303,7 +303,7 @@ async fn c05_a_missing_row_does_not_change_the_shape_of_a_result() {
     cluster.finish();
 }
 
-/// What the clients of C06 count.
+/// Flags and counters shared by the clients of the DROP TABLE test.
 #[derive(Debug, Default)]
 struct Counts {
     is_dropped: AtomicBool,
@@ -315,7 +315,7 @@ struct Counts {
 }
 
 impl Counts {
-    /// Waits until each of these has happened often.
+    /// Waits until each counter exceeds 100.
     async fn wait_for_many(&self, each: &[&AtomicU64]) {
         let deadline = Instant::now() + PATIENCE;
         while !each.iter().all(|count| count.load(SeqCst) > 100) {
@@ -325,10 +325,10 @@ impl Counts {
     }
 }
 
-/// Keys that the clients of C06 share.
+/// Number of keys in each of the tables `two.t1` and `two.t2`.
 const KEYS: u64 = 8;
 
-/// One client of C06: every other transaction touches both tables.
+/// Runs a client that alternates between updating both tables and updating only `t2`.
 async fn client_of_two_tables(connection: Connection, way: Way, counts: Arc<Counts>, seed: u64) {
     for nth in seed.. {
         if counts.is_over.load(SeqCst) {
@@ -344,10 +344,10 @@ async fn client_of_two_tables(connection: Connection, way: Way, counts: Arc<Coun
                 Err(client::Error::Server(error)) if error.code == ErrorCode::Invalid => {
                     assert!(error.message.contains("t1"), "{error:?}");
                     counts.refused_after.fetch_add(u64::from(is_dropped), SeqCst);
-                    // as fast as a refusal comes back would be a load of nothing else
+                    // Back off, so that fast rejections do not dominate the load.
                     sleep(Duration::from_millis(5)).await;
                 }
-                // begun by a node that had not heard of the drop yet: certainly without effect
+                // The coordinator had not yet learned of the DROP. Unavailable guarantees that nothing was written.
                 Err(client::Error::Server(error)) if error.code == ErrorCode::Unavailable => {}
                 Err(error) => panic!("{error}"),
             }
@@ -359,10 +359,10 @@ async fn client_of_two_tables(connection: Connection, way: Way, counts: Arc<Coun
     }
 }
 
-/// C06: a table dropped under load ends the transactions that name it and no others, and a node starts from a journal that knows it.
+/// Also checks that a node restarts from a journal that contains transactions on the dropped table.
 #[tokio::test]
-async fn c06_a_table_is_dropped_under_running_transactions() {
-    let mut cluster = Cluster::new("c06").await;
+async fn drop_table_under_load_fails_only_transactions_on_that_table() {
+    let mut cluster = Cluster::new("drop-table").await;
     make_two_tables(cluster.first()).await;
     let counts = Arc::new(Counts::default());
     let mut clients = tokio::task::JoinSet::new();
@@ -377,7 +377,7 @@ async fn c06_a_table_is_dropped_under_running_transactions() {
     counts.wait_for_many(&[&counts.second_only_after, &counts.refused_after]).await;
     counts.is_over.store(true, SeqCst);
     while let Some(ended) = clients.join_next().await {
-        ended.expect("a client came to its end");
+        ended.expect("a client task panicked");
     }
     let count = |of: &AtomicU64| of.load(SeqCst);
     println!("{} on both, {} on the second", count(&counts.first_table), count(&counts.second_only));
@@ -407,7 +407,7 @@ async fn make_two_tables(connection: &Connection) {
     }
 }
 
-/// No transaction of any node waits for another for ever.
+/// Waits until no node has a blocked transaction.
 async fn nothing_stays_blocked(cluster: &Cluster) {
     for connection in &cluster.connections {
         let deadline = Instant::now() + PATIENCE;
@@ -422,7 +422,7 @@ async fn nothing_stays_blocked(cluster: &Cluster) {
     }
 }
 
-/// Every node has counted all increments of the second table.
+/// Asserts that every node sees all acknowledged increments of `t2`.
 async fn both_agree(cluster: &Cluster, expected: i64) {
     for (index, connection) in cluster.connections.iter().enumerate() {
         let mut sum = 0;
@@ -434,14 +434,14 @@ async fn both_agree(cluster: &Cluster, expected: i64) {
     }
 }
 
-/// C07: what is no statement is refused as such, says where, and costs the connection nothing.
+/// The error must give a line and column, and the connection must stay usable.
 #[tokio::test]
-async fn c07_what_is_no_statement_is_refused_with_its_place() {
-    let cluster = Cluster::new("c07").await;
+async fn invalid_statements_are_rejected_with_their_position() {
+    let cluster = Cluster::new("invalid-statements").await;
     run(cluster.first(), Way::Query, &insert(1, "100")).await;
     let mut connection = Raw::open(&cluster.processes.contacts[0]);
     let read = format!("SELECT balance FROM bank.accounts {}", of(1));
-    for text in no_statements() {
+    for text in invalid_statements() {
         let shown = String::from_utf8_lossy(&text[..text.len().min(120)]).into_owned();
         for answer in [connection.query(&text), connection.ask(raw::PREPARE, &long(&text))] {
             let (code, message) = answer.error().unwrap_or_else(|| panic!("{shown}: {answer:?}"));
@@ -470,25 +470,25 @@ fn long(text: &[u8]) -> Vec<u8> {
     [&(text.len() as u32).to_be_bytes()[..], text].concat()
 }
 
-fn no_statements() -> Vec<Vec<u8>> {
-    let letter = "BEGIN TRANSACTION LET r = (SELECT * FROM bank.t WHERE k = 5);";
+fn invalid_statements() -> Vec<Vec<u8>> {
+    let let_clause = "BEGIN TRANSACTION LET r = (SELECT * FROM bank.t WHERE k = 5);";
     let update = "UPDATE bank.t SET v = 2 WHERE k = 5;";
     let texts = [
         "SELECT * FROM bank.t WHERE k = 1 OR k = 2".to_owned(),
-        format!("{letter} IF r.v = 1 OR r.v = 2 THEN {update} END IF COMMIT TRANSACTION"),
-        format!("{letter} IF r.v IN (1, 2) THEN {update} END IF COMMIT TRANSACTION"),
-        format!("{letter} IF r.v IS NULL THEN IF r.v IS NULL THEN {update} END IF END IF COMMIT TRANSACTION"),
-        format!("{letter} IF r.v IS NULL THEN {update} COMMIT TRANSACTION"),
-        format!("{letter} IF r.v IS NULL {update} END IF COMMIT TRANSACTION"),
-        format!("{letter} IF THEN {update} END IF COMMIT TRANSACTION"),
-        format!("{letter} {update} END IF COMMIT TRANSACTION"),
-        format!("{letter} {update}"),
+        format!("{let_clause} IF r.v = 1 OR r.v = 2 THEN {update} END IF COMMIT TRANSACTION"),
+        format!("{let_clause} IF r.v IN (1, 2) THEN {update} END IF COMMIT TRANSACTION"),
+        format!("{let_clause} IF r.v IS NULL THEN IF r.v IS NULL THEN {update} END IF END IF COMMIT TRANSACTION"),
+        format!("{let_clause} IF r.v IS NULL THEN {update} COMMIT TRANSACTION"),
+        format!("{let_clause} IF r.v IS NULL {update} END IF COMMIT TRANSACTION"),
+        format!("{let_clause} IF THEN {update} END IF COMMIT TRANSACTION"),
+        format!("{let_clause} {update} END IF COMMIT TRANSACTION"),
+        format!("{let_clause} {update}"),
         format!("BEGIN TRANSACTION {update} COMMIT"),
         "BEGIN TRANSACTION COMMIT TRANSACTION".to_owned(),
-        format!("{letter} LET r = (SELECT * FROM bank.t WHERE k = 6); SELECT r.v; COMMIT TRANSACTION"),
+        format!("{let_clause} LET r = (SELECT * FROM bank.t WHERE k = 6); SELECT r.v; COMMIT TRANSACTION"),
         format!("BEGIN TRANSACTION {update} LET r = (SELECT * FROM bank.t WHERE k = 5); COMMIT TRANSACTION"),
         "BEGIN TRANSACTION SELECT x.v; COMMIT TRANSACTION".to_owned(),
-        format!("{letter} SELECT r.nothing; COMMIT TRANSACTION"),
+        format!("{let_clause} SELECT r.nothing; COMMIT TRANSACTION"),
         format!("SELECT {}1{} FROM bank.t", "(".repeat(10_000), ")".repeat(10_000)),
         format!("INSERT INTO bank.t (k, v) VALUES (1, {}1{})", "(".repeat(10_000), ")".repeat(10_000)),
         format!("SELECT * FROM bank.t WHERE s = '{}", "x".repeat(5 << 20)),
@@ -510,10 +510,10 @@ fn no_statements() -> Vec<Vec<u8>> {
     texts.into_iter().map(String::into_bytes).chain(not_text).collect()
 }
 
-/// C08: a client's timestamp is shown by writetime() and decides nothing; in a transaction it is refused.
+/// `writetime()` returns the client's timestamp, but writes are not ordered by it. Transactions reject USING TIMESTAMP.
 #[tokio::test]
-async fn c08_a_client_timestamp_from_the_future_decides_nothing() {
-    let mut cluster = Cluster::new("c08").await;
+async fn future_client_timestamp_does_not_hide_later_writes() {
+    let mut cluster = Cluster::new("future-timestamp").await;
     const FUTURE: i64 = 9_999_999_999_999_999;
     let stamped = format!("UPDATE bank.accounts USING TIMESTAMP {FUTURE} SET balance = 1 {};", of(4));
     let written = format!("SELECT writetime(balance) FROM bank.accounts {}", of(4));
@@ -525,7 +525,7 @@ async fn c08_a_client_timestamp_from_the_future_decides_nothing() {
         cluster.balance_everywhere(4, Some(Some(2))).await;
         refused(cluster.first(), way, &in_transaction(std::slice::from_ref(&stamped)), ErrorCode::Invalid).await;
         cluster.balance_everywhere(4, Some(Some(2))).await;
-        // the same with a plain write behind the stamped one
+        // Repeat with a plain UPDATE as the later write.
         run(cluster.first(), way, &stamped).await;
         run(&cluster.connections[1], way, &set(4, "= 2")).await;
         cluster.balance_everywhere(4, Some(Some(2))).await;
@@ -542,7 +542,7 @@ async fn c08_a_client_timestamp_from_the_future_decides_nothing() {
     cluster.finish();
 }
 
-/// A node that missed the end of a table acknowledges nothing on it that would be lost.
+/// A node that was down during a TRUNCATE must not acknowledge writes to the old incarnation of the table.
 #[tokio::test]
 async fn a_node_that_missed_a_truncate_loses_nothing_that_it_acknowledges() {
     let mut processes = Processes::prepare("missed");
@@ -558,16 +558,17 @@ async fn a_node_that_missed_a_truncate_loses_nothing_that_it_acknowledges() {
     let third = processes.connect(2).await;
     let before = third.query(&format!("SELECT v FROM two.t1 WHERE k = {KEYS}"), &[], &RequestOptions::default()).await;
     if let Ok(answer) = before {
-        assert_eq!(answer.rows().map(Rows::len), Some(0), "what was there before is gone\n{}", processes.logs());
+        assert_eq!(answer.rows().map(Rows::len), Some(0), "a truncated row is still visible\n{}", processes.logs());
     }
-    let mut acknowledged = Vec::new();
+    let deadline = Instant::now() + PATIENCE;
     for key in 0..KEYS {
         let text = format!("INSERT INTO two.t1 (k, v) VALUES ({key}, 7)");
-        if third.query(&text, &[], &RequestOptions::default()).await.is_ok() {
-            acknowledged.push(key);
+        while let Err(error) = third.query(&text, &[], &RequestOptions::default()).await {
+            assert!(Instant::now() < deadline, "the restarted node still rejects writes: {error}");
+            sleep(Duration::from_millis(20)).await;
         }
     }
-    for key in acknowledged {
+    for key in 0..KEYS {
         let found = rows(&first, &format!("SELECT v FROM two.t1 WHERE k = {key} AND v = 7 ALLOW FILTERING")).await;
         assert_eq!(found.len(), 1, "key {key} was acknowledged\n{}", processes.logs());
     }
