@@ -1,4 +1,4 @@
-//! A run as a file: its parameters and every decision that chance took in it, independent of the generators that drew them.
+//! Case files: the parameters and random decisions of a run, replayable without the generators that produced them.
 
 use crate::options::{Language, Options, Overrides, Work};
 use crate::report::{SeedReport, Violation};
@@ -9,17 +9,17 @@ use protocol::Mutant;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// A failing run that can be kept, cut down and run again.
+/// A failing run that can be saved, shrunk and replayed.
 ///
-/// *Shape*: `decisions` are named by who decides about what; what has no entry takes its usual course: messages arrive after one
-/// tick, logs sync at once, and nobody dies.
+/// `decisions` is keyed by decision point. A missing entry takes its default: messages arrive after one tick, journals
+/// sync immediately, and nothing crashes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Case {
-    /// The checker that finds something.
+    /// Code of the checker that failed.
     pub checker: String,
-    /// What it found, in one sentence.
+    /// Description of the violation.
     pub verdict: String,
-    /// Tables and rows of a CQL run come from it; nothing else does.
+    /// The original seed, which regenerates the tables and initial rows of a CQL run.
     seed: String,
     is_cql: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -29,7 +29,7 @@ pub struct Case {
     pub(crate) options: Options,
 }
 
-/// TOML has signed numbers only.
+/// Stores `u64` values as `i64`, because TOML integers are signed.
 mod signed {
     use super::{BTreeMap, Entries};
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -47,7 +47,7 @@ mod signed {
 }
 
 impl Case {
-    /// Runs `seed` and takes down everything that was decided; `None` if nothing is found.
+    /// Runs `seed` and records its decisions. Returns `None` if no checker fails.
     pub fn record(seed: u64, overrides: &Overrides) -> Option<Self> {
         let world = match overrides.variation {
             Some(number) => variation::world(seed, number, overrides, None),
@@ -66,14 +66,12 @@ impl Case {
         })
     }
 
-    /// Runs it again.
-    ///
-    /// *Errors*: the file names a seed or a planted bug that cannot be.
+    /// Replays the case. Fails if the file has an invalid seed or an unknown mutant.
     pub fn replay(&self, print: Option<&mut dyn FnMut(&str)>) -> Result<SeedReport, String> {
         let seed: u64 = self.seed.parse().map_err(|error| format!("seed `{}`: {error}", self.seed))?;
         let planted = |name: &String| {
             let known = Mutant::ALL.into_iter().find(|mutant| format!("{mutant:?}") == *name);
-            known.ok_or_else(|| format!("no planted bug is called `{name}`"))
+            known.ok_or_else(|| format!("unknown mutant `{name}`"))
         };
         let mutant = self.mutant.as_ref().map(planted).transpose()?;
         let work = Some(if self.is_cql { Work::Cql } else { Work::ListAppend });
@@ -85,18 +83,18 @@ impl Case {
         Ok(World::with_tape(seed, options, tape, print).finish(seed).1)
     }
 
-    /// Whether it still shows what it was kept for.
+    /// Whether a replay still fails the same checker.
     pub(crate) fn still_fails(&self) -> bool {
         let report = self.replay(None);
         report.is_ok_and(|report| report.violation.is_some_and(|found| found.checker == self.checker))
     }
 
-    /// Decisions that differ from the usual course.
+    /// Returns the number of non-default decisions.
     pub fn decision_count(&self) -> usize {
         self.decisions.len()
     }
 
-    /// Them in words, one a line.
+    /// Formats the non-default decisions, one per line.
     pub fn told(&self) -> Vec<String> {
         self.decisions.iter().map(|(name, numbers)| format!("{name} = {numbers:?}")).collect()
     }
@@ -112,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tape_that_plays_gives_the_run_that_was_recorded() {
+    fn replaying_a_tape_reproduces_the_recorded_run() {
         for seed in 1..=120 {
             let options = Options::of_seed(seed, &Overrides::default());
             let (world, recorded) = World::with_tape(seed, options, Tape::recording(), None).finish(seed);

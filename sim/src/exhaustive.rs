@@ -1,7 +1,7 @@
-//! Every kill point, one by one: two conflicting transactions, and a death at each step of the protocol for each set of nodes that
-//! was still reached.
+//! Exhaustive crash testing: two conflicting transactions, with a crash at each protocol step and for each subset of
+//! nodes that received the last message.
 //!
-//! *Source*: reliability.md 3.8. At three nodes the grid is run whole; at five it is drawn from, since three say little of recovery.
+//! Three-node scenarios are all run. Five-node scenarios, which exercise more of recovery, are sampled.
 
 use crate::checker::Rng;
 use crate::options::{Layout, Options};
@@ -12,24 +12,24 @@ use protocol::{NodeId, Path};
 use std::collections::BTreeSet;
 use std::fmt;
 
-/// Requests of a live coordinator, and of one that recovers.
+/// Requests sent by the original coordinator and by a recovery coordinator.
 const LIVE: [&str; 5] = ["PreAccept", "Accept", "Commit", "Stable", "Apply"];
 const RECOVERY: [&str; 6] = ["BeginRecovery", "NotAccept", "Accept", "Commit", "Stable", "Apply"];
 
-/// Answers of a replica to a live coordinator.
+/// Replies from a replica to the original coordinator.
 const ANSWERS: [&str; 5] = ["PreAcceptOk", "AcceptReply", "CommitReply", "ReadOk", "ApplyReply"];
 
-/// Ticks after which a dead node is back, if it comes back.
+/// Ticks until a crashed node restarts, unless the crash is permanent.
 const DOWN: u64 = 300;
 
-/// One run of the tier.
+/// One combination of cluster layout, consensus path and crash points.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Scenario {
     layout: Layout,
     path: Path,
-    /// In order.
+    /// The crashes to inject, in order.
     traps: Vec<Trap>,
-    /// The other transaction begins first.
+    /// Whether the conflicting transaction starts first.
     is_second: bool,
 }
 
@@ -41,7 +41,7 @@ impl fmt::Display for Scenario {
     }
 }
 
-/// Deaths of one node or coordination of `nodes`, and of a coordination followed by the node that recovers it.
+/// Enumerates single node crashes, and coordination failures followed by a crash of the recovering node.
 fn deaths(nodes: u32) -> Vec<Vec<Trap>> {
     let subsets = || 0..1u8 << nodes;
     let mut points: Vec<KillPoint> = vec![KillPoint::Answering];
@@ -69,7 +69,7 @@ fn deaths(nodes: u32) -> Vec<Vec<Trap>> {
     deaths
 }
 
-/// The grid over `layout`: every death, path and order.
+/// Returns every combination of crashes, path and start order for `layout`.
 fn grid(layout: Layout, nodes: u32) -> Vec<Scenario> {
     let deaths = deaths(nodes);
     let with = |traps: &Vec<Trap>| {
@@ -85,29 +85,29 @@ pub fn all_at_three() -> Vec<Scenario> {
     grid(Layout::Three, 3)
 }
 
-/// `count` scenarios at five nodes, drawn by `seed`.
+/// Samples `count` five-node scenarios using `seed`.
 pub fn some_at_five(count: usize, seed: u64) -> Vec<Scenario> {
     let (all, mut rng) = (grid(Layout::Five, 5), Rng::from_seed(seed));
     (0..count).map(|_| all[rng.index(all.len())].clone()).collect()
 }
 
-/// What came of many scenarios.
+/// Aggregated results of a set of scenarios.
 #[derive(Clone, Debug, Default)]
 pub struct Tier {
     /// Scenarios run.
     pub count: usize,
-    /// Those in which every death took place; on some paths a verb is never sent.
+    /// Scenarios in which every planned crash occurred. Some paths never send the triggering message.
     pub complete: usize,
-    /// Kill points at which somebody died.
+    /// Kill points that triggered a crash.
     points: BTreeSet<KillPoint>,
-    /// Events in all of them.
+    /// Total number of simulated events.
     pub events: u64,
-    /// What was found, by the place of the scenario.
+    /// Violations, each with the index of its scenario.
     pub failures: Vec<(usize, Violation)>,
 }
 
 impl Tier {
-    /// Runs `scenario`, the one at `place`.
+    /// Runs `scenario` and records its result under the index `place`.
     pub fn run(&mut self, place: usize, scenario: &Scenario) {
         let (sprung, events, violation) = scenario.run(None);
         self.count += 1;
@@ -117,7 +117,7 @@ impl Tier {
         self.failures.extend(violation.map(|found| (place, found)));
     }
 
-    /// Takes in another part of the tier.
+    /// Adds the results of `other`.
     pub fn merge(&mut self, other: Self) {
         self.count += other.count;
         self.complete += other.complete;
@@ -126,14 +126,14 @@ impl Tier {
         self.failures.extend(other.failures);
     }
 
-    /// Different kill points at which somebody died.
+    /// Returns the number of distinct kill points that triggered a crash.
     pub fn point_count(&self) -> usize {
         self.points.len()
     }
 }
 
 impl Scenario {
-    /// Runs it: how many deaths took place, how many events, and what was found.
+    /// Runs the scenario. Returns the number of crashes, the number of events and any violation.
     pub fn run(&self, print: Option<&mut dyn FnMut(&str)>) -> (usize, u64, Option<Violation>) {
         let setting = Setting {
             layout: self.layout,
@@ -146,7 +146,7 @@ impl Scenario {
         let options = Options { keys: 1, is_medium: self.path != Path::Slow, ..setting.options() };
         let mut world = World::new(7, options, print);
         world.traps.waiting = self.traps.iter().rev().copied().collect();
-        // the deaths are meant for the first node's transaction
+        // The crash points apply only to the transaction that node 1 coordinates.
         let order = if self.is_second { [NodeId(2), NodeId(1)] } else { [NodeId(1), NodeId(2)] };
         for node in order {
             world.begin_scripted(node, 0b1, 0b1);
@@ -165,9 +165,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_request_and_answer_of_the_live_path_kills_somebody() {
+    fn every_normal_path_message_triggers_a_crash() {
         let mut tier = Tier::default();
-        // those with one death come first, and are two thousand
+        // The first 2,000 scenarios include all those with a single crash.
         all_at_three().iter().enumerate().take(2000).for_each(|(place, scenario)| tier.run(place, scenario));
         assert_eq!(tier.failures, []);
         let names = |point: &KillPoint| match *point {

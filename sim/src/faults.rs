@@ -1,7 +1,6 @@
-//! Faults of whole nodes, links, logs and clocks: the classes a storm is made of, and the plan drawn from them.
+//! Fault classes and fault plans for the `Storm` generator: failures of nodes, links, journals and clocks.
 //!
-//! A plan is data: who, what, when, for how long. It is drawn before the run and can be kept, cut down and run again.
-//! *Source*: reliability.md 3.4, 3.5 and 3.7.
+//! A plan is plain data generated before the run, so it can be saved, shrunk and replayed.
 
 use crate::checker::Rng;
 use crate::links::{LinkFault, LinkPeriod, Shape};
@@ -10,53 +9,53 @@ use protocol::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// A class of faults that a seed has or has not.
+/// A class of faults. Each seed enables a subset of the classes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub enum FaultClass {
     /// Single messages are lost.
     Loss,
     /// Single messages arrive twice.
     Duplication,
-    /// Single messages are late.
+    /// Individual messages are delayed.
     Delay,
-    /// Some links are late for all messages of a transaction.
+    /// Some links delay all messages of a particular transaction.
     Laggards,
-    /// Coordinations die between two sends.
+    /// A coordinator abandons a transaction between two sends.
     DeadCoordinations,
-    /// A process ends; what it has written stays.
+    /// A process is killed. Its unsynced writes survive.
     Kill,
-    /// A node loses power; of what was not synced any part may be missing.
+    /// A node loses power. Any of its unsynced writes may be lost.
     PowerCut,
-    /// A sync fails, and its node ends.
+    /// An fsync fails and the node stops.
     FailedSync,
     /// All nodes lose power at once.
     Blackout,
-    /// One node goes for ever.
+    /// One node fails permanently.
     LostNode,
-    /// A node stands still, and then all its timers are late.
+    /// A node is suspended, and its timers fire late when it resumes.
     Pause,
-    /// Every step of a node takes long.
+    /// Each processing step on a node is delayed.
     SlowNode,
     /// Wall clocks differ by seconds.
     ClockOffset,
     /// Wall clocks run at different rates.
     ClockDrift,
-    /// Wall clocks jump, both ways.
+    /// Wall clocks jump forwards or backwards.
     ClockJump,
     /// Links are cut for a while.
     Partition,
-    /// Links hold everything back for a while, and lose nothing.
+    /// Links buffer all messages for a while without losing any.
     Clog,
-    /// Links hold everything back for long, and then deliver it at once and more than once.
+    /// Links buffer messages for a long time, then deliver them in a burst with duplicates.
     LateBurst,
     /// Finished commands are dropped from memory at any time.
     Eviction,
-    /// A record that was synced is damaged.
+    /// A synced journal record is corrupted.
     Rot,
 }
 
 impl FaultClass {
-    /// All of them; the last is drawn apart.
+    /// All classes. The last, `Rot`, is enabled by a separate random stream.
     pub const ALL: [Self; 20] = [
         Self::Loss,
         Self::Duplication,
@@ -81,12 +80,12 @@ impl FaultClass {
     ];
     const DRAWN: usize = Self::ALL.len() - 1;
 
-    /// The name of the counter that proves it has acted.
+    /// Returns the name of the counter of injected faults of this class.
     pub fn counter(self) -> String {
         format!("fault {self:?}")
     }
 
-    /// Draws the classes of a seed: each with even chance; one seed in twenty has none, one in twenty exactly one.
+    /// Chooses a seed's classes: none for 5 % of seeds, exactly one for 5 %, and otherwise each with probability 1/2.
     pub(crate) fn draw(rng: &mut Rng) -> BTreeSet<Self> {
         match rng.below(20) {
             0 => BTreeSet::new(),
@@ -96,33 +95,33 @@ impl FaultClass {
     }
 }
 
-/// What becomes of the log's tail that was written and not synced.
+/// What happens to unsynced journal records in a crash.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Tail {
-    /// The system still has it: only the process is gone.
+    /// All survive, because only the process died.
     Kept,
-    /// Power is gone: the n-th record has reached the disk if bit n is set. The log ends at the first that has not.
+    /// Power loss: record n reached the disk if bit n is set. The journal ends at the first missing record.
     Torn(u64),
 }
 
-/// Something that happens to a node.
+/// A fault injected into one node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Fault {
-    /// It ends, and comes back after `down` ticks; without a number never.
+    /// The node crashes and restarts after `down` ticks, or never if `down` is `None`.
     Crash { tail: Tail, down: Option<u64> },
-    /// Its next sync fails.
+    /// The node's next fsync fails.
     FailSync { tail: Tail, down: u64 },
-    /// It takes no step for so many ticks.
+    /// The node is suspended for this many ticks.
     Pause(u64),
-    /// For `ticks` every step takes `step` more.
+    /// For the next `ticks` ticks, each step is delayed by up to `step` ticks.
     Slow { step: u64, ticks: u64 },
-    /// Its wall clock jumps by so many microseconds.
+    /// The node's wall clock jumps by this many microseconds.
     ClockJump(i64),
-    /// It ends, and the record at this place of its log, counted around, cannot be read again.
+    /// The node crashes, and the journal record at this index (modulo the length) becomes unreadable.
     Rot(u64),
 }
 
-/// A fault, and the counter that proves it.
+/// A scheduled fault and its class.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Planned {
     /// Ticks from the start.
@@ -132,32 +131,32 @@ pub(crate) struct Planned {
     pub(crate) class: FaultClass,
 }
 
-/// A node's wall clock against true time.
+/// The deviation of a node's wall clock from simulated time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct ClockError {
-    /// Microseconds.
+    /// Offset in microseconds.
     pub(crate) offset: i64,
-    /// Microseconds a second.
+    /// Drift in microseconds per second.
     pub(crate) drift: i64,
 }
 
-/// Everything that is planned for a storm.
+/// The fault plan of a run.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Storm {
     pub(crate) classes: BTreeSet<FaultClass>,
     pub(crate) planned: Vec<Planned>,
     pub(crate) links: Vec<LinkPeriod>,
-    /// By node, from the first.
+    /// Clock errors in node order.
     pub(crate) clocks: Vec<ClockError>,
-    /// Chance per thousand turns that a store drops a finished command.
+    /// Probability per thousand store steps of evicting a completed command.
     pub(crate) evict_permille: u64,
-    /// Who may stay away while a quorum heals, the first before the others, and how.
+    /// The order in which nodes are chosen to stay faulty while a majority heals, and their failure mode.
     pub(crate) leaving: Vec<NodeId>,
     pub(crate) away: Away,
 }
 
 impl Storm {
-    /// Draws a storm over `nodes` that lasts `span` ticks.
+    /// Generates a fault plan for `nodes` that lasts `span` ticks.
     pub(crate) fn draw(rng: &mut Rng, nodes: &[NodeId], span: u64) -> Self {
         let classes = FaultClass::draw(rng);
         let mut leaving = nodes.to_vec();
@@ -165,7 +164,7 @@ impl Storm {
         let away = Away::ALL[rng.index(Away::ALL.len())];
         let mut storm = Self { classes, leaving, away, ..Self::default() };
         for class in FaultClass::ALL.into_iter().take(FaultClass::DRAWN) {
-            // drawn whether it is on or not, so that one class more or less leaves the others as they are
+            // Derive a generator even for a disabled class, so that toggling one class does not affect the others.
             let mut own = Rng::from_seed(rng.next_u64());
             if storm.has(class) {
                 storm.add(class, &mut own, nodes, span);
@@ -175,7 +174,7 @@ impl Storm {
         storm
     }
 
-    /// In every fifth storm a log rots, from a stream of its own.
+    /// Adds journal corruption to one plan in five, using a separate random stream.
     pub(crate) fn add_rot(&mut self, rng: &mut Rng, nodes: &[NodeId], span: u64) {
         if rng.percent(20) {
             let (class, count) = (FaultClass::Rot, 1 + rng.below(3));
@@ -224,7 +223,7 @@ impl Storm {
                 self.links.extend((0..count).map(|_| link_period(class, rng, nodes, span)));
             }
             FaultClass::Eviction => self.evict_permille = [10, 300, 1000][rng.index(3)],
-            // rates of the network
+            // Message-level faults are rates in `Options`, and `add_rot` plans corruption.
             FaultClass::Loss
             | FaultClass::Duplication
             | FaultClass::Delay
@@ -266,14 +265,14 @@ fn down(rng: &mut Rng) -> Option<u64> {
     Some(5 + rng.below(most))
 }
 
-/// All of it lost, most of it there, or any part.
+/// Chooses which unsynced records survive: none, a random half, or most.
 fn torn(rng: &mut Rng) -> Tail {
-    // 63 bits, as case files have signed numbers only
+    // Use 63 bits, because integers in case files are signed.
     let bits = rng.next_u64() >> 1;
     Tail::Torn([0, bits, bits | (rng.next_u64() | rng.next_u64()) >> 1][rng.index(3)])
 }
 
-/// From `-bound` to `bound`.
+/// Returns a random number in `-bound..=bound`.
 fn within(rng: &mut Rng, bound: i64) -> i64 {
     rng.below(2 * bound as u64 + 1) as i64 - bound
 }
@@ -296,7 +295,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn classes_come_in_every_number() {
+    fn seeds_enable_zero_one_or_many_classes() {
         let mut rng = Rng::from_seed(3);
         let sizes: Vec<usize> = (0..2000).map(|_| FaultClass::draw(&mut rng).len()).collect();
         let share = |size: usize| sizes.iter().filter(|other| **other == size).count();

@@ -1,7 +1,8 @@
-//! What an all-knowing observer remembers: it survives every crash, and nothing may contradict it.
+//! Ghost state: a global record of votes, promises and decisions that survives simulated crashes. Every protocol event
+//! is checked against it.
 //!
-//! Invariants are named as in reliability.md 4.6. Quorum sizes are computed here from first principles, not taken from the code
-//! under test.
+//! The checker codes are defined in `docs/correctness.md`. Quorum sizes are computed independently of the code under
+//! test.
 
 use crate::report::Violation;
 use command_store::Slices;
@@ -13,7 +14,7 @@ use protocol::{
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// What became of a transaction anywhere.
+/// The decision on a transaction, as recorded by any node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Decision {
     Commit(Timestamp),
@@ -24,31 +25,31 @@ pub(crate) enum Decision {
 pub(crate) struct TxnGhost {
     pub(crate) route: Option<Route>,
     pub(crate) decided: Option<Decision>,
-    /// A coordinator has chosen the fast or medium path: it executes at its id, whatever happens.
+    /// Whether a coordinator completed the fast or medium path, after which the transaction must execute at its id.
     is_decided_at_id: bool,
-    /// Its first coordinator has proposed a time: a quorum may decide, and not its own log.
+    /// Whether the original coordinator sent Accept, so that the decision rests on a quorum instead of its own journal.
     is_proposed: bool,
     voted: NodeSet,
     accepted: BTreeMap<Ballot, NodeSet>,
     committed: BTreeMap<Ballot, NodeSet>,
-    /// Nodes that hold a commit or more.
+    /// Nodes on which the status has reached at least Committed.
     holders: NodeSet,
     pub(crate) outcome: Option<Arc<Outcome>>,
-    /// Final dependencies by store that holds them.
+    /// The stable dependencies recorded by each store.
     pub(crate) stable: BTreeMap<(NodeId, StoreId), Deps>,
 }
 
 type At = (NodeId, StoreId);
 
-/// The observer.
+/// The ghost state of a run and its first violation.
 #[derive(Default)]
 pub(crate) struct Ghost {
     pub(crate) txns: BTreeMap<TxnId, TxnGhost>,
-    /// Highest promise each store has testified to.
+    /// The highest ballot that each store has promised in a reply.
     promised: BTreeMap<(At, TxnId), Ballot>,
-    /// Stores that have testified to a vote for the id.
+    /// Stores that have replied with a fast-path vote for the transaction.
     fast_voters: BTreeSet<(At, TxnId)>,
-    /// The vote each node has testified to.
+    /// The PreAccept vote that each node has sent.
     votes: BTreeMap<(NodeId, TxnId), (Timestamp, bool)>,
     /// Ids and ballots seen, with the request they were issued for.
     issued: BTreeMap<Timestamp, Issue>,
@@ -56,7 +57,7 @@ pub(crate) struct Ghost {
     last_write: BTreeMap<(At, Key), Timestamp>,
     /// Execution times each store has recorded, witnessed or decided.
     times: BTreeMap<At, BTreeMap<TxnId, Timestamp>>,
-    /// Clock readings below which everything is settled, as some sync point found.
+    /// Garbage-collection watermarks announced by sync points, by range.
     pub(crate) settled: BTreeSet<(Range, Hlc)>,
     pub(crate) violation: Option<Violation>,
     judges: Option<&'static [&'static str]>,
@@ -74,14 +75,14 @@ impl Ghost {
         Self { judges, place: Some((slices, topology)), ..Self::default() }
     }
 
-    /// Records the first thing found by a checker that has a say.
+    /// Records a violation if it is the first and its checker is enabled.
     pub(crate) fn violate(&mut self, checker: &'static str, verdict: String) {
         if self.violation.is_none() && self.judges.is_none_or(|judges| judges.contains(&checker)) {
             self.violation = Some(Violation { checker, verdict });
         }
     }
 
-    /// The run is over, whoever has a say: it would never end.
+    /// Aborts a run that does not terminate. Reports L1 even if that checker is disabled.
     pub(crate) fn give_up(&mut self, verdict: String) {
         self.violation.get_or_insert(Violation { checker: "L1", verdict });
     }
@@ -92,7 +93,7 @@ impl Ghost {
 
     // ---- coordinators -----------------------------------------------------------------------------------------------------
 
-    /// A coordinator of `node` sends `request` to `to`; `incarnation` tells lives of the node apart.
+    /// Checks a request that `node` sends to `to`. `incarnation` distinguishes restarts of the node.
     pub(crate) fn on_request(
         &mut self,
         (node, incarnation): (NodeId, u32),
@@ -122,7 +123,7 @@ impl Ghost {
         }
     }
 
-    /// A privileged coordinator tells others of its vote and of its decision: both must be in its own log.
+    /// Checks that a privileged coordinator persists its vote and its decision before sending them to other nodes.
     fn check_own_word(&mut self, id: TxnId, verb: &Verb) {
         let txn = self.txn(id);
         let is_true = match verb {
@@ -137,7 +138,7 @@ impl Ghost {
             _ => true,
         };
         if !is_true {
-            self.violate("I6", format!("{} tells others of {id} what its own log does not know", id.node()));
+            self.violate("I6", format!("{} sent a vote or decision for {id} before persisting it", id.node()));
         }
     }
 
@@ -167,33 +168,34 @@ impl Ghost {
             StableKind::Full => true,
         });
         let voted = txn.voted.clone();
-        // a privileged coordinator decides on the fast path in its own log, and tells others afterwards
+        // A privileged coordinator's fast-path decision is final only once it is in its own journal.
         let is_open = kind != StableKind::Fast || !id.shape().fast_path.is_privileged();
         if matches!(kind, StableKind::Fast | StableKind::Medium) && ballot.is_zero() && is_open {
             txn.is_decided_at_id = true;
         }
         if !is_backed {
-            self.violate("I8", format!("{id} goes {kind:?} at {ballot:?} with votes of {voted:?} only"));
+            self.violate("I8", format!("{id} took the {kind:?} path at {ballot:?} without a quorum; fast-path votes: {voted:?}"));
         }
     }
 
-    /// Somebody decided that `id` shall not execute. Harmless only if it is overtaken.
+    /// Checks a proposal to invalidate `id`. If `id` is already decided, the proposal is safe only if a majority holds
+    /// the commit and will reject it.
     fn on_invalidation_decided(&mut self, id: TxnId, groups: &[VotingGroup]) {
         let txn = self.txn(id);
         let is_overtaken = groups.iter().all(|group| txn.holders.count_in(&group.nodes) * 2 > group.nodes.len());
         if txn.is_decided_at_id && !is_overtaken {
-            self.violate("I7", format!("{id} is decided at its id, and somebody decides to invalidate it"));
+            self.violate("I7", format!("a coordinator proposed to invalidate {id}, which was decided on the fast or medium path"));
         }
     }
 
-    /// Whether anybody has decided how `id` ends.
+    /// Whether any node has committed or invalidated `id`.
     pub(crate) fn is_decided(&self, id: TxnId) -> bool {
         self.txns.get(&id).is_some_and(|txn| txn.decided.is_some())
     }
 
     // ---- replicas ---------------------------------------------------------------------------------------------------------
 
-    /// A store lets `reply` go: what it testifies to binds it for ever.
+    /// Checks a store's reply against its earlier promises, and records new promises.
     pub(crate) fn on_store_reply(&mut self, at: At, reply: &Reply) {
         let id = reply.txn_id;
         match &reply.verb {
@@ -232,7 +234,7 @@ impl Ghost {
         self.promised.insert((at, id), ballot.max(promised));
     }
 
-    /// `node` lets `reply` go, for all its stores.
+    /// Checks and records a node's reply, merged from all its stores.
     pub(crate) fn on_reply(&mut self, node: NodeId, reply: &Reply) {
         let id = reply.txn_id;
         match &reply.verb {
@@ -258,7 +260,7 @@ impl Ghost {
         }
     }
 
-    /// A node has its decision in its log: if it is that of its own privileged coordinator, this is the fast path.
+    /// Records a privileged coordinator's fast-path decision once its own node has persisted it.
     fn on_own_word(&mut self, node: NodeId, id: TxnId, ballot: Ballot) {
         if node == id.node() && ballot.is_zero() && id.shape().fast_path.is_privileged() {
             let decided = *self.txn(id).decided.get_or_insert(Decision::Commit(id.as_timestamp()));
@@ -277,7 +279,7 @@ impl Ghost {
         }
     }
 
-    /// A store appends a delta.
+    /// Checks and records a delta that a store appends to the journal.
     pub(crate) fn on_append(&mut self, at: At, id: TxnId, diff: &CommandDiff) {
         if let Some(route) = diff.scope.as_ref().and_then(|scope| scope.route()) {
             self.txn(id).route = Some(route.clone());
@@ -299,7 +301,8 @@ impl Ghost {
     }
 
     fn on_committed(&mut self, at: At, id: TxnId, status: Status, diff: &CommandDiff) {
-        // what a privileged coordinator has written down may be lost with its power; it is decided once it says so: see `on_own_word`
+        // A privileged coordinator's Stable record can still be lost in a power cut. It counts only once acknowledged;
+        // see `on_own_word`.
         let is_own_word = status == Status::Stable && at.0 == id.node() && id.shape().fast_path.is_privileged();
         if let Some(execute_at) = diff.execute_at.filter(|_| !is_own_word) {
             self.decide(id, Decision::Commit(execute_at), at);
@@ -324,7 +327,7 @@ impl Ghost {
     fn decide(&mut self, id: TxnId, decision: Decision, at: At) {
         let before = *self.txn(id).decided.get_or_insert(decision);
         if before != decision {
-            self.violate("I1", format!("{id} is {before:?} somewhere and {decision:?} at {} {}", at.0, at.1));
+            self.violate("I1", format!("conflicting decisions for {id}: first {before:?}, then {decision:?} at {} {}", at.0, at.1));
         }
         if let Decision::Commit(time) = decision
             && time < id.as_timestamp()
@@ -338,7 +341,7 @@ impl Ghost {
             for dep in set.iter() {
                 let is_wrong = dep.id == id || !id.witnesses(dep.id) || (dep.unstable && dep.id > id);
                 if is_wrong {
-                    self.violate("I22", format!("{id} has the dependency {dep:?}"));
+                    self.violate("I22", format!("{id} has the invalid dependency {dep:?}"));
                 }
             }
         }
@@ -359,7 +362,7 @@ impl Ghost {
         }
     }
 
-    /// No transaction known here that shares a key may execute after the id that is voted for.
+    /// Checks that a store casts a fast-path vote for `id` only if it knows no later transaction on the same keys.
     fn check_fast_vote(&mut self, at: At, id: TxnId) {
         let shares =
             |other: &TxnId| match (&self.txns[&id].route, self.txns.get(other).and_then(|txn| txn.route.as_ref())) {
@@ -375,12 +378,12 @@ impl Ghost {
             .flatten()
             .find(|(other, time)| **other != id && **time > id.as_timestamp() && shares(other));
         if let Some((later, time)) = later {
-            let verdict = format!("{} {} votes for {id} although {later} is at {time}", at.0, at.1);
+            let verdict = format!("{} {} cast a fast-path vote for {id} although the conflicting {later} has timestamp {time}", at.0, at.1);
             self.violate("I20", verdict);
         }
     }
 
-    /// Everything decided that conflicts and executes earlier must be applied here before.
+    /// Checks that the store has already applied all committed conflicting transactions that execute before `id`.
     fn on_applied(&mut self, at: At, id: TxnId) {
         let Some(Decision::Commit(time)) = self.txn(id).decided else { return };
         let own: Vec<Key> = self.own_keys(at, id);
@@ -397,13 +400,13 @@ impl Ghost {
         }
     }
 
-    /// The keys of `id` at which this store has final dependencies: those it owns.
+    /// Returns the keys of `id` that the store owns, taken from its stable dependencies.
     fn own_keys(&self, at: At, id: TxnId) -> Vec<Key> {
         let deps = self.txns.get(&id).and_then(|txn| txn.stable.get(&at));
         deps.map_or_else(Vec::new, |deps| deps.sets().iter().map(|(key, _)| key.clone()).collect())
     }
 
-    /// A store applies writes of a transaction executing at `time`.
+    /// Checks that a store applies the writes to `key` in increasing timestamp order.
     pub(crate) fn on_write(&mut self, at: At, key: &Key, time: Timestamp) {
         let last = self.last_write.entry((at, key.clone())).or_default();
         let before = std::mem::replace(last, time);
@@ -412,7 +415,8 @@ impl Ghost {
         }
     }
 
-    /// `node` lost what it had not synced: what it applied since is forgotten too, and applied again.
+    /// Resets the ghost state of `node` to its replayed journal. Applies that were not synced are lost and will be
+    /// repeated.
     pub(crate) fn on_restart<'a>(
         &mut self,
         node: NodeId,
@@ -424,7 +428,7 @@ impl Ghost {
         deltas.for_each(|(store, id, diff)| self.record_time((node, store), id, diff));
         self.last_write.retain(|((of, _), _), _| *of != node);
         for (store, mut ids) in applied {
-            // what was settled stays applied, though nothing shows it any more
+            // Garbage-collected transactions still count as applied, although the store has no record of them.
             let before = self.applied.remove(&(node, store)).unwrap_or_default();
             let routes = &self.txns;
             let keys = |id: &TxnId| routes.get(id).and_then(|txn| txn.route.as_ref()).map_or(&[][..], Route::keys);
@@ -433,7 +437,7 @@ impl Ghost {
         }
     }
 
-    /// The stores of `node` begin anew with the rows of the others.
+    /// Records that `node` was rebuilt from its peers' rows, which include all transactions that they applied.
     pub(crate) fn on_rebuilt(&mut self, node: NodeId, store_count: u16) {
         let elsewhere = self.applied.iter().filter(|(at, _)| at.0 != node).flat_map(|(_, ids)| ids.iter().copied());
         let applied: BTreeSet<TxnId> = elsewhere.collect();
@@ -442,12 +446,12 @@ impl Ghost {
         }
     }
 
-    /// Whether time has been settled anywhere beyond `id`.
+    /// Whether `id` is below the garbage-collection watermark of any range.
     pub(crate) fn is_old(&self, id: TxnId) -> bool {
         self.settled.iter().any(|(_, bound)| id.hlc() < *bound)
     }
 
-    /// Whether everything about `earlier` was settled at `key` before `later` began, so that it need not be named.
+    /// Whether a watermark on `key` separates `earlier` from `later`, so that `later` may omit it as a dependency.
     pub(crate) fn is_settled_between(&self, key: &Key, earlier: (TxnId, Timestamp), later: TxnId) -> bool {
         let latest = earlier.0.hlc().max(earlier.1.hlc());
         self.settled
@@ -455,28 +459,28 @@ impl Ghost {
             .any(|(range, bound)| range.contains(key.routing) && latest < *bound && *bound <= later.hlc())
     }
 
-    /// A client is told how it went.
+    /// Checks that the trace returned to a client is consistent with the outcome and total duration.
     pub(crate) fn on_journey(&mut self, outcome: &ClientOutcome, journey: &Journey) {
         let legs: u64 = journey.legs().map(|(_, took)| took.0).sum();
         let is_fast = matches!(outcome, ClientOutcome::Applied { path: Path::Fast, .. });
         if legs != journey.took.0 || (is_fast && journey.hindrance().is_some()) {
-            self.violate("I16", format!("a client is told {outcome:?}, and that it went like this: {journey:?}"));
+            self.violate("I16", format!("the trace is inconsistent with the outcome {outcome:?}: {journey:?}"));
         }
     }
 
-    /// A client is told that `id` took effect.
+    /// Checks that a transaction reported as applied was not invalidated.
     pub(crate) fn on_success(&mut self, id: TxnId) {
         if self.txn(id).decided == Some(Decision::Invalidate) {
-            self.violate("I16", format!("a client is told that {id} took effect, and it is invalidated"));
+            self.violate("I16", format!("{id} was reported as applied but is invalidated"));
         }
     }
 
-    /// A client is told that `id` never takes effect.
+    /// Checks that a transaction reported as not applied was not committed.
     pub(crate) fn on_failure(&mut self, id: TxnId) {
         let txn = self.txn(id);
         let is_possible = txn.is_decided_at_id || matches!(txn.decided, Some(Decision::Commit(_)));
         if is_possible {
-            self.violate("I16", format!("a client is told that {id} never takes effect, and it is committed"));
+            self.violate("I16", format!("{id} was reported as not applied but is committed"));
         }
     }
 }
@@ -486,8 +490,10 @@ pub(crate) fn conflict(one: TxnId, other: TxnId) -> bool {
     one.witnesses(other) || other.witnesses(one)
 }
 
-/// The smallest F for which any two fast quorums still share a member when f of their nodes are unreachable. A privileged coordinator is
-/// such a member: everybody else in its quorum knows its vote. If its dependencies are known too, so is whether it had seen the other.
+/// Returns the smallest majority for which any two fast quorums still intersect when f nodes are unreachable.
+///
+/// A privileged coordinator lowers the required overlap by one, because every member of its quorum knows its vote. It
+/// lowers it by two if it also sends its dependencies, which reveal whether it had witnessed the other transaction.
 fn first_principles_fast_quorum(id: TxnId, group: &VotingGroup) -> usize {
     let (n, e) = (group.nodes.len(), group.electorate.len());
     let known = match id.shape().fast_path {

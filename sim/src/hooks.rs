@@ -1,15 +1,15 @@
-//! The simulator's answers to the machines' questions.
+//! The simulator's implementation of the state machines' test hooks.
 
 use protocol::{Hooks, Mutant};
 
-/// Says yes to the planted bug of this run, if any.
+/// Enables this run's mutant (a deliberately injected bug), if any.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct SimHooks {
     planted: Option<Mutant>,
 }
 
 impl SimHooks {
-    /// Plants `mutant`; without the feature `mutants` nothing can be planted.
+    /// Enables `mutant`. Has no effect without the `mutants` feature.
     pub fn planting(mutant: Option<Mutant>) -> Self {
         Self { planted: mutant.filter(|_| cfg!(feature = "mutants")) }
     }

@@ -1,7 +1,7 @@
-//! The island generator: the most productive way to find mistakes in recovery.
+//! Per-coordination network partitions, the most effective generator for finding recovery bugs.
 //!
-//! f nodes are cut off from the rest for a drawn set of coordinations. Each coordination, live or recovering, reaches one side well and
-//! dies in a drawn phase. *Source*: [SPEC 19.1], reliability.md 3.7.
+//! The *island* is a minority of f nodes. Each coordination, original or recovery, mostly reaches only the island or
+//! only the other nodes, and may be killed in a random phase.
 
 use crate::checker::Rng;
 use crate::options::{Generator, Options};
@@ -9,7 +9,7 @@ use protocol::message::{Message, Verb};
 use protocol::{Ballot, NodeId, NodeSet, TxnId};
 use std::collections::BTreeMap;
 
-/// The phase in which a coordination dies, named by what it sends there.
+/// The protocol phase in which a coordination is killed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum DoomedPhase {
     PreAccept,
@@ -26,7 +26,7 @@ struct Reach {
     doom: Option<DoomedPhase>,
 }
 
-/// The drawn reach of every coordination.
+/// The reachable nodes and kill phase of each coordination.
 pub(crate) struct Islands {
     is_on: bool,
     coordinations: BTreeMap<(TxnId, Ballot), Reach>,
@@ -37,7 +37,7 @@ impl Islands {
         Self { is_on: options.has_island(), coordinations: BTreeMap::new() }
     }
 
-    /// Whether a message is lost to the split.
+    /// Whether the partition drops this message.
     pub(crate) fn loses(
         &mut self,
         options: &Options,
@@ -58,14 +58,14 @@ impl Islands {
         }
     }
 
-    /// Whether the coordination that sends `message` dies in this very phase.
+    /// Returns the coordination that sends `message` if it is to be killed in this phase.
     pub(crate) fn is_doomed(&mut self, options: &Options, rng: &mut Rng, message: &Message) -> Option<(TxnId, Ballot)> {
         let id = coordination_of(message).filter(|_| self.is_on)?;
         let phase = phase_of(message)?;
         (self.reach(options, rng, id).doom == Some(phase)).then_some(id)
     }
 
-    /// It lives on after all.
+    /// Cancels the planned kill of a coordination.
     pub(crate) fn spare(&mut self, id: (TxnId, Ballot)) {
         if let Some(reach) = self.coordinations.get_mut(&id) {
             reach.doom = None;
@@ -81,7 +81,7 @@ fn draw(options: &Options, rng: &mut Rng, is_live: bool) -> Reach {
     use DoomedPhase::{Accept, Commit, Execute, NotAccept, Persist, PreAccept};
     let first = if is_live { PreAccept } else { NotAccept };
     if options.hears_bare_quorum {
-        // every proposal is seen by some, and every recovery hears a bare quorum
+        // The original proposal can reach any node, and each recovery reaches only a minimal quorum.
         let reached = if is_live { options.node_ids().into_iter().collect() } else { bare_quorum(options, rng) };
         let doom = rng.percent(90).then(|| if is_live || rng.percent(50) { Accept } else { NotAccept });
         return Reach { reached, doom };
@@ -95,7 +95,8 @@ fn draw(options: &Options, rng: &mut Rng, is_live: bool) -> Reach {
     Reach { reached: one_side(options, rng), doom }
 }
 
-/// The island or the rest, with a few nodes on the wrong side; sometimes everybody.
+/// Chooses the island or its complement, with each node flipped at 20 % probability. One time in four, chooses all
+/// nodes.
 fn one_side(options: &Options, rng: &mut Rng) -> NodeSet {
     let all: NodeSet = options.node_ids().into_iter().collect();
     if !rng.percent(75) {
@@ -120,7 +121,7 @@ fn bare_quorum(options: &Options, rng: &mut Rng) -> NodeSet {
     nodes.into_iter().collect()
 }
 
-/// The coordination a message belongs to; none for questions asked around and for outcomes being spread.
+/// Returns the coordination that a message belongs to, or `None` for status queries and outcome notifications.
 fn coordination_of(message: &Message) -> Option<(TxnId, Ballot)> {
     match message {
         Message::Request(request) => match request.verb {

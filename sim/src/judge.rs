@@ -1,4 +1,4 @@
-//! The verdict at the end of a run, when the faults have stopped and everything must have come to its end.
+//! The checks that run at the end of a simulation, after faults have stopped and the cluster is quiescent.
 
 use crate::checker::{Op, check_per_key, check_serializable};
 use crate::cql::{Cql, oracle};
@@ -11,7 +11,7 @@ use crate::workload::Workload;
 use protocol::{ClientOutcome, Key, Micros, RowStore, Timestamp, TxnId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A run at rest.
+/// The final state of a run.
 #[derive(Clone, Copy)]
 pub(crate) struct End<'e> {
     pub(crate) options: &'e Options,
@@ -19,11 +19,11 @@ pub(crate) struct End<'e> {
     pub(crate) workload: &'e Workload,
     pub(crate) ids: &'e BTreeMap<u32, TxnId>,
     pub(crate) answers: &'e BTreeMap<u32, ClientOutcome>,
-    /// Single keys read for range reads.
+    /// The single-key reads that make up the range reads.
     pub(crate) range_reads: &'e [Op],
 }
 
-/// Judges the state in which a run came to rest.
+/// Runs the final checks and records any violation in `ghost`.
 pub(crate) fn judge(end: &End<'_>, ghost: &mut Ghost, counters: &mut Counters) {
     let End { options, nodes, workload, .. } = end;
     check_finished(nodes, ghost);
@@ -55,7 +55,7 @@ fn judge_cql(end: &End<'_>, cql: &Cql, ghost: &mut Ghost, counters: &mut Counter
     oracle::judge(&case, ghost, counters);
 }
 
-/// L1: everything known anywhere alive is applied or invalidated, and nobody waits for anything.
+/// L1: on every live node, all transactions are applied or invalidated and no coordination or progress check remains.
 fn check_finished(nodes: &[SimNode], ghost: &mut Ghost) {
     for node in nodes.iter().filter(|node| node.is_up) {
         if !node.coordinator.is_empty() {
@@ -66,19 +66,19 @@ fn check_finished(nodes: &[SimNode], ghost: &mut Ghost) {
                 |id: &TxnId| store.machine.command(*id).is_some_and(|command| !command.status().is_terminal());
             if let Some(open) = store.machine.txn_ids().into_iter().find(is_open) {
                 let status = store.machine.command(open).map(|command| command.status());
-                ghost.violate("L1", format!("{open} is {status:?} at {} for ever", node.id));
+                ghost.violate("L1", format!("{open} is stuck in {status:?} at {}", node.id));
             }
             if store.machine.watched_count() > 0 {
                 ghost.violate(
                     "L1",
-                    format!("{} watches {} transactions for ever", node.id, store.machine.watched_count()),
+                    format!("{} still has {} transactions in its progress log", node.id, store.machine.watched_count()),
                 );
             }
         }
     }
 }
 
-/// I2: whoever executes later knew of it, directly or through somebody who executes in between.
+/// I2: a transaction depends, directly or transitively, on each conflicting transaction that executes before it.
 fn check_dependencies(options: &Options, ghost: &mut Ghost) {
     let decided: BTreeMap<TxnId, Timestamp> = ghost
         .txns
@@ -92,7 +92,7 @@ fn check_dependencies(options: &Options, ghost: &mut Ghost) {
     for (id, txn) in ghost.txns.iter().filter(|(id, _)| decided.contains_key(id)) {
         for deps in txn.stable.values() {
             for (key, _) in deps.sets() {
-                // without elision everything must be named outright
+                // Without dependency elision, every dependency must be direct.
                 let through = if options.is_elided { &decided } else { &BTreeMap::new() };
                 let reached = reachable(ghost, through, *id, key, deps);
                 let gap = decided.iter().find(|(other, at)| {
@@ -161,7 +161,7 @@ fn check_reads(ghost: &mut Ghost) {
     }
 }
 
-/// T-CONV: all live replicas of a key hold the same list; gives the lists.
+/// T-CONV: all live replicas of a key hold the same list. Returns the final lists.
 fn check_convergence(nodes: &[SimNode], ghost: &mut Ghost, options: &Options) -> BTreeMap<u32, Vec<u32>> {
     let mut finals: BTreeMap<u32, Vec<u32>> = BTreeMap::new();
     let mut differ = None;
@@ -185,7 +185,7 @@ fn check_convergence(nodes: &[SimNode], ghost: &mut Ghost, options: &Options) ->
     finals
 }
 
-/// S11: a store rebuilt from its log is the store that wrote it.
+/// T-JRN: replaying a store's journal reproduces its commands and rows.
 pub(crate) fn check_restart_equivalence(options: &Options, nodes: &[SimNode], ghost: &mut Ghost) {
     for node in nodes.iter().filter(|node| node.is_up && node.synced == node.log.len()) {
         for (live, again) in node.stores.iter().zip(replay(&node.log, &node.checkpoint, options, node.id, Micros(0))) {
@@ -193,20 +193,20 @@ pub(crate) fn check_restart_equivalence(options: &Options, nodes: &[SimNode], gh
                 let (command, replayed) = (live.machine.command(id), again.machine.command(id));
                 if replayed.is_some() && command != replayed {
                     ghost
-                        .violate("T-JRN", format!("{id} at {} is {command:?} and comes back as {replayed:?}", node.id));
+                        .violate("T-JRN", format!("{id} at {} is {command:?} in memory but {replayed:?} after replay", node.id));
                 }
             }
             let key =
                 live.rows.0.keys().chain(again.rows.0.keys()).find(|key| live.rows.get(key) != again.rows.get(key));
             if let Some(key) = key {
                 let (is, was) = (again.rows.get(key), live.rows.get(key));
-                ghost.violate("T-JRN", format!("{key:?} at {} is {was:?} and comes back as {is:?}", node.id));
+                ghost.violate("T-JRN", format!("{key:?} at {} is {was:?} in memory but {is:?} after replay", node.id));
             }
         }
     }
 }
 
-/// Two committed transactions may not share an execution time.
+/// Returns two conflicting committed transactions that share an execution timestamp, which violates I3.
 pub(crate) fn times_are_unique(ghost: &Ghost) -> Option<(TxnId, TxnId)> {
     let mut seen: BTreeMap<Timestamp, TxnId> = BTreeMap::new();
     for (id, txn) in &ghost.txns {

@@ -1,7 +1,8 @@
-//! A whole cluster in one thread: the very machines of a real node under virtual time, a network and a log that fail, and checkers
-//! that know everything.
+//! A deterministic, single-threaded cluster simulator. It runs the production state machines with virtual time, a
+//! faulty network and faulty journals, and checks global invariants.
 //!
-//! One `u64` decides everything: topology, workload, faults, timers. The same seed gives the same trace in any process.
+//! One `u64` seed determines the topology, workload, faults and timers, so it produces the same trace in any process. A
+//! *tick* is one millisecond of virtual time. Checker codes such as I2 and T-DSG are defined in `docs/correctness.md`.
 
 mod case;
 pub mod checker;

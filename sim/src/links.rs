@@ -1,4 +1,4 @@
-//! Directed links between nodes that are cut or clogged for a while.
+//! Temporary faults on directed links between nodes.
 
 use crate::checker::Rng;
 use crate::faults::FaultClass;
@@ -9,21 +9,21 @@ use std::collections::BTreeSet;
 /// What a link does to its messages.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum LinkFault {
-    /// Loses them.
+    /// Drops all messages.
     Cut,
-    /// Delivers them at tick `release`, this often.
+    /// Buffers messages until tick `release`, then delivers `copies` copies of each.
     Held { release: u64, copies: u32 },
 }
 
 /// Links that share a fault for some time.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct LinkPeriod {
-    /// First tick.
+    /// Start tick, inclusive.
     pub(crate) from: u64,
-    /// First tick after it.
+    /// End tick, exclusive.
     pub(crate) until: u64,
     pub(crate) fault: LinkFault,
-    /// Sender and receiver.
+    /// The affected (sender, receiver) pairs.
     pub(crate) links: BTreeSet<(NodeId, NodeId)>,
     pub(crate) class: FaultClass,
 }
@@ -34,18 +34,18 @@ impl LinkPeriod {
     }
 }
 
-/// Which links go together.
+/// The shape of a network partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Shape {
-    /// One node against the rest.
+    /// One node is isolated.
     Single,
-    /// A drawn side against the other.
+    /// The nodes are split into two random groups.
     Sides,
-    /// The same, and one of the two can still speak.
+    /// Like `Sides`, but only one direction is affected.
     OneWay,
-    /// Each reaches its two neighbours only.
+    /// Each node reaches only its two neighbours.
     Ring,
-    /// One node sees both sides.
+    /// Like `Sides`, but one node reaches both groups.
     Bridge,
 }
 

@@ -1,6 +1,6 @@
-//! The simulator's language: lists that transactions read and append their own number to.
+//! List-append transactions for the simulator: each reads lists and appends its own number.
 //!
-//! Whatever is read shows exactly which writes came before, so one checker sees every anomaly.
+//! A read reveals exactly which writes preceded it, so the history checker can detect every anomaly.
 
 use protocol::{Blob, Bytes, Execution, Key, Semantics, TableId, Timestamp, Token, TxnId, UnknownFormat};
 
@@ -14,21 +14,21 @@ const RESULT: u8 = 2;
 pub(crate) struct Operation {
     /// The number of the transaction, unique in the run.
     pub(crate) number: u32,
-    /// Bit per key.
+    /// Bit set of the keys to read.
     pub(crate) reads: u8,
-    /// Bit per key.
+    /// Bit set of the keys to append to.
     pub(crate) appends: u8,
 }
 
-/// What one read saw: the key's number and its list.
+/// The result of one read: the key number and its list.
 pub(crate) type Observation = (u32, Vec<u32>);
 
-/// The one table.
+/// Returns the id of the only table.
 pub(crate) fn table() -> TableId {
     TableId(1)
 }
 
-/// The number of a key is its partition key.
+/// Returns the key whose partition key is `number`.
 pub(crate) fn key_of(number: u32, token: Token) -> Key {
     Key::with_token(1, token, table(), &[number as u8])
 }
@@ -58,7 +58,7 @@ pub(crate) fn decode_list(bytes: &[u8]) -> Vec<u32> {
     bytes.chunks_exact(4).map(|four| u32::from_be_bytes([four[0], four[1], four[2], four[3]])).collect()
 }
 
-/// What the reads of a transaction saw, from its result.
+/// Decodes the read results of a transaction.
 pub(crate) fn observations(result: &Blob) -> Vec<Observation> {
     let mut rest: &[u8] = &result.bytes;
     let mut observed = Vec::new();
@@ -77,7 +77,7 @@ pub(crate) struct ListAppend;
 impl Semantics for ListAppend {
     fn read(&self, body: &Blob, key: &Key, rows: Option<&[u8]>, _: Timestamp) -> Vec<u8> {
         let is_read = Operation::of_body(body).reads >> number_of(key) & 1 == 1;
-        // a row is the list with its versions; the data is the list alone
+        // Stored entries include a version. Return only the numbers.
         if is_read {
             rows.unwrap_or_default().chunks_exact(ENTRY).flat_map(|entry| entry[20..].to_vec()).collect()
         } else {
@@ -116,7 +116,7 @@ impl Semantics for ListAppend {
     ) -> Result<Option<Vec<u8>>, UnknownFormat> {
         let mut rows = rows.unwrap_or_default().to_vec();
         let version = at.to_bytes();
-        // again over its own outcome it changes nothing
+        // Applying the same write twice must have no effect.
         if rows.chunks_exact(ENTRY).any(|entry| entry[..20] == version) {
             return Ok(Some(rows));
         }
@@ -126,7 +126,7 @@ impl Semantics for ListAppend {
     }
 }
 
-/// A version and a number.
+/// Size of a stored entry: a 20-byte version and a 4-byte number.
 const ENTRY: usize = 24;
 
 /// The list that stored rows hold, with the version of each element.

@@ -1,4 +1,4 @@
-//! The network: delay, reordering, loss, duplication, laggard links per transaction, and islands.
+//! The simulated network: delay, reordering, loss, duplication, and per-transaction slow links and partitions.
 
 use crate::checker::Rng;
 use crate::faults::FaultClass;
@@ -10,17 +10,17 @@ use protocol::message::Message;
 use protocol::{NodeId, TxnId};
 use std::collections::BTreeMap;
 
-/// What becomes of one message: the delays after which copies of it arrive, in ticks.
+/// The delay in ticks of each delivered copy of a message. Empty if the message is lost.
 pub(crate) type Fate = Vec<u64>;
 
-/// Links of one transaction that are laggard: from these nodes to those.
+/// The slow links of one transaction, as bit sets of senders and receivers.
 type Lag = (u8, u8);
 
 pub(crate) struct Network {
     rng: Rng,
-    /// A script's rule, in place of chance.
+    /// A scripted rule that takes precedence over random faults.
     pub(crate) rule: Option<Rule>,
-    /// What a script holds back.
+    /// Messages held back by the script.
     pub(crate) held: Vec<(NodeId, NodeId, Message)>,
     lags: BTreeMap<TxnId, Lag>,
     pub(crate) islands: Islands,
@@ -31,7 +31,7 @@ impl Network {
         Self { rng, rule: None, held: Vec::new(), lags: BTreeMap::new(), islands: Islands::new(options) }
     }
 
-    /// Draws what becomes of `message` from `from` to `to`.
+    /// Decides whether and when `message` is delivered.
     pub(crate) fn fate(
         &mut self,
         options: &Options,

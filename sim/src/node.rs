@@ -1,4 +1,4 @@
-//! One simulated node: the machines, their inboxes, a log with a synced prefix, rows, and a clock with an offset.
+//! One simulated node: state machines, inboxes, a journal with a synced prefix, rows and a skewed clock.
 
 use crate::faults::{ClockError, Tail};
 use crate::hooks::SimHooks;
@@ -12,10 +12,10 @@ use protocol::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A record of the node's log.
+/// A record in the node's journal.
 #[derive(Clone, Debug)]
 pub(crate) enum Record {
-    /// A delta of a store, and the store's batch it belongs to.
+    /// A command delta, with its store and the position of its batch.
     Delta(StoreId, Lsn, TxnId, Box<CommandDiff>),
     /// A reservation of the node's clock.
     Reserved(Hlc),
@@ -38,7 +38,7 @@ impl RowStore for Rows {
     }
 }
 
-/// An answer that waits for the log.
+/// A reply that is waiting for a journal sync.
 #[derive(Clone, Debug)]
 pub(crate) struct Held {
     pub(crate) store: StoreId,
@@ -57,12 +57,12 @@ pub(crate) struct SimStore {
     pub(crate) is_turn_queued: bool,
 }
 
-/// A node that stands still or is slow.
+/// A period in which a node is paused or slow.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Stall {
-    /// Virtual time at which it ends.
+    /// Virtual time at which the stall ends.
     pub(crate) until: u64,
-    /// Ticks that a step takes longer at most; without a number it takes none.
+    /// Maximum extra delay per step, in ticks. `None` means that the node is paused.
     pub(crate) step: Option<u64>,
 }
 
@@ -74,9 +74,9 @@ pub(crate) struct SimNode {
     pub(crate) clock: NodeClock,
     pub(crate) clock_error: ClockError,
     pub(crate) stall: Stall,
-    /// What becomes of the log's tail then, and the ticks until the node is back.
+    /// If set, the next sync fails. Holds the effect on unsynced records and the ticks until restart.
     pub(crate) next_sync_fails: Option<(Tail, u64)>,
-    /// From here on nothing has reached the disk, though a sync has come back: only with a planted bug.
+    /// Index of the first record that is not durable despite a completed sync. Only set by a mutant.
     pub(crate) hollow_from: Option<usize>,
     pub(crate) stores: Vec<SimStore>,
     pub(crate) coordinator: Coordinator<SimHooks>,
@@ -87,12 +87,12 @@ pub(crate) struct SimNode {
     pub(crate) log: Vec<Record>,
     pub(crate) synced: usize,
     pub(crate) is_syncing: bool,
-    /// Syncs that were asked for do not finish.
+    /// While set, syncs never complete.
     pub(crate) is_stalled: bool,
     pub(crate) held: Vec<Held>,
-    /// Rows on disk, by store: as they were when they were last written down.
+    /// Each store's rows as of the last checkpoint.
     pub(crate) checkpoint: Vec<Rows>,
-    /// Its log is about to lose its oldest part.
+    /// Whether journal compaction is in progress.
     pub(crate) is_shortening: bool,
 }
 
@@ -124,7 +124,7 @@ impl SimNode {
             is_shortening: false,
             stores,
         };
-        // the first reservation is durable before the node serves
+        // The first clock reservation must be durable before the node serves requests.
         node.reserve_at_start(Vec::new())
     }
 
@@ -146,7 +146,7 @@ impl SimNode {
         Now { mono: Micros(time), wall: Micros((time + WALL_START).saturating_add_signed(error)) }
     }
 
-    /// Everything the log was synced for may leave now.
+    /// Removes and returns the held replies whose journal records are now durable.
     pub(crate) fn release(&mut self) -> Vec<Held> {
         let stores = &self.stores;
         let (free, held) = std::mem::take(&mut self.held)
@@ -156,7 +156,7 @@ impl SimNode {
         free
     }
 
-    /// Takes the synced prefix of the log as durable.
+    /// Marks the first `upto` journal records as durable.
     pub(crate) fn sync_upto(&mut self, upto: usize) {
         for record in &self.log[self.synced..upto] {
             match record {
@@ -167,7 +167,7 @@ impl SimNode {
         self.synced = upto;
     }
 
-    /// The fold of a command's deltas, synced or not.
+    /// Rebuilds a command from all its deltas, including unsynced ones.
     pub(crate) fn load(&self, store: StoreId, id: TxnId) -> Command {
         let mut command = Command::default();
         for record in &self.log {
@@ -179,7 +179,7 @@ impl SimNode {
         command
     }
 
-    /// Writes the rows down, if everything they show is synced; whether it was.
+    /// Checkpoints the rows if the whole journal is synced. Returns whether it did.
     pub(crate) fn write_rows(&mut self) -> bool {
         let is_synced = self.synced == self.log.len();
         if is_synced {
@@ -188,7 +188,7 @@ impl SimNode {
         is_synced
     }
 
-    /// Who has to be written anew, by store, before the first `end` records can go.
+    /// Returns, per store, the commands that must be rewritten before the first `end` records are deleted.
     pub(crate) fn survivors(&self, end: usize, mutant: Option<Mutant>) -> BTreeMap<StoreId, Vec<TxnId>> {
         let mut began: BTreeMap<StoreId, BTreeSet<TxnId>> = BTreeMap::new();
         for record in &self.log[..end] {
@@ -206,7 +206,7 @@ impl SimNode {
         began.into_iter().map(survivors).collect()
     }
 
-    /// The first `end` records go. Reservations of the clock are kept elsewhere too.
+    /// Deletes the first `end` records, except clock reservations, which a real node also preserves.
     pub(crate) fn give_up(&mut self, end: usize) {
         let kept: Vec<Record> = self.log.drain(..end).filter(|it| matches!(it, Record::Reserved(_))).collect();
         self.synced -= end - kept.len();
@@ -214,7 +214,7 @@ impl SimNode {
         self.is_shortening = false;
     }
 
-    /// The node goes down; how many records it had not synced are still there.
+    /// Crashes the node. Returns the number of unsynced records that survive.
     pub(crate) fn crash(&mut self, tail: Tail) -> usize {
         self.is_up = false;
         self.incarnation += 1;
@@ -233,7 +233,7 @@ impl SimNode {
         kept
     }
 
-    /// The node as it comes back from its log.
+    /// Returns the node's state after a restart from its checkpoint and journal.
     pub(crate) fn restarted(&self, options: &Options, time: u64) -> Self {
         let now = self.now(time);
         let reserved = self.log.iter().map(|record| match record {
@@ -254,10 +254,10 @@ impl SimNode {
     }
 }
 
-/// Virtual time starts here on the wall, so that clocks can differ both ways.
+/// Wall-clock time at the start of a run. It is non-zero so that clock offsets can be negative.
 const WALL_START: u64 = 1_000_000_000;
 
-/// The highest value of this node's own clock that a delta shows.
+/// Returns the highest clock value in `diff` that `node` issued.
 fn own_reading(node: NodeId, diff: &CommandDiff) -> Hlc {
     let times = [diff.execute_at, diff.promised.map(|ballot| ballot.as_timestamp())];
     times.into_iter().flatten().filter(|time| time.node() == node).map(|time| time.hlc()).max().unwrap_or_default()
@@ -280,7 +280,7 @@ fn rows_of(stores: &[SimStore]) -> Vec<Rows> {
     stores.iter().map(|store| store.rows.clone()).collect()
 }
 
-/// What the store holds before anything happens.
+/// Returns the rows that a store holds at the start of the run.
 fn initial_rows(options: &Options, id: NodeId, store: StoreId) -> Rows {
     let owns = |key: &Key| options.slices().store_of(key.routing) == store && options.topology.replicates(id, key);
     match &options.language {
@@ -293,7 +293,7 @@ fn stored(machine: CommandStore<SimHooks>, rows: Rows) -> SimStore {
     SimStore { machine, inbox: Vec::new(), rows, durable: Lsn::default(), wake_at: None, is_turn_queued: false }
 }
 
-/// The stores of a node as the fold of its log.
+/// Rebuilds a node's stores by replaying its journal over the checkpoint.
 pub(crate) fn replay(log: &[Record], checkpoint: &[Rows], options: &Options, id: NodeId, now: Micros) -> Vec<SimStore> {
     let hooks = SimHooks::planting(options.mutant);
     let fold = |store: StoreId| {

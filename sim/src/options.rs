@@ -1,6 +1,4 @@
-//! Everything a run is made of, drawn from its seed.
-//!
-//! *Source*: [SPEC 19.1], reliability.md 3.7.
+//! The parameters of a run, generated from its seed.
 
 use crate::checker::Rng;
 use crate::cql::Cql;
@@ -13,27 +11,28 @@ use protocol::{Epoch, Micros, Mutant, NodeId, NodeSet, Range, Semantics, Shard, 
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// One tick of virtual time, as the generators count.
+/// Length of one tick of virtual time, in microseconds.
 pub(crate) const TICK: u64 = 1000;
 
-/// Which faults a run is made of.
+/// The strategy that generates a run's faults.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Generator {
-    /// Every fault class with some probability, up to a dozen transactions.
+    /// Random message faults and crashes, usually with up to a dozen transactions.
     Swarm,
-    /// Any subset of all classes of faults: nodes, logs, links and clocks as well as messages.
+    /// A random subset of all fault classes: nodes, journals, links, clocks and messages.
     Storm,
-    /// A few conflicting transactions; every coordination reaches one side of a split well and dies in a drawn phase.
+    /// A few conflicting transactions. Each coordination reaches one side of a partition and may be killed in a random
+    /// phase.
     Island,
-    /// An island on which coordinations die while proposing, so that proposals of several ballots compete.
+    /// Like `Island`, but coordinations are killed while proposing, so that several ballots compete.
     Duel,
-    /// An island on which coordinations answer their client and die before they tell the replicas.
+    /// Like `Island`, but coordinations are killed after answering the client and before informing the replicas.
     Orphan,
-    /// A duel whose nodes restart again and again, so that a promise must outlive them. Never drawn.
+    /// Like `Duel`, with frequent restarts to test that promises are durable. Used only when requested.
     Relapse,
     /// No fault at all.
     Calm,
-    /// One replica is slow all the time, and what is settled is given up at once. Never drawn.
+    /// One replica is always slow, and garbage collection runs without delay. Used only when requested.
     Lagging,
 }
 
@@ -43,7 +42,7 @@ impl Generator {
     }
 }
 
-/// Nodes and shards.
+/// The cluster topology.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Layout {
     /// Three nodes, one shard.
@@ -104,16 +103,16 @@ impl Layout {
             Shard { range: Range { group: 1, start, end }, electorate: nodes.clone(), nodes }
         };
         let shards = shards.iter().enumerate().map(shard).collect();
-        Topology::of_shards(Epoch(1), shards).expect("hand-made layouts cover the ring")
+        Topology::of_shards(Epoch(1), shards).expect("the built-in layouts cover the ring")
     }
 }
 
-/// What clients do.
+/// The client workload.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Work {
-    /// They read lists and append to them.
+    /// List-append transactions.
     ListAppend,
-    /// They run CQL over drawn tables.
+    /// CQL statements on randomly generated tables.
     Cql,
 }
 
@@ -134,40 +133,40 @@ impl Language {
     }
 }
 
-/// Share of the runs whose clients speak CQL.
+/// Percentage of runs that use the CQL workload.
 const CQL_PERCENT: u32 = 30;
 
-/// What a caller fixes instead of having it drawn.
+/// Parameters set by the caller instead of by the seed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Overrides {
-    /// The generator.
+    /// The fault generator.
     pub generator: Option<Generator>,
-    /// The layout.
+    /// The cluster topology.
     pub layout: Option<Layout>,
-    /// What clients do; CQL for a bug of the language.
+    /// The workload. Defaults to CQL if the mutant is in the CQL layer.
     pub work: Option<Work>,
-    /// Whether coordinators may vote first.
+    /// Whether coordinators may use the privileged fast path, on which their own replica votes first.
     pub is_privileged: Option<bool>,
-    /// Whether their dependencies count where that saves another vote.
+    /// Whether privileged coordinators also send their dependencies when that shrinks the fast quorum.
     pub counts_deps: Option<bool>,
-    /// Whether replicas ask to be spared early.
+    /// Whether backlog limits are low enough to trigger load shedding.
     pub sheds: Option<bool>,
-    /// Which run close to that of the seed, instead of its own.
+    /// Runs this numbered variation of the seed's schedule.
     pub variation: Option<u32>,
-    /// A planted bug.
+    /// A deliberately injected bug.
     pub mutant: Option<Mutant>,
-    /// The checkers that have a say; all of them if not given.
+    /// Codes of the enabled checkers; `None` enables all.
     pub judges: Option<&'static [&'static str]>,
 }
 
-/// The drawn parameters of one run.
+/// The parameters of one run. Field names are part of the case file format.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Options {
     pub(crate) generator: Generator,
     pub(crate) layout: Layout,
     #[serde(skip)]
     pub(crate) language: Language,
-    /// Follows from the layout.
+    /// Derived from `layout`.
     #[serde(skip, default = "nowhere")]
     pub(crate) topology: Arc<Topology>,
     #[serde(skip)]
@@ -187,7 +186,7 @@ pub struct Options {
     pub(crate) slow: u64,
     pub(crate) base: u64,
     pub(crate) sync: u64,
-    /// Chance per thousand sends that the coordination dies.
+    /// Probability per thousand sends that the coordination is killed.
     pub(crate) death_permille: u64,
     pub(crate) crashes: u32,
     pub(crate) has_permanent_loss: bool,
@@ -203,57 +202,57 @@ pub struct Options {
     pub(crate) is_elided: bool,
     pub(crate) is_evicted: bool,
     pub(crate) is_thrifty: bool,
-    /// Reads of one key leave no record.
+    /// Whether single-key reads are ephemeral, meaning not journaled.
     #[serde(default)]
     pub(crate) is_ephemeral: bool,
-    /// Where it saves a vote, coordinators vote first.
+    /// Whether the coordinator's replica votes first when that shrinks the fast quorum.
     #[serde(default)]
     pub(crate) is_privileged: bool,
-    /// And tell their dependencies where it saves another.
+    /// Whether the coordinator also sends its dependencies when that shrinks the quorum further.
     #[serde(default)]
     pub(crate) counts_deps: bool,
-    /// Transactions are given up for a backlog of two or three.
+    /// Whether load shedding starts at a backlog of two or three transactions.
     #[serde(default)]
     pub(crate) sheds: bool,
-    /// Who was late with his last vote is not waited for.
+    /// Whether coordinators skip waiting for a replica whose last vote was late.
     #[serde(default)]
     pub(crate) spares_laggards: bool,
-    /// Transactions a coordinator has under way at one key; 0 is no bound.
+    /// A coordinator's limit on transactions in flight per key; 0 means unlimited.
     #[serde(default)]
     pub(crate) key_in_flight_max: usize,
-    /// Transactions a coordinator has under way in all; 0 is no bound.
+    /// A coordinator's limit on all transactions in flight; 0 means unlimited.
     #[serde(default)]
     pub(crate) under_way_max: usize,
-    /// Ticks after which the past is settled.
+    /// Ticks by which the garbage-collection watermark trails the clock.
     pub(crate) lag: u64,
-    /// Ticks of a period in which replicas compare.
+    /// Length in ticks of the periods whose transaction digests replicas compare.
     pub(crate) period: u64,
-    /// Chance in percent that a log is compacted when it could be.
+    /// Probability in percent of compacting a journal at each sync point.
     pub(crate) compact_percent: u32,
-    /// Transactions a coordinator asks around about at once.
+    /// A coordinator's limit on concurrent status inquiries.
     pub(crate) inquiries_max: usize,
     pub(crate) is_eager: bool,
     pub(crate) lag_percent: u32,
     pub(crate) is_cut: bool,
     pub(crate) island: NodeSet,
-    /// In a duel every recovery hears a bare quorum, not one side.
+    /// In a `Duel`, whether each recovery reaches a minimal quorum instead of one side of the partition.
     pub(crate) hears_bare_quorum: bool,
-    /// Ticks between an answer and the next transaction, at most.
+    /// Maximum client think time, in ticks.
     pub(crate) pause: u64,
     pub(crate) storm: Storm,
 }
 
-/// The topology of options that have not been placed yet.
+/// Placeholder topology for deserialised options, replaced by `placed`.
 fn nowhere() -> Arc<Topology> {
     Arc::new(Layout::Three.topology())
 }
 
 impl Options {
-    /// Everything a run of `seed` is made of.
+    /// Generates all parameters for `seed`.
     pub(crate) fn of_seed(seed: u64, overrides: &Overrides) -> Self {
         let options = Self::draw(&mut stream(seed, 1), overrides).with_language(&mut stream(seed, 7), overrides);
         let options = options.with_past(&mut stream(seed, 8)).with_rot(&mut stream(seed, 11));
-        // what hunts for mistakes of recoveries needs every record
+        // Island generators target recovery, so they disable ephemeral reads and other ways to avoid conflicts.
         let is_open = !options.generator.has_island();
         let is_ephemeral = is_open && stream(seed, 12).percent(60);
         let spares_laggards = is_open && stream(seed, 13).percent(60);
@@ -266,19 +265,19 @@ impl Options {
         Self { is_ephemeral, spares_laggards, is_privileged, counts_deps, sheds, ..options }
     }
 
-    /// Whether recoveries end what is still under way: they do not ask whether somebody is at work on it, and a privileged coordinator that
-    /// has promised one of them cannot go on. No real node does that, so that nobody is promised an answer here.
+    /// Whether recovery can starve active transactions, in which case liveness is not checked. Eager recovery, which
+    /// real nodes never use, preempts a privileged coordinator that is still working.
     pub(crate) fn overtakes_the_living(&self) -> bool {
         self.is_eager && self.is_privileged
     }
 
-    /// With the topology of its layout, which no file carries.
+    /// Restores the topology from the layout, because case files do not store it.
     pub(crate) fn placed(mut self) -> Self {
         self.topology = Arc::new(self.layout.topology());
         self
     }
 
-    /// Draws a run.
+    /// Generates the base parameters of a run.
     pub fn draw(rng: &mut Rng, overrides: &Overrides) -> Self {
         let drawn = match rng.below(100) {
             0..36 => Generator::Island,
@@ -290,7 +289,7 @@ impl Options {
         };
         let generator = overrides.generator.unwrap_or(drawn);
         let layout = Layout::DRAWN[rng.index(Layout::DRAWN.len())];
-        // recovery shows little at three replicas: an island run is at five more often than not
+        // Three replicas exercise few recovery branches, so bias island runs towards five.
         let layout = if generator.has_island() && rng.percent(40) { Layout::Five } else { layout };
         let layout = overrides.layout.unwrap_or(layout);
         let mut options = Self::swarm(rng, generator, layout);
@@ -313,7 +312,7 @@ impl Options {
         options
     }
 
-    /// How soon and how often the past is settled, from a stream of its own.
+    /// Generates the garbage-collection parameters from a separate random stream.
     pub(crate) fn with_past(mut self, rng: &mut Rng) -> Self {
         if self.generator == Generator::Lagging {
             (self.lag, self.period, self.compact_percent) = (0, 1, 100);
@@ -334,7 +333,7 @@ impl Options {
         self
     }
 
-    /// Gives the clients their language, from a stream of its own: everything else is drawn without it.
+    /// Chooses the workload from a separate random stream, so that the choice does not affect other parameters.
     pub(crate) fn with_language(mut self, rng: &mut Rng, overrides: &Overrides) -> Self {
         let is_drawn = rng.percent(CQL_PERCENT);
         let is_of_language = overrides.mutant.is_some_and(Mutant::is_of_language);
@@ -355,7 +354,7 @@ impl Options {
         let death_permille = if has(rng, 70) { 5 + rng.below(60) } else { 0 };
         let crashes = if has(rng, 50) { 1 + rng.below(4) as u32 } else { 0 };
         let span = if rng.percent(50) { 4 } else { 11 };
-        // now and then a run with many transactions a key
+        // Occasionally generate a long run with many transactions per key.
         let is_long = matches!(generator, Generator::Swarm | Generator::Storm) && rng.percent(8);
         Self {
             generator,
@@ -450,7 +449,7 @@ impl Options {
         self.multi_percent = if is_two { 70 } else { 30 };
         self.fault_end = 300 + rng.below(400);
         self.is_eager = rng.percent(80);
-        // everything that spares messages or dependencies also hides mistakes: seldom here
+        // Optimisations that omit messages or dependencies can mask recovery bugs, so enable them rarely.
         self.is_elided = rng.percent(25);
         self.is_thrifty = rng.percent(25);
         self.is_fast = rng.percent(97);
@@ -464,7 +463,7 @@ impl Options {
         self.fault_end = 600 + rng.below(600);
     }
 
-    /// Only the readers learn the stable dependencies, so an orphan's decision lives at a minority.
+    /// Sends Stable only to the readers, so that only a minority knows the decision when the coordinator fails.
     fn make_orphan(&mut self, rng: &mut Rng) {
         (self.keys, self.read_percent, self.is_thrifty, self.is_elided) = (1, 0, true, false);
         self.is_medium = rng.percent(50);
@@ -472,7 +471,7 @@ impl Options {
         self.client_count = self.txn_count;
     }
 
-    /// Every class of faults is on or off; a rate that belongs to one that is off is zero.
+    /// Generates a fault plan and sets the rates of disabled fault classes to zero.
     fn make_storm(&mut self, rng: &mut Rng) {
         self.fault_end = 400 + rng.below(4000);
         self.storm = Storm::draw(rng, &self.node_ids(), self.fault_end);
@@ -482,15 +481,15 @@ impl Options {
         self.slow_percent = rate(FaultClass::Delay, 5 + rng.below(35) as u32);
         self.lag_percent = rate(FaultClass::Laggards, [30, 60, 90][rng.index(3)]);
         self.death_permille = u64::from(rate(FaultClass::DeadCoordinations, 5 + rng.below(60) as u32));
-        // crashes are planned, and clocks are set there
+        // The fault plan already covers crashes and clock skew.
         (self.crashes, self.has_permanent_loss, self.skew) = (0, false, 0);
         self.expire = 1 << 40;
         self.is_evicted = self.is_evicted && !self.storm.has(FaultClass::Eviction);
-        // so that clients are at work while the faults last
+        // Spread the transactions over the whole fault period.
         self.pause = 2 * self.fault_end * u64::from(self.client_count) / u64::from(self.txn_count);
     }
 
-    /// Many transactions on few keys, so that the slow one always has a past to catch up with.
+    /// Uses many transactions on few keys, so that the slow replica always has a backlog.
     fn make_lagging(&mut self, rng: &mut Rng) {
         (self.txn_count, self.client_count) = (150 + rng.below(150) as u32, 8);
         (self.is_elided, self.is_evicted, self.has_permanent_loss, self.expire) = (true, true, false, 1 << 40);
@@ -508,7 +507,7 @@ impl Options {
         self.generator.has_island()
     }
 
-    /// Where the keys lie: the lower two in the first shard where there are two, and apart in their stores.
+    /// Returns a key's token. With two shards, keys 0 and 1 are in the first. Tokens are spread across the stores.
     pub(crate) fn token_of(&self, key: u32) -> Token {
         let quarter = 1i64 << 62;
         match key {

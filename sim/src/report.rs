@@ -1,20 +1,20 @@
-//! What a run has to say.
+//! Results and statistics of simulator runs.
 
 use crate::faults::FaultClass;
 use protocol::{Note, Path, RecoveryBranch};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// A checker has found something.
+/// A failed check.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Violation {
-    /// The checker, by its name in reliability.md 4.6.
+    /// The checker's code, as defined in `docs/correctness.md`.
     pub checker: &'static str,
-    /// One sentence.
+    /// Description of the violation.
     pub verdict: String,
 }
 
-/// How often something happened.
+/// Event counts by name.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Counters(BTreeMap<String, u64>);
 
@@ -29,7 +29,7 @@ impl Counters {
         self.add(&name, 1);
     }
 
-    /// Counts `count` of `name`.
+    /// Adds `count` to the counter `name`.
     pub fn add(&mut self, name: &str, count: u64) {
         if let Some(so_far) = self.0.get_mut(name) {
             *so_far += count;
@@ -38,12 +38,13 @@ impl Counters {
         }
     }
 
-    /// How often `name` happened.
+    /// Returns the value of the counter `name`.
     pub fn get(&self, name: &str) -> u64 {
         self.0.get(name).copied().unwrap_or(0)
     }
 
-    /// The paths, recovery branches, classes of faults, blind writes, range reads, refusals for a backlog and events of the replay oracle that never happened.
+    /// Returns the coverage counters that are still zero: paths, recovery branches, fault classes, blind writes, range
+    /// reads, load shedding and CQL oracle events.
     pub fn missing(&self) -> Vec<String> {
         let paths = [Path::Ephemeral, Path::Fast, Path::Medium, Path::Slow].map(|path| format!("path {}", path.name()));
         let branches = RecoveryBranch::ALL.map(|branch| format!("recovery {branch:?}"));
@@ -77,48 +78,48 @@ impl fmt::Display for Counters {
     }
 }
 
-/// One seed's run.
+/// The result of running one seed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SeedReport {
     /// The seed.
     pub seed: u64,
-    /// Events taken from the queue.
+    /// Number of events processed.
     pub events: u64,
-    /// Transactions begun.
+    /// Number of transactions started.
     pub txns: u64,
-    /// Of everything that happened, with its time.
+    /// Hash of all message deliveries and their times.
     pub trace_hash: u64,
-    /// Of what happened in which order, without times.
+    /// Hash of the order of message deliveries, without their times.
     pub shape_hash: u64,
-    /// Ticks from the healing of a quorum until it was at rest, if the run had such a phase.
+    /// Ticks from healing a majority until it was quiescent, if the run had that phase.
     pub rest: Option<u64>,
-    /// What happened how often.
+    /// Coverage counters.
     pub counters: Counters,
-    /// What was found.
+    /// The first violation, if any.
     pub violation: Option<Violation>,
 }
 
-/// Many seeds' runs.
+/// Aggregated results of many seeds.
 #[derive(Clone, Debug, Default)]
 pub struct Summary {
     /// Seeds run.
     pub seeds: u64,
-    /// Events taken from queues.
+    /// Number of events processed.
     pub events: u64,
-    /// Transactions begun.
+    /// Number of transactions started.
     pub txns: u64,
-    /// The most events of one seed.
+    /// The largest event count of any seed.
     pub events_max: u64,
-    /// What happened how often.
+    /// Coverage counters.
     pub counters: Counters,
-    /// Seeds on which something was found.
+    /// Failing seeds and their violations.
     pub failures: Vec<(u64, Violation)>,
     shapes: BTreeSet<u64>,
     rests: Vec<u64>,
 }
 
 impl Summary {
-    /// Takes in one seed.
+    /// Adds the result of one seed.
     pub fn take(&mut self, report: SeedReport) {
         self.seeds += 1;
         self.events += report.events;
@@ -132,7 +133,7 @@ impl Summary {
         }
     }
 
-    /// Takes in another summary.
+    /// Adds the results of `other`.
     pub fn merge(&mut self, other: Self) {
         self.seeds += other.seeds;
         self.events += other.events;
@@ -144,7 +145,7 @@ impl Summary {
         self.failures.extend(other.failures);
     }
 
-    /// Ticks from the healing of a quorum until it was at rest: in the middle, for 99 of 100 seeds, and at most.
+    /// Returns the median, p99 and maximum ticks from healing a majority until it was quiescent.
     pub fn rests(&self) -> Option<[u64; 3]> {
         let mut rests = self.rests.clone();
         rests.sort_unstable();

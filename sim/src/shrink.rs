@@ -1,12 +1,12 @@
-//! Cutting a failing case down: whole kinds of decisions, then clients and their operations, then single decisions.
+//! Shrinks a failing case by removing whole kinds of decisions, then client operations, then individual decisions.
 //!
-//! *Source*: reliability.md 3.10; Zeller and Hildebrandt, "Simplifying and isolating failure-inducing input".
+//! This is delta debugging; see Zeller and Hildebrandt, "Simplifying and isolating failure-inducing input".
 
 use crate::case::Case;
 use crate::options::Options;
 use std::collections::BTreeSet;
 
-/// Simpler parameters, each taken if the case still fails with it.
+/// Parameter simplifications. Each is kept if the case still fails.
 const SIMPLER: [fn(&mut Options); 15] = [
     |options| options.store_count = 1,
     |options| options.storm.clocks.clear(),
@@ -25,7 +25,7 @@ const SIMPLER: [fn(&mut Options); 15] = [
     |options| options.expire = 1 << 40,
 ];
 
-/// The smallest case found that fails at the same checker; stops early once `goes_on` says no.
+/// Returns the smallest case found that fails the same checker. Stops early when `goes_on` returns false.
 pub fn shrink(case: Case, goes_on: &mut dyn FnMut() -> bool) -> Case {
     let mut best = case;
     for kind in kinds(&best) {
@@ -48,7 +48,7 @@ pub fn shrink(case: Case, goes_on: &mut dyn FnMut() -> bool) -> Case {
     best
 }
 
-/// What a decision is about: the first word, or the verb of a message.
+/// Returns a decision's kind: the message type for a message, otherwise the first word of its name.
 fn kind_of(name: &str) -> &str {
     let mut words = name.split(' ');
     let first = words.next().unwrap_or("");
@@ -59,7 +59,7 @@ fn kinds(case: &Case) -> BTreeSet<String> {
     case.decisions.keys().map(|name| kind_of(name).to_owned()).collect()
 }
 
-/// Keeps the change if the case still fails with it; whether it has.
+/// Applies `change` if the case still fails with it. Returns whether it was applied.
 fn attempt(best: &mut Case, goes_on: &mut dyn FnMut() -> bool, change: impl FnOnce(&mut Case)) -> bool {
     let mut next = best.clone();
     change(&mut next);
@@ -70,7 +70,7 @@ fn attempt(best: &mut Case, goes_on: &mut dyn FnMut() -> bool, change: impl FnOn
     is_kept
 }
 
-/// Takes away ever smaller parts of the decisions that `which` names, until no single one can go.
+/// Removes chunks of the decisions selected by `which`, halving the chunk size down to one.
 fn minimise(best: &mut Case, goes_on: &mut dyn FnMut() -> bool, which: impl Fn(&str) -> bool) {
     let mut names: Vec<String> = best.decisions.keys().filter(|name| which(name)).cloned().collect();
     let mut size = names.len().div_ceil(2);

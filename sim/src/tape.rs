@@ -1,10 +1,11 @@
-//! What chance decided in a run, by name, so that the run can be had again without a generator, and with parts of it taken out.
+//! Records a run's random decisions by name, so that the run can be replayed and shrunk without its generator.
 //!
-//! A name says who decided about what, and how often before; what is not on a tape that plays takes its usual course.
+//! A name identifies the decision point and its occurrence. During replay, a missing entry takes its default value.
+//! Names are stored in case files and must stay stable.
 
 use std::collections::BTreeMap;
 
-/// Decisions by name; only those that differ from the usual course.
+/// Non-default decisions by name.
 pub(crate) type Entries = BTreeMap<String, Vec<u64>>;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -15,22 +16,22 @@ enum Mode {
     Playing,
 }
 
-/// A tape that records, plays, or does neither.
+/// A decision log that is recording, replaying or disabled.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Tape {
     mode: Mode,
     entries: Entries,
-    /// How often each name came up.
+    /// Number of occurrences of each name so far.
     seen: BTreeMap<String, u32>,
 }
 
 impl Tape {
-    /// An empty tape that takes down what is decided.
+    /// Returns an empty tape in recording mode.
     pub(crate) fn recording() -> Self {
         Self { mode: Mode::Recording, ..Self::default() }
     }
 
-    /// Decides as `entries` say.
+    /// Returns a tape that replays `entries`.
     pub(crate) fn playing(entries: Entries) -> Self {
         Self { mode: Mode::Playing, entries, ..Self::default() }
     }
@@ -43,7 +44,7 @@ impl Tape {
         self.entries
     }
 
-    /// What `draw` decides, or the tape if it plays.
+    /// Returns the result of `draw`, or during replay the recorded value, which defaults to `usual`.
     pub(crate) fn decide(
         &mut self,
         name: impl FnOnce() -> String,
@@ -64,7 +65,7 @@ impl Tape {
         decided
     }
 
-    /// The same for one number.
+    /// Like [`Tape::decide`], for a single number.
     pub(crate) fn number(&mut self, name: impl FnOnce() -> String, usual: u64, draw: impl FnOnce() -> u64) -> u64 {
         if self.mode == Mode::Off {
             return draw();
@@ -72,7 +73,7 @@ impl Tape {
         self.decide(name, &[usual], || vec![draw()]).first().copied().unwrap_or(usual)
     }
 
-    /// Whether something that was planned takes place: unless it was taken off the tape.
+    /// Whether a planned event occurs. False only during the replay of a tape that lacks the event.
     pub(crate) fn keeps(&mut self, name: impl FnOnce() -> String) -> bool {
         self.number(name, 0, || 1) == 1
     }
@@ -83,12 +84,12 @@ impl Tape {
         if *count == 1 { name } else { format!("{name} #{count}") }
     }
 
-    /// The entry called `name`, whatever came before.
+    /// Looks up an entry by its exact name, without counting an occurrence.
     pub(crate) fn get(&self, name: &str) -> Option<&[u64]> {
         self.entries.get(name).map(Vec::as_slice)
     }
 
-    /// Takes `entry` down under exactly this name.
+    /// Records `entry` under its exact name, without an occurrence suffix.
     pub(crate) fn put(&mut self, name: impl FnOnce() -> String, entry: impl FnOnce() -> Vec<u64>) {
         if self.mode == Mode::Recording {
             self.entries.insert(name(), entry());

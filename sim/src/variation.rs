@@ -1,12 +1,12 @@
-//! Runs close to a known one: the same seed, with some of what chance decided in it left to its usual course.
+//! Variations of a seed's schedule, made by resetting a random subset of its decisions to their defaults.
 //!
-//! What a seed reaches once in thousands of runs, many of its variations reach too, each in a way of its own.
+//! If a seed reaches a rare state, many of its variations reach that state by different schedules.
 
 use crate::options::{Options, Overrides};
 use crate::tape::Tape;
 use crate::world::{World, stream};
 
-/// The world of the `number`th variation of `seed`, before anything has happened in it.
+/// Returns the initial state of variation `number` of `seed`.
 pub(crate) fn world<'a>(
     seed: u64,
     number: u32,

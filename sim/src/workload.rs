@@ -1,4 +1,4 @@
-//! Clients: each begins its next transaction when the last one is answered, or when it has waited long enough.
+//! Simulated clients. Each starts its next transaction when the previous one is answered or times out.
 
 use crate::checker::{History, Observed, Op, Outcome, Read, Rng};
 use crate::cql::Sent;
@@ -18,7 +18,7 @@ pub(crate) struct Begun {
 }
 
 struct Client {
-    /// The transaction it waits for.
+    /// The operation whose response the client is waiting for.
     waits_for: Option<u32>,
     generation: u32,
 }
@@ -31,11 +31,12 @@ pub(crate) struct Workload {
     /// What was sent with each operation, if it is CQL.
     pub(crate) sent: Vec<Sent>,
     left: u32,
-    /// Keys touched, read and appended to by the last transaction on lists.
+    /// Bit sets of the keys accessed, read and appended to by the last list-append transaction.
     last: Option<[u8; 3]>,
 }
 
-/// A client's read of one key leaves no record; one of a script or at the end does, so that it brings every replica up to date.
+/// Makes a client's single-key read ephemeral, if enabled. Scripted and final reads stay full transactions, so that
+/// they bring every replica up to date.
 fn without_record(options: &Options, client: u32, kind: TxnKind, key_count: usize) -> TxnKind {
     let is_ephemeral = options.is_ephemeral && client != u32::MAX && kind == TxnKind::Read && key_count == 1;
     if is_ephemeral { TxnKind::EphemeralRead } else { kind }
@@ -51,19 +52,19 @@ impl Workload {
         self.clients.len() as u32
     }
 
-    /// Whether `client` is still where it was when its timer `generation` was set.
+    /// Whether a timer set in `generation` is still valid for `client` and transactions remain to be started.
     pub(crate) fn is_current(&self, client: u32, generation: u32) -> bool {
         self.left > 0 && self.clients[client as usize].generation == generation
     }
 
-    /// Moves `client` on and names its new generation.
+    /// Invalidates the client's pending timers and returns its new generation.
     pub(crate) fn advance(&mut self, client: u32) -> u32 {
         let client = &mut self.clients[client as usize];
         client.generation += 1;
         client.generation
     }
 
-    /// Ticks until a client that waits for an answer stops waiting.
+    /// Returns a random client timeout, in ticks.
     pub(crate) fn patience(&mut self) -> u64 {
         200 + self.rng.below(600)
     }
@@ -73,14 +74,14 @@ impl Workload {
         if self.rng.percent(70) { 1 } else { self.rng.below(options.pause) }
     }
 
-    /// One of `nodes`.
+    /// Picks a random node.
     pub(crate) fn pick(&mut self, nodes: &[NodeId]) -> NodeId {
         nodes[self.rng.index(nodes.len())]
     }
 
-    /// The next transaction of `client`, sent at event number `event`.
+    /// Generates the next transaction of `client`, invoked at event number `event`.
     ///
-    /// *Errors*: the language refuses what it must accept, or accepts what it must refuse.
+    /// *Errors*: the CQL layer rejected a valid statement or accepted an invalid one.
     pub(crate) fn begin(
         &mut self,
         options: &Options,
@@ -98,17 +99,18 @@ impl Workload {
         }
     }
 
-    /// Where chance stands before a transaction is drawn.
+    /// Returns the state of the random number generator.
     pub(crate) fn chance(&self) -> [u64; 4] {
         self.rng.state()
     }
 
-    /// What the last transaction does, for a tape: the keys it touches, reads and appends to, or the chance that gives its CQL.
+    /// Encodes the last transaction for the tape: its key sets for list-append, or the generator state that produced
+    /// its CQL.
     pub(crate) fn last(&self, drawn_from: [u64; 4]) -> Vec<u64> {
         self.last.map_or_else(|| drawn_from.to_vec(), |keys| keys.map(u64::from).to_vec())
     }
 
-    /// Begins what [`Workload::last`] has told.
+    /// Starts a transaction encoded by [`Workload::last`].
     pub(crate) fn begin_again(
         &mut self,
         options: &Options,
@@ -148,12 +150,12 @@ impl Workload {
         self.enter(options, client, event, keys, reads, appends)
     }
 
-    /// A transaction that does what a script says.
+    /// Starts a transaction with the key sets given by a script.
     pub(crate) fn scripted(&mut self, options: &Options, event: u64, reads: u8, appends: u8) -> Begun {
         self.enter(options, u32::MAX, event, reads | appends, reads, appends)
     }
 
-    /// A transaction that reads `key`, for the end of the run.
+    /// Starts the final read of `key`.
     pub(crate) fn closing_read(&mut self, options: &Options, key: u32, event: u64) -> Begun {
         if let Language::Cql(cql) = &options.language {
             let (sent, bound) = cql.closing_read(key as usize);
@@ -184,7 +186,7 @@ impl Workload {
         }
     }
 
-    /// Opens the record of an operation; its number.
+    /// Adds an operation to the history and returns its number.
     fn note(&mut self, client: u32, event: u64, appends: Vec<u32>) -> u32 {
         let number = self.ops.len() as u32;
         self.ops.push(Op {
@@ -207,7 +209,7 @@ impl Workload {
         (0..8).filter(|key| keys >> key & 1 == 1).nth(nth).unwrap_or(0)
     }
 
-    /// Takes in an answer at event number `event`; gives the client to move on, if one waited for it.
+    /// Records a response at event number `event`. Returns the client if it was still waiting for it.
     pub(crate) fn answered(&mut self, request: RequestId, outcome: &ClientOutcome, event: u64) -> Option<u32> {
         let number = request.0 as u32;
         let op = &mut self.ops[number as usize];
@@ -232,7 +234,7 @@ impl Workload {
         Some(client)
     }
 
-    /// Whether somebody was told that he has written `key`.
+    /// Whether any append to `key` has been acknowledged.
     pub(crate) fn is_written(&self, key: u32) -> bool {
         self.ops.iter().any(|op| op.outcome == Outcome::Ok && op.appends.contains(&key))
     }

@@ -1,4 +1,4 @@
-//! What a judge answers when a history cannot be explained.
+//! The anomalies that the history checkers report.
 
 use std::fmt;
 
@@ -27,12 +27,12 @@ impl EdgeKind {
     }
 }
 
-/// Name of a cycle by its dependency edges, worst first.
+/// Adya's classification of a dependency cycle, most severe first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum CycleKind {
-    /// Writes only.
+    /// Only write-write edges.
     G0,
-    /// Writes and reads of them.
+    /// Write-read edges and possibly write-write edges, but no anti-dependency.
     G1c,
     /// Exactly one anti-dependency.
     GSingle,
@@ -44,9 +44,9 @@ pub enum CycleKind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Class {
-    /// The history itself is broken: a fault of the harness, not of the store.
+    /// The history is invalid, which indicates a bug in the test harness rather than the database.
     Malformed,
-    /// A read is no prefix of the final list.
+    /// A read is not a prefix of the final list.
     IncompatibleOrder,
     /// An append took effect twice.
     DuplicateWrite,
@@ -60,11 +60,11 @@ pub enum Class {
     LostWrite,
     /// An operation of unknown outcome took effect on some of its keys only.
     TornTransaction,
-    /// An operation read a list and appended to a later one.
+    /// An operation read a list, but its append does not directly follow the elements that it read.
     LostUpdate,
-    /// One key went backwards in real time.
+    /// The accesses to one key are not linearizable.
     KeyOrder,
-    /// Operations that each must precede the next, in a circle; `realtime` if the circle needs the clock.
+    /// A dependency cycle. `realtime` is set if the cycle includes a real-time edge.
     Cycle { kind: CycleKind, realtime: bool },
 }
 
@@ -106,16 +106,16 @@ impl fmt::Display for Class {
     }
 }
 
-/// A history that no order explains.
+/// Evidence that a history has no valid serial order.
 ///
-/// *Shape*: `ops` are operation ids; for a cycle in its order, each preceding the next and the last the first, and
-/// `edges[i]` leads from `ops[i]`. `edges` is empty for every other class.
+/// `ops` holds operation ids. For a cycle they are in cycle order and `edges[i]` starts at `ops[i]`. For other classes
+/// `edges` is empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Anomaly {
     pub class: Class,
     pub ops: Vec<u32>,
     pub edges: Vec<EdgeKind>,
-    /// One sentence: what, where, which lists.
+    /// Human-readable description.
     pub text: String,
 }
 

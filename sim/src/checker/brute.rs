@@ -1,14 +1,15 @@
-//! The slow obvious judge: try every order of every admissible set of operations. Shares no reasoning with the fast one.
+//! A brute-force reference checker that tries every order of operations. It shares no logic with the graph-based
+//! checker.
 
 use super::history::{History, Observed, Op, Outcome, prefix_hash};
 
-/// Most operations the search takes; it remembers one bit per set of operations.
+/// Maximum history size. The search stores one bit per subset of operations.
 pub const BRUTE_OPS_MAX: usize = 16;
 
-/// Whether some order of all `Ok` and any `Unknown` operations, each after those known done before its invocation, gives
-/// every `Ok` read and ends in the final lists.
+/// Returns whether a serial order of all `Ok` and some `Unknown` operations respects real time and produces every `Ok`
+/// read and the final lists.
 ///
-/// *Shape*: `None` if the history has more than [`BRUTE_OPS_MAX`] operations.
+/// Returns `None` if the history has more than [`BRUTE_OPS_MAX`] operations.
 pub fn brute_force(history: &History) -> Option<bool> {
     if history.ops.len() > BRUTE_OPS_MAX {
         return None;
@@ -43,7 +44,7 @@ fn done_before(ops: &[Op], later: &Op) -> u32 {
 
 struct Search<'h> {
     ops: &'h [Op],
-    /// Per op the set that the clock puts before it.
+    /// For each operation, the bit set of operations that completed before it was invoked.
     before: Vec<u32>,
     required: u32,
     allowed: u32,
@@ -51,7 +52,7 @@ struct Search<'h> {
     /// Current and final list by position in `keys`.
     lists: Vec<Vec<u32>>,
     goals: Vec<&'h [u32]>,
-    /// Sets already found hopeless. A set decides the lists, since lists only grow along their goals.
+    /// Subsets already explored. A subset determines the lists, because each list must be a prefix of its final value.
     tried: Vec<u64>,
 }
 
@@ -122,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn the_clock_orders_two_appends() {
+    fn real_time_orders_two_appends() {
         let ops = vec![op(1, (1, 2), Outcome::Ok, &[5]), op(2, (3, 4), Outcome::Ok, &[5])];
         let mut history = History { ops, finals: [(5, vec![1, 2])].into() };
         assert_eq!(brute_force(&history), Some(true));

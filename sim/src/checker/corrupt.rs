@@ -1,14 +1,14 @@
-//! One edit to a history, to see whether a judge notices. The edited history may still be correct: only a judge can tell.
+//! Random edits to a history, for testing the checkers. An edited history may still be serializable.
 
 use super::history::{History, Observed, Outcome, prefix_hash};
 use super::rng::Rng;
 
-/// An id that no generated operation bears.
+/// An id that no generated operation uses.
 const STRANGER: u32 = u32::MAX - 1;
 
-/// Edits `history` in one place; false if the kind drawn found nothing to edit and the history is as before.
+/// Applies one random edit. Returns false, leaving `history` unchanged, if the chosen edit is not applicable.
 ///
-/// *Shape*: never makes a history malformed, so that the verdict is about the store and not about the harness.
+/// The result is always well formed, so any anomaly in it is a consistency violation.
 pub fn corrupt(history: &mut History, rng: &mut Rng) -> bool {
     match rng.below(12) {
         0 => swap_in_final(history, rng),
@@ -35,7 +35,7 @@ fn draw_list<'h>(history: &'h mut History, len_min: usize, rng: &mut Rng) -> Opt
     history.finals.get_mut(&key)
 }
 
-/// Positions of a read: the op, and the read within it.
+/// Picks a random read and returns its operation index and read index.
 fn draw_read(history: &History, rng: &mut Rng) -> Option<(usize, usize)> {
     let ops = history.ops.iter().enumerate();
     let reads: Vec<(usize, usize)> = ops.flat_map(|(i, op)| (0..op.reads.len()).map(move |j| (i, j))).collect();
@@ -65,7 +65,7 @@ fn insert_into_final(history: &mut History, rng: &mut Rng) -> bool {
     true
 }
 
-/// Makes a read see something that is rarely a prefix.
+/// Changes a read's result so that it is unlikely to be a prefix of the final list.
 fn distort_read(history: &mut History, rng: &mut Rng) -> bool {
     let Some((op, read)) = draw_read(history, rng) else { return false };
     match &mut history.ops[op].reads[read].list {
@@ -118,7 +118,7 @@ fn shrink_interval(history: &mut History, rng: &mut Rng) -> bool {
     true
 }
 
-/// Shifts all later events by one, so that the two events of op `at`, both at `moved`, are apart again.
+/// Shifts later events by one, so that the invocation and completion of operation `at` get distinct times.
 fn make_room(history: &mut History, at: usize, moved: u64) {
     for (position, op) in history.ops.iter_mut().enumerate() {
         op.invoke += u64::from(op.invoke > moved);
@@ -126,7 +126,7 @@ fn make_room(history: &mut History, at: usize, moved: u64) {
     }
 }
 
-/// Adds a key to what an operation appended to, or takes one away.
+/// Adds a key to an operation's appends, or removes one.
 fn change_appends(history: &mut History, rng: &mut Rng) -> bool {
     let Some(key) = draw_key(history, 0, rng) else { return false };
     let at = rng.index(history.ops.len());
@@ -138,7 +138,7 @@ fn change_appends(history: &mut History, rng: &mut Rng) -> bool {
     true
 }
 
-/// Moves a read to another version of its key: the most fertile ground for cycles.
+/// Makes a read return another version of its key. This edit is the most likely to create a cycle.
 fn shift_read(history: &mut History, rng: &mut Rng) -> bool {
     let Some((op, read)) = draw_read(history, rng) else { return false };
     let read = &mut history.ops[op].reads[read];
@@ -151,7 +151,7 @@ fn shift_read(history: &mut History, rng: &mut Rng) -> bool {
     true
 }
 
-/// Swaps two appends of a key for every reader alike, as if the key had been ordered differently from the others.
+/// Swaps two appends in a key's final list and in all reads of it, as if that key had used a different order.
 fn reorder_key(history: &mut History, rng: &mut Rng) -> bool {
     let Some(key) = draw_key(history, 2, rng) else { return false };
     let Some(list) = history.finals.get_mut(&key) else { return false };
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_history_offers_nothing_to_edit_but_lists() {
+    fn empty_history_is_not_edited() {
         for seed in 0..100 {
             let mut history = History::default();
             assert!(!corrupt(&mut history, &mut Rng::from_seed(seed)));

@@ -1,9 +1,8 @@
-//! The shortest circle of operations inside the components Tarjan found.
+//! Finds the shortest dependency cycle within the strongly connected components.
 //!
-//! Circles are mostly tiny and components may be huge, so the search deepens: all circles of two operations, of three, and
-//! so on, each from every operation and only along dependencies. The clock is needed at most once, to close a circle: had
-//! a shortest circle two edges of the clock, `a` done before `b` begins and `c` done before `d` begins, then `a` would be
-//! done before `d` begins or `c` before `b` begins, and that edge would cut the circle short.
+//! Cycles are usually short and components can be huge, so the search uses iterative deepening from every operation,
+//! following only data dependencies. A shortest cycle has at most one real-time edge, which the search uses to close
+//! it: two real-time edges `a -> b` and `c -> d` imply `a -> d` or `c -> b`, and either would give a shorter cycle.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -12,27 +11,27 @@ use super::anomaly::EdgeKind;
 use super::graph::Graph;
 use super::history::Op;
 
-/// Edges looked at, plus this many times all edges, before any circle is good enough.
+/// After visiting `EDGES_MAX + EDGES_FACTOR * edge_count` edges, the search accepts any cycle.
 const EDGES_MAX: usize = 2_000_000;
 const EDGES_FACTOR: usize = 4;
 const NOWHERE: u32 = u32::MAX;
 
-/// Operations, then of these as few as possible by the clock, by anti-dependency, by read. Compared in this order, so of
-/// equally short circles the worst one is reported.
+/// Numbers of operations, real-time edges, anti-dependencies and write-read edges. Lexicographic order prefers the most
+/// severe of equally short cycles.
 type Cost = [u32; 4];
 const UNREACHED: Cost = [u32::MAX; 4];
 const BY_CLOCK: Cost = [1, 1, 0, 0];
 
-/// One edge of a circle; a way through auxiliary nodes is one `Realtime` step.
+/// One edge of a cycle. A path through auxiliary nodes counts as one `Realtime` step.
 #[derive(Clone, Copy)]
 pub(crate) struct Step {
     pub(crate) from: u32,
     pub(crate) kind: EdgeKind,
 }
 
-/// A shortest circle in `components`, each of which must hold one and, if `realtime`, none without the clock.
+/// Returns a shortest cycle, or any cycle if the search budget runs out.
 ///
-/// *Shape*: shortest unless the search grew too long; then it is some circle.
+/// Each component must contain a cycle. If `realtime` is set, every cycle must include a real-time edge.
 pub(crate) fn shortest_cycle(ops: &[Op], graph: &Graph, components: &[Vec<u32>], realtime: bool) -> Vec<Step> {
     let mut search = Search::new(ops, graph, components, realtime);
     let starts: Vec<u32> = components.iter().flatten().copied().filter(|&node| graph.is_op(node)).collect();
@@ -52,11 +51,11 @@ pub(crate) fn shortest_cycle(ops: &[Op], graph: &Graph, components: &[Vec<u32>],
     if search.best.is_empty() {
         search.follow_clock = realtime;
         search.bound = UNREACHED;
-        // Every operation of a component lies on some circle.
+        // Every operation in a component is on some cycle.
         starts.first().into_iter().for_each(|&start| search.try_start(start));
     }
     let mut steps = search.best;
-    // One circle, one telling: the operation invoked first leads, whichever one the search set out from.
+    // Start with the earliest invocation, so that a cycle is always reported in the same way.
     let first = (0..steps.len()).min_by_key(|&i| ops[steps[i].from as usize].invoke);
     steps.rotate_left(first.unwrap_or(0));
     steps
@@ -66,7 +65,7 @@ struct Search<'g> {
     ops: &'g [Op],
     graph: &'g Graph,
     realtime: bool,
-    /// Walk through auxiliary nodes too, instead of using the clock only to close the circle.
+    /// Whether to traverse auxiliary nodes, instead of using a real-time edge only to close the cycle.
     follow_clock: bool,
     /// Component of each node, `NOWHERE` for nodes outside all.
     component: Vec<u32>,
@@ -75,7 +74,7 @@ struct Search<'g> {
     touched: Vec<u32>,
     heap: BinaryHeap<Reverse<(Cost, u32)>>,
     edge_count: usize,
-    /// Only a cheaper circle is of interest.
+    /// Exclusive upper bound on the cost of cycles to consider.
     bound: Cost,
     best: Vec<Step>,
 }
@@ -105,13 +104,13 @@ impl<'g> Search<'g> {
         }
     }
 
-    /// Dijkstra from `start` back to itself, cut where it cannot stay below the bound.
+    /// Runs Dijkstra's algorithm from `start` back to itself, pruning paths that reach the bound.
     fn try_start(&mut self, start: u32) {
         for node in self.touched.drain(..) {
             self.cost[node as usize] = UNREACHED;
         }
         self.heap.clear();
-        // The start itself stays unreached, so that the way back to it is seen as any other.
+        // Leave `start` marked unreached, so that the path back to it is relaxed like any other.
         self.relax(start, [0; 4]);
         while let Some(Reverse((cost, node))) = self.heap.pop() {
             if node == start {
@@ -153,7 +152,8 @@ impl<'g> Search<'g> {
         }
     }
 
-    /// Takes the circle that leads from `start` to the last op of `steps`, or back to `start` if there is none.
+    /// Saves the best cycle by following parent links back to `start`. `steps` holds the closing real-time step, if
+    /// any.
     fn keep(&mut self, cost: Cost, start: u32, mut steps: Vec<Step>) {
         let mut node = steps.first().map_or(start, |step| step.from);
         loop {
@@ -172,7 +172,7 @@ impl<'g> Search<'g> {
     }
 }
 
-/// Auxiliary nodes are free to pass: the clock's edge is paid where it leaves an operation.
+/// A real-time edge is charged where it leaves an operation, so edges from auxiliary nodes cost nothing.
 fn step_cost(from_op: bool, kind: EdgeKind) -> Cost {
     match kind {
         EdgeKind::WriteWrite => [1, 0, 0, 0],

@@ -1,17 +1,17 @@
-//! Correct histories by chance: a sequential executor, with an interval of random width around each operation.
+//! Generates valid histories by executing random operations serially and giving each a random surrounding interval.
 
 use std::collections::BTreeMap;
 
 use super::history::{EMPTY_PREFIX_HASH, History, Observed, Op, Outcome, Read, extend_prefix_hash};
 use super::rng::Rng;
 
-/// Time between two operations of the executor; wide, so that intervals begin and end at many different moments.
+/// Time between serial execution points. It is large so that interval endpoints rarely coincide.
 const STRIDE: u64 = 1_000;
 
-/// What a generated history looks like.
+/// Parameters of a generated history.
 ///
-/// *Shape*: keys are `0..key_count`; each operation reads at most `reads_max` and appends to at most `appends_max` of them;
-/// an interval reaches over up to `overlap` operations to either side; a `compact_percent` of reads is recorded by hash.
+/// Keys are `0..key_count`. Each operation reads at most `reads_max` keys and appends to at most `appends_max`. Its
+/// interval spans up to `overlap` operations on each side. `compact_percent` of the reads are recorded as hashes.
 #[derive(Clone, Copy, Debug)]
 pub struct Shape {
     pub op_count: u32,
@@ -31,7 +31,7 @@ struct Register {
     hash: Option<u64>,
 }
 
-/// A strictly serializable history of the given shape; each operation is a client of its own.
+/// Generates a strictly serializable history in which each operation has its own client.
 pub fn generate(shape: &Shape, rng: &mut Rng) -> History {
     let mut registers = vec![Register::default(); shape.key_count as usize];
     let mut ops: Vec<Op> = (0..shape.op_count).map(|id| execute(id, shape, &mut registers, rng)).collect();
@@ -98,7 +98,8 @@ fn read(key: u32, register: &Register, compact: bool) -> Read {
 fn number_events(ops: &mut [Op], rng: &mut Rng) {
     let mut events: Vec<(u64, u32, usize, bool)> = Vec::with_capacity(2 * ops.len());
     for (position, op) in ops.iter().enumerate() {
-        // The second field shuffles events of the same moment; an operation's own two are at least 2 apart.
+        // The random second field breaks ties. An operation's own two events never tie, since they are at least 2
+        // apart.
         events.push((op.invoke, rng.next_u64() as u32, position, false));
         events.extend(op.complete.map(|at| (at, rng.next_u64() as u32, position, true)));
     }

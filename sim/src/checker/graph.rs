@@ -1,9 +1,9 @@
-//! Which operation must precede which, as a graph of linear size.
+//! The dependency graph of a history, in linear space.
 //!
-//! Nodes `0..op_count` are operations by their position in the history; behind them lies one auxiliary node per known
-//! completion, in time order. A chain through these auxiliary nodes carries the whole real-time order (quadratic in pairs)
-//! in three edges per operation: an op leads to the node of its own completion, each such node to the next, and the last
-//! one before an invocation to the op invoked.
+//! Nodes `0..op_count` are operations, by index in the history. They are followed by one auxiliary node per
+//! acknowledged completion, in time order. These encode the quadratic real-time order with three edges per operation:
+//! from the operation to its completion node, from that node to the next one, and to the operation from the last
+//! completion before its invocation.
 
 use super::anomaly::{Anomaly, EdgeKind};
 use super::history::{History, Op, Outcome};
@@ -25,7 +25,7 @@ pub(crate) struct Graph {
 }
 
 impl Graph {
-    /// *Errors*: a read that is no prefix of its list, or a lost update.
+    /// Builds the graph. Fails on a lost update or a read that is not a prefix of its final list.
     pub(crate) fn build(history: &History, lists: &Lists<'_>) -> Result<Self, Anomaly> {
         let mut edges = Vec::new();
         push_write_edges(lists, &mut edges);

@@ -1,19 +1,19 @@
-//! What the clients of one run did and saw, and the lists that were left at the end.
+//! The input of the checkers: the clients' operations and the final lists.
 
 use std::collections::BTreeMap;
 
-/// What a client knows of its operation.
+/// The outcome of an operation as observed by its client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// It took effect, exactly once.
+    /// The operation took effect exactly once.
     Ok,
-    /// It never took effect and never will.
+    /// The operation did not take effect and never will.
     NotApplied,
-    /// It may take effect at any moment after its invocation, or never.
+    /// The operation may take effect at any time after its invocation, or never.
     Unknown,
 }
 
-/// The list a read returned, whole or folded to its length and hash.
+/// The list that a read returned, either in full or as its length and hash.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Observed {
     /// Every element, oldest first; an element is the id of the operation that appended it.
@@ -31,9 +31,7 @@ impl Observed {
         }
     }
 
-    /// Folds a list to its compact form.
-    ///
-    /// *Shape*: a list of 2^32 or more elements keeps the maximal length, which matches nothing.
+    /// Reduces a list to its length and hash. The length saturates at `u32::MAX`, which matches no final list.
     pub fn compact(list: &[u32]) -> Self {
         Self::Prefix { len: u32::try_from(list.len()).unwrap_or(u32::MAX), hash: prefix_hash(list) }
     }
@@ -48,9 +46,8 @@ pub struct Read {
 
 /// One operation of one client.
 ///
-/// *Shape*: `id` is unique in the history; `appends` names each key at most once; reads of an operation that is not `Ok`
-/// are ignored, since no client was answered with them.
-/// *Units*: `invoke` and `complete` are event numbers of the harness, so there are no ties.
+/// `id` is unique and `appends` has no duplicate keys. `reads` is ignored unless the outcome is `Ok`, because no client
+/// received it. `invoke` and `complete` are event numbers, so they never tie.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Op {
     pub id: u32,
@@ -64,7 +61,8 @@ pub struct Op {
 }
 
 impl Op {
-    /// The event before which the operation surely took effect. Only an `Ok` answer proves that.
+    /// Returns the completion time if the outcome is `Ok`. Only then is the operation known to have taken effect by
+    /// that time.
     pub(crate) fn known_done(&self) -> Option<u64> {
         match self.outcome {
             Outcome::Ok => self.complete,
@@ -73,9 +71,8 @@ impl Op {
     }
 }
 
-/// A finished run: its operations, and the final list of every key, read after quiescence.
-///
-/// *Shape*: a key without a final list has the empty one.
+/// The operations of a finished run and each key's final list, read after quiescence. A missing key means an empty
+/// list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct History {
     pub ops: Vec<Op>,
@@ -83,7 +80,7 @@ pub struct History {
 }
 
 impl History {
-    /// The final list of `key`, empty if nothing was left there.
+    /// Returns the final list of `key`, which is empty if the key was never written.
     pub fn final_list(&self, key: u32) -> &[u32] {
         self.finals.get(&key).map_or(&[], Vec::as_slice)
     }
@@ -92,9 +89,7 @@ impl History {
 /// [`prefix_hash`] of the empty list.
 pub const EMPTY_PREFIX_HASH: u64 = 0x243f_6a88_85a3_08d3;
 
-/// Hash of a list with one more element, from the hash of the list without it.
-///
-/// *Shape*: good against accident (one in 2^64), not against an adversary.
+/// Extends a list's hash by one element. The 64-bit hash is not cryptographic.
 pub fn extend_prefix_hash(hash: u64, element: u32) -> u64 {
     let mut mixed = hash.rotate_left(23) ^ u64::from(element).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     mixed = (mixed ^ (mixed >> 32)).wrapping_mul(0xd6e8_feb8_6659_fd93);

@@ -1,4 +1,4 @@
-//! From ids chosen by a harness to positions in a vector.
+//! Maps arbitrary ids to vector indexes.
 
 const ABSENT: u32 = u32::MAX;
 
@@ -9,8 +9,7 @@ pub(crate) enum IdIndex {
 }
 
 impl IdIndex {
-    /// *Shape*: fewer than `u32::MAX` ids.
-    /// *Errors*: an id that occurs twice.
+    /// Indexes fewer than `u32::MAX` ids. Returns a duplicate id as the error.
     pub(crate) fn build(ids: impl ExactSizeIterator<Item = u32> + Clone) -> Result<Self, u32> {
         let max = ids.clone().max().unwrap_or(0) as usize;
         if max <= ids.len().saturating_mul(4).saturating_add(64) { Self::dense(ids, max) } else { Self::sparse(ids) }

@@ -1,12 +1,12 @@
-//! The final lists, resolved to their writers, and what can be judged by them alone, without a graph.
+//! Resolves the elements of the final lists to their writers and runs the checks that need no graph.
 //!
-//! Lists are judged before reads: a lost append then bears its own name even when some client had read it.
+//! Lists are checked before reads, so that a lost append is reported as a lost write even if a client had read it.
 
 use super::anomaly::{Anomaly, Class};
 use super::history::{EMPTY_PREFIX_HASH, History, Observed, Op, Outcome, Read, extend_prefix_hash};
 use super::id_index::IdIndex;
 
-/// Elements printed of one list.
+/// Maximum number of list elements in an error message.
 const SHOWN_MAX: usize = 12;
 
 /// Final lists by key ordinal (keys ascending), with writers as positions in `history.ops`.
@@ -18,14 +18,14 @@ pub(crate) struct Lists<'a> {
     offsets: Vec<usize>,
     writers: Vec<u32>,
     hashes: Vec<u64>,
-    /// Elements found of each op, over all lists.
+    /// For each operation, the number of final lists that contain its append.
     found: Vec<u32>,
 }
 
 impl<'a> Lists<'a> {
-    /// Resolves and judges the elements of every list; time and space are linear in their total.
+    /// Resolves and checks all list elements in linear time and space.
     ///
-    /// *Errors*: malformed history, unknown writer, aborted read, unrequested or duplicate write, lost write.
+    /// *Errors*: malformed history, unknown writer, aborted read, or an unrequested, duplicate or lost write.
     pub(crate) fn build(history: &'a History) -> Result<Self, Anomaly> {
         let op_index = index_ops(history)?;
         let keys = history.finals.keys().copied();
@@ -47,7 +47,7 @@ impl<'a> Lists<'a> {
 
     fn resolve_writers(&mut self, op_index: &IdIndex) -> Result<(), Anomaly> {
         let history = self.history;
-        // Ordinal + 1 of the last list in which the op was met.
+        // For each operation, one plus the ordinal of the last list that contained it.
         let mut met_in = vec![0usize; history.ops.len()];
         self.offsets.push(0);
         for (ordinal, (&key, list)) in history.finals.iter().enumerate() {
@@ -81,7 +81,7 @@ impl<'a> Lists<'a> {
         Ok(())
     }
 
-    /// An operation of unknown outcome is in all of its lists or in none.
+    /// Checks atomicity: an operation with unknown outcome must appear in all of its lists or in none.
     pub(crate) fn check_untorn(&self) -> Result<(), Anomaly> {
         for (op, &found) in self.history.ops.iter().zip(&self.found) {
             if found > 0 && (found as usize) < op.appends.len() {
@@ -98,7 +98,7 @@ impl<'a> Lists<'a> {
         missing.copied().unwrap_or_default()
     }
 
-    /// Whether the op takes part: it is acknowledged, or unknown and found in some list.
+    /// Whether the operation took effect: it was acknowledged or appears in a final list.
     pub(crate) fn is_present(&self, op: usize) -> bool {
         self.history.ops[op].outcome == Outcome::Ok || self.found[op] > 0
     }
@@ -116,14 +116,12 @@ impl<'a> Lists<'a> {
         &self.writers[self.offsets[ordinal]..self.offsets[ordinal + 1]]
     }
 
-    /// Writers of the list of `key`; none if nothing was left there.
+    /// Returns the writers of `key` in list order.
     pub(crate) fn writers_of_key(&self, key: u32) -> &[u32] {
         self.ordinal(key).map_or(&[], |ordinal| self.writers(ordinal))
     }
 
-    /// Length of the prefix a read saw.
-    ///
-    /// *Errors*: the read is no prefix of the final list.
+    /// Returns the length of the prefix that `read` observed. Fails if it is not a prefix of the final list.
     pub(crate) fn observe(&self, op: &Op, read: &Read) -> Result<usize, Anomaly> {
         let len = read.list.element_count();
         let ordinal = self.ordinal(read.key);
@@ -139,9 +137,8 @@ impl<'a> Lists<'a> {
         if matches { Ok(len) } else { Err(self.bad_read(op, read, list)) }
     }
 
-    /// An operation that reads and appends a key comes directly after what it read.
-    ///
-    /// *Shape*: `position` is the op's place in `history.ops`, `len` the length it read of `key`.
+    /// Checks that an operation's append to `key` directly follows the `len` elements that it read. `position` is its
+    /// index in `history.ops`.
     pub(crate) fn check_own_append(&self, position: usize, key: u32, len: usize) -> Result<(), Anomaly> {
         let op = &self.history.ops[position];
         if !op.appends.contains(&key) || self.writers_of_key(key).get(len) == Some(&(position as u32)) {
@@ -164,11 +161,11 @@ impl<'a> Lists<'a> {
                 (format!("{len} elements with hash {hash:016x}"), Class::IncompatibleOrder, None)
             }
         };
-        let text = format!("op {} read {seen} of key {}, no prefix of the final {}", op.id, read.key, show(list));
+        let text = format!("op {} read {seen} from key {}, which is not a prefix of the final list {}", op.id, read.key, show(list));
         Anomaly::new(class, std::iter::once(op.id).chain(culprit).collect(), text)
     }
 
-    /// Names the fault of an element by its writer alone. Slow; only for a read already known to be wrong.
+    /// Detects an element whose writer is unknown or aborted. This is a linear scan, used only on the error path.
     fn fault_of(&self, id: u32) -> Option<Class> {
         match self.history.ops.iter().find(|op| op.id == id) {
             None => Some(Class::UnknownWriter),
@@ -178,7 +175,7 @@ impl<'a> Lists<'a> {
     }
 }
 
-/// Position of the op that wrote `id` to `key`, if it may stand there.
+/// Returns the index of the operation that appended `id` to `key`, or an anomaly if the element must not be there.
 fn judge_element(history: &History, op_index: &IdIndex, key: u32, id: u32) -> Result<usize, Anomaly> {
     let Some(position) = op_index.get(id) else {
         let text = format!("key {key} holds {id}, which no operation wrote");
@@ -199,7 +196,7 @@ fn judge_element(history: &History, op_index: &IdIndex, key: u32, id: u32) -> Re
 fn index_ops(history: &History) -> Result<IdIndex, Anomaly> {
     // Each op may need two graph nodes, numbered in 32 bits.
     if history.ops.len() >= (u32::MAX / 2) as usize {
-        return Err(malformed(vec![], format!("{} operations are too many to judge at once", history.ops.len())));
+        return Err(malformed(vec![], format!("the history has too many operations to check: {}", history.ops.len())));
     }
     let mut keys = Vec::new();
     for op in &history.ops {
@@ -221,7 +218,7 @@ fn malformed(ops: Vec<u32>, text: String) -> Anomaly {
     Anomaly::new(Class::Malformed, ops, text)
 }
 
-/// A list for people: whole if short, else its end, where faults mostly are.
+/// Formats a list. Only the tail of a long list is shown, because most anomalies are there.
 fn show(list: &[u32]) -> String {
     match list.len().checked_sub(SHOWN_MAX) {
         None | Some(0) => format!("{list:?}"),
@@ -243,7 +240,7 @@ mod tests {
     #[test]
     fn a_compact_read_longer_than_the_list_is_no_prefix() {
         let history = History::default();
-        let lists = Lists::build(&history).expect("nothing to fault");
+        let lists = Lists::build(&history).expect("an empty history is valid");
         let read = Read { key: 1, list: Observed::Prefix { len: u32::MAX, hash: EMPTY_PREFIX_HASH } };
         let op = Op {
             id: 1,

@@ -1,11 +1,10 @@
-//! Judges of a finished run: does one order of all operations explain what every client saw?
+//! History checkers, which decide whether one serial order explains everything that the clients observed.
 //!
-//! The history is list-append: a transaction reads whole lists and appends its own id, so a list *is* the version order of
-//! its key and the verdict is exact, not only sound. [`check_serializable`] judges transactions, [`check_per_key`] judges
-//! reads that promise order per key only, [`brute_force`] is the slow obvious answer for tiny histories, and [`self_test`]
-//! holds the first two against the third.
+//! In a list-append history, each transaction reads whole lists and appends its own id. A list is therefore its key's
+//! version order, which makes the check both sound and complete. [`check_serializable`] checks strict serializability
+//! and [`check_per_key`] per-key linearizability. [`self_test`] compares both with [`brute_force`] on small histories.
 //!
-//! *Source*: Kingsbury and Alvaro, "Elle" (the anomaly names and the list-append idea); Adya's thesis (the dependency graph).
+//! List-append and the anomaly names follow Kingsbury and Alvaro, "Elle". The dependency graph is from Adya's thesis.
 
 mod anomaly;
 mod brute;

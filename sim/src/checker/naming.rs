@@ -1,11 +1,11 @@
-//! A circle of operations in words.
+//! Classifies and describes a dependency cycle.
 
 use super::anomaly::{Anomaly, Class, CycleKind, EdgeKind};
 use super::cycle::Step;
 use super::history::{History, Outcome};
 use super::lists::Lists;
 
-/// Operations named in the text.
+/// Maximum number of operations listed in a description.
 const NAMED_MAX: usize = 16;
 
 fn classify(steps: &[Step]) -> Class {
@@ -19,10 +19,10 @@ fn classify(steps: &[Step]) -> Class {
     Class::Cycle { kind, realtime: count(EdgeKind::Realtime) > 0 }
 }
 
-/// The anomaly of a circle, with the key behind each of its edges.
+/// Builds the anomaly for a cycle, naming the key of each edge.
 pub(crate) fn describe(history: &History, lists: &Lists<'_>, steps: &[Step]) -> Anomaly {
     let id = |position: u32| history.ops[position as usize].id;
-    let mut text = String::from("no order fits");
+    let mut text = String::from("dependency cycle:");
     for (i, step) in steps.iter().enumerate().take(NAMED_MAX) {
         let to = steps[(i + 1) % steps.len()].from;
         let key = edge_key(history, lists, *step, to).map_or_else(String::new, |key| format!(" key {key}"));
@@ -37,7 +37,7 @@ pub(crate) fn describe(history: &History, lists: &Lists<'_>, steps: &[Step]) -> 
     anomaly
 }
 
-/// The key that made the edge, looked up again since edges do not carry it.
+/// Finds the key that caused an edge. The graph does not store it.
 fn edge_key(history: &History, lists: &Lists<'_>, step: Step, to: u32) -> Option<u32> {
     let adjacent = |key: u32| lists.writers_of_key(key).windows(2).any(|pair| pair == [step.from, to]);
     let read_of = |op: u32, offset: usize, writer: u32| {

@@ -1,8 +1,8 @@
-//! Linearizability key by key, for reads that promise no more than that (ephemeral range reads).
+//! Checks per-key linearizability, which is all that ephemeral range reads guarantee.
 //!
-//! Each access has a rank on its key: the append at index `i` has `2i + 1`, a read of `n` elements has `2n`. The key is
-//! linearizable exactly if no access completes before another of lower rank is invoked: ordering by rank, then by
-//! invocation, obeys the clock, and accesses of equal rank are reads of the same list.
+//! Each access has a rank on its key: `2i + 1` for the append at index `i`, and `2n` for a read of `n` elements. The
+//! key is linearizable if and only if no access completes before a lower-ranked one is invoked. Ordering by rank and
+//! then by invocation then respects real time, and accesses of equal rank are reads of the same list.
 
 use super::anomaly::{Anomaly, Class};
 use super::history::{History, Op, Outcome};
@@ -14,16 +14,17 @@ struct Access {
     rank: usize,
     op: u32,
     invoke: u64,
-    /// `u64::MAX` if never known done.
+    /// Completion time, or `u64::MAX` if the operation was not acknowledged.
     complete: u64,
 }
 
-/// Whether each key alone has an order that obeys the clock.
+/// Checks that each key on its own is linearizable.
 ///
-/// *Shape*: takes the appends and the `Ok` reads of `history`, and the `Ok` reads of `range_reads`, each as one read per
-/// key with the interval of its parent. Appends of `range_reads` are not looked at and their ids never occur in a list.
-/// For a history of single-key operations this is as strong as [`super::check_serializable`], else weaker, never stronger.
-/// *Errors*: the first anomaly: broken history, lists, reads, then [`Class::KeyOrder`] with the two operations.
+/// Uses the appends and `Ok` reads of `history` and the `Ok` reads of `range_reads`. A multi-key read counts as one
+/// read per key over the same interval. Appends in `range_reads` are ignored. The check equals
+/// [`super::check_serializable`] for single-key operations and is weaker otherwise.
+///
+/// *Errors*: the first anomaly, checking well-formedness, lists, reads and then [`Class::KeyOrder`].
 pub fn check_per_key(history: &History, range_reads: &[Op]) -> Result<(), Anomaly> {
     let lists = Lists::build(history)?;
     let mut accesses = Vec::new();
@@ -54,7 +55,7 @@ fn push_appends(history: &History, lists: &Lists<'_>, accesses: &mut Vec<Access>
     }
 }
 
-/// `position` is the op's place in the history, if it is one of its transactions.
+/// Adds the reads of `op`. `position` is its index in the history, or `None` for a range read.
 fn push_reads(lists: &Lists<'_>, op: &Op, position: Option<usize>, accesses: &mut Vec<Access>) -> Result<(), Anomaly> {
     if op.outcome != Outcome::Ok {
         return Ok(());
@@ -86,7 +87,7 @@ fn chunks_of_keys(accesses: &[Access], key_count: usize) -> impl Iterator<Item =
     })
 }
 
-/// One pass in time order, holding the highest rank that is known done.
+/// Scans one key's accesses in time order, tracking the highest rank that has completed.
 fn sweep(key: u32, by_invocation: &[Access], by_completion: &[Access]) -> Result<(), Anomaly> {
     let mut done = by_completion.iter().peekable();
     let mut highest: Option<&Access> = None;
@@ -153,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_goes_back_is_named_with_both_reads() {
+    fn non_monotonic_reads_are_both_reported() {
         let reads = [range_read(10, 1, 3, &[(7, &[1])]), range_read(11, 4, 6, &[(7, &[])])];
         let anomaly = check_per_key(&two_appends(), &reads).expect_err("op 11 misses what op 10 saw");
         assert_eq!((anomaly.class, anomaly.ops), (Class::KeyOrder, vec![10, 11]));
@@ -167,15 +168,15 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_append_binds_no_later_read() {
+    fn unknown_append_need_not_be_visible_to_later_reads() {
         let history = History { ops: vec![append(1, 1, None, 7)], finals: [(7, vec![1])].into() };
         assert_eq!(check_per_key(&history, &[range_read(10, 8, 9, &[(7, &[])])]), Ok(()));
         let early = [range_read(10, 0, 0, &[(7, &[1])])];
-        assert!(check_per_key(&history, &early).is_err(), "it is never seen before it is invoked");
+        assert!(check_per_key(&history, &early).is_err(), "an append must not be visible before it is invoked");
     }
 
     #[test]
-    fn a_range_read_of_a_strange_list_is_refused() {
+    fn range_read_that_is_not_a_prefix_is_rejected() {
         let anomaly = check_per_key(&two_appends(), &[range_read(10, 1, 3, &[(7, &[2])])]).expect_err("no prefix");
         assert_eq!(anomaly.class, Class::IncompatibleOrder);
     }

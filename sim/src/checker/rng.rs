@@ -1,8 +1,8 @@
-//! The checkers' own source of chance: xoshiro256**, seeded through splitmix64.
+//! The simulator's random number generator: xoshiro256**, seeded through splitmix64.
 
-/// Deterministic generator; the same seed gives the same numbers on every machine, for ever.
+/// A deterministic generator whose output is stable across platforms and releases.
 ///
-/// *Source*: Blackman and Vigna, "Scrambled linear pseudorandom number generators".
+/// From Blackman and Vigna, "Scrambled linear pseudorandom number generators".
 #[derive(Clone, Debug)]
 pub struct Rng {
     state: [u64; 4],
@@ -22,7 +22,7 @@ impl Rng {
         Self { state: [step(0), step(1), step(2), step(3)] }
     }
 
-    /// Where it stands; [`Rng::resumed`] goes on from there.
+    /// Returns the generator state, from which [`Rng::resumed`] can continue.
     pub(crate) fn state(&self) -> [u64; 4] {
         self.state
     }

@@ -6,10 +6,9 @@ use super::graph::Graph;
 const UNSEEN: u32 = 0;
 const CLOSED: u32 = u32::MAX;
 
-/// Components with two or more operations; each is a set of operations that no order can satisfy.
+/// Returns the components that contain two or more operations, and hence a cycle. Runs in linear time.
 ///
-/// *Shape*: nodes as in [`Graph`], auxiliary ones included; without `realtime` the clock's edges are left out.
-/// Time is linear in nodes and edges.
+/// Components include auxiliary nodes (see [`Graph`]). Real-time edges are ignored unless `realtime` is set.
 pub(crate) fn offending_components(graph: &Graph, realtime: bool) -> Vec<Vec<u32>> {
     let node_count = graph.node_count();
     let mut search = Search {

@@ -1,4 +1,4 @@
-//! The judges on trial: on tiny random histories they must agree with brute force, every time.
+//! Tests the checkers by comparing them with brute force on small random histories.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,18 +14,18 @@ use super::serializable::check_serializable;
 
 const OPS_MAX: u64 = 7;
 const KEYS_MAX: u64 = 3;
-/// Draws of an edit before a history is left correct.
+/// Attempts to find an applicable edit before a history is left unchanged.
 const EDIT_ATTEMPTS: u32 = 4;
 
-/// A history on which a judge and brute force differ.
+/// A history on which a checker and brute force disagree.
 #[derive(Clone, Debug)]
 pub struct Disagreement {
     /// Number of the history in its run, from 0.
     pub number: u64,
-    /// Function that erred.
+    /// Name of the checker function that disagreed.
     pub judge: &'static str,
     pub history: History,
-    /// What brute force says.
+    /// The brute-force result.
     pub is_correct: bool,
     pub verdict: Result<(), Anomaly>,
 }
@@ -37,13 +37,13 @@ pub struct SelfTestReport {
     pub seed: u64,
     /// Histories that received an edit.
     pub edited_count: u64,
-    /// Histories that brute force calls strictly serializable.
+    /// Number of histories that are strictly serializable according to brute force.
     pub correct_count: u64,
-    /// Single-key histories that brute force calls linearizable; there are `count` of them.
+    /// Number of the `count` single-key histories that are linearizable according to brute force.
     pub single_key_correct_count: u64,
     /// Verdicts of `check_serializable` by class.
     pub class_counts: BTreeMap<&'static str, u64>,
-    /// Verdicts, of any judge, that brute force contradicts.
+    /// Number of checker results that differ from brute force.
     pub disagreement_count: u64,
     pub first_disagreement: Option<Disagreement>,
 }
@@ -54,7 +54,7 @@ impl SelfTestReport {
     }
 
     fn compare(&mut self, number: u64, judge: &'static str, history: &History, verdict: Result<(), Anomaly>) -> bool {
-        // Tiny by construction; a declined history would show as a disagreement, not pass silently.
+        // The histories are small enough for brute force. If one were not, `None` would count as a disagreement.
         let answer = brute_force(history);
         let is_correct = answer == Some(true);
         if answer != Some(verdict.is_ok()) {
@@ -90,10 +90,10 @@ impl fmt::Display for SelfTestReport {
     }
 }
 
-/// Judges `count` random tiny histories, about half of them edited, and compares each verdict with brute force.
+/// Checks `count` small random histories, about half of them edited, and compares each result with brute force.
 ///
-/// *Shape*: history `i` of `seed` is the same in every run, whatever `count`. Each history is judged whole by
-/// [`check_serializable`], and cut down to one of its keys by [`check_per_key`] and `check_serializable` both.
+/// History `i` depends only on `seed` and `i`. [`check_serializable`] checks the whole history. Both it and
+/// [`check_per_key`] then check the projection onto one key.
 pub fn self_test(count: u64, seed: u64) -> SelfTestReport {
     let mut report = SelfTestReport { count, seed, ..SelfTestReport::default() };
     for number in 0..count {
@@ -134,7 +134,7 @@ fn draw_shape(rng: &mut Rng) -> Shape {
     }
 }
 
-/// What is left of a history when only one key is looked at.
+/// Projects a history onto one key.
 fn restrict(history: &History, key: u32) -> History {
     let mut single = history.clone();
     single.finals.retain(|&other, _| other == key);
@@ -163,11 +163,11 @@ mod tests {
             appends: vec![4],
         };
         let lost = History { ops: vec![op], finals: BTreeMap::new() };
-        assert!(!report.compare(0, "yes-man", &lost, Ok(())));
+        assert!(!report.compare(0, "always_ok", &lost, Ok(())));
         assert!(!report.compare(1, "check_serializable", &lost, check_serializable(&lost)));
         assert_eq!(report.disagreement_count, 1);
-        assert_eq!(report.first_disagreement.as_ref().map(|first| first.judge), Some("yes-man"));
-        assert!(report.to_string().contains("yes-man"));
+        assert_eq!(report.first_disagreement.as_ref().map(|first| first.judge), Some("always_ok"));
+        assert!(report.to_string().contains("always_ok"));
     }
 
     #[test]

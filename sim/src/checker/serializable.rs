@@ -8,13 +8,14 @@ use super::lists::Lists;
 use super::naming::describe;
 use super::scc::offending_components;
 
-/// Whether one order of the operations explains every read, every final list and the clock.
+/// Checks that one serial order explains every read and final list and respects real time.
 ///
-/// *Shape*: `Ok` operations must take part; `Unknown` ones take part exactly if some final list holds them, from their
-/// invocation on and arbitrarily late; `NotApplied` ones never do. `a` precedes `b` in real time if `a` is `Ok` and was
-/// answered before `b` was invoked.
-/// *Errors*: the first anomaly: broken history, lists, torn transactions, reads, then the shortest cycle, without the
-/// clock if there is one.
+/// The order contains all `Ok` operations and no `NotApplied` ones. It contains an `Unknown` operation, at any point
+/// after its invocation, if a final list holds its append. `a` precedes `b` in real time if `a` is `Ok` and completed
+/// before `b` was invoked.
+///
+/// *Errors*: the first anomaly, checking well-formedness, lists, atomicity, reads and then cycles. The shortest cycle
+/// is reported, preferring one without real-time edges.
 pub fn check_serializable(history: &History) -> Result<(), Anomaly> {
     let lists = Lists::build(history)?;
     lists.check_untorn()?;
@@ -23,7 +24,7 @@ pub fn check_serializable(history: &History) -> Result<(), Anomaly> {
     if with_clock.is_empty() {
         return Ok(());
     }
-    // A cycle that needs no clock is a plain serializability fault and must be named as such.
+    // A cycle without real-time edges violates plain serializability, so report it in preference.
     let without_clock = offending_components(&graph, false);
     let realtime = without_clock.is_empty();
     let components = if realtime { with_clock } else { without_clock };
@@ -42,7 +43,7 @@ mod tests {
     const X: u32 = 100;
     const Y: u32 = 200;
 
-    /// A long interval by default, so that only `at` brings the clock in.
+    /// Returns an operation that overlaps all others, so that only `at` introduces real-time edges.
     fn op(id: u32) -> Op {
         let (invoke, complete) = (u64::from(id), Some(1_000 + u64::from(id)));
         Op { id, client: id, invoke, complete, outcome: Outcome::Ok, reads: vec![], appends: vec![] }
@@ -50,7 +51,7 @@ mod tests {
 
     impl Op {
         fn reads(mut self, key: u32, list: &[u32]) -> Self {
-            // Both forms of a read must lead to the same verdict; ids decide which one a case takes.
+            // Alternate between full and hashed reads by id, to cover both representations.
             let list = if self.id.is_multiple_of(2) { Observed::compact(list) } else { Observed::List(list.to_vec()) };
             self.reads.push(Read { key, list });
             self
@@ -79,12 +80,12 @@ mod tests {
     }
 
     fn fault(history: &History) -> Anomaly {
-        assert_eq!(brute_force(history), Some(false), "the case itself is wrong");
+        assert_eq!(brute_force(history), Some(false), "brute force must reject this history");
         check_serializable(history).expect_err("the anomaly was missed")
     }
 
     fn accept(history: &History) {
-        assert_eq!(brute_force(history), Some(true), "the case itself is wrong");
+        assert_eq!(brute_force(history), Some(true), "brute force must accept this history");
         assert_eq!(check_serializable(history), Ok(()));
     }
 
@@ -97,7 +98,7 @@ mod tests {
         let ops = [op(1).appends(X).appends(Y), op(2).appends(X).appends(Y)];
         let anomaly = fault(&history(ops, &[(X, &[1, 2]), (Y, &[2, 1])]));
         assert_eq!((anomaly.class, anomaly.ops.len()), (cycle(CycleKind::G0, false), 2));
-        assert_eq!(anomaly.text, "no order fits op 1 -ww key 100-> op 2 -ww key 200-> op 1");
+        assert_eq!(anomaly.text, "dependency cycle: op 1 -ww key 100-> op 2 -ww key 200-> op 1");
     }
 
     #[test]
@@ -111,7 +112,7 @@ mod tests {
         let ops = [op(1).appends(X).appends(Y), op(2).reads(X, &[1]).reads(Y, &[])];
         let anomaly = fault(&history(ops, &[(X, &[1]), (Y, &[1])]));
         assert_eq!(anomaly.class, cycle(CycleKind::GSingle, false));
-        assert_eq!(anomaly.text, "no order fits op 1 -wr key 100-> op 2 -rw key 200-> op 1");
+        assert_eq!(anomaly.text, "dependency cycle: op 1 -wr key 100-> op 2 -rw key 200-> op 1");
     }
 
     #[test]
@@ -129,11 +130,11 @@ mod tests {
     }
 
     #[test]
-    fn appends_against_the_clock_are_g0_realtime() {
+    fn appends_against_real_time_are_g0_realtime() {
         let ops = [op(1).appends(X).at(1, 2), op(2).appends(X).at(3, 4)];
         let anomaly = fault(&history(ops, &[(X, &[2, 1])]));
         assert_eq!(anomaly.class, cycle(CycleKind::G0, true));
-        assert_eq!(anomaly.text, "no order fits op 1 -realtime-> op 2 -ww key 100-> op 1");
+        assert_eq!(anomaly.text, "dependency cycle: op 1 -realtime-> op 2 -ww key 100-> op 1");
     }
 
     #[test]
@@ -144,7 +145,7 @@ mod tests {
 
     #[test]
     fn stale_read_is_g_single_realtime() {
-        // Bystanders complete in between, so the clock's edge runs through several auxiliary nodes.
+        // Unrelated operations complete in between, so the real-time edge crosses several auxiliary nodes.
         let bystanders = [op(5).at(3, 4), op(6).at(5, 6)];
         let ops = [op(1).appends(X).at(1, 2), op(2).reads(X, &[]).at(7, 8)];
         let anomaly = fault(&history(ops.into_iter().chain(bystanders), &[(X, &[1])]));
@@ -153,14 +154,14 @@ mod tests {
     }
 
     #[test]
-    fn two_stale_steps_and_the_clock_are_g2_realtime() {
+    fn two_anti_dependencies_and_real_time_are_g2_realtime() {
         let ops = [op(1).reads(X, &[]).at(5, 9), op(2).appends(X).reads(Y, &[]).at(2, 8), op(3).appends(Y).at(1, 4)];
         let anomaly = fault(&history(ops, &[(X, &[2]), (Y, &[3])]));
         assert_eq!((anomaly.class, anomaly.ops), (cycle(CycleKind::G2, true), vec![3, 1, 2]));
     }
 
     #[test]
-    fn appends_behind_each_others_back_are_a_lost_update() {
+    fn two_appends_after_the_same_read_are_a_lost_update() {
         let ops = [op(1).reads(X, &[]).appends(X), op(2).reads(X, &[]).appends(X)];
         let anomaly = fault(&history(ops, &[(X, &[1, 2])]));
         assert_eq!((anomaly.class, anomaly.ops), (Class::LostUpdate, vec![2]));
@@ -203,13 +204,13 @@ mod tests {
     }
 
     #[test]
-    fn elements_nobody_asked_for_are_named() {
+    fn unknown_and_unrequested_writes_are_reported() {
         assert_eq!(fault(&history([op(1)], &[(X, &[9])])).class, Class::UnknownWriter);
         assert_eq!(fault(&history([op(1).appends(Y)], &[(X, &[1]), (Y, &[1])])).class, Class::UnrequestedWrite);
     }
 
     #[test]
-    fn a_cycle_without_the_clock_is_named_before_one_with_it() {
+    fn cycle_without_real_time_edges_is_preferred() {
         let stale = [op(1).appends(X).at(1, 2), op(2).reads(X, &[]).at(3, 4)];
         let skew = [op(3).reads(Y, &[]).appends(300), op(4).reads(300, &[]).appends(Y)];
         let both = history(stale.into_iter().chain(skew), &[(X, &[1]), (Y, &[4]), (300, &[3])]);
@@ -251,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn broken_histories_are_refused_and_not_judged() {
+    fn malformed_histories_are_rejected() {
         let twice = history([op(1), op(1)], &[]);
         let backwards = history([op(1).at(4, 3)], &[]);
         let same_key = history([op(1).appends(X).appends(X)], &[(X, &[1])]);
@@ -261,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_ring_is_found_without_recursion_and_told_briefly() {
+    fn long_cycle_is_found_without_recursion_and_summarised() {
         const COUNT: u32 = 20_000;
         let ring = (0..COUNT).map(|i| {
             let next = (i + 1) % COUNT;
@@ -269,7 +270,7 @@ mod tests {
         });
         let lists: Vec<[u32; 1]> = (0..COUNT).map(|i| [i]).collect();
         let finals: Vec<(u32, &[u32])> = (0..COUNT).zip(lists.iter().map(|list| &list[..])).collect();
-        let anomaly = check_serializable(&history(ring, &finals)).expect_err("a ring has no first");
+        let anomaly = check_serializable(&history(ring, &finals)).expect_err("the ring is a cycle");
         assert_eq!((anomaly.class, anomaly.ops.len()), (cycle(CycleKind::G1c, false), COUNT as usize));
         assert!(anomaly.text.len() < 1_000, "{}", anomaly.text);
     }

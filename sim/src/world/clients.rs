@@ -1,18 +1,18 @@
-//! Clients: beginning transactions, and hearing how they end.
+//! Submits client transactions and handles their outcomes.
 
 use super::{Event, TICK, World};
 use crate::workload::Begun;
 use coordinator::CoordinatorInput;
 use protocol::{Ballot, Blob, ClientOutcome, NodeId, RequestId, TxnId};
 
-/// A client's transaction that a node has taken, and not answered yet.
+/// A transaction that was submitted to a node and is not yet answered.
 pub(super) struct Waiting {
     pub(super) node: NodeId,
     pub(super) incarnation: u32,
     pub(super) since: u64,
 }
 
-/// What the tape calls the n-th transaction of a client.
+/// Returns the tape entry name for a client's n-th transaction.
 fn turn_name(client: u32, nth: u32) -> String {
     format!("client {client} begins {nth}")
 }
@@ -50,7 +50,7 @@ impl World<'_> {
         }
     }
 
-    /// The next turn of `client` that is left on the tape, not before its time.
+    /// Replays the client's next transaction from the tape, no earlier than its recorded time.
     fn client_again(&mut self, client: u32, generation: u32, up: &[NodeId]) {
         let next = self.begun.get(&client).map_or(1, |nth| nth + 1);
         let left = (next..=self.options.txn_count).find_map(|nth| Some((nth, self.tape.get(&turn_name(client, nth))?)));
@@ -78,14 +78,14 @@ impl World<'_> {
         self.give_coordinator(node, CoordinatorInput::Begin { request, kind, keys, body, is_traced: true });
     }
 
-    /// A coordination dies without a trace, and nobody is left to answer its client.
+    /// Kills a coordination. Its client is no longer expected to get a response.
     pub(crate) fn kill_coordination(&mut self, node: NodeId, id: TxnId, ballot: Ballot) {
         if let Some(request) = self.node(node).coordinator.kill(id, ballot) {
             self.waiting.remove(&(request.0 as u32));
         }
     }
 
-    /// Whose client has waited for far longer than he may; `None` if all nodes answer.
+    /// Returns an operation that a running node has left unanswered for twice the client deadline, if any.
     pub(super) fn unanswered(&self) -> Option<u32> {
         let patience = 2 * self.options.deadline * TICK;
         let is_late = |waiting: &Waiting| {
@@ -96,7 +96,7 @@ impl World<'_> {
         self.waiting.iter().find(|(_, waiting)| is_late(waiting)).map(|(number, _)| *number)
     }
 
-    /// A coordinator has given the transaction with this body its id.
+    /// Associates a newly assigned transaction id with the operation that has this body.
     pub(super) fn born(&mut self, node: NodeId, id: TxnId, body: &Blob) {
         let is_it = |(at, _, known): &(NodeId, u32, Blob)| *at == node && known == body;
         if !self.born.contains(&id)
@@ -114,7 +114,7 @@ impl World<'_> {
         }
         self.waiting.remove(&(request.0 as u32));
         if self.is_told(request.0 as u32) {
-            // he has asked meanwhile
+            // The client already has a definite outcome from an earlier response or outcome query.
             return self.check_told(request.0 as u32, outcome);
         }
         self.trace.say(self.time, || format!("** op {} is {outcome:?}", request.0));

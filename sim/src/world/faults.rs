@@ -1,4 +1,4 @@
-//! Faults of nodes, logs, clocks and links, as they are planned, and what keeps a node from taking its steps.
+//! Injects the planned faults of nodes, journals, clocks and links.
 
 use super::{Event, World};
 use crate::faults::{Fault, FaultClass, Planned, Tail};
@@ -8,7 +8,7 @@ use crate::options::TICK;
 use protocol::{Mutant, NodeId, StoreId};
 
 impl World<'_> {
-    /// Puts the storm, if there is one, into the queue.
+    /// Schedules the events of the fault plan.
     pub(super) fn plan_storm(&mut self) {
         let mut storm = std::mem::take(&mut self.options.storm);
         let tape = &mut self.tape;
@@ -44,7 +44,7 @@ impl World<'_> {
         }
     }
 
-    /// `node` ends with this tail of its log; nothing that waited for a sync leaves it.
+    /// Crashes `node`, applying `tail` to its unsynced records and discarding its held replies.
     fn end_node(&mut self, node: NodeId, tail: Tail, down: Option<u64>, class: FaultClass) {
         if down.is_none() && self.is_too_many_down() {
             return;
@@ -67,7 +67,8 @@ impl World<'_> {
         }
     }
 
-    /// A node whose log has a hole never votes from the rest of it: it needs a new disk.
+    /// Corrupts a synced record. The node must not vote from an incomplete journal, so it stays down until it is
+    /// rebuilt.
     fn rot(&mut self, node: NodeId, place: usize) {
         if self.options.mutant != Some(Mutant::RotTakenForTorn) {
             return self.end_node(node, Tail::Torn(0), None, FaultClass::Rot);
@@ -78,7 +79,7 @@ impl World<'_> {
         state.synced = state.log.len();
     }
 
-    /// What planted bugs of the log's host make of a power cut.
+    /// Applies the effect of journal mutants during a power cut.
     pub(super) fn spoil_log(&mut self, node: NodeId, tail: Tail) {
         let mutant = self.options.mutant;
         let state = self.node(node);
@@ -97,7 +98,8 @@ impl World<'_> {
         }
     }
 
-    /// Whether a shard would be without its majority for ever if one more node went, or a node that is rebuilt without its sources.
+    /// Whether losing another node permanently could leave a shard without a majority, or a rebuild without its
+    /// sources.
     pub(super) fn is_too_many_down(&self) -> bool {
         if self.rebuilding.is_some() {
             return true;
@@ -106,7 +108,7 @@ impl World<'_> {
         self.options.topology.shards().iter().any(|shard| down > (shard.nodes.len() - 1) / 2)
     }
 
-    /// Whether the sync that has just come back had failed: then the node is gone.
+    /// Injects a planned sync failure. Returns true if the node crashed.
     pub(super) fn has_failed_sync(&mut self, node: NodeId) -> bool {
         let is_faulty = self.is_faulty();
         let Some((tail, down)) = self.node(node).next_sync_fails.take().filter(|_| is_faulty) else { return false };
@@ -120,7 +122,7 @@ impl World<'_> {
         true
     }
 
-    /// The node that has to take a step for `event`, if any.
+    /// Returns the node that processes `event`, if any.
     fn actor_of(event: &Event) -> Option<NodeId> {
         match event {
             Event::Deliver { to, .. } => Some(*to),
@@ -132,19 +134,19 @@ impl World<'_> {
         }
     }
 
-    /// When `event` can happen, if its node stands still.
+    /// Returns the time until which `event` is deferred because its node is paused.
     pub(super) fn held_until(&self, event: &Event) -> Option<u64> {
         let stall = self.nodes[Self::actor_of(event)?.0 as usize - 1].stall;
         (stall.step.is_none() && stall.until > self.time).then_some(stall.until)
     }
 
-    /// Ticks that a step of `node` takes longer.
+    /// Returns the extra delay of one step on a slow node, in ticks.
     pub(super) fn step_delay(&mut self, node: NodeId) -> u64 {
         let (time, stall) = (self.time, self.node(node).stall);
         stall.step.filter(|_| stall.until > time).map_or(0, |step| self.schedule.below(step + 1))
     }
 
-    /// Ticks until a machine of `node` takes its next turn.
+    /// Returns the ticks until a state machine on `node` runs its next step.
     pub(super) fn turn_delay(&mut self, node: NodeId) -> u64 {
         if self.tape.is_playing() {
             return self.tape.number(|| format!("turn {node}"), 0, || 0);
@@ -153,7 +155,7 @@ impl World<'_> {
         self.tape.number(|| format!("turn {node}"), 0, || delay)
     }
 
-    /// What the link between two nodes does to a message sent now, if it does anything.
+    /// Returns the fault currently active on the link, if any.
     pub(super) fn link_fault(&mut self, from: NodeId, to: NodeId) -> Option<LinkFault> {
         let tick = self.time / TICK;
         let period = self.options.storm.links.iter().find(|period| period.holds(tick, from, to))?;
@@ -161,7 +163,7 @@ impl World<'_> {
         Some(period.fault)
     }
 
-    /// Short of memory, a store lets a finished command go; what it has in memory must be what its log says.
+    /// Randomly evicts a completed command, and checks that the journal reproduces its in-memory state.
     pub(super) fn evict_some(&mut self, node: NodeId, store: StoreId) {
         let permille = self.options.storm.evict_permille;
         if permille == 0 {
@@ -169,7 +171,7 @@ impl World<'_> {
         }
         let machine = &self.nodes[node.0 as usize - 1].stores[usize::from(store.0)].machine;
         let (ids, schedule) = (machine.txn_ids(), &mut self.schedule);
-        // one more than the place of the command
+        // The decision is the command's index plus one, or 0 for no eviction.
         let draw = || if schedule.below(1000) < permille { 1 + schedule.below(ids.len() as u64) } else { 0 };
         let place = self.tape.number(|| format!("evict {node} {store}"), 0, draw);
         let Some(id) = (place as usize).checked_sub(1).and_then(|place| ids.get(place)).copied() else { return };
@@ -180,7 +182,7 @@ impl World<'_> {
         self.counters.add(&FaultClass::Eviction.counter(), 1);
         let logged = self.node(node).load(store, id);
         if known.as_ref() != Some(&logged) {
-            self.ghost.violate("T-JRN", format!("{id} at {node} {store} is {known:?}, and {logged:?} in its log"));
+            self.ghost.violate("T-JRN", format!("{id} at {node} {store} is {known:?} in memory but {logged:?} in the journal"));
         }
     }
 }

@@ -1,6 +1,6 @@
-//! Healing in two steps: first a core that has a majority of every shard, while the others stay away, then the others.
+//! Checks liveness by healing in two steps: first a *core* that holds a majority of every shard, then the other nodes.
 //!
-//! What the core knows must come to its end without them, in bounded time and with bounded effort. *Source*: reliability.md 4.8.
+//! The core must finish all its transactions on its own, within bounded time, messages and ballots.
 
 use super::{CLOSING_MAX, Event, World};
 use crate::faults::{FaultClass, Tail};
@@ -12,29 +12,29 @@ use protocol::{Ballot, NodeId, NodeSet, TxnId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Ticks in which a healed core must come to rest.
+/// Ticks within which the healed core must become quiescent.
 const REST_MAX: u64 = 60_000;
 
-/// Ticks between two looks at it.
+/// Ticks between quiescence checks.
 const LOOK: u64 = 50;
 
-/// Ballots at which one transaction may be worked on meanwhile.
+/// Maximum number of ballots per undecided transaction while the core heals.
 const BALLOTS_MAX: usize = 64;
 
-/// Messages about one transaction that has not come to its end.
+/// Maximum number of requests per undecided transaction while the core heals.
 const MESSAGES_MAX: u32 = 2000;
 
-/// What keeps the others away.
+/// The failure mode of the nodes outside the core.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) enum Away {
-    /// They are down.
+    /// The nodes are down.
     #[default]
     Dead,
-    /// They hear, and are not heard.
+    /// The nodes receive from the core but cannot send to it.
     Mute,
-    /// They are heard, and do not hear.
+    /// The nodes send to the core but cannot receive from it.
     Deaf,
-    /// They come and go.
+    /// The nodes crash and restart repeatedly.
     Flapping,
 }
 
@@ -42,7 +42,7 @@ impl Away {
     pub(crate) const ALL: [Self; 4] = [Self::Dead, Self::Mute, Self::Deaf, Self::Flapping];
 }
 
-/// What is counted while a core heals.
+/// The core's membership, and message and ballot counts while it heals.
 #[derive(Default)]
 pub(crate) struct Healing {
     core: NodeSet,
@@ -51,7 +51,7 @@ pub(crate) struct Healing {
 }
 
 impl World<'_> {
-    /// Heals a core and holds it to its bounds, then lets the others back; the ticks until the core was at rest.
+    /// Heals the core, checks its liveness, then heals the other nodes. Returns the ticks until the core was quiescent.
     pub(super) fn heal(&mut self) -> u64 {
         let start = self.options.fault_end;
         self.time = self.time.max(start * TICK);
@@ -71,7 +71,7 @@ impl World<'_> {
         rest
     }
 
-    /// Everybody but those who can go without a shard losing its majority, as far as they are not lost anyway.
+    /// Chooses a minimal set of surviving nodes that holds a majority of every shard.
     fn draw_core(&mut self) -> NodeSet {
         let mut core: NodeSet = self.nodes.iter().filter(|node| !node.is_lost).map(|node| node.id).collect();
         let has_quorum = |core: &NodeSet| {
@@ -119,7 +119,7 @@ impl World<'_> {
         }
     }
 
-    /// `node` goes or comes, and will do so again while the core heals.
+    /// Crashes or restarts `node`, and schedules the next toggle while the core is healing.
     pub(super) fn flap(&mut self, node: NodeId) {
         if self.healing.is_none() || self.node(node).is_lost {
             return;
@@ -133,7 +133,7 @@ impl World<'_> {
         self.after(delay, Event::Flap(node));
     }
 
-    /// Whether a node that was to start by itself has to stay down.
+    /// Whether a scheduled restart of `node` is suppressed because it is outside the core.
     pub(super) fn is_kept_down(&self, node: NodeId) -> bool {
         self.healing.as_ref().is_some_and(|healing| healing.away.contains(&node))
     }
@@ -153,7 +153,7 @@ impl World<'_> {
         }
     }
 
-    /// What the core has not finished, in words.
+    /// Describes unfinished work in the core, or returns `None` if it is quiescent.
     fn unfinished_in_core(&self) -> Option<String> {
         let core = &self.healing.as_ref()?.core;
         let mut nodes = self.nodes.iter().filter(|node| core.contains(node.id));
@@ -162,11 +162,11 @@ impl World<'_> {
                 return Some(format!("{} coordinates {} transactions", node.id, node.coordinator.len()));
             }
             let watched: usize = node.stores.iter().map(|store| store.machine.watched_count()).sum();
-            (watched > 0).then(|| format!("{} watches {watched} transactions", node.id))
+            (watched > 0).then(|| format!("{} has {watched} transactions in its progress log", node.id))
         })
     }
 
-    /// Every key can be read through the core alone.
+    /// Checks that every key can be read using only the core.
     fn ask_core(&mut self) {
         let Some(core) = self.healing.as_ref().map(|healing| healing.core.iter().collect::<Vec<_>>()) else { return };
         for key in self.options.key_numbers() {
@@ -176,7 +176,7 @@ impl World<'_> {
                     break;
                 }
                 if tries == CLOSING_MAX {
-                    return self.ghost.violate("T-LIVE", format!("key {key} cannot be read while a quorum is well"));
+                    return self.ghost.violate("T-LIVE", format!("key {key} cannot be read although a quorum is healthy"));
                 }
                 let begun = self.workload.closing_read(&self.options, key, self.events);
                 let number = begun.request.0 as u32;
@@ -189,7 +189,7 @@ impl World<'_> {
                     break;
                 }
                 tries += 1;
-                // who is refused at once tries again a little later
+                // Back off, because the read may have been rejected immediately.
                 self.run_until(self.time + LOOK * TICK);
             }
         }
@@ -203,7 +203,7 @@ impl World<'_> {
         }
     }
 
-    /// Counts what is spent on a transaction that is not decided, while a core heals.
+    /// Counts and bounds the requests and ballots of undecided transactions while the core heals.
     pub(super) fn count_effort(&mut self, message: &Message) {
         let Some(healing) = &mut self.healing else { return };
         let Message::Request(request) = message else { return };
@@ -214,14 +214,14 @@ impl World<'_> {
         }
         let (messages, ballots) = healing.effort.entry(id).or_default();
         *messages += 1;
-        // a question competes with nobody
+        // CheckStatus does not compete with other ballots.
         if !matches!(request.verb, Verb::CheckStatus(_)) {
             ballots.insert(request.verb.ballot());
         }
         let is_too_much = *messages > MESSAGES_MAX || ballots.len() > BALLOTS_MAX;
         if is_too_much {
             let verdict = format!("{id} took {messages} messages and {} ballots and is not decided", ballots.len());
-            self.trace.say(self.time, || format!("the last was of kind {}", message.kind()));
+            self.trace.say(self.time, || format!("the last message was of kind {}", message.kind()));
             self.ghost.violate("T-LIVE", verdict);
         }
     }

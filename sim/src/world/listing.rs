@@ -1,6 +1,7 @@
-//! Range reads: clients ask which keys there are, must be told of every key that somebody was told he had written, and read each by itself.
+//! Range reads: a client lists the keys in a range and then reads each one separately.
 //!
-//! *Source*: reliability.md 4.3. Each read alone must be linearizable; all of them together are no snapshot.
+//! The listing must include every key with an acknowledged write. Each read must be linearizable, but together they
+//! need not form a snapshot.
 
 use super::{Event, World, stream};
 use crate::checker::{Observed, Op, Outcome, Read, Rng};
@@ -11,48 +12,48 @@ use protocol::message::{KeysListed, ListKeys};
 use protocol::{ClientOutcome, Key, NodeId, NotApplied, Range, RequestId, Token, TxnKind};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Marks the requests that read a listed key; the lower half counts them.
+/// Request id flag for reads of listed keys. The low 32 bits hold the index of the read.
 const READS: u64 = 1 << 33;
 
-/// What is asked of whom, and which keys the answer may not leave out.
+/// An outstanding listing and the keys that its result must include.
 struct Asked {
     node: NodeId,
     list: ListKeys,
     written: BTreeSet<Key>,
 }
 
-/// The questions of one run.
+/// The key listings of one run.
 pub(super) struct Listings {
     rng: Rng,
-    /// *Units*: percent of the runs that list at all.
+    /// Percentage of runs that list keys.
     share: u32,
     last: u64,
     open: BTreeMap<RequestId, Asked>,
-    /// Whether the keys that are found are read: not in CQL, which reads by its own scans.
+    /// Whether listed keys are then read. Only list-append runs do so.
     is_reading: bool,
     reads: Vec<Op>,
 }
 
 impl Listings {
     pub(super) fn new(seed: u64, options: &Options) -> Self {
-        // the first draw of stream 7 has chosen the language, so it says nothing new where that is lists
+        // The first value of stream 7 chose the workload. It is biased in list-append runs, so they use another stream.
         let is_cql = matches!(options.language, Language::Cql(_));
         let (purpose, share) = if is_cql { (7, 30) } else { (18, 10) };
         let is_reading = !is_cql && options.is_ephemeral;
         Self { rng: stream(seed, purpose), share, last: 0, open: BTreeMap::new(), is_reading, reads: Vec::new() }
     }
 
-    /// The reads of single keys, as far as they were answered.
+    /// Returns the single-key reads and their outcomes so far.
     pub(super) fn reads(&self) -> &[Op] {
         &self.reads
     }
 
-    /// How many were asked.
+    /// Returns the number of listings started.
     pub(super) fn count(&self) -> usize {
         self.last as usize
     }
 
-    /// Ticks after the start at which to ask.
+    /// Chooses the start times of the listings, in ticks.
     pub(super) fn times(&mut self, fault_end: u64) -> Vec<u64> {
         let count = if self.rng.percent(self.share) { 1 + self.rng.below(6) } else { 0 };
         (0..count).map(|_| self.rng.below(fault_end.max(100) * 3 / 2)).collect()
@@ -95,11 +96,11 @@ impl World<'_> {
         let end = keys.last().filter(|_| !is_all);
         let missing = written.iter().find(|key| end.is_none_or(|end| *key <= end) && !keys.contains(key));
         if let Some(missing) = missing {
-            let verdict = format!("{missing:?} was written before {list:?} was asked, which is answered {keys:?}");
+            let verdict = format!("{missing:?} was written before the listing {list:?} but is missing from its result {keys:?}");
             self.ghost.violate("T-RANGE", verdict);
         }
         if let Some(stray) = keys.iter().find(|key| !list.takes(key)) {
-            self.ghost.violate("T-RANGE", format!("{stray:?} does not lie in {list:?}"));
+            self.ghost.violate("T-RANGE", format!("the listing returned {stray:?}, which is outside {list:?}"));
         }
         if self.listings.is_reading {
             keys.into_iter().for_each(|key| self.read_listed(node, key));
@@ -108,7 +109,7 @@ impl World<'_> {
 
     fn read_listed(&mut self, node: NodeId, key: Key) {
         let number = self.listings.reads.len() as u32;
-        // no number that an operation of a client has
+        // Count down from the maximum to avoid the ids of client operations.
         let id = u32::MAX - number;
         let (invoke, outcome) = (self.events, Outcome::Unknown);
         let (reads, appends) = (Vec::new(), Vec::new());
@@ -119,7 +120,7 @@ impl World<'_> {
         self.give_coordinator(node, CoordinatorInput::Begin { request, kind, keys, body, is_traced: false });
     }
 
-    /// Takes the answer to a read of a listed key; false if it is a client's transaction.
+    /// Records the response to a read of a listed key. Returns false for any other request.
     pub(super) fn take_listed_read(&mut self, request: RequestId, outcome: &ClientOutcome) -> bool {
         if request.0 & READS == 0 {
             return false;

@@ -1,4 +1,4 @@
-//! Logs: syncs that finish later, crashes that lose what was not synced, and restarts from the rest.
+//! Simulated journal syncs, crashes that lose unsynced records, and restarts.
 
 use super::{Event, World, applied_ids};
 use crate::faults::Tail;
@@ -47,7 +47,7 @@ impl World<'_> {
             return;
         }
         self.counters.add("crash", 1);
-        self.trace.say(self.time, || format!("!! {node} crashes{}", if is_permanent { " for ever" } else { "" }));
+        self.trace.say(self.time, || format!("!! {node} crashes{}", if is_permanent { " permanently" } else { "" }));
         self.unborn.retain(|(at, ..)| *at != node);
         self.node(node).crash(Tail::Torn(0));
         self.node(node).is_lost = is_permanent;

@@ -1,4 +1,4 @@
-//! Messages on their way, and a node's answers as they leave.
+//! Sends and delivers simulated messages.
 
 use super::{Event, World, name_of, shown};
 use crate::links::LinkFault;
@@ -60,7 +60,7 @@ impl World<'_> {
                     self.give_store(to, StoreId(store), StoreInput::InformDurable(inform.clone()));
                 }
             }
-            // no simulated client asks for a trace
+            // Simulated clients do not create tracing sessions.
             Message::InformTraced(_) => {}
         }
     }
@@ -81,7 +81,7 @@ impl World<'_> {
         }
     }
 
-    /// A node's answer leaves: what it testifies to is remembered for ever.
+    /// Sends a node's reply and records it in the ghost state.
     pub(super) fn answer(&mut self, node: NodeId, to: NodeId, mut reply: Reply) {
         if let ReplyVerb::CheckStatusReply(status) = &mut reply.verb {
             self.node(node).coordinator.add_word(reply.txn_id, to, status);

@@ -1,4 +1,4 @@
-//! The event loop: virtual time jumps from event to event, and every effect of a machine is performed here.
+//! The discrete-event loop, which advances virtual time and performs the state machines' effects.
 
 mod bounds;
 mod clients;
@@ -36,11 +36,11 @@ use protocol::{Blob, ClientOutcome, Effects, Lsn, NodeId, StoreId, TxnId};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
-/// More events than this, and so many for each transaction, is no quiescence: a livelock.
+/// A run that exceeds this base limit plus the per-transaction limit is reported as a livelock.
 const EVENTS_MAX: u64 = 200_000;
 const EVENTS_PER_TXN_MAX: u64 = 2000;
 
-/// Closing reads of one key, before the run counts as unable to serve.
+/// Attempts at the final read of a key before a liveness violation is reported.
 const CLOSING_MAX: u32 = 20;
 
 enum Event {
@@ -57,14 +57,14 @@ enum Event {
     Crash(NodeId, bool),
     Restart(NodeId),
     List,
-    /// The storm's n-th.
+    /// Injects the planned fault with this index.
     Fault(usize),
-    /// A node that is kept away comes or goes.
+    /// Crashes or restarts a flapping node.
     Flap(NodeId),
     Settle(NodeId),
     Shorten(NodeId, u32, past::Shortening),
     Ask(u32),
-    /// A peer's link to the other breaks or is new.
+    /// Notifies node `to` that its link to `about` broke or reconnected.
     Hear {
         to: NodeId,
         about: NodeId,
@@ -97,7 +97,7 @@ impl Ord for Queued {
     }
 }
 
-/// Rolling digests of a run, and its text if somebody wants to read it.
+/// Rolling hashes of a run, and an optional sink for the text trace.
 struct Trace<'a> {
     hash: u64,
     shape: u64,
@@ -127,29 +127,29 @@ pub(crate) struct World<'a> {
     pub(crate) nodes: Vec<SimNode>,
     pub(crate) network: Network,
     schedule: Rng,
-    /// How much of its log a node gives up.
+    /// Chooses how many journal records each compaction deletes.
     compaction: Rng,
-    /// In every other run nobody hears of anybody's end.
+    /// Chooses the delays of link notifications. `None` in half of the runs, which deliver no notifications.
     news: Option<Rng>,
     pub(crate) workload: Workload,
     pub(crate) ghost: Ghost,
     pub(crate) counters: Counters,
-    /// The id of every transaction begun, and what its client was told.
+    /// Transaction ids and client outcomes, by operation number.
     pub(crate) ids: BTreeMap<u32, TxnId>,
     pub(crate) answers: BTreeMap<u32, ClientOutcome>,
     listings: listing::Listings,
-    /// A node that gets a new disk, and what it was told.
+    /// The node being rebuilt and the replies that it has received.
     rebuilding: Option<rebuild::Inbox>,
     questions: outcomes::Questions,
-    /// By the number of the transaction.
+    /// Unanswered transactions, by operation number.
     waiting: BTreeMap<u32, clients::Waiting>,
-    /// Transactions given to a coordinator that has not sent them yet, and the ids of all that were sent.
+    /// Submitted transactions whose id is not yet known, and the ids already matched to an operation.
     unborn: Vec<(NodeId, u32, Blob)>,
     born: BTreeSet<TxnId>,
     /// Every message sent, for scripts.
     pub(crate) sent: Option<Vec<Sent>>,
     pub(crate) tape: Tape,
-    /// Transactions that each client has begun.
+    /// Number of transactions that each client has started.
     begun: BTreeMap<u32, u32>,
     healing: Option<heal::Healing>,
     pub(crate) traps: traps::Traps,
@@ -157,7 +157,7 @@ pub(crate) struct World<'a> {
     effects: Effects,
 }
 
-/// Runs one seed to its end; `print`, if given, takes the trace line by line.
+/// Runs one seed to completion. `print`, if given, receives each trace line.
 pub fn run_seed(seed: u64, overrides: &Overrides, print: Option<&mut dyn FnMut(&str)>) -> SeedReport {
     match overrides.variation {
         Some(number) => variation::world(seed, number, overrides, print).finish(seed).1,
@@ -165,7 +165,7 @@ pub fn run_seed(seed: u64, overrides: &Overrides, print: Option<&mut dyn FnMut(&
     }
 }
 
-/// An independent source of chance per purpose, so that one more draw here shifts nothing there.
+/// Returns an independent generator per purpose, so that extra draws for one purpose do not affect the others.
 pub(crate) fn stream(seed: u64, purpose: u64) -> Rng {
     Rng::from_seed(seed.wrapping_mul(0x2545_f491_4f6c_dd1d) ^ purpose.wrapping_mul(0x9e37_79b9_7f4a_7c15))
 }
@@ -175,7 +175,7 @@ impl<'a> World<'a> {
         Self::with_tape(seed, options, Tape::default(), print)
     }
 
-    /// The same with a tape that records what chance decides, or decides in its place.
+    /// Like [`World::new`], with a tape that records or replays the random decisions.
     pub(crate) fn with_tape(
         seed: u64,
         mut options: Options,
@@ -224,7 +224,7 @@ impl<'a> World<'a> {
         world
     }
 
-    /// Puts the clients' starts and the crashes into the queue.
+    /// Schedules the first client requests and the faults.
     fn plan(&mut self, faults: &mut Rng) {
         for client in 0..self.workload.client_count() {
             let spread = if self.options.hears_bare_quorum { 6 } else { 40 };
@@ -248,7 +248,7 @@ impl<'a> World<'a> {
         &mut self.nodes[id.0 as usize - 1]
     }
 
-    /// Taken from the queue so far.
+    /// Returns the number of events processed so far.
     pub(crate) fn events(&self) -> u64 {
         self.events
     }
@@ -266,7 +266,7 @@ impl<'a> World<'a> {
         self.queue.push(Reverse(Queued { time: time.max(self.time), sequence: self.sequence, event }));
     }
 
-    /// Runs to the end and judges.
+    /// Runs to completion and performs the final checks.
     pub(crate) fn finish(mut self, seed: u64) -> (Self, SeedReport) {
         let shown = format!("{:?}", self.options);
         self.trace.say(0, || shown);
@@ -275,7 +275,7 @@ impl<'a> World<'a> {
             self.run_until(self.options.fault_end * TICK);
             rest = Some(self.heal());
         } else if self.options.has_permanent_loss {
-            // often while others still wait for votes that the lost node gave
+            // Rebuild at a random time, often while transactions that the lost node voted on are still undecided.
             let time = stream(seed, 10).below(2 * self.options.fault_end);
             self.run_until(time * TICK);
             self.rebuild_lost();
@@ -288,12 +288,12 @@ impl<'a> World<'a> {
         (self, report)
     }
 
-    /// Runs until nothing is left to happen.
+    /// Runs until the event queue is empty.
     pub(crate) fn run(&mut self) {
         self.run_until(u64::MAX);
     }
 
-    /// Runs until virtual time `end`, or until nothing is left to happen.
+    /// Runs until virtual time `end` or until the event queue is empty.
     pub(crate) fn run_until(&mut self, end: u64) {
         while self.queue.peek().is_some_and(|Reverse(next)| next.time <= end) {
             let Some(Reverse(Queued { time, event, .. })) = self.queue.pop() else { return };
@@ -303,7 +303,7 @@ impl<'a> World<'a> {
                 self.check_bounds();
             }
             if self.events > EVENTS_MAX + EVENTS_PER_TXN_MAX * self.workload.ops.len() as u64 {
-                self.ghost.give_up(format!("no rest after {} events", self.events));
+                self.ghost.give_up(format!("the cluster is not quiescent after {} events", self.events));
             }
             if self.ghost.violation.is_some() {
                 return;
@@ -311,12 +311,12 @@ impl<'a> World<'a> {
             self.take(event);
         }
         if end != u64::MAX {
-            // nothing happens until then, and a script may ask what time it is
+            // Advance over the idle period, because scripts read the current time.
             self.time = self.time.max(end);
         }
     }
 
-    /// Reads every key once more, which also tells replicas what they missed, and judges.
+    /// Reads every key, which makes lagging replicas catch up, and then runs the final checks.
     pub(crate) fn close(&mut self) {
         self.time = self.time.max(self.options.fault_end * TICK);
         self.rebuild_lost();
@@ -327,7 +327,8 @@ impl<'a> World<'a> {
                 let begun = self.workload.closing_read(&self.options, key, event);
                 let number = begun.request.0 as u32;
                 let up: Vec<NodeId> = self.nodes.iter().filter(|node| node.is_up).map(|node| node.id).collect();
-                // each in turn: a coordinator with a slow clock may be refused by replicas that count its id as expired
+                // Rotate through the nodes, because replicas may reject ids from a coordinator with a slow clock as
+                // expired.
                 let node = up[tries as usize % up.len()];
                 self.begin(node, begun);
                 self.run();
@@ -437,17 +438,18 @@ impl<'a> World<'a> {
     }
 }
 
-/// The position of the one batch a turn may append, after `before`.
+/// Returns the position of the batch after `before`. Each step appends at most one batch.
 fn effects_position(before: Lsn) -> Lsn {
     Lsn(before.0 + 1)
 }
 
-/// What a restarted store has applied, as its conflicts show.
+/// Returns the transactions that a restarted store's conflict index marks as applied.
 fn applied_ids(store: &crate::node::SimStore) -> BTreeSet<TxnId> {
     store.machine.applied_ids().into_iter().collect()
 }
 
-/// What the tape calls the sending of `message`: by number of its transaction, since ids shift when anything is left out.
+/// Returns the tape entry name for sending `message`. It uses the operation number, because transaction ids change
+/// during shrinking.
 fn name_of<'n>(
     ids: &'n BTreeMap<u32, TxnId>,
     from: NodeId,

@@ -1,10 +1,10 @@
-//! Peers hear that a node has ended or is back: soon, late or never, as links break when they like.
+//! Notifies peers that a node crashed or restarted. As with real connections, a notification may be late or missing.
 
 use super::{Event, World};
 use command_store::StoreInput;
 use protocol::{NodeId, StoreId};
 
-/// Ticks after which everybody who hears of it at all has.
+/// Maximum notification delay, in ticks.
 const NEWS_MAX: u64 = 50;
 
 impl World<'_> {

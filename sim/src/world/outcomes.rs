@@ -1,21 +1,22 @@
-//! Clients who were told "unknown", or nothing, ask later by id; what they are told then must be right, and in the end definite.
+//! T-OUTCOME: clients without a definite outcome query it by transaction id. The result must be correct and eventually
+//! definite.
 //!
-//! *Source*: reliability.md P3, 4.1 [T-OUTCOME]. A definite answer counts as the transaction's own: checkers and oracle judge it so.
+//! A definite result enters the history as the transaction's response, so the other checkers verify it too.
 
 use super::{Event, World};
 use crate::checker::Rng;
 use coordinator::CoordinatorInput;
 use protocol::{ClientOutcome, NodeId, RequestId, TxnId};
 
-/// Marks the requests that ask about the operation of the lower half.
+/// Request id flag for outcome queries. The low 32 bits hold the operation number.
 const ASKS: u64 = 1 << 32;
 
-/// Askings of one transaction at the end, before it counts as unknown for ever; and of one that nobody has decided, which may be known
-/// to a node that is lost for ever.
+/// Limits on final outcome queries for a decided and an undecided transaction. An undecided one may stay unknown,
+/// because only a lost node may have seen it.
 const ASKINGS_MAX: u32 = 20;
 const ASKINGS_IN_VAIN: u32 = 2;
 
-/// Who asks when and where.
+/// Chooses the time and node of each outcome query.
 pub(super) struct Questions {
     rng: Rng,
 }
@@ -27,13 +28,13 @@ impl Questions {
 }
 
 impl World<'_> {
-    /// The client of op `number` does not know how it ended, and will ask.
+    /// Schedules an outcome query for operation `number`.
     pub(super) fn ask_later(&mut self, number: u32) {
         let delay = self.questions.rng.below(400);
         self.after(delay, Event::Ask(number));
     }
 
-    /// Asks any node that is up.
+    /// Sends an outcome query to a random running node.
     pub(super) fn ask(&mut self, number: u32) {
         let Some(txn_id) = self.ids.get(&number).copied() else { return };
         let up: Vec<NodeId> = self.nodes.iter().filter(|node| node.is_up).map(|node| node.id).collect();
@@ -42,12 +43,12 @@ impl World<'_> {
         }
         let node = up[self.questions.rng.index(up.len())];
         self.counters.add("outcome asked", 1);
-        self.trace.say(self.time, || format!("** what became of {txn_id}? asked at {node}"));
+        self.trace.say(self.time, || format!("** outcome query for {txn_id} at {node}"));
         let request = RequestId(ASKS | u64::from(number));
         self.give_coordinator(node, CoordinatorInput::Ask { request, txn_id });
     }
 
-    /// Takes an answer that belongs to a question; false if it is a transaction's own.
+    /// Handles the response to an outcome query. Returns false for any other request.
     pub(super) fn take_outcome(&mut self, request: RequestId, id: Option<TxnId>, outcome: &ClientOutcome) -> bool {
         if request.0 & ASKS == 0 {
             return false;
@@ -62,7 +63,7 @@ impl World<'_> {
             ClientOutcome::Forgotten => {
                 self.counters.add("outcome forgotten", 1);
                 if !id.is_some_and(|id| self.ghost.is_old(id)) {
-                    self.ghost.violate("T-OUTCOME", format!("op {number} is forgotten before its time"));
+                    self.ghost.violate("T-OUTCOME", format!("the outcome of op {number} was discarded above the GC watermark"));
                 }
             }
         }
@@ -73,7 +74,7 @@ impl World<'_> {
         matches!(self.answers.get(&number), Some(ClientOutcome::Applied { .. } | ClientOutcome::NotApplied(_)))
     }
 
-    /// What is told after a definite answer does not contradict it.
+    /// Checks that `outcome` does not contradict the definite outcome reported earlier.
     pub(super) fn check_told(&mut self, number: u32, outcome: &ClientOutcome) {
         let before = &self.answers[&number];
         let is_same = match (before, outcome) {
@@ -83,12 +84,12 @@ impl World<'_> {
             _ => true,
         };
         if !is_same {
-            let verdict = format!("op {number} is told to be {outcome:?} after {before:?}");
+            let verdict = format!("op {number} was reported as {before:?} and later as {outcome:?}");
             self.ghost.violate("T-OUTCOME", verdict);
         }
     }
 
-    /// All faults are over: every outcome that was decided must be told.
+    /// Checks, after faults have stopped, that the outcome of every decided transaction can be queried.
     pub(super) fn ask_all(&mut self) {
         let numbers: Vec<u32> = self.ids.keys().copied().collect();
         for number in numbers {
@@ -98,10 +99,10 @@ impl World<'_> {
                 self.run();
                 askings += 1;
                 let is_decided = self.ghost.is_decided(self.ids[&number]);
-                // what is settled may be forgotten by all
+                // Outcomes below the garbage-collection watermark need not be retained.
                 let is_open = !self.is_told(number) && !self.ghost.is_old(self.ids[&number]);
                 if is_decided && askings >= ASKINGS_MAX && is_open {
-                    self.ghost.violate("T-OUTCOME", format!("op {number} is decided, and nobody tells how"));
+                    self.ghost.violate("T-OUTCOME", format!("op {number} is decided, but no node reports its outcome"));
                 }
                 if !(is_decided && is_open) && askings >= ASKINGS_IN_VAIN {
                     break;

@@ -1,4 +1,5 @@
-//! Sync points while everything else goes on, logs that give up what is settled, and the end, when nothing may be left.
+//! Garbage collection: sync points and journal compaction during a run, and the final check that no transaction is
+//! retained.
 
 use super::{Event, World};
 use crate::checker::Rng;
@@ -8,32 +9,32 @@ use command_store::StoreInput;
 use coordinator::CoordinatorInput;
 use protocol::{Mutant, NodeId, StoreId};
 
-/// Sync points of each node at the end: the first may find somebody who has missed something.
+/// Maximum number of final sync point rounds. Early rounds may find replicas that have to catch up.
 const CLOSING_ROUNDS: u32 = 12;
 
-/// Ticks between two looks at a log that is being shortened, and how often anybody looks.
+/// Ticks between polls of a running compaction, and the maximum number of polls.
 const LOOK: u64 = 2;
 const LOOKS_MAX: u32 = 200;
 
-/// A log on its way to lose its oldest records.
+/// A journal compaction in progress.
 pub(super) struct Shortening {
-    /// Records that go.
+    /// Number of leading records to delete.
     end: usize,
     step: Step,
     looks: u32,
 }
 
 enum Step {
-    /// Whoever is still on record is written anew.
+    /// Rewriting the commands that are still needed.
     Rewriting,
-    /// So are the bounds.
+    /// Rewriting the watermarks.
     Bounds,
-    /// What all the others have written must be on disk, and the log be durable up to there.
+    /// Waiting for a journal sync and a row checkpoint that covers the deleted commands.
     Rows,
 }
 
 impl World<'_> {
-    /// None on an island: its few transactions are over before there is a past to settle.
+    /// Schedules sync points. Island runs have none, because they end before there is anything to collect.
     pub(super) fn plan_past(&mut self, rng: &mut Rng) {
         let count = if self.options.has_island() { 0 } else { [0, 3, 12][rng.index(3)] };
         let count = if self.options.generator == Generator::Lagging { 60 } else { count };
@@ -59,7 +60,7 @@ impl World<'_> {
         }
     }
 
-    /// Begins to give up the oldest part of a log, as a node does with a segment: whoever is still on record is written anew.
+    /// Starts compacting a random prefix of the journal, as a real node does with a segment.
     fn shorten_log(&mut self, node: NodeId) {
         let SimNode { synced, is_shortening, .. } = self.node(node);
         let synced = *synced as u64;
@@ -68,7 +69,7 @@ impl World<'_> {
         }
         let end = self.tape.number(|| format!("gives up {node}"), synced, || 1 + self.compaction.below(synced));
         let (end, mutant) = (end.min(synced) as usize, self.options.mutant);
-        self.trace.say(self.time, || format!("-- {node} gives up {end} of {synced} records"));
+        self.trace.say(self.time, || format!("-- {node} compacts {end} of {synced} records"));
         self.node(node).is_shortening = true;
         for (store, ids) in self.node(node).survivors(end, mutant) {
             ids.into_iter().for_each(|txn_id| self.give_store(node, store, StoreInput::Rewrite { txn_id }));
@@ -81,7 +82,7 @@ impl World<'_> {
         self.after(LOOK, Event::Shorten(node, incarnation, shortening));
     }
 
-    /// Goes on with it. A log that takes no more is left as it is.
+    /// Advances a compaction by one step, and abandons it if the journal makes no progress.
     pub(super) fn shorten(&mut self, node: NodeId, Shortening { end, step, looks }: Shortening) {
         let has_old_rows = self.options.mutant == Some(Mutant::LogGoesBeforeRows);
         let state = self.node(node);
@@ -109,12 +110,12 @@ impl World<'_> {
         self.look_at_shortening(node, Shortening { end, step: next, looks: looks + 1 });
     }
 
-    /// When nothing is under way and all replicas are there, the whole past can be settled: no transaction stays on record.
+    /// L5: with all replicas up and idle, garbage collection must remove every transaction.
     pub(super) fn settle_all(&mut self) {
         if self.ghost.violation.is_some() || self.nodes.iter().any(|node| !node.is_up) {
             return;
         }
-        // beyond whatever any clock has issued
+        // Advance time until the slowest clock passes every issued timestamp.
         let latest = self.nodes.iter().map(|node| node.clock.last().0).max().unwrap_or_default();
         let slowest = self.nodes.iter().map(|node| node.now(self.time).wall.0).min().unwrap_or_default();
         self.time += latest.saturating_sub(slowest);
@@ -129,7 +130,7 @@ impl World<'_> {
             }
         }
         if let Some(left) = self.on_record() {
-            self.ghost.violate("L5", format!("{left} when everything is over and settled"));
+            self.ghost.violate("L5", format!("{left} after the final garbage collection"));
         }
     }
 
@@ -137,6 +138,6 @@ impl World<'_> {
         let stores = self.nodes.iter().flat_map(|node| node.stores.iter().map(move |store| (node.id, store)));
         let mut counts = stores.map(|(node, store)| (node, store.machine.entry_count(), store.machine.txn_ids()));
         let left = counts.find(|(_, entries, ids)| *entries > 0 || !ids.is_empty());
-        left.map(|(node, entries, ids)| format!("{node} has {entries} conflicts and the commands {ids:?} on record"))
+        left.map(|(node, entries, ids)| format!("{node} retains {entries} conflict entries and the commands {ids:?}"))
     }
 }

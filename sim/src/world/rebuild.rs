@@ -1,4 +1,4 @@
-//! Nodes whose disk is lost for ever get a new one, in the middle of the faults or after them, while clients go on writing.
+//! Rebuilds a node that lost its disk, during or after the fault period, while clients keep writing.
 
 use super::World;
 use crate::node::{Record, SimNode};
@@ -7,22 +7,22 @@ use coordinator::{Rebuild, Restored};
 use protocol::message::{Message, Reply};
 use protocol::{Effect, Effects, Epoch, Hlc, Lsn, NodeClock, NodeId, RowStore, StoreId};
 
-/// Ticks between two looks at a node that is being rebuilt.
+/// Ticks between steps of the rebuild.
 const LOOK: u64 = 25;
 
-/// Looks after which it counts as stuck.
+/// Number of steps after which the rebuild is reported as stuck.
 const LOOKS_MAX: u32 = 4000;
 
-/// What a node that is being rebuilt is told.
+/// The node being rebuilt and its pending replies.
 pub(super) type Inbox = (NodeId, Vec<(NodeId, Reply)>);
 
 impl World<'_> {
-    /// If there is one such node: a second one would be needed by the first.
+    /// Rebuilds the lost node if there is exactly one. A rebuild needs all the other replicas.
     pub(super) fn rebuild_lost(&mut self) {
         let lost: Vec<NodeId> = self.nodes.iter().filter(|node| node.is_lost).map(|node| node.id).collect();
         if let [node] = lost[..] {
             self.counters.add("disk rebuilt", 1);
-            self.trace.say(self.time, || format!("++ {node} gets a new disk"));
+            self.trace.say(self.time, || format!("++ {node} is rebuilt on an empty disk"));
             self.rebuild(node);
         }
     }
@@ -33,7 +33,7 @@ impl World<'_> {
         let config = self.options.coordinator_config(node);
         let hooks = crate::hooks::SimHooks::planting(self.options.mutant);
         let mut rebuild = Rebuild::new(config, self.options.language.semantics(), hooks, bound);
-        // its own reservation is lost with the disk: everything it ever issued lies below the bound
+        // The clock reservation was lost with the disk. `bound` exceeds every timestamp that the node issued.
         let clock = NodeClock::new(node, Epoch(1), bound);
         clock.reserved(Hlc(u64::MAX / 4));
         let mut rows = Vec::new();

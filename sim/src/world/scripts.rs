@@ -1,4 +1,4 @@
-//! What a script may do to the world.
+//! Simulator operations for scripted tests.
 
 use super::{Event, World};
 use crate::faults::Tail;

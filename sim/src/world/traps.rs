@@ -1,56 +1,56 @@
-//! Traps: a node or a coordination dies at a named point of the protocol, for the exhaustive tier.
+//! Crash triggers for the exhaustive tests: each kills a node or a coordination at a given protocol step.
 
 use super::{Event, World};
 use crate::faults::Tail;
 use protocol::message::{Message, Reply, Request};
 use protocol::{NodeId, TxnId};
 
-/// The point at which something dies.
+/// The protocol step at which a crash is injected.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum KillPoint {
-    /// A coordinator sends this verb, and only the nodes of the bit set get it.
+    /// A coordinator sends this request, and only the nodes in the bit set `reached` receive it.
     Sending { verb: &'static str, reached: u8 },
-    /// A coordinator knows the outcome and is about to tell its client.
+    /// A coordinator knows the outcome and has not yet answered its client.
     Answering,
-    /// A replica has received this verb and recorded nothing.
+    /// A replica has received this request and not yet processed it.
     Received { verb: &'static str, node: NodeId },
-    /// A replica has appended what it makes of this verb, and not synced it.
+    /// A replica has appended its record for this request and not yet synced it.
     Appended { verb: &'static str, node: NodeId },
-    /// A replica has synced, and its answer has not left.
+    /// A replica has synced and not yet sent this reply.
     Synced { verb: &'static str, node: NodeId },
-    /// A replica's answer has just left.
+    /// A replica has just sent this reply.
     Answered { verb: &'static str, node: NodeId },
 }
 
-/// Who dies there, and for how long.
+/// The scope and duration of an injected crash.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Death {
-    /// The coordination alone.
+    /// Only the coordination is killed; its node keeps running.
     Coordination,
-    /// The node, for so many ticks; without a number for ever.
+    /// The node is down for this many ticks, or permanently if `None`.
     Node(Option<u64>),
 }
 
-/// One death, waiting for its moment.
+/// A crash to inject when its kill point is reached.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Trap {
     pub(crate) point: KillPoint,
     pub(crate) death: Death,
-    /// Only at a ballot above zero, or only at zero.
+    /// Whether to match only recovery ballots (true) or only ballot zero (false).
     pub(crate) is_recovery: bool,
 }
 
-/// The traps of a run, the next one last, and how many have sprung.
+/// The pending crash triggers in reverse order, and the number that have fired.
 #[derive(Default)]
 pub(crate) struct Traps {
     pub(crate) waiting: Vec<Trap>,
     pub(crate) sprung: usize,
-    /// A store of this node has the message that the trap waits for.
+    /// Whether the request for a pending `Appended` trigger has been delivered.
     is_armed: bool,
 }
 
 impl World<'_> {
-    /// The next trap, if it is about the transaction it is meant for: the first node's.
+    /// Returns the next trigger if it matches the ballot kind and `id` was issued by node 1.
     fn trap(&self, id: TxnId, is_live: bool) -> Option<Trap> {
         self.traps.waiting.last().copied().filter(|trap| id.node() == NodeId(1) && trap.is_recovery != is_live)
     }
@@ -59,7 +59,7 @@ impl World<'_> {
         self.traps.waiting.pop();
         self.traps.sprung += 1;
         self.traps.is_armed = false;
-        self.trace.say(self.time, || format!("!! a trap springs at {node}: {death:?}"));
+        self.trace.say(self.time, || format!("!! injected crash at {node}: {death:?}"));
         if let Death::Node(down) = death {
             self.unborn.retain(|(at, ..)| *at != node);
             self.node(node).crash(Tail::Torn(0));
@@ -71,7 +71,7 @@ impl World<'_> {
         }
     }
 
-    /// Whom a doomed coordinator still reaches with `message`; `None` if it lives on.
+    /// Fires a matching `Sending` trigger and returns the nodes that still receive `message`.
     pub(super) fn reached_before_death(&mut self, node: NodeId, message: &Message) -> Option<u8> {
         let Message::Request(request) = message else { return None };
         let trap = self.trap(request.txn_id, request.verb.ballot().is_zero())?;
@@ -87,13 +87,13 @@ impl World<'_> {
         }
     }
 
-    /// Whether a coordinator dies with the outcome in its hands.
+    /// Fires a matching `Answering` trigger. Returns whether the coordinator crashed.
     pub(super) fn dies_answering(&mut self, node: NodeId, id: Option<TxnId>) -> bool {
         let trap = id.and_then(|id| self.trap(id, true)).filter(|trap| trap.point == KillPoint::Answering);
         trap.inspect(|trap| self.spring(node, trap.death)).is_some()
     }
 
-    /// Whether a replica dies of what it has just received.
+    /// Fires a matching `Received` trigger or arms an `Appended` one. Returns whether the replica crashed.
     pub(super) fn dies_receiving(&mut self, node: NodeId, request: &Request) -> bool {
         let Some(trap) = self.trap(request.txn_id, request.verb.ballot().is_zero()) else { return false };
         let verb = request.verb.name();
@@ -105,7 +105,7 @@ impl World<'_> {
         is_hit
     }
 
-    /// A store of `node` has taken its turn, and what it appended is not synced.
+    /// Fires an armed `Appended` trigger. Called after a store step and before its sync.
     pub(super) fn die_appended(&mut self, node: NodeId) {
         let Some(trap) = self.traps.waiting.last().copied().filter(|_| self.traps.is_armed) else { return };
         if matches!(trap.point, KillPoint::Appended { node: at, .. } if at == node) {
@@ -113,7 +113,7 @@ impl World<'_> {
         }
     }
 
-    /// Whether `reply` leaves, or its node dies before that. It may also die right after.
+    /// Fires a matching `Synced` or `Answered` trigger. Returns whether `reply` is still sent.
     pub(super) fn outlives_until_sent(&mut self, node: NodeId, reply: &Reply) -> bool {
         let Some(trap) = self.trap(reply.txn_id, reply.ballot.is_zero()) else { return true };
         let verb = reply.verb.name();

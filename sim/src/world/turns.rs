@@ -1,4 +1,4 @@
-//! Turns of the machines, and the performance of every effect.
+//! Steps the state machines and performs their effects.
 
 use super::{Event, TICK, World, effects_position, name_of, shown_diff};
 use crate::faults::FaultClass;
@@ -70,7 +70,7 @@ impl World<'_> {
             Effect::Reply { to, ticket, reply, after } => {
                 if reply.verb.is_testimony() && after != appended {
                     let verdict = format!(
-                        "{node} answers {} of {} after {after:?}, not {appended:?}",
+                        "{node} holds {} for {} only until {after:?} is durable; expected {appended:?}",
                         reply.verb.name(),
                         reply.txn_id
                     );
@@ -114,7 +114,7 @@ impl World<'_> {
             | Effect::Again { .. }
             | Effect::Listed { .. }
             | Effect::Propagate(_) => {
-                self.ghost.violate("I12", format!("a store of {node} acts as a coordinator"));
+                self.ghost.violate("I12", format!("a store of {node} emitted a coordinator effect"));
             }
         }
     }
@@ -128,7 +128,7 @@ impl World<'_> {
         let inbox = std::mem::take(&mut state.coordinator_inbox);
         state.coordinator.turn(now, &state.clock, inbox, &mut effects);
         for effect in effects.drain() {
-            // it may have died of the one before
+            // The previous effect may have crashed the node.
             if self.node(node).is_up {
                 self.perform_coordinator(node, effect);
             }
@@ -146,13 +146,14 @@ impl World<'_> {
                 if let Some(journey) = journey {
                     self.ghost.on_journey(&outcome, &journey);
                 }
-                // nobody here begins nearly as many as are refused; a disk that never answers is a reason too, and so is a node that stood still
+                // Simulated load is far below the admission limit, so only a stalled disk or a recent pause justifies
+                // Overloaded.
                 let (is_stalled, Stall { until, step }) = (self.node(node).is_stalled, self.node(node).stall);
                 let stood_still = step.is_none() && until > 0 && until + self.options.deadline * TICK > time;
                 let is_excused = is_stalled || stood_still;
                 if outcome == ClientOutcome::NotApplied(NotApplied::Overloaded) && !is_excused {
                     self.ghost
-                        .violate("T-LIVE", format!("{node} refuses op {} and has hardly anything to do", request.0));
+                        .violate("T-LIVE", format!("{node} rejected op {} as overloaded under light load", request.0));
                 }
                 if self.dies_answering(node, txn_id) {
                     self.waiting.remove(&(request.0 as u32));
@@ -171,11 +172,11 @@ impl World<'_> {
                 }
             }
             Effect::Note(note) => self.counters.note(note),
-            other => self.ghost.violate("I12", format!("the coordinator of {node} asks for {other:?}")),
+            other => self.ghost.violate("I12", format!("the coordinator of {node} emitted the unexpected effect {other:?}")),
         }
     }
 
-    /// Sends to every recipient in a drawn order; the coordination may die at any of them.
+    /// Sends to the recipients in a random rotation. The coordination may be killed between any two sends.
     pub(super) fn send_all(&mut self, node: NodeId, to: &NodeSet, message: &Message) {
         if let Message::Request(request) = message {
             if matches!(request.verb, Verb::Apply(_)) && request.verb.ballot().is_zero() {
@@ -210,7 +211,7 @@ impl World<'_> {
         }
     }
 
-    /// Who comes first of `count` recipients, how many are reached, and whether the coordination dies then.
+    /// Chooses the first recipient, the number of recipients reached, and whether the coordination is then killed.
     fn draw_sending(&mut self, message: &Message, count: usize) -> [u64; 3] {
         let turn = self.schedule.index(count) as u64;
         let is_faulty = self.is_faulty();
@@ -222,7 +223,7 @@ impl World<'_> {
             }
         }
         let Some(id) = doomed else { return [turn, reached as u64, 0] };
-        // it may still hear the answers of this round, and decide on them
+        // Half of the time, let the coordination survive and act on the replies to its partial broadcast.
         let is_killed = self.schedule.percent(50);
         if !is_killed {
             self.network.islands.spare(id);

@@ -1,4 +1,4 @@
-//! What a node counts about itself, on its own thread.
+//! Node counters, accessed only from the node's thread.
 
 use super::latency::{Histogram, Minute};
 use protocol::codec::DecodeError;
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use tracing::{debug, warn};
 use transport::SendError;
 
-/// The ways a transaction ends for its client: the outcome, and the path or reason.
+/// Metric labels of the client-visible results: the outcome, and the path or reason.
 pub(crate) const ENDS: [(&str, &str); 13] = [
     ("applied", "fast"),
     ("applied", "medium"),
@@ -25,12 +25,12 @@ pub(crate) const ENDS: [(&str, &str); 13] = [
     ("not_applied", "shed"),
 ];
 
-/// Which of [`ENDS`] it was.
+/// An index into [`ENDS`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct End(usize);
 
 impl End {
-    /// Not begun, since this node takes nothing just now.
+    /// The transaction was not started because the node is not accepting work.
     pub(crate) const REFUSED: Self = Self(10);
 
     pub(crate) fn of(outcome: &ClientOutcome) -> Self {
@@ -55,7 +55,7 @@ impl End {
     }
 }
 
-/// How the transactions of this node's clients ended, and how long the applied ones took.
+/// Outcome counts of this node's client transactions, and latencies of the applied ones.
 #[derive(Debug, Default)]
 pub(crate) struct Ends {
     counts: [Cell<u64>; ENDS.len()],
@@ -76,18 +76,18 @@ impl Ends {
         self.minute.record(now.0, end.0, end.is_applied().then_some(latency));
     }
 
-    /// So many were refused before they were handed in.
+    /// Counts transactions that were rejected before they reached the coordinator.
     pub(crate) fn count_refused(&self, refused: u64, why: NotApplied, now: Micros) {
         let end = End::of(&ClientOutcome::NotApplied(why));
         (0..refused).for_each(|_| self.count(end, now, now));
     }
 
-    /// Since the start.
+    /// Returns the outcome counts since the node started.
     pub(crate) fn counts(&self) -> [u64; ENDS.len()] {
         std::array::from_fn(|at| self.counts[at].get())
     }
 
-    /// Times of the applied ones since the start, and their sum in microseconds.
+    /// Returns the latency histogram since the node started, and the sum of latencies in microseconds.
     pub(crate) fn latencies(&self) -> (&Histogram, u64) {
         (&self.latencies, self.latency_sum_us.get())
     }
@@ -97,10 +97,10 @@ impl Ends {
     }
 }
 
-/// How far a peer's clock is seen to be ahead, over the last half to whole minute.
+/// An estimate of how far a peer's clock is ahead, over the last 30 to 60 seconds.
 ///
-/// *Shape*: the highest of id minus own wall clock on arrival, in microseconds: the offset of the two clocks less the shortest way here,
-/// so it understates by at most that.
+/// It is the maximum of a transaction id's timestamp minus the local wall clock on arrival, in microseconds. This
+/// underestimates the offset by the minimum one-way network delay.
 #[derive(Clone, Copy, Debug, Default)]
 struct ClockLead {
     period: u64,
@@ -108,7 +108,7 @@ struct ClockLead {
     before: Option<i64>,
 }
 
-/// *Units*: microseconds over which the highest lead is taken.
+/// Length of one clock-lead measurement period, in microseconds.
 const LEAD_PERIOD_US: u64 = 30_000_000;
 
 impl ClockLead {
@@ -124,11 +124,11 @@ impl ClockLead {
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     notes: RefCell<BTreeMap<Note, u64>>,
-    /// Messages of peers that are none.
+    /// Peer messages that could not be decoded.
     bad_messages: Cell<u64>,
-    /// Messages that found no place on their link.
+    /// Messages that could not be queued on their link.
     unsent: Cell<u64>,
-    /// Those of them that no frame holds.
+    /// Unsent messages that exceeded the maximum frame size.
     too_long: Cell<u64>,
     pub(crate) ends: Ends,
     leads: RefCell<BTreeMap<NodeId, ClockLead>>,
@@ -142,13 +142,13 @@ impl Counters {
         }
     }
 
-    /// A well-sealed message that cannot be read: a peer of another version, or a bug. Dropped, as if it were lost.
+    /// Counts an authenticated message that was dropped as undecodable, which indicates a version mismatch or a bug.
     pub(crate) fn count_bad_message(&self, from: NodeId, error: &DecodeError) {
         let count = self.bad_messages.get() + 1;
         self.bad_messages.set(count);
-        // a peer that sends nothing else must not fill the log
+        // Log only at powers of two, so that one peer cannot flood the log.
         if count.is_power_of_two() {
-            warn!(%from, count, "message of {from} cannot be read and is dropped: {error}");
+            warn!(%from, count, "dropped an undecodable message from {from}: {error}; check that the nodes run compatible versions");
         }
     }
 
@@ -159,13 +159,13 @@ impl Counters {
         }
         let count = self.too_long.get() + 1;
         self.too_long.set(count);
-        // it will be asked for again and again
+        // Log only at powers of two, because the peer keeps retrying its request.
         if count.is_power_of_two() {
             warn!(%to, count, "{error}: a partition may have grown too large; raise [peer_port] frame_max on all nodes, or delete some of its rows");
         }
     }
 
-    /// A fresh id of `peer` has arrived that reads `lead_us` above the own wall clock.
+    /// Records that a new transaction id from `peer` was `lead_us` ahead of the local wall clock.
     pub(crate) fn note_lead(&self, peer: NodeId, lead_us: i64, now: Micros) {
         let mut leads = self.leads.borrow_mut();
         let lead = leads.entry(peer).or_default();
@@ -173,14 +173,14 @@ impl Counters {
         lead.highest = lead.highest.max(Some(lead_us));
     }
 
-    /// How far the clock of `peer` is ahead, less the way here; `None` if it has begun nothing lately. *Units*: microseconds.
+    /// Returns the estimated clock lead of `peer` in microseconds, or `None` if it started no transaction recently.
     pub(crate) fn lead_of(&self, peer: NodeId, now: Micros) -> Option<i64> {
         let mut lead = self.leads.borrow().get(&peer).copied()?;
         lead.turn_to(now.0 / LEAD_PERIOD_US);
         lead.highest.max(lead.before)
     }
 
-    /// Everything counted so far.
+    /// Returns a snapshot of the protocol counters.
     pub(crate) fn figures(&self) -> Figures {
         let notes = self.notes.borrow();
         let path = |path| notes.get(&Note::PathTaken(path)).copied().unwrap_or(0);
@@ -203,34 +203,34 @@ impl Counters {
     }
 }
 
-/// What a node has done since it started.
+/// Protocol event counts since the node started.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Figures {
     /// Transactions coordinated here that were decided on the fast path.
     pub fast: u64,
-    /// The same on the medium path.
+    /// Transactions coordinated here that were decided on the medium path.
     pub medium: u64,
-    /// The same on the slow path.
+    /// Transactions coordinated here that were decided on the slow path.
     pub slow: u64,
-    /// Recoveries begun here.
+    /// Recoveries started by this node.
     pub recoveries: u64,
-    /// Invalidations begun here.
+    /// Invalidations started by this node.
     pub invalidations: u64,
-    /// Coordinations overtaken by a higher ballot.
+    /// Coordinations preempted by a higher ballot.
     pub preempted: u64,
-    /// Transactions a replica refused to let start.
+    /// Transactions that a replica rejected at PreAccept.
     pub rejected: u64,
-    /// Votes given here that asked to be spared.
+    /// Votes by this node that requested load shedding because of a backlog.
     pub soft_rejects: u64,
-    /// Transactions coordinated here that were given up for that.
+    /// Transactions coordinated here that were aborted by load shedding.
     pub shed: u64,
-    /// Messages refused because their transaction's clock is too far ahead.
+    /// Messages rejected because their transaction's timestamp was too far ahead of the local clock.
     pub clock_skew: u64,
-    /// Reads asked of a second replica.
+    /// Reads retried on another replica.
     pub another_reader: u64,
-    /// Messages of peers that could not be read.
+    /// Peer messages that could not be decoded.
     pub bad_messages: u64,
-    /// Messages to peers that found no place on their link.
+    /// Messages that could not be queued on their link.
     pub unsent_messages: u64,
 }
 
@@ -264,7 +264,7 @@ mod tests {
     const SECOND: u64 = 1_000_000;
 
     #[test]
-    fn every_end_is_counted_under_its_name() {
+    fn outcomes_map_to_their_labels() {
         let applied = |path| ClientOutcome::Applied { result: Blob::default(), path, at: Timestamp::NONE };
         let paths = [Path::Fast, Path::Medium, Path::Slow, Path::Ephemeral, Path::Recovery];
         for path in paths {
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn the_highest_lead_counts_until_it_is_old() {
+    fn maximum_clock_lead_expires_after_two_periods() {
         let counters = Counters::default();
         let peer = NodeId(2);
         let at = |s: u64| Micros(s * SECOND);

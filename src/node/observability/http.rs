@@ -1,6 +1,7 @@
-//! The metrics port: `/metrics`, `/health/live` and `/health/ready` for machines that watch, over as little HTTP/1.1 as that takes.
+//! A minimal HTTP/1.1 server for `/metrics`, `/health/live` and `/health/ready`.
 //!
-//! One request per connection, GET and HEAD only, no body read; every request, connection and wait is bounded.
+//! It serves one GET or HEAD request per connection and reads no body. Request size, connection count and time are
+//! bounded.
 
 use super::metrics::exposition;
 use super::observer::Observer;
@@ -15,28 +16,28 @@ use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 
-/// Connections at once; one more waits until another is done.
+/// Maximum concurrent connections. Further clients wait in the listen backlog.
 const CONNECTIONS_MAX: usize = 16;
 
-/// *Units*: bytes of request line and headers.
+/// Maximum size of the request line and headers, in bytes.
 const HEAD_MAX: usize = 8 << 10;
 
-/// Time from connecting to the end of the answer.
+/// Time limit for reading a request and writing its response.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// Pause after an accept that failed, as when files run out.
+/// Back-off after a failed accept, for example when file descriptors are exhausted.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 const TEXT: &str = "text/plain; charset=utf-8";
 const EXPOSITION: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// The port, listening.
+/// The bound metrics listener.
 pub(crate) struct MetricsPort {
     listener: TcpListener,
     observer: Rc<Observer>,
 }
 
-/// What is answered.
+/// An HTTP response.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Answer {
     status: &'static str,
@@ -44,7 +45,7 @@ struct Answer {
     body: String,
 }
 
-/// What was asked.
+/// A parsed HTTP request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Asked<'a> {
     path: &'a str,
@@ -52,13 +53,13 @@ struct Asked<'a> {
 }
 
 impl MetricsPort {
-    /// Listens; a port that cannot be had costs the view and not the node.
+    /// Binds the port. On failure, logs a warning and returns `None`, and the node runs without it.
     pub(crate) async fn bind(address: SocketAddr, observer: Rc<Observer>) -> Option<(Self, SocketAddr)> {
         let bound = TcpListener::bind(address).await.and_then(|listener| Ok((listener.local_addr()?, listener)));
         match bound {
             Ok((address, listener)) => Some((Self { listener, observer }, address)),
             Err(error) => {
-                warn!("no metrics port: cannot listen on {address}: {error}; change [metrics] address or port");
+                warn!("metrics port disabled: cannot listen on {address}: {error}; change [metrics] address or port");
                 None
             }
         }
@@ -67,20 +68,20 @@ impl MetricsPort {
     pub(crate) async fn run(self) {
         let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
         loop {
-            // closed by nobody
+            // The semaphore is never closed.
             let Ok(permit) = Arc::clone(&permits).acquire_owned().await else { return };
             match self.listener.accept().await {
                 Ok((stream, _)) => {
                     let observer = Rc::clone(&self.observer);
                     spawn_local(async move {
                         if timeout(PATIENCE, serve(stream, &observer)).await.is_err() {
-                            debug!("a client of the metrics port was too slow");
+                            debug!("metrics port: request timed out");
                         }
                         drop(permit);
                     });
                 }
                 Err(error) => {
-                    debug!("metrics port: {error}");
+                    debug!("metrics port: accept failed: {error}");
                     sleep(ACCEPT_PAUSE).await;
                 }
             }
@@ -96,18 +97,18 @@ async fn serve(mut stream: TcpStream, observer: &Observer) {
             Err(refused) => (refused, false),
         },
         Ok(false) => (plain("431 Request Header Fields Too Large", "the request is too long\n"), false),
-        // whoever left wants no answer
+        // The client disconnected.
         Err(_) => return,
     };
     let bytes = answer.to_bytes(is_head);
     if let Err(error) = stream.write_all(&bytes).await {
-        debug!("a client of the metrics port left: {error}");
+        debug!("metrics port: cannot send the response: {error}");
     }
-    // closing with unread bytes would take the answer back; what the client still sends is let go
+    // Shut down writing first: closing with unread input resets the connection and can discard the response.
     let _ = stream.shutdown().await;
 }
 
-/// Reads up to the empty line; false if there is none within the bound.
+/// Reads up to the blank line that ends the headers. Returns false if they exceed [`HEAD_MAX`].
 async fn read_head(stream: &mut TcpStream, head: &mut Vec<u8>) -> std::io::Result<bool> {
     let mut chunk = [0; 1024];
     while head.len() < HEAD_MAX {
@@ -127,16 +128,16 @@ fn parse(head: &[u8]) -> Result<Asked<'_>, Answer> {
     let line = head.split(|byte| *byte == b'\r').next().unwrap_or_default();
     let words: Vec<&str> = std::str::from_utf8(line).unwrap_or_default().split(' ').collect();
     let [method, target, version] = words[..] else {
-        return Err(plain("400 Bad Request", "this is no HTTP request\n"));
+        return Err(plain("400 Bad Request", "malformed HTTP request line\n"));
     };
     if !version.starts_with("HTTP/1.") || !target.starts_with('/') {
-        return Err(plain("400 Bad Request", "this is no HTTP/1.1 request for a path\n"));
+        return Err(plain("400 Bad Request", "expected an HTTP/1.x request with an absolute path\n"));
     }
     let path = target.split('?').next().unwrap_or_default();
     match method {
         "GET" => Ok(Asked { path, is_head: false }),
         "HEAD" => Ok(Asked { path, is_head: true }),
-        _ => Err(plain("405 Method Not Allowed", "this port is only read: use GET\n")),
+        _ => Err(plain("405 Method Not Allowed", "only GET and HEAD are supported\n")),
     }
 }
 
@@ -145,7 +146,7 @@ async fn answer(path: &str, observer: &Observer) -> Answer {
         "/metrics" => Answer { status: "200 OK", kind: EXPOSITION, body: exposition(&observer.samples().await) },
         "/health/live" => health(observer.fatal()),
         "/health/ready" => health(observer.not_ready()),
-        _ => plain("404 Not Found", "there are /metrics, /health/live and /health/ready\n"),
+        _ => plain("404 Not Found", "unknown path; use /metrics, /health/live or /health/ready\n"),
     }
 }
 
@@ -181,14 +182,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_path_is_read_without_its_question() {
+    fn query_string_is_ignored() {
         let asked = parse(b"GET /metrics?x=1 HTTP/1.1\r\nHost: a\r\n\r\n").expect("a request");
         assert_eq!(asked, Asked { path: "/metrics", is_head: false });
         assert!(parse(b"HEAD / HTTP/1.0\r\n\r\n").expect("a request").is_head);
     }
 
     #[test]
-    fn what_is_no_request_is_refused() {
+    fn invalid_requests_are_rejected() {
         for (head, status) in [
             (&b"POST /metrics HTTP/1.1\r\n\r\n"[..], "405"),
             (b"GET /metrics\r\n\r\n", "400"),
@@ -203,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_tells_its_length_and_head_leaves_the_body_out() {
+    fn response_has_content_length_and_head_omits_the_body() {
         let answer = health(Some("the node is stopping".to_owned()));
         let text = String::from_utf8(answer.to_bytes(false)).expect("text");
         assert!(
@@ -216,7 +217,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_request_without_end_is_read_up_to_its_bound() {
+    async fn unterminated_request_is_read_only_up_to_the_limit() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("known");
         let sending = tokio::spawn(async move {

@@ -1,18 +1,18 @@
-//! How long transactions take: a histogram of fixed size, and the last minute of it.
+//! A fixed-size latency histogram and a one-minute sliding window.
 
 use std::cell::Cell;
 
-/// Steps in which a doubling of time is told apart: a quantile is at most an eighth too high.
+/// Buckets per power of two. A quantile is overestimated by at most one eighth.
 const STEPS: u64 = 8;
 const STEP_BITS: u32 = STEPS.ilog2();
-/// Times from about two minutes on share the last bucket.
+/// Latencies above about two minutes share the last bucket.
 const BUCKETS: usize = 25 * STEPS as usize;
 
-/// *Units*: seconds in one slot of the minute.
+/// Seconds per slot of the sliding window.
 const SLOT_S: u64 = 5;
 const SLOTS: usize = 12;
 
-/// Counts of times by size.
+/// A log-linear histogram of latencies.
 #[derive(Debug)]
 pub(crate) struct Histogram(Box<[Cell<u64>]>);
 
@@ -23,13 +23,13 @@ impl Default for Histogram {
 }
 
 impl Histogram {
-    /// *Units*: microseconds.
+    /// Records one latency, in microseconds.
     pub(crate) fn record(&self, us: u64) {
         let count = &self.0[bucket_of(us)];
         count.set(count.get() + 1);
     }
 
-    /// Counts with the highest time of each, ascending.
+    /// Returns each bucket's inclusive upper bound and count, in ascending order.
     pub(crate) fn buckets(&self) -> impl Iterator<Item = (u64, u64)> {
         self.0.iter().enumerate().map(|(at, count)| (upper_of(at), count.get()))
     }
@@ -46,7 +46,7 @@ impl Histogram {
         self.0.iter().map(Cell::get).sum()
     }
 
-    /// The time that `share` of all did not exceed; `None` if nothing was counted. *Units*: microseconds.
+    /// Returns the quantile `share` in microseconds, or `None` if the histogram is empty.
     pub(crate) fn quantile(&self, share: f64) -> Option<u64> {
         let all = self.count();
         let wanted = ((all as f64 * share).ceil() as u64).clamp(1, all.max(1));
@@ -67,13 +67,13 @@ fn bucket_of(us: u64) -> usize {
     (at as usize).min(BUCKETS - 1)
 }
 
-/// The highest time of a bucket.
+/// Returns the inclusive upper bound of bucket `at`.
 fn upper_of(at: usize) -> u64 {
     let (doubling, step) = (at as u64 / STEPS, at as u64 % STEPS);
     if doubling == 0 { step } else { ((STEPS + step + 1) << (doubling - 1)) - 1 }
 }
 
-/// Counts of the last minute, in slots that are emptied as time comes round to them.
+/// Counts for the last minute, kept in a ring of slots that are cleared on reuse.
 #[derive(Debug)]
 pub(crate) struct Minute<const N: usize> {
     slots: [Slot<N>; SLOTS],
@@ -81,7 +81,7 @@ pub(crate) struct Minute<const N: usize> {
 
 #[derive(Debug)]
 struct Slot<const N: usize> {
-    /// Which stretch of time it holds, counted from the start of the clock.
+    /// Index of the interval that this slot holds, counted from the start of the monotonic clock.
     nth: Cell<u64>,
     counts: [Cell<u64>; N],
     latencies: Histogram,
@@ -96,7 +96,7 @@ impl<const N: usize> Default for Minute<N> {
 }
 
 impl<const N: usize> Minute<N> {
-    /// One more of `kind` at `now_us`, with its time if it has one.
+    /// Counts one event of `kind` at `now_us`, with its latency if given.
     pub(crate) fn record(&self, now_us: u64, kind: usize, latency_us: Option<u64>) {
         let nth = now_us / (SLOT_S * 1_000_000);
         let slot = &self.slots[nth as usize % SLOTS];
@@ -110,7 +110,7 @@ impl<const N: usize> Minute<N> {
         }
     }
 
-    /// Counts and times of the last 55 to 60 seconds.
+    /// Returns the counts and latencies of the last 55 to 60 seconds.
     pub(crate) fn sum(&self, now_us: u64) -> ([u64; N], Histogram) {
         let nth = now_us / (SLOT_S * 1_000_000);
         let (mut counts, latencies) = ([0; N], Histogram::default());
@@ -130,21 +130,21 @@ mod tests {
     const SECOND: u64 = 1_000_000;
 
     #[test]
-    fn a_minute_forgets_what_is_older() {
+    fn events_expire_after_a_minute() {
         let minute = Minute::<2>::default();
         minute.record(0, 0, Some(100));
         minute.record(30 * SECOND, 1, None);
         assert_eq!(minute.sum(59 * SECOND).0, [1, 1]);
         let (counts, latencies) = minute.sum(61 * SECOND);
         assert_eq!((counts, latencies.count()), ([0, 1], 0));
-        // the slot of the first is used again, and emptied before
+        // This reuses the first event's slot, which must be cleared.
         minute.record(60 * SECOND, 1, Some(5));
         let (counts, latencies) = minute.sum(60 * SECOND);
         assert_eq!((counts, latencies.quantile(0.5)), ([0, 2], Some(5)));
     }
 
     #[test]
-    fn quantiles_count_from_below_and_nothing_has_none() {
+    fn quantiles_use_nearest_rank_and_need_a_sample() {
         let times = Histogram::default();
         assert_eq!(times.quantile(0.5), None);
         (1..=4).for_each(|us| times.record(us));
@@ -155,7 +155,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_time_lies_in_its_bucket_and_at_most_an_eighth_below_its_end(us in 0..120 * SECOND) {
+        fn bucket_bounds_are_within_an_eighth_of_the_value(us in 0..120 * SECOND) {
             let at = bucket_of(us);
             prop_assert!(us <= upper_of(at) && (at == 0 || us > upper_of(at - 1)));
             prop_assert!(upper_of(at) <= us + us / 8 + 1);

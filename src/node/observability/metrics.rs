@@ -1,6 +1,6 @@
-//! Everything a node counts, by name: one list for `accord.metrics`, for Prometheus and for `accordd status`.
+//! The metrics exposed through `accord.metrics`, Prometheus and `accordd status`.
 //!
-//! All values are whole numbers; units stand in the names.
+//! All values are integers, and the unit is part of the metric name.
 
 use super::counters::ENDS;
 use super::observer::Seen;
@@ -10,26 +10,26 @@ use nix::time::{ClockId, clock_gettime};
 use std::fmt::Write;
 use std::time::Duration;
 
-/// Doublings between two buckets of the latency histogram as Prometheus is told it.
+/// Upper bounds of the latency buckets exported to Prometheus, in microseconds.
 const LATENCY_LE_US: [u64; 14] =
     [127, 255, 511, 1_023, 2_047, 4_095, 8_191, 16_383, 32_767, 65_535, 262_143, 1_048_575, 4_194_303, 16_777_215];
 
-/// What kind of number it is.
+/// The Prometheus metric type.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Kind {
-    /// Only rises, from zero at the start of the node.
+    /// Starts at zero when the node starts and never decreases.
     Counter,
-    /// Goes up and down.
+    /// A current value that can increase or decrease.
     Gauge,
     /// Part of a histogram: `_bucket`, `_sum` or `_count`.
     Histogram,
 }
 
-/// One number.
+/// One metric value and its labels.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Sample {
     name: &'static str,
-    /// As Prometheus writes them, without the braces.
+    /// Labels in Prometheus syntax, without the braces.
     labels: String,
     help: &'static str,
     kind: Kind,
@@ -58,7 +58,7 @@ impl Sample {
         ]
     }
 
-    /// The name of the whole, of which it may be a part.
+    /// Returns the metric family name, without any histogram suffix.
     fn family(&self) -> &'static str {
         if self.kind != Kind::Histogram {
             return self.name;
@@ -68,7 +68,7 @@ impl Sample {
     }
 }
 
-/// The text format of Prometheus, version 0.0.4.
+/// Renders samples in the Prometheus text format, version 0.0.4.
 pub(crate) fn exposition(samples: &[Sample]) -> String {
     let mut out = String::new();
     let mut family = "";
@@ -104,7 +104,7 @@ impl List {
     }
 }
 
-/// All samples, those of one name side by side.
+/// Returns all samples, grouped by metric name.
 pub(crate) fn samples(seen: &Seen) -> Vec<Sample> {
     let mut list = List::default();
     add_health(&mut list, seen);
@@ -125,12 +125,12 @@ fn add_health(list: &mut List, seen: &Seen) {
     let help = "missed transactions that this node has yet to apply, counted once per partition";
     list.gauge("accordd_catch_up_remaining", backend.health.catch_up_remaining(), help);
     let is_fatal = backend.health.fatal().is_some() || seen.durability.failed.is_some();
-    list.gauge("accordd_fatal", u64::from(is_fatal), "1 if the node must not go on");
-    list.gauge("accordd_uptime_seconds", seen.now.mono.0 / 1_000_000, "time since the process read its clock first");
-    list.gauge("accordd_schema_version", backend.schema.current().version, "version of the schema in force here");
+    list.gauge("accordd_fatal", u64::from(is_fatal), "1 if the node has had a fatal error");
+    list.gauge("accordd_uptime_seconds", seen.now.mono.0 / 1_000_000, "time since the node started");
+    list.gauge("accordd_schema_version", backend.schema.current().version, "schema version in use on this node");
 }
 
-/// What the process costs its machine, where the system tells.
+/// Adds the process's CPU time and memory, if the operating system reports them.
 fn add_process(list: &mut List) {
     if let Ok(worked) = clock_gettime(ClockId::CLOCK_PROCESS_CPUTIME_ID) {
         let worked = Duration::from(worked).as_micros();
@@ -139,15 +139,15 @@ fn add_process(list: &mut List) {
             "accordd_cpu_microseconds_total",
             String::new(),
             worked,
-            "time on processors, of all threads",
+            "CPU time used by all threads",
         );
     }
     if let Some(bytes) = std::fs::read_to_string("/proc/self/status").ok().as_deref().and_then(resident_bytes) {
-        list.gauge("accordd_memory_bytes", bytes, "memory that the process has in use");
+        list.gauge("accordd_memory_bytes", bytes, "resident memory of the process");
     }
 }
 
-/// From the text of `/proc/self/status`.
+/// Parses the resident set size from the contents of `/proc/self/status`.
 fn resident_bytes(status: &str) -> Option<u64> {
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
     let kibibytes: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
@@ -158,16 +158,16 @@ fn add_transactions(list: &mut List, seen: &Seen) {
     let ends = &seen.counters.ends;
     let label = |at: usize| format!("outcome=\"{}\",path=\"{}\"", ENDS[at].0, ENDS[at].1);
     for (at, count) in ends.counts().into_iter().enumerate() {
-        let help = "transactions of clients of this node, by outcome and by path or reason";
+        let help = "client transactions on this node, by outcome and by path or reason";
         list.add(Kind::Counter, "accordd_transactions_total", label(at), count, help);
     }
     let (counts, minute) = ends.last_minute(seen.now.mono);
     for (at, count) in counts.into_iter().enumerate() {
-        list.add(Kind::Gauge, "accordd_last_minute_transactions", label(at), count, "the same over the last minute");
+        list.add(Kind::Gauge, "accordd_last_minute_transactions", label(at), count, "client transactions on this node in the last minute");
     }
     for (quantile, share) in [("0.5", 0.5), ("0.99", 0.99)] {
         if let Some(us) = minute.quantile(share) {
-            let help = "time to the answer of applied transactions over the last minute";
+            let help = "latency of applied transactions in the last minute";
             let label = format!("quantile=\"{quantile}\"");
             list.add(Kind::Gauge, "accordd_last_minute_latency_microseconds", label, us, help);
         }
@@ -176,7 +176,7 @@ fn add_transactions(list: &mut List, seen: &Seen) {
 }
 
 fn add_latencies(list: &mut List, seen: &Seen) {
-    let help = "time from a client's request to its answer, of applied transactions";
+    let help = "latency of applied transactions, from request to response";
     let (times, sum) = seen.counters.ends.latencies();
     for le in LATENCY_LE_US {
         let below: u64 = times.buckets().filter(|(upper, _)| *upper <= le).map(|(_, count)| count).sum();
@@ -193,56 +193,56 @@ fn add_coordination(list: &mut List, seen: &Seen) {
     let (look, figures) = (&seen.coordinator, seen.counters.figures());
     let decided = [("fast", figures.fast), ("medium", figures.medium), ("slow", figures.slow)];
     for (path, count) in decided {
-        let help = "transactions begun here that were decided, by path; their clients may have gone";
+        let help = "decided transactions coordinated by this node, by path, including those whose client disconnected";
         list.add(Kind::Counter, "accordd_paths_total", format!("path=\"{path}\""), count, help);
     }
-    list.gauge("accordd_coordinations", look.count as u64, "coordinations under way at this node");
-    list.gauge("accordd_coordinations_live", look.live_count as u64, "those that a client waits for");
-    list.gauge("accordd_coordinations_waiting", look.waiting_count as u64, "clients that wait for their turn at a key");
-    list.gauge("accordd_recoveries_running", look.recovering_count as u64, "those that finish what others began");
-    list.counter("accordd_recoveries_total", figures.recoveries, "recoveries begun here");
-    list.counter("accordd_invalidations_total", figures.invalidations, "invalidations begun here");
-    list.counter("accordd_preempted_total", figures.preempted, "coordinations overtaken by a higher ballot");
-    list.counter("accordd_rejected_total", figures.rejected, "transactions a replica refused to let start");
-    list.counter("accordd_clock_skew_total", figures.clock_skew, "messages refused for a clock too far ahead");
-    list.counter("accordd_soft_rejects_total", figures.soft_rejects, "votes that found too much waiting on their keys");
-    list.counter("accordd_shed_total", figures.shed, "transactions given up because too much waited on their keys");
-    list.counter("accordd_another_reader_total", figures.another_reader, "reads asked of a second replica");
-    list.counter("accordd_bad_messages_total", figures.bad_messages, "messages of peers that could not be read");
-    list.counter("accordd_unsent_messages_total", figures.unsent_messages, "messages that found no place on a link");
+    list.gauge("accordd_coordinations", look.count as u64, "active coordinations on this node");
+    list.gauge("accordd_coordinations_live", look.live_count as u64, "active coordinations with a waiting client");
+    list.gauge("accordd_coordinations_waiting", look.waiting_count as u64, "transactions queued by admission control");
+    list.gauge("accordd_recoveries_running", look.recovering_count as u64, "active recoveries on this node");
+    list.counter("accordd_recoveries_total", figures.recoveries, "recoveries started by this node");
+    list.counter("accordd_invalidations_total", figures.invalidations, "invalidations started by this node");
+    list.counter("accordd_preempted_total", figures.preempted, "coordinations preempted by a higher ballot");
+    list.counter("accordd_rejected_total", figures.rejected, "transactions that a replica rejected at PreAccept");
+    list.counter("accordd_clock_skew_total", figures.clock_skew, "messages rejected because of clock skew");
+    list.counter("accordd_soft_rejects_total", figures.soft_rejects, "votes that reported an excessive key backlog");
+    list.counter("accordd_shed_total", figures.shed, "transactions aborted because of an excessive key backlog");
+    list.counter("accordd_another_reader_total", figures.another_reader, "reads retried on another replica");
+    list.counter("accordd_bad_messages_total", figures.bad_messages, "peer messages that could not be decoded");
+    list.counter("accordd_unsent_messages_total", figures.unsent_messages, "messages that could not be queued for a peer");
 }
 
 fn add_replica(list: &mut List, seen: &Seen) {
     let watched = seen.sum(|store| store.machine.watched_count);
-    list.gauge("accordd_progress_backlog", watched, "unfinished transactions the stores watch");
+    list.gauge("accordd_progress_backlog", watched, "unfinished transactions in the progress logs");
     let blocked = seen.sum(|store| store.machine.blocked_count);
-    list.gauge("accordd_blocked", blocked, "transactions that wait for others before them");
+    list.gauge("accordd_blocked", blocked, "transactions waiting for their dependencies");
     let age = seen.oldest_blocked().map_or(0, |id| seen.age_us(id));
-    list.gauge("accordd_oldest_blocked_microseconds", age, "age of the oldest of those, 0 if there is none");
+    list.gauge("accordd_oldest_blocked_microseconds", age, "age of the oldest blocked transaction, or 0 if none");
     let held = seen.sum(|store| store.held_count);
-    list.gauge("accordd_held_answers", held, "answers of stores that wait for the disk");
+    list.gauge("accordd_held_answers", held, "replica replies waiting for a journal sync");
     list.gauge("accordd_commands", seen.sum(|store| store.machine.command_count), "commands in memory");
-    list.gauge("accordd_conflict_keys", seen.sum(|store| store.machine.key_count), "keys with conflicts on record");
+    list.gauge("accordd_conflict_keys", seen.sum(|store| store.machine.key_count), "keys in the conflict index");
     list.gauge("accordd_rows", seen.sum(|store| store.row_count), "partitions in memory");
-    list.gauge("accordd_row_bytes", seen.sum(|store| store.row_bytes), "their size");
-    list.gauge("accordd_row_max_bytes", seen.backend.view.config.rows.memory_max, "size of rows at which writes stop");
+    list.gauge("accordd_row_bytes", seen.sum(|store| store.row_bytes), "size of the partitions in memory");
+    list.gauge("accordd_row_max_bytes", seen.backend.view.config.rows.memory_max, "row memory at which writes are rejected");
     let dirty = seen.sum(|store| store.dirty_count);
-    list.gauge("accordd_rows_not_checkpointed", dirty, "partitions no checkpoint has yet");
+    list.gauge("accordd_rows_not_checkpointed", dirty, "partitions changed since the last checkpoint");
 }
 
 fn add_journal(list: &mut List, seen: &Seen) {
     let log = seen.backend.log.borrow();
     let config = &seen.backend.view.config.journal;
     if let Some(stats) = log.stats() {
-        list.gauge("accordd_journal_live_bytes", stats.live_bytes, "size of the log files");
-        list.gauge("accordd_journal_segments", stats.segment_count as u64, "number of the log files");
-        list.gauge("accordd_journal_pending_bytes", stats.pending_bytes as u64, "appended and not yet on disk");
-        list.gauge("accordd_journal_index_bytes", stats.index_bytes as u64, "memory of the index of the log");
+        list.gauge("accordd_journal_live_bytes", stats.live_bytes, "total size of the journal segments");
+        list.gauge("accordd_journal_segments", stats.segment_count as u64, "number of journal segments");
+        list.gauge("accordd_journal_pending_bytes", stats.pending_bytes as u64, "journal bytes not yet on disk");
+        list.gauge("accordd_journal_index_bytes", stats.index_bytes as u64, "memory used by the journal index");
         list.counter("accordd_journal_batches_total", stats.batch_count, "batches written");
-        list.counter("accordd_journal_syncs_total", stats.sync_count, "syncs that made a position durable");
+        list.counter("accordd_journal_syncs_total", stats.sync_count, "journal syncs that advanced the durable position");
     }
-    list.gauge("accordd_journal_max_bytes", config.max_bytes, "size of the log at which new work is refused");
-    list.gauge("accordd_journal_pending_max_bytes", config.pending_max, "bound of what may wait for the disk");
+    list.gauge("accordd_journal_max_bytes", config.max_bytes, "journal size at which new transactions are rejected");
+    list.gauge("accordd_journal_pending_max_bytes", config.pending_max, "limit on journal bytes not yet on disk");
 }
 
 fn add_links(list: &mut List, seen: &Seen) {
@@ -252,10 +252,10 @@ fn add_links(list: &mut List, seen: &Seen) {
             Kind::Gauge,
             "accordd_link_connected",
             |link| u64::from(link.connected_to().is_some()),
-            "1 if the peer can be sent to",
+            "1 if the link to the peer is connected",
         ),
-        (Kind::Gauge, "accordd_link_queued_bytes", |link| link.queued_bytes() as u64, "what waits for the peer"),
-        (Kind::Counter, "accordd_link_sent_bytes_total", |link| link.counters().bytes.get(), "written to the peer"),
+        (Kind::Gauge, "accordd_link_queued_bytes", |link| link.queued_bytes() as u64, "bytes queued for the peer"),
+        (Kind::Counter, "accordd_link_sent_bytes_total", |link| link.counters().bytes.get(), "bytes sent to the peer"),
         (
             Kind::Counter,
             "accordd_link_sent_messages_total",
@@ -266,19 +266,19 @@ fn add_links(list: &mut List, seen: &Seen) {
             Kind::Counter,
             "accordd_link_dropped_messages_total",
             |link| link.counters().dropped_messages.get(),
-            "messages dropped because the peer was away",
+            "messages dropped because the peer was unreachable",
         ),
         (
             Kind::Counter,
             "accordd_link_refused_messages_total",
             |link| link.counters().refused_full.get() + link.counters().refused_new.get(),
-            "messages that found the queue full",
+            "messages rejected because the send queue was full",
         ),
         (
             Kind::Counter,
             "accordd_link_losses_total",
             |link| link.counters().losses.get(),
-            "connections that ended by themselves",
+            "connections to the peer that were lost",
         ),
     ];
     let links = &seen.backend.view.links;
@@ -289,7 +289,7 @@ fn add_links(list: &mut List, seen: &Seen) {
     }
     for peer in links.keys() {
         if let Some(lead) = seen.counters.lead_of(*peer, seen.now.mono) {
-            let help = "how far the peer's clock is ahead, less the way here, over the last half minute";
+            let help = "how far the peer's clock is ahead, minus network delay; maximum of the last 30 to 60 seconds";
             list.add(Kind::Gauge, "accordd_peer_clock_lead_microseconds", format!("peer=\"{}\"", peer.0), lead, help);
         }
     }
@@ -300,7 +300,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_family_is_introduced_once_and_its_parts_follow() {
+    fn help_and_type_are_printed_once_per_family() {
         let mut list = List::default();
         list.counter("a_total", 3, "what a is");
         for le in ["1", "+Inf"] {
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_is_told_in_bytes() {
+    fn resident_memory_is_reported_in_bytes() {
         assert_eq!(resident_bytes("VmSize:\t 9000 kB\nVmRSS:\t    2048 kB\n"), Some(2 << 20));
         assert_eq!(resident_bytes("VmSize:\t 9000 kB\n"), None);
         let mut list = List::default();
@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_beyond_the_type_is_its_greatest() {
+    fn values_saturate_at_i64_max() {
         let mut list = List::default();
         list.gauge("g", u64::MAX, "much");
         assert_eq!(list.0[0].value, i64::MAX);

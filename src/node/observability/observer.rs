@@ -1,4 +1,4 @@
-//! Everything a node shows of itself, gathered from whoever owns it. Changes nothing.
+//! Collects read-only status snapshots from the node's components.
 
 use super::counters::Counters;
 use super::metrics::{self, Sample};
@@ -18,12 +18,12 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use transport::ListenerCounters;
 
-/// Rows of a list of transactions, at most.
+/// Maximum number of rows in a virtual table that lists transactions.
 pub(crate) const LIST_MAX: usize = 1000;
 
-/// Asks the parts of a node.
+/// Handles to the components that report status.
 pub(crate) struct Observer {
-    /// The backend holds its observer.
+    /// Weak, because the backend owns the observer.
     pub(crate) backend: Weak<NodeBackend>,
     pub(crate) time: Clock,
     pub(crate) counters: Rc<Counters>,
@@ -33,7 +33,7 @@ pub(crate) struct Observer {
     pub(crate) news: watch::Receiver<Durability>,
 }
 
-/// A node at one moment, but for what its parts did while they were asked.
+/// A snapshot of the node's status. Components are queried one after another, so it is not atomic.
 pub(crate) struct Seen {
     pub(crate) now: Now,
     pub(crate) backend: Rc<NodeBackend>,
@@ -45,7 +45,7 @@ pub(crate) struct Seen {
 }
 
 impl Observer {
-    /// Looks at everything; `most` bounds each list. `None` while the node goes down.
+    /// Takes a snapshot with at most `most` entries per list. Returns `None` during shutdown.
     pub(crate) async fn see(&self, most: usize) -> Option<Seen> {
         let mut stores = Vec::with_capacity(self.stores.len());
         for store in &self.stores {
@@ -62,7 +62,7 @@ impl Observer {
         })
     }
 
-    /// The rows of a table; none while the node goes down.
+    /// Returns the rows of a virtual table, or no rows during shutdown.
     pub(crate) async fn rows(&self, table: VirtualTable) -> Vec<VirtualRow> {
         let is_list = matches!(table, VirtualTable::Transactions | VirtualTable::BlockedBy);
         let seen = self.see(if is_list { LIST_MAX } else { 0 }).await;
@@ -73,7 +73,7 @@ impl Observer {
         self.see(0).await.map_or_else(Vec::new, |seen| metrics::samples(&seen))
     }
 
-    /// Why clients had better go to another node; `None` if all is well. Also red while the node goes down.
+    /// Returns the reason why the node is not ready, including shutdown, or `None` if it is ready.
     pub(crate) fn not_ready(&self) -> Option<String> {
         match self.backend.upgrade() {
             Some(backend) => backend.not_ready(),
@@ -81,7 +81,7 @@ impl Observer {
         }
     }
 
-    /// Why the node must not go on, if it must not.
+    /// Returns the node's fatal error, if any.
     pub(crate) fn fatal(&self) -> Option<String> {
         let backend = self.backend.upgrade()?;
         backend.health.fatal()
@@ -89,17 +89,17 @@ impl Observer {
 }
 
 impl Seen {
-    /// Time since `id` was given out, by the own wall clock. *Units*: microseconds.
+    /// Returns the age of `id` by the local wall clock, in microseconds.
     pub(crate) fn age_us(&self, id: TxnId) -> u64 {
         self.now.wall.0.saturating_sub(id.hlc().0)
     }
 
-    /// The sum of a figure of all stores.
+    /// Sums a value over all stores.
     pub(crate) fn sum(&self, of: impl Fn(&ActorLook) -> usize) -> u64 {
         self.stores.iter().map(|store| of(store) as u64).sum()
     }
 
-    /// The lowest id that waits for others.
+    /// Returns the oldest transaction that is waiting for its dependencies.
     pub(crate) fn oldest_blocked(&self) -> Option<TxnId> {
         self.stores.iter().filter_map(|store| store.machine.oldest_blocked).min()
     }

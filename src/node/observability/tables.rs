@@ -1,4 +1,4 @@
-//! The rows of the virtual tables, from what was seen of the node.
+//! Builds virtual table rows from a status snapshot.
 
 use super::metrics;
 use super::observer::{LIST_MAX, Seen};
@@ -6,7 +6,7 @@ use crate::config::Config;
 use cql_server::{Field, VirtualRow, VirtualTable};
 use protocol::{NodeId, TxnId, TxnKind};
 
-/// Values of settings whose names hold one of these are not shown.
+/// Settings whose names contain one of these strings have their values masked.
 const SECRETS: [&str; 4] = ["key_file", "password", "secret", "private"];
 
 pub(crate) fn rows(seen: &Seen, table: VirtualTable) -> Vec<VirtualRow> {
@@ -27,7 +27,7 @@ pub(crate) fn text(value: impl ToString) -> Field {
     Field::Text(value.to_string())
 }
 
-/// A count, size or position; one beyond the type is shown as its greatest.
+/// Converts a count, size or position to a `bigint`, saturating at its maximum.
 pub(crate) fn big(value: impl TryInto<i64>) -> Field {
     Field::Bigint(value.try_into().unwrap_or(i64::MAX))
 }
@@ -40,7 +40,7 @@ fn small(value: usize) -> Field {
     Field::Int(i32::try_from(value).unwrap_or(i32::MAX))
 }
 
-/// A row without the columns that have no value.
+/// Builds a row, omitting null columns.
 fn row<const N: usize>(columns: [(&'static str, Option<Field>); N]) -> VirtualRow {
     columns.into_iter().filter_map(|(name, field)| Some((name, field?))).collect()
 }
@@ -99,7 +99,7 @@ fn stores(seen: &Seen) -> Vec<VirtualRow> {
     seen.stores.iter().enumerate().map(row_of).collect()
 }
 
-/// Those coordinated here, then those that stores of this node know and that have not come to their end.
+/// Lists this node's active coordinations, then the unfinished transactions in its stores.
 fn transactions(seen: &Seen) -> Vec<VirtualRow> {
     let about = |id: TxnId, place: String, keys: usize, phase: String| {
         vec![
@@ -232,7 +232,7 @@ fn peers(seen: &Seen) -> Vec<VirtualRow> {
     seen.backend.view.links.iter().map(row_of).collect()
 }
 
-/// Every key and value in force, by section; what leads to a secret is masked.
+/// Lists the effective configuration by section, masking secrets and key file paths.
 fn settings(config: &Config) -> Vec<VirtualRow> {
     let table = toml::Table::try_from(config).unwrap_or_default();
     let mut rows = Vec::new();
@@ -255,7 +255,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn settings_are_shown_and_what_leads_to_secrets_is_not() {
+    fn settings_are_listed_with_secrets_masked() {
         let config = Config::from_text("a", include_str!("../../../config/three-node.toml")).expect("valid");
         let rows = settings(&config);
         let value = |section: &str, name: &str| {
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_beyond_their_column_are_shown_as_its_greatest() {
+    fn numbers_saturate_at_the_column_maximum() {
         assert_eq!(big(u64::MAX), Field::Bigint(i64::MAX));
         assert_eq!(small(usize::MAX), Field::Int(i32::MAX));
         assert_eq!(row([("a", None), ("b", Some(big(1u64)))]), vec![("b", Field::Bigint(1))]);
