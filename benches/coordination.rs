@@ -354,10 +354,7 @@ fn time_slices(schema: &Schema) {
     let mut slices: Vec<f64> = slices.collect();
     slices.sort_by(f64::total_cmp);
     let (best, median) = (slices[SLICES / 20], slices[SLICES / 2]);
-    println!(
-        "transfer: 5th percentile {best:.1} us, median {median:.1} us ({:.0} %)",
-        100.0 * best / median
-    );
+    println!("transfer: 5th percentile {best:.1} us, median {median:.1} us ({:.0} %)", 100.0 * best / median);
 }
 
 fn main() {

@@ -1,6 +1,6 @@
 //! The fuzzing loop.
 
-use crate::corpus::{save_input, load_corpus};
+use crate::corpus::{load_corpus, save_input};
 use crate::mutate::{mutated, smaller};
 use crate::rng::Rng;
 use crate::{Outcome, Target};

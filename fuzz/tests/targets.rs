@@ -5,7 +5,7 @@
 //! - `FUZZ_SECONDS=N` runs each target for that long instead.
 //! - `FUZZ_KEEP=1` adds the shortest input for each outcome to the corpus.
 
-use fuzz::{Budget, CountingAllocator, Target, campaign, replay, measure_memory, targets};
+use fuzz::{Budget, CountingAllocator, Target, campaign, measure_memory, replay, targets};
 use std::hash::{BuildHasher, RandomState};
 use std::io::Write;
 use std::time::Duration;

@@ -174,7 +174,10 @@ impl Ghost {
             txn.is_decided_at_id = true;
         }
         if !is_backed {
-            self.violate("I8", format!("{id} took the {kind:?} path at {ballot:?} without a quorum; fast-path votes: {voted:?}"));
+            self.violate(
+                "I8",
+                format!("{id} took the {kind:?} path at {ballot:?} without a quorum; fast-path votes: {voted:?}"),
+            );
         }
     }
 
@@ -184,7 +187,10 @@ impl Ghost {
         let txn = self.txn(id);
         let is_overtaken = groups.iter().all(|group| txn.holders.count_in(&group.nodes) * 2 > group.nodes.len());
         if txn.is_decided_at_id && !is_overtaken {
-            self.violate("I7", format!("a coordinator proposed to invalidate {id}, which was decided on the fast or medium path"));
+            self.violate(
+                "I7",
+                format!("a coordinator proposed to invalidate {id}, which was decided on the fast or medium path"),
+            );
         }
     }
 
@@ -327,7 +333,10 @@ impl Ghost {
     fn decide(&mut self, id: TxnId, decision: Decision, at: At) {
         let before = *self.txn(id).decided.get_or_insert(decision);
         if before != decision {
-            self.violate("I1", format!("conflicting decisions for {id}: first {before:?}, then {decision:?} at {} {}", at.0, at.1));
+            self.violate(
+                "I1",
+                format!("conflicting decisions for {id}: first {before:?}, then {decision:?} at {} {}", at.0, at.1),
+            );
         }
         if let Decision::Commit(time) = decision
             && time < id.as_timestamp()
@@ -378,7 +387,10 @@ impl Ghost {
             .flatten()
             .find(|(other, time)| **other != id && **time > id.as_timestamp() && shares(other));
         if let Some((later, time)) = later {
-            let verdict = format!("{} {} cast a fast-path vote for {id} although the conflicting {later} has timestamp {time}", at.0, at.1);
+            let verdict = format!(
+                "{} {} cast a fast-path vote for {id} although the conflicting {later} has timestamp {time}",
+                at.0, at.1
+            );
             self.violate("I20", verdict);
         }
     }

@@ -192,8 +192,10 @@ pub(crate) fn check_restart_equivalence(options: &Options, nodes: &[SimNode], gh
             for id in live.machine.txn_ids() {
                 let (command, replayed) = (live.machine.command(id), again.machine.command(id));
                 if replayed.is_some() && command != replayed {
-                    ghost
-                        .violate("T-JRN", format!("{id} at {} is {command:?} in memory but {replayed:?} after replay", node.id));
+                    ghost.violate(
+                        "T-JRN",
+                        format!("{id} at {} is {command:?} in memory but {replayed:?} after replay", node.id),
+                    );
                 }
             }
             let key =

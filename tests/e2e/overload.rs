@@ -100,7 +100,8 @@ async fn hot_keys_at_twice_capacity_lose_no_writes_and_recover() {
     bank(&processes, "init", &[]);
     let capacity = pay(&processes, &["--cycles", "2000", "--clients", "64"])["tps"].as_f64().expect("a rate");
     let (rate, duration) = ((2.0 * capacity).to_string(), format!("{seconds}s"));
-    let overloaded = pay(&processes, &["--rate", &rate, "--duration", &duration, "--clients", "1024", "--overflow", "drop"]);
+    let overloaded =
+        pay(&processes, &["--rate", &rate, "--duration", &duration, "--clients", "1024", "--overflow", "drop"]);
     assert_ne!(overloaded["ok"], 0, "no payment succeeded under overload\n{}", processes.logs());
     let deadline = Instant::now() + PATIENCE;
     while pay(&processes, &["--cycles", "200", "--clients", "8"])["ok"] != 200 {

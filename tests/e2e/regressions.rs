@@ -275,7 +275,8 @@ async fn missing_row_does_not_change_the_result_columns() {
     let connection = cluster.first();
     run(connection, Way::Query, &insert(1, "100")).await;
     let let_clause = |name: &str, id| format!("LET {name} = (SELECT balance FROM bank.accounts {});", of(id));
-    let audit = in_transaction(&[let_clause("a1", 1), let_clause("a2", 99), "SELECT a1.balance, a2.balance;".to_owned()]);
+    let audit =
+        in_transaction(&[let_clause("a1", 1), let_clause("a2", 99), "SELECT a1.balance, a2.balance;".to_owned()]);
     let one = format!("SELECT balance FROM bank.accounts {}", of(99));
     let options = RequestOptions::default();
     let (prepared_audit, prepared_one) =

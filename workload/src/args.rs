@@ -269,7 +269,8 @@ const DURATION_MAX: Duration = Duration::from_secs(1000 * 24 * 3600);
 /// Parses a duration such as `250ms`, `1.5m` or `1h 30m`.
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
     let duration = humantime::parse_duration(text).or_else(|error| {
-        decimal_duration(text).ok_or_else(|| format!("invalid duration `{text}`: {error}; use a number and a unit, as in 30s"))
+        decimal_duration(text)
+            .ok_or_else(|| format!("invalid duration `{text}`: {error}; use a number and a unit, as in 30s"))
     })?;
     if duration > DURATION_MAX {
         return Err(format!("`{text}` is more than 1000 days"));
@@ -378,7 +379,19 @@ mod tests {
 
     #[test]
     fn durations_accept_decimals_and_combined_units() {
-        for (text, micros) in [("0s", 0), ("250ms", 250_000), ("0.25ms", 250), (".5s", 500_000), ("5.s", 5_000_000), ("007s", 7_000_000), ("1.5m", 90_000_000), ("0.0001h", 360_000), ("1.00000000001s", 1_000_000), ("1h 30m", 5_400_000_000), ("24000h", 86_400_000_000_000)] {
+        for (text, micros) in [
+            ("0s", 0),
+            ("250ms", 250_000),
+            ("0.25ms", 250),
+            (".5s", 500_000),
+            ("5.s", 5_000_000),
+            ("007s", 7_000_000),
+            ("1.5m", 90_000_000),
+            ("0.0001h", 360_000),
+            ("1.00000000001s", 1_000_000),
+            ("1h 30m", 5_400_000_000),
+            ("24000h", 86_400_000_000_000),
+        ] {
             assert_eq!(parse_duration(text), Ok(Duration::from_micros(micros)), "{text}");
         }
         for text in ["", "s", "30", "-1s", ".s", "1.2.3s", "5x", "infs", "24001h"] {

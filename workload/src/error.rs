@@ -17,7 +17,9 @@ pub enum Error {
     #[error("{what}: {source}")]
     Statement { what: String, source: client::Error },
     /// The contact points still report different schema versions after a schema change.
-    #[error("the contact points did not agree on the schema within {waited:?} ({versions}); check that the nodes can reach each other and run the command again")]
+    #[error(
+        "the contact points did not agree on the schema within {waited:?} ({versions}); check that the nodes can reach each other and run the command again"
+    )]
     SchemaDisagreement { waited: Duration, versions: String },
     /// The server rejected a workload statement as invalid, so retrying cannot succeed.
     #[error("cycle {cycle} ({kind}): the server rejected the statement: {source}")]

@@ -54,11 +54,15 @@ fn run(input: &[u8]) -> Outcome {
         Err(error) => {
             let shown = error.to_string();
             assert!(shown.len() <= 2000, "the error message is too long: {} bytes", shown.len());
-            let place = shown.strip_prefix("fuzz.toml:").unwrap_or_else(|| panic!("the error does not name the file: {shown}"));
+            let place =
+                shown.strip_prefix("fuzz.toml:").unwrap_or_else(|| panic!("the error does not name the file: {shown}"));
             let line = place.split(':').next().and_then(|line| line.parse::<usize>().ok());
             let lines = text.bytes().filter(|byte| *byte == b'\n').count() + 1;
             let names_part = ["[", "the file as a whole"].iter().any(|part| place.trim_start().starts_with(part));
-            assert!(line.map_or(names_part, |line| (1..=lines).contains(&line)), "the error gives no valid location: {shown}");
+            assert!(
+                line.map_or(names_part, |line| (1..=lines).contains(&line)),
+                "the error gives no valid location: {shown}"
+            );
             Outcome::of(place)
         }
     }

@@ -111,7 +111,10 @@ fn assert_only_written_records(found: &[Replayed], records: &[Replayed], is_whol
     if is_whole {
         // Per-record checksums cannot detect valid records that were moved, so order is not checked here.
         let known: BTreeSet<_> = records.iter().map(contents).collect();
-        assert!(found.iter().all(|record| known.contains(&contents(record))), "replay returned a record that was never written");
+        assert!(
+            found.iter().all(|record| known.contains(&contents(record))),
+            "replay returned a record that was never written"
+        );
     } else {
         assert!(found.len() <= records.len(), "more records than were written");
         let same = found.iter().zip(records).all(|(found, record)| found == record);
@@ -121,7 +124,8 @@ fn assert_only_written_records(found: &[Replayed], records: &[Replayed], is_whol
 
 pub(super) fn edited(mut bytes: Vec<u8>, fields: &mut InputReader<'_>) -> Vec<u8> {
     while !fields.is_empty() {
-        let (operation, offset, argument, len) = (fields.byte(), fields.u16(), fields.byte(), usize::from(fields.byte()));
+        let (operation, offset, argument, len) =
+            (fields.byte(), fields.u16(), fields.byte(), usize::from(fields.byte()));
         let at = offset.min(bytes.len());
         let end = (at + len).min(bytes.len());
         match operation % 4 {

@@ -60,11 +60,7 @@ fn message(bytes: &[u8]) -> Outcome {
             let mut again = Vec::new();
             encode(&message, &mut again);
             let form = form_of(bytes, &again);
-            assert!(
-                decode(&again) == Ok(message),
-                "the message does not round-trip: {}",
-                again.escape_ascii()
-            );
+            assert!(decode(&again) == Ok(message), "the message does not round-trip: {}", again.escape_ascii());
             Outcome::of(&format!("message {} {form}", Outcome::letter(1 << (bytes[0] % 26))))
         }
         Err(error) => refused(&error),
@@ -78,11 +74,7 @@ fn delta(bytes: &[u8]) -> Outcome {
             encode_diff(&diff, &mut again);
             let given = [diff.txn.is_some(), diff.deps.is_some(), diff.outcome.is_some()];
             let form = form_of(bytes, &again);
-            assert!(
-                decode_diff(&again) == Ok(diff),
-                "the delta does not round-trip: {}",
-                again.escape_ascii()
-            );
+            assert!(decode_diff(&again) == Ok(diff), "the delta does not round-trip: {}", again.escape_ascii());
             Outcome::of(&format!("delta {given:?} {form}"))
         }
         Err(error) => refused(&error),

@@ -55,8 +55,11 @@ fn written() -> &'static Written {
         assert_eq!(waiting.recv().expect("answered").expect("durable"), CHECKPOINT);
         drop(checkpoint);
         let _ = std::fs::remove_dir_all(&dir);
-        let files: Vec<_> =
-            disk.names().into_iter().map(|name| (name.clone(), disk.contents(&name).expect("the file exists"))).collect();
+        let files: Vec<_> = disk
+            .names()
+            .into_iter()
+            .map(|name| (name.clone(), disk.contents(&name).expect("the file exists")))
+            .collect();
         let (mark, marker) = (journal.join("closed.mark"), dir.join("rows.marker"));
         assert!([&mark, &marker].iter().all(|path| files.iter().any(|(name, _)| name == *path)), "{files:?}");
         Written { files, mark, marker }
@@ -71,7 +74,11 @@ fn run(input: &[u8]) -> Outcome {
     let first = fields.byte();
     let is_whole = first >= IS_WHOLE;
     let path = if first.is_multiple_of(2) { mark } else { marker };
-    let bytes = if is_whole { fields.rest().to_vec() } else { edited(disk.contents(path).expect("the file exists"), &mut fields) };
+    let bytes = if is_whole {
+        fields.rest().to_vec()
+    } else {
+        edited(disk.contents(path).expect("the file exists"), &mut fields)
+    };
     disk.replace(path, bytes);
     let text = if path == mark { open_log(&disk, path) } else { read_checkpoint_marker(&disk, path, is_whole) };
     assert!(text.len() <= 1000, "the error message is too long: {} bytes", text.len());

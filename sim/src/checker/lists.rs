@@ -161,7 +161,12 @@ impl<'a> Lists<'a> {
                 (format!("{len} elements with hash {hash:016x}"), Class::IncompatibleOrder, None)
             }
         };
-        let text = format!("op {} read {seen} from key {}, which is not a prefix of the final list {}", op.id, read.key, show(list));
+        let text = format!(
+            "op {} read {seen} from key {}, which is not a prefix of the final list {}",
+            op.id,
+            read.key,
+            show(list)
+        );
         Anomaly::new(class, std::iter::once(op.id).chain(culprit).collect(), text)
     }
 

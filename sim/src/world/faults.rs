@@ -182,7 +182,10 @@ impl World<'_> {
         self.counters.add(&FaultClass::Eviction.counter(), 1);
         let logged = self.node(node).load(store, id);
         if known.as_ref() != Some(&logged) {
-            self.ghost.violate("T-JRN", format!("{id} at {node} {store} is {known:?} in memory but {logged:?} in the journal"));
+            self.ghost.violate(
+                "T-JRN",
+                format!("{id} at {node} {store} is {known:?} in memory but {logged:?} in the journal"),
+            );
         }
     }
 }

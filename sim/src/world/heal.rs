@@ -176,7 +176,9 @@ impl World<'_> {
                     break;
                 }
                 if tries == CLOSING_MAX {
-                    return self.ghost.violate("T-LIVE", format!("key {key} cannot be read although a quorum is healthy"));
+                    return self
+                        .ghost
+                        .violate("T-LIVE", format!("key {key} cannot be read although a quorum is healthy"));
                 }
                 let begun = self.workload.closing_read(&self.options, key, self.events);
                 let number = begun.request.0 as u32;

@@ -96,7 +96,8 @@ impl World<'_> {
         let end = keys.last().filter(|_| !is_all);
         let missing = written.iter().find(|key| end.is_none_or(|end| *key <= end) && !keys.contains(key));
         if let Some(missing) = missing {
-            let verdict = format!("{missing:?} was written before the listing {list:?} but is missing from its result {keys:?}");
+            let verdict =
+                format!("{missing:?} was written before the listing {list:?} but is missing from its result {keys:?}");
             self.ghost.violate("T-RANGE", verdict);
         }
         if let Some(stray) = keys.iter().find(|key| !list.takes(key)) {

@@ -63,7 +63,10 @@ impl World<'_> {
             ClientOutcome::Forgotten => {
                 self.counters.add("outcome forgotten", 1);
                 if !id.is_some_and(|id| self.ghost.is_old(id)) {
-                    self.ghost.violate("T-OUTCOME", format!("the outcome of op {number} was discarded above the GC watermark"));
+                    self.ghost.violate(
+                        "T-OUTCOME",
+                        format!("the outcome of op {number} was discarded above the GC watermark"),
+                    );
                 }
             }
         }

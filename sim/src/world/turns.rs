@@ -172,7 +172,9 @@ impl World<'_> {
                 }
             }
             Effect::Note(note) => self.counters.note(note),
-            other => self.ghost.violate("I12", format!("the coordinator of {node} emitted the unexpected effect {other:?}")),
+            other => {
+                self.ghost.violate("I12", format!("the coordinator of {node} emitted the unexpected effect {other:?}"))
+            }
         }
     }
 

@@ -163,7 +163,13 @@ fn add_transactions(list: &mut List, seen: &Seen) {
     }
     let (counts, minute) = ends.last_minute(seen.now.mono);
     for (at, count) in counts.into_iter().enumerate() {
-        list.add(Kind::Gauge, "accordd_last_minute_transactions", label(at), count, "client transactions on this node in the last minute");
+        list.add(
+            Kind::Gauge,
+            "accordd_last_minute_transactions",
+            label(at),
+            count,
+            "client transactions on this node in the last minute",
+        );
     }
     for (quantile, share) in [("0.5", 0.5), ("0.99", 0.99)] {
         if let Some(us) = minute.quantile(share) {
@@ -209,7 +215,11 @@ fn add_coordination(list: &mut List, seen: &Seen) {
     list.counter("accordd_shed_total", figures.shed, "transactions aborted because of an excessive key backlog");
     list.counter("accordd_another_reader_total", figures.another_reader, "reads retried on another replica");
     list.counter("accordd_bad_messages_total", figures.bad_messages, "peer messages that could not be decoded");
-    list.counter("accordd_unsent_messages_total", figures.unsent_messages, "messages that could not be queued for a peer");
+    list.counter(
+        "accordd_unsent_messages_total",
+        figures.unsent_messages,
+        "messages that could not be queued for a peer",
+    );
 }
 
 fn add_replica(list: &mut List, seen: &Seen) {
@@ -225,7 +235,11 @@ fn add_replica(list: &mut List, seen: &Seen) {
     list.gauge("accordd_conflict_keys", seen.sum(|store| store.machine.key_count), "keys in the conflict index");
     list.gauge("accordd_rows", seen.sum(|store| store.row_count), "partitions in memory");
     list.gauge("accordd_row_bytes", seen.sum(|store| store.row_bytes), "size of the partitions in memory");
-    list.gauge("accordd_row_max_bytes", seen.backend.view.config.rows.memory_max, "row memory at which writes are rejected");
+    list.gauge(
+        "accordd_row_max_bytes",
+        seen.backend.view.config.rows.memory_max,
+        "row memory at which writes are rejected",
+    );
     let dirty = seen.sum(|store| store.dirty_count);
     list.gauge("accordd_rows_not_checkpointed", dirty, "partitions changed since the last checkpoint");
 }
@@ -239,7 +253,11 @@ fn add_journal(list: &mut List, seen: &Seen) {
         list.gauge("accordd_journal_pending_bytes", stats.pending_bytes as u64, "journal bytes not yet on disk");
         list.gauge("accordd_journal_index_bytes", stats.index_bytes as u64, "memory used by the journal index");
         list.counter("accordd_journal_batches_total", stats.batch_count, "batches written");
-        list.counter("accordd_journal_syncs_total", stats.sync_count, "journal syncs that advanced the durable position");
+        list.counter(
+            "accordd_journal_syncs_total",
+            stats.sync_count,
+            "journal syncs that advanced the durable position",
+        );
     }
     list.gauge("accordd_journal_max_bytes", config.max_bytes, "journal size at which new transactions are rejected");
     list.gauge("accordd_journal_pending_max_bytes", config.pending_max, "limit on journal bytes not yet on disk");

@@ -5,9 +5,9 @@ use std::path::Path;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::text_file;
 use crate::error::Error;
 use crate::measure::{Measure, Metrics};
+use crate::text_file;
 use crate::ticker::SeriesPoint;
 
 /// The fields of a run report that a comparison uses.

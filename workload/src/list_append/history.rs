@@ -6,8 +6,8 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use crate::text_file;
 use crate::error::Error;
+use crate::text_file;
 
 /// All operations of a finished run. `accordd sim check` verifies the saved file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,8 +5,8 @@ use std::path::Path;
 
 use serde::Deserialize;
 
-use crate::text_file;
 use crate::error::Error;
+use crate::text_file;
 
 /// The report fields used by plots; see [`RunReport`](crate::RunReport) for their meaning.
 #[derive(Debug, Clone, Default, Deserialize)]

@@ -9,9 +9,9 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use serde::{Deserialize, Serialize};
 
-use crate::text_file;
 use crate::error::Error;
 use crate::simplebank::plan::{Account, Transaction};
+use crate::text_file;
 
 /// Maximum number of customers in a ledger. Each takes 48 bytes of memory.
 const CUSTOMERS_MAX: u64 = 50_000_000;

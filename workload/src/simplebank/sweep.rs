@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use serde::Deserialize;
 
-use crate::text_file;
 use crate::args::{InitArgs, TargetArgs};
 use crate::error::Error;
 use crate::measure::Metrics;
@@ -17,6 +16,7 @@ use crate::simplebank::init::init;
 use crate::simplebank::rows::{Customer, Reader};
 use crate::simplebank::run::{run, workload_info};
 use crate::sweep::{Point, PointReport, SweepArgs, SweepReport, plan};
+use crate::text_file;
 
 /// Runs a sweep. Points that already have a report are skipped, so an interrupted sweep resumes.
 ///

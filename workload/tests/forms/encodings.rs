@@ -31,8 +31,15 @@ async fn reports_can_be_compared_and_plotted() {
         assert_eq!(report.differences[0].base, 16_345.6);
 
         let (out, results) = (path.with_extension("svg"), vec![Source { name: None, path }]);
-        let args =
-            PlotArgs { results, kind: PlotKind::Timeline, out, latency: None, stat: Stat::Mean, log: false, title: None };
+        let args = PlotArgs {
+            results,
+            kind: PlotKind::Timeline,
+            out,
+            latency: None,
+            stat: Stat::Mean,
+            log: false,
+            title: None,
+        };
         assert_eq!(plot(&args).expect("render the plot").runs, 1);
     }
 }
