@@ -73,6 +73,7 @@ impl Bank {
 
 /// The node must not crash, its accept loops must back off, and it must serve clients again afterwards.
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 async fn node_out_of_file_descriptors_keeps_its_peers() {
     let bank = Bank::beside_first_node(Processes::prepare("files"), |processes, index| {
         processes.start_with_files(index, 64);
@@ -104,6 +105,7 @@ async fn node_out_of_file_descriptors_keeps_its_peers() {
 
 /// Clients connect and disconnect as fast as possible, some after sending a partial or invalid handshake.
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 async fn connection_flood_does_not_disrupt_transactions() {
     let bank = Bank::beside_first_node(Processes::prepare("flood"), Processes::start).await;
     bank.pay().await;
@@ -195,6 +197,7 @@ fn bombs() -> Vec<Bomb> {
 
 /// Each request must get an error response, use bounded memory and leave other clients unaffected.
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 async fn malformed_and_oversized_requests_get_errors() {
     let bank = Bank::beside_first_node(Processes::prepare("bombs"), Processes::start).await;
     let connection = bank.processes.connect(0).await;
@@ -230,6 +233,7 @@ async fn malformed_and_oversized_requests_get_errors() {
 
 /// Connections that stall or send garbage before STARTUP must be closed.
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 async fn unfinished_handshakes_use_bounded_memory() {
     let bank = Bank::beside_first_node(Processes::prepare("handshakes"), Processes::start).await;
     bank.pay().await;
@@ -253,6 +257,7 @@ async fn unfinished_handshakes_use_bounded_memory() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 async fn client_that_never_reads_uses_bounded_memory_and_is_disconnected() {
     let processes = Processes::prepare("deaf");
     let text = fs::read_to_string(&processes.file).expect("a file");

@@ -92,6 +92,7 @@ fn pay(processes: &Processes, more: &[&str]) -> Value {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 async fn hot_keys_at_twice_capacity_lose_no_writes_and_recover() {
     let seconds =
         std::env::var("OVERLOAD_SECONDS").map_or(4, |text| text.parse().expect("OVERLOAD_SECONDS is a number"));

@@ -16,14 +16,17 @@ use serde::Serialize;
 /// Time between samples, chosen so that sampling uses 1 % of one CPU.
 const PAUSE: Duration = Duration::from_millis(5);
 
+/// Divides the iteration counts in debug builds, where the full loops would cost seconds of CPU per run.
+const DEBUG_DIVISOR: u32 = if cfg!(debug_assertions) { 30 } else { 1 };
+
 /// Loop iterations per sample, about 50 µs of work.
-const SAMPLE_STEPS: u32 = 12_000;
+const SAMPLE_STEPS: u32 = 12_000 / DEBUG_DIVISOR;
 
 /// Iterations between `black_box` calls, during which the values stay in registers.
 const BATCH_STEPS: u32 = 200;
 
 /// Iterations per round of the final scaling measurement, and the number of rounds.
-const ROUND_STEPS: u32 = 4_000_000;
+const ROUND_STEPS: u32 = 333 * SAMPLE_STEPS;
 const ROUNDS: usize = 5;
 
 /// The speed of a machine in a fixed loop of arithmetic.

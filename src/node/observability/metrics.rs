@@ -336,7 +336,7 @@ mod tests {
         assert_eq!(resident_bytes("VmSize:\t 9000 kB\n"), None);
         let mut list = List::default();
         add_process(&mut list);
-        assert!(list.0.iter().all(|sample| sample.value > 0), "{:?}", list.0);
+        assert!(!list.0.is_empty() && list.0.iter().all(|sample| sample.value > 0), "{:?}", list.0);
     }
 
     #[test]

@@ -290,7 +290,7 @@ mod tests {
             std::fs::write(&path, format!("{head}\n{rest}")).expect("write the output");
             Ledger::load(&path).expect_err("damaged").to_string()
         };
-        assert!(message("the file is truncated").contains("the file was cut"));
+        assert!(message("0 1 0 0 -1 0 0\n").contains("the file is truncated"));
         assert!(message("0 1 0 0 -1 0\nend 1\n").contains("line 2"));
         assert!(message("4 1 0 0 -1 0 0\nend 1\n").contains("line 2"));
         assert!(message("0 1 0 0 0 0 0\n0 1 0 0 0 0 0\nend 2\n").contains("duplicate customer 0"));
