@@ -69,11 +69,11 @@ impl Case {
     /// Replays the case. Fails if the file has an invalid seed or an unknown mutant.
     pub fn replay(&self, print: Option<&mut dyn FnMut(&str)>) -> Result<SeedReport, String> {
         let seed: u64 = self.seed.parse().map_err(|error| format!("seed `{}`: {error}", self.seed))?;
-        let planted = |name: &String| {
+        let parse_mutant = |name: &String| {
             let known = Mutant::ALL.into_iter().find(|mutant| format!("{mutant:?}") == *name);
             known.ok_or_else(|| format!("unknown mutant `{name}`"))
         };
-        let mutant = self.mutant.as_ref().map(planted).transpose()?;
+        let mutant = self.mutant.as_ref().map(parse_mutant).transpose()?;
         let work = Some(if self.is_cql { Work::Cql } else { Work::ListAppend });
         let overrides = Overrides { work, mutant, ..Overrides::default() };
         let mut options = self.options.clone().placed();
@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     /// Events, digests and verdict of a run.
-    fn essence(report: SeedReport) -> (u64, u64, u64, Option<Violation>) {
+    fn fingerprint(report: SeedReport) -> (u64, u64, u64, Option<Violation>) {
         (report.events, report.trace_hash, report.shape_hash, report.violation)
     }
 
@@ -116,7 +116,7 @@ mod tests {
             let (world, recorded) = World::with_tape(seed, options, Tape::recording(), None).finish(seed);
             let (options, tape) = (world.options.clone(), Tape::playing(world.tape.into_entries()));
             let (_, played) = World::with_tape(seed, options, tape, None).finish(seed);
-            assert_eq!(essence(recorded), essence(played), "seed {seed}");
+            assert_eq!(fingerprint(recorded), fingerprint(played), "seed {seed}");
         }
     }
 

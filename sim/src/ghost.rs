@@ -58,7 +58,7 @@ pub(crate) struct Ghost {
     /// Execution times each store has recorded, witnessed or decided.
     times: BTreeMap<At, BTreeMap<TxnId, Timestamp>>,
     /// Garbage-collection watermarks announced by sync points, by range.
-    pub(crate) settled: BTreeSet<(Range, Hlc)>,
+    pub(crate) gc_watermarks: BTreeSet<(Range, Hlc)>,
     pub(crate) violation: Option<Violation>,
     judges: Option<&'static [&'static str]>,
     place: Option<(Slices, Arc<Topology>)>,
@@ -83,7 +83,7 @@ impl Ghost {
     }
 
     /// Aborts a run that does not terminate. Reports L1 even if that checker is disabled.
-    pub(crate) fn give_up(&mut self, verdict: String) {
+    pub(crate) fn report_livelock(&mut self, verdict: String) {
         self.violation.get_or_insert(Violation { checker: "L1", verdict });
     }
 
@@ -103,7 +103,7 @@ impl Ghost {
     ) {
         let id = request.txn_id;
         if to.iter().any(|to| to != node) {
-            self.check_own_word(id, &request.verb);
+            self.check_persisted_before_send(id, &request.verb);
         }
         if let Some(route) = request.scope.route() {
             self.txn(id).route = Some(route.clone());
@@ -112,7 +112,7 @@ impl Ghost {
         self.check_issued(node, incarnation, id, ballot, &request.verb);
         match &request.verb {
             Verb::Forget(forget) => {
-                self.settled.extend(forget.ranges.iter().map(|range| (*range, forget.bound)));
+                self.gc_watermarks.extend(forget.ranges.iter().map(|range| (*range, forget.bound)));
             }
             Verb::Stable(stable) => self.on_stable_sent(id, stable.kind, ballot, groups),
             Verb::NotAccept(_) => self.on_invalidation_decided(id, groups),
@@ -124,7 +124,7 @@ impl Ghost {
     }
 
     /// Checks that a privileged coordinator persists its vote and its decision before sending them to other nodes.
-    fn check_own_word(&mut self, id: TxnId, verb: &Verb) {
+    fn check_persisted_before_send(&mut self, id: TxnId, verb: &Verb) {
         let txn = self.txn(id);
         let is_true = match verb {
             Verb::PreAccept(pre_accept) if pre_accept.coordinator_vote => txn.voted.contains(id.node()),
@@ -256,18 +256,18 @@ impl Ghost {
             ReplyVerb::ReadOk(_) if self.txn(id).decided == Some(Decision::Invalidate) => {
                 self.violate("I16", format!("{node} serves a read of {id}, which is invalidated"));
             }
-            ReplyVerb::ReadOk(_) => self.on_own_word(node, id, reply.ballot),
+            ReplyVerb::ReadOk(_) => self.on_local_decision(node, id, reply.ballot),
             ReplyVerb::StableReply(stable)
                 if matches!(stable.outcome, CommitOutcome::Ok | CommitOutcome::AlreadyDone) =>
             {
-                self.on_own_word(node, id, reply.ballot);
+                self.on_local_decision(node, id, reply.ballot);
             }
             _ => {}
         }
     }
 
     /// Records a privileged coordinator's fast-path decision once its own node has persisted it.
-    fn on_own_word(&mut self, node: NodeId, id: TxnId, ballot: Ballot) {
+    fn on_local_decision(&mut self, node: NodeId, id: TxnId, ballot: Ballot) {
         if node == id.node() && ballot.is_zero() && id.shape().fast_path.is_privileged() {
             let decided = *self.txn(id).decided.get_or_insert(Decision::Commit(id.as_timestamp()));
             self.txn(id).is_decided_at_id |= decided == Decision::Commit(id.as_timestamp());
@@ -293,8 +293,8 @@ impl Ghost {
         if let Some((_, deps)) = &diff.deps {
             self.check_deps(id, deps);
         }
-        let is_anew = self.times.get(&at).is_some_and(|times| times.get(&id) == diff.execute_at.as_ref());
-        if diff.status == Some(Status::PreAccepted) && diff.execute_at == Some(id.as_timestamp()) && !is_anew {
+        let is_rewrite = self.times.get(&at).is_some_and(|times| times.get(&id) == diff.execute_at.as_ref());
+        if diff.status == Some(Status::PreAccepted) && diff.execute_at == Some(id.as_timestamp()) && !is_rewrite {
             self.check_fast_vote(at, id);
         }
         self.record_time(at, id, diff);
@@ -308,9 +308,9 @@ impl Ghost {
 
     fn on_committed(&mut self, at: At, id: TxnId, status: Status, diff: &CommandDiff) {
         // A privileged coordinator's Stable record can still be lost in a power cut. It counts only once acknowledged;
-        // see `on_own_word`.
-        let is_own_word = status == Status::Stable && at.0 == id.node() && id.shape().fast_path.is_privileged();
-        if let Some(execute_at) = diff.execute_at.filter(|_| !is_own_word) {
+        // see `on_local_decision`.
+        let is_local_decision = status == Status::Stable && at.0 == id.node() && id.shape().fast_path.is_privileged();
+        if let Some(execute_at) = diff.execute_at.filter(|_| !is_local_decision) {
             self.decide(id, Decision::Commit(execute_at), at);
         }
         self.txn(id).holders.insert(at.0);
@@ -460,19 +460,19 @@ impl Ghost {
 
     /// Whether `id` is below the garbage-collection watermark of any range.
     pub(crate) fn is_old(&self, id: TxnId) -> bool {
-        self.settled.iter().any(|(_, bound)| id.hlc() < *bound)
+        self.gc_watermarks.iter().any(|(_, bound)| id.hlc() < *bound)
     }
 
     /// Whether a watermark on `key` separates `earlier` from `later`, so that `later` may omit it as a dependency.
-    pub(crate) fn is_settled_between(&self, key: &Key, earlier: (TxnId, Timestamp), later: TxnId) -> bool {
+    pub(crate) fn has_watermark_between(&self, key: &Key, earlier: (TxnId, Timestamp), later: TxnId) -> bool {
         let latest = earlier.0.hlc().max(earlier.1.hlc());
-        self.settled
+        self.gc_watermarks
             .iter()
             .any(|(range, bound)| range.contains(key.routing) && latest < *bound && *bound <= later.hlc())
     }
 
     /// Checks that the trace returned to a client is consistent with the outcome and total duration.
-    pub(crate) fn on_journey(&mut self, outcome: &ClientOutcome, journey: &Journey) {
+    pub(crate) fn on_trace(&mut self, outcome: &ClientOutcome, journey: &Journey) {
         let legs: u64 = journey.legs().map(|(_, took)| took.0).sum();
         let is_fast = matches!(outcome, ClientOutcome::Applied { path: Path::Fast, .. });
         if legs != journey.took.0 || (is_fast && journey.hindrance().is_some()) {

@@ -5,22 +5,22 @@ use protocol::{Hooks, Mutant};
 /// Enables this run's mutant (a deliberately injected bug), if any.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct SimHooks {
-    planted: Option<Mutant>,
+    enabled: Option<Mutant>,
 }
 
 impl SimHooks {
     /// Enables `mutant`. Has no effect without the `mutants` feature.
-    pub fn planting(mutant: Option<Mutant>) -> Self {
-        Self { planted: mutant.filter(|_| cfg!(feature = "mutants")) }
+    pub fn with_mutant(mutant: Option<Mutant>) -> Self {
+        Self { enabled: mutant.filter(|_| cfg!(feature = "mutants")) }
     }
 }
 
 impl Hooks for SimHooks {
     fn mutant(&self, mutant: Mutant) -> bool {
-        self.planted == Some(mutant)
+        self.enabled == Some(mutant)
     }
 
     fn is_planted(&self) -> bool {
-        self.planted.is_some()
+        self.enabled.is_some()
     }
 }

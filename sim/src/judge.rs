@@ -102,7 +102,7 @@ fn check_dependencies(options: &Options, ghost: &mut Ghost) {
                         && shares
                         && id.witnesses(**other)
                         && !reached.contains(other)
-                        && !ghost.is_settled_between(key, (**other, **at), *id)
+                        && !ghost.has_watermark_between(key, (**other, **at), *id)
                 });
                 missing = missing.or(gap.map(|(other, _)| (*id, *other, key.clone())));
             }

@@ -11,7 +11,7 @@ use protocol::{NodeId, TxnId};
 use std::collections::BTreeMap;
 
 /// The delay in ticks of each delivered copy of a message. Empty if the message is lost.
-pub(crate) type Fate = Vec<u64>;
+pub(crate) type Deliveries = Vec<u64>;
 
 /// The slow links of one transaction, as bit sets of senders and receivers.
 type Lag = (u8, u8);
@@ -32,7 +32,7 @@ impl Network {
     }
 
     /// Decides whether and when `message` is delivered.
-    pub(crate) fn fate(
+    pub(crate) fn deliveries(
         &mut self,
         options: &Options,
         is_faulty: bool,
@@ -40,7 +40,7 @@ impl Network {
         to: NodeId,
         message: &Message,
         counters: &mut Counters,
-    ) -> Fate {
+    ) -> Deliveries {
         if let Some(rule) = &mut self.rule {
             match rule(from, to, message) {
                 Ruling::Pass => {}
@@ -72,15 +72,15 @@ impl Network {
             count(FaultClass::Loss);
             return Vec::new();
         }
-        let mut fate = vec![self.delay(options, is_faulty, is_laggard)];
-        if is_faulty && !is_laggard && fate[0] > options.base {
+        let mut deliveries = vec![self.delay(options, is_faulty, is_laggard)];
+        if is_faulty && !is_laggard && deliveries[0] > options.base {
             count(FaultClass::Delay);
         }
         if is_faulty && self.rng.percent(options.duplicate_percent) {
             count(FaultClass::Duplication);
-            fate.push(self.delay(options, is_faulty, is_laggard) + self.rng.below(300));
+            deliveries.push(self.delay(options, is_faulty, is_laggard) + self.rng.below(300));
         }
-        fate
+        deliveries
     }
 
     fn delay(&mut self, options: &Options, is_faulty: bool, is_laggard: bool) -> u64 {

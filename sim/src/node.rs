@@ -77,7 +77,7 @@ pub(crate) struct SimNode {
     /// If set, the next sync fails. Holds the effect on unsynced records and the ticks until restart.
     pub(crate) next_sync_fails: Option<(Tail, u64)>,
     /// Index of the first record that is not durable despite a completed sync. Only set by a mutant.
-    pub(crate) hollow_from: Option<usize>,
+    pub(crate) not_durable_from: Option<usize>,
     pub(crate) stores: Vec<SimStore>,
     pub(crate) coordinator: Coordinator<SimHooks>,
     pub(crate) coordinator_inbox: Vec<CoordinatorInput>,
@@ -93,7 +93,7 @@ pub(crate) struct SimNode {
     /// Each store's rows as of the last checkpoint.
     pub(crate) checkpoint: Vec<Rows>,
     /// Whether journal compaction is in progress.
-    pub(crate) is_shortening: bool,
+    pub(crate) is_compacting: bool,
 }
 
 impl SimNode {
@@ -109,7 +109,7 @@ impl SimNode {
             clock_error,
             stall: Stall::default(),
             next_sync_fails: None,
-            hollow_from: None,
+            not_durable_from: None,
             coordinator: coordinator(options, id),
             coordinator_inbox: Vec::new(),
             coordinator_wake_at: None,
@@ -121,7 +121,7 @@ impl SimNode {
             is_stalled: false,
             held: Vec::new(),
             checkpoint: rows_of(&stores),
-            is_shortening: false,
+            is_compacting: false,
             stores,
         };
         // The first clock reservation must be durable before the node serves requests.
@@ -207,11 +207,11 @@ impl SimNode {
     }
 
     /// Deletes the first `end` records, except clock reservations, which a real node also preserves.
-    pub(crate) fn give_up(&mut self, end: usize) {
+    pub(crate) fn delete_prefix(&mut self, end: usize) {
         let kept: Vec<Record> = self.log.drain(..end).filter(|it| matches!(it, Record::Reserved(_))).collect();
         self.synced -= end - kept.len();
         self.log.splice(..0, kept);
-        self.is_shortening = false;
+        self.is_compacting = false;
     }
 
     /// Crashes the node. Returns the number of unsynced records that survive.
@@ -241,7 +241,7 @@ impl SimNode {
             Record::Delta(_, _, _, diff) => own_reading(self.id, diff),
         });
         let resume_at = reserved.max().unwrap_or_default();
-        let from_wall = SimHooks::planting(options.mutant).mutant(Mutant::ClockFromWall);
+        let from_wall = SimHooks::with_mutant(options.mutant).mutant(Mutant::ClockFromWall);
         let resume_at = if from_wall { Hlc(0) } else { resume_at };
         let node = Self {
             incarnation: self.incarnation,
@@ -264,14 +264,18 @@ fn own_reading(node: NodeId, diff: &CommandDiff) -> Hlc {
 }
 
 fn coordinator(options: &Options, id: NodeId) -> Coordinator<SimHooks> {
-    Coordinator::new(options.coordinator_config(id), options.language.semantics(), SimHooks::planting(options.mutant))
+    Coordinator::new(
+        options.coordinator_config(id),
+        options.language.semantics(),
+        SimHooks::with_mutant(options.mutant),
+    )
 }
 
 fn empty_store(options: &Options, id: NodeId, store: StoreId) -> SimStore {
     let machine = CommandStore::new(
         options.store_config(id, store),
         options.language.semantics(),
-        SimHooks::planting(options.mutant),
+        SimHooks::with_mutant(options.mutant),
     );
     stored(machine, initial_rows(options, id, store))
 }
@@ -295,7 +299,7 @@ fn stored(machine: CommandStore<SimHooks>, rows: Rows) -> SimStore {
 
 /// Rebuilds a node's stores by replaying its journal over the checkpoint.
 pub(crate) fn replay(log: &[Record], checkpoint: &[Rows], options: &Options, id: NodeId, now: Micros) -> Vec<SimStore> {
-    let hooks = SimHooks::planting(options.mutant);
+    let hooks = SimHooks::with_mutant(options.mutant);
     let fold = |store: StoreId| {
         let mut replay = Replay::new(options.store_config(id, store), options.language.semantics(), hooks);
         let mut rows = checkpoint[usize::from(store.0)].clone();

@@ -167,7 +167,7 @@ pub struct Options {
     #[serde(skip)]
     pub(crate) language: Language,
     /// Derived from `layout`.
-    #[serde(skip, default = "nowhere")]
+    #[serde(skip, default = "placeholder_topology")]
     pub(crate) topology: Arc<Topology>,
     #[serde(skip)]
     pub(crate) mutant: Option<Mutant>,
@@ -243,7 +243,7 @@ pub struct Options {
 }
 
 /// Placeholder topology for deserialised options, replaced by `placed`.
-fn nowhere() -> Arc<Topology> {
+fn placeholder_topology() -> Arc<Topology> {
     Arc::new(Layout::Three.topology())
 }
 
@@ -251,7 +251,7 @@ impl Options {
     /// Generates all parameters for `seed`.
     pub(crate) fn of_seed(seed: u64, overrides: &Overrides) -> Self {
         let options = Self::draw(&mut stream(seed, 1), overrides).with_language(&mut stream(seed, 7), overrides);
-        let options = options.with_past(&mut stream(seed, 8)).with_rot(&mut stream(seed, 11));
+        let options = options.with_gc(&mut stream(seed, 8)).with_rot(&mut stream(seed, 11));
         // Island generators target recovery, so they disable ephemeral reads and other ways to avoid conflicts.
         let is_open = !options.generator.has_island();
         let is_ephemeral = is_open && stream(seed, 12).percent(60);
@@ -267,7 +267,7 @@ impl Options {
 
     /// Whether recovery can starve active transactions, in which case liveness is not checked. Eager recovery, which
     /// real nodes never use, preempts a privileged coordinator that is still working.
-    pub(crate) fn overtakes_the_living(&self) -> bool {
+    pub(crate) fn recovery_can_starve(&self) -> bool {
         self.is_eager && self.is_privileged
     }
 
@@ -313,7 +313,7 @@ impl Options {
     }
 
     /// Generates the garbage-collection parameters from a separate random stream.
-    pub(crate) fn with_past(mut self, rng: &mut Rng) -> Self {
+    pub(crate) fn with_gc(mut self, rng: &mut Rng) -> Self {
         if self.generator == Generator::Lagging {
             (self.lag, self.period, self.compact_percent) = (0, 1, 100);
             return self;

@@ -25,20 +25,20 @@ const SIMPLER: [fn(&mut Options); 15] = [
     |options| options.expire = 1 << 40,
 ];
 
-/// Returns the smallest case found that fails the same checker. Stops early when `goes_on` returns false.
-pub fn shrink(case: Case, goes_on: &mut dyn FnMut() -> bool) -> Case {
+/// Returns the smallest case found that fails the same checker. Stops early when `should_continue` returns false.
+pub fn shrink(case: Case, should_continue: &mut dyn FnMut() -> bool) -> Case {
     let mut best = case;
     for kind in kinds(&best) {
-        attempt(&mut best, goes_on, |case| case.decisions.retain(|name, _| kind_of(name) != kind));
+        attempt(&mut best, should_continue, |case| case.decisions.retain(|name, _| kind_of(name) != kind));
     }
     loop {
         let before = best.decision_count();
         for simpler in SIMPLER {
-            attempt(&mut best, goes_on, |case| simpler(&mut case.options));
+            attempt(&mut best, should_continue, |case| simpler(&mut case.options));
         }
-        minimise(&mut best, goes_on, |name| name.starts_with("client"));
-        minimise(&mut best, goes_on, |_| true);
-        if best.decision_count() == before || !goes_on() {
+        minimise(&mut best, should_continue, |name| name.starts_with("client"));
+        minimise(&mut best, should_continue, |_| true);
+        if best.decision_count() == before || !should_continue() {
             break;
         }
     }
@@ -60,10 +60,10 @@ fn kinds(case: &Case) -> BTreeSet<String> {
 }
 
 /// Applies `change` if the case still fails with it. Returns whether it was applied.
-fn attempt(best: &mut Case, goes_on: &mut dyn FnMut() -> bool, change: impl FnOnce(&mut Case)) -> bool {
+fn attempt(best: &mut Case, should_continue: &mut dyn FnMut() -> bool, change: impl FnOnce(&mut Case)) -> bool {
     let mut next = best.clone();
     change(&mut next);
-    let is_kept = goes_on() && next.still_fails();
+    let is_kept = should_continue() && next.still_fails();
     if is_kept {
         *best = next;
     }
@@ -71,14 +71,15 @@ fn attempt(best: &mut Case, goes_on: &mut dyn FnMut() -> bool, change: impl FnOn
 }
 
 /// Removes chunks of the decisions selected by `which`, halving the chunk size down to one.
-fn minimise(best: &mut Case, goes_on: &mut dyn FnMut() -> bool, which: impl Fn(&str) -> bool) {
+fn minimise(best: &mut Case, should_continue: &mut dyn FnMut() -> bool, which: impl Fn(&str) -> bool) {
     let mut names: Vec<String> = best.decisions.keys().filter(|name| which(name)).cloned().collect();
     let mut size = names.len().div_ceil(2);
-    while size > 0 && goes_on() {
+    while size > 0 && should_continue() {
         let mut place = 0;
         while place < names.len() {
             let part = &names[place..names.len().min(place + size)];
-            let is_gone = attempt(best, goes_on, |case| part.iter().for_each(|name| _ = case.decisions.remove(name)));
+            let is_gone =
+                attempt(best, should_continue, |case| part.iter().for_each(|name| _ = case.decisions.remove(name)));
             if is_gone {
                 names.drain(place..names.len().min(place + size));
             } else {

@@ -37,7 +37,7 @@ pub(crate) struct Workload {
 
 /// Makes a client's single-key read ephemeral, if enabled. Scripted and final reads stay full transactions, so that
 /// they bring every replica up to date.
-fn without_record(options: &Options, client: u32, kind: TxnKind, key_count: usize) -> TxnKind {
+fn ephemeral_if_allowed(options: &Options, client: u32, kind: TxnKind, key_count: usize) -> TxnKind {
     let is_ephemeral = options.is_ephemeral && client != u32::MAX && kind == TxnKind::Read && key_count == 1;
     if is_ephemeral { TxnKind::EphemeralRead } else { kind }
 }
@@ -65,7 +65,7 @@ impl Workload {
     }
 
     /// Returns a random client timeout, in ticks.
-    pub(crate) fn patience(&mut self) -> u64 {
+    pub(crate) fn timeout(&mut self) -> u64 {
         200 + self.rng.below(600)
     }
 
@@ -100,7 +100,7 @@ impl Workload {
     }
 
     /// Returns the state of the random number generator.
-    pub(crate) fn chance(&self) -> [u64; 4] {
+    pub(crate) fn rng_state(&self) -> [u64; 4] {
         self.rng.state()
     }
 
@@ -169,7 +169,7 @@ impl Workload {
         let number = self.note(client, event, Vec::new());
         self.sent.push(sent);
         let Bound { kind, keys, body, .. } = bound;
-        let kind = without_record(options, client, kind, keys.len());
+        let kind = ephemeral_if_allowed(options, client, kind, keys.len());
         Begun { request: RequestId(u64::from(number)), kind, keys, body }
     }
 
@@ -180,7 +180,7 @@ impl Workload {
         let kind = if appends == 0 { TxnKind::Read } else { TxnKind::Write };
         Begun {
             request: RequestId(u64::from(number)),
-            kind: without_record(options, client, kind, keys.count_ones() as usize),
+            kind: ephemeral_if_allowed(options, client, kind, keys.count_ones() as usize),
             keys: (0..8).filter(|key| keys >> key & 1 == 1).map(|key| key_of(key, options.token_of(key))).collect(),
             body: operation.to_body(),
         }

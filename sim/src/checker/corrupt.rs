@@ -4,7 +4,7 @@ use super::history::{History, Observed, Outcome, prefix_hash};
 use super::rng::Rng;
 
 /// An id that no generated operation uses.
-const STRANGER: u32 = u32::MAX - 1;
+const UNUSED_ID: u32 = u32::MAX - 1;
 
 /// Applies one random edit. Returns false, leaving `history` unchanged, if the chosen edit is not applicable.
 ///
@@ -58,7 +58,7 @@ fn drop_from_final(history: &mut History, rng: &mut Rng) -> bool {
 fn insert_into_final(history: &mut History, rng: &mut Rng) -> bool {
     let id = match history.ops.get(rng.index(history.ops.len())) {
         Some(op) if !rng.percent(20) => op.id,
-        _ => STRANGER,
+        _ => UNUSED_ID,
     };
     let Some(list) = draw_list(history, 0, rng) else { return false };
     list.insert(rng.index(list.len() + 1), id);
@@ -72,7 +72,7 @@ fn distort_read(history: &mut History, rng: &mut Rng) -> bool {
         Observed::List(list) => match (rng.below(3), list.len()) {
             (0, len @ 2..) => list.swap(rng.index(len), rng.index(len)),
             (1, len @ 1..) => drop(list.remove(rng.index(len))),
-            (_, len) => list.insert(rng.index(len + 1), STRANGER),
+            (_, len) => list.insert(rng.index(len + 1), UNUSED_ID),
         },
         Observed::Prefix { len, hash } => match rng.below(2) {
             0 => *len += 1,
@@ -114,12 +114,12 @@ fn shrink_interval(history: &mut History, rng: &mut Rng) -> bool {
     let early = rng.percent(50);
     let moved = if early { op.invoke } else { complete };
     (op.invoke, op.complete) = (moved, Some(moved));
-    make_room(history, at, moved);
+    shift_later_events(history, at, moved);
     true
 }
 
 /// Shifts later events by one, so that the invocation and completion of operation `at` get distinct times.
-fn make_room(history: &mut History, at: usize, moved: u64) {
+fn shift_later_events(history: &mut History, at: usize, moved: u64) {
     for (position, op) in history.ops.iter_mut().enumerate() {
         op.invoke += u64::from(op.invoke > moved);
         op.complete = op.complete.map(|time| time + u64::from(time > moved || position == at));

@@ -53,7 +53,7 @@ impl<'a> Lists<'a> {
         for (ordinal, (&key, list)) in history.finals.iter().enumerate() {
             let mut hash = EMPTY_PREFIX_HASH;
             for &id in list {
-                let writer = judge_element(history, op_index, key, id)?;
+                let writer = check_element(history, op_index, key, id)?;
                 if met_in[writer] == ordinal + 1 {
                     let text = format!("key {key} holds the append of op {id} twice in {}", show(list));
                     return Err(Anomaly::new(Class::DuplicateWrite, vec![id], text));
@@ -181,7 +181,7 @@ impl<'a> Lists<'a> {
 }
 
 /// Returns the index of the operation that appended `id` to `key`, or an anomaly if the element must not be there.
-fn judge_element(history: &History, op_index: &IdIndex, key: u32, id: u32) -> Result<usize, Anomaly> {
+fn check_element(history: &History, op_index: &IdIndex, key: u32, id: u32) -> Result<usize, Anomaly> {
     let Some(position) = op_index.get(id) else {
         let text = format!("key {key} holds {id}, which no operation wrote");
         return Err(Anomaly::new(Class::UnknownWriter, vec![id], text));

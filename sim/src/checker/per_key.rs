@@ -108,16 +108,16 @@ fn backwards(key: u32, earlier: &Access, later: &Access) -> Anomaly {
     let text = format!(
         "key {key}: op {} {} and completed at {}, yet op {}, invoked at {}, {}",
         earlier.op,
-        deed(earlier.rank),
+        describe_access(earlier.rank),
         earlier.complete,
         later.op,
         later.invoke,
-        deed(later.rank)
+        describe_access(later.rank)
     );
     Anomaly::new(Class::KeyOrder, vec![earlier.op, later.op], text)
 }
 
-fn deed(rank: usize) -> String {
+fn describe_access(rank: usize) -> String {
     if rank.is_multiple_of(2) {
         format!("read {} elements", rank / 2)
     } else {

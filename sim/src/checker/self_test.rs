@@ -23,7 +23,7 @@ pub struct Disagreement {
     /// Number of the history in its run, from 0.
     pub number: u64,
     /// Name of the checker function that disagreed.
-    pub judge: &'static str,
+    pub checker: &'static str,
     pub history: History,
     /// The brute-force result.
     pub is_correct: bool,
@@ -53,13 +53,13 @@ impl SelfTestReport {
         self.disagreement_count == 0
     }
 
-    fn compare(&mut self, number: u64, judge: &'static str, history: &History, verdict: Result<(), Anomaly>) -> bool {
+    fn compare(&mut self, number: u64, checker: &'static str, history: &History, verdict: Result<(), Anomaly>) -> bool {
         // The histories are small enough for brute force. If one were not, `None` would count as a disagreement.
         let answer = brute_force(history);
         let is_correct = answer == Some(true);
         if answer != Some(verdict.is_ok()) {
             self.disagreement_count += 1;
-            let found = || Disagreement { number, judge, history: history.clone(), is_correct, verdict };
+            let found = || Disagreement { number, checker, history: history.clone(), is_correct, verdict };
             self.first_disagreement.get_or_insert_with(found);
         }
         is_correct
@@ -82,8 +82,8 @@ impl fmt::Display for SelfTestReport {
             writeln!(f, "  {class}: {count}")?;
         }
         if let Some(first) = &self.first_disagreement {
-            let (number, judge, is_correct) = (first.number, first.judge, first.is_correct);
-            writeln!(f, "  history {number}, {judge}: correct {is_correct}, verdict {:?}", first.verdict)?;
+            let (number, checker, is_correct) = (first.number, first.checker, first.is_correct);
+            writeln!(f, "  history {number}, {checker}: correct {is_correct}, verdict {:?}", first.verdict)?;
             writeln!(f, "  {:?}", first.history)?;
         }
         Ok(())
@@ -98,12 +98,12 @@ pub fn self_test(count: u64, seed: u64) -> SelfTestReport {
     let mut report = SelfTestReport { count, seed, ..SelfTestReport::default() };
     for number in 0..count {
         let mut rng = Rng::from_seed(splitmix64(seed) ^ number);
-        judge_one(number, &mut rng, &mut report);
+        check_one(number, &mut rng, &mut report);
     }
     report
 }
 
-fn judge_one(number: u64, rng: &mut Rng, report: &mut SelfTestReport) {
+fn check_one(number: u64, rng: &mut Rng, report: &mut SelfTestReport) {
     let mut history = generate(&draw_shape(rng), rng);
     if rng.percent(50) && (0..EDIT_ATTEMPTS).any(|_| corrupt(&mut history, rng)) {
         report.edited_count += 1;
@@ -166,7 +166,7 @@ mod tests {
         assert!(!report.compare(0, "always_ok", &lost, Ok(())));
         assert!(!report.compare(1, "check_serializable", &lost, check_serializable(&lost)));
         assert_eq!(report.disagreement_count, 1);
-        assert_eq!(report.first_disagreement.as_ref().map(|first| first.judge), Some("always_ok"));
+        assert_eq!(report.first_disagreement.as_ref().map(|first| first.checker), Some("always_ok"));
         assert!(report.to_string().contains("always_ok"));
     }
 

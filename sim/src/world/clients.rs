@@ -31,19 +31,19 @@ impl World<'_> {
         }
         let generation = self.workload.advance(client);
         let node = self.workload.pick(&up);
-        let drawn_from = self.workload.chance();
+        let drawn_from = self.workload.rng_state();
         let begun = self.workload.begin(&self.options, client, self.events, &mut self.counters);
-        let patience = self.workload.patience();
+        let timeout = self.workload.timeout();
         let nth = self.begun.entry(client).or_default();
         *nth += 1;
         self.tape.put(
             || turn_name(client, *nth),
             || {
-                let when = [self.time, node.0.into(), patience];
+                let when = [self.time, node.0.into(), timeout];
                 when.into_iter().chain(self.workload.last(drawn_from)).collect()
             },
         );
-        self.after(patience, Event::Client(client, generation));
+        self.after(timeout, Event::Client(client, generation));
         match begun {
             Ok(begun) => self.begin(node, begun),
             Err(verdict) => self.ghost.violate("T-REPLAY", verdict),
@@ -54,15 +54,15 @@ impl World<'_> {
     fn client_again(&mut self, client: u32, generation: u32, up: &[NodeId]) {
         let next = self.begun.get(&client).map_or(1, |nth| nth + 1);
         let left = (next..=self.options.txn_count).find_map(|nth| Some((nth, self.tape.get(&turn_name(client, nth))?)));
-        let Some((nth, [time, node, patience, what @ ..])) = left else { return };
-        let (time, node, patience, what) = (*time, NodeId(*node as u32), *patience, what.to_vec());
+        let Some((nth, [time, node, timeout, what @ ..])) = left else { return };
+        let (time, node, timeout, what) = (*time, NodeId(*node as u32), *timeout, what.to_vec());
         if time > self.time {
             return self.at(time, Event::Client(client, generation));
         }
         self.begun.insert(client, nth);
         let generation = self.workload.advance(client);
         let begun = self.workload.begin_again(&self.options, client, self.events, &what, &mut self.counters);
-        self.after(patience, Event::Client(client, generation));
+        self.after(timeout, Event::Client(client, generation));
         match begun {
             Ok(begun) => self.begin(if up.contains(&node) { node } else { up[0] }, begun),
             Err(verdict) => self.ghost.violate("T-REPLAY", verdict),
@@ -71,7 +71,7 @@ impl World<'_> {
 
     pub(super) fn begin(&mut self, node: NodeId, begun: Begun) {
         let Begun { request, kind, keys, body } = begun;
-        self.unborn.push((node, request.0 as u32, body.clone()));
+        self.awaiting_id.push((node, request.0 as u32, body.clone()));
         let waiting = Waiting { node, incarnation: self.node(node).incarnation, since: self.time };
         self.waiting.insert(request.0 as u32, waiting);
         self.trace.say(self.time, || format!("** op {} {kind:?} at {node}", request.0));
@@ -87,23 +87,23 @@ impl World<'_> {
 
     /// Returns an operation that a running node has left unanswered for twice the client deadline, if any.
     pub(super) fn unanswered(&self) -> Option<u32> {
-        let patience = 2 * self.options.deadline * TICK;
+        let timeout = 2 * self.options.deadline * TICK;
         let is_late = |waiting: &Waiting| {
             let node = &self.nodes[waiting.node.0 as usize - 1];
             let is_same = node.is_up && node.incarnation == waiting.incarnation;
-            is_same && waiting.since.max(node.stall.until).saturating_add(patience) < self.time
+            is_same && waiting.since.max(node.stall.until).saturating_add(timeout) < self.time
         };
         self.waiting.iter().find(|(_, waiting)| is_late(waiting)).map(|(number, _)| *number)
     }
 
     /// Associates a newly assigned transaction id with the operation that has this body.
-    pub(super) fn born(&mut self, node: NodeId, id: TxnId, body: &Blob) {
+    pub(super) fn match_id(&mut self, node: NodeId, id: TxnId, body: &Blob) {
         let is_it = |(at, _, known): &(NodeId, u32, Blob)| *at == node && known == body;
-        if !self.born.contains(&id)
-            && let Some(at) = self.unborn.iter().position(is_it)
+        if !self.matched_ids.contains(&id)
+            && let Some(at) = self.awaiting_id.iter().position(is_it)
         {
-            let (_, number, _) = self.unborn.remove(at);
-            self.born.insert(id);
+            let (_, number, _) = self.awaiting_id.remove(at);
+            self.matched_ids.insert(id);
             self.ids.insert(number, id);
         }
     }
@@ -113,16 +113,16 @@ impl World<'_> {
             return;
         }
         self.waiting.remove(&(request.0 as u32));
-        if self.is_told(request.0 as u32) {
+        if self.has_definite_outcome(request.0 as u32) {
             // The client already has a definite outcome from an earlier response or outcome query.
-            return self.check_told(request.0 as u32, outcome);
+            return self.check_same_outcome(request.0 as u32, outcome);
         }
         self.trace.say(self.time, || format!("** op {} is {outcome:?}", request.0));
         if *outcome == ClientOutcome::Unknown {
             self.ask_later(request.0 as u32);
         }
         self.answers.insert(request.0 as u32, outcome.clone());
-        self.unborn.retain(|(_, number, _)| u64::from(*number) != request.0);
+        self.awaiting_id.retain(|(_, number, _)| u64::from(*number) != request.0);
         match (id, outcome) {
             (Some(id), ClientOutcome::Applied { .. }) => self.ghost.on_success(id),
             (Some(id), ClientOutcome::NotApplied(_)) => self.ghost.on_failure(id),

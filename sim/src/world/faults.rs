@@ -50,13 +50,13 @@ impl World<'_> {
             return;
         }
         self.counters.add(&class.counter(), 1);
-        self.unborn.retain(|(at, ..)| *at != node);
+        self.awaiting_id.retain(|(at, ..)| *at != node);
         self.spoil_log(node, tail);
         let state = self.node(node);
         let unsynced = state.log.len() - state.synced;
         let kept = state.crash(tail);
         state.is_lost = down.is_none();
-        self.spread_news(node);
+        self.notify_peers(node);
         if kept > 0 {
             self.counters.add(if kept < unsynced { "log torn" } else { "unsynced log kept" }, 1);
         } else if unsynced > 0 {
@@ -84,7 +84,7 @@ impl World<'_> {
         let mutant = self.options.mutant;
         let state = self.node(node);
         let Tail::Torn(written) = tail else { return };
-        if let Some(hollow) = state.hollow_from {
+        if let Some(hollow) = state.not_durable_from {
             state.log.truncate(hollow);
             state.synced = state.synced.min(state.log.len());
         }
@@ -115,7 +115,7 @@ impl World<'_> {
         self.trace.say(self.time, || format!("!! {node}: its sync failed"));
         if self.options.mutant == Some(Mutant::FailedSyncTrusted) {
             let state = self.node(node);
-            state.hollow_from = state.hollow_from.or(Some(state.synced));
+            state.not_durable_from = state.not_durable_from.or(Some(state.synced));
             return false;
         }
         self.end_node(node, tail, Some(down), FaultClass::FailedSync);

@@ -13,10 +13,10 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Ticks within which the healed core must become quiescent.
-const REST_MAX: u64 = 60_000;
+const QUIESCE_TICKS_MAX: u64 = 60_000;
 
 /// Ticks between quiescence checks.
-const LOOK: u64 = 50;
+const POLL_TICKS: u64 = 50;
 
 /// Maximum number of ballots per undecided transaction while the core heals.
 const BALLOTS_MAX: usize = 64;
@@ -65,9 +65,9 @@ impl World<'_> {
         }
         self.healing = Some(Healing { core, away, effort: BTreeMap::new() });
         self.keep_away();
-        let rest = self.await_rest(start);
+        let rest = self.await_quiescence(start);
         self.ask_core();
-        self.let_back();
+        self.heal_remaining();
         rest
     }
 
@@ -113,9 +113,9 @@ impl World<'_> {
 
     fn stop_node(&mut self, node: NodeId) {
         if self.node(node).is_up {
-            self.unborn.retain(|(at, ..)| *at != node);
+            self.awaiting_id.retain(|(at, ..)| *at != node);
             self.node(node).crash(Tail::Kept);
-            self.spread_news(node);
+            self.notify_peers(node);
         }
     }
 
@@ -138,18 +138,21 @@ impl World<'_> {
         self.healing.as_ref().is_some_and(|healing| healing.away.contains(&node))
     }
 
-    fn await_rest(&mut self, start: u64) -> u64 {
+    fn await_quiescence(&mut self, start: u64) -> u64 {
         loop {
             let ticks = self.time / TICK - start;
             if self.ghost.violation.is_some() || self.unfinished_in_core().is_none() {
                 return ticks;
             }
-            if ticks > REST_MAX {
+            if ticks > QUIESCE_TICKS_MAX {
                 let open = self.unfinished_in_core().unwrap_or_default();
-                self.ghost.violate("T-LIVE", format!("{open}, {REST_MAX} ticks after a quorum of every shard healed"));
+                self.ghost.violate(
+                    "T-LIVE",
+                    format!("{open}, {QUIESCE_TICKS_MAX} ticks after a quorum of every shard healed"),
+                );
                 return ticks;
             }
-            self.run_until(self.time + LOOK * TICK);
+            self.run_until(self.time + POLL_TICKS * TICK);
         }
     }
 
@@ -172,7 +175,7 @@ impl World<'_> {
         for key in self.options.key_numbers() {
             let mut tries = 0;
             while self.ghost.violation.is_none() {
-                if tries == CLOSING_MAX && self.options.overtakes_the_living() {
+                if tries == CLOSING_MAX && self.options.recovery_can_starve() {
                     break;
                 }
                 if tries == CLOSING_MAX {
@@ -192,12 +195,12 @@ impl World<'_> {
                 }
                 tries += 1;
                 // Back off, because the read may have been rejected immediately.
-                self.run_until(self.time + LOOK * TICK);
+                self.run_until(self.time + POLL_TICKS * TICK);
             }
         }
     }
 
-    fn let_back(&mut self) {
+    fn heal_remaining(&mut self) {
         self.options.storm.links.pop();
         for node in self.healing.take().map(|healing| healing.away).unwrap_or_default() {
             self.node(node).stall = Stall::default();

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const READS: u64 = 1 << 33;
 
 /// An outstanding listing and the keys that its result must include.
-struct Asked {
+struct PendingListing {
     node: NodeId,
     list: ListKeys,
     written: BTreeSet<Key>,
@@ -28,7 +28,7 @@ pub(super) struct Listings {
     /// Percentage of runs that list keys.
     share: u32,
     last: u64,
-    open: BTreeMap<RequestId, Asked>,
+    open: BTreeMap<RequestId, PendingListing>,
     /// Whether listed keys are then read. Only list-append runs do so.
     is_reading: bool,
     reads: Vec<Op>,
@@ -83,14 +83,14 @@ impl World<'_> {
         self.listings.last += 1;
         let request = RequestId(self.listings.last);
         let written = written.into_iter().filter(|key| list.takes(key)).collect();
-        self.listings.open.insert(request, Asked { node, list: list.clone(), written });
+        self.listings.open.insert(request, PendingListing { node, list: list.clone(), written });
         self.trace.say(self.time, || format!("** list {list:?} at {node}"));
         self.give_coordinator(node, CoordinatorInput::List { request, list });
     }
 
     pub(super) fn listed(&mut self, request: RequestId, listed: Result<KeysListed, NotApplied>) {
         self.trace.say(self.time, || format!("** list is {listed:?}"));
-        let Some(Asked { node, list, written }) = self.listings.open.remove(&request) else { return };
+        let Some(PendingListing { node, list, written }) = self.listings.open.remove(&request) else { return };
         let Ok(KeysListed { keys, is_all }) = listed else { return };
         self.counters.add("keys listed", 1);
         let end = keys.last().filter(|_| !is_all);

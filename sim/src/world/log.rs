@@ -48,10 +48,10 @@ impl World<'_> {
         }
         self.counters.add("crash", 1);
         self.trace.say(self.time, || format!("!! {node} crashes{}", if is_permanent { " permanently" } else { "" }));
-        self.unborn.retain(|(at, ..)| *at != node);
+        self.awaiting_id.retain(|(at, ..)| *at != node);
         self.node(node).crash(Tail::Torn(0));
         self.node(node).is_lost = is_permanent;
-        self.spread_news(node);
+        self.notify_peers(node);
         if !is_permanent {
             let delay = self.tape.number(|| format!("restart {node}"), 5, || 5 + self.schedule.below(300));
             self.after(delay, Event::Restart(node));
@@ -72,7 +72,7 @@ impl World<'_> {
             |store: StoreId, id, keys: &[_]| restarted.stores[usize::from(store.0)].machine.has_forgotten(id, keys);
         self.ghost.on_restart(node, applied.into_iter(), has_forgotten, deltas);
         *self.node(node) = restarted;
-        self.spread_news(node);
+        self.notify_peers(node);
         for store in 0..self.options.store_count {
             self.store_turn(node, StoreId(store));
         }

@@ -18,20 +18,20 @@ impl World<'_> {
         self.count_effort(message);
         let is_faulty = self.is_faulty();
         let tick = self.time / TICK;
-        let fate = match self.link_fault(from, to) {
+        let deliveries = match self.link_fault(from, to) {
             Some(LinkFault::Cut) => Vec::new(),
             Some(LinkFault::Held { release, copies }) => vec![release + 1 - tick; copies as usize],
             None => {
                 let name = name_of(&self.ids, from, Some(to), message);
                 let (network, options, counters) = (&mut self.network, &self.options, &mut self.counters);
-                self.tape.decide(name, &[1], || network.fate(options, is_faulty, from, to, message, counters))
+                self.tape.decide(name, &[1], || network.deliveries(options, is_faulty, from, to, message, counters))
             }
         };
-        if fate.is_empty() {
+        if deliveries.is_empty() {
             self.counters.add("message lost", 1);
             self.trace.say(self.time, || format!("   lost {from}->{to} {}", shown(message)));
         }
-        for delay in fate {
+        for delay in deliveries {
             self.after(delay, Event::Deliver { from, to, message: Box::new(message.clone()) });
         }
     }

@@ -3,13 +3,13 @@
 mod bounds;
 mod clients;
 mod faults;
+mod gc;
 mod heal;
+mod link_events;
 mod listing;
 mod log;
 mod messages;
-mod news;
 mod outcomes;
-mod past;
 mod rebuild;
 mod scripts;
 mod traps;
@@ -62,10 +62,10 @@ enum Event {
     /// Crashes or restarts a flapping node.
     Flap(NodeId),
     Settle(NodeId),
-    Shorten(NodeId, u32, past::Shortening),
+    Compact(NodeId, u32, gc::Compaction),
     Ask(u32),
     /// Notifies node `to` that its link to `about` broke or reconnected.
-    Hear {
+    LinkChanged {
         to: NodeId,
         about: NodeId,
     },
@@ -130,7 +130,7 @@ pub(crate) struct World<'a> {
     /// Chooses how many journal records each compaction deletes.
     compaction: Rng,
     /// Chooses the delays of link notifications. `None` in half of the runs, which deliver no notifications.
-    news: Option<Rng>,
+    link_events: Option<Rng>,
     pub(crate) workload: Workload,
     pub(crate) ghost: Ghost,
     pub(crate) counters: Counters,
@@ -140,12 +140,12 @@ pub(crate) struct World<'a> {
     listings: listing::Listings,
     /// The node being rebuilt and the replies that it has received.
     rebuilding: Option<rebuild::Inbox>,
-    questions: outcomes::Questions,
+    outcome_queries: outcomes::OutcomeQueries,
     /// Unanswered transactions, by operation number.
     waiting: BTreeMap<u32, clients::Waiting>,
     /// Submitted transactions whose id is not yet known, and the ids already matched to an operation.
-    unborn: Vec<(NodeId, u32, Blob)>,
-    born: BTreeSet<TxnId>,
+    awaiting_id: Vec<(NodeId, u32, Blob)>,
+    matched_ids: BTreeSet<TxnId>,
     /// Every message sent, for scripts.
     pub(crate) sent: Option<Vec<Sent>>,
     pub(crate) tape: Tape,
@@ -198,18 +198,18 @@ impl<'a> World<'a> {
             network: Network::new(stream(seed, 3), &options),
             schedule: stream(seed, 4),
             compaction: stream(seed, 16),
-            news: Some(stream(seed, 10)).filter(|_| seed.is_multiple_of(2) || tape.is_playing()),
+            link_events: Some(stream(seed, 10)).filter(|_| seed.is_multiple_of(2) || tape.is_playing()),
             workload: Workload::new(stream(seed, 5), &options),
             rebuilding: None,
             listings: listing::Listings::new(seed, &options),
-            questions: outcomes::Questions::new(stream(seed, 8)),
+            outcome_queries: outcomes::OutcomeQueries::new(stream(seed, 8)),
             ghost: Ghost::new(options.judges, options.slices(), std::sync::Arc::clone(&options.topology)),
             counters: Counters::default(),
             ids: BTreeMap::new(),
             answers: BTreeMap::new(),
             waiting: BTreeMap::new(),
-            unborn: Vec::new(),
-            born: BTreeSet::new(),
+            awaiting_id: Vec::new(),
+            matched_ids: BTreeSet::new(),
             sent: None,
             tape,
             begun: BTreeMap::new(),
@@ -220,7 +220,7 @@ impl<'a> World<'a> {
             options,
         };
         world.plan(&mut stream(seed, 6));
-        world.plan_past(&mut stream(seed, 9));
+        world.plan_sync_points(&mut stream(seed, 9));
         world
     }
 
@@ -303,7 +303,7 @@ impl<'a> World<'a> {
                 self.check_bounds();
             }
             if self.events > EVENTS_MAX + EVENTS_PER_TXN_MAX * self.workload.ops.len() as u64 {
-                self.ghost.give_up(format!("the cluster is not quiescent after {} events", self.events));
+                self.ghost.report_livelock(format!("the cluster is not quiescent after {} events", self.events));
             }
             if self.ghost.violation.is_some() {
                 return;
@@ -336,7 +336,7 @@ impl<'a> World<'a> {
                 if self.ghost.violation.is_some() || self.workload.is_ok(number) {
                     break;
                 }
-                if tries >= CLOSING_MAX && self.options.overtakes_the_living() {
+                if tries >= CLOSING_MAX && self.options.recovery_can_starve() {
                     break;
                 }
                 if tries >= CLOSING_MAX {
@@ -357,7 +357,7 @@ impl<'a> World<'a> {
             };
             judge(&end, &mut self.ghost, &mut self.counters);
         }
-        self.settle_all();
+        self.check_final_gc();
         check_restart_equivalence(&self.options, &self.nodes, &mut self.ghost);
         if let Some((one, other)) = times_are_unique(&self.ghost) {
             self.ghost.violate("I3", format!("{one} and {other} execute at the same time"));
@@ -422,13 +422,13 @@ impl<'a> World<'a> {
             Event::Fault(at) => self.fault(at),
             Event::Flap(node) => self.flap(node),
             Event::Settle(node) => self.settle(node),
-            Event::Shorten(node, incarnation, shortening) => {
+            Event::Compact(node, incarnation, compaction) => {
                 if self.is_alive(node, incarnation) {
-                    self.shorten(node, shortening);
+                    self.step_compaction(node, compaction);
                 }
             }
             Event::Ask(number) => self.ask(number),
-            Event::Hear { to, about } => self.hear(to, about),
+            Event::LinkChanged { to, about } => self.on_link_changed(to, about),
         }
     }
 

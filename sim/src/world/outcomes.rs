@@ -13,15 +13,15 @@ const ASKS: u64 = 1 << 32;
 
 /// Limits on final outcome queries for a decided and an undecided transaction. An undecided one may stay unknown,
 /// because only a lost node may have seen it.
-const ASKINGS_MAX: u32 = 20;
-const ASKINGS_IN_VAIN: u32 = 2;
+const QUERIES_MAX: u32 = 20;
+const UNDECIDED_QUERIES_MAX: u32 = 2;
 
 /// Chooses the time and node of each outcome query.
-pub(super) struct Questions {
+pub(super) struct OutcomeQueries {
     rng: Rng,
 }
 
-impl Questions {
+impl OutcomeQueries {
     pub(super) fn new(rng: Rng) -> Self {
         Self { rng }
     }
@@ -30,7 +30,7 @@ impl Questions {
 impl World<'_> {
     /// Schedules an outcome query for operation `number`.
     pub(super) fn ask_later(&mut self, number: u32) {
-        let delay = self.questions.rng.below(400);
+        let delay = self.outcome_queries.rng.below(400);
         self.after(delay, Event::Ask(number));
     }
 
@@ -38,10 +38,10 @@ impl World<'_> {
     pub(super) fn ask(&mut self, number: u32) {
         let Some(txn_id) = self.ids.get(&number).copied() else { return };
         let up: Vec<NodeId> = self.nodes.iter().filter(|node| node.is_up).map(|node| node.id).collect();
-        if up.is_empty() || self.is_told(number) {
+        if up.is_empty() || self.has_definite_outcome(number) {
             return;
         }
-        let node = up[self.questions.rng.index(up.len())];
+        let node = up[self.outcome_queries.rng.index(up.len())];
         self.counters.add("outcome asked", 1);
         self.trace.say(self.time, || format!("** outcome query for {txn_id} at {node}"));
         let request = RequestId(ASKS | u64::from(number));
@@ -73,12 +73,12 @@ impl World<'_> {
         true
     }
 
-    pub(super) fn is_told(&self, number: u32) -> bool {
+    pub(super) fn has_definite_outcome(&self, number: u32) -> bool {
         matches!(self.answers.get(&number), Some(ClientOutcome::Applied { .. } | ClientOutcome::NotApplied(_)))
     }
 
     /// Checks that `outcome` does not contradict the definite outcome reported earlier.
-    pub(super) fn check_told(&mut self, number: u32, outcome: &ClientOutcome) {
+    pub(super) fn check_same_outcome(&mut self, number: u32, outcome: &ClientOutcome) {
         let before = &self.answers[&number];
         let is_same = match (before, outcome) {
             (ClientOutcome::Applied { result: one, .. }, ClientOutcome::Applied { result: other, .. }) => one == other,
@@ -96,18 +96,18 @@ impl World<'_> {
     pub(super) fn ask_all(&mut self) {
         let numbers: Vec<u32> = self.ids.keys().copied().collect();
         for number in numbers {
-            let mut askings = 0;
-            while !self.is_told(number) && self.ghost.violation.is_none() {
+            let mut queries = 0;
+            while !self.has_definite_outcome(number) && self.ghost.violation.is_none() {
                 self.ask(number);
                 self.run();
-                askings += 1;
+                queries += 1;
                 let is_decided = self.ghost.is_decided(self.ids[&number]);
                 // Outcomes below the garbage-collection watermark need not be retained.
-                let is_open = !self.is_told(number) && !self.ghost.is_old(self.ids[&number]);
-                if is_decided && askings >= ASKINGS_MAX && is_open {
+                let is_open = !self.has_definite_outcome(number) && !self.ghost.is_old(self.ids[&number]);
+                if is_decided && queries >= QUERIES_MAX && is_open {
                     self.ghost.violate("T-OUTCOME", format!("op {number} is decided, but no node reports its outcome"));
                 }
-                if !(is_decided && is_open) && askings >= ASKINGS_IN_VAIN {
+                if !(is_decided && is_open) && queries >= UNDECIDED_QUERIES_MAX {
                     break;
                 }
             }

@@ -8,10 +8,10 @@ use protocol::message::{Message, Reply};
 use protocol::{Effect, Effects, Epoch, Hlc, Lsn, NodeClock, NodeId, RowStore, StoreId};
 
 /// Ticks between steps of the rebuild.
-const LOOK: u64 = 25;
+const POLL_TICKS: u64 = 25;
 
 /// Number of steps after which the rebuild is reported as stuck.
-const LOOKS_MAX: u32 = 4000;
+const POLLS_MAX: u32 = 4000;
 
 /// The node being rebuilt and its pending replies.
 pub(super) type Inbox = (NodeId, Vec<(NodeId, Reply)>);
@@ -31,16 +31,16 @@ impl World<'_> {
         let latest = self.nodes.iter().map(|node| node.clock.last().0.max(node.now(self.time).wall.0)).max();
         let bound = Hlc(latest.unwrap_or_default() + 1);
         let config = self.options.coordinator_config(node);
-        let hooks = crate::hooks::SimHooks::planting(self.options.mutant);
+        let hooks = crate::hooks::SimHooks::with_mutant(self.options.mutant);
         let mut rebuild = Rebuild::new(config, self.options.language.semantics(), hooks, bound);
         // The clock reservation was lost with the disk. `bound` exceeds every timestamp that the node issued.
         let clock = NodeClock::new(node, Epoch(1), bound);
         clock.reserved(Hlc(u64::MAX / 4));
         let mut rows = Vec::new();
         self.rebuilding = Some((node, Vec::new()));
-        for look in 0..LOOKS_MAX {
-            self.write_meanwhile(look);
-            self.run_until(self.time + LOOK * TICK);
+        for poll in 0..POLLS_MAX {
+            self.write_meanwhile(poll);
+            self.run_until(self.time + POLL_TICKS * TICK);
             let replies = self.rebuilding.as_mut().map(|(_, replies)| std::mem::take(replies)).unwrap_or_default();
             let mut effects = Effects::default();
             let time = self.time;
@@ -60,24 +60,24 @@ impl World<'_> {
             }
             if let Some(restored) = rebuild.restored() {
                 self.rebuilding = None;
-                return self.begin_anew(node, clock.last(), &restored, rows);
+                return self.restart_rebuilt(node, clock.last(), &restored, rows);
             }
         }
         self.ghost.violate("L6", format!("{node} cannot be rebuilt"));
     }
 
-    fn write_meanwhile(&mut self, look: u32) {
+    fn write_meanwhile(&mut self, poll: u32) {
         let up: Vec<NodeId> = self.nodes.iter().filter(|node| node.is_up).map(|node| node.id).collect();
-        let is_due = look.is_multiple_of(8) && look < 200 && !up.is_empty();
+        let is_due = poll.is_multiple_of(8) && poll < 200 && !up.is_empty();
         if matches!(self.options.language, Language::ListAppend) && is_due {
             let keys = self.options.key_numbers();
-            let key = 1 << keys[look as usize / 8 % keys.len()];
+            let key = 1 << keys[poll as usize / 8 % keys.len()];
             let begun = self.workload.scripted(&self.options, self.events, key, key);
-            self.begin(up[look as usize / 8 % up.len()], begun);
+            self.begin(up[poll as usize / 8 % up.len()], begun);
         }
     }
 
-    fn begin_anew(
+    fn restart_rebuilt(
         &mut self,
         node: NodeId,
         last: Hlc,

@@ -61,10 +61,10 @@ impl World<'_> {
         self.traps.is_armed = false;
         self.trace.say(self.time, || format!("!! injected crash at {node}: {death:?}"));
         if let Death::Node(down) = death {
-            self.unborn.retain(|(at, ..)| *at != node);
+            self.awaiting_id.retain(|(at, ..)| *at != node);
             self.node(node).crash(Tail::Torn(0));
             self.node(node).is_lost = down.is_none();
-            self.spread_news(node);
+            self.notify_peers(node);
             if let Some(down) = down {
                 self.after(down, Event::Restart(node));
             }

@@ -144,13 +144,13 @@ impl World<'_> {
             Effect::Send { to, message } => self.send_all(node, &to, &message),
             Effect::Answer { request, txn_id, outcome, journey } => {
                 if let Some(journey) = journey {
-                    self.ghost.on_journey(&outcome, &journey);
+                    self.ghost.on_trace(&outcome, &journey);
                 }
                 // Simulated load is far below the admission limit, so only a stalled disk or a recent pause justifies
                 // Overloaded.
                 let (is_stalled, Stall { until, step }) = (self.node(node).is_stalled, self.node(node).stall);
-                let stood_still = step.is_none() && until > 0 && until + self.options.deadline * TICK > time;
-                let is_excused = is_stalled || stood_still;
+                let was_paused = step.is_none() && until > 0 && until + self.options.deadline * TICK > time;
+                let is_excused = is_stalled || was_paused;
                 if outcome == ClientOutcome::NotApplied(NotApplied::Overloaded) && !is_excused {
                     self.ghost
                         .violate("T-LIVE", format!("{node} rejected op {} as overloaded under light load", request.0));
@@ -163,7 +163,7 @@ impl World<'_> {
             }
             Effect::Again { request, txn_id, body } => {
                 self.ghost.on_failure(txn_id);
-                self.unborn.push((node, request.0 as u32, body));
+                self.awaiting_id.push((node, request.0 as u32, body));
             }
             Effect::Listed { request, listed } => self.listed(request, listed),
             Effect::Propagate(propagate) => {
@@ -185,10 +185,10 @@ impl World<'_> {
                 self.counters.add("executed live", 1);
             }
             if let Verb::PreAccept(pre_accept) = &request.verb {
-                self.born(node, request.txn_id, &pre_accept.txn.body);
+                self.match_id(node, request.txn_id, &pre_accept.txn.body);
             }
             if let Verb::GetEphemeralReadDeps(get) = &request.verb {
-                self.unborn.retain(|(at, _, body)| *at != node || *body != get.txn.body);
+                self.awaiting_id.retain(|(at, _, body)| *at != node || *body != get.txn.body);
             }
             let incarnation = self.node(node).incarnation;
             let groups = self.options.topology.voting_groups(request.scope.keys());

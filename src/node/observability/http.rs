@@ -23,7 +23,7 @@ const CONNECTIONS_MAX: usize = 16;
 const HEAD_MAX: usize = 8 << 10;
 
 /// Time limit for reading a request and writing its response.
-const PATIENCE: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Back-off after a failed accept, for example when file descriptors are exhausted.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -39,7 +39,7 @@ pub(crate) struct MetricsPort {
 
 /// An HTTP response.
 #[derive(Clone, PartialEq, Eq, Debug)]
-struct Answer {
+struct Response {
     status: &'static str,
     kind: &'static str,
     body: String,
@@ -47,7 +47,7 @@ struct Answer {
 
 /// A parsed HTTP request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Asked<'a> {
+struct Request<'a> {
     path: &'a str,
     is_head: bool,
 }
@@ -74,7 +74,7 @@ impl MetricsPort {
                 Ok((stream, _)) => {
                     let observer = Rc::clone(&self.observer);
                     spawn_local(async move {
-                        if timeout(PATIENCE, serve(stream, &observer)).await.is_err() {
+                        if timeout(REQUEST_TIMEOUT, serve(stream, &observer)).await.is_err() {
                             debug!("metrics port: request timed out");
                         }
                         drop(permit);
@@ -93,7 +93,7 @@ async fn serve(mut stream: TcpStream, observer: &Observer) {
     let mut head = Vec::with_capacity(512);
     let (answer, is_head) = match read_head(&mut stream, &mut head).await {
         Ok(true) => match parse(&head) {
-            Ok(asked) => (answer(asked.path, observer).await, asked.is_head),
+            Ok(request) => (answer(request.path, observer).await, request.is_head),
             Err(refused) => (refused, false),
         },
         Ok(false) => (plain("431 Request Header Fields Too Large", "the request is too long\n"), false),
@@ -124,7 +124,7 @@ async fn read_head(stream: &mut TcpStream, head: &mut Vec<u8>) -> std::io::Resul
     Ok(false)
 }
 
-fn parse(head: &[u8]) -> Result<Asked<'_>, Answer> {
+fn parse(head: &[u8]) -> Result<Request<'_>, Response> {
     let line = head.split(|byte| *byte == b'\r').next().unwrap_or_default();
     let words: Vec<&str> = std::str::from_utf8(line).unwrap_or_default().split(' ').collect();
     let [method, target, version] = words[..] else {
@@ -135,33 +135,33 @@ fn parse(head: &[u8]) -> Result<Asked<'_>, Answer> {
     }
     let path = target.split('?').next().unwrap_or_default();
     match method {
-        "GET" => Ok(Asked { path, is_head: false }),
-        "HEAD" => Ok(Asked { path, is_head: true }),
+        "GET" => Ok(Request { path, is_head: false }),
+        "HEAD" => Ok(Request { path, is_head: true }),
         _ => Err(plain("405 Method Not Allowed", "only GET and HEAD are supported\n")),
     }
 }
 
-async fn answer(path: &str, observer: &Observer) -> Answer {
+async fn answer(path: &str, observer: &Observer) -> Response {
     match path {
-        "/metrics" => Answer { status: "200 OK", kind: EXPOSITION, body: exposition(&observer.samples().await) },
+        "/metrics" => Response { status: "200 OK", kind: EXPOSITION, body: exposition(&observer.samples().await) },
         "/health/live" => health(observer.fatal()),
         "/health/ready" => health(observer.not_ready()),
         _ => plain("404 Not Found", "unknown path; use /metrics, /health/live or /health/ready\n"),
     }
 }
 
-fn health(trouble: Option<String>) -> Answer {
+fn health(trouble: Option<String>) -> Response {
     match trouble {
         None => plain("200 OK", "ok\n"),
         Some(why) => plain("503 Service Unavailable", &format!("{why}\n")),
     }
 }
 
-fn plain(status: &'static str, body: &str) -> Answer {
-    Answer { status, kind: TEXT, body: body.to_owned() }
+fn plain(status: &'static str, body: &str) -> Response {
+    Response { status, kind: TEXT, body: body.to_owned() }
 }
 
-impl Answer {
+impl Response {
     fn to_bytes(&self, is_head: bool) -> Vec<u8> {
         let Self { status, kind, body } = self;
         let allow = if status.starts_with("405") { "Allow: GET, HEAD\r\n" } else { "" };
@@ -183,8 +183,8 @@ mod tests {
 
     #[test]
     fn query_string_is_ignored() {
-        let asked = parse(b"GET /metrics?x=1 HTTP/1.1\r\nHost: a\r\n\r\n").expect("a request");
-        assert_eq!(asked, Asked { path: "/metrics", is_head: false });
+        let request = parse(b"GET /metrics?x=1 HTTP/1.1\r\nHost: a\r\n\r\n").expect("a request");
+        assert_eq!(request, Request { path: "/metrics", is_head: false });
         assert!(parse(b"HEAD / HTTP/1.0\r\n\r\n").expect("a request").is_head);
     }
 

@@ -3,7 +3,7 @@
 //! All values are integers, and the unit is part of the metric name.
 
 use super::counters::ENDS;
-use super::observer::Seen;
+use super::observer::Snapshot;
 use super::tables::{big, text};
 use cql_server::VirtualRow;
 use nix::time::{ClockId, clock_gettime};
@@ -105,28 +105,28 @@ impl List {
 }
 
 /// Returns all samples, grouped by metric name.
-pub(crate) fn samples(seen: &Seen) -> Vec<Sample> {
+pub(crate) fn samples(snapshot: &Snapshot) -> Vec<Sample> {
     let mut list = List::default();
-    add_health(&mut list, seen);
+    add_health(&mut list, snapshot);
     add_process(&mut list);
-    add_transactions(&mut list, seen);
-    add_coordination(&mut list, seen);
-    add_replica(&mut list, seen);
-    add_journal(&mut list, seen);
-    add_links(&mut list, seen);
+    add_transactions(&mut list, snapshot);
+    add_coordination(&mut list, snapshot);
+    add_replica(&mut list, snapshot);
+    add_journal(&mut list, snapshot);
+    add_links(&mut list, snapshot);
     list.0
 }
 
-fn add_health(list: &mut List, seen: &Seen) {
-    let version = *seen.backend.view.cluster_version.borrow();
+fn add_health(list: &mut List, snapshot: &Snapshot) {
+    let version = *snapshot.backend.view.cluster_version.borrow();
     list.gauge("accordd_cluster_version", version as u64, "Cluster version that this node uses");
-    let backend = &seen.backend;
+    let backend = &snapshot.backend;
     list.gauge("accordd_ready", u64::from(backend.not_ready().is_none()), "1 if clients should use this node");
     let help = "missed transactions that this node has yet to apply, counted once per partition";
     list.gauge("accordd_catch_up_remaining", backend.health.catch_up_remaining(), help);
-    let is_fatal = backend.health.fatal().is_some() || seen.durability.failed.is_some();
+    let is_fatal = backend.health.fatal().is_some() || snapshot.durability.failed.is_some();
     list.gauge("accordd_fatal", u64::from(is_fatal), "1 if the node has had a fatal error");
-    list.gauge("accordd_uptime_seconds", seen.now.mono.0 / 1_000_000, "time since the node started");
+    list.gauge("accordd_uptime_seconds", snapshot.now.mono.0 / 1_000_000, "time since the node started");
     list.gauge("accordd_schema_version", backend.schema.current().version, "schema version in use on this node");
 }
 
@@ -154,14 +154,14 @@ fn resident_bytes(status: &str) -> Option<u64> {
     Some(kibibytes << 10)
 }
 
-fn add_transactions(list: &mut List, seen: &Seen) {
-    let ends = &seen.counters.ends;
+fn add_transactions(list: &mut List, snapshot: &Snapshot) {
+    let ends = &snapshot.counters.ends;
     let label = |at: usize| format!("outcome=\"{}\",path=\"{}\"", ENDS[at].0, ENDS[at].1);
     for (at, count) in ends.counts().into_iter().enumerate() {
         let help = "client transactions on this node, by outcome and by path or reason";
         list.add(Kind::Counter, "accordd_transactions_total", label(at), count, help);
     }
-    let (counts, minute) = ends.last_minute(seen.now.mono);
+    let (counts, minute) = ends.last_minute(snapshot.now.mono);
     for (at, count) in counts.into_iter().enumerate() {
         list.add(
             Kind::Gauge,
@@ -178,12 +178,12 @@ fn add_transactions(list: &mut List, seen: &Seen) {
             list.add(Kind::Gauge, "accordd_last_minute_latency_microseconds", label, us, help);
         }
     }
-    add_latencies(list, seen);
+    add_latencies(list, snapshot);
 }
 
-fn add_latencies(list: &mut List, seen: &Seen) {
+fn add_latencies(list: &mut List, snapshot: &Snapshot) {
     let help = "latency of applied transactions, from request to response";
-    let (times, sum) = seen.counters.ends.latencies();
+    let (times, sum) = snapshot.counters.ends.latencies();
     for le in LATENCY_LE_US {
         let below: u64 = times.buckets().filter(|(upper, _)| *upper <= le).map(|(_, count)| count).sum();
         let label = format!("le=\"{le}\"");
@@ -195,17 +195,25 @@ fn add_latencies(list: &mut List, seen: &Seen) {
     list.add(Kind::Histogram, "accordd_latency_microseconds_count", String::new(), all, help);
 }
 
-fn add_coordination(list: &mut List, seen: &Seen) {
-    let (look, figures) = (&seen.coordinator, seen.counters.figures());
+fn add_coordination(list: &mut List, snapshot: &Snapshot) {
+    let (coordinator, figures) = (&snapshot.coordinator, snapshot.counters.figures());
     let decided = [("fast", figures.fast), ("medium", figures.medium), ("slow", figures.slow)];
     for (path, count) in decided {
         let help = "decided transactions coordinated by this node, by path, including those whose client disconnected";
         list.add(Kind::Counter, "accordd_paths_total", format!("path=\"{path}\""), count, help);
     }
-    list.gauge("accordd_coordinations", look.count as u64, "active coordinations on this node");
-    list.gauge("accordd_coordinations_live", look.live_count as u64, "active coordinations with a waiting client");
-    list.gauge("accordd_coordinations_waiting", look.waiting_count as u64, "transactions queued by admission control");
-    list.gauge("accordd_recoveries_running", look.recovering_count as u64, "active recoveries on this node");
+    list.gauge("accordd_coordinations", coordinator.count as u64, "active coordinations on this node");
+    list.gauge(
+        "accordd_coordinations_live",
+        coordinator.live_count as u64,
+        "active coordinations with a waiting client",
+    );
+    list.gauge(
+        "accordd_coordinations_waiting",
+        coordinator.waiting_count as u64,
+        "transactions queued by admission control",
+    );
+    list.gauge("accordd_recoveries_running", coordinator.recovering_count as u64, "active recoveries on this node");
     list.counter("accordd_recoveries_total", figures.recoveries, "recoveries started by this node");
     list.counter("accordd_invalidations_total", figures.invalidations, "invalidations started by this node");
     list.counter("accordd_preempted_total", figures.preempted, "coordinations preempted by a higher ballot");
@@ -222,31 +230,31 @@ fn add_coordination(list: &mut List, seen: &Seen) {
     );
 }
 
-fn add_replica(list: &mut List, seen: &Seen) {
-    let watched = seen.sum(|store| store.machine.watched_count);
+fn add_replica(list: &mut List, snapshot: &Snapshot) {
+    let watched = snapshot.sum(|store| store.machine.watched_count);
     list.gauge("accordd_progress_backlog", watched, "unfinished transactions in the progress logs");
-    let blocked = seen.sum(|store| store.machine.blocked_count);
+    let blocked = snapshot.sum(|store| store.machine.blocked_count);
     list.gauge("accordd_blocked", blocked, "transactions waiting for their dependencies");
-    let age = seen.oldest_blocked().map_or(0, |id| seen.age_us(id));
+    let age = snapshot.oldest_blocked().map_or(0, |id| snapshot.age_us(id));
     list.gauge("accordd_oldest_blocked_microseconds", age, "age of the oldest blocked transaction, or 0 if none");
-    let held = seen.sum(|store| store.held_count);
+    let held = snapshot.sum(|store| store.held_count);
     list.gauge("accordd_held_answers", held, "replica replies waiting for a journal sync");
-    list.gauge("accordd_commands", seen.sum(|store| store.machine.command_count), "commands in memory");
-    list.gauge("accordd_conflict_keys", seen.sum(|store| store.machine.key_count), "keys in the conflict index");
-    list.gauge("accordd_rows", seen.sum(|store| store.row_count), "partitions in memory");
-    list.gauge("accordd_row_bytes", seen.sum(|store| store.row_bytes), "size of the partitions in memory");
+    list.gauge("accordd_commands", snapshot.sum(|store| store.machine.command_count), "commands in memory");
+    list.gauge("accordd_conflict_keys", snapshot.sum(|store| store.machine.key_count), "keys in the conflict index");
+    list.gauge("accordd_rows", snapshot.sum(|store| store.row_count), "partitions in memory");
+    list.gauge("accordd_row_bytes", snapshot.sum(|store| store.row_bytes), "size of the partitions in memory");
     list.gauge(
         "accordd_row_max_bytes",
-        seen.backend.view.config.rows.memory_max,
+        snapshot.backend.view.config.rows.memory_max,
         "row memory at which writes are rejected",
     );
-    let dirty = seen.sum(|store| store.dirty_count);
+    let dirty = snapshot.sum(|store| store.dirty_count);
     list.gauge("accordd_rows_not_checkpointed", dirty, "partitions changed since the last checkpoint");
 }
 
-fn add_journal(list: &mut List, seen: &Seen) {
-    let log = seen.backend.log.borrow();
-    let config = &seen.backend.view.config.journal;
+fn add_journal(list: &mut List, snapshot: &Snapshot) {
+    let log = snapshot.backend.log.borrow();
+    let config = &snapshot.backend.view.config.journal;
     if let Some(stats) = log.stats() {
         list.gauge("accordd_journal_live_bytes", stats.live_bytes, "total size of the journal segments");
         list.gauge("accordd_journal_segments", stats.segment_count as u64, "number of journal segments");
@@ -263,7 +271,7 @@ fn add_journal(list: &mut List, seen: &Seen) {
     list.gauge("accordd_journal_pending_max_bytes", config.pending_max, "limit on journal bytes not yet on disk");
 }
 
-fn add_links(list: &mut List, seen: &Seen) {
+fn add_links(list: &mut List, snapshot: &Snapshot) {
     type Of = fn(&transport::Link) -> u64;
     let figures: [(Kind, &str, Of, &str); 7] = [
         (
@@ -299,14 +307,14 @@ fn add_links(list: &mut List, seen: &Seen) {
             "connections to the peer that were lost",
         ),
     ];
-    let links = &seen.backend.view.links;
+    let links = &snapshot.backend.view.links;
     for (kind, name, of, help) in figures {
         for (peer, link) in links.iter() {
             list.add(kind, name, format!("peer=\"{}\"", peer.0), of(link), help);
         }
     }
     for peer in links.keys() {
-        if let Some(lead) = seen.counters.lead_of(*peer, seen.now.mono) {
+        if let Some(lead) = snapshot.counters.lead_of(*peer, snapshot.now.mono) {
             let help = "how far the peer's clock is ahead, minus network delay; maximum of the last 30 to 60 seconds";
             list.add(Kind::Gauge, "accordd_peer_clock_lead_microseconds", format!("peer=\"{}\"", peer.0), lead, help);
         }

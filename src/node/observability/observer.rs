@@ -34,7 +34,7 @@ pub(crate) struct Observer {
 }
 
 /// A snapshot of the node's status. Components are queried one after another, so it is not atomic.
-pub(crate) struct Seen {
+pub(crate) struct Snapshot {
     pub(crate) now: Now,
     pub(crate) backend: Rc<NodeBackend>,
     pub(crate) counters: Rc<Counters>,
@@ -46,12 +46,12 @@ pub(crate) struct Seen {
 
 impl Observer {
     /// Takes a snapshot with at most `most` entries per list. Returns `None` during shutdown.
-    pub(crate) async fn see(&self, most: usize) -> Option<Seen> {
+    pub(crate) async fn snapshot(&self, most: usize) -> Option<Snapshot> {
         let mut stores = Vec::with_capacity(self.stores.len());
         for store in &self.stores {
             stores.push(store.send(StoreLook { most }).await.ok()?);
         }
-        Some(Seen {
+        Some(Snapshot {
             stores,
             coordinator: self.coordinator.send(Look { most }).await.ok()?,
             now: self.time.now(),
@@ -65,12 +65,12 @@ impl Observer {
     /// Returns the rows of a virtual table, or no rows during shutdown.
     pub(crate) async fn rows(&self, table: VirtualTable) -> Vec<VirtualRow> {
         let is_list = matches!(table, VirtualTable::Transactions | VirtualTable::BlockedBy);
-        let seen = self.see(if is_list { LIST_MAX } else { 0 }).await;
-        seen.map_or_else(Vec::new, |seen| tables::rows(&seen, table))
+        let snapshot = self.snapshot(if is_list { LIST_MAX } else { 0 }).await;
+        snapshot.map_or_else(Vec::new, |snapshot| tables::rows(&snapshot, table))
     }
 
     pub(crate) async fn samples(&self) -> Vec<Sample> {
-        self.see(0).await.map_or_else(Vec::new, |seen| metrics::samples(&seen))
+        self.snapshot(0).await.map_or_else(Vec::new, |snapshot| metrics::samples(&snapshot))
     }
 
     /// Returns the reason why the node is not ready, including shutdown, or `None` if it is ready.
@@ -88,7 +88,7 @@ impl Observer {
     }
 }
 
-impl Seen {
+impl Snapshot {
     /// Returns the age of `id` by the local wall clock, in microseconds.
     pub(crate) fn age_us(&self, id: TxnId) -> u64 {
         self.now.wall.0.saturating_sub(id.hlc().0)

@@ -1,7 +1,7 @@
 //! Builds virtual table rows from a status snapshot.
 
 use super::metrics;
-use super::observer::{LIST_MAX, Seen};
+use super::observer::{LIST_MAX, Snapshot};
 use crate::config::Config;
 use cql_server::{Field, VirtualRow, VirtualTable};
 use protocol::{NodeId, TxnId, TxnKind};
@@ -9,17 +9,17 @@ use protocol::{NodeId, TxnId, TxnKind};
 /// Settings whose names contain one of these strings have their values masked.
 const SECRETS: [&str; 4] = ["key_file", "password", "secret", "private"];
 
-pub(crate) fn rows(seen: &Seen, table: VirtualTable) -> Vec<VirtualRow> {
+pub(crate) fn rows(snapshot: &Snapshot, table: VirtualTable) -> Vec<VirtualRow> {
     match table {
-        VirtualTable::Nodes => nodes(seen),
-        VirtualTable::Stores => stores(seen),
-        VirtualTable::Transactions => transactions(seen),
-        VirtualTable::BlockedBy => blocked_by(seen),
-        VirtualTable::Journal => vec![journal(seen)],
-        VirtualTable::Caches => caches(seen),
-        VirtualTable::Peers => peers(seen),
-        VirtualTable::Settings => settings(&seen.backend.view.config),
-        VirtualTable::Metrics => metrics::samples(seen).into_iter().map(metrics::Sample::into_row).collect(),
+        VirtualTable::Nodes => nodes(snapshot),
+        VirtualTable::Stores => stores(snapshot),
+        VirtualTable::Transactions => transactions(snapshot),
+        VirtualTable::BlockedBy => blocked_by(snapshot),
+        VirtualTable::Journal => vec![journal(snapshot)],
+        VirtualTable::Caches => caches(snapshot),
+        VirtualTable::Peers => peers(snapshot),
+        VirtualTable::Settings => settings(&snapshot.backend.view.config),
+        VirtualTable::Metrics => metrics::samples(snapshot).into_iter().map(metrics::Sample::into_row).collect(),
     }
 }
 
@@ -45,14 +45,14 @@ fn row<const N: usize>(columns: [(&'static str, Option<Field>); N]) -> VirtualRo
     columns.into_iter().filter_map(|(name, field)| Some((name, field?))).collect()
 }
 
-fn nodes(seen: &Seen) -> Vec<VirtualRow> {
-    let backend = &seen.backend;
+fn nodes(snapshot: &Snapshot) -> Vec<VirtualRow> {
+    let backend = &snapshot.backend;
     let tokens = backend.view.topology.nodes();
     let row_of = |entry: &crate::config::NodeEntry| {
         let node = NodeId(entry.id);
         let is_local = node == backend.view.node;
         let is_up = backend.view.is_live(node);
-        let trouble = if is_local { backend.not_ready() } else { failure_of(seen, node) };
+        let trouble = if is_local { backend.not_ready() } else { failure_of(snapshot, node) };
         let state = match (is_up, is_local, &trouble) {
             (false, ..) => "down",
             (true, true, Some(_)) => "not ready",
@@ -62,7 +62,7 @@ fn nodes(seen: &Seen) -> Vec<VirtualRow> {
         row([
             ("node", Some(id(node))),
             ("client_address", Some(text(entry.client_address()))),
-            ("clock_lead_us", seen.counters.lead_of(node, seen.now.mono).map(Field::Bigint)),
+            ("clock_lead_us", snapshot.counters.lead_of(node, snapshot.now.mono).map(Field::Bigint)),
             ("is_local", Some(Field::Boolean(is_local))),
             ("is_up", Some(Field::Boolean(is_up))),
             ("peer_address", Some(text(&entry.peer_addr))),
@@ -75,11 +75,11 @@ fn nodes(seen: &Seen) -> Vec<VirtualRow> {
     backend.view.config.cluster.nodes.iter().map(row_of).collect()
 }
 
-fn failure_of(seen: &Seen, node: NodeId) -> Option<String> {
-    seen.backend.view.links.get(&node).and_then(transport::Link::failure)
+fn failure_of(snapshot: &Snapshot, node: NodeId) -> Option<String> {
+    snapshot.backend.view.links.get(&node).and_then(transport::Link::failure)
 }
 
-fn stores(seen: &Seen) -> Vec<VirtualRow> {
+fn stores(snapshot: &Snapshot) -> Vec<VirtualRow> {
     let row_of = |(at, store): (usize, &command_store::actor::ActorLook)| {
         let machine = &store.machine;
         row([
@@ -89,36 +89,36 @@ fn stores(seen: &Seen) -> Vec<VirtualRow> {
             ("held_answers", Some(big(store.held_count))),
             ("keys", Some(big(machine.key_count))),
             ("oldest_blocked", machine.oldest_blocked.map(text)),
-            ("oldest_blocked_us", machine.oldest_blocked.map(|id| big(seen.age_us(id)))),
+            ("oldest_blocked_us", machine.oldest_blocked.map(|id| big(snapshot.age_us(id)))),
             ("row_bytes", Some(big(store.row_bytes))),
             ("rows", Some(big(store.row_count))),
             ("rows_not_checkpointed", Some(big(store.dirty_count))),
             ("watched", Some(big(machine.watched_count))),
         ])
     };
-    seen.stores.iter().enumerate().map(row_of).collect()
+    snapshot.stores.iter().enumerate().map(row_of).collect()
 }
 
 /// Lists this node's active coordinations, then the unfinished transactions in its stores.
-fn transactions(seen: &Seen) -> Vec<VirtualRow> {
+fn transactions(snapshot: &Snapshot) -> Vec<VirtualRow> {
     let about = |id: TxnId, place: String, keys: usize, phase: String| {
         vec![
             ("txn_id", text(id)),
             ("place", Field::Text(place)),
-            ("age_us", big(seen.age_us(id))),
+            ("age_us", big(snapshot.age_us(id))),
             ("begun_by", self::id(id.node())),
             ("keys", small(keys)),
             ("kind", text(kind(id.kind()))),
             ("phase", Field::Text(phase)),
         ]
     };
-    let coordinated = seen.coordinator.under_way.iter().map(|work| {
+    let coordinated = snapshot.coordinator.under_way.iter().map(|work| {
         let mut row = about(work.txn_id, "coordinator".to_owned(), work.key_count, work.phase.to_owned());
         row.push(("has_client", Field::Boolean(work.has_client)));
         row.push(("ballot", text(work.ballot.as_timestamp())));
         row
     });
-    let stored = seen.stores.iter().enumerate().flat_map(|(at, store)| {
+    let stored = snapshot.stores.iter().enumerate().flat_map(|(at, store)| {
         let about = &about;
         store.machine.unfinished.iter().map(move |one| {
             let phase = one.status.map_or("known by name only".to_owned(), |status| format!("{status:?}"));
@@ -137,26 +137,26 @@ fn kind(kind: TxnKind) -> &'static str {
     }
 }
 
-fn blocked_by(seen: &Seen) -> Vec<VirtualRow> {
+fn blocked_by(snapshot: &Snapshot) -> Vec<VirtualRow> {
     let of_store = |(at, store): (usize, &command_store::actor::ActorLook)| {
         let row_of = |blocked: &command_store::Blocked| {
             vec![
                 ("txn_id", text(blocked.txn_id)),
                 ("store", small(at)),
                 ("blocked_by", text(blocked.by)),
-                ("age_us", big(seen.age_us(blocked.txn_id))),
-                ("blocker_age_us", big(seen.age_us(blocked.by))),
+                ("age_us", big(snapshot.age_us(blocked.txn_id))),
+                ("blocker_age_us", big(snapshot.age_us(blocked.by))),
                 ("blocker_phase", text(format!("{:?}", blocked.by_status))),
             ]
         };
         store.machine.blocked.iter().map(row_of).collect::<Vec<_>>()
     };
-    seen.stores.iter().enumerate().flat_map(of_store).take(LIST_MAX).collect()
+    snapshot.stores.iter().enumerate().flat_map(of_store).take(LIST_MAX).collect()
 }
 
-fn journal(seen: &Seen) -> VirtualRow {
-    let config = &seen.backend.view.config.journal;
-    let log = seen.backend.log.borrow();
+fn journal(snapshot: &Snapshot) -> VirtualRow {
+    let config = &snapshot.backend.view.config.journal;
+    let log = snapshot.backend.log.borrow();
     let stats = log.stats();
     let sync = match config.sync {
         crate::config::Sync::Group => "group",
@@ -166,8 +166,8 @@ fn journal(seen: &Seen) -> VirtualRow {
         ("key", Some(text("local"))),
         ("appended", Some(big(log.appended().0))),
         ("batches", stats.map(|stats| big(stats.batch_count))),
-        ("durable", Some(big(seen.durability.upto.0))),
-        ("failure", seen.durability.failed.as_ref().map(text)),
+        ("durable", Some(big(snapshot.durability.upto.0))),
+        ("failure", snapshot.durability.failed.as_ref().map(text)),
         ("index_bytes", stats.map(|stats| big(stats.index_bytes))),
         ("live_bytes", stats.map(|stats| big(stats.live_bytes))),
         ("max_bytes", Some(big(config.max_bytes))),
@@ -179,7 +179,7 @@ fn journal(seen: &Seen) -> VirtualRow {
     ])
 }
 
-fn caches(seen: &Seen) -> Vec<VirtualRow> {
+fn caches(snapshot: &Snapshot) -> Vec<VirtualRow> {
     let cache = |name: &str, entries: u64, bytes: Option<u64>, max: Option<u64>| {
         row([
             ("name", Some(text(name))),
@@ -188,29 +188,29 @@ fn caches(seen: &Seen) -> Vec<VirtualRow> {
             ("max_bytes", max.map(big)),
         ])
     };
-    let index = seen.backend.log.borrow().stats().map(|stats| stats.index_bytes as u64);
+    let index = snapshot.backend.log.borrow().stats().map(|stats| stats.index_bytes as u64);
     vec![
-        cache("commands", seen.sum(|store| store.machine.command_count), None, None),
-        cache("conflicts", seen.sum(|store| store.machine.key_count), None, None),
+        cache("commands", snapshot.sum(|store| store.machine.command_count), None, None),
+        cache("conflicts", snapshot.sum(|store| store.machine.key_count), None, None),
         cache("journal index", 0, index, None),
         cache(
             "rows",
-            seen.sum(|store| store.row_count),
-            Some(seen.sum(|store| store.row_bytes)),
-            Some(seen.backend.view.config.rows.memory_max),
+            snapshot.sum(|store| store.row_count),
+            Some(snapshot.sum(|store| store.row_bytes)),
+            Some(snapshot.backend.view.config.rows.memory_max),
         ),
     ]
 }
 
-fn peers(seen: &Seen) -> Vec<VirtualRow> {
-    let queue_max = seen.backend.view.config.peer_port.queue_max;
+fn peers(snapshot: &Snapshot) -> Vec<VirtualRow> {
+    let queue_max = snapshot.backend.view.config.peer_port.queue_max;
     let row_of = |(node, link): (&NodeId, &transport::Link)| {
         let sent = link.counters();
-        let received = seen.inbound.peer(node.0);
+        let received = snapshot.inbound.peer(node.0);
         let of = |count: fn(&transport::InboundCounters) -> u64| received.map(|received| big(count(received)));
         row([
             ("node", Some(id(*node))),
-            ("clock_lead_us", seen.counters.lead_of(*node, seen.now.mono).map(Field::Bigint)),
+            ("clock_lead_us", snapshot.counters.lead_of(*node, snapshot.now.mono).map(Field::Bigint)),
             ("connected", Some(Field::Boolean(link.connected_to().is_some()))),
             ("connects", Some(big(sent.connects.get()))),
             ("dropped_messages", Some(big(sent.dropped_messages.get()))),
@@ -229,7 +229,7 @@ fn peers(seen: &Seen) -> Vec<VirtualRow> {
             ("sent_messages", Some(big(sent.messages.get()))),
         ])
     };
-    seen.backend.view.links.iter().map(row_of).collect()
+    snapshot.backend.view.links.iter().map(row_of).collect()
 }
 
 /// Lists the effective configuration by section, masking secrets and key file paths.

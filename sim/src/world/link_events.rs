@@ -5,21 +5,22 @@ use command_store::StoreInput;
 use protocol::{NodeId, StoreId};
 
 /// Maximum notification delay, in ticks.
-const NEWS_MAX: u64 = 50;
+const NOTIFY_DELAY_MAX: u64 = 50;
 
 impl World<'_> {
-    pub(super) fn spread_news(&mut self, about: NodeId) {
-        let Some(news) = &mut self.news else { return };
+    pub(super) fn notify_peers(&mut self, about: NodeId) {
+        let Some(link_events) = &mut self.link_events else { return };
         let peers = self.options.node_ids().into_iter().filter(|peer| *peer != about);
-        let drawn =
-            peers.map(|to| (to, self.tape.number(|| format!("{to} hears of {about}"), 0, || news.below(NEWS_MAX))));
+        let drawn = peers.map(|to| {
+            (to, self.tape.number(|| format!("{to} hears of {about}"), 0, || link_events.below(NOTIFY_DELAY_MAX)))
+        });
         let heard: Vec<(NodeId, u64)> = drawn.filter(|(_, delay)| *delay > 0).collect();
         for (to, delay) in heard {
-            self.after(delay, Event::Hear { to, about });
+            self.after(delay, Event::LinkChanged { to, about });
         }
     }
 
-    pub(super) fn hear(&mut self, to: NodeId, about: NodeId) {
+    pub(super) fn on_link_changed(&mut self, to: NodeId, about: NodeId) {
         if self.node(to).is_up {
             self.counters.add("change of a peer heard of", 1);
             for store in 0..self.options.store_count {

@@ -13,15 +13,15 @@ use protocol::{Mutant, NodeId, StoreId};
 const CLOSING_ROUNDS: u32 = 12;
 
 /// Ticks between polls of a running compaction, and the maximum number of polls.
-const LOOK: u64 = 2;
-const LOOKS_MAX: u32 = 200;
+const POLL_TICKS: u64 = 2;
+const POLLS_MAX: u32 = 200;
 
 /// A journal compaction in progress.
-pub(super) struct Shortening {
+pub(super) struct Compaction {
     /// Number of leading records to delete.
     end: usize,
     step: Step,
-    looks: u32,
+    polls: u32,
 }
 
 enum Step {
@@ -35,7 +35,7 @@ enum Step {
 
 impl World<'_> {
     /// Schedules sync points. Island runs have none, because they end before there is anything to collect.
-    pub(super) fn plan_past(&mut self, rng: &mut Rng) {
+    pub(super) fn plan_sync_points(&mut self, rng: &mut Rng) {
         let count = if self.options.has_island() { 0 } else { [0, 3, 12][rng.index(3)] };
         let count = if self.options.generator == Generator::Lagging { 60 } else { count };
         let count = self.tape.number(|| "settles".to_owned(), 0, || count);
@@ -55,41 +55,41 @@ impl World<'_> {
         let percent = self.options.compact_percent;
         let compacts = self.tape.number(|| format!("compact {node}"), 0, || self.schedule.percent(percent).into()) == 1;
         if compacts && self.node(node).is_up {
-            self.shorten_log(node);
+            self.start_compaction(node);
             self.node(node).write_rows();
         }
     }
 
     /// Starts compacting a random prefix of the journal, as a real node does with a segment.
-    fn shorten_log(&mut self, node: NodeId) {
-        let SimNode { synced, is_shortening, .. } = self.node(node);
+    fn start_compaction(&mut self, node: NodeId) {
+        let SimNode { synced, is_compacting, .. } = self.node(node);
         let synced = *synced as u64;
-        if synced == 0 || *is_shortening {
+        if synced == 0 || *is_compacting {
             return;
         }
         let end = self.tape.number(|| format!("gives up {node}"), synced, || 1 + self.compaction.below(synced));
         let (end, mutant) = (end.min(synced) as usize, self.options.mutant);
         self.trace.say(self.time, || format!("-- {node} compacts {end} of {synced} records"));
-        self.node(node).is_shortening = true;
+        self.node(node).is_compacting = true;
         for (store, ids) in self.node(node).survivors(end, mutant) {
             ids.into_iter().for_each(|txn_id| self.give_store(node, store, StoreInput::Rewrite { txn_id }));
         }
-        self.look_at_shortening(node, Shortening { end, step: Step::Rewriting, looks: 0 });
+        self.schedule_compaction_step(node, Compaction { end, step: Step::Rewriting, polls: 0 });
     }
 
-    fn look_at_shortening(&mut self, node: NodeId, shortening: Shortening) {
+    fn schedule_compaction_step(&mut self, node: NodeId, compaction: Compaction) {
         let incarnation = self.node(node).incarnation;
-        self.after(LOOK, Event::Shorten(node, incarnation, shortening));
+        self.after(POLL_TICKS, Event::Compact(node, incarnation, compaction));
     }
 
     /// Advances a compaction by one step, and abandons it if the journal makes no progress.
-    pub(super) fn shorten(&mut self, node: NodeId, Shortening { end, step, looks }: Shortening) {
+    pub(super) fn step_compaction(&mut self, node: NodeId, Compaction { end, step, polls }: Compaction) {
         let has_old_rows = self.options.mutant == Some(Mutant::LogGoesBeforeRows);
         let state = self.node(node);
         let is_busy = state.stores.iter().any(|store| !store.inbox.is_empty() || store.machine.rewrites_left() > 0);
         let next = match step {
-            _ if looks == LOOKS_MAX => {
-                state.is_shortening = false;
+            _ if polls == POLLS_MAX => {
+                state.is_compacting = false;
                 return;
             }
             Step::Rewriting | Step::Bounds if is_busy => step,
@@ -100,18 +100,18 @@ impl World<'_> {
                 Step::Bounds
             }
             Step::Bounds => Step::Rows,
-            Step::Rows if state.is_syncing || state.hollow_from.is_some() => step,
+            Step::Rows if state.is_syncing || state.not_durable_from.is_some() => step,
             Step::Rows if !has_old_rows && !state.write_rows() => step,
             Step::Rows => {
-                state.give_up(end);
+                state.delete_prefix(end);
                 return self.counters.add("log compacted", 1);
             }
         };
-        self.look_at_shortening(node, Shortening { end, step: next, looks: looks + 1 });
+        self.schedule_compaction_step(node, Compaction { end, step: next, polls: polls + 1 });
     }
 
     /// L5: with all replicas up and idle, garbage collection must remove every transaction.
-    pub(super) fn settle_all(&mut self) {
+    pub(super) fn check_final_gc(&mut self) {
         if self.ghost.violation.is_some() || self.nodes.iter().any(|node| !node.is_up) {
             return;
         }
@@ -125,16 +125,16 @@ impl World<'_> {
                 self.settle(node);
             }
             self.run();
-            if self.ghost.violation.is_some() || self.on_record().is_none() {
+            if self.ghost.violation.is_some() || self.retained_state().is_none() {
                 return self.counters.add("past settled", 1);
             }
         }
-        if let Some(left) = self.on_record() {
+        if let Some(left) = self.retained_state() {
             self.ghost.violate("L5", format!("{left} after the final garbage collection"));
         }
     }
 
-    fn on_record(&self) -> Option<String> {
+    fn retained_state(&self) -> Option<String> {
         let stores = self.nodes.iter().flat_map(|node| node.stores.iter().map(move |store| (node.id, store)));
         let mut counts = stores.map(|(node, store)| (node, store.machine.entry_count(), store.machine.txn_ids()));
         let left = counts.find(|(_, entries, ids)| *entries > 0 || !ids.is_empty());
