@@ -172,7 +172,7 @@ async fn missing_records_are_reported() {
 async fn report_can_be_plotted() {
     let table = Table::start(|_| Handling::Done).await;
     table.command("init").await.expect("load the data");
-    let report = table.run("--workload a --ops 20000 --interval 10ms").await;
+    let report = table.run("--workload a --warmup 0s --duration 2s --interval 250ms").await;
     let dir = std::path::Path::new(env!("CARGO_TARGET_TMPDIR"));
     let (json, out) = (dir.join("ycsb.json"), dir.join("ycsb.svg"));
     std::fs::write(&json, Report::Run(Box::new(report)).json()).expect("write the output");
