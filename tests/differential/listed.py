@@ -51,6 +51,22 @@ def tagged(name: str) -> Callable[[Difference], bool]:
     return lambda difference: name in difference.cause.tags
 
 
+def only_statics(difference: Difference) -> bool:
+    statics = {column.name for column in difference.table.cells if column.static}
+    return all(spec.name in statics for spec, _, _ in different_cells(difference.ours, difference.theirs))
+
+
+def only_static_row(difference: Difference) -> bool:
+    """Neither server applied the batch, and neither returned a clustered row."""
+    table, rows = difference.table, difference.ours.rows + difference.theirs.rows
+    clustering = 1 + len(table.partition)
+    return (
+        bool(table.clustering)
+        and all(row[0] == b"\0" and (len(row) == 1 or row[clustering : clustering + 1] == (None,)) for row in rows)
+        and not_applied(difference)
+    )
+
+
 def only_static_lists(difference: Difference) -> bool:
     lists = {column.name for column in difference.table.cells if column.static and column.type.name == "list"}
     return all(spec.name in lists for spec, _, _ in different_cells(difference.ours, difference.theirs))
@@ -137,7 +153,7 @@ VALUES = (
     Rule("time-overflow", REFUSED, cql=r"to_?[Dd]ate\(", ours="argument is out of range"),
     Rule("time-overflow", "values", cql=r"m(in|ax)_?[Tt]imeuuid\(", when=is_clamped),
     Rule("json-number", ACCEPTED, cql=r'"v_(date|time|timestamp)": -?\d+\}', theirs="but got a (Integer|Long)"),
-    Rule("json-number", ACCEPTED, theirs="Unable to make (float|double) from '(nan|-infinity)'"),
+    Rule("json-number", ACCEPTED, theirs="Unable to make (float|double) from '(nan|-infinity)'|Value 'Infinity'"),
     Rule("huge-exponent", "(void|invalid) instead of syntax", cql="1e400", theirs="NumberFormatException"),
     Rule("canonical-value", "values", cql=r"v_(varint|decimal|tuple)\)", when=is_canonical_form),
     Rule("canonical-value", ACCEPTED, theirs="Expected 2 elements in value for tuple .* but got 1"),
@@ -149,7 +165,9 @@ VALUES = (
 JAVA = r"org\.apache\.cassandra\."
 # User type literals and floating-point numbers.
 RESPELLED = r"""\{"?[abF]"?: |\d[.E]|NaN|Infinity"""
-BAD_VALUE = "Invalid (unset|null) value|didn't validate|Expected .* byte|Not enough bytes|Invalid byte|UUID should be"
+BAD_VALUE = (
+    "be empty|Invalid (unset|null) value|didn't validate|Expected .* byte|enough bytes|Invalid byte|UUID should be"
+)
 NO_ELEMENT = "list which is null|List index .* out of bound"
 CONDITIONAL = "^(?!BEGIN TRANSACTION).* IF "
 
@@ -164,8 +182,8 @@ STATEMENTS = (
         cql=r"DELETE (?!FROM).*(<|BETWEEN| IN [(?:])",
         ours="deleting columns",
     ),
-    Rule("empty-in", ACCEPTED, theirs=BAD_VALUE, when=tagged("empty-in")),
-    Rule("empty-in", REFUSED, ours="null|unset|empty|bound value", when=tagged("empty-in")),
+    Rule("no-rows", ACCEPTED, theirs=BAD_VALUE, when=tagged("empty-in")),
+    Rule("no-rows", REFUSED, ours="null|unset|empty|bound value", when=tagged("empty-in")),
     Rule("minimum-token", REFUSED, cql=r"token\((''|0x|\?|:m\d+)\)", ours="key column p .* empty"),
     Rule("marker-in-token", "marker names", when=only_specs(r"^arg\d\(system\.token\)[.[]")),
     Rule("unset-value", ACCEPTED, cql=r"\] = \?", theirs=NO_ELEMENT, when=tagged("unset")),
@@ -182,6 +200,17 @@ STATEMENTS = (
     Rule("aggregate-rounding", "values", cql=r"(sum|avg)\(", when=only_rounding),
     Rule("static-list-with-in", "values", cql=r"UPDATE .*\b[cde] IN ", when=only_static_lists),
     Rule("literal-in-name", "marker names", cql=r" IF .*\[[({]", when=only_specs(r"\[\?\]")),
+    Rule(
+        "no-rows",
+        "void instead of invalid",
+        cql=r"DELETE FROM.*(<.*>|>.*<|BETWEEN)",
+        theirs="Key may not be empty|value for column [pq]$",
+    ),
+    Rule("two-errors", "invalid instead of syntax", theirs="Multiple incompatible setting"),
+    Rule(
+        "repeated-increment", "syntax instead of (rows|void|invalid)", ours="assigned twice", when=tagged("increment")
+    ),
+    Rule("static-in-failed-batch", "column count", cql="BATCH", when=only_static_row),
     Rule("element-ttl", REFUSED, cql="USING TTL", ours="changing part of column"),
     Rule("static-in-failed-insert", "values", cql="IF NOT EXISTS", when=only_missing_statics),
     Rule("aggregate-partition-limit", ACCEPTED, theirs="PER PARTITION LIMIT is not allowed with aggregate"),
@@ -203,11 +232,17 @@ TRANSACTIONS = (
     Rule("delete-and-write", DATA, cql=TXN + "(DELETE FROM.*; (INSERT|UPDATE)|(INSERT|UPDATE).*; DELETE FROM)"),
     Rule(
         "redundant-clause",
-        "(void|rows|invalid) instead of syntax",
+        "(void|rows) instead of syntax",
         cql=TXN + r"(\.\S+ = ).*\1",
         theirs="Multiple incompatible",
     ),
-    Rule("redundant-clause", ACCEPTED, cql=TXN, theirs="[Mm]ore than one (restriction|relation)"),
+    Rule(
+        "redundant-clause",
+        ACCEPTED,
+        cql=TXN,
+        theirs="[Mm]ore than one (restriction|relation)|= (NULL|.)\\) for set column",
+    ),
+    Rule("static-increment", "values", cql=TXN + r"\b(s2? [+-]=|s2? = s2? [+-]|s2?\[)", when=only_statics),
     Rule("null-operand", REFUSED, ours="null cannot be added"),
 )
 

@@ -22,6 +22,9 @@ HEADER = struct.Struct(">BBhBi")
 LENGTH = struct.Struct(">i")
 TIMEOUT_SECONDS = 180
 PAGES_MAX = 1000
+UNPREPARED = 0x2500
+# When its cache is full, Cassandra keeps a prepared statement only after seeing it several times.
+PREPARE_ATTEMPTS_MAX = 20
 
 SCALARS = {
     1: "ascii", 2: "bigint", 3: "blob", 4: "boolean", 5: "counter", 6: "decimal", 7: "double", 8: "float", 9: "int",
@@ -46,6 +49,7 @@ class ServerError(Exception):
 
     def __init__(self, code: int, message: str) -> None:
         super().__init__(message)
+        self.code = code
         self.outcome = Outcome(ERROR_CLASSES.get(code, "failure"), message=message)
 
 
@@ -156,17 +160,23 @@ class Connection:
     async def run(self, statement: Statement, table: str) -> Outcome:
         """Runs a generated statement on `table`. An error response becomes an outcome."""
         text = sized(statement.text(table).encode())
-        try:
-            if not statement.prepared:
+        for _ in range(PREPARE_ATTEMPTS_MAX):
+            try:
+                if statement.prepared:
+                    return await self.prepare_and_execute(text, statement)
                 return await self.fetch(QUERY, text, statement.values, statement.page_size)
-            body = await self.request(PREPARE, text)
-            _kind, prepared_id = body.integer(), body.take(body.short())
-            flags, count = body.integer(), body.integer()
-            _key_indexes = body.take(2 * body.integer())
-            outcome = await self.fetch(EXECUTE, short_sized(prepared_id), statement.values, statement.page_size)
-            return replace(outcome, markers=body.specs(flags, count))
-        except ServerError as error:
-            return error.outcome
+            except ServerError as error:
+                if error.code != UNPREPARED:
+                    return error.outcome
+        return Outcome("failure", message="the prepared statement was evicted repeatedly")
+
+    async def prepare_and_execute(self, text: bytes, statement: Statement) -> Outcome:
+        body = await self.request(PREPARE, text)
+        _kind, prepared_id = body.integer(), body.take(body.short())
+        flags, count = body.integer(), body.integer()
+        _key_indexes = body.take(2 * body.integer())
+        outcome = await self.fetch(EXECUTE, short_sized(prepared_id), statement.values, statement.page_size)
+        return replace(outcome, markers=body.specs(flags, count))
 
     def columns(self, body: Body, flags: int, count: int) -> tuple[Spec, ...]:
         """Decodes result metadata. Most results repeat the last metadata that had this column count."""
