@@ -38,47 +38,47 @@ fn fuzz(target: &Target, iterations: u64) {
 
 #[test]
 fn client_frames() {
-    fuzz(&targets::client_frames::TARGET, 1_000);
+    fuzz(&targets::client_frames::TARGET, 7_000);
 }
 
 #[test]
 fn cql() {
-    fuzz(&targets::cql::TARGET, 1_000);
+    fuzz(&targets::cql::TARGET, 20_000);
 }
 
 #[test]
 fn peer_messages() {
-    fuzz(&targets::peer_messages::TARGET, 1_000);
+    fuzz(&targets::peer_messages::TARGET, 20_000);
 }
 
 #[test]
 fn journal() {
-    fuzz(&targets::journal::TARGET, 1_000);
+    fuzz(&targets::journal::TARGET, 3_000);
 }
 
 #[test]
 fn snapshots() {
-    fuzz(&targets::snapshots::TARGET, 1_000);
+    fuzz(&targets::snapshots::TARGET, 10_000);
 }
 
 #[test]
 fn config() {
-    fuzz(&targets::config::TARGET, 1_000);
+    fuzz(&targets::config::TARGET, 3_000);
 }
 
 #[test]
 fn operations() {
-    fuzz(&targets::operations::TARGET, 1_000);
+    fuzz(&targets::operations::TARGET, 400);
 }
 
 #[test]
 fn sets() {
-    fuzz(&targets::sets::TARGET, 1_000);
+    fuzz(&targets::sets::TARGET, 2_000);
 }
 
 #[test]
 fn stamps() {
-    fuzz(&targets::stamps::TARGET, 1_000);
+    fuzz(&targets::stamps::TARGET, 60_000);
 }
 
 #[test]
