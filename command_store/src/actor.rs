@@ -1,18 +1,19 @@
-//! The shell of a [`CommandStore`]: feeds the machine one batch at a time and performs its effects in order.
+//! The actor around a [`CommandStore`]. It feeds the state machine one batch at a time and performs its effects in
+//! order.
 //!
-//! It decides nothing. Its duties, and what breaks if one is forgotten:
-//! 1. all deltas of a go are appended before anything that rests on them leaves, and testimony leaves only once the log is durable as
-//!    far as it asks (else a restarted node denies what it said);
-//! 2. rows are read where the effect stands, before any later write (else a read sees its own future);
-//! 3. rows handed to a checkpoint must not outlive a log that lost what they show: see [`TakeDirty`].
+//! The actor makes no protocol decisions, but must keep three ordering rules:
+//! 1. Deltas are appended before any reply that depends on them, and votes and promises are sent only after fsync.
+//!    Otherwise a restarted node could contradict its replies.
+//! 2. Rows are read before any later write effect. Otherwise a read could see a later transaction.
+//! 3. Rows are checkpointed only after their journal records are durable; see [`TakeDirty`].
 
-mod look;
 mod rewrite;
 mod rows;
+mod snapshot;
 
-pub use look::{ActorLook, CountDirty, Look, Sweep, Weigh};
 pub use rewrite::{RewritesLeft, Survivors};
 pub use rows::Rows;
+pub use snapshot::{ActorLook, CountDirty, Look, Sweep, Weigh};
 
 use crate::{CommandStore, StoreInput};
 use actix::{Actor, AsyncContext, Context, Handler, Message, Recipient, SpawnHandle};
@@ -27,53 +28,56 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A place in the node's log, as its owner counts; grows with every append.
+/// A position in the node's journal. It grows with every append.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Position(pub u64);
 
-/// The node's log is durable up to here.
+/// Notifies a store that the journal is durable up to this position.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Durable(pub Position);
 
-/// Takes the fold of a command's deltas, or why they cannot be read; called on any thread.
+/// Receives a command rebuilt from its journal deltas, or a read error. May be called on any thread.
 pub type Loaded = Box<dyn FnOnce(Result<Command, String>) + Send>;
 
-/// The node's log as its stores see it; all of them share one on their thread.
+/// The stores' interface to the journal. All stores of a node share one instance on one thread.
 pub trait Log: 'static {
     /// Adds a delta to the batch that the next [`Log::commit`] appends.
     ///
-    /// *Errors*: a delta that no log can hold. Final for the store.
+    /// # Errors
+    /// The delta is too large for the journal. This is fatal for the store.
     fn push(&mut self, store: StoreId, txn_id: TxnId, diff: &CommandDiff) -> Result<(), String>;
 
-    /// Appends what was pushed as one batch and returns the position after it. Never waits for the disk.
+    /// Appends the pushed deltas as one batch and returns the position after it. Does not wait for the disk.
     ///
-    /// *Errors*: a log that is full or has failed. Final for the store: it has moved on already.
+    /// # Errors
+    /// The journal is full or has failed. This is fatal, because the store's memory has already changed.
     fn commit(&mut self) -> Result<Position, String>;
 
-    /// Asks for a command, all deltas committed so far included. False if too many ask: to be tried again.
+    /// Starts loading a command from all its committed deltas. Returns false if the read queue is full; retry later.
     ///
-    /// *Errors*: a log that has failed.
+    /// # Errors
+    /// The journal has failed.
     fn load(&mut self, store: StoreId, txn_id: TxnId, answer: Loaded) -> Result<bool, String>;
 }
 
-/// One answer of a store, free to leave.
+/// A store's reply that is ready to send.
 #[derive(Clone, PartialEq, Debug)]
 pub struct StoreReply {
-    /// Who asked.
+    /// The requesting node.
     pub to: NodeId,
-    /// Which request, for the fan-in.
+    /// Identifies the request to the fan-in.
     pub ticket: Ticket,
-    /// The answer.
+    /// The reply.
     pub reply: Reply,
 }
 
-/// Answers of one store, in order.
+/// The replies of one store, in order.
 pub type StoreReplies = Vec<StoreReply>;
 
-/// Asks for at most so many of the rows written before the first question of a round; an empty answer ends it.
+/// Requests up to this many of the rows that were dirty when the checkpoint started. An empty reply marks the end.
 ///
-/// What comes back may show writes whose deltas are not durable yet: nothing of it may reach a disk before the log is durable up to
-/// the last append made before the answer, or a crash leaves rows from a future that the log does not know.
+/// The rows may include writes whose deltas are not durable yet. The caller must not persist them until the journal is
+/// durable up to the last append before the reply. Otherwise a crash could leave rows that are ahead of the journal.
 #[derive(Clone, Copy, Debug)]
 pub struct TakeDirty(pub usize);
 
@@ -81,29 +85,29 @@ impl Message for TakeDirty {
     type Result = Vec<(Key, Option<Bytes>)>;
 }
 
-/// Told the bytes of a watched key whenever it was written.
+/// Called with the contents of a watched partition after each write to it.
 pub type Watcher = Box<dyn Fn(&Bytes)>;
 
-/// The neighbours of a store.
+/// The callbacks through which a store reaches the rest of the node.
 pub struct StoreSeams {
-    /// Takes answers that are free to leave, at once.
+    /// Receives outgoing replies synchronously.
     pub replies: Box<dyn Fn(StoreReplies)>,
-    /// Takes transactions to be looked after.
+    /// Receives requests for progress checks.
     pub chases: Recipient<Tell<Vec<Chase>>>,
-    /// A key somebody wants to hear of.
+    /// A key whose writes are reported to a callback.
     pub watched: Option<(Key, Watcher)>,
     /// Reads the clocks.
     pub now: Rc<dyn Fn() -> Now>,
-    /// Hears what happened, for counters.
+    /// Receives events for metrics.
     pub note: Rc<dyn Fn(Note)>,
-    /// Stops the node: going on would be wrong.
+    /// Stops the node after an unrecoverable error.
     pub fatal: Rc<dyn Fn(String)>,
 }
 
-/// Turns taken in one go before other actors get theirs.
+/// Maximum consecutive turns before yielding to other actors.
 const TURNS_MAX: usize = 16;
 
-/// Pause before a load is asked for again that the log had no room for.
+/// Delay before retrying a load when the journal's read queue is full.
 const LOAD_PAUSE: Duration = Duration::from_millis(5);
 
 struct Held {
@@ -111,7 +115,7 @@ struct Held {
     reply: StoreReply,
 }
 
-/// The actor of one command store.
+/// The actor that runs one command store.
 pub struct CommandStoreActor<L> {
     store: StoreId,
     machine: CommandStore<NoHooks>,
@@ -119,11 +123,11 @@ pub struct CommandStoreActor<L> {
     rows: Rows,
     log: Rc<RefCell<L>>,
     clock: Arc<NodeClock>,
-    seams: StoreSeams,
+    callbacks: StoreSeams,
     effects: Effects,
-    /// Bounded by the transactions in flight at all nodes times their rounds: whoever asked waits for the answer.
+    /// Replies waiting for fsync. Requesters wait for them, so the cluster's in-flight transactions bound their number.
     held: VecDeque<Held>,
-    /// Where each batch not known durable ends in the log.
+    /// The journal end position of each batch that is not yet durable.
     batches: VecDeque<(Lsn, Position)>,
     durable: Lsn,
     free: StoreReplies,
@@ -134,7 +138,7 @@ pub struct CommandStoreActor<L> {
 }
 
 impl<L: Log> CommandStoreActor<L> {
-    /// A store as replayed, with its rows.
+    /// Creates the actor for a replayed store and its rows.
     pub fn new(
         store: StoreId,
         machine: CommandStore<NoHooks>,
@@ -142,7 +146,7 @@ impl<L: Log> CommandStoreActor<L> {
         semantics: Arc<dyn Semantics>,
         log: Rc<RefCell<L>>,
         clock: Arc<NodeClock>,
-        seams: StoreSeams,
+        callbacks: StoreSeams,
     ) -> Self {
         Self {
             store,
@@ -152,7 +156,7 @@ impl<L: Log> CommandStoreActor<L> {
             rows,
             log,
             clock,
-            seams,
+            callbacks,
             effects: Effects::default(),
             held: VecDeque::new(),
             batches: VecDeque::new(),
@@ -164,8 +168,9 @@ impl<L: Log> CommandStoreActor<L> {
         }
     }
 
-    /// Takes turns until nothing is left that needs no waiting, appends once, and lets go of what is free.
-    fn go(&mut self, inbox: Inbox<StoreInput>, ctx: &mut Context<Self>) {
+    /// Steps the state machine up to `TURNS_MAX` times, appends one journal batch, and sends the replies that are not
+    /// waiting for fsync.
+    fn process(&mut self, inbox: Inbox<StoreInput>, ctx: &mut Context<Self>) {
         if self.has_failed {
             return;
         }
@@ -189,11 +194,11 @@ impl<L: Log> CommandStoreActor<L> {
         if inbox.is_empty() { self.arm(ctx) } else { ctx.notify(Tell(inbox)) }
     }
 
-    /// One turn; returns the rows it asked for, the input of the next.
+    /// Runs one turn. Returns the rows that it requested, as input for the next turn.
     fn turn(&mut self, inbox: Inbox<StoreInput>) -> Inbox<StoreInput> {
         let mut effects = std::mem::take(&mut self.effects);
         effects.restart(self.machine.appended());
-        self.machine.turn((self.seams.now)(), &self.clock, inbox, &mut effects);
+        self.machine.turn((self.callbacks.now)(), &self.clock, inbox, &mut effects);
         let mut next = Vec::new();
         for effect in effects.drain() {
             self.perform(effect, &mut next);
@@ -227,14 +232,17 @@ impl<L: Log> CommandStoreActor<L> {
             Effect::WriteRows { at, writes } => self.write(at, &writes),
             Effect::Load { txn_id } => self.loads.push(txn_id),
             Effect::Chase(chase) => self.chases.push(chase),
-            Effect::Note(note) => (self.seams.note)(note),
+            Effect::Note(note) => (self.callbacks.note)(note),
             Effect::Fatal { why } => self.check(Err(why)),
             Effect::Send { .. }
             | Effect::Answer { .. }
             | Effect::Again { .. }
             | Effect::Listed { .. }
             | Effect::Propagate(_) => {
-                self.check(Err(format!("{} acts as a coordinator: a bug", self.store)));
+                self.check(Err(format!(
+                    "internal error: command store {} emitted a coordinator effect; please report this bug",
+                    self.store
+                )));
             }
         }
     }
@@ -243,7 +251,7 @@ impl<L: Log> CommandStoreActor<L> {
         if let Err(error) = self.rows.apply(&*self.semantics, at, writes) {
             return self.check(Err(error.to_string()));
         }
-        if let Some((key, watcher)) = &self.seams.watched
+        if let Some((key, watcher)) = &self.callbacks.watched
             && writes.iter().any(|(written, _)| written == key)
             && let Some(rows) = self.rows.get(key)
         {
@@ -259,12 +267,12 @@ impl<L: Log> CommandStoreActor<L> {
         }
     }
 
-    /// After a failure the store is ahead of its log: it says nothing more.
+    /// Stops the node on the first error. The store is then ahead of its journal and must send no more replies.
     fn check(&mut self, done: Result<(), String>) {
         if let Err(why) = done
             && !std::mem::replace(&mut self.has_failed, true)
         {
-            (self.seams.fatal)(why);
+            (self.callbacks.fatal)(why);
         }
     }
 
@@ -280,10 +288,10 @@ impl<L: Log> CommandStoreActor<L> {
 
     fn flush(&mut self) {
         if !self.free.is_empty() {
-            (self.seams.replies)(std::mem::take(&mut self.free));
+            (self.callbacks.replies)(std::mem::take(&mut self.free));
         }
         if !self.chases.is_empty() {
-            self.seams.chases.do_send(Tell(std::mem::take(&mut self.chases)));
+            self.callbacks.chases.do_send(Tell(std::mem::take(&mut self.chases)));
         }
     }
 
@@ -304,7 +312,7 @@ impl<L: Log> CommandStoreActor<L> {
         }
     }
 
-    /// One timer, for the earliest wake-up; one that rings early only costs an empty turn.
+    /// Sets the single timer to the earliest wake-up. A timer that fires early only costs an empty turn.
     fn arm(&mut self, ctx: &mut Context<Self>) {
         let Some(due) = self.machine.next_wakeup() else { return };
         if self.armed.is_some_and(|(armed, _)| armed <= due) {
@@ -313,10 +321,10 @@ impl<L: Log> CommandStoreActor<L> {
         if let Some((_, handle)) = self.armed.take() {
             ctx.cancel_future(handle);
         }
-        let wait = due - (self.seams.now)().mono;
+        let wait = due - (self.callbacks.now)().mono;
         let handle = ctx.run_later(Duration::from_micros(wait.0), |store, ctx| {
             store.armed = None;
-            store.go(Vec::new(), ctx);
+            store.process(Vec::new(), ctx);
         });
         self.armed = Some((due, handle));
     }
@@ -330,7 +338,7 @@ impl<L: Log> Handler<Tell<Inbox<StoreInput>>> for CommandStoreActor<L> {
     type Result = ();
 
     fn handle(&mut self, Tell(inbox): Tell<Inbox<StoreInput>>, ctx: &mut Context<Self>) {
-        self.go(inbox, ctx);
+        self.process(inbox, ctx);
     }
 }
 
@@ -345,7 +353,7 @@ impl<L: Log> Handler<Tell<Durable>> for CommandStoreActor<L> {
     }
 }
 
-/// A command read back from the log.
+/// A command loaded from the journal.
 struct LoadAnswer {
     txn_id: TxnId,
     found: Result<Command, String>,
@@ -356,7 +364,7 @@ impl<L: Log> Handler<Tell<LoadAnswer>> for CommandStoreActor<L> {
 
     fn handle(&mut self, Tell(LoadAnswer { txn_id, found }): Tell<LoadAnswer>, ctx: &mut Context<Self>) {
         match found {
-            Ok(command) => self.go(vec![StoreInput::Loaded { txn_id, command: Box::new(command) }], ctx),
+            Ok(command) => self.process(vec![StoreInput::Loaded { txn_id, command: Box::new(command) }], ctx),
             Err(why) => self.check(Err(why)),
         }
     }

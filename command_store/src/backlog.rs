@@ -1,20 +1,19 @@
-//! When too much waits on the keys of a new transaction, its replica asks to be spared.
-//!
-//! *Source*: [SPEC 10].
+//! Backlog limits. Above them, a replica marks its vote as a soft reject, which asks the coordinator to shed the
+//! transaction.
 
 use protocol::Micros;
 use protocol::message::Backlog;
 
-/// How many unapplied transactions a new one may meet, and how old they may be.
+/// Limits on the number and age of the unapplied transactions that conflict with a new one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct BacklogLimits {
-    /// So many are never too many.
+    /// A backlog up to this size is accepted regardless of age.
     pub count_min: u64,
-    /// More are too many, whatever their age.
+    /// A backlog above this size is excessive regardless of age.
     pub count_max: u64,
-    /// The oldest may be this old.
+    /// Maximum age of the oldest transaction.
     pub age_max: Micros,
-    /// So much may their ages add up to.
+    /// Maximum sum of the transactions' ages.
     pub age_sum_max: Micros,
 }
 
@@ -25,7 +24,7 @@ impl Default for BacklogLimits {
 }
 
 impl BacklogLimits {
-    /// Whether a vote that met `backlog` is to say so.
+    /// Whether `backlog` calls for a soft reject.
     pub(crate) fn is_exceeded(&self, backlog: &Backlog) -> bool {
         backlog.count > self.count_min
             && (backlog.count > self.count_max
@@ -39,11 +38,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn o05_many_and_either_very_many_or_old() {
+    fn backlog_above_the_minimum_is_limited_by_count_and_age() {
         let limits = BacklogLimits::default();
         let asks = |count, max_age, sum_age| limits.is_exceeded(&Backlog { count, max_age, sum_age });
         let second = 1_000_000;
-        assert!(!asks(100, 3600 * second, 3600 * second), "few are never too many");
+        assert!(!asks(100, 3600 * second, 3600 * second), "a small backlog is accepted at any age");
         assert!(!asks(101, 10 * second, 60 * second) && !asks(1000, 0, 0));
         assert!(asks(101, 10 * second + 1, 0) && asks(101, 0, 60 * second + 1) && asks(1001, 0, 0));
     }

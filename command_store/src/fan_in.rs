@@ -1,7 +1,7 @@
-//! One node, several stores: a request is spread over the stores that own its keys, and their answers become one.
+//! Distributes a request to the stores that own its keys, and merges their replies into one.
 //!
-//! A node's reply is a claim for all its stores' keys. Answers come in here once their own store's log is durable as far as they
-//! need, so the reduced one leaves at the highest of their positions. *Source*: [SPEC 2.3].
+//! A node's reply covers the keys of all its stores. Each store releases its part only after the fsync that it needs,
+//! so the merged reply is durable for all of them.
 
 use crate::machine::StoreInput;
 use crate::stores::Slices;
@@ -13,10 +13,10 @@ use protocol::{Key, NodeId, Status, StoreId, Ticket, Timestamp};
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
 
-/// Requests waiting for some of their stores; beyond it the oldest are given up, as a lost message would be.
+/// Maximum requests awaiting store replies. Beyond it the oldest is dropped, like a lost message.
 const PENDING_MAX: usize = 65_536;
 
-/// A ticket of a request that concerns one store: its answer needs no reduction.
+/// The ticket of a request whose replies need no merging.
 const SINGLE: Ticket = Ticket(0);
 
 #[derive(Debug)]
@@ -25,7 +25,7 @@ struct Pending {
     merged: Option<Reply>,
 }
 
-/// Spreads requests over a node's stores and reduces their answers.
+/// Distributes requests to a node's stores and merges their replies.
 #[derive(Debug)]
 pub struct FanIn {
     slices: Slices,
@@ -34,12 +34,13 @@ pub struct FanIn {
 }
 
 impl FanIn {
-    /// For a node whose stores split the ring as `slices` says.
+    /// Creates the fan-in for a node whose stores divide the ring by `slices`.
     pub fn new(slices: Slices) -> Self {
         Self { slices, last: 0, pending: BTreeMap::new() }
     }
 
-    /// Hands `request` to each store that `owns` one of its keys; a question about a range, or about an id alone, to all.
+    /// Delivers `request` to the store of each key that the node `owns`. Shard-wide requests and lookups by id go to
+    /// all stores.
     pub fn spread(
         &mut self,
         from: NodeId,
@@ -81,7 +82,7 @@ impl FanIn {
         ticket
     }
 
-    /// Takes in one store's answer; gives the node's answer once it is complete, or once it cannot be good any more.
+    /// Adds one store's reply. Returns the node's reply once all stores have replied or one has refused.
     pub fn reduce(&mut self, ticket: Ticket, reply: Reply) -> Option<Reply> {
         if ticket == SINGLE {
             return Some(reply);
@@ -99,7 +100,8 @@ impl FanIn {
     }
 }
 
-/// One store's refusal is the node's, at once: the others may take long to answer.
+/// Whether one store's reply makes the whole node refuse. It is sent immediately, because the other stores may take
+/// long.
 fn is_refusal(verb: &ReplyVerb) -> bool {
     match verb {
         ReplyVerb::Unavailable(_) | ReplyVerb::ReadSuperseded(_) | ReplyVerb::PreAcceptNack(_) => true,
@@ -109,7 +111,7 @@ fn is_refusal(verb: &ReplyVerb) -> bool {
     }
 }
 
-/// Reduces two answers to the same request; the table of [SPEC 2.3].
+/// Merges two stores' replies to the same request.
 fn merge(one: ReplyVerb, other: ReplyVerb) -> ReplyVerb {
     match (one, other) {
         (ReplyVerb::PreAcceptOk(a), ReplyVerb::PreAcceptOk(b)) => ReplyVerb::PreAcceptOk(merge_votes(a, b)),
@@ -145,7 +147,7 @@ fn merge(one: ReplyVerb, other: ReplyVerb) -> ReplyVerb {
             a.slices.extend(b.slices);
             ReplyVerb::CheckStatusReply(a)
         }
-        // answers of different shape to one request: one of them refuses, and was let through before
+        // Replies differ in kind only if one is a refusal, which `reduce` has already returned.
         (one, _) => one,
     }
 }
@@ -236,7 +238,7 @@ mod tests {
         Key::with_token(3, Token(token), TableId(1), b"k")
     }
 
-    /// A key of the first store and one of the second.
+    /// One key from each of two stores.
     fn both() -> Vec<Key> {
         vec![key(-5), key(5)]
     }
@@ -261,7 +263,7 @@ mod tests {
         Reply { txn_id: id(9), ballot: ballot(1), verb }
     }
 
-    /// The tickets under which the stores get a request.
+    /// Distributes a request and returns the stores that received it, with their tickets.
     fn spread(fan_in: &mut FanIn, keys: Vec<Key>, verb: Verb) -> Vec<(StoreId, Ticket)> {
         let request = Request { txn_id: id(9), scope: Scope::Part(Participants::of_keys(keys)), verb };
         let mut delivered = Vec::new();
@@ -271,29 +273,29 @@ mod tests {
             |_| true,
             |store, input| match input {
                 StoreInput::Request { ticket, .. } => delivered.push((store, ticket)),
-                other => panic!("a request, not {other:?}"),
+                other => panic!("expected a request, got {other:?}"),
             },
         );
         delivered
     }
 
-    /// What two stores' answers come to, whichever is first.
+    /// Merges two stores' replies, and checks that their order does not matter.
     fn reduced(one: ReplyVerb, other: ReplyVerb) -> ReplyVerb {
         let in_order = |first: &ReplyVerb, second: &ReplyVerb| {
             let mut fan_in = FanIn::new(Slices::new(2));
             let ticket = spread(&mut fan_in, both(), begin())[0].1;
             let early = fan_in.reduce(ticket, reply(first.clone()));
             let late = fan_in.reduce(ticket, reply(second.clone()));
-            assert!(early.is_none() || late.is_none(), "one answer only");
-            early.or(late).expect("an answer").verb
+            assert!(early.is_none() || late.is_none(), "the node replied twice");
+            early.or(late).expect("the node replies").verb
         };
         let result = in_order(&one, &other);
-        assert_eq!(in_order(&other, &one), result, "the order of the stores' answers does not matter");
+        assert_eq!(in_order(&other, &one), result, "the merged reply depends on the order of the stores");
         result
     }
 
     #[test]
-    fn a_request_to_one_store_bypasses_the_reduction() {
+    fn single_store_reply_is_not_merged() {
         let mut fan_in = FanIn::new(Slices::new(2));
         assert_eq!(spread(&mut fan_in, vec![key(5), key(6)], begin()), [(StoreId(1), SINGLE)]);
         let answer = reply(ReplyVerb::ReadSuperseded(ReadSuperseded {}));
@@ -301,18 +303,18 @@ mod tests {
     }
 
     #[test]
-    fn nothing_leaves_before_every_store_has_answered() {
+    fn reply_waits_for_every_store() {
         let mut fan_in = FanIn::new(Slices::new(2));
         let delivered = spread(&mut fan_in, both(), Verb::CheckStatus(CheckStatus { ballot: ballot(1) }));
         assert_eq!(delivered.iter().map(|(store, _)| *store).collect::<Vec<_>>(), [StoreId(0), StoreId(1)]);
         let ok = || reply(ReplyVerb::CommitReply(CommitReply { outcome: CommitOutcome::Ok, promised: ballot(1) }));
         assert_eq!(fan_in.reduce(delivered[0].1, ok()), None);
         assert_eq!(fan_in.reduce(delivered[1].1, ok()), Some(ok()));
-        assert_eq!(fan_in.reduce(delivered[1].1, ok()), None, "answered already");
+        assert_eq!(fan_in.reduce(delivered[1].1, ok()), None, "the node has already replied");
     }
 
     #[test]
-    fn spec_2_3_one_nack_is_the_nodes_at_once() {
+    fn nack_from_one_store_is_the_node_reply() {
         let nack = ReplyVerb::PreAcceptNack(PreAcceptNack { promised: ballot(3) });
         let ok = ReplyVerb::PreAcceptOk(vote(9, false, true, deps(-5, &[])));
         assert_eq!(reduced(ok, nack.clone()), nack);
@@ -326,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn spec_2_3_votes_take_the_highest_time_every_mark_and_all_deps() {
+    fn merged_vote_has_the_highest_time_and_all_flags_and_deps() {
         let one = ReplyVerb::PreAcceptOk(vote(9, false, true, deps(-5, &[1])));
         let other = ReplyVerb::PreAcceptOk(vote(12, true, false, deps(5, &[2])));
         let all = deps(-5, &[1]).union(&deps(5, &[2]));
@@ -338,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn spec_2_3_proposals_end_as_at_the_worst_store() {
+    fn merged_accept_reply_has_the_worst_outcome() {
         use AcceptOutcome::*;
         let order = [Success, AlreadyDone, Superseded, RejectedBallot, Insufficient, Retired, Truncated];
         let all = deps(-5, &[1]).union(&deps(5, &[2]));
@@ -352,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn spec_2_3_decisions_end_as_at_the_worst_store() {
+    fn merged_commit_reply_has_the_worst_outcome() {
         use CommitOutcome::*;
         let commit = |outcome| ReplyVerb::CommitReply(CommitReply { outcome, promised: ballot(1) });
         let stable = |outcome| ReplyVerb::StableReply(StableReply { outcome, promised: ballot(1) });
@@ -374,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn spec_2_3_data_is_merged_by_key_and_one_superseded_store_refuses() {
+    fn reads_merge_by_key_unless_one_is_superseded() {
         let read = |tokens: &[i64]| {
             let data = tokens.iter().map(|token| (key(*token), Bytes::copy_of(&[*token as u8]))).collect();
             ReplyVerb::ReadOk(ReadOk { data })
@@ -385,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn spec_2_3_outcomes_are_applied_if_all_are_and_marks_add_up() {
+    fn merged_apply_reply_has_the_least_progress_and_any_race() {
         let apply = |outcome, race| ReplyVerb::ApplyReply(ApplyReply { outcome, race });
         let rows = [
             (ApplyOutcome::AlreadyDone, ApplyOutcome::Applied, ApplyOutcome::Applied),
@@ -396,11 +398,15 @@ mod tests {
         ];
         for (one, other, node) in rows {
             assert_eq!(reduced(apply(one, false), apply(other, false)), apply(node, false));
-            assert_eq!(reduced(apply(one, true), apply(other, false)), apply(node, true), "a race at one store is one");
+            assert_eq!(
+                reduced(apply(one, true), apply(other, false)),
+                apply(node, true),
+                "a race at one store applies to the node"
+            );
         }
     }
 
-    fn testimony(status: Status, accepted: Ballot, at: u64, token: i64) -> RecoverOk {
+    fn recover_ok(status: Status, accepted: Ballot, at: u64, token: i64) -> RecoverOk {
         let entry = LatestAt { local: DepSet::stable([id(at)]), ..LatestAt::default() };
         RecoverOk {
             status,
@@ -420,7 +426,7 @@ mod tests {
     fn merged(one: RecoverOk, other: RecoverOk) -> RecoverOk {
         let in_order = |a: &RecoverOk, b: &RecoverOk| {
             let verb = merge(ReplyVerb::RecoverOk(a.clone()), ReplyVerb::RecoverOk(b.clone()));
-            let ReplyVerb::RecoverOk(mut ok) = verb else { panic!("two promises make one, not {verb:?}") };
+            let ReplyVerb::RecoverOk(mut ok) = verb else { panic!("expected RecoverOk, got {verb:?}") };
             ok.no_wait.sort_unstable();
             ok
         };
@@ -429,9 +435,9 @@ mod tests {
     }
 
     #[test]
-    fn spec_2_3_two_testimonies_are_one_over_the_keys_of_both() {
+    fn merged_recovery_reply_covers_the_keys_of_both_stores() {
         let (one, other) = (Status::PreAccepted, Status::PreAccepted);
-        let node = merged(testimony(one, Ballot::ZERO, 3, -5), testimony(other, Ballot::ZERO, 4, 5));
+        let node = merged(recover_ok(one, Ballot::ZERO, 3, -5), recover_ok(other, Ballot::ZERO, 4, 5));
         assert_eq!(node.latest.entries().len(), 2);
         assert_eq!(node.wait, deps(-5, &[3]).union(&deps(5, &[4])));
         assert_eq!(node.coordinator_rejects, node.wait);
@@ -439,10 +445,10 @@ mod tests {
     }
 
     #[test]
-    fn spec_2_3_the_time_of_two_votes_is_the_later_and_of_a_proposal_its_own() {
+    fn merged_recovery_time_is_the_later_vote_or_the_most_advanced_proposal() {
         let votes = merged(
-            testimony(Status::PreAccepted, Ballot::ZERO, 3, -5),
-            testimony(Status::PreAccepted, Ballot::ZERO, 4, 5),
+            recover_ok(Status::PreAccepted, Ballot::ZERO, 3, -5),
+            recover_ok(Status::PreAccepted, Ballot::ZERO, 4, 5),
         );
         assert_eq!(votes.execute_at, Some(id(4).as_timestamp()));
         let rows = [
@@ -452,15 +458,19 @@ mod tests {
             (Status::Committed, ballot(9), Status::Stable, ballot(1)),
         ];
         for (low, low_ballot, high, high_ballot) in rows {
-            let node = merged(testimony(low, low_ballot, 4, -5), testimony(high, high_ballot, 3, 5));
+            let node = merged(recover_ok(low, low_ballot, 4, -5), recover_ok(high, high_ballot, 3, 5));
             assert_eq!((node.status, node.accepted), (high, high_ballot));
-            assert_eq!(node.execute_at, Some(id(3).as_timestamp()), "that of {high:?}, though {low:?} is later");
+            assert_eq!(
+                node.execute_at,
+                Some(id(3).as_timestamp()),
+                "the time of {high:?} wins over the later time of {low:?}"
+            );
         }
     }
 
     #[test]
-    fn spec_2_3_one_store_that_rejects_the_fast_path_speaks_for_the_node() {
-        let vote = |at| testimony(Status::PreAccepted, Ballot::ZERO, at, at as i64);
+    fn one_store_rejecting_the_fast_path_rejects_it_for_the_node() {
+        let vote = |at| recover_ok(Status::PreAccepted, Ballot::ZERO, at, at as i64);
         let slow = RecoverOk { accepts_fast_path: false, ..vote(3) };
         assert!(!merged(slow, vote(4)).accepts_fast_path);
         let witness = RecoverOk { superseding_rejects: true, ..vote(3) };
@@ -470,9 +480,9 @@ mod tests {
     }
 
     #[test]
-    fn spec_2_3_a_retired_store_leaves_the_testimony_to_the_other_and_a_refusal_is_the_nodes() {
+    fn recovery_ignores_a_retired_store_but_not_a_refusal() {
         let nack = |refusal| ReplyVerb::RecoverNack(RecoverNack { refusal, promised: ballot(1) });
-        let ok = || ReplyVerb::RecoverOk(testimony(Status::PreAccepted, Ballot::ZERO, 3, -5));
+        let ok = || ReplyVerb::RecoverOk(recover_ok(Status::PreAccepted, Ballot::ZERO, 3, -5));
         assert_eq!(reduced(ok(), nack(RecoverRefusal::Retired)), ok());
         for refusal in [RecoverRefusal::Truncated, RecoverRefusal::Rejected] {
             assert_eq!(reduced(ok(), nack(refusal)), nack(refusal));
@@ -481,7 +491,7 @@ mod tests {
     }
 
     #[test]
-    fn spec_2_3_one_store_that_does_not_promise_refuses_the_invalidation() {
+    fn invalidation_promise_needs_every_store() {
         let answer = |is_promised, promised, status, accepts_fast_path| InvalidateReply {
             is_promised,
             promised,

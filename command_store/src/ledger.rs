@@ -1,118 +1,119 @@
-//! What is open and what is applied here, shard by shard and period by period: what replicas compare before they forget.
+//! Counts open and applied transactions per shard and period. Replicas compare the counts for garbage collection and
+//! catch-up.
 //!
-//! Kept by every change of an entry, so that a sync point costs a look at some sums however many transactions there were.
+//! The counts are updated with every entry, so the cost of a comparison does not depend on the number of transactions.
 
 use protocol::message::Period;
 use protocol::{Hlc, Key, Micros, TxnId, invariant};
 use std::collections::BTreeMap;
 
-/// How a transaction stands at one key, as replicas compare it.
+/// The garbage-collection state of a transaction at one key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Standing {
-    /// It may still change, or its outcome is not known to be safe.
+pub(crate) enum GcState {
+    /// Not yet applied, or not yet known to be durable.
     Open,
-    /// Applied here, and stored by a quorum of every shard.
+    /// Applied locally, and stored by a quorum of every shard.
     Applied,
-    /// It never executes.
-    Dead,
+    /// Invalidated.
+    Invalidated,
 }
 
 #[derive(Clone, PartialEq, Debug, Default)]
-struct Account {
+struct PeriodCounts {
     open: u64,
     applied: u64,
     sum: u64,
-    /// Every key at which something in this period is on record; some more than once.
+    /// The keys to visit when the period is garbage-collected. May contain duplicates.
     keys: Vec<Key>,
 }
 
-/// The accounts of one store.
+/// The counts of one store, by shard index and period number.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Ledger {
-    /// *Units*: microseconds of one period; the same at every node.
+    /// Length of a period in microseconds. Must be equal on all nodes.
     period: u64,
-    accounts: BTreeMap<(usize, u64), Account>,
+    by_period: BTreeMap<(usize, u64), PeriodCounts>,
 }
 
 impl Ledger {
     pub(crate) fn new(period: Micros) -> Self {
-        Self { period: period.0.max(1), accounts: BTreeMap::new() }
+        Self { period: period.0.max(1), by_period: BTreeMap::new() }
     }
 
-    fn account(&mut self, shard: usize, at: Hlc) -> &mut Account {
-        self.accounts.entry((shard, at.0 / self.period)).or_default()
+    fn counts(&mut self, shard: usize, at: Hlc) -> &mut PeriodCounts {
+        self.by_period.entry((shard, at.0 / self.period)).or_default()
     }
 
-    /// `id` stands otherwise at `key` than before; `None` is "not on record".
-    pub(crate) fn change(&mut self, shard: usize, key: &Key, id: TxnId, from: Option<Standing>, to: Option<Standing>) {
+    /// Records a state change of `id` at `key`. `None` means that there is no entry.
+    pub(crate) fn change(&mut self, shard: usize, key: &Key, id: TxnId, from: Option<GcState>, to: Option<GcState>) {
         if from == to {
             return;
         }
-        let account = self.account(shard, id.hlc());
+        let counts = self.counts(shard, id.hlc());
         match from {
-            Some(Standing::Open) => {
-                invariant!(account.open > 0, "{id} was open but its period did not count it");
-                account.open -= 1;
+            Some(GcState::Open) => {
+                invariant!(counts.open > 0, "{id} was open but its period did not count it");
+                counts.open -= 1;
             }
-            Some(Standing::Applied) => {
-                invariant!(account.applied > 0, "{id} was applied but its period did not count it");
-                account.applied -= 1;
-                account.sum = account.sum.wrapping_sub(fingerprint(key, id));
+            Some(GcState::Applied) => {
+                invariant!(counts.applied > 0, "{id} was applied but its period did not count it");
+                counts.applied -= 1;
+                counts.sum = counts.sum.wrapping_sub(fingerprint(key, id));
             }
-            Some(Standing::Dead) => {}
-            None => account.keys.push(key.clone()),
+            Some(GcState::Invalidated) => {}
+            None => counts.keys.push(key.clone()),
         }
         match to {
-            Some(Standing::Open) => account.open += 1,
-            Some(Standing::Applied) => {
-                account.applied += 1;
-                account.sum = account.sum.wrapping_add(fingerprint(key, id));
+            Some(GcState::Open) => counts.open += 1,
+            Some(GcState::Applied) => {
+                counts.applied += 1;
+                counts.sum = counts.sum.wrapping_add(fingerprint(key, id));
             }
-            Some(Standing::Dead) | None => {}
+            Some(GcState::Invalidated) | None => {}
         }
     }
 
-    /// `key` has something on record that can be forgotten once time is settled beyond `at`.
-    pub(crate) fn look_again(&mut self, shard: usize, key: Key, at: Hlc) {
-        self.account(shard, at).keys.push(key);
+    /// Schedules `key` for garbage collection once the GC watermark passes `at`.
+    pub(crate) fn schedule_gc(&mut self, shard: usize, key: Key, at: Hlc) {
+        self.counts(shard, at).keys.push(key);
     }
 
-    /// The periods of `shard` from `settled` up to `bound`, ascending.
-    pub(crate) fn periods(&self, shard: usize, settled: Hlc, bound: Hlc) -> impl Iterator<Item = Period> + '_ {
+    /// The counts of `shard` from `gc_before` (inclusive) to `bound` (exclusive), in period order.
+    pub(crate) fn periods(&self, shard: usize, gc_before: Hlc, bound: Hlc) -> impl Iterator<Item = Period> + '_ {
         let places =
-            (shard, settled.0 / self.period)..(shard, bound.0 / self.period).max((shard, settled.0 / self.period));
-        let of = |(place, account): (&(usize, u64), &Account)| Period {
+            (shard, gc_before.0 / self.period)..(shard, bound.0 / self.period).max((shard, gc_before.0 / self.period));
+        let of = |(place, counts): (&(usize, u64), &PeriodCounts)| Period {
             number: place.1,
-            open: account.open,
-            applied: account.applied,
-            sum: account.sum,
+            open: counts.open,
+            applied: counts.applied,
+            sum: counts.sum,
         };
-        self.accounts.range(places).map(of)
+        self.by_period.range(places).map(of)
     }
 
-    /// The keys of one period, each once.
+    /// The keys of one period, sorted and unique.
     pub(crate) fn keys(&self, shard: usize, period: u64) -> Vec<Key> {
-        let mut keys = self.accounts.get(&(shard, period)).map_or_else(Vec::new, |account| account.keys.clone());
+        let mut keys = self.by_period.get(&(shard, period)).map_or_else(Vec::new, |counts| counts.keys.clone());
         keys.sort_unstable();
         keys.dedup();
         keys
     }
 
-    /// Closes the books of `shard` below `bound` and gives every key that was on record there, once.
+    /// Removes the periods of `shard` below `bound` and returns their distinct keys.
     pub(crate) fn take_below(&mut self, shard: usize, bound: Hlc) -> Vec<Key> {
         let mut keys = Vec::new();
-        while let Some((place, _)) = self.accounts.range((shard, 0)..(shard, bound.0 / self.period)).next() {
+        while let Some((place, _)) = self.by_period.range((shard, 0)..(shard, bound.0 / self.period)).next() {
             let place = *place;
-            keys.extend(self.accounts.remove(&place).into_iter().flat_map(|account| account.keys));
+            keys.extend(self.by_period.remove(&place).into_iter().flat_map(|counts| counts.keys));
         }
-        // a hot key is there once for each of its transactions, and clearing it looks at all of them
+        // A hot key appears once per transaction, but needs to be collected only once.
         keys.sort_unstable();
         keys.dedup();
         keys
     }
 }
 
-/// A number that differs for two pairs but by a chance of one in 2^64; the same on every node.
+/// A 64-bit hash of a key and a transaction id. It must be identical on every node and in every release.
 fn fingerprint(key: &Key, id: TxnId) -> u64 {
     let identity = u64::from(id.node().0) << 8 | u64::from(id.as_timestamp().flags());
     let parts =
@@ -139,14 +140,14 @@ mod tests {
     fn ledger(applied: &[(i64, u64)]) -> Ledger {
         let mut ledger = Ledger::new(Micros(10));
         for (token, hlc) in applied {
-            ledger.change(0, &key(*token), id(*hlc), None, Some(Standing::Open));
-            ledger.change(0, &key(*token), id(*hlc), Some(Standing::Open), Some(Standing::Applied));
+            ledger.change(0, &key(*token), id(*hlc), None, Some(GcState::Open));
+            ledger.change(0, &key(*token), id(*hlc), Some(GcState::Open), Some(GcState::Applied));
         }
         ledger
     }
 
     #[test]
-    fn sums_agree_whatever_the_order_and_differ_where_one_is_missing() {
+    fn sums_depend_on_the_transactions_but_not_their_order() {
         let sums = |applied: &[(i64, u64)]| ledger(applied).periods(0, Hlc(0), Hlc(20)).collect::<Vec<_>>();
         assert_eq!(sums(&[(1, 5), (2, 7), (1, 12)]), sums(&[(1, 12), (2, 7), (1, 5)]));
         assert_ne!(sums(&[(1, 5), (2, 7)]), sums(&[(1, 5), (3, 7)]));
@@ -154,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_taken_is_gone_and_later_periods_stay() {
+    fn take_below_removes_only_earlier_periods() {
         let mut ledger = ledger(&[(1, 5), (2, 7), (1, 8), (1, 12)]);
         assert_eq!(ledger.take_below(0, Hlc(10)), [key(1), key(2)]);
         assert_eq!(ledger.take_below(0, Hlc(10)), []);

@@ -1,23 +1,23 @@
-//! Who must be chased, and when: every transaction known here that is not done.
+//! The progress log: a timer for each unfinished transaction that the store knows.
 //!
-//! Polling form: a watched transaction that has not come to its end when its timer fires is handed to the node's coordinator, which
-//! asks around and, if nobody is at work on it, recovers or invalidates it. Every transaction has its own timer and back-off, so a
-//! chain of abandoned ones clears in one sweep. *Source*: [SPEC 11].
+//! When a timer fires, the node's coordinator checks the transaction's status, and recovers or invalidates it if no
+//! other coordinator is active. Each transaction has its own timer and backoff, so a chain of abandoned transactions is
+//! recovered concurrently.
 
 use protocol::{Micros, Scope, TxnId, invariant};
 use rustc_hash::FxHashMap;
 use std::collections::BTreeSet;
 
-/// When to chase.
+/// The timing of progress checks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ProgressConfig {
-    /// A transaction that is still going on is left alone for this long.
+    /// Delay before the first check of an unfinished transaction.
     pub delay: Micros,
-    /// A transaction known only from somebody's dependencies, and blocking it, is left alone for this long.
+    /// Delay before the first check of a blocking dependency that is known only by id.
     pub blocked_delay: Micros,
-    /// Added per replica index, so that usually one replica acts.
+    /// Extra delay per replica index, so that usually only one replica acts.
     pub stagger: Micros,
-    /// Waits grow with every attempt up to this.
+    /// Upper limit of the backoff, before jitter.
     pub delay_max: Micros,
 }
 
@@ -52,13 +52,13 @@ impl ProgressLog {
         Self { config, watches: FxHashMap::default(), due: BTreeSet::new() }
     }
 
-    /// Watches `id` from now on; `index` tells this replica's place in its home shard.
+    /// Starts watching `id`. `index` returns this replica's position in the transaction's home shard.
     pub(crate) fn watch(&mut self, id: TxnId, scope: &Scope, now: Micros, index: impl FnOnce() -> usize) {
         let ProgressConfig { delay, stagger, .. } = self.config;
         self.arm(id, scope, || now + Micros(delay.0 + stagger.0 * index() as u64 + jitter(id, 0, delay)));
     }
 
-    /// Watches `id`, which is known only by name and holds something back.
+    /// Starts watching `id`, which blocks other work, unless it is already watched.
     pub(crate) fn watch_blocker(&mut self, id: TxnId, scope: &Scope, now: Micros) {
         if !self.watches.contains_key(&id) {
             let delay = self.config.blocked_delay;
@@ -81,7 +81,7 @@ impl ProgressLog {
         }
     }
 
-    /// Another replica is at work on `id`, or about to be: it is left to that one for two periods, once.
+    /// Postpones the first check of `id` by twice the base delay, because another replica is checking it.
     pub(crate) fn leave_to_other(&mut self, id: TxnId, now: Micros) {
         if let Some(watch) = self.watches.get_mut(&id).filter(|watch| watch.attempt == 0) {
             self.due.remove(&(watch.due, id));
@@ -91,24 +91,24 @@ impl ProgressLog {
         }
     }
 
-    /// Nothing holds `id` back any more, and whoever was at work on it may have given up waiting. It does not wait out the back-off
-    /// of those days, else a chain of abandoned transactions clears one link per back-off.
-    pub(crate) fn ripen(&mut self, id: TxnId, now: Micros, index: usize) {
-        if self.was_due(id) && self.draw_near(id, now, index) {
+    /// Resets the backoff of `id`, which is no longer blocked and whose coordinator may have timed out. Otherwise a
+    /// chain of abandoned transactions would advance by only one per backoff interval.
+    pub(crate) fn reset_backoff(&mut self, id: TxnId, now: Micros, index: usize) {
+        if self.was_due(id) && self.shorten_wait(id, now, index) {
             self.watches.entry(id).and_modify(|watch| watch.attempt = 0);
         }
     }
 
-    /// Nobody may be at work on `id`: it is due as soon as it is this replica's turn. What was tried before keeps its back-off, or a
-    /// peer that comes and goes would have all replicas overtake each other for ever.
-    pub(crate) fn hasten(&mut self, id: TxnId, now: Micros, index: usize) {
+    /// Brings the first check of `id` forward, because it may have no coordinator. Later checks keep their backoff, or
+    /// a flapping peer would make the replicas preempt each other forever.
+    pub(crate) fn expedite(&mut self, id: TxnId, now: Micros, index: usize) {
         if !self.was_due(id) {
-            self.draw_near(id, now, index);
+            self.shorten_wait(id, now, index);
         }
     }
 
-    /// Shortens the wait for `id` to one turn; false if it is no longer anyway.
-    fn draw_near(&mut self, id: TxnId, now: Micros, index: usize) -> bool {
+    /// Shortens the wait for `id` to this replica's stagger delay. Returns false if it was already due by then.
+    fn shorten_wait(&mut self, id: TxnId, now: Micros, index: usize) -> bool {
         let Some(watch) = self.watches.get_mut(&id) else { return false };
         let wait = Micros(self.config.stagger.0 * index as u64 + jitter(id, watch.attempt, self.config.stagger));
         let is_sooner = now + wait < watch.due;
@@ -120,23 +120,23 @@ impl ProgressLog {
         is_sooner
     }
 
-    /// Whether `id` was chased before, or left to another replica.
+    /// Whether the first check of `id` has run or was left to another replica.
     fn was_due(&self, id: TxnId) -> bool {
         self.watches.get(&id).is_some_and(|watch| watch.attempt > 0)
     }
 
-    /// `id` has come to its end here.
+    /// Stops watching `id`.
     pub(crate) fn done(&mut self, id: TxnId) {
         if let Some(watch) = self.watches.remove(&id) {
             self.due.remove(&(watch.due, id));
         }
     }
 
-    /// Takes what is due at `now`, each armed again with a longer wait: the transaction, its scope, and how often it was due before.
+    /// Returns up to `most` due checks as (id, scope, earlier attempts), and reschedules each with a longer delay.
     pub(crate) fn fire(&mut self, now: Micros, most: usize) -> Vec<(TxnId, Scope, u32)> {
         invariant!(self.due.len() == self.watches.len(), "each watched transaction must have exactly one timer");
-        let mut chases = Vec::new();
-        while let Some((due, id)) = self.due.first().copied().filter(|(due, _)| *due <= now && chases.len() < most) {
+        let mut checks = Vec::new();
+        while let Some((due, id)) = self.due.first().copied().filter(|(due, _)| *due <= now && checks.len() < most) {
             self.due.remove(&(due, id));
             let Some(watch) = self.watches.get_mut(&id) else { continue };
             let attempt = watch.attempt;
@@ -144,16 +144,16 @@ impl ProgressLog {
             let wait = (self.config.delay.0 * u64::from(1 + watch.attempt)).min(self.config.delay_max.0);
             watch.due = now + Micros(wait / 2 + jitter(id, watch.attempt, Micros(wait)));
             self.due.insert((watch.due, id));
-            chases.push((id, watch.scope.clone(), attempt));
+            checks.push((id, watch.scope.clone(), attempt));
         }
-        chases
+        checks
     }
 
     pub(crate) fn next_due(&self) -> Option<Micros> {
         self.due.first().map(|(due, _)| *due)
     }
 
-    /// The `most` lowest of those watched, ascending.
+    /// The `most` lowest watched ids, in ascending order.
     pub(crate) fn lowest(&self, most: usize) -> Vec<TxnId> {
         let mut ids: Vec<TxnId> = self.watches.keys().copied().collect();
         if ids.len() > most {
@@ -164,13 +164,13 @@ impl ProgressLog {
         ids
     }
 
-    /// How many are watched.
+    /// Number of watched transactions.
     pub(crate) fn len(&self) -> usize {
         self.watches.len()
     }
 }
 
-/// Spreads timers over `span` without a source of chance: the same id and attempt give the same wait everywhere.
+/// A deterministic offset below `span`, derived from the id and the attempt number.
 fn jitter(id: TxnId, attempt: u32, span: Micros) -> u64 {
     let seed = id.hlc().0 ^ u64::from(id.node().0) << 40 ^ u64::from(attempt) << 52;
     let mixed = (seed ^ seed >> 31).wrapping_mul(0x9e37_79b9_7f4a_7c15);
@@ -183,17 +183,17 @@ mod tests {
     use protocol::{Epoch, Hlc, NodeId, Participants, TxnShape};
 
     #[test]
-    fn a_ripe_transaction_does_not_wait_out_its_back_off() {
+    fn unblocked_transaction_skips_its_backoff() {
         let id = TxnId::new(Epoch(1), Hlc(5), NodeId(1), TxnShape::default());
         let mut log = ProgressLog::new(ProgressConfig::default());
         log.watch(id, &Scope::Part(Participants::of_keys(Vec::new())), Micros(0), || 0);
         let mut now = Micros(0);
         for _ in 0..9 {
-            now = log.next_due().expect("watched");
+            now = log.next_due().expect("the transaction is watched");
             assert_eq!(log.fire(now, 1).len(), 1);
         }
         assert!(log.next_due() > Some(now + Micros::from_secs(3)));
-        log.ripen(id, now, 1);
+        log.reset_backoff(id, now, 1);
         assert!(log.next_due() <= Some(now + Micros::from_millis(500)));
     }
 }

@@ -1,23 +1,21 @@
-//! Which command store of a node owns which tokens.
-//!
-//! *Source*: [SPEC 13.1 item 8]: a token slice across all groups.
+//! Assigns tokens to a node's command stores. Each store owns one token slice across all replication groups.
 
 use protocol::{Key, RoutingKey, StoreId};
 use smallvec::SmallVec;
 
-/// The even split of the ring over a node's stores.
+/// An even division of the token ring among a node's stores.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Slices {
     count: u16,
 }
 
 impl Slices {
-    /// `count` stores, at least one.
+    /// Divides the ring among `count` stores, or one if `count` is zero.
     pub fn new(count: u16) -> Self {
         Self { count: count.max(1) }
     }
 
-    /// How many stores.
+    /// Number of stores.
     pub fn count(&self) -> u16 {
         self.count
     }

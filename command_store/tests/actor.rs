@@ -1,4 +1,4 @@
-//! What leaves a store, and when.
+//! The store actor sends replies only after the journal is durable.
 
 use actix::{Actor, Addr, Context, Handler, System};
 use command_store::actor::{CommandStoreActor, Durable, Loaded, Log, Position, Rows, StoreReplies, StoreSeams};
@@ -13,7 +13,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// Appends into a list, or fails.
+/// An in-memory journal that can be made to fail.
 #[derive(Default)]
 struct FakeLog {
     pushed: Vec<TxnId>,
@@ -54,14 +54,14 @@ impl Semantics for Nothing {
     }
 }
 
-/// Takes transactions to be looked after.
-struct Ear;
+/// An actor that discards progress check requests.
+struct CheckSink;
 
-impl Actor for Ear {
+impl Actor for CheckSink {
     type Context = Context<Self>;
 }
 
-impl Handler<Tell<Vec<Chase>>> for Ear {
+impl Handler<Tell<Vec<Chase>>> for CheckSink {
     type Result = ();
 
     fn handle(&mut self, _: Tell<Vec<Chase>>, _: &mut Context<Self>) {}
@@ -77,7 +77,7 @@ struct Stage {
 const WALL: u64 = 1_000_000_000;
 
 fn stage(log: FakeLog) -> Stage {
-    let topology = Topology::ring(Epoch(1), &[(NodeId(1), Token(i64::MAX))]).expect("one node");
+    let topology = Topology::ring(Epoch(1), &[(NodeId(1), Token(i64::MAX))]).expect("the topology is valid");
     let config = StoreConfig {
         node: NodeId(1),
         store: StoreId(0),
@@ -92,13 +92,13 @@ fn stage(log: FakeLog) -> Stage {
         period: protocol::message::PERIOD,
     };
     let heard: Rc<RefCell<StoreReplies>> = Rc::default();
-    let ear = Rc::clone(&heard);
+    let sink = Rc::clone(&heard);
     let log = Rc::new(RefCell::new(log));
     let failures: Rc<RefCell<Vec<String>>> = Rc::default();
     let told = Rc::clone(&failures);
     let seams = StoreSeams {
-        replies: Box::new(move |replies| ear.borrow_mut().extend(replies)),
-        chases: Ear.start().recipient(),
+        replies: Box::new(move |replies| sink.borrow_mut().extend(replies)),
+        chases: CheckSink.start().recipient(),
         watched: None,
         now: Rc::new(|| Now { mono: Micros(5), wall: Micros(WALL) }),
         note: Rc::new(|_| ()),
@@ -127,33 +127,33 @@ fn pre_accept(hlc: u64) -> StoreInput {
 
 impl Stage {
     async fn tell(&self, inputs: Inbox<StoreInput>) -> usize {
-        self.store.send(Tell(inputs)).await.expect("a store");
+        self.store.send(Tell(inputs)).await.expect("the store is running");
         self.heard.borrow().len()
     }
 
     async fn durable(&self, upto: u64) -> usize {
-        self.store.send(Tell(Durable(Position(upto)))).await.expect("a store");
+        self.store.send(Tell(Durable(Position(upto)))).await.expect("the store is running");
         self.heard.borrow().len()
     }
 }
 
 #[test]
-fn a_vote_leaves_once_the_log_is_durable_as_far_as_it_asks() {
+fn vote_is_sent_only_after_its_batch_is_durable() {
     System::new().block_on(async {
         let stage = stage(FakeLog::default());
         assert_eq!(stage.tell(vec![pre_accept(1)]).await, 0);
         assert_eq!(stage.tell(vec![pre_accept(2), pre_accept(3)]).await, 0);
-        assert_eq!(stage.log.borrow().committed, 2, "one batch per go");
+        assert_eq!(stage.log.borrow().committed, 2, "each inbox is appended as one batch");
         assert_eq!(stage.durable(99).await, 0);
         assert_eq!(stage.durable(100).await, 1);
-        // a repeated vote has no record of its own, and waits for all before it
+        // A repeated vote appends nothing, but waits for all earlier appends.
         assert_eq!(stage.tell(vec![pre_accept(1)]).await, 1);
         assert_eq!(stage.durable(200).await, 4);
     });
 }
 
 #[test]
-fn a_store_whose_log_fails_says_nothing_more_and_stops_the_node_once() {
+fn journal_failure_suppresses_replies_and_stops_the_node_once() {
     System::new().block_on(async {
         let stage = stage(FakeLog { fails: true, ..FakeLog::default() });
         stage.tell(vec![pre_accept(1)]).await;

@@ -1,7 +1,8 @@
-//! The shell of a [`Coordinator`]: feeds the machine one batch at a time and performs its effects in order.
+//! The actor around a [`Coordinator`]. It feeds the state machine one batch at a time and performs its effects in
+//! order.
 //!
-//! It decides nothing. New transactions come over a [`Desk`] instead of the mailbox, because their completions belong to the thread of
-//! the client port and must not be sendable.
+//! The actor makes no protocol decisions. New transactions arrive through a [`Desk`] instead of the mailbox, because
+//! their completion callbacks are not `Send`.
 
 use crate::{CatchUpStatus, Coordinator, CoordinatorInput, CoordinatorLook};
 use actix::{Actor, AsyncContext, Context, Handler, Message, MessageResult, SpawnHandle};
@@ -16,30 +17,30 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Takes how a transaction ended, and how it went if that was asked for; called once, on the thread of the actor.
+/// Receives a transaction's outcome, and its trace if one was requested. Called once, on the actor's thread.
 pub type Completion = Box<dyn FnOnce(Option<TxnId>, ClientOutcome, Option<Box<Journey>>)>;
 
-/// A transaction to be handed in.
+/// A client transaction to coordinate.
 pub struct Submission {
-    /// Read or write; a read that may do without a record is an ephemeral one.
+    /// Read, write, or ephemeral read (a read that replicas need not record).
     pub kind: TxnKind,
-    /// Everything it touches.
+    /// Every key that the transaction reads or writes.
     pub keys: Vec<Key>,
-    /// What it does.
+    /// The encoded statements, opaque to the protocol.
     pub body: Blob,
-    /// The client wants to know how it went.
+    /// Whether the client requested a trace.
     pub is_traced: bool,
 }
 
-/// What a [`Completion`] takes.
+/// The arguments of a [`Completion`].
 type Answer = (Option<TxnId>, ClientOutcome, Option<Box<Journey>>);
 
-/// Takes the keys that were asked for, or why nobody knows; called once, on the thread of the actor.
+/// Receives the listed keys, or the reason why listing failed. Called once, on the actor's thread.
 pub type Listed = Box<dyn FnOnce(Result<KeysListed, NotApplied>)>;
 
-/// Where transactions and questions are handed in, and completions wait. Shared by the client port and the actor on one thread.
+/// The queue of client requests and their completion callbacks. The client port and the actor share it on one thread.
 ///
-/// *Shape*: bounded by the permits of the client port, each of which has one request here at most.
+/// Its size is bounded by the client port's permits: each permit has at most one request here.
 #[derive(Default)]
 pub struct Desk {
     inner: RefCell<DeskInner>,
@@ -54,7 +55,7 @@ struct DeskInner {
 }
 
 impl Desk {
-    /// Hands a transaction in. True if it is the first that waits: tell the actor with [`Submitted`].
+    /// Queues a transaction. Returns true if the queue was empty; the caller must then send [`Submitted`] to the actor.
     pub fn submit(&self, Submission { kind, keys, body, is_traced }: Submission, completion: Completion) -> bool {
         let mut desk = self.inner.borrow_mut();
         let request = desk.next();
@@ -63,7 +64,7 @@ impl Desk {
         desk.begins.len() == 1
     }
 
-    /// Hands a question for keys in. True as for [`Desk::submit`].
+    /// Queues a key listing. The return value is as for [`Desk::submit`].
     pub fn list(&self, list: ListKeys, listed: Listed) -> bool {
         let mut desk = self.inner.borrow_mut();
         let request = desk.next();
@@ -72,7 +73,7 @@ impl Desk {
         desk.begins.len() == 1
     }
 
-    /// Hands in the question what became of a transaction. True as for [`Desk::submit`].
+    /// Queues a lookup of a transaction's outcome. The return value is as for [`Desk::submit`].
     pub fn ask(&self, txn_id: TxnId, completion: Completion) -> bool {
         let mut desk = self.inner.borrow_mut();
         let request = desk.next();
@@ -81,7 +82,7 @@ impl Desk {
         desk.begins.len() == 1
     }
 
-    /// How many transactions wait for their end.
+    /// Number of requests that are waiting for an outcome.
     pub fn waiting(&self) -> usize {
         self.inner.borrow().completions.len()
     }
@@ -106,25 +107,25 @@ impl DeskInner {
     }
 }
 
-/// Something waits at the [`Desk`].
+/// Notifies the actor that the [`Desk`] has queued requests.
 #[derive(Clone, Copy, Debug)]
 pub struct Submitted;
 
-/// What a coordinator has to say to other nodes and to its own stores.
+/// The coordinator's outgoing messages to other nodes and to the local stores.
 #[derive(Debug, Default)]
 pub struct Output {
-    /// Messages, each for some nodes, the own one included.
+    /// Messages with their recipients, which may include this node.
     pub sends: Vec<(NodeSet, PeerMessage)>,
-    /// Decided facts for the own stores.
+    /// Decisions learned from other replicas, for the local stores.
     pub propagates: Vec<Box<Propagate>>,
-    /// CheckStatus answers of this node with the coordinator's word added, and who asked.
+    /// This node's `CheckStatus` replies, completed with the coordinator's state.
     pub statuses: Statuses,
 }
 
-/// CheckStatus answers on their way out of this node, and who asked: the coordinator adds its own word.
+/// Outgoing `CheckStatus` replies with their recipients. They pass through the coordinator, which adds its own state.
 pub type Statuses = Vec<(NodeId, Reply)>;
 
-/// Asks how many coordinations run.
+/// Requests the number of active and queued coordinations.
 #[derive(Clone, Copy, Debug)]
 pub struct CountCoordinations;
 
@@ -140,10 +141,10 @@ impl Message for GetCatchUpStatus {
     type Result = CatchUpStatus;
 }
 
-/// Asks a coordinator to show itself; for people, never for decisions.
+/// Requests a status snapshot for monitoring. No protocol decision may depend on it.
 #[derive(Clone, Copy, Debug)]
 pub struct Look {
-    /// Bound of the list in the answer.
+    /// Maximum number of coordinations to list.
     pub most: usize,
 }
 
@@ -151,26 +152,26 @@ impl Message for Look {
     type Result = CoordinatorLook;
 }
 
-/// The neighbours of a coordinator.
+/// The callbacks through which the coordinator reaches the rest of the node.
 pub struct CoordinatorSeams {
-    /// Takes what leaves, at once.
+    /// Receives outgoing messages synchronously.
     pub output: Box<dyn Fn(Output)>,
     /// Reads the clocks.
     pub now: Rc<dyn Fn() -> Now>,
-    /// Hears what happened, for counters.
+    /// Receives events for metrics.
     pub note: Rc<dyn Fn(Note)>,
-    /// Hears after each turn how many more transactions would be taken before the next, and what others would be told.
+    /// Called after each turn with the remaining admission capacity, and the error for requests beyond it.
     pub room: Box<dyn Fn(usize, NotApplied)>,
-    /// Stops the node: going on would be wrong.
+    /// Stops the node after an unrecoverable error.
     pub fatal: Rc<dyn Fn(String)>,
 }
 
-/// The actor of a node's coordinations.
+/// The actor that runs all coordinations of a node.
 pub struct CoordinatorActor {
     machine: Coordinator<NoHooks>,
     desk: Rc<Desk>,
     clock: Arc<NodeClock>,
-    seams: CoordinatorSeams,
+    callbacks: CoordinatorSeams,
     effects: Effects,
     output: Output,
     answers: Vec<(RequestId, Answer)>,
@@ -179,13 +180,18 @@ pub struct CoordinatorActor {
 }
 
 impl CoordinatorActor {
-    /// Around `machine`, fed with what is handed in at `desk`.
-    pub fn new(machine: Coordinator<NoHooks>, desk: Rc<Desk>, clock: Arc<NodeClock>, seams: CoordinatorSeams) -> Self {
+    /// Creates an actor that runs `machine` and takes client requests from `desk`.
+    pub fn new(
+        machine: Coordinator<NoHooks>,
+        desk: Rc<Desk>,
+        clock: Arc<NodeClock>,
+        callbacks: CoordinatorSeams,
+    ) -> Self {
         Self {
             machine,
             desk,
             clock,
-            seams,
+            callbacks,
             effects: Effects::default(),
             output: Output::default(),
             answers: Vec::new(),
@@ -194,17 +200,17 @@ impl CoordinatorActor {
         }
     }
 
-    fn go(&mut self, inbox: Inbox<CoordinatorInput>, ctx: &mut Context<Self>) {
+    fn process(&mut self, inbox: Inbox<CoordinatorInput>, ctx: &mut Context<Self>) {
         let mut effects = std::mem::take(&mut self.effects);
         effects.restart(Lsn::default());
-        let now = (self.seams.now)();
+        let now = (self.callbacks.now)();
         self.machine.turn(now, &self.clock, inbox, &mut effects);
         for effect in effects.drain() {
             self.perform(effect);
         }
         self.effects = effects;
         let (room, why) = self.machine.room(now);
-        (self.seams.room)(room, why);
+        (self.callbacks.room)(room, why);
         self.flush();
         self.answer();
         self.arm(ctx);
@@ -218,9 +224,9 @@ impl CoordinatorActor {
                 self.answers.push((request, (txn_id, outcome, journey)));
             }
             Effect::Listed { request, listed } => self.listings.push((request, listed)),
-            Effect::Note(note) => (self.seams.note)(note),
-            Effect::Fatal { why } => (self.seams.fatal)(why),
-            // here requests are known by their number only
+            Effect::Note(note) => (self.callbacks.note)(note),
+            Effect::Fatal { why } => (self.callbacks.fatal)(why),
+            // The actor tracks requests by request id, which a retry does not change.
             Effect::Again { .. } => {}
             Effect::Append { .. }
             | Effect::Reply { .. }
@@ -229,18 +235,21 @@ impl CoordinatorActor {
             | Effect::ListRows { .. }
             | Effect::FetchRows { .. }
             | Effect::WriteRows { .. }
-            | Effect::Chase(_) => (self.seams.fatal)("the coordinator acts as a store: a bug".to_owned()),
+            | Effect::Chase(_) => (self.callbacks.fatal)(
+                "internal error: the coordinator emitted a command store effect; please report this bug".to_owned(),
+            ),
         }
     }
 
     fn flush(&mut self) {
         let Output { sends, propagates, statuses } = &self.output;
         if !(sends.is_empty() && propagates.is_empty() && statuses.is_empty()) {
-            (self.seams.output)(std::mem::take(&mut self.output));
+            (self.callbacks.output)(std::mem::take(&mut self.output));
         }
     }
 
-    /// Clients are told last: what they do next must not come before what was sent for them.
+    /// Runs the completion callbacks. This comes last, so that a client's next request cannot overtake the messages
+    /// sent for its previous one.
     fn answer(&mut self) {
         for (request, (txn_id, outcome, journey)) in std::mem::take(&mut self.answers) {
             if let Some(complete) = self.desk.take_completion(request) {
@@ -254,7 +263,7 @@ impl CoordinatorActor {
         }
     }
 
-    /// One timer, for the earliest wake-up; one that rings early only costs an empty turn.
+    /// Sets the single timer to the earliest wake-up. A timer that fires early only costs an empty turn.
     fn arm(&mut self, ctx: &mut Context<Self>) {
         let Some(due) = self.machine.next_wakeup() else { return };
         if self.armed.is_some_and(|(armed, _)| armed <= due) {
@@ -263,10 +272,10 @@ impl CoordinatorActor {
         if let Some((_, handle)) = self.armed.take() {
             ctx.cancel_future(handle);
         }
-        let wait = due - (self.seams.now)().mono;
+        let wait = due - (self.callbacks.now)().mono;
         let handle = ctx.run_later(Duration::from_micros(wait.0), |coordinator, ctx| {
             coordinator.armed = None;
-            coordinator.go(Vec::new(), ctx);
+            coordinator.process(Vec::new(), ctx);
         });
         self.armed = Some((due, handle));
     }
@@ -280,7 +289,7 @@ impl Handler<Tell<Inbox<CoordinatorInput>>> for CoordinatorActor {
     type Result = ();
 
     fn handle(&mut self, Tell(inbox): Tell<Inbox<CoordinatorInput>>, ctx: &mut Context<Self>) {
-        self.go(inbox, ctx);
+        self.process(inbox, ctx);
     }
 }
 
@@ -289,7 +298,7 @@ impl Handler<Tell<Submitted>> for CoordinatorActor {
 
     fn handle(&mut self, _: Tell<Submitted>, ctx: &mut Context<Self>) {
         let begins = self.desk.take_begins();
-        self.go(begins, ctx);
+        self.process(begins, ctx);
     }
 }
 
@@ -297,7 +306,7 @@ impl Handler<Tell<Vec<Chase>>> for CoordinatorActor {
     type Result = ();
 
     fn handle(&mut self, Tell(chases): Tell<Vec<Chase>>, ctx: &mut Context<Self>) {
-        self.go(chases.into_iter().map(CoordinatorInput::Chase).collect(), ctx);
+        self.process(chases.into_iter().map(CoordinatorInput::Chase).collect(), ctx);
     }
 }
 

@@ -1,6 +1,7 @@
-//! Coordinations: what becomes of a transaction from its first message to its last, in the hands of the node that drives it.
+//! The coordinator side of Accord: drives a transaction from PreAccept to Apply, and recovers abandoned transactions.
 //!
-//! A coordination is a value with one payload per phase; leaving a phase consumes its payload, so a late vote has nowhere to land.
+//! A coordination holds only the state of its current phase. Leaving a phase drops that state, so a late reply cannot
+//! affect it.
 #![deny(missing_docs)]
 
 #[cfg(feature = "actor")]

@@ -1,11 +1,11 @@
-//! Trackers against plain counting: sets built anew from the whole list of events for every question. *Source*: [SPEC 3, 4.3].
+//! Checks the trackers against a model that recounts all events for every query.
 
 use coordinator::tracker::{FastPathTracker, QuorumTracker, Reached};
 use proptest::prelude::*;
 use protocol::{FastPathKind, NodeId, NodeSet, VotingGroup};
 use std::collections::BTreeSet;
 
-/// What can happen to a round of votes.
+/// An event in a voting round.
 #[derive(Clone, Copy, PartialEq, Debug)]
 enum Event {
     Vote(u32, bool),
@@ -30,7 +30,7 @@ impl Group {
         self.nodes.len() - self.f()
     }
 
-    /// The formula of section 3, in signed numbers as it stands there.
+    /// The fast quorum size, computed independently of `protocol::quorum`.
     fn fast_quorum(&self, kind: FastPathKind) -> usize {
         let d: i64 = match kind {
             FastPathKind::Unoptimised => 1,
@@ -47,7 +47,7 @@ impl Group {
     }
 }
 
-/// The sets of 4.3, over all nodes, after some events.
+/// The nodes in each reply state after some events.
 #[derive(Default)]
 struct Sets {
     succeeded: Nodes,
@@ -89,8 +89,8 @@ fn shared(one: &Nodes, other: &Nodes) -> usize {
     one.intersection(other).count()
 }
 
-/// How a group stands after exactly these events, were it not done before.
-fn standing(group: &Group, sets: &Sets, kind: FastPathKind) -> Reached {
+/// The result of a group for these sets, ignoring any earlier result.
+fn group_result(group: &Group, sets: &Sets, kind: FastPathKind) -> Reached {
     let (q, fast_quorum, e) = (group.q(), group.fast_quorum(kind), group.electorate.len());
     let fast_accepts = shared(&sets.for_id, &group.electorate);
     let fast_fails =
@@ -109,13 +109,13 @@ fn standing(group: &Group, sets: &Sets, kind: FastPathKind) -> Reached {
     }
 }
 
-/// How a group ended, or stands: the first event that completed it counts.
+/// The result of a group: that of the shortest event prefix that completes it.
 fn outcome(group: &Group, events: &[Event], all: &Nodes, kind: FastPathKind, is_fast_enabled: bool) -> Reached {
-    let after = |count| standing(group, &Sets::of(&events[..count], all, is_fast_enabled), kind);
+    let after = |count| group_result(group, &Sets::of(&events[..count], all, is_fast_enabled), kind);
     (0..=events.len()).map(after).find(|reached| *reached != Reached::Waiting).unwrap_or(Reached::Waiting)
 }
 
-/// FAST if all are, MEDIUM if all are FAST or MEDIUM, else SLOW; any shard failed fails it.
+/// Combines group results. The order of precedence is failed, waiting, slow, medium, fast.
 fn together(outcomes: &[Reached]) -> Reached {
     let any = |wanted| outcomes.contains(&wanted);
     let mut rules = [Reached::Failed, Reached::Waiting, Reached::Slow, Reached::Medium].into_iter();
@@ -133,13 +133,13 @@ fn group(first: u32) -> impl Strategy<Value = Group> {
     })
 }
 
-/// One group, or two that share some nodes, all or none.
+/// One group, or two with any degree of overlap.
 fn groups() -> impl Strategy<Value = Vec<Group>> {
     let second = (1u32..=8).prop_flat_map(group);
     (group(1), prop::option::of(second)).prop_map(|(one, other)| std::iter::once(one).chain(other).collect())
 }
 
-/// Answers of twelve nodes, most of them for the id, with repeats and strangers among them.
+/// Replies from twelve nodes, mostly fast votes, including duplicates and nodes outside the groups.
 fn events() -> impl Strategy<Value = Vec<Event>> {
     let node = 1u32..=12;
     let event = prop_oneof![
@@ -217,7 +217,7 @@ proptest! {
                 }
                 Event::SlowNotice => continue,
             }
-            // a yes is never taken back, and makes good an earlier no
+            // A success is permanent and overrides an earlier failure.
             let only_no: Nodes = no.difference(&yes).copied().collect();
             prop_assert_eq!(tracker.is_reached(), groups.iter().all(|group| shared(&yes, &group.nodes) >= group.q()));
             let is_impossible = groups.iter().any(|group| shared(&only_no, &group.nodes) > group.f());
@@ -236,7 +236,7 @@ fn of_size(n: u32) -> Group {
 }
 
 #[test]
-fn a_done_group_ignores_later_votes() {
+fn completed_group_ignores_later_votes() {
     let groups = vec![of_size(3).to_voting_group()];
     let mut tracker = FastPathTracker::new(groups.into(), FastPathKind::Unoptimised, true);
     tracker.vote(NodeId(1), true);
@@ -248,7 +248,7 @@ fn a_done_group_ignores_later_votes() {
 }
 
 #[test]
-fn a_done_group_waits_for_the_other_one_without_changing() {
+fn completed_group_keeps_its_result_while_another_waits() {
     let (one, mut other) = (of_size(3), of_size(3));
     other.nodes = (3..=5).collect();
     other.electorate = other.nodes.clone();

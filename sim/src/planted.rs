@@ -1,33 +1,33 @@
-//! Every deliberate bug, the schedules that show it, and the checkers that must find it.
+//! For each injected bug: the schedules that expose it and the checkers that must detect it.
 //!
-//! *Source*: reliability.md 4.10, [SPEC 19.3]. A bug that survives is a fault of the simulator: its schedules are made wider.
+//! An undetected bug is a gap in the simulator, to be closed by widening its schedules.
 
 use crate::options::{Generator, Layout, Overrides, Work};
 use crate::world::run_seed;
 use Generator::{Duel, Island, Lagging, Orphan, Relapse, Storm, Swarm};
 use protocol::Mutant;
 
-/// What users see: no order explains their answers, a language rule is broken, or something never ends.
+/// The checkers that use only client-visible behaviour: serializability, CQL results and liveness.
 pub const BLACK_BOX: &[&str] = &["T-DSG", "T-REPLAY", "T-OUTCOME", "T-RANGE", "T-LIVE", "L1", "L2"];
 
-/// Safety lost in whatever way it shows first.
+/// The safety checkers. Lost replica state may trigger any of them first.
 const LOST: &[&str] = &["I1", "I2", "I3", "I4", "I5", "I6", "I16", "I19", "T-DSG", "T-CONV", "T-JRN"];
 
-/// How a bug is hunted.
+/// The search parameters for one injected bug.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Hunt {
-    /// The faults that show it.
+    /// The fault generator that exposes the bug.
     pub generator: Generator,
-    /// Nodes and shards, if they matter.
+    /// The cluster layout, if the bug needs a particular one.
     pub layout: Option<Layout>,
-    /// Schedules it may survive.
+    /// Maximum number of seeds to try.
     pub limit: u64,
-    /// Who must find it.
+    /// One of these checkers must detect the bug.
     pub checkers: &'static [&'static str],
 }
 
 impl Hunt {
-    /// How `mutant` is hunted.
+    /// The search parameters for `mutant`.
     pub fn of(mutant: Mutant) -> Self {
         let five = Some(Layout::Five);
         let (generator, layout, limit, checkers): (_, _, _, &[&str]) = match mutant {
@@ -78,11 +78,11 @@ impl Hunt {
         Self { generator, layout, limit, checkers }
     }
 
-    /// The same by what users see alone, with twenty times the schedules.
+    /// The parameters for a search with only the black-box checkers and twenty times as many seeds.
     pub fn from_outside(mutant: Mutant) -> Self {
         let hunt = Self::of(mutant);
         let generator = match mutant {
-            // what a node forgets shows to users only where nodes restart often
+            // Clients notice lost replica state only if nodes restart often.
             Mutant::PromiseNotPersisted
             | Mutant::ReplyBeforeSync
             | Mutant::ReackBeforeSync
@@ -92,15 +92,16 @@ impl Hunt {
         Self { generator, limit: 20 * hunt.limit, checkers: BLACK_BOX, ..hunt }
     }
 
-    /// Runs seeds from `first` until one of the checkers finds `mutant`: the seed, how many were run, and who it was. `running` is told of each.
+    /// Runs seeds from `first` until a checker detects `mutant`, calling `running` before each. Returns the seed, the
+    /// number of seeds run and the checker.
     pub fn run(&self, mutant: Mutant, first: u64, running: impl Fn(u64)) -> Option<(u64, u64, &'static str)> {
-        // a bug of the protocol shows in lists, and one of the language in CQL alone
+        // List-append exposes protocol bugs, but only the CQL workload exposes language bugs.
         let work = Some(if mutant.is_of_language() { Work::Cql } else { Work::ListAppend });
         let overrides = Overrides {
             generator: Some(self.generator),
             layout: self.layout,
             work,
-            // the others were given their schedules without
+            // The limits of the other bugs were calibrated without privileged coordinators.
             is_privileged: Some(matches!(
                 mutant,
                 Mutant::PrivilegedTellsFirst | Mutant::AbsentCoordinatorRejects | Mutant::LaterCoordinatorsUnheeded
@@ -115,7 +116,7 @@ impl Hunt {
             let seed = first.wrapping_add(count - 1);
             running(seed);
             let found = run_seed(seed, &overrides, None).violation?;
-            // a run without end is given up, whoever has a say
+            // A run that never ends reports a violation even if its checker is not selected.
             self.checkers.contains(&found.checker).then_some((seed, count, found.checker))
         })
     }

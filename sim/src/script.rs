@@ -1,6 +1,7 @@
-//! A cluster under a test's hand: messages can be held, dropped, repeated and released; nodes killed and started; time moved.
+//! A simulated cluster controlled by a test, which can hold, drop and duplicate messages, restart nodes and advance
+//! time.
 //!
-//! Everything runs through the same world, machines, ghosts and judge as a drawn run; only chance is replaced by the script.
+//! It uses the same state machines and checkers as a random run. The script replaces only the random choices.
 
 use crate::checker::Rng;
 use crate::list_append::{observations, versions};
@@ -14,15 +15,15 @@ use protocol::{Ballot, Chase, ClientOutcome, Command, Mutant, NodeId, Participan
 /// What a script does to a message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Ruling {
-    /// Delivers it.
+    /// Delivers the message.
     Pass,
-    /// Loses it.
+    /// Drops the message.
     Drop,
-    /// Keeps it until it is released.
+    /// Holds the message until it is released.
     Hold,
-    /// Delivers it this often.
+    /// Delivers several copies of the message.
     Repeat {
-        /// How often.
+        /// Number of copies.
         copies: u32,
         /// Ticks until the first copy arrives.
         first: u64,
@@ -31,14 +32,14 @@ pub enum Ruling {
     },
 }
 
-/// A message that a node has sent, whatever became of it.
+/// A sent message, whether or not it was delivered.
 #[derive(Clone, Debug)]
 pub struct Sent {
-    /// When, in ticks.
+    /// The send time, in ticks.
     pub at: u64,
-    /// By whom.
+    /// The sender.
     pub from: NodeId,
-    /// To whom.
+    /// The recipient.
     pub to: NodeId,
     /// The message.
     pub message: Message,
@@ -46,34 +47,34 @@ pub struct Sent {
 
 pub(crate) type Rule = Box<dyn FnMut(NodeId, NodeId, &Message) -> Ruling>;
 
-/// How a scripted cluster differs from the plain one.
+/// The configuration of a scripted cluster.
 #[derive(Clone, Copy, Debug)]
 pub struct Setting {
     /// Nodes and shards.
     pub layout: Layout,
     /// Stores per node.
     pub store_count: u16,
-    /// Leave durable transactions out of dependencies.
+    /// Omits durable transactions from deps.
     pub is_elided: bool,
-    /// Forget finished commands.
+    /// Evicts finished commands from memory.
     pub is_evicted: bool,
-    /// Stable goes to readers only.
+    /// Sends Stable only to the replicas that serve the read.
     pub is_thrifty: bool,
-    /// Votes may decide at once.
+    /// Enables the fast path.
     pub is_fast: bool,
-    /// Coordinators vote before they ask the others.
+    /// Enables the privileged-coordinator fast path.
     pub is_privileged: bool,
     /// Ticks after which a PreAccept is refused as expired.
     pub expire: u64,
-    /// Ticks before the progress log chases a transaction.
+    /// Ticks before a transaction's first progress check.
     pub progress: u64,
-    /// Ticks after which a vote or a reader is slow; half as much again, and everything unanswered is sent again.
+    /// Ticks after which a vote or read counts as slow. Unanswered requests are resent after 1.5 times this.
     pub timeout: u64,
     /// Ticks after which a client is told that the outcome is unknown.
     pub deadline: u64,
-    /// A planted bug, to see the script's own checks fail.
+    /// A bug to inject, to verify that the script's assertions can fail.
     pub mutant: Option<Mutant>,
-    /// Prints everything that happens to standard error.
+    /// Prints every event to standard error.
     pub is_traced: bool,
 }
 
@@ -103,7 +104,7 @@ pub struct Script {
 }
 
 impl Setting {
-    /// The options of a run without faults and without clients of its own.
+    /// The options for a run without random faults or clients.
     pub(crate) fn options(&self) -> Options {
         let overrides = Overrides {
             generator: Some(Generator::Calm),
@@ -140,7 +141,7 @@ impl Setting {
 }
 
 impl Script {
-    /// A cluster at rest.
+    /// Creates an idle cluster.
     pub fn new(setting: Setting) -> Self {
         let print: Option<&'static mut dyn FnMut(&str)> =
             if setting.is_traced { Some(Box::leak(Box::new(|line: &str| eprintln!("{line}")))) } else { None };
@@ -149,43 +150,43 @@ impl Script {
         Self { world }
     }
 
-    /// Judges every message from now on with `rule`.
+    /// Applies `rule` to every message from now on.
     pub fn rule(&mut self, rule: impl FnMut(NodeId, NodeId, &Message) -> Ruling + 'static) {
         self.world.network.rule = Some(Box::new(rule));
     }
 
-    /// Lets every message pass from now on, and those held as well.
+    /// Removes the rule and delivers all held messages.
     pub fn release(&mut self) {
         self.world.network.rule = None;
         self.release_where(|_, _, _| true);
     }
 
-    /// Lets those held messages go that `which` accepts; the rule stays.
+    /// Delivers the held messages that match `which`. The rule stays in force.
     pub fn release_where(&mut self, which: impl Fn(NodeId, NodeId, &Message) -> bool) {
         self.world.release_held(which);
     }
 
-    /// Loses the held messages.
+    /// Drops all held messages.
     pub fn drop_held(&mut self) {
         self.world.network.held.clear();
     }
 
-    /// Begins a transaction at `node` that reads and appends to the keys of the two bit sets; gives its number.
+    /// Starts a transaction at `node` and returns its number. `reads` and `appends` are bit sets of keys.
     pub fn begin(&mut self, node: u32, reads: u8, appends: u8) -> u32 {
         self.world.begin_scripted(NodeId(node), reads, appends)
     }
 
-    /// Begins a read of one key that leaves no record; gives its number.
+    /// Starts an ephemeral read of one key and returns its number.
     pub fn read(&mut self, node: u32, key: u32) -> u32 {
         self.world.begin_ephemeral_read(NodeId(node), key)
     }
 
-    /// Delivers a message of the script's own making; the answer goes to `from`.
+    /// Delivers a message built by the test. The reply goes to `from`.
     pub fn deliver(&mut self, from: u32, to: u32, message: Message) {
         self.world.deliver_soon(NodeId(from), NodeId(to), message);
     }
 
-    /// Lets `node` look after a transaction now, with what it knows of it: nothing but its keys, if it never heard of it.
+    /// Starts a progress check at `node`. If the node does not know the transaction, it is given only the keys.
     pub fn chase(&mut self, node: u32, number: u32) {
         let Some(txn_id) = self.txn_id(number) else { return };
         let known = self.commands(node, number).into_iter().find(|command| command.route().is_some());
@@ -223,7 +224,7 @@ impl Script {
         self.world.nodes[node as usize - 1].stores.iter().map(|store| store.machine.command_count()).sum()
     }
 
-    /// Runs until nothing is left to happen.
+    /// Runs until no events remain.
     pub fn run(&mut self) {
         self.world.run();
     }
@@ -233,7 +234,7 @@ impl Script {
         self.world.run_until(self.world.time + ticks * TICK);
     }
 
-    /// Kills a node; what its log has not synced is lost.
+    /// Kills a node, losing its unsynced journal records.
     pub fn kill(&mut self, node: u32) {
         self.cut_power(node, 0);
     }
@@ -243,12 +244,12 @@ impl Script {
         self.world.cut_power(NodeId(node), written);
     }
 
-    /// Starts a killed node from its log.
+    /// Restarts a killed node from its journal.
     pub fn start(&mut self, node: u32) {
         self.world.restart(NodeId(node));
     }
 
-    /// Whether syncs of `node`'s log finish.
+    /// Blocks or unblocks the journal syncs of `node`.
     pub fn stall_syncs(&mut self, node: u32, is_stalled: bool) {
         self.world.stall_syncs(NodeId(node), is_stalled);
     }
@@ -258,29 +259,29 @@ impl Script {
         self.world.shift_clock(NodeId(node), ticks * TICK as i64);
     }
 
-    /// The coordination of transaction `number` at ballot zero dies.
+    /// Drops the original coordination of transaction `number`, as a crash would.
     pub fn kill_coordination(&mut self, number: u32) {
         if let Some(id) = self.txn_id(number) {
             self.world.kill_coordination(id.node(), id, Ballot::ZERO);
         }
     }
 
-    /// The id a transaction was given.
+    /// The id assigned to transaction `number`.
     pub fn txn_id(&self, number: u32) -> Option<TxnId> {
         self.world.ids.get(&number).copied()
     }
 
-    /// What the client of a transaction was told, if anything.
+    /// The outcome that the client received, if any.
     pub fn answer(&self, number: u32) -> Option<ClientOutcome> {
         self.world.answers.get(&number).cloned()
     }
 
-    /// Whether the client was told that it took effect.
+    /// Whether the client was told that the transaction was applied.
     pub fn is_applied(&self, number: u32) -> bool {
         matches!(self.answer(number), Some(ClientOutcome::Applied { .. }))
     }
 
-    /// The lists a transaction read, by key, once its client was told that it took effect.
+    /// The lists that an acknowledged transaction read, by key.
     pub fn reads(&self, number: u32) -> Option<Vec<(u32, Vec<u32>)>> {
         match self.world.answers.get(&number)? {
             ClientOutcome::Applied { result, .. } => Some(observations(result)),
@@ -293,7 +294,7 @@ impl Script {
         self.world.sent.as_deref().unwrap_or_default()
     }
 
-    /// What `node` knows of a transaction, at each of its stores that knows anything.
+    /// The transaction's command at each store of `node` that has it in memory.
     pub fn commands(&self, node: u32, number: u32) -> Vec<Command> {
         let Some(id) = self.txn_id(number) else { return Vec::new() };
         let stores = &self.world.nodes[node as usize - 1].stores;
@@ -309,7 +310,7 @@ impl Script {
         rows.map_or_else(Vec::new, |rows| versions(rows).into_iter().map(|(_, number)| number).collect())
     }
 
-    /// What happened how often.
+    /// The event counters of the run.
     pub fn counters(&self) -> &Counters {
         &self.world.counters
     }
@@ -319,14 +320,15 @@ impl Script {
         self.world.time / TICK
     }
 
-    /// What the checkers have found so far.
+    /// The violation that the checkers have found, if any.
     pub fn violation(&self) -> Option<&Violation> {
         self.world.ghost.violation.as_ref()
     }
 
-    /// Releases everything, starts every node, reads every key, and judges the end as a drawn run is judged.
+    /// Releases all messages, starts all nodes, reads every key, and runs the final checks of a random run.
     ///
-    /// *Panics*: if a checker has found anything; the script is a test.
+    /// # Panics
+    /// If a checker has found a violation.
     pub fn finish(mut self) {
         self.release();
         for node in 1..=self.world.nodes.len() as u32 {

@@ -1,4 +1,4 @@
-//! The cycle a verdict reports is real and no shorter one exists, judged from the definitions alone.
+//! A reported cycle exists and is a shortest one, according to an independent implementation of the edge definitions.
 
 use sim::checker::{Anomaly, Class, EdgeKind, History, Op, Outcome, Rng, Shape, check_serializable, corrupt, generate};
 
@@ -29,7 +29,7 @@ fn takes_part(history: &History, op: &Op) -> bool {
     op.outcome == Outcome::Ok || history.finals.values().any(|list| list.contains(&op.id))
 }
 
-/// Length of the shortest cycle, by all shortest paths over every pair of operations.
+/// The length of the shortest cycle, computed with Floyd-Warshall.
 fn shortest_length(history: &History, kinds: &[EdgeKind]) -> usize {
     let ops: Vec<&Op> = history.ops.iter().filter(|op| takes_part(history, op)).collect();
     let count = ops.len();
@@ -63,7 +63,10 @@ fn check_report(history: &History, anomaly: &Anomaly, realtime: bool) {
     let kinds = if realtime { &all[..] } else { &dependencies };
     assert_eq!(shortest_length(history, kinds), anomaly.ops.len(), "{anomaly}\n{history:?}");
     if realtime {
-        assert!(shortest_length(history, &dependencies) > history.ops.len(), "{anomaly} needs no clock\n{history:?}");
+        assert!(
+            shortest_length(history, &dependencies) > history.ops.len(),
+            "{anomaly} has a cycle without real-time edges\n{history:?}"
+        );
     }
 }
 
@@ -91,5 +94,5 @@ fn reported_cycles_are_real_and_shortest() {
             lengths[anomaly.ops.len()] += 1;
         }
     }
-    assert!(lengths[2] > 100 && lengths[3] > 20 && lengths[4] > 0, "too few cycles were met: {lengths:?}");
+    assert!(lengths[2] > 100 && lengths[3] > 20 && lengths[4] > 0, "too few cycles were generated: {lengths:?}");
 }

@@ -1,4 +1,4 @@
-//! The checkers on histories as long as a real run's.
+//! Runs the checkers on histories of realistic length.
 
 use std::time::{Duration, Instant};
 
@@ -17,7 +17,7 @@ fn shape(op_count: u32) -> Shape {
     }
 }
 
-/// Makes the last reader of a list miss all of it; returns its id.
+/// Makes the last read-only transaction that saw a long list see empty lists, and returns its id.
 fn plant_stale_read(history: &mut History) -> Option<u32> {
     let is_full = |op: &Op| op.outcome == Outcome::Ok && op.appends.is_empty() && !op.reads.is_empty();
     let sees = |op: &Op| op.reads.iter().any(|read| read.list.element_count() > 20);
@@ -28,7 +28,7 @@ fn plant_stale_read(history: &mut History) -> Option<u32> {
     Some(op.id)
 }
 
-#[allow(clippy::disallowed_methods, reason = "a figure printed for people, never asserted")]
+#[allow(clippy::disallowed_methods, reason = "the duration is only printed, never asserted")]
 fn timed<T>(run: impl FnOnce() -> T) -> (T, Duration) {
     let start = Instant::now();
     (run(), start.elapsed())
@@ -50,7 +50,7 @@ fn judge(op_count: u32) {
 }
 
 #[test]
-fn twenty_thousand_operations_are_judged_whole_and_one_stale_read_is_found() {
+fn one_stale_read_is_found_among_twenty_thousand_operations() {
     judge(500);
     judge(20_000);
 }

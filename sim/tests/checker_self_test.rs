@@ -1,13 +1,13 @@
-//! The exact checkers against brute force (reliability figure 8; the full million runs from the command line).
+//! Compares the checkers with a brute-force search on small histories.
 
 use sim::checker::self_test;
 
 #[test]
-fn judges_agree_with_brute_force_on_tiny_histories() {
+fn checkers_agree_with_brute_force_on_tiny_histories() {
     let report = self_test(100_000, 0x5eed);
     assert!(report.is_clean(), "{report}");
     println!("{report}");
-    // An agreement on nothing proves nothing: both verdicts and every class of cycle must have been met.
+    // The comparison is meaningful only if both verdicts and every anomaly class occurred.
     assert!(report.correct_count > 50_000 && report.correct_count < 90_000, "{report}");
     for class in [
         "incompatible order",
@@ -27,6 +27,6 @@ fn judges_agree_with_brute_force_on_tiny_histories() {
         "G-single-realtime",
         "G2-realtime",
     ] {
-        assert!(report.class_counts.contains_key(class), "{class} was never met\n{report}");
+        assert!(report.class_counts.contains_key(class), "{class} never occurred\n{report}");
     }
 }

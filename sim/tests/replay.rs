@@ -1,4 +1,4 @@
-//! Runs in CQL stay clean under every generator, and the replay oracle has seen what it is for.
+//! CQL runs have no violations under any generator, and cover the features that the replay oracle checks.
 
 use sim::{Generator, Overrides, Summary, Work, run_seed};
 
@@ -35,9 +35,10 @@ fn replay_duel_and_orphan_are_clean() {
     clean(Generator::Orphan, 150);
 }
 
-/// The language has a stream of its own: who draws lists draws the same run as before there was another.
+/// The workload is chosen from a separate random stream, so forcing list-append does not change a run that chose it
+/// anyway.
 #[test]
-fn choosing_lists_changes_no_run_that_draws_them() {
+fn forcing_list_append_does_not_change_list_append_runs() {
     let lists = Overrides { work: Some(Work::ListAppend), ..Overrides::default() };
     let mut cql = 0;
     for seed in 1..=100 {
@@ -48,5 +49,5 @@ fn choosing_lists_changes_no_run_that_draws_them() {
             assert_eq!(drawn, run_seed(seed, &lists, None), "seed {seed}");
         }
     }
-    assert!((15..=45).contains(&cql), "{cql} of 100 runs speak CQL");
+    assert!((15..=45).contains(&cql), "{cql} of 100 runs use CQL");
 }

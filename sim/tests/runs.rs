@@ -1,4 +1,4 @@
-//! Drawn runs stay clean, and the same seed is the same run.
+//! Random runs have no violations, and a seed determines its run.
 
 use sim::{FaultClass, Generator, Overrides, Summary, run_seed};
 
@@ -17,7 +17,8 @@ fn sim_swarm_is_clean() {
     assert_eq!(summary.distinct_traces(), 300);
 }
 
-/// Every class of faults has acted, and a quorum came to rest without the others, who were away in every way there is.
+/// Every fault class occurs, and a quorum finishes its work while the other nodes are dead, cannot send or cannot
+/// receive.
 #[test]
 fn sim_storm_is_clean_and_complete() {
     let summary = clean(Generator::Storm, 500);
@@ -49,7 +50,7 @@ fn sim_orphan_is_clean() {
     clean(Generator::Orphan, 300);
 }
 
-/// Without faults the fast path is the rule, and nothing is lost.
+/// Without faults, the fast path dominates and no message is lost.
 #[test]
 fn sim_calm_takes_the_fast_path() {
     let summary = clean(Generator::Calm, 300);

@@ -1,4 +1,4 @@
-//! What a cluster forgets, and when: disks stay small under steady writes, and a replica that was away misses nothing.
+//! Garbage collection keeps disk usage bounded under steady writes, and keeps what a stopped replica still needs.
 
 use crate::cluster::processes::{PATIENCE, Processes};
 use accordd::config::Config;
@@ -10,24 +10,24 @@ use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-/// *Units*: bytes. Segments as small as the limits below allow.
+/// The smallest segment size that the limits below allow, in bytes.
 const SEGMENT: u64 = 13 << 20;
 
-/// Between two row checkpoints.
+/// A short interval between row checkpoints.
 const OFTEN: Duration = Duration::from_secs(1);
 
-/// Writes under way at once.
+/// Number of concurrent writes.
 const WRITERS: i64 = 16;
 
-/// Nodes with small segments that write their rows down every `period`, and a table of blobs.
+/// Starts a cluster with small segments and a row checkpoint every `period`, and creates a table of blobs.
 async fn cluster(name: &str, period: Duration) -> (Processes, Arc<Connection>) {
     let mut processes = Processes::prepare(name);
-    let mut config = Config::read(&processes.file).expect("readable");
+    let mut config = Config::read(&processes.file).expect("the configuration is readable");
     config.client_port.envelope_max = 1 << 20;
     config.limits.txn_max = 512 << 10;
     config.journal.segment_size = SEGMENT;
     config.rows.checkpoint_period = period;
-    std::fs::write(&processes.file, config.to_text()).expect("written");
+    std::fs::write(&processes.file, config.to_text()).expect("the configuration is writable");
     processes.start_all().await;
     let connection = Arc::new(processes.connect(0).await);
     run(&connection, "CREATE KEYSPACE k WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 3}", &[])
@@ -46,7 +46,7 @@ async fn run(connection: &Connection, text: &str, values: &[Value]) -> Response 
     answer.unwrap_or_else(|error| panic!("{text}: {error}"))
 }
 
-/// Writes each of `keys` rows `rounds` times, each time with the number of the round.
+/// Overwrites each of `keys` rows `rounds` times with the round number and `size` bytes.
 async fn overwrite(connection: &Arc<Connection>, keys: i64, rounds: i64, size: usize) {
     let mut writers = JoinSet::new();
     for writer in 0..WRITERS {
@@ -67,17 +67,17 @@ async fn numbers(connection: &Connection, keys: i64) -> Vec<i64> {
     let mut numbers = Vec::new();
     for id in 0..keys {
         let response = run(connection, "SELECT n FROM k.t WHERE id = ?", &[bigint(id)]).await;
-        let row = response.rows().and_then(|rows| rows.row(0)).expect("a row");
+        let row = response.rows().and_then(|rows| rows.row(0)).expect("the row exists");
         numbers.push(row.bigint(0).expect("a bigint").unwrap_or_default());
     }
     numbers
 }
 
 fn data_dir(processes: &Processes, node: u32) -> PathBuf {
-    Config::read(&processes.file).expect("readable").paths_of(NodeId(node)).data_dir
+    Config::read(&processes.file).expect("the configuration is readable").paths_of(NodeId(node)).data_dir
 }
 
-/// Bytes of all files below `dir`; one that goes meanwhile counts nothing.
+/// Total bytes of the files under `dir`. Files deleted during the scan count as zero.
 fn size(dir: &Path) -> u64 {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     entries
@@ -87,9 +87,9 @@ fn size(dir: &Path) -> u64 {
         .sum()
 }
 
-/// Field cases J06 and J09: rows that are overwritten again and again leave no more on disk than a few segments, and a restart finds no more.
+/// Repeated overwrites leave only a few segments on disk, also after a restart.
 #[tokio::test]
-async fn j06_j09_overwriting_does_not_grow_the_disk() {
+async fn overwriting_does_not_grow_the_disk() {
     let (mut processes, connection) = cluster("flat", OFTEN).await;
     let dirs: Vec<PathBuf> = (1..=3).map(|node| data_dir(&processes, node)).collect();
     for _ in 0..4 {
@@ -97,8 +97,8 @@ async fn j06_j09_overwriting_does_not_grow_the_disk() {
     }
     let journal = run(&connection, "SELECT appended FROM accord.journal", &[]).await;
     let appended = journal.rows().and_then(|rows| rows.row(0)).and_then(|row| row.bigint(0).expect("a bigint"));
-    // 12,800 writes of 8 KiB are 100 MiB even if each is there only once
-    assert!(appended > Some(6 * SEGMENT as i64), "{appended:?} bytes: nothing to forget");
+    // 12,800 writes of 8 KiB take at least 100 MiB.
+    assert!(appended > Some(6 * SEGMENT as i64), "only {appended:?} bytes were written, too few to test compaction");
     wait_shorter(&processes, &dirs, 3 * SEGMENT).await;
     (0..3).for_each(|index| processes.kill(index));
     processes.start_all().await;
@@ -116,27 +116,27 @@ async fn wait_shorter(processes: &Processes, dirs: &[PathBuf], most: u64) {
     }
 }
 
-/// Nodes that end again and again before a checkpoint is due would replay ever more, and take ever longer to come back.
+/// Otherwise a node that keeps crashing before its first checkpoint would replay a longer journal each time.
 #[tokio::test]
-async fn nodes_that_restart_shorten_their_journals_before_a_period_is_over() {
+async fn restarted_node_compacts_before_the_checkpoint_period_ends() {
     let (mut processes, connection) = cluster("restarts", Duration::from_secs(3600)).await;
     overwrite(&connection, 64, 200, 8 << 10).await;
     let dirs: Vec<PathBuf> = (1..=3).map(|node| data_dir(&processes, node)).collect();
     let least = dirs.iter().map(|dir| size(&dir.join("journal"))).min().unwrap_or_default();
-    assert!(least > 6 * SEGMENT, "nothing to forget");
+    assert!(least > 6 * SEGMENT, "the journals are too short to test compaction");
     (0..3).for_each(|index| processes.kill(index));
     processes.start_all().await;
     wait_shorter(&processes, &dirs, least - SEGMENT).await;
 }
 
-/// Field case P15: a replica that is away holds up the forgetting, and finds everything when it is back.
+/// Garbage collection pauses while a replica is down, so the replica can fetch every write when it returns.
 #[tokio::test]
-async fn p15_forgetting_waits_for_the_slow_replica() {
+async fn garbage_collection_waits_for_a_stopped_replica() {
     let (mut processes, connection) = cluster("slow-replica", OFTEN).await;
     overwrite(&connection, 50, 1, 1024).await;
     processes.kill(2);
     overwrite(&connection, 50, 60, 1024).await;
-    // several rounds of sync points and checkpoints
+    // Allow several sync points and checkpoints to run.
     sleep(Duration::from_secs(4)).await;
     processes.start(2);
     processes.wait_well().await;

@@ -1,10 +1,10 @@
-//! What a compaction asks the shell of a store.
+//! Actor messages used by journal compaction.
 
 use super::{CommandStoreActor, Log};
 use actix::{Context, Handler, Message, MessageResult};
 use protocol::TxnId;
 
-/// Asks which of these transactions must outlive the part of the log that holds them.
+/// Asks which of these transactions must be copied forward before their journal segment is deleted.
 #[derive(Clone, Debug)]
 pub struct Survivors(pub Vec<TxnId>);
 
@@ -12,7 +12,7 @@ impl Message for Survivors {
     type Result = Vec<TxnId>;
 }
 
-/// Asks how many transactions are still being read back to be written anew.
+/// Requests the number of transactions that are still being loaded to be copied forward.
 #[derive(Clone, Copy, Debug)]
 pub struct RewritesLeft;
 

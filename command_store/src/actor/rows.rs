@@ -1,35 +1,35 @@
-//! The rows of one store, in memory, and which of them no checkpoint has yet.
+//! The in-memory rows of one store, with dirty tracking for checkpoints.
 
 use protocol::{Bytes, Key, RowStore, TableId};
 use rustc_hash::{FxHashMap, FxHashSet};
 
-/// Partitions in memory.
+/// The partitions of one store.
 #[derive(Debug, Default)]
 pub struct Rows {
     rows: FxHashMap<Key, Bytes>,
     dirty: FxHashSet<Key>,
-    /// What the checkpoint at work has yet to take; `None` if none is.
-    leaving: Option<Vec<Key>>,
+    /// The keys that the running checkpoint has yet to take, or `None` if no checkpoint is running.
+    checkpointing: Option<Vec<Key>>,
     bytes: usize,
 }
 
 impl Rows {
-    /// Takes in a row that a checkpoint holds already.
+    /// Adds a partition from a checkpoint without marking it dirty.
     pub fn load(&mut self, key: Key, rows: Bytes) {
         self.set(key, Some(rows));
     }
 
-    /// Size of keys and contents, without the map around them. *Units*: bytes.
+    /// Bytes of keys and contents, excluding map overhead.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// How many partitions no checkpoint has yet.
+    /// Number of partitions changed since the last checkpoint.
     pub fn dirty_count(&self) -> usize {
-        self.dirty.len() + self.leaving.as_ref().map_or(0, Vec::len)
+        self.dirty.len() + self.checkpointing.as_ref().map_or(0, Vec::len)
     }
 
-    /// About how large those are: as large as the others. *Units*: bytes.
+    /// Bytes in the dirty partitions, estimated from the average partition size.
     pub fn dirty_bytes(&self) -> usize {
         self.bytes / self.len().max(1) * self.dirty_count().min(self.len())
     }
@@ -46,17 +46,17 @@ impl Rows {
         self.bytes -= before.map_or(0, |before| key_bytes + before.len());
     }
 
-    /// The partitions and what they hold, in no order.
+    /// The keys and contents of all partitions, unordered.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&Key, &Bytes)> {
         self.rows.iter()
     }
 
-    /// The partitions, in no order.
+    /// The keys of all partitions, unordered.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &Key> {
         self.rows.keys()
     }
 
-    /// Removes the partitions of tables that are gone; how many.
+    /// Removes the partitions of dropped tables and returns their number.
     pub(crate) fn sweep(&mut self, is_gone: impl Fn(TableId) -> bool) -> usize {
         let mut known = FxHashMap::default();
         let mut is_gone = |key: &&Key| *known.entry(key.table).or_insert_with(|| is_gone(key.table));
@@ -65,22 +65,23 @@ impl Rows {
         gone.len()
     }
 
-    /// How many partitions there are.
+    /// Number of partitions.
     pub fn len(&self) -> usize {
         self.rows.len()
     }
 
-    /// Whether there is none.
+    /// Whether there are no partitions.
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }
 
-    /// Some of what was written before the first of a round of calls, in key order; `None` is a row that is gone. The round ends with an empty answer.
+    /// Takes up to `most` of the partitions that were dirty at the checkpoint's first call, sorted by key. `None` marks
+    /// a deleted partition. An empty result ends the checkpoint.
     pub fn take_dirty(&mut self, most: usize) -> Vec<(Key, Option<Bytes>)> {
-        let leaving = self.leaving.get_or_insert_with(|| self.dirty.drain().collect());
-        let mut taken = leaving.split_off(leaving.len().saturating_sub(most));
+        let checkpointing = self.checkpointing.get_or_insert_with(|| self.dirty.drain().collect());
+        let mut taken = checkpointing.split_off(checkpointing.len().saturating_sub(most));
         if taken.is_empty() {
-            self.leaving = None;
+            self.checkpointing = None;
         }
         taken.sort_unstable();
         taken.into_iter().map(|key| (self.rows.get(&key).cloned(), key)).map(|(rows, key)| (key, rows)).collect()
@@ -94,7 +95,7 @@ impl RowStore for Rows {
 
     fn put(&mut self, key: &Key, rows: Option<Bytes>) {
         if self.rows.get(key) == rows.as_ref() {
-            // replay and late messages write again what is there: no work for a checkpoint
+            // Replay and duplicate messages rewrite identical contents, which need no checkpoint.
             return;
         }
         if !self.dirty.contains(key) {
@@ -109,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dirty_rows_are_handed_over_once_and_unchanged_ones_never() {
+    fn changed_rows_are_taken_once_and_unchanged_rows_never() {
         let key = |n: u8| Key::new(3, TableId(1), &[n]);
         let bytes = |n: u8| Some(Bytes::copy_of(&[n]));
         let mut rows = Rows::default();
@@ -128,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_of_tables_that_are_gone_go_too() {
+    fn sweep_removes_partitions_of_dropped_tables() {
         let key = |table: u32, n: u8| Key::new(3, TableId(table), &[n]);
         let mut rows = Rows::default();
         (0..9).for_each(|n| rows.load(key(u32::from(n) % 3, n), Bytes::copy_of(&[n])));
@@ -138,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_round_ends_though_rows_go_on_changing() {
+    fn checkpoint_ends_despite_concurrent_writes() {
         let key = |n: u8| Key::new(3, TableId(1), &[n]);
         let bytes = |n: u8| Some(Bytes::copy_of(&[n]));
         let mut rows = Rows::default();

@@ -1,23 +1,21 @@
-//! Which transactions a new one must come after, and how many of them are not applied yet.
-//!
-//! *Source*: [SPEC 5.2, 5.5, 10].
+//! Computes a transaction's deps at one key, and the backlog of unapplied ones.
 
 use super::{CommandsForKey, Entry, EntryStatus};
 use protocol::message::Backlog;
 use protocol::{DepSet, Hlc, Timestamp, TxnId, TxnKind};
 use smallvec::SmallVec;
 
-/// What a visit of the conflicts at one key yields.
+/// The conflicts of a transaction at one key.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(crate) struct Conflicts {
     /// The dependencies.
     pub(crate) deps: DepSet,
-    /// Those of them that are not applied here and not given up; `None` if all are applied.
+    /// The unapplied deps, not counting those likely to be invalidated. `None` if all deps are applied.
     pub(crate) backlog: Option<Backlog>,
 }
 
-/// The quiet entries that elision cannot leave out: the write with the highest execution time among them, and whatever it does
-/// not cover. Small, whatever the number of quiet entries.
+/// The part of the quiet prefix that dependency elision must keep: the last write by execution time, and the entries
+/// that it does not cover. It saves scanning the whole prefix.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(super) struct QuietFrontier {
     frontier: SmallVec<[(TxnId, Timestamp); 1]>,
@@ -40,7 +38,7 @@ impl QuietFrontier {
         self.last_write = self.last_write.filter(is_kept);
     }
 
-    /// Takes in the next quiet entry, in id order.
+    /// Adds the next quiet entry. Entries must be added in id order.
     pub(super) fn pass(&mut self, entry: &Entry) {
         if entry.status == EntryStatus::Invalidated {
             return;
@@ -50,16 +48,16 @@ impl QuietFrontier {
             self.last_write = Some(passed);
             self.frontier.retain(|(id, at)| !(*id < passed.0 && *at < passed.1));
         }
-        // never covered by an earlier write: ids rise
+        // A write covers only lower ids, so no earlier write covers this entry.
         self.frontier.push(passed);
     }
 }
 
 impl CommandsForKey {
-    /// The dependencies of `id` among transactions with an id below `bound`.
+    /// The deps of `id` among the transactions with an id below `bound`.
     ///
-    /// With `elide`, those that are durably committed and lie below the highest stable write before `bound` are left out: they are
-    /// reached through it.
+    /// With `elide`, durably committed transactions that precede the last stable write before `bound` are omitted,
+    /// because that write already depends on them.
     pub(crate) fn conflicts(&self, id: TxnId, bound: Timestamp, elide: bool) -> Conflicts {
         let cover = if elide { self.covering_write(bound) } else { None };
         let mut found = Conflicts::default();
@@ -85,7 +83,7 @@ impl CommandsForKey {
             deps.push(entry.id);
             if !entry.status.is_done() {
                 let backlog = found.backlog.get_or_insert_default();
-                if !entry.is_given_up() {
+                if !entry.is_likely_invalidated() {
                     count(backlog, id, entry.id);
                 }
             }

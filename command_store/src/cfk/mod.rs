@@ -1,13 +1,13 @@
-//! CommandsForKey: everything one store knows about the conflicts at one key.
+//! CommandsForKey: a store's index of the transactions at one key. It has four jobs:
 //!
-//! *Jobs*, each with what breaks if it is forgotten:
-//! 1. compute dependencies of a new transaction (`deps.rs`): a conflict left out executes in another order elsewhere;
-//! 2. remember the highest execution time (`max_conflict`): without it two conflicting transactions both keep their ids;
-//! 3. say when a stable transaction may run (`ready.rs`): too early breaks the order, too late blocks the key;
-//! 4. testify to recoveries who witnessed whom (`witness.rs`): a wrong answer invalidates a committed transaction.
+//! 1. Compute deps (`deps.rs`). An omitted conflict could execute in a different order on another replica.
+//! 2. Track the highest execution time (`max_conflict`), so that a transaction with a lower id gets no fast-path vote.
+//! 3. Decide when a stable transaction can execute (`ready.rs`). Too early breaks the order, and too late blocks the
+//!    key.
+//! 4. Supply recovery evidence (`witness.rs`). Wrong evidence could invalidate a committed transaction.
 //!
-//! Every entry is the projection of the store's [`Command`] onto this key; ids known only from somebody's dependencies are there as
-//! `Transitive`. *Source*: [SPEC 5.1 to 5.5].
+//! Each entry is the projection of a [`Command`] onto the key. An id known only as a dependency has a `Transitive`
+//! entry.
 
 mod deps;
 mod entries;
@@ -18,34 +18,34 @@ mod witness;
 
 pub(crate) use witness::Witness;
 
-use crate::ledger::Standing;
+use crate::ledger::GcState;
 use protocol::{Command, DepSet, DepsKnown, Durability, Hlc, Key, Status, Timestamp, TxnId, invariant, paranoid};
 
-/// How far a transaction has come, as this key sees it. Ordered: later knows more.
+/// The status of a transaction at one key, ordered by progress.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum EntryStatus {
-    /// Only named in somebody's dependencies.
+    /// Known only by id, usually from another transaction's deps.
     Transitive,
-    /// Voted for.
+    /// This replica has voted.
     PreAccepted,
-    /// Voted for, with the coordinator's dependencies.
+    /// This replica has voted, and has stored the privileged coordinator's deps.
     PreAcceptedWithDeps,
     /// An invalidation was accepted.
     NotAccepted,
     /// A proposal was accepted.
     Accepted,
-    /// Decided.
+    /// The execution time is decided.
     Committed,
-    /// Dependencies final.
+    /// The deps are final.
     Stable,
-    /// Applied here.
+    /// The writes are applied at this store.
     Applied,
-    /// Never executes.
+    /// The transaction never executes.
     Invalidated,
 }
 
 impl EntryStatus {
-    /// Whether the execution time is final, or there is none.
+    /// Whether the transaction is committed or invalidated.
     pub fn is_decided(self) -> bool {
         self >= Self::Committed
     }
@@ -54,7 +54,7 @@ impl EntryStatus {
         self.is_decided() && self != Self::Invalidated
     }
 
-    /// Whether dependents need not wait for it any more.
+    /// Whether the transaction is applied or invalidated, so that it blocks no dependent.
     pub fn is_done(self) -> bool {
         self >= Self::Applied
     }
@@ -65,16 +65,16 @@ impl EntryStatus {
 pub struct Entry {
     /// The transaction.
     pub id: TxnId,
-    /// How far it has come.
+    /// The transaction's status at this key.
     pub status: EntryStatus,
-    /// A quorum of every shard is known to hold its outcome.
+    /// Whether a quorum of every shard is known to store the outcome.
     pub is_durable: bool,
-    /// Witnessed, proposed or decided; the id where nothing is known.
+    /// The voted, proposed or decided execution time, or the id if none is known.
     pub at: Timestamp,
-    /// Its dependencies at this key, where it has any.
+    /// The transaction's deps at this key, if known.
     pub deps: Option<DepSet>,
-    /// This replica has asked to be spared it. Never on disk.
-    pub is_spared: bool,
+    /// Whether this replica's vote was a soft reject. Not persisted.
+    pub is_soft_rejected: bool,
 }
 
 impl Entry {
@@ -85,7 +85,7 @@ impl Entry {
             is_durable: false,
             at: id.as_timestamp(),
             deps: None,
-            is_spared: false,
+            is_soft_rejected: false,
         }
     }
 
@@ -111,56 +111,57 @@ impl Entry {
             is_durable: command.durability() >= Durability::Majority,
             at: command.execute_at().unwrap_or(id.as_timestamp()),
             deps: has_deps.then(|| command.deps().at(key).cloned().unwrap_or_default()),
-            is_spared: false,
+            is_soft_rejected: false,
         }
     }
 
-    /// It will hardly execute, so nobody is turned away for it: what is shed would otherwise be the reason to shed the next.
-    fn is_given_up(&self) -> bool {
-        self.status == EntryStatus::NotAccepted || (self.is_spared && self.status < EntryStatus::Accepted)
+    /// Whether the transaction is likely to be invalidated. It then does not count as backlog, or each shed transaction
+    /// would cause the next one to be shed.
+    fn is_likely_invalidated(&self) -> bool {
+        self.status == EntryStatus::NotAccepted || (self.is_soft_rejected && self.status < EntryStatus::Accepted)
     }
 
-    /// Nothing will ever change here, and elision may pass over it.
+    /// Whether the entry is final: applied and durable, or invalidated.
     fn is_quiet(&self) -> bool {
-        self.standing() != Standing::Open
+        self.gc_state() != GcState::Open
     }
 
-    /// How replicas compare it before they forget.
-    pub(crate) fn standing(&self) -> Standing {
+    /// The state that replicas compare before garbage collection.
+    pub(crate) fn gc_state(&self) -> GcState {
         match self.status {
-            EntryStatus::Invalidated => Standing::Dead,
-            EntryStatus::Applied if self.is_durable => Standing::Applied,
-            _ => Standing::Open,
+            EntryStatus::Invalidated => GcState::Invalidated,
+            EntryStatus::Applied if self.is_durable => GcState::Applied,
+            _ => GcState::Open,
         }
     }
 }
 
-/// The conflicts at one key.
+/// The transactions at one key.
 ///
-/// *Shape*: entries sorted by id, each id once. The first `quiet` of them are applied and durable, or invalidated; hot paths look
-/// at the rest only.
+/// Entries are unique and sorted by id. The first `quiet` entries, the quiet prefix, are applied and durable, or
+/// invalidated. Hot paths visit only the rest.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct CommandsForKey {
     entries: entries::Entries,
     quiet: usize,
     quiet_writes: deps::QuietFrontier,
     max_conflict: Timestamp,
-    /// Stable transactions that may not run yet, by execution time.
+    /// Stable transactions that are blocked at this key, sorted by execution time.
     waiting: Vec<(Timestamp, TxnId)>,
 }
 
 impl CommandsForKey {
-    /// The highest execution time of any transaction at this key, however uncertain.
+    /// The highest execution time ever voted, proposed or decided at this key.
     pub fn max_conflict(&self) -> Timestamp {
         self.max_conflict
     }
 
-    /// A conflict at `at` was seen; only ever raises.
+    /// Raises the highest execution time to at least `at`.
     pub fn raise_max_conflict(&mut self, at: Timestamp) {
         self.max_conflict = self.max_conflict.merge_max(at);
     }
 
-    /// All entries, by id.
+    /// All entries in id order.
     pub fn entries(&self) -> &[Entry] {
         &self.entries
     }
@@ -171,23 +172,24 @@ impl CommandsForKey {
     }
 
     fn index_of(&self, id: TxnId) -> Result<usize, usize> {
-        // new ids are mostly the highest
+        // A new id is usually the highest.
         match self.entries.last() {
             Some(last) if last.id < id => Err(self.entries.len()),
             _ => self.entries.binary_search_by_key(&id, |entry| entry.id),
         }
     }
 
-    /// Puts in the projection of a command that has changed, and every id its dependencies name that is not `settled` long since.
+    /// Inserts or replaces `entry`, and adds a `Transitive` entry for each unknown dep at or above the GC watermark
+    /// `gc_before`.
     ///
-    /// Returns the ids that were never heard of here before.
-    pub fn update(&mut self, entry: Entry, settled: Hlc) -> Vec<TxnId> {
-        let mut unheard = Vec::new();
+    /// Returns the ids of the added deps.
+    pub fn update(&mut self, entry: Entry, gc_before: Hlc) -> Vec<TxnId> {
+        let mut unknown = Vec::new();
         if let Some(deps) = entry.deps.as_ref().filter(|_| !entry.status.is_done()) {
-            for dep in deps.iter().filter(|dep| dep.id.hlc() >= settled) {
+            for dep in deps.iter().filter(|dep| dep.id.hlc() >= gc_before) {
                 if let Err(at) = self.index_of(dep.id) {
                     self.insert(at, Entry::transitive(dep.id));
-                    unheard.push(dep.id);
+                    unknown.push(dep.id);
                 }
             }
         }
@@ -198,28 +200,28 @@ impl CommandsForKey {
                     "{} is in the quiet prefix but still open",
                     entry.id
                 );
-                let is_spared = self.entries[at].is_spared;
-                self.entries[at] = Entry { is_spared, ..entry };
+                let is_soft_rejected = self.entries[at].is_soft_rejected;
+                self.entries[at] = Entry { is_soft_rejected, ..entry };
                 if at < self.quiet {
                     self.recount_quiet(at);
                 }
             }
-            Err(_) if entry.status == EntryStatus::Transitive => return unheard,
+            Err(_) if entry.status == EntryStatus::Transitive => return unknown,
             Err(at) => self.insert(at, entry),
         }
         self.extend_quiet();
-        unheard
+        unknown
     }
 
-    /// This replica has asked to be spared `id`.
-    pub(crate) fn spare(&mut self, id: TxnId) {
+    /// Records that this replica's vote for `id` was a soft reject.
+    pub(crate) fn mark_soft_rejected(&mut self, id: TxnId) {
         if let Ok(at) = self.index_of(id) {
-            self.entries[at].is_spared = true;
+            self.entries[at].is_soft_rejected = true;
         }
     }
 
-    /// Puts `id` in by name alone; false if it is on record.
-    pub(crate) fn mention(&mut self, id: TxnId) -> bool {
+    /// Adds a `Transitive` entry for `id`. Returns false if it already has an entry.
+    pub(crate) fn add_transitive(&mut self, id: TxnId) -> bool {
         let place = self.index_of(id);
         if let Err(at) = place {
             self.insert(at, Entry::transitive(id));
@@ -227,12 +229,12 @@ impl CommandsForKey {
         place.is_err()
     }
 
-    /// Takes out what is over and executed, if at all, before `bound`, which is settled. Gives the ids.
-    pub(crate) fn forget(&mut self, bound: Hlc) -> Vec<TxnId> {
+    /// Removes the final entries whose id and execution time are below the GC watermark `bound`, and returns their ids.
+    pub(crate) fn collect_below(&mut self, bound: Hlc) -> Vec<TxnId> {
         let is_over = |entry: &Entry| entry.is_quiet() && entry.id.hlc() < bound && entry.at.hlc() < bound;
         let old = self.entries_below(bound);
-        let forgotten: Vec<TxnId> = old.iter().filter(|entry| is_over(entry)).map(|entry| entry.id).collect();
-        if !forgotten.is_empty() {
+        let collected: Vec<TxnId> = old.iter().filter(|entry| is_over(entry)).map(|entry| entry.id).collect();
+        if !collected.is_empty() {
             let (old_len, quiet_removed) =
                 (old.len(), old.iter().take(self.quiet).filter(|entry| is_over(entry)).count());
             self.entries.remove_from_prefix(old_len, is_over);
@@ -244,7 +246,7 @@ impl CommandsForKey {
                 "the quiet frontier does not match the entries after garbage collection"
             );
         }
-        forgotten
+        collected
     }
 
     fn entries_below(&self, bound: Hlc) -> &[Entry] {
@@ -256,7 +258,8 @@ impl CommandsForKey {
         self.entries.len() - self.quiet
     }
 
-    /// The latest time that anything on record here was ever meant to execute at; what is below a settled bound can be forgotten.
+    /// The time that the GC watermark must pass before this key is collected again. It covers the entries that remain
+    /// below `bound`, the newest entry and `max_conflict`.
     pub(crate) fn latest(&self, bound: Hlc) -> Hlc {
         let entries = self.entries_below(bound).iter().chain(self.entries.last());
         entries.map(|entry| entry.id.hlc().max(entry.at.hlc())).fold(self.max_conflict.hlc(), Hlc::max)

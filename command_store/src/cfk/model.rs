@@ -1,13 +1,11 @@
-//! CommandsForKey against a list that is walked from end to end for every question, as the definitions read.
-//!
-//! *Source*: [SPEC 5.2 to 5.5, 6.2, 6.3]. Nothing here knows of quiet entries or of any order of the list.
+//! Checks CommandsForKey against a naive model that scans an unordered list for every query and has no quiet prefix.
 
 use super::{CommandsForKey, Entry, EntryStatus, Witness};
 use proptest::prelude::*;
 use protocol::{Dep, DepSet, Epoch, Hlc, NodeId, Timestamp, TxnId, TxnKind, TxnShape};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Transactions at the key.
+/// Number of transactions at the key.
 const POOL: usize = 9;
 
 fn is_at_least_committed(entry: &Entry) -> bool {
@@ -22,7 +20,7 @@ fn is_decided(entry: &Entry) -> bool {
     is_at_least_committed(entry) || entry.status == EntryStatus::Invalidated
 }
 
-/// The list, in the order of first arrival.
+/// The reference model: an unordered list of entries.
 #[derive(Default)]
 struct Naive {
     entries: Vec<Entry>,
@@ -35,24 +33,24 @@ impl Naive {
         self.entries.iter().find(|entry| entry.id == id)
     }
 
-    /// The ids never heard of before; whoever is done needs nobody named for it any more.
+    /// Stores `entry` and returns its unknown deps. The deps of a finished transaction are not added.
     fn update(&mut self, entry: Entry) -> Vec<TxnId> {
         let is_done = matches!(entry.status, EntryStatus::Applied | EntryStatus::Invalidated);
-        let named = entry.deps.clone().filter(|_| !is_done).unwrap_or_default();
-        let unheard: Vec<TxnId> = named.iter().map(|dep| dep.id).filter(|id| self.get(*id).is_none()).collect();
-        self.entries.extend(unheard.iter().map(|id| Entry::transitive(*id)));
+        let deps = entry.deps.clone().filter(|_| !is_done).unwrap_or_default();
+        let unknown: Vec<TxnId> = deps.iter().map(|dep| dep.id).filter(|id| self.get(*id).is_none()).collect();
+        self.entries.extend(unknown.iter().map(|id| Entry::transitive(*id)));
         self.entries.retain(|other| other.id != entry.id);
         self.entries.push(entry);
-        unheard
+        unknown
     }
 
-    /// 5.5: the stable write with the greatest `at` below `bound`.
+    /// The stable write with the highest execution time below `bound`.
     fn cover(&self, bound: Timestamp) -> Option<&Entry> {
         let writes = self.entries.iter().filter(|entry| entry.id.kind() == TxnKind::Write);
         writes.filter(|entry| is_at_least_stable(entry) && entry.at < bound).max_by_key(|entry| entry.at)
     }
 
-    /// 5.2, the conflicts in id order and how many of them are neither applied nor given up, with 5.5 if `elide`; `None` if all are applied.
+    /// The deps of `x` in id order, and the size of their backlog (`None` if all are applied).
     fn conflicts(&self, x: TxnId, bound: Timestamp, elide: bool) -> (Vec<TxnId>, Option<u64>) {
         let cover = self.cover(bound).filter(|_| elide);
         let is_elidable = |t: &Entry| {
@@ -73,7 +71,7 @@ impl Naive {
         (conflicts.into_keys().collect(), waiting)
     }
 
-    /// 6.2, one T: whether X may run as far as T is concerned.
+    /// Whether `t` allows a transaction with `deps` to execute at `at`.
     fn lets_run(t: &Entry, at: Timestamp, deps: &DepSet) -> bool {
         if is_decided(t) {
             t.status == EntryStatus::Invalidated || t.at > at || t.status == EntryStatus::Applied
@@ -91,7 +89,7 @@ impl Naive {
         self.blockers(x, at, deps).is_empty()
     }
 
-    /// Everyone in the waiting list whose condition holds, by `at`.
+    /// Removes and returns the waiting transactions that are ready, in execution order.
     fn wake(&mut self) -> Vec<TxnId> {
         let deps = |id| self.get(id).and_then(|entry| entry.deps.clone()).unwrap_or_default();
         let ready = self.waiting.iter().filter(|(id, at)| self.is_ready(**id, **at, &deps(**id)));
@@ -100,13 +98,13 @@ impl Naive {
         by_time.into_values().collect()
     }
 
-    /// 5.3, for every T that must witness X.
+    /// For each transaction that must witness `x`, whether its deps contain `x`.
     fn witnesses(&self, x: TxnId) -> BTreeMap<TxnId, Option<bool>> {
         let others = self.entries.iter().filter(|t| t.id != x && t.id.kind().witnesses(x.kind()));
         others.filter(|t| t.status != EntryStatus::Transitive).map(|t| (t.id, Self::is_dep(t, x))).collect()
     }
 
-    /// `None` is NOT_ELIGIBLE.
+    /// Whether the deps of `t` contain `x`, or `None` if they are no evidence about `x`.
     fn is_dep(t: &Entry, x: TxnId) -> Option<bool> {
         let known_before = if is_at_least_committed(t) { t.at } else { t.id.as_timestamp() };
         let speaks =
@@ -116,7 +114,7 @@ impl Naive {
     }
 }
 
-/// What happens next; numbers are taken as far as they make sense at that point.
+/// A generated operation. It is skipped if it is illegal in the current state.
 #[derive(Clone, Debug)]
 enum Op {
     Change { index: usize, status: EntryStatus, late: u64, deps: u32, unstable: u32, is_durable: bool },
@@ -164,7 +162,7 @@ fn pool(writes: &[bool]) -> Vec<TxnId> {
     writes.iter().enumerate().map(id).collect()
 }
 
-/// Both versions, driven together.
+/// The implementation and the model, which receive the same operations.
 struct Pair {
     ids: Vec<TxnId>,
     cfk: CommandsForKey,
@@ -215,14 +213,14 @@ impl Pair {
         Ok(())
     }
 
-    /// The entry after a legal step of the record, if it is one.
+    /// The entry after a transition to `status`, or `None` if that transition is illegal.
     fn next(&self, index: usize, status: EntryStatus, late: u64, deps: (u32, u32), is_durable: bool) -> Option<Entry> {
         let id = self.ids[index];
         let before = self.naive.get(id).cloned().unwrap_or_else(|| Entry::transitive(id));
         let is_legal = match (before.status, status) {
             (EntryStatus::Invalidated, _) => false,
             (from, EntryStatus::Invalidated) => from < EntryStatus::Committed,
-            // below Committed a higher ballot may replace a later status by an earlier one, but not by a vote
+            // Before Committed, a higher ballot may lower the status, but never back to a vote.
             (from, to) if to < EntryStatus::Committed => {
                 from < EntryStatus::Committed && (to > from || to >= EntryStatus::NotAccepted)
             }
@@ -240,11 +238,11 @@ impl Pair {
                 || (is_durable && status >= EntryStatus::Committed && status != EntryStatus::Invalidated),
             at,
             deps: if has_deps { new_deps() } else { None },
-            is_spared: false,
+            is_soft_rejected: false,
         })
     }
 
-    /// The id itself, or a later time that nobody else has.
+    /// The transaction's id if `late` is zero, otherwise a unique later time.
     fn time(&self, index: usize, late: u64) -> Timestamp {
         let id = self.ids[index].as_timestamp();
         if late == 0 {
@@ -265,7 +263,7 @@ impl Pair {
         )
     }
 
-    /// Every bound at which an answer may change.
+    /// Every bound at which a query result may change.
     fn bounds(&self) -> BTreeSet<Timestamp> {
         let ids = self.ids.iter().map(|id| id.as_timestamp());
         ids.chain(self.naive.entries.iter().map(|entry| entry.at)).chain([Timestamp::MAX]).collect()
@@ -288,7 +286,7 @@ impl Pair {
     }
 
     fn compare_conflicts(&self, id: TxnId) -> Result<(), TestCaseError> {
-        // nobody asks for the dependencies of a transaction that is committed here
+        // Deps are never computed for a transaction that is already committed locally.
         if self.naive.get(id).is_some_and(is_at_least_committed) {
             return Ok(());
         }

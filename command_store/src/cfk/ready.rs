@@ -1,36 +1,35 @@
-//! When a stable transaction may run at this key.
-//!
-//! *Source*: [SPEC 6.2, 6.3].
+//! Decides when a stable transaction can execute at one key.
 
 use super::{CommandsForKey, Entry, EntryStatus};
 use protocol::{DepSet, Hlc, Timestamp, TxnId, TxnKind};
 
 impl CommandsForKey {
-    /// Whether every conflict that must come before `id`, stable to execute at `at` with `deps`, is done here.
+    /// Whether every conflict that must precede `id`, which executes at `at` with `deps`, is applied or invalidated.
     ///
-    /// Decided conflicts with a lower execution time are waited for even if `deps` does not name them: a total order cannot
-    /// deadlock. Undecided ones are waited for only if named; the others will end up later, by completeness of `deps`.
+    /// A decided conflict with a lower execution time blocks even if it is not in `deps`; a total order cannot
+    /// deadlock. An undecided conflict blocks only if it is in `deps`, because all others are guaranteed to execute
+    /// later.
     pub fn is_ready(&self, id: TxnId, at: Timestamp, deps: &DepSet) -> bool {
         self.blockers(id, at, deps).next().is_none()
     }
 
-    /// What holds `id` back, by id. Whatever executes before `at` has an id below it, so the rest is not looked at.
+    /// The entries that block `id`, in id order. No transaction executes before its id, so the scan stops at `at`.
     fn blockers(&self, id: TxnId, at: Timestamp, deps: &DepSet) -> impl Iterator<Item = &Entry> {
         let earlier = self.entries[self.quiet..].iter().take_while(move |entry| entry.id.as_timestamp() < at);
         earlier.filter(move |entry| blocks(entry, id, at, deps))
     }
 
-    /// Whether every one of `deps` was heard of here, or is `settled` long since.
-    pub fn knows_all(&self, deps: &DepSet, settled: Hlc) -> bool {
-        deps.iter().all(|dep| dep.id.hlc() < settled || self.index_of(dep.id).is_ok())
+    /// Whether each of `deps` has an entry or is below the GC watermark `gc_before`.
+    pub fn knows_all(&self, deps: &DepSet, gc_before: Hlc) -> bool {
+        deps.iter().all(|dep| dep.id.hlc() < gc_before || self.index_of(dep.id).is_ok())
     }
 
-    /// The undecided conflicts that hold `id` back.
+    /// The undecided transactions that block `id`.
     pub fn undecided_before(&self, id: TxnId, at: Timestamp, deps: &DepSet) -> Vec<TxnId> {
         self.blockers(id, at, deps).filter(|entry| !entry.status.is_decided()).map(|entry| entry.id).collect()
     }
 
-    /// Everything that holds `id` back, decided or not, and how far it has come.
+    /// All transactions that block `id`, with their statuses.
     pub(crate) fn blockers_of(
         &self,
         id: TxnId,
@@ -40,14 +39,14 @@ impl CommandsForKey {
         self.blockers(id, at, deps).map(|entry| (entry.id, entry.status))
     }
 
-    /// `id`, stable to execute at `at`, waits to be woken by [`CommandsForKey::wake`].
+    /// Registers `id`, which executes at `at`, to be returned by [`CommandsForKey::wake`] when it is ready.
     pub fn wait(&mut self, id: TxnId, at: Timestamp) {
         if let Err(place) = self.waiting.binary_search(&(at, id)) {
             self.waiting.insert(place, (at, id));
         }
     }
 
-    /// Takes out of the waiting list whoever may run now, in order of execution time.
+    /// Removes and returns the waiting transactions that are ready, in execution order.
     pub fn wake(&mut self) -> Vec<TxnId> {
         let mut woken = Vec::new();
         let mut place = 0;
@@ -59,7 +58,7 @@ impl CommandsForKey {
                     self.waiting.remove(place);
                     woken.push(id);
                 }
-                // nothing after an unapplied write can run
+                // An unapplied write blocks every later transaction.
                 Some(holds_all) if holds_all || id.kind() == TxnKind::Write => break,
                 Some(_) => place += 1,
             }
@@ -67,13 +66,13 @@ impl CommandsForKey {
         woken
     }
 
-    /// Whether anything waits here.
+    /// Whether any transaction is blocked at this key.
     pub fn has_waiting(&self) -> bool {
         !self.waiting.is_empty()
     }
 }
 
-/// Whether everything that executes later waits for `entry`, named or not.
+/// Whether `entry` is a committed, unapplied write. It blocks all later transactions regardless of their deps.
 fn is_write_to_come(entry: &Entry) -> bool {
     entry.id.kind() == TxnKind::Write && matches!(entry.status, EntryStatus::Committed | EntryStatus::Stable)
 }
@@ -85,7 +84,7 @@ fn blocks(entry: &Entry, id: TxnId, at: Timestamp, deps: &DepSet) -> bool {
     match entry.status {
         EntryStatus::Applied | EntryStatus::Invalidated => false,
         EntryStatus::Committed | EntryStatus::Stable => entry.at < at,
-        // compare with the execution time and not the id: a slow transaction executes after ids above its own
+        // Compare with `at`, not `id`: a slow-path transaction can depend on ids above its own.
         _ => entry.id.as_timestamp() < at && deps.contains(entry.id),
     }
 }

@@ -1,23 +1,21 @@
-//! What this key testifies to the recovery of a transaction: who saw it, and who must be decided before anyone can tell.
-//!
-//! *Source*: [SPEC 5.3, 7.2].
+//! Recovery evidence at one key: which conflicting transactions have the recovered transaction in their deps.
 
 use super::{CommandsForKey, Entry, EntryStatus};
 use protocol::{Timestamp, TxnId};
 
-/// What one conflicting transaction says about the recovered one, over the keys they share here.
+/// The evidence from one conflicting transaction, over the local keys that it shares with the recovered one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Witness {
-    /// How far it has come.
+    /// The status of the conflicting transaction.
     pub(crate) status: EntryStatus,
-    /// Proposed or decided.
+    /// Its proposed or decided execution time.
     pub(crate) at: Timestamp,
-    /// Whether its dependencies say anything about the recovered transaction, and if so, whether they name it at every shared key.
+    /// Whether its deps contain the recovered transaction at every shared key. `None` if its deps are no evidence.
     pub(crate) names: Option<bool>,
 }
 
 impl Witness {
-    /// The same witness met at another shared key.
+    /// Combines the evidence from the same transaction at two keys.
     pub(crate) fn and(self, other: Self) -> Self {
         let names = match (self.names, other.names) {
             (Some(here), Some(there)) => Some(here && there),
@@ -28,19 +26,19 @@ impl Witness {
 }
 
 impl CommandsForKey {
-    /// Every conflicting transaction at this key that must witness `id`, with what it says.
+    /// The evidence from each transaction at this key that must witness `id`.
     ///
-    /// `count_unstable` is a planted bug: UNSTABLE entries order execution and are no testimony.
+    /// `count_unstable` injects a bug: unstable deps order execution but are not evidence.
     pub(crate) fn witnesses(&self, id: TxnId, count_unstable: bool) -> impl Iterator<Item = (TxnId, Witness)> + '_ {
         let others = self
             .entries
             .iter()
             .filter(move |entry| entry.id != id && entry.status != EntryStatus::Transitive && entry.id.witnesses(id));
-        others.map(move |entry| (entry.id, testimony(entry, id, count_unstable)))
+        others.map(move |entry| (entry.id, evidence_of(entry, id, count_unstable)))
     }
 }
 
-fn testimony(entry: &Entry, id: TxnId, count_unstable: bool) -> Witness {
+fn evidence_of(entry: &Entry, id: TxnId, count_unstable: bool) -> Witness {
     let known_before = if entry.status.is_committed() { entry.at } else { entry.id.as_timestamp() };
     let says_nothing = entry.status == EntryStatus::Invalidated || known_before <= id.as_timestamp();
     let deps = entry.deps.as_ref().filter(|_| !says_nothing);

@@ -1,23 +1,21 @@
-//! Proposals: an execution time with dependencies, or an invalidation, at a ballot.
-//!
-//! *Source*: [SPEC 2.4 "Accept", "NotAccept"].
+//! Handles Accept, which proposes an execution time and deps, and NotAccept, which proposes invalidation.
 
-use super::{Asked, CommandStore, Turn};
+use super::{CommandStore, ReplyTo, Turn};
 use protocol::message::{Accept, AcceptKind, AcceptOutcome, AcceptReply, NotAccept, ReplyVerb};
 use protocol::{Ballot, Command, CommandDiff, Deps, DepsKnown, Hooks, Scope, Status};
 
 impl<H: Hooks> CommandStore<H> {
-    pub(super) fn on_accept(&mut self, turn: &mut Turn<'_>, asked: Asked, scope: Scope, accept: Accept) {
-        let (id, ballot) = (asked.txn_id, accept.ballot);
+    pub(super) fn on_accept(&mut self, turn: &mut Turn<'_>, reply_to: ReplyTo, scope: Scope, accept: Accept) {
+        let (id, ballot) = (reply_to.txn_id, accept.ballot);
         let command = self.record(id);
         if let Some(refusal) = refusal(&command, ballot, Status::PreCommitted) {
-            return self.answer(turn, asked, refusal, true);
+            return self.answer(turn, reply_to, refusal, true);
         }
         let is_other_decision = command.status() == Status::PreCommitted
             && (command.promised() == ballot && command.accepted() == ballot
                 || command.execute_at() != Some(accept.execute_at));
         if is_other_decision {
-            return self.answer(turn, asked, rejected_ballot(&command), true);
+            return self.answer(turn, reply_to, rejected_ballot(&command), true);
         }
         let (status, known) = match accept.kind {
             AcceptKind::Medium => (Status::AcceptedMedium, DepsKnown::ProposedFixed),
@@ -33,21 +31,27 @@ impl<H: Hooks> CommandStore<H> {
             ..CommandDiff::default()
         };
         self.update(turn, id, &scope, diff);
-        // an Accept over some keys only asks about those
+        // An Accept for a subset of the keys gets deps only for that subset.
         let asked_keys: Vec<_> = proposed.sets().iter().map(|(key, _)| key.clone()).collect();
         let deps = if id.kind().is_sync_point() {
             Deps::NONE
         } else {
             self.conflicts(id, &asked_keys, accept.execute_at).0.without(&proposed)
         };
-        self.answer(turn, asked, success(deps), false);
+        self.answer(turn, reply_to, success(deps), false);
     }
 
-    pub(super) fn on_not_accept(&mut self, turn: &mut Turn<'_>, asked: Asked, scope: Scope, not_accept: NotAccept) {
-        let (id, ballot) = (asked.txn_id, not_accept.ballot);
+    pub(super) fn on_not_accept(
+        &mut self,
+        turn: &mut Turn<'_>,
+        reply_to: ReplyTo,
+        scope: Scope,
+        not_accept: NotAccept,
+    ) {
+        let (id, ballot) = (reply_to.txn_id, not_accept.ballot);
         let command = self.record(id);
         if let Some(refusal) = refusal(&command, ballot, Status::AcceptedSlow) {
-            return self.answer(turn, asked, refusal, true);
+            return self.answer(turn, reply_to, refusal, true);
         }
         let diff = CommandDiff {
             status: Some(Status::AcceptedInvalidate),
@@ -57,11 +61,11 @@ impl<H: Hooks> CommandStore<H> {
             ..CommandDiff::default()
         };
         self.update(turn, id, &scope, diff);
-        self.answer(turn, asked, success(Deps::NONE), false);
+        self.answer(turn, reply_to, success(Deps::NONE), false);
     }
 }
 
-/// The refusal of a proposal at `ballot`, if the record is decided beyond `last_open` or has promised a higher one.
+/// Returns a refusal if the command's status is beyond `last_open` or it has promised a ballot above `ballot`.
 fn refusal(command: &Command, ballot: Ballot, last_open: Status) -> Option<ReplyVerb> {
     if command.status() > last_open {
         return Some(ReplyVerb::AcceptReply(AcceptReply {

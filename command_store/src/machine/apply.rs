@@ -1,31 +1,29 @@
-//! Outcomes: stored at once, applied when everything before them has been.
-//!
-//! *Source*: [SPEC 2.4 "Apply", 12.1].
+//! Handles Apply and InformDurable. An outcome is stored immediately, and applied once its deps are.
 
-use super::{Asked, CommandStore, Turn};
+use super::{CommandStore, ReplyTo, Turn};
 use protocol::message::{Apply, ApplyOutcome, ApplyReply, InformDurable, ReplyVerb};
 use protocol::{CommandDiff, DepsKnown, Durability, Hooks, Scope, Status, TxnId};
 
 impl<H: Hooks> CommandStore<H> {
-    pub(super) fn on_apply(&mut self, turn: &mut Turn<'_>, asked: Asked, scope: Scope, apply: Apply) {
-        let race = self.known(asked.txn_id).promised() > apply.ballot;
-        let taken = self.take_apply(turn, asked.txn_id, &scope, apply);
+    pub(super) fn on_apply(&mut self, turn: &mut Turn<'_>, reply_to: ReplyTo, scope: Scope, apply: Apply) {
+        let race = self.known(reply_to.txn_id).promised() > apply.ballot;
+        let taken = self.take_apply(turn, reply_to.txn_id, &scope, apply);
         let Some(outcome) = taken else { return };
         let is_repeated = outcome != ApplyOutcome::Stored;
-        let outcome = match (outcome, self.is_applied(asked.txn_id)) {
-            // it may have been applied in the same breath
+        let outcome = match (outcome, self.is_applied(reply_to.txn_id)) {
+            // Storing the outcome may also have applied it.
             (ApplyOutcome::Stored, true) => ApplyOutcome::Applied,
             (ApplyOutcome::AlreadyDone, false) => ApplyOutcome::Stored,
             (other, _) => other,
         };
-        self.answer(turn, asked, ReplyVerb::ApplyReply(ApplyReply { outcome, race }), is_repeated);
+        self.answer(turn, reply_to, ReplyVerb::ApplyReply(ApplyReply { outcome, race }), is_repeated);
     }
 
     fn is_applied(&self, id: TxnId) -> bool {
         self.commands.get(&id).is_none_or(|tracked| tracked.command.status() >= Status::Applied)
     }
 
-    /// Takes the outcome in; `None` if it contradicts what is decided here.
+    /// Stores the outcome, and applies it if it is not blocked. Returns `None` if it contradicts the local decision.
     pub(super) fn take_apply(
         &mut self,
         turn: &mut Turn<'_>,
@@ -44,7 +42,7 @@ impl<H: Hooks> CommandStore<H> {
         let deps = if is_stable {
             command.deps().clone()
         } else {
-            self.keep_testimony(command, id, apply.execute_at, apply.deps.slice(|key| self.owns(key)))
+            self.preserve_evidence(command, id, apply.execute_at, apply.deps.slice(|key| self.owns(key)))
         };
         if self.lacks(command, apply.txn.is_some(), &deps, scope) {
             return Some(ApplyOutcome::Insufficient);
@@ -59,7 +57,7 @@ impl<H: Hooks> CommandStore<H> {
             ..CommandDiff::default()
         };
         if is_free {
-            // stored and applied in one step: one delta instead of two
+            // Storing and applying in one step saves a journal record.
             self.write_rows(turn, apply.execute_at, diff.outcome.as_ref());
             self.refuse_readers(turn, id);
             self.update(turn, id, scope, diff);
@@ -77,7 +75,7 @@ impl<H: Hooks> CommandStore<H> {
         }
     }
 
-    /// The outcome of `id` is stored at enough replicas, as far as the sender knows.
+    /// Raises the recorded durability of `id`, if it is committed locally.
     pub(super) fn learn_durable(&mut self, turn: &mut Turn<'_>, id: TxnId, durability: Durability) {
         let Some(tracked) = self.commands.get(&id) else { return };
         let Some(scope) = tracked.command.scope().cloned() else { return };

@@ -1,21 +1,19 @@
-//! Telling what is known, and taking in what others know.
-//!
-//! *Source*: [SPEC 11.2, 11.3].
+//! Handles CheckStatus, and adopts decisions learned from other replicas.
 
-use super::{Asked, CommandStore, StoreInput, Turn};
+use super::{CommandStore, ReplyTo, StoreInput, Turn};
 use protocol::message::{CheckStatusReply, ReplyVerb, SliceReport};
 use protocol::{Command, Hooks, Learned, Participants, Propagate, Scope};
 
 impl<H: Hooks> CommandStore<H> {
-    pub(super) fn on_check_status(&mut self, turn: &mut Turn<'_>, asked: Asked, scope: &Scope) {
-        if asked.from < self.config.node {
-            // of all who might look after it the lowest does, as in the coordinator's answer to this question
-            self.progress.leave_to_other(asked.txn_id, turn.now.mono);
+    pub(super) fn on_check_status(&mut self, turn: &mut Turn<'_>, reply_to: ReplyTo, scope: &Scope) {
+        if reply_to.from < self.config.node {
+            // When several nodes check a transaction, the lowest node id proceeds. The coordinator uses the same rule.
+            self.progress.leave_to_other(reply_to.txn_id, turn.now.mono);
         }
-        let command = self.record(asked.txn_id);
-        if scope.is_nowhere() && command == Command::default() && self.bounds.is_settled_somewhere(asked.txn_id) {
-            // the log may have given it up
-            return self.answer_truncated(turn, asked, Participants::of_keys(Vec::new()));
+        let command = self.record(reply_to.txn_id);
+        if scope.is_nowhere() && command == Command::default() && self.watermarks.is_below_any_gc(reply_to.txn_id) {
+            // Compaction may have deleted the transaction's records.
+            return self.report_truncated(turn, reply_to, Participants::of_keys(Vec::new()));
         }
         let slice = SliceReport {
             keys: Participants::of_keys(self.own_keys(scope.keys()).into_vec()),
@@ -31,10 +29,11 @@ impl<H: Hooks> CommandStore<H> {
             outcome: command.outcome().cloned(),
         };
         let reply = CheckStatusReply { is_coordinating: false, slices: vec![slice] };
-        self.answer(turn, asked, ReplyVerb::CheckStatusReply(reply), true);
+        self.answer(turn, reply_to, ReplyVerb::CheckStatusReply(reply), true);
     }
 
-    /// Decided facts from other replicas; adopting them erases no testimony given here.
+    /// Adopts a decision learned from other replicas, preserving the local recovery evidence. Also receives catch-up
+    /// notices.
     pub(super) fn on_propagate(&mut self, turn: &mut Turn<'_>, propagate: Propagate) {
         if let Learned::Behind(behind) = propagate.learned {
             return self.lag.renew(behind, turn.now.mono);
@@ -43,7 +42,7 @@ impl<H: Hooks> CommandStore<H> {
         if self.own_keys(propagate.scope.keys()).is_empty() {
             return;
         }
-        if self.is_forgotten(id, &propagate.scope) {
+        if self.is_truncated(id, &propagate.scope) {
             return;
         }
         if self.must_load(id, &propagate.scope) {
@@ -54,7 +53,7 @@ impl<H: Hooks> CommandStore<H> {
             Learned::Behind(_) => {}
             Learned::Invalidated => self.on_commit_invalidate(turn, id, &scope),
             Learned::Stable(stable) => {
-                // refusals need no answer: whoever lacks something asks again
+                // If the information is insufficient, the progress log asks again.
                 let _ = self.take_stable(turn, id, &scope, stable);
             }
             Learned::Applied(apply) => {

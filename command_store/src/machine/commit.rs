@@ -1,19 +1,17 @@
-//! Decisions: Commit stores them, Stable makes their dependencies final.
-//!
-//! *Source*: [SPEC 2.4 "Commit slow", "Stable"].
+//! Handles Commit, which stores a decision, and Stable, which makes its deps final.
 
-use super::{Asked, CommandStore, Reader, Turn};
+use super::{CommandStore, Reader, ReplyTo, Turn};
 use protocol::message::{Commit, CommitOutcome, CommitReply, ReplyVerb, Stable, StableKind, StableReply};
 use protocol::{Ballot, Command, CommandDiff, Deps, DepsKnown, Hooks, Key, Mutant, Scope, Status, Timestamp, TxnId};
 
 impl<H: Hooks> CommandStore<H> {
-    pub(super) fn on_commit(&mut self, turn: &mut Turn<'_>, asked: Asked, scope: Scope, commit: Commit) {
-        let command = self.record(asked.txn_id);
+    pub(super) fn on_commit(&mut self, turn: &mut Turn<'_>, reply_to: ReplyTo, scope: Scope, commit: Commit) {
+        let command = self.record(reply_to.txn_id);
         let promised = command.promised();
         let reply = |outcome| ReplyVerb::CommitReply(CommitReply { outcome, promised });
-        match self.take_commit(turn, asked.txn_id, &scope, &command, commit) {
-            Ok(()) => self.answer(turn, asked, reply(CommitOutcome::Ok), false),
-            Err(outcome) => self.answer(turn, asked, reply(outcome), true),
+        match self.take_commit(turn, reply_to.txn_id, &scope, &command, commit) {
+            Ok(()) => self.answer(turn, reply_to, reply(CommitOutcome::Ok), false),
+            Err(outcome) => self.answer(turn, reply_to, reply(outcome), true),
         }
     }
 
@@ -51,19 +49,19 @@ impl<H: Hooks> CommandStore<H> {
         Ok(())
     }
 
-    pub(super) fn on_stable(&mut self, turn: &mut Turn<'_>, asked: Asked, scope: Scope, stable: Stable) {
-        let (id, promised) = (asked.txn_id, self.known(asked.txn_id).promised());
+    pub(super) fn on_stable(&mut self, turn: &mut Turn<'_>, reply_to: ReplyTo, scope: Scope, stable: Stable) {
+        let (id, promised) = (reply_to.txn_id, self.known(reply_to.txn_id).promised());
         let reads = stable.readers.contains(self.config.node);
         let outcome = self.take_stable(turn, id, &scope, stable);
         let is_taken = matches!(outcome, Ok(()) | Err(CommitOutcome::AlreadyDone));
         if reads && is_taken {
-            // the data is the answer; a reader that has to wait says nothing
-            let reader = Reader { from: asked.from, ticket: asked.ticket, ballot: asked.ballot };
+            // The read result serves as the reply, so nothing is sent while the read is blocked.
+            let reader = Reader { from: reply_to.from, ticket: reply_to.ticket, ballot: reply_to.ballot };
             return self.add_reader(turn, id, reader);
         }
         let is_repeated = outcome.is_err();
         let outcome = outcome.err().unwrap_or(CommitOutcome::Ok);
-        self.answer(turn, asked, ReplyVerb::StableReply(StableReply { outcome, promised }), is_repeated);
+        self.answer(turn, reply_to, ReplyVerb::StableReply(StableReply { outcome, promised }), is_repeated);
     }
 
     pub(super) fn take_stable(
@@ -97,7 +95,7 @@ impl<H: Hooks> CommandStore<H> {
             return Err(CommitOutcome::AlreadyDone);
         }
         let is_slow = stable.kind == StableKind::Slow;
-        // dependencies stored at another ballot, or only proposed, are never promoted
+        // Deps that were only proposed, or were committed at another ballot, must not become stable.
         if is_slow && !(command.status() == Status::Committed && command.accepted() == stable.ballot) {
             return Err(CommitOutcome::Insufficient);
         }
@@ -109,23 +107,27 @@ impl<H: Hooks> CommandStore<H> {
             status: Some(Status::Stable),
             txn: stable.txn.filter(|_| command.txn().is_none()),
             execute_at: Some(stable.execute_at),
-            deps: Some((DepsKnown::Known, self.keep_testimony(command, id, stable.execute_at, deps))),
+            deps: Some((DepsKnown::Known, self.preserve_evidence(command, id, stable.execute_at, deps))),
             ..CommandDiff::default()
         })
     }
 
-    /// Whether what is decided here is something else: two decisions for one transaction.
+    /// Whether committing at `at` contradicts the local decision. If so, the node is stopped.
     pub(super) fn contradicts(&self, turn: &mut Turn<'_>, id: TxnId, command: &Command, at: Timestamp) -> bool {
         let is_other = command.status().is_decided() && command.execute_at() != Some(at);
         if is_other || command.status() == Status::Invalidated {
-            let what = format!("told to commit at {at}, but is {:?} at {:?}", command.status(), command.execute_at());
+            let what = format!(
+                "received a commit at {at}, but the local state is {:?} at {:?}",
+                command.status(),
+                command.execute_at()
+            );
             self.violation(turn, id, &what);
             return true;
         }
         false
     }
 
-    /// Whether the definition, the full route or the dependencies of the own slice are missing.
+    /// Whether the body, the full route or the deps of any local key are missing.
     pub(super) fn lacks(&self, command: &Command, brings_txn: bool, deps: &Deps, scope: &Scope) -> bool {
         let is_undefined = command.txn().is_none() && !brings_txn;
         let is_partial = command.route().is_none() && scope.route().is_none();
@@ -133,13 +135,13 @@ impl<H: Hooks> CommandStore<H> {
         is_undefined || is_partial || !deps.covers(scope.keys().iter().filter(owned))
     }
 
-    /// Final dependencies as a replica may store them that accepted the proposal of a recovery: an id below its own that the proposal
-    /// does not name orders the execution and is no testimony.
+    /// Adjusts stable deps at a replica that accepted a recovery's proposal. Each lower id that the proposal lacked is
+    /// marked unstable, so that it orders execution but is not recovery evidence.
     ///
-    /// A fast path and a recovery of the same transaction may decide on different sets. A recovery of `Y < id` has to find at a
-    /// replica of the proposal's quorum that `id` was decided without `Y`, whichever set arrives there later. *Source*: [SPEC 2.4
-    /// "Stable"], `intersectStable`.
-    pub(super) fn keep_testimony(&self, command: &Command, id: TxnId, at: Timestamp, deps: Deps) -> Deps {
+    /// The fast path and a recovery of the same transaction may decide different deps. A recovery of `Y < id` must
+    /// still find, at a replica of the proposal's quorum, that `id` was decided without `Y`, whichever set arrives
+    /// later.
+    pub(super) fn preserve_evidence(&self, command: &Command, id: TxnId, at: Timestamp, deps: Deps) -> Deps {
         let has_recovered_proposal = command.accepted() != Ballot::ZERO && command.deps_known() >= DepsKnown::Proposed;
         if !has_recovered_proposal || at != id.as_timestamp() || self.hooks.mutant(Mutant::StableForgetsProposal) {
             return deps;

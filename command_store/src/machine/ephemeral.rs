@@ -1,43 +1,44 @@
-//! Reads that leave no record: which writes they come after, and their data once all of those are applied.
+//! Serves ephemeral reads: reports their deps, and returns their data once those deps are applied.
 //!
-//! Nobody depends on such a read and nobody recovers it; whoever asks in vain asks again. *Source*: [SPEC 9].
+//! An ephemeral read is not journaled, has no dependents and is never recovered. Its coordinator resends unanswered
+//! requests.
 
-use super::{Asked, CommandStore, Turn};
+use super::{CommandStore, ReplyTo, Turn};
 use protocol::message::{EphemeralReadDeps, GetEphemeralReadDeps, ReadEphemeral, ReadOk, ReadSuperseded, ReplyVerb};
 use protocol::{Bytes, Deps, Effect, Hooks, Key, Micros, Mutant, Participants, Scope, Timestamp, Txn, TxnId};
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
 
-/// Reads held here; beyond it the oldest are let go without an answer, as if the question had been lost.
+/// Maximum pending reads. Beyond it the oldest is dropped, like a lost message.
 const READS_MAX: usize = 4096;
 
-/// Nobody waits for a read that is so much older than the youngest.
+/// A pending read is dropped when one that is this much newer arrives. Its client has timed out by then.
 const AGE_MAX: Micros = Micros::from_secs(30);
 
-/// One of them.
+/// A pending ephemeral read.
 struct EphemeralRead {
-    asked: Asked,
+    reply_to: ReplyTo,
     txn: Txn,
     keys: SmallVec<[Key; 2]>,
-    /// Told beside the data, in the first round.
+    /// The deps to return with the data. Set only in the first round.
     deps: Option<Deps>,
-    /// Not applied here yet.
+    /// The deps that are not yet applied locally.
     waits_for: SmallVec<[TxnId; 4]>,
 }
 
-/// All that are held here.
+/// The pending ephemeral reads of one store.
 #[derive(Default)]
 pub(super) struct EphemeralReads {
-    /// Ids rise with time, so the oldest is the first.
+    /// Ordered by id, so the oldest read is first.
     reads: BTreeMap<TxnId, Box<EphemeralRead>>,
-    /// Who waits for a transaction.
+    /// The reads that each transaction blocks.
     waiting: BTreeMap<TxnId, SmallVec<[TxnId; 2]>>,
 }
 
 impl EphemeralReads {
-    /// In place of what was asked before under the same id.
+    /// Adds a read, replacing any earlier request with the same id.
     fn put(&mut self, read: Box<EphemeralRead>) {
-        let id = read.asked.txn_id;
+        let id = read.reply_to.txn_id;
         let waits_for = read.waits_for.clone();
         if let Some(earlier) = self.reads.insert(id, read) {
             self.stop_waiting(id, &earlier);
@@ -70,7 +71,7 @@ impl EphemeralReads {
         }
     }
 
-    /// `id` is done: the reads that wait for nothing else any more, with their keys.
+    /// Returns the reads, with their keys, whose last blocker was `id`.
     fn release(&mut self, id: TxnId) -> Vec<(TxnId, SmallVec<[Key; 2]>)> {
         let mut free = Vec::new();
         for waiting in self.waiting.remove(&id).unwrap_or_default() {
@@ -88,26 +89,32 @@ impl<H: Hooks> CommandStore<H> {
     pub(super) fn on_get_ephemeral_read_deps(
         &mut self,
         turn: &mut Turn<'_>,
-        asked: Asked,
+        reply_to: ReplyTo,
         scope: &Scope,
         get: GetEphemeralReadDeps,
     ) {
         let keys = self.own_keys(scope.keys());
-        let (deps, backlog) = self.conflicts(asked.txn_id, &keys, Timestamp::MAX);
+        let (deps, backlog) = self.conflicts(reply_to.txn_id, &keys, Timestamp::MAX);
         let can_read = get.reader == self.config.node
             && backlog.is_none()
-            && !self.bounds.is_unreadable(asked.txn_id.as_timestamp(), &keys);
+            && !self.watermarks.is_unreadable(reply_to.txn_id.as_timestamp(), &keys);
         if can_read {
-            let read = EphemeralRead { asked, txn: get.txn, keys, deps: Some(deps), waits_for: SmallVec::new() };
+            let read = EphemeralRead { reply_to, txn: get.txn, keys, deps: Some(deps), waits_for: SmallVec::new() };
             return self.read_ephemeral(turn, read);
         }
-        self.answer(turn, asked, ReplyVerb::EphemeralReadDeps(EphemeralReadDeps { deps, data: None }), false);
+        self.answer(turn, reply_to, ReplyVerb::EphemeralReadDeps(EphemeralReadDeps { deps, data: None }), false);
     }
 
-    pub(super) fn on_read_ephemeral(&mut self, turn: &mut Turn<'_>, asked: Asked, scope: &Scope, read: ReadEphemeral) {
+    pub(super) fn on_read_ephemeral(
+        &mut self,
+        turn: &mut Turn<'_>,
+        reply_to: ReplyTo,
+        scope: &Scope,
+        read: ReadEphemeral,
+    ) {
         let keys = self.own_keys(scope.keys());
-        if self.bounds.is_unreadable(asked.txn_id.as_timestamp(), &keys) {
-            return self.answer(turn, asked, ReplyVerb::ReadSuperseded(ReadSuperseded {}), false);
+        if self.watermarks.is_unreadable(reply_to.txn_id.as_timestamp(), &keys) {
+            return self.answer(turn, reply_to, ReplyVerb::ReadSuperseded(ReadSuperseded {}), false);
         }
         let mut waits_for = SmallVec::new();
         let is_careless = self.hooks.mutant(Mutant::EphemeralReadSkipsWait);
@@ -120,33 +127,33 @@ impl<H: Hooks> CommandStore<H> {
         waits_for.dedup();
         for key in &keys {
             for awaited in &waits_for {
-                self.heed(*awaited, key, turn.now.mono);
+                self.watch_read_blocker(*awaited, key, turn.now.mono);
             }
         }
-        self.read_ephemeral(turn, EphemeralRead { asked, txn: read.txn, keys, deps: None, waits_for });
+        self.read_ephemeral(turn, EphemeralRead { reply_to, txn: read.txn, keys, deps: None, waits_for });
     }
 
-    /// Whether `id` is applied at `key`, or never will be.
+    /// Whether `id` is applied, invalidated or garbage-collected at `key`.
     fn is_done_at(&self, id: TxnId, key: &Key) -> bool {
         let entry = self.keys.get(key).and_then(|cfk| cfk.get(id));
-        entry.map_or_else(|| self.bounds.is_settled(id, key), |entry| entry.status.is_done())
+        entry.map_or_else(|| self.watermarks.is_below_gc(id, key), |entry| entry.status.is_done())
     }
 
-    /// Somebody waits for `id` at `key`: it is looked after, whether it was heard of or not.
-    fn heed(&mut self, id: TxnId, key: &Key, now: Micros) {
-        if !self.hear_of(id, key, now) {
+    /// Ensures that the progress log watches `id`, which blocks a read at `key`.
+    fn watch_read_blocker(&mut self, id: TxnId, key: &Key, now: Micros) {
+        if !self.track_unknown(id, key, now) {
             self.progress.watch_blocker(id, &Scope::Part(Participants::of_keys(vec![key.clone()])), now);
         }
     }
 
     fn read_ephemeral(&mut self, turn: &mut Turn<'_>, read: EphemeralRead) {
         if read.waits_for.is_empty() {
-            turn.out.push(Effect::ReadRows { txn_id: read.asked.txn_id, keys: read.keys.to_vec() });
+            turn.out.push(Effect::ReadRows { txn_id: read.reply_to.txn_id, keys: read.keys.to_vec() });
         }
         self.ephemeral_reads.put(Box::new(read));
     }
 
-    /// `id` is applied, or never will be: reads that waited for it may go on.
+    /// Resumes the reads that waited for `id`, which is now applied or invalidated.
     pub(super) fn release_ephemeral_reads(&mut self, turn: &mut Turn<'_>, id: TxnId) {
         for (txn_id, keys) in self.ephemeral_reads.release(id) {
             turn.out.push(Effect::ReadRows { txn_id, keys: keys.into_vec() });
@@ -154,7 +161,7 @@ impl<H: Hooks> CommandStore<H> {
     }
 
     pub(super) fn on_ephemeral_rows(&mut self, turn: &mut Turn<'_>, id: TxnId, rows: Vec<(Key, Option<Bytes>)>) {
-        // gone if it was asked twice, and answered
+        // A duplicate request may already have been answered.
         let Some(read) = self.ephemeral_reads.take(id) else { return };
         if !turn.out.require_format(&*self.semantics, &read.txn) {
             return;
@@ -168,6 +175,6 @@ impl<H: Hooks> CommandStore<H> {
             Some(deps) => ReplyVerb::EphemeralReadDeps(EphemeralReadDeps { deps, data: Some(found.data) }),
             None => ReplyVerb::ReadOk(found),
         };
-        self.answer(turn, read.asked, verb, false);
+        self.answer(turn, read.reply_to, verb, false);
     }
 }

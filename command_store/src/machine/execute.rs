@@ -1,6 +1,4 @@
-//! Execution in order: a transaction is read and applied here once every conflict before it is done.
-//!
-//! *Source*: [SPEC 6].
+//! Ordered execution: a transaction is read and applied only after every earlier conflict is applied or invalidated.
 
 use super::{CommandStore, Reader, Turn};
 use protocol::message::{ReadOk, ReadSuperseded, Reply, ReplyVerb};
@@ -12,7 +10,8 @@ use smallvec::SmallVec;
 use std::sync::Arc;
 
 impl<H: Hooks> CommandStore<H> {
-    /// Computes what `id`, whose dependencies are final now, waits for at its own keys.
+    /// Determines the local keys at which the stable transaction `id` is blocked, and queues it to run if there are
+    /// none.
     pub(super) fn schedule(&mut self, now: Micros, id: TxnId) {
         let own = self.keys_of(id);
         let Some(tracked) = self.commands.get_mut(&id) else { return };
@@ -38,7 +37,7 @@ impl<H: Hooks> CommandStore<H> {
         tracked.waiting_on = waiting_on;
     }
 
-    /// Runs what may run, at most `most` of them.
+    /// Runs up to `most` unblocked transactions.
     pub(super) fn run(&mut self, turn: &mut Turn<'_>, most: usize) {
         for _ in 0..most {
             let Some(id) = self.runnable.pop_front() else { return };
@@ -46,21 +45,21 @@ impl<H: Hooks> CommandStore<H> {
         }
     }
 
-    /// Runs `id` at once if nothing holds it back, so that the answer to its Apply can say so.
+    /// Runs `id` immediately if it is unblocked, so that the Apply reply can report it as applied.
     pub(super) fn run_now(&mut self, turn: &mut Turn<'_>, id: TxnId) {
         if self.is_free(id) {
             self.run_one(turn, id);
         }
     }
 
-    /// Whether `id`, whose outcome has come, has nothing to wait for once its dependencies are `deps`.
+    /// Whether `id` can be applied immediately, given its execution time and deps.
     pub(super) fn is_free_with(&self, id: TxnId, at: Timestamp, deps: &Deps) -> bool {
         if let Some(tracked) = self.commands.get(&id).filter(|tracked| tracked.is_scheduled) {
             return tracked.waiting_on.is_empty();
         }
         let is_ready = |(key, set): &(Key, DepSet)| match self.keys.get(key) {
-            Some(cfk) => cfk.knows_all(set, self.bounds.settled_at(key)) && cfk.is_ready(id, at, set),
-            None => set.iter().all(|dep| self.bounds.is_settled(dep.id, key)),
+            Some(cfk) => cfk.knows_all(set, self.watermarks.gc_before_at(key)) && cfk.is_ready(id, at, set),
+            None => set.iter().all(|dep| self.watermarks.is_below_gc(dep.id, key)),
         };
         self.hooks.mutant(Mutant::ApplyBeforeDependencies) || deps.sets().iter().all(is_ready)
     }
@@ -89,7 +88,7 @@ impl<H: Hooks> CommandStore<H> {
         self.update(turn, id, &scope, CommandDiff { status: Some(Status::Applied), ..CommandDiff::default() });
     }
 
-    /// Hands the own part of an outcome to the rows.
+    /// Emits the outcome's writes to the keys that this store owns.
     pub(super) fn write_rows(&self, turn: &mut Turn<'_>, at: Timestamp, outcome: Option<&Arc<Outcome>>) {
         let writes: Vec<(Key, Bytes)> = outcome.map_or_else(Vec::new, |outcome| {
             outcome.writes.iter().filter(|(key, _)| self.owns(key)).cloned().collect()
@@ -99,14 +98,14 @@ impl<H: Hooks> CommandStore<H> {
         }
     }
 
-    /// `reader` wants the data of `id`, which is stable here or further.
+    /// Registers a read of `id`, which must be at least stable.
     pub(super) fn add_reader(&mut self, turn: &mut Turn<'_>, id: TxnId, reader: Reader) {
         let Some(tracked) = self.commands.get_mut(&id) else { return };
         tracked.readers.retain(|other| (other.from, other.ballot) != (reader.from, reader.ballot));
         tracked.readers.push(reader);
         let at = tracked.command.execute_at().unwrap_or_default();
         let is_past = tracked.command.status() >= Status::PreApplied;
-        if is_past || self.bounds.is_unreadable(at, &self.keys_of(id)) {
+        if is_past || self.watermarks.is_unreadable(at, &self.keys_of(id)) {
             self.refuse_readers(turn, id);
         } else if self.is_free(id) {
             self.runnable.push_back(id);
@@ -137,7 +136,7 @@ impl<H: Hooks> CommandStore<H> {
             (key, Bytes::from(data))
         };
         let read = ReadOk::of(rows.into_iter().map(read).collect());
-        // a privileged coordinator takes the data as a sign that its own log has the decision
+        // A privileged coordinator treats the data as proof that the decision is durable in its own journal.
         let is_decided_here = id.node() == self.config.node && id.shape().fast_path.is_privileged();
         for reader in std::mem::take(&mut tracked.readers) {
             let verb = ReplyVerb::ReadOk(read.clone());
@@ -150,7 +149,8 @@ impl<H: Hooks> CommandStore<H> {
         }
     }
 
-    /// The state before `id` is about to go, or has gone: its readers must ask elsewhere.
+    /// Redirects the pending readers of `id` to other replicas, because the rows will no longer show the state before
+    /// `id`.
     pub(super) fn refuse_readers(&mut self, turn: &mut Turn<'_>, id: TxnId) {
         let Some(tracked) = self.commands.get_mut(&id) else { return };
         for reader in std::mem::take(&mut tracked.readers) {

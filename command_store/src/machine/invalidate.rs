@@ -1,8 +1,6 @@
-//! Deciding that a transaction never executes.
-//!
-//! *Source*: [SPEC 2.4 "CommitInvalidate", "BeginInvalidation"].
+//! Handles BeginInvalidation and CommitInvalidate, which decide that a transaction never executes.
 
-use super::{Asked, CommandStore, Turn};
+use super::{CommandStore, ReplyTo, Turn};
 use protocol::message::{BeginInvalidation, InvalidateReply, ReplyVerb};
 use protocol::{CommandDiff, Hooks, Scope, Status, TxnId};
 
@@ -10,14 +8,14 @@ impl<H: Hooks> CommandStore<H> {
     pub(super) fn on_commit_invalidate(&mut self, turn: &mut Turn<'_>, id: TxnId, scope: &Scope) {
         let command = self.record(id);
         if command.status() == Status::Invalidated {
-            // it may have been invalidated before all its keys were known
+            // The first invalidation may have covered only some of the keys.
             for key in self.own_keys(scope.keys()) {
                 self.index_at(turn, id, &key);
             }
             return self.progress.done(id);
         }
         if command.status().is_decided() {
-            return self.violation(turn, id, "told to invalidate what is committed here");
+            return self.violation(turn, id, "received an invalidation, but the transaction is committed locally");
         }
         self.update(turn, id, scope, CommandDiff { status: Some(Status::Invalidated), ..CommandDiff::default() });
     }
@@ -25,11 +23,11 @@ impl<H: Hooks> CommandStore<H> {
     pub(super) fn on_begin_invalidation(
         &mut self,
         turn: &mut Turn<'_>,
-        asked: Asked,
+        reply_to: ReplyTo,
         scope: Scope,
         begin: BeginInvalidation,
     ) {
-        let id = asked.txn_id;
+        let id = reply_to.txn_id;
         let command = self.record(id);
         let is_promised = command.status() < Status::Committed && command.promised() <= begin.ballot;
         let reply = ReplyVerb::InvalidateReply(InvalidateReply {
@@ -44,6 +42,6 @@ impl<H: Hooks> CommandStore<H> {
         if is_promised {
             self.update(turn, id, &scope, CommandDiff { promised: Some(begin.ballot), ..CommandDiff::default() });
         }
-        self.answer(turn, asked, reply, !is_promised);
+        self.answer(turn, reply_to, reply, !is_promised);
     }
 }

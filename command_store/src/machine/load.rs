@@ -1,18 +1,18 @@
-//! Commands that are finished are forgotten, and read back from the log when somebody asks for one.
+//! Evicts finished commands from memory, and reloads them from the journal on demand.
 
-use super::replay::{can_be_found, is_done};
-use super::{Asked, CommandStore, StoreInput, Tracked, Turn};
+use super::replay::{is_done, is_reloadable};
+use super::{CommandStore, ReplyTo, StoreInput, Tracked, Turn};
 use crate::cfk::EntryStatus;
 use protocol::{Command, Effect, Hooks, Scope, TxnId, invariant};
 use std::collections::{BTreeMap, VecDeque};
 
-/// Reloaded commands kept in memory before the oldest is forgotten again.
+/// Maximum reloaded commands kept in memory. The oldest is evicted first.
 const RELOADED_MAX: usize = 256;
 
-/// Inputs held for one command that is being loaded; more are dropped, as the network may drop them.
+/// Maximum inputs held for one loading command. Further ones are dropped, like lost messages.
 const HELD_MAX: usize = 64;
 
-/// What is being read back.
+/// The state of pending loads and evictions.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Loading {
     held: BTreeMap<TxnId, Vec<StoreInput>>,
@@ -21,21 +21,22 @@ pub(super) struct Loading {
 }
 
 impl<H: Hooks> CommandStore<H> {
-    /// Lets go of what this input has finished: not before, since its answer may be about the very same command.
-    pub(super) fn forget_finished(&mut self) {
+    /// Evicts the commands that the current input finished. This runs after the handler, whose reply may still need
+    /// them.
+    pub(super) fn evict_finished(&mut self) {
         while let Some(id) = self.loading.finished.pop() {
-            self.forget(id);
+            self.evict_if_idle(id);
         }
     }
 
-    /// `id` needs no place in memory once the input is done with.
+    /// Schedules `id` for eviction after the current input.
     pub(super) fn finish(&mut self, id: TxnId) {
         self.loading.finished.push(id);
     }
 
-    /// Lets a finished command go from memory; its entries at its keys stay.
-    fn forget(&mut self, id: TxnId) {
-        let must_stay = |tracked: &Tracked| !tracked.readers.is_empty() || !can_be_found(&tracked.command);
+    /// Evicts a finished command. Its CommandsForKey entries remain.
+    fn evict_if_idle(&mut self, id: TxnId) {
+        let must_stay = |tracked: &Tracked| !tracked.readers.is_empty() || !is_reloadable(&tracked.command);
         if self.config.evict && !self.commands.get(&id).is_some_and(must_stay) {
             let evicted = self.commands.remove(&id);
             invariant!(
@@ -45,29 +46,29 @@ impl<H: Hooks> CommandStore<H> {
         }
     }
 
-    /// Lets `id` go from memory at once if nothing is left to be done about it; whether it has. For a host short of memory.
+    /// Evicts `id` immediately if it is finished, for a host that is low on memory. Returns whether it was evicted.
     pub fn evict(&mut self, id: TxnId) -> bool {
         let is_idle = |tracked: &Tracked| {
-            is_done(&tracked.command) && tracked.readers.is_empty() && can_be_found(&tracked.command)
+            is_done(&tracked.command) && tracked.readers.is_empty() && is_reloadable(&tracked.command)
         };
         self.commands.get(&id).is_some_and(is_idle) && self.commands.remove(&id).is_some()
     }
 
-    /// Whether `id` is finished here and no longer in memory.
+    /// Whether `id` may have been evicted, so that it must be loaded before a request is served.
     pub(super) fn must_load(&self, id: TxnId, scope: &Scope) -> bool {
         if self.commands.contains_key(&id) {
             return false;
         }
         if scope.is_nowhere() {
-            // without a key only the log can tell whether it was ever heard of
+            // Without a key there is no entry to check, so only the journal can tell whether the id is known.
             return true;
         }
-        // there are entries at own keys only
+        // Only local keys have entries, so no ownership check is needed.
         let entry = |key| self.keys.get(key).and_then(|cfk| cfk.get(id));
         scope.keys().iter().any(|key| entry(key).is_some_and(|e| e.status > EntryStatus::Transitive))
     }
 
-    /// Holds `input` until its command is back.
+    /// Holds `input` until its command has been loaded.
     pub(super) fn load_first(&mut self, turn: &mut Turn<'_>, input: StoreInput) {
         let id = match &input {
             StoreInput::Request { request, .. } => request.txn_id,
@@ -90,28 +91,35 @@ impl<H: Hooks> CommandStore<H> {
         }
     }
 
-    /// How many transactions are being read back to be written anew.
+    /// Number of transactions being loaded so that compaction can copy them forward.
     pub fn rewrites_left(&self) -> usize {
         let held = self.loading.held.values().flatten();
         held.filter(|input| matches!(input, StoreInput::Rewrite { .. })).count()
     }
 
-    /// The log has nothing of it: it was never heard of, or it was settled and given up while it was looked for.
-    fn answer_unheard(&mut self, turn: &mut Turn<'_>, held: Vec<StoreInput>) {
+    /// Serves the held requests after a load found nothing. The transaction is unknown, or was compacted away during
+    /// the load.
+    fn answer_unknown(&mut self, turn: &mut Turn<'_>, held: Vec<StoreInput>) {
         for input in held {
             let StoreInput::Request { from, ticket, request } = input else { continue };
-            if self.is_forgotten(request.txn_id, &request.scope) {
-                let asked = Asked { from, ticket, txn_id: request.txn_id, ballot: request.verb.ballot() };
-                self.answer_forgotten(turn, asked, &request);
+            if self.is_truncated(request.txn_id, &request.scope) {
+                let reply_to = ReplyTo { from, ticket, txn_id: request.txn_id, ballot: request.verb.ballot() };
+                self.answer_truncated(turn, reply_to, &request);
             } else {
                 self.serve(turn, from, ticket, request);
             }
         }
     }
 
-    /// It was settled before it was read, and the log had not given it up yet: whoever asks by the id alone is told what is there. None
-    /// of `held` leads to another reading.
-    fn answer_forgotten_record(&mut self, turn: &mut Turn<'_>, id: TxnId, command: Command, held: Vec<StoreInput>) {
+    /// Serves the held requests for a garbage-collected transaction that the journal still has. Lookups by id get the
+    /// loaded record. No request triggers another load.
+    fn answer_from_truncated_record(
+        &mut self,
+        turn: &mut Turn<'_>,
+        id: TxnId,
+        command: Command,
+        held: Vec<StoreInput>,
+    ) {
         for input in held {
             match input {
                 StoreInput::Request { from, ticket, request } if self.must_load(id, &request.scope) => {
@@ -127,14 +135,14 @@ impl<H: Hooks> CommandStore<H> {
 
     pub(super) fn on_loaded(&mut self, turn: &mut Turn<'_>, id: TxnId, command: Command) {
         let held = self.loading.held.remove(&id).unwrap_or_default();
-        // every record begins with its scope: what is left of one whose beginning was given up says nothing
+        // A command's first delta has its scope. Without it, these deltas are leftovers from a deleted segment.
         if command.scope().is_none() && !self.commands.contains_key(&id) {
-            return self.answer_unheard(turn, held);
+            return self.answer_unknown(turn, held);
         }
-        if command.scope().is_some_and(|scope| self.is_forgotten(id, scope)) {
-            return self.answer_forgotten_record(turn, id, command, held);
+        if command.scope().is_some_and(|scope| self.is_truncated(id, scope)) {
+            return self.answer_from_truncated_record(turn, id, command, held);
         }
-        // one that came to life while the log was asked for it is under way, and must not be let go like a finished one
+        // A command created during the load is active, and must not be queued for eviction.
         let is_reloaded = !self.commands.contains_key(&id);
         self.commands.entry(id).or_insert_with(|| Tracked { command, is_scheduled: true, ..Tracked::default() });
         for input in held {
@@ -145,7 +153,7 @@ impl<H: Hooks> CommandStore<H> {
         }
         let is_full = self.loading.reloaded.len() > RELOADED_MAX;
         if is_full && let Some(oldest) = self.loading.reloaded.pop_front() {
-            self.forget(oldest);
+            self.evict_if_idle(oldest);
         }
     }
 }

@@ -1,7 +1,7 @@
-//! The replica as a pure machine: one command store, the owner of its keys and the unit of atomicity.
+//! The command store state machine. A store owns a set of keys and processes each request for them atomically.
 //!
-//! One file per family of requests; each handler reads the record, asks the transition table of [SPEC 2.4] and ends in
-//! [`CommandStore::update`], the only place where a record changes.
+//! Each module handles one family of requests. A handler checks the command's state and calls [`CommandStore::update`],
+//! the only function that changes a command. See `docs/protocol.md`.
 
 mod accept;
 mod apply;
@@ -13,25 +13,25 @@ mod execute;
 mod invalidate;
 mod list;
 mod load;
-mod look;
 mod orphans;
 mod pre_accept;
 mod progress;
 mod recover;
 mod replay;
 mod rewrite;
+mod snapshot;
 mod sync_point;
 mod update;
 mod wait;
 
 use crate::backlog::BacklogLimits;
-use crate::bounds::Bounds;
 use crate::cfk::{CommandsForKey, EntryStatus};
 use crate::ledger::Ledger;
 use crate::progress_log::{ProgressConfig, ProgressLog};
 use crate::stores::Slices;
-pub use look::{Blocked, StoreLook, Unfinished};
+use crate::watermarks::Watermarks;
 pub use replay::Replay;
+pub use snapshot::{Blocked, StoreLook, Unfinished};
 
 use catch_up::Lag;
 use ephemeral::EphemeralReads;
@@ -49,111 +49,111 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use wait::Waiter;
 
-/// How a store behaves.
+/// The settings of a command store.
 #[derive(Clone, Debug)]
 pub struct StoreConfig {
-    /// The node it belongs to.
+    /// This node's id.
     pub node: NodeId,
-    /// Which of the node's stores it is.
+    /// The store's index within the node.
     pub store: StoreId,
     /// How the node's stores split the ring.
     pub slices: Slices,
-    /// Who replicates what.
+    /// The shards and their replicas.
     pub topology: Arc<Topology>,
-    /// A PreAccept older than this is refused: bounds how long a lost one can linger.
+    /// A PreAccept older than this is rejected, which bounds how late a delayed transaction can start.
     pub pre_accept_timeout: Micros,
     /// A PreAccept from further in the future than this is refused.
     pub max_clock_skew: Micros,
-    /// Leave durably committed transactions out of dependencies where a later write covers them.
+    /// Omits durably committed transactions from deps when a later write covers them.
     pub elide: bool,
-    /// When a vote asks to be spared.
+    /// The limits above which a vote is a soft reject.
     pub backlog: BacklogLimits,
-    /// Forget finished commands; they are loaded from the log when somebody asks.
+    /// Evicts finished commands from memory. They are reloaded from the journal on demand.
     pub evict: bool,
     /// Timers of the progress log.
     pub progress: ProgressConfig,
-    /// Length of the periods in which replicas compare what is over before they forget it; the same at every node.
+    /// Length of the periods over which replicas compare applied transactions. Must be equal on all nodes.
     pub period: Micros,
 }
 
-/// What a store takes in.
+/// An input to a command store.
 #[derive(Clone, Debug)]
 pub enum StoreInput {
-    /// A request of a node, the own one included.
+    /// A request from a coordinator, which may be the local one.
     Request {
-        /// Who asks.
+        /// The requesting node.
         from: NodeId,
-        /// Comes back with the answer.
+        /// Identifies the request to the fan-in.
         ticket: Ticket,
-        /// What is asked.
+        /// The request.
         request: Request,
     },
-    /// Outcomes that are stored at enough replicas.
+    /// Reports outcomes that a quorum of every shard has stored.
     InformDurable(InformDurable),
-    /// The answer to [`Effect::ReadRows`].
+    /// The result of [`Effect::ReadRows`].
     Rows {
-        /// The transaction it was asked for.
+        /// The reading transaction.
         txn_id: TxnId,
-        /// What each partition holds.
+        /// The contents of each partition.
         rows: Vec<(Key, Option<Bytes>)>,
     },
-    /// The answer to [`Effect::ListRows`].
+    /// The result of [`Effect::ListRows`].
     RowsListed {
-        /// Who asked for the keys.
+        /// The requesting node.
         to: NodeId,
-        /// Comes back with the answer.
+        /// Identifies the request to the fan-in.
         ticket: Ticket,
-        /// The question.
+        /// The id of the request.
         txn_id: TxnId,
-        /// What was asked.
+        /// The original request.
         list: ListKeys,
         /// The partitions that hold rows.
         rows: KeysListed,
     },
-    /// The answer to [`Effect::FetchRows`].
+    /// The result of [`Effect::FetchRows`].
     RowsFetched {
-        /// Who asked for the rows.
+        /// The requesting node.
         to: NodeId,
-        /// Comes back with the answer.
+        /// Identifies the request to the fan-in.
         ticket: Ticket,
-        /// The question.
+        /// The id of the request.
         txn_id: TxnId,
-        /// Which shards.
+        /// The requested shards.
         ranges: Vec<Range>,
-        /// The page.
+        /// One page of rows.
         rows: RowsFetched,
     },
-    /// The part of the log that this transaction began in is about to be given up: its whole record is appended again.
+    /// Appends a transaction's full state again, because compaction is about to delete its first records.
     Rewrite {
         /// The transaction.
         txn_id: TxnId,
     },
-    /// The same for the bounds of settled and closed time.
+    /// Appends the watermarks again, before compaction deletes their records.
     RewriteBounds,
-    /// The answer to [`Effect::Load`].
+    /// The result of [`Effect::Load`].
     Loaded {
         /// The transaction.
         txn_id: TxnId,
-        /// The fold of its deltas.
+        /// The command rebuilt from its journal deltas.
         command: Box<Command>,
     },
-    /// Decided facts that the node's coordinator has found elsewhere.
+    /// A decision that the local coordinator learned from other replicas, or a catch-up notice.
     Propagate(Box<Propagate>),
-    /// The link to a peer broke or is new: its process may have ended. Only a hint, and may be missing.
+    /// The link to a peer closed or reopened, so the peer may have crashed. This is only a hint and may be omitted.
     PeerChanged(NodeId),
 }
 
-/// A command in memory, and what waits for it here.
+/// A command in memory, with its execution state.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(crate) struct Tracked {
     command: Command,
-    /// Own keys at which earlier conflicts are not done; meaningful from Stable on.
+    /// The local keys at which the command is blocked. Valid once `is_scheduled` is set.
     waiting_on: SmallVec<[Key; 2]>,
-    /// Its dependencies are final and `waiting_on` has been computed.
+    /// Whether the deps are stable and `waiting_on` has been computed.
     is_scheduled: bool,
-    /// Who wants the data of its keys.
+    /// The coordinators waiting for read data.
     readers: Vec<Reader>,
-    /// The rows have been asked for.
+    /// Whether a row read is in flight.
     rows_asked: bool,
 }
 
@@ -164,34 +164,34 @@ struct Reader {
     ballot: Ballot,
 }
 
-/// A turn's clocks and effects.
+/// The clocks and effect list of one turn.
 pub(crate) struct Turn<'a> {
     now: Now,
     hlc: &'a NodeClock,
     out: &'a mut Effects,
 }
 
-/// A request being answered.
+/// The fields of a request that are needed to address its reply.
 #[derive(Clone, Copy)]
-pub(crate) struct Asked {
+pub(crate) struct ReplyTo {
     from: NodeId,
     ticket: Ticket,
     txn_id: TxnId,
     ballot: Ballot,
 }
 
-/// One command store.
+/// The replica state for one token slice of a node.
 pub struct CommandStore<H> {
     config: StoreConfig,
     semantics: Arc<dyn Semantics>,
     hooks: H,
     commands: FxHashMap<TxnId, Tracked>,
-    /// What is known of a transaction that was never heard of.
-    unheard: Command,
+    /// The empty command that stands in for an unknown transaction.
+    unknown: Command,
     keys: FxHashMap<Key, CommandsForKey>,
-    /// Keys at which a transaction is known only from somebody's dependencies, whatever is known of where it takes part.
-    named: BTreeMap<TxnId, SmallVec<[Key; 2]>>,
-    /// Nothing left to wait for: to be read or applied.
+    /// The keys at which each transaction was first seen as a dependency. They may lie outside its known scope.
+    transitive_keys: BTreeMap<TxnId, SmallVec<[Key; 2]>>,
+    /// Unblocked transactions that are waiting to be read or applied.
     runnable: VecDeque<TxnId>,
     /// RecoverAwait requests, by the transaction they wait for.
     waiters: BTreeMap<TxnId, Vec<Waiter>>,
@@ -199,40 +199,40 @@ pub struct CommandStore<H> {
     progress: ProgressLog,
     loading: Loading,
     lag: Lag,
-    bounds: Bounds,
-    /// The latest time at which anything applied here executed.
+    watermarks: Watermarks,
+    /// The highest execution time applied at this store.
     latest_write: Hlc,
     ledger: Ledger,
-    /// Keys with something on record that is settled.
-    forgettable: VecDeque<Key>,
-    /// Transactions with an id below a settled bound that are still on record, and the keys where they are.
+    /// Keys queued for garbage collection.
+    gc_queue: VecDeque<Key>,
+    /// Transactions with an id below the GC watermark that still have entries, and the keys of those entries.
     lingering: FxHashMap<TxnId, SmallVec<[Key; 1]>>,
     appended: Lsn,
 }
 
-/// Commands run or applied in one turn; the rest goes on in the next.
+/// Maximum commands read or applied after each input. The rest stay queued.
 const RUN_MAX: usize = 64;
 
-/// Keys cleared of settled conflicts in one turn.
-const FORGET_MAX: usize = 256;
+/// Maximum keys garbage-collected in one turn.
+const GC_KEYS_MAX: usize = 256;
 
 impl<H: Hooks> CommandStore<H> {
-    /// An empty store.
+    /// Creates an empty store.
     pub fn new(config: StoreConfig, semantics: Arc<dyn Semantics>, hooks: H) -> Self {
         Self {
             progress: ProgressLog::new(config.progress),
-            bounds: Bounds::new(Arc::clone(&config.topology)),
+            watermarks: Watermarks::new(Arc::clone(&config.topology)),
             latest_write: Hlc(0),
             ledger: Ledger::new(config.period),
-            forgettable: VecDeque::new(),
+            gc_queue: VecDeque::new(),
             lingering: FxHashMap::default(),
             config,
             semantics,
             hooks,
             commands: FxHashMap::default(),
-            unheard: Command::default(),
+            unknown: Command::default(),
             keys: FxHashMap::default(),
-            named: BTreeMap::new(),
+            transitive_keys: BTreeMap::new(),
             runnable: VecDeque::new(),
             waiters: BTreeMap::new(),
             ephemeral_reads: EphemeralReads::default(),
@@ -242,54 +242,54 @@ impl<H: Hooks> CommandStore<H> {
         }
     }
 
-    /// The last batch this store has appended.
+    /// The sequence number of the last batch that this store appended.
     pub fn appended(&self) -> Lsn {
         self.appended
     }
 
-    /// The record of `id`, if it is in memory.
+    /// The command of `id`, if it is in memory.
     pub fn command(&self, id: TxnId) -> Option<&Command> {
         self.commands.get(&id).map(|tracked| &tracked.command)
     }
 
-    /// The conflicts at `key`.
+    /// The index of the transactions at `key`.
     pub fn commands_for_key(&self, key: &Key) -> Option<&CommandsForKey> {
         self.keys.get(key)
     }
 
-    /// How many commands are in memory.
+    /// Number of commands in memory.
     pub fn command_count(&self) -> usize {
         self.commands.len()
     }
 
-    /// How many transactions are on record at some key, counted once a key.
+    /// Total number of CommandsForKey entries.
     pub fn entry_count(&self) -> usize {
         self.keys.values().map(|cfk| cfk.entries().len()).sum()
     }
 
-    /// Everything below this is over at every replica of what this node has.
+    /// The lowest GC watermark of this node's shards.
     pub fn lowest_settled(&self) -> Hlc {
-        self.bounds.lowest_settled(self.config.node)
+        self.watermarks.min_gc_before(self.config.node)
     }
 
-    /// Whether `id` was settled at one of its `keys` and is on record nowhere here.
+    /// Whether `id` is below the GC watermark at one of `keys` and has no command or entry left.
     pub fn has_forgotten(&self, id: TxnId, keys: &[Key]) -> bool {
-        self.is_forgotten(id, &Scope::Part(Participants::of_keys(keys.to_vec())))
+        self.is_truncated(id, &Scope::Part(Participants::of_keys(keys.to_vec())))
     }
 
-    /// How many transactions the progress log watches.
+    /// Number of transactions in the progress log.
     pub fn watched_count(&self) -> usize {
         self.progress.len()
     }
 
-    /// The ids in memory, ascending; for checks.
+    /// The ids of the commands in memory, in ascending order.
     pub fn txn_ids(&self) -> Vec<TxnId> {
         let mut ids: Vec<TxnId> = self.commands.keys().copied().collect();
         ids.sort_unstable();
         ids
     }
 
-    /// Every transaction applied here, in memory or not, ascending; for checks.
+    /// The ids of all applied entries in ascending order, including evicted commands. Used by checkers.
     pub fn applied_ids(&self) -> Vec<TxnId> {
         let entries = self.keys.values().flat_map(|cfk| cfk.entries());
         let mut ids: Vec<TxnId> =
@@ -299,7 +299,7 @@ impl<H: Hooks> CommandStore<H> {
         ids
     }
 
-    /// Whether this store votes for `key`.
+    /// Whether this store replicates `key`.
     pub(crate) fn owns(&self, key: &Key) -> bool {
         self.config.slices.store_of(key.routing) == self.config.store
             && self.config.topology.replicates(self.config.node, key)
@@ -318,12 +318,12 @@ impl<H: Hooks> CommandStore<H> {
             }
             StoreInput::Rows { txn_id, rows } => self.on_rows(turn, txn_id, rows),
             StoreInput::RowsListed { to, ticket, txn_id, list, rows } => {
-                let asked = Asked { from: to, ticket, txn_id, ballot: Ballot::ZERO };
-                self.on_rows_listed(turn, asked, &list, rows);
+                let reply_to = ReplyTo { from: to, ticket, txn_id, ballot: Ballot::ZERO };
+                self.on_rows_listed(turn, reply_to, &list, rows);
             }
             StoreInput::RowsFetched { to, ticket, txn_id, ranges, rows } => {
-                let asked = Asked { from: to, ticket, txn_id, ballot: Ballot::ZERO };
-                self.on_rows_fetched(turn, asked, &ranges, rows);
+                let reply_to = ReplyTo { from: to, ticket, txn_id, ballot: Ballot::ZERO };
+                self.on_rows_fetched(turn, reply_to, &ranges, rows);
             }
             StoreInput::Rewrite { txn_id } => self.on_rewrite(turn, txn_id),
             StoreInput::RewriteBounds => self.on_rewrite_bounds(turn),
@@ -335,72 +335,75 @@ impl<H: Hooks> CommandStore<H> {
 
     fn on_request(&mut self, turn: &mut Turn<'_>, from: NodeId, ticket: Ticket, request: Request) {
         let is_about_one = !matches!(request.verb, Verb::RecoverAwait(_)) && !request.verb.is_about_shards();
-        if is_about_one && self.is_forgotten(request.txn_id, &request.scope) {
-            let asked = Asked { from, ticket, txn_id: request.txn_id, ballot: request.verb.ballot() };
-            return self.answer_forgotten(turn, asked, &request);
+        if is_about_one && self.is_truncated(request.txn_id, &request.scope) {
+            let reply_to = ReplyTo { from, ticket, txn_id: request.txn_id, ballot: request.verb.ballot() };
+            return self.answer_truncated(turn, reply_to, &request);
         }
         if is_about_one && self.must_load(request.txn_id, &request.scope) {
             return self.load_first(turn, StoreInput::Request { from, ticket, request });
         }
         if !self.admit(&request, turn.now.mono) {
-            let asked = Asked { from, ticket, txn_id: request.txn_id, ballot: request.verb.ballot() };
-            return self.refuse(turn, asked, "the replica is catching up");
+            let reply_to = ReplyTo { from, ticket, txn_id: request.txn_id, ballot: request.verb.ballot() };
+            return self.refuse(turn, reply_to, "the replica is catching up");
         }
         self.serve(turn, from, ticket, request);
     }
 
-    /// Answers by what is in memory.
+    /// Dispatches a request whose command is in memory or unknown.
     fn serve(&mut self, turn: &mut Turn<'_>, from: NodeId, ticket: Ticket, request: Request) {
-        let asked = Asked { from, ticket, txn_id: request.txn_id, ballot: request.verb.ballot() };
+        let reply_to = ReplyTo { from, ticket, txn_id: request.txn_id, ballot: request.verb.ballot() };
         let scope = request.scope;
         match request.verb {
-            Verb::PreAccept(pre_accept) => self.on_pre_accept(turn, asked, scope, pre_accept),
-            Verb::Accept(accept) => self.on_accept(turn, asked, scope, accept),
-            Verb::NotAccept(not_accept) => self.on_not_accept(turn, asked, scope, not_accept),
-            Verb::Commit(commit) => self.on_commit(turn, asked, scope, commit),
-            Verb::Stable(stable) => self.on_stable(turn, asked, scope, stable),
-            Verb::Apply(apply) => self.on_apply(turn, asked, scope, apply),
-            Verb::CommitInvalidate(_) => self.on_commit_invalidate(turn, asked.txn_id, &scope),
-            Verb::BeginRecovery(begin) => self.on_begin_recovery(turn, asked, scope, begin),
-            Verb::BeginInvalidation(begin) => self.on_begin_invalidation(turn, asked, scope, begin),
-            Verb::RecoverAwait(wait) => self.on_recover_await(turn, asked, &scope, wait),
-            Verb::CheckStatus(_) => self.on_check_status(turn, asked, &scope),
-            Verb::GetEphemeralReadDeps(get) => self.on_get_ephemeral_read_deps(turn, asked, &scope, get),
-            Verb::ReadEphemeral(read) => self.on_read_ephemeral(turn, asked, &scope, read),
+            Verb::PreAccept(pre_accept) => self.on_pre_accept(turn, reply_to, scope, pre_accept),
+            Verb::Accept(accept) => self.on_accept(turn, reply_to, scope, accept),
+            Verb::NotAccept(not_accept) => self.on_not_accept(turn, reply_to, scope, not_accept),
+            Verb::Commit(commit) => self.on_commit(turn, reply_to, scope, commit),
+            Verb::Stable(stable) => self.on_stable(turn, reply_to, scope, stable),
+            Verb::Apply(apply) => self.on_apply(turn, reply_to, scope, apply),
+            Verb::CommitInvalidate(_) => self.on_commit_invalidate(turn, reply_to.txn_id, &scope),
+            Verb::BeginRecovery(begin) => self.on_begin_recovery(turn, reply_to, scope, begin),
+            Verb::BeginInvalidation(begin) => self.on_begin_invalidation(turn, reply_to, scope, begin),
+            Verb::RecoverAwait(wait) => self.on_recover_await(turn, reply_to, &scope, wait),
+            Verb::CheckStatus(_) => self.on_check_status(turn, reply_to, &scope),
+            Verb::GetEphemeralReadDeps(get) => self.on_get_ephemeral_read_deps(turn, reply_to, &scope, get),
+            Verb::ReadEphemeral(read) => self.on_read_ephemeral(turn, reply_to, &scope, read),
             Verb::ListKeys(list) => {
-                turn.out.push(Effect::ListRows { to: asked.from, ticket, txn_id: asked.txn_id, list });
+                turn.out.push(Effect::ListRows { to: reply_to.from, ticket, txn_id: reply_to.txn_id, list });
             }
             Verb::FetchRows(fetch) => {
-                turn.out.push(Effect::FetchRows { to: asked.from, ticket, txn_id: asked.txn_id, fetch });
+                turn.out.push(Effect::FetchRows { to: reply_to.from, ticket, txn_id: reply_to.txn_id, fetch });
             }
-            Verb::Close(close) => self.on_close(turn, asked, &close),
-            Verb::Settle(settle) => self.on_settle(turn, asked, &settle),
-            Verb::Forget(forget) => self.on_forget(turn, asked.txn_id, &forget),
-            Verb::Recount(recount) => self.on_recount(turn, asked, &recount, scope.keys().first()),
+            Verb::Close(close) => self.on_close(turn, reply_to, &close),
+            Verb::Settle(settle) => self.on_settle(turn, reply_to, &settle),
+            Verb::Forget(forget) => self.on_forget(turn, reply_to.txn_id, &forget),
+            Verb::Recount(recount) => self.on_recount(turn, reply_to, &recount, scope.keys().first()),
             Verb::Missed(missed) => self.on_missed(turn, &missed),
         }
     }
 
-    /// Answers; `is_repeated` tells an answer that made no record of its own.
-    fn answer(&self, turn: &mut Turn<'_>, asked: Asked, verb: ReplyVerb, is_repeated: bool) {
-        let reply = Reply { txn_id: asked.txn_id, ballot: asked.ballot, verb };
+    /// Queues a reply. `is_repeated` marks a reply that appended no record, and matters only to an injected bug.
+    fn answer(&self, turn: &mut Turn<'_>, reply_to: ReplyTo, verb: ReplyVerb, is_repeated: bool) {
+        let reply = Reply { txn_id: reply_to.txn_id, ballot: reply_to.ballot, verb };
         let is_early =
             self.hooks.mutant(Mutant::ReplyBeforeSync) || (is_repeated && self.hooks.mutant(Mutant::ReackBeforeSync));
         if is_early {
             let after = Lsn::default();
-            turn.out.push(Effect::Reply { to: asked.from, ticket: asked.ticket, reply, after });
+            turn.out.push(Effect::Reply { to: reply_to.from, ticket: reply_to.ticket, reply, after });
         } else {
-            turn.out.reply(asked.from, asked.ticket, reply);
+            turn.out.reply(reply_to.from, reply_to.ticket, reply);
         }
     }
 
-    fn refuse(&self, turn: &mut Turn<'_>, asked: Asked, why: &str) {
-        self.answer(turn, asked, ReplyVerb::Unavailable(Unavailable { why: why.to_owned() }), false);
+    fn refuse(&self, turn: &mut Turn<'_>, reply_to: ReplyTo, why: &str) {
+        self.answer(turn, reply_to, ReplyVerb::Unavailable(Unavailable { why: why.to_owned() }), false);
     }
 
-    /// A message contradicts what is decided here: agreement is broken, and going on would spread it.
+    /// Stops the node because a message contradicts a local decision. Continuing could spread the inconsistency.
     fn violation(&self, turn: &mut Turn<'_>, id: TxnId, what: &str) {
-        let why = format!("{} {}: {id}: {what}", self.config.node, self.config.store);
+        let why = format!(
+            "consensus violation at {} {}, transaction {id}: {what}; keep the data directories and report this bug",
+            self.config.node, self.config.store
+        );
         turn.out.push(Effect::Fatal { why });
     }
 }
@@ -413,17 +416,17 @@ impl<H: Hooks> Machine for CommandStore<H> {
         for input in inbox {
             self.take(&mut turn, input);
             self.run(&mut turn, RUN_MAX);
-            self.forget_finished();
+            self.evict_finished();
         }
         self.run(&mut turn, RUN_MAX);
-        self.forget_finished();
-        self.forget_some(FORGET_MAX);
+        self.evict_finished();
+        self.collect_queued_keys(GC_KEYS_MAX);
         self.start_progress_checks(&mut turn);
         self.appended = turn.out.appended();
     }
 
     fn next_wakeup(&self) -> Option<Micros> {
-        let is_idle = self.runnable.is_empty() && self.forgettable.is_empty();
+        let is_idle = self.runnable.is_empty() && self.gc_queue.is_empty();
         if is_idle { self.progress.next_due() } else { Some(Micros(0)) }
     }
 }

@@ -1,29 +1,29 @@
-//! What a node leaves behind when its process ends: others need not wait as long for it as for one that is only slow.
+//! Checks transactions early when their coordinator may have crashed.
 //!
-//! A wrong hint costs a question: whoever chases a transaction first asks whether somebody is at work on it.
+//! A false alarm costs only a status request, because a progress check first asks whether a coordinator is active.
 
 use super::CommandStore;
 use protocol::{Hooks, Micros, NodeId, TxnId};
 
 impl<H: Hooks> CommandStore<H> {
-    /// Looks after what `peer` began or was recovering.
+    /// Brings forward the progress checks of the transactions that `peer` was coordinating or recovering.
     pub(super) fn on_peer_changed(&mut self, now: Micros, peer: NodeId) {
         let orphans: Vec<TxnId> =
-            self.progress.lowest(usize::MAX).into_iter().filter(|id| self.is_in_hands_of(*id, peer)).collect();
+            self.progress.lowest(usize::MAX).into_iter().filter(|id| self.is_coordinated_by(*id, peer)).collect();
         for id in orphans {
-            self.hasten(id, now);
+            self.expedite(id, now);
         }
     }
 
-    fn is_in_hands_of(&self, id: TxnId, peer: NodeId) -> bool {
+    fn is_coordinated_by(&self, id: TxnId, peer: NodeId) -> bool {
         let promised = self.command(id).map(|command| command.promised()).filter(|promised| !promised.is_zero());
         promised.map_or(id.node(), |ballot| ballot.as_timestamp().node()) == peer
     }
 
-    /// Has `id` looked after as soon as it is this replica's turn.
-    pub(super) fn hasten(&mut self, id: TxnId, now: Micros) {
+    /// Schedules the first progress check of `id` after only this replica's stagger delay.
+    pub(super) fn expedite(&mut self, id: TxnId, now: Micros) {
         let scope = self.command(id).and_then(|command| command.scope());
         let index = scope.map_or(0, |scope| self.index_in_home_shard(scope));
-        self.progress.hasten(id, now, index);
+        self.progress.expedite(id, now, index);
     }
 }

@@ -1,28 +1,36 @@
-//! The vote: may this transaction execute at its own id, and what does this replica know that must come first?
-//!
-//! *Source*: [SPEC 2.4 "PreAccept", 2.5, 5.2].
+//! Handles PreAccept: votes on whether a transaction can execute at its id, and computes its deps.
 
-use super::{Asked, CommandStore, Turn};
+use super::{CommandStore, ReplyTo, Turn};
 use protocol::message::{Backlog, PreAccept, PreAcceptNack, PreAcceptOk, ReplyVerb};
 use protocol::{
     Ballot, Command, CommandDiff, Deps, DepsKnown, Effect, FastPathKind, Hooks, Key, Mutant, Note, Scope, Status,
     Timestamp, TxnId, invariant,
 };
 
-/// How a replica votes.
+/// A replica's PreAccept vote.
 pub(super) struct Vote {
-    /// The id itself, or a later time of this node.
+    /// The transaction id for a fast-path vote, otherwise a later time from this node's clock.
     pub(super) witnessed_at: Timestamp,
-    /// It must not start at all.
+    /// Whether the transaction is too old to start.
     pub(super) rejected: bool,
 }
 
 impl<H: Hooks> CommandStore<H> {
-    pub(super) fn on_pre_accept(&mut self, turn: &mut Turn<'_>, asked: Asked, scope: Scope, pre_accept: PreAccept) {
-        let id = asked.txn_id;
+    pub(super) fn on_pre_accept(
+        &mut self,
+        turn: &mut Turn<'_>,
+        reply_to: ReplyTo,
+        scope: Scope,
+        pre_accept: PreAccept,
+    ) {
+        let id = reply_to.txn_id;
         if id.hlc().0 > turn.hlc.read(turn.now).0 + self.config.max_clock_skew.0 {
             turn.out.push(Effect::Note(Note::ClockSkew));
-            return self.refuse(turn, asked, "the transaction's clock is too far ahead of this node's");
+            return self.refuse(
+                turn,
+                reply_to,
+                "the transaction id is too far ahead of the replica's clock; synchronise the clocks",
+            );
         }
         let command = self.known(id);
         let promised = command.promised();
@@ -31,31 +39,31 @@ impl<H: Hooks> CommandStore<H> {
             && command.status() < Status::PreCommitted;
         let nack = ReplyVerb::PreAcceptNack(PreAcceptNack { promised });
         if command.status() == Status::Invalidated || promised > Ballot::ZERO {
-            return self.answer(turn, asked, nack, true);
+            return self.answer(turn, reply_to, nack, true);
         }
         if command.txn().is_some() {
             if command.status() > Status::PreAccepted {
-                return self.answer(turn, asked, nack, true);
+                return self.answer(turn, reply_to, nack, true);
             }
-            return self.vote_again(turn, asked, command, &scope);
+            return self.vote_again(turn, reply_to, command, &scope);
         }
         if command.status() != Status::NotDefined && !overwrites {
             let diff = self.late_definition(turn, id, &scope, command, pre_accept);
             self.update(turn, id, &scope, diff);
-            return self.answer(turn, asked, nack, false);
+            return self.answer(turn, reply_to, nack, false);
         }
-        self.vote_first(turn, asked, &scope, pre_accept);
+        self.vote_first(turn, reply_to, &scope, pre_accept);
     }
 
-    fn vote_first(&mut self, turn: &mut Turn<'_>, asked: Asked, scope: &Scope, pre_accept: PreAccept) {
-        let id = asked.txn_id;
+    fn vote_first(&mut self, turn: &mut Turn<'_>, reply_to: ReplyTo, scope: &Scope, pre_accept: PreAccept) {
+        let id = reply_to.txn_id;
         let own = self.own_keys(scope.keys());
         let vote = self.vote(turn, id, &own, true);
         let is_fast = vote.witnessed_at == id.as_timestamp();
         invariant!(!(is_fast && vote.rejected), "the vote for {id} both rejects it and supports its fast path");
         let (deps, backlog) = self.conflicts(id, &own, id.as_timestamp());
         let is_first = id.node() == self.config.node && id.shape().fast_path == FastPathKind::PrivilegedWithDeps;
-        // at the coordinator itself they are those it is about to tell
+        // On the coordinator's own replica, the local deps are the ones that the coordinator will send.
         let coordinator_deps = if is_first { Some(deps.clone()) } else { pre_accept.coordinator_deps };
         let coordinator_deps = coordinator_deps.filter(|_| is_fast && pre_accept.coordinator_vote);
         let diff = CommandDiff {
@@ -72,16 +80,16 @@ impl<H: Hooks> CommandStore<H> {
         if matches!(&reply, ReplyVerb::PreAcceptOk(ok) if ok.soft_reject.is_some()) {
             for key in &own {
                 if let Some(cfk) = self.keys.get_mut(key) {
-                    cfk.spare(id);
+                    cfk.mark_soft_rejected(id);
                 }
             }
         }
-        self.answer(turn, asked, reply, false);
+        self.answer(turn, reply_to, reply, false);
     }
 
-    /// The stored vote again, `rejected` with it, and fresh dependencies.
-    fn vote_again(&self, turn: &mut Turn<'_>, asked: Asked, command: &Command, scope: &Scope) {
-        let id = asked.txn_id;
+    /// Repeats the stored vote, including its `rejected` flag, with freshly computed deps.
+    fn vote_again(&self, turn: &mut Turn<'_>, reply_to: ReplyTo, command: &Command, scope: &Scope) {
+        let id = reply_to.txn_id;
         let own = self.own_keys(scope.keys());
         let (deps, backlog) = self.conflicts(id, &own, id.as_timestamp());
         let vote = Vote {
@@ -89,11 +97,11 @@ impl<H: Hooks> CommandStore<H> {
             rejected: command.rejected() && !self.hooks.mutant(Mutant::RejectedLostOnReack),
         };
         let reply = self.vote_reply(turn, vote, deps, backlog);
-        self.answer(turn, asked, reply, true);
+        self.answer(turn, reply_to, reply, true);
     }
 
-    /// The definition came after a message of a later round: it is recorded, and nothing else changes, or a finished invalidation or
-    /// an accepted proposal would be forgotten.
+    /// Records a body that arrived after a message of a later round. The status must not change, or an accepted
+    /// proposal or invalidation would be lost.
     fn late_definition(
         &self,
         turn: &mut Turn<'_>,
@@ -111,11 +119,11 @@ impl<H: Hooks> CommandStore<H> {
         diff
     }
 
-    /// *Source*: [SPEC 2.5]. Every conflicting execution time seen so far must lie below the id for a fast vote.
+    /// Computes the vote. A fast-path vote requires every known conflicting execution time to be below the id.
     pub(super) fn vote(&self, turn: &Turn<'_>, id: TxnId, own: &[Key], permit_fast: bool) -> Vote {
         let age = turn.hlc.read(turn.now).0.saturating_sub(id.hlc().0);
-        if let Some(bound) = self.bounds.closed_above(id, own) {
-            // whoever begins it anew goes by this time, and is not refused again
+        if let Some(bound) = self.watermarks.rejecting_watermark(id, own) {
+            // The coordinator advances its clock to this vote, so that a retry is above the watermark.
             let bound = Timestamp::new(id.epoch(), bound, 0, id.node());
             return Vote { witnessed_at: turn.hlc.unique_after(turn.now, bound), rejected: true };
         }
@@ -130,12 +138,12 @@ impl<H: Hooks> CommandStore<H> {
         Vote { witnessed_at: turn.hlc.unique_after(turn.now, highest), rejected: false }
     }
 
-    /// The dependencies of `id` below `bound` over `own` keys, every one of them covered, and what waits of them; `None` if all are applied.
+    /// The deps of `id` below `bound` for every key in `own`, and their backlog (`None` if all are applied).
     pub(super) fn conflicts(&self, id: TxnId, own: &[Key], bound: Timestamp) -> (Deps, Option<Backlog>) {
         let mut backlog = None;
         let set = |key: &Key| {
             let found = self.keys.get(key).map(|cfk| cfk.conflicts(id, bound, self.config.elide)).unwrap_or_default();
-            // that of its worst key: what waits at many of them waits once
+            // Report the worst key instead of the sum, so that a transaction on several keys counts once.
             let size = |backlog: Option<Backlog>| backlog.map(|backlog| (backlog.count, backlog.sum_age));
             if size(found.backlog) > size(backlog) {
                 backlog = found.backlog;

@@ -10,7 +10,7 @@ impl<H: Hooks> CommandStore<H> {
     pub(super) fn start_progress_checks(&mut self, turn: &mut Turn<'_>) {
         let now = turn.now.mono;
         for (txn_id, scope, attempt) in self.progress.fire(now, CHECKS_MAX) {
-            if self.is_forgotten(txn_id, &scope) {
+            if self.is_truncated(txn_id, &scope) {
                 self.unwatch_truncated(txn_id, now);
             } else if !self.defers_to_catch_up(txn_id, now) {
                 let txn = self.command(txn_id).and_then(|command| command.txn().cloned());
@@ -31,11 +31,11 @@ impl<H: Hooks> CommandStore<H> {
         // A recovery that is still waiting repeats its request.
         self.waiters.remove(&id);
         // The transaction may still be an open dependency at a key outside the watched scope.
-        let mut keys = self.named.remove(&id).unwrap_or_default();
+        let mut keys = self.transitive_keys.remove(&id).unwrap_or_default();
         keys.retain(|key| self.keys.get(key).and_then(|cfk| cfk.get(id)).is_some_and(|entry| !entry.status.is_done()));
         if !keys.is_empty() {
             self.progress.watch_blocker(id, &Scope::Part(Participants::of_keys(keys.to_vec())), now);
-            self.named.insert(id, keys);
+            self.transitive_keys.insert(id, keys);
         }
     }
 }

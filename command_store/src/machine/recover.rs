@@ -1,8 +1,6 @@
-//! Testifying to a recovery: the promise, the record, and what the conflicts here say about its fast path.
-//!
-//! *Source*: [SPEC 2.4 "BeginRecovery", 7.2].
+//! Handles BeginRecovery: promises the ballot, and reports the command's state and the evidence about its fast path.
 
-use super::{Asked, CommandStore, Turn};
+use super::{CommandStore, ReplyTo, Turn};
 use crate::cfk::{EntryStatus, Witness};
 use protocol::message::{BeginRecovery, RecoverNack, RecoverOk, RecoverRefusal, ReplyVerb};
 use protocol::{
@@ -10,7 +8,7 @@ use protocol::{
 };
 use std::collections::BTreeMap;
 
-/// What the conflicts say about the fast path of the recovered transaction.
+/// What the local conflicts prove about the fast path of the recovered transaction.
 #[derive(Default)]
 struct Evidence {
     superseding_rejects: bool,
@@ -20,23 +18,30 @@ struct Evidence {
 }
 
 impl<H: Hooks> CommandStore<H> {
-    pub(super) fn on_begin_recovery(&mut self, turn: &mut Turn<'_>, asked: Asked, scope: Scope, begin: BeginRecovery) {
-        let (id, ballot) = (asked.txn_id, begin.ballot);
+    pub(super) fn on_begin_recovery(
+        &mut self,
+        turn: &mut Turn<'_>,
+        reply_to: ReplyTo,
+        scope: Scope,
+        begin: BeginRecovery,
+    ) {
+        let (id, ballot) = (reply_to.txn_id, begin.ballot);
         let command = self.record(id);
         if command.promised() > ballot && command.status() != Status::Invalidated {
             let nack = RecoverNack { refusal: RecoverRefusal::Rejected, promised: command.promised() };
-            return self.answer(turn, asked, ReplyVerb::RecoverNack(nack), true);
+            return self.answer(turn, reply_to, ReplyVerb::RecoverNack(nack), true);
         }
         if command.status() != Status::Invalidated {
             let diff = self.promise(turn, id, &scope, &command, begin);
             self.update(turn, id, &scope, diff);
         }
         let own = self.own_keys(scope.keys());
-        let reply = self.testify(id, &own);
-        self.answer(turn, asked, ReplyVerb::RecoverOk(reply), command.status() == Status::Invalidated);
+        let reply = self.recovery_reply(id, &own);
+        self.answer(turn, reply_to, ReplyVerb::RecoverOk(reply), command.status() == Status::Invalidated);
     }
 
-    /// The promise, with the definition where it was missing. A recovery never lets a replica cast a new fast vote.
+    /// The delta that records the promise, and the body if it was missing. A vote cast during recovery is never a
+    /// fast-path vote.
     fn promise(
         &mut self,
         turn: &mut Turn<'_>,
@@ -50,18 +55,18 @@ impl<H: Hooks> CommandStore<H> {
             return diff;
         }
         diff.txn = Some(begin.txn);
-        let is_unheard = command.status() == Status::NotDefined;
+        let is_unknown = command.status() == Status::NotDefined;
         let forgets = self.hooks.mutant(Mutant::PreAcceptOverwritesAccepted) && command.status() < Status::PreCommitted;
-        if is_unheard || forgets || command.execute_at().is_none() {
+        if is_unknown || forgets || command.execute_at().is_none() {
             let vote = self.vote(turn, id, &self.own_keys(scope.keys()), false);
             diff.execute_at = Some(vote.witnessed_at);
             diff.rejected = Some(true).filter(|_| vote.rejected);
-            diff.status = Some(Status::PreAccepted).filter(|_| is_unheard || forgets);
+            diff.status = Some(Status::PreAccepted).filter(|_| is_unknown || forgets);
         }
         diff
     }
 
-    fn testify(&self, id: TxnId, own: &[Key]) -> RecoverOk {
+    fn recovery_reply(&self, id: TxnId, own: &[Key]) -> RecoverOk {
         let command = self.record(id);
         let is_voted =
             matches!(command.status(), Status::PreAccepted | Status::AcceptedInvalidate | Status::NotDefined);
@@ -92,7 +97,7 @@ impl<H: Hooks> CommandStore<H> {
         let local =
             if command.status().is_committed() { Deps::NONE } else { self.conflicts(id, own, id.as_timestamp()).0 };
         let at = |key: &Key| {
-            // a proposal over some keys says nothing of the others
+            // A proposal for a subset of the keys leaves the deps of the others unknown.
             let coordinated = command.deps().at(key);
             let known = coordinated.map_or(DepsKnown::Unknown, |_| command.deps_known());
             LatestAt {
@@ -105,7 +110,7 @@ impl<H: Hooks> CommandStore<H> {
         LatestDeps::from_entries(own.iter().map(|key| (key.clone(), at(key))).collect())
     }
 
-    /// *Source*: the two tables of [SPEC 7.2].
+    /// Classifies each local conflict by whether it rules out the fast path of `id` or must be decided first.
     fn evidence(&self, id: TxnId, own: &[Key]) -> Evidence {
         let mut met: BTreeMap<TxnId, (Witness, Vec<Key>)> = BTreeMap::new();
         let count_unstable = self.hooks.mutant(Mutant::UnstableCounts);

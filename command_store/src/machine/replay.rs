@@ -1,6 +1,4 @@
-//! Coming back from the log: the state is the fold of the deltas, and no decision is made again.
-//!
-//! *Source*: [SPEC 2.2, S11].
+//! Journal replay. The state is rebuilt by applying the deltas in order, without making any decision again.
 
 use super::{CommandStore, StoreConfig, Tracked};
 use crate::cfk::{Entry, EntryStatus};
@@ -10,23 +8,23 @@ use protocol::{
 };
 use std::sync::Arc;
 
-/// A store that is being rebuilt from its log.
+/// A store that is being restored from its journal.
 pub struct Replay<H> {
     store: CommandStore<H>,
 }
 
 impl<H: Hooks> Replay<H> {
-    /// Nothing replayed yet.
+    /// Starts a replay with an empty store.
     pub fn new(config: StoreConfig, semantics: Arc<dyn Semantics>, hooks: H) -> Self {
         Self { store: CommandStore::new(config, semantics, hooks) }
     }
 
-    /// Folds one delta, in append order. Writes that it applied are applied to `rows` again, which changes nothing if they hold
-    /// them already.
+    /// Replays one delta. Deltas must arrive in append order. Applied writes are reapplied to `rows`, which is
+    /// idempotent.
     pub fn fold(&mut self, id: TxnId, diff: &CommandDiff, rows: &mut dyn RowStore) -> Result<(), UnknownFormat> {
         let store = &mut self.store;
         if id.kind().is_sync_point() {
-            store.bounds.fold(diff);
+            store.watermarks.fold(diff);
             return Ok(());
         }
         if let Some(txn) = &diff.txn {
@@ -43,23 +41,23 @@ impl<H: Hooks> Replay<H> {
         }
         store.raise(id, diff);
         let command = &store.commands[&id].command;
-        let is_settled = command.status() == Status::Invalidated
+        let is_finished = command.status() == Status::Invalidated
             || (command.status().is_terminal() && command.durability() >= Durability::Majority);
-        if is_settled && store.config.evict && can_be_found(command) {
+        if is_finished && store.config.evict && is_reloadable(command) {
             store.project(id);
             store.commands.remove(&id);
         }
         Ok(())
     }
 
-    /// The store as it was at the last durable position, its timers set anew from `now`.
+    /// Returns the restored store, with its timers restarted from `now`.
     pub fn finish(mut self, now: Micros) -> CommandStore<H> {
-        self.store.drop_settled();
+        self.store.drop_below_gc();
         let ids = self.store.txn_ids();
         for id in &ids {
             self.store.project(*id);
         }
-        self.store.forget_all();
+        self.store.collect_all_keys();
         for id in ids {
             self.store.resume(id, now);
         }
@@ -68,8 +66,8 @@ impl<H: Hooks> Replay<H> {
 }
 
 impl<H: Hooks> CommandStore<H> {
-    /// Whether `id` was folded to its end before and let go, or began in a part of the log that was given up: what comes later for it
-    /// changes nothing here.
+    /// Whether a delta can be skipped, because its command was already finished and evicted or began in a deleted
+    /// segment.
     fn is_left_over(&self, id: TxnId, scope: Option<&Scope>) -> bool {
         !self.commands.contains_key(&id) && scope.is_none()
     }
@@ -82,7 +80,7 @@ impl<H: Hooks> CommandStore<H> {
         rows.apply(&*self.semantics, at, &own)
     }
 
-    /// Every time that was ever witnessed, proposed or decided raises what later votes must pass.
+    /// Restores `max_conflict`. Later votes must exceed every time that was ever voted, proposed or decided.
     fn raise(&mut self, id: TxnId, diff: &CommandDiff) {
         let Some(at) = diff.execute_at else { return };
         for key in self.keys_of(id) {
@@ -94,19 +92,19 @@ impl<H: Hooks> CommandStore<H> {
         for key in self.keys_of(id) {
             let entry = Entry::project(id, &self.commands[&id].command, &key);
             if entry.status > EntryStatus::Transitive {
-                for unheard in self.enter(&key, entry, None) {
-                    self.name(unheard, &key, Micros(0));
+                for unknown in self.enter(&key, entry, None) {
+                    self.register_dep(unknown, &key, Micros(0));
                 }
             }
         }
     }
 
-    /// Takes up again what was under way.
+    /// Restarts the progress timer and the execution of an unfinished command.
     fn resume(&mut self, id: TxnId, now: Micros) {
         let Some(Tracked { command, .. }) = self.commands.get(&id) else { return };
         let Some(scope) = command.scope().cloned() else { return };
         let status = command.status();
-        if !needs_nobody(command) {
+        if !needs_no_progress_check(command) {
             let index = self.index_in_home_shard(&scope);
             self.progress.watch(id, &scope, now, || index);
         }
@@ -116,17 +114,19 @@ impl<H: Hooks> CommandStore<H> {
     }
 }
 
-/// Whether any question about it leads to an entry, and so to the log. An invalidation may know a part of the keys only, and holds at all.
-pub(super) fn can_be_found(command: &Command) -> bool {
+/// Whether every request for the command finds an entry that triggers a reload. An invalidation with a partial scope
+/// also applies to keys that have no entry, so it must stay in memory.
+pub(super) fn is_reloadable(command: &Command) -> bool {
     command.status() != Status::Invalidated || matches!(command.scope(), Some(Scope::Full(_)))
 }
 
-/// Whether nothing is left to be found out or told about it: if it is not applied yet, it only waits for others, and those are watched.
-pub(super) fn needs_nobody(command: &Command) -> bool {
+/// Whether the command needs no progress check. A durable but unapplied outcome waits only for its deps, which are
+/// watched.
+pub(super) fn needs_no_progress_check(command: &Command) -> bool {
     is_done(command) || (command.status() == Status::PreApplied && command.durability() >= Durability::Majority)
 }
 
-/// Whether nothing is left to be done about it.
+/// Whether the command is invalidated, or applied and durable.
 pub(super) fn is_done(command: &Command) -> bool {
     match command.status() {
         Status::Invalidated => true,

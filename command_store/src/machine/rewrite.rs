@@ -1,26 +1,28 @@
-//! Compaction: what is still on record is appended once more, so that the log can give up its oldest part.
+//! Journal compaction: copies live commands forward so that the oldest segment can be deleted.
 //!
-//! *Source*: [SPEC 12.5]. Whole records go behind all deltas, in a turn of the store: nothing can change in between. Rows must be written down
-//! between that and the loss of the oldest part: whoever is not written anew has ended, and what it wrote must outlive its records; and
-//! whoever was applied already comes back behind later ones, which only rows that show all of them take as nothing new.
+//! Each command's full state is appended within one turn, after all its deltas. The rows must then be checkpointed
+//! before the segment is deleted, for two reasons. Garbage-collected transactions are not copied, so only the rows keep
+//! their writes. Copied transactions are replayed after later ones, which is harmless only if the rows already contain
+//! them all.
 
 use super::{CommandStore, StoreInput, Turn};
 use protocol::{Cardinality, Domain, Hlc, Hooks, TxnId, TxnKind, TxnShape};
 
 impl<H: Hooks> CommandStore<H> {
-    /// Those of `ids` that may be on record here: all others can be lost with the log.
+    /// Returns those of `ids` that may still be needed. The records of the others can be deleted.
     pub fn survivors(&self, ids: impl Iterator<Item = TxnId>) -> Vec<TxnId> {
-        // as long as keys wait to be cleared nobody knows who lingers there
-        let is_cleared = self.forgettable.is_empty();
-        let settled = if is_cleared { self.bounds.lowest_settled(self.config.node) } else { Hlc(0) };
+        // `lingering` is incomplete while keys are queued for garbage collection.
+        let is_cleared = self.gc_queue.is_empty();
+        let gc_before = if is_cleared { self.watermarks.min_gc_before(self.config.node) } else { Hlc(0) };
         let survives = |id: &TxnId| {
             !id.kind().is_sync_point()
-                && (id.hlc() >= settled || self.lingering.contains_key(id) || self.commands.contains_key(id))
+                && (id.hlc() >= gc_before || self.lingering.contains_key(id) || self.commands.contains_key(id))
         };
         ids.filter(survives).collect()
     }
 
-    /// A finished one is read back first; if it turns out to be settled by now, that is the end of it.
+    /// Appends the command's full state. An evicted command is loaded first, and skipped if it has been
+    /// garbage-collected by then.
     pub(super) fn on_rewrite(&mut self, turn: &mut Turn<'_>, id: TxnId) {
         match self.commands.get(&id) {
             Some(tracked) => turn.out.append(id, tracked.command.to_diff()),
@@ -35,7 +37,7 @@ impl<H: Hooks> CommandStore<H> {
             cardinality: Cardinality::Any,
             ..TxnShape::default()
         };
-        for diff in self.bounds.to_diffs() {
+        for diff in self.watermarks.to_diffs() {
             let bound = diff.execute_at.unwrap_or_default();
             turn.out.append(TxnId::new(bound.epoch(), bound.hlc(), self.config.node, shape), diff);
         }

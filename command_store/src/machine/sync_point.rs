@@ -1,12 +1,10 @@
-//! Closing time below a bound, telling how things stand there, and forgetting it once it is settled everywhere.
-//!
-//! *Source*: [SPEC 12.2 to 12.4].
+//! The replica side of sync points: raises the watermarks, reports per-period counts, and garbage-collects.
 
-use super::replay::can_be_found;
-use super::{Asked, CommandStore, Turn};
-use crate::bounds::{self, is_below};
+use super::replay::is_reloadable;
+use super::{CommandStore, ReplyTo, Turn};
 use crate::cfk::Entry;
-use crate::ledger::Standing;
+use crate::ledger::GcState;
+use crate::watermarks::{self, is_below};
 use protocol::message::{
     AcceptOutcome, AcceptReply, ApplyOutcome, ApplyReply, CheckStatusReply, Close, Closed, CommitOutcome, CommitReply,
     Forget, InvalidateReply, Missed, PreAcceptNack, ReadSuperseded, Recount, RecountPage, Recounted, RecoverNack,
@@ -15,36 +13,36 @@ use protocol::message::{
 use protocol::{Ballot, Command, Deps, DepsKnown, Durability, Hooks, Key, Mutant, Participants, Scope, Status, TxnId};
 
 impl<H: Hooks> CommandStore<H> {
-    /// Never closes what is yet to come by the own clock: somebody else's may run ahead.
-    pub(super) fn on_close(&mut self, turn: &mut Turn<'_>, asked: Asked, close: &Close) {
+    /// Raises the admission watermark, but not beyond the local clock, because the sender's clock may be ahead.
+    pub(super) fn on_close(&mut self, turn: &mut Turn<'_>, reply_to: ReplyTo, close: &Close) {
         let bound = close.bound.min(turn.hlc.read(turn.now));
-        let is_new = self.bounds.close(&close.ranges, bound);
+        let is_new = self.watermarks.raise_reject_before(&close.ranges, bound);
         if is_new {
-            turn.out.append(asked.txn_id, bounds::diff(&close.ranges, bound, Status::PreAccepted));
+            turn.out.append(reply_to.txn_id, watermarks::diff(&close.ranges, bound, watermarks::ADMISSION_RECORD));
         }
-        self.answer(turn, asked, ReplyVerb::Closed(Closed { bound }), !is_new);
+        self.answer(turn, reply_to, ReplyVerb::Closed(Closed { bound }), !is_new);
     }
 
-    pub(super) fn on_settle(&self, turn: &mut Turn<'_>, asked: Asked, settle: &Settle) {
-        let shards = self.bounds.shards(&settle.ranges);
-        let settled = self.bounds.settled_in(&settle.ranges);
+    pub(super) fn on_settle(&self, turn: &mut Turn<'_>, reply_to: ReplyTo, settle: &Settle) {
+        let shards = self.watermarks.shards(&settle.ranges);
+        let settled = self.watermarks.gc_before_in(&settle.ranges);
         let periods = shards.flat_map(|shard| self.ledger.periods(shard, settled, settle.bound));
         // Joining adds up the shards' counts for each period.
         let counts = Settled { settled, periods: periods.collect() }.join(Settled::default());
-        self.answer(turn, asked, ReplyVerb::Settled(counts), true);
+        self.answer(turn, reply_to, ReplyVerb::Settled(counts), true);
     }
 
     /// Replies with one page of the applied transactions, at keys above `after`.
-    pub(super) fn on_recount(&self, turn: &mut Turn<'_>, asked: Asked, recount: &Recount, after: Option<&Key>) {
+    pub(super) fn on_recount(&self, turn: &mut Turn<'_>, reply_to: ReplyTo, recount: &Recount, after: Option<&Key>) {
         let (mut applied, mut page) = (Vec::new(), RecountPage::default());
         let period_of = |entry: &Entry| entry.id.hlc().0 / self.config.period.0.max(1);
         'page: for &period in &recount.periods {
-            let keys = self.bounds.shards(&recount.ranges).flat_map(|shard| self.ledger.keys(shard, period));
+            let keys = self.watermarks.shards(&recount.ranges).flat_map(|shard| self.ledger.keys(shard, period));
             for key in keys.filter(|key| Some(key) > after) {
                 let entries = self.keys.get(&key).map_or(&[][..], |cfk| cfk.entries());
                 let first = entries.partition_point(|entry| period_of(entry) < period);
                 let in_period = entries[first..].iter().take_while(|entry| period_of(entry) == period);
-                for entry in in_period.filter(|entry| entry.standing() == Standing::Applied) {
+                for entry in in_period.filter(|entry| entry.gc_state() == GcState::Applied) {
                     page.add(&key);
                     applied.push((key.clone(), entry.id));
                 }
@@ -53,47 +51,47 @@ impl<H: Hooks> CommandStore<H> {
                 }
             }
         }
-        self.answer(turn, asked, ReplyVerb::Recounted(Recounted { applied }), false);
+        self.answer(turn, reply_to, ReplyVerb::Recounted(Recounted { applied }), false);
     }
 
-    /// Others have applied what was never heard of here: it is looked after like every transaction known by name alone.
+    /// Starts progress checks for transactions that other replicas have applied, unless catch-up will fetch them.
     pub(super) fn on_missed(&mut self, turn: &mut Turn<'_>, missed: &Missed) {
         for (key, id) in &missed.applied {
-            if !self.lag.will_reach(*id, turn.now.mono) && self.hear_of(*id, key, turn.now.mono) {
-                // others have it stored, so nobody is still about to tell
-                self.hasten(*id, turn.now.mono);
+            if !self.lag.will_reach(*id, turn.now.mono) && self.track_unknown(*id, key, turn.now.mono) {
+                // The outcome is already durable, so its coordinator will not resend it.
+                self.expedite(*id, turn.now.mono);
             }
         }
     }
 
     pub(super) fn on_forget(&mut self, turn: &mut Turn<'_>, id: TxnId, forget: &Forget) {
-        if self.bounds.settle(&forget.ranges, forget.bound) {
-            turn.out.append(id, bounds::diff(&forget.ranges, forget.bound, Status::Applied));
-            for shard in self.bounds.shards(&forget.ranges) {
-                self.forgettable.extend(self.ledger.take_below(shard, forget.bound));
+        if self.watermarks.raise_gc_before(&forget.ranges, forget.bound) {
+            turn.out.append(id, watermarks::diff(&forget.ranges, forget.bound, watermarks::GC_RECORD));
+            for shard in self.watermarks.shards(&forget.ranges) {
+                self.gc_queue.extend(self.ledger.take_below(shard, forget.bound));
             }
-            self.forget_partial();
+            self.collect_partial_invalidations();
         }
     }
 
-    /// Clears the next `most` keys of what is settled.
-    pub(super) fn forget_some(&mut self, most: usize) {
+    /// Garbage-collects up to `most` queued keys.
+    pub(super) fn collect_queued_keys(&mut self, most: usize) {
         for _ in 0..most {
-            let Some(key) = self.forgettable.pop_front() else { return };
-            self.forget_at(key);
+            let Some(key) = self.gc_queue.pop_front() else { return };
+            self.collect_key(key);
         }
     }
 
-    /// An invalidation that does not know all its keys is kept until every shard here has settled it.
-    fn forget_partial(&mut self) {
-        let bound = self.bounds.lowest_settled(self.config.node);
-        self.commands.retain(|id, tracked| can_be_found(&tracked.command) || !is_below(*id, &tracked.command, bound));
+    /// Removes invalidations with a partial scope once they are below the GC watermark of every local shard.
+    fn collect_partial_invalidations(&mut self) {
+        let bound = self.watermarks.min_gc_before(self.config.node);
+        self.commands.retain(|id, tracked| is_reloadable(&tracked.command) || !is_below(*id, &tracked.command, bound));
     }
 
-    fn forget_at(&mut self, key: Key) {
-        let (bound, shard) = (self.bounds.settled_at(&key), self.config.topology.shard_index(key.routing));
+    fn collect_key(&mut self, key: Key) {
+        let (bound, shard) = (self.watermarks.gc_before_at(&key), self.config.topology.shard_index(key.routing));
         let (Some(cfk), Some(shard)) = (self.keys.get_mut(&key), shard) else { return };
-        let forgotten = cfk.forget(bound);
+        let collected = cfk.collect_below(bound);
         let latest = cfk.latest(bound);
         for id in cfk.entries().iter().map(|entry| entry.id).take_while(|id| id.hlc() < bound) {
             let keys = self.lingering.entry(id).or_default();
@@ -101,7 +99,7 @@ impl<H: Hooks> CommandStore<H> {
                 keys.push(key.clone());
             }
         }
-        for id in &forgotten {
+        for id in &collected {
             if let Some(keys) = self.lingering.get_mut(id) {
                 keys.retain(|other| *other != key);
                 if keys.is_empty() {
@@ -110,52 +108,53 @@ impl<H: Hooks> CommandStore<H> {
             }
         }
         if !cfk.entries().is_empty() || cfk.has_waiting() || latest >= bound {
-            // executes after the bound, as somebody knows it: its turn comes with that time
-            self.ledger.look_again(shard, key, latest.max(bound));
+            // Some state at this key is not below the watermark yet, so collect the key again later.
+            self.ledger.schedule_gc(shard, key, latest.max(bound));
         } else {
             self.keys.remove(&key);
         }
-        for id in forgotten {
+        for id in collected {
             let is_on_record = |key: &Key| self.keys.get(key).is_some_and(|cfk| cfk.get(id).is_some());
-            let is_whole = self.commands.get(&id).is_some_and(|tracked| can_be_found(&tracked.command));
+            let is_whole = self.commands.get(&id).is_some_and(|tracked| is_reloadable(&tracked.command));
             if is_whole && !self.keys_of(id).iter().any(is_on_record) {
                 self.commands.remove(&id);
             }
         }
     }
 
-    /// What the log still has of transactions that are settled is let go after a replay.
-    pub(super) fn drop_settled(&mut self) {
+    /// After replay, drops the commands below the GC watermark that the journal still contained.
+    pub(super) fn drop_below_gc(&mut self) {
         for id in self.txn_ids() {
             let (keys, command) = (self.keys_of(id), &self.commands[&id].command);
-            let bound = keys.iter().map(|key| self.bounds.settled_at(key)).min().unwrap_or_default();
-            if can_be_found(command) && is_below(id, command, bound) {
+            let bound = keys.iter().map(|key| self.watermarks.gc_before_at(key)).min().unwrap_or_default();
+            if is_reloadable(command) && is_below(id, command, bound) {
                 self.commands.remove(&id);
             }
         }
-        self.forget_partial();
+        self.collect_partial_invalidations();
     }
 
-    /// Forgets at once whatever is settled at any key: the ledger begins above it.
-    pub(super) fn forget_all(&mut self) {
+    /// After replay, garbage-collects all keys at once, so that the ledger starts at the GC watermark.
+    pub(super) fn collect_all_keys(&mut self) {
         for shard in 0..self.config.topology.shards().len() {
-            let keys = self.ledger.take_below(shard, self.bounds.settled(shard));
-            keys.into_iter().for_each(|key| self.forget_at(key));
+            let keys = self.ledger.take_below(shard, self.watermarks.gc_before(shard));
+            keys.into_iter().for_each(|key| self.collect_key(key));
         }
     }
 
-    /// Whether `id` is settled and no longer on record: applied at every replica of a key it has here, or never to be.
-    pub(super) fn is_forgotten(&self, id: TxnId, scope: &Scope) -> bool {
-        let is_settled = |key: &Key| self.owns(key) && self.bounds.is_settled(id, key);
-        if self.commands.contains_key(&id) || !scope.keys().iter().any(is_settled) {
+    /// Whether `id` is below the GC watermark of a local key and has no command or entry left. It was then applied at
+    /// every replica of that key, or can never commit.
+    pub(super) fn is_truncated(&self, id: TxnId, scope: &Scope) -> bool {
+        let is_below_gc = |key: &Key| self.owns(key) && self.watermarks.is_below_gc(id, key);
+        if self.commands.contains_key(&id) || !scope.keys().iter().any(is_below_gc) {
             return false;
         }
         let is_on_record = |key: &Key| self.keys.get(key).is_some_and(|cfk| cfk.get(id).is_some());
         !scope.keys().iter().any(is_on_record) && !self.hooks.mutant(Mutant::ForgottenIsUnheard)
     }
 
-    /// What can be said of a forgotten transaction. It proves neither that it was applied nor that it was not.
-    pub(super) fn answer_forgotten(&self, turn: &mut Turn<'_>, asked: Asked, request: &Request) {
+    /// Replies to a request for a garbage-collected transaction. The reply does not reveal whether it was applied.
+    pub(super) fn answer_truncated(&self, turn: &mut Turn<'_>, reply_to: ReplyTo, request: &Request) {
         let promised = Ballot::ZERO;
         let accept =
             AcceptReply { outcome: AcceptOutcome::Truncated, promised: None, deps: Deps::NONE, committed_at: None };
@@ -182,16 +181,16 @@ impl<H: Hooks> CommandStore<H> {
             }),
             Verb::CheckStatus(_) => {
                 let own = Participants::of_keys(self.own_keys(request.scope.keys()).into_vec());
-                return self.answer_truncated(turn, asked, own);
+                return self.report_truncated(turn, reply_to, own);
             }
             _ => return,
         };
-        self.answer(turn, asked, reply, true);
+        self.answer(turn, reply_to, reply, true);
     }
 
-    pub(super) fn answer_truncated(&self, turn: &mut Turn<'_>, asked: Asked, keys: Participants) {
+    pub(super) fn report_truncated(&self, turn: &mut Turn<'_>, reply_to: ReplyTo, keys: Participants) {
         let reply = CheckStatusReply { is_coordinating: false, slices: vec![truncated(keys)] };
-        self.answer(turn, asked, ReplyVerb::CheckStatusReply(reply), true);
+        self.answer(turn, reply_to, ReplyVerb::CheckStatusReply(reply), true);
     }
 }
 

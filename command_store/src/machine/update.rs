@@ -1,26 +1,26 @@
-//! The one place where a record changes: fold, append, index, wake.
+//! The only code that changes a command. It applies and journals the delta, updates the indexes and wakes dependents.
 
-use super::replay::{is_done, needs_nobody};
+use super::replay::{is_done, needs_no_progress_check};
 use super::{CommandStore, Tracked, Turn};
 use crate::cfk::Entry;
-use crate::ledger::Standing;
+use crate::ledger::GcState;
 use protocol::{
     Command, CommandDiff, Hooks, Key, Micros, Mutant, NodeId, Participants, Scope, Status, Timestamp, Topology, TxnId,
 };
 use smallvec::SmallVec;
 
 impl<H: Hooks> CommandStore<H> {
-    /// The record of `id`, empty if it was never heard of.
+    /// The command of `id`, or an empty one if it is not in memory.
     pub(super) fn known(&self, id: TxnId) -> &Command {
-        self.commands.get(&id).map_or(&self.unheard, |tracked| &tracked.command)
+        self.commands.get(&id).map_or(&self.unknown, |tracked| &tracked.command)
     }
 
-    /// The same to keep while it changes.
+    /// A copy of the command, for use across an update.
     pub(super) fn record(&self, id: TxnId) -> Command {
         self.known(id).clone()
     }
 
-    /// Takes one step of `id`: the delta is folded and appended, and everything derived from the record follows.
+    /// Applies `diff` to the command, appends it to the journal, and updates all derived state.
     pub(super) fn update(&mut self, turn: &mut Turn<'_>, id: TxnId, scope: &Scope, mut diff: CommandDiff) {
         let tracked = self.commands.entry(id).or_default();
         let is_wider = matches!((tracked.command.scope(), scope), (None, _) | (Some(Scope::Part(_)), Scope::Full(_)));
@@ -48,20 +48,20 @@ impl<H: Hooks> CommandStore<H> {
             turn.out.append(id, diff);
         }
         self.index(turn, id);
-        self.look_after(turn, id);
+        self.update_watch(turn, id);
         self.answer_waiters(turn, id);
         if is_over {
             self.release_ephemeral_reads(turn, id);
         }
     }
 
-    /// Every own key of `id` that is known here.
+    /// The keys in the known scope of `id` that this store owns.
     pub(super) fn keys_of(&self, id: TxnId) -> SmallVec<[Key; 2]> {
         let scope = self.commands.get(&id).and_then(|tracked| tracked.command.scope());
         scope.map_or_else(SmallVec::new, |scope| self.own_keys(scope.keys()))
     }
 
-    /// Projects the record onto its keys, and wakes whoever waited for it there.
+    /// Updates the command's entry at each of its keys, and wakes the transactions that it unblocks.
     fn index(&mut self, turn: &mut Turn<'_>, id: TxnId) {
         let Some(Tracked { command, .. }) = self.commands.get(&id) else { return };
         let (scope, is_terminal) = (command.scope().cloned(), command.status().is_terminal());
@@ -71,28 +71,28 @@ impl<H: Hooks> CommandStore<H> {
                 self.index_at(turn, id, key);
             }
         }
-        if let Some(named) = self.named.get(&id).cloned() {
-            for key in named.iter().filter(|key| known.binary_search(key).is_err()) {
+        if let Some(transitive_keys) = self.transitive_keys.get(&id).cloned() {
+            for key in transitive_keys.iter().filter(|key| known.binary_search(key).is_err()) {
                 self.index_at(turn, id, key);
             }
         }
         if is_terminal {
-            self.named.remove(&id);
+            self.transitive_keys.remove(&id);
         }
     }
 
-    /// Projects the record onto `key`.
+    /// Updates the command's entry at `key`.
     pub(super) fn index_at(&mut self, turn: &mut Turn<'_>, id: TxnId, key: &Key) {
         let Some(tracked) = self.commands.get(&id) else { return };
         let entry = Entry::project(id, &tracked.command, key);
         let execute_at = tracked.command.execute_at();
-        for unheard in self.enter(key, entry, execute_at) {
-            self.name(unheard, key, turn.now.mono);
+        for unknown in self.enter(key, entry, execute_at) {
+            self.register_dep(unknown, key, turn.now.mono);
         }
         self.wake(key, turn.now.mono);
     }
 
-    /// Puts `entry` in at `key` and keeps the ledger true. Gives the ids that were never heard of there before.
+    /// Stores `entry` at `key` and updates the ledger. Returns the deps that were unknown at that key.
     pub(super) fn enter(&mut self, key: &Key, entry: Entry, execute_at: Option<Timestamp>) -> Vec<TxnId> {
         let Some(shard) = self.config.topology.shard_index(key.routing) else { return Vec::new() };
         let cfk = match self.keys.get_mut(key) {
@@ -102,51 +102,53 @@ impl<H: Hooks> CommandStore<H> {
         if let Some(at) = execute_at {
             cfk.raise_max_conflict(at);
         }
-        let (id, before) = (entry.id, cfk.get(entry.id).map(Entry::standing));
-        let settled = self.bounds.settled(shard);
-        let unheard = cfk.update(entry, settled);
-        let after = cfk.get(id).map(Entry::standing);
-        if id.hlc() >= settled {
+        let (id, before) = (entry.id, cfk.get(entry.id).map(Entry::gc_state));
+        let gc_before = self.watermarks.gc_before(shard);
+        let unknown = cfk.update(entry, gc_before);
+        let after = cfk.get(id).map(Entry::gc_state);
+        if id.hlc() >= gc_before {
             self.ledger.change(shard, key, id, before, after);
-        } else if after != Some(Standing::Open) {
-            // came too late to begin, and is over by now
-            self.forgettable.push_back(key.clone());
+        } else if after != Some(GcState::Open) {
+            // The transaction arrived below the GC watermark and is now final, so no period would collect it.
+            self.gc_queue.push_back(key.clone());
         }
-        for unheard in &unheard {
-            self.ledger.change(shard, key, *unheard, None, Some(Standing::Open));
+        for unknown in &unknown {
+            self.ledger.change(shard, key, *unknown, None, Some(GcState::Open));
         }
-        unheard
+        unknown
     }
 
-    /// `id` is said to touch `key`; whether it was never heard of there. Then it is looked after like all that are known by name alone.
-    pub(super) fn hear_of(&mut self, id: TxnId, key: &Key, now: Micros) -> bool {
+    /// Adds and watches a `Transitive` entry for `id` at `key`. Returns false if it has an entry, is below the GC
+    /// watermark, or the key is not local.
+    pub(super) fn track_unknown(&mut self, id: TxnId, key: &Key, now: Micros) -> bool {
         let shard = self.config.topology.shard_index(key.routing).filter(|_| self.owns(key));
-        let Some(shard) = shard.filter(|_| !self.bounds.is_settled(id, key)) else { return false };
-        if !self.keys.entry(key.clone()).or_default().mention(id) {
+        let Some(shard) = shard.filter(|_| !self.watermarks.is_below_gc(id, key)) else { return false };
+        if !self.keys.entry(key.clone()).or_default().add_transitive(id) {
             return false;
         }
-        self.ledger.change(shard, key, id, None, Some(Standing::Open));
-        self.name(id, key, now);
+        self.ledger.change(shard, key, id, None, Some(GcState::Open));
+        self.register_dep(id, key, now);
         true
     }
 
-    /// `id` was never heard of at `key` before somebody's dependencies named it there; nor, maybe, were its own dependencies.
-    pub(super) fn name(&mut self, id: TxnId, key: &Key, now: Micros) {
-        let mut unheard = vec![id];
-        while let Some(id) = unheard.pop() {
-            unheard.extend(self.name_one(id, key, now));
+    /// Registers `id` as a newly seen dependency at `key`, along with its own unknown deps, transitively.
+    pub(super) fn register_dep(&mut self, id: TxnId, key: &Key, now: Micros) {
+        let mut unknown = vec![id];
+        while let Some(id) = unknown.pop() {
+            unknown.extend(self.register_one_dep(id, key, now));
         }
     }
 
-    /// Gives those that `id` names in turn.
-    fn name_one(&mut self, id: TxnId, key: &Key, now: Micros) -> Vec<TxnId> {
+    /// Registers one dependency, and returns those of its deps that are unknown at `key`.
+    fn register_one_dep(&mut self, id: TxnId, key: &Key, now: Micros) -> Vec<TxnId> {
         let known = self.commands.get(&id).map(|tracked| &tracked.command);
         let known = known.filter(|command| command.status() != Status::NotDefined);
         if !known.is_some_and(|command| command.status().is_terminal()) {
-            self.named.entry(id).or_default().push(key.clone());
+            self.transitive_keys.entry(id).or_default().push(key.clone());
         }
         if let Some(command) = known {
-            // heard of at other keys only, or not yet projected after a replay: what is known holds here too
+            // The command is known from other keys, or replay has not indexed it yet. Its state applies to this key
+            // too.
             let entry = Entry::project(id, command, key);
             return self.enter(key, entry, None);
         }
@@ -155,7 +157,7 @@ impl<H: Hooks> CommandStore<H> {
         Vec::new()
     }
 
-    /// Lets whoever may run now at `key` know.
+    /// Wakes the transactions that are no longer blocked at `key`.
     fn wake(&mut self, key: &Key, now: Micros) {
         let Some(cfk) = self.keys.get_mut(key).filter(|cfk| cfk.has_waiting()) else { return };
         for id in cfk.wake() {
@@ -165,15 +167,15 @@ impl<H: Hooks> CommandStore<H> {
                 self.runnable.push_back(id);
                 let scope = self.commands.get(&id).and_then(|tracked| tracked.command.scope());
                 let index = scope.map_or(0, |scope| self.index_in_home_shard(scope));
-                self.progress.ripen(id, now, index);
+                self.progress.reset_backoff(id, now, index);
             }
         }
     }
 
-    /// Watches what is under way, and lets go of what is done.
-    fn look_after(&mut self, turn: &mut Turn<'_>, id: TxnId) {
+    /// Watches an unfinished command, or stops watching a finished one and schedules its eviction.
+    fn update_watch(&mut self, turn: &mut Turn<'_>, id: TxnId) {
         let Some(Tracked { command, .. }) = self.commands.get(&id) else { return };
-        if needs_nobody(command) {
+        if needs_no_progress_check(command) {
             self.progress.done(id);
             if is_done(command) {
                 self.finish(id);
@@ -184,7 +186,7 @@ impl<H: Hooks> CommandStore<H> {
         }
     }
 
-    /// This replica's place in the home shard; behind all of them elsewhere.
+    /// This replica's position in the home shard. A node outside that shard comes after all its replicas.
     pub(super) fn index_in_home_shard(&self, scope: &Scope) -> usize {
         index_in_home_shard(scope, self.config.node, &self.config.topology)
     }

@@ -1,35 +1,39 @@
-//! Recoveries that wait here for another transaction to be decided.
-//!
-//! *Source*: [SPEC 7.5].
+//! Handles RecoverAwait, with which a recovery waits for a conflicting transaction to be decided.
 
-use super::{Asked, CommandStore, Turn};
+use super::{CommandStore, ReplyTo, Turn};
 use crate::cfk::EntryStatus;
 use protocol::message::{AwaitUntil, AwaitVerdict, RecoverAwait, RecoverAwaitReply, ReplyVerb};
 use protocol::{Ballot, DepSet, Hooks, Key, Mutant, Participants, Scope, Timestamp, TxnId};
 use smallvec::SmallVec;
 
-/// Recoveries held per awaited transaction; beyond it the oldest is let go without an answer and asks again.
+/// Maximum waiting recoveries per transaction. Beyond it the oldest is dropped, and its coordinator asks again.
 const WAITERS_MAX: usize = 128;
 
-/// One recovery that waits.
+/// A pending RecoverAwait request.
 #[derive(Clone)]
 pub(super) struct Waiter {
-    asked: Asked,
+    reply_to: ReplyTo,
     keys: SmallVec<[Key; 2]>,
     until: AwaitUntil,
 }
 
-/// What is known here of the awaited transaction.
+/// The local state of the awaited transaction.
 struct Awaited {
     status: EntryStatus,
     at: Timestamp,
-    /// Its dependencies at each key it shares with the question.
+    /// Its deps at each requested key at which it has an entry.
     deps: Vec<(Key, Option<DepSet>)>,
 }
 
 impl<H: Hooks> CommandStore<H> {
-    pub(super) fn on_recover_await(&mut self, turn: &mut Turn<'_>, asked: Asked, scope: &Scope, wait: RecoverAwait) {
-        let waiter = Waiter { asked, keys: self.own_keys(scope.keys()), until: wait.until };
+    pub(super) fn on_recover_await(
+        &mut self,
+        turn: &mut Turn<'_>,
+        reply_to: ReplyTo,
+        scope: &Scope,
+        wait: RecoverAwait,
+    ) {
+        let waiter = Waiter { reply_to, keys: self.own_keys(scope.keys()), until: wait.until };
         if let Some(verdict) = self.verdict(wait.awaited, &waiter) {
             return self.answer_waiter(turn, wait.awaited, &waiter, verdict);
         }
@@ -37,7 +41,8 @@ impl<H: Hooks> CommandStore<H> {
         self.progress.watch_blocker(wait.awaited, &keys, turn.now.mono);
         let waiters = self.waiters.entry(wait.awaited).or_default();
         waiters.retain(|other| {
-            (other.asked.txn_id, other.asked.ballot, other.asked.from) != (asked.txn_id, asked.ballot, asked.from)
+            (other.reply_to.txn_id, other.reply_to.ballot, other.reply_to.from)
+                != (reply_to.txn_id, reply_to.ballot, reply_to.from)
         });
         if waiters.len() >= WAITERS_MAX {
             waiters.remove(0);
@@ -45,7 +50,7 @@ impl<H: Hooks> CommandStore<H> {
         waiters.push(waiter);
     }
 
-    /// `id` has changed: answer the recoveries that waited for just that.
+    /// Answers the recoveries whose wait condition on `id` now holds.
     pub(super) fn answer_waiters(&mut self, turn: &mut Turn<'_>, id: TxnId) {
         let Some(waiters) = self.waiters.remove(&id) else { return };
         let mut left = Vec::new();
@@ -64,18 +69,18 @@ impl<H: Hooks> CommandStore<H> {
         let covering = Participants::of_keys(waiter.keys.to_vec());
         self.answer(
             turn,
-            waiter.asked,
+            waiter.reply_to,
             ReplyVerb::RecoverAwaitReply(RecoverAwaitReply { awaited, verdict, covering }),
             true,
         );
     }
 
-    /// What `awaited` says of the recovered transaction, or `None` while it must still be waited for.
+    /// What `awaited` proves about the recovered transaction, or `None` if the wait must continue.
     fn verdict(&self, awaited: TxnId, waiter: &Waiter) -> Option<AwaitVerdict> {
         let Some(known) = self.awaited(awaited, &waiter.keys) else {
-            // forgotten: it was over before the recovered one began
-            let is_settled = waiter.keys.iter().any(|key| self.bounds.is_settled(awaited, key));
-            return is_settled.then_some(AwaitVerdict::Accept);
+            // A garbage-collected transaction finished before the recovered one started.
+            let is_below_gc = waiter.keys.iter().any(|key| self.watermarks.is_below_gc(awaited, key));
+            return is_below_gc.then_some(AwaitVerdict::Accept);
         };
         let promised = self.commands.get(&awaited).map_or(Ballot::ZERO, |tracked| tracked.command.promised());
         let is_coordinator = awaited.node() == self.config.node && awaited.shape().fast_path.is_privileged();
@@ -90,8 +95,9 @@ impl<H: Hooks> CommandStore<H> {
     }
 
     fn judge(&self, awaited: TxnId, known: &Awaited, waiter: &Waiter, may_still_be_fast: bool) -> AwaitVerdict {
-        let id = waiter.asked.txn_id;
-        // decided here by now: with elision the other may well have left it out, which proves nothing
+        let id = waiter.reply_to.txn_id;
+        // The recovered transaction is now committed locally. It may have been elided from deps, so its absence proves
+        // nothing.
         if self
             .awaited(id, &waiter.keys)
             .is_some_and(|own| own.status.is_decided() && own.status != EntryStatus::Invalidated)
@@ -115,7 +121,7 @@ impl<H: Hooks> CommandStore<H> {
         if known.deps.iter().all(|(_, deps)| names(deps)) { AwaitVerdict::Accept } else { AwaitVerdict::Reject }
     }
 
-    /// What the entries of `id` at `keys` say; `None` if there are none.
+    /// The state of `id` according to its entries at `keys`, or `None` if it has none.
     fn awaited(&self, id: TxnId, keys: &[Key]) -> Option<Awaited> {
         let entry = |key: &Key| self.keys.get(key).and_then(|cfk| cfk.get(id)).map(|entry| (key.clone(), entry));
         let entries: Vec<_> = keys.iter().filter_map(entry).collect();

@@ -1,4 +1,4 @@
-//! Decisions, outcomes and invalidations. *Source*: [SPEC 2.3, 2.4].
+//! Commit, Stable, Apply and invalidation at a replica.
 
 use crate::stage::*;
 use protocol::message::*;
@@ -20,7 +20,7 @@ fn voted() -> Replica {
     replica
 }
 
-/// Committed at ballot 2, at the id.
+/// A replica that committed `X` at ballot 2, to execute at its id.
 fn committed() -> Replica {
     let mut replica = voted();
     replica.ask(id(X), commit(ballot(2), at_id(), deps(&[])));
@@ -36,7 +36,7 @@ fn stabilised() -> Replica {
 // Commit
 
 #[test]
-fn spec_2_4_commit_stores_time_deps_and_ballot() {
+fn commit_stores_time_deps_and_ballot() {
     let mut replica = voted();
     assert_eq!(replica.committed(id(X), commit(ballot(2), time(X + 5), deps(&[id(X - 10)]))), CommitOutcome::Ok);
     let command = replica.command(id(X));
@@ -46,9 +46,9 @@ fn spec_2_4_commit_stores_time_deps_and_ballot() {
 }
 
 #[test]
-fn spec_2_4_commit_below_a_promise_is_rejected_even_when_stable() {
+fn commit_below_a_promise_is_rejected_even_when_stable() {
     for mut replica in [voted(), stabilised()] {
-        replica.testimony(id(X), ballot(3));
+        replica.recovery_reply(id(X), ballot(3));
         let before = replica.command(id(X));
         assert_eq!(replica.committed(id(X), commit(ballot(2), at_id(), deps(&[]))), CommitOutcome::Rejected);
         assert_eq!(replica.command(id(X)), before);
@@ -56,27 +56,27 @@ fn spec_2_4_commit_below_a_promise_is_rejected_even_when_stable() {
 }
 
 #[test]
-fn spec_2_4_commit_at_another_time_than_the_decided_stops_the_node() {
+fn commit_at_a_conflicting_time_stops_the_node() {
     assert!(committed().is_fatal(id(X), commit(ballot(3), time(X + 5), deps(&[]))));
     assert!(stabilised().is_fatal(id(X), commit(ballot(3), time(X + 5), deps(&[]))));
 }
 
 #[test]
-fn spec_2_4_commit_of_an_invalidated_stops_the_node() {
+fn commit_after_invalidation_stops_the_node() {
     let mut replica = voted();
     replica.effects(id(X), commit_invalidate());
     assert!(replica.is_fatal(id(X), commit(ballot(1), at_id(), deps(&[]))));
 }
 
 #[test]
-fn spec_2_4_commit_again_at_the_same_ballot_or_when_stable_is_already_done() {
+fn commit_again_at_the_same_ballot_or_when_stable_is_already_done() {
     let verb = || commit(ballot(2), at_id(), deps(&[]));
     assert_eq!(committed().committed(id(X), verb()), CommitOutcome::AlreadyDone);
     assert_eq!(stabilised().committed(id(X), verb()), CommitOutcome::AlreadyDone);
 }
 
 #[test]
-fn spec_2_4_commit_at_a_higher_ballot_replaces_the_deps() {
+fn commit_at_a_higher_ballot_replaces_the_deps() {
     let mut replica = committed();
     let outcome = replica.committed(id(X), commit(ballot(3), at_id(), deps(&[id(X - 10)])));
     assert_eq!((outcome, replica.command(id(X)).accepted()), (CommitOutcome::Ok, ballot(3)));
@@ -84,7 +84,7 @@ fn spec_2_4_commit_at_a_higher_ballot_replaces_the_deps() {
 }
 
 #[test]
-fn spec_2_4_commit_without_definition_or_deps_is_insufficient() {
+fn commit_without_definition_or_deps_is_insufficient() {
     let mut unheard = Replica::new();
     assert_eq!(unheard.committed(id(X), commit(b0(), at_id(), deps(&[]))), CommitOutcome::Insufficient);
     assert_eq!(voted().committed(id(X), commit(b0(), at_id(), Deps::NONE)), CommitOutcome::Insufficient);
@@ -94,59 +94,63 @@ fn spec_2_4_commit_without_definition_or_deps_is_insufficient() {
 // Stable
 
 #[test]
-fn spec_2_4_fast_stable_after_any_promise_is_rejected() {
+fn fast_stable_after_any_promise_is_rejected() {
     let mut replica = voted();
-    replica.testimony(id(X), ballot(1));
+    replica.recovery_reply(id(X), ballot(1));
     let verb = stable(StableKind::Fast, b0(), at_id(), deps(&[]));
     assert_eq!(replica.committed(id(X), verb), CommitOutcome::Rejected);
     assert_eq!(replica.status(id(X)), Status::PreAccepted);
 }
 
 #[test]
-fn spec_2_4_whole_stable_is_a_decision_whatever_is_promised() {
+fn full_or_medium_stable_is_accepted_despite_a_promise() {
     for kind in [StableKind::Full, StableKind::Medium] {
         let mut replica = voted();
-        replica.testimony(id(X), ballot(5));
+        replica.recovery_reply(id(X), ballot(5));
         assert_eq!(replica.committed(id(X), stable(kind, b0(), at_id(), deps(&[]))), CommitOutcome::Ok);
         assert_eq!(replica.status(id(X)), Status::Stable);
     }
 }
 
 #[test]
-fn spec_2_4_stable_again_is_already_done() {
+fn stable_again_is_already_done() {
     let verb = stable(StableKind::Full, ballot(4), at_id(), deps(&[id(X - 10)]));
     let mut replica = stabilised();
     assert_eq!(replica.committed(id(X), verb), CommitOutcome::AlreadyDone);
-    assert_eq!(replica.command(id(X)).deps(), &deps(&[]), "final dependencies stay");
+    assert_eq!(replica.command(id(X)).deps(), &deps(&[]), "stable deps must not change");
 }
 
 #[test]
-fn spec_2_4_stable_at_another_time_stops_the_node() {
+fn stable_at_another_time_stops_the_node() {
     assert!(committed().is_fatal(id(X), stable(StableKind::Full, ballot(3), time(X + 5), deps(&[]))));
 }
 
 #[test]
-fn spec_2_4_slow_stable_promotes_only_what_was_committed_at_its_ballot() {
+fn slow_stable_promotes_only_what_was_committed_at_its_ballot() {
     let slow = |at_ballot| stable(StableKind::Slow, at_ballot, at_id(), Deps::NONE);
     let mut proposed = voted();
     proposed.proposal(id(X), accept(ballot(2), at_id(), deps(&[id(X - 10)])));
-    assert_eq!(proposed.committed(id(X), slow(ballot(2))), CommitOutcome::Insufficient, "only proposed");
+    assert_eq!(proposed.committed(id(X), slow(ballot(2))), CommitOutcome::Insufficient, "the deps were only proposed");
     let mut replica = voted();
     replica.ask(id(X), commit(ballot(2), at_id(), deps(&[id(X - 10)])));
-    assert_eq!(replica.committed(id(X), slow(ballot(1))), CommitOutcome::Insufficient, "another ballot");
+    assert_eq!(
+        replica.committed(id(X), slow(ballot(1))),
+        CommitOutcome::Insufficient,
+        "the deps were committed at another ballot"
+    );
     assert_eq!(replica.committed(id(X), slow(ballot(2))), CommitOutcome::Ok);
     assert_eq!(replica.command(id(X)).deps_known(), DepsKnown::Known);
     assert_eq!(replica.command(id(X)).deps(), &deps(&[id(X - 10)]));
 }
 
 #[test]
-fn spec_2_4_stable_without_deps_is_insufficient() {
+fn stable_without_deps_is_insufficient() {
     let verb = stable(StableKind::Full, b0(), at_id(), Deps::NONE);
     assert_eq!(voted().committed(id(X), verb), CommitOutcome::Insufficient);
 }
 
 #[test]
-fn spec_2_3_a_read_of_the_applied_is_superseded() {
+fn read_after_apply_is_superseded() {
     let mut replica = stabilised();
     replica.ask(id(X), apply(b0(), at_id(), deps(&[])));
     let readers = [NodeId(1)].into_iter().collect();
@@ -158,21 +162,21 @@ fn spec_2_3_a_read_of_the_applied_is_superseded() {
 // Apply
 
 #[test]
-fn spec_2_4_apply_is_stored_and_runs_once_free() {
+fn outcome_is_stored_and_applied_once_unblocked() {
     let mut replica = Replica::new();
     replica.vote(id(X - 10));
     replica.ask(id(X - 10), commit(b0(), id(X - 10).as_timestamp(), deps(&[])));
     let waits = replica.applied(id(X), apply(b0(), at_id(), deps(&[id(X - 10)])));
     assert_eq!((waits.outcome, replica.status(id(X))), (ApplyOutcome::Stored, Status::PreApplied));
     let again = replica.applied(id(X), apply(b0(), at_id(), deps(&[id(X - 10)])));
-    assert_eq!(again.outcome, ApplyOutcome::Stored, "it still waits");
+    assert_eq!(again.outcome, ApplyOutcome::Stored, "the transaction is still blocked");
     let first = replica.applied(id(X - 10), apply(b0(), id(X - 10).as_timestamp(), deps(&[])));
     assert_eq!(first.outcome, ApplyOutcome::Applied);
     assert_eq!(replica.status(id(X)), Status::Applied, "its only predecessor is applied");
 }
 
 #[test]
-fn spec_2_4_apply_again_is_already_done() {
+fn apply_again_is_already_done() {
     let mut replica = stabilised();
     let verb = || apply(b0(), at_id(), deps(&[]));
     assert_eq!(replica.applied(id(X), verb()), ApplyReply { outcome: ApplyOutcome::Applied, race: false });
@@ -180,9 +184,9 @@ fn spec_2_4_apply_again_is_already_done() {
 }
 
 #[test]
-fn spec_2_4_apply_below_a_promise_is_stored_but_does_not_count() {
+fn apply_below_a_promise_is_stored_but_does_not_count() {
     let mut replica = voted();
-    replica.testimony(id(X), ballot(1));
+    replica.recovery_reply(id(X), ballot(1));
     let verb = || apply(b0(), at_id(), deps(&[]));
     assert_eq!(replica.applied(id(X), verb()), ApplyReply { outcome: ApplyOutcome::Applied, race: true });
     assert_eq!(replica.status(id(X)), Status::Applied);
@@ -190,12 +194,12 @@ fn spec_2_4_apply_below_a_promise_is_stored_but_does_not_count() {
 }
 
 #[test]
-fn spec_2_4_apply_at_another_time_stops_the_node() {
+fn apply_at_another_time_stops_the_node() {
     assert!(committed().is_fatal(id(X), apply(ballot(2), time(X + 5), deps(&[]))));
 }
 
 #[test]
-fn spec_2_4_apply_uses_stored_deps_only_once_they_are_final() {
+fn apply_uses_stored_deps_only_once_they_are_final() {
     let bare = || apply(ballot(3), at_id(), Deps::NONE);
     assert_eq!(committed().applied(id(X), bare()).outcome, ApplyOutcome::Insufficient);
     assert_eq!(stabilised().applied(id(X), bare()).outcome, ApplyOutcome::Applied);
@@ -204,13 +208,13 @@ fn spec_2_4_apply_uses_stored_deps_only_once_they_are_final() {
 // CommitInvalidate and BeginInvalidation
 
 #[test]
-fn spec_2_4_invalidating_the_committed_stops_the_node() {
+fn invalidation_after_commit_stops_the_node() {
     assert!(committed().is_fatal(id(X), commit_invalidate()));
     assert!(stabilised().is_fatal(id(X), commit_invalidate()));
 }
 
 #[test]
-fn spec_2_4_invalidating_again_changes_nothing() {
+fn invalidating_again_changes_nothing() {
     let mut replica = voted();
     replica.effects(id(X), commit_invalidate());
     assert_eq!(replica.effects(id(X), commit_invalidate()), []);
@@ -218,7 +222,7 @@ fn spec_2_4_invalidating_again_changes_nothing() {
 }
 
 #[test]
-fn spec_2_4_invalidating_wakes_whoever_waited() {
+fn invalidation_unblocks_dependents() {
     let mut replica = voted();
     replica.ask(id(X + 5), apply(b0(), id(X + 5).as_timestamp(), deps(&[id(X)])));
     assert_eq!(replica.status(id(X + 5)), Status::PreApplied);
@@ -229,12 +233,12 @@ fn spec_2_4_invalidating_wakes_whoever_waited() {
 fn promise(replica: &mut Replica, at: Ballot) -> InvalidateReply {
     match replica.ask(id(X), invalidate(at)) {
         ReplyVerb::InvalidateReply(reply) => reply,
-        other => panic!("a promise or none, not {other:?}"),
+        other => panic!("expected InvalidateReply, got {other:?}"),
     }
 }
 
 #[test]
-fn spec_2_4_begin_invalidation_promises_and_tells_the_vote() {
+fn begin_invalidation_promises_and_reports_the_vote() {
     let mut replica = voted();
     let reply = promise(&mut replica, ballot(1));
     assert!(reply.is_promised && reply.accepts_fast_path && reply.route.is_some());
@@ -246,12 +250,12 @@ fn spec_2_4_begin_invalidation_promises_and_tells_the_vote() {
 }
 
 #[test]
-fn spec_2_4_begin_invalidation_of_the_committed_or_below_a_promise_is_not_promised() {
+fn begin_invalidation_is_refused_after_commit_or_a_higher_promise() {
     let mut decided = committed();
     assert!(!promise(&mut decided, ballot(9)).is_promised);
     assert_eq!(decided.command(id(X)).promised(), ballot(2));
     let mut replica = voted();
-    replica.testimony(id(X), ballot(3));
+    replica.recovery_reply(id(X), ballot(3));
     let reply = promise(&mut replica, ballot(2));
     assert_eq!((reply.is_promised, reply.promised), (false, ballot(3)));
 }
@@ -261,7 +265,7 @@ fn check() -> Verb {
 }
 
 #[test]
-fn p3_a_question_by_id_alone_is_answered_from_the_log_and_leaves_no_trace() {
+fn lookup_by_id_reads_the_journal_and_creates_no_command() {
     let mut replica = Replica::new();
     let asked = replica.effects_over(id(X), Scope::nowhere(), check());
     assert_eq!(asked, [Effect::Load { txn_id: id(X) }]);

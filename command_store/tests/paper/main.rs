@@ -1,10 +1,10 @@
-//! The transition table of the protocol, row by row: a record is brought to a state, a request arrives, and the new state and the
-//! answer are checked. *Source*: [SPEC 2.2 to 2.5, 7.2, 7.5]. Rows about truncation and PreCommit have no message that leads to them yet.
+//! Tests of the replica's state transitions. Each puts a command into a state, sends a request, and checks the new
+//! state and the reply. `PreCommitted` is not covered, because no message leads to it.
 
 mod decisions;
 mod evidence;
+mod garbage_collection;
 mod orphans;
-mod past;
 mod restart;
 mod stage;
 mod votes;

@@ -1,4 +1,4 @@
-//! What is left behind by a process that ended does not wait as long as what is only slow.
+//! A link change brings forward the progress checks of that peer's transactions.
 
 use crate::stage::*;
 use protocol::*;
@@ -7,17 +7,17 @@ const X: u64 = 9_000;
 const SOON: Option<Micros> = Some(Micros::from_millis(250));
 
 #[test]
-fn what_a_lost_node_began_is_looked_after_at_once() {
+fn losing_the_coordinator_triggers_an_early_check() {
     let mut replica = Replica::new();
     replica.vote(id(X));
-    assert!(replica.rest_after_change_of(NodeId(3)) > SOON, "node 2 has begun it");
-    assert!(replica.rest_after_change_of(NodeId(2)) <= SOON);
+    assert!(replica.delay_after_link_change(NodeId(3)) > SOON, "the coordinator is node 2");
+    assert!(replica.delay_after_link_change(NodeId(2)) <= SOON);
 }
 
 #[test]
-fn what_a_lost_node_was_recovering_is_looked_after_at_once() {
+fn losing_the_recovering_node_triggers_an_early_check() {
     let mut replica = Replica::new();
-    replica.testimony(id(X), ballot(X + 1));
-    assert!(replica.rest_after_change_of(NodeId(2)) > SOON, "node 3 is at work on it");
-    assert!(replica.rest_after_change_of(NodeId(3)) <= SOON);
+    replica.recovery_reply(id(X), ballot(X + 1));
+    assert!(replica.delay_after_link_change(NodeId(2)) > SOON, "node 3 is recovering the transaction");
+    assert!(replica.delay_after_link_change(NodeId(3)) <= SOON);
 }

@@ -1,4 +1,4 @@
-//! What a store knows after it came back from its log. *Source*: [SPEC 2.2, S11].
+//! The state of a store after journal replay.
 
 use crate::stage::*;
 use protocol::message::StableKind;
@@ -6,7 +6,7 @@ use protocol::*;
 
 const X: u64 = 9_000;
 
-/// Stable at two keys, with the same dependency at both.
+/// Makes `id` stable at two keys, with `dep` as the dependency at both.
 fn stable_after(replica: &mut Replica, id: TxnId, at: Timestamp, dep: TxnId) {
     let keys = vec![key(1), key(2)];
     let deps = Deps::from_sets(keys.iter().map(|key| (key.clone(), DepSet::stable([dep]))));
@@ -15,7 +15,7 @@ fn stable_after(replica: &mut Replica, id: TxnId, at: Timestamp, dep: TxnId) {
 }
 
 #[test]
-fn whoever_is_named_by_one_that_is_named_holds_up_nobody_once_it_is_invalidated() {
+fn invalidating_a_transitive_dependency_unblocks_all_keys_after_restart() {
     let mut replica = Replica::new();
     let (unheard, named, first) = (id(X + 1), id(X + 2), id(X));
     stable_after(&mut replica, named, named.as_timestamp(), unheard);
@@ -23,7 +23,7 @@ fn whoever_is_named_by_one_that_is_named_holds_up_nobody_once_it_is_invalidated(
     replica.restart();
     assert_eq!(replica.store.look(9).oldest_blocked, Some(first));
     assert_eq!(replica.store.look(9).blocked_count, 2);
-    // whoever asked knew one of its keys
+    // The invalidation covers only one of the two keys.
     replica.effects(unheard, commit_invalidate());
     assert_eq!(replica.store.look(9).blocked_count, 1);
 }

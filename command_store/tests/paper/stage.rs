@@ -1,16 +1,16 @@
-//! One store of one replica, handed requests by hand.
+//! A test fixture that sends requests to one command store.
 
 use command_store::{BacklogLimits, CommandStore, ProgressConfig, Replay, Slices, StoreConfig, StoreInput};
 use protocol::message::*;
 use protocol::*;
 use std::sync::Arc;
 
-/// What the wall clock of the replica says.
+/// The replica's fixed wall clock, in microseconds.
 const WALL: u64 = 10_000;
 /// A PreAccept this old is refused.
 const PRE_ACCEPT_TIMEOUT: u64 = 5_000;
 
-/// Reads nothing, and writes what it is told to.
+/// Semantics in which a read returns the partition and a write replaces it.
 struct Plain;
 
 impl Semantics for Plain {
@@ -31,7 +31,7 @@ pub(crate) fn key(number: u8) -> Key {
     Key::with_token(3, Token(i64::from(number)), TableId(1), &[number])
 }
 
-/// A write begun by node 2.
+/// The id of a write coordinated by node 2.
 pub(crate) fn id(hlc: u64) -> TxnId {
     shaped(hlc, TxnShape { kind: TxnKind::Write, medium_path: true, ..TxnShape::default() })
 }
@@ -40,7 +40,7 @@ pub(crate) fn shaped(hlc: u64, shape: TxnShape) -> TxnId {
     TxnId::new(Epoch(1), Hlc(hlc), NodeId(2), shape)
 }
 
-/// A write that is already too old to start.
+/// The id of a write that is too old to start.
 pub(crate) fn expired() -> TxnId {
     id(WALL - PRE_ACCEPT_TIMEOUT)
 }
@@ -57,7 +57,7 @@ pub(crate) fn txn() -> Txn {
     Txn { body: Blob::default() }
 }
 
-/// The dependencies at the first key.
+/// Deps on `ids` at key 1.
 pub(crate) fn deps(ids: &[TxnId]) -> Deps {
     Deps::from_sets([(key(1), DepSet::stable(ids.iter().copied()))])
 }
@@ -78,7 +78,7 @@ pub(crate) fn commit(ballot: Ballot, execute_at: Timestamp, deps: Deps) -> Verb 
     Verb::Commit(Commit { ballot, execute_at, deps, txn: None })
 }
 
-/// With the definition; nobody is asked to read.
+/// A Stable request with the body and without readers.
 pub(crate) fn stable(kind: StableKind, ballot: Ballot, execute_at: Timestamp, deps: Deps) -> Verb {
     Verb::Stable(Stable { kind, ballot, execute_at, deps, txn: Some(txn()), readers: NodeSet::new() })
 }
@@ -99,14 +99,14 @@ pub(crate) fn commit_invalidate() -> Verb {
     Verb::CommitInvalidate(CommitInvalidate {})
 }
 
-/// Node 1 of three.
+/// Node 1 of a three-node cluster.
 pub(crate) struct Replica {
     pub(crate) store: CommandStore<NoHooks>,
     hlc: NodeClock,
     log: Vec<(TxnId, CommandDiff)>,
 }
 
-/// No transaction here writes.
+/// A row store that discards writes.
 struct NoRows;
 
 impl RowStore for NoRows {
@@ -123,20 +123,20 @@ impl Replica {
         Self { store: CommandStore::new(Self::config(), Arc::new(Plain), NoHooks), hlc, log: Vec::new() }
     }
 
-    /// Keeps nothing in memory that is finished.
+    /// A replica that evicts finished commands.
     pub(crate) fn evicting() -> Self {
         let config = StoreConfig { evict: true, ..Self::config() };
         Self { store: CommandStore::new(config, Arc::new(Plain), NoHooks), ..Self::new() }
     }
 
-    /// What its log says of `id`.
+    /// The command of `id`, rebuilt from the journal.
     pub(crate) fn logged(&self, id: TxnId) -> Command {
         let mut command = Command::default();
         self.log.iter().filter(|(of, _)| *of == id).for_each(|(_, diff)| command.fold(diff));
         command
     }
 
-    /// Comes back with what it has appended.
+    /// Restarts the store by replaying its journal.
     pub(crate) fn restart(&mut self) {
         let mut replay = Replay::new(Self::config(), Arc::new(Plain), NoHooks);
         for (id, diff) in &self.log {
@@ -153,7 +153,7 @@ impl Replica {
             node: NodeId(1),
             store: StoreId(0),
             slices: Slices::new(1),
-            topology: Arc::new(Topology::of_shards(Epoch(1), vec![shard]).expect("one shard over the ring")),
+            topology: Arc::new(Topology::of_shards(Epoch(1), vec![shard]).expect("the topology is valid")),
             pre_accept_timeout: Micros(PRE_ACCEPT_TIMEOUT),
             max_clock_skew: Micros(PRE_ACCEPT_TIMEOUT),
             elide: true,
@@ -164,7 +164,7 @@ impl Replica {
         }
     }
 
-    /// The effects of one request about the first key.
+    /// Sends a request for key 1 and returns its effects.
     pub(crate) fn effects(&mut self, id: TxnId, verb: Verb) -> Vec<Effect> {
         self.effects_over(id, Scope::Full(Route::of_keys(vec![key(1)], &key(1))), verb)
     }
@@ -186,19 +186,19 @@ impl Replica {
         effects
     }
 
-    /// The outcome of `id` is stored by a quorum.
+    /// Tells the store that a quorum has stored the outcome of `id`.
     pub(crate) fn inform_durable(&mut self, id: TxnId) {
         let inform = InformDurable { durability: Durability::Majority, ids: vec![id] };
         self.turn(StoreInput::InformDurable(inform));
     }
 
-    /// A link broke or is new; the time until the store looks after anything.
-    pub(crate) fn rest_after_change_of(&mut self, peer: NodeId) -> Option<Micros> {
+    /// Reports a link change for `peer`, and returns the time until the next progress check.
+    pub(crate) fn delay_after_link_change(&mut self, peer: NodeId) -> Option<Micros> {
         self.turn(StoreInput::PeerChanged(peer));
         self.store.next_wakeup().map(|due| due - Micros(WALL))
     }
 
-    /// The log gives a record back; the answers that waited for it.
+    /// Completes a load with `command`, and returns the replies that were waiting for it.
     pub(crate) fn read_back(&mut self, id: TxnId, command: Command) -> Vec<ReplyVerb> {
         let input = StoreInput::Loaded { txn_id: id, command: Box::new(command) };
         let mut out = Effects::after(self.store.appended());
@@ -211,7 +211,7 @@ impl Replica {
         replies.collect()
     }
 
-    /// The same; the statuses that are told of it.
+    /// Completes a load, and returns the statuses in the resulting CheckStatus replies.
     pub(crate) fn loaded(&mut self, id: TxnId, command: Command) -> Vec<Status> {
         let told = self.read_back(id, command).into_iter().filter_map(|reply| match reply {
             ReplyVerb::CheckStatusReply(status) => Some(status.slices),
@@ -220,7 +220,7 @@ impl Replica {
         told.flatten().map(|slice| slice.status).collect()
     }
 
-    /// The one answer to a request about the first key.
+    /// Sends a request for key 1 and returns its only reply.
     pub(crate) fn ask(&mut self, id: TxnId, verb: Verb) -> ReplyVerb {
         let effects = self.effects(id, verb);
         assert!(!effects.iter().any(|effect| matches!(effect, Effect::Fatal { .. })), "{effects:?}");
@@ -228,12 +228,12 @@ impl Replica {
             Effect::Reply { reply, .. } => Some(reply.verb),
             _ => None,
         });
-        let reply = replies.next().expect("an answer");
-        assert_eq!(replies.next(), None, "one answer only");
+        let reply = replies.next().expect("the store replies");
+        assert_eq!(replies.next(), None, "the store replied twice");
         reply
     }
 
-    /// Whether a request is a contradiction that stops the node.
+    /// Sends a request and returns whether it stops the node.
     pub(crate) fn is_fatal(&mut self, id: TxnId, verb: Verb) -> bool {
         self.effects(id, verb).iter().any(|effect| matches!(effect, Effect::Fatal { .. }))
     }
@@ -249,21 +249,21 @@ impl Replica {
     pub(crate) fn vote(&mut self, id: TxnId) -> PreAcceptOk {
         match self.ask(id, pre_accept()) {
             ReplyVerb::PreAcceptOk(ok) => ok,
-            other => panic!("a vote, not {other:?}"),
+            other => panic!("expected PreAcceptOk, got {other:?}"),
         }
     }
 
-    pub(crate) fn testimony(&mut self, id: TxnId, ballot: Ballot) -> RecoverOk {
+    pub(crate) fn recovery_reply(&mut self, id: TxnId, ballot: Ballot) -> RecoverOk {
         match self.ask(id, recover(ballot)) {
             ReplyVerb::RecoverOk(ok) => ok,
-            other => panic!("a promise, not {other:?}"),
+            other => panic!("expected RecoverOk, got {other:?}"),
         }
     }
 
     pub(crate) fn proposal(&mut self, id: TxnId, verb: Verb) -> AcceptReply {
         match self.ask(id, verb) {
             ReplyVerb::AcceptReply(reply) => reply,
-            other => panic!("an answer to a proposal, not {other:?}"),
+            other => panic!("expected AcceptReply, got {other:?}"),
         }
     }
 
@@ -271,14 +271,14 @@ impl Replica {
         match self.ask(id, verb) {
             ReplyVerb::CommitReply(reply) => reply.outcome,
             ReplyVerb::StableReply(reply) => reply.outcome,
-            other => panic!("an answer to a decision, not {other:?}"),
+            other => panic!("expected CommitReply or StableReply, got {other:?}"),
         }
     }
 
     pub(crate) fn applied(&mut self, id: TxnId, verb: Verb) -> ApplyReply {
         match self.ask(id, verb) {
             ReplyVerb::ApplyReply(reply) => reply,
-            other => panic!("an answer to an outcome, not {other:?}"),
+            other => panic!("expected ApplyReply, got {other:?}"),
         }
     }
 }

@@ -1,39 +1,40 @@
-//! What clients want while the clock can give out nothing: it waits until the next reservation is durable.
+//! Holds client requests while the clock cannot issue ids, until its next reservation is durable.
 //!
-//! That is no rare thing. A peer that restarted at once is ahead by what it had reserved, and one conflict with it lifts this node's clock
-//! beyond what this node has reserved. *Source*: [SPEC 1.3].
+//! This is common. A peer that restarts quickly resumes at the end of its own reservation, ahead of real time. One
+//! conflict with that peer pushes this node's clock past its reservation.
 
 use super::CoordinatorInput;
 use protocol::{Inbox, Micros, NodeClock, Now};
 
-/// Nobody tells a coordinator of a reservation, so it looks again after this long.
-const LOOK_AGAIN: Micros = Micros::from_millis(5);
+/// Interval for polling the clock. The coordinator is not notified of new reservations.
+const POLL_INTERVAL: Micros = Micros::from_millis(5);
 
-/// Clients' inputs, in the order in which they came, each with the time at which it is let through whatever the clock says.
+/// Held client requests in arrival order, each with the time at which it is released even without a reservation.
 ///
-/// *Shape*: bounded by whoever hands them in, like what is in flight.
+/// The caller's limit on in-flight requests bounds the size.
 #[derive(Debug, Default)]
 pub(super) struct Arrivals {
     waiting: Vec<(Micros, CoordinatorInput)>,
-    /// Somebody waits for the clock, here or in a queue.
-    look_again: Option<Micros>,
+    /// When to poll the clock next. Set while a request waits for it, here or in an admission queue.
+    next_poll: Option<Micros>,
 }
 
 impl Arrivals {
-    /// What is to be taken in now: all of it, unless the clock stands still. Who has waited for `patience` is let through and refused.
+    /// Returns the inputs to process now. While the clock is blocked, client requests are held for up to `timeout`, and
+    /// then released to be rejected.
     pub(super) fn admit(
         &mut self,
         (now, hlc): (Now, &NodeClock),
         inbox: Inbox<CoordinatorInput>,
-        patience: Micros,
+        timeout: Micros,
     ) -> Inbox<CoordinatorInput> {
-        self.look_again = None;
+        self.next_poll = None;
         let can_issue = hlc.can_issue(now);
         if can_issue && self.waiting.is_empty() {
             return inbox;
         }
         let (clients, others): (Vec<_>, Vec<_>) = inbox.into_iter().partition(is_clients);
-        let deadline = now.mono + patience;
+        let deadline = now.mono + timeout;
         self.waiting.extend(clients.into_iter().map(|input| (deadline, input)));
         let is_let_through = |(deadline, _): &mut (Micros, _)| can_issue || *deadline <= now.mono;
         let admitted = self.waiting.extract_if(.., is_let_through).map(|(_, input)| input);
@@ -44,14 +45,14 @@ impl Arrivals {
         admitted
     }
 
-    /// Somebody cannot begin before the clock goes on.
+    /// Schedules a poll, because a request cannot start until the clock can issue ids.
     pub(super) fn wait_for_clock(&mut self, now: Micros) {
-        self.look_again = Some(now + LOOK_AGAIN);
+        self.next_poll = Some(now + POLL_INTERVAL);
     }
 
-    /// When to look whether the clock goes on.
+    /// When to poll the clock next.
     pub(super) fn due(&self) -> Option<Micros> {
-        self.look_again
+        self.next_poll
     }
 }
 

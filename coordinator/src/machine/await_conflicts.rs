@@ -1,6 +1,4 @@
-//! Holding a recovery until earlier conflicts are decided.
-//!
-//! *Source*: [SPEC 7.3 step 5, 7.5].
+//! Pauses a recovery until conflicting transactions are decided.
 
 use super::invalidate::NotAccepting;
 use super::recover::{Found, propose_at_id};
@@ -9,7 +7,7 @@ use super::{Env, Phase, Step};
 use protocol::message::{AwaitUntil, AwaitVerdict, Message, RecoverAwait, RecoverAwaitReply, Request, Verb};
 use protocol::{Deps, Hooks, Key, Micros, NodeSet, NotApplied, Note, Participants, RecoveryBranch, Scope, TxnId};
 
-/// One transaction to wait for, at the keys where it was met.
+/// A conflicting transaction to wait for, and the shared keys for which no replica has replied yet.
 #[derive(Clone, Debug)]
 pub(super) struct Wait {
     id: TxnId,
@@ -23,16 +21,16 @@ impl Wait {
     }
 }
 
-/// What the recovery does afterwards.
+/// What the recovery does after the wait.
 #[derive(Clone, Debug)]
 pub(super) enum Then {
-    /// Propose at the id; a reject invalidates instead.
+    /// Propose execution at the transaction id, or invalidate if any verdict is `Reject`.
     ProposeAtId(Deps),
-    /// Go on from what was found; only completion matters.
+    /// Continue from the recovered state, ignoring the verdicts.
     Finish(Box<Found>),
 }
 
-/// Waiting for other transactions.
+/// The phase that waits for `RecoverAwait` replies.
 #[derive(Debug)]
 pub(super) struct Awaiting {
     waits: Vec<Wait>,

@@ -1,7 +1,7 @@
-//! Taking up a client's transaction: at once, or when its turn at a busy key has come.
+//! Admits a client transaction and starts it, immediately or after it has waited in a queue.
 
 use super::pre_accept::PreAccepting;
-use super::queues::{Arrival, Limits, Queues, Turn};
+use super::queues::{Admission, Arrival, Limits, Queues};
 use super::{Coordinator, CoordinatorConfig, Phase, Reading, Subject, privileged};
 use protocol::message::Backlog;
 use protocol::{
@@ -9,13 +9,13 @@ use protocol::{
     RequestId, Route, Shed, Txn, TxnId, TxnKind, TxnShape,
 };
 
-/// Part of a client's deadline that he may spend in a queue; beyond it the rest would hardly do.
+/// A request may be queued for the client deadline divided by this. The remaining time is needed to run it.
 const QUEUE_SHARE: u64 = 2;
-/// Part of it that one may have to wait in one queue, as far as can be told when he comes.
+/// A request is rejected on arrival if its estimated wait in one queue exceeds the client deadline divided by this.
 const WAIT_SHARE: u64 = 8;
 
 impl<H: Hooks> Coordinator<H> {
-    /// A client's transaction has come.
+    /// Starts, queues or rejects a new client transaction.
     pub(super) fn arrive(&mut self, turn: (Now, &NodeClock), out: &mut Effects, mut arrival: Arrival) {
         if self.live_count + self.queues.len() >= self.config.in_flight_max {
             return refuse(out, arrival.request, NotApplied::Overloaded);
@@ -28,15 +28,15 @@ impl<H: Hooks> Coordinator<H> {
         arrival.keys.dedup();
         arrival.is_ephemeral = self.is_ephemeral(&arrival);
         match self.queues.enter(arrival) {
-            Turn::Now(arrival) => self.begin(turn, out, arrival),
-            Turn::Later => {}
-            Turn::Never(arrival, backlog) => self.shed(out, arrival.request, backlog),
+            Admission::Now(arrival) => self.begin(turn, out, arrival),
+            Admission::Later => {}
+            Admission::Never(arrival, backlog) => self.shed(out, arrival.request, backlog),
         }
     }
 
-    /// Refuses those who have waited too long, and begins those whose turn has come.
+    /// Rejects queued transactions that have timed out, and starts those for which there is capacity.
     pub(super) fn begin_waiting(&mut self, turn: (Now, &NodeClock), out: &mut Effects) {
-        while let Some((arrival, backlog)) = self.queues.expire(self.queue_patience(), turn.0.mono) {
+        while let Some((arrival, backlog)) = self.queues.expire(self.queue_timeout(), turn.0.mono) {
             self.shed(out, arrival.request, backlog);
         }
         while turn.1.can_issue(turn.0)
@@ -49,59 +49,61 @@ impl<H: Hooks> Coordinator<H> {
         }
     }
 
-    /// Takes up anew what others have invalidated, once the clock can issue names: it may stand still, as the node did.
-    pub(super) fn begin_again(&mut self, turn: (Now, &NodeClock), out: &mut Effects) {
+    /// Retries transactions that another node invalidated. After a process pause, this may have to wait for a clock
+    /// reservation.
+    pub(super) fn start_retries(&mut self, turn: (Now, &NodeClock), out: &mut Effects) {
         let can_issue = turn.1.can_issue(turn.0);
-        for arrival in std::mem::take(&mut self.again) {
+        for arrival in std::mem::take(&mut self.retries) {
             if can_issue {
                 self.arrive(turn, out, arrival);
-            } else if self.is_worth_it(&arrival, turn.0) {
-                self.again.push(arrival);
+            } else if self.has_time_to_retry(&arrival, turn.0) {
+                self.retries.push(arrival);
             } else {
                 refuse(out, arrival.request, NotApplied::Invalidated);
             }
         }
-        if !self.again.is_empty() {
+        if !self.retries.is_empty() {
             self.arrivals.wait_for_clock(turn.0.mono);
         }
     }
 
-    /// Whether there is time enough for a second try: its client has been told nothing, and can still be told that nothing happened.
-    fn is_worth_it(&self, arrival: &Arrival, now: Now) -> bool {
-        !arrival.is_again || now.mono + self.queue_patience() < arrival.deadline
+    /// Whether a retry has enough time left. If not, the client gets a definite "not applied" instead of risking a
+    /// timeout.
+    fn has_time_to_retry(&self, arrival: &Arrival, now: Now) -> bool {
+        !arrival.is_retry || now.mono + self.queue_timeout() < arrival.deadline
     }
 
-    fn queue_patience(&self) -> Micros {
+    fn queue_timeout(&self) -> Micros {
         Micros(self.config.client_deadline.0 / QUEUE_SHARE)
     }
 
-    /// The queues of a coordinator so configured.
+    /// Creates the admission queues for `config`.
     pub(super) fn queues(config: &CoordinatorConfig) -> Queues {
         Queues::new(Limits {
-            key_under_way_max: config.key_in_flight_max,
+            key_active_max: config.key_in_flight_max,
             key_waiting_max: config.key_waiting_max,
-            under_way_max: config.under_way_max,
+            active_max: config.under_way_max,
             wait_max: Micros(config.client_deadline.0 / WAIT_SHARE),
         })
     }
 
-    /// When the one who waits longest has waited too long.
+    /// When the oldest queued transaction times out.
     pub(super) fn queue_due(&self) -> Option<Micros> {
-        self.queues.first_came().map(|came| came + self.queue_patience())
+        self.queues.oldest_arrival().map(|arrived_at| arrived_at + self.queue_timeout())
     }
 
-    /// How many more may come before the next turn, and why others are refused whatever they want.
+    /// The number of transactions that can be admitted before the next turn, and the error for any beyond that.
     pub fn room(&self, now: Now) -> (usize, NotApplied) {
-        let (room, backlog) = self.queues.room(now.mono);
-        (room, self.too_much(backlog))
+        let (capacity, backlog) = self.queues.capacity(now.mono);
+        (capacity, self.shed_error(backlog))
     }
 
     fn shed(&self, out: &mut Effects, request: RequestId, backlog: Backlog) {
-        refuse(out, request, self.too_much(backlog));
+        refuse(out, request, self.shed_error(backlog));
     }
 
-    /// Nobody but this node has heard of it, so it never takes effect.
-    fn too_much(&self, backlog: Backlog) -> NotApplied {
+    /// The error for a transaction shed by this node. No replica has seen it, so it cannot take effect.
+    fn shed_error(&self, backlog: Backlog) -> NotApplied {
         NotApplied::Shed(Shed { backlog, nodes: [self.config.node].into_iter().collect() })
     }
 
@@ -110,11 +112,11 @@ impl<H: Hooks> Coordinator<H> {
     }
 
     fn begin(&mut self, turn: (Now, &NodeClock), out: &mut Effects, arrival: Arrival) {
-        if !self.is_worth_it(&arrival, turn.0) {
+        if !self.has_time_to_retry(&arrival, turn.0) {
             self.queues.leave(arrival.counted());
             return refuse(out, arrival.request, NotApplied::Invalidated);
         }
-        let Arrival { request, kind, came, deadline, is_again, is_ephemeral, .. } = arrival;
+        let Arrival { request, kind, arrived_at, deadline, is_retry, is_ephemeral, .. } = arrival;
         let groups = self.config.topology.voting_groups(&arrival.keys);
         let shape = TxnShape {
             domain: Domain::Key,
@@ -133,11 +135,11 @@ impl<H: Hooks> Coordinator<H> {
         let Arrival { keys, body, mut journey, .. } = arrival;
         let home = self.home(id, &keys);
         let route = Route::of_keys(keys, &home);
-        if let Some(journey) = journey.as_mut().filter(|_| came < turn.0.mono) {
-            journey.enter("queue", came);
+        if let Some(journey) = journey.as_mut().filter(|_| arrived_at < turn.0.mono) {
+            journey.enter("queue", arrived_at);
         }
         let mut subject = Subject::live(id, route, Txn { body }, groups.into(), request, deadline);
-        (subject.journey, subject.has_place, subject.is_again) = (journey, true, is_again);
+        (subject.journey, subject.holds_slots, subject.is_retry) = (journey, true, is_retry);
         self.live_count += 1;
         self.open(turn, out, subject, |subject, env| match is_ephemeral {
             true => Phase::Read(Reading::start(subject, env)),
@@ -145,7 +147,8 @@ impl<H: Hooks> Coordinator<H> {
         });
     }
 
-    /// A key this node replicates, if there is one: its own progress log watches best.
+    /// Chooses the home key. Prefers a key that this node replicates, so that the local progress log watches the
+    /// transaction.
     fn home(&self, id: TxnId, keys: &[Key]) -> Key {
         let own: Vec<&Key> = keys.iter().filter(|key| self.config.topology.replicates(self.config.node, key)).collect();
         let candidates = if own.is_empty() { keys.iter().collect() } else { own };

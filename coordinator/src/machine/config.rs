@@ -1,82 +1,85 @@
-//! The settings of a coordinator, with their defaults.
+//! Coordinator settings and their defaults.
 
 use protocol::message::PERIOD;
 use protocol::{Micros, NodeId, Topology};
 use std::sync::Arc;
 
-/// When the own replica votes before the others are asked. That costs a sync of the log before the first round and one after it; it
-/// saves a vote.
+/// When to use the privileged-coordinator fast path, in which the local replica votes before the others are asked. It
+/// needs one vote fewer, but adds a journal sync before and after the PreAccept round.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Privileged {
-    /// Nobody votes first.
+    /// Always use the ordinary fast path.
     Never,
-    /// While so many are late that the fast path would be missed without.
+    /// Only while too many replicas are slow for the ordinary fast path.
     AsNeeded,
-    /// Wherever it saves a vote.
+    /// Whenever it makes the fast quorum smaller.
     Always,
 }
 
-/// How a node coordinates.
+/// The settings of a node's coordinator.
 #[derive(Clone, Debug)]
 pub struct CoordinatorConfig {
-    /// The node.
+    /// This node's id.
     pub node: NodeId,
-    /// Who replicates what.
+    /// The shards and their replicas.
     pub topology: Arc<Topology>,
-    /// An elector that has not voted after this long is slow.
+    /// Minimum time after which a replica that has not voted counts as slow.
     pub slow_pre_accept: Micros,
-    /// A reader that has not answered after this long is slow.
+    /// Time after which a read is also sent to another replica.
     pub slow_read: Micros,
-    /// Everything unanswered is sent again after this long, with back-off.
+    /// Base interval for resending unanswered requests. It grows with each attempt.
     pub rpc_timeout: Micros,
-    /// How often a round is sent at most.
+    /// Maximum number of times that a round is sent.
     pub attempts_max: u32,
-    /// A client is told Unknown after this long.
+    /// Time after which the client is told that the outcome is unknown.
     pub client_deadline: Micros,
-    /// Transactions under way at once; the others wait here for their turn.
+    /// Maximum active client transactions. Further ones are queued.
     pub under_way_max: usize,
-    /// New transactions beyond this many in flight, those that wait included, are refused.
+    /// Maximum active plus queued client transactions. Further ones are rejected.
     pub in_flight_max: usize,
-    /// Transactions under way at one key; more of them wait here for their turn, since they execute one after another anyway.
+    /// Maximum active transactions per key. Further ones are queued, since conflicting transactions execute serially
+    /// anyway.
     pub key_in_flight_max: usize,
-    /// So many may wait at a key; one more is refused.
+    /// Maximum queued transactions per key. Further ones are rejected.
     pub key_waiting_max: usize,
-    /// Transactions of others that are asked about at once.
+    /// Maximum concurrent progress checks.
     pub inquiries_max: usize,
-    /// Votes at the id may decide at once.
+    /// Enables the fast path, which decides after the PreAccept round.
     pub fast_path: bool,
-    /// When the own replica votes first.
+    /// When the local replica votes first.
     pub privileged: Privileged,
-    /// Whoever votes first may tell his dependencies with his vote where that saves another: with five replicas or more.
+    /// Lets a privileged coordinator send its deps with its vote, which shrinks the fast quorum with five or more
+    /// replicas.
     pub privileged_with_deps: bool,
-    /// Votes at the id may spare the Commit round.
+    /// Enables the medium path, which skips the Commit round if a slow quorum voted to execute at the id.
     pub medium_path: bool,
-    /// A transaction is given up if this part of its votes asks to be spared. *Units*: thousandths.
+    /// A transaction is aborted if at least this share of its votes are soft rejects, in thousandths.
     pub shed_permille: u32,
-    /// A read of one key that may do without a record leaves none.
+    /// Enables single-key reads that replicas do not record.
     pub ephemeral_reads: bool,
-    /// Stable goes to the readers only; the others learn with the outcome.
+    /// Sends Stable only to the replicas that serve the read. The others learn the decision from Apply.
     pub thrifty_stable: bool,
-    /// Who was late with his last vote is not waited for.
+    /// Stops waiting for a replica whose last vote was late.
     pub spares_laggards: bool,
-    /// Recover even while somebody says he is at work on it, and every other time without asking; for simulations.
+    /// For simulation: recovers even if another coordinator is active, and skips the status check on every second
+    /// attempt.
     pub eager_recovery: bool,
-    /// Stored outcomes are told in batches, at most this much later.
+    /// Maximum time for which `InformDurable` messages are held for batching.
     pub inform_delay: Micros,
-    /// A vote for a time further in the future than this counts as failed: one fast clock must not drag the others along.
+    /// A vote further in the future than this counts as a failure, so that one fast clock cannot advance the others.
     pub max_clock_skew: Micros,
-    /// Sync points settle what is older than this; whoever begins a transaction has his answer by then.
+    /// Sync points cover only transactions older than this. Their clients have been answered by then.
     pub sync_point_lag: Micros,
-    /// Length of the periods in which replicas compare; the same at every node.
+    /// Length of the periods over which replicas compare applied transactions. Must be equal on all nodes.
     pub period: Micros,
-    /// No replica votes any more for a transaction of this age that it has not heard of before, whatever its clock.
+    /// Age beyond which no replica votes for a new transaction, allowing for clock skew.
     pub unheard_after: Micros,
-    /// How long it is kept in mind how a transaction ended whose client could not be told.
+    /// How long to retain an outcome that could not be delivered to its client.
     pub outcome_retention: Micros,
 }
 
 impl CoordinatorConfig {
-    /// The defaults for `node` in `topology`.
+    /// Returns the default settings for `node` in `topology`.
     pub fn new(node: NodeId, topology: Arc<Topology>) -> Self {
         Self {
             node,

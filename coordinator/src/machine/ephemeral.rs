@@ -1,7 +1,8 @@
-//! A read of one key that leaves no record: a quorum names what it must come after, and one replica reads.
+//! Coordinates an ephemeral read: a single-key read that replicas do not record. A quorum supplies deps, and one
+//! replica reads.
 //!
-//! Mostly that is one question: only as many nodes as a quorum needs are asked, the first of them reads at once, and if nobody names a
-//! write that it has not applied, its data is the answer. *Source*: [SPEC 9].
+//! One round usually suffices. Only a minimal quorum is asked, and its first member reads immediately. That data is the
+//! result unless another member reports a write that the reader had not applied.
 
 use super::execute::outcome_of;
 use super::subject::Subject;
@@ -14,18 +15,18 @@ use protocol::{
 
 type Data = Vec<(Key, Bytes)>;
 
-/// Gathering names, then data.
+/// The phase that collects deps and then data.
 #[derive(Debug)]
 pub(super) struct Reading {
     tracker: QuorumTracker,
-    /// Who was asked first.
+    /// The minimal quorum that was asked first.
     asked: NodeSet,
-    /// The one that reads at once.
+    /// The replica that reads in the first round.
     reader: NodeId,
     deps: Deps,
-    /// Its data, and what was applied there by then.
+    /// The first-round data, with the deps that the reader had applied.
     early: Option<(Deps, Data)>,
-    /// Who was asked for data in the second round.
+    /// The replicas asked for data in the second round.
     readers: NodeSet,
     attempt: u32,
     pub(super) due: Micros,
@@ -43,13 +44,13 @@ impl Reading {
             early: None,
             readers: NodeSet::new(),
             attempt: 0,
-            due: env.now.mono + env.laggards.patience(env.config.slow_pre_accept),
+            due: env.now.mono + env.laggards.late_threshold(env.config.slow_pre_accept),
         };
         phase.ask(subject, env, &phase.asked);
         phase
     }
 
-    /// The reader gets the definition; the others only name what they know at its keys.
+    /// Requests deps from `nodes`. Only the reader is sent the transaction body.
     fn ask<H: Hooks>(&self, subject: &Subject, env: &mut Env<'_, H>, nodes: &NodeSet) {
         let Some(txn) = subject.txn.clone() else { return };
         let asked = |is_reader: bool| nodes.iter().filter(|node| (*node == self.reader) == is_reader).collect();
@@ -118,7 +119,7 @@ impl Reading {
         env.send([node].into_iter().collect(), subject.request(verb));
     }
 
-    /// One more reader, if there is any left.
+    /// Sends the read to one more replica, if any is left.
     fn ask_another<H: Hooks>(&mut self, subject: &Subject, env: &mut Env<'_, H>) {
         if let Some(node) = self.tracker.nodes().iter().find(|node| !self.readers.contains(*node)) {
             env.note(Note::AnotherReader);
@@ -138,7 +139,7 @@ impl Reading {
             }
             self.ask(subject, env, &self.tracker.silent());
         } else {
-            // whoever was asked may have lost the question
+            // The earlier requests may have been lost.
             for node in self.readers.iter().collect::<Vec<_>>() {
                 self.read_at(subject, env, node);
             }
@@ -159,7 +160,7 @@ fn finish<H: Hooks>(subject: &mut Subject, env: &mut Env<'_, H>, data: Data) -> 
     Step::End
 }
 
-/// It has no effect, so that it is safe to try again.
+/// Fails the read. It has no effects, so the client can safely retry.
 fn refuse<H>(subject: &mut Subject, env: &mut Env<'_, H>) -> Step {
     subject.answer(env, ClientOutcome::NotApplied(NotApplied::Unavailable));
     Step::End

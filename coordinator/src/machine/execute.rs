@@ -1,6 +1,8 @@
-//! Stable and read: one replica of every shard waits for the dependencies to apply and sends its data; then the transaction is run.
+//! Sends Stable and executes. One replica of each shard waits for the deps to apply and returns its data, and the
+//! coordinator then runs the transaction.
 //!
-//! *Source*: [SPEC 4.7 to 4.9]. The client is answered only here, after every conflicting predecessor is decided where it was read.
+//! The client is not answered earlier, because every conflicting predecessor must first be decided at the replicas that
+//! serve the read.
 
 use super::persist::Persisting;
 use super::subject::Subject;
@@ -13,7 +15,7 @@ use protocol::{
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The decision to execute.
+/// The decided execution time and deps, and the path that decided them.
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
     pub(super) kind: StableKind,
@@ -22,14 +24,15 @@ pub(super) struct Plan {
     pub(super) path: Path,
 }
 
-/// Waiting for data.
+/// The phase that waits for read data.
 #[derive(Debug)]
 pub(super) struct Executing {
     plan: Plan,
     readers: NodeSet,
     data: BTreeMap<Key, Bytes>,
-    /// Others may hear of it. What a privileged coordinator decides on the fast path is decided once its own log has it.
-    is_open: bool,
+    /// Whether the decision may be sent to other nodes. A privileged fast-path decision must first be in the local
+    /// journal.
+    can_announce: bool,
     attempt: u32,
     pub(super) due: Micros,
 }
@@ -48,15 +51,15 @@ impl Executing {
         let first = |group: &VotingGroup| env.readers(group, subject.txn_id).first().copied();
         let readers: NodeSet = subject.groups.iter().filter_map(first).collect();
         let due = env.now.mono + env.config.slow_read;
-        let is_open = plan.kind != StableKind::Fast || !subject.txn_id.shape().fast_path.is_privileged();
-        let phase = Self { plan, readers, data: BTreeMap::new(), is_open, attempt: 0, due };
-        let to = if env.config.thrifty_stable || !is_open { phase.readers.clone() } else { subject.replicas() };
+        let can_announce = plan.kind != StableKind::Fast || !subject.txn_id.shape().fast_path.is_privileged();
+        let phase = Self { plan, readers, data: BTreeMap::new(), can_announce, attempt: 0, due };
+        let to = if env.config.thrifty_stable || !can_announce { phase.readers.clone() } else { subject.replicas() };
         let verb = Verb::Stable(phase.stable(phase.plan.kind, subject, !subject.ballot.is_zero()));
         env.send(to, subject.request(verb));
         Step::Enter(Phase::Execute(phase))
     }
 
-    /// Runs what reads nothing without asking anybody: all that it comes after is applied wherever it was voted for. *Source*: [SPEC 4.7].
+    /// Executes a blind write without a read round. Every voter must already have applied all its deps.
     pub(super) fn run_blind<H: Hooks>(subject: &mut Subject, env: &mut Env<'_, H>, plan: &Plan) -> Step {
         env.note(Note::BlindWrite);
         if let Some(journey) = &mut subject.journey {
@@ -92,29 +95,29 @@ impl Executing {
                     return self.run(subject, env);
                 }
             }
-            // it cannot be read here: because the decision is stored, or because another one has long been forgotten
-            ReplyVerb::ReadSuperseded(_) if !self.is_open => self.ask_whether_stored(subject, env),
-            ReplyVerb::StableReply(StableReply { outcome: CommitOutcome::Superseded, .. }) if !self.is_open => {
+            // The local replica may have stored this decision, or may have garbage-collected a different one.
+            ReplyVerb::ReadSuperseded(_) if !self.can_announce => self.ask_whether_stored(subject, env),
+            ReplyVerb::StableReply(StableReply { outcome: CommitOutcome::Superseded, .. }) if !self.can_announce => {
                 return subject.preempted(env);
             }
             ReplyVerb::ReadSuperseded(_) => {
                 let is_left = self.ask_another(subject, env, Some(from));
-                // everybody has applied it: somebody else ran it
+                // Every replica has applied the transaction, so another coordinator executed it.
                 if !is_left {
                     return subject.preempted(env);
                 }
             }
             ReplyVerb::StableReply(StableReply { outcome: CommitOutcome::Insufficient, .. }) => {
-                self.send_whole(subject, env, from);
+                self.send_full(subject, env, from);
             }
             ReplyVerb::StableReply(StableReply { outcome: CommitOutcome::Rejected, promised }) => {
                 subject.heard_promise(promised);
                 return subject.preempted(env);
             }
             ReplyVerb::StableReply(StableReply { outcome: CommitOutcome::Ok | CommitOutcome::AlreadyDone, .. })
-                if !self.is_open =>
+                if !self.can_announce =>
             {
-                self.is_open = true;
+                self.can_announce = true;
                 self.ask_another(subject, env, None);
             }
             _ => {}
@@ -122,14 +125,15 @@ impl Executing {
         Step::Stay
     }
 
-    /// Asks the own replica to say that it has stored the decision: its data may be long in coming.
+    /// Asks the local replica to confirm that it stored the decision, without waiting for the read.
     fn ask_whether_stored<H: Hooks>(&self, subject: &Subject, env: &mut Env<'_, H>) {
         let stable = Stable { readers: NodeSet::new(), ..self.stable(self.plan.kind, subject, true) };
         env.send(self.readers.clone(), subject.request(Verb::Stable(stable)));
     }
 
-    /// The maximal form; on the fast path the own replica gets the fast form all the same, which a promise of its own refuses.
-    fn send_whole<H: Hooks>(&self, subject: &Subject, env: &mut Env<'_, H>, to: NodeId) {
+    /// Sends Stable with the body and deps. On the fast path the local replica still gets the fast form, which it
+    /// rejects if it has promised a recovery ballot.
+    fn send_full<H: Hooks>(&self, subject: &Subject, env: &mut Env<'_, H>, to: NodeId) {
         let is_own_fast = self.plan.kind == StableKind::Fast && to == env.config.node;
         let kind = if is_own_fast { StableKind::Fast } else { StableKind::Full };
         let verb = Verb::Stable(self.stable(kind, subject, true));
@@ -137,30 +141,31 @@ impl Executing {
     }
 
     pub(super) fn on_timer<H: Hooks>(&mut self, subject: &mut Subject, env: &mut Env<'_, H>) -> Step {
-        // a reader may wait long for its predecessors; a client does not
-        let patience = env.config.attempts_max * if subject.client.is_some() { 8 } else { 2 };
-        if self.attempt >= patience {
+        // A read may wait long for its deps, so retry for longer while a client is waiting.
+        let attempts_max = env.config.attempts_max * if subject.client.is_some() { 8 } else { 2 };
+        if self.attempt >= attempts_max {
             return subject.preempted(env);
         }
         self.attempt += 1;
         self.due = env.now.mono + Micros(env.config.rpc_timeout.0 * u64::from(self.attempt.min(8)));
-        if !self.is_open {
+        if !self.can_announce {
             self.ask_whether_stored(subject, env);
             return Step::Stay;
         }
         self.ask_another(subject, env, None);
         for node in self.readers.iter().collect::<Vec<_>>() {
-            self.send_whole(subject, env, node);
+            self.send_full(subject, env, node);
         }
         Step::Stay
     }
 
-    /// The groups with a key nobody has sent data of.
+    /// The voting groups that still lack data for some key.
     fn lacking<'a>(&self, subject: &'a Subject) -> Vec<&'a VotingGroup> {
         subject.groups.iter().filter(|group| group.keys.iter().any(|key| !self.data.contains_key(key))).collect()
     }
 
-    /// One more reader in every group that lacks data (and, if given, holds `instead_of`); false if a group has none left.
+    /// Adds a reader in each group that lacks data and, if given, contains `instead_of`. Returns false if a group has
+    /// no replica left.
     fn ask_another<H: Hooks>(&mut self, subject: &Subject, env: &mut Env<'_, H>, instead_of: Option<NodeId>) -> bool {
         let mut has_another = true;
         for group in self.lacking(subject) {
@@ -171,7 +176,7 @@ impl Executing {
                 Some(node) => {
                     env.note(Note::AnotherReader);
                     self.readers.insert(node);
-                    self.send_whole(subject, env, node);
+                    self.send_full(subject, env, node);
                 }
                 None => has_another = false,
             }
@@ -186,7 +191,7 @@ impl Executing {
 }
 
 impl Plan {
-    /// The transaction is run over `data`, its client hears of it, and then the replicas do.
+    /// Executes the transaction on `data`, answers the client, and sends the outcome to the replicas.
     fn conclude<H: Hooks>(&self, subject: &mut Subject, env: &mut Env<'_, H>, data: &[(Key, Bytes)]) -> Step {
         let Some(txn) = subject.txn.as_ref().filter(|txn| env.out.require_format(env.semantics, txn)) else {
             return Step::End;
@@ -197,7 +202,8 @@ impl Plan {
     }
 }
 
-/// Executes, unless more was read than anybody may send: whoever recovers the transaction must come to the same end.
+/// Executes the transaction, or rejects it if its reads exceed the message size limit. The limit also applies to local
+/// reads, so that a recovery on any node computes the same outcome.
 pub(super) fn outcome_of(
     semantics: &dyn Semantics,
     body: &Blob,
@@ -220,7 +226,8 @@ fn refusal(semantics: &dyn Semantics, why: &str) -> Outcome {
     Outcome { writes, result }
 }
 
-/// The outcome, or its refusal if no log could hold it: one that is too large would end every node that executes it.
+/// Replaces an outcome that is too large for the journal with a rejection. It would otherwise stop every node that
+/// stores it.
 fn within_bounds(semantics: &dyn Semantics, execution: Execution) -> Outcome {
     let outcome = Outcome { writes: execution.writes, result: execution.result };
     let (bytes, most) = (outcome.len_bytes(), Outcome::BYTES_MAX);
@@ -238,10 +245,10 @@ mod tests {
     use super::*;
     use protocol::{TableId, UnknownFormat};
 
-    /// Answers with as many bytes as it is told, or with its regrets.
-    struct Wordy;
+    /// Test semantics whose rejections have result kind 7.
+    struct Rejecting;
 
-    impl Semantics for Wordy {
+    impl Semantics for Rejecting {
         fn read(&self, _: &Blob, _: &Key, _: Option<&[u8]>, _: Timestamp) -> Vec<u8> {
             Vec::new()
         }
@@ -265,18 +272,18 @@ mod tests {
     }
 
     #[test]
-    fn an_outcome_that_no_log_could_hold_is_refused_and_one_that_just_fits_is_not() {
-        assert_eq!(within_bounds(&Wordy, of_bytes(Outcome::BYTES_MAX)).len_bytes(), Outcome::BYTES_MAX);
-        let refused = within_bounds(&Wordy, of_bytes(Outcome::BYTES_MAX + 1));
+    fn outcome_is_rejected_only_above_the_size_limit() {
+        assert_eq!(within_bounds(&Rejecting, of_bytes(Outcome::BYTES_MAX)).len_bytes(), Outcome::BYTES_MAX);
+        let refused = within_bounds(&Rejecting, of_bytes(Outcome::BYTES_MAX + 1));
         assert_eq!((refused.result.kind, refused.writes.len()), (7, 0));
         assert!(refused.len_bytes() < 1000);
     }
 
     #[test]
-    fn more_data_than_a_message_holds_is_refused_wherever_it_is_executed() {
+    fn read_data_is_rejected_only_above_the_size_limit() {
         let run = |size| {
             let data = [(Key::new(1, TableId(1), b"k"), vec![0; size].into())];
-            outcome_of(&Wordy, &Blob::default(), TxnId::default(), Timestamp::default(), &data).result.kind
+            outcome_of(&Rejecting, &Blob::default(), TxnId::default(), Timestamp::default(), &data).result.kind
         };
         assert_eq!((run(ReadOk::BYTES_MAX), run(ReadOk::BYTES_MAX + 1)), (0, 7));
     }

@@ -1,6 +1,5 @@
-//! Asking around: is it decided, is somebody at work on it, or must it be recovered or invalidated?
-//!
-//! *Source*: [SPEC 11.1 to 11.3], polling form.
+//! Polls replicas with `CheckStatus` to learn whether a transaction is decided, has an active coordinator, or needs
+//! recovery or invalidation.
 
 use super::invalidate::{Invalidating, commit_invalidate};
 use super::subject::Subject;
@@ -12,20 +11,20 @@ use protocol::{
     Path, Propagate, Status, Txn,
 };
 
-/// Asking what others know.
+/// The phase that collects `CheckStatus` replies.
 #[derive(Debug)]
 pub(super) struct Inquiring {
     tracker: QuorumTracker,
     heard: NodeSet,
     unreachable: NodeSet,
-    /// The only one who is asked, until it turns out that it cannot tell how it ended.
+    /// The only node asked at first. Cleared if it does not supply the final outcome.
     only: Option<NodeId>,
     slices: Vec<SliceReport>,
     is_coordinated: bool,
-    /// The question named every key; otherwise it is asked again once the route is known.
+    /// Whether the request covered the full route. If not, it is repeated once the route is known.
     is_full: bool,
-    /// Somebody had forgotten it before this was asked.
-    is_after_forgetting: bool,
+    /// Whether a replica had reported the transaction as truncated before this round started.
+    is_after_truncation: bool,
     attempt: u32,
     pub(super) due: Micros,
 }
@@ -38,7 +37,7 @@ impl Inquiring {
         phase
     }
 
-    /// Asks one other node first: of what was merely missed here, any of them knows everything.
+    /// Asks a single peer first. If this node merely missed the transaction, any peer knows the outcome.
     pub(super) fn start_with_one<H: Hooks>(subject: &mut Subject, env: &mut Env<'_, H>) -> Self {
         let due = env.now.mono + env.config.slow_read;
         let mut phase = Self { attempt: 1, due, ..Self::blank(subject) };
@@ -49,7 +48,7 @@ impl Inquiring {
         phase
     }
 
-    /// All replicas, and the node that began it: it may not be one of them.
+    /// All replicas plus the original coordinator, which need not be a replica.
     fn asked(&self, subject: &Subject) -> NodeSet {
         let mut asked = subject.replicas();
         asked.insert(subject.txn_id.node());
@@ -85,7 +84,7 @@ impl Inquiring {
         self.conclude_if_all_heard(subject, env)
     }
 
-    /// `from` cannot be asked: nobody waits for it.
+    /// Stops waiting for `from`, which is unreachable.
     pub(super) fn on_unavailable<H: Hooks>(
         &mut self,
         subject: &mut Subject,
@@ -97,12 +96,12 @@ impl Inquiring {
     }
 
     fn conclude_if_all_heard<H: Hooks>(&mut self, subject: &mut Subject, env: &mut Env<'_, H>) -> Step {
-        if self.only.is_some() && !self.is_settled(subject) {
+        if self.only.is_some() && !self.is_conclusive(subject) {
             return self.ask_the_others(subject, env);
         }
         let is_done = |node: NodeId| self.heard.contains(node) || self.unreachable.contains(node);
         let all_heard = self.tracker.is_reached() && self.asked(subject).iter().all(is_done);
-        if all_heard || self.is_settled(subject) { self.conclude(subject, env) } else { Step::Stay }
+        if all_heard || self.is_conclusive(subject) { self.conclude(subject, env) } else { Step::Stay }
     }
 
     fn ask_the_others<H: Hooks>(&mut self, subject: &mut Subject, env: &mut Env<'_, H>) -> Step {
@@ -128,8 +127,8 @@ impl Inquiring {
         Step::Stay
     }
 
-    /// Whether nothing more needs to be heard: invalidated, or everything about its stored outcome.
-    fn is_settled(&self, subject: &Subject) -> bool {
+    /// Whether the replies are conclusive: an invalidation, or a durable outcome with the deps of every key.
+    fn is_conclusive(&self, subject: &Subject) -> bool {
         if self.slices.iter().any(|slice| slice.status == Status::Invalidated) {
             return true;
         }
@@ -138,10 +137,10 @@ impl Inquiring {
     }
 
     fn conclude<H: Hooks>(&self, subject: &mut Subject, env: &mut Env<'_, H>) -> Step {
-        let is_forgotten = |slice: &SliceReport| slice.status == Status::Truncated;
-        let forgotten = self.slices.iter().filter(|slice| is_forgotten(slice)).count();
-        // nobody forgets an outcome before a quorum of every shard holds it
-        let least = if forgotten > 0 { Durability::Majority } else { Durability::NotDurable };
+        let is_truncated = |slice: &SliceReport| slice.status == Status::Truncated;
+        let truncated = self.slices.iter().filter(|slice| is_truncated(slice)).count();
+        // An outcome is truncated only after a quorum of every shard has stored it.
+        let least = if truncated > 0 { Durability::Majority } else { Durability::NotDurable };
         let durability = self.slices.iter().map(|slice| slice.durability).fold(least, Durability::max);
         let learned = learned(&self.slices, subject.txn.clone());
         let is_invalidated = learned == Some(Learned::Invalidated);
@@ -151,19 +150,19 @@ impl Inquiring {
             env.out.push(Effect::Propagate(Box::new(propagate)));
         }
         if is_invalidated {
-            if subject.client.is_some() || env.endings.is_doubted(subject.txn_id) {
+            if subject.client.is_some() || env.outcomes.is_unresolved(subject.txn_id) {
                 subject.not_applied(env, NotApplied::Invalidated);
             }
             return Step::End;
         }
-        if forgotten > 0 && outcome.is_none() {
-            return self.judge_forgotten(subject, env, forgotten);
+        if truncated > 0 && outcome.is_none() {
+            return self.resolve_truncated(subject, env, truncated);
         }
-        if !self.is_full && subject.scope.route().is_some() && !self.is_settled(subject) {
+        if !self.is_full && subject.scope.route().is_some() && !self.is_conclusive(subject) {
             return Step::Enter(Phase::Inquire(Self::start(subject, env)));
         }
         if let Some((at, outcome)) = outcome {
-            if subject.client.is_some() || env.endings.is_doubted(subject.txn_id) {
+            if subject.client.is_some() || env.outcomes.is_unresolved(subject.txn_id) {
                 subject.applied(env, at, &outcome, Path::Recovery);
             }
             if durability >= Durability::Majority {
@@ -185,35 +184,36 @@ impl Inquiring {
         self.invalidate(subject, env)
     }
 
-    /// Some replica has forgotten it, and nobody knows an outcome.
+    /// Handles a transaction that some replica has truncated and for which no reply has an outcome.
     ///
-    /// Either it was applied at all replicas of a shard, and a quorum of every other one held its outcome, before anybody forgot it; or it
-    /// can never commit. So whoever is asked after that and remembers it without an outcome proves that it never commits. What was heard
-    /// before that proves nothing: everybody is asked once more.
-    fn judge_forgotten<H: Hooks>(&self, subject: &mut Subject, env: &mut Env<'_, H>, forgotten: usize) -> Step {
-        if forgotten == self.slices.len() {
-            // nobody can tell any more, and nobody waits for it but perhaps a client
+    /// Truncation means that the transaction can never commit, or that all replicas of one shard applied it and a
+    /// quorum of every other shard stored its outcome. A quorum that is asked after the truncation and has no outcome
+    /// therefore proves that it never commits. Earlier replies prove nothing, so all replicas are asked again.
+    fn resolve_truncated<H: Hooks>(&self, subject: &mut Subject, env: &mut Env<'_, H>, truncated: usize) -> Step {
+        if truncated == self.slices.len() {
+            // The outcome is no longer retained, and no transaction is waiting for it.
             subject.answer(env, ClientOutcome::Unknown);
             return Step::End;
         }
-        if self.is_after_forgetting && self.tracker.is_reached() {
+        if self.is_after_truncation && self.tracker.is_reached() {
             return commit_invalidate(subject, env, NotApplied::Invalidated);
         }
         let Some(ballot) = env.hlc.ballot(env.now, subject.ballot.max(subject.highest_promise)) else {
             return self.wait_for_other(subject, env);
         };
         subject.ballot = ballot;
-        Step::Enter(Phase::Inquire(Self { is_after_forgetting: true, ..Self::start(subject, env) }))
+        Step::Enter(Phase::Inquire(Self { is_after_truncation: true, ..Self::start(subject, env) }))
     }
 
-    /// Somebody is at work on it, or too few answer: a client goes on asking until its deadline, a chase comes again later.
+    /// Backs off because another coordinator is active or too few replicas replied. Polling continues until the
+    /// deadline if a client is waiting; otherwise the progress log retries later.
     fn wait_for_other<H: Hooks>(&self, subject: &mut Subject, env: &mut Env<'_, H>) -> Step {
         if subject.client.is_none() {
             return Step::End;
         }
-        let mut again = Self { due: env.now.mono + env.config.rpc_timeout, ..Self::blank(subject) };
-        again.due = again.due.min(subject.deadline);
-        Step::Enter(Phase::Inquire(again))
+        let mut next = Self { due: env.now.mono + env.config.rpc_timeout, ..Self::blank(subject) };
+        next.due = next.due.min(subject.deadline);
+        Step::Enter(Phase::Inquire(next))
     }
 
     fn blank(subject: &Subject) -> Self {
@@ -225,7 +225,7 @@ impl Inquiring {
             slices: Vec::new(),
             is_coordinated: false,
             is_full: subject.scope.route().is_some(),
-            is_after_forgetting: false,
+            is_after_truncation: false,
             attempt: 0,
             due: Micros(0),
         }
@@ -243,11 +243,11 @@ impl Inquiring {
     }
 }
 
-/// Final dependencies, of whoever has them.
+/// Collects the stable deps of each key from the reports that have them.
 fn final_deps(slices: &[SliceReport]) -> Deps {
     let mut deps = Deps::NONE;
     for slice in slices.iter().filter(|slice| slice.deps_known == DepsKnown::Known) {
-        // two final sets of one key need not be equal: one of them is enough
+        // Two stable sets for one key may differ, and either is sufficient.
         for (key, set) in slice.deps.sets() {
             if deps.at(key).is_none() {
                 deps.set(key, set.clone());
@@ -257,7 +257,7 @@ fn final_deps(slices: &[SliceReport]) -> Deps {
     deps
 }
 
-/// The most advanced decided facts; a store whose keys they do not cover leaves them alone.
+/// Extracts the most advanced decision from the reports. A store ignores it unless its deps cover the store's keys.
 pub(super) fn learned(slices: &[SliceReport], txn: Option<Txn>) -> Option<Learned> {
     if slices.iter().any(|slice| slice.status == Status::Invalidated) {
         return Some(Learned::Invalidated);
@@ -265,7 +265,7 @@ pub(super) fn learned(slices: &[SliceReport], txn: Option<Txn>) -> Option<Learne
     let deps = final_deps(slices);
     let decided = slices.iter().filter(|slice| slice.status.is_decided());
     let execute_at = decided.filter_map(|slice| slice.execute_at).next()?;
-    // at the highest ballot: a fact is no testimony of a race
+    // A decision holds at every ballot, so no promise may make it look like a race with a recovery.
     let ballot = Ballot::MAX;
     let learned = match slices.iter().find_map(|slice| slice.outcome.clone()) {
         Some(outcome) => Learned::Applied(Apply { ballot, execute_at, deps, outcome, txn }),

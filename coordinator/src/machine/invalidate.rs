@@ -1,6 +1,4 @@
-//! Making sure that a transaction never executes.
-//!
-//! *Source*: [SPEC 4.8, 7.7].
+//! Invalidation: decides that a transaction never executes.
 
 use super::subject::{Round, Subject};
 use super::{Env, Phase, Step};
@@ -10,7 +8,7 @@ use protocol::message::{
 };
 use protocol::{Hooks, NodeId, NotApplied, Note, Status, VotingGroup};
 
-/// Waiting for one shard to accept that it never executes: it cannot commit without every shard.
+/// The phase that waits for one shard to accept the invalidation. One is enough, because a commit needs every shard.
 #[derive(Debug)]
 pub(super) struct NotAccepting {
     reason: NotApplied,
@@ -18,7 +16,7 @@ pub(super) struct NotAccepting {
 }
 
 impl NotAccepting {
-    /// At the home shard, at the subject's ballot.
+    /// Proposes the invalidation to the home shard at the current ballot.
     pub(super) fn start<H: Hooks>(subject: &mut Subject, env: &mut Env<'_, H>, reason: NotApplied) -> Step {
         let groups = subject.home_group();
         Self::start_at(subject, env, groups, reason)
@@ -54,14 +52,15 @@ impl NotAccepting {
     }
 }
 
-/// Tells every known participant. Only from here on may a client be told that it never takes effect.
+/// Sends `CommitInvalidate` to all known replicas. Only now may the client be told that the transaction was not
+/// applied.
 pub(super) fn commit_invalidate<H: Hooks>(subject: &mut Subject, env: &mut Env<'_, H>, reason: NotApplied) -> Step {
     env.send(subject.replicas(), subject.request(Verb::CommitInvalidate(CommitInvalidate {})));
     subject.not_applied(env, reason);
     Step::End
 }
 
-/// Gathering promises for a transaction of which only its id and some participants are known.
+/// The phase that collects promises for a transaction of which only the id and some keys are known.
 #[derive(Debug)]
 pub(super) struct Invalidating {
     replies: Vec<(NodeId, InvalidateReply)>,

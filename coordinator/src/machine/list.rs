@@ -1,14 +1,14 @@
-//! Asking a quorum of every shard within a range which keys there are.
+//! Lists the keys in a token range by asking a quorum of every shard.
 //!
-//! Not a transaction: nothing is recorded, nobody waits for it, and if it fails it is asked again. Whatever was answered to a client
-//! before it began was recorded at a quorum, which meets this one.
+//! A listing is not a transaction: it is not recorded, has no dependents, and can be retried. It sees every write
+//! acknowledged before it started, because that write's quorum intersects its own.
 
 use super::subject::{Round, Subject};
 use super::{Env, Step};
 use protocol::message::{KeysListed, ListKeys, ReplyVerb, Verb};
 use protocol::{Effect, Hooks, Micros, Mutant, NodeId, NotApplied};
 
-/// Gathering lists.
+/// The phase that collects key lists.
 #[derive(Debug)]
 pub(super) struct Listing {
     round: Round,
@@ -36,7 +36,7 @@ impl Listing {
         verb: ReplyVerb,
     ) -> Step {
         let listed = match verb {
-            // an incomplete list without a key would never come to an end
+            // A partial page without a key gives no position to continue from, so it counts as a failure.
             ReplyVerb::KeysListed(listed) if listed.is_all || !listed.keys.is_empty() => listed,
             ReplyVerb::KeysListed(_) | ReplyVerb::Unavailable(_) => {
                 self.round.tracker.fail(from);

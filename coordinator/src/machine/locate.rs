@@ -1,8 +1,8 @@
-//! What became of a transaction of which only the id is known: every store of every node is asked.
+//! Looks up a transaction's outcome by id alone, by asking every store of every node.
 //!
-//! Whoever has its outcome settles it. Whoever knows where it takes part makes it an ordinary question, which recovers or invalidates what
-//! nobody is at work on. What no node has heard of never takes effect, once it is too old to be voted for: all nodes must say so, since
-//! its keys, and with them its replicas, are unknown.
+//! A reply with the outcome ends the lookup. A reply with the route turns it into an ordinary progress check. A
+//! transaction that no node knows cannot take effect once it is too old to receive votes. All nodes must confirm that,
+//! because its replicas are unknown.
 
 use super::inquire::Inquiring;
 use super::subject::Subject;
@@ -13,18 +13,18 @@ use protocol::{
     RequestId, Status, TxnId,
 };
 
-/// Who asks what became of a transaction, and until when he waits.
+/// A client's outcome lookup.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Question {
+pub(super) struct Lookup {
     pub(super) request: RequestId,
     pub(super) txn_id: TxnId,
     pub(super) deadline: Micros,
 }
 
 impl<H: Hooks> Coordinator<H> {
-    /// Finds out what became of a transaction; what is under way here is waited for.
-    fn ask(&mut self, turn: (Now, &NodeClock), out: &mut Effects, question: Question) {
-        let Question { request, txn_id, deadline } = question;
+    /// Starts a lookup, or answers "unknown" if the node is overloaded or cannot issue a ballot.
+    fn ask(&mut self, turn: (Now, &NodeClock), out: &mut Effects, lookup: Lookup) {
+        let Lookup { request, txn_id, deadline } = lookup;
         let ballot = turn.1.ballot(turn.0, Ballot::ZERO);
         let Some(ballot) = ballot.filter(|_| self.live_count < self.config.in_flight_max) else {
             return out.push(Effect::Answer {
@@ -39,30 +39,30 @@ impl<H: Hooks> Coordinator<H> {
         self.open(turn, out, subject, |subject, env| Phase::Locate(Locating::start(subject, env)));
     }
 
-    /// Takes up the questions about what is not under way here any more.
-    pub(super) fn ask_waiting(&mut self, turn: (Now, &NodeClock), out: &mut Effects) {
-        for question in std::mem::take(&mut self.questions) {
-            // also because another has just asked the same
-            if !self.coordinations.contains_key(&question.txn_id) {
-                self.ask(turn, out, question);
-            } else if turn.0.mono < question.deadline {
-                self.questions.push(question);
+    /// Starts the queued lookups whose transaction has no local coordination, and times out the others when due.
+    pub(super) fn start_queued_lookups(&mut self, turn: (Now, &NodeClock), out: &mut Effects) {
+        for lookup in std::mem::take(&mut self.lookups) {
+            // The existing coordination may be another lookup of the same id.
+            if !self.coordinations.contains_key(&lookup.txn_id) {
+                self.ask(turn, out, lookup);
+            } else if turn.0.mono < lookup.deadline {
+                self.lookups.push(lookup);
             } else {
-                let (request, txn_id) = (question.request, Some(question.txn_id));
+                let (request, txn_id) = (lookup.request, Some(lookup.txn_id));
                 out.push(Effect::Answer { request, txn_id, outcome: ClientOutcome::Unknown, journey: None });
             }
         }
     }
 }
 
-/// Asking all nodes.
+/// The phase that asks all nodes for a transaction's status.
 #[derive(Debug)]
 pub(super) struct Locating {
     heard: NodeSet,
     unreachable: NodeSet,
     is_coordinated: bool,
-    is_forgotten: bool,
-    /// It was too old for any vote when this was asked.
+    is_truncated: bool,
+    /// Whether the transaction was already too old to receive votes when this round started.
     is_too_old: bool,
     pub(super) due: Micros,
 }
@@ -74,7 +74,7 @@ impl Locating {
             heard: NodeSet::new(),
             unreachable: NodeSet::new(),
             is_coordinated: false,
-            is_forgotten: false,
+            is_truncated: false,
             is_too_old: age > env.config.unheard_after.0,
             due: (env.now.mono + env.config.rpc_timeout).min(subject.deadline),
         };
@@ -82,7 +82,7 @@ impl Locating {
         phase
     }
 
-    /// Those who have not answered.
+    /// The reachable nodes that have not replied.
     fn silent<H>(&self, env: &Env<'_, H>) -> NodeSet {
         let nodes = env.config.topology.nodes().iter().map(|(node, _)| *node);
         nodes.filter(|node| !self.heard.contains(*node) && !self.unreachable.contains(*node)).collect()
@@ -109,11 +109,11 @@ impl Locating {
             subject.learn(route, &env.config.topology);
             return Step::Enter(Phase::Inquire(Inquiring::start(subject, env)));
         }
-        self.is_forgotten |= reply.slices.iter().any(|slice| slice.status == Status::Truncated);
+        self.is_truncated |= reply.slices.iter().any(|slice| slice.status == Status::Truncated);
         self.conclude_if_all_heard(subject, env)
     }
 
-    /// `from` cannot be asked.
+    /// Stops waiting for `from`, which is unreachable.
     pub(super) fn on_unavailable<H: Hooks>(
         &mut self,
         subject: &mut Subject,
@@ -124,13 +124,13 @@ impl Locating {
         self.conclude_if_all_heard(subject, env)
     }
 
-    /// Nobody who was asked knows more than its name.
+    /// Answers the client once all nodes have replied without an outcome or a route.
     fn conclude_if_all_heard<H: Hooks>(&self, subject: &mut Subject, env: &mut Env<'_, H>) -> Step {
         if !self.silent(env).is_empty() || self.is_coordinated {
             return Step::Stay;
         }
-        let outcome = match (self.is_forgotten, self.unreachable.is_empty()) {
-            // a node that cannot be asked may have the record
+        let outcome = match (self.is_truncated, self.unreachable.is_empty()) {
+            // An unreachable node may have the record.
             (_, false) => ClientOutcome::Unknown,
             (true, true) => ClientOutcome::Forgotten,
             (false, true) if self.is_too_old => ClientOutcome::NotApplied(NotApplied::Unheard),
@@ -140,7 +140,7 @@ impl Locating {
         Step::End
     }
 
-    /// Asks everybody again, under a new name: what was heard may have changed.
+    /// Asks all nodes again under a new ballot, because their earlier replies may be out of date.
     pub(super) fn on_timer<H: Hooks>(&self, subject: &mut Subject, env: &mut Env<'_, H>) -> Step {
         match env.hlc.ballot(env.now, subject.ballot) {
             Some(ballot) if env.now.mono < subject.deadline => {
@@ -155,7 +155,7 @@ impl Locating {
     }
 }
 
-/// How it ended, if `slice` knows.
+/// The final outcome in `slice`, if it has one.
 fn ended(slice: &SliceReport) -> Option<ClientOutcome> {
     match (slice.status, &slice.outcome, slice.execute_at) {
         (Status::Invalidated, ..) => Some(ClientOutcome::NotApplied(NotApplied::Invalidated)),

@@ -1,56 +1,56 @@
-//! All coordinations of one node, live and recovering, keyed by transaction and ballot.
+//! The coordinator state machine. It holds all coordinations of one node and routes replies and timers to them.
 
 mod answer;
 mod arrivals;
 mod await_conflicts;
 mod begin;
 mod catch_up;
-mod chases;
 mod config;
-mod endings;
 mod ephemeral;
+mod evidence;
 mod execute;
 mod inquire;
 mod invalidate;
 mod laggards;
 mod list;
 mod locate;
-mod look;
+mod outcomes;
 mod persist;
 mod pre_accept;
 mod privileged;
+mod progress_checks;
 mod propose;
 mod queues;
 mod recover;
+mod snapshot;
 mod stabilise;
 mod subject;
 mod sync_point;
-mod testimonies;
 
 use arrivals::Arrivals;
 use await_conflicts::Awaiting;
 use catch_up::CatchUp;
-use chases::Chases;
-use endings::Endings;
 use ephemeral::Reading;
 use execute::Executing;
 use inquire::Inquiring;
 use invalidate::{Invalidating, NotAccepting};
 use laggards::Laggards;
 use list::Listing;
-use locate::{Locating, Question};
-use persist::{DurableTellings, Persisting};
+use locate::{Locating, Lookup};
+use outcomes::RetainedOutcomes;
+use persist::{DurableNotices, Persisting};
 use pre_accept::PreAccepting;
+use progress_checks::ProgressChecks;
 use propose::Proposing;
 use queues::{Arrival, Queues};
 use recover::Recovering;
 use stabilise::Stabilising;
 use subject::Subject;
-use sync_point::Settling;
+use sync_point::SyncPoint;
 
 pub use catch_up::CatchUpStatus;
 pub use config::{CoordinatorConfig, Privileged};
-pub use look::{CoordinatorLook, UnderWay};
+pub use snapshot::{CoordinatorLook, UnderWay};
 
 use protocol::message::{CheckStatusReply, ListKeys, Message, Reply, ReplyVerb};
 use protocol::{
@@ -63,57 +63,58 @@ use std::collections::BTreeSet;
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
 
-/// What the coordinator takes in.
+/// An input to the coordinator.
 #[derive(Clone, Debug)]
 pub enum CoordinatorInput {
-    /// A client's transaction.
+    /// Starts a client transaction.
     Begin {
-        /// Comes back with the answer.
+        /// Identifies the request in the reply.
         request: RequestId,
-        /// Read or write; a read that may do without a record is an ephemeral one.
+        /// Read, write, or ephemeral read (a read that replicas need not record).
         kind: TxnKind,
-        /// Everything it touches.
+        /// Every key that the transaction reads or writes.
         keys: Vec<Key>,
-        /// What it does.
+        /// The encoded statements, opaque to the protocol.
         body: Blob,
-        /// The client wants to know how it went.
+        /// Whether the client requested a trace.
         is_traced: bool,
     },
-    /// A client's question what became of a transaction.
+    /// Looks up the outcome of a transaction for a client.
     Ask {
-        /// Comes back with the answer.
+        /// Identifies the request in the reply.
         request: RequestId,
-        /// Which one.
+        /// The transaction to look up.
         txn_id: TxnId,
     },
-    /// A client's question which keys there are.
+    /// Lists the keys in a token range for a client.
     List {
-        /// Comes back with the answer.
+        /// Identifies the request in the reply.
         request: RequestId,
-        /// Where, and of what.
+        /// The table and range to list.
         list: ListKeys,
     },
-    /// An answer of a node, the own one included.
+    /// A reply from a replica, which may be the local one.
     Reply {
-        /// Who answers.
+        /// The sender.
         from: NodeId,
-        /// The answer.
+        /// The reply.
         reply: Reply,
     },
-    /// A store of this node wants a transaction looked after.
+    /// A local store requests a progress check.
     Chase(Chase),
     /// Periodic tick: compares this node with its peers and fetches the transactions that it missed.
     CatchUp,
-    /// Time for a sync point.
+    /// Starts a sync point, which advances the GC watermark.
     Settle,
-    /// This node has lost its disk: the others settle without it what it may have voted for, as far as their clocks have passed `bound`.
+    /// Starts a sync point that excludes this node, which is being rebuilt. The watermark advances towards `bound` as
+    /// far as the other replicas' clocks allow.
     SettleWithout {
-        /// Behind everything it can have voted for.
+        /// A time above every transaction that this node may have voted on.
         bound: Hlc,
     },
 }
 
-/// The phase of a coordination, with what it has gathered.
+/// The current phase of a coordination, with the replies collected in it.
 #[derive(Debug)]
 enum Phase {
     PreAccept(PreAccepting),
@@ -128,18 +129,18 @@ enum Phase {
     Invalidate(Invalidating),
     Inquire(Inquiring),
     List(Listing),
-    Settle(Settling),
+    Settle(SyncPoint),
     Locate(Locating),
 }
 
-/// What a phase makes of an input.
-#[expect(clippy::large_enum_variant, reason = "it is looked at once and never kept")]
+/// The result of passing a reply or a timer to a phase.
+#[expect(clippy::large_enum_variant, reason = "the value is matched immediately and never stored")]
 enum Step {
-    /// Goes on.
+    /// The phase continues.
     Stay,
-    /// The next phase has begun.
+    /// The given phase has started.
     Enter(Phase),
-    /// Nothing is left to do.
+    /// The coordination is finished.
     End,
 }
 
@@ -147,13 +148,13 @@ enum Step {
 struct Coordination {
     subject: Subject,
     phase: Phase,
-    /// When it is looked at, at the latest: its phase may be due later.
+    /// When the timer fires. This may be earlier than the phase needs.
     due: Micros,
 }
 
 type CoordinationId = (TxnId, Ballot);
 
-/// A turn's clocks, effects and settings, as phases see them.
+/// The clocks, effect list, settings and shared state that a phase uses during one turn.
 struct Env<'a, H> {
     now: Now,
     hlc: &'a NodeClock,
@@ -161,10 +162,10 @@ struct Env<'a, H> {
     config: &'a CoordinatorConfig,
     semantics: &'a dyn Semantics,
     hooks: &'a H,
-    durable: &'a mut DurableTellings,
-    endings: &'a mut Endings,
+    durable: &'a mut DurableNotices,
+    outcomes: &'a mut RetainedOutcomes,
     laggards: &'a mut Laggards,
-    again: &'a mut Vec<Arrival>,
+    retries: &'a mut Vec<Arrival>,
 }
 
 impl<H> Env<'_, H> {
@@ -178,7 +179,8 @@ impl<H> Env<'_, H> {
         self.out.push(Effect::Note(note));
     }
 
-    /// Whom of `group` to ask for data: this node first, if it is one of them; the others take turns, and who was late comes last.
+    /// The replicas of `group` in read preference order: this node, then the others rotated by `id`, with slow nodes
+    /// last.
     fn readers(&self, group: &VotingGroup, id: TxnId) -> Vec<NodeId> {
         let mut nodes: Vec<NodeId> = group.nodes.iter().collect();
         nodes.rotate_left(id.hlc().0 as usize % group.nodes.len().max(1));
@@ -187,31 +189,31 @@ impl<H> Env<'_, H> {
     }
 }
 
-/// The coordinations of one node.
+/// The state machine for all coordinations of one node.
 pub struct Coordinator<H> {
     config: CoordinatorConfig,
     semantics: Arc<dyn Semantics>,
     hooks: H,
-    /// At most one of a transaction runs at a node.
+    /// A node runs at most one coordination per transaction.
     coordinations: FxHashMap<TxnId, Box<Coordination>>,
     due: BTreeSet<(Micros, CoordinationId)>,
-    /// Coordinations a client waits for; spreading an outcome counts no more.
+    /// Number of coordinations whose client has not been answered.
     live_count: usize,
     arrivals: Arrivals,
     queues: Queues,
-    chases: Chases,
+    progress_checks: ProgressChecks,
     catch_up: CatchUp,
-    durable: DurableTellings,
-    endings: Endings,
+    durable: DurableNotices,
+    outcomes: RetainedOutcomes,
     laggards: Laggards,
-    /// Clients' transactions that others have ended without effect, to be begun anew.
-    again: Vec<Arrival>,
-    /// Questions about transactions that are under way here, until those have come to their end.
-    questions: Vec<Question>,
+    /// Client transactions that another node invalidated, to be retried under a new id.
+    retries: Vec<Arrival>,
+    /// Outcome lookups that wait for a local coordination of the same transaction to end.
+    lookups: Vec<Lookup>,
 }
 
 impl<H: Hooks> Coordinator<H> {
-    /// No coordination yet.
+    /// Creates an idle coordinator.
     pub fn new(config: CoordinatorConfig, semantics: Arc<dyn Semantics>, hooks: H) -> Self {
         Self {
             queues: Self::queues(&config),
@@ -222,22 +224,22 @@ impl<H: Hooks> Coordinator<H> {
             due: BTreeSet::new(),
             live_count: 0,
             arrivals: Arrivals::default(),
-            chases: Chases::default(),
+            progress_checks: ProgressChecks::default(),
             catch_up: CatchUp::default(),
-            durable: DurableTellings::default(),
-            endings: Endings::default(),
+            durable: DurableNotices::default(),
+            outcomes: RetainedOutcomes::default(),
             laggards: Laggards::default(),
-            again: Vec::new(),
-            questions: Vec::new(),
+            retries: Vec::new(),
+            lookups: Vec::new(),
         }
     }
 
-    /// How many coordinations run here or wait for their turn.
+    /// Number of active and queued coordinations.
     pub fn len(&self) -> usize {
-        self.coordinations.len() + self.queues.len() + self.again.len()
+        self.coordinations.len() + self.queues.len() + self.retries.len()
     }
 
-    /// Whether there is none.
+    /// Whether no coordination is active or queued.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -247,8 +249,7 @@ impl<H: Hooks> Coordinator<H> {
         self.catch_up.status()
     }
 
-    /// Whether `asker` may leave `id` to this node: somebody here is at work on it. Of two nodes that merely ask around, the lower
-    /// goes on.
+    /// Whether `asker` can leave `id` to this node. If both are only checking its status, the lower node id proceeds.
     pub fn is_coordinating(&self, id: TxnId, asker: NodeId) -> bool {
         self.coordinations.get(&id).is_some_and(|work| match work.phase {
             Phase::Locate(_) => false,
@@ -257,16 +258,16 @@ impl<H: Hooks> Coordinator<H> {
         })
     }
 
-    /// Adds this node's word to what its stores know of `id`: whether somebody here is at work on it, and how it ended, if they have
-    /// forgotten that.
+    /// Completes the stores' status reply with whether this node is coordinating `id`, and with the retained outcome if
+    /// the stores have none.
     pub fn add_word(&self, id: TxnId, asker: NodeId, status: &mut CheckStatusReply) {
         status.is_coordinating = self.is_coordinating(id, asker);
         if !status.slices.iter().any(|slice| slice.outcome.is_some() || slice.status == Status::Invalidated) {
-            status.slices.extend(self.endings.report(id));
+            status.slices.extend(self.outcomes.report(id));
         }
     }
 
-    /// The coordination of `id` at `ballot` dies without a trace, as with its node; for simulations. Returns whose client waits in vain.
+    /// For simulation: drops a coordination as a crash would. Returns the client request that is left unanswered.
     pub fn kill(&mut self, id: TxnId, ballot: Ballot) -> Option<RequestId> {
         self.remove((id, ballot))
     }
@@ -289,29 +290,31 @@ impl<H: Hooks> Coordinator<H> {
         self.open(turn, out, subject, |subject, env| Phase::List(Listing::start(subject, env, list)));
     }
 
-    /// One sync point for each set of replicas whose lowest node this is: none of them can be missing, so the others need not step in.
-    fn settle(&mut self, turn: (Now, &NodeClock), out: &mut Effects) {
+    /// Starts a sync point for each replica set in which this node has the lowest id. A sync point needs every replica,
+    /// so no other node has to take over when this one is down.
+    fn sync_own_shards(&mut self, turn: (Now, &NodeClock), out: &mut Effects) {
         let node = self.config.node;
         let own = self.config.topology.territories().into_iter().filter(|(nodes, _)| nodes.iter().next() == Some(node));
         let past = turn.1.read(turn.0).0.saturating_sub(self.config.sync_point_lag.0);
-        self.settle_below(turn, out, own.collect(), Hlc(past));
+        self.start_sync_points(turn, out, own.collect(), Hlc(past));
     }
 
-    /// The same for the shards of this node, which is left out. Its clock is ahead of the others', so it goes by its wall.
-    fn settle_without(&mut self, turn: (Now, &NodeClock), out: &mut Effects, bound: Hlc) {
+    /// Starts sync points for this node's shards without this node. Uses the wall clock, because a rebuilding node's
+    /// logical clock is ahead of its peers.
+    fn sync_without_self(&mut self, turn: (Now, &NodeClock), out: &mut Effects, bound: Hlc) {
         let node = self.config.node;
         let past = Hlc(turn.0.wall.0.saturating_sub(self.config.sync_point_lag.0));
         let shared = self.config.topology.territories().into_iter().filter(|(nodes, _)| nodes.contains(node));
         let others = shared.map(|(nodes, ranges)| (nodes.iter().filter(|other| *other != node).collect(), ranges));
         let others: Vec<(NodeSet, Vec<Range>)> = others.filter(|(nodes, _): &(NodeSet, _)| !nodes.is_empty()).collect();
-        self.settle_below(turn, out, others, bound.min(past));
+        self.start_sync_points(turn, out, others, bound.min(past));
     }
 
-    fn settle_below(
+    fn start_sync_points(
         &mut self,
         turn: (Now, &NodeClock),
         out: &mut Effects,
-        territories: Vec<(NodeSet, Vec<Range>)>,
+        replica_sets: Vec<(NodeSet, Vec<Range>)>,
         bound: Hlc,
     ) {
         let shape = TxnShape {
@@ -321,11 +324,11 @@ impl<H: Hooks> Coordinator<H> {
             ..TxnShape::default()
         };
         let bound = Hlc(bound.0 - bound.0 % self.config.period.0);
-        for (nodes, ranges) in territories {
+        for (nodes, ranges) in replica_sets {
             let Some(id) = turn.1.txn_id(turn.0, shape) else { return };
             let group = VotingGroup { electorate: nodes.clone(), nodes, keys: Vec::new() };
             let subject = Subject::range(id, [group].into(), None, Micros(u64::MAX));
-            self.open(turn, out, subject, |subject, env| Phase::Settle(Settling::start(subject, env, ranges, bound)));
+            self.open(turn, out, subject, |subject, env| Phase::Settle(SyncPoint::start(subject, env, ranges, bound)));
         }
     }
 
@@ -346,20 +349,20 @@ impl<H: Hooks> Coordinator<H> {
             semantics: &*self.semantics,
             hooks: &self.hooks,
             durable: &mut self.durable,
-            endings: &mut self.endings,
+            outcomes: &mut self.outcomes,
             laggards: &mut self.laggards,
-            again: &mut self.again,
+            retries: &mut self.retries,
         };
         let phase = start(&mut subject, &mut env);
         subject.enter(&phase, now.mono);
         let id = (subject.txn_id, subject.ballot);
-        let due = phase.due().min(subject.patience());
-        self.chases.enter(&phase);
+        let due = phase.due().min(subject.client_timeout());
+        self.progress_checks.enter(&phase);
         self.due.insert((due, id));
         self.coordinations.insert(id.0, Box::new(Coordination { subject, phase, due }));
     }
 
-    /// Lets `with` move a coordination, if it is still at this ballot.
+    /// Advances a coordination by calling `with`, unless it has ended or changed its ballot.
     fn step(
         &mut self,
         (now, hlc): (Now, &NodeClock),
@@ -377,12 +380,12 @@ impl<H: Hooks> Coordinator<H> {
             semantics: &*self.semantics,
             hooks: &self.hooks,
             durable: &mut self.durable,
-            endings: &mut self.endings,
+            outcomes: &mut self.outcomes,
             laggards: &mut self.laggards,
-            again: &mut self.again,
+            retries: &mut self.retries,
         };
         let was_waited_for = subject.client.is_some();
-        self.chases.leave(phase);
+        self.progress_checks.leave(phase);
         let step = with(phase, subject, &mut env);
         let is_over = matches!(step, Step::End);
         if let Step::Enter(next) = step {
@@ -392,16 +395,16 @@ impl<H: Hooks> Coordinator<H> {
         let is_waited_for = subject.client.is_some() && !is_over;
         if was_waited_for && !is_waited_for {
             self.live_count -= 1;
-            subject.take_place().into_iter().for_each(|keys| self.queues.leave(keys));
+            subject.take_slots().into_iter().for_each(|keys| self.queues.leave(keys));
         }
         if is_over {
             self.due.remove(&(*due, id));
             self.coordinations.remove(&id.0);
             return;
         }
-        self.chases.enter(phase);
-        let next = phase.due().min(subject.patience());
-        // a later time waits until the earlier one has come: mostly the end is sooner
+        self.progress_checks.enter(phase);
+        let next = phase.due().min(subject.client_timeout());
+        // A timer is not moved later until it fires, because most coordinations end before then.
         if next < *due || *due <= now.mono || subject.ballot != id.1 {
             self.due.remove(&(*due, id));
             self.due.insert((next, (id.0, subject.ballot)));
@@ -417,8 +420,8 @@ impl<H: Hooks> Coordinator<H> {
         let mut coordination = found.remove();
         self.due.remove(&(coordination.due, id));
         self.live_count -= usize::from(coordination.subject.client.is_some());
-        coordination.subject.take_place().into_iter().for_each(|keys| self.queues.leave(keys));
-        self.chases.leave(&coordination.phase);
+        coordination.subject.take_slots().into_iter().for_each(|keys| self.queues.leave(keys));
+        self.progress_checks.leave(&coordination.phase);
         coordination.subject.client
     }
 }
@@ -467,7 +470,7 @@ impl Phase {
             (Self::Inquire(phase), ReplyVerb::Unavailable(_)) => phase.on_unavailable(subject, env, from),
             (Self::Locate(phase), ReplyVerb::CheckStatusReply(reply)) => phase.on_reply(subject, env, from, reply),
             (Self::Locate(phase), ReplyVerb::Unavailable(_)) => phase.on_unavailable(subject, env, from),
-            // a late answer to an earlier phase
+            // Ignore a late reply to an earlier phase.
             _ => Step::Stay,
         }
     }
@@ -496,22 +499,32 @@ impl<H: Hooks> Machine for Coordinator<H> {
     type Input = CoordinatorInput;
 
     fn turn(&mut self, now: Now, hlc: &NodeClock, inbox: Inbox<CoordinatorInput>, out: &mut Effects) {
-        // who waits for his answer may have to wait for the clock first
-        let patience = Micros(self.config.client_deadline.0 / 2);
-        for input in self.arrivals.admit((now, hlc), inbox, patience) {
+        // A client request may first have to wait for a clock reservation.
+        let timeout = Micros(self.config.client_deadline.0 / 2);
+        for input in self.arrivals.admit((now, hlc), inbox, timeout) {
             match input {
                 CoordinatorInput::Begin { request, kind, keys, body, is_traced } => {
                     let journey = is_traced.then(|| Box::new(Journey::begin(now.mono, keys.len())));
                     let deadline = now.mono + self.config.client_deadline;
-                    let (came, is_again, is_ephemeral, held) = (now.mono, false, false, 0);
-                    let arrival =
-                        Arrival { request, kind, keys, body, journey, came, deadline, is_again, is_ephemeral, held };
+                    let (arrived_at, is_retry, is_ephemeral, held) = (now.mono, false, false, 0);
+                    let arrival = Arrival {
+                        request,
+                        kind,
+                        keys,
+                        body,
+                        journey,
+                        arrived_at,
+                        deadline,
+                        is_retry,
+                        is_ephemeral,
+                        held,
+                    };
                     self.arrive((now, hlc), out, arrival);
                 }
                 CoordinatorInput::Ask { request, txn_id } => {
-                    // who asks can ask again, and his driver may be less patient than one that writes
+                    // A lookup is safe to repeat, and drivers may use a shorter timeout for it than for a write.
                     let deadline = now.mono + Micros(self.config.client_deadline.0 / 2);
-                    self.questions.push(Question { request, txn_id, deadline });
+                    self.lookups.push(Lookup { request, txn_id, deadline });
                 }
                 CoordinatorInput::List { request, list } => self.list((now, hlc), out, request, list),
                 CoordinatorInput::CatchUp => {
@@ -529,26 +542,26 @@ impl<H: Hooks> Machine for Coordinator<H> {
                         phase.on_reply(subject, env, from, reply.verb)
                     });
                 }
-                CoordinatorInput::Chase(chase) => self.chase((now, hlc), out, chase),
-                CoordinatorInput::Settle => self.settle((now, hlc), out),
-                CoordinatorInput::SettleWithout { bound } => self.settle_without((now, hlc), out, bound),
+                CoordinatorInput::Chase(check) => self.start_check((now, hlc), out, check),
+                CoordinatorInput::Settle => self.sync_own_shards((now, hlc), out),
+                CoordinatorInput::SettleWithout { bound } => self.sync_without_self((now, hlc), out, bound),
             }
         }
         while let Some((_, id)) = self.due.first().copied().filter(|(due, _)| *due <= now.mono) {
             self.step((now, hlc), out, id, |phase, subject, env| {
-                subject.give_up_client(env);
+                subject.time_out_client(env);
                 if phase.due() <= now.mono { phase.on_timer(subject, env) } else { Step::Stay }
             });
         }
-        self.begin_again((now, hlc), out);
+        self.start_retries((now, hlc), out);
         self.begin_waiting((now, hlc), out);
-        for chase in self.endings.doubts_due(now.mono, self.config.outcome_retention) {
-            self.chase((now, hlc), out, chase);
+        for check in self.outcomes.polls_due(now.mono, self.config.outcome_retention) {
+            self.start_check((now, hlc), out, check);
         }
-        if !self.questions.is_empty() {
-            self.ask_waiting((now, hlc), out);
+        if !self.lookups.is_empty() {
+            self.start_queued_lookups((now, hlc), out);
         }
-        self.chase_waiting((now, hlc), out);
+        self.start_queued_checks((now, hlc), out);
         self.durable.flush_due(now.mono, out);
         invariant!(self.due.len() == self.coordinations.len(), "each coordination must have exactly one timer");
         paranoid!(
@@ -559,13 +572,13 @@ impl<H: Hooks> Machine for Coordinator<H> {
 
     fn next_wakeup(&self) -> Option<Micros> {
         let timer = self.due.first().map(|(due, _)| *due);
-        let question = self.questions.iter().map(|question| question.deadline).min();
-        let others = [self.arrivals.due(), self.queue_due(), self.durable.due(), self.endings.due()];
-        others.into_iter().chain([timer, question]).flatten().min()
+        let lookup = self.lookups.iter().map(|lookup| lookup.deadline).min();
+        let others = [self.arrivals.due(), self.queue_due(), self.durable.due(), self.outcomes.due()];
+        others.into_iter().chain([timer, lookup]).flatten().min()
     }
 }
 
-/// The scope of a message about a transaction whose route is known.
+/// The message scope for a transaction whose full route is known.
 fn full(route: &Route) -> Scope {
     Scope::Full(route.clone())
 }

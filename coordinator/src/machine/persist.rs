@@ -1,6 +1,4 @@
-//! Spreading the outcome, and telling everyone once it is stored at enough replicas.
-//!
-//! *Source*: [SPEC 4.8, 12.1].
+//! Sends the outcome to all replicas, and notifies them once a quorum of every shard has stored it.
 
 use super::subject::{Round, Subject};
 use super::{Env, Phase, Step};
@@ -8,13 +6,13 @@ use protocol::message::{Apply, ApplyOutcome, ApplyReply, InformDurable, Message,
 use protocol::{Deps, Durability, Effect, Effects, Hooks, Micros, NodeId, NodeSet, Outcome, Path, Timestamp, TxnId};
 use std::sync::Arc;
 
-/// Waiting for replicas to store the outcome. No client waits for this.
+/// The phase that waits for replicas to store the outcome. The client has already been answered.
 #[derive(Debug)]
 pub(super) struct Persisting {
     execute_at: Timestamp,
     deps: Deps,
     outcome: Arc<Outcome>,
-    is_told: bool,
+    is_announced: bool,
     pub(super) round: Round,
 }
 
@@ -26,13 +24,13 @@ impl Persisting {
         deps: Deps,
         outcome: Arc<Outcome>,
     ) -> Step {
-        if subject.client.is_some() || env.endings.is_doubted(subject.txn_id) {
-            // others ran it, and this node has only now heard how it ended
+        if subject.client.is_some() || env.outcomes.is_unresolved(subject.txn_id) {
+            // Another coordinator executed the transaction, and this node has just learned the outcome.
             subject.applied(env, execute_at, &outcome, Path::Recovery);
         }
         let is_recovery = !subject.ballot.is_zero();
         let round = Round::idle(subject.groups.clone(), env);
-        let mut phase = Self { execute_at, deps, outcome, is_told: false, round };
+        let mut phase = Self { execute_at, deps, outcome, is_announced: false, round };
         let apply = phase.apply(subject, is_recovery);
         phase.round = phase.round.begin(subject, env, apply);
         Step::Enter(Phase::Persist(phase))
@@ -60,40 +58,41 @@ impl Persisting {
                 let whole = self.apply(subject, true);
                 self.round.send_to(subject, env, from, whole);
             }
-            // a higher ballot is promised there: stored, but it does not count
+            // The replica stored the outcome, but has promised a higher ballot, so it does not count towards
+            // durability.
             _ if reply.race => self.round.tracker.fail(from),
             _ => self.round.tracker.succeed(from),
         }
-        if self.round.tracker.is_reached() && !self.is_told {
-            self.is_told = true;
-            env.durable.tell(subject.replicas(), subject.txn_id, env.now.mono + env.config.inform_delay, env.out);
+        if self.round.tracker.is_reached() && !self.is_announced {
+            self.is_announced = true;
+            env.durable.add(subject.replicas(), subject.txn_id, env.now.mono + env.config.inform_delay, env.out);
         }
         if self.round.tracker.is_complete() { Step::End } else { Step::Stay }
     }
 
     pub(super) fn on_timer<H: Hooks>(&mut self, subject: &mut Subject, env: &mut Env<'_, H>) -> Step {
-        // once it is durable, whoever misses it learns it from its progress log
-        if !self.is_told && self.round.repeat(subject, env) { Step::Stay } else { Step::End }
+        // Once the outcome is durable, a replica that missed it fetches it through its progress log.
+        if !self.is_announced && self.round.repeat(subject, env) { Step::Stay } else { Step::End }
     }
 }
 
-/// Transactions told at once in one message.
-const TELLING_MAX: usize = 256;
+/// Maximum transaction ids in one `InformDurable` message.
+const NOTICE_IDS_MAX: usize = 256;
 
-/// Stored outcomes, gathered to be told in batches.
+/// Pending `InformDurable` messages, batched by recipient set.
 #[derive(Debug, Default)]
-pub(super) struct DurableTellings {
+pub(super) struct DurableNotices {
     batches: Vec<(NodeSet, Vec<TxnId>)>,
     due: Option<Micros>,
 }
 
-impl DurableTellings {
-    fn tell(&mut self, to: NodeSet, id: TxnId, due: Micros, out: &mut Effects) {
+impl DurableNotices {
+    fn add(&mut self, to: NodeSet, id: TxnId, due: Micros, out: &mut Effects) {
         self.due = self.due.or(Some(due));
         match self.batches.iter_mut().find(|(nodes, _)| *nodes == to) {
             Some((_, ids)) => {
                 ids.push(id);
-                if ids.len() >= TELLING_MAX {
+                if ids.len() >= NOTICE_IDS_MAX {
                     self.flush(out);
                 }
             }

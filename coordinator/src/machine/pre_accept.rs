@@ -1,8 +1,6 @@
-//! The first round, and the choice of path.
+//! The PreAccept round and the choice between the fast, medium and slow paths.
 //!
-//! A privileged coordinator votes first, and tells the others of its vote: see [`super::privileged`].
-//!
-//! *Source*: [SPEC 4.2 to 4.4, 8.2].
+//! A privileged coordinator votes first and includes its vote in the request; see [`super::privileged`].
 
 use super::invalidate::NotAccepting;
 use super::privileged::OwnVote;
@@ -14,7 +12,7 @@ use crate::tracker::{FastPathTracker, Reached};
 use protocol::message::{AcceptKind, PreAccept, PreAcceptOk, ReplyVerb, StableKind, Verb};
 use protocol::{Deps, FastPathKind, Hooks, Micros, Mutant, NodeId, NotApplied, Note, Path, Shed, Timestamp, invariant};
 
-/// Gathering votes.
+/// The phase that collects PreAccept votes.
 #[derive(Debug)]
 pub(super) struct PreAccepting {
     tracker: FastPathTracker,
@@ -32,7 +30,7 @@ impl PreAccepting {
         let mut tracker = FastPathTracker::new(subject.groups.clone(), kind, env.config.fast_path).sparing(spared);
         tracker.delay(env.laggards.nodes());
         let own = OwnVote::first(kind, env.hooks.mutant(Mutant::PrivilegedTellsFirst));
-        let due = env.now.mono + env.laggards.patience(env.config.slow_pre_accept);
+        let due = env.now.mono + env.laggards.late_threshold(env.config.slow_pre_accept);
         let phase = Self { tracker, own, oks: Vec::new(), attempt: 0, due };
         phase.send(subject, env);
         phase
@@ -50,13 +48,13 @@ impl PreAccepting {
         env.send(self.tracker.silent().iter().filter(is_asked).collect(), subject.request(verb));
     }
 
-    /// The own vote has come, or is not waited for any more: now the others are asked.
+    /// Sends PreAccept to the other replicas, after the local vote has arrived or timed out.
     fn ask_others<H: Hooks>(&mut self, subject: &Subject, env: &mut Env<'_, H>, is_for_id: bool) {
         self.own = if is_for_id { OwnVote::Given } else { OwnVote::Missed };
         if !is_for_id {
             self.tracker.disable_fast();
         }
-        self.due = env.now.mono + env.laggards.patience(env.config.slow_pre_accept);
+        self.due = env.now.mono + env.laggards.late_threshold(env.config.slow_pre_accept);
         self.send(subject, env);
     }
 
@@ -76,7 +74,8 @@ impl PreAccepting {
             ReplyVerb::PreAcceptOk(ok) => {
                 is_for_id = ok.witnessed_at == subject.txn_id.as_timestamp();
                 if ok.rejected {
-                    // too old by the replica's clock: with a clock that goes slow the next one would be too
+                    // The id was too old for this replica. Advance the local clock, or the next id would be rejected
+                    // too.
                     env.hlc.hear(ok.witnessed_at.hlc());
                 }
                 if self.tracker.vote(from, is_for_id) {
@@ -132,7 +131,7 @@ impl PreAccepting {
         if reached == Reached::Waiting {
             return Step::Stay;
         }
-        self.tell_votes(subject, reached);
+        self.trace_votes(subject, reached);
         if reached == Reached::Failed {
             return NotAccepting::start(subject, env, NotApplied::Invalidated);
         }
@@ -155,8 +154,8 @@ impl PreAccepting {
         }
     }
 
-    /// What the votes were, for a client who wants to know.
-    fn tell_votes(&self, subject: &mut Subject, reached: Reached) {
+    /// Records the votes in the trace, if the client requested one.
+    fn trace_votes(&self, subject: &mut Subject, reached: Reached) {
         let (id, replicas) = (subject.txn_id.as_timestamp(), subject.replicas());
         let Some(journey) = &mut subject.journey else { return };
         journey.is_blocked = self.oks.iter().any(|(_, ok)| !ok.deps_applied);
@@ -167,7 +166,7 @@ impl PreAccepting {
         }
     }
 
-    /// What asks for this transaction to be given up, if enough of those who voted do. *Source*: [SPEC 10].
+    /// Returns the reason to shed the transaction if enough votes are soft rejects.
     fn shed<H>(&self, env: &Env<'_, H>) -> Option<Shed> {
         let asking = || self.oks.iter().filter_map(|(node, ok)| Some((*node, ok.soft_reject?)));
         let backlog = asking().map(|(_, backlog)| backlog).max_by_key(|backlog| (backlog.count, backlog.sum_age))?;
@@ -186,8 +185,8 @@ impl PreAccepting {
         Executing::start(subject, env, plan)
     }
 
-    /// Whether nothing is read, and every voter has applied all that must come before; each speaks of what it knows itself, so all must know the
-    /// same. *Source*: [SPEC 4.7].
+    /// Whether the transaction is a blind write whose deps every voter has applied. A voter reports only on its own
+    /// deps, so all voters must have reported the same set.
     fn needs_no_read<H: Hooks>(&self, subject: &Subject, env: &Env<'_, H>, deps: &Deps) -> bool {
         let is_ready = || self.oks.iter().all(|(_, ok)| ok.deps_applied && ok.deps == *deps);
         env.config.thrifty_stable
@@ -213,7 +212,7 @@ impl PreAccepting {
         Proposing::start(subject, env, Proposal::live(subject, AcceptKind::Slow, execute_at, deps))
     }
 
-    /// The dependencies of those who voted for the id.
+    /// The union of the deps from the replicas that voted to execute at the id.
     fn voters_deps(&self, subject: &Subject, first_only: bool) -> Deps {
         let voters = self.oks.iter().filter(|(_, ok)| ok.witnessed_at == subject.txn_id.as_timestamp());
         let voters = voters.take(if first_only { 1 } else { usize::MAX });
@@ -221,13 +220,13 @@ impl PreAccepting {
     }
 }
 
-/// Whether a replica's clock is too far ahead for its vote to be taken up.
+/// Whether a vote is further ahead of the local clock than the allowed skew.
 fn is_far_ahead<H>(witnessed_at: Timestamp, env: &Env<'_, H>) -> bool {
     witnessed_at.hlc().0 > env.hlc.read(env.now).0 + env.config.max_clock_skew.0
 }
 
 impl Proposal {
-    /// A live coordination's proposal, over all its keys.
+    /// The original coordinator's proposal, covering all keys.
     fn live(subject: &Subject, kind: AcceptKind, execute_at: Timestamp, deps: Deps) -> Self {
         Self {
             kind,

@@ -1,27 +1,28 @@
-//! Coordinators that vote first: with three replicas the fast path then needs two of them instead of all.
+//! The privileged-coordinator fast path. The coordinator's replica votes first, so two of three replicas form a fast
+//! quorum.
 //!
-//! The own vote is durable before anybody else is asked, and everyone who votes for the id stores that it was given. So a recovery can
-//! read it off any of them; and one that reaches the coordinator itself knows that the fast path is over, since that ends in the
-//! coordinator's own log. *Source*: [SPEC 8].
+//! That vote is durable before other replicas are asked, and each replica that votes for the id stores it, so a
+//! recovery can learn it from any of them. The decision is first stored in the coordinator's journal. A recovery that
+//! obtains the coordinator's promise and finds no decision therefore knows that the fast path cannot complete.
 
 use super::{CoordinatorConfig, Privileged};
 use protocol::{FastPathKind, NodeSet, VotingGroup};
 
-/// The vote of the coordinator's own replica.
+/// The state of the local replica's vote.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum OwnVote {
-    /// One like any other.
+    /// The coordinator is not privileged, so the vote has no special role.
     Plain,
-    /// Only the own replica has been asked.
+    /// Only the local replica has been asked so far.
     Awaited,
-    /// For the id: the others are told.
+    /// The local replica voted for the id, and the request to the other replicas says so.
     Given,
-    /// For a later time, or too late: there is no fast path.
+    /// The local replica voted for a later time or timed out, which rules out the fast path.
     Missed,
 }
 
 impl OwnVote {
-    /// At the start; `tells_first` is a planted bug.
+    /// The initial state. `tells_first` injects a bug.
     pub(super) fn first(kind: FastPathKind, tells_first: bool) -> Self {
         match kind.is_privileged() {
             true if tells_first => Self::Given,
@@ -30,23 +31,21 @@ impl OwnVote {
         }
     }
 
-    /// Whether whoever votes for the id stores the coordinator's vote with his own.
+    /// Whether replicas that vote for the id also store the coordinator's vote.
     pub(super) fn is_told(self) -> bool {
         matches!(self, Self::Awaited | Self::Given)
     }
 }
 
-/// The privileged kind that needs the fewest votes. One whose coordinator's dependencies count is never better with three replicas.
+/// The privileged variant with the smallest fast quorum. Sending deps gains nothing with three replicas.
 fn best(config: &CoordinatorConfig, groups: &[VotingGroup]) -> FastPathKind {
     let [without, with] = [FastPathKind::PrivilegedWithoutDeps, FastPathKind::PrivilegedWithDeps];
     let is_better = |group: &VotingGroup| group.fast_quorum(with) < group.fast_quorum(without);
     if config.privileged_with_deps && groups.iter().any(is_better) { with } else { without }
 }
 
-/// How a new transaction over `groups` is to be decided while the votes of `late` are not waited for: privileged where this node votes in
-/// all of them and it saves a vote.
-///
-/// *Source*: [SPEC 8.1]; that it may depend on who is late is ours.
+/// Chooses the fast-path variant for a new transaction, assuming that the `late` nodes do not vote in time. A
+/// privileged variant requires this node to vote in every group, and must shrink some fast quorum.
 pub(super) fn choose(config: &CoordinatorConfig, groups: &[VotingGroup], late: &NodeSet) -> FastPathKind {
     let kind = best(config, groups);
     let votes_everywhere = || groups.iter().all(|group| group.electorate.contains(config.node));

@@ -1,6 +1,4 @@
-//! The Accept round: an execution time and dependencies, stored at a quorum of every shard.
-//!
-//! *Source*: [SPEC 4.5].
+//! The Accept round, which stores a proposed execution time and deps at a quorum of every shard.
 
 use super::execute::{Executing, Plan};
 use super::stabilise::Stabilising;
@@ -11,32 +9,32 @@ use protocol::message::{Accept, AcceptKind, AcceptOutcome, AcceptReply, StableKi
 use protocol::{Deps, Hooks, Key, Mutant, NodeId, Outcome, Path, Timestamp};
 use std::sync::Arc;
 
-/// What comes after the decision is stored.
+/// What to do once the decision is committed.
 #[derive(Clone, Debug)]
 pub(super) enum After {
-    /// Execute it.
+    /// Execute the transaction.
     Execute,
-    /// It was executed by somebody: spread this.
+    /// Distribute this outcome, which another coordinator computed.
     Persist(Arc<Outcome>),
 }
 
-/// What is proposed, and where.
+/// A proposal and the groups that must accept it.
 #[derive(Clone, Debug)]
 pub(super) struct Proposal {
     pub(super) kind: AcceptKind,
     pub(super) execute_at: Timestamp,
-    /// Over every key of the transaction, those of other groups too: a replica keeps one set for all its keys.
+    /// The deps of all keys, including those outside `groups`, because a replica stores one set for all its keys.
     pub(super) deps: Deps,
-    /// Where it must be accepted.
+    /// The groups that must accept the proposal.
     pub(super) groups: Groups,
-    /// The keys it is about, if not all: elsewhere it is committed already.
+    /// Restricts the proposal to these keys. The deps of the other keys are already committed.
     pub(super) keys: Option<Vec<Key>>,
-    /// Where it must be committed afterwards.
+    /// The groups that must store the subsequent Commit.
     pub(super) commit_groups: Groups,
     pub(super) after: After,
 }
 
-/// Waiting for acceptance.
+/// The phase that collects Accept replies.
 #[derive(Debug)]
 pub(super) struct Proposing {
     proposal: Proposal,
@@ -104,7 +102,7 @@ impl Proposing {
     fn accepted<H: Hooks>(&mut self, subject: &mut Subject, env: &mut Env<'_, H>) -> Step {
         let proposal = &self.proposal;
         let mut new = std::mem::take(&mut self.new).without(&proposal.deps);
-        // found only now, so no quorum has accepted it: it orders the execution and is no testimony
+        // No quorum has accepted these new deps. Marked unstable, they order execution but are not recovery evidence.
         if subject.txn_id.shape().medium_path {
             new = new.mark_unstable_below(subject.txn_id);
         }

@@ -1,15 +1,13 @@
-//! The decision procedure of a recovery.
-//!
-//! *Source*: [SPEC 7.3, 7.4, 8.4].
+//! Recovery: collects promises from a quorum and decides how to finish the transaction. See `docs/protocol.md`.
 
 use super::await_conflicts::{Awaiting, Then};
+use super::evidence::RecoveryReplies;
 use super::execute::{Executing, Plan};
 use super::invalidate::{NotAccepting, commit_invalidate};
 use super::persist::Persisting;
 use super::propose::{After, Proposal, Proposing};
 use super::stabilise::Stabilising;
 use super::subject::{Round, Subject};
-use super::testimonies::Testimonies;
 use super::{Env, Step};
 use protocol::message::{
     AcceptKind, AwaitUntil, BeginRecovery, RecoverOk, RecoverRefusal, ReplyVerb, StableKind, Verb,
@@ -20,14 +18,14 @@ use protocol::{
 };
 use std::sync::Arc;
 
-/// Gathering promises and evidence.
+/// The phase that collects promises and recovery evidence.
 #[derive(Debug)]
 pub(super) struct Recovering {
-    oks: Testimonies,
+    oks: RecoveryReplies,
     pub(super) round: Round,
 }
 
-/// The most advanced record found, and all dependencies.
+/// The most advanced state among the replies, with their merged deps.
 #[derive(Clone, Debug)]
 pub(super) struct Found {
     status: Status,
@@ -40,9 +38,9 @@ impl Recovering {
     pub(super) fn start<H: Hooks>(subject: &mut Subject, env: &mut Env<'_, H>) -> Self {
         invariant!(!subject.ballot.is_zero(), "recovery of {} started at ballot zero", subject.txn_id);
         env.note(Note::RecoveryStarted);
-        let txn = subject.txn.clone().expect("recoveries start only with the definition known");
+        let txn = subject.txn.clone().expect("recovery starts only when the transaction body is known");
         let verb = Verb::BeginRecovery(BeginRecovery { ballot: subject.ballot, txn });
-        Self { oks: Testimonies::default(), round: Round::start(subject, env, subject.groups.clone(), verb) }
+        Self { oks: RecoveryReplies::default(), round: Round::start(subject, env, subject.groups.clone(), verb) }
     }
 
     pub(super) fn on_reply<H: Hooks>(
@@ -99,7 +97,7 @@ impl Recovering {
         Found { status, execute_at, outcome, latest: self.oks.latest() }
     }
 
-    /// Goes on from what was found; keys without any proposed dependencies wait first for earlier conflicts to be decided.
+    /// Continues from the recovered state. At keys without proposed deps, earlier conflicts must be decided first.
     fn finish_found<H: Hooks>(&self, subject: &mut Subject, env: &mut Env<'_, H>, found: Found) -> Step {
         let bare = found.latest.keys_below(DepsKnown::Proposed);
         let waits = self.oks.waits(&bare, AwaitUntil::HasDecidedExecuteAt);
@@ -110,7 +108,8 @@ impl Recovering {
         Awaiting::start(subject, env, waits, Then::Finish(Box::new(found)))
     }
 
-    /// Nothing is accepted anywhere: may it have been committed on the fast path?
+    /// Determines whether the transaction may have committed on the fast path, given that no reply has an accepted
+    /// proposal.
     fn judge_fast_path<H: Hooks>(&self, subject: &mut Subject, env: &mut Env<'_, H>) -> Step {
         let ignores = env.hooks.mutant(Mutant::RecoveryIgnoresFastRejects);
         let heeds_later = !env.hooks.mutant(Mutant::LaterCoordinatorsUnheeded);
@@ -139,7 +138,7 @@ impl Recovering {
     }
 }
 
-/// Proposes that it execute at its id, as the fast path would have it.
+/// Proposes execution at the transaction id, which matches any fast-path decision.
 pub(super) fn propose_at_id<H: Hooks>(subject: &mut Subject, env: &mut Env<'_, H>, deps: Deps) -> Step {
     let proposal = Proposal {
         kind: AcceptKind::Slow,
@@ -154,7 +153,7 @@ pub(super) fn propose_at_id<H: Hooks>(subject: &mut Subject, env: &mut Env<'_, H
 }
 
 impl Found {
-    /// Proposes, commits, executes or spreads, as far as it had come.
+    /// Resumes the protocol at the phase that the transaction had reached.
     pub(super) fn finish<H: Hooks>(self, subject: &mut Subject, env: &mut Env<'_, H>) -> Step {
         match self.status {
             Status::AcceptedMedium | Status::AcceptedSlow => {

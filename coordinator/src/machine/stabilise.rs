@@ -1,6 +1,4 @@
-//! The Commit round: after it the dependencies are final, whoever recovers.
-//!
-//! *Source*: [SPEC 4.6].
+//! The Commit round. After it, every recovery finds the same deps.
 
 use super::execute::{Executing, Plan};
 use super::persist::Persisting;
@@ -11,7 +9,7 @@ use crate::tracker::Groups;
 use protocol::message::{Commit, CommitOutcome, CommitReply, StableKind, Verb};
 use protocol::{Deps, Hooks, NodeId, Path, Timestamp};
 
-/// Waiting for a quorum to have stored the decision.
+/// The phase that waits for a quorum to store the decision.
 #[derive(Debug)]
 pub(super) struct Stabilising {
     execute_at: Timestamp,

@@ -1,4 +1,4 @@
-//! What a coordination is about, and the rounds it sends.
+//! The state that all phases of a coordination share, and request rounds with retries.
 
 use super::Env;
 use crate::tracker::{Groups, QuorumTracker};
@@ -8,33 +8,33 @@ use protocol::{
     Txn, TxnId, TxnKind, VotingGroup,
 };
 
-/// The transaction, the ballot it is driven at, and who is waiting for it.
+/// The coordinated transaction, its current ballot and its client.
 #[derive(Clone, Debug)]
 pub(super) struct Subject {
     pub(super) txn_id: TxnId,
     pub(super) ballot: Ballot,
     pub(super) scope: Scope,
-    /// Known from the start, except while seeking.
+    /// The body. A progress check or lookup may start without it.
     pub(super) txn: Option<Txn>,
     pub(super) groups: Groups,
-    /// Unanswered as yet.
+    /// The client request, until it is answered.
     pub(super) client: Option<RequestId>,
-    /// How it goes, if he wants to know.
+    /// The trace, if the client requested one.
     pub(super) journey: Option<Box<Journey>>,
     pub(super) deadline: Micros,
-    /// A decided execution time learned on the way.
+    /// The decided execution time, if a reply has revealed it.
     pub(super) known_at: Option<Timestamp>,
-    /// The highest ballot heard of.
+    /// The highest promised ballot seen in any reply.
     pub(super) highest_promise: Ballot,
     pub(super) restarts: u32,
-    /// Counts as under way: at its keys, and at the node.
-    pub(super) has_place: bool,
-    /// The client's transaction was begun before, and ended without effect.
-    pub(super) is_again: bool,
+    /// Whether the transaction holds admission slots at its keys and at the node.
+    pub(super) holds_slots: bool,
+    /// Whether this is the retry of an invalidated transaction.
+    pub(super) is_retry: bool,
 }
 
 impl Subject {
-    /// Of which nothing but its id is known.
+    /// A transaction of which only the id is known.
     fn bare(txn_id: TxnId, ballot: Ballot, deadline: Micros) -> Self {
         Self {
             txn_id,
@@ -48,12 +48,12 @@ impl Subject {
             known_at: None,
             highest_promise: Ballot::ZERO,
             restarts: 0,
-            has_place: false,
-            is_again: false,
+            holds_slots: false,
+            is_retry: false,
         }
     }
 
-    /// A client's transaction, at ballot zero.
+    /// A new client transaction, at ballot zero.
     pub(super) fn live(
         txn_id: TxnId,
         route: Route,
@@ -66,35 +66,35 @@ impl Subject {
         Self { scope, txn: Some(txn), groups, client: Some(request), ..Self::bare(txn_id, Ballot::ZERO, deadline) }
     }
 
-    /// A question about whatever lies in the groups of a range.
+    /// An operation on whole shards, such as a key listing or a sync point.
     pub(super) fn range(txn_id: TxnId, groups: Groups, client: Option<RequestId>, deadline: Micros) -> Self {
         Self { groups, client, ..Self::bare(txn_id, Ballot::ZERO, deadline) }
     }
 
-    /// A transaction that somebody else began.
+    /// An existing transaction whose progress is being checked.
     pub(super) fn seeking(txn_id: TxnId, ballot: Ballot, scope: Scope, topology: &Topology) -> Self {
         let groups = topology.voting_groups(scope.keys()).into();
         Self { groups, scope, ..Self::bare(txn_id, ballot, Micros(u64::MAX)) }
     }
 
-    /// One of which a client knows the id, and nobody here anything.
+    /// A transaction that a client looks up by id.
     pub(super) fn asked_for(txn_id: TxnId, ballot: Ballot, request: RequestId, deadline: Micros) -> Self {
         Self { client: Some(request), ..Self::bare(txn_id, ballot, deadline) }
     }
 
-    /// The keys at which it counted as under way until now; `None` if it did not count.
-    pub(super) fn take_place(&mut self) -> Option<&[Key]> {
+    /// Returns the keys whose admission slots must be released, or `None` if no slots are held.
+    pub(super) fn take_slots(&mut self) -> Option<&[Key]> {
         let is_read = self.txn_id.kind() == TxnKind::EphemeralRead;
         let keys = if is_read { &[] } else { self.scope.keys() };
-        std::mem::take(&mut self.has_place).then_some(keys)
+        std::mem::take(&mut self.holds_slots).then_some(keys)
     }
 
-    /// Somebody has promised `ballot`.
+    /// Records that a replica has promised `ballot`.
     pub(super) fn heard_promise(&mut self, ballot: Ballot) {
         self.highest_promise = self.highest_promise.max(ballot);
     }
 
-    /// Widens what is known of it.
+    /// Replaces a partial scope with the full route.
     pub(super) fn learn(&mut self, route: &Route, topology: &Topology) {
         if self.scope.route().is_none() {
             self.groups = topology.voting_groups(route.keys()).into();
@@ -102,18 +102,18 @@ impl Subject {
         }
     }
 
-    /// All replicas known of.
+    /// The replicas of all known keys.
     pub(super) fn replicas(&self) -> NodeSet {
         self.groups.iter().fold(NodeSet::new(), |all, group| all.union(&group.nodes))
     }
 
-    /// The groups that hold any of `keys`.
+    /// The voting groups that contain any of `keys`, which must be sorted.
     pub(super) fn groups_of(&self, keys: &[Key]) -> Groups {
         let holds = |group: &&VotingGroup| group.keys.iter().any(|key| keys.binary_search(key).is_ok());
         self.groups.iter().filter(holds).cloned().collect()
     }
 
-    /// The group of the home key; of any key while the route is unknown.
+    /// The voting group of the home key, or the first group if the route is unknown.
     pub(super) fn home_group(&self) -> Groups {
         match self.scope.route() {
             Some(route) => self.groups_of(std::slice::from_ref(route.home())),
@@ -121,25 +121,25 @@ impl Subject {
         }
     }
 
-    /// A message about it.
+    /// Builds a request for this transaction.
     pub(super) fn request(&self, verb: Verb) -> Message {
         Message::Request(Request { txn_id: self.txn_id, scope: self.scope.clone(), verb })
     }
 }
 
-/// One request to a set of replicas, repeated with back-off until enough have answered.
+/// A request to a set of replicas, resent with backoff until enough have replied.
 #[derive(Clone, Debug)]
 pub(super) struct Round {
     pub(super) tracker: QuorumTracker,
     pub(super) due: Micros,
     verb: Option<Verb>,
-    /// Only about these keys, if it is not about all.
+    /// Restricts the request to a subset of the keys.
     part: Option<Scope>,
     attempt: u32,
 }
 
 impl Round {
-    /// A round over `groups` that has sent nothing yet.
+    /// Creates a round without sending anything.
     pub(super) fn idle<H>(groups: Groups, env: &Env<'_, H>) -> Self {
         Self {
             tracker: QuorumTracker::new(groups),
@@ -150,7 +150,7 @@ impl Round {
         }
     }
 
-    /// The same, about `keys` only: the stores of the others have nothing to say.
+    /// Restricts the round to `keys`, so that stores owning only other keys do not reply.
     pub(super) fn about(self, keys: &[Key]) -> Self {
         Self { part: Some(Scope::Part(Participants::of_keys(keys.to_vec()))), ..self }
     }
@@ -160,19 +160,19 @@ impl Round {
         Message::Request(Request { txn_id: subject.txn_id, scope, verb })
     }
 
-    /// Sends `verb` to every node of its groups.
+    /// Sends `verb` to every node of the round's groups.
     pub(super) fn begin<H: Hooks>(mut self, subject: &Subject, env: &mut Env<'_, H>, verb: Verb) -> Self {
         env.send(self.tracker.nodes(), self.message(subject, verb.clone()));
         self.verb = Some(verb);
         self
     }
 
-    /// Sends `verb` to every node of `groups`.
+    /// Creates a round and sends `verb` to every node of `groups`.
     pub(super) fn start<H: Hooks>(subject: &Subject, env: &mut Env<'_, H>, groups: Groups, verb: Verb) -> Self {
         Self::idle(groups, env).begin(subject, env, verb)
     }
 
-    /// Sends it again to whoever is missing; false if that has been tried often enough.
+    /// Resends the request to the nodes that have not succeeded. Returns false once the attempts are exhausted.
     pub(super) fn repeat<H: Hooks>(&mut self, subject: &Subject, env: &mut Env<'_, H>) -> bool {
         if self.attempt >= env.config.attempts_max {
             return false;
@@ -185,7 +185,7 @@ impl Round {
         true
     }
 
-    /// Sends another form of it to one node.
+    /// Sends a variant of the request to one node.
     pub(super) fn send_to<H: Hooks>(&self, subject: &Subject, env: &mut Env<'_, H>, node: NodeId, verb: Verb) {
         env.send([node].into_iter().collect(), subject.request(verb));
     }

@@ -1,7 +1,8 @@
-//! Settling the past: all replicas of some shards close it, compare what they have applied, and forget what agrees.
+//! Sync points advance the GC watermark. All replicas of some shards stop admitting transactions below a bound, compare
+//! what they have applied, and garbage-collect the periods on which they agree.
 //!
-//! Nobody decides on anything here and nothing is recovered: a sync point that breaks off has closed time a little further, and the next
-//! one goes on. *Source*: [SPEC 12.2, 12.3], `protocol::message::sync_point`.
+//! A sync point needs neither consensus nor recovery. An interrupted one has only raised the admission watermark, and
+//! the next one continues. See `docs/protocol.md`.
 
 use super::subject::{Round, Subject};
 use super::{Env, Step};
@@ -9,35 +10,35 @@ use protocol::message::{Close, Forget, Missed, Period, Recount, Recounted, Reply
 use protocol::{Hlc, Hooks, Key, Micros, Mutant, NodeId, Note, Range, TxnId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Periods looked at in one sync point.
+/// Maximum periods compared transaction by transaction in one sync point.
 const RECOUNTED_MAX: usize = 64;
 
-/// What every replica has been asked for.
+/// The current round of a sync point, with the replies so far.
 #[derive(Debug)]
-enum Asked {
-    /// To begin nothing new below the bound.
+enum SyncRound {
+    /// Replicas stop admitting new transactions below the bound.
     Close,
-    /// How things stand.
+    /// Replicas report their counts for each period.
     Settle(BTreeMap<NodeId, Settled>),
-    /// What was applied in some periods.
+    /// Replicas list the applied transactions of the periods whose counts differ.
     Recount(BTreeMap<NodeId, Recounted>),
 }
 
-/// One sync point.
+/// The state of one sync point.
 #[derive(Debug)]
-pub(super) struct Settling {
+pub(super) struct SyncPoint {
     ranges: Vec<Range>,
     bound: Hlc,
-    asked: Asked,
+    asked: SyncRound,
     round: Round,
 }
 
-impl Settling {
-    /// Over `ranges`, up to `bound`, a multiple of the length of a period.
+impl SyncPoint {
+    /// Starts a sync point for `ranges` below `bound`, which must be a multiple of the period length.
     pub(super) fn start<H: Hooks>(subject: &Subject, env: &mut Env<'_, H>, ranges: Vec<Range>, bound: Hlc) -> Self {
         let close = Verb::Close(Close { ranges: ranges.clone(), bound });
         let round = Round::start(subject, env, subject.groups.clone(), close);
-        Self { ranges, bound, asked: Asked::Close, round }
+        Self { ranges, bound, asked: SyncRound::Close, round }
     }
 
     pub(super) fn due(&self) -> Micros {
@@ -52,12 +53,12 @@ impl Settling {
         verb: ReplyVerb,
     ) -> Step {
         match (&mut self.asked, verb) {
-            (Asked::Close, ReplyVerb::Closed(closed)) => {
+            (SyncRound::Close, ReplyVerb::Closed(closed)) => {
                 let length = env.config.period.0;
                 self.bound = self.bound.min(Hlc(closed.bound.0 - closed.bound.0 % length));
             }
-            (Asked::Settle(heard), ReplyVerb::Settled(settled)) => drop(heard.insert(from, settled)),
-            (Asked::Recount(heard), ReplyVerb::Recounted(recounted)) => drop(heard.insert(from, recounted)),
+            (SyncRound::Settle(heard), ReplyVerb::Settled(settled)) => drop(heard.insert(from, settled)),
+            (SyncRound::Recount(heard), ReplyVerb::Recounted(recounted)) => drop(heard.insert(from, recounted)),
             _ => return Step::Stay,
         }
         self.round.tracker.succeed(from);
@@ -65,31 +66,31 @@ impl Settling {
         if !self.round.tracker.missing().is_empty() && !is_content {
             return Step::Stay;
         }
-        match std::mem::replace(&mut self.asked, Asked::Close) {
-            Asked::Close => {
+        match std::mem::replace(&mut self.asked, SyncRound::Close) {
+            SyncRound::Close => {
                 let settle = Verb::Settle(Settle { ranges: self.ranges.clone(), bound: self.bound });
-                self.ask(subject, env, Asked::Settle(BTreeMap::new()), settle)
+                self.ask(subject, env, SyncRound::Settle(BTreeMap::new()), settle)
             }
-            Asked::Settle(heard) => self.compare(subject, env, &heard),
-            Asked::Recount(heard) => {
-                tell_missed(subject, env, &heard);
+            SyncRound::Settle(heard) => self.compare(subject, env, &heard),
+            SyncRound::Recount(heard) => {
+                send_missed(subject, env, &heard);
                 Step::End
             }
         }
     }
 
-    /// A replica that is away ends it: nothing can be forgotten without it.
+    /// Resends the round, or abandons the sync point. Garbage collection needs a reply from every replica.
     pub(super) fn on_timer<H: Hooks>(&mut self, subject: &mut Subject, env: &mut Env<'_, H>) -> Step {
         if self.round.repeat(subject, env) { Step::Stay } else { Step::End }
     }
 
-    fn ask<H: Hooks>(&mut self, subject: &Subject, env: &mut Env<'_, H>, asked: Asked, verb: Verb) -> Step {
+    fn ask<H: Hooks>(&mut self, subject: &Subject, env: &mut Env<'_, H>, asked: SyncRound, verb: Verb) -> Step {
         self.asked = asked;
         self.round = Round::start(subject, env, subject.groups.clone(), verb);
         Step::Stay
     }
 
-    /// Settles the periods that are over and alike at every replica, up to the first that is not.
+    /// Advances the GC watermark up to the first period that has open transactions or differs between replicas.
     fn compare<H: Hooks>(
         &mut self,
         subject: &Subject,
@@ -119,19 +120,19 @@ impl Settling {
             env.send(subject.replicas(), subject.request(Verb::Forget(Forget { ranges: self.ranges.clone(), bound })));
         }
         let is_over = |number: &u64| heard.values().all(|one| at(one, *number).open == 0);
-        // whoever was away has missed something in many periods, and learns of all while the first still keeps the others back
+        // A replica that was down differs in many periods, so list several instead of only the first.
         let periods: Vec<u64> = obstacles.into_iter().filter(is_over).take(RECOUNTED_MAX).collect();
         if periods.is_empty() {
             return Step::End;
         }
         env.note(Note::Recounted);
         let recount = Verb::Recount(Recount { ranges: self.ranges.clone(), periods });
-        self.ask(subject, env, Asked::Recount(BTreeMap::new()), recount)
+        self.ask(subject, env, SyncRound::Recount(BTreeMap::new()), recount)
     }
 }
 
-/// Names to each replica what others have applied and it has not.
-fn tell_missed<H: Hooks>(subject: &Subject, env: &mut Env<'_, H>, heard: &BTreeMap<NodeId, Recounted>) {
+/// Sends each replica the ids that other replicas have applied and it has not.
+fn send_missed<H: Hooks>(subject: &Subject, env: &mut Env<'_, H>, heard: &BTreeMap<NodeId, Recounted>) {
     let sets: BTreeMap<NodeId, BTreeSet<&(Key, TxnId)>> =
         heard.iter().map(|(node, one)| (*node, one.applied.iter().collect())).collect();
     let all: BTreeSet<&(Key, TxnId)> = sets.values().flatten().copied().collect();

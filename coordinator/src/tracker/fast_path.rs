@@ -1,27 +1,25 @@
-//! Votes of the first round, and which path they open.
-//!
-//! *Source*: [SPEC 4.3].
+//! Counts PreAccept votes and determines which path they allow.
 
 use super::Groups;
 use protocol::{FastPathKind, NodeId, NodeSet, VotingGroup};
 use smallvec::{SmallVec, smallvec};
 
-/// What the votes so far come to.
+/// The result of the votes so far.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Reached {
-    /// Some group is not done.
+    /// At least one voting group needs more votes.
     Waiting,
-    /// F votes for the id in every group.
+    /// In every group, a fast quorum voted to execute at the transaction id.
     Fast,
-    /// q votes for the id in every group, F in not all of them.
+    /// In every group, a slow quorum voted to execute at the id, but some group lacks a fast quorum.
     Medium,
-    /// A slow quorum everywhere.
+    /// A slow quorum voted in every group.
     Slow,
-    /// More failures in some group than it may have.
+    /// Too many replicas failed in some group to form a quorum.
     Failed,
 }
 
-/// How one group ended.
+/// The result of one voting group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Done {
     Fast,
@@ -29,13 +27,13 @@ enum Done {
     Slow,
 }
 
-/// Counts the votes of a transaction.
+/// Counts the PreAccept votes of a transaction.
 ///
-/// A group that is done ignores later replies; a node counts once.
+/// Each node counts once. A group's result does not change after it is determined.
 #[derive(Clone, PartialEq, Debug)]
 pub struct FastPathTracker {
     groups: Groups,
-    /// Of each group, once it is.
+    /// The result of each group, once it is determined.
     done: SmallVec<[Option<Done>; 2]>,
     kind: FastPathKind,
     is_fast_enabled: bool,
@@ -43,12 +41,12 @@ pub struct FastPathTracker {
     fast: NodeSet,
     failed: NodeSet,
     delayed: NodeSet,
-    /// Votes spared on the fast path; only a planted bug sets it.
+    /// Subtracted from the fast quorum size. Nonzero only with an injected bug.
     spared: usize,
 }
 
 impl FastPathTracker {
-    /// Over `groups`, with the fast quorum of `kind`; without `is_fast_enabled` no vote counts as fast.
+    /// Creates a tracker with the fast quorum of `kind`. If `is_fast_enabled` is false, no vote counts as fast.
     pub fn new(groups: Groups, kind: FastPathKind, is_fast_enabled: bool) -> Self {
         Self {
             done: smallvec![None; groups.len()],
@@ -63,19 +61,20 @@ impl FastPathTracker {
         }
     }
 
-    /// The same, content with `spared` fast votes fewer per group.
+    /// Reduces each fast quorum by `spared` votes, to inject a bug.
     pub fn sparing(self, spared: usize) -> Self {
         Self { spared, ..self }
     }
 
-    /// From now on, and for what has been counted, no vote is a fast one.
+    /// Stops counting votes as fast, including those already received.
     pub fn disable_fast(&mut self) {
         self.is_fast_enabled = false;
         self.fast = NodeSet::new();
-        self.settle();
+        self.update_results();
     }
 
-    /// `node` voted; `is_for_id` if it witnessed the id itself. False if it had answered before.
+    /// Records a vote; `is_for_id` means that it proposes executing at the id. Returns false if `node` had already
+    /// replied.
     pub fn vote(&mut self, node: NodeId, is_for_id: bool) -> bool {
         if self.failed.contains(node) || !self.succeeded.insert(node) {
             return false;
@@ -84,37 +83,37 @@ impl FastPathTracker {
             self.fast.insert(node);
         }
         self.delayed.remove(node);
-        self.settle();
+        self.update_results();
         true
     }
 
-    /// `node` failed to vote. False if it had answered before.
+    /// Records that `node` cannot vote. Returns false if it had already replied.
     pub fn fail(&mut self, node: NodeId) -> bool {
         if self.succeeded.contains(node) || !self.failed.insert(node) {
             return false;
         }
-        self.settle();
+        self.update_results();
         true
     }
 
-    /// Everyone who has not answered is slow: a group with a slow quorum stops waiting for its electorate.
+    /// Marks every node that has not replied as slow, so that a group with a slow quorum stops waiting for a fast one.
     pub fn delay_silent(&mut self) {
         self.delay(&self.silent());
     }
 
-    /// The same of those among `nodes` who have not answered.
+    /// Marks those of `nodes` that have not replied as slow.
     pub fn delay(&mut self, nodes: &NodeSet) {
         self.delayed = self.silent().iter().filter(|node| nodes.contains(*node)).collect();
-        self.settle();
+        self.update_results();
     }
 
-    /// The nodes that have said nothing.
+    /// The nodes that have not replied.
     pub fn silent(&self) -> NodeSet {
         let all = self.groups.iter().fold(NodeSet::new(), |all, group| all.union(&group.nodes));
         all.iter().filter(|node| !self.succeeded.contains(*node) && !self.failed.contains(*node)).collect()
     }
 
-    /// What the votes come to.
+    /// The combined result of all groups.
     pub fn reached(&self) -> Reached {
         if self.groups.iter().any(|group| self.failed.count_in(&group.nodes) > group.max_failures()) {
             return Reached::Failed;
@@ -124,15 +123,15 @@ impl FastPathTracker {
         })
     }
 
-    fn settle(&mut self) {
+    fn update_results(&mut self) {
         for at in 0..self.groups.len() {
             if self.done[at].is_none() {
-                self.done[at] = self.settled(&self.groups[at]);
+                self.done[at] = self.result_of(&self.groups[at]);
             }
         }
     }
 
-    fn settled(&self, group: &VotingGroup) -> Option<Done> {
+    fn result_of(&self, group: &VotingGroup) -> Option<Done> {
         let fast_votes = self.fast.count_in(&group.electorate);
         let fast_quorum = group.fast_quorum(self.kind) - self.spared;
         if fast_votes >= fast_quorum {

@@ -1,4 +1,4 @@
-//! Counting, and nothing else: trackers know nodes and groups, no messages.
+//! Vote counting. Trackers deal only with nodes and voting groups, not with messages.
 
 mod fast_path;
 mod quorum;
@@ -8,5 +8,5 @@ use protocol::VotingGroup;
 pub use quorum::QuorumTracker;
 use std::sync::Arc;
 
-/// The groups of a transaction: every phase counts in the same ones.
+/// The voting groups of a transaction, shared by all its phases.
 pub type Groups = Arc<[VotingGroup]>;

@@ -1,10 +1,10 @@
-//! What a client is told, and when. *Source*: [SPEC 4.4, 4.7, 4.8].
+//! Which outcome the client receives, and when.
 
 use crate::stage::*;
 use protocol::message::*;
 use protocol::*;
 
-/// Fast votes of three; a reader is asked.
+/// A write that got three fast votes and is waiting for read data.
 fn executing() -> Stage {
     let mut stage = Stage::write(3);
     for node in 1..=3 {
@@ -14,31 +14,32 @@ fn executing() -> Stage {
 }
 
 #[test]
-fn spec_4_8_the_answer_leaves_with_the_data_before_any_apply_is_acknowledged() {
+fn client_is_answered_after_the_read_without_waiting_for_apply() {
     let mut stage = executing();
     let done = stage.data(1, &[key(1)]);
     let applied = ClientOutcome::Applied { result: body(), path: Path::Fast, at: stage.at_id() };
     assert_eq!(done.answer(), Some(&applied));
     assert_eq!(done.sent()[0].0, &nodes(1..=3));
-    let Verb::Apply(apply) = done.verb() else { panic!("an outcome, not {done:?}") };
+    let Verb::Apply(apply) = done.verb() else { panic!("expected Apply, got {done:?}") };
     assert_eq!((apply.execute_at, apply.outcome.writes.len()), (stage.at_id(), 1));
 }
 
 #[test]
-fn spec_4_7_what_reads_nothing_behind_nothing_that_waits_is_answered_with_the_votes() {
+fn blind_write_with_applied_deps_is_answered_after_the_votes() {
     let mut stage = Stage::blind_write(3);
     stage.vote_ready(1, deps(&[id(5)]));
     stage.vote_ready(2, deps(&[id(5)]));
     let done = stage.vote_ready(3, deps(&[id(5)]));
     let result = blind_body();
     assert_eq!(done.answer(), Some(&ClientOutcome::Applied { result, path: Path::Fast, at: stage.at_id() }));
-    let Verb::Apply(apply) = done.verb() else { panic!("an outcome, not {done:?}") };
+    let Verb::Apply(apply) = done.verb() else { panic!("expected Apply, got {done:?}") };
     assert_eq!((apply.deps.clone(), apply.outcome.writes.len()), (deps(&[id(5)]), 1));
 }
 
-/// An answer says that all that came before is decided: somebody else's next transaction may count on it.
+/// An acknowledgement implies that all predecessors are decided, and another client's next transaction may rely on
+/// that.
 #[test]
-fn spec_4_7_what_reads_nothing_waits_like_all_others_if_one_voter_does_or_knows_more() {
+fn blind_write_needs_a_read_round_if_deps_are_unapplied_or_differ() {
     let mut waits = Stage::blind_write(3);
     waits.vote_ready(1, deps(&[id(5)]));
     waits.vote(2, deps(&[id(5)]));
@@ -52,7 +53,7 @@ fn spec_4_7_what_reads_nothing_waits_like_all_others_if_one_voter_does_or_knows_
 }
 
 #[test]
-fn spec_4_8_a_quorum_that_applied_is_told_to_all_and_a_race_is_not_counted() {
+fn durability_is_announced_after_a_quorum_without_races() {
     let mut stage = executing();
     let delay = stage.config.inform_delay;
     stage.data(1, &[key(1)]);
@@ -64,7 +65,7 @@ fn spec_4_8_a_quorum_that_applied_is_told_to_all_and_a_race_is_not_counted() {
 }
 
 #[test]
-fn spec_4_7_when_everybody_has_applied_it_the_outcome_is_fetched() {
+fn outcome_is_fetched_if_every_replica_has_applied_it() {
     let mut stage = executing();
     let superseded = || ReplyVerb::ReadSuperseded(ReadSuperseded {});
     for node in 1..=2 {
@@ -76,7 +77,7 @@ fn spec_4_7_when_everybody_has_applied_it_the_outcome_is_fetched() {
 }
 
 #[test]
-fn spec_4_7_fast_stable_refused_by_a_promise_is_preempted() {
+fn fast_stable_refused_by_a_promise_is_preempted() {
     let mut stage = executing();
     let refused = StableReply { outcome: CommitOutcome::Rejected, promised: ballot(99) };
     let done = stage.reply(1, ReplyVerb::StableReply(refused));
@@ -84,22 +85,22 @@ fn spec_4_7_fast_stable_refused_by_a_promise_is_preempted() {
 }
 
 #[test]
-fn spec_4_8_a_refusal_is_told_only_after_a_quorum_has_accepted_the_invalidation() {
+fn rejection_is_reported_only_after_a_quorum_accepts_the_invalidation() {
     let mut stage = Stage::write(3);
     stage.vote(1, deps(&[]));
     let done = stage.refuse_to_start(2);
     assert!(done.notes(Note::Rejected) && done.answer().is_none());
     assert!(matches!(done.verb(), Verb::NotAccept(NotAccept { ballot }) if ballot.is_zero()));
-    assert!(stage.accepted(1).nothing(), "one acceptance is no quorum");
-    assert!(stage.accepted(1).nothing(), "nor is the same one twice");
+    assert!(stage.accepted(1).nothing(), "one acceptance is not a quorum");
+    assert!(stage.accepted(1).nothing(), "a duplicate reply counts once");
     let done = stage.accepted(2);
     assert!(done.sends("CommitInvalidate"));
     assert_eq!(done.answer(), Some(&ClientOutcome::NotApplied(NotApplied::Rejected)));
 }
 
-/// Whoever takes a living coordinator for dead does its client no harm.
+/// The client sees no error when another node wrongly treats its coordinator as dead.
 #[test]
-fn spec_4_8_what_others_have_invalidated_is_begun_anew_while_there_is_time() {
+fn preempted_and_invalidated_transaction_is_retried_if_time_remains() {
     let overtaken = || {
         let mut stage = Stage::write(3);
         let nack = ReplyVerb::PreAcceptNack(PreAcceptNack { promised: ballot(99) });
@@ -107,16 +108,16 @@ fn spec_4_8_what_others_have_invalidated_is_begun_anew_while_there_is_time() {
         stage
     };
     let mut stage = overtaken();
-    let done = says(&mut stage, 2, slice(Status::Invalidated));
-    stage.go_on(&done);
+    let done = report_status(&mut stage, 2, slice(Status::Invalidated));
+    stage.follow_retry(&done);
     stage.vote(1, deps(&[]));
     stage.vote(2, deps(&[]));
     assert!(stage.vote(3, deps(&[])).notes(Note::PathTaken(Path::Fast)));
 
-    // a node that stood still has a clock beyond what it had reserved
+    // After a process pause, the clock is past its reservation.
     let mut stage = overtaken();
     let upto = stage.run_ahead();
-    assert!(says(&mut stage, 2, slice(Status::Invalidated)).answer().is_none());
+    assert!(report_status(&mut stage, 2, slice(Status::Invalidated)).answer().is_none());
     assert!(stage.wait(Micros::from_millis(5)).nothing());
     stage.reserve(upto);
     assert!(stage.wait(Micros::from_millis(5)).sends("PreAccept"));
@@ -124,16 +125,16 @@ fn spec_4_8_what_others_have_invalidated_is_begun_anew_while_there_is_time() {
     let mut stage = overtaken();
     let half = Micros(stage.config.client_deadline.0 / 2);
     assert!(stage.wait(half).answer().is_none());
-    let done = says(&mut stage, 2, slice(Status::Invalidated));
+    let done = report_status(&mut stage, 2, slice(Status::Invalidated));
     assert_eq!(done.answer(), Some(&ClientOutcome::NotApplied(NotApplied::Invalidated)));
 }
 
 #[test]
-fn spec_10_half_of_the_votes_asking_to_be_spared_end_it_before_its_path_is_chosen() {
+fn majority_of_soft_rejects_sheds_the_transaction() {
     let mut stage = Stage::write(3);
     stage.vote(1, deps(&[]));
-    stage.vote_burdened(2, 200);
-    let done = stage.vote_burdened(3, 300);
+    stage.vote_soft_reject(2, 200);
+    let done = stage.vote_soft_reject(3, 300);
     assert!(done.notes(Note::Shed) && done.sends("NotAccept") && done.answer().is_none());
     stage.accepted(1);
     let done = stage.accepted(2);
@@ -144,15 +145,15 @@ fn spec_10_half_of_the_votes_asking_to_be_spared_end_it_before_its_path_is_chose
 }
 
 #[test]
-fn spec_10_one_of_three_is_not_heeded() {
+fn one_soft_reject_in_three_is_ignored() {
     let mut stage = Stage::write(3);
     stage.vote(1, deps(&[]));
-    stage.vote_burdened(2, 200);
+    stage.vote_soft_reject(2, 200);
     assert_eq!(stage.vote(3, deps(&[])).stable().kind, StableKind::Fast);
 }
 
 #[test]
-fn spec_4_8_a_refusal_that_is_overtaken_is_unknown_and_never_not_applied() {
+fn preempted_invalidation_is_reported_as_unknown() {
     let mut stage = Stage::write(3);
     stage.vote(1, deps(&[]));
     stage.refuse_to_start(2);
@@ -168,7 +169,7 @@ fn spec_4_8_a_refusal_that_is_overtaken_is_unknown_and_never_not_applied() {
 }
 
 #[test]
-fn spec_4_4_a_refusal_does_not_stop_what_f_others_have_decided() {
+fn one_rejection_does_not_stop_a_fast_quorum() {
     let mut stage = Stage::write(5);
     stage.refuse_to_start(1);
     for node in 2..=4 {
@@ -179,7 +180,7 @@ fn spec_4_4_a_refusal_does_not_stop_what_f_others_have_decided() {
 }
 
 #[test]
-fn spec_4_4_a_refusal_does_not_stop_the_medium_path() {
+fn refusal_does_not_stop_the_medium_path() {
     let mut stage = Stage::write(3);
     stage.vote(1, deps(&[]));
     stage.vote(2, deps(&[]));
@@ -188,7 +189,7 @@ fn spec_4_4_a_refusal_does_not_stop_the_medium_path() {
 }
 
 #[test]
-fn spec_4_8_too_few_votes_are_invalidated_before_the_client_hears_of_it() {
+fn transaction_without_a_quorum_is_invalidated_before_the_client_is_answered() {
     let mut stage = Stage::write(3);
     stage.vote(1, deps(&[]));
     stage.unavailable(2);
@@ -199,7 +200,7 @@ fn spec_4_8_too_few_votes_are_invalidated_before_the_client_hears_of_it() {
 }
 
 #[test]
-fn spec_4_3_a_nack_is_preempted_and_asks_around() {
+fn nack_preempts_and_starts_a_status_check() {
     let mut stage = Stage::write(3);
     let done = stage.reply(2, ReplyVerb::PreAcceptNack(PreAcceptNack { promised: ballot(99) }));
     assert!(done.notes(Note::Preempted) && done.answer().is_none());
@@ -207,7 +208,7 @@ fn spec_4_3_a_nack_is_preempted_and_asks_around() {
 }
 
 #[test]
-fn spec_4_5_a_proposal_refused_by_a_promise_is_preempted() {
+fn proposal_refused_by_a_promise_is_preempted() {
     let mut stage = Stage::write(3);
     let later = stage.later(5);
     stage.vote(1, deps(&[]));
@@ -217,7 +218,7 @@ fn spec_4_5_a_proposal_refused_by_a_promise_is_preempted() {
 }
 
 #[test]
-fn spec_4_8_a_client_waits_no_longer_than_his_deadline_whatever_the_readers_wait_for() {
+fn client_times_out_while_the_read_is_blocked() {
     let mut stage = executing();
     let (step, deadline) = (stage.config.rpc_timeout, stage.config.client_deadline);
     for _ in 1..deadline.0 / step.0 {
@@ -225,23 +226,23 @@ fn spec_4_8_a_client_waits_no_longer_than_his_deadline_whatever_the_readers_wait
     }
     assert_eq!(stage.wait(step).answer(), Some(&ClientOutcome::Unknown));
     let done = stage.data(1, &[key(1)]);
-    assert!(done.sends("Apply") && done.answer().is_none(), "it goes on, and he is not told twice");
+    assert!(done.sends("Apply") && done.answer().is_none(), "the coordination continues without answering twice");
     let mut status = CheckStatusReply { is_coordinating: false, slices: Vec::new() };
     stage.add_word(&mut status);
-    assert_eq!(status.slices[0].status, Status::Applied, "he can ask");
+    assert_eq!(status.slices[0].status, Status::Applied, "the outcome is retained for lookups");
 }
 
 #[test]
-fn spec_1_3_a_client_waits_while_a_clock_ahead_of_its_reservation_catches_up() {
+fn request_waits_for_a_clock_reservation() {
     let mut stage = Stage::write(3);
     let ahead = stage.run_ahead();
-    assert!(stage.begin().nothing(), "neither begun nor refused");
+    assert!(stage.begin().nothing(), "the request is neither started nor rejected");
     assert!(stage.wait(Micros::from_millis(5)).nothing());
     stage.reserve(ahead);
     assert!(stage.wait(Micros::from_millis(5)).sends("PreAccept"));
-    // a journal that never syncs
+    // This time the reservation never becomes durable.
     stage.run_ahead();
-    let patience = stage.config.client_deadline;
+    let timeout = stage.config.client_deadline;
     assert!(stage.begin().nothing());
-    assert_eq!(stage.wait(patience).answer(), Some(&ClientOutcome::NotApplied(NotApplied::Overloaded)));
+    assert_eq!(stage.wait(timeout).answer(), Some(&ClientOutcome::NotApplied(NotApplied::Overloaded)));
 }

@@ -1,11 +1,11 @@
-//! Votes, and the path they open. *Source*: [SLIDES 5], [SPEC 4.3 to 4.6].
+//! How PreAccept votes select the fast, medium or slow path.
 
 use crate::stage::*;
 use protocol::message::*;
 use protocol::*;
 
 #[test]
-fn slide_5_fast_path_needs_supermajority() {
+fn fast_path_needs_supermajority() {
     for (n, supermajority) in [(3, 3), (5, 4)] {
         let mut stage = Stage::write(n);
         for node in 1..supermajority {
@@ -18,7 +18,7 @@ fn slide_5_fast_path_needs_supermajority() {
 }
 
 #[test]
-fn spec_4_3_the_same_node_does_not_vote_twice() {
+fn duplicate_vote_counts_once() {
     let mut stage = Stage::write(3);
     stage.vote(1, deps(&[]));
     stage.vote(2, deps(&[]));
@@ -26,7 +26,7 @@ fn spec_4_3_the_same_node_does_not_vote_twice() {
 }
 
 #[test]
-fn spec_4_3_one_later_vote_of_three_is_slow_at_once() {
+fn one_later_vote_of_three_is_slow_at_once() {
     let mut stage = Stage::write(3);
     stage.vote(1, deps(&[id(1)]));
     let later = stage.later(5);
@@ -34,12 +34,12 @@ fn spec_4_3_one_later_vote_of_three_is_slow_at_once() {
     assert!(done.notes(Note::PathTaken(Path::Slow)));
     let accept = done.accept();
     assert_eq!((accept.kind, accept.execute_at), (AcceptKind::Slow, later));
-    assert_eq!(accept.deps, deps(&[id(1), id(2)]), "of all votes");
+    assert_eq!(accept.deps, deps(&[id(1), id(2)]), "the deps of all votes are merged");
     assert_eq!(accept.ballot, Ballot::ZERO);
 }
 
 #[test]
-fn spec_4_3_of_five_one_later_vote_may_be_spared() {
+fn fast_path_tolerates_one_later_vote_in_five() {
     let mut stage = Stage::write(5);
     let later = stage.later(5);
     assert!(stage.vote_at(1, later, deps(&[id(1)])).nothing());
@@ -48,11 +48,11 @@ fn spec_4_3_of_five_one_later_vote_may_be_spared() {
     }
     let done = stage.vote(5, deps(&[id(5)]));
     assert!(done.notes(Note::PathTaken(Path::Fast)));
-    assert_eq!(done.stable().deps, deps(&[id(5)]), "of those who voted for the id");
+    assert_eq!(done.stable().deps, deps(&[id(5)]), "only the deps of fast votes are merged");
 }
 
 #[test]
-fn spec_4_3_a_slow_quorum_for_the_id_is_the_medium_path_when_fast_is_impossible() {
+fn slow_quorum_for_the_id_is_the_medium_path_when_fast_is_impossible() {
     let mut stage = Stage::write(5);
     for node in 1..=3 {
         stage.vote(node, deps(&[id(u64::from(node))]));
@@ -63,11 +63,11 @@ fn spec_4_3_a_slow_quorum_for_the_id_is_the_medium_path_when_fast_is_impossible(
     assert!(done.notes(Note::PathTaken(Path::Medium)));
     let accept = done.accept();
     assert_eq!((accept.kind, accept.execute_at), (AcceptKind::Medium, stage.at_id()));
-    assert_eq!(accept.deps, deps(&[id(1), id(2), id(3)]), "of those who voted for the id");
+    assert_eq!(accept.deps, deps(&[id(1), id(2), id(3)]), "only the deps of fast votes are merged");
 }
 
 #[test]
-fn spec_4_3_a_failure_of_one_in_three_is_the_medium_path() {
+fn failure_of_one_in_three_is_the_medium_path() {
     let mut stage = Stage::write(3);
     stage.vote(1, deps(&[]));
     stage.unavailable(3);
@@ -75,16 +75,16 @@ fn spec_4_3_a_failure_of_one_in_three_is_the_medium_path() {
 }
 
 #[test]
-fn spec_4_3_a_slow_elector_is_not_waited_for_once_there_is_a_quorum() {
+fn slow_elector_is_not_waited_for_once_there_is_a_quorum() {
     let mut stage = Stage::write(3);
     stage.vote(1, deps(&[]));
     let slow = stage.config.slow_pre_accept;
-    assert!(!stage.wait(slow).sends("Accept"), "one vote is no quorum");
+    assert!(!stage.wait(slow).sends("Accept"), "one vote is not a quorum");
     assert_eq!(stage.vote(2, deps(&[])).accept().kind, AcceptKind::Medium);
 }
 
 #[test]
-fn spec_4_3_the_worst_shard_decides_the_path() {
+fn the_worst_shard_decides_the_path() {
     let mut stage = Stage::write_over_two_shards();
     for node in [1, 2, 3] {
         assert!(stage.vote(node, Deps::NONE).nothing(), "the second shard is not done");
@@ -95,7 +95,7 @@ fn spec_4_3_the_worst_shard_decides_the_path() {
 }
 
 #[test]
-fn spec_4_3_more_failures_than_f_end_it() {
+fn losing_the_quorum_starts_invalidation() {
     let mut stage = Stage::write(3);
     stage.vote(1, deps(&[]));
     assert!(stage.unavailable(2).nothing());
@@ -103,7 +103,7 @@ fn spec_4_3_more_failures_than_f_end_it() {
 }
 
 #[test]
-fn spec_4_4_without_the_medium_bit_a_quorum_for_the_id_goes_slow_at_the_id() {
+fn disabled_medium_path_falls_back_to_the_slow_path_at_the_id() {
     let mut stage = Stage::write_tuned(3, |config| config.medium_path = false);
     stage.vote(1, deps(&[id(1)]));
     stage.unavailable(3);
@@ -112,14 +112,14 @@ fn spec_4_4_without_the_medium_bit_a_quorum_for_the_id_goes_slow_at_the_id() {
 }
 
 #[test]
-fn spec_4_4_without_the_fast_path_every_vote_leaves_it_slow() {
+fn disabled_fast_path_always_takes_the_slow_path() {
     let mut stage = Stage::write_tuned(3, |config| config.fast_path = false);
     stage.vote(1, deps(&[]));
     assert_eq!(stage.vote(2, deps(&[])).accept().kind, AcceptKind::Slow);
 }
 
 #[test]
-fn spec_4_5_medium_executes_after_accept_with_what_was_found_made_unstable() {
+fn medium_path_executes_after_accept_with_new_deps_marked_unstable() {
     let mut stage = Stage::write(3);
     stage.vote(1, deps(&[id(1)]));
     stage.unavailable(3);
@@ -133,12 +133,12 @@ fn spec_4_5_medium_executes_after_accept_with_what_was_found_made_unstable() {
 }
 
 #[test]
-fn spec_4_5_slow_commits_ids_between_its_own_and_its_time_as_stable() {
+fn slow_path_commits_new_deps_above_its_id_as_stable() {
     let mut stage = Stage::write(3);
     let (later, between) = (stage.later(50), id(stage.id.hlc().0 + 10));
     stage.vote(1, deps(&[]));
     stage.vote_at(2, later, deps(&[]));
-    assert!(stage.accepted(1).nothing(), "one acceptance is no quorum");
+    assert!(stage.accepted(1).nothing(), "one acceptance is not a quorum");
     let done = stage.proposal(2, AcceptOutcome::Success, deps(&[id(1), between]));
     let commit = done.commit();
     assert_eq!((commit.ballot, commit.execute_at), (Ballot::ZERO, later));
@@ -150,7 +150,7 @@ fn spec_4_5_slow_commits_ids_between_its_own_and_its_time_as_stable() {
 }
 
 #[test]
-fn spec_4_6_a_replica_that_lacks_something_is_sent_the_whole() {
+fn insufficient_reply_is_answered_with_the_full_commit() {
     let mut stage = Stage::write(3);
     let later = stage.later(50);
     stage.vote(1, deps(&[]));
@@ -163,19 +163,19 @@ fn spec_4_6_a_replica_that_lacks_something_is_sent_the_whole() {
 }
 
 #[test]
-fn who_was_late_once_is_not_waited_for_until_he_is_in_time_again() {
+fn late_replica_is_not_awaited_until_it_votes_in_time() {
     let mut stage = Stage::write(3);
     let vote_of_two = |stage: &mut Stage| {
         stage.vote(1, Deps::NONE);
         stage.vote(2, Deps::NONE)
     };
-    assert!(vote_of_two(&mut stage).nothing(), "the third may still open the fast path");
-    let patience = stage.config.slow_pre_accept;
-    assert!(stage.wait(patience).sends("Accept"));
+    assert!(vote_of_two(&mut stage).nothing(), "the third vote may still complete a fast quorum");
+    let timeout = stage.config.slow_pre_accept;
+    assert!(stage.wait(timeout).sends("Accept"));
     stage.begin();
-    assert!(vote_of_two(&mut stage).sends("Accept"), "at once");
+    assert!(vote_of_two(&mut stage).sends("Accept"), "the late replica is not awaited");
     stage.vote(3, Deps::NONE);
     stage.begin();
-    assert!(vote_of_two(&mut stage).nothing(), "waited for again");
+    assert!(vote_of_two(&mut stage).nothing(), "the replica is awaited again");
     assert!(stage.vote(3, Deps::NONE).sends("Stable"));
 }

@@ -1,4 +1,4 @@
-//! Coordinators that vote first, among three nodes; those whose dependencies count, among five. *Source*: [SPEC 8].
+//! The privileged-coordinator fast path: without deps on three nodes, and with deps on five.
 
 use crate::stage::*;
 use coordinator::Privileged;
@@ -13,12 +13,12 @@ fn first() -> Stage {
 fn pre_accept(done: &Done) -> (&NodeSet, &PreAccept) {
     match done.sent()[..] {
         [(to, Request { verb: Verb::PreAccept(pre_accept), .. })] => (to, pre_accept),
-        _ => panic!("one PreAccept, not {done:?}"),
+        _ => panic!("expected one PreAccept, got {done:?}"),
     }
 }
 
 #[test]
-fn spec_8_2_the_others_are_asked_once_the_own_vote_is_in_and_one_of_them_is_enough() {
+fn local_vote_comes_first_and_one_more_vote_suffices() {
     let mut stage = first();
     assert_eq!(stage.id.shape().fast_path, FastPathKind::PrivilegedWithoutDeps);
     let done = stage.vote(1, deps(&[id(5)]));
@@ -26,11 +26,11 @@ fn spec_8_2_the_others_are_asked_once_the_own_vote_is_in_and_one_of_them_is_enou
     assert_eq!((to, asked.coordinator_vote), (&nodes(2..=3), true));
     let done = stage.vote(3, deps(&[id(6)]));
     assert_eq!((done.stable().kind, &done.stable().deps), (StableKind::Fast, &deps(&[id(5), id(6)])));
-    assert_eq!(done.sent()[0].0, &nodes(1..=1), "nobody else hears of it before the own log has it");
+    assert_eq!(done.sent()[0].0, &nodes(1..=1), "the decision goes to the local journal first");
 }
 
 #[test]
-fn spec_8_2_with_a_later_own_vote_there_is_no_fast_path() {
+fn later_local_vote_rules_out_the_fast_path() {
     let mut stage = first();
     let later = stage.later(3);
     let done = stage.vote_at(1, later, Deps::NONE);
@@ -40,7 +40,7 @@ fn spec_8_2_with_a_later_own_vote_there_is_no_fast_path() {
 }
 
 #[test]
-fn spec_8_2_an_own_vote_that_is_late_is_not_waited_for_and_opens_no_fast_path() {
+fn local_vote_timeout_rules_out_the_fast_path() {
     let mut stage = first();
     let done = stage.wait(stage.config.slow_pre_accept);
     assert!(!pre_accept(&done).1.coordinator_vote);
@@ -49,7 +49,7 @@ fn spec_8_2_an_own_vote_that_is_late_is_not_waited_for_and_opens_no_fast_path() 
 }
 
 #[test]
-fn spec_8_2_other_readers_are_asked_only_after_the_own_replica_has_said_that_it_is_stored() {
+fn other_readers_are_asked_only_after_the_decision_is_stored_locally() {
     let mut stage = first();
     stage.vote(1, Deps::NONE);
     stage.vote(2, Deps::NONE);
@@ -61,7 +61,7 @@ fn spec_8_2_other_readers_are_asked_only_after_the_own_replica_has_said_that_it_
 }
 
 #[test]
-fn spec_8_2_an_own_replica_that_cannot_be_read_from_is_asked_whether_it_has_stored_it() {
+fn superseded_local_read_checks_whether_the_decision_was_stored() {
     let mut stage = first();
     stage.vote(1, Deps::NONE);
     stage.vote(2, Deps::NONE);
@@ -69,11 +69,11 @@ fn spec_8_2_an_own_replica_that_cannot_be_read_from_is_asked_whether_it_has_stor
     assert_eq!((done.sent()[0].0, done.stable().readers.len()), (&nodes(1..=1), 0));
     let forgotten = StableReply { outcome: CommitOutcome::Superseded, promised: Ballot::ZERO };
     let done = stage.reply(1, ReplyVerb::StableReply(forgotten));
-    assert!(!done.sends("Stable") && !done.sends("Apply"), "somebody else has decided it: {done:?}");
+    assert!(!done.sends("Stable") && !done.sends("Apply"), "another coordinator decided the transaction: {done:?}");
 }
 
 #[test]
-fn spec_8_2_an_own_replica_that_has_promised_a_recovery_ends_it() {
+fn local_recovery_promise_stops_the_fast_path() {
     let mut stage = first();
     stage.vote(1, Deps::NONE);
     stage.vote(2, Deps::NONE);
@@ -83,23 +83,23 @@ fn spec_8_2_an_own_replica_that_has_promised_a_recovery_ends_it() {
 }
 
 #[test]
-fn spec_8_1_as_needed_means_while_somebody_is_late() {
+fn as_needed_is_privileged_only_while_a_replica_is_late() {
     let mut stage = Stage::write_tuned(3, |config| config.privileged = Privileged::AsNeeded);
     assert_eq!(stage.id.shape().fast_path, FastPathKind::Unoptimised);
     stage.vote(1, Deps::NONE);
     stage.vote(2, Deps::NONE);
     stage.wait(stage.config.slow_pre_accept);
-    assert_eq!(stage.begin().sent()[0].0, &nodes(1..=1), "node 3 was late: the own replica votes first");
+    assert_eq!(stage.begin().sent()[0].0, &nodes(1..=1), "node 3 was late, so the local replica votes first");
     assert_eq!(stage.id.shape().fast_path, FastPathKind::PrivilegedWithoutDeps);
 }
 
-/// A write by a coordinator that votes first.
+/// The id of a write with the given fast-path variant.
 fn by_kind(fast_path: FastPathKind, hlc: u64, node: u32) -> TxnId {
     let shape = TxnShape { kind: TxnKind::Write, medium_path: true, fast_path, ..TxnShape::default() };
     TxnId::new(Epoch(1), Hlc(hlc), NodeId(node), shape)
 }
 
-/// The same as `id`, by such a coordinator: node 2.
+/// The id of a write whose privileged coordinator is node 2.
 fn privileged() -> TxnId {
     by_kind(FastPathKind::PrivilegedWithoutDeps, 9_000, 2)
 }
@@ -126,27 +126,27 @@ fn promised(holds_vote: bool) -> RecoverOk {
     }
 }
 
-/// What promises of two nodes come to, each with whether it holds the coordinator's vote.
-fn judged(one: (u32, bool), other: (u32, bool)) -> Done {
+/// Delivers two promises, each given as (node, whether it holds the coordinator's vote).
+fn after_promises(one: (u32, bool), other: (u32, bool)) -> Done {
     let mut stage = Stage::recovery(privileged(), vec![key(1)]);
     assert!(stage.reply(one.0, promise(one.1)).nothing());
     stage.reply(other.0, promise(other.1))
 }
 
 #[test]
-fn spec_8_4_a_coordinator_that_promises_a_recovery_has_not_decided_and_never_will() {
-    let done = judged((1, true), (2, true));
+fn promise_from_the_coordinator_rules_out_the_fast_path() {
+    let done = after_promises((1, true), (2, true));
     assert!(done.notes(Note::Recovery(RecoveryBranch::RejectedByCoordinator)) && done.sends("NotAccept"));
 }
 
 #[test]
-fn spec_8_4_the_vote_of_an_absent_coordinator_is_known_from_whoever_stored_it() {
-    assert!(judged((1, true), (3, false)).notes(Note::Recovery(RecoveryBranch::ProposedAtId)));
-    assert!(judged((1, false), (3, false)).notes(Note::Recovery(RecoveryBranch::RejectedByVotes)));
+fn vote_of_an_absent_coordinator_is_learned_from_other_replicas() {
+    assert!(after_promises((1, true), (3, false)).notes(Note::Recovery(RecoveryBranch::ProposedAtId)));
+    assert!(after_promises((1, false), (3, false)).notes(Note::Recovery(RecoveryBranch::RejectedByVotes)));
 }
 
 #[test]
-fn spec_8_2_among_five_the_own_dependencies_travel_with_the_own_vote_and_two_others_are_enough() {
+fn sending_deps_allows_a_fast_quorum_of_three_in_five() {
     let mut stage = Stage::write_tuned(5, |config| {
         (config.privileged, config.privileged_with_deps) = (Privileged::Always, true);
     });
@@ -159,15 +159,16 @@ fn spec_8_2_among_five_the_own_dependencies_travel_with_the_own_vote_and_two_oth
     assert_eq!((done.stable().kind, &done.stable().deps), (StableKind::Fast, &deps(&[id(5), id(6)])));
 }
 
-/// What three promises come to: who holds the vote of node 2, which is not here, and who testifies to something later of `later`.
-fn judged_among_five(votes: [(u32, bool); 3], testifies: u32, later: u32) -> (TxnId, Done) {
+/// Delivers three promises while coordinator 2 is absent. Node `reporter` reports a later transaction, coordinated by
+/// node `later`, whose deps omit the recovered one.
+fn after_promises_of_five(votes: [(u32, bool); 3], reporter: u32, later: u32) -> (TxnId, Done) {
     let [recovered, later] =
         [(9_000, 2), (9_500, later)].map(|(hlc, node)| by_kind(FastPathKind::PrivilegedWithDeps, hlc, node));
     let mut stage = Stage::recovery_among(5, recovered, vec![key(1)]);
     let mut done = stage.wait(Micros(0));
     for (node, holds_vote) in votes {
         assert!(done.nothing(), "three of five are a quorum");
-        let rejects = if node == testifies { deps(&[later]) } else { Deps::NONE };
+        let rejects = if node == reporter { deps(&[later]) } else { Deps::NONE };
         done =
             stage.reply(node, ReplyVerb::RecoverOk(RecoverOk { coordinator_rejects: rejects, ..promised(holds_vote) }));
     }
@@ -175,17 +176,17 @@ fn judged_among_five(votes: [(u32, bool); 3], testifies: u32, later: u32) -> (Tx
 }
 
 #[test]
-fn spec_8_4_an_absent_coordinator_that_began_something_later_without_it_has_not_voted_for_it() {
+fn absent_later_coordinator_without_the_dep_counts_against_the_fast_path() {
     let [one, two] = [[(1, false), (3, true), (4, true)], [(1, false), (3, false), (4, true)]];
-    assert!(judged_among_five(one, 4, 5).1.notes(Note::Recovery(RecoveryBranch::ProposedAtId)));
-    assert!(judged_among_five(two, 4, 5).1.notes(Note::Recovery(RecoveryBranch::RejectedByVotes)));
+    assert!(after_promises_of_five(one, 4, 5).1.notes(Note::Recovery(RecoveryBranch::ProposedAtId)));
+    assert!(after_promises_of_five(two, 4, 5).1.notes(Note::Recovery(RecoveryBranch::RejectedByVotes)));
 }
 
 #[test]
-fn spec_8_4_one_that_is_here_is_waited_for_where_its_vote_would_have_been_needed() {
+fn present_later_coordinator_is_awaited_if_its_vote_was_needed() {
     let [one, two] = [[(1, false), (3, true), (4, true)], [(1, false), (3, false), (4, true)]];
-    assert!(judged_among_five(one, 4, 4).1.notes(Note::Recovery(RecoveryBranch::ProposedAtId)));
-    let (later, done) = judged_among_five(two, 4, 4);
-    let Verb::RecoverAwait(wait) = done.verb() else { panic!("a question, not {done:?}") };
+    assert!(after_promises_of_five(one, 4, 4).1.notes(Note::Recovery(RecoveryBranch::ProposedAtId)));
+    let (later, done) = after_promises_of_five(two, 4, 4);
+    let Verb::RecoverAwait(wait) = done.verb() else { panic!("expected RecoverAwait, got {done:?}") };
     assert_eq!((wait.awaited, wait.until), (later, AwaitUntil::CommittedOrNotFastPathCommit));
 }

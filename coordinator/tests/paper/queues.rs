@@ -1,9 +1,9 @@
-//! Busy keys: who waits, who does not, and who is refused.
+//! Admission control: which transactions start, wait or are rejected.
 
 use crate::stage::*;
 use protocol::*;
 
-/// One is under way at the first key, and no more may be.
+/// A coordinator with one active transaction at key 1, which is the limit.
 fn busy(waiting_max: usize) -> Stage {
     Stage::write_tuned(3, |config| (config.key_in_flight_max, config.key_waiting_max) = (1, waiting_max))
 }
@@ -11,12 +11,12 @@ fn busy(waiting_max: usize) -> Stage {
 fn shed(done: &Done) -> &Shed {
     match done.answer() {
         Some(ClientOutcome::NotApplied(NotApplied::Shed(shed))) => shed,
-        other => panic!("a refusal for what waits, not {other:?}"),
+        other => panic!("expected a shed transaction, got {other:?}"),
     }
 }
 
 #[test]
-fn nobody_hears_of_the_next_until_the_one_before_is_answered() {
+fn queued_transaction_starts_when_its_predecessor_is_answered() {
     let mut stage = busy(9);
     assert!(stage.begin().nothing());
     (1..=3).for_each(|node| drop(stage.vote(node, deps(&[]))));
@@ -32,7 +32,7 @@ fn other_keys_are_not_held_up() {
 }
 
 #[test]
-fn one_too_many_is_refused_at_once_and_says_how_many_wait() {
+fn full_queue_rejects_immediately_and_reports_its_length() {
     let mut stage = busy(1);
     assert!(stage.begin().nothing());
     let done = stage.begin();
@@ -41,18 +41,18 @@ fn one_too_many_is_refused_at_once_and_says_how_many_wait() {
 }
 
 #[test]
-fn who_has_waited_for_half_of_his_time_is_refused() {
+fn queued_transaction_is_rejected_after_half_its_deadline() {
     let mut stage = busy(9);
     assert!(stage.begin().nothing());
-    let patience = Micros(stage.config.client_deadline.0 / 2);
-    assert_eq!(stage.wait(patience - Micros(1)).answer(), None);
-    assert_eq!(shed(&stage.wait(Micros(1))).backlog.max_age, patience.0);
+    let timeout = Micros(stage.config.client_deadline.0 / 2);
+    assert_eq!(stage.wait(timeout - Micros(1)).answer(), None);
+    assert_eq!(shed(&stage.wait(Micros(1))).backlog.max_age, timeout.0);
 }
 
 #[test]
-fn a_busy_node_begins_the_next_when_one_has_ended() {
+fn busy_node_starts_the_next_transaction_when_one_ends() {
     let mut stage = Stage::write_tuned(3, |config| config.under_way_max = 1);
-    assert!(stage.begin_at(vec![key(2)]).nothing(), "another key, and yet no room");
+    assert!(stage.begin_at(vec![key(2)]).nothing(), "the node limit applies to every key");
     (1..=3).for_each(|node| drop(stage.vote(node, deps(&[]))));
     let done = stage.data(1, &[key(1)]);
     assert!(done.answer().is_some() && done.sends("PreAccept"), "{done:?}");

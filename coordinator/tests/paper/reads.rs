@@ -1,4 +1,4 @@
-//! Reads of one key that leave no record. *Source*: [SPEC 9].
+//! Ephemeral reads: single-key reads that replicas do not record.
 
 use crate::stage::*;
 use protocol::message::*;
@@ -12,7 +12,7 @@ fn names(stage: &mut Stage, from: u32, deps: Deps, data: Option<&[u8]>) -> Done 
 fn question(request: &Request) -> &GetEphemeralReadDeps {
     match &request.verb {
         Verb::GetEphemeralReadDeps(get) => get,
-        other => panic!("a question about a read, not {other:?}"),
+        other => panic!("expected GetEphemeralReadDeps, got {other:?}"),
     }
 }
 
@@ -21,33 +21,33 @@ fn was_read(done: &Done) -> bool {
 }
 
 #[test]
-fn spec_9_a_quorum_is_asked_and_the_own_data_is_the_answer_if_nobody_names_more() {
+fn local_data_is_returned_if_the_quorum_reports_no_other_deps() {
     let (mut stage, done) = Stage::read(3);
     let sent = done.sent();
-    let [(reading, first), (naming, second)] = sent[..] else { panic!("two questions, not {done:?}") };
+    let [(reading, first), (naming, second)] = sent[..] else { panic!("expected two requests, got {done:?}") };
     let (first, second) = (question(first), question(second));
     assert_eq!((reading, first.reader, naming.len()), (&nodes(1..=1), NodeId(1), 1), "two of three are enough");
     assert!(first.txn != Txn::default() && second.txn == Txn::default(), "only the reader needs the definition");
     let write = deps(&[id(7)]);
     assert!(names(&mut stage, 1, write.clone(), Some(b"seven")).nothing());
-    let other = done.sent()[1].0.iter().next().expect("another one");
+    let other = done.sent()[1].0.iter().next().expect("a second replica is asked");
     assert!(was_read(&names(&mut stage, other.0, write, None)));
 }
 
 #[test]
-fn spec_9_what_somebody_else_names_is_waited_for_where_the_data_is_read() {
+fn reader_waits_for_deps_reported_by_another_replica() {
     let (mut stage, _) = Stage::read(3);
     names(&mut stage, 1, deps(&[id(7)]), Some(b"seven"));
     let done = names(&mut stage, 2, deps(&[id(8)]), None);
-    let Verb::ReadEphemeral(read) = done.verb() else { panic!("a second question, not {done:?}") };
+    let Verb::ReadEphemeral(read) = done.verb() else { panic!("expected ReadEphemeral, got {done:?}") };
     assert_eq!((&read.deps, done.sent()[0].0), (&deps(&[id(7), id(8)]), &nodes(1..=1)));
     assert!(was_read(&stage.data(1, &[key(1)])));
 }
 
 #[test]
-fn spec_9_whoever_cannot_be_asked_is_replaced_and_without_a_quorum_nothing_is_read() {
+fn unavailable_replica_is_replaced_while_a_quorum_remains() {
     let (mut stage, done) = Stage::read(3);
-    let other = done.sent()[1].0.iter().next().expect("another one").0;
+    let other = done.sent()[1].0.iter().next().expect("a second replica is asked").0;
     let third = 5 - other;
     assert!(stage.unavailable(other).sends("GetEphemeralReadDeps"));
     names(&mut stage, 1, Deps::NONE, Some(b""));
@@ -59,9 +59,9 @@ fn spec_9_whoever_cannot_be_asked_is_replaced_and_without_a_quorum_nothing_is_re
 }
 
 #[test]
-fn spec_9_a_client_who_waits_too_long_is_told_that_nothing_was_changed() {
+fn timed_out_read_is_reported_as_not_applied() {
     let (mut stage, _) = Stage::read(3);
-    let patience = stage.config.client_deadline;
-    assert_eq!(stage.wait(patience).answer(), Some(&ClientOutcome::NotApplied(NotApplied::Unavailable)));
-    assert!(stage.wait(patience).nothing(), "and it is over");
+    let timeout = stage.config.client_deadline;
+    assert_eq!(stage.wait(timeout).answer(), Some(&ClientOutcome::NotApplied(NotApplied::Unavailable)));
+    assert!(stage.wait(timeout).nothing(), "the coordination has ended");
 }

@@ -1,4 +1,4 @@
-//! The decision procedure of a recovery, branch by branch, among three nodes. *Source*: [SPEC 7.3, 7.4].
+//! Each branch of the recovery decision, on three nodes.
 
 use crate::stage::*;
 use protocol::message::*;
@@ -16,7 +16,7 @@ fn at(known: DepsKnown, ballot: Ballot, coordinated: &[TxnId], local: &[TxnId]) 
     LatestAt { known, ballot, coordinated: set(coordinated), local: set(local) }
 }
 
-/// A promise over the first key.
+/// A recovery reply for key 1.
 fn ok(status: Status, accepted: Ballot, execute_at: Timestamp, latest: LatestAt) -> RecoverOk {
     let is_vote = status == Status::PreAccepted;
     RecoverOk {
@@ -56,9 +56,9 @@ fn start() -> Stage {
     Stage::recovery(id(X), vec![key(1)])
 }
 
-/// What two promises of three come to.
-fn judged(stage: &mut Stage, one: RecoverOk, other: RecoverOk) -> Done {
-    assert!(stage.reply(1, ReplyVerb::RecoverOk(one)).nothing(), "one promise is no quorum");
+/// Delivers promises from two of three replicas and returns the result.
+fn after_promises(stage: &mut Stage, one: RecoverOk, other: RecoverOk) -> Done {
+    assert!(stage.reply(1, ReplyVerb::RecoverOk(one)).nothing(), "one promise is not a quorum");
     stage.reply(2, ReplyVerb::RecoverOk(other))
 }
 
@@ -67,92 +67,92 @@ fn is_not_accept(done: &Done, at_ballot: Ballot) -> bool {
 }
 
 #[test]
-fn spec_7_3_invalidated_anywhere_is_spread() {
+fn existing_invalidation_is_broadcast() {
     let mut stage = start();
     let mut invalidated = voted(&[]);
     invalidated.status = Status::Invalidated;
-    let done = judged(&mut stage, accepted(ballot(1), &[]), invalidated);
+    let done = after_promises(&mut stage, accepted(ballot(1), &[]), invalidated);
     assert!(done.notes(Note::Recovery(RecoveryBranch::FoundInvalidated)) && done.sends("CommitInvalidate"));
 }
 
 #[test]
-fn spec_7_3_an_accepted_invalidation_is_finished_at_the_own_ballot() {
+fn accepted_invalidation_is_finished_at_the_recovery_ballot() {
     let mut stage = start();
-    let done = judged(&mut stage, accepted(ballot(1), &[]), accepted_invalidate(ballot(2)));
+    let done = after_promises(&mut stage, accepted(ballot(1), &[]), accepted_invalidate(ballot(2)));
     assert!(is_not_accept(&done, stage.ballot), "the higher ballot wins in the accept phase");
     stage.accepted(1);
     assert!(stage.accepted(2).sends("CommitInvalidate"));
 }
 
 #[test]
-fn spec_7_3_an_accepted_proposal_is_proposed_again_without_local_deps() {
+fn accepted_proposal_is_proposed_again_without_local_deps() {
     let mut stage = start();
-    let done = judged(&mut stage, accepted_invalidate(ballot(1)), accepted(ballot(2), &[id(5)]));
+    let done = after_promises(&mut stage, accepted_invalidate(ballot(1)), accepted(ballot(2), &[id(5)]));
     let accept = done.accept();
     assert_eq!((accept.kind, accept.ballot, accept.execute_at), (AcceptKind::Slow, stage.ballot, time()));
     assert_eq!(accept.deps, deps(&[id(5)]));
 }
 
 #[test]
-fn spec_7_3_of_two_proposals_the_one_at_the_higher_ballot_is_followed() {
+fn proposal_with_the_higher_ballot_wins() {
     let mut stage = start();
-    let done = judged(&mut stage, accepted(ballot(2), &[id(6)]), accepted(ballot(1), &[id(5)]));
+    let done = after_promises(&mut stage, accepted(ballot(2), &[id(6)]), accepted(ballot(1), &[id(5)]));
     assert_eq!(done.accept().deps, deps(&[id(6)]));
 }
 
 #[test]
-fn spec_2_1_a_commit_is_followed_whatever_ballot_an_invalidation_was_accepted_at() {
+fn commit_wins_over_an_invalidation_accepted_at_any_ballot() {
     let mut stage = start();
-    let done = judged(&mut stage, accepted_invalidate(ballot(9)), committed(ballot(1), &[id(5)]));
+    let done = after_promises(&mut stage, accepted_invalidate(ballot(9)), committed(ballot(1), &[id(5)]));
     assert!(done.notes(Note::Recovery(RecoveryBranch::FoundCommitted)));
     let commit = done.commit();
     assert_eq!((commit.ballot, commit.execute_at), (stage.ballot, time()));
     assert_eq!((&commit.deps, commit.txn.is_some()), (&deps(&[id(5)]), true));
     stage.committed(1, CommitOutcome::Ok);
-    assert_eq!(stage.committed(3, CommitOutcome::Ok).stable().kind, StableKind::Full, "then executed");
+    assert_eq!(stage.committed(3, CommitOutcome::Ok).stable().kind, StableKind::Full, "execution follows the commit");
 }
 
 #[test]
-fn spec_7_3_final_deps_are_executed_with() {
+fn stable_transaction_is_executed_with_its_deps() {
     let mut stage = start();
     let stable = ok(Status::Stable, ballot(1), time(), at(DepsKnown::Known, ballot(1), &[id(5)], &[]));
-    let done = judged(&mut stage, stable, voted(&[]));
+    let done = after_promises(&mut stage, stable, voted(&[]));
     assert!(done.notes(Note::Recovery(RecoveryBranch::FoundStable)));
     let stable = done.stable();
     assert_eq!((stable.kind, stable.execute_at, &stable.deps), (StableKind::Full, time(), &deps(&[id(5)])));
 }
 
 #[test]
-fn spec_7_3_an_outcome_is_spread_and_not_computed_again() {
+fn existing_outcome_is_broadcast_without_executing_again() {
     let mut stage = start();
     let outcome = Arc::new(Outcome { writes: vec![(key(1), Bytes::copy_of(b"theirs"))], result: Blob::default() });
     let latest = at(DepsKnown::Known, ballot(1), &[id(5)], &[]);
     let applied = RecoverOk { outcome: Some(outcome.clone()), ..ok(Status::Applied, ballot(1), time(), latest) };
-    let done = judged(&mut stage, voted(&[]), applied);
-    let Verb::Apply(apply) = done.verb() else { panic!("an outcome, not {done:?}") };
+    let done = after_promises(&mut stage, voted(&[]), applied);
+    let Verb::Apply(apply) = done.verb() else { panic!("expected Apply, got {done:?}") };
     assert_eq!((&apply.outcome, apply.execute_at, &apply.deps), (&outcome, time(), &deps(&[id(5)])));
 }
 
-/// Others were at work on it, and end it between the coordinator's question and its recovery.
+/// Another node finishes the transaction between the coordinator's status check and its recovery.
 #[test]
-fn spec_4_8_whoever_finds_the_outcome_tells_the_client_that_waits() {
+fn recovered_outcome_is_sent_to_the_waiting_client() {
     let mut stage = Stage::write(3);
     assert!(stage.reply(2, ReplyVerb::PreAcceptNack(PreAcceptNack { promised: ballot(1) })).sends("CheckStatus"));
-    says(&mut stage, 1, slice(Status::PreAccepted));
-    says(&mut stage, 2, slice(Status::PreAccepted));
-    let recovery = says(&mut stage, 3, slice(Status::PreAccepted));
+    report_status(&mut stage, 1, slice(Status::PreAccepted));
+    report_status(&mut stage, 2, slice(Status::PreAccepted));
+    let recovery = report_status(&mut stage, 3, slice(Status::PreAccepted));
     assert_eq!((recovery.verb().name(), recovery.answer()), ("BeginRecovery", None));
     stage.ballot = recovery.verb().ballot();
     let outcome = Arc::new(Outcome { writes: Vec::new(), result: body() });
     let latest = at(DepsKnown::Known, ballot(1), &[], &[]);
     let applied = RecoverOk { outcome: Some(outcome), ..ok(Status::Applied, ballot(1), time(), latest) };
-    let done = judged(&mut stage, voted(&[]), applied);
+    let done = after_promises(&mut stage, voted(&[]), applied);
     let told = ClientOutcome::Applied { result: body(), path: Path::Recovery, at: time() };
     assert_eq!((done.verb().name(), done.answer()), ("Apply", Some(&told)));
 }
 
 #[test]
-fn spec_7_4_keys_without_committed_deps_are_proposed_alone_at_the_decided_time() {
+fn keys_without_committed_deps_are_proposed_alone_at_the_decided_time() {
     let keys = [key(1), key(2)];
     let mut stage = Stage::recovery(id(X), keys.to_vec());
     let mut partly = committed(ballot(1), &[id(5)]);
@@ -163,17 +163,17 @@ fn spec_7_4_keys_without_committed_deps_are_proposed_alone_at_the_decided_time()
     ]);
     let mut other = voted(&[]);
     other.latest = LatestDeps::from_entries(vec![(key(1), bare.clone()), (key(2), bare)]);
-    let done = judged(&mut stage, partly, other);
+    let done = after_promises(&mut stage, partly, other);
     assert!(done.notes(Note::Recovery(RecoveryBranch::PartialDeps)));
     assert_eq!((done.accept().execute_at, done.sent()[0].1.scope.keys()), (time(), &keys[1..]));
     stage.accepted(1);
     let commit = stage.accepted(2);
-    assert_eq!(commit.commit().deps.at(&key(1)), Some(&set(&[id(5)])), "committed ones stay");
+    assert_eq!(commit.commit().deps.at(&key(1)), Some(&set(&[id(5)])), "committed deps must not change");
     assert_eq!(commit.commit().deps.at(&key(2)), Some(&set(&[id(6)])));
 }
 
 #[test]
-fn spec_7_3_bare_keys_wait_for_earlier_decisions_and_ignore_what_they_say() {
+fn keys_without_proposed_deps_await_earlier_conflicts_and_ignore_verdicts() {
     let mut stage = Stage::recovery(id(X), vec![key(1), key(2)]);
     let mut partly = accepted(ballot(1), &[id(5)]);
     partly.latest = LatestDeps::from_entries(vec![
@@ -183,9 +183,9 @@ fn spec_7_3_bare_keys_wait_for_earlier_decisions_and_ignore_what_they_say() {
     let wait = Deps::from_sets([(key(1), set(&[id(3)])), (key(2), set(&[id(4)]))]);
     let mut other = voted(&[]);
     (other.wait, other.latest) = (wait, LatestDeps::default());
-    let done = judged(&mut stage, partly, other);
+    let done = after_promises(&mut stage, partly, other);
     assert!(done.notes(Note::Recovery(RecoveryBranch::AwaitedBareKeys)));
-    let Verb::RecoverAwait(wait) = done.verb() else { panic!("a wait, not {done:?}") };
+    let Verb::RecoverAwait(wait) = done.verb() else { panic!("expected RecoverAwait, got {done:?}") };
     assert_eq!((wait.awaited, wait.until), (id(4), AwaitUntil::HasDecidedExecuteAt));
     assert_eq!(done.sent()[0].1.scope.keys(), &[key(2)]);
     let done = stage.reply(1, verdict(id(4), AwaitVerdict::Reject, 2));
@@ -198,9 +198,9 @@ fn verdict(awaited: TxnId, verdict: AwaitVerdict, at_key: u8) -> ReplyVerb {
 }
 
 #[test]
-fn spec_7_3_votes_for_the_id_are_proposed_at_the_id_with_all_local_deps() {
+fn votes_for_the_id_are_proposed_at_the_id_with_all_local_deps() {
     let mut stage = start();
-    let done = judged(&mut stage, voted(&[id(5)]), voted(&[id(6)]));
+    let done = after_promises(&mut stage, voted(&[id(5)]), voted(&[id(6)]));
     assert!(done.notes(Note::Recovery(RecoveryBranch::ProposedAtId)));
     let accept = done.accept();
     assert_eq!((accept.kind, accept.execute_at, accept.ballot), (AcceptKind::Slow, stage.at_id(), stage.ballot));
@@ -208,34 +208,34 @@ fn spec_7_3_votes_for_the_id_are_proposed_at_the_id_with_all_local_deps() {
 }
 
 #[test]
-fn spec_7_3_more_votes_against_than_the_fast_path_bears_invalidate() {
+fn too_many_slow_votes_invalidate() {
     let mut stage = start();
     let against = RecoverOk { accepts_fast_path: false, ..voted(&[]) };
-    let done = judged(&mut stage, voted(&[]), against);
+    let done = after_promises(&mut stage, voted(&[]), against);
     assert!(done.notes(Note::Recovery(RecoveryBranch::RejectedByVotes)));
-    assert!(is_not_accept(&done, stage.ballot), "of three every vote is needed");
+    assert!(is_not_accept(&done, stage.ballot), "the fast path needs all three votes");
 }
 
 #[test]
-fn spec_7_3_a_later_conflict_that_did_not_witness_it_invalidates() {
+fn later_conflict_without_the_dep_invalidates() {
     let mut stage = start();
     let witness = RecoverOk { superseding_rejects: true, ..voted(&[]) };
-    let done = judged(&mut stage, voted(&[]), witness);
+    let done = after_promises(&mut stage, voted(&[]), witness);
     assert!(done.notes(Note::Recovery(RecoveryBranch::RejectedByWitness)));
     assert!(is_not_accept(&done, stage.ballot));
 }
 
-/// Waits for `id(3)` at the first key before it can judge.
+/// A recovery that is waiting for `id(3)` at key 1.
 fn awaiting() -> Stage {
     let mut stage = start();
-    let done = judged(&mut stage, RecoverOk { wait: deps(&[id(3)]), ..voted(&[id(5)]) }, voted(&[]));
-    let Verb::RecoverAwait(wait) = done.verb() else { panic!("a wait, not {done:?}") };
+    let done = after_promises(&mut stage, RecoverOk { wait: deps(&[id(3)]), ..voted(&[id(5)]) }, voted(&[]));
+    let Verb::RecoverAwait(wait) = done.verb() else { panic!("expected RecoverAwait, got {done:?}") };
     assert_eq!((wait.awaited, wait.until), (id(3), AwaitUntil::HasStableDeps));
     stage
 }
 
 #[test]
-fn spec_7_3_an_earlier_conflict_is_awaited_then_proposed_at_the_id() {
+fn earlier_conflict_is_awaited_then_proposed_at_the_id() {
     let mut stage = awaiting();
     let done = stage.reply(3, verdict(id(3), AwaitVerdict::Accept, 1));
     assert!(done.notes(Note::Recovery(RecoveryBranch::AwaitedThenProposed)));
@@ -243,14 +243,14 @@ fn spec_7_3_an_earlier_conflict_is_awaited_then_proposed_at_the_id() {
 }
 
 #[test]
-fn spec_7_3_an_awaited_conflict_that_executes_later_without_it_invalidates() {
+fn reject_verdict_invalidates() {
     let mut stage = awaiting();
     let done = stage.reply(3, verdict(id(3), AwaitVerdict::Reject, 1));
     assert!(is_not_accept(&done, stage.ballot));
 }
 
 #[test]
-fn spec_7_3_an_awaited_conflict_that_cannot_tell_starts_over_at_a_higher_ballot() {
+fn unknown_verdict_restarts_at_a_higher_ballot() {
     let mut stage = awaiting();
     let done = stage.reply(3, verdict(id(3), AwaitVerdict::Unknown, 1));
     assert_eq!(done.verb().name(), "BeginRecovery");
@@ -258,15 +258,15 @@ fn spec_7_3_an_awaited_conflict_that_cannot_tell_starts_over_at_a_higher_ballot(
 }
 
 #[test]
-fn spec_7_2_a_conflict_decided_at_one_replica_is_not_awaited_for_another() {
+fn conflict_decided_at_one_replica_is_not_awaited_for_another() {
     let mut stage = start();
     let decided = RecoverOk { no_wait: vec![id(3)], ..voted(&[]) };
-    let done = judged(&mut stage, RecoverOk { wait: deps(&[id(3)]), ..voted(&[]) }, decided);
+    let done = after_promises(&mut stage, RecoverOk { wait: deps(&[id(3)]), ..voted(&[]) }, decided);
     assert!(done.notes(Note::Recovery(RecoveryBranch::ProposedAtId)));
 }
 
 #[test]
-fn spec_7_1_any_refusal_stops_the_recovery() {
+fn any_refusal_stops_the_recovery() {
     let mut stage = start();
     stage.reply(1, ReplyVerb::RecoverOk(voted(&[])));
     let refusal = RecoverNack { refusal: RecoverRefusal::Rejected, promised: ballot(99) };
@@ -275,7 +275,7 @@ fn spec_7_1_any_refusal_stops_the_recovery() {
 }
 
 #[test]
-fn spec_7_1_one_node_that_promises_twice_is_no_quorum_and_a_retired_one_counts() {
+fn duplicate_promise_counts_once_and_a_retired_replica_counts() {
     let mut stage = start();
     stage.reply(1, ReplyVerb::RecoverOk(voted(&[])));
     assert!(stage.reply(1, ReplyVerb::RecoverOk(voted(&[]))).nothing());

@@ -1,4 +1,4 @@
-//! One coordinator, handed clients and replies by hand.
+//! A test fixture that feeds client requests and replies to one coordinator.
 
 use coordinator::{Coordinator, CoordinatorConfig, CoordinatorInput, Privileged};
 use protocol::message::*;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 const WALL: u64 = 1_000_000;
 
-/// Writes every key it is given data of.
+/// Semantics that write back every key that was read.
 struct WriteAll;
 
 impl Semantics for WriteAll {
@@ -37,7 +37,7 @@ pub(crate) fn key(number: u8) -> Key {
     Key::with_token(3, Token(i64::from(number) - 128), TableId(1), &[number])
 }
 
-/// A write begun by node 2.
+/// The id of a write coordinated by node 2.
 pub(crate) fn id(hlc: u64) -> TxnId {
     let shape = TxnShape { kind: TxnKind::Write, medium_path: true, ..TxnShape::default() };
     TxnId::new(Epoch(1), Hlc(hlc), NodeId(2), shape)
@@ -51,7 +51,7 @@ pub(crate) fn body() -> Blob {
     Blob { kind: 1, version: 1, bytes: Bytes::copy_of(b"body") }
 }
 
-/// Of a write that reads nothing.
+/// The body of a write that reads nothing.
 pub(crate) fn blind_body() -> Blob {
     Blob { kind: 2, ..body() }
 }
@@ -60,7 +60,7 @@ pub(crate) fn set(ids: &[TxnId]) -> DepSet {
     DepSet::stable(ids.iter().copied())
 }
 
-/// Dependencies at the first key.
+/// Deps on `ids` at key 1.
 pub(crate) fn deps(ids: &[TxnId]) -> Deps {
     Deps::from_sets([(key(1), set(ids))])
 }
@@ -69,7 +69,7 @@ pub(crate) fn nodes(numbers: std::ops::RangeInclusive<u32>) -> NodeSet {
     numbers.map(NodeId).collect()
 }
 
-/// Of a store that knows no more than this.
+/// A store's report that contains only a status.
 pub(crate) fn slice(status: Status) -> SliceReport {
     SliceReport {
         keys: Participants::of_keys(Vec::new()),
@@ -86,7 +86,7 @@ pub(crate) fn slice(status: Status) -> SliceReport {
     }
 }
 
-pub(crate) fn says(stage: &mut Stage, from: u32, slice: SliceReport) -> Done {
+pub(crate) fn report_status(stage: &mut Stage, from: u32, slice: SliceReport) -> Done {
     let reply = CheckStatusReply { is_coordinating: false, slices: vec![slice] };
     stage.reply(from, ReplyVerb::CheckStatusReply(reply))
 }
@@ -95,9 +95,9 @@ fn shard(start: Option<Token>, end: i64, nodes: NodeSet) -> Shard {
     Shard { range: Range { group: 3, start, end: Token(end) }, electorate: nodes.clone(), nodes }
 }
 
-/// What a turn did.
+/// The effects of one turn.
 #[derive(Debug)]
-pub(crate) struct Done(Vec<Effect>);
+pub(crate) struct Done(pub(crate) Vec<Effect>);
 
 impl Done {
     pub(crate) fn nothing(&self) -> bool {
@@ -113,7 +113,7 @@ impl Done {
         self.0.iter().filter_map(request).collect()
     }
 
-    /// The one verb sent.
+    /// The only request sent. Panics unless there is exactly one.
     pub(crate) fn verb(&self) -> &Verb {
         let sent = self.sent();
         assert_eq!(sent.len(), 1, "{self:?}");
@@ -124,7 +124,7 @@ impl Done {
         self.sent().iter().any(|(_, request)| request.verb.name() == name)
     }
 
-    /// Whether its own stores are told decided facts.
+    /// Whether a decision was passed to the local stores.
     pub(crate) fn learned(&self) -> bool {
         self.0.iter().any(|effect| matches!(effect, Effect::Propagate(_)))
     }
@@ -132,21 +132,21 @@ impl Done {
     pub(crate) fn accept(&self) -> &Accept {
         match self.verb() {
             Verb::Accept(accept) => accept,
-            other => panic!("a proposal, not {other:?}"),
+            other => panic!("expected Accept, got {other:?}"),
         }
     }
 
     pub(crate) fn commit(&self) -> &Commit {
         match self.verb() {
             Verb::Commit(commit) => commit,
-            other => panic!("a commit, not {other:?}"),
+            other => panic!("expected Commit, got {other:?}"),
         }
     }
 
     pub(crate) fn stable(&self) -> &Stable {
         match self.verb() {
             Verb::Stable(stable) => stable,
-            other => panic!("final dependencies, not {other:?}"),
+            other => panic!("expected Stable, got {other:?}"),
         }
     }
 
@@ -169,7 +169,7 @@ impl Done {
     }
 }
 
-/// Node 1, at work on one transaction.
+/// The coordinator of node 1, and the transaction that replies refer to.
 pub(crate) struct Stage {
     coordinator: Coordinator<NoHooks>,
     hlc: NodeClock,
@@ -181,7 +181,7 @@ pub(crate) struct Stage {
 
 impl Stage {
     fn on(shards: Vec<Shard>, tune: impl FnOnce(&mut CoordinatorConfig)) -> Self {
-        let topology = Topology::of_shards(Epoch(1), shards).expect("shards over the ring");
+        let topology = Topology::of_shards(Epoch(1), shards).expect("the topology is valid");
         let mut config = CoordinatorConfig {
             privileged: Privileged::Never,
             ..CoordinatorConfig::new(NodeId(1), Arc::new(topology))
@@ -200,7 +200,7 @@ impl Stage {
         Done(out.drain().collect())
     }
 
-    /// A client's write, PreAccept sent; one shard of `n` nodes.
+    /// A write that has sent PreAccept to one shard of `n` nodes.
     pub(crate) fn write(n: u32) -> Self {
         Self::write_tuned(n, |_| {})
     }
@@ -209,14 +209,14 @@ impl Stage {
         Self::on(vec![shard(None, i64::MAX, nodes(1..=n))], tune).begun(vec![key(1)])
     }
 
-    /// The same of a write that reads nothing.
+    /// Like [`Stage::write`], for a write that reads nothing.
     pub(crate) fn blind_write(n: u32) -> Self {
         let mut stage = Self::on(vec![shard(None, i64::MAX, nodes(1..=n))], |_| {});
         stage.id = stage.begin_with(vec![key(1)], blind_body()).sent()[0].1.txn_id;
         stage
     }
 
-    /// A client's write of one key of nodes 1 to 3 and one of nodes 3 to 5.
+    /// A write to two shards, on nodes 1 to 3 and nodes 3 to 5.
     pub(crate) fn write_over_two_shards() -> Self {
         let shards = vec![shard(None, -1, nodes(1..=3)), shard(Some(Token(-1)), i64::MAX, nodes(3..=5))];
         Self::on(shards, |_| {}).begun(vec![key(1), key(200)])
@@ -238,25 +238,25 @@ impl Stage {
         self.turn(vec![CoordinatorInput::Begin { request, kind, keys, body, is_traced: false }])
     }
 
-    /// One more client's write; replies are about this one from now on.
+    /// Starts another write. Later replies refer to it.
     pub(crate) fn begin(&mut self) -> Done {
         let done = self.begin_at(vec![key(1)]);
         self.id = done.sent().first().map_or(self.id, |(_, request)| request.txn_id);
         done
     }
 
-    /// The client's write was ended without effect, and goes on under another name: replies are about that one from now on.
-    pub(crate) fn go_on(&mut self, done: &Done) {
+    /// Asserts that the write was retried under a new id. Later replies refer to that id.
+    pub(crate) fn follow_retry(&mut self, done: &Done) {
         let before = std::mem::replace(&mut self.id, TxnId::NONE);
         assert!(done.notes(Note::BegunAgain) && done.answer().is_none(), "{done:?}");
         let again = Effect::Again { request: RequestId(7), txn_id: before, body: body() };
         assert!(done.0.contains(&again), "{done:?}");
         let next = done.sent().into_iter().find(|(_, request)| request.verb.name() == "PreAccept");
-        self.id = next.expect("a vote is asked for").1.txn_id;
+        self.id = next.expect("the retry sends PreAccept").1.txn_id;
         assert_ne!(self.id, before);
     }
 
-    /// A conflict with a node far ahead lifts the clock beyond its reservation; how far one is needed.
+    /// Advances the clock past its reservation, and returns a reservation that would unblock it.
     pub(crate) fn run_ahead(&mut self) -> Hlc {
         let ahead = Timestamp::new(Epoch(1), Hlc(self.hlc.last().0 + 100 * WALL), 0, NodeId(9));
         let now = Now { mono: self.mono, wall: Micros(WALL) };
@@ -267,7 +267,7 @@ impl Stage {
         self.hlc.reserved(upto);
     }
 
-    /// A client's read of one key of `n` nodes, and what it asks.
+    /// Starts an ephemeral read on `n` nodes, and returns its first requests.
     pub(crate) fn read(n: u32) -> (Self, Done) {
         let mut stage = Self::on(vec![shard(None, i64::MAX, nodes(1..=n))], |_| {});
         let (request, kind) = (RequestId(7), TxnKind::EphemeralRead);
@@ -282,12 +282,12 @@ impl Stage {
         (stage, done)
     }
 
-    /// A recovery of another node's write, BeginRecovery sent to three nodes.
+    /// A recovery of another node's write that has sent BeginRecovery to three nodes.
     pub(crate) fn recovery(id: TxnId, keys: Vec<Key>) -> Self {
         Self::recovery_among(3, id, keys)
     }
 
-    /// The same among `n` nodes.
+    /// Like [`Stage::recovery`], with `n` nodes.
     pub(crate) fn recovery_among(n: u32, id: TxnId, keys: Vec<Key>) -> Self {
         let one = vec![shard(None, i64::MAX, nodes(1..=n))];
         let mut stage = Self::on(one, |config| config.eager_recovery = true);
@@ -299,7 +299,7 @@ impl Stage {
         stage
     }
 
-    /// A transaction known by name at `keys`, CheckStatus sent to the node that began it, of three.
+    /// A progress check of a transaction known only by id, which has sent CheckStatus to the original coordinator.
     pub(crate) fn named(id: TxnId, keys: Vec<Key>) -> Self {
         let mut stage = Self::on(vec![shard(None, i64::MAX, nodes(1..=3))], |_| {});
         let scope = Scope::Part(Participants::of_keys(keys));
@@ -309,7 +309,7 @@ impl Stage {
         stage
     }
 
-    /// The same where nobody has heard of it, BeginInvalidation sent to three nodes.
+    /// A progress check that found no record on any node and has sent BeginInvalidation.
     pub(crate) fn invalidation(id: TxnId, keys: Vec<Key>) -> Self {
         let mut stage = Self::named(id, keys);
         let unheard = || ReplyVerb::CheckStatusReply(CheckStatusReply { is_coordinating: false, slices: Vec::new() });
@@ -325,7 +325,7 @@ impl Stage {
         stage
     }
 
-    /// A client's question about `id`, sent to three nodes.
+    /// An outcome lookup for `id` that has been sent to three nodes.
     pub(crate) fn question(id: TxnId, tune: impl FnOnce(&mut CoordinatorConfig)) -> Self {
         let mut stage = Self::on(vec![shard(None, i64::MAX, nodes(1..=3))], tune);
         let done = stage.turn(vec![CoordinatorInput::Ask { request: RequestId(7), txn_id: id }]);
@@ -335,7 +335,7 @@ impl Stage {
         stage
     }
 
-    /// What the node adds to its stores' word on the transaction.
+    /// Adds the coordinator's state to a status reply.
     pub(crate) fn add_word(&self, status: &mut CheckStatusReply) {
         self.coordinator.add_word(self.id, NodeId(3), status);
     }
@@ -344,7 +344,7 @@ impl Stage {
         self.id.as_timestamp()
     }
 
-    /// A time of another node, behind the id.
+    /// Another node's timestamp, `by` microseconds after the id.
     pub(crate) fn later(&self, by: u64) -> Timestamp {
         Timestamp::new(Epoch(1), Hlc(self.id.hlc().0 + by), 0, NodeId(9))
     }
@@ -354,13 +354,13 @@ impl Stage {
         self.turn(vec![CoordinatorInput::Reply { from: NodeId(from), reply }])
     }
 
-    /// Time goes on by `span`, and nothing else happens.
+    /// Advances time by `span` and runs a turn without input.
     pub(crate) fn wait(&mut self, span: Micros) -> Done {
         self.mono = self.mono + span;
         self.turn(Vec::new())
     }
 
-    /// A vote for the id.
+    /// Delivers a fast-path vote.
     pub(crate) fn vote(&mut self, from: u32, deps: Deps) -> Done {
         let at = self.at_id();
         self.vote_at(from, at, deps)
@@ -371,15 +371,15 @@ impl Stage {
         self.reply(from, ReplyVerb::PreAcceptOk(ok))
     }
 
-    /// A vote for the id of a replica that has applied all of `deps`.
+    /// Delivers a fast-path vote from a replica that has applied all of `deps`.
     pub(crate) fn vote_ready(&mut self, from: u32, deps: Deps) -> Done {
         let witnessed_at = self.at_id();
         let ok = PreAcceptOk { witnessed_at, rejected: false, soft_reject: None, deps, deps_applied: true };
         self.reply(from, ReplyVerb::PreAcceptOk(ok))
     }
 
-    /// A vote for the id that asks to be spared, with so many unapplied transactions.
-    pub(crate) fn vote_burdened(&mut self, from: u32, count: u64) -> Done {
+    /// Delivers a fast-path vote with a soft reject for a backlog of `count`.
+    pub(crate) fn vote_soft_reject(&mut self, from: u32, count: u64) -> Done {
         let soft_reject = Some(Backlog { count, max_age: 3_000_000, sum_age: count * 20_000 });
         let witnessed_at = self.at_id();
         let ok = PreAcceptOk { witnessed_at, rejected: false, soft_reject, deps: Deps::NONE, deps_applied: false };

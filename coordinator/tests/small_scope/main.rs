@@ -1,26 +1,27 @@
-//! The rules of quorums and recoveries alone: conflicting transactions on one key, with any votes, any coordinators that give up, and any
-//! recoveries by any quorum. Up to three transactions on three replicas in every order; mixed sorts of them, and five replicas, in drawn ones.
+//! Model-checks the quorum and recovery rules for conflicting transactions on one key, with any votes, coordinator
+//! failures and recovery quorums. The search is exhaustive for up to three transactions on three replicas, and random
+//! for five replicas or three transactions of mixed fast-path variants.
 //!
-//! Rounds are atomic here and nothing is ever lost, so this shows no mistake of the machines: those are the simulator's business. It shows
-//! whether the sizes of quorums and the inferences of [SPEC 3, 7.2, 7.3, 8.4] fit each other. *Source*: [SPEC 3 P1 to P4].
+//! Rounds are atomic and messages are never lost. The model checks that quorum sizes and recovery rules agree; the
+//! simulator checks the implementation.
 
 mod rules;
 
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
-use proptest::test_runner::{Config, TestRunner};
+use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 use protocol::FastPathKind::{self, PrivilegedWithDeps, PrivilegedWithoutDeps, Unoptimised};
 use rules::{Flaw, State, World};
 use rustc_hash::{FxBuildHasher, FxHashSet};
 use std::hash::BuildHasher;
 
-/// Walks per test: a flaw shows within some thousand.
+/// Random walks per test. A flaw typically appears within a few thousand.
 const WALKS: u32 = 100_000;
 
-/// Every state that can be reached, or the first that breaks a rule, in words.
+/// Visits every reachable state. Returns their number, or a description of the first violation.
 ///
-/// States are known again by a digest of 64 bits: among 30 million of them, two are taken for one with a chance of one in 40,000.
+/// States are identified by a 64-bit hash. With 30 million states, the probability of a collision is 1 in 40,000.
 fn explore(world: &World) -> Result<usize, String> {
     let mut seen = FxHashSet::default();
     let mut open = vec![State::default()];
@@ -39,7 +40,7 @@ fn explore(world: &World) -> Result<usize, String> {
     Ok(seen.len())
 }
 
-/// One way through the states: each choice picks one of those that may come next.
+/// Follows one path through the state space. Each choice selects a successor.
 fn walk(world: &World, choices: &[u16]) -> Result<(), String> {
     let mut state = State::default();
     for choice in choices {
@@ -57,7 +58,7 @@ fn kind() -> impl Strategy<Value = FastPathKind> {
 }
 
 fn drawn(flaw: Option<Flaw>) -> impl Strategy<Value = (World, Vec<u16>)> {
-    // that one shows where a later transaction tells its dependencies, and hardly ever among others
+    // This flaw almost never appears unless the later transaction's coordinator sends its deps.
     let is_later = flaw == Some(Flaw::LaterCoordinatorsUnheeded);
     let (replicas, txns) = if is_later { (vec![5], 2..=2) } else { (vec![3, 5], 2..=3usize) };
     let second = if is_later { Just(PrivilegedWithDeps).boxed() } else { kind().boxed() };
@@ -74,15 +75,17 @@ fn drawn(flaw: Option<Flaw>) -> impl Strategy<Value = (World, Vec<u16>)> {
 }
 
 fn draw(flaw: Option<Flaw>) -> Result<(), String> {
-    // the rarest shows once in 15,000 walks, and the first that does is the last
+    // The rarest flaw appears once in 15,000 walks. The search stops at the first failure.
     let cases = if flaw.is_some() { 10 * WALKS } else { WALKS };
     let config = Config { cases, failure_persistence: None, ..Config::default() };
     let judge = |(world, choices): (World, Vec<u16>)| walk(&world, &choices).map_err(TestCaseError::fail);
-    TestRunner::new(config).run(&drawn(flaw), judge).map_err(|found| found.to_string())
+    TestRunner::new_with_rng(config, TestRng::deterministic_rng(RngAlgorithm::XorShift))
+        .run(&drawn(flaw), judge)
+        .map_err(|found| found.to_string())
 }
 
 #[test]
-fn no_order_of_two_makes_two_decisions_or_forgets_a_predecessor() {
+fn all_orders_of_two_transactions_are_safe() {
     let mut count = 0;
     for coordinators in [[0, 1, 2], [1, 0, 2], [0, 0, 2]] {
         for kinds in [[Unoptimised; 3], [PrivilegedWithoutDeps; 3], [Unoptimised, PrivilegedWithoutDeps, Unoptimised]] {
@@ -93,7 +96,7 @@ fn no_order_of_two_makes_two_decisions_or_forgets_a_predecessor() {
     assert!(count > 10_000, "{count} states");
 }
 
-/// Three with coordinators of their own: all ways to give up and to be recovered.
+/// Explores three transactions with distinct coordinators.
 fn every_order_of_three(kind: FastPathKind) {
     let world = World { replicas: 3, txns: 3, coordinators: [0, 1, 2], kinds: [kind; 3], flaw: None };
     let count = explore(&world).unwrap_or_else(|found| panic!("{world:?}: {found}"));
@@ -102,28 +105,28 @@ fn every_order_of_three(kind: FastPathKind) {
 }
 
 #[test]
-fn nor_does_any_order_of_three() {
+fn all_orders_of_three_transactions_are_safe() {
     every_order_of_three(Unoptimised);
 }
 
 #[test]
-fn nor_does_any_order_of_three_whose_coordinators_vote_first() {
+fn all_orders_of_three_privileged_transactions_are_safe() {
     every_order_of_three(PrivilegedWithoutDeps);
 }
 
 #[test]
-fn nor_does_any_order_of_three_whose_coordinators_tell_dependencies_too() {
+fn all_orders_of_three_privileged_transactions_with_deps_are_safe() {
     every_order_of_three(PrivilegedWithDeps);
 }
 
 #[test]
-fn nor_does_any_drawn_order_of_three_sorts_or_of_five_replicas() {
-    draw(None).expect("clean");
+fn random_orders_with_mixed_variants_or_five_replicas_are_safe() {
+    draw(None).expect("no walk violates safety");
 }
 
 #[test]
-fn each_rule_left_out_is_missed() {
+fn omitting_any_rule_violates_safety() {
     for flaw in Flaw::ALL {
-        assert!(draw(Some(flaw)).is_err(), "{flaw:?} goes unnoticed");
+        assert!(draw(Some(flaw)).is_err(), "{flaw:?} was not detected");
     }
 }

@@ -1,4 +1,4 @@
-//! Three conflicting transactions as states and steps.
+//! The states and transitions of a model with up to three conflicting transactions.
 
 use protocol::FastPathKind;
 use protocol::quorum::{fast_quorum, fast_rejects_max, slow_quorum};
@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 const TXNS: usize = 3;
 const REPLICAS_MAX: usize = 5;
 
-/// Ids are multiples of 64, in the order of the transactions; whoever cannot have his id gets a time of his own in between.
+/// A timestamp. Ids are multiples of 64 in transaction order, and slow-path times are unique values between them.
 type Time = u8;
 
 const fn id(txn: usize) -> Time {
@@ -32,22 +32,22 @@ fn members(set: Replicas) -> impl Iterator<Item = usize> + Clone {
     (0..REPLICAS_MAX).filter(move |replica| set >> replica & 1 == 1)
 }
 
-/// A rule that is left out.
+/// A protocol rule that is deliberately broken.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Flaw {
     /// The fast path takes one vote fewer.
     FastQuorumMinusOne,
     /// A privileged coordinator commits though its own replica has promised a recovery.
     NoInterlock,
-    /// A recovery that has reached a privileged coordinator judges as if it had not.
-    CoordinatorUnheeded,
+    /// Recovery ignores that the privileged coordinator has promised.
+    CoordinatorIgnored,
     /// A privileged coordinator that was not reached counts as a vote against.
     AbsentCoordinatorRejects,
-    /// Later transactions that do not name the recovered one prove nothing.
-    WitnessesUnheeded,
-    /// Votes against prove nothing.
-    VotesUnheeded,
-    /// Coordinators that began something later without knowing of the recovered one prove nothing.
+    /// Recovery ignores later transactions whose deps omit the recovered one.
+    WitnessesIgnored,
+    /// Recovery ignores votes against the fast path.
+    VotesIgnored,
+    /// Recovery ignores later coordinators whose deps omit the recovered transaction.
     LaterCoordinatorsUnheeded,
 }
 
@@ -55,10 +55,10 @@ impl Flaw {
     pub(crate) const ALL: [Self; 7] = [
         Self::FastQuorumMinusOne,
         Self::NoInterlock,
-        Self::CoordinatorUnheeded,
+        Self::CoordinatorIgnored,
         Self::AbsentCoordinatorRejects,
-        Self::WitnessesUnheeded,
-        Self::VotesUnheeded,
+        Self::WitnessesIgnored,
+        Self::VotesIgnored,
         Self::LaterCoordinatorsUnheeded,
     ];
 }
@@ -69,7 +69,7 @@ struct Record {
     witnessed: Option<Time>,
     deps: Txns,
     holds_coordinator_vote: bool,
-    /// With that vote, where they count.
+    /// The deps sent with the coordinator's vote, in the variant that sends them.
     coordinator_deps: Txns,
     promised: bool,
     knows_decision: bool,
@@ -83,34 +83,34 @@ impl Record {
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum Decision {
-    /// Executes then, after these at least.
+    /// The transaction executes at this time, with at least these deps.
     At(Time, Txns),
     Never,
 }
 
 impl Decision {
-    /// Whether it proves that `txn` has not been decided at its id: it executes later and does not name it.
+    /// Whether this decision rules out the fast path of `txn`, by executing later without depending on it.
     fn rejects(self, txn: usize) -> bool {
         matches!(self, Self::At(at, deps) if at > id(txn) && !has(deps, txn))
     }
 }
 
-/// Everything at one moment.
+/// The global state of the model.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 pub(crate) struct State {
     records: [[Record; TXNS]; REPLICAS_MAX],
     decided: [Option<Decision>; TXNS],
-    /// The coordinator has chosen a path.
+    /// Whether each transaction's coordinator has chosen a path.
     is_chosen: [bool; TXNS],
 }
 
 impl State {
-    /// Drops what makes no difference any more, so that fewer states are told apart.
+    /// Clears fields that no longer affect any transition, to shrink the state space.
     fn forget(&mut self) {
         for record in self.records.iter_mut() {
             for (txn, record) in record.iter_mut().enumerate() {
                 if record.knows_decision && self.is_chosen[txn] {
-                    // a time once seen is a conflict for ever, whatever became of it
+                    // A voted time still affects later votes after its transaction is invalidated.
                     let witnessed = record.witnessed.filter(|_| self.decided[txn] == Some(Decision::Never));
                     *record = Record { knows_decision: true, witnessed, ..Record::default() };
                 }
@@ -119,7 +119,7 @@ impl State {
     }
 }
 
-/// Who begins what, and how.
+/// The parameters of the model.
 #[derive(Clone, Debug)]
 pub(crate) struct World {
     pub(crate) replicas: usize,
@@ -129,11 +129,11 @@ pub(crate) struct World {
     pub(crate) flaw: Option<Flaw>,
 }
 
-/// What a recovery makes of the promises of a quorum.
+/// What a recovery concludes from a quorum of promises.
 enum Judgement {
     Never,
     AtId(Txns),
-    /// Something earlier has to be decided first.
+    /// A conflicting transaction must be decided first.
     Later,
 }
 
@@ -147,7 +147,7 @@ impl World {
         (0..1 << self.replicas).filter(move |set: &Replicas| set.count_ones() as usize == size)
     }
 
-    /// The same state with replicas in an order of its own, as far as none of them is special: states that differ in that only are one.
+    /// Symmetry reduction: sorts the replicas that are not privileged coordinators, since they are interchangeable.
     pub(crate) fn normalise(&self, state: &mut State) {
         let is_special = |replica: &usize| {
             (0..self.txns).any(|txn| self.kinds[txn].is_privileged() && self.coordinators[txn] == *replica)
@@ -159,9 +159,7 @@ impl World {
         alike.iter().zip(records).for_each(|(replica, records)| state.records[*replica] = records);
     }
 
-    /// Every state that may come next.
-    ///
-    /// *Errors*: the first that breaks a rule, in words.
+    /// Returns all successor states, or a description of the first violation.
     pub(crate) fn steps(&self, state: &State) -> Result<Vec<State>, String> {
         let mut next = Vec::new();
         for txn in 0..self.txns {
@@ -182,9 +180,7 @@ impl World {
         Ok(next)
     }
 
-    /// Nothing moves any more: whatever has begun must have ended.
-    ///
-    /// *Errors*: what has not.
+    /// Checks that every transaction is decided in a state without successors.
     pub(crate) fn check_end(&self, state: &State) -> Result<(), String> {
         match state.decided[..self.txns].iter().position(Option::is_none) {
             Some(txn) => Err(format!("{txn} is never decided: {state:?}")),
@@ -240,7 +236,7 @@ impl World {
         Ok(())
     }
 
-    /// The medium and the slow path, to their end.
+    /// Runs the medium or slow path to its decision in one step.
     fn slow(&self, state: &State, txn: usize, next: &mut Vec<State>) -> Result<(), String> {
         let quorums = self.sets(slow_quorum(self.replicas));
         if state.is_chosen[txn] {
@@ -268,7 +264,7 @@ impl World {
     fn recoveries(&self, state: &State, txn: usize, next: &mut Vec<State>) -> Result<(), String> {
         for quorum in self.sets(slow_quorum(self.replicas)) {
             let is_known = members(quorum).any(|replica| state.records[replica][txn].witnessed.is_some());
-            // what is decided at one of them is merely spread
+            // If a member knows the decision, recovery only distributes it.
             if !is_known || members(quorum).any(|replica| state.records[replica][txn].knows_decision) {
                 continue;
             }
@@ -296,14 +292,14 @@ impl World {
     fn judge(&self, state: &State, txn: usize, quorum: Replicas) -> Judgement {
         let is_privileged = self.kinds[txn].is_privileged();
         let has_coordinator = quorum >> self.coordinators[txn] & 1 == 1;
-        if is_privileged && has_coordinator && !self.is_flawed(Flaw::CoordinatorUnheeded) {
+        if is_privileged && has_coordinator && !self.is_flawed(Flaw::CoordinatorIgnored) {
             return Judgement::Never;
         }
         let (against, max) = (self.against(state, txn, quorum), self.rejects_max(txn));
-        if against > max && !self.is_flawed(Flaw::VotesUnheeded) {
+        if against > max && !self.is_flawed(Flaw::VotesIgnored) {
             return Judgement::Never;
         }
-        let is_heeded = !self.is_flawed(Flaw::WitnessesUnheeded);
+        let is_heeded = !self.is_flawed(Flaw::WitnessesIgnored);
         let mut waits = 0;
         for other in (0..TXNS).filter(|other| *other != txn) {
             for replica in members(quorum) {
@@ -319,7 +315,7 @@ impl World {
             }
         }
         if against >= max && !self.is_flawed(Flaw::LaterCoordinatorsUnheeded) {
-            // it could not have been decided without the votes of those who are here and began something later
+            // The fast path would have needed the votes of the later coordinators in this quorum.
             let is_here = |other: &usize| quorum >> self.coordinators[*other] & 1 == 1;
             let is_open = |other: &usize| !state.records[self.coordinators[*other]][*other].promised;
             waits |= self
@@ -371,7 +367,7 @@ impl World {
     }
 }
 
-/// What `replica` says to `txn`: its id, if nothing it knows of executes later.
+/// The vote of `replica` for `txn`: its id, unless a known transaction executes later.
 fn vote(state: &State, replica: usize, txn: usize, permit_fast: bool) -> Time {
     let seen = |other| time_at(state, replica, other).or(state.records[replica][other].witnessed);
     let times = (0..TXNS).filter(|other| *other != txn).filter_map(seen);
@@ -397,12 +393,12 @@ fn known_before(state: &State, replica: usize, txn: usize, bound: Time) -> Txns 
     (0..TXNS).filter(is_known).fold(0, |all, other| all | 1 << other)
 }
 
-/// Records a decision and holds it against the others.
+/// Records a decision and checks it against all other decisions.
 fn decide(mut state: State, txn: usize, decision: Decision) -> Result<State, String> {
     let merged = match (state.decided[txn], decision) {
         (None, new) => new,
         (Some(Decision::Never), Decision::Never) => Decision::Never,
-        // both sets may be acted on
+        // A replica may execute with either set, so only their intersection is guaranteed.
         (Some(Decision::At(at, deps)), Decision::At(again, others)) if at == again => Decision::At(at, deps & others),
         (Some(before), _) => return Err(format!("{txn} is {before:?} and {decision:?}: {state:?}")),
     };

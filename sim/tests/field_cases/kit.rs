@@ -1,33 +1,33 @@
-//! What the cases share: words for messages, and ways to run.
+//! Helpers for matching messages and running scripts.
 
 use protocol::message::{Message, PreAccept, ReplyVerb, Request, Verb};
 use protocol::{Ballot, Command, Epoch, Hlc, NodeId, TxnId};
 use sim::{Mutant, Ruling, Script, Sent, Setting};
 use std::cell::Cell;
 
-/// Nobody chases anything unasked for a long time, and nothing is forgotten, so that a test can look at it.
+/// Settings with a long progress delay and no eviction, so that the test controls recovery and can inspect commands.
 pub(crate) fn quiet() -> Setting {
     Setting { progress: 20_000, is_evicted: false, ..setting() }
 }
 
 pub(crate) fn setting() -> Setting {
-    Setting { mutant: PLANTED.get(), ..Setting::default() }
+    Setting { mutant: INJECTED.get(), ..Setting::default() }
 }
 
 thread_local! {
-    /// A planted bug for the cases that this thread runs.
-    pub(crate) static PLANTED: Cell<Option<Mutant>> = const { Cell::new(None) };
+    /// The bug injected into the scenarios that run on this thread.
+    pub(crate) static INJECTED: Cell<Option<Mutant>> = const { Cell::new(None) };
 }
 
-/// A message as rules see it.
+/// The properties of a message that rules match on.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Seen {
     pub(crate) from: u32,
     pub(crate) to: u32,
     pub(crate) name: &'static str,
-    /// The node that began the transaction; zero if it is about none.
+    /// The transaction's original coordinator, or zero if the message has no transaction.
     pub(crate) owner: u32,
-    /// At ballot zero.
+    /// Whether the message has ballot zero.
     pub(crate) is_live: bool,
 }
 
@@ -63,7 +63,7 @@ pub(crate) fn drop_if(is_lost: bool) -> Ruling {
     if is_lost { Ruling::Drop } else { Ruling::Pass }
 }
 
-/// Runs tick by tick until `is_done`, at most `ticks`; the ticks it took.
+/// Runs until `is_done` and returns the elapsed ticks, or `None` after `ticks`.
 pub(crate) fn run_until(script: &mut Script, ticks: u64, is_done: impl Fn(&Script) -> bool) -> Option<u64> {
     (0..=ticks).find(|tick| {
         if *tick > 0 {
@@ -73,16 +73,16 @@ pub(crate) fn run_until(script: &mut Script, ticks: u64, is_done: impl Fn(&Scrip
     })
 }
 
-/// What `node` knows of a transaction on one key.
+/// The command of a single-key transaction at `node`.
 pub(crate) fn command(script: &Script, node: u32, number: u32) -> Command {
     script.commands(node, number).into_iter().next().unwrap_or_default()
 }
 
 pub(crate) fn id_of(script: &Script, number: u32) -> TxnId {
-    script.txn_id(number).expect("it has been sent")
+    script.txn_id(number).expect("the transaction has started")
 }
 
-/// Answers about `id` that `from` has sent, in order.
+/// The replies that `from` has sent for `id`, in order.
 pub(crate) fn replies(script: &Script, from: u32, id: TxnId) -> Vec<ReplyVerb> {
     let reply = |sent: &Sent| match &sent.message {
         Message::Reply(reply) if sent.from.0 == from && reply.txn_id == id => Some(reply.verb.clone()),
@@ -91,12 +91,12 @@ pub(crate) fn replies(script: &Script, from: u32, id: TxnId) -> Vec<ReplyVerb> {
     script.sent().iter().filter_map(reply).collect()
 }
 
-/// How many answers called `name` about `id` have left `from`.
+/// Number of replies of kind `name` that `from` has sent for `id`.
 pub(crate) fn count(script: &Script, from: u32, id: TxnId, name: &str) -> usize {
     replies(script, from, id).iter().filter(|verb| verb.name() == name).count()
 }
 
-/// The PreAccept of `id` as it was first sent.
+/// The first PreAccept sent for `id`.
 pub(crate) fn pre_accept_of(script: &Script, id: TxnId) -> (Request, PreAccept) {
     let found = script.sent().iter().find_map(|sent| match &sent.message {
         Message::Request(request) if request.txn_id == id => match &request.verb {
@@ -105,19 +105,19 @@ pub(crate) fn pre_accept_of(script: &Script, id: TxnId) -> (Request, PreAccept) 
         },
         _ => None,
     });
-    found.expect("it has been sent")
+    found.expect("a PreAccept was sent")
 }
 
-/// A ballot of node 3 at a small number: below any that a coordinator draws.
+/// A ballot of node 3 that is below any that a coordinator issues.
 pub(crate) fn ballot(number: u64) -> Ballot {
     Ballot::new(Epoch(1), Hlc(number), NodeId(3))
 }
 
-/// Chance for rules and loads: the same in every run.
+/// A deterministic random number generator (xorshift).
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Chance(pub(crate) u64);
+pub(crate) struct Xorshift(pub(crate) u64);
 
-impl Chance {
+impl Xorshift {
     pub(crate) fn below(&mut self, bound: u64) -> u64 {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;

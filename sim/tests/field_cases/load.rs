@@ -1,4 +1,4 @@
-//! Many clients: P04, P06, P08, P18, and the chain of P14.
+//! Scenarios with many transactions.
 
 use crate::kit::*;
 use protocol::{ClientOutcome, Status};
@@ -6,9 +6,9 @@ use sim::{Script, Setting};
 use std::cell::Cell;
 use std::rc::Rc;
 
-/// P04. No outcome reaches the third node. Fails if anybody waits for it, or takes what it still has for the truth.
+/// No decision reaches node 3. Transactions must neither wait for it nor read its stale data.
 #[test]
-pub(crate) fn p04_a_replica_that_lags_vetoes_nothing() {
+pub(crate) fn lagging_replica_does_not_block_transactions() {
     let mut script = Script::new(quiet());
     rule(&mut script, |m| hold_if(m.to == 3 && m.is(&["Commit", "Stable", "Apply"])));
     let mut written = Vec::new();
@@ -25,9 +25,9 @@ pub(crate) fn p04_a_replica_that_lags_vetoes_nothing() {
     script.finish();
 }
 
-/// P08. Transfers touch two of four keys, reads take all four. Fails if a read sees one half of a transfer.
+/// Each transfer writes two of four keys, and each read covers all four.
 #[test]
-pub(crate) fn p08_a_read_of_many_keys_never_sees_half_of_a_transfer() {
+pub(crate) fn read_of_many_keys_never_sees_half_of_a_transfer() {
     let mut script = Script::new(setting());
     let (transfers, reads) = transfers_and_reads(&mut script);
     let mut count = 0;
@@ -42,12 +42,13 @@ pub(crate) fn p08_a_read_of_many_keys_never_sees_half_of_a_transfer() {
     script.finish();
 }
 
-/// Twelve clients for half a minute; every second one node misses the outcomes for 200 ms. Transfers with their keys, and reads.
+/// Runs twelve clients for 30 s, delaying one node's Apply messages for 200 ms each second. Returns the transfers with
+/// their keys, and the reads.
 fn transfers_and_reads(script: &mut Script) -> (Vec<(u32, u8)>, Vec<u32>) {
     let slow = Rc::new(Cell::new(0));
     let lagging = Rc::clone(&slow);
     rule(script, move |m| hold_if(m.name == "Apply" && m.to == lagging.get()));
-    let mut chance = Chance(8);
+    let mut rng = Xorshift(8);
     let (mut transfers, mut reads, mut clients): (Vec<(u32, u8)>, Vec<u32>, Vec<u32>) = Default::default();
     for round in 0..300u32 {
         slow.set(if round % 10 < 2 { 1 + round / 10 * 7 % 3 } else { 0 });
@@ -56,13 +57,13 @@ fn transfers_and_reads(script: &mut Script) -> (Vec<(u32, u8)>, Vec<u32>) {
         }
         clients.retain(|client| script.answer(*client).is_none());
         while clients.len() < 12 && transfers.len() + reads.len() < 500 {
-            let node = 1 + chance.below(3) as u32;
-            if chance.below(3) == 0 {
+            let node = 1 + rng.below(3) as u32;
+            if rng.below(3) == 0 {
                 reads.push(script.begin(node, 0b1111, 0));
                 clients.extend(reads.last());
             } else {
-                let one = chance.below(4);
-                let keys = 1 << one | 1 << ((one + 1 + chance.below(3)) % 4);
+                let one = rng.below(4);
+                let keys = 1 << one | 1 << ((one + 1 + rng.below(3)) % 4);
                 let transfer = script.begin(node, keys, keys);
                 transfers.push((transfer, keys));
                 clients.push(transfer);
@@ -73,9 +74,9 @@ fn transfers_and_reads(script: &mut Script) -> (Vec<(u32, u8)>, Vec<u32>) {
     (transfers, reads)
 }
 
-/// P14. Fails if abandoned transactions are chased one after the other, or each costs a storm of messages.
+/// Abandoned transactions must be recovered concurrently, with a bounded number of messages each.
 #[test]
-pub(crate) fn p14_a_chain_of_abandoned_transactions_clears_in_one_sweep() {
+pub(crate) fn chain_of_abandoned_transactions_is_recovered_concurrently() {
     const COUNT: u32 = 300;
     let mut script =
         Script::new(Setting { progress: 1000, timeout: 333, deadline: 60_000, is_evicted: false, ..setting() });
@@ -108,18 +109,18 @@ pub(crate) fn p14_a_chain_of_abandoned_transactions_clears_in_one_sweep() {
     script.finish();
 }
 
-/// P18. A twentieth of all messages and answers is lost. Fails if anything takes effect twice, or an answer promises too much.
+/// With 5% of messages and client replies lost, no append is applied twice and every acknowledged one is applied.
 #[test]
-pub(crate) fn p18_an_unknown_append_is_never_tried_again() {
+pub(crate) fn append_with_unknown_outcome_is_applied_at_most_once() {
     let mut script = Script::new(setting());
-    let mut chance = Chance(18);
-    rule(&mut script, move |m| drop_if(m.from != m.to && chance.below(20) == 0));
-    let mut chance = Chance(81);
-    // number, key, and whether the client hears the answer
+    let mut rng = Xorshift(18);
+    rule(&mut script, move |m| drop_if(m.from != m.to && rng.below(20) == 0));
+    let mut rng = Xorshift(81);
+    // Each entry is (transaction number, key, whether the client receives the reply).
     let mut begun: Vec<(u32, u32, bool)> = Vec::new();
     for nth in 0..400 {
-        let key = chance.below(4) as u32;
-        begun.push((script.begin(1 + nth % 3, 0, 1 << key), key, chance.below(20) > 0));
+        let key = rng.below(4) as u32;
+        begun.push((script.begin(1 + nth % 3, 0, 1 << key), key, rng.below(20) > 0));
         script.run_for(150);
     }
     script.release();
@@ -147,23 +148,23 @@ pub(crate) fn p18_an_unknown_append_is_never_tried_again() {
     script.finish();
 }
 
-/// P06. The first node is cut off again and again, with transactions in every phase. Fails if a definite "no" is seen to take effect, or if
-/// whoever was told "unknown" cannot find out later.
+/// Node 1 is repeatedly partitioned with transactions in every phase. A transaction reported as not applied must never
+/// be visible, and a later lookup must resolve every unknown outcome.
 #[test]
-pub(crate) fn p06_a_definite_no_is_never_seen_and_an_unknown_one_is_told_in_the_end() {
-    // what a cut holds up for a second is refused when it arrives
+pub(crate) fn failures_are_definite_and_unknown_outcomes_are_resolved() {
+    // A PreAccept delayed by one second is rejected as expired.
     let mut script = Script::new(Setting { expire: 1_000, ..setting() });
     let is_cut = Rc::new(Cell::new(false));
     let cut = Rc::clone(&is_cut);
     rule(&mut script, move |m| drop_if(cut.get() && m.from != m.to && (m.from == 1 || m.to == 1)));
-    let (mut chance, mut begun) = (Chance(6), Vec::new());
+    let (mut rng, mut begun) = (Xorshift(6), Vec::new());
     for _ in 0..40 {
         for client in 0..8 {
             begun.push((script.begin(1, 0, 1 << (client % 4)), client % 4));
         }
-        script.run_for(chance.below(12));
+        script.run_for(rng.below(12));
         is_cut.set(true);
-        // nobody else hears of these in time
+        // These transactions expire before any other node receives them.
         (0..4).for_each(|key| begun.push((script.begin(1, 0, 1 << key), key)));
         script.run_for(2_000);
         is_cut.set(false);
@@ -171,7 +172,7 @@ pub(crate) fn p06_a_definite_no_is_never_seen_and_an_unknown_one_is_told_in_the_
     }
     script.release();
     script.run();
-    assert!(script.counters().get("outcome told") > 0, "nobody was told unknown, and asked");
+    assert!(script.counters().get("outcome told") > 0, "no unknown outcome was looked up");
     let (mut yes, mut no) = (0, 0);
     for (number, key) in begun {
         let is_seen = script.list(2, key).contains(&number);

@@ -1,14 +1,13 @@
-//! Field cases as scripts: what people met in systems of this sort, and what must happen here.
+//! Scripted scenarios for failure modes of consensus-based databases.
 //!
-//! A test is named after its case. Balances are lists here, and a condition is a read: who read what decides who may count as applied.
-//! Privileged coordinators do not exist yet, so where a case asks for them on and off, only off is played.
+//! They use the list-append workload, in which a read stands for a condition and an append for a write.
 
 mod catch_up;
-mod faults;
+mod clocks;
+#[cfg(feature = "mutants")]
+mod injected_bugs;
 mod kit;
 mod load;
-#[cfg(feature = "mutants")]
-mod planted;
 mod progress;
 mod reads;
 mod recovery;

@@ -1,12 +1,12 @@
-//! Reads that leave no record: P16.
+//! Ephemeral reads.
 
 use crate::kit::*;
 use sim::{Ruling, Script};
 
-/// P16. Fails if a replica answers such a read before it has applied what was acknowledged before it.
+/// A replica must not serve an ephemeral read until it has applied all previously acknowledged writes.
 #[test]
-pub(crate) fn p16_a_read_without_a_record_sees_every_write_that_was_answered() {
-    // two thousand rounds, of which each list sees a hundred
+pub(crate) fn ephemeral_read_sees_every_acknowledged_write() {
+    // The 2,000 rounds are split over 20 clusters to keep the lists short.
     (0..20).for_each(|_| write_and_read(100));
 }
 
@@ -22,9 +22,9 @@ fn write_and_read(rounds: usize) {
         for node in [3, 2] {
             let read = script.read(node, 0);
             run_until(&mut script, 1000, |script| script.is_applied(read)).expect("the reader is answered");
-            let lists = script.reads(read).expect("it has been applied");
+            let lists = script.reads(read).expect("the read succeeded");
             assert_eq!(lists, [(0, written.clone())], "round {round}, read at {node}");
-            assert!((1..=3).all(|node| script.commands(node, read).is_empty()), "it leaves a record");
+            assert!((1..=3).all(|node| script.commands(node, read).is_empty()), "the ephemeral read was recorded");
         }
     }
     assert_eq!(script.counters().get("path ephemeral"), 2 * rounds as u64);

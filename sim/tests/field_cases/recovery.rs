@@ -1,15 +1,16 @@
-//! Coordinators that die, and those who finish their work: P01, P02, P07, P12, P13, P17.
+//! Coordinator failure and recovery.
 
 use crate::kit::*;
 use protocol::message::{Accept, AcceptKind, AcceptOutcome, Message, ReplyVerb, Request, Verb};
 use protocol::{Ballot, ClientOutcome, DepSet, Deps, Status, TxnId};
 use sim::{Layout, Ruling, Script, Setting};
 
-/// P01. Fails if recovery ranks answers by what they promised, or takes the first proposal it sees (planted: lowest accepted ballot).
+/// Recovery must rank proposals by accepted ballot, not by promised ballot or arrival order.
 ///
-/// Here a recovery proposes the id or nothing, so the later time is the first coordinator's, and it is the older proposal.
+/// The older proposal has the original coordinator's later time. The newer one comes from a recovery and has the id as
+/// its time.
 #[test]
-pub(crate) fn p01_recovery_follows_the_accepted_ballot() {
+pub(crate) fn recovery_follows_the_accepted_ballot() {
     let mut script = Script::new(Setting { layout: Layout::Five, ..quiet() });
     let txn = propose_late_at_one(&mut script);
     let late = command(&script, 1, txn).execute_at();
@@ -27,12 +28,12 @@ pub(crate) fn p01_recovery_follows_the_accepted_ballot() {
     script.kill(5);
     script.start(2);
     recover_with_one_promising_first(&mut script, txn);
-    let testimony = |node| match replies(&script, node, id_of(&script, txn)).pop() {
+    let recovery_reply = |node| match replies(&script, node, id_of(&script, txn)).pop() {
         Some(ReplyVerb::RecoverOk(ok)) => (ok.accepted, ok.execute_at),
-        other => panic!("{node} says {other:?}"),
+        other => panic!("expected RecoverOk from node {node}, got {other:?}"),
     };
-    assert_eq!(testimony(1), (older.accepted(), late));
-    assert_eq!(testimony(3), (newer.accepted(), newer.execute_at()));
+    assert_eq!(recovery_reply(1), (older.accepted(), late));
+    assert_eq!(recovery_reply(3), (newer.accepted(), newer.execute_at()));
     script.release();
     script.start(5);
     script.run();
@@ -42,7 +43,7 @@ pub(crate) fn p01_recovery_follows_the_accepted_ballot() {
     script.finish();
 }
 
-/// A transaction of node 2 that nodes 1 and 2 vote late for, and whose proposal reaches node 1 alone.
+/// Starts a transaction at node 2 for which nodes 1 and 2 vote a later time, and whose Accept reaches only node 1.
 fn propose_late_at_one(script: &mut Script) -> u32 {
     rule(script, |m| match (m.name, m.owner) {
         ("PreAccept", 2) => Ruling::Hold,
@@ -61,7 +62,8 @@ fn propose_late_at_one(script: &mut Script) -> u32 {
     txn
 }
 
-/// `node` recovers, hears `heard`, and its proposal reaches `reached`; nothing later leaves it.
+/// Runs a recovery at `node` with promises from `heard`. Its Accept reaches only `reached`, and later messages are
+/// dropped.
 fn recover_up_to_accept(script: &mut Script, node: u32, txn: u32, heard: &'static [u32], reached: &'static [u32]) {
     rule(script, move |m| match m.name {
         "BeginRecovery" => drop_if(!heard.contains(&m.to)),
@@ -73,7 +75,7 @@ fn recover_up_to_accept(script: &mut Script, node: u32, txn: u32, heard: &'stati
     script.run_for(100);
 }
 
-/// Node 1 recovers: it promises first, and then hears itself and nodes 2 and 3.
+/// Runs a recovery at node 1 in which node 1 promises before nodes 2 and 3.
 fn recover_with_one_promising_first(script: &mut Script, txn: u32) {
     rule(script, |m| match (m.name, m.to) {
         ("BeginRecovery", 2 | 3) => Ruling::Hold,
@@ -87,9 +89,9 @@ fn recover_with_one_promising_first(script: &mut Script, txn: u32) {
     script.run_for(10);
 }
 
-/// P02. Fails if recovery proposes the dependencies of one answer, or if the first vote is forgotten where it was given.
+/// Recovery must propose the union of the replies' deps, including a dep that only one replica knows.
 #[test]
-pub(crate) fn p02_recovery_keeps_the_union_of_dependencies() {
+pub(crate) fn recovery_keeps_the_union_of_dependencies() {
     let mut script = Script::new(quiet());
     rule(&mut script, |m| match (m.name, m.owner) {
         ("PreAccept", 2) => hold_if(m.to != 2),
@@ -108,21 +110,23 @@ pub(crate) fn p02_recovery_keeps_the_union_of_dependencies() {
         let recovered = command(&script, node, second);
         assert!(recovered.status().is_committed(), "{node} knows it as {:?}", recovered.status());
         assert_eq!(recovered.execute_at(), Some(id_of(&script, second).as_timestamp()));
-        assert!(recovered.deps().ids().any(|id| id == id_of(&script, first)), "{node} has lost the first");
+        assert!(
+            recovered.deps().ids().any(|id| id == id_of(&script, first)),
+            "the deps at node {node} lack the first transaction"
+        );
     }
     script.release();
     script.run_for(500);
-    // the first finds the second committed above its id, and comes after it
+    // The second transaction committed above the first one's id, so the first executes after it.
     assert_eq!(script.list(2, 0), [second, first]);
     assert_eq!(script.list(3, 0), [second, first]);
     script.finish();
 }
 
-/// P07. The abandoned insert meets a later one that was decided without the only replica that knows it: it must be invalidated.
-///
-/// Fails if recovery proposes the old id although a later conflict was committed without it (planted: fast rejects ignored).
+/// A later insert commits without the only replica that knows an abandoned insert. Recovery must invalidate the
+/// abandoned one instead of proposing it at its id.
 #[test]
-pub(crate) fn p07_an_abandoned_insert_cannot_come_back_under_a_later_one() {
+pub(crate) fn abandoned_insert_is_invalidated_after_a_later_one_commits() {
     let mut script = Script::new(quiet());
     rule(&mut script, |m| drop_if(m.name == "PreAccept" && m.to != 2));
     let abandoned = script.begin(1, 0b1, 0b1);
@@ -132,7 +136,7 @@ pub(crate) fn p07_an_abandoned_insert_cannot_come_back_under_a_later_one() {
     rule(&mut script, |m| hold_if(m.owner == 3 && m.to == 2));
     let later = script.begin(3, 0b1, 0b1);
     script.run_for(200);
-    assert_eq!(script.reads(later), Some(vec![(0, vec![])]), "the row was absent for the later one");
+    assert_eq!(script.reads(later), Some(vec![(0, vec![])]), "the later insert should see no row");
     script.chase(2, abandoned);
     script.run_for(500);
     assert_eq!(command(&script, 2, abandoned).status(), Status::Invalidated);
@@ -140,9 +144,9 @@ pub(crate) fn p07_an_abandoned_insert_cannot_come_back_under_a_later_one() {
     script.finish();
 }
 
-/// P07, where the later insert has heard of the abandoned one. Fails if the later one is answered before the first is settled.
+/// An insert that depends on an abandoned one must not be answered before that one is decided.
 #[test]
-pub(crate) fn p07_a_later_insert_waits_until_the_abandoned_one_is_settled() {
+pub(crate) fn later_insert_waits_until_the_abandoned_one_is_decided() {
     let mut script = Script::new(quiet());
     rule(&mut script, |m| drop_if(m.name == "PreAccept" && m.owner == 1 && m.to != 2));
     let abandoned = script.begin(1, 0b1, 0b1);
@@ -156,16 +160,16 @@ pub(crate) fn p07_a_later_insert_waits_until_the_abandoned_one_is_settled() {
     script.run_for(500);
     let seen = script.reads(later).expect("the later one is answered");
     let list = script.list(2, 0);
-    let is_settled = command(&script, 2, abandoned).status();
-    let expected = if is_settled == Status::Applied { vec![abandoned] } else { vec![] };
-    assert_eq!(seen, [(0, expected.clone())], "the abandoned one is {is_settled:?}");
+    let status = command(&script, 2, abandoned).status();
+    let expected = if status == Status::Applied { vec![abandoned] } else { vec![] };
+    assert_eq!(seen, [(0, expected.clone())], "the abandoned one is {status:?}");
     assert_eq!(list, [expected, vec![later]].concat());
     script.finish();
 }
 
-/// P07, the answer "not applied". Fails if an older transaction is recovered to a place before a read that was answered without it.
+/// Recovery must not order an older transaction before an acknowledged read that did not see it.
 #[test]
-pub(crate) fn p07_what_a_condition_saw_stays_true_when_an_older_transaction_is_recovered() {
+pub(crate) fn recovery_does_not_contradict_an_acknowledged_read() {
     let mut script = Script::new(quiet());
     let first = script.begin(2, 0, 0b1);
     script.run_for(100);
@@ -186,27 +190,27 @@ pub(crate) fn p07_what_a_condition_saw_stays_true_when_an_older_transaction_is_r
     script.finish();
 }
 
-/// P12, invalidated before the rest arrives.
+/// The transaction is invalidated before its PreAccept arrives.
 #[test]
-pub(crate) fn p12_a_promise_binds_a_replica_that_never_saw_the_transaction() {
+pub(crate) fn promise_binds_a_replica_that_never_saw_the_transaction() {
     promise_binds(false, true);
 }
 
-/// P12, with only promises given, which one replica has to remember over a power loss.
+/// The replicas have only promised, and one of them loses power.
 #[test]
-pub(crate) fn p12_a_promise_binds_after_a_power_loss() {
+pub(crate) fn promise_binds_after_a_power_loss() {
     promise_binds(true, false);
 }
 
-/// P12, invalidated, with a power loss.
+/// The transaction is invalidated, and then one replica loses power.
 #[test]
-pub(crate) fn p12_an_invalidation_binds_after_a_power_loss() {
+pub(crate) fn invalidation_binds_after_a_power_loss() {
     promise_binds(true, true);
 }
 
-/// Fails if a promise without a definition is not recorded, or a late PreAccept or Accept passes it (planted: promise not persisted).
+/// A promise for an unknown transaction must be persisted, and must reject a late PreAccept or Accept.
 fn promise_binds(is_killed: bool, is_decided: bool) {
-    // too little time to begin anew under another name
+    // The short deadline prevents a retry under a new id.
     let mut script = Script::new(Setting { deadline: 400, ..quiet() });
     rule(&mut script, move |m| match m.name {
         "PreAccept" => hold_if(m.to != 1),
@@ -240,7 +244,8 @@ fn promise_binds(is_killed: bool, is_decided: bool) {
     script.finish();
 }
 
-/// Nodes 2 and 3 have refused the vote, and node 2 the proposal, naming at least `promised`.
+/// Asserts that nodes 2 and 3 refused the PreAccept and node 2 the Accept, each reporting a ballot of at least
+/// `promised`.
 fn assert_refused(script: &Script, id: TxnId, promised: Ballot) {
     let nacks = |node| {
         replies(script, node, id).into_iter().filter_map(|verb| match verb {
@@ -267,17 +272,18 @@ fn propose(script: &Script, txn: u32) -> Request {
     Request { verb: Verb::Accept(accept), ..request }
 }
 
-/// P13. All three vote, one learns of it, answers and dies. Fails if recovery gives the undecided transaction up.
+/// All replicas vote, and the coordinator answers the client and crashes before announcing the decision. Recovery must
+/// commit.
 #[test]
-pub(crate) fn p13_an_answered_fast_path_survives_its_coordinator() {
+pub(crate) fn answered_fast_path_survives_its_coordinator() {
     answer_and_die("fast", "recovery ProposedAtId", 0, |m| {
         hold_if(m.owner == 1 && m.from == 1 && m.to != 1 && m.is(&["Commit", "Stable", "Apply"]))
     });
 }
 
-/// P13 with a privileged coordinator: its vote and one other are enough, and it takes its own with it.
+/// A privileged coordinator decides with one other vote and crashes, so recovery cannot ask for its vote.
 #[test]
-pub(crate) fn p13_an_answered_privileged_path_survives_its_coordinator() {
+pub(crate) fn answered_privileged_path_survives_its_coordinator() {
     let setting = Setting { is_privileged: true, ..quiet() };
     answer_and_die_at(setting, "fast", "recovery ProposedAtId", 0, |m| match (m.name, m.from, m.to) {
         ("PreAcceptOk", 3, 1) => Ruling::Drop,
@@ -285,18 +291,18 @@ pub(crate) fn p13_an_answered_privileged_path_survives_its_coordinator() {
     });
 }
 
-/// P13 on the medium path: the proposal is at one of the two left.
+/// Only one of the two surviving replicas has the accepted proposal.
 #[test]
-pub(crate) fn p13_an_answered_medium_path_survives_its_coordinator() {
+pub(crate) fn answered_medium_path_survives_its_coordinator() {
     answer_and_die("medium", "recovery FoundAccepted", 0, |m| match (m.name, m.from, m.to) {
         ("PreAcceptOk", 3, 1) | ("Accept", 1, 3) => Ruling::Drop,
         _ => hold_if(m.owner == 1 && m.from == 1 && m.to != 1 && m.is(&["Commit", "Stable", "Apply"])),
     });
 }
 
-/// P13 on the slow path: the commitment is at one of the two left.
+/// Only one of the two surviving replicas has the Commit.
 #[test]
-pub(crate) fn p13_an_answered_slow_path_survives_its_coordinator() {
+pub(crate) fn answered_slow_path_survives_its_coordinator() {
     answer_and_die("slow", "recovery FoundCommitted", 60, |m| match (m.name, m.from, m.to) {
         ("Accept" | "Commit", 1, 3) => Ruling::Drop,
         _ => hold_if(m.owner == 1 && m.from == 1 && m.to != 1 && m.is(&["Stable", "Apply"])),
@@ -309,7 +315,7 @@ fn answer_and_die(path: &str, branch: &str, ahead: i64, losses: fn(Seen) -> Ruli
 
 fn answer_and_die_at(setting: Setting, path: &str, branch: &str, ahead: i64, losses: fn(Seen) -> Ruling) {
     let mut script = Script::new(setting);
-    // a clock that is ahead makes everyone vote late for whom comes after it
+    // A write from a fast clock forces the next transaction onto the slow path.
     script.shift_clock(2, ahead);
     let before = script.begin(2, 0, 0b1);
     script.run_for(20);
@@ -338,9 +344,10 @@ fn answer_and_die_at(setting: Setting, path: &str, branch: &str, ahead: i64, los
     script.finish();
 }
 
-/// P17. The read of the first coordinator arrives where a recovery has applied: it must be refused, not answered with the own write.
+/// The original coordinator's read arrives after a recovery applied the transaction. It must not see the transaction's
+/// own write.
 #[test]
-pub(crate) fn p17_a_read_after_recovery_has_applied_is_refused() {
+pub(crate) fn read_after_recovery_has_applied_is_refused() {
     let mut script = Script::new(quiet());
     rule(&mut script, |m| match m.name {
         "Stable" => hold_if(m.is_live),
@@ -348,7 +355,7 @@ pub(crate) fn p17_a_read_after_recovery_has_applied_is_refused() {
         _ => Ruling::Pass,
     });
     let txn = script.begin(1, 0b1, 0b1);
-    // the own store does not answer, so that another reader is asked
+    // The local store does not reply, so another replica is asked to read.
     script.run_for(60);
     assert_eq!(script.answer(txn), None);
     script.chase(3, txn);

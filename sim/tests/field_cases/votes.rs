@@ -1,4 +1,4 @@
-//! Votes and acknowledgements, counted once and durable before they leave: P03, P05, P10, P11, J10.
+//! Votes and acknowledgements count once, and are durable before they are sent.
 
 use crate::kit::*;
 use protocol::message::{
@@ -8,21 +8,21 @@ use protocol::{DepSet, Deps, Status, Timestamp, TxnId};
 use sim::{Ruling, Script};
 use std::collections::BTreeMap;
 
-/// P03. Fails if a round waits for a vote that never comes, or counts somebody twice and goes fast (planted: one vote fewer).
+/// When the third vote is lost, the round must neither wait forever nor take the fast path.
 #[test]
-pub(crate) fn p03_a_round_without_the_last_vote_ends() {
+pub(crate) fn round_without_the_last_vote_ends() {
     votes_without_the_third(|_| {}, |m| drop_if(m.name == "PreAcceptOk" && m.from == 3 && m.to == 1));
 }
 
-/// P03 with the third node stopped.
+/// When node 3 is down, the round must neither wait forever nor take the fast path.
 #[test]
-pub(crate) fn p03_a_round_with_a_node_down_ends() {
+pub(crate) fn round_with_a_node_down_ends() {
     votes_without_the_third(|script| script.kill(3), |_| Ruling::Pass);
 }
 
-/// Two hundred one at a time, then two hundred with sixteen clients.
+/// Runs 200 transactions serially, then 200 with sixteen clients.
 fn votes_without_the_third(start: fn(&mut Script), losses: fn(Seen) -> Ruling) {
-    // wait for a slow vote, and two round trips; an own message may take a tick as well
+    // The vote timeout, two round trips, and two ticks for local messages.
     const BOUND: u64 = 50 + 2 * 2 + 2;
     let mut script = Script::new(setting());
     start(&mut script);
@@ -34,15 +34,15 @@ fn votes_without_the_third(start: fn(&mut Script), losses: fn(Seen) -> Ruling) {
     }
     assert_eq!(script.counters().get("path fast"), 0);
     assert_eq!(script.counters().get("path medium"), 200);
-    // with conflicts in flight a vote may be late: one more round trip, and one transaction before it
-    crowd(&mut script, 200, 16, 2 * BOUND + 4, |_| 1);
+    // A conflict may add a slow-path round trip and the wait for one predecessor.
+    run_clients(&mut script, 200, 16, 2 * BOUND + 4, |_| 1);
     let paths = script.counters().get("path medium") + script.counters().get("path slow");
     assert_eq!((script.counters().get("path fast"), paths), (0, 400));
     script.finish();
 }
 
 /// Keeps `clients` appends in flight until `total` have been answered, each within `bound` ticks.
-fn crowd(script: &mut Script, total: usize, clients: usize, bound: u64, node: fn(usize) -> u32) {
+fn run_clients(script: &mut Script, total: usize, clients: usize, bound: u64, node: fn(usize) -> u32) {
     let mut open: Vec<(u32, u64)> = Vec::new();
     let mut begun = 0;
     while begun < total || !open.is_empty() {
@@ -61,9 +61,9 @@ fn crowd(script: &mut Script, total: usize, clients: usize, bound: u64, node: fn
     }
 }
 
-/// P05 (b). Fails if a parked outcome is acknowledged as applied, is lost by a restart, or a read passes it.
+/// A blocked outcome must be acknowledged as stored, survive a restart, and block later reads.
 #[test]
-pub(crate) fn p05_a_parked_outcome_is_stored_and_not_applied() {
+pub(crate) fn blocked_outcome_is_stored_but_not_applied() {
     let mut script = Script::new(quiet());
     rule(&mut script, |m| hold_if(m.owner == 1 && m.to != 1 && m.is(&["Stable", "Commit", "Apply"])));
     let first = script.begin(1, 0, 0b1);
@@ -86,7 +86,7 @@ pub(crate) fn p05_a_parked_outcome_is_stored_and_not_applied() {
     let parked = command(&script, 2, second);
     assert_eq!(parked.status(), Status::PreApplied);
     assert!(parked.outcome().is_some() && parked.deps().ids().any(|id| id == id_of(&script, first)));
-    // the only reader that may be asked is the one that lags
+    // The rule lets this read reach only the lagging replica.
     let read = script.begin(2, 0b1, 0);
     script.run_for(300);
     assert_eq!(script.answer(read), None);
@@ -104,9 +104,9 @@ fn apply_replies(script: &Script, node: u32, txn: u32) -> Vec<ApplyOutcome> {
     replies(script, node, id_of(script, txn)).into_iter().filter_map(outcome).collect()
 }
 
-/// P05 (c). Fails if a vote, or its repetition, leaves before the sync (planted: reply before sync, re-ack before sync).
+/// Neither a vote nor its repetition may be sent before fsync.
 #[test]
-pub(crate) fn p05_no_vote_leaves_before_its_sync() {
+pub(crate) fn no_vote_is_sent_before_fsync() {
     let mut script = Script::new(quiet());
     rule(&mut script, |m| {
         let is_twice = m.name == "PreAccept" && m.to == 2;
@@ -116,7 +116,7 @@ pub(crate) fn p05_no_vote_leaves_before_its_sync() {
     let txn = script.begin(1, 0, 0b1);
     script.run_for(40);
     let id = id_of(&script, txn);
-    assert_eq!(command(&script, 2, txn).status(), Status::PreAccepted, "it has arrived");
+    assert_eq!(command(&script, 2, txn).status(), Status::PreAccepted, "the PreAccept has arrived");
     assert_eq!(count(&script, 2, id, "PreAcceptOk"), 0);
     script.stall_syncs(2, false);
     script.run_for(5);
@@ -126,11 +126,11 @@ pub(crate) fn p05_no_vote_leaves_before_its_sync() {
     script.finish();
 }
 
-/// P10. Fails if a repeated PreAccept finds the record it made itself, or is voted on anew.
+/// A repeated PreAccept must get the same vote, and must not treat its own record as a conflict.
 #[test]
-pub(crate) fn p10_a_transaction_is_never_its_own_dependency() {
+pub(crate) fn transaction_is_never_its_own_dependency() {
     let mut script = Script::new(setting());
-    // soon enough to be voted on again, and long after
+    // Duplicates arrive both during the PreAccept round and long after it.
     let mut apart = [1, 2, 50].into_iter().cycle();
     rule(&mut script, move |m| match m.name {
         "PreAccept" => Ruling::Repeat { copies: 3, first: 1, apart: apart.next().unwrap_or(1) },
@@ -153,14 +153,14 @@ pub(crate) fn p10_a_transaction_is_never_its_own_dependency() {
     let before = votes(&script);
     again.into_iter().for_each(|sent| script.deliver(sent.from.0, sent.to.0, sent.message));
     script.run();
-    assert_eq!(votes(&script), before, "what is stable is not voted on");
+    assert_eq!(votes(&script), before, "a stable transaction gets no new vote");
     assert!((0..50).all(|txn| script.is_applied(txn)));
     let repeated = check_votes(&script);
     assert!(repeated >= 100, "only {repeated} votes were repeated");
     script.finish();
 }
 
-/// No reply names its own transaction, and a node votes the same every time; how often it was asked again.
+/// Asserts that no transaction depends on itself and no node changes its vote. Returns the number of repeated votes.
 fn check_votes(script: &Script) -> usize {
     let mut votes: BTreeMap<(u32, TxnId), Timestamp> = BTreeMap::new();
     let mut repeated = 0;
@@ -169,7 +169,7 @@ fn check_votes(script: &Script) -> usize {
         let deps = match &reply.verb {
             ReplyVerb::PreAcceptOk(ok) => {
                 let first = votes.insert((sent.from.0, reply.txn_id), ok.witnessed_at);
-                assert!(first.is_none_or(|first| first == ok.witnessed_at), "{} voted twice", sent.from);
+                assert!(first.is_none_or(|first| first == ok.witnessed_at), "{} changed its vote", sent.from);
                 repeated += usize::from(first.is_some());
                 &ok.deps
             }
@@ -181,24 +181,24 @@ fn check_votes(script: &Script) -> usize {
     repeated
 }
 
-/// P11. Everything comes twice to four times, at any time up to two time-outs. Fails if a handler is not idempotent.
+/// Every message arrives two to four times with random delays, so every handler must be idempotent.
 #[test]
-pub(crate) fn p11_duplicates_and_late_messages_are_harmless() {
+pub(crate) fn duplicates_and_late_messages_are_harmless() {
     let mut script = Script::new(setting());
-    let mut chance = Chance(11);
+    let mut rng = Xorshift(11);
     rule(&mut script, move |_| Ruling::Repeat {
-        copies: 2 + chance.below(3) as u32,
-        first: 1 + chance.below(50),
-        apart: chance.below(33),
+        copies: 2 + rng.below(3) as u32,
+        first: 1 + rng.below(50),
+        apart: rng.below(33),
     });
-    crowd(&mut script, 160, 16, 1500, |nth| 1 + nth as u32 % 3);
+    run_clients(&mut script, 160, 16, 1500, |nth| 1 + nth as u32 % 3);
     script.run();
     script.finish();
 }
 
-/// P11. One replica's vote three times and no other. Fails if copies of a vote are counted.
+/// Only one replica's vote arrives, three times.
 #[test]
-pub(crate) fn p11_three_copies_of_one_vote_are_no_quorum() {
+pub(crate) fn three_copies_of_one_vote_are_no_quorum() {
     let mut script = Script::new(quiet());
     rule(&mut script, |m| match m.name {
         "PreAcceptOk" if m.from == 2 => Ruling::Repeat { copies: 3, first: 1, apart: 3 },
@@ -217,9 +217,9 @@ pub(crate) fn p11_three_copies_of_one_vote_are_no_quorum() {
     script.finish();
 }
 
-/// P11. Two votes, each three times, are two votes. Fails if copies make up for the third (planted: double count).
+/// Two votes arrive three times each, which must not form a fast quorum.
 #[test]
-pub(crate) fn p11_copies_of_two_votes_do_not_make_a_third() {
+pub(crate) fn copies_of_two_votes_do_not_make_a_third() {
     let mut script = Script::new(quiet());
     rule(&mut script, |m| match m.name {
         "PreAcceptOk" if m.from == 3 => Ruling::Drop,
@@ -233,9 +233,9 @@ pub(crate) fn p11_copies_of_two_votes_do_not_make_a_third() {
     script.finish();
 }
 
-/// J10. Fails if a promise leaves before it is durable, or is forgotten (planted: reply before sync, promise not persisted).
+/// A promise must be durable before it is sent, and must hold after a restart.
 #[test]
-pub(crate) fn j10_a_promise_survives_a_power_loss() {
+pub(crate) fn promise_survives_a_power_loss() {
     let mut script = Script::new(quiet());
     rule(&mut script, |m| hold_if(m.name == "PreAccept" && m.to != 1));
     let txn = script.begin(1, 0, 0b1);
@@ -248,7 +248,8 @@ pub(crate) fn j10_a_promise_survives_a_power_loss() {
     script.run_for(10);
     assert_eq!((command(&script, 2, txn).promised(), count(&script, 2, id, "RecoverOk")), (ballot(7), 0));
     script.stall_syncs(2, false);
-    run_until(&mut script, 5, |script| count(script, 2, id, "RecoverOk") == 1).expect("it leaves after the sync");
+    run_until(&mut script, 5, |script| count(script, 2, id, "RecoverOk") == 1)
+        .expect("the promise is sent after fsync");
     script.kill(2);
     script.start(2);
     let deps = Deps::from_sets(request.scope.keys().iter().map(|key| (key.clone(), DepSet::default())));
@@ -268,9 +269,9 @@ pub(crate) fn j10_a_promise_survives_a_power_loss() {
     script.finish();
 }
 
-/// J10, the vote. Fails if a vote is cast anew after a restart, or the index of conflicts is not rebuilt from the log.
+/// After a restart, a replica must repeat its vote and still report the transaction as a conflict.
 #[test]
-pub(crate) fn j10_a_vote_survives_a_power_loss() {
+pub(crate) fn vote_survives_a_power_loss() {
     let mut script = Script::new(quiet());
     rule(&mut script, |m| hold_if(m.name == "PreAccept" && m.owner == 1));
     let txn = script.begin(1, 0, 0b1);
@@ -280,7 +281,7 @@ pub(crate) fn j10_a_vote_survives_a_power_loss() {
     let id = id_of(&script, txn);
     let (request, _) = pre_accept_of(&script, id);
     release(&mut script, |m| m.to == 2);
-    run_until(&mut script, 5, |script| count(script, 2, id, "PreAcceptOk") == 1).expect("it votes");
+    run_until(&mut script, 5, |script| count(script, 2, id, "node 2 votes") == 1).expect("it votes");
     script.kill(2);
     script.start(2);
     script.deliver(1, 2, Message::Request(request));

@@ -1,24 +1,24 @@
-//! Whether a node lives and whether it should be given work.
+//! The state behind the liveness and readiness checks.
 
 use coordinator::CatchUpStatus;
 use std::cell::{Cell, RefCell};
 
-/// What a node knows of its own health beyond what can be read off its parts.
+/// Health state that the node's background tasks publish.
 #[derive(Debug, Default)]
 pub(crate) struct Health {
-    /// It has taken part in a transaction since it started, and knows the schema in force.
-    has_caught_up: Cell<bool>,
+    /// Whether the node has read the current schema from a quorum since it started.
+    has_schema: Cell<bool>,
     catch_up: Cell<CatchUpStatus>,
     fatal: RefCell<Option<String>>,
 }
 
 impl Health {
-    pub(crate) fn set_caught_up(&self) {
-        self.has_caught_up.set(true);
+    pub(crate) fn set_has_schema(&self) {
+        self.has_schema.set(true);
     }
 
-    pub(crate) fn has_caught_up(&self) -> bool {
-        self.has_caught_up.get()
+    pub(crate) fn has_schema(&self) -> bool {
+        self.has_schema.get()
     }
 
     pub(crate) fn set_catch_up(&self, status: CatchUpStatus) {
@@ -39,12 +39,12 @@ impl Health {
             CatchUpStatus::Behind { missing } => {
                 Some(format!("the node is catching up: {missing} missed partition operations left to apply"))
             }
-            CatchUpStatus::CaughtUp if self.has_caught_up() => None,
+            CatchUpStatus::CaughtUp if self.has_schema() => None,
             _ => Some("the node has not caught up with the other replicas since it started".to_owned()),
         }
     }
 
-    /// The first reason is the one that is kept.
+    /// Records a fatal error. Only the first one is kept.
     pub(crate) fn set_fatal(&self, why: &str) {
         self.fatal.borrow_mut().get_or_insert_with(|| why.to_owned());
     }
@@ -61,7 +61,7 @@ mod tests {
     #[test]
     fn the_first_fatal_reason_is_kept() {
         let health = Health::default();
-        assert!(!health.has_caught_up() && health.fatal().is_none());
+        assert!(!health.has_schema() && health.fatal().is_none());
         health.set_fatal("the disk");
         health.set_fatal("what followed");
         assert_eq!(health.fatal().as_deref(), Some("the disk"));

@@ -1,4 +1,5 @@
-//! What a node does beside its actors: news of durability, clock reservations, schema agreement, catching up.
+//! A node's background tasks: durability notifications, clock reservations, sync points, row cleanup and schema
+//! refresh.
 
 use super::start::Fatal;
 use crate::clock::Clock;
@@ -25,34 +26,34 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use tracing::debug;
 
-/// Time between two looks at reservations and schema agreement; a reservation lasts seconds.
+/// Interval for checking the clock reservation and schema agreement. A reservation lasts for seconds.
 const TICK: Duration = Duration::from_millis(50);
 
-/// Time between two sync points.
-const SETTLE_PERIOD: Duration = Duration::from_secs(1);
+/// Interval between sync points.
+const SYNC_POINT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Pause between two looks at the memory of the rows.
-const WEIGH_PAUSE: Duration = Duration::from_millis(200);
+/// Interval between measurements of row memory.
+const ROW_MEMORY_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Pause between two looks for rows of tables that are gone.
+/// Interval between checks for rows of dropped tables.
 const SWEEP_PAUSE: Duration = Duration::from_millis(500);
 
-/// Pause between two attempts to catch up.
-const CATCH_UP_PAUSE: Duration = Duration::from_secs(1);
+/// Interval between attempts at the first schema refresh.
+const REFRESH_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Time for one look, until the statements that were missed are applied here.
-const CATCH_UP_TIME: Duration = Duration::from_secs(10);
+/// Timeout of one schema refresh, including applying the missed schema changes locally.
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Pause between two looks that clients cause with names that nobody knows.
-const LOOK_PAUSE: Duration = Duration::from_millis(20);
+/// Minimum interval between schema refreshes. Clients can trigger them by using unknown names.
+const REFRESH_INTERVAL_MIN: Duration = Duration::from_millis(20);
 
-/// Keeps the node's clock reserved ahead of itself.
+/// Persists clock reservations ahead of time, so that a restarted node never reissues an id.
 #[derive(Clone)]
 pub(crate) struct Reservations {
     log: Rc<RefCell<NodeLog>>,
     clock: Arc<NodeClock>,
     time: Clock,
-    /// What is on its way to the disk.
+    /// The reservation that is waiting for fsync, with its journal position.
     asked: Rc<Cell<Option<(Position, Hlc)>>>,
 }
 
@@ -79,28 +80,26 @@ impl Reservations {
     }
 }
 
-/// Tells stores and clock how far the log is durable; ends with the journal.
+/// Forwards the journal's durable position to the stores and the clock, until the journal closes.
 pub(crate) async fn pass_news_on(
-    mut news: watch::Receiver<Durability>,
+    mut durability: watch::Receiver<Durability>,
     stores: Vec<Recipient<Tell<Durable>>>,
     reservations: Reservations,
     fatal: Fatal,
 ) {
-    while news.changed().await.is_ok() {
-        let Durability { upto, failed } = news.borrow_and_update().clone();
+    while durability.changed().await.is_ok() {
+        let Durability { upto, failed } = durability.borrow_and_update().clone();
         for store in &stores {
             store.do_send(Tell(Durable(upto)));
         }
         reservations.on_durable(upto);
         if let Some(why) = failed {
-            return fatal(format!(
-                "the journal has failed: {why}; restart the node, it comes back from what is durable"
-            ));
+            return fatal(format!("the journal failed: {why}; restart the node to recover its durable state"));
         }
     }
 }
 
-/// Looks after everything that only needs a look now and then.
+/// Periodically renews the clock reservation, and checks node admission, disk space and schema agreement.
 pub(crate) async fn tick(reservations: Reservations, backend: Rc<NodeBackend>, switch: SharedSwitch, fatal: Fatal) {
     let mut ticks = interval(TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -121,9 +120,9 @@ pub(crate) async fn tick(reservations: Reservations, backend: Rc<NodeBackend>, s
     }
 }
 
-/// Starts sync points, so that the past can be forgotten.
+/// Periodically starts sync points, which advance the GC watermark.
 pub(crate) async fn settle(coordinator: Recipient<Tell<Inbox<CoordinatorInput>>>) {
-    let mut ticks = interval(SETTLE_PERIOD);
+    let mut ticks = interval(SYNC_POINT_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
@@ -131,7 +130,7 @@ pub(crate) async fn settle(coordinator: Recipient<Tell<Inbox<CoordinatorInput>>>
     }
 }
 
-/// Knows how much memory the rows take, so that writes can be refused before there is none.
+/// Measures row memory, so that writes can be rejected before memory runs out.
 pub(crate) async fn weigh(backend: Rc<NodeBackend>, stores: Vec<Addr<CommandStoreActor<NodeLog>>>) {
     loop {
         let mut bytes = 0;
@@ -139,11 +138,11 @@ pub(crate) async fn weigh(backend: Rc<NodeBackend>, stores: Vec<Addr<CommandStor
             bytes += store.send(Weigh).await.unwrap_or_default() as u64;
         }
         backend.row_bytes.set(bytes);
-        sleep(WEIGH_PAUSE).await;
+        sleep(ROW_MEMORY_INTERVAL).await;
     }
 }
 
-/// Removes the rows of tables that were dropped or truncated, once nobody can want them any more.
+/// Removes the rows of dropped or truncated tables once no transaction can read them.
 pub(crate) async fn sweep(backend: Rc<NodeBackend>, stores: Vec<Addr<CommandStoreActor<NodeLog>>>) {
     let mut swept = None;
     loop {
@@ -162,52 +161,53 @@ pub(crate) async fn sweep(backend: Rc<NodeBackend>, stores: Vec<Addr<CommandStor
     }
 }
 
-/// Keeps this node's schema no older than what its clients may have heard of: looks at the start, and whenever somebody asks.
+/// Refreshes the schema at startup and on request, so that it is at least as new as any that a client has seen.
 pub(crate) async fn keep_up(backend: Rc<NodeBackend>) {
-    // when the first of those who wait came: at the start everybody does
+    // `since` is when the oldest waiting request arrived. Startup counts as a request.
     let (mut askers, mut since) = (Vec::new(), Some(Instant::now()));
     loop {
         let doubts = backend.view.doubts.raised();
         let is_known = backend.standing.is_settled();
         backend.view.is_stranger.store(!is_known, Ordering::Relaxed);
-        let has_looked = is_known && timeout(CATCH_UP_TIME, catch_up(&backend)).await == Ok(true);
-        if has_looked {
-            backend.health.set_caught_up();
+        let is_refreshed = is_known && timeout(REFRESH_TIMEOUT, refresh_schema(&backend)).await == Ok(true);
+        if is_refreshed {
+            backend.health.set_has_schema();
             backend.view.doubts.settle(doubts);
         }
         let has_time = since.is_some_and(|since| since.elapsed() < MEETING_TIME) && !backend.is_stopping.get();
-        let looks_again = !has_looked && has_time && backend.view.may_find_out();
-        if !looks_again {
+        let retries = !is_refreshed && has_time && backend.view.may_find_out();
+        if !retries {
             since = None;
-            // an answer either way: who asks judges what could not be found out
-            askers.drain(..).for_each(|renewed: Asker| renewed(has_looked));
+            // Answer even after a failure. Each requester decides how to handle a possibly stale schema.
+            askers.drain(..).for_each(|renewed: Asker| renewed(is_refreshed));
         }
-        if looks_again {
+        if retries {
             sleep(TICK).await;
-        } else if backend.health.has_caught_up() {
+        } else if backend.health.has_schema() {
             backend.schema.asked().await;
-            sleep(LOOK_PAUSE).await;
+            sleep(REFRESH_INTERVAL_MIN).await;
         } else {
-            // whether somebody asks or not
-            let _ = timeout(CATCH_UP_PAUSE, backend.schema.asked()).await;
-            sleep(LOOK_PAUSE).await;
+            // Until the first refresh succeeds, retry even without a request.
+            let _ = timeout(REFRESH_RETRY_INTERVAL, backend.schema.asked()).await;
+            sleep(REFRESH_INTERVAL_MIN).await;
         }
         askers.append(&mut backend.schema.take_askers());
         since = since.or_else(|| (!askers.is_empty()).then(Instant::now));
     }
 }
 
-/// Takes part in one transaction on the schema, which brings this node whatever it missed of it. True if it has it all.
+/// Runs a no-op schema transaction, whose deps bring in any missed schema changes. Returns whether the schema is
+/// current.
 ///
-/// Without it a node that was away while a table was made would not know the table until the next statement on the schema.
-async fn catch_up(backend: &NodeBackend) -> bool {
-    let Some(txn) = nothing_on_the_schema(backend) else { return true };
-    let (tell, told) = oneshot::channel();
-    backend.submit(txn, move |answer, _| drop(tell.send(answer)));
-    let result = match told.await {
+/// Without it, a node that was down during a CREATE TABLE could reject statements on that table.
+async fn refresh_schema(backend: &NodeBackend) -> bool {
+    let Some(txn) = no_op_schema_txn(backend) else { return true };
+    let (sender, receiver) = oneshot::channel();
+    backend.submit(txn, move |answer, _| drop(sender.send(answer)));
+    let result = match receiver.await {
         Ok(Answer::Applied { result, .. }) => decode_result(&result),
         answer => {
-            debug!(?answer, "cannot catch up with the schema yet");
+            debug!(?answer, "schema refresh failed; it will be retried");
             return false;
         }
     };
@@ -215,24 +215,24 @@ async fn catch_up(backend: &NodeBackend) -> bool {
     if backend.schema.current().version >= version {
         return true;
     }
-    let (tell, told) = oneshot::channel();
+    let (sender, receiver) = oneshot::channel();
     let known = move || {
-        // whoever asked may have given up
-        let _ = tell.send(());
+        // The refresh may have timed out.
+        let _ = sender.send(());
     };
     backend.schema.when_known(version, Box::new(known));
-    told.await.is_ok()
+    receiver.await.is_ok()
 }
 
-/// A statement on the schema that changes nothing.
-fn nothing_on_the_schema(backend: &NodeBackend) -> Option<NewTxn> {
+/// Builds a schema transaction that changes nothing.
+fn no_op_schema_txn(backend: &NodeBackend) -> Option<NewTxn> {
     let schema = backend.schema.current();
     let parsed = cql_txn::parse("DROP TABLE IF EXISTS nobody.nothing").ok()?;
     let prepared = cql_txn::prepare(&parsed, &schema, None).ok()?;
     debug_assert!(matches!(prepared.action(), Action::Ddl(_)));
     let bound = prepared.bind(&[], &schema).ok()?;
     Some(NewTxn {
-        // a write would need room on the disk
+        // A write would be rejected while the disk is full.
         kind: TxnKind::Read,
         ephemeral_candidate: false,
         keys: bound.keys,

@@ -1,6 +1,4 @@
-//! What the replicas that have promised a recovery say, and what it proves of a fast path that may have been taken.
-//!
-//! *Source*: [SPEC 7.3, 8.4].
+//! The `RecoverOk` replies of a recovery, and what they prove about a possible fast-path decision.
 
 use super::await_conflicts::Wait;
 use super::subject::Subject;
@@ -8,11 +6,11 @@ use protocol::message::{AwaitUntil, RecoverOk};
 use protocol::{Deps, Key, LatestDeps, NodeId, Phase, TxnId, VotingGroup};
 use std::collections::BTreeMap;
 
-/// One per replica.
+/// The recovery replies, one per replica.
 #[derive(Debug, Default)]
-pub(super) struct Testimonies(Vec<(NodeId, RecoverOk)>);
+pub(super) struct RecoveryReplies(Vec<(NodeId, RecoverOk)>);
 
-impl Testimonies {
+impl RecoveryReplies {
     pub(super) fn push(&mut self, from: NodeId, ok: RecoverOk) {
         self.0.push((from, ok));
     }
@@ -25,14 +23,14 @@ impl Testimonies {
         self.0.iter().any(|(from, _)| *from == node)
     }
 
-    /// The dependencies at every key, by the most advanced record of it.
+    /// The deps of each key, taken from the most advanced reply for that key.
     pub(super) fn latest(&self) -> LatestDeps {
         let mut latest = LatestDeps::default();
         self.iter().for_each(|ok| latest.merge(&ok.latest));
         latest
     }
 
-    /// The most advanced record among those with a proposal or more; `lowest_ballot` is a planted bug.
+    /// The most advanced reply that has at least an accepted proposal. `lowest_ballot` injects a bug.
     pub(super) fn most_advanced(&self, lowest_ballot: bool) -> Option<&RecoverOk> {
         let accepted = self.iter().filter(|ok| ok.status.phase() >= Phase::Accept);
         if lowest_ballot {
@@ -41,12 +39,13 @@ impl Testimonies {
         accepted.max_by_key(|ok| ok.status.rank(ok.accepted))
     }
 
-    /// Whether a privileged coordinator has promised this recovery: its fast path would have ended in its own log, and never will now.
+    /// Whether the transaction's privileged coordinator has promised this recovery. Its fast path must commit in its
+    /// own journal first, which that promise prevents.
     pub(super) fn is_withdrawn(&self, id: TxnId, even_if_absent: bool) -> bool {
         id.shape().fast_path.is_privileged() && (even_if_absent || self.is_from(id.node()))
     }
 
-    /// Whether some group cannot have given a fast quorum; `heeds_later` off is a planted bug, as below.
+    /// Whether some group cannot have formed a fast quorum. Setting `heeds_later` to false injects a bug.
     pub(super) fn is_voted_out(&self, subject: &Subject, heeds_later: bool) -> bool {
         let kind = subject.txn_id.shape().fast_path;
         subject
@@ -55,20 +54,21 @@ impl Testimonies {
             .any(|group| self.rejects(subject.txn_id, group, heeds_later) > group.fast_rejects_max(kind))
     }
 
-    /// Electors of `group` that have not voted for `id` to execute at its id.
+    /// The number of electorate members in `group` known not to have cast a fast-path vote for `id`.
     fn rejects(&self, id: TxnId, group: &VotingGroup, heeds_later: bool) -> usize {
         let in_group = || self.0.iter().filter(|(node, _)| group.electorate.contains(*node)).map(|(_, ok)| ok);
         let against = in_group().filter(|ok| !ok.accepts_fast_path).count();
-        // the vote of a privileged coordinator that is not here is known from whoever stored it
+        // An absent privileged coordinator counts against the fast path unless some reply holds its vote.
         let is_silent = id.shape().fast_path.is_privileged() && !in_group().any(|ok| ok.coordinator_vote);
-        // whoever began something later without knowing of this one has not voted for it before
+        // An absent coordinator that started a later transaction without this one in its deps had not voted for this
+        // one.
         let is_passed_over = |later: &TxnId, keys: &[Key]| !self.is_from(later.node()) && touches(group, keys);
         let later = self.iter().fold(Deps::NONE, |all, ok| all.union(&ok.coordinator_rejects));
         let is_passed_over = heeds_later && by_id(&later).iter().any(|(later, keys)| is_passed_over(later, keys));
         against + usize::from(is_silent) + usize::from(is_passed_over)
     }
 
-    /// What must be decided first at `keys`, less what somebody knows to be decided.
+    /// The conflicts at `keys` that must be decided first, except those that some reply reports as decided.
     pub(super) fn waits(&self, keys: &[Key], until: AwaitUntil) -> Vec<Wait> {
         let is_decided = |id: &TxnId| self.iter().any(|ok| ok.no_wait.contains(id));
         let wait = self.iter().fold(Deps::NONE, |all, ok| all.union(&ok.wait));
@@ -77,8 +77,9 @@ impl Testimonies {
         met.filter(|(_, at)| !at.is_empty()).map(|(id, at)| Wait::new(id, until, at)).collect()
     }
 
-    /// Later transactions that must be decided, or barred from the fast path, before `subject` may be proposed at its id: their coordinators
-    /// have answered, did not know of it when they began, and it could not have been decided without their votes.
+    /// The later transactions that must be decided, or barred from the fast path, before `subject` can be proposed at
+    /// its id. Their coordinators replied to this recovery, omitted `subject` from their deps, and were needed for its
+    /// fast quorum.
     pub(super) fn later_coordinators(&self, subject: &Subject) -> Vec<Wait> {
         let (id, until) = (subject.txn_id, AwaitUntil::CommittedOrNotFastPathCommit);
         let kind = id.shape().fast_path;
@@ -102,7 +103,7 @@ fn touches(group: &VotingGroup, keys: &[Key]) -> bool {
     keys.iter().any(|key| group.keys.binary_search(key).is_ok())
 }
 
-/// The transactions named in `deps`, each with the keys where it is.
+/// Inverts `deps` into a map from each transaction to its keys.
 fn by_id(deps: &Deps) -> BTreeMap<TxnId, Vec<Key>> {
     let mut met: BTreeMap<_, Vec<Key>> = BTreeMap::new();
     for (key, set) in deps.sets() {

@@ -1,4 +1,4 @@
-//! What the shell of a store shows of itself.
+//! Actor messages that report a store's status and size, and that remove the rows of dropped tables.
 
 use super::{CommandStoreActor, Log};
 use crate::StoreLook;
@@ -6,29 +6,29 @@ use actix::{Context, Handler, Message, MessageResult};
 use protocol::{Hlc, TableId};
 use std::sync::Arc;
 
-/// Asks a store to show itself; for people, never for decisions.
+/// Requests a status snapshot for monitoring. No protocol decision may depend on it.
 #[derive(Clone, Copy, Debug)]
 pub struct Look {
-    /// Bound of each list in the answer.
+    /// Maximum length of each list in the snapshot.
     pub most: usize,
 }
 
-/// A store and what its shell holds for it.
+/// A snapshot of a store and its actor.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ActorLook {
-    /// The machine.
+    /// The snapshot of the state machine.
     pub machine: StoreLook,
-    /// Partitions in memory.
+    /// Number of partitions in memory.
     pub row_count: usize,
-    /// Their size. *Units*: bytes.
+    /// Total size of the partitions, in bytes.
     pub row_bytes: usize,
-    /// Partitions that no checkpoint has yet.
+    /// Number of partitions changed since the last checkpoint.
     pub dirty_count: usize,
-    /// Answers that wait for the disk.
+    /// Number of replies waiting for fsync.
     pub held_count: usize,
 }
 
-/// Asks how many partitions no checkpoint has yet, and about how many bytes those are; costs nothing.
+/// Requests the number and estimated bytes of the partitions changed since the last checkpoint. Takes constant time.
 #[derive(Clone, Copy, Debug)]
 pub struct CountDirty;
 
@@ -44,7 +44,7 @@ impl<L: Log> Handler<CountDirty> for CommandStoreActor<L> {
     }
 }
 
-/// Asks how many bytes all partitions take; costs nothing.
+/// Requests the total size of all partitions in bytes. Takes constant time.
 #[derive(Clone, Copy, Debug)]
 pub struct Weigh;
 
@@ -60,17 +60,17 @@ impl<L: Log> Handler<Weigh> for CommandStoreActor<L> {
     }
 }
 
-/// Asks a store to remove the rows of tables that are gone.
+/// Removes the rows of dropped tables.
 #[derive(Clone)]
 pub struct Sweep {
-    /// When they went, or later: what began before may still read them.
+    /// A time at or after the drop. Earlier transactions may still read the tables.
     pub since: Hlc,
-    /// Whether a table is gone.
+    /// Whether a table has been dropped.
     pub is_gone: Arc<dyn Fn(TableId) -> bool + Send + Sync>,
 }
 
 impl Message for Sweep {
-    /// How many partitions went; `None` if it is too early.
+    /// The number of removed partitions, or `None` if the GC watermark has not reached `since`.
     type Result = Option<usize>;
 }
 

@@ -1,19 +1,20 @@
-//! Clocks: P09.
+//! Clock skew.
 
 use crate::kit::*;
 use protocol::message::{Message, Request};
 use protocol::{Hlc, TxnId};
 use sim::{Script, Sent, Setting};
 
-/// The wall shows this many microseconds when virtual time begins.
+/// The wall clock at the start of virtual time, in microseconds.
 const WALL_START: u64 = 1_000_000_000;
 
-/// How far ahead of its own wall an id may be, in microseconds.
+/// How far an id may be ahead of its node's wall clock, in microseconds.
 const DRIFT: u64 = 5_000_000;
 
-/// P09. Two hours ahead where one is allowed. Fails if the others take the foreign time over, or wait for the one that is ahead.
+/// One clock is two hours ahead, and the skew limit is one hour. The other nodes must not adopt its time or wait for
+/// it.
 #[test]
-pub(crate) fn p09_a_clock_far_ahead_does_not_drag_the_cluster() {
+pub(crate) fn fast_clock_does_not_advance_other_clocks() {
     let mut script = Script::new(Setting { is_evicted: false, ..setting() });
     script.shift_clock(2, AHEAD);
     load(&mut script);
@@ -28,7 +29,7 @@ pub(crate) fn p09_a_clock_far_ahead_does_not_drag_the_cluster() {
 /// Two hours in ticks.
 const AHEAD: i64 = 2 * 3_600_000;
 
-/// A load over all three nodes; what goes through the two good ones is quick, and their ids stay near their walls.
+/// Runs transactions on all nodes. Those on nodes 1 and 3 must finish promptly, with ids close to the wall clock.
 fn load(script: &mut Script) {
     let first = script.sent().len();
     for nth in 0..90 {
@@ -41,21 +42,21 @@ fn load(script: &mut Script) {
         }
     }
     script.run_for(2_000);
-    script.sent()[first..].iter().for_each(assert_near_its_wall);
+    script.sent()[first..].iter().for_each(assert_near_wall_clock);
 }
 
-fn assert_near_its_wall(sent: &Sent) {
+fn assert_near_wall_clock(sent: &Sent) {
     let Message::Request(Request { txn_id, .. }) = &sent.message else { return };
     let m = seen(sent.from, sent.to, &sent.message);
     if m.name == "PreAccept" && m.owner != 2 {
         let wall = WALL_START + sent.at * 1000;
-        assert!(txn_id.hlc().0 < wall + DRIFT, "{txn_id} is issued when the wall shows {wall}");
+        assert!(txn_id.hlc().0 < wall + DRIFT, "{txn_id} was issued at wall time {wall}");
     }
 }
 
-/// P09. Fails if a PreAccept from far in the future is recorded or moves a clock.
+/// A PreAccept from a day in the future must not be recorded or advance a clock.
 #[test]
-pub(crate) fn p09_a_stamp_of_tomorrow_is_refused_and_moves_no_clock() {
+pub(crate) fn future_pre_accept_is_refused_and_advances_no_clock() {
     let mut script = Script::new(quiet());
     let txn = script.begin(2, 0, 0b1);
     script.run_for(100);
@@ -73,7 +74,7 @@ pub(crate) fn p09_a_stamp_of_tomorrow_is_refused_and_moves_no_clock() {
     let next = script.begin(1, 0, 0b1);
     script.run_for(100);
     assert!(script.is_applied(next));
-    script.sent().iter().for_each(assert_near_its_wall);
+    script.sent().iter().for_each(assert_near_wall_clock);
     assert_eq!(script.counters().get("path fast"), 2);
     script.finish();
 }

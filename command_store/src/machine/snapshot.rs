@@ -1,58 +1,58 @@
-//! What a store shows of itself to people: who is under way, and who waits for whom. Decides nothing and changes nothing.
+//! A read-only status snapshot of a store, for monitoring.
 
 use super::{CommandStore, Tracked};
 use crate::cfk::EntryStatus;
 use protocol::{Hooks, Status, TxnId};
 
-/// Unfinished transactions looked at, at most; with more of them the counts are lower bounds.
+/// Maximum unfinished transactions examined. If there are more, the blocked count is a lower bound.
 const VISITS_MAX: usize = 10_000;
 
-/// Blockers told of one transaction.
+/// Maximum blockers listed per transaction.
 const BLOCKERS_MAX: usize = 16;
 
-/// What one store holds.
+/// A snapshot of one store.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct StoreLook {
-    /// Commands in memory.
+    /// Number of commands in memory.
     pub command_count: usize,
-    /// Keys with conflicts on record.
+    /// Number of keys with a CommandsForKey.
     pub key_count: usize,
-    /// Transactions the progress log watches.
+    /// Number of transactions in the progress log.
     pub watched_count: usize,
-    /// Transactions that are ready to run but for others before them.
+    /// Number of stable transactions that are waiting for their deps.
     pub blocked_count: usize,
-    /// The lowest id among those.
+    /// The lowest id among the blocked transactions.
     pub oldest_blocked: Option<TxnId>,
-    /// Unfinished transactions, ascending by id, no more than asked for.
+    /// The unfinished transactions in id order, up to the requested limit.
     pub unfinished: Vec<Unfinished>,
-    /// Who waits for whom, by waiting id, no more than asked for.
+    /// The wait-for edges in order of the blocked id, up to the requested limit.
     pub blocked: Vec<Blocked>,
 }
 
-/// A transaction that has not come to its end at a store.
+/// A transaction that is unfinished at a store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Unfinished {
-    /// Which.
+    /// The transaction.
     pub txn_id: TxnId,
-    /// How far it has come here; `None` if it is known only from others' dependencies.
+    /// The local status, or `None` if the transaction is known only by id.
     pub status: Option<Status>,
-    /// Keys it touches, as far as known here.
+    /// Number of the transaction's keys known to this store.
     pub key_count: usize,
 }
 
-/// A transaction that has to wait for another at some key.
+/// A wait-for edge between two transactions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Blocked {
-    /// Who waits.
+    /// The blocked transaction.
     pub txn_id: TxnId,
-    /// For whom.
+    /// The blocking transaction.
     pub by: TxnId,
-    /// How far that one has come here.
+    /// The local status of the blocking transaction.
     pub by_status: EntryStatus,
 }
 
 impl<H: Hooks> CommandStore<H> {
-    /// Looks around; `most` bounds each list.
+    /// Takes a snapshot with at most `most` items in each list.
     pub fn look(&self, most: usize) -> StoreLook {
         let mut look = StoreLook {
             command_count: self.commands.len(),

@@ -1,40 +1,40 @@
-//! What a coordinator shows of itself to people: who is under way. Decides nothing and changes nothing.
+//! A read-only status snapshot of the coordinator, for monitoring.
 
 use super::{Coordinator, Phase};
 use protocol::{Ballot, TxnId};
 
-/// The coordinations of one node.
+/// A snapshot of one node's coordinations.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct CoordinatorLook {
-    /// All of them.
+    /// Number of active coordinations.
     pub count: usize,
-    /// Those a client waits for.
+    /// Number of coordinations with a waiting client.
     pub live_count: usize,
-    /// Clients that wait for their turn at a busy key; not among the others.
+    /// Number of transactions in the admission queues. They are not included in `count`.
     pub waiting_count: usize,
-    /// Those that ask around about, recover or invalidate what somebody else began.
+    /// Number of running or queued progress checks, recoveries and invalidations.
     pub recovering_count: usize,
-    /// Ascending by id, no more than asked for.
+    /// The active coordinations in id order, up to the requested limit.
     pub under_way: Vec<UnderWay>,
 }
 
-/// One coordination.
+/// A snapshot of one active coordination.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct UnderWay {
-    /// What is coordinated.
+    /// The transaction being coordinated.
     pub txn_id: TxnId,
-    /// At which ballot; zero unless it is a recovery.
+    /// The ballot. It is zero for the original coordinator.
     pub ballot: Ballot,
-    /// Its phase, in words.
+    /// The name of the current phase.
     pub phase: &'static str,
-    /// Whether a client waits for it.
+    /// Whether a client is waiting for the outcome.
     pub has_client: bool,
-    /// Keys it touches, as far as known.
+    /// Number of the transaction's keys known to this node.
     pub key_count: usize,
 }
 
 impl<H> Coordinator<H> {
-    /// Looks around; `most` bounds the list.
+    /// Takes a snapshot that lists at most `most` coordinations.
     pub fn look(&self, most: usize) -> CoordinatorLook {
         let shown = self.coordinations.iter().map(|(txn_id, coordination)| {
             let (phase, subject) = (coordination.phase.name(), &coordination.subject);
@@ -53,7 +53,7 @@ impl<H> Coordinator<H> {
             live_count: self.live_count,
             waiting_count: self.queues.len(),
             recovering_count: self.coordinations.values().filter(|one| is_taken_over(&one.phase)).count()
-                + self.chases.waiting_count(),
+                + self.progress_checks.waiting_count(),
             under_way,
         }
     }

@@ -1,13 +1,13 @@
-//! Closing time, comparing it, and forgetting it. *Source*: [SPEC 12.2 to 12.4].
+//! Watermarks, per-period counts and garbage collection.
 
 use crate::stage::*;
 use protocol::message::*;
 use protocol::*;
 
 const X: u64 = 9_000;
-/// What the clock of the replica says.
+/// The replica's clock, in microseconds.
 const NOW: u64 = 10_000;
-/// Behind every id here, and a whole number of periods.
+/// The end of the first period, which contains `X`.
 const BOUND: Hlc = Hlc(PERIOD.0);
 
 fn ranges() -> Vec<Range> {
@@ -20,22 +20,22 @@ fn sync_point() -> TxnId {
 
 fn close(replica: &mut Replica) {
     let closed = replica.ask(sync_point(), Verb::Close(Close { ranges: ranges(), bound: BOUND }));
-    assert_eq!(closed, ReplyVerb::Closed(Closed { bound: Hlc(NOW) }), "not beyond its own clock");
+    assert_eq!(closed, ReplyVerb::Closed(Closed { bound: Hlc(NOW) }), "the watermark must not pass the local clock");
 }
 
 fn forget(replica: &mut Replica) {
     replica.effects(sync_point(), Verb::Forget(Forget { ranges: ranges(), bound: BOUND }));
 }
 
-/// The first period, as the replica tells it.
+/// The replica's counts for the first period.
 fn period(replica: &mut Replica) -> Period {
     match replica.ask(sync_point(), Verb::Settle(Settle { ranges: ranges(), bound: BOUND })) {
         ReplyVerb::Settled(settled) => settled.periods.first().copied().unwrap_or_default(),
-        other => panic!("how things stand, not {other:?}"),
+        other => panic!("expected Settled, got {other:?}"),
     }
 }
 
-/// Applied, and known to be stored by a quorum.
+/// A replica at which `id` is applied and durable.
 fn applied(id: TxnId) -> Replica {
     let mut replica = Replica::new();
     replica.vote(id);
@@ -45,21 +45,21 @@ fn applied(id: TxnId) -> Replica {
 }
 
 #[test]
-fn closed_time_takes_nothing_new_and_keeps_what_was_voted_for() {
+fn admission_watermark_rejects_new_transactions_and_keeps_earlier_votes() {
     let mut replica = Replica::new();
     assert!(!replica.vote(id(X)).rejected);
     close(&mut replica);
     assert!(replica.vote(id(X + 1)).rejected);
-    assert!(!replica.vote(id(X)).rejected, "the vote was given before");
+    assert!(!replica.vote(id(X)).rejected, "the vote predates the watermark");
 }
 
 #[test]
-fn a_period_is_open_until_all_in_it_is_applied_and_durable() {
+fn period_is_open_until_its_transactions_are_applied_and_durable() {
     let mut replica = Replica::new();
     replica.vote(id(X));
     assert_eq!(period(&mut replica).open, 1);
     replica.ask(id(X), apply(Ballot::ZERO, id(X).as_timestamp(), deps(&[])));
-    assert_eq!(period(&mut replica).open, 1, "a quorum may not have it yet");
+    assert_eq!(period(&mut replica).open, 1, "the outcome is not yet known to be durable");
     replica.inform_durable(id(X));
     let over = period(&mut replica);
     assert_eq!((over.open, over.applied), (0, 1));
@@ -68,7 +68,7 @@ fn a_period_is_open_until_all_in_it_is_applied_and_durable() {
 }
 
 #[test]
-fn an_invalidated_transaction_counts_for_nothing() {
+fn invalidated_transaction_is_not_counted() {
     let mut replica = Replica::new();
     replica.vote(id(X));
     replica.effects(id(X), commit_invalidate());
@@ -76,7 +76,7 @@ fn an_invalidated_transaction_counts_for_nothing() {
 }
 
 #[test]
-fn what_is_settled_leaves_no_record_and_is_never_voted_for_again() {
+fn truncated_transaction_leaves_no_state_and_gets_no_vote() {
     let mut replica = applied(id(X));
     forget(&mut replica);
     assert_eq!((replica.store.entry_count(), replica.store.command_count()), (0, 0));
@@ -88,14 +88,14 @@ fn what_is_settled_leaves_no_record_and_is_never_voted_for_again() {
     assert_eq!(replica.proposal(id(X), not_accept(ballot(5))).outcome, AcceptOutcome::Truncated);
     let ReplyVerb::CheckStatusReply(status) = replica.ask(id(X), Verb::CheckStatus(CheckStatus { ballot: ballot(5) }))
     else {
-        panic!("a status")
+        panic!("expected CheckStatusReply")
     };
     assert_eq!(status.slices[0].status, Status::Truncated);
     assert_eq!(replica.store.command_count(), 0);
 }
 
 #[test]
-fn what_executes_behind_the_bound_stays() {
+fn transaction_executing_above_the_watermark_is_kept() {
     let mut replica = Replica::new();
     let late = time(BOUND.0 + 5);
     replica.vote(id(X));
@@ -106,7 +106,7 @@ fn what_executes_behind_the_bound_stays() {
 }
 
 #[test]
-fn nobody_waits_for_a_dependency_that_is_settled() {
+fn dependency_below_the_watermark_does_not_block() {
     let mut replica = applied(id(X));
     forget(&mut replica);
     let next = id(BOUND.0 + 7);
@@ -115,18 +115,18 @@ fn nobody_waits_for_a_dependency_that_is_settled() {
 }
 
 #[test]
-fn what_is_forgotten_while_the_log_is_asked_for_it_was_heard_of() {
+fn transaction_collected_during_its_load_is_reported_as_truncated() {
     let mut replica = applied(id(X));
     assert!(replica.store.evict(id(X)));
     let effects = replica.effects(id(X), Verb::CheckStatus(CheckStatus { ballot: ballot(5) }));
     assert!(matches!(effects[..], [Effect::Load { .. }]), "{effects:?}");
     forget(&mut replica);
-    // the log has given it up meanwhile
+    // Compaction deleted the records during the load.
     assert_eq!(replica.loaded(id(X), Command::default()), [Status::Truncated]);
 }
 
 #[test]
-fn whoever_recovers_what_is_finished_is_told_its_outcome() {
+fn recovery_of_an_evicted_transaction_gets_its_outcome() {
     let mut replica = Replica::evicting();
     replica.vote(id(X));
     replica.ask(id(X), apply(Ballot::ZERO, id(X).as_timestamp(), deps(&[])));
@@ -136,12 +136,12 @@ fn whoever_recovers_what_is_finished_is_told_its_outcome() {
     let effects = replica.effects(id(X), recover(ballot(5)));
     assert!(matches!(effects[..], [Effect::Load { .. }]), "{effects:?}");
     let replies = replica.read_back(id(X), finished);
-    let [ReplyVerb::RecoverOk(told)] = &replies[..] else { panic!("a promise, not {replies:?}") };
+    let [ReplyVerb::RecoverOk(told)] = &replies[..] else { panic!("expected RecoverOk, got {replies:?}") };
     assert_eq!((told.status, told.execute_at), (Status::Applied, Some(id(X).as_timestamp())));
 }
 
 #[test]
-fn a_record_whose_beginning_was_given_up_says_nothing() {
+fn deltas_left_over_from_a_deleted_segment_are_ignored() {
     let mut replica = Replica::new();
     let nowhere = Scope::Part(Participants::of_keys(Vec::new()));
     let effects = replica.effects_over(id(X), nowhere, Verb::CheckStatus(CheckStatus { ballot: ballot(5) }));
@@ -150,4 +150,31 @@ fn a_record_whose_beginning_was_given_up_says_nothing() {
     rest.fold(&CommandDiff { promised: Some(ballot(4)), ..CommandDiff::default() });
     replica.read_back(id(X), rest);
     assert_eq!(replica.store.command_count(), 0);
+}
+
+#[test]
+fn period_larger_than_a_page_is_listed_completely() {
+    let mut replica = Replica::new();
+    let keys: Vec<Key> = (0..=u8::MAX).map(key).collect();
+    let no_deps = Deps::from_sets(keys.iter().map(|key| (key.clone(), DepSet::default())));
+    let ids: Vec<TxnId> = (X..X + 70).map(id).collect();
+    for &id in &ids {
+        let scope = Scope::Full(Route::of_keys(keys.clone(), &keys[0]));
+        replica.effects_over(id, scope, apply(Ballot::ZERO, id.as_timestamp(), no_deps.clone()));
+        replica.inform_durable(id);
+    }
+    let mut list = |after: Option<Key>| {
+        let scope = Scope::Part(Participants::of_keys(after.into_iter().collect()));
+        let verb = Verb::Recount(Recount { ranges: ranges(), periods: vec![0] });
+        match replica.effects_over(sync_point(), scope, verb).pop() {
+            Some(Effect::Reply { reply: Reply { verb: ReplyVerb::Recounted(page), .. }, .. }) => page,
+            other => panic!("expected Recounted, got {other:?}"),
+        }
+    };
+    let mut first = list(None);
+    let mut second = list(first.cut_to_page());
+    assert_eq!(second.cut_to_page(), None);
+    let expected: Vec<_> = keys.iter().flat_map(|key| ids.iter().map(|id| (key.clone(), *id))).collect();
+    assert!(expected.len() > RecountPage::ENTRIES_MAX);
+    assert!([first.applied, second.applied].concat() == expected, "the pages have gaps or duplicates");
 }

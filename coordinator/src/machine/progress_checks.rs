@@ -1,0 +1,77 @@
+//! Runs the progress checks that the stores request, in FIFO order and with limited concurrency.
+//!
+//! The limit keeps a node with many unfinished transactions from overloading its peers.
+
+use super::inquire::Inquiring;
+use super::recover::Recovering;
+use super::subject::Subject;
+use super::{Coordinator, Phase};
+use protocol::{Ballot, Chase, Effects, Hooks, NodeClock, Now, TxnId};
+use rustc_hash::FxHashSet;
+use std::collections::VecDeque;
+
+/// The running and queued progress checks.
+#[derive(Debug, Default)]
+pub(super) struct ProgressChecks {
+    /// Number of coordinations in the `Inquire` phase.
+    running: usize,
+    /// At most one entry per watched transaction. There are no priorities, because any of them may be blocking all
+    /// others.
+    waiting: VecDeque<Chase>,
+    waiting_ids: FxHashSet<TxnId>,
+}
+
+impl ProgressChecks {
+    /// Records that a coordination is about to leave `phase`.
+    pub(super) fn leave(&mut self, phase: &Phase) {
+        self.running -= usize::from(matches!(phase, Phase::Inquire(_)));
+    }
+
+    /// Records that a coordination has entered `phase`.
+    pub(super) fn enter(&mut self, phase: &Phase) {
+        self.running += usize::from(matches!(phase, Phase::Inquire(_)));
+    }
+
+    pub(super) fn waiting_count(&self) -> usize {
+        self.waiting.len()
+    }
+}
+
+impl<H: Hooks> Coordinator<H> {
+    /// Starts a progress check, or queues it if the concurrency limit is reached.
+    pub(super) fn start_check(&mut self, turn: (Now, &NodeClock), out: &mut Effects, check: Chase) {
+        if self.coordinations.contains_key(&check.txn_id) {
+            return;
+        }
+        if self.progress_checks.running >= self.config.inquiries_max {
+            if self.progress_checks.waiting_ids.insert(check.txn_id) {
+                self.progress_checks.waiting.push_back(check);
+            }
+            return;
+        }
+        let Some(ballot) = turn.1.ballot(turn.0, Ballot::ZERO) else { return };
+        let mut subject = Subject::seeking(check.txn_id, ballot, check.scope, &self.config.topology);
+        subject.txn = check.txn;
+        let is_known = subject.txn.is_some() && subject.scope.route().is_some();
+        let recovers_at_once = self.config.eager_recovery && check.attempt % 2 == 1 && is_known;
+        self.open(turn, out, subject, |subject, env| {
+            if recovers_at_once {
+                Phase::Recover(Recovering::start(subject, env))
+            } else if !is_known {
+                Phase::Inquire(Inquiring::start_with_one(subject, env))
+            } else {
+                Phase::Inquire(Inquiring::start(subject, env))
+            }
+        });
+    }
+
+    /// Starts queued progress checks up to the concurrency limit.
+    pub(super) fn start_queued_checks(&mut self, turn: (Now, &NodeClock), out: &mut Effects) {
+        while self.progress_checks.running < self.config.inquiries_max
+            && let Some(check) = self.progress_checks.waiting.pop_front()
+        {
+            self.progress_checks.waiting_ids.remove(&check.txn_id);
+            self.start_check(turn, out, check);
+        }
+    }
+}

@@ -1,0 +1,42 @@
+//! Runs the scenarios with injected bugs, to verify that they can fail.
+
+use crate::kit::INJECTED;
+use crate::{load::*, recovery::*, votes::*};
+use sim::Mutant;
+use std::panic::catch_unwind;
+
+/// Each scenario with a bug that it must detect.
+const CAUGHT: [(fn(), Mutant); 22] = [
+    (recovery_follows_the_accepted_ballot, Mutant::LowestAcceptedBallot),
+    (recovery_keeps_the_union_of_dependencies, Mutant::SlowProposesFirst),
+    (recovery_keeps_the_union_of_dependencies, Mutant::SlowWithoutCommit),
+    (round_without_the_last_vote_ends, Mutant::FastQuorumMinusOne),
+    (round_with_a_node_down_ends, Mutant::SlowQuorumMinusOne),
+    (blocked_outcome_is_stored_but_not_applied, Mutant::ApplyBeforeDependencies),
+    (no_vote_is_sent_before_fsync, Mutant::ReackBeforeSync),
+    (no_vote_is_sent_before_fsync, Mutant::ReplyBeforeSync),
+    (abandoned_insert_is_invalidated_after_a_later_one_commits, Mutant::RecoveryIgnoresFastRejects),
+    (later_insert_waits_until_the_abandoned_one_is_decided, Mutant::ApplyBeforeDependencies),
+    (recovery_does_not_contradict_an_acknowledged_read, Mutant::RecoveryIgnoresFastRejects),
+    (read_of_many_keys_never_sees_half_of_a_transfer, Mutant::ApplyBeforeDependencies),
+    (duplicates_and_late_messages_are_harmless, Mutant::DoubleCount),
+    (copies_of_two_votes_do_not_make_a_third, Mutant::DoubleCount),
+    (promise_binds_a_replica_that_never_saw_the_transaction, Mutant::PromiseNotPersisted),
+    (promise_binds_after_a_power_loss, Mutant::PromiseNotPersisted),
+    (answered_fast_path_survives_its_coordinator, Mutant::FastQuorumMinusOne),
+    (answered_medium_path_survives_its_coordinator, Mutant::SlowQuorumMinusOne),
+    (answered_slow_path_survives_its_coordinator, Mutant::SlowWithoutCommit),
+    (chain_of_abandoned_transactions_is_recovered_concurrently, Mutant::ApplyBeforeDependencies),
+    (append_with_unknown_outcome_is_applied_at_most_once, Mutant::ApplyBeforeDependencies),
+    (promise_survives_a_power_loss, Mutant::PromiseNotPersisted),
+];
+
+#[test]
+fn each_scenario_detects_its_injected_bug() {
+    for (nth, (case, mutant)) in CAUGHT.into_iter().enumerate() {
+        INJECTED.set(Some(mutant));
+        let is_caught = catch_unwind(case).is_err();
+        INJECTED.set(None);
+        assert!(is_caught, "scenario {nth} of the table did not detect {mutant:?}");
+    }
+}
