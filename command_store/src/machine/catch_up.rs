@@ -5,7 +5,7 @@
 
 use super::CommandStore;
 use protocol::message::{Request, Verb};
-use protocol::{Behind, Hooks, Key, Micros, TxnId};
+use protocol::{Behind, Hlc, Hooks, Key, Micros, TxnId};
 
 /// Commands in memory at which a lagging store declines new transactions.
 const COMMANDS_MAX: usize = 250_000;
@@ -33,6 +33,12 @@ impl Lag {
 
     fn is_active(&self, now: Micros) -> bool {
         now < self.behind.expires
+    }
+
+    /// Limits a sync point to the periods that catch-up has passed. For the later ones, every sync point would list and
+    /// send thousands of ids that catch-up is going to fetch anyway.
+    pub(super) fn cap_sync_point(&self, bound: Hlc, now: Micros) -> Hlc {
+        if self.is_active(now) { bound.min(self.behind.fetched_below) } else { bound }
     }
 
     /// Whether catch-up is running and has not passed `id` yet.

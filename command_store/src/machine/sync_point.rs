@@ -15,7 +15,7 @@ use protocol::{Ballot, Command, Deps, DepsKnown, Durability, Hooks, Key, Mutant,
 impl<H: Hooks> CommandStore<H> {
     /// Raises the admission watermark, but not beyond the local clock, because the sender's clock may be ahead.
     pub(super) fn on_close(&mut self, turn: &mut Turn<'_>, reply_to: ReplyTo, close: &Close) {
-        let bound = close.bound.min(turn.hlc.read(turn.now));
+        let bound = self.lag.cap_sync_point(close.bound.min(turn.hlc.read(turn.now)), turn.now.mono);
         let is_new = self.watermarks.raise_reject_before(&close.ranges, bound);
         if is_new {
             turn.out.append(reply_to.txn_id, watermarks::diff(&close.ranges, bound, watermarks::ADMISSION_RECORD));

@@ -10,6 +10,10 @@ use protocol::{Ballot, Chase, Effects, Hooks, NodeClock, Now, TxnId};
 use rustc_hash::FxHashSet;
 use std::collections::VecDeque;
 
+/// Maximum concurrent checks while the node is far behind. Replies are slow then, and the retries of many checks would
+/// crowd out the catch-up that makes most of them unnecessary.
+const LAGGING_CHECKS_MAX: usize = 16;
+
 /// The running and queued progress checks.
 #[derive(Debug, Default)]
 pub(super) struct ProgressChecks {
@@ -38,12 +42,17 @@ impl ProgressChecks {
 }
 
 impl<H: Hooks> Coordinator<H> {
+    fn checks_max(&self) -> usize {
+        let configured = self.config.inquiries_max;
+        if self.catch_up.is_far_behind() { configured.min(LAGGING_CHECKS_MAX) } else { configured }
+    }
+
     /// Starts a progress check, or queues it if the concurrency limit is reached.
     pub(super) fn start_check(&mut self, turn: (Now, &NodeClock), out: &mut Effects, check: Chase) {
         if self.coordinations.contains_key(&check.txn_id) {
             return;
         }
-        if self.progress_checks.running >= self.config.inquiries_max {
+        if self.progress_checks.running >= self.checks_max() {
             if self.progress_checks.waiting_ids.insert(check.txn_id) {
                 self.progress_checks.waiting.push_back(check);
             }
@@ -67,7 +76,7 @@ impl<H: Hooks> Coordinator<H> {
 
     /// Starts queued progress checks up to the concurrency limit.
     pub(super) fn start_queued_checks(&mut self, turn: (Now, &NodeClock), out: &mut Effects) {
-        while self.progress_checks.running < self.config.inquiries_max
+        while self.progress_checks.running < self.checks_max()
             && let Some(check) = self.progress_checks.waiting.pop_front()
         {
             self.progress_checks.waiting_ids.remove(&check.txn_id);

@@ -121,6 +121,8 @@ impl World<'_> {
         self.time += latest.saturating_sub(slowest);
         for _ in 0..CLOSING_ROUNDS {
             self.time += (self.options.lag + 2 * self.options.period) * TICK;
+            // Let a catch-up that lost a message reach its longest timeout.
+            self.time += 48 * self.options.timeout * TICK;
             for node in self.options.node_ids() {
                 self.settle(node);
             }

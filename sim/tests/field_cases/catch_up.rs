@@ -1,14 +1,14 @@
-//! A replica that was down fetches the transactions that it missed. No sync point runs and progress checks are slow in
-//! these tests, so only catch-up can deliver the transactions.
+//! A replica that was down fetches the transactions that it missed. Progress checks are slow in these tests, so only
+//! catch-up can deliver the transactions.
 
 use crate::kit::*;
 use coordinator::CatchUpStatus;
 use protocol::message::{Message, ReplyVerb};
-use sim::{Layout, Script, Sent, Setting};
+use sim::{Layout, Ruling, Script, Sent, Setting};
 
 /// Appends `count` times to the keys in the bit set `keys` while node 3 is down, then restarts node 3.
 fn after_outage(layout: Layout, keys: u8, count: usize) -> Script {
-    let mut script = Script::new(Setting { layout, progress: 20_000, ..setting() });
+    let mut script = Script::new(Setting { layout, progress: 100_000, ..setting() });
     script.kill(3);
     for _ in 0..count {
         append(&mut script, keys);
@@ -27,7 +27,7 @@ fn append(script: &mut Script, keys: u8) {
 /// Ticks node 3 until it has caught up. Returns the most commands that it held in memory.
 fn catch_up(script: &mut Script) -> usize {
     let mut most = 0;
-    for tick in 0..9000 {
+    for tick in 0..40_000 {
         if tick % 100 == 0 {
             script.catch_up(3);
         }
@@ -82,6 +82,29 @@ fn catch_up_survives_lost_messages_and_the_failure_of_a_source() {
     });
     catch_up(&mut script);
     assert_eq!(script.list(3, 0).len(), 40);
+    script.finish();
+}
+
+#[test]
+fn catch_up_adapts_to_replies_that_take_longer_than_its_first_timeout() {
+    let mut script = after_outage(Layout::Three, 0b1, 3);
+    let slow = Ruling::Repeat { copies: 1, first: 900, apart: 1 };
+    rule(&mut script, move |seen| if seen.from != 3 && seen.is(&["Recounted"]) { slow } else { Ruling::Pass });
+    catch_up(&mut script);
+    assert_eq!(script.list(3, 0).len(), 3);
+    script.finish();
+}
+
+#[test]
+fn sync_points_do_not_list_the_periods_that_catch_up_will_fetch() {
+    let mut script = after_outage(Layout::Three, 0b1, 30);
+    rule(&mut script, |seen| hold_if(seen.is(&["CheckStatus"])));
+    script.catch_up(3);
+    script.run_for(10);
+    script.sync_point(1);
+    script.run_for(50);
+    let sent_by_1 = |name| script.sent().iter().any(|sent| sent.from.0 == 1 && sent.message.name() == name);
+    assert!(sent_by_1("Settle") && !sent_by_1("Recount"));
     script.finish();
 }
 

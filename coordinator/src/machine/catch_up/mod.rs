@@ -43,6 +43,9 @@ const LISTED_GAPS_MAX: usize = 64;
 /// A fetch counts as stalled, and the limits at the stores expire, after this many RPC timeouts without a reply.
 const STALL_TIMEOUTS: u64 = 4;
 
+/// Each stall doubles that timeout, at most this many times, so that an overloaded cluster still makes progress.
+const STALL_DOUBLINGS_MAX: u32 = 3;
+
 /// Whether this node has applied what its peers have applied.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum CatchUpStatus {
@@ -79,10 +82,6 @@ impl Context<'_> {
             self.out.push(Effect::Send { to, message: Message::Request(Request { txn_id, scope, verb }) });
         }
     }
-
-    fn stall_deadline(&self) -> Micros {
-        self.now.mono + Micros(self.config.rpc_timeout.0 * STALL_TIMEOUTS)
-    }
 }
 
 /// The listing or batch in flight.
@@ -118,12 +117,20 @@ pub(super) struct CatchUp {
     has_reply: bool,
     /// When `fetch` counts as stalled unless another reply arrives.
     deadline: Micros,
+    /// Stalls since the plan was last completed, up to `STALL_DOUBLINGS_MAX`.
+    stalls: u32,
+    /// Whether the stores were last told to limit their work.
+    is_limiting: bool,
     batch_len: usize,
 }
 
 impl CatchUp {
     pub(super) fn status(&self) -> CatchUpStatus {
         self.status
+    }
+
+    pub(super) fn is_far_behind(&self) -> bool {
+        self.is_limiting
     }
 
     /// Retries a stalled fetch, and starts or repeats the survey.
@@ -138,19 +145,24 @@ impl CatchUp {
             survey.send(cx);
         }
         self.finish_survey_if(cx, Survey::is_complete);
+        self.notify_stores(cx);
+    }
+
+    fn stall_deadline(&self, cx: &Context<'_>) -> Micros {
+        cx.now.mono + Micros((cx.config.rpc_timeout.0 * STALL_TIMEOUTS) << self.stalls)
     }
 
     /// Resends the unanswered requests. If the last attempt got no reply at all, abandons the fetch instead, so that the
     /// next survey can choose other peers.
     fn on_stall(&mut self, cx: &mut Context<'_>) {
-        self.deadline = cx.stall_deadline();
+        self.stalls = (self.stalls + 1).min(STALL_DOUBLINGS_MAX);
+        self.deadline = self.stall_deadline(cx);
         if std::mem::take(&mut self.has_reply) {
             match &mut self.fetch {
                 Fetch::Listing(listing) => listing.resend(cx),
                 Fetch::Batch(batch) => batch.send(cx),
                 Fetch::Idle => {}
             }
-            self.notify_stores(cx);
         } else if let Fetch::Batch(batch) = std::mem::take(&mut self.fetch) {
             batch.propagate(cx);
         }
@@ -180,7 +192,7 @@ impl CatchUp {
             _ => return,
         }
         self.has_reply = true;
-        self.deadline = cx.stall_deadline();
+        self.deadline = self.stall_deadline(cx);
         match std::mem::take(&mut self.fetch) {
             Fetch::Listing(listing) if listing.is_complete() => self.queue = listing.into_missing(),
             Fetch::Batch(batch) if batch.is_complete() => {
@@ -225,14 +237,17 @@ impl CatchUp {
     fn fetch_next(&mut self, cx: &mut Context<'_>) {
         if self.queue.is_empty() {
             let gaps = self.take_gaps();
-            let (Some(first), Some(last)) = (gaps.first(), gaps.last()) else { return };
+            let (Some(first), Some(last)) = (gaps.first(), gaps.last()) else {
+                self.stalls = 0;
+                return self.notify_stores(cx);
+            };
             (self.first_period, self.last_period) = (first.period, last.period);
             self.fetch = Fetch::Listing(Listing::start(cx, gaps));
         } else {
             let len = self.batch_len.max(batch::LEN_MIN).min(self.queue.len());
             self.fetch = Batch::start(cx, self.queue.drain(..len)).map_or(Fetch::Idle, Fetch::Batch);
         }
-        self.deadline = cx.stall_deadline();
+        self.deadline = self.stall_deadline(cx);
         self.notify_stores(cx);
     }
 
@@ -252,15 +267,18 @@ impl CatchUp {
         gaps
     }
 
-    /// Renews the limits at the stores while the node is far behind.
-    fn notify_stores(&self, cx: &mut Context<'_>) {
-        if self.first_period >= self.newest_period.saturating_sub(FAR_PERIODS) {
+    /// Renews the limits at the stores while the node is far behind, and lifts them afterwards.
+    fn notify_stores(&mut self, cx: &mut Context<'_>) {
+        // A fetch that was abandoned keeps the limits in place until the next survey restarts it.
+        let is_running = !matches!(self.fetch, Fetch::Idle) || (self.stalls > 0 && cx.now.mono < self.deadline);
+        let is_far = is_running && self.first_period < self.newest_period.saturating_sub(FAR_PERIODS);
+        if !std::mem::replace(&mut self.is_limiting, is_far) && !is_far {
             return;
         }
         let learned = Learned::Behind(Behind {
             fetched_below: Hlc(self.first_period * cx.config.period.0),
             optional_ranges: self.optional_ranges.clone(),
-            expires: self.deadline,
+            expires: if is_far { self.stall_deadline(cx) } else { cx.now.mono },
         });
         let (scope, durability) = (Scope::nowhere(), Durability::NotDurable);
         cx.out.push(Effect::Propagate(Box::new(Propagate { txn_id: TxnId::NONE, scope, learned, durability })));
