@@ -176,6 +176,10 @@ impl Template {
         version: ClusterVersion,
     ) -> Result<FilledPlan, Error> {
         if self.writes_nothing(values)? {
+            if version >= ClusterVersion::V2 {
+                // A null or empty partition key is an error even if no row is selected.
+                expand::keys(&self.partitions, &self.tables, values, found)?;
+            }
             return self.without_writes().fill(values, found, version);
         }
         let (keys, key_indices) = expand::keys(&self.partitions, &self.tables, values, found)?;

@@ -4,23 +4,38 @@ use super::names::{Given, GivenValues, Restricted};
 use super::part::Usage;
 use super::{Binder, ColumnSpec};
 use crate::ast::{
-    Assignment, AssignmentOp, Delete, Insert, Mutation, Name, Operand, RowCondition, RowConditionKind, Term, TermKind,
-    Update, Using,
+    Assignment, AssignmentOp, Delete, Insert, Mutation, Name, Operand, Part, RowCondition, RowConditionKind, Term,
+    TermKind, Update, Using,
 };
 use crate::error::{At, Error};
 use crate::plan::{Op, TIME_TO_LIVE, WriteKind};
 use crate::schema::ColumnKind;
 use crate::template::{AssignmentUse, OperandUse, PartUse, ReadUse, Source, Times, WriteUse};
 use crate::value::{Type, is_number};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 impl Binder<'_> {
-    pub(super) fn mutations(&mut self, mutations: &[Mutation]) -> Result<(), Error> {
-        mutations.iter().try_for_each(check_overwrites)?;
-        mutations.iter().try_for_each(|mutation| self.mutation(mutation))
+    /// An UPDATE that overwrites a column or field may not change it again. This is a syntax error, so it is checked
+    /// before any name is resolved.
+    pub(super) fn check_overwrites(&mut self, mutation: &Mutation) -> Result<(), Error> {
+        let Mutation::Update(update) = mutation else { return Ok(()) };
+        let (mut columns, mut fields) = (BTreeMap::new(), BTreeSet::new());
+        for Assignment { column, part, op, .. } in &update.assignments {
+            let twice = || Error::syntax(column.at, format!("column {} is assigned twice", column.text));
+            let overwrites = *op == AssignmentOp::Set && part.is_none();
+            if columns.insert(&column.text, overwrites).is_some_and(|earlier| earlier || overwrites) {
+                return Err(twice());
+            }
+            if let Some(Part::Field(field)) = part
+                && !fields.insert((&column.text, &field.text))
+            {
+                self.refuse_from_v2(twice());
+            }
+        }
+        Ok(())
     }
 
-    fn mutation(&mut self, mutation: &Mutation) -> Result<(), Error> {
+    pub(super) fn mutation(&mut self, mutation: &Mutation) -> Result<(), Error> {
         match mutation {
             Mutation::Insert(insert) => self.insert(insert),
             Mutation::Update(update) => self.update(update),
@@ -146,16 +161,12 @@ impl Binder<'_> {
     /// Checks that `new` can be combined with the `earlier` assignments of its UPDATE.
     fn check_repeated(&mut self, table: usize, earlier: &[AssignmentUse], new: &AssignmentUse) -> Result<(), Error> {
         let column = self.column_at(table, new.column);
-        let twice = || Error::syntax(new.at, format!("column {} is assigned twice", column.name));
-        let mut earlier = earlier.iter().filter(|known| known.column == new.column);
-        let Some(first) = earlier.clone().next() else { return Ok(()) };
+        let Some(first) = earlier.iter().find(|known| known.column == new.column) else { return Ok(()) };
         if !column.ty.is_open() {
-            return Err(twice());
+            return Err(Error::syntax(new.at, format!("column {} is assigned twice", column.name)));
         }
         if first.op != Op::Put || new.op != Op::Put {
             self.require_v2(new.at, "more than one operation on a collection");
-        } else if matches!(new.part, PartUse::Field(_)) && earlier.any(|known| known.part == new.part) {
-            self.refuse_from_v2(twice());
         }
         Ok(())
     }
@@ -446,17 +457,4 @@ impl Binder<'_> {
         self.refuse_from_v2(error.clone());
         self.source_of(spec, term).map_err(|_| error)
     }
-}
-
-/// An UPDATE that overwrites a column may not change it again. This is a syntax error, so it precedes other checks.
-fn check_overwrites(mutation: &Mutation) -> Result<(), Error> {
-    let Mutation::Update(update) = mutation else { return Ok(()) };
-    let mut seen = BTreeMap::new();
-    for Assignment { column, part, op, .. } in &update.assignments {
-        let overwrites = *op == AssignmentOp::Set && part.is_none();
-        if seen.insert(&column.text, overwrites).is_some_and(|earlier| earlier || overwrites) {
-            return Err(Error::syntax(column.at, format!("column {} is assigned twice", column.text)));
-        }
-    }
-    Ok(())
 }

@@ -42,7 +42,12 @@ impl Binder<'_> {
     /// Binds one mutation or those of a batch. Returns the result columns if there are conditions.
     pub(super) fn single(&mut self, mutations: &[Mutation]) -> Result<Option<Vec<ColumnSpec>>, Error> {
         self.is_conditional = mutations.iter().any(|mutation| condition_of(mutation).is_some());
-        self.mutations(mutations)?;
+        mutations.iter().try_for_each(|mutation| self.check_overwrites(mutation))?;
+        let syntax_error = self.template.versions.error_from_v2.clone();
+        mutations
+            .iter()
+            .try_for_each(|mutation| self.mutation(mutation))
+            .map_err(|error| syntax_error.unwrap_or(error))?;
         if !self.is_conditional {
             return Ok(None);
         }
@@ -62,7 +67,8 @@ impl Binder<'_> {
     /// Sets the result of a statement or batch with IF, and returns the columns that it has when not applied.
     ///
     /// Cassandra returns the rows that it read for the conditions. That read includes regular columns only if a row is
-    /// written, and untested static columns only if a statement with IF writes one; the others are returned as null.
+    /// written, and untested static columns only if the first statement or one with IF writes a static column. The
+    /// others are returned as null.
     fn returning_applied(&mut self, mutations: &[Mutation]) -> Vec<ColumnSpec> {
         self.prefers_v2 = true;
         let Tested { reads, columns: tested } = std::mem::take(&mut self.tested);
@@ -79,7 +85,11 @@ impl Binder<'_> {
         let writes_rows = used.table.clustering().is_empty()
             || writes.iter().any(|of| !of.rows.prefix.is_empty() || !of.rows.bounds.is_empty());
         let conditional = writes.iter().zip(mutations).filter(|(_, mutation)| condition_of(mutation).is_some());
-        let writes_statics = conditional.flat_map(|(write, _)| &write.assignments).any(|of| of.is_static);
+        let writes_statics = conditional
+            .map(|(write, _)| write)
+            .chain(writes.first())
+            .flat_map(|write| &write.assignments)
+            .any(|of| of.is_static);
         // A single IF EXISTS fails only when its row is absent, so it never returns regular values.
         let needs_regular = writes_rows && (is_batch || !expects(Expectation::Exists));
         let mut fetched = tested;

@@ -10,6 +10,7 @@ impl<'a> Binder<'a> {
     /// Binds a transaction. Returns the result columns if it has a SELECT.
     pub(super) fn transaction(&mut self, of: &'a Transaction) -> Result<Option<Vec<ColumnSpec>>, Error> {
         self.in_transaction = true;
+        of.mutations.iter().try_for_each(|mutation| self.check_overwrites(mutation))?;
         if of.mutations.is_empty() && of.returning.is_none() {
             return Err(Error::invalid(
                 of.at,
@@ -26,7 +27,7 @@ impl<'a> Binder<'a> {
             Some(Returning::References(references, _)) => Some(self.returning_references(references)?),
         };
         self.template.own = (self.template.partitions.len(), self.template.reads.len());
-        self.mutations(&of.mutations)?;
+        of.mutations.iter().try_for_each(|mutation| self.mutation(mutation))?;
         of.conditions.iter().flatten().try_for_each(|condition| self.condition(condition))?;
         Ok(result)
     }

@@ -84,13 +84,13 @@ impl Run<'_> {
 
     fn condition_read(&self, mutations: &[Mutation]) -> Result<ConditionRead, Stop> {
         let mut read = ConditionRead::default();
-        for mutation in mutations {
+        for (nth, mutation) in mutations.iter().enumerate() {
             let (table, of) = self.target(mutation)?;
             let is_static = |at: &usize| self.tables[table].columns[*at].role == Role::Static;
             read.rows.extend(self.tested_rows(mutation)?.into_iter().flatten());
             read.all_regular |= !of.is_bare() || !self.tables[table].has_clustering();
-            read.all_statics |=
-                clauses(mutation).1.is_some() && self.operations(table, mutation)?.iter().any(|(at, _)| is_static(at));
+            read.all_statics |= (nth == 0 || clauses(mutation).1.is_some())
+                && self.operations(table, mutation)?.iter().any(|(at, _)| is_static(at));
             read.all_statics |= !self.is_batch && matches!(mutation, Mutation::Insert(_));
             match clauses(mutation).1.map(|of| &of.kind) {
                 Some(RowConditionKind::Columns(tests)) => {
