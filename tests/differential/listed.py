@@ -168,6 +168,7 @@ RESPELLED = r"""\{"?[abF]"?: |\d[.E]|NaN|Infinity"""
 BAD_VALUE = (
     "be empty|Invalid (unset|null) value|didn't validate|Expected .* byte|enough bytes|Invalid byte|UUID should be"
 )
+RANGE = "(<.*>|>.*<|BETWEEN)"
 NO_ELEMENT = "list which is null|List index .* out of bound"
 CONDITIONAL = "^(?!BEGIN TRANSACTION).* IF "
 
@@ -203,7 +204,7 @@ STATEMENTS = (
     Rule(
         "no-rows",
         "void instead of invalid",
-        cql=r"DELETE FROM.*(<.*>|>.*<|BETWEEN)",
+        cql=f"DELETE FROM.*{RANGE}",
         theirs="Key may not be empty|value for column [pq]$",
     ),
     Rule("two-errors", "invalid instead of syntax", theirs="Multiple incompatible setting"),
@@ -211,6 +212,15 @@ STATEMENTS = (
         "repeated-increment", "syntax instead of (rows|void|invalid)", ours="assigned twice", when=tagged("increment")
     ),
     Rule("static-in-failed-batch", "column count", cql="BATCH", when=only_static_row),
+    Rule(
+        "no-rows",
+        "invalid instead of rows",
+        cql=RANGE,
+        ours="may not be (empty|null|unset)",
+        when=lambda it: not it.theirs.rows,
+    ),
+    Rule("no-rows", "rows instead of invalid", cql=RANGE, theirs=BAD_VALUE, when=lambda it: not it.ours.rows),
+    Rule("token-with-key", REFUSED, cql=r"WHERE(?=.*token\()(?=.*\bp (=|IN) )", ours="requires filtering"),
     Rule("element-ttl", REFUSED, cql="USING TTL", ours="changing part of column"),
     Rule("static-in-failed-insert", "values", cql="IF NOT EXISTS", when=only_missing_statics),
     Rule("aggregate-partition-limit", ACCEPTED, theirs="PER PARTITION LIMIT is not allowed with aggregate"),
