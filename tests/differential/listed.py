@@ -56,17 +56,6 @@ def only_statics(difference: Difference) -> bool:
     return all(spec.name in statics for spec, _, _ in different_cells(difference.ours, difference.theirs))
 
 
-def only_static_row(difference: Difference) -> bool:
-    """Neither server applied the batch, and neither returned a clustered row."""
-    table, rows = difference.table, difference.ours.rows + difference.theirs.rows
-    clustering = 1 + len(table.partition)
-    return (
-        bool(table.clustering)
-        and all(row[0] == b"\0" and (len(row) == 1 or row[clustering : clustering + 1] == (None,)) for row in rows)
-        and not_applied(difference)
-    )
-
-
 def only_static_lists(difference: Difference) -> bool:
     lists = {column.name for column in difference.table.cells if column.static and column.type.name == "list"}
     return all(spec.name in lists for spec, _, _ in different_cells(difference.ours, difference.theirs))
@@ -136,7 +125,9 @@ VALUES = (
     Rule("empty-value", REFUSED, when=binds_bytes(0)),
     Rule("empty-value", REFUSED, cql=r"""VALUES \(0, (''|\$\$\$\$)\)|"v_\w+": ""\}"""),
     Rule("impossible-time", REFUSED, cql=r"-(02-(29|30|31)|11-31)", ours="not a valid timestamp"),
-    Rule("impossible-time", REFUSED, cql=r"v_time\) VALUES \(0, (\(bigint\) )?\?", ours="a time must be between"),
+    Rule(
+        "impossible-time", REFUSED, cql=r"v_time\) VALUES \(0, ((\(bigint\) )?\?|toUnix)", ours="a time must be between"
+    ),
     Rule("time-spelling", ACCEPTED, theirs=rf"Unable to parse a date/time from '{DATE}([T ] ?{TIME})? ?({ZONE}) ?'"),
     Rule("time-spelling", ACCEPTED, theirs=rf"Unable to coerce '({DATE}| ?{TIME} ?)' to a formatted"),
     Rule("zone-abbreviation", REFUSED, ours="BST' is not a valid timestamp"),
@@ -211,7 +202,6 @@ STATEMENTS = (
     Rule(
         "repeated-increment", "syntax instead of (rows|void|invalid)", ours="assigned twice", when=tagged("increment")
     ),
-    Rule("static-in-failed-batch", "column count", cql="BATCH", when=only_static_row),
     Rule(
         "no-rows",
         "invalid instead of rows",
