@@ -1,6 +1,6 @@
 //! Ticks the coordinator's catch-up, and publishes its progress to the log and to the node's health state.
 
-use crate::node::observability::health::Health;
+use crate::node::clients::backend::NodeBackend;
 use actix::Addr;
 use coordinator::actor::{CoordinatorActor, GetCatchUpStatus};
 use coordinator::{CatchUpStatus, CoordinatorInput};
@@ -20,14 +20,18 @@ const POLLS_PER_TICK_MAX: u32 = 20;
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Runs until the coordinator stops.
-pub(crate) async fn run(coordinator: Addr<CoordinatorActor>, health: Rc<Health>) {
+pub(crate) async fn run(coordinator: Addr<CoordinatorActor>, backend: Rc<NodeBackend>) {
     let (mut polls, mut progress) = (1, None);
     loop {
-        coordinator.do_send(Tell(vec![CoordinatorInput::CatchUp]));
+        // On a full disk, fetched outcomes would use up the journal's reserve. Reaching `max_bytes` does not pause
+        // catch-up, because the journal cannot shrink until the node has caught up.
+        if !matches!(backend.log.borrow().shortage(), Some(journal::Error::DiskFull { .. })) {
+            coordinator.do_send(Tell(vec![CoordinatorInput::CatchUp]));
+        }
         for _ in 0..polls {
             sleep(POLL_INTERVAL).await;
             let Ok(status) = coordinator.send(GetCatchUpStatus).await else { return };
-            health.set_catch_up(status);
+            backend.health.set_catch_up(status);
             progress = log_progress(progress, status);
         }
         polls = (polls * 2).min(POLLS_PER_TICK_MAX);

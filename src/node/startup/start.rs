@@ -547,7 +547,7 @@ impl Groundwork {
             spawn_local(sweep(Rc::clone(backend), actors.stores.clone())),
             spawn_local(weigh(Rc::clone(backend), actors.stores.clone())),
             spawn_local(settle(actors.coordinator.clone().recipient())),
-            spawn_local(super::catch_up::run(actors.coordinator.clone(), Rc::clone(&backend.health))),
+            spawn_local(super::catch_up::run(actors.coordinator.clone(), Rc::clone(backend))),
         ]
     }
 }
