@@ -1,0 +1,77 @@
+"""The current build opens everything that the release stored."""
+
+import unittest
+from signal import SIGKILL, SIGTERM
+
+from cassandra import InvalidRequest
+
+from . import dataset
+from .cluster import NEW, NODES, OLD, output, released_cluster, wait_until
+
+
+def compact_journals(cluster, session):
+    """Writes until every node has deleted its first journal segment."""
+    first = [min(cluster.data(node).glob("journal/segment-*.log")) for node in NODES]
+    session.execute(f"CREATE TABLE up.filler (k int PRIMARY KEY, v blob) WITH {dataset.FULL}")
+    insert = session.prepare("INSERT INTO up.filler (k, v) VALUES (0, ?)")
+    for _ in range(60):
+        session.execute(insert, [bytes(256 << 10)])
+    wait_until("the first segments are deleted", lambda: not any(path.exists() for path in first))
+
+
+class StoredData(unittest.TestCase):
+    def test_checkpoint_compacted_journal_and_killed_tail_open_whole(self):
+        with released_cluster() as cluster:
+            with cluster.session(1) as session:
+                dataset.create(session)
+                dataset.write(session, 1)
+                session.execute("INSERT INTO up.once (g, v) VALUES (99, 1) USING TTL 1")
+                compact_journals(cluster, session)
+                wait_until("the TTL expires", lambda: not session.execute("SELECT v FROM up.once WHERE g = 99").all())
+            self.assertEqual(cluster.stop(SIGTERM, *NODES), [0, 0, 0])
+
+            # Generation 1 is now only in the row checkpoint, and generation 2 will be only in the journal.
+            cluster.configure(checkpoint_period="1h")
+            cluster.start(OLD, *NODES)
+            for node in NODES:
+                wait_until(
+                    "the checkpoint at startup is over", lambda n=node: cluster.metrics(n)["accordd_uptime_seconds"] > 3
+                )
+            with cluster.session(2) as session:
+                dataset.write(session, 2)
+                expected = dataset.snapshot(session)
+            self.assertEqual(len(expected["SELECT * FROM up.cells"]), 17)
+            self.assertTrue(any(value for name, value in cluster.metrics(1).items() if "not_checkpointed" in name))
+            cluster.stop(SIGKILL, 1, 2)
+            cluster.stop(SIGTERM, 3)
+            for node in NODES:
+                output(NEW, "journal", "verify", cluster.data(node))
+
+            cluster.start(NEW, *NODES)
+            self.check(cluster, expected)
+            wait_until("the cluster version rises", lambda: cluster.metrics(1)["accordd_cluster_version"] > 1)
+            with cluster.session(1) as session:
+                # The same keys must overwrite the release's rows and not create new ones.
+                dataset.write_types(session, 1)
+                self.check_off_tables(session)
+            self.assertEqual(cluster.stop(SIGTERM, *NODES), [0, 0, 0])
+            cluster.start(NEW, *NODES)
+            self.check(cluster, expected)
+
+    def check(self, cluster, expected):
+        for node in NODES:
+            with cluster.session(node) as session:
+                for query, rows in dataset.snapshot(session).items():
+                    self.assertEqual(rows, expected[query], f"node {node}: {query}")
+                dataset.verify(session, 1)
+                dataset.verify(session, 2)
+
+    def check_off_tables(self, session):
+        for table in ("up.off", "up.plain"):
+            insert = f"INSERT INTO {table} (g, v) VALUES (1, 2)"
+            alter = f"ALTER TABLE {table} WITH {dataset.FULL}"
+            with self.assertRaisesRegex(InvalidRequest, alter):
+                session.execute(insert)
+            session.execute(alter)
+            session.execute(insert)
+            self.assertEqual(session.execute(f"SELECT v FROM {table} WHERE g = 1").one()[0], 2)
