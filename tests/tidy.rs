@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Every room and the rooms it may import; `accordd` itself may import all.
-const ARROWS: [(&str, &[&str]); 14] = [
+const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 14] = [
     ("protocol", &[]),
     ("auth", &["protocol"]),
     ("command_store", &["protocol", "auth"]),
@@ -52,11 +52,11 @@ fn files(dir: &Path, ending: &str) -> Vec<PathBuf> {
 }
 
 fn sources() -> Vec<PathBuf> {
-    let rooms = ARROWS
+    let members = ALLOWED_DEPENDENCIES
         .iter()
-        .flat_map(|(room, _)| ["src", "tests", "examples", "benches"].map(|dir| root().join(room).join(dir)));
+        .flat_map(|(member, _)| ["src", "tests", "examples", "benches"].map(|dir| root().join(member).join(dir)));
     let own = ["src", "tests", "benches"].map(|dir| root().join(dir));
-    rooms.chain(own).flat_map(|dir| files(&dir, ".rs")).collect()
+    members.chain(own).flat_map(|dir| files(&dir, ".rs")).collect()
 }
 
 /// Code lines: those that are no comment, without what follows `//`.
@@ -72,7 +72,7 @@ fn assert_none(found: &[String], rule: &str) {
 #[test]
 fn pure_rooms_never_wait() {
     let mut found = Vec::new();
-    for path in PURE.iter().flat_map(|room| files(&root().join(room).join("src"), ".rs")) {
+    for path in PURE.iter().flat_map(|member| files(&root().join(member).join("src"), ".rs")) {
         if path.ends_with("actor.rs") {
             continue;
         }
@@ -91,7 +91,7 @@ fn pure_rooms_never_wait() {
 #[test]
 fn pure_rooms_use_no_hash_of_unknown_order() {
     let mut found = Vec::new();
-    for path in PURE.iter().flat_map(|room| files(&root().join(room).join("src"), ".rs")) {
+    for path in PURE.iter().flat_map(|member| files(&root().join(member).join("src"), ".rs")) {
         let text = read(&path);
         let hashes = |line: &str| {
             let words: Vec<&str> = line.split(|c: char| !c.is_alphanumeric() && c != '_').collect();
@@ -104,8 +104,8 @@ fn pure_rooms_use_no_hash_of_unknown_order() {
 
 #[test]
 fn pure_rooms_forbid_clocks_and_threads() {
-    for room in PURE {
-        let path = root().join(room).join("clippy.toml");
+    for member in PURE {
+        let path = root().join(member).join("clippy.toml");
         let text = read(&path);
         for word in ["std::time::Instant::now", "std::time::SystemTime::now", "std::thread::spawn", "HashMap"] {
             assert!(text.contains(word), "{} does not forbid {word}", path.display());
@@ -115,16 +115,16 @@ fn pure_rooms_forbid_clocks_and_threads() {
 
 #[test]
 fn rooms_import_only_what_the_arrows_allow() {
-    let rooms: BTreeSet<&str> = ARROWS.iter().map(|(room, _)| *room).collect();
+    let members: BTreeSet<&str> = ALLOWED_DEPENDENCIES.iter().map(|(member, _)| *member).collect();
     let mut found = Vec::new();
-    for (room, allowed) in ARROWS {
-        let text = read(&root().join(room).join("Cargo.toml"));
+    for (member, allowed) in ALLOWED_DEPENDENCIES {
+        let text = read(&root().join(member).join("Cargo.toml"));
         let manifest: toml::Table = text.parse().expect("valid manifest");
         for table in ["dependencies", "build-dependencies"] {
             let dependencies = manifest.get(table).and_then(toml::Value::as_table);
             let names = dependencies.into_iter().flat_map(|table| table.keys());
-            let foreign = names.filter(|name| rooms.contains(name.as_str()) && !allowed.contains(&name.as_str()));
-            found.extend(foreign.map(|name| format!("{room} -> {name}")));
+            let foreign = names.filter(|name| members.contains(name.as_str()) && !allowed.contains(&name.as_str()));
+            found.extend(foreign.map(|name| format!("{member} -> {name}")));
         }
     }
     assert_none(&found, "an arrow that the house does not have");
@@ -135,7 +135,7 @@ fn every_room_is_a_member_and_known_here() {
     let manifest: toml::Table = read(&root().join("Cargo.toml")).parse().expect("valid manifest");
     let members = manifest["workspace"]["members"].as_array().expect("members");
     let members: BTreeSet<&str> = members.iter().filter_map(toml::Value::as_str).filter(|name| *name != ".").collect();
-    assert_eq!(members, ARROWS.iter().map(|(room, _)| *room).collect());
+    assert_eq!(members, ALLOWED_DEPENDENCIES.iter().map(|(member, _)| *member).collect());
 }
 
 #[test]
@@ -149,8 +149,8 @@ fn one_generation_of_cryptography_is_locked() {
 fn licence_is_here_and_named_by_every_room() {
     let text = read(&root().join("LICENSE"));
     assert!(text.contains("Apache License") && text.contains("END OF TERMS AND CONDITIONS"));
-    for (room, _) in ARROWS {
-        assert!(read(&root().join(room).join("Cargo.toml")).contains("license.workspace = true"), "{room}");
+    for (member, _) in ALLOWED_DEPENDENCIES {
+        assert!(read(&root().join(member).join("Cargo.toml")).contains("license.workspace = true"), "{member}");
     }
 }
 

@@ -30,16 +30,16 @@ pub const MAGIC: [u8; 4] = *b"ACPF";
 /// Size of the frame header.
 pub const HEADER_LEN: usize = 54;
 /// Size of the MAC that follows the payload.
-pub const TAG_LEN: usize = 16;
+pub const MAC_LEN: usize = 16;
 /// A truncated MAC.
-pub type Tag = [u8; TAG_LEN];
+pub type Tag = [u8; MAC_LEN];
 
 const COUNT_AT: usize = 46;
 const LENGTH_AT: usize = 50;
 
 /// The total frame size according to `header`, which has not been verified.
 pub fn claimed_len(header: &[u8; HEADER_LEN]) -> u64 {
-    HEADER_LEN as u64 + u64::from(payload_len(header)) + TAG_LEN as u64
+    HEADER_LEN as u64 + u64::from(payload_len(header)) + MAC_LEN as u64
 }
 
 fn payload_len(header: &[u8; HEADER_LEN]) -> u32 {
@@ -73,7 +73,7 @@ impl LinkKey {
 
     pub(crate) fn tag(&self, covered: &[u8]) -> Tag {
         match self {
-            Self::Off => [0; TAG_LEN],
+            Self::Off => [0; MAC_LEN],
             Self::Sha256(mac) => cut(mac.clone().chain_update(covered).finalize().as_bytes()),
             Self::Sha512(mac) => cut(mac.clone().chain_update(covered).finalize().as_bytes()),
         }
@@ -82,7 +82,7 @@ impl LinkKey {
     /// Verifies a MAC in constant time. With MACs off, only all zeros is valid.
     pub(crate) fn verify_mac(&self, covered: &[u8], tag: &Tag) -> bool {
         match self {
-            Self::Off => *tag == [0; TAG_LEN],
+            Self::Off => *tag == [0; MAC_LEN],
             Self::Sha256(mac) => mac.clone().chain_update(covered).verify_truncated_left(tag).is_ok(),
             Self::Sha512(mac) => mac.clone().chain_update(covered).verify_truncated_left(tag).is_ok(),
         }
@@ -134,7 +134,7 @@ impl Sealer {
     pub fn seal(&mut self, payload: &[u8], count: u32, out: &mut Vec<u8>) -> Result<(), Error> {
         let start = out.len();
         let header = self.next_header(payload.len(), count)?;
-        out.reserve(HEADER_LEN + payload.len() + TAG_LEN);
+        out.reserve(HEADER_LEN + payload.len() + MAC_LEN);
         out.extend_from_slice(&header);
         out.extend_from_slice(payload);
         let tag = self.key.tag(&out[start..]);
@@ -214,7 +214,7 @@ impl Opener {
     pub fn open<'a>(&mut self, frame: &'a [u8]) -> Result<Verified<Payload<'a>>, Refused> {
         let found = frame.len();
         let Some((header, rest)) = frame.split_first_chunk::<HEADER_LEN>() else {
-            return Err(Refused::Length { claimed: (HEADER_LEN + TAG_LEN) as u64, found });
+            return Err(Refused::Length { claimed: (HEADER_LEN + MAC_LEN) as u64, found });
         };
         self.check_fixed(header)?;
         let claimed = claimed_len(header);
@@ -230,10 +230,10 @@ impl Opener {
             return Err(Refused::Replay { found: seq, last: self.seq });
         }
         // The length check above guarantees that the MAC is present.
-        let Some((bytes, tag)) = rest.split_last_chunk::<TAG_LEN>() else {
+        let Some((bytes, tag)) = rest.split_last_chunk::<MAC_LEN>() else {
             return Err(Refused::Length { claimed, found });
         };
-        if !self.key.verify_mac(&frame[..found - TAG_LEN], tag) {
+        if !self.key.verify_mac(&frame[..found - MAC_LEN], tag) {
             return Err(Refused::BadTag);
         }
         self.seq = seq;

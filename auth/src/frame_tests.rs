@@ -150,8 +150,8 @@ fn partly_correct_mac_is_refused() {
     let key = key();
     let tag = key.tag(b"covered");
     assert!(key.verify_mac(b"covered", &tag));
-    assert!(!key.verify_mac(b"covered", &[0; TAG_LEN]));
-    for at in 0..TAG_LEN {
+    assert!(!key.verify_mac(b"covered", &[0; MAC_LEN]));
+    for at in 0..MAC_LEN {
         let mut wrong = tag;
         wrong[at] ^= 0x80;
         assert!(!key.verify_mac(b"covered", &wrong), "byte {at}");
@@ -163,7 +163,7 @@ fn with_macs_off_only_zeros_are_accepted() {
     let mut sealer = Sealer::new(CLUSTER, &session(), LinkKey::off());
     let mut opener = Opener::new(CLUSTER, &session(), LinkKey::off());
     let mut frame = sealed(&mut sealer, b"x");
-    assert_eq!(frame[HEADER_LEN + 1..], [0; TAG_LEN]);
+    assert_eq!(frame[HEADER_LEN + 1..], [0; MAC_LEN]);
     frame[HEADER_LEN + 1] = 1;
     assert_eq!(opener.open(&frame), Err(Refused::BadTag));
     frame[HEADER_LEN + 1] = 0;

@@ -12,7 +12,7 @@ use p256::elliptic_curve::zeroize::Zeroizing;
 use p256::{PublicKey, SecretKey};
 use sha2::{Digest, Sha256};
 
-use crate::frame::{LinkKey, Opener, Sealer, TAG_LEN, Tag};
+use crate::frame::{LinkKey, MAC_LEN, Opener, Sealer, Tag};
 use crate::hkdf::Prk;
 use crate::identity::{Claims, Identity, Role};
 use crate::rand_core::CryptoRng;
@@ -240,7 +240,7 @@ impl KeyRing {
     }
 
     /// The MAC with which the acceptor of `session` authenticates itself in the handshake.
-    pub fn handshake_mac(&self, session: &Session) -> Result<[u8; TAG_LEN], Error> {
+    pub fn handshake_mac(&self, session: &Session) -> Result<[u8; MAC_LEN], Error> {
         self.must_be(session.to.node, session, "create the handshake MAC as the acceptor")?;
         Ok(self.handshake_key(session, session.from.node)?.tag(&[]))
     }

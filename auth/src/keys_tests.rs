@@ -47,7 +47,7 @@ fn key_derivation_is_pinned() {
     assert_eq!(crate::keygen::to_hex(&two.handshake_mac(&session(1, 2)).unwrap()), "d74e7b565ac903e064f6e1a4f12e26c0");
     let mut frame = Vec::new();
     one.sealer(&session(1, 2)).unwrap().seal(b"x", 1, &mut frame).unwrap();
-    assert_eq!(crate::keygen::to_hex(&frame[frame.len() - TAG_LEN..]), "b4ff8b6d69907491ee3b0506f1428ca5");
+    assert_eq!(crate::keygen::to_hex(&frame[frame.len() - MAC_LEN..]), "b4ff8b6d69907491ee3b0506f1428ca5");
 }
 
 #[test]

@@ -13,14 +13,14 @@ mod snapshot;
 
 pub use rewrite::{RewritesLeft, Survivors};
 pub use rows::Rows;
-pub use snapshot::{ActorLook, CountDirty, Look, Sweep, Weigh};
+pub use snapshot::{ActorSnapshot, CountDirty, GetRowBytes, GetSnapshot, Sweep};
 
 use crate::{CommandStore, StoreInput};
 use actix::{Actor, AsyncContext, Context, Handler, Message, Recipient, SpawnHandle};
 use protocol::message::{KeysListed, Reply, RowsFetched};
 use protocol::{
-    Bytes, Chase, Command, CommandDiff, Effect, Effects, Inbox, Key, Lsn, Machine, Micros, NoHooks, NodeClock, NodeId,
-    Note, Now, RowStore, Semantics, StoreId, Tell, Ticket, Timestamp, TxnId, paranoid,
+    Bytes, Command, CommandDiff, Effect, Effects, Inbox, Key, Lsn, Machine, Micros, NoHooks, NodeClock, NodeId, Note,
+    Now, ProgressCheck, RowStore, Semantics, StoreId, Tell, Ticket, Timestamp, TxnId, paranoid,
 };
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -89,11 +89,11 @@ impl Message for TakeDirty {
 pub type Watcher = Box<dyn Fn(&Bytes)>;
 
 /// The callbacks through which a store reaches the rest of the node.
-pub struct StoreSeams {
+pub struct StoreCallbacks {
     /// Receives outgoing replies synchronously.
     pub replies: Box<dyn Fn(StoreReplies)>,
     /// Receives requests for progress checks.
-    pub chases: Recipient<Tell<Vec<Chase>>>,
+    pub progress_checks: Recipient<Tell<Vec<ProgressCheck>>>,
     /// A key whose writes are reported to a callback.
     pub watched: Option<(Key, Watcher)>,
     /// Reads the clocks.
@@ -123,7 +123,7 @@ pub struct CommandStoreActor<L> {
     rows: Rows,
     log: Rc<RefCell<L>>,
     clock: Arc<NodeClock>,
-    callbacks: StoreSeams,
+    callbacks: StoreCallbacks,
     effects: Effects,
     /// Replies waiting for fsync. Requesters wait for them, so the cluster's in-flight transactions bound their number.
     held: VecDeque<Held>,
@@ -131,7 +131,7 @@ pub struct CommandStoreActor<L> {
     batches: VecDeque<(Lsn, Position)>,
     durable: Lsn,
     free: StoreReplies,
-    chases: Vec<Chase>,
+    progress_checks: Vec<ProgressCheck>,
     loads: Vec<TxnId>,
     armed: Option<(Micros, SpawnHandle)>,
     has_failed: bool,
@@ -146,7 +146,7 @@ impl<L: Log> CommandStoreActor<L> {
         semantics: Arc<dyn Semantics>,
         log: Rc<RefCell<L>>,
         clock: Arc<NodeClock>,
-        callbacks: StoreSeams,
+        callbacks: StoreCallbacks,
     ) -> Self {
         Self {
             store,
@@ -161,7 +161,7 @@ impl<L: Log> CommandStoreActor<L> {
             held: VecDeque::new(),
             batches: VecDeque::new(),
             free: Vec::new(),
-            chases: Vec::new(),
+            progress_checks: Vec::new(),
             loads: Vec::new(),
             armed: None,
             has_failed: false,
@@ -231,7 +231,7 @@ impl<L: Log> CommandStoreActor<L> {
             }
             Effect::WriteRows { at, writes } => self.write(at, &writes),
             Effect::Load { txn_id } => self.loads.push(txn_id),
-            Effect::Chase(chase) => self.chases.push(chase),
+            Effect::ProgressCheck(progress_check) => self.progress_checks.push(progress_check),
             Effect::Note(note) => (self.callbacks.note)(note),
             Effect::Fatal { why } => self.check(Err(why)),
             Effect::Send { .. }
@@ -290,8 +290,8 @@ impl<L: Log> CommandStoreActor<L> {
         if !self.free.is_empty() {
             (self.callbacks.replies)(std::mem::take(&mut self.free));
         }
-        if !self.chases.is_empty() {
-            self.callbacks.chases.do_send(Tell(std::mem::take(&mut self.chases)));
+        if !self.progress_checks.is_empty() {
+            self.callbacks.progress_checks.do_send(Tell(std::mem::take(&mut self.progress_checks)));
         }
     }
 

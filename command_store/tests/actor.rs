@@ -1,13 +1,13 @@
 //! The store actor sends replies only after the journal is durable.
 
 use actix::{Actor, Addr, Context, Handler, System};
-use command_store::actor::{CommandStoreActor, Durable, Loaded, Log, Position, Rows, StoreReplies, StoreSeams};
+use command_store::actor::{CommandStoreActor, Durable, Loaded, Log, Position, Rows, StoreCallbacks, StoreReplies};
 use command_store::{BacklogLimits, CommandStore, ProgressConfig, Slices, StoreConfig, StoreInput};
 use protocol::message::{PreAccept, Request, Verb};
 use protocol::{
-    Blob, Bytes, Chase, Command, CommandDiff, Epoch, Execution, Hlc, Inbox, Key, Micros, NoHooks, NodeClock, NodeId,
-    Now, Route, Scope, Semantics, StoreId, TableId, Tell, Ticket, Timestamp, Token, Topology, Txn, TxnId, TxnKind,
-    TxnShape, UnknownFormat,
+    Blob, Bytes, Command, CommandDiff, Epoch, Execution, Hlc, Inbox, Key, Micros, NoHooks, NodeClock, NodeId, Now,
+    ProgressCheck, Route, Scope, Semantics, StoreId, TableId, Tell, Ticket, Timestamp, Token, Topology, Txn, TxnId,
+    TxnKind, TxnShape, UnknownFormat,
 };
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -61,10 +61,10 @@ impl Actor for CheckSink {
     type Context = Context<Self>;
 }
 
-impl Handler<Tell<Vec<Chase>>> for CheckSink {
+impl Handler<Tell<Vec<ProgressCheck>>> for CheckSink {
     type Result = ();
 
-    fn handle(&mut self, _: Tell<Vec<Chase>>, _: &mut Context<Self>) {}
+    fn handle(&mut self, _: Tell<Vec<ProgressCheck>>, _: &mut Context<Self>) {}
 }
 
 struct Stage {
@@ -96,9 +96,9 @@ fn stage(log: FakeLog) -> Stage {
     let log = Rc::new(RefCell::new(log));
     let failures: Rc<RefCell<Vec<String>>> = Rc::default();
     let told = Rc::clone(&failures);
-    let seams = StoreSeams {
+    let callbacks = StoreCallbacks {
         replies: Box::new(move |replies| sink.borrow_mut().extend(replies)),
-        chases: CheckSink.start().recipient(),
+        progress_checks: CheckSink.start().recipient(),
         watched: None,
         now: Rc::new(|| Now { mono: Micros(5), wall: Micros(WALL) }),
         note: Rc::new(|_| ()),
@@ -108,7 +108,7 @@ fn stage(log: FakeLog) -> Stage {
     let clock = Arc::new(NodeClock::new(NodeId(1), Epoch(1), Hlc(0)));
     let store = StoreId(0);
     let actor =
-        CommandStoreActor::new(store, machine, Rows::default(), Arc::new(Nothing), Rc::clone(&log), clock, seams);
+        CommandStoreActor::new(store, machine, Rows::default(), Arc::new(Nothing), Rc::clone(&log), clock, callbacks);
     Stage { store: actor.start(), heard, log, failures }
 }
 

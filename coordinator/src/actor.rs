@@ -1,15 +1,15 @@
 //! The actor around a [`Coordinator`]. It feeds the state machine one batch at a time and performs its effects in
 //! order.
 //!
-//! The actor makes no protocol decisions. New transactions arrive through a [`Desk`] instead of the mailbox, because
+//! The actor makes no protocol decisions. New transactions arrive through a [`RequestQueue`] instead of the mailbox, because
 //! their completion callbacks are not `Send`.
 
-use crate::{CatchUpStatus, Coordinator, CoordinatorInput, CoordinatorLook};
+use crate::{CatchUpStatus, Coordinator, CoordinatorInput, CoordinatorSnapshot};
 use actix::{Actor, AsyncContext, Context, Handler, Message, MessageResult, SpawnHandle};
 use protocol::message::{KeysListed, ListKeys, Message as PeerMessage, Reply, ReplyVerb};
 use protocol::{
-    Blob, Chase, ClientOutcome, Effect, Effects, Inbox, Journey, Key, Lsn, Machine, Micros, NoHooks, NodeClock, NodeId,
-    NodeSet, NotApplied, Note, Now, Propagate, RequestId, Tell, TxnId, TxnKind,
+    Blob, ClientOutcome, Effect, Effects, Inbox, Key, Lsn, Machine, Micros, NoHooks, NodeClock, NodeId, NodeSet,
+    NotApplied, Note, Now, ProgressCheck, Propagate, RequestId, Tell, TxnId, TxnKind, TxnTrace,
 };
 use rustc_hash::FxHashMap;
 use std::cell::RefCell;
@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Receives a transaction's outcome, and its trace if one was requested. Called once, on the actor's thread.
-pub type Completion = Box<dyn FnOnce(Option<TxnId>, ClientOutcome, Option<Box<Journey>>)>;
+pub type Completion = Box<dyn FnOnce(Option<TxnId>, ClientOutcome, Option<Box<TxnTrace>>)>;
 
 /// A client transaction to coordinate.
 pub struct Submission {
@@ -33,7 +33,7 @@ pub struct Submission {
 }
 
 /// The arguments of a [`Completion`].
-type Answer = (Option<TxnId>, ClientOutcome, Option<Box<Journey>>);
+type Answer = (Option<TxnId>, ClientOutcome, Option<Box<TxnTrace>>);
 
 /// Receives the listed keys, or the reason why listing failed. Called once, on the actor's thread.
 pub type Listed = Box<dyn FnOnce(Result<KeysListed, NotApplied>)>;
@@ -42,44 +42,44 @@ pub type Listed = Box<dyn FnOnce(Result<KeysListed, NotApplied>)>;
 ///
 /// Its size is bounded by the client port's permits: each permit has at most one request here.
 #[derive(Default)]
-pub struct Desk {
-    inner: RefCell<DeskInner>,
+pub struct RequestQueue {
+    inner: RefCell<RequestQueueInner>,
 }
 
 #[derive(Default)]
-struct DeskInner {
+struct RequestQueueInner {
     last: u64,
     begins: Inbox<CoordinatorInput>,
     completions: FxHashMap<RequestId, Completion>,
     listings: FxHashMap<RequestId, Listed>,
 }
 
-impl Desk {
+impl RequestQueue {
     /// Queues a transaction. Returns true if the queue was empty; the caller must then send [`Submitted`] to the actor.
     pub fn submit(&self, Submission { kind, keys, body, is_traced }: Submission, completion: Completion) -> bool {
-        let mut desk = self.inner.borrow_mut();
-        let request = desk.next();
-        desk.completions.insert(request, completion);
-        desk.begins.push(CoordinatorInput::Begin { request, kind, keys, body, is_traced });
-        desk.begins.len() == 1
+        let mut request_queue = self.inner.borrow_mut();
+        let request = request_queue.next();
+        request_queue.completions.insert(request, completion);
+        request_queue.begins.push(CoordinatorInput::Begin { request, kind, keys, body, is_traced });
+        request_queue.begins.len() == 1
     }
 
-    /// Queues a key listing. The return value is as for [`Desk::submit`].
+    /// Queues a key listing. The return value is as for [`RequestQueue::submit`].
     pub fn list(&self, list: ListKeys, listed: Listed) -> bool {
-        let mut desk = self.inner.borrow_mut();
-        let request = desk.next();
-        desk.listings.insert(request, listed);
-        desk.begins.push(CoordinatorInput::List { request, list });
-        desk.begins.len() == 1
+        let mut request_queue = self.inner.borrow_mut();
+        let request = request_queue.next();
+        request_queue.listings.insert(request, listed);
+        request_queue.begins.push(CoordinatorInput::List { request, list });
+        request_queue.begins.len() == 1
     }
 
-    /// Queues a lookup of a transaction's outcome. The return value is as for [`Desk::submit`].
+    /// Queues a lookup of a transaction's outcome. The return value is as for [`RequestQueue::submit`].
     pub fn ask(&self, txn_id: TxnId, completion: Completion) -> bool {
-        let mut desk = self.inner.borrow_mut();
-        let request = desk.next();
-        desk.completions.insert(request, completion);
-        desk.begins.push(CoordinatorInput::Ask { request, txn_id });
-        desk.begins.len() == 1
+        let mut request_queue = self.inner.borrow_mut();
+        let request = request_queue.next();
+        request_queue.completions.insert(request, completion);
+        request_queue.begins.push(CoordinatorInput::Ask { request, txn_id });
+        request_queue.begins.len() == 1
     }
 
     /// Number of requests that are waiting for an outcome.
@@ -100,14 +100,14 @@ impl Desk {
     }
 }
 
-impl DeskInner {
+impl RequestQueueInner {
     fn next(&mut self) -> RequestId {
         self.last += 1;
         RequestId(self.last)
     }
 }
 
-/// Notifies the actor that the [`Desk`] has queued requests.
+/// Notifies the actor that the [`RequestQueue`] has queued requests.
 #[derive(Clone, Copy, Debug)]
 pub struct Submitted;
 
@@ -143,17 +143,17 @@ impl Message for GetCatchUpStatus {
 
 /// Requests a status snapshot for monitoring. No protocol decision may depend on it.
 #[derive(Clone, Copy, Debug)]
-pub struct Look {
+pub struct GetSnapshot {
     /// Maximum number of coordinations to list.
     pub most: usize,
 }
 
-impl Message for Look {
-    type Result = CoordinatorLook;
+impl Message for GetSnapshot {
+    type Result = CoordinatorSnapshot;
 }
 
 /// The callbacks through which the coordinator reaches the rest of the node.
-pub struct CoordinatorSeams {
+pub struct CoordinatorCallbacks {
     /// Receives outgoing messages synchronously.
     pub output: Box<dyn Fn(Output)>,
     /// Reads the clocks.
@@ -161,7 +161,7 @@ pub struct CoordinatorSeams {
     /// Receives events for metrics.
     pub note: Rc<dyn Fn(Note)>,
     /// Called after each turn with the remaining admission capacity, and the error for requests beyond it.
-    pub room: Box<dyn Fn(usize, NotApplied)>,
+    pub capacity: Box<dyn Fn(usize, NotApplied)>,
     /// Stops the node after an unrecoverable error.
     pub fatal: Rc<dyn Fn(String)>,
 }
@@ -169,9 +169,9 @@ pub struct CoordinatorSeams {
 /// The actor that runs all coordinations of a node.
 pub struct CoordinatorActor {
     machine: Coordinator<NoHooks>,
-    desk: Rc<Desk>,
+    request_queue: Rc<RequestQueue>,
     clock: Arc<NodeClock>,
-    callbacks: CoordinatorSeams,
+    callbacks: CoordinatorCallbacks,
     effects: Effects,
     output: Output,
     answers: Vec<(RequestId, Answer)>,
@@ -180,16 +180,16 @@ pub struct CoordinatorActor {
 }
 
 impl CoordinatorActor {
-    /// Creates an actor that runs `machine` and takes client requests from `desk`.
+    /// Creates an actor that runs `machine` and takes client requests from `request_queue`.
     pub fn new(
         machine: Coordinator<NoHooks>,
-        desk: Rc<Desk>,
+        request_queue: Rc<RequestQueue>,
         clock: Arc<NodeClock>,
-        callbacks: CoordinatorSeams,
+        callbacks: CoordinatorCallbacks,
     ) -> Self {
         Self {
             machine,
-            desk,
+            request_queue,
             clock,
             callbacks,
             effects: Effects::default(),
@@ -209,8 +209,8 @@ impl CoordinatorActor {
             self.perform(effect);
         }
         self.effects = effects;
-        let (room, why) = self.machine.room(now);
-        (self.callbacks.room)(room, why);
+        let (capacity, why) = self.machine.capacity(now);
+        (self.callbacks.capacity)(capacity, why);
         self.flush();
         self.answer();
         self.arm(ctx);
@@ -220,8 +220,8 @@ impl CoordinatorActor {
         match effect {
             Effect::Send { to, message } => self.output.sends.push((to, message)),
             Effect::Propagate(propagate) => self.output.propagates.push(propagate),
-            Effect::Answer { request, txn_id, outcome, journey } => {
-                self.answers.push((request, (txn_id, outcome, journey)));
+            Effect::Answer { request, txn_id, outcome, txn_trace } => {
+                self.answers.push((request, (txn_id, outcome, txn_trace)));
             }
             Effect::Listed { request, listed } => self.listings.push((request, listed)),
             Effect::Note(note) => (self.callbacks.note)(note),
@@ -235,7 +235,7 @@ impl CoordinatorActor {
             | Effect::ListRows { .. }
             | Effect::FetchRows { .. }
             | Effect::WriteRows { .. }
-            | Effect::Chase(_) => (self.callbacks.fatal)(
+            | Effect::ProgressCheck(_) => (self.callbacks.fatal)(
                 "internal error: the coordinator emitted a command store effect; please report this bug".to_owned(),
             ),
         }
@@ -251,13 +251,13 @@ impl CoordinatorActor {
     /// Runs the completion callbacks. This comes last, so that a client's next request cannot overtake the messages
     /// sent for its previous one.
     fn answer(&mut self) {
-        for (request, (txn_id, outcome, journey)) in std::mem::take(&mut self.answers) {
-            if let Some(complete) = self.desk.take_completion(request) {
-                complete(txn_id, outcome, journey);
+        for (request, (txn_id, outcome, txn_trace)) in std::mem::take(&mut self.answers) {
+            if let Some(complete) = self.request_queue.take_completion(request) {
+                complete(txn_id, outcome, txn_trace);
             }
         }
         for (request, listed) in std::mem::take(&mut self.listings) {
-            if let Some(complete) = self.desk.take_listing(request) {
+            if let Some(complete) = self.request_queue.take_listing(request) {
                 complete(listed);
             }
         }
@@ -297,16 +297,16 @@ impl Handler<Tell<Submitted>> for CoordinatorActor {
     type Result = ();
 
     fn handle(&mut self, _: Tell<Submitted>, ctx: &mut Context<Self>) {
-        let begins = self.desk.take_begins();
+        let begins = self.request_queue.take_begins();
         self.process(begins, ctx);
     }
 }
 
-impl Handler<Tell<Vec<Chase>>> for CoordinatorActor {
+impl Handler<Tell<Vec<ProgressCheck>>> for CoordinatorActor {
     type Result = ();
 
-    fn handle(&mut self, Tell(chases): Tell<Vec<Chase>>, ctx: &mut Context<Self>) {
-        self.process(chases.into_iter().map(CoordinatorInput::Chase).collect(), ctx);
+    fn handle(&mut self, Tell(progress_checks): Tell<Vec<ProgressCheck>>, ctx: &mut Context<Self>) {
+        self.process(progress_checks.into_iter().map(CoordinatorInput::ProgressCheck).collect(), ctx);
     }
 }
 
@@ -316,7 +316,7 @@ impl Handler<Tell<Statuses>> for CoordinatorActor {
     fn handle(&mut self, Tell(statuses): Tell<Statuses>, _: &mut Context<Self>) {
         for (to, mut reply) in statuses {
             if let ReplyVerb::CheckStatusReply(status) = &mut reply.verb {
-                self.machine.add_word(reply.txn_id, to, status);
+                self.machine.complete_status(reply.txn_id, to, status);
             }
             self.output.statuses.push((to, reply));
         }
@@ -340,10 +340,10 @@ impl Handler<GetCatchUpStatus> for CoordinatorActor {
     }
 }
 
-impl Handler<Look> for CoordinatorActor {
-    type Result = MessageResult<Look>;
+impl Handler<GetSnapshot> for CoordinatorActor {
+    type Result = MessageResult<GetSnapshot>;
 
-    fn handle(&mut self, Look { most }: Look, _: &mut Context<Self>) -> Self::Result {
-        MessageResult(self.machine.look(most))
+    fn handle(&mut self, GetSnapshot { most }: GetSnapshot, _: &mut Context<Self>) -> Self::Result {
+        MessageResult(self.machine.snapshot(most))
     }
 }

@@ -11,6 +11,7 @@ mod rebuild;
 pub mod tracker;
 
 pub use machine::{
-    CatchUpStatus, Coordinator, CoordinatorConfig, CoordinatorInput, CoordinatorLook, Privileged, UnderWay,
+    ActiveCoordination, CatchUpStatus, Coordinator, CoordinatorConfig, CoordinatorInput, CoordinatorSnapshot,
+    Privileged,
 };
 pub use rebuild::{Rebuild, Restored};

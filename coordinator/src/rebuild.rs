@@ -21,7 +21,7 @@ pub struct Restored {
     /// The shards.
     pub ranges: Vec<Range>,
     /// The GC watermark. The copied rows include every transaction below it.
-    pub settled: Hlc,
+    pub gc_before: Hlc,
     /// No write in the copied rows executed later than this.
     pub latest: Hlc,
 }
@@ -55,7 +55,7 @@ impl<H: Hooks> Rebuild<H> {
         let node = config.node;
         let bound = if hooks.mutant(Mutant::RebuiltAtOnce) { Hlc(0) } else { bound };
         let bound = Hlc(bound.0.next_multiple_of(config.period.0));
-        let shared = config.topology.territories().into_iter().filter(|(nodes, _)| nodes.contains(node));
+        let shared = config.topology.replica_sets().into_iter().filter(|(nodes, _)| nodes.contains(node));
         let set = |(nodes, ranges): (NodeSet, Vec<Range>)| {
             let others: Vec<NodeId> = nodes.iter().filter(|other| *other != node).collect();
             // Data without another replica cannot be restored.
@@ -90,7 +90,7 @@ impl<H: Hooks> Rebuild<H> {
     /// Accepts a page only if the sender's GC watermark has reached the rebuild's bound.
     fn take_page(&mut self, id: TxnId, page: RowsFetched) {
         let Some(set) = self.replica_sets.iter_mut().find(|set| set.asked == Some(id)) else { return };
-        if page.settled < self.bound {
+        if page.gc_before < self.bound {
             return;
         }
         set.asked = None;
@@ -108,7 +108,7 @@ impl<H: Hooks> Rebuild<H> {
     /// Returns the initial watermarks once all rows have arrived.
     pub fn restored(&self) -> Option<Vec<Restored>> {
         let restored =
-            |set: &ReplicaSet| Restored { ranges: set.ranges.clone(), settled: self.bound, latest: set.latest };
+            |set: &ReplicaSet| Restored { ranges: set.ranges.clone(), gc_before: self.bound, latest: set.latest };
         let is_done = self.replica_sets.iter().all(|set| set.is_done);
         is_done.then(|| self.replica_sets.iter().map(restored).collect())
     }

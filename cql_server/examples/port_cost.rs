@@ -57,11 +57,11 @@ impl Backend for Frozen {
         }
         self.is_frozen.set(txn.keys.len() == 2);
         let last = Rc::clone(&self.last);
-        let keep = move |given: Answer, journey| {
+        let keep = move |given: Answer, txn_trace| {
             if let Answer::Applied { result, .. } = &given {
                 *last.borrow_mut() = result.clone();
             }
-            answer(given, journey);
+            answer(given, txn_trace);
         };
         self.node.submit(txn, Box::new(keep));
     }

@@ -5,7 +5,7 @@
 
 use cql_txn::Schema;
 use protocol::message::{KeysListed, ListKeys, TraceSession};
-use protocol::{Blob, ClusterVersion, Journey, Key, NodeId, TxnId, TxnKind};
+use protocol::{Blob, ClusterVersion, Key, NodeId, TxnId, TxnKind, TxnTrace};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -60,7 +60,7 @@ pub enum Reason {
 pub type Listed = Result<KeysListed, (Reason, String)>;
 
 /// The callback that receives a transaction's outcome, and its trace if one was requested.
-pub type Answered = Box<dyn FnOnce(Answer, Option<Box<Journey>>)>;
+pub type Answered = Box<dyn FnOnce(Answer, Option<Box<TxnTrace>>)>;
 
 /// The outcome of a submitted transaction.
 #[derive(Clone, PartialEq, Debug)]
@@ -92,7 +92,7 @@ pub enum Answer {
 
 /// The outcome of a transaction that a client looks up by id.
 #[derive(Clone, PartialEq, Debug)]
-pub enum Ending {
+pub enum TxnOutcome {
     /// The transaction executed.
     Applied {
         /// The result, as in [`Answer::Applied`].
@@ -193,9 +193,9 @@ pub trait Backend: 'static {
     fn submit(&self, txn: NewTxn, answer: Answered);
 
     /// Looks up the outcome of a transaction from any coordinator, and calls `answer` once.
-    fn find_out(&self, txn_id: TxnId, answer: Box<dyn FnOnce(Ending)>) {
+    fn lookup_outcome(&self, txn_id: TxnId, answer: Box<dyn FnOnce(TxnOutcome)>) {
         let _ = txn_id;
-        answer(Ending::Unknown);
+        answer(TxnOutcome::Unknown);
     }
 
     /// Lists the partition keys in a token range, and calls `answer` once.
@@ -209,7 +209,7 @@ pub trait Backend: 'static {
 
     /// Refreshes the schema. Calls `renewed` with true once this node has every change committed before the call, or
     /// with false if the refresh fails.
-    fn renew_schema(&self, renewed: Box<dyn FnOnce(bool)>) {
+    fn refresh_schema(&self, renewed: Box<dyn FnOnce(bool)>) {
         renewed(true);
     }
 
@@ -226,13 +226,13 @@ pub trait Backend: 'static {
     fn cluster_name(&self) -> String;
 
     /// Calls `answer` once with all rows of `table`. By default the table is empty.
-    fn look(&self, table: VirtualTable, answer: Box<dyn FnOnce(Vec<VirtualRow>)>) {
+    fn snapshot(&self, table: VirtualTable, answer: Box<dyn FnOnce(Vec<VirtualRow>)>) {
         let _ = table;
         answer(Vec::new());
     }
 
     /// Sends a request trace to all other nodes.
-    fn spread_trace(&self, session: &TraceSession) {
+    fn broadcast_trace(&self, session: &TraceSession) {
         let _ = session;
     }
 }

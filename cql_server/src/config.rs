@@ -26,7 +26,7 @@ pub struct PortConfig {
     /// Maximum size of a request body. A larger request gets Invalid.
     pub envelope_max_bytes: usize,
     /// Maximum size of a request body during the handshake. A larger request closes the connection.
-    pub greeting_max_bytes: usize,
+    pub handshake_max_bytes: usize,
     /// Maximum size of the partially received requests of all connections. The connection that exceeds it is closed.
     pub input_max_bytes: usize,
     /// Time allowed between connecting and STARTUP.
@@ -65,7 +65,7 @@ impl Default for PortConfig {
             txn_max_bytes: 2 << 20,
             result_max_bytes: 16 << 20,
             envelope_max_bytes: 16 << 20,
-            greeting_max_bytes: 64 << 10,
+            handshake_max_bytes: 64 << 10,
             input_max_bytes: 512 << 20,
             login_timeout: Duration::from_secs(10),
             request_timeout: Duration::from_secs(60),

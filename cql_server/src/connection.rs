@@ -46,7 +46,7 @@ pub(crate) struct Connection {
 enum Phase {
     Open,
     /// The client has closed its side. Responses to requests in flight are still sent.
-    Ending,
+    TxnOutcome,
     /// The server closes the connection once the buffered output is sent.
     Closing,
     Lingering {
@@ -66,7 +66,7 @@ impl Connection {
     pub(crate) fn new(stream: TcpStream, slot: ConnectionSlot, server: Rc<Server>) -> Self {
         let outbox = server.open_outbox(slot.address());
         let session = Session::new(Rc::clone(&server), Rc::clone(&outbox));
-        let input = Input::new(server.config().greeting_max_bytes);
+        let input = Input::new(server.config().handshake_max_bytes);
         let (timeout, phase, slot) = (Timeout::default(), Phase::Open, Some(slot));
         Self { stream, server, outbox, input, session, timeout, phase, served: 0, sent: 0, held_input: 0, slot }
     }
@@ -79,7 +79,7 @@ impl Connection {
         self.serve_retries();
         match self.phase {
             Phase::Open => self.turn_open(cx),
-            Phase::Ending => {
+            Phase::TxnOutcome => {
                 let flushed = self.flush(cx)?;
                 let is_over = flushed && self.outbox.in_flight() == 0;
                 Ok(if is_over { Turn::Done } else { Turn::Wait })
@@ -135,7 +135,7 @@ impl Connection {
             Poll::Pending => Ok(Turn::Wait),
             Poll::Ready(len) => {
                 if len? == 0 {
-                    self.phase = Phase::Ending;
+                    self.phase = Phase::TxnOutcome;
                 }
                 Ok(Turn::Again)
             }

@@ -20,7 +20,7 @@ pub struct Decoded {
 /// is one chunk.
 pub fn decode_stream(wire: &[u8], portions: &[usize]) -> Decoded {
     let config = PortConfig::default();
-    let mut input = Input::new(config.greeting_max_bytes);
+    let mut input = Input::new(config.handshake_max_bytes);
     let mut decoded = Decoded { requests: Vec::new(), fatal: None, buffered: 0 };
     let mut sizes = portions.iter().copied().chain(portions.is_empty().then_some(wire.len())).cycle();
     let mut rest = wire;

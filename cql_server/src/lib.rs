@@ -48,7 +48,7 @@ mod one_node;
 mod port_tests;
 
 pub use backend::{
-    Answer, Answered, Backend, Ending, Field, Listed, NewTxn, NodeInfo, Reason, VirtualRow, VirtualTable,
+    Answer, Answered, Backend, Field, Listed, NewTxn, NodeInfo, Reason, TxnOutcome, VirtualRow, VirtualTable,
 };
 pub use config::PortConfig;
 pub use error::Error;

@@ -5,7 +5,7 @@
 use crate::backend::Reason;
 use crate::error::Error;
 use crate::wire::Reader;
-use protocol::{Journey, TxnId};
+use protocol::{TxnId, TxnTrace};
 
 /// A request with this key, with any value, gets the transaction's trace in the response payload.
 const TRACE_KEY: &str = "accord.trace";
@@ -79,12 +79,12 @@ impl Trace {
     }
 
     /// Adds the transaction's phase timings, its dependencies, and the reason that it missed the fast path.
-    pub(crate) fn along(mut self, journey: Option<&Journey>) -> Self {
-        if let (Some(_), Some(journey)) = (&self.txn_id, journey) {
-            let latest = journey.latest_dep.map(|id| (LATEST_DEP_KEY, id.to_string()));
-            let hindrance = journey.hindrance().map(|why| (HINDRANCE_KEY, why));
-            self.details.extend([(PHASES_KEY, journey.to_string()), (DEPS_KEY, journey.dep_count.to_string())]);
-            self.details.extend(latest.into_iter().chain(hindrance));
+    pub(crate) fn along(mut self, txn_trace: Option<&TxnTrace>) -> Self {
+        if let (Some(_), Some(txn_trace)) = (&self.txn_id, txn_trace) {
+            let latest = txn_trace.latest_dep.map(|id| (LATEST_DEP_KEY, id.to_string()));
+            let fast_path_obstacle = txn_trace.fast_path_obstacle().map(|why| (HINDRANCE_KEY, why));
+            self.details.extend([(PHASES_KEY, txn_trace.to_string()), (DEPS_KEY, txn_trace.dep_count.to_string())]);
+            self.details.extend(latest.into_iter().chain(fast_path_obstacle));
         }
         self
     }
@@ -152,20 +152,20 @@ mod tests {
 
     #[test]
     fn the_payload_reports_phases_and_the_fast_path_obstacle() {
-        let mut journey = Journey::begin(Micros(0), 1);
-        journey.enter("pre-accept", Micros(0));
-        journey.enter("execute", Micros(300));
-        journey.end(Micros(450));
-        journey.silent = [NodeId(2)].into_iter().collect();
+        let mut txn_trace = TxnTrace::begin(Micros(0), 1);
+        txn_trace.enter("pre-accept", Micros(0));
+        txn_trace.enter("execute", Micros(300));
+        txn_trace.end(Micros(450));
+        txn_trace.silent = [NodeId(2)].into_iter().collect();
         let trace = Trace::of(RequestOptions { trace: true, ..RequestOptions::default() }, TxnId::NONE, Some("slow"));
-        let entries = trace.along(Some(&journey));
+        let entries = trace.along(Some(&txn_trace));
         let expected = [
             ("accord.phases", "pre-accept 300 us, execute 150 us"),
             ("accord.deps", "0"),
             ("accord.no_fast_path", "n2 did not vote in time"),
         ];
         assert_eq!(entries.entries()[2..], expected.map(|(key, text)| (key, text.as_bytes())));
-        assert!(Trace::default().along(Some(&journey)).entries().is_empty());
+        assert!(Trace::default().along(Some(&txn_trace)).entries().is_empty());
     }
 
     #[test]

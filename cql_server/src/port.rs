@@ -141,7 +141,7 @@ impl PortHandle {
     }
 
     /// Stores a trace received from another node, so that clients can read it here too.
-    pub fn traced_elsewhere(&self, session: TraceSession) {
+    pub fn add_remote_trace(&self, session: TraceSession) {
         self.server.traces().add_remote(session);
     }
 

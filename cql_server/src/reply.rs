@@ -10,7 +10,7 @@ use crate::server::Server;
 use crate::statement::Statement;
 use crate::traces::{TraceDetails, Traced};
 use cql_txn::{Ddl, Outcome, Scanned, decode_result};
-use protocol::{Blob, Journey, TxnId, TxnKind};
+use protocol::{Blob, TxnId, TxnKind, TxnTrace};
 use std::cell::RefCell;
 use std::rc::Rc;
 use tokio::task::{AbortHandle, spawn_local};
@@ -65,12 +65,12 @@ impl Reply {
     }
 
     /// Sends the outcome of the transaction.
-    pub(crate) fn deliver(mut self, answer: Answer, journey: Option<Box<Journey>>) {
-        self.details.journey = journey;
+    pub(crate) fn deliver(mut self, answer: Answer, txn_trace: Option<Box<TxnTrace>>) {
+        self.details.txn_trace = txn_trace;
         match answer {
             Answer::Applied { result, txn_id, path } => {
                 self.record_path(txn_id, Some(path));
-                self.deliver_settled(&result);
+                self.deliver_admitted(&result);
             }
             Answer::NotApplied { reason, text, txn_id } => {
                 if let Some(txn_id) = txn_id {
@@ -90,11 +90,11 @@ impl Reply {
     /// Records the transaction's id and path for the trace.
     fn record_path(&mut self, txn_id: TxnId, path: Option<&'static str>) {
         (self.details.txn_id, self.details.path) = (Some(txn_id), path);
-        self.trace = Trace::of(self.asked, txn_id, path).along(self.details.journey.as_deref());
+        self.trace = Trace::of(self.asked, txn_id, path).along(self.details.txn_trace.as_deref());
     }
 
     /// Sends an encoded result, from a transaction or from a statement that touches no key.
-    pub(crate) fn deliver_settled(mut self, result: &Blob) {
+    pub(crate) fn deliver_admitted(mut self, result: &Blob) {
         match decode_result(result) {
             Ok(mut result) => {
                 self.warnings.append(&mut result.warnings);

@@ -90,7 +90,7 @@ impl Server {
 
     /// Stores a finished trace and sends it to the other nodes.
     pub(crate) fn traced(&self, session: TraceSession) {
-        self.backend.spread_trace(&session);
+        self.backend.broadcast_trace(&session);
         self.traces.add(session);
     }
 

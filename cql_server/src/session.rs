@@ -75,7 +75,7 @@ impl Session {
     /// a DDL statement.
     pub(crate) fn handle(&mut self, header: &Header, body: &[u8]) -> Step {
         let attempted = match self.attempt(header, body) {
-            Err(Error::Missing(_)) => self.renew_schema(header, body),
+            Err(Error::Missing(_)) => self.refresh_schema(header, body),
             attempted => attempted,
         };
         self.conclude(header.stream, attempted)
@@ -97,13 +97,13 @@ impl Session {
     }
 
     /// Starts a schema refresh, after which the request is retried.
-    fn renew_schema(&self, header: &Header, body: &[u8]) -> Result<Step, Error> {
+    fn refresh_schema(&self, header: &Header, body: &[u8]) -> Result<Step, Error> {
         let permit = self.server.admit(&self.outbox)?;
         let keyspace = self.keyspace.clone();
         let (outbox, header, body) = (Rc::clone(&self.outbox), *header, body.to_vec());
         let retry =
             move |is_schema_current| outbox.queue_retry(Retry { permit, header, body, keyspace, is_schema_current });
-        self.server.backend().renew_schema(Box::new(retry));
+        self.server.backend().refresh_schema(Box::new(retry));
         Ok(Step::Continue)
     }
 
@@ -285,8 +285,8 @@ impl Session {
                 let permit = self.server.admit(&self.outbox)?;
                 let with = (bound.kind, bound.warnings);
                 let reply = Reply::new((Rc::clone(&self.server), permit), Rc::clone(&statement), manner, with);
-                if let Some(result) = &bound.settled {
-                    reply.deliver_settled(result);
+                if let Some(result) = &bound.immediate_result {
+                    reply.deliver_admitted(result);
                     return Ok(());
                 }
                 let txn = crate::backend::NewTxn {
@@ -296,7 +296,7 @@ impl Session {
                     body: bound.body,
                     wants_trace,
                 };
-                let deliver = move |answer, journey| reply.deliver(answer, journey);
+                let deliver = move |answer, txn_trace| reply.deliver(answer, txn_trace);
                 self.server.backend().submit(txn, Box::new(deliver));
                 Ok(())
             }
@@ -323,15 +323,15 @@ impl Session {
             Source::Node(table) => {
                 let permit = self.server.admit(&self.outbox)?;
                 let read = VirtualRead::new(permit, Rc::clone(statement), manner, wanted);
-                self.server.backend().look(table, Box::new(move |rows| read.deliver(&rows)));
+                self.server.backend().snapshot(table, Box::new(move |rows| read.deliver(&rows)));
             }
             Source::Outcomes => {
                 let (id, text) = outcomes::asked_for(select, &wanted)?;
                 check_origin(id, &self.server.backend().nodes())?;
                 let permit = self.server.admit(&self.outbox)?;
                 let read = VirtualRead::new(permit, Rc::clone(statement), manner, wanted);
-                let answer = move |ending| read.deliver(&[outcomes::row(text, &ending)]);
-                self.server.backend().find_out(id, Box::new(answer));
+                let answer = move |txn_outcome| read.deliver(&[outcomes::row(text, &txn_outcome)]);
+                self.server.backend().lookup_outcome(id, Box::new(answer));
             }
         }
         Ok(())

@@ -50,7 +50,7 @@ impl Statements {
         let micros = u64::try_from(since.as_micros()).unwrap_or_default();
         let number = self.moments.replace(self.moments.get().wrapping_add(1));
         let [high, low] = ["high", "low"].map(|half| self.hasher.hash_one((half, number, micros)));
-        Moment { micros, chance: (u128::from(high) << 64 | u128::from(low)).to_be_bytes() }
+        Moment { micros, random: (u128::from(high) << 64 | u128::from(low)).to_be_bytes() }
     }
 
     /// Prepares `text` and caches it under its id.

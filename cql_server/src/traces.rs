@@ -5,7 +5,7 @@
 use crate::wire::truncate;
 use cql_txn::Moment;
 use protocol::message::{TraceEvent, TraceSession};
-use protocol::{Journey, TxnId};
+use protocol::{TxnId, TxnTrace};
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::net::{IpAddr, SocketAddr};
@@ -68,7 +68,7 @@ impl Traced {
     /// Builds the session of the finished request. `now_us` is the wall-clock time.
     pub(crate) fn finish(&self, now_us: u64, details: &TraceDetails) -> TraceSession {
         let duration_us = now_us.saturating_sub(self.moment.micros);
-        let mut steps = details.journey.as_deref().map(steps).unwrap_or_default();
+        let mut steps = details.txn_trace.as_deref().map(steps).unwrap_or_default();
         steps.push((truncate(&details.summary, TEXT_MAX_BYTES).to_owned(), duration_us));
         let event = |(nth, (activity, elapsed_us)): (usize, (String, u64))| {
             let moment = Moment { micros: self.moment.micros + elapsed_us, ..self.moment };
@@ -76,7 +76,7 @@ impl Traced {
         };
         let txn_id = details.txn_id.map(|id| ("txn_id", id.to_string()));
         let path = details.path.map(|path| ("path", path.to_owned()));
-        let keys = details.journey.as_ref().map(|journey| ("partitions", journey.key_count.to_string()));
+        let keys = details.txn_trace.as_ref().map(|txn_trace| ("partitions", txn_trace.key_count.to_string()));
         TraceSession {
             id: self.id(),
             client: self.client,
@@ -100,22 +100,22 @@ impl Traced {
 pub(crate) struct TraceDetails {
     pub(crate) txn_id: Option<TxnId>,
     pub(crate) path: Option<&'static str>,
-    pub(crate) journey: Option<Box<Journey>>,
+    pub(crate) txn_trace: Option<Box<TxnTrace>>,
     /// A short summary of the response.
     pub(crate) summary: String,
 }
 
 /// The activities of a transaction, each with its elapsed microseconds.
-fn steps(journey: &Journey) -> Vec<(String, u64)> {
+fn steps(txn_trace: &TxnTrace) -> Vec<(String, u64)> {
     let mut steps = Vec::new();
-    for (nth, (phase, at)) in journey.phases.iter().enumerate() {
-        if let Some(hindrance) = journey.hindrance().filter(|_| nth == 1) {
-            steps.push((format!("no fast path: {hindrance}"), at.0));
+    for (nth, (phase, at)) in txn_trace.phases.iter().enumerate() {
+        if let Some(fast_path_obstacle) = txn_trace.fast_path_obstacle().filter(|_| nth == 1) {
+            steps.push((format!("no fast path: {fast_path_obstacle}"), at.0));
         }
-        let activity = match (*phase, journey.latest_dep) {
+        let activity = match (*phase, txn_trace.latest_dep) {
             ("execute", Some(latest)) => {
-                let waits = if journey.is_blocked { ", not all of them applied yet" } else { "" };
-                format!("execute after {} dependencies{waits}; the latest is {latest}", journey.dep_count)
+                let waits = if txn_trace.is_blocked { ", not all of them applied yet" } else { "" };
+                format!("execute after {} dependencies{waits}; the latest is {latest}", txn_trace.dep_count)
             }
             _ => (*phase).to_owned(),
         };
@@ -130,7 +130,7 @@ mod tests {
     use protocol::{Micros, NodeId};
     use std::net::Ipv4Addr;
 
-    const MOMENT: Moment = Moment { micros: 1_700_000_000_000_000, chance: [7; 16] };
+    const MOMENT: Moment = Moment { micros: 1_700_000_000_000_000, random: [7; 16] };
 
     fn traced() -> Traced {
         let client = IpAddr::V4(Ipv4Addr::LOCALHOST);
@@ -148,15 +148,15 @@ mod tests {
 
     #[test]
     fn a_session_lists_the_phases_and_the_fast_path_obstacle() {
-        let mut journey = Journey::begin(Micros(0), 2);
-        journey.enter("pre-accept", Micros(0));
-        journey.enter("accept", Micros(300));
-        journey.enter("execute", Micros(500));
-        journey.against = [NodeId(3)].into_iter().collect();
-        (journey.latest_dep, journey.dep_count, journey.is_blocked) = (Some(TxnId::NONE), 2, true);
+        let mut txn_trace = TxnTrace::begin(Micros(0), 2);
+        txn_trace.enter("pre-accept", Micros(0));
+        txn_trace.enter("accept", Micros(300));
+        txn_trace.enter("execute", Micros(500));
+        txn_trace.against = [NodeId(3)].into_iter().collect();
+        (txn_trace.latest_dep, txn_trace.dep_count, txn_trace.is_blocked) = (Some(TxnId::NONE), 2, true);
         let details = TraceDetails {
             path: Some("slow"),
-            journey: Some(Box::new(journey)),
+            txn_trace: Some(Box::new(txn_trace)),
             summary: "answered".into(),
             txn_id: None,
         };

@@ -41,7 +41,7 @@ pub use schema::{
     Column, ColumnKind, Keyspace, Replication, SCHEMA_TABLE, Schema, Setting, Table, TransactionalMode, schema_key,
 };
 #[cfg(feature = "mutants")]
-pub use semantics::Planted;
+pub use semantics::MutantSemantics;
 pub use semantics::{CqlSemantics, rows_are_readable};
 pub use template::{Moment, Value};
 pub use value::{Type, UserType};

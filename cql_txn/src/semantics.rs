@@ -5,13 +5,13 @@
 
 mod execute;
 #[cfg(feature = "mutants")]
-mod planted;
+mod mutants;
 mod returned;
 mod slots;
 mod writes;
 
 #[cfg(feature = "mutants")]
-pub use planted::Planted;
+pub use mutants::MutantSemantics;
 
 use crate::ddl::{ChangeKind, DDL_V1, DDL_V2, apply_body};
 use crate::error::{At, Error};

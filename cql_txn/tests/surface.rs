@@ -326,7 +326,7 @@ fn writes_that_select_no_row_bind_as_a_read_or_no_transaction() {
         "BEGIN BATCH DELETE FROM grid WHERE p IN (); APPLY BATCH".to_owned(),
     ] {
         let bound = world.prepare(&nothing).unwrap().bind(&[], &world.schema()).unwrap();
-        assert!(bound.settled.is_some() && bound.keys.is_empty(), "{nothing}");
+        assert!(bound.immediate_result.is_some() && bound.keys.is_empty(), "{nothing}");
         assert_eq!(world.ok(&nothing).outcome, Outcome::Void, "{nothing}");
     }
     assert!(world.rows_of("SELECT * FROM grid WHERE p IN ()").is_empty());
@@ -466,7 +466,7 @@ fn functions_give_values_when_a_statement_is_bound() {
     let insert = world.prepare("INSERT INTO log (id, at) VALUES (uuid(), maxTimeuuid(?))").unwrap();
     assert_eq!(insert.variables()[0].ty, Type::Timestamp);
     assert!(insert.needs_moment() && insert.partition_key_markers().is_empty());
-    let moment = cql_txn::Moment { micros: 5, chance: [7; 16] };
+    let moment = cql_txn::Moment { micros: 5, random: [7; 16] };
     let value = 5i64.to_be_bytes();
     let bind = |moment| insert.bind_at(&[Value::Bytes(&value)], moment, &world.schema(), world.version);
     assert_eq!(bind(Some(&moment)).unwrap(), bind(Some(&moment)).unwrap());

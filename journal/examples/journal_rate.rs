@@ -45,7 +45,7 @@ fn raw_sync(dir: &Path) -> Result<(Duration, Duration), std::io::Error> {
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let dir = std::env::args().nth(1).ok_or("usage: journal_rate DIR (an empty directory on the disk to measure)")?;
-    let (tell, news) = mpsc::channel();
+    let (tell, durable_rx) = mpsc::channel();
     let options = Options::new([0; 32], 1);
     let on_durable = Box::new(move |durable| {
         let _ = tell.send(durable);
@@ -62,7 +62,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         let start = Instant::now();
         let position = journal.append(&mut batch)?;
         appends.push(start.elapsed());
-        while !matches!(news.recv()?, Durable::Synced(upto) if upto >= position) {}
+        while !matches!(durable_rx.recv()?, Durable::Synced(upto) if upto >= position) {}
         waits.push(start.elapsed());
     }
     let rate = (ROUND_COUNT as usize * RECORD_COUNT) as f64 / began.elapsed().as_secs_f64();

@@ -26,7 +26,7 @@ const SPACE_MIN: u64 = 8 << 20;
 const SPACE_PER_BYTE: u64 = 4;
 
 /// Free disk space, in bytes, needed to checkpoint `size` bytes of changes.
-pub fn room_for_rows(size: u64) -> u64 {
+pub fn space_for_rows(size: u64) -> u64 {
     SPACE_MIN.saturating_add(size.saturating_mul(SPACE_PER_BYTE))
 }
 
@@ -194,12 +194,12 @@ impl RowCheckpoint {
     /// Whether the disk has enough free space for `size` bytes of changes.
     pub fn has_space(&self, size: u64) -> bool {
         // A disk whose free space cannot be queried counts as full.
-        self.disk.free(&self.dir).is_ok_and(|free| free >= room_for_rows(size))
+        self.disk.free(&self.dir).is_ok_and(|free| free >= space_for_rows(size))
     }
 
     /// Free disk space, in bytes, needed for `size` bytes of changes and for merging the existing tables.
     pub fn space_needed(&self, size: u64) -> u64 {
-        room_for_rows(size).saturating_add(self.rows.merge_space())
+        space_for_rows(size).saturating_add(self.rows.merge_space())
     }
 
     /// Checks that no write or sync has failed. After a failure, rows that appear written may not be on disk.

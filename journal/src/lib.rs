@@ -44,7 +44,7 @@ mod window;
 mod writer;
 
 pub use batch::Batch;
-pub use checkpoint::{RowCheckpoint, RowOptions, room_for_rows};
+pub use checkpoint::{RowCheckpoint, RowOptions, space_for_rows};
 pub use disk::{Disk, DiskFile, OpenMode, RealDisk};
 pub use error::Error;
 pub use fault_disk::{AfterFailure, FaultDisk};
@@ -65,6 +65,6 @@ pub use row_snapshot::RowSnapshot;
 pub use row_thread::CheckpointDone;
 pub use rows::{RowChange, Rows};
 pub use segment::SEGMENT_HEADER_SIZE;
-pub use space::Room;
+pub use space::Capacity;
 pub use verify::VerifiedLog;
 pub use writer::{Durable, Journal, OnDurable, Stats};

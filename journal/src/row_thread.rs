@@ -1,6 +1,6 @@
 //! The background thread that performs all writes to the row store.
 
-use crate::checkpoint::{RowOptions, encode_marker, room_for_rows};
+use crate::checkpoint::{RowOptions, encode_marker, space_for_rows};
 use crate::disk::{Disk, replace_durably};
 use crate::poison::Poison;
 use crate::{BytePosition, Error, RowChange, Rows};
@@ -103,11 +103,11 @@ impl RowThread {
         }
         let space = self.rows.merge_space();
         let free = self.disk.free(&self.options.dir).unwrap_or(0);
-        if free < space + room_for_rows(0) {
+        if free < space + space_for_rows(0) {
             return Ok(());
         }
         // After one more flush there might not be enough space to merge.
-        let is_tight = free < space + room_for_rows(HELD_MAX as u64);
+        let is_tight = free < space + space_for_rows(HELD_MAX as u64);
         match is_tight && self.rows.has_grown() {
             true => self.rows.merge_all(),
             false if self.rows.needs_merge() => self.rows.merge(),

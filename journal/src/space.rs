@@ -5,7 +5,7 @@
 /// Appends for work already admitted are always accepted. If there is no space, they wait in memory and are not
 /// reported durable.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
-pub enum Room {
+pub enum Capacity {
     /// All work is admitted.
     #[default]
     Ample,
@@ -26,17 +26,17 @@ pub(crate) struct SpaceLeft {
 }
 
 impl SpaceLeft {
-    pub(crate) fn room(self) -> Room {
+    pub(crate) fn capacity(self) -> Capacity {
         let half = self.segment_size / 2;
         let by_cap = match self.under_cap {
-            left if left >= self.segment_size => Room::Ample,
-            left if left >= half => Room::Scarce,
-            _ => Room::Exhausted,
+            left if left >= self.segment_size => Capacity::Ample,
+            left if left >= half => Capacity::Scarce,
+            _ => Capacity::Exhausted,
         };
         let by_disk = match self.on_full_disk {
-            None => Room::Ample,
-            Some(left) if left >= half => Room::Scarce,
-            Some(_) => Room::Exhausted,
+            None => Capacity::Ample,
+            Some(left) if left >= half => Capacity::Scarce,
+            Some(_) => Capacity::Exhausted,
         };
         by_cap.max(by_disk)
     }
@@ -48,15 +48,15 @@ mod tests {
 
     #[test]
     fn tighter_of_size_limit_and_disk_space_applies() {
-        let room = |under_cap, on_full_disk| SpaceLeft { segment_size: 100, under_cap, on_full_disk }.room();
+        let capacity = |under_cap, on_full_disk| SpaceLeft { segment_size: 100, under_cap, on_full_disk }.capacity();
         assert_eq!(
-            [100, 99, 50, 49].map(|left| room(left, None)),
-            [Room::Ample, Room::Scarce, Room::Scarce, Room::Exhausted]
+            [100, 99, 50, 49].map(|left| capacity(left, None)),
+            [Capacity::Ample, Capacity::Scarce, Capacity::Scarce, Capacity::Exhausted]
         );
         assert_eq!(
-            [Some(99), Some(50), Some(49)].map(|left| room(1000, left)),
-            [Room::Scarce, Room::Scarce, Room::Exhausted]
+            [Some(99), Some(50), Some(49)].map(|left| capacity(1000, left)),
+            [Capacity::Scarce, Capacity::Scarce, Capacity::Exhausted]
         );
-        assert_eq!(room(0, Some(99)), Room::Exhausted);
+        assert_eq!(capacity(0, Some(99)), Capacity::Exhausted);
     }
 }

@@ -6,7 +6,9 @@ use crate::poison::Poison;
 use crate::reader::{Answer, Reader, ReaderRequest, ReaderThread, RecordReader, notify_reader};
 use crate::record::RecordId;
 use crate::space::SpaceLeft;
-use crate::{Batch, BytePosition, Disk, Error, HlcReservation, Options, Purged, Replay, Room, SyncMode, VerifiedLog};
+use crate::{
+    Batch, BytePosition, Capacity, Disk, Error, HlcReservation, Options, Purged, Replay, SyncMode, VerifiedLog,
+};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender, SyncSender};
@@ -159,7 +161,7 @@ impl Journal {
 
     /// Queues the records, empties the batch and returns the position after them. Never blocks.
     ///
-    /// On a full disk the records wait in memory, so check [`room`](Self::room) before admitting new work.
+    /// On a full disk the records wait in memory, so check [`capacity`](Self::room) before admitting new work.
     ///
     /// # Errors
     /// `Full` or `RecordTooLarge`, which leave the batch unchanged; `Poisoned` after a failure.
@@ -187,7 +189,7 @@ impl Journal {
     }
 
     /// The journal's remaining space, for admission control.
-    pub fn room(&self) -> Room {
+    pub fn capacity(&self) -> Capacity {
         let gauges = &self.gauges;
         let pending = self.pending_bytes() as u64;
         let live = gauges.live_bytes.load(Ordering::Relaxed);
@@ -197,7 +199,7 @@ impl Journal {
             under_cap: self.options.max_bytes.saturating_sub(live + pending),
             on_full_disk: is_full.then(|| gauges.left_in_segment.load(Ordering::Relaxed).saturating_sub(pending)),
         };
-        left.room()
+        left.capacity()
     }
 
     /// Makes new segments leave `bytes` of the disk free, or [`Options::left_free`] if that is more.
@@ -207,7 +209,7 @@ impl Journal {
 
     /// The error that explains why space is short, or `None` if it is ample.
     pub fn shortage(&self) -> Option<Error> {
-        if self.room() == Room::Ample {
+        if self.capacity() == Capacity::Ample {
             return None;
         }
         let dir = self.dir.clone();

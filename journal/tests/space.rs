@@ -3,26 +3,26 @@
 mod harness;
 
 use harness::{id, numbers, open, open_log, options, segment, write_synced};
-use journal::{BytePosition, Durable, Error, FaultDisk, Options, Room};
+use journal::{BytePosition, Capacity, Durable, Error, FaultDisk, Options};
 
 #[test]
 fn full_disk_is_reported_early_and_writes_resume_automatically() {
     let disk = FaultDisk::new(13);
     let mut running = open(&disk, &options());
-    assert_eq!((running.journal.room(), running.journal.shortage().is_none()), (Room::Ample, true));
+    assert_eq!((running.journal.capacity(), running.journal.shortage().is_none()), (Capacity::Ample, true));
     disk.set_free(0);
     let mut acked = Vec::new();
     let mut seen = Vec::new();
     // Fill the current and the spare segment, recording the reported space after each append.
-    while running.journal.room() < Room::Exhausted {
+    while running.journal.capacity() < Capacity::Exhausted {
         let number = acked.len() as u64;
         let position = running.append(number, 300).expect("admitted work is always accepted");
         running.await_durable(position).expect("the data becomes durable");
         acked.push(number);
-        seen.push(running.journal.room());
+        seen.push(running.journal.capacity());
     }
     seen.dedup();
-    assert_eq!(seen, [Room::Ample, Room::Scarce, Room::Exhausted]);
+    assert_eq!(seen, [Capacity::Ample, Capacity::Scarce, Capacity::Exhausted]);
     let why = running.journal.shortage().expect("a reason").to_string();
     assert!(why.contains("data/journal") && why.contains("4096 bytes") && why.contains("free space"), "{why}");
     // Further appends wait in memory without failing.
@@ -40,7 +40,7 @@ fn full_disk_is_reported_early_and_writes_resume_automatically() {
     assert!(running.journal.pending_bytes() > 0);
     disk.set_free(1 << 20);
     running.await_durable(last).expect("written once space is freed");
-    while running.journal.room() != Room::Ample {
+    while running.journal.capacity() != Capacity::Ample {
         std::thread::yield_now();
     }
     disk.cut_power();
@@ -53,7 +53,7 @@ fn new_segment_leaves_disk_space_for_the_rows() {
     let mut running = open(&disk, &Options { left_free: 100_000, ..options() });
     disk.set_free(100_000);
     let mut number = 0;
-    while running.journal.room() == Room::Ample {
+    while running.journal.capacity() == Capacity::Ample {
         let position = running.append(number, 300).expect("the request is accepted");
         running.await_durable(position).expect("the data becomes durable");
         number += 1;
@@ -61,7 +61,7 @@ fn new_segment_leaves_disk_space_for_the_rows() {
     let why = running.journal.shortage().expect("a reason").to_string();
     assert!(why.contains("100000 bytes are kept for rows"), "{why}");
     disk.set_free(200_000);
-    while running.journal.room() != Room::Ample {
+    while running.journal.capacity() != Capacity::Ample {
         std::thread::yield_now();
     }
 }
@@ -75,7 +75,7 @@ fn spares_of_an_earlier_run_are_kept_on_a_nearly_full_disk() {
     drop(log);
     disk.set_free(1000);
     for _ in 0..2 {
-        assert_eq!(open(&disk, &tight).journal.room(), Room::Ample);
+        assert_eq!(open(&disk, &tight).journal.capacity(), Capacity::Ample);
         disk.cut_power();
     }
 }
@@ -86,7 +86,7 @@ fn records_that_never_fit_are_never_reported_durable() {
     let mut running = open(&disk, &options());
     disk.set_free(0);
     let last = (0..60).map(|number| running.append(number, 300).expect("queued")).last().expect("at least one item");
-    while running.journal.room() < Room::Exhausted {
+    while running.journal.capacity() < Capacity::Exhausted {
         std::thread::yield_now();
     }
     let refused = running.journal.close().expect_err("not all is written").to_string();
@@ -108,7 +108,7 @@ fn size_limit_is_reported_until_segments_are_purged() {
     let options = Options { max_bytes: 16384, ..options() };
     let mut running = open(&disk, &options);
     let (mut last, mut number) = (BytePosition::ZERO, 0);
-    while running.journal.room() < Room::Exhausted {
+    while running.journal.capacity() < Capacity::Exhausted {
         last = running.append(number, 1000).expect("the request is accepted");
         running.await_durable(last).expect("the data becomes durable");
         number += 1;
@@ -123,7 +123,7 @@ fn size_limit_is_reported_until_segments_are_purged() {
         .expect("the request is queued");
     let purged = done.recv().expect("a reply arrives").expect("the removal succeeds");
     assert!(!purged.segments.is_empty() && purged.held.is_empty());
-    while running.journal.room() != Room::Ample {
+    while running.journal.capacity() != Capacity::Ample {
         std::thread::yield_now();
     }
     running.append(number, 1000).expect("the request is accepted");

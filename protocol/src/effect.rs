@@ -3,7 +3,6 @@
 use crate::bytes::{Blob, Bytes};
 use crate::command::CommandDiff;
 use crate::id::{NodeId, RequestId};
-use crate::journey::Journey;
 use crate::key::{Key, Range};
 use crate::message::{Apply, FetchRows, KeysListed, ListKeys, Message, Reply, Stable};
 use crate::outcome::{ClientOutcome, NotApplied, Path};
@@ -14,6 +13,7 @@ use crate::time::Micros;
 use crate::timestamp::{Hlc, Timestamp, TxnId};
 use crate::topology::NodeSet;
 use crate::txn::Txn;
+use crate::txn_trace::TxnTrace;
 
 /// Log sequence number: the count of journal batches that one store has appended.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
@@ -60,7 +60,7 @@ pub enum Effect {
         /// The transaction's outcome.
         outcome: ClientOutcome,
         /// The transaction's trace, if the client requested one.
-        journey: Option<Box<Journey>>,
+        txn_trace: Option<Box<TxnTrace>>,
     },
     /// A client request is being retried under a new transaction id. The client is not told; history checkers use this.
     Again {
@@ -120,7 +120,7 @@ pub enum Effect {
         writes: Vec<(Key, Bytes)>,
     },
     /// Start a progress check: query the transaction's status and complete it if necessary.
-    Chase(Chase),
+    ProgressCheck(ProgressCheck),
     /// Pass a decision learned from other replicas to the local stores.
     Propagate(Box<Propagate>),
     /// Stop the node, because continuing could break consistency.
@@ -134,7 +134,7 @@ pub enum Effect {
 
 /// A store's request that its node's coordinator check on a transaction that makes no progress.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Chase {
+pub struct ProgressCheck {
     /// The transaction.
     pub txn_id: TxnId,
     /// The transaction's known keys.
@@ -302,13 +302,13 @@ impl Effects {
         self.list.push(Effect::Append { txn_id, diff });
     }
 
-    /// Queues a reply. If [`crate::message::ReplyVerb::is_testimony`], it is sent only after all earlier journal
+    /// Queues a reply. If [`crate::message::ReplyVerb::requires_fsync`], it is sent only after all earlier journal
     /// appends are durable.
     ///
     /// It waits for the last append and not for a record of its own, because the reply to a duplicate request appends
     /// nothing.
     pub fn reply(&mut self, to: NodeId, ticket: Ticket, reply: Reply) {
-        let after = if reply.verb.is_testimony() { self.appended } else { Lsn::default() };
+        let after = if reply.verb.requires_fsync() { self.appended } else { Lsn::default() };
         self.list.push(Effect::Reply { to, ticket, reply, after });
     }
 

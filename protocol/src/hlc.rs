@@ -103,7 +103,7 @@ impl NodeClock {
 
     /// Makes the next reservation extend past a ballot that this node has promised, so that a local recovery can outbid
     /// it without waiting for fsync.
-    pub fn make_room(&self, above: Ballot) {
+    pub fn reserve_above(&self, above: Ballot) {
         self.wanted.fetch_max(above.as_timestamp().hlc().0, Ordering::Relaxed);
     }
 
@@ -175,7 +175,7 @@ mod tests {
     fn a_promise_extends_the_reservation_past_its_ballot() {
         let clock = clock();
         let far = Ballot::new(Epoch(1), Hlc(30_000_000), NodeId(2));
-        clock.make_room(far);
+        clock.reserve_above(far);
         clock.reserved(clock.reservation_due(now(5_000_000)).expect("due"));
         let id = clock.txn_id(now(5_000_000), TxnShape::default()).expect("issued");
         assert!(id.hlc().0 < 6_000_000, "the promised ballot does not advance ids");

@@ -159,7 +159,7 @@ pub trait Hooks: Clone + 'static {
     fn mutant(&self, mutant: Mutant) -> bool;
 
     /// Whether any mutant is enabled. Some mutants break invariants that are otherwise asserted.
-    fn is_planted(&self) -> bool;
+    fn has_mutant(&self) -> bool;
 }
 
 /// The hooks of a real node, which enable no mutant. Zero-sized.
@@ -173,7 +173,7 @@ impl Hooks for NoHooks {
     }
 
     #[inline(always)]
-    fn is_planted(&self) -> bool {
+    fn has_mutant(&self) -> bool {
         false
     }
 }

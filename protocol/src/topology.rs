@@ -265,15 +265,15 @@ impl Topology {
     }
 
     /// Each distinct replica set and the ranges that it replicates.
-    pub fn territories(&self) -> Vec<(NodeSet, Vec<Range>)> {
-        let mut territories: Vec<(NodeSet, Vec<Range>)> = Vec::new();
+    pub fn replica_sets(&self) -> Vec<(NodeSet, Vec<Range>)> {
+        let mut replica_sets: Vec<(NodeSet, Vec<Range>)> = Vec::new();
         for shard in &self.shards {
-            match territories.iter_mut().find(|(nodes, _)| *nodes == shard.nodes) {
+            match replica_sets.iter_mut().find(|(nodes, _)| *nodes == shard.nodes) {
                 Some((_, ranges)) => ranges.push(shard.range),
-                None => territories.push((shard.nodes.clone(), vec![shard.range])),
+                None => replica_sets.push((shard.nodes.clone(), vec![shard.range])),
             }
         }
-        territories
+        replica_sets
     }
 
     /// Whether `node` replicates `key`.

@@ -168,14 +168,14 @@ fn reply_verbs() -> Vec<ReplyVerb> {
         ReplyVerb::KeysListed(KeysListed { keys: vec![key(1), key(2)], is_all: false }),
         ReplyVerb::Closed(Closed { bound: Hlc(6) }),
         ReplyVerb::Settled(Settled {
-            settled: Hlc(4),
+            gc_before: Hlc(4),
             periods: vec![Period { number: 2, open: 1, applied: 3, sum: u64::MAX }],
         }),
         ReplyVerb::Recounted(Recounted { applied: vec![(key(1), id(3))] }),
         ReplyVerb::RowsFetched(RowsFetched {
             rows: vec![(key(1), Bytes::copy_of(b"row"))],
             is_all: true,
-            settled: Hlc(3),
+            gc_before: Hlc(3),
             latest: Hlc(9),
         }),
     ]

@@ -8,8 +8,8 @@ use crate::report::Violation;
 use command_store::Slices;
 use protocol::message::{AcceptOutcome, CommitOutcome, Reply, ReplyVerb, Request, StableKind, Verb};
 use protocol::{
-    Ballot, ClientOutcome, CommandDiff, Deps, FastPathKind, Hlc, Journey, Key, NodeId, NodeSet, Outcome, Path, Range,
-    Route, Status, StoreId, Timestamp, Topology, TxnId, VotingGroup,
+    Ballot, ClientOutcome, CommandDiff, Deps, FastPathKind, Hlc, Key, NodeId, NodeSet, Outcome, Path, Range, Route,
+    Status, StoreId, Timestamp, Topology, TxnId, TxnTrace, VotingGroup,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -433,7 +433,7 @@ impl Ghost {
         &mut self,
         node: NodeId,
         applied: impl Iterator<Item = (StoreId, BTreeSet<TxnId>)>,
-        has_forgotten: impl Fn(StoreId, TxnId, &[Key]) -> bool,
+        has_truncated: impl Fn(StoreId, TxnId, &[Key]) -> bool,
         deltas: impl Iterator<Item = (StoreId, TxnId, &'a CommandDiff)>,
     ) {
         self.times.retain(|at, _| at.0 != node);
@@ -444,7 +444,7 @@ impl Ghost {
             let before = self.applied.remove(&(node, store)).unwrap_or_default();
             let routes = &self.txns;
             let keys = |id: &TxnId| routes.get(id).and_then(|txn| txn.route.as_ref()).map_or(&[][..], Route::keys);
-            ids.extend(before.into_iter().filter(|id| has_forgotten(store, *id, keys(id))));
+            ids.extend(before.into_iter().filter(|id| has_truncated(store, *id, keys(id))));
             self.applied.insert((node, store), ids);
         }
     }
@@ -472,11 +472,11 @@ impl Ghost {
     }
 
     /// Checks that the trace returned to a client is consistent with the outcome and total duration.
-    pub(crate) fn on_trace(&mut self, outcome: &ClientOutcome, journey: &Journey) {
-        let legs: u64 = journey.legs().map(|(_, took)| took.0).sum();
+    pub(crate) fn on_trace(&mut self, outcome: &ClientOutcome, txn_trace: &TxnTrace) {
+        let legs: u64 = txn_trace.legs().map(|(_, took)| took.0).sum();
         let is_fast = matches!(outcome, ClientOutcome::Applied { path: Path::Fast, .. });
-        if legs != journey.took.0 || (is_fast && journey.hindrance().is_some()) {
-            self.violate("I16", format!("the trace is inconsistent with the outcome {outcome:?}: {journey:?}"));
+        if legs != txn_trace.took.0 || (is_fast && txn_trace.fast_path_obstacle().is_some()) {
+            self.violate("I16", format!("the trace is inconsistent with the outcome {outcome:?}: {txn_trace:?}"));
         }
     }
 

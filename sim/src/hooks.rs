@@ -20,7 +20,7 @@ impl Hooks for SimHooks {
         self.enabled == Some(mutant)
     }
 
-    fn is_planted(&self) -> bool {
+    fn has_mutant(&self) -> bool {
         self.enabled.is_some()
     }
 }

@@ -10,7 +10,7 @@ use crate::report::{Counters, Violation};
 use crate::world::World;
 use coordinator::{CatchUpStatus, CoordinatorInput};
 use protocol::message::Message;
-use protocol::{Ballot, Chase, ClientOutcome, Command, Mutant, NodeId, Participants, Scope, TxnId};
+use protocol::{Ballot, ClientOutcome, Command, Mutant, NodeId, Participants, ProgressCheck, Scope, TxnId};
 
 /// What a script does to a message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -187,7 +187,7 @@ impl Script {
     }
 
     /// Starts a progress check at `node`. If the node does not know the transaction, it is given only the keys.
-    pub fn chase(&mut self, node: u32, number: u32) {
+    pub fn progress_check(&mut self, node: u32, number: u32) {
         let Some(txn_id) = self.txn_id(number) else { return };
         let known = self.commands(node, number).into_iter().find(|command| command.route().is_some());
         let route = self.world.ghost.txns.get(&txn_id).and_then(|txn| txn.route.as_ref());
@@ -196,7 +196,10 @@ impl Script {
             return;
         };
         let txn = known.and_then(|command| command.txn().cloned());
-        self.world.input_scripted(NodeId(node), CoordinatorInput::Chase(Chase { txn_id, scope, txn, attempt: 0 }));
+        self.world.input_scripted(
+            NodeId(node),
+            CoordinatorInput::ProgressCheck(ProgressCheck { txn_id, scope, txn, attempt: 0 }),
+        );
     }
 
     /// Starts a sync point for the replica sets in which `node` has the lowest id.

@@ -1,11 +1,11 @@
 //! The simulator detects every injected bug. Needs the `mutants` feature.
 //!
-//! Random schedules find most bugs within the limits in `sim/src/planted.rs`. Each bug that needs thousands of seeds has
+//! Random schedules find most bugs within the limits in `sim/src/mutants.rs`. Each bug that needs thousands of seeds has
 //! a scripted schedule instead, which does not depend on the generators. `accordd sim shrink SEED --mutant BUG` writes
 //! such a file, and `accordd sim replay FILE --trace` shows its run.
 #![cfg(feature = "mutants")]
 
-use sim::planted::Hunt;
+use sim::mutants::Search;
 use sim::{Case, Mutant, Script, Setting};
 
 const SCHEDULES: [(Mutant, &str); 5] = [
@@ -19,7 +19,8 @@ const SCHEDULES: [(Mutant, &str); 5] = [
 fn assert_found_by_random_schedules(is_selected: impl Fn(Mutant) -> bool) {
     let is_scripted = |mutant| mutant == Mutant::HolesReplayed || SCHEDULES.iter().any(|(other, _)| *other == mutant);
     let mutants = Mutant::ALL.into_iter().filter(|mutant| is_selected(*mutant) && !is_scripted(*mutant));
-    let survivors: Vec<Mutant> = mutants.filter(|mutant| Hunt::of(*mutant).run(*mutant, 1, |_| ()).is_none()).collect();
+    let survivors: Vec<Mutant> =
+        mutants.filter(|mutant| Search::of(*mutant).run(*mutant, 1, |_| ()).is_none()).collect();
     assert!(survivors.is_empty(), "the expected checkers did not detect {survivors:?}");
 }
 
@@ -74,6 +75,6 @@ fn scripted_journal_hole_is_detected_when_replay_continues_past_it() {
 #[test]
 fn black_box_checkers_detect_frequent_bugs() {
     for mutant in [Mutant::ApplyBeforeDependencies, Mutant::SlowProposesFirst, Mutant::ReplyBeforeSync] {
-        assert!(Hunt::from_outside(mutant).run(mutant, 1, |_| ()).is_some(), "{mutant:?}");
+        assert!(Search::from_outside(mutant).run(mutant, 1, |_| ()).is_some(), "{mutant:?}");
     }
 }

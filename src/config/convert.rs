@@ -91,7 +91,7 @@ impl Config {
             txn_max_bytes: bytes(self.limits.txn_max),
             result_max_bytes: bytes(self.limits.result_max),
             envelope_max_bytes: bytes(port.envelope_max),
-            greeting_max_bytes: bytes(port.greeting_max),
+            handshake_max_bytes: bytes(port.greeting_max),
             input_max_bytes: bytes(port.input_max),
             login_timeout: port.login_timeout,
             request_timeout: port.request_timeout,
@@ -132,7 +132,7 @@ impl Config {
             // Transactions that have been admitted cannot be refused later, so the hard limit is higher.
             pending_max: bytes(journal.pending_max).saturating_mul(IN_FLIGHT_FACTOR),
             max_bytes: journal.max_bytes,
-            left_free: journal::room_for_rows(journal.segment_size.min(ROWS_LEFT)),
+            left_free: journal::space_for_rows(journal.segment_size.min(ROWS_LEFT)),
             reads_max: journal.reads_max,
             sync_window: journal.sync_window,
             sync: match journal.sync {

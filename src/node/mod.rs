@@ -18,7 +18,7 @@ mod schema;
 mod startup;
 mod storage;
 
-pub use observability::counters::Figures;
+pub use observability::counters::ProtocolCounts;
 pub use startup::local::LocalCluster;
 pub use startup::setup::NodeSetup;
 pub use startup::start::{Fatal, Node};

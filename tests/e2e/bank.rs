@@ -1,6 +1,6 @@
 //! SimpleBank on three in-process nodes: balances stay correct across crashes and restarts.
 
-use crate::cluster::{PATIENCE, TempDir, bank, three_nodes};
+use crate::cluster::{TempDir, WAIT_TIMEOUT, bank, three_nodes};
 use accordd::config::Config;
 use std::sync::Arc;
 use workload::RunArgs;
@@ -38,7 +38,7 @@ async fn restart_keeps_acknowledged_writes() {
             if seed == 0 { node.kill() } else { assert!(node.stop().is_ok()) }
         }
         cluster.start_all().await.expect("started again");
-        cluster.wait_linked(PATIENCE).await.expect("linked again");
+        cluster.wait_linked(WAIT_TIMEOUT).await.expect("linked again");
     }
     let report = simplebank::check(&check, Some(&ledger), &mut ()).await.expect("checked");
     assert!(report.is_ok(), "{:?}", report.checks);

@@ -1,6 +1,6 @@
 //! A node that was down fetches what it missed, reports its progress, and is not ready before it has finished.
 
-use crate::cluster::processes::{PATIENCE, Processes};
+use crate::cluster::processes::{Processes, WAIT_TIMEOUT};
 use client::{Connection, RequestOptions, bytes};
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -64,7 +64,7 @@ async fn node_catches_up_from_peers_whose_journals_are_full() {
     assert!(status.contains("max_bytes"), "writes stopped before a journal was full:\n{status}");
 
     processes.start(2);
-    let deadline = Instant::now() + 2 * PATIENCE;
+    let deadline = Instant::now() + 2 * WAIT_TIMEOUT;
     while !get(&processes, 2, "/health/ready").await.is_ok_and(|response| response.starts_with("HTTP/1.1 200")) {
         assert!(Instant::now() < deadline, "node 3 did not become ready:\n{}", processes.logs());
         sleep(Duration::from_millis(20)).await;
@@ -76,6 +76,6 @@ async fn node_catches_up_from_peers_whose_journals_are_full() {
     assert!(metrics.contains("\naccordd_catch_up_remaining 0\n"), "{metrics}");
 
     // Garbage collection resumes, so the peers accept writes again.
-    processes.wait_well().await;
+    processes.wait_healthy().await;
     assert_eq!(insert(&first, written).await, Ok(()));
 }

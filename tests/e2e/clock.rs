@@ -27,7 +27,7 @@ fn run_ahead(processes: &Processes, index: usize) {
 async fn a_node_with_future_timestamps_refuses_to_start() {
     let mut processes = Processes::prepare("clock");
     processes.start_all().await;
-    processes.wait_well().await;
+    processes.wait_healthy().await;
     processes.kill(2);
     run_ahead(&processes, 2);
     let (code, said) = processes.start_refused(2).await;

@@ -2,7 +2,7 @@
 //!
 //! The cluster has one node, so that no other replica can hide a wrong value.
 
-use crate::cluster::processes::{PATIENCE, Processes};
+use crate::cluster::processes::{Processes, WAIT_TIMEOUT};
 use crate::disk::{run, shrink_segments, wait_checkpointed, write};
 use accordd::config::Config;
 use client::{ConnectOptions, Connection, RequestOptions};
@@ -59,7 +59,7 @@ impl Node {
         while is_compacted && !dir.join("journal/segment-000002.log").exists() {
             write(&connection, 0).await.expect("fill the first segment");
         }
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         while is_compacted && dir.join("journal/segment-000001.log").exists() {
             assert!(Instant::now() < deadline, "the journal was not compacted\n{}", processes.log(0));
             sleep(Duration::from_millis(20)).await;
@@ -85,7 +85,7 @@ impl Node {
         let before = read_tree(&self.dir);
         self.processes.take_log(0);
         self.processes.start(0);
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         let connection = loop {
             if let Some(status) = self.processes.ended(0) {
                 let log = self.processes.log(0);

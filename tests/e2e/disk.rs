@@ -1,6 +1,6 @@
 //! Node processes on full, wiped and damaged disks.
 
-use crate::cluster::processes::{PATIENCE, PROGRAM, Processes};
+use crate::cluster::processes::{PROGRAM, Processes, WAIT_TIMEOUT};
 use accordd::config::Config;
 use client::{Connection, ErrorCode, RequestOptions, Value, bigint, bytes};
 use std::fs;
@@ -84,7 +84,7 @@ pub(crate) async fn write(connection: &Connection, id: i64) -> Result<(), client
 
 /// Retries a statement until it succeeds.
 async fn retry(processes: &Processes, index: usize, statement: impl AsyncFn() -> Result<(), client::Error>) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     while let Err(error) = statement().await {
         assert!(Instant::now() < deadline, "{error}\n{}", processes.log(index));
         sleep(Duration::from_millis(50)).await;
@@ -115,7 +115,7 @@ async fn node_with_a_full_disk_refuses_writes_and_resumes_automatically() {
     disk.fill();
 
     // Node 2 uses up its preallocated space and then refuses writes. The other nodes continue.
-    let (began, deadline) = (Instant::now(), Instant::now() + 2 * PATIENCE);
+    let (began, deadline) = (Instant::now(), Instant::now() + 2 * WAIT_TIMEOUT);
     let mut written = 0;
     let refusal = loop {
         write(&well, written).await.unwrap_or_else(|error| panic!("write {written}: {error}\n{}", processes.logs()));
@@ -152,7 +152,7 @@ async fn node_with_a_full_disk_refuses_writes_and_resumes_automatically() {
 
     // With two of three disks full there is no write quorum. Clients must get an error instead of hanging.
     other_disk.fill();
-    let deadline = Instant::now() + 2 * PATIENCE;
+    let deadline = Instant::now() + 2 * WAIT_TIMEOUT;
     let refusal = loop {
         match write(&well, written).await {
             Ok(()) => written += 1,
@@ -166,7 +166,7 @@ async fn node_with_a_full_disk_refuses_writes_and_resumes_automatically() {
     disk.free();
     retry(&processes, 1, async || write(&full, written).await).await;
     written += 1;
-    processes.wait_well().await;
+    processes.wait_healthy().await;
     let some = || (0..written).step_by(7);
     assert_eq!(count(&full, some()).await, some().count());
     let log = processes.log(1);
@@ -176,7 +176,7 @@ async fn node_with_a_full_disk_refuses_writes_and_resumes_automatically() {
 
     processes.kill(1);
     processes.start(1);
-    processes.wait_well().await;
+    processes.wait_healthy().await;
     assert_eq!(count(&processes.connect(1).await, some()).await, some().count());
 }
 
@@ -225,7 +225,7 @@ async fn node_that_lost_its_disk_does_not_vote() {
     fs::remove_dir_all(&data).expect("the removal succeeds");
     fs::rename(&away, &data).expect("moved back");
     processes.start(2);
-    processes.wait_well().await;
+    processes.wait_healthy().await;
     assert_eq!(count(&processes.connect(2).await, 1..3).await, 2);
 }
 
@@ -252,7 +252,7 @@ pub(crate) async fn wait_checkpointed(processes: &Processes, index: usize) {
     let marker = data_of(processes, index).join("rows.marker");
     let marked = || fs::metadata(&marker).and_then(|marker| marker.modified()).ok();
     for _ in 0..2 {
-        let (before, deadline) = (marked(), Instant::now() + PATIENCE);
+        let (before, deadline) = (marked(), Instant::now() + WAIT_TIMEOUT);
         while marked().is_none_or(|at| Some(at) == before) {
             assert!(Instant::now() < deadline, "no row checkpoint\n{}", processes.log(index));
             sleep(Duration::from_millis(20)).await;
@@ -293,7 +293,7 @@ async fn damaged_rows_are_rebuilt_and_a_damaged_log_never_votes() {
     processes.kill(2);
     damage_rows(&data);
     processes.start(2);
-    processes.wait_well().await;
+    processes.wait_healthy().await;
     assert!(processes.log(2).contains("set aside as") && data.join("rows.damaged.1").exists(), "{}", processes.log(2));
     assert_eq!(count(&processes.connect(2).await, 0..20).await, 20);
 
@@ -315,7 +315,7 @@ async fn damaged_rows_are_rebuilt_and_a_damaged_log_never_votes() {
     write(&well, 20).await.expect("the other nodes accept writes");
     flip_bit(&segment, 5000);
     processes.start(2);
-    processes.wait_well().await;
+    processes.wait_healthy().await;
 
     // A missing segment is detected after a clean shutdown too.
     assert!(processes.terminate().iter().all(|ended| ended.success()), "{}", processes.logs());
@@ -385,7 +385,7 @@ async fn node_with_a_truncated_or_stale_journal_never_votes() {
 
     // Let the node write more, then restart it from the earlier copy.
     processes.start(2);
-    processes.wait_well().await;
+    processes.wait_healthy().await;
     // Timestamps within the copy's last clock reservation would not reveal that the copy is stale.
     sleep(Duration::from_micros(2 * protocol::RESERVATION.0)).await;
     write(&processes.connect(2).await, 2).await.expect("the write succeeds");
@@ -401,7 +401,7 @@ async fn node_with_a_truncated_or_stale_journal_never_votes() {
     fs::remove_dir_all(&data).expect("the removal succeeds");
     fs::rename(&younger, &data).expect("moved back");
     processes.start(2);
-    processes.wait_well().await;
+    processes.wait_healthy().await;
     assert_eq!(count(&processes.connect(2).await, 1..3).await, 2);
 
     fs::rename(&data, &younger).expect("moved under a running node");

@@ -1,6 +1,6 @@
 //! Garbage collection keeps disk usage bounded under steady writes, and keeps what a stopped replica still needs.
 
-use crate::cluster::processes::{PATIENCE, Processes};
+use crate::cluster::processes::{Processes, WAIT_TIMEOUT};
 use accordd::config::Config;
 use client::{Connection, RequestOptions, Response, Value, bigint, bytes};
 use protocol::NodeId;
@@ -108,7 +108,7 @@ async fn overwriting_does_not_grow_the_disk() {
 
 /// Waits until no journal has more than `most` bytes.
 async fn wait_shorter(processes: &Processes, dirs: &[PathBuf], most: u64) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     while dirs.iter().any(|dir| size(&dir.join("journal")) > most) {
         let sizes: Vec<u64> = dirs.iter().map(|dir| size(&dir.join("journal"))).collect();
         assert!(Instant::now() < deadline, "{sizes:?}\n{}", processes.logs());
@@ -139,7 +139,7 @@ async fn garbage_collection_waits_for_a_stopped_replica() {
     // Allow several sync points and checkpoints to run.
     sleep(Duration::from_secs(4)).await;
     processes.start(2);
-    processes.wait_well().await;
+    processes.wait_healthy().await;
     processes.kill(0);
     let connection = processes.connect(2).await;
     assert_eq!(numbers(&connection, 50).await, vec![60; 50], "{}", processes.logs());

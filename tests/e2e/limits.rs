@@ -18,7 +18,7 @@ use workload::{CheckArgs, RunArgs};
 /// Number of transactions per batch of background load.
 const CYCLES: u64 = 200;
 /// Timeout for expected events, generous enough for a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Bank {
     processes: Processes,
@@ -31,7 +31,7 @@ impl Bank {
     /// Starts three nodes with `start` and loads SimpleBank. The workload connects to all nodes except the first.
     async fn beside_first_node(mut processes: Processes, start: impl Fn(&mut Processes, usize)) -> Self {
         (0..3).for_each(|index| start(&mut processes, index));
-        processes.wait_well().await;
+        processes.wait_healthy().await;
         let (init, run, check) = bank(processes.contacts[1..].to_vec());
         simplebank::init(&init, &mut ()).await.expect("loaded");
         let ledger = Arc::new(run.target.ledger().expect("create the ledger"));
@@ -249,7 +249,7 @@ async fn unfinished_handshakes_use_bounded_memory() {
     }
     bank.pay().await;
     for stream in &mut stalled {
-        assert!(stream.is_closed(), "a connection without a handshake is still open after {PATIENCE:?}");
+        assert!(stream.is_closed(), "a connection without a handshake is still open after {WAIT_TIMEOUT:?}");
     }
     let (_, peak) = bank.processes.memory(0);
     assert!(peak < before + (50 << 20), "memory grew from {before} bytes to a peak of {peak}");
@@ -288,7 +288,7 @@ async fn client_that_never_reads_uses_bounded_memory_and_is_disconnected() {
     let (_, peak) = bank.processes.memory(0);
     // A connection can have 2,048 requests in flight, each holding a few copies of a 50 KiB result.
     assert!(peak < before + (800 << 20), "memory grew from {before} bytes to a peak of {peak}");
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     while !bank.processes.log(0).contains("closed a client that does not read its answers") {
         assert!(Instant::now() < deadline, "{}", bank.processes.log(0));
         sleep(Duration::from_millis(50)).await;
@@ -370,7 +370,7 @@ async fn writes_beyond_memory_max_are_rejected_until_a_truncate() {
     let refused = loop {
         let key = began.elapsed().as_millis() as i32;
         match run(&connection, INSERT, &[int(key), bytes(&vec![7; 100_000])]).await {
-            Ok(_) => assert!(began.elapsed() < PATIENCE, "no write was rejected"),
+            Ok(_) => assert!(began.elapsed() < WAIT_TIMEOUT, "no write was rejected"),
             Err(error) => break error,
         }
     };
@@ -378,7 +378,7 @@ async fn writes_beyond_memory_max_are_rejected_until_a_truncate() {
     run(&connection, "SELECT id FROM k.t", &[]).await.expect("reads must still succeed");
     run(&connection, "TRUNCATE k.t", &[]).await.expect("truncated");
     while let Err(error) = run(&connection, INSERT, &[int(1), bytes(b"small")]).await {
-        assert!(began.elapsed() < PATIENCE, "{error}");
+        assert!(began.elapsed() < WAIT_TIMEOUT, "{error}");
         sleep(Duration::from_millis(50)).await;
     }
 }

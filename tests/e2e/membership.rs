@@ -1,7 +1,7 @@
 //! Which processes a cluster admits, and the version at which a new cluster starts.
 
 use crate::cluster::TempDir;
-use crate::cluster::processes::{PATIENCE, Processes};
+use crate::cluster::processes::{Processes, WAIT_TIMEOUT};
 use accordd::config::Config;
 use accordd::node::LocalCluster;
 use client::{ConnectOptions, Connection, RequestOptions, Response};
@@ -10,7 +10,7 @@ use std::path::Path;
 use std::process::Command;
 
 async fn run(connection: &Connection, text: &str) -> Response {
-    let options = RequestOptions { timeout: Some(PATIENCE), ..RequestOptions::default() };
+    let options = RequestOptions { timeout: Some(WAIT_TIMEOUT), ..RequestOptions::default() };
     connection.query(text, &[], &options).await.unwrap_or_else(|error| panic!("{text}: {error}"))
 }
 
@@ -49,7 +49,7 @@ async fn a_new_cluster_serves_at_version_2_and_keeps_it_after_a_restart() {
         for index in 0..started {
             cluster.start(index).await.unwrap();
         }
-        cluster.wait_linked(PATIENCE).await.unwrap();
+        cluster.wait_linked(WAIT_TIMEOUT).await.unwrap();
         let contact = cluster.contacts().swap_remove(started - 1);
         let connect = async || Connection::connect(&contact, &ConnectOptions::default()).await.unwrap();
         let connection = connect().await;
@@ -75,7 +75,7 @@ async fn a_node_with_another_ring_is_refused_until_its_configuration_is_correcte
     processes.kill(2);
     processes.configure(2, |config| config.cluster.nodes.swap(0, 1));
     processes.start(2);
-    processes.wait_well().await;
+    processes.wait_healthy().await;
 }
 
 #[tokio::test]
@@ -105,7 +105,7 @@ async fn an_old_copy_that_lacks_only_a_vote_is_refused_even_after_the_peer_resta
     fs::remove_dir_all(&data).unwrap();
     fs::rename(&latest, &data).unwrap();
     processes.start(1);
-    processes.wait_well().await;
+    processes.wait_healthy().await;
     assert!(has_row(&processes.connect(1).await).await);
 }
 
@@ -131,7 +131,7 @@ async fn a_copy_of_a_running_node_is_refused_and_the_original_keeps_serving() {
 
     processes.kill(1);
     processes.start(1);
-    processes.wait_well().await;
+    processes.wait_healthy().await;
 }
 
 #[tokio::test]

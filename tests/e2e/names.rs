@@ -36,5 +36,5 @@ async fn nodes_listed_by_name_connect_and_clients_get_up_events() {
     processes.kill(2);
     processes.start(2);
     assert_eq!(next_event(&mut listener), ("UP".to_owned(), third));
-    processes.wait_well().await;
+    processes.wait_healthy().await;
 }

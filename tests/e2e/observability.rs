@@ -1,7 +1,7 @@
 //! Tests the virtual tables, the metrics port and `accordd status` against three processes.
 
 use crate::cluster::bank;
-use crate::cluster::processes::{PATIENCE, Processes};
+use crate::cluster::processes::{Processes, WAIT_TIMEOUT};
 use client::{Connection, RequestOptions, Rows};
 use std::net::SocketAddr;
 use std::process::Output;
@@ -147,7 +147,7 @@ fn status_reports_healthy(processes: &Processes) {
 
 /// Polls `/health/ready` until it returns 503 with `reason`.
 async fn becomes_not_ready(address: SocketAddr, reason: &str) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
         let (head, why) = get(address, "/health/ready").await;
         if head.starts_with("HTTP/1.1 503 ") && why.contains(reason) {

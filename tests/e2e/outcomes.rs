@@ -116,7 +116,7 @@ async fn an_unknown_outcome_becomes_definite_after_its_coordinator_died() {
     }
     assert_eq!(total(&second).await, known.load(SeqCst) + applied, "{} were unknown", unknown.len());
     processes.start(0);
-    processes.wait_well().await;
+    processes.wait_healthy().await;
     for index in [0, 2] {
         let connection = processes.connect(index).await;
         for (id, before, at) in &told {
@@ -155,7 +155,7 @@ async fn a_repeated_request_does_not_apply_twice() {
         }
         processes.kill(victim);
         processes.start(victim);
-        processes.wait_well().await;
+        processes.wait_healthy().await;
     }
     is_over.store(true, SeqCst);
     for client in clients {

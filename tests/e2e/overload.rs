@@ -1,6 +1,6 @@
 //! Admission control: excess transactions on hot keys are rejected without effect, and service resumes afterwards.
 
-use crate::cluster::processes::{PATIENCE, PROGRAM, Processes};
+use crate::cluster::processes::{PROGRAM, Processes, WAIT_TIMEOUT};
 use client::{Connection, Error, ErrorCode, Payload, RequestOptions, Response, ServerError};
 use serde_json::Value;
 use std::process::{Command, Output};
@@ -104,7 +104,7 @@ async fn hot_keys_at_twice_capacity_lose_no_writes_and_recover() {
     let overloaded =
         pay(&processes, &["--rate", &rate, "--duration", &duration, "--clients", "1024", "--overflow", "drop"]);
     assert_ne!(overloaded["ok"], 0, "no payment succeeded under overload\n{}", processes.logs());
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     while pay(&processes, &["--cycles", "200", "--clients", "8"])["ok"] != 200 {
         assert!(Instant::now() < deadline, "light load is still rejected after the overload\n{}", processes.logs());
     }

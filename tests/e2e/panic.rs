@@ -50,8 +50,8 @@ impl Bank {
         assert_eq!(report.totals.ok, CYCLES, "{:?} {:?}", report.totals.failures, report.notes);
     }
 
-    fn start_with_failpoint(&mut self, planted: &str) {
-        self.processes.start_with(0, &[("ACCORDD_PANIC_AT", planted)]);
+    fn start_with_failpoint(&mut self, mutants: &str) {
+        self.processes.start_with(0, &[("ACCORDD_PANIC_AT", mutants)]);
     }
 
     /// Sends load to the first node until it exits, and returns its exit status.

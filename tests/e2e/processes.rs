@@ -1,7 +1,7 @@
 //! Three `accordd serve` processes: keys from `keygen`, one killed with SIGKILL under load, all stopped with SIGTERM.
 
 use crate::cluster::bank;
-use crate::cluster::processes::{PATIENCE, PROGRAM, Processes};
+use crate::cluster::processes::{PROGRAM, Processes, WAIT_TIMEOUT};
 use client::{Connection, RequestOptions};
 use std::net::{SocketAddr, TcpListener};
 use std::ops::ControlFlow;
@@ -41,7 +41,7 @@ async fn a_process_killed_under_load_loses_no_acknowledged_write() {
     let (init, run, check) = bank(processes.contacts.clone());
     simplebank::init(&init, &mut ()).await.expect("loaded");
     let ledger = Arc::new(run.target.ledger().expect("books"));
-    let run = RunArgs { duration: PATIENCE, interval: Duration::from_millis(500), ..run };
+    let run = RunArgs { duration: WAIT_TIMEOUT, interval: Duration::from_millis(500), ..run };
     let mut killer = Killer { processes: &mut processes, ticks: 0, done_since: 0 };
     let report = simplebank::run(&run, &ledger, &mut killer).await.expect("a report");
     assert!(report.stopped_early, "{:?} {:?}", report.totals.failures, report.notes);
@@ -80,7 +80,7 @@ fn a_directory_or_port_in_use_gives_a_clear_error() {
     assert!(text.contains("[client_port] listen") && text.contains(&processes.contacts[0]), "{text}");
     drop(held);
     processes.start(0);
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     while !processes.log(0).contains("is ready") {
         assert!(Instant::now() < deadline, "{}", processes.log(0));
         std::thread::sleep(Duration::from_millis(10));

@@ -82,7 +82,7 @@ async fn a_lost_disk_is_rebuilt_while_clients_write() {
     let output = rebuilding.wait_with_output().expect("the command runs");
     assert!(output.status.success(), "{}", text(&output));
     processes.start(2);
-    processes.wait_well().await;
+    processes.wait_healthy().await;
     write(&connection, 200..300).await;
 
     // With node 1 down, every quorum needs the rebuilt node.

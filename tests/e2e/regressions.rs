@@ -1,6 +1,6 @@
 //! Edge cases of statement semantics on three processes: unprepared, prepared, and after restarts.
 
-use crate::cluster::processes::{PATIENCE, Processes};
+use crate::cluster::processes::{Processes, WAIT_TIMEOUT};
 use crate::cluster::raw::{self, Raw, Sent};
 use client::{Connection, ErrorCode, RequestOptions, Response, Rows};
 use std::sync::Arc;
@@ -108,7 +108,7 @@ impl Cluster {
         self.connections.clear();
         indexes.iter().for_each(|index| self.processes.kill(*index));
         indexes.iter().for_each(|index| self.processes.start(*index));
-        self.processes.wait_well().await;
+        self.processes.wait_healthy().await;
         self.connect().await;
     }
 
@@ -318,7 +318,7 @@ struct Counts {
 impl Counts {
     /// Waits until each counter exceeds 100.
     async fn wait_for_many(&self, each: &[&AtomicU64]) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         while !each.iter().all(|count| count.load(SeqCst) > 100) {
             assert!(Instant::now() < deadline, "{self:?}");
             sleep(Duration::from_millis(20)).await;
@@ -411,7 +411,7 @@ async fn make_two_tables(connection: &Connection) {
 /// Waits until no node has a blocked transaction.
 async fn nothing_stays_blocked(cluster: &Cluster) {
     for connection in &cluster.connections {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
             let blocked = rows(connection, "SELECT txn_id FROM accord.blocked_by").await.len();
             if blocked == 0 {
@@ -548,7 +548,7 @@ async fn future_client_timestamp_does_not_hide_later_writes() {
 async fn a_node_that_missed_a_truncate_loses_nothing_that_it_acknowledges() {
     let mut processes = Processes::prepare("missed");
     processes.start_all().await;
-    processes.wait_well().await;
+    processes.wait_healthy().await;
     let first = processes.connect(0).await;
     make_two_tables(&first).await;
     run(&first, Way::Query, &format!("INSERT INTO two.t1 (k, v) VALUES ({KEYS}, 7)")).await;
@@ -561,7 +561,7 @@ async fn a_node_that_missed_a_truncate_loses_nothing_that_it_acknowledges() {
     if let Ok(answer) = before {
         assert_eq!(answer.rows().map(Rows::len), Some(0), "a truncated row is still visible\n{}", processes.logs());
     }
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     for key in 0..KEYS {
         let text = format!("INSERT INTO two.t1 (k, v) VALUES ({key}, 7)");
         while let Err(error) = third.query(&text, &[], &RequestOptions::default()).await {

@@ -1,6 +1,6 @@
 //! Client errors and readiness while the other nodes are frozen or dead.
 
-use crate::cluster::processes::{PATIENCE, Processes};
+use crate::cluster::processes::{Processes, WAIT_TIMEOUT};
 use client::{Connection, ErrorCode, RequestOptions};
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -57,7 +57,7 @@ async fn frozen_peers_give_a_timeout_and_dead_peers_give_unavailable() {
     assert_eq!(code, ErrorCode::WriteTimeout, "one gone, one silent: {message}");
 
     processes.kill(2);
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
         let (code, message) = refusal(&connection).await;
         if code == ErrorCode::Unavailable {

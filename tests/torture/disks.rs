@@ -1,7 +1,7 @@
 //! The effect of a failed or stalled sync on its node and on the cluster.
 
 use crate::barrier::run;
-use crate::cluster::processes::{PATIENCE, Processes};
+use crate::cluster::processes::{Processes, WAIT_TIMEOUT};
 use crate::cluster::raw::{OPTIONS, Raw, SUPPORTED};
 use crate::harness::Harness;
 use crate::power::Disk;
@@ -53,7 +53,7 @@ async fn rows_lost_in_a_failed_sync_are_written_again() {
 impl Harness {
     async fn wait_checkpoint(&self, node: usize) {
         let marker = self.processes.data_dir(node).join("rows.marker");
-        let (before, deadline) = (fs::read(&marker).ok(), Instant::now() + PATIENCE);
+        let (before, deadline) = (fs::read(&marker).ok(), Instant::now() + WAIT_TIMEOUT);
         while fs::read(&marker).ok() == before {
             assert!(Instant::now() < deadline, "no checkpoint\n{}", self.processes.log(node));
             sleep(Duration::from_millis(20)).await;

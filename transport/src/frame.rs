@@ -9,10 +9,10 @@ const READ_MIN: usize = 16 << 10;
 
 /// The read buffer of one connection.
 ///
-/// Read into [`FrameCutter::space`], call [`FrameCutter::filled`], then call [`FrameCutter::next_frame`] until it
+/// Read into [`FrameDecoder::space`], call [`FrameDecoder::filled`], then call [`FrameDecoder::next_frame`] until it
 /// returns `None`. Memory use is at most one maximum-size frame plus the initial buffer.
 #[derive(Debug)]
-pub struct FrameCutter {
+pub struct FrameDecoder {
     /// Always fully initialised. Bytes `start..end` are received but not yet consumed.
     buffer: Vec<u8>,
     start: usize,
@@ -29,7 +29,7 @@ pub enum CutError {
     TooLong { claimed: u64, max: usize },
 }
 
-impl FrameCutter {
+impl FrameDecoder {
     /// `frame_max` is in bytes and includes the header and MAC.
     pub fn new(frame_max: usize) -> Self {
         Self { buffer: vec![0; BUFFER_INITIAL], start: 0, end: 0, frame_max }
@@ -68,7 +68,7 @@ impl FrameCutter {
         }
     }
 
-    /// Records that the first `count` bytes of [`FrameCutter::space`] were filled.
+    /// Records that the first `count` bytes of [`FrameDecoder::space`] were filled.
     pub fn filled(&mut self, count: usize) {
         self.end = (self.end + count).min(self.buffer.len());
     }
@@ -106,7 +106,7 @@ impl FrameCutter {
 
 #[cfg(test)]
 mod tests {
-    use auth::frame::TAG_LEN;
+    use auth::frame::MAC_LEN;
     use proptest::prelude::*;
 
     use super::*;
@@ -116,13 +116,13 @@ mod tests {
         frame[..4].copy_from_slice(&MAGIC);
         frame[HEADER_LEN - 4..].copy_from_slice(&(payload.len() as u32).to_be_bytes());
         frame.extend_from_slice(payload);
-        frame.extend_from_slice(&[8; TAG_LEN]);
+        frame.extend_from_slice(&[8; MAC_LEN]);
         frame
     }
 
     /// Feeds `stream` in chunks, cycling through `sizes`, and returns the frames and the first error.
     fn cut(stream: &[u8], sizes: &[usize], frame_max: usize) -> (Vec<Vec<u8>>, Option<CutError>) {
-        let mut cutter = FrameCutter::new(frame_max);
+        let mut cutter = FrameDecoder::new(frame_max);
         let (mut frames, mut rest, mut sizes) = (Vec::new(), stream, sizes.iter().cycle());
         while !rest.is_empty() {
             let space = cutter.space();
@@ -156,7 +156,7 @@ mod tests {
         let mut promise = frame(&[]);
         promise.truncate(HEADER_LEN);
         promise[HEADER_LEN - 4..].copy_from_slice(&(15u32 << 20).to_be_bytes());
-        let mut cutter = FrameCutter::new(16 << 20);
+        let mut cutter = FrameDecoder::new(16 << 20);
         cutter.space()[..HEADER_LEN].copy_from_slice(&promise);
         cutter.filled(HEADER_LEN);
         assert_eq!(cutter.next_frame(), Ok(None));
@@ -166,7 +166,7 @@ mod tests {
     #[test]
     fn memory_of_a_large_frame_is_released() {
         let large = frame(&vec![1; 1 << 20]);
-        let mut cutter = FrameCutter::new(16 << 20);
+        let mut cutter = FrameDecoder::new(16 << 20);
         let mut rest = &large[..];
         while !rest.is_empty() {
             let space = cutter.space();

@@ -13,7 +13,7 @@
 use std::io;
 use std::time::Duration;
 
-use auth::frame::{HEADER_LEN, TAG_LEN, Tag, claimed_len};
+use auth::frame::{HEADER_LEN, MAC_LEN, Tag, claimed_len};
 use auth::{ClusterDigest, Opener, Party, Refused, Sealer, Session, Suite};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
@@ -22,7 +22,7 @@ use crate::introduction::{INTRODUCED_SINCE, INTRODUCTION_LEN, INTRODUCTION_LEN_V
 use crate::profile::PROFILE_SINCE;
 use crate::{Candidate, Endpoint, Profile, Refusal, RefusalKind, Versions, verdict};
 
-const PROOF_LEN: usize = HEADER_LEN + TAG_LEN;
+const PROOF_LEN: usize = HEADER_LEN + MAC_LEN;
 
 /// Size limit of the frame that carries a [`Profile`].
 const PROFILE_FRAME_MAX: u64 = 4096;
@@ -164,7 +164,7 @@ pub(crate) async fn dial(
     let ours = new_hello(endpoint, peer);
     stream.write_all(&ours.encode()).await?;
     let (theirs, their_bytes) = read_hello(stream).await?;
-    let mut tag: Tag = [0; TAG_LEN];
+    let mut tag: Tag = [0; MAC_LEN];
     stream.read_exact(&mut tag).await?;
     let suite = check_cluster(endpoint, &theirs)?;
     if theirs.from.node != peer {

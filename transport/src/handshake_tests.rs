@@ -9,7 +9,7 @@ use crate::Settings;
 use crate::test_rings::{CLUSTER, TestCluster, entropy};
 
 /// Sizes of the four handshake messages in wire version 4, with an empty profile.
-const LENGTHS: [usize; 4] = [HELLO_LEN, HELLO_LEN + TAG_LEN, 2 * PROOF_LEN + INTRODUCTION_LEN + 6, 7 + TAG_LEN];
+const LENGTHS: [usize; 4] = [HELLO_LEN, HELLO_LEN + MAC_LEN, 2 * PROOF_LEN + INTRODUCTION_LEN + 6, 7 + MAC_LEN];
 
 type Outcome = (Result<Dialled, HandshakeFailure>, Result<Accepted, HandshakeFailure>);
 
@@ -176,7 +176,7 @@ fn tampered(one: &Endpoint, two: &Endpoint, part: usize, bit: usize) -> (bool, b
     let flip = |at| (at == part).then_some(bit);
     let middle = async {
         let _ = relay(&mut near, &mut far, HELLO_LEN, flip(0)).await
-            && relay(&mut far, &mut near, HELLO_LEN + TAG_LEN, flip(1)).await
+            && relay(&mut far, &mut near, HELLO_LEN + MAC_LEN, flip(1)).await
             && relay(&mut near, &mut far, LENGTHS[2], flip(2)).await
             && far.shutdown().await.is_ok()
             && relay(&mut far, &mut near, LENGTHS[3], flip(3)).await;

@@ -34,7 +34,7 @@ pub use batch::{Batch, BatchError, Messages};
 pub use counters::{Counter, HandshakeCounters, InboundCounters, LinkCounters, ListenerCounters};
 pub use endpoint::{Endpoint, Entropy};
 pub use error::Error;
-pub use frame::{CutError, FrameCutter};
+pub use frame::{CutError, FrameDecoder};
 pub use handshake::HandshakeFailure;
 pub use introduction::Introduction;
 pub use link::{Link, LinkState, SendError, link};

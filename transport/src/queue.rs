@@ -1,6 +1,6 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use auth::frame::{HEADER_LEN, TAG_LEN};
+use auth::frame::{HEADER_LEN, MAC_LEN};
 
 use crate::batch::PREFIX;
 use crate::link::SendError;
@@ -94,7 +94,7 @@ impl Queue {
     pub(crate) fn written(&self, mut frame: Vec<u8>) {
         frame.truncate(HEADER_LEN);
         if frame.capacity() > KEEP_MAX {
-            frame.shrink_to(HEADER_LEN + TAG_LEN);
+            frame.shrink_to(HEADER_LEN + MAC_LEN);
         }
         let mut state = self.lock();
         state.in_flight = 0;

@@ -11,7 +11,7 @@ use crate::handshake::Accepted;
 use crate::listener::{Inbound, Port};
 use crate::profile::PROFILE_SINCE;
 use crate::registry::{Arrival, Registration};
-use crate::{Batch, BatchError, CutError, FrameCutter, Status};
+use crate::{Batch, BatchError, CutError, FrameDecoder, Status};
 
 /// Why an authenticated connection ended.
 #[derive(Debug, thiserror::Error)]
@@ -71,7 +71,7 @@ async fn read_frames<I: Inbound>(
     registration: &mut Registration,
 ) -> End {
     counters.connections.add(1);
-    let mut cutter = FrameCutter::new(port.endpoint.settings.frame_max);
+    let mut cutter = FrameDecoder::new(port.endpoint.settings.frame_max);
     loop {
         let read = tokio::select! {
             biased;
@@ -101,7 +101,7 @@ async fn read_frames<I: Inbound>(
 fn take_frames<I: Inbound>(
     port: &Port<I>,
     counters: &InboundCounters,
-    cutter: &mut FrameCutter,
+    cutter: &mut FrameDecoder,
     accepted: &mut Accepted,
 ) -> Result<(), End> {
     let uncuttable = |error| {

@@ -1,7 +1,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use auth::frame::{HEADER_LEN, TAG_LEN};
+use auth::frame::{HEADER_LEN, MAC_LEN};
 
 use crate::Error;
 use crate::profile::STATUS_LEN;
@@ -46,7 +46,7 @@ impl Default for Settings {
 impl Settings {
     /// Longest payload that fits a frame.
     pub(crate) const fn payload_max(&self) -> usize {
-        self.frame_max.saturating_sub(HEADER_LEN + STATUS_LEN + TAG_LEN)
+        self.frame_max.saturating_sub(HEADER_LEN + STATUS_LEN + MAC_LEN)
     }
 
     pub(crate) fn validate(&self) -> Result<(), Error> {

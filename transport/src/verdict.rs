@@ -3,7 +3,7 @@
 //! Wire versions 2 and 3 send one code byte (1 admitted, 0 refused) and a MAC. Version 4 sends the code, a u16 length,
 //! a body and a MAC. The body holds the acceptor's [`Versions`], or the reason for a refusal as UTF-8.
 
-use auth::frame::TAG_LEN;
+use auth::frame::MAC_LEN;
 use auth::{Party, Session};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
@@ -92,7 +92,7 @@ pub(crate) async fn read(
         bytes.resize(3 + usize::from(len), 0);
         stream.read_exact(&mut bytes[3..]).await?;
     }
-    let mut mac = [0; TAG_LEN];
+    let mut mac = [0; MAC_LEN];
     stream.read_exact(&mut mac).await?;
     let is_authentic = endpoint.ring.check_handshake_mac(&with_verdict(session, &bytes), &mac);
     if !is_authentic.map_err(|problem| HandshakeFailure::NoKey { node, problem })? {

@@ -1,23 +1,23 @@
 //! Actor messages that report a store's status and size, and that remove the rows of dropped tables.
 
 use super::{CommandStoreActor, Log};
-use crate::StoreLook;
+use crate::StoreSnapshot;
 use actix::{Context, Handler, Message, MessageResult};
 use protocol::{Hlc, TableId};
 use std::sync::Arc;
 
 /// Requests a status snapshot for monitoring. No protocol decision may depend on it.
 #[derive(Clone, Copy, Debug)]
-pub struct Look {
+pub struct GetSnapshot {
     /// Maximum length of each list in the snapshot.
     pub most: usize,
 }
 
 /// A snapshot of a store and its actor.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct ActorLook {
+pub struct ActorSnapshot {
     /// The snapshot of the state machine.
-    pub machine: StoreLook,
+    pub machine: StoreSnapshot,
     /// Number of partitions in memory.
     pub row_count: usize,
     /// Total size of the partitions, in bytes.
@@ -46,16 +46,16 @@ impl<L: Log> Handler<CountDirty> for CommandStoreActor<L> {
 
 /// Requests the total size of all partitions in bytes. Takes constant time.
 #[derive(Clone, Copy, Debug)]
-pub struct Weigh;
+pub struct GetRowBytes;
 
-impl Message for Weigh {
+impl Message for GetRowBytes {
     type Result = usize;
 }
 
-impl<L: Log> Handler<Weigh> for CommandStoreActor<L> {
+impl<L: Log> Handler<GetRowBytes> for CommandStoreActor<L> {
     type Result = usize;
 
-    fn handle(&mut self, _: Weigh, _: &mut Context<Self>) -> usize {
+    fn handle(&mut self, _: GetRowBytes, _: &mut Context<Self>) -> usize {
         self.rows.bytes()
     }
 }
@@ -78,20 +78,20 @@ impl<L: Log> Handler<Sweep> for CommandStoreActor<L> {
     type Result = Option<usize>;
 
     fn handle(&mut self, Sweep { since, is_gone }: Sweep, _: &mut Context<Self>) -> Option<usize> {
-        (self.machine.lowest_settled() >= since).then(|| self.rows.sweep(&*is_gone))
+        (self.machine.min_gc_before() >= since).then(|| self.rows.sweep(&*is_gone))
     }
 }
 
-impl Message for Look {
-    type Result = ActorLook;
+impl Message for GetSnapshot {
+    type Result = ActorSnapshot;
 }
 
-impl<L: Log> Handler<Look> for CommandStoreActor<L> {
-    type Result = MessageResult<Look>;
+impl<L: Log> Handler<GetSnapshot> for CommandStoreActor<L> {
+    type Result = MessageResult<GetSnapshot>;
 
-    fn handle(&mut self, Look { most }: Look, _: &mut Context<Self>) -> Self::Result {
-        MessageResult(ActorLook {
-            machine: self.machine.look(most),
+    fn handle(&mut self, GetSnapshot { most }: GetSnapshot, _: &mut Context<Self>) -> Self::Result {
+        MessageResult(ActorSnapshot {
+            machine: self.machine.snapshot(most),
             row_count: self.rows.len(),
             row_bytes: self.rows.bytes(),
             dirty_count: self.rows.dirty_count(),

@@ -14,8 +14,8 @@ impl<H: Hooks> CommandStore<H> {
 
     /// Replies with a page of rows, the GC watermark, and the time of the latest write that the page may contain.
     pub(super) fn on_rows_fetched(&self, turn: &mut Turn<'_>, reply_to: ReplyTo, ranges: &[Range], rows: RowsFetched) {
-        let settled = self.watermarks.gc_before_in(ranges);
-        let rows = RowsFetched { settled, latest: self.latest_write.max(settled), ..rows };
+        let gc_before = self.watermarks.gc_before_in(ranges);
+        let rows = RowsFetched { gc_before, latest: self.latest_write.max(gc_before), ..rows };
         self.answer(turn, reply_to, ReplyVerb::RowsFetched(rows), false);
     }
 }

@@ -40,7 +40,7 @@ impl<H: Hooks> CommandStore<H> {
         if self.config.evict && !self.commands.get(&id).is_some_and(must_stay) {
             let evicted = self.commands.remove(&id);
             invariant!(
-                self.hooks.is_planted() || evicted.is_none_or(|tracked| tracked.waiting_on.is_empty()),
+                self.hooks.has_mutant() || evicted.is_none_or(|tracked| tracked.waiting_on.is_empty()),
                 "{id} was evicted while waiting for its deps"
             );
         }

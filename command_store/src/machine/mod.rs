@@ -31,7 +31,7 @@ use crate::progress_log::{ProgressConfig, ProgressLog};
 use crate::stores::Slices;
 use crate::watermarks::Watermarks;
 pub use replay::Replay;
-pub use snapshot::{Blocked, StoreLook, Unfinished};
+pub use snapshot::{Blocked, StoreSnapshot, Unfinished};
 
 use catch_up::Lag;
 use ephemeral::EphemeralReads;
@@ -268,12 +268,12 @@ impl<H: Hooks> CommandStore<H> {
     }
 
     /// The lowest GC watermark of this node's shards.
-    pub fn lowest_settled(&self) -> Hlc {
+    pub fn min_gc_before(&self) -> Hlc {
         self.watermarks.min_gc_before(self.config.node)
     }
 
     /// Whether `id` is below the GC watermark at one of `keys` and has no command or entry left.
-    pub fn has_forgotten(&self, id: TxnId, keys: &[Key]) -> bool {
+    pub fn has_truncated(&self, id: TxnId, keys: &[Key]) -> bool {
         self.is_truncated(id, &Scope::Part(Participants::of_keys(keys.to_vec())))
     }
 

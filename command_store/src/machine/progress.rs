@@ -1,7 +1,7 @@
 //! Starts the progress checks that are due, and ends those that can no longer learn anything.
 
 use super::{CommandStore, Turn};
-use protocol::{Chase, Effect, Hooks, Micros, Mutant, Participants, Scope, TxnId};
+use protocol::{Effect, Hooks, Micros, Mutant, Participants, ProgressCheck, Scope, TxnId};
 
 /// Maximum progress checks started in one turn.
 const CHECKS_MAX: usize = 64;
@@ -14,7 +14,7 @@ impl<H: Hooks> CommandStore<H> {
                 self.unwatch_truncated(txn_id, now);
             } else if !self.defers_to_catch_up(txn_id, now) {
                 let txn = self.command(txn_id).and_then(|command| command.txn().cloned());
-                turn.out.push(Effect::Chase(Chase { txn_id, scope, txn, attempt }));
+                turn.out.push(Effect::ProgressCheck(ProgressCheck { txn_id, scope, txn, attempt }));
                 if self.hooks.mutant(Mutant::ChasedOnce) {
                     self.progress.done(txn_id);
                 }

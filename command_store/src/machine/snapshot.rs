@@ -12,7 +12,7 @@ const BLOCKERS_MAX: usize = 16;
 
 /// A snapshot of one store.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct StoreLook {
+pub struct StoreSnapshot {
     /// Number of commands in memory.
     pub command_count: usize,
     /// Number of keys with a CommandsForKey.
@@ -53,28 +53,28 @@ pub struct Blocked {
 
 impl<H: Hooks> CommandStore<H> {
     /// Takes a snapshot with at most `most` items in each list.
-    pub fn look(&self, most: usize) -> StoreLook {
-        let mut look = StoreLook {
+    pub fn snapshot(&self, most: usize) -> StoreSnapshot {
+        let mut snapshot = StoreSnapshot {
             command_count: self.commands.len(),
             key_count: self.keys.len(),
             watched_count: self.progress.len(),
-            ..StoreLook::default()
+            ..StoreSnapshot::default()
         };
         for id in self.progress.lowest(VISITS_MAX) {
             let tracked = self.commands.get(&id);
-            if look.unfinished.len() < most {
+            if snapshot.unfinished.len() < most {
                 let scope = tracked.and_then(|tracked| tracked.command.scope());
                 let status = tracked.map(|tracked| tracked.command.status());
                 let key_count = scope.map_or(0, |scope| scope.keys().len());
-                look.unfinished.push(Unfinished { txn_id: id, status, key_count });
+                snapshot.unfinished.push(Unfinished { txn_id: id, status, key_count });
             }
             if let Some(tracked) = tracked.filter(|tracked| tracked.is_scheduled && !tracked.waiting_on.is_empty()) {
-                look.blocked_count += 1;
-                look.oldest_blocked.get_or_insert(id);
-                self.add_blockers(id, tracked, most, &mut look.blocked);
+                snapshot.blocked_count += 1;
+                snapshot.oldest_blocked.get_or_insert(id);
+                self.add_blockers(id, tracked, most, &mut snapshot.blocked);
             }
         }
-        look
+        snapshot
     }
 
     fn add_blockers(&self, id: TxnId, tracked: &Tracked, most: usize, blocked: &mut Vec<Blocked>) {

@@ -25,10 +25,10 @@ impl<H: Hooks> CommandStore<H> {
 
     pub(super) fn on_settle(&self, turn: &mut Turn<'_>, reply_to: ReplyTo, settle: &Settle) {
         let shards = self.watermarks.shards(&settle.ranges);
-        let settled = self.watermarks.gc_before_in(&settle.ranges);
-        let periods = shards.flat_map(|shard| self.ledger.periods(shard, settled, settle.bound));
+        let gc_before = self.watermarks.gc_before_in(&settle.ranges);
+        let periods = shards.flat_map(|shard| self.ledger.periods(shard, gc_before, settle.bound));
         // Joining adds up the shards' counts for each period.
-        let counts = Settled { settled, periods: periods.collect() }.join(Settled::default());
+        let counts = Settled { gc_before, periods: periods.collect() }.join(Settled::default());
         self.answer(turn, reply_to, ReplyVerb::Settled(counts), true);
     }
 

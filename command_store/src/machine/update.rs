@@ -28,7 +28,7 @@ impl<H: Hooks> CommandStore<H> {
             diff.scope = Some(scope.clone());
         }
         if let Err(why) = tracked.command.allows(&diff)
-            && !self.hooks.is_planted()
+            && !self.hooks.has_mutant()
         {
             return self.violation(turn, id, &why);
         }
@@ -38,7 +38,7 @@ impl<H: Hooks> CommandStore<H> {
             self.latest_write = self.latest_write.max(at.hlc());
         }
         if let Some(promised) = diff.promised {
-            turn.hlc.make_room(promised);
+            turn.hlc.reserve_above(promised);
         }
         if self.hooks.mutant(Mutant::PromiseNotPersisted) {
             (diff.promised, diff.accepted) = (None, None);

@@ -16,18 +16,18 @@ impl Subject {
     /// Sends `outcome` to the client, unless the client has already been answered.
     pub(super) fn answer<H>(&mut self, env: &mut Env<'_, H>, outcome: ClientOutcome) {
         if let Some(request) = self.client.take() {
-            let mut journey = self.journey.take();
-            if let Some(journey) = &mut journey {
-                journey.end(env.now.mono);
+            let mut txn_trace = self.txn_trace.take();
+            if let Some(txn_trace) = &mut txn_trace {
+                txn_trace.end(env.now.mono);
             }
-            env.out.push(Effect::Answer { request, txn_id: Some(self.txn_id), outcome, journey });
+            env.out.push(Effect::Answer { request, txn_id: Some(self.txn_id), outcome, txn_trace });
         }
     }
 
     /// Records the start of a phase in the trace, if the client requested one.
     pub(super) fn enter(&mut self, phase: &Phase, now: Micros) {
-        if let Some(journey) = &mut self.journey {
-            journey.enter(phase.name(), now);
+        if let Some(txn_trace) = &mut self.txn_trace {
+            txn_trace.enter(phase.name(), now);
         }
     }
 
@@ -90,7 +90,7 @@ impl Subject {
             kind: self.txn_id.kind(),
             keys,
             body,
-            journey: self.journey.take().map(|journey| Box::new(journey.begin_again())),
+            txn_trace: self.txn_trace.take().map(|txn_trace| Box::new(txn_trace.begin_again())),
             arrived_at: env.now.mono,
             deadline: self.deadline,
             is_retry: true,

@@ -93,7 +93,7 @@ impl<H: Hooks> Coordinator<H> {
     }
 
     /// The number of transactions that can be admitted before the next turn, and the error for any beyond that.
-    pub fn room(&self, now: Now) -> (usize, NotApplied) {
+    pub fn capacity(&self, now: Now) -> (usize, NotApplied) {
         let (capacity, backlog) = self.queues.capacity(now.mono);
         (capacity, self.shed_error(backlog))
     }
@@ -132,14 +132,14 @@ impl<H: Hooks> Coordinator<H> {
             self.queues.leave(arrival.counted());
             return refuse(out, request, NotApplied::Overloaded);
         };
-        let Arrival { keys, body, mut journey, .. } = arrival;
+        let Arrival { keys, body, mut txn_trace, .. } = arrival;
         let home = self.home(id, &keys);
         let route = Route::of_keys(keys, &home);
-        if let Some(journey) = journey.as_mut().filter(|_| arrived_at < turn.0.mono) {
-            journey.enter("queue", arrived_at);
+        if let Some(txn_trace) = txn_trace.as_mut().filter(|_| arrived_at < turn.0.mono) {
+            txn_trace.enter("queue", arrived_at);
         }
         let mut subject = Subject::live(id, route, Txn { body }, groups.into(), request, deadline);
-        (subject.journey, subject.holds_slots, subject.is_retry) = (journey, true, is_retry);
+        (subject.txn_trace, subject.holds_slots, subject.is_retry) = (txn_trace, true, is_retry);
         self.live_count += 1;
         self.open(turn, out, subject, |subject, env| match is_ephemeral {
             true => Phase::Read(Reading::start(subject, env)),
@@ -157,5 +157,5 @@ impl<H: Hooks> Coordinator<H> {
 }
 
 fn refuse(out: &mut Effects, request: RequestId, why: NotApplied) {
-    out.push(Effect::Answer { request, txn_id: None, outcome: ClientOutcome::NotApplied(why), journey: None });
+    out.push(Effect::Answer { request, txn_id: None, outcome: ClientOutcome::NotApplied(why), txn_trace: None });
 }

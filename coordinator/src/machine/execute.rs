@@ -45,8 +45,8 @@ impl Executing {
             "the fast path of {} must execute at its id and at ballot zero",
             subject.txn_id
         );
-        if let Some(journey) = &mut subject.journey {
-            journey.follows(&plan.deps);
+        if let Some(txn_trace) = &mut subject.txn_trace {
+            txn_trace.follows(&plan.deps);
         }
         let first = |group: &VotingGroup| env.readers(group, subject.txn_id).first().copied();
         let readers: NodeSet = subject.groups.iter().filter_map(first).collect();
@@ -62,8 +62,8 @@ impl Executing {
     /// Executes a blind write without a read round. Every voter must already have applied all its deps.
     pub(super) fn run_blind<H: Hooks>(subject: &mut Subject, env: &mut Env<'_, H>, plan: &Plan) -> Step {
         env.note(Note::BlindWrite);
-        if let Some(journey) = &mut subject.journey {
-            journey.follows(&plan.deps);
+        if let Some(txn_trace) = &mut subject.txn_trace {
+            txn_trace.follows(&plan.deps);
         }
         let data: Vec<(Key, Bytes)> = subject.scope.keys().iter().map(|key| (key.clone(), Bytes::default())).collect();
         plan.conclude(subject, env, &data)

@@ -31,7 +31,7 @@ impl<H: Hooks> Coordinator<H> {
                 request,
                 txn_id: Some(txn_id),
                 outcome: ClientOutcome::Unknown,
-                journey: None,
+                txn_trace: None,
             });
         };
         self.live_count += 1;
@@ -49,7 +49,7 @@ impl<H: Hooks> Coordinator<H> {
                 self.lookups.push(lookup);
             } else {
                 let (request, txn_id) = (lookup.request, Some(lookup.txn_id));
-                out.push(Effect::Answer { request, txn_id, outcome: ClientOutcome::Unknown, journey: None });
+                out.push(Effect::Answer { request, txn_id, outcome: ClientOutcome::Unknown, txn_trace: None });
             }
         }
     }

@@ -50,13 +50,13 @@ use sync_point::SyncPoint;
 
 pub use catch_up::CatchUpStatus;
 pub use config::{CoordinatorConfig, Privileged};
-pub use snapshot::{CoordinatorLook, UnderWay};
+pub use snapshot::{ActiveCoordination, CoordinatorSnapshot};
 
 use protocol::message::{CheckStatusReply, ListKeys, Message, Reply, ReplyVerb};
 use protocol::{
-    Ballot, Blob, Cardinality, Chase, Domain, Effect, Effects, Hlc, Hooks, Inbox, Journey, Key, Machine, Micros,
-    NodeClock, NodeId, NodeSet, NotApplied, Note, Now, Range, RequestId, Route, Scope, Semantics, Status, TxnId,
-    TxnKind, TxnShape, VotingGroup, invariant, paranoid,
+    Ballot, Blob, Cardinality, Domain, Effect, Effects, Hlc, Hooks, Inbox, Key, Machine, Micros, NodeClock, NodeId,
+    NodeSet, NotApplied, Note, Now, ProgressCheck, Range, RequestId, Route, Scope, Semantics, Status, TxnId, TxnKind,
+    TxnShape, TxnTrace, VotingGroup, invariant, paranoid,
 };
 use rustc_hash::FxHashMap;
 use std::collections::BTreeSet;
@@ -101,7 +101,7 @@ pub enum CoordinatorInput {
         reply: Reply,
     },
     /// A local store requests a progress check.
-    Chase(Chase),
+    ProgressCheck(ProgressCheck),
     /// Periodic tick: compares this node with its peers and fetches the transactions that it missed.
     CatchUp,
     /// Starts a sync point, which advances the GC watermark.
@@ -260,7 +260,7 @@ impl<H: Hooks> Coordinator<H> {
 
     /// Completes the stores' status reply with whether this node is coordinating `id`, and with the retained outcome if
     /// the stores have none.
-    pub fn add_word(&self, id: TxnId, asker: NodeId, status: &mut CheckStatusReply) {
+    pub fn complete_status(&self, id: TxnId, asker: NodeId, status: &mut CheckStatusReply) {
         status.is_coordinating = self.is_coordinating(id, asker);
         if !status.slices.iter().any(|slice| slice.outcome.is_some() || slice.status == Status::Invalidated) {
             status.slices.extend(self.outcomes.report(id));
@@ -294,7 +294,8 @@ impl<H: Hooks> Coordinator<H> {
     /// so no other node has to take over when this one is down.
     fn sync_own_shards(&mut self, turn: (Now, &NodeClock), out: &mut Effects) {
         let node = self.config.node;
-        let own = self.config.topology.territories().into_iter().filter(|(nodes, _)| nodes.iter().next() == Some(node));
+        let own =
+            self.config.topology.replica_sets().into_iter().filter(|(nodes, _)| nodes.iter().next() == Some(node));
         let past = turn.1.read(turn.0).0.saturating_sub(self.config.sync_point_lag.0);
         self.start_sync_points(turn, out, own.collect(), Hlc(past));
     }
@@ -304,7 +305,7 @@ impl<H: Hooks> Coordinator<H> {
     fn sync_without_self(&mut self, turn: (Now, &NodeClock), out: &mut Effects, bound: Hlc) {
         let node = self.config.node;
         let past = Hlc(turn.0.wall.0.saturating_sub(self.config.sync_point_lag.0));
-        let shared = self.config.topology.territories().into_iter().filter(|(nodes, _)| nodes.contains(node));
+        let shared = self.config.topology.replica_sets().into_iter().filter(|(nodes, _)| nodes.contains(node));
         let others = shared.map(|(nodes, ranges)| (nodes.iter().filter(|other| *other != node).collect(), ranges));
         let others: Vec<(NodeSet, Vec<Range>)> = others.filter(|(nodes, _): &(NodeSet, _)| !nodes.is_empty()).collect();
         self.start_sync_points(turn, out, others, bound.min(past));
@@ -504,7 +505,7 @@ impl<H: Hooks> Machine for Coordinator<H> {
         for input in self.arrivals.admit((now, hlc), inbox, timeout) {
             match input {
                 CoordinatorInput::Begin { request, kind, keys, body, is_traced } => {
-                    let journey = is_traced.then(|| Box::new(Journey::begin(now.mono, keys.len())));
+                    let txn_trace = is_traced.then(|| Box::new(TxnTrace::begin(now.mono, keys.len())));
                     let deadline = now.mono + self.config.client_deadline;
                     let (arrived_at, is_retry, is_ephemeral, held) = (now.mono, false, false, 0);
                     let arrival = Arrival {
@@ -512,7 +513,7 @@ impl<H: Hooks> Machine for Coordinator<H> {
                         kind,
                         keys,
                         body,
-                        journey,
+                        txn_trace,
                         arrived_at,
                         deadline,
                         is_retry,
@@ -542,7 +543,7 @@ impl<H: Hooks> Machine for Coordinator<H> {
                         phase.on_reply(subject, env, from, reply.verb)
                     });
                 }
-                CoordinatorInput::Chase(check) => self.start_check((now, hlc), out, check),
+                CoordinatorInput::ProgressCheck(check) => self.start_check((now, hlc), out, check),
                 CoordinatorInput::Settle => self.sync_own_shards((now, hlc), out),
                 CoordinatorInput::SettleWithout { bound } => self.sync_without_self((now, hlc), out, bound),
             }

@@ -7,7 +7,8 @@
 use super::subject::Subject;
 use protocol::message::SliceReport;
 use protocol::{
-    Ballot, Chase, Deps, DepsKnown, Durability, Micros, Outcome, Participants, Scope, Status, Timestamp, Txn, TxnId,
+    Ballot, Deps, DepsKnown, Durability, Micros, Outcome, Participants, ProgressCheck, Scope, Status, Timestamp, Txn,
+    TxnId,
 };
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -85,7 +86,7 @@ impl RetainedOutcomes {
     }
 
     /// Returns the progress checks that are due, and schedules the next attempt of each.
-    pub(super) fn polls_due(&mut self, now: Micros, retention: Micros) -> Vec<Chase> {
+    pub(super) fn polls_due(&mut self, now: Micros, retention: Micros) -> Vec<ProgressCheck> {
         if self.due.is_none_or(|due| due > now) {
             return Vec::new();
         }
@@ -95,7 +96,7 @@ impl RetainedOutcomes {
             let attempt = entry.attempt;
             entry.attempt += 1;
             entry.due = now + Micros(POLL_DELAY.0 * u64::from(entry.attempt).min(POLL_BACKOFF_MAX));
-            Chase { txn_id: *id, scope: entry.scope.clone(), txn: entry.txn.clone(), attempt }
+            ProgressCheck { txn_id: *id, scope: entry.scope.clone(), txn: entry.txn.clone(), attempt }
         };
         let progress_checks = due.map(check).collect();
         self.due = self.unresolved.values().map(|entry| entry.due).min();

@@ -157,12 +157,13 @@ impl PreAccepting {
     /// Records the votes in the trace, if the client requested one.
     fn trace_votes(&self, subject: &mut Subject, reached: Reached) {
         let (id, replicas) = (subject.txn_id.as_timestamp(), subject.replicas());
-        let Some(journey) = &mut subject.journey else { return };
-        journey.is_blocked = self.oks.iter().any(|(_, ok)| !ok.deps_applied);
+        let Some(txn_trace) = &mut subject.txn_trace else { return };
+        txn_trace.is_blocked = self.oks.iter().any(|(_, ok)| !ok.deps_applied);
         if reached != Reached::Fast {
-            journey.against = self.oks.iter().filter(|(_, ok)| ok.witnessed_at != id).map(|(node, _)| *node).collect();
+            txn_trace.against =
+                self.oks.iter().filter(|(_, ok)| ok.witnessed_at != id).map(|(node, _)| *node).collect();
             let has_voted = |node: &NodeId| self.oks.iter().any(|(voter, _)| voter == node);
-            journey.silent = replicas.iter().filter(|node| !has_voted(node)).collect();
+            txn_trace.silent = replicas.iter().filter(|node| !has_voted(node)).collect();
         }
     }
 

@@ -6,7 +6,7 @@ use super::inquire::Inquiring;
 use super::recover::Recovering;
 use super::subject::Subject;
 use super::{Coordinator, Phase};
-use protocol::{Ballot, Chase, Effects, Hooks, NodeClock, Now, TxnId};
+use protocol::{Ballot, Effects, Hooks, NodeClock, Now, ProgressCheck, TxnId};
 use rustc_hash::FxHashSet;
 use std::collections::VecDeque;
 
@@ -21,7 +21,7 @@ pub(super) struct ProgressChecks {
     running: usize,
     /// At most one entry per watched transaction. There are no priorities, because any of them may be blocking all
     /// others.
-    waiting: VecDeque<Chase>,
+    waiting: VecDeque<ProgressCheck>,
     waiting_ids: FxHashSet<TxnId>,
 }
 
@@ -48,7 +48,7 @@ impl<H: Hooks> Coordinator<H> {
     }
 
     /// Starts a progress check, or queues it if the concurrency limit is reached.
-    pub(super) fn start_check(&mut self, turn: (Now, &NodeClock), out: &mut Effects, check: Chase) {
+    pub(super) fn start_check(&mut self, turn: (Now, &NodeClock), out: &mut Effects, check: ProgressCheck) {
         if self.coordinations.contains_key(&check.txn_id) {
             return;
         }

@@ -5,7 +5,7 @@
 //! limits active transactions per key and in total. The rest wait here in arrival order, unknown to any replica.
 
 use protocol::message::Backlog;
-use protocol::{Blob, Journey, Key, Micros, RequestId, TxnKind, invariant, paranoid};
+use protocol::{Blob, Key, Micros, RequestId, TxnKind, TxnTrace, invariant, paranoid};
 use rustc_hash::FxHashMap;
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ pub(super) struct Arrival {
     pub(super) keys: Vec<Key>,
     pub(super) body: Blob,
     /// The trace, if the client requested one.
-    pub(super) journey: Option<Box<Journey>>,
+    pub(super) txn_trace: Option<Box<TxnTrace>>,
     pub(super) arrived_at: Micros,
     /// When the client is told that the outcome is unknown.
     pub(super) deadline: Micros,
@@ -330,7 +330,7 @@ mod tests {
             kind: TxnKind::Write,
             keys: chosen.map(|key| Key::with_token(3, Token(key.into()), TableId(1), &[key])).collect(),
             body: Blob { bytes: vec![0; number % 3].into(), ..Blob::default() },
-            journey: None,
+            txn_trace: None,
             arrived_at: Micros(0),
             deadline: Micros(0),
             is_retry: false,

@@ -5,7 +5,7 @@ use protocol::{Ballot, TxnId};
 
 /// A snapshot of one node's coordinations.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct CoordinatorLook {
+pub struct CoordinatorSnapshot {
     /// Number of active coordinations.
     pub count: usize,
     /// Number of coordinations with a waiting client.
@@ -15,12 +15,12 @@ pub struct CoordinatorLook {
     /// Number of running or queued progress checks, recoveries and invalidations.
     pub recovering_count: usize,
     /// The active coordinations in id order, up to the requested limit.
-    pub under_way: Vec<UnderWay>,
+    pub active: Vec<ActiveCoordination>,
 }
 
 /// A snapshot of one active coordination.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct UnderWay {
+pub struct ActiveCoordination {
     /// The transaction being coordinated.
     pub txn_id: TxnId,
     /// The ballot. It is zero for the original coordinator.
@@ -35,26 +35,26 @@ pub struct UnderWay {
 
 impl<H> Coordinator<H> {
     /// Takes a snapshot that lists at most `most` coordinations.
-    pub fn look(&self, most: usize) -> CoordinatorLook {
+    pub fn snapshot(&self, most: usize) -> CoordinatorSnapshot {
         let shown = self.coordinations.iter().map(|(txn_id, coordination)| {
             let (phase, subject) = (coordination.phase.name(), &coordination.subject);
             let (has_client, key_count) = (subject.client.is_some(), subject.scope.keys().len());
-            UnderWay { txn_id: *txn_id, ballot: subject.ballot, phase, has_client, key_count }
+            ActiveCoordination { txn_id: *txn_id, ballot: subject.ballot, phase, has_client, key_count }
         });
-        let mut under_way: Vec<UnderWay> = shown.collect();
-        under_way.sort_unstable_by_key(|one| one.txn_id);
-        under_way.truncate(most);
+        let mut active: Vec<ActiveCoordination> = shown.collect();
+        active.sort_unstable_by_key(|one| one.txn_id);
+        active.truncate(most);
         let is_taken_over = |phase: &Phase| {
             use Phase::{Await, Inquire, Invalidate, Recover};
             matches!(phase, Inquire(_) | Recover(_) | Await(_) | Invalidate(_))
         };
-        CoordinatorLook {
+        CoordinatorSnapshot {
             count: self.coordinations.len(),
             live_count: self.live_count,
             waiting_count: self.queues.len(),
             recovering_count: self.coordinations.values().filter(|one| is_taken_over(&one.phase)).count()
                 + self.progress_checks.waiting_count(),
-            under_way,
+            active,
         }
     }
 }

@@ -4,8 +4,8 @@ use super::Env;
 use crate::tracker::{Groups, QuorumTracker};
 use protocol::message::{Message, Request, Verb};
 use protocol::{
-    Ballot, Hooks, Journey, Key, Micros, NodeId, NodeSet, Participants, RequestId, Route, Scope, Timestamp, Topology,
-    Txn, TxnId, TxnKind, VotingGroup,
+    Ballot, Hooks, Key, Micros, NodeId, NodeSet, Participants, RequestId, Route, Scope, Timestamp, Topology, Txn,
+    TxnId, TxnKind, TxnTrace, VotingGroup,
 };
 
 /// The coordinated transaction, its current ballot and its client.
@@ -20,7 +20,7 @@ pub(super) struct Subject {
     /// The client request, until it is answered.
     pub(super) client: Option<RequestId>,
     /// The trace, if the client requested one.
-    pub(super) journey: Option<Box<Journey>>,
+    pub(super) txn_trace: Option<Box<TxnTrace>>,
     pub(super) deadline: Micros,
     /// The decided execution time, if a reply has revealed it.
     pub(super) known_at: Option<Timestamp>,
@@ -43,7 +43,7 @@ impl Subject {
             txn: None,
             groups: Groups::default(),
             client: None,
-            journey: None,
+            txn_trace: None,
             deadline,
             known_at: None,
             highest_promise: Ballot::ZERO,

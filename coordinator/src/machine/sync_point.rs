@@ -57,7 +57,7 @@ impl SyncPoint {
                 let length = env.config.period.0;
                 self.bound = self.bound.min(Hlc(closed.bound.0 - closed.bound.0 % length));
             }
-            (SyncRound::Settle(heard), ReplyVerb::Settled(settled)) => drop(heard.insert(from, settled)),
+            (SyncRound::Settle(heard), ReplyVerb::Settled(counts)) => drop(heard.insert(from, counts)),
             (SyncRound::Recount(heard), ReplyVerb::Recounted(recounted)) => drop(heard.insert(from, recounted)),
             _ => return Step::Stay,
         }
@@ -98,8 +98,8 @@ impl SyncPoint {
         heard: &BTreeMap<NodeId, Settled>,
     ) -> Step {
         let length = env.config.period.0;
-        let settled = heard.values().map(|one| one.settled).max().unwrap_or_default();
-        let first = settled.0 / length;
+        let gc_before = heard.values().map(|one| one.gc_before).max().unwrap_or_default();
+        let first = gc_before.0 / length;
         let mut numbers: BTreeSet<u64> = BTreeSet::new();
         for one in heard.values() {
             numbers.extend(one.periods.iter().map(|period| period.number).filter(|number| *number >= first));
@@ -115,7 +115,7 @@ impl SyncPoint {
         };
         let obstacles: Vec<u64> = numbers.into_iter().filter(differs).collect();
         let bound = obstacles.first().map_or(self.bound, |number| Hlc(number * length));
-        if bound > Hlc(0) && heard.values().any(|one| one.settled < bound) {
+        if bound > Hlc(0) && heard.values().any(|one| one.gc_before < bound) {
             env.note(Note::Settled);
             env.send(subject.replicas(), subject.request(Verb::Forget(Forget { ranges: self.ranges.clone(), bound })));
         }

@@ -4,7 +4,7 @@
 
 use super::select::{Filter, SystemSelect};
 use super::tables::{SystemColumn, partition, regular};
-use crate::backend::{Ending, Field, VirtualRow};
+use crate::backend::{Field, TxnOutcome, VirtualRow};
 use crate::error::Error;
 use crate::wire_type::WireType;
 use cql_txn::{Outcome, decode_result};
@@ -31,19 +31,19 @@ pub(crate) fn asked_for(select: &SystemSelect, wanted: &Filter) -> Result<(TxnId
 }
 
 /// The result row for a transaction's outcome.
-pub(crate) fn row(txn_id: String, ending: &Ending) -> VirtualRow {
-    let (outcome, detail) = match ending {
-        Ending::Applied { result, .. } => match decode_result(result).map(|result| result.outcome) {
+pub(crate) fn row(txn_id: String, txn_outcome: &TxnOutcome) -> VirtualRow {
+    let (outcome, detail) = match txn_outcome {
+        TxnOutcome::Applied { result, .. } => match decode_result(result).map(|result| result.outcome) {
             // The transaction was rejected during execution and wrote nothing.
             Ok(Outcome::Rejected(error)) => ("not applied", error.to_string()),
             _ => ("applied", "the transaction was applied exactly once".to_owned()),
         },
-        Ending::NotApplied { text } => ("not applied", text.clone()),
-        Ending::Unknown => {
+        TxnOutcome::NotApplied { text } => ("not applied", text.clone()),
+        TxnOutcome::Unknown => {
             let why = "the transaction is undecided or a replica is unreachable; query any node again shortly";
             ("unknown", why.to_owned())
         }
-        Ending::Forgotten => {
+        TxnOutcome::Forgotten => {
             let why =
                 "the outcome is no longer retained; read the affected rows to check whether the transaction committed";
             ("no longer known", why.to_owned())
@@ -54,7 +54,7 @@ pub(crate) fn row(txn_id: String, ending: &Ending) -> VirtualRow {
         ("detail", Field::Text(detail)),
         ("outcome", Field::Text(outcome.to_owned())),
     ];
-    if let Ending::Applied { at_us, .. } = ending {
+    if let TxnOutcome::Applied { at_us, .. } = txn_outcome {
         row.push(("executed_at_us", Field::Bigint(i64::try_from(*at_us).unwrap_or(i64::MAX))));
     }
     row
@@ -90,8 +90,8 @@ mod tests {
 
     #[test]
     fn only_an_executed_transaction_has_an_execution_time() {
-        let has_time = |ending| row(String::new(), &ending).iter().any(|(name, _)| *name == "executed_at_us");
-        assert!(has_time(Ending::Applied { result: protocol::Blob::default(), at_us: 5 }));
-        assert!(!has_time(Ending::Forgotten) && !has_time(Ending::Unknown));
+        let has_time = |txn_outcome| row(String::new(), &txn_outcome).iter().any(|(name, _)| *name == "executed_at_us");
+        assert!(has_time(TxnOutcome::Applied { result: protocol::Blob::default(), at_us: 5 }));
+        assert!(!has_time(TxnOutcome::Forgotten) && !has_time(TxnOutcome::Unknown));
     }
 }

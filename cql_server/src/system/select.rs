@@ -329,7 +329,7 @@ pub(super) mod tests {
     use proptest::prelude::*;
 
     /// One day and five milliseconds after the Unix epoch.
-    pub(in crate::system) const MOMENT: Moment = Moment { micros: 86_400_005_000, chance: [7; 16] };
+    pub(in crate::system) const MOMENT: Moment = Moment { micros: 86_400_005_000, random: [7; 16] };
 
     fn run(statement: &str, values: &[Value<'_>]) -> Result<Vec<Vec<Cell>>, Error> {
         let select = SystemSelect::parse(statement, None).expect("a system table")?;

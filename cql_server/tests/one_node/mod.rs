@@ -153,7 +153,7 @@ impl Backend for OneNode {
         answer(Ok(KeysListed { keys: keys.into_iter().take(most).collect(), is_all }));
     }
 
-    fn renew_schema(&self, renewed: Box<dyn FnOnce(bool)>) {
+    fn refresh_schema(&self, renewed: Box<dyn FnOnce(bool)>) {
         self.recall_schema();
         renewed(true);
     }

@@ -150,7 +150,7 @@ fn number(text: &str) -> TermKind {
 
 /// A value of any type can be given as a JSON string. Map keys always are.
 fn string(ty: &Type, text: String, at: At) -> Result<TermKind, String> {
-    Ok(match ty.thawed() {
+    Ok(match ty.unfrozen() {
         Type::Timestamp if text.eq_ignore_ascii_case("now") => {
             return Err("\"now\" is not supported in JSON; give an explicit timestamp".to_owned());
         }
@@ -170,7 +170,7 @@ fn composite(ty: &Type, text: &str, at: At) -> Result<TermKind, String> {
     let of = |ty: &Type, value: &RawValue| term(ty, value, at).map(|kind| Term { kind, at });
     let items = || parse::<Vec<&RawValue>>(text).map(Vec::into_iter);
     let members = || parse::<Object<'_>>(text).map(Object::into_iter);
-    Ok(match ty.thawed() {
+    Ok(match ty.unfrozen() {
         Type::List(item) => TermKind::List(items()?.map(|value| of(item, value)).collect::<Result<_, _>>()?),
         Type::Set(item) => TermKind::Set(items()?.map(|value| of(item, value)).collect::<Result<_, _>>()?),
         Type::Tuple(types) => {

@@ -28,7 +28,7 @@ impl Binder<'_> {
             return Ok(Source::Marker { index: *index, ty });
         }
         let wrong = |why: String| Error::invalid(term.at, format!("column {}: {why}", spec.name));
-        match (spec.ty.thawed(), &term.kind) {
+        match (spec.ty.unfrozen(), &term.kind) {
             (_, TermKind::Null) => Ok(Source::Null),
             (_, TermKind::Call(name, arguments)) => self.called(&spec, name, arguments),
             (_, TermKind::Cast(ty, inner)) => self.cast(&spec, ty, inner),
@@ -78,7 +78,7 @@ impl Binder<'_> {
 
 /// Pairs the terms of a collection, tuple or user type literal with their types, in serialization order.
 fn part_types<'t>(ty: &Type, kind: &'t TermKind) -> Result<Vec<(Type, Option<&'t Term>)>, String> {
-    Ok(match (ty.thawed(), kind) {
+    Ok(match (ty.unfrozen(), kind) {
         (Type::List(of), TermKind::List(terms)) | (Type::Set(of), TermKind::Set(terms)) => {
             terms.iter().map(|term| ((**of).clone(), Some(term))).collect()
         }
@@ -109,7 +109,7 @@ fn part_types<'t>(ty: &Type, kind: &'t TermKind) -> Result<Vec<(Type, Option<&'t
 
 /// The name of a marker at `position` inside a literal for `spec`.
 fn part_name(spec: &ColumnSpec, position: usize) -> String {
-    match spec.ty.thawed() {
+    match spec.ty.unfrozen() {
         Type::Tuple(_) => format!("{}[{position}]", spec.name),
         Type::User(user) => format!("{}.{}", spec.name, user.fields[position].0),
         Type::Map(_) if position.is_multiple_of(2) => format!("key({})", spec.name),

@@ -239,7 +239,7 @@ impl<'a> UsedTable<'a> {
 }
 
 fn has_decimal(ty: &Type) -> bool {
-    match ty.thawed() {
+    match ty.unfrozen() {
         Type::Decimal => true,
         Type::List(of) | Type::Set(of) => has_decimal(of),
         Type::Map(of) => has_decimal(&of.0) || has_decimal(&of.1),

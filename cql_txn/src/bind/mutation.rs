@@ -305,7 +305,7 @@ impl Binder<'_> {
                 format!("column {name} of type {} does not support '{sign}'", ty.cql_name()),
             ));
         }
-        if !self.in_transaction && !self.is_conditional && !ty.is_open_collection() {
+        if !self.in_transaction && !self.is_conditional && !ty.is_multi_cell_collection() {
             let message = format!("arithmetic on column {name} requires an IF condition or BEGIN TRANSACTION");
             return Err(Error::invalid(at, message));
         }
@@ -314,7 +314,7 @@ impl Binder<'_> {
             spec.ty = Type::Set(Box::new(of.0.clone()));
         }
         let operand = match self.operand_of(spec, &of.operand)? {
-            OperandUse::Value(source) if ty.is_open_collection() => OperandUse::Elements(source),
+            OperandUse::Value(source) if ty.is_multi_cell_collection() => OperandUse::Elements(source),
             operand => operand,
         };
         if operand == OperandUse::Value(Source::Null) {

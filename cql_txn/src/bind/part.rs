@@ -36,7 +36,7 @@ impl Binder<'_> {
         match part {
             None => Ok((PartUse::Whole, spec.clone())),
             Some(Part::Element(term)) => {
-                let (role, key, value) = match spec.ty.thawed() {
+                let (role, key, value) = match spec.ty.unfrozen() {
                     Type::List(of) => ("idx", &Type::Int, &**of),
                     Type::Set(of) => ("value", &**of, &**of),
                     Type::Map(of) => ("key", &of.0, &of.1),
@@ -56,7 +56,7 @@ impl Binder<'_> {
                 Ok((PartUse::Element(source), named(value, name)))
             }
             Some(Part::Field(Name { text, at })) => {
-                let Type::User(user) = spec.ty.thawed() else { return Err(lacks(*at, "fields")) };
+                let Type::User(user) = spec.ty.unfrozen() else { return Err(lacks(*at, "fields")) };
                 let Some(number) = user.fields.iter().position(|(name, _)| name == text) else {
                     return Err(lacks(*at, &format!("field {text}")));
                 };

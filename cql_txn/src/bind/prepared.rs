@@ -100,7 +100,7 @@ impl Given {
 pub struct Bound {
     /// Read or Write.
     pub kind: TxnKind,
-    /// The keys, sorted and unique. Empty exactly when `settled` is set.
+    /// The keys, sorted and unique. Empty exactly when `immediate_result` is set.
     pub keys: Vec<Key>,
     /// The encoded plan or DDL statement.
     pub body: Blob,
@@ -109,7 +109,7 @@ pub struct Bound {
     /// Warnings to send with the result.
     pub warnings: Vec<String>,
     /// The result, if the statement selects no partition and so needs no transaction.
-    pub settled: Option<Blob>,
+    pub immediate_result: Option<Blob>,
 }
 
 impl Bound {
@@ -196,7 +196,7 @@ impl Prepared {
     /// Binds one value per variable, for a cluster at the latest version.
     ///
     /// The same values and schema always give the same bytes. A transaction whose writes select no row is bound as a
-    /// read. One that has no key at all carries its result in [`Bound::settled`].
+    /// read. One that has no key at all carries its result in [`Bound::immediate_result`].
     ///
     /// Fails if the number or form of the values is wrong, two statements of a transaction assign the same cell, or a
     /// table was dropped after the statement was prepared.
@@ -258,8 +258,8 @@ impl Prepared {
         let ephemeral_candidate = kind == TxnKind::Read && keys.len() == 1;
         // A plan without keys reads no data, so its id and timestamp do not matter.
         let run = || CqlSemantics.execute(&body, TxnId::NONE, Timestamp::NONE, &[]).result;
-        let settled = keys.is_empty().then(run);
-        Bound { kind, keys, body, ephemeral_candidate, warnings: self.warnings.clone(), settled }
+        let immediate_result = keys.is_empty().then(run);
+        Bound { kind, keys, body, ephemeral_candidate, warnings: self.warnings.clone(), immediate_result }
     }
 
     /// Evaluates the statement's function calls and JSON rows.

@@ -214,10 +214,10 @@ impl Binder<'_> {
         let column = self.column(table, name)?;
         let whole = self.tables[table].spec(self.column_at(table, column));
         let (part, spec) = self.part_of(&whole, test.part.as_ref(), Usage::Condition)?;
-        if matches!(part, PartUse::Element(_)) && matches!(whole.ty.thawed(), Type::Set(_)) {
+        if matches!(part, PartUse::Element(_)) && matches!(whole.ty.unfrozen(), Type::Set(_)) {
             return Err(Error::invalid(at, "an element of a set cannot be compared; use CONTAINS"));
         }
-        let is_collection = part == PartUse::Whole && whole.ty.is_open_collection();
+        let is_collection = part == PartUse::Whole && whole.ty.is_multi_cell_collection();
         let test = match &test.kind {
             RowTestKind::Compare(comparison, term) => match (self.source_of(spec, term)?, *comparison) {
                 (Source::Null, Comparison::Eq) => TestUse::Null,

@@ -67,7 +67,8 @@ impl<'a> Binder<'a> {
     fn refuse_set_element(&mut self, reference: &Reference) -> Result<(), Error> {
         let Some(Part::Element(term)) = &reference.part else { return Ok(()) };
         let (of, table) = self.reference(reference)?;
-        let is_set = of.column.is_some_and(|column| matches!(self.column_at(table, column).ty.thawed(), Type::Set(_)));
+        let is_set =
+            of.column.is_some_and(|column| matches!(self.column_at(table, column).ty.unfrozen(), Type::Set(_)));
         if is_set {
             return Err(Error::invalid(term.at, "a set element can only be tested with IS NULL or IS NOT NULL"));
         }

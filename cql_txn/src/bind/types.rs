@@ -49,7 +49,7 @@ impl<'a> Resolver<'a> {
             ("set", [element]) => Ok(Type::Set(Box::new(element.clone()))),
             ("map", [key, value]) => Ok(Type::Map(Box::new((key.clone(), value.clone())))),
             ("tuple", [_, ..]) => Ok(Type::Frozen(Box::new(Type::Tuple(arguments)))),
-            ("frozen", [inner]) => Ok(Type::Frozen(Box::new(inner.thawed().clone()))),
+            ("frozen", [inner]) => Ok(Type::Frozen(Box::new(inner.unfrozen().clone()))),
             (_, []) => Type::named(text).filter(|_| name.keyspace.is_none()).map_or_else(|| self.user_type(name), Ok),
             _ => Err(Error::syntax(name.name.at, format!("wrong number of type parameters for {text}"))),
         }
@@ -80,7 +80,7 @@ fn depth(ty: &Type) -> usize {
 
 /// A lower bound of the encoded size of `ty`, in bytes.
 fn size(ty: &Type) -> usize {
-    let names = match ty.thawed() {
+    let names = match ty.unfrozen() {
         Type::User(user) => user.name.len() + user.fields.iter().map(|(name, _)| name.len()).sum::<usize>(),
         _ => 0,
     };

@@ -169,7 +169,7 @@ impl Table {
 }
 
 fn uses(ty: &Type, name: &str) -> bool {
-    match ty.thawed() {
+    match ty.unfrozen() {
         Type::List(of) | Type::Set(of) => uses(of, name),
         Type::Map(of) => uses(&of.0, name) || uses(&of.1, name),
         Type::Tuple(of) => of.iter().any(|ty| uses(ty, name)),

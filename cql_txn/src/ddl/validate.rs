@@ -110,7 +110,7 @@ fn check_columns(columns: &[Column]) -> Result<(), Error> {
 fn check_type(ty: &Type) -> Result<(), Error> {
     let components = ty.components();
     match ty {
-        _ if matches!(ty.thawed(), Type::User(_)) => Ok(()),
+        _ if matches!(ty.unfrozen(), Type::User(_)) => Ok(()),
         Type::Frozen(scalar) if components.is_empty() => Err(Error::syntax(
             At::NOWHERE,
             format!("only collections, tuples and user types can be frozen, not {}", scalar.declaration()),

@@ -51,7 +51,7 @@ impl Parser<'_> {
     pub(super) fn alter(&mut self) -> Result<StatementKind, Error> {
         if !self.accept_word("table")? && !self.accept_word("columnfamily")? {
             return Err(match ["keyspace", "type", "role", "user"].iter().any(|word| self.is_word(word)) {
-                true => self.not_offered("this statement"),
+                true => self.unsupported("this statement"),
                 false => self.unexpected("TABLE"),
             });
         }
@@ -64,7 +64,7 @@ impl Parser<'_> {
             let if_exists = self.if_exists()?;
             let columns = self.optionally_parenthesized(|parser| parser.name("a column"))?;
             if self.is_word("using") {
-                return Err(self.not_offered("DROP with USING TIMESTAMP"));
+                return Err(self.unsupported("DROP with USING TIMESTAMP"));
             }
             Alteration::Drop { if_exists, columns }
         } else if self.accept_word("rename")? {
@@ -74,7 +74,7 @@ impl Parser<'_> {
         } else if self.accept_word("with")? {
             let mut options = vec![self.option()?];
             while self.accept_word("and")? {
-                self.room_for_one_more(options.len())?;
+                self.check_list_limit(options.len())?;
                 options.push(self.option()?);
             }
             Alteration::With(options)
@@ -88,7 +88,7 @@ impl Parser<'_> {
     pub(super) fn comment_on(&mut self) -> Result<StatementKind, Error> {
         self.expect_word("on")?;
         if !self.accept_word("table")? {
-            return Err(self.not_offered("COMMENT ON anything but a table"));
+            return Err(self.unsupported("COMMENT ON anything but a table"));
         }
         let table = self.table_name()?;
         self.expect_word("is")?;
@@ -108,7 +108,7 @@ impl Parser<'_> {
     fn renamings(&mut self) -> Result<Vec<(Name, Name)>, Error> {
         let mut renamings = Vec::new();
         loop {
-            self.room_for_one_more(renamings.len())?;
+            self.check_list_limit(renamings.len())?;
             let from = self.name("a column")?;
             self.expect_word("to")?;
             renamings.push((from, self.name("a column")?));
@@ -133,7 +133,7 @@ impl Parser<'_> {
         self.expect(Symbol::Open)?;
         let mut fields = Vec::new();
         while fields.is_empty() || self.has_next_definition()? {
-            self.room_for_one_more(fields.len())?;
+            self.check_list_limit(fields.len())?;
             fields.push((self.name("a field")?, self.type_name()?));
         }
         self.expect(Symbol::Close)?;
@@ -165,7 +165,7 @@ impl Parser<'_> {
         const LATER: [&str; 9] =
             ["role", "user", "index", "function", "aggregate", "materialized", "trigger", "custom", "or"];
         if LATER.iter().any(|word| self.is_word(word)) {
-            self.not_offered("this statement")
+            self.unsupported("this statement")
         } else {
             self.unexpected(wanted)
         }
@@ -193,7 +193,7 @@ impl Parser<'_> {
         if self.accept_word("with")? {
             options.push(self.option()?);
             while self.accept_word("and")? {
-                self.room_for_one_more(options.len())?;
+                self.check_list_limit(options.len())?;
                 options.push(self.option()?);
             }
         }
@@ -206,7 +206,7 @@ impl Parser<'_> {
         let (mut columns, mut primary_key) = (Vec::new(), None);
         self.expect(Symbol::Open)?;
         loop {
-            self.room_for_one_more(columns.len())?;
+            self.check_list_limit(columns.len())?;
             if self.is_word("primary") {
                 let clause = self.primary_key()?;
                 if primary_key.replace(clause).is_some() {
@@ -225,7 +225,7 @@ impl Parser<'_> {
         if self.accept_word("with")? {
             self.table_option(&mut create)?;
             while self.accept_word("and")? {
-                self.room_for_one_more(create.options.len())?;
+                self.check_list_limit(create.options.len())?;
                 self.table_option(&mut create)?;
             }
         }
@@ -271,7 +271,7 @@ impl Parser<'_> {
             return self.expect(Symbol::Close);
         }
         if self.is_word("compact") {
-            return Err(self.not_offered("COMPACT STORAGE"));
+            return Err(self.unsupported("COMPACT STORAGE"));
         }
         create.options.push(self.option()?);
         Ok(())
@@ -299,7 +299,7 @@ impl Parser<'_> {
         self.expect(Symbol::OpenCurly)?;
         let mut entries = Vec::new();
         while !self.is(Symbol::CloseCurly) {
-            self.room_for_one_more(entries.len())?;
+            self.check_list_limit(entries.len())?;
             let key = self.option_constant()?;
             self.expect(Symbol::Colon)?;
             entries.push((key, self.option_constant()?));

@@ -90,7 +90,7 @@ impl<'a> Parser<'a> {
         }
         const LATER: [&str; 6] = ["grant", "revoke", "list", "describe", "desc", "batch"];
         if LATER.iter().any(|word| self.is_word(word)) {
-            return Err(self.not_offered("this statement"));
+            return Err(self.unsupported("this statement"));
         }
         Err(self
             .unexpected("a statement such as SELECT, INSERT, UPDATE, DELETE, BEGIN TRANSACTION, CREATE, DROP or USE"))
@@ -162,7 +162,7 @@ impl<'a> Parser<'a> {
         Error::syntax(self.token.at, format!("{wanted} expected, found {}", self.found()))
     }
 
-    fn not_offered(&self, what: &str) -> Error {
+    fn unsupported(&self, what: &str) -> Error {
         Error::invalid(self.token.at, format!("{what} is not supported yet (at {})", self.found()))
     }
 
@@ -207,13 +207,13 @@ impl<'a> Parser<'a> {
     fn list<T>(&mut self, item: impl Fn(&mut Self) -> Result<T, Error>) -> Result<Vec<T>, Error> {
         let mut items = vec![item(self)?];
         while self.accept(Symbol::Comma)? {
-            self.room_for_one_more(items.len())?;
+            self.check_list_limit(items.len())?;
             items.push(item(self)?);
         }
         Ok(items)
     }
 
-    fn room_for_one_more(&self, count: usize) -> Result<(), Error> {
+    fn check_list_limit(&self, count: usize) -> Result<(), Error> {
         if count < LIST_MAX {
             return Ok(());
         }

@@ -132,7 +132,7 @@ impl Parser<'_> {
         }
         let mut tests = vec![self.row_test()?];
         while self.accept_word("and")? {
-            self.room_for_one_more(tests.len())?;
+            self.check_list_limit(tests.len())?;
             tests.push(self.row_test()?);
         }
         Ok(Some(RowCondition { kind: RowConditionKind::Columns(tests), at }))

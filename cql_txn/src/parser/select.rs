@@ -82,7 +82,7 @@ impl Parser<'_> {
 
     fn selection(&mut self) -> Result<Selection, Error> {
         if self.is_modifier() {
-            return Err(self.not_offered("this form of SELECT"));
+            return Err(self.unsupported("this form of SELECT"));
         }
         if self.accept(Symbol::Star)? {
             return Ok(Selection::All);
@@ -101,7 +101,7 @@ impl Parser<'_> {
             return self.function();
         }
         if matches!(self.token.kind, Kind::Integer | Kind::Text | Kind::Symbol(Symbol::Question | Symbol::Colon)) {
-            return Err(self.not_offered("selecting a constant"));
+            return Err(self.unsupported("selecting a constant"));
         }
         let column = self.name("a column")?;
         // A dot may also belong to a reference, whose column may have a part of its own.
@@ -115,7 +115,7 @@ impl Parser<'_> {
 
     fn function(&mut self) -> Result<Selector, Error> {
         let Some(function) = Function::ALL.into_iter().find(|function| self.is_word(function.name())) else {
-            return Err(self.not_offered("a function"));
+            return Err(self.unsupported("a function"));
         };
         self.advance()?;
         self.expect(Symbol::Open)?;
@@ -127,7 +127,7 @@ impl Parser<'_> {
         };
         let mut others = Vec::new();
         while function == Function::Token && self.accept(Symbol::Comma)? {
-            self.room_for_one_more(others.len())?;
+            self.check_list_limit(others.len())?;
             others.push(self.name("a column")?);
         }
         self.expect(Symbol::Close)?;
@@ -174,7 +174,7 @@ impl Parser<'_> {
     pub(super) fn relations(&mut self) -> Result<Vec<Relation>, Error> {
         let mut relations = Vec::new();
         loop {
-            self.room_for_one_more(relations.len())?;
+            self.check_list_limit(relations.len())?;
             if self.second().1.eq_ignore_ascii_case("between") {
                 self.between(&mut relations)?;
             } else {
@@ -203,11 +203,11 @@ impl Parser<'_> {
             return self.token_relation();
         }
         if self.is(Symbol::Open) {
-            return Err(self.not_offered("a restriction on several columns or in brackets"));
+            return Err(self.unsupported("a restriction on several columns or in brackets"));
         }
         let column = self.name("a column")?;
         if self.is(Symbol::OpenSquare) || self.is_word("contains") {
-            return Err(self.not_offered("this restriction"));
+            return Err(self.unsupported("this restriction"));
         }
         if !self.accept_word("in")? {
             let comparison: Comparison = self.comparison()?;

@@ -85,14 +85,14 @@ impl Parser<'_> {
         if !self.accept(Symbol::Colon)? {
             let mut items = vec![first];
             while self.accept(Symbol::Comma)? {
-                self.room_for_one_more(items.len())?;
+                self.check_list_limit(items.len())?;
                 items.push(self.term()?);
             }
             return Ok(TermKind::Set(items));
         }
         let mut entries = vec![(first, self.term()?)];
         while self.accept(Symbol::Comma)? {
-            self.room_for_one_more(entries.len())?;
+            self.check_list_limit(entries.len())?;
             let key = self.term()?;
             self.expect(Symbol::Colon)?;
             entries.push((key, self.term()?));

@@ -20,14 +20,14 @@ impl Parser<'_> {
 
     fn batch(&mut self, at: At) -> Result<Batch, Error> {
         if self.is_word("counter") {
-            return Err(self.not_offered("a counter batch"));
+            return Err(self.unsupported("a counter batch"));
         }
         let unlogged = self.accept_word("unlogged")?;
         self.expect_word("batch")?;
         let using = self.using()?;
         let mut mutations = Vec::new();
         while self.at_mutation() {
-            self.room_for_one_more(mutations.len())?;
+            self.check_list_limit(mutations.len())?;
             mutations.push(self.mutation()?);
             self.accept(Symbol::Semicolon)?;
         }
@@ -41,7 +41,7 @@ impl Parser<'_> {
     fn transaction(&mut self, at: At) -> Result<Transaction, Error> {
         let mut lets = Vec::new();
         while self.is_word("let") {
-            self.room_for_one_more(lets.len())?;
+            self.check_list_limit(lets.len())?;
             lets.push(self.let_clause()?);
             self.expect(Symbol::Semicolon)?;
         }
@@ -65,7 +65,7 @@ impl Parser<'_> {
     fn mutations(&mut self) -> Result<Vec<Mutation>, Error> {
         let mut mutations = Vec::new();
         while self.at_mutation() {
-            self.room_for_one_more(mutations.len())?;
+            self.check_list_limit(mutations.len())?;
             mutations.push(self.mutation()?);
             self.expect(Symbol::Semicolon)?;
         }
@@ -100,7 +100,7 @@ impl Parser<'_> {
     fn conditions(&mut self) -> Result<Vec<Condition>, Error> {
         let mut conditions = vec![self.condition()?];
         while self.accept_word("and")? {
-            self.room_for_one_more(conditions.len())?;
+            self.check_list_limit(conditions.len())?;
             conditions.push(self.condition()?);
         }
         if self.accept_word("then")? { Ok(conditions) } else { Err(self.unexpected("AND or THEN")) }

@@ -15,7 +15,7 @@ impl Type {
 
     fn declared(&self, is_nested: bool) -> String {
         let parts = || self.components().iter().map(|part| part.declared(true)).collect::<Vec<_>>().join(", ");
-        let text = match self.thawed() {
+        let text = match self.unfrozen() {
             Self::List(_) => format!("list<{}>", parts()),
             Self::Set(_) => format!("set<{}>", parts()),
             Self::Map(_) => format!("map<{}>", parts()),
@@ -28,7 +28,7 @@ impl Type {
 
     /// The element, key, value or field types directly inside this type.
     pub(crate) fn components(&self) -> Vec<&Self> {
-        match self.thawed() {
+        match self.unfrozen() {
             Self::List(element) | Self::Set(element) => vec![element],
             Self::Map(entry) => vec![&entry.0, &entry.1],
             Self::Tuple(fields) => fields.iter().collect(),
@@ -39,7 +39,7 @@ impl Type {
 
     /// The user types that the declaration names; their own fields are not searched.
     pub(crate) fn named_user_types(&self) -> Vec<&UserType> {
-        match self.thawed() {
+        match self.unfrozen() {
             Self::User(user) => vec![user],
             _ => self.components().into_iter().flat_map(Self::named_user_types).collect(),
         }

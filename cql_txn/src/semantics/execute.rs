@@ -35,7 +35,7 @@ fn all_hold(plan: &Plan<'_>, slots: &Slots<'_>) -> Result<bool, Error> {
 /// Whether `at` has a negative index into a list that is not null.
 fn has_negative_index(slots: &Slots<'_>, at: &ColumnRef<'_>) -> bool {
     let (Some(column), Part::Element(index)) = (at.column, &at.part) else { return false };
-    matches!(slots.type_of(at.read, column).thawed(), Type::List(_))
+    matches!(slots.type_of(at.read, column).unfrozen(), Type::List(_))
         && index.first().is_some_and(|sign| *sign >= 0x80)
         && !slots.is_null(&ColumnRef { part: Part::Whole, ..*at })
 }

@@ -218,7 +218,7 @@ impl<'p> Slots<'p> {
     /// The type of the column, element or field that a reference names.
     pub(super) fn type_of_part(&self, of: &ColumnRef<'_>) -> Option<&'p Type> {
         let ty = self.type_of(of.read, of.column?);
-        match (&of.part, ty.thawed()) {
+        match (&of.part, ty.unfrozen()) {
             (Part::Whole, _) => Some(ty),
             (Part::Element(_), Type::List(of) | Type::Set(of)) => Some(of),
             (Part::Element(_), Type::Map(of)) => Some(&of.1),

@@ -81,7 +81,7 @@ impl<'p> Building<'p> {
             let clustering = if column.is_static { &[] } else { &*write.clustering };
             let Some(value) = self.assigned(write.key, clustering, table, assigned)? else { continue };
             const EMPTY: &[u8] = &[0; 4];
-            let value = value.filter(|value| !column.ty.is_open_collection() || **value != *EMPTY);
+            let value = value.filter(|value| !column.ty.is_multi_cell_collection() || **value != *EMPTY);
             let cell = CellWrite { column: column.id, value: value.map(Cow::into_owned), shown: write.shown, expiry };
             let cells = &mut self.row(write.key, clustering).cells;
             match cells.iter_mut().find(|known| known.column == column.id) {

@@ -10,7 +10,7 @@ pub struct Moment {
     /// Microseconds since 1970.
     pub micros: u64,
     /// Random bytes, unique to this execution.
-    pub chance: [u8; 16],
+    pub random: [u8; 16],
 }
 
 impl Moment {
@@ -140,7 +140,7 @@ fn day(millis: i64) -> Option<Vec<u8>> {
 
 /// A uuid of version 4.
 fn random_uuid(moment: &Moment, nth: u64) -> [u8; 16] {
-    let mut bytes = u128::from_be_bytes(moment.chance).wrapping_add(u128::from(nth) << 3).to_be_bytes();
+    let mut bytes = u128::from_be_bytes(moment.random).wrapping_add(u128::from(nth) << 3).to_be_bytes();
     bytes[6] = bytes[6] & 0x0f | 0x40;
     bytes[8] = bytes[8] & 0x3f | 0x80;
     bytes
@@ -171,7 +171,7 @@ mod tests {
     use super::*;
     use std::collections::BTreeSet;
 
-    const MOMENT: Moment = Moment { micros: 1_700_000_000_123_456, chance: [0xab; 16] };
+    const MOMENT: Moment = Moment { micros: 1_700_000_000_123_456, random: [0xab; 16] };
 
     fn call(function: Scalar, argument: Option<Call>) -> Call {
         let argument = argument.map(|call| Argument::Call(Box::new(call)));

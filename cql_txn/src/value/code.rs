@@ -11,7 +11,7 @@ impl Type {
             out.extend_from_slice(text.as_bytes());
         };
         out.extend_from_slice(&self.option_id().to_be_bytes());
-        match self.thawed() {
+        match self.unfrozen() {
             Self::List(of) | Self::Set(of) => of.put_option(out),
             Self::Map(of) => {
                 of.0.put_option(out);
@@ -37,9 +37,9 @@ impl Type {
     /// Appends the plan encoding: the option id (top bit set if frozen), then the parameter types. Names are omitted.
     pub(crate) fn put(&self, out: &mut Vec<u8>) {
         let frozen = if matches!(self, Self::Frozen(_)) { FROZEN } else { 0 };
-        let id = if matches!(self.thawed(), Self::SignedTimeUuid) { SIGNED_TIMEUUID } else { self.option_id() as u8 };
+        let id = if matches!(self.unfrozen(), Self::SignedTimeUuid) { SIGNED_TIMEUUID } else { self.option_id() as u8 };
         out.push(id | frozen);
-        match self.thawed() {
+        match self.unfrozen() {
             Self::List(of) | Self::Set(of) => of.put(out),
             Self::Map(of) => {
                 of.0.put(out);

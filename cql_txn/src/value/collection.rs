@@ -90,7 +90,7 @@ fn list_index(index: &[u8]) -> Option<usize> {
 
 /// Looks up a list element by index, a set element by value, or a map value by key.
 pub(crate) fn element<'v>(ty: &Type, value: &'v [u8], key: &[u8]) -> Option<&'v [u8]> {
-    match ty.thawed() {
+    match ty.unfrozen() {
         Type::List(_) => entries(value, 1)?.get(list_index(key)?).copied(),
         Type::Set(of) => entries(value, 1)?.into_iter().find(|item| of.compare(item, key) == Ordering::Equal),
         Type::Map(of) => {
@@ -104,7 +104,7 @@ pub(crate) fn element<'v>(ty: &Type, value: &'v [u8], key: &[u8]) -> Option<&'v 
 
 /// The types of the components of a tuple or user type.
 pub(crate) fn parts(ty: &Type) -> Vec<&Type> {
-    match ty.thawed() {
+    match ty.unfrozen() {
         Type::Tuple(of) => of.iter().collect(),
         Type::User(of) => of.fields.iter().map(|(_, ty)| ty).collect(),
         _ => Vec::new(),
@@ -120,13 +120,13 @@ pub(crate) fn field<'v>(ty: &Type, value: &'v [u8], number: usize) -> Option<&'v
 ///
 /// *Errors*: a collection element is null.
 pub(crate) fn composite(ty: &Type, parts: Vec<Option<Cow<'_, [u8]>>>) -> Result<Vec<u8>, String> {
-    if matches!(ty.thawed(), Type::Tuple(_) | Type::User(_)) {
+    if matches!(ty.unfrozen(), Type::Tuple(_) | Type::User(_)) {
         return Ok(build_components(&parts));
     }
     let Some(parts) = parts.into_iter().collect::<Option<Vec<_>>>() else {
         return Err("null cannot be an element of a collection".to_owned());
     };
-    Ok(match ty.thawed() {
+    Ok(match ty.unfrozen() {
         Type::Set(of) => sorted_set(of, parts),
         Type::Map(of) => {
             let mut parts = parts.into_iter();
@@ -143,7 +143,7 @@ pub(crate) fn composite(ty: &Type, parts: Vec<Option<Cow<'_, [u8]>>>) -> Result<
 impl Type {
     /// The operand type of CONTAINS, or of CONTAINS KEY if `is_key`.
     pub(crate) fn contained(&self, is_key: bool) -> Option<&Self> {
-        match (self.thawed(), is_key) {
+        match (self.unfrozen(), is_key) {
             (Self::List(of) | Self::Set(of), false) => Some(of),
             (Self::Map(of), false) => Some(&of.1),
             (Self::Map(of), true) => Some(&of.0),
@@ -154,7 +154,7 @@ impl Type {
     /// Evaluates CONTAINS, or CONTAINS KEY if `is_key`.
     pub(crate) fn contains(&self, collection: &[u8], wanted: &[u8], is_key: bool) -> bool {
         let Some(of) = self.contained(is_key) else { return false };
-        let width = if matches!(self.thawed(), Self::Map(_)) { 2 } else { 1 };
+        let width = if matches!(self.unfrozen(), Self::Map(_)) { 2 } else { 1 };
         let first = if is_key { 0 } else { width - 1 };
         let items = entries(collection, width).unwrap_or_default();
         items.iter().skip(first).step_by(width).any(|item| of.compare(item, wanted) == Ordering::Equal)
@@ -162,7 +162,7 @@ impl Type {
 
     /// Adds the elements of `operand` to a collection. `first` prepends them to a list.
     pub(crate) fn with(&self, old: &[u8], operand: &[u8], first: bool) -> Option<Vec<u8>> {
-        let width = if matches!(self.thawed(), Self::Map(_)) { 2 } else { 1 };
+        let width = if matches!(self.unfrozen(), Self::Map(_)) { 2 } else { 1 };
         let (front, back) = if first { (operand, old) } else { (old, operand) };
         let mut items = entries(front, width)?;
         items.extend(entries(back, width)?);
@@ -172,7 +172,7 @@ impl Type {
 
     /// Removes the elements of `operand` from a list or set, or those keys from a map.
     pub(crate) fn without(&self, old: &[u8], operand: &[u8]) -> Option<Vec<u8>> {
-        let is_map = matches!(self.thawed(), Self::Map(_));
+        let is_map = matches!(self.unfrozen(), Self::Map(_));
         let (key, width) = (self.contained(is_map)?, if is_map { 2 } else { 1 });
         let mut removed = entries(operand, 1)?;
         removed.sort_by(|left, right| key.compare(left, right));
@@ -194,7 +194,7 @@ impl Type {
     ) -> Result<Option<Vec<u8>>, String> {
         const EMPTY: &[u8] = &[0; 4];
         let malformed = || "the stored value is damaged".to_owned();
-        match self.thawed() {
+        match self.unfrozen() {
             Self::List(_) => {
                 let mut items = entries(old.unwrap_or(EMPTY), 1).ok_or_else(malformed)?;
                 let at = list_index(key)

@@ -14,7 +14,7 @@ impl Type {
     ///
     /// *Errors*: `bytes` is not a valid value of this type.
     pub fn canonical<'v>(&self, bytes: &'v [u8]) -> Result<Cow<'v, [u8]>, String> {
-        match self.thawed() {
+        match self.unfrozen() {
             Self::List(of) => {
                 let items = entries(bytes, 1).ok_or_else(|| self.malformed())?;
                 let items = items.iter().map(|item| of.canonical(item)).collect::<Result<Vec<_>, _>>()?;

@@ -118,7 +118,7 @@ impl Type {
 
     /// The type's option id in the native protocol.
     pub fn option_id(&self) -> u16 {
-        match self.thawed() {
+        match self.unfrozen() {
             Self::List(_) => 0x20,
             Self::Map(_) => 0x21,
             Self::Set(_) => 0x22,
@@ -129,9 +129,9 @@ impl Type {
     }
 
     /// The type without its outer `frozen<>`.
-    pub fn thawed(&self) -> &Self {
+    pub fn unfrozen(&self) -> &Self {
         match self {
-            Self::Frozen(of) => of.thawed(),
+            Self::Frozen(of) => of.unfrozen(),
             ty => ty,
         }
     }
@@ -156,13 +156,13 @@ impl Type {
     }
 
     /// Whether this is a non-frozen list, set or map. An empty value of such a type reads as null.
-    pub(crate) fn is_open_collection(&self) -> bool {
+    pub(crate) fn is_multi_cell_collection(&self) -> bool {
         matches!(self, Self::List(_) | Self::Set(_) | Self::Map(_))
     }
 
     /// Whether a value of type `from` may be assigned to a column of this type.
     pub(crate) fn accepts(&self, from: &Self) -> bool {
-        match (self.thawed(), from.thawed()) {
+        match (self.unfrozen(), from.unfrozen()) {
             (Self::List(to), Self::List(from)) | (Self::Set(to), Self::Set(from)) => to.accepts(from),
             (Self::Map(to), Self::Map(from)) => to.0.accepts(&from.0) && to.1.accepts(&from.1),
             (Self::Tuple(to), Self::Tuple(from)) => {

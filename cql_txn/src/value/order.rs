@@ -10,7 +10,7 @@ use std::cmp::Ordering;
 impl Type {
     /// Compares two valid values of this type.
     pub fn compare(&self, left: &[u8], right: &[u8]) -> Ordering {
-        match self.thawed() {
+        match self.unfrozen() {
             Self::BigInt
             | Self::Int
             | Self::SmallInt
@@ -58,7 +58,7 @@ impl Type {
 
     fn put_ascending(&self, out: &mut Vec<u8>, value: &[u8]) {
         let start = out.len();
-        match self.thawed() {
+        match self.unfrozen() {
             Self::BigInt
             | Self::Int
             | Self::SmallInt
@@ -109,7 +109,7 @@ impl Type {
     }
 
     fn take(&self, from: &mut Reader<'_>, flip: u8) -> Option<Vec<u8>> {
-        match self.thawed() {
+        match self.unfrozen() {
             Self::BigInt | Self::Timestamp | Self::Time | Self::Counter => take_integer::<8>(from, flip),
             Self::Int => take_integer::<4>(from, flip),
             Self::SmallInt => take_integer::<2>(from, flip),

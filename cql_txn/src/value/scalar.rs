@@ -19,26 +19,26 @@ pub(crate) fn from_text(ty: &Type, constant: ScalarText<'_>) -> Result<Vec<u8>, 
     let name = ty.cql_name();
     let fits = |value: Option<Vec<u8>>, text: &str| {
         let bytes = value.ok_or_else(|| format!("{text} does not fit type {name}"))?;
-        ty.thawed().check_scalar(&bytes).map(|()| bytes)
+        ty.unfrozen().check_scalar(&bytes).map(|()| bytes)
     };
     let wrong = |found: &str| Err(format!("expected a value of type {name}, found {found}"));
-    match (ty.thawed(), constant) {
+    match (ty.unfrozen(), constant) {
         (Type::Boolean, ScalarText::Boolean(value)) => Ok(vec![u8::from(value)]),
         (Type::Blob, ScalarText::Blob(bytes)) => Ok(bytes.to_vec()),
         (Type::Uuid | Type::TimeUuid | Type::SignedTimeUuid, ScalarText::Uuid(text)) => {
             let bytes = uuid(text).ok_or_else(|| format!("{text} is not a valid UUID"))?;
             ty.check(&bytes).map(|()| bytes)
         }
-        (_, ScalarText::Integer(digits)) => match integer(ty.thawed(), digits) {
+        (_, ScalarText::Integer(digits)) => match integer(ty.unfrozen(), digits) {
             Some(value) => fits(value, digits),
             None => wrong("a number"),
         },
-        (_, ScalarText::Float(digits)) => match ty.thawed() {
-            Type::Double | Type::Float => fits(floating(ty.thawed(), digits), digits),
+        (_, ScalarText::Float(digits)) => match ty.unfrozen() {
+            Type::Double | Type::Float => fits(floating(ty.unfrozen(), digits), digits),
             Type::Decimal => fits(decimal_from(digits), digits),
             _ => wrong("a floating-point number"),
         },
-        (_, ScalarText::Text(text)) => match string(ty.thawed(), text) {
+        (_, ScalarText::Text(text)) => match string(ty.unfrozen(), text) {
             Some(value) => value.ok_or_else(|| format!("'{text}' is not a valid {name}{}", expected_form(ty))),
             None => wrong("a string"),
         },

@@ -45,7 +45,7 @@ impl World {
 
     pub(crate) fn execute(&mut self, prepared: &Prepared, values: &[Value<'_>]) -> Result<TxnResult, Error> {
         let micros = 1_700_000_000_000_000 + self.clock;
-        let moment = Moment { micros, chance: u128::from(self.clock).to_be_bytes() };
+        let moment = Moment { micros, random: u128::from(self.clock).to_be_bytes() };
         self.run_bound(&prepared.bind_at(values, Some(&moment), &self.schema(), self.version)?)
     }
 
@@ -56,8 +56,8 @@ impl World {
     }
 
     fn run_bound(&mut self, bound: &Bound) -> Result<TxnResult, Error> {
-        assert!(bound.keys.is_sorted() && bound.keys.is_empty() == bound.settled.is_some());
-        if let Some(result) = &bound.settled {
+        assert!(bound.keys.is_sorted() && bound.keys.is_empty() == bound.immediate_result.is_some());
+        if let Some(result) = &bound.immediate_result {
             return cql_txn::decode_result(result);
         }
         self.clock += 1;

@@ -10,7 +10,7 @@ use protocol::codec::{DecodeError, decode, decode_diff, encode, encode_diff};
 use protocol::message::*;
 use protocol::*;
 use std::sync::Arc;
-use transport::{Batch, CutError, FrameCutter};
+use transport::{Batch, CutError, FrameDecoder};
 
 /// The fuzz target described in the module documentation.
 pub const TARGET: Target = Target { name: "peer_messages", run, seeds, dictionary: DICTIONARY, input_max: 64 << 10 };
@@ -122,7 +122,7 @@ fn frames(stream: &[u8]) -> Outcome {
 }
 
 fn cut(mut stream: &[u8], portion: usize) -> (Vec<Vec<u8>>, Option<CutError>) {
-    let mut cutter = FrameCutter::new(FRAME_MAX);
+    let mut cutter = FrameDecoder::new(FRAME_MAX);
     let mut frames = Vec::new();
     while !stream.is_empty() {
         let space = cutter.space();
@@ -162,7 +162,7 @@ fn seeds() -> Vec<Vec<u8>> {
     header[..4].copy_from_slice(&auth::frame::MAGIC);
     let at = header.len() - 4;
     header[at..].copy_from_slice(&(payload.len() as u32).to_be_bytes());
-    let frame = [&header[..], &payload, &[7; auth::frame::TAG_LEN]].concat();
+    let frame = [&header[..], &payload, &[7; auth::frame::MAC_LEN]].concat();
     seeds.push(led(3, &[&frame[..], &frame, &frame[..20]].concat()));
     seeds
 }

@@ -251,7 +251,7 @@ impl Verb {
 impl ReplyVerb {
     /// Whether the reply must wait for fsync, because a coordinator counts it towards a quorum or uses it as recovery
     /// evidence. A crash may safely lose the state behind any other reply.
-    pub fn is_testimony(&self) -> bool {
+    pub fn requires_fsync(&self) -> bool {
         match self {
             Self::PreAcceptOk(_) | Self::RecoverOk(_) | Self::RecoverAwaitReply(_) | Self::CheckStatusReply(_) => true,
             Self::Closed(_) | Self::Settled(_) => true,

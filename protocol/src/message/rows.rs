@@ -33,7 +33,7 @@ pub struct RowsFetched {
     /// Whether this is the last page.
     pub is_all: bool,
     /// The sender's GC watermark. The rows include every transaction below it.
-    pub settled: Hlc,
+    pub gc_before: Hlc,
     /// No write in the rows has a later execution time.
     pub latest: Hlc,
 }
@@ -70,7 +70,7 @@ impl RowsFetched {
         Self {
             rows,
             is_all: end.is_none(),
-            settled: self.settled.min(other.settled),
+            gc_before: self.gc_before.min(other.gc_before),
             latest: self.latest.max(other.latest),
         }
     }

@@ -69,7 +69,7 @@ impl Period {
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Settled {
     /// The replica's GC watermark, exclusive.
-    pub settled: Hlc,
+    pub gc_before: Hlc,
     /// The non-empty periods above the watermark, ascending.
     pub periods: Vec<Period>,
 }
@@ -89,7 +89,7 @@ impl Settled {
                 None => joined.push(period),
             }
         }
-        Self { settled: self.settled.max(other.settled), periods: joined }
+        Self { gc_before: self.gc_before.max(other.gc_before), periods: joined }
     }
 }
 

@@ -239,7 +239,7 @@ impl fmt::Display for Text {
 fn semantics(mutant: Option<Mutant>) -> Arc<dyn Semantics> {
     #[cfg(feature = "mutants")]
     if let Some(mutant) = mutant.filter(|mutant| mutant.is_of_language()) {
-        return Arc::new(cql_txn::Planted(mutant));
+        return Arc::new(cql_txn::MutantSemantics(mutant));
     }
     let _ = mutant;
     Arc::new(CqlSemantics)

@@ -68,9 +68,9 @@ impl World<'_> {
             Record::Delta(store, _, id, diff) if !id.kind().is_sync_point() => Some((*store, *id, &**diff)),
             _ => None,
         });
-        let has_forgotten =
-            |store: StoreId, id, keys: &[_]| restarted.stores[usize::from(store.0)].machine.has_forgotten(id, keys);
-        self.ghost.on_restart(node, applied.into_iter(), has_forgotten, deltas);
+        let has_truncated =
+            |store: StoreId, id, keys: &[_]| restarted.stores[usize::from(store.0)].machine.has_truncated(id, keys);
+        self.ghost.on_restart(node, applied.into_iter(), has_truncated, deltas);
         *self.node(node) = restarted;
         self.notify_peers(node);
         for store in 0..self.options.store_count {

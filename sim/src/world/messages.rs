@@ -84,7 +84,7 @@ impl World<'_> {
     /// Sends a node's reply and records it in the ghost state.
     pub(super) fn answer(&mut self, node: NodeId, to: NodeId, mut reply: Reply) {
         if let ReplyVerb::CheckStatusReply(status) = &mut reply.verb {
-            self.node(node).coordinator.add_word(reply.txn_id, to, status);
+            self.node(node).coordinator.complete_status(reply.txn_id, to, status);
         }
         if self.outlives_until_sent(node, &reply) {
             self.ghost.on_reply(node, &reply);

@@ -95,7 +95,7 @@ impl World<'_> {
         new.log = vec![Record::Reserved(last)];
         for store in 0..options.store_count {
             for part in restored {
-                for (id, diff) in command_store::rebuilt(node, &part.ranges, part.settled, part.latest) {
+                for (id, diff) in command_store::rebuilt(node, &part.ranges, part.gc_before, part.latest) {
                     new.log.push(Record::Delta(StoreId(store), Lsn(0), id, Box::new(diff)));
                 }
             }

@@ -68,7 +68,7 @@ impl World<'_> {
                 self.node(node).log.push(Record::Delta(store, appended, txn_id, Box::new(diff)));
             }
             Effect::Reply { to, ticket, reply, after } => {
-                if reply.verb.is_testimony() && after != appended {
+                if reply.verb.requires_fsync() && after != appended {
                     let verdict = format!(
                         "{node} holds {} for {} only until {after:?} is durable; expected {appended:?}",
                         reply.verb.name(),
@@ -106,7 +106,9 @@ impl World<'_> {
                 let rows = &mut self.node(node).stores[usize::from(store.0)].rows;
                 protocol::RowStore::apply(rows, &*semantics, time, &writes).expect("a known format");
             }
-            Effect::Chase(chase) => self.give_coordinator(node, CoordinatorInput::Chase(chase)),
+            Effect::ProgressCheck(progress_check) => {
+                self.give_coordinator(node, CoordinatorInput::ProgressCheck(progress_check))
+            }
             Effect::Fatal { why } => self.ghost.violate("I1", why),
             Effect::Note(note) => self.counters.note(note),
             Effect::Send { .. }
@@ -142,9 +144,9 @@ impl World<'_> {
         let time = self.time;
         match effect {
             Effect::Send { to, message } => self.send_all(node, &to, &message),
-            Effect::Answer { request, txn_id, outcome, journey } => {
-                if let Some(journey) = journey {
-                    self.ghost.on_trace(&outcome, &journey);
+            Effect::Answer { request, txn_id, outcome, txn_trace } => {
+                if let Some(txn_trace) = txn_trace {
+                    self.ghost.on_trace(&outcome, &txn_trace);
                 }
                 // Simulated load is far below the admission limit, so only a stalled disk or a recent pause justifies
                 // Overloaded.

@@ -7,7 +7,7 @@ mod screen;
 use super::say;
 use crate::Error;
 use crate::config::Config;
-use crate::node::{Figures, LocalCluster, NodeReport, abort_on_panic};
+use crate::node::{LocalCluster, NodeReport, ProtocolCounts, abort_on_panic};
 use chaos::Chaos;
 use report::Summary;
 use screen::{Screen, Stop};
@@ -183,8 +183,8 @@ fn workloads(args: &Args, contacts: &[String]) -> (InitArgs, RunArgs, CheckArgs)
     (init, run, check)
 }
 
-fn figures(reports: &[NodeReport]) -> Figures {
-    reports.iter().fold(Figures::default(), |sum, report| sum + report.figures)
+fn figures(reports: &[NodeReport]) -> ProtocolCounts {
+    reports.iter().fold(ProtocolCounts::default(), |sum, report| sum + report.figures)
 }
 
 /// Prints only in text mode, so that JSON output stays a single object.

@@ -1,6 +1,6 @@
 //! The demo's final report.
 
-use crate::node::Figures;
+use crate::node::ProtocolCounts;
 use serde::Serialize;
 use std::fmt::Write;
 use workload::{CheckReport, Format, Report, RunReport};
@@ -11,7 +11,7 @@ pub(super) struct Summary {
     pub(super) run: RunReport,
     pub(super) check: CheckReport,
     pub(super) kills: u32,
-    pub(super) figures: Figures,
+    pub(super) figures: ProtocolCounts,
 }
 
 /// The JSON form.
@@ -47,7 +47,7 @@ impl Summary {
     }
 
     fn json(&self) -> String {
-        let Figures { fast, medium, slow, recoveries, .. } = self.figures;
+        let ProtocolCounts { fast, medium, slow, recoveries, .. } = self.figures;
         let paths = Paths { fast, medium, slow, recoveries };
         let form = Json { ok: self.is_ok(), kills: self.kills, paths, run: &self.run, check: &self.check };
         // Serializing plain structs with string keys cannot fail.
@@ -71,8 +71,8 @@ impl Summary {
 }
 
 /// The share of each path among transactions the running nodes have coordinated.
-fn shares(figures: &Figures) -> String {
-    let Figures { fast, medium, slow, recoveries, .. } = *figures;
+fn shares(figures: &ProtocolCounts) -> String {
+    let ProtocolCounts { fast, medium, slow, recoveries, .. } = *figures;
     let all = (fast + medium + slow).max(1) as f64;
     let percent = |count: u64| count as f64 / all * 100.0;
     format!(

@@ -4,7 +4,7 @@ use super::choice::Choice;
 use super::seeds::parse_seed;
 use super::{FAILED, OK, crash, say};
 use sim::Mutant;
-use sim::planted::Hunt;
+use sim::mutants::Search;
 
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct Args {
@@ -28,16 +28,16 @@ pub(super) fn run(args: &Args) -> u8 {
     say(&format!("{:<28} {:<8} {:>8}  caught by\n", "bug", "faults", "after"));
     let wanted = |name: &str| args.only.as_ref().is_none_or(|text| name.contains(text.as_str()));
     for mutant in Mutant::ALL.into_iter().filter(|mutant| wanted(&format!("{mutant:?}"))) {
-        let hunt = if args.black_box { Hunt::from_outside(mutant) } else { Hunt::of(mutant) };
-        let hunt = Hunt { limit: args.max_seeds.unwrap_or(hunt.limit), ..hunt };
-        let (name, faults) = (format!("{mutant:?}"), format!("{:?}", hunt.generator));
-        match hunt.run(mutant, args.from, |seed| crash::running(seed, &Choice::default())) {
+        let search = if args.black_box { Search::from_outside(mutant) } else { Search::of(mutant) };
+        let search = Search { limit: args.max_seeds.unwrap_or(search.limit), ..search };
+        let (name, faults) = (format!("{mutant:?}"), format!("{:?}", search.generator));
+        match search.run(mutant, args.from, |seed| crash::running(seed, &Choice::default())) {
             Some((seed, count, checker)) => {
                 say(&format!("{name:<28} {faults:<8} {count:>8}  {checker} (seed {seed})\n"));
             }
             None => {
                 survivors += 1;
-                say(&format!("{name:<28} {faults:<8} {:>8}  no checker: SURVIVED\n", hunt.limit));
+                say(&format!("{name:<28} {faults:<8} {:>8}  no checker: SURVIVED\n", search.limit));
             }
         }
     }

@@ -1,19 +1,19 @@
 //! Executes client requests on the node's thread.
 
 use crate::clock::Clock;
-use crate::node::clients::{ClusterView, Room};
+use crate::node::clients::{Capacity, ClusterView};
 use crate::node::observability::counters::{Counters, End};
 use crate::node::observability::health::Health;
 use crate::node::observability::observer::Observer;
-use crate::node::peers::admission::Standing;
+use crate::node::peers::admission::Admission;
 use crate::node::schema::board::SchemaBoard;
 use crate::node::storage::log::NodeLog;
 use actix::Recipient;
-use coordinator::actor::{Desk, Submission, Submitted};
-use cql_server::{Answer, Ending, Listed, NewTxn, Reason, VirtualRow, VirtualTable};
+use coordinator::actor::{RequestQueue, Submission, Submitted};
+use cql_server::{Answer, Listed, NewTxn, Reason, TxnOutcome, VirtualRow, VirtualTable};
 use cql_txn::SCHEMA_TABLE;
 use protocol::message::{KeysListed, ListKeys};
-use protocol::{ClientOutcome, Journey, NotApplied, Tell, TxnId, TxnKind};
+use protocol::{ClientOutcome, NotApplied, Tell, TxnId, TxnKind, TxnTrace};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -23,11 +23,11 @@ use tokio::task::spawn_local;
 pub(crate) struct NodeBackend {
     pub(crate) view: Arc<ClusterView>,
     pub(crate) schema: Rc<SchemaBoard>,
-    pub(crate) desk: Rc<Desk>,
-    pub(crate) room: Arc<Room>,
+    pub(crate) request_queue: Rc<RequestQueue>,
+    pub(crate) capacity: Arc<Capacity>,
     pub(crate) coordinator: Recipient<Tell<Submitted>>,
     pub(crate) log: Rc<RefCell<NodeLog>>,
-    pub(crate) standing: Rc<Standing>,
+    pub(crate) admission: Rc<Admission>,
     pub(crate) time: Clock,
     pub(crate) counters: Rc<Counters>,
     pub(crate) health: Rc<Health>,
@@ -49,7 +49,7 @@ impl NodeBackend {
         if self.is_stopping.get() {
             return Some("the node is stopping".to_owned());
         }
-        if let Some(objection) = self.standing.objection() {
+        if let Some(objection) = self.admission.objection() {
             return Some(objection);
         }
         let short =
@@ -58,7 +58,7 @@ impl NodeBackend {
             let alive = shard
                 .nodes
                 .iter()
-                .filter(|node| self.view.is_live(*node) && self.standing.is_responsive(*node))
+                .filter(|node| self.view.is_live(*node) && self.admission.is_responsive(*node))
                 .count();
             alive <= shard.nodes.len() / 2
         });
@@ -82,7 +82,7 @@ impl NodeBackend {
             );
             return Some((Reason::Overloaded, text));
         }
-        if let Some(refusal) = self.standing.refuses_client(txn.kind) {
+        if let Some(refusal) = self.admission.refuses_client(txn.kind) {
             return Some(refusal);
         }
         if self.log.borrow().pending_bytes() > self.pending_max {
@@ -102,31 +102,31 @@ impl NodeBackend {
     }
 
     /// Coordinates `txn` and calls `answer` once.
-    pub(crate) fn submit(&self, txn: NewTxn, answer: impl FnOnce(Answer, Option<Box<Journey>>) + 'static) {
+    pub(crate) fn submit(&self, txn: NewTxn, answer: impl FnOnce(Answer, Option<Box<TxnTrace>>) + 'static) {
         let began = self.time.now().mono;
         if let Some((reason, text)) = self.refusal(&txn) {
             self.counters.ends.count(End::REFUSED, began, began);
-            self.room.release();
+            self.capacity.release();
             return answer(Answer::NotApplied { reason, text, txn_id: None }, None);
         }
         let (counters, time) = (Rc::clone(&self.counters), self.time);
-        let completion = Box::new(move |txn_id, outcome, journey| {
+        let completion = Box::new(move |txn_id, outcome, txn_trace| {
             counters.ends.count(End::of(&outcome), began, time.now().mono);
-            answer(to_answer(txn_id, outcome), journey);
+            answer(to_answer(txn_id, outcome), txn_trace);
         });
         let kind = if txn.ephemeral_candidate { TxnKind::EphemeralRead } else { txn.kind };
         let submission = Submission { kind, keys: txn.keys, body: txn.body, is_traced: txn.wants_trace };
-        if self.desk.submit(submission, completion) {
+        if self.request_queue.submit(submission, completion) {
             self.coordinator.do_send(Tell(Submitted));
         }
     }
 
     /// Looks up the outcome of a transaction coordinated by any node and calls `answer` once.
-    pub(crate) fn find_out(&self, txn_id: TxnId, answer: Box<dyn FnOnce(Ending)>) {
+    pub(crate) fn lookup_outcome(&self, txn_id: TxnId, answer: Box<dyn FnOnce(TxnOutcome)>) {
         if self.is_stopping.get() {
-            return answer(Ending::Unknown);
+            return answer(TxnOutcome::Unknown);
         }
-        if self.desk.ask(txn_id, Box::new(move |_, outcome, _| answer(ending(outcome)))) {
+        if self.request_queue.ask(txn_id, Box::new(move |_, outcome, _| answer(txn_outcome(outcome)))) {
             self.coordinator.do_send(Tell(Submitted));
         }
     }
@@ -139,13 +139,13 @@ impl NodeBackend {
         let listed = Box::new(move |listed: Result<KeysListed, NotApplied>| {
             answer(listed.map_err(|why| (reason(&why), why.to_string())));
         });
-        if self.desk.list(list, listed) {
+        if self.request_queue.list(list, listed) {
             self.coordinator.do_send(Tell(Submitted));
         }
     }
 
     /// Calls `answer` once with all rows of `table`.
-    pub(crate) fn look(&self, table: VirtualTable, answer: Box<dyn FnOnce(Vec<VirtualRow>)>) {
+    pub(crate) fn snapshot(&self, table: VirtualTable, answer: Box<dyn FnOnce(Vec<VirtualRow>)>) {
         match self.observer.get().map(Rc::clone) {
             Some(observer) => drop(spawn_local(async move { answer(observer.rows(table).await) })),
             None => answer(Vec::new()),
@@ -172,12 +172,12 @@ fn to_answer(txn_id: Option<TxnId>, outcome: ClientOutcome) -> Answer {
 }
 
 /// Converts the coordinator's outcome to the result of an outcome lookup.
-fn ending(outcome: ClientOutcome) -> Ending {
+fn txn_outcome(outcome: ClientOutcome) -> TxnOutcome {
     match outcome {
-        ClientOutcome::Applied { result, at, .. } => Ending::Applied { result, at_us: at.hlc().0 },
-        ClientOutcome::NotApplied(why) => Ending::NotApplied { text: why.to_string() },
-        ClientOutcome::Unknown => Ending::Unknown,
-        ClientOutcome::Forgotten => Ending::Forgotten,
+        ClientOutcome::Applied { result, at, .. } => TxnOutcome::Applied { result, at_us: at.hlc().0 },
+        ClientOutcome::NotApplied(why) => TxnOutcome::NotApplied { text: why.to_string() },
+        ClientOutcome::Unknown => TxnOutcome::Unknown,
+        ClientOutcome::Forgotten => TxnOutcome::Forgotten,
     }
 }
 

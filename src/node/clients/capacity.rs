@@ -9,19 +9,19 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 ///
 /// Both threads update the count without locking, so it is approximate. The coordinator refuses any excess itself, and
 /// clients that are refused too early retry.
-pub(crate) struct Room {
+pub(crate) struct Capacity {
     slots: AtomicUsize,
     why: ArcSwapOption<NotApplied>,
     refused: AtomicU64,
 }
 
-impl Default for Room {
+impl Default for Capacity {
     fn default() -> Self {
         Self { slots: AtomicUsize::new(usize::MAX), why: ArcSwapOption::empty(), refused: AtomicU64::new(0) }
     }
 }
 
-impl Room {
+impl Capacity {
     /// Sets the capacity and the reason to give once it is used up. Returns the number of refusals since the previous
     /// call.
     pub(crate) fn set(&self, slots: usize, why: &NotApplied) -> u64 {
@@ -65,19 +65,19 @@ mod tests {
 
     #[test]
     fn transactions_are_refused_while_capacity_is_exhausted() {
-        let room = Room::default();
-        room.take();
-        assert_eq!(room.refusal(), None, "the capacity is unlimited at first");
-        room.set(2, &NotApplied::Overloaded);
-        room.take();
-        assert_eq!(room.refusal(), None);
-        room.take();
-        room.take();
-        assert_eq!(room.refusal(), Some(NotApplied::Overloaded));
-        room.release();
-        assert_eq!(room.refusal(), None);
-        assert_eq!(room.set(usize::MAX, &NotApplied::Overloaded), 1);
-        room.take();
-        assert_eq!((room.refusal(), room.set(0, &NotApplied::Overloaded)), (None, 0));
+        let capacity = Capacity::default();
+        capacity.take();
+        assert_eq!(capacity.refusal(), None, "the capacity is unlimited at first");
+        capacity.set(2, &NotApplied::Overloaded);
+        capacity.take();
+        assert_eq!(capacity.refusal(), None);
+        capacity.take();
+        capacity.take();
+        assert_eq!(capacity.refusal(), Some(NotApplied::Overloaded));
+        capacity.release();
+        assert_eq!(capacity.refusal(), None);
+        assert_eq!(capacity.set(usize::MAX, &NotApplied::Overloaded), 1);
+        capacity.take();
+        assert_eq!((capacity.refusal(), capacity.set(0, &NotApplied::Overloaded)), (None, 0));
     }
 }

@@ -13,15 +13,15 @@ mod names;
 mod proxy;
 mod view;
 
-pub(crate) use capacity::Room;
-pub(crate) use names::{Names, follow_name, look_names_up};
-pub(crate) use view::{ClusterView, MEETING_TIME};
+pub(crate) use capacity::Capacity;
+pub(crate) use names::{Names, follow_name, resolve_names};
+pub(crate) use view::{ClusterView, PEER_WAIT};
 
 use crate::node::clients::backend::NodeBackend;
 use batcher::Batcher;
 use cql_server::{Answer, ClientPort, PortConfig, PortHandle};
 use protocol::message::TraceSession;
-use protocol::{Journey, NodeId};
+use protocol::{NodeId, TxnTrace};
 use proxy::{NodeProxy, ToNode, ToPort};
 use std::io;
 use std::net::SocketAddr;
@@ -50,8 +50,8 @@ impl Clients {
     }
 
     /// Stores the trace of a request that another node served.
-    pub(crate) fn traced_elsewhere(&self, session: TraceSession) {
-        self.with_port(|port| port.traced_elsewhere(session));
+    pub(crate) fn add_remote_trace(&self, session: TraceSession) {
+        self.with_port(|port| port.add_remote_trace(session));
     }
 
     /// Stops accepting connections and requests.
@@ -88,7 +88,7 @@ impl Serving {
         let (ready, bound) = oneshot::channel();
         let (done, served) = oneshot::channel();
         let (end, ended) = oneshot::channel::<()>();
-        let proxy = (Arc::clone(&node.view), Arc::clone(&node.room));
+        let proxy = (Arc::clone(&node.view), Arc::clone(&node.capacity));
         let port = move || async move {
             tokio::select! {
                 // Sending fails if the drain timeout has already expired.
@@ -133,12 +133,12 @@ impl Drop for Serving {
 
 /// Runs the client port until it has been stopped and has answered every client.
 async fn serve(
-    (view, room): (Arc<ClusterView>, Arc<Room>),
+    (view, capacity): (Arc<ClusterView>, Arc<Capacity>),
     (address, config): (SocketAddr, PortConfig),
     (to_node, mut told): (mpsc::UnboundedSender<Vec<ToNode>>, mpsc::UnboundedReceiver<Vec<ToPort>>),
     ready: oneshot::Sender<Result<(), io::Error>>,
 ) {
-    let proxy = Rc::new(NodeProxy::new(view, room));
+    let proxy = Rc::new(NodeProxy::new(view, capacity));
     spawn_local(Rc::clone(&proxy.to_node).run(to_node));
     let port = ClientPort::bind(address, config, Rc::clone(&proxy) as _).await;
     let port = port.and_then(|port| {
@@ -166,7 +166,7 @@ fn handle_request(node: &Rc<NodeBackend>, clients: &Clients, ask: ToNode) {
     match ask {
         ToNode::Submit(number, txn) => {
             let pending = PendingAnswer { number, to_port: Some(Rc::clone(&clients.to_port)) };
-            node.submit(txn, move |answer, journey| pending.send(answer, journey));
+            node.submit(txn, move |answer, txn_trace| pending.send(answer, txn_trace));
         }
         ToNode::Run(task) => task(node),
     }
@@ -179,9 +179,9 @@ struct PendingAnswer {
 }
 
 impl PendingAnswer {
-    fn send(mut self, answer: Answer, journey: Option<Box<Journey>>) {
+    fn send(mut self, answer: Answer, txn_trace: Option<Box<TxnTrace>>) {
         if let Some(to_port) = self.to_port.take() {
-            to_port.put(ToPort::Answer(self.number, answer, journey));
+            to_port.put(ToPort::Answer(self.number, answer, txn_trace));
         }
     }
 }

@@ -59,7 +59,7 @@ impl ClusterView {
 }
 
 /// Resolves all names once, waiting at most [`STARTUP_WAIT`].
-pub(crate) async fn look_names_up(view: &Arc<ClusterView>) {
+pub(crate) async fn resolve_names(view: &Arc<ClusterView>) {
     let mut lookups = JoinSet::new();
     for named in view.named() {
         let view = Arc::clone(view);

@@ -1,15 +1,15 @@
 //! The client port's proxy for the node, which may run on another thread.
 
 use super::batcher::Batcher;
-use super::capacity::Room;
+use super::capacity::Capacity;
 use super::view::ClusterView;
 use crate::node::clients::backend::{NodeBackend, reason};
 use cql_server::{
-    Answer, Answered, Backend, Ending, Listed, NewTxn, NodeInfo, PortHandle, Reason, VirtualRow, VirtualTable,
+    Answer, Answered, Backend, Listed, NewTxn, NodeInfo, PortHandle, Reason, TxnOutcome, VirtualRow, VirtualTable,
 };
 use cql_txn::Schema;
 use protocol::message::{ListKeys, TraceSession};
-use protocol::{ClusterVersion, Journey, NodeId, TxnId};
+use protocol::{ClusterVersion, NodeId, TxnId, TxnTrace};
 use rustc_hash::FxHashMap;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -31,7 +31,7 @@ pub(super) enum ToNode {
 /// A message from the node to the client port.
 pub(super) enum ToPort {
     /// The answer to the request with this number.
-    Answer(u64, Answer, Option<Box<Journey>>),
+    Answer(u64, Answer, Option<Box<TxnTrace>>),
     /// The request with this number was dropped without an answer.
     Nothing(u64),
     /// The link to a node, or its address, has changed.
@@ -44,22 +44,22 @@ pub(super) enum ToPort {
 pub(super) struct NodeProxy {
     pub(super) view: Arc<ClusterView>,
     pub(super) to_node: Rc<Batcher<ToNode>>,
-    room: Arc<Room>,
+    capacity: Arc<Capacity>,
     last: Cell<u64>,
     waiting: RefCell<FxHashMap<u64, Answered>>,
 }
 
 impl NodeProxy {
-    pub(super) fn new(view: Arc<ClusterView>, room: Arc<Room>) -> Self {
-        Self { view, room, to_node: Batcher::new(), last: Cell::new(0), waiting: RefCell::default() }
+    pub(super) fn new(view: Arc<ClusterView>, capacity: Arc<Capacity>) -> Self {
+        Self { view, capacity, to_node: Batcher::new(), last: Cell::new(0), waiting: RefCell::default() }
     }
 
     pub(super) fn take(&self, told: ToPort, port: &PortHandle) {
         match told {
-            ToPort::Answer(number, answer, journey) => {
+            ToPort::Answer(number, answer, txn_trace) => {
                 let waiting = self.waiting.borrow_mut().remove(&number);
                 if let Some(answered) = waiting {
-                    answered(answer, journey);
+                    answered(answer, txn_trace);
                 }
             }
             ToPort::Nothing(number) => {
@@ -104,20 +104,20 @@ impl Backend for NodeProxy {
     }
 
     fn refuses_all(&self) -> Option<(Reason, String)> {
-        let why = self.room.refusal()?;
+        let why = self.capacity.refusal()?;
         Some((reason(&why), why.to_string()))
     }
 
     fn submit(&self, txn: NewTxn, answer: Answered) {
         let number = self.last.get() + 1;
         self.last.set(number);
-        self.room.take();
+        self.capacity.take();
         self.waiting.borrow_mut().insert(number, answer);
         self.to_node.put(ToNode::Submit(number, txn));
     }
 
-    fn find_out(&self, txn_id: TxnId, answer: Box<dyn FnOnce(Ending)>) {
-        self.ask(move |node, tell| node.find_out(txn_id, tell), answer);
+    fn lookup_outcome(&self, txn_id: TxnId, answer: Box<dyn FnOnce(TxnOutcome)>) {
+        self.ask(move |node, tell| node.lookup_outcome(txn_id, tell), answer);
     }
 
     fn list_keys(&self, list: ListKeys, answer: Box<dyn FnOnce(Listed)>) {
@@ -128,7 +128,7 @@ impl Backend for NodeProxy {
         self.view.knows_schema()
     }
 
-    fn renew_schema(&self, renewed: Box<dyn FnOnce(bool)>) {
+    fn refresh_schema(&self, renewed: Box<dyn FnOnce(bool)>) {
         self.ask(|node, tell| node.schema.ask(Box::new(tell)), renewed);
     }
 
@@ -148,11 +148,11 @@ impl Backend for NodeProxy {
         self.view.config.cluster.name.clone()
     }
 
-    fn look(&self, table: VirtualTable, answer: Box<dyn FnOnce(Vec<VirtualRow>)>) {
-        self.ask(move |node, tell| node.look(table, tell), answer);
+    fn snapshot(&self, table: VirtualTable, answer: Box<dyn FnOnce(Vec<VirtualRow>)>) {
+        self.ask(move |node, tell| node.snapshot(table, tell), answer);
     }
 
-    fn spread_trace(&self, session: &TraceSession) {
-        self.view.spread_trace(session);
+    fn broadcast_trace(&self, session: &TraceSession) {
+        self.view.broadcast_trace(session);
     }
 }

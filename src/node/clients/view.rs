@@ -17,7 +17,7 @@ use tokio::sync::watch;
 
 /// How long clients wait for a schema refresh, and how long a starting node waits for its peers before it refuses
 /// clients.
-pub(crate) const MEETING_TIME: Duration = Duration::from_secs(5);
+pub(crate) const PEER_WAIT: Duration = Duration::from_secs(5);
 
 /// The cluster's members, their connection state and the current schema.
 pub(crate) struct ClusterView {
@@ -27,7 +27,7 @@ pub(crate) struct ClusterView {
     pub(crate) links: Links,
     pub(crate) cluster_version: watch::Receiver<ClusterVersion>,
     pub(crate) schema: Arc<ArcSwap<Schema>>,
-    pub(crate) doubts: Arc<Staleness>,
+    pub(crate) staleness: Arc<Staleness>,
     /// The bound address of this node's client port.
     pub(crate) client_address: OnceLock<SocketAddr>,
     /// Resolved addresses of the nodes that are configured by host name.
@@ -35,7 +35,7 @@ pub(crate) struct ClusterView {
     /// When this node started to dial its peers.
     pub(crate) began: Instant,
     /// Set while this node has not been admitted by its peers.
-    pub(crate) is_stranger: AtomicBool,
+    pub(crate) is_unadmitted: AtomicBool,
 }
 
 impl ClusterView {
@@ -46,13 +46,13 @@ impl ClusterView {
 
     /// Whether statements can be bound now: the schema is up to date, or cannot be refreshed anyway.
     pub(crate) fn knows_schema(&self) -> bool {
-        self.doubts.is_fresh() || !self.may_find_out()
+        self.staleness.is_fresh() || !self.may_find_out()
     }
 
     /// Whether a schema refresh can succeed. Just after startup this is assumed, because peers may be about to connect.
     pub(crate) fn may_find_out(&self) -> bool {
-        let is_known = || self.has_quorum() && !self.is_stranger.load(Ordering::Relaxed);
-        self.began.elapsed() < MEETING_TIME || is_known()
+        let is_known = || self.has_quorum() && !self.is_unadmitted.load(Ordering::Relaxed);
+        self.began.elapsed() < PEER_WAIT || is_known()
     }
 
     fn has_quorum(&self) -> bool {
@@ -90,7 +90,7 @@ impl ClusterView {
     }
 
     /// Sends a request's trace to all peers, so that a driver can read it from any node.
-    pub(super) fn spread_trace(&self, session: &TraceSession) {
+    pub(super) fn broadcast_trace(&self, session: &TraceSession) {
         let mut bytes = Vec::new();
         codec::encode(&Message::InformTraced(session.clone()), &mut bytes);
         for link in self.links.values() {

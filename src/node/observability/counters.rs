@@ -181,11 +181,11 @@ impl Counters {
     }
 
     /// Returns a snapshot of the protocol counters.
-    pub(crate) fn figures(&self) -> Figures {
+    pub(crate) fn figures(&self) -> ProtocolCounts {
         let notes = self.notes.borrow();
         let path = |path| notes.get(&Note::PathTaken(path)).copied().unwrap_or(0);
         let of = |note| notes.get(&note).copied().unwrap_or(0);
-        Figures {
+        ProtocolCounts {
             fast: path(Path::Fast),
             medium: path(Path::Medium),
             slow: path(Path::Slow),
@@ -205,7 +205,7 @@ impl Counters {
 
 /// Protocol event counts since the node started.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Figures {
+pub struct ProtocolCounts {
     /// Transactions coordinated here that were decided on the fast path.
     pub fast: u64,
     /// Transactions coordinated here that were decided on the medium path.
@@ -234,7 +234,7 @@ pub struct Figures {
     pub unsent_messages: u64,
 }
 
-impl std::ops::Add for Figures {
+impl std::ops::Add for ProtocolCounts {
     type Output = Self;
 
     fn add(self, other: Self) -> Self {

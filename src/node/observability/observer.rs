@@ -8,9 +8,9 @@ use crate::node::clients::backend::NodeBackend;
 use crate::node::storage::durability::Durability;
 use crate::node::storage::log::NodeLog;
 use actix::Addr;
-use command_store::actor::{ActorLook, CommandStoreActor, Look as StoreLook};
-use coordinator::CoordinatorLook;
-use coordinator::actor::{CoordinatorActor, Look};
+use command_store::actor::{ActorSnapshot, CommandStoreActor, GetSnapshot as StoreSnapshot};
+use coordinator::CoordinatorSnapshot;
+use coordinator::actor::{CoordinatorActor, GetSnapshot};
 use cql_server::{VirtualRow, VirtualTable};
 use protocol::{Now, TxnId};
 use std::rc::{Rc, Weak};
@@ -30,7 +30,7 @@ pub(crate) struct Observer {
     pub(crate) stores: Vec<Addr<CommandStoreActor<NodeLog>>>,
     pub(crate) coordinator: Addr<CoordinatorActor>,
     pub(crate) inbound: Arc<ListenerCounters>,
-    pub(crate) news: watch::Receiver<Durability>,
+    pub(crate) durable_rx: watch::Receiver<Durability>,
 }
 
 /// A snapshot of the node's status. Components are queried one after another, so it is not atomic.
@@ -38,8 +38,8 @@ pub(crate) struct Snapshot {
     pub(crate) now: Now,
     pub(crate) backend: Rc<NodeBackend>,
     pub(crate) counters: Rc<Counters>,
-    pub(crate) stores: Vec<ActorLook>,
-    pub(crate) coordinator: CoordinatorLook,
+    pub(crate) stores: Vec<ActorSnapshot>,
+    pub(crate) coordinator: CoordinatorSnapshot,
     pub(crate) inbound: Arc<ListenerCounters>,
     pub(crate) durability: Durability,
 }
@@ -49,16 +49,16 @@ impl Observer {
     pub(crate) async fn snapshot(&self, most: usize) -> Option<Snapshot> {
         let mut stores = Vec::with_capacity(self.stores.len());
         for store in &self.stores {
-            stores.push(store.send(StoreLook { most }).await.ok()?);
+            stores.push(store.send(StoreSnapshot { most }).await.ok()?);
         }
         Some(Snapshot {
             stores,
-            coordinator: self.coordinator.send(Look { most }).await.ok()?,
+            coordinator: self.coordinator.send(GetSnapshot { most }).await.ok()?,
             now: self.time.now(),
             backend: self.backend.upgrade()?,
             counters: Rc::clone(&self.counters),
             inbound: Arc::clone(&self.inbound),
-            durability: self.news.borrow().clone(),
+            durability: self.durable_rx.borrow().clone(),
         })
     }
 
@@ -95,7 +95,7 @@ impl Snapshot {
     }
 
     /// Sums a value over all stores.
-    pub(crate) fn sum(&self, of: impl Fn(&ActorLook) -> usize) -> u64 {
+    pub(crate) fn sum(&self, of: impl Fn(&ActorSnapshot) -> usize) -> u64 {
         self.stores.iter().map(|store| of(store) as u64).sum()
     }
 

@@ -80,7 +80,7 @@ fn failure_of(snapshot: &Snapshot, node: NodeId) -> Option<String> {
 }
 
 fn stores(snapshot: &Snapshot) -> Vec<VirtualRow> {
-    let row_of = |(at, store): (usize, &command_store::actor::ActorLook)| {
+    let row_of = |(at, store): (usize, &command_store::actor::ActorSnapshot)| {
         let machine = &store.machine;
         row([
             ("store", Some(small(at))),
@@ -112,7 +112,7 @@ fn transactions(snapshot: &Snapshot) -> Vec<VirtualRow> {
             ("phase", Field::Text(phase)),
         ]
     };
-    let coordinated = snapshot.coordinator.under_way.iter().map(|work| {
+    let coordinated = snapshot.coordinator.active.iter().map(|work| {
         let mut row = about(work.txn_id, "coordinator".to_owned(), work.key_count, work.phase.to_owned());
         row.push(("has_client", Field::Boolean(work.has_client)));
         row.push(("ballot", text(work.ballot.as_timestamp())));
@@ -138,7 +138,7 @@ fn kind(kind: TxnKind) -> &'static str {
 }
 
 fn blocked_by(snapshot: &Snapshot) -> Vec<VirtualRow> {
-    let of_store = |(at, store): (usize, &command_store::actor::ActorLook)| {
+    let of_store = |(at, store): (usize, &command_store::actor::ActorSnapshot)| {
         let row_of = |blocked: &command_store::Blocked| {
             vec![
                 ("txn_id", text(blocked.txn_id)),

@@ -2,7 +2,7 @@
 //! machine and refuses work for which the journal has no disk space.
 
 use super::membership::Membership;
-use super::metadata::{Facts, witnesses};
+use super::metadata::{NodeMetadata, witnesses};
 use super::switch::Links;
 use crate::Error;
 use crate::clock::Clock;
@@ -14,7 +14,7 @@ use crate::node::storage::log::NodeLog;
 use auth::Party;
 use command_store::actor::Position;
 use cql_server::Reason;
-use journal::{BytePosition, Room};
+use journal::{BytePosition, Capacity};
 use protocol::message::Verb;
 use protocol::{ClusterVersion, Hlc, Micros, NodeId, TxnKind};
 use std::cell::{Cell, OnceCell, RefCell};
@@ -35,12 +35,12 @@ const POLL_PERIOD: Duration = Duration::from_millis(50);
 
 /// Whether a replica accepts `verb` at this level of free disk space. A refused request acts like a lost message: the
 /// other replicas decide without this node, which catches up later.
-fn accepts(room: Room, verb: &Verb) -> bool {
-    match room {
-        Room::Ample => true,
-        Room::Scarce => !matches!(verb, Verb::PreAccept(_)),
+fn accepts(capacity: Capacity, verb: &Verb) -> bool {
+    match capacity {
+        Capacity::Ample => true,
+        Capacity::Scarce => !matches!(verb, Verb::PreAccept(_)),
         // These requests write nothing, or only a few bytes that let garbage collection free space.
-        Room::Exhausted => matches!(verb, Verb::CheckStatus(_)) || verb.is_about_shards(),
+        Capacity::Exhausted => matches!(verb, Verb::CheckStatus(_)) || verb.is_about_shards(),
     }
 }
 
@@ -50,7 +50,7 @@ fn journal_inode(data_dir: &Path) -> Option<(u64, u64)> {
 }
 
 /// The node's admission state, connected to its journal and links.
-pub(crate) struct Standing {
+pub(crate) struct Admission {
     data_dir: PathBuf,
     /// Device and inode of the journal directory at startup.
     inode: Option<(u64, u64)>,
@@ -74,13 +74,13 @@ pub(crate) struct Standing {
     ahead_max: Micros,
 }
 
-impl Standing {
+impl Admission {
     /// Records the start of this run. Call it before the run appends to the journal.
     pub(crate) fn new(
         setup: &NodeSetup,
         log: Rc<RefCell<NodeLog>>,
         durability: watch::Receiver<Durability>,
-        metadata: Facts,
+        metadata: NodeMetadata,
     ) -> Result<Rc<Self>, Error> {
         let membership =
             Membership::new(setup.id, metadata.clone(), crate::entropy::number()?, log.borrow().appended().0);
@@ -153,7 +153,7 @@ impl Standing {
     fn announce(&self) {
         let Some((endpoint, ..)) = self.peers.get() else { return };
         let membership = self.membership.borrow();
-        let Facts { own, active, .. } = membership.metadata;
+        let NodeMetadata { own, active, .. } = membership.metadata;
         // The endpoint must stop sending to older builds before a client thread can use the new formats.
         endpoint.introduce_as(own.unwrap_or_default(), membership.profile(self.durable_required()));
         if self.version.send_replace(active) != active {
@@ -172,7 +172,7 @@ impl Standing {
     }
 
     /// Whether this node may vote. Joins the cluster first if the peers' verdicts allow it.
-    pub(crate) fn is_settled(&self) -> bool {
+    pub(crate) fn is_admitted(&self) -> bool {
         if self.membership.borrow().has_joined() {
             return true;
         }
@@ -185,7 +185,7 @@ impl Standing {
     /// Drives the state machine and persists watermarks. Returns the error if the journal fails.
     pub(crate) async fn run(&self) -> Result<(), String> {
         loop {
-            if self.is_settled() {
+            if self.is_admitted() {
                 self.update(|_| ())?;
             }
             self.write_watermarks()?;
@@ -197,7 +197,8 @@ impl Standing {
     pub(crate) fn write_watermarks(&self) -> Result<(), String> {
         let (membership, mut log) = (self.membership.borrow(), self.log.borrow_mut());
         let metadata = &membership.metadata;
-        if metadata.required >= ClusterVersion::V2 && log.room() == Room::Ample && self.has_new_messages.take() {
+        if metadata.required >= ClusterVersion::V2 && log.capacity() == Capacity::Ample && self.has_new_messages.take()
+        {
             log.note(&metadata.watermarks_only())?;
         }
         Ok(())
@@ -205,14 +206,14 @@ impl Standing {
 
     /// Marks the journal as rebuilt. It supersedes the node's earlier journals, because the peers finish every transaction
     /// before the timestamp `journal`. Fails if the journal has failed.
-    pub(crate) fn begin_anew(&self, journal: u64) -> Result<(), String> {
-        let own = Introduction { journal, is_settled: true, is_rebuilt: true, clock: 0 };
+    pub(crate) fn mark_rebuilt(&self, journal: u64) -> Result<(), String> {
+        let own = Introduction { journal, is_admitted: true, is_rebuilt: true, clock: 0 };
         self.update(|membership| membership.metadata.own = Some(own))
     }
 
     /// Rewrites all metadata with `end` as the start of the journal. Returns the position that must be durable before the
     /// segments below `end` are deleted. Fails if the journal has failed.
-    pub(crate) fn give_up_below(&self, end: BytePosition) -> Result<Position, String> {
+    pub(crate) fn record_journal_start(&self, end: BytePosition) -> Result<Position, String> {
         let mut membership = self.membership.borrow_mut();
         membership.metadata.begins_at = end;
         self.log.borrow_mut().note(&membership.metadata)
@@ -256,7 +257,7 @@ impl Standing {
     }
 
     /// Returns the reason to exit if a peer has refused this process for good.
-    pub(crate) fn disowned(&self) -> Option<String> {
+    pub(crate) fn fatal_refusal(&self) -> Option<String> {
         let (_, links, _) = self.peers.get()?;
         let mut states = links.iter().map(|(peer, link)| (peer.0, link.state()));
         let (peer, state) = states.find(|(_, state)| self.membership.borrow().must_exit(state))?;
@@ -274,7 +275,7 @@ impl Standing {
 
     /// Returns the reason to exit if the data directory has been moved or deleted, because further writes would be
     /// lost.
-    pub(crate) fn uprooted(&self) -> Option<String> {
+    pub(crate) fn data_dir_moved(&self) -> Option<String> {
         (journal_inode(&self.data_dir) != self.inode).then(|| {
             format!(
                 "{} was removed or replaced while this node ran; restore it, or run `accordd rebuild`",
@@ -285,21 +286,21 @@ impl Standing {
 
     /// Returns the reason if this replica must refuse `verb`.
     pub(crate) fn refuses(&self, verb: &Verb) -> Option<&'static str> {
-        if !self.is_settled() {
+        if !self.is_admitted() {
             return Some("the replica has not been admitted by its peers yet");
         }
-        (!accepts(self.log.borrow().room(), verb)).then_some("the replica has no disk space for its journal")
+        (!accepts(self.log.borrow().capacity(), verb)).then_some("the replica has no disk space for its journal")
     }
 
     /// Returns the reason if this node cannot coordinate a transaction of this kind. Reads need no local disk space,
     /// because other replicas can serve them.
     pub(crate) fn refuses_client(&self, kind: TxnKind) -> Option<(Reason, String)> {
-        let needs_room = !matches!(kind, TxnKind::Read | TxnKind::EphemeralRead);
+        let needs_space = !matches!(kind, TxnKind::Read | TxnKind::EphemeralRead);
         if let Some(why) = self.not_joined() {
             let (needed, known) = self.witnesses();
             return Some((Reason::Unavailable { required: needed as u32 + 1, alive: known as u32 + 1 }, why));
         }
-        self.shortage().filter(|_| needs_room).map(|why| (Reason::Overloaded, why))
+        self.shortage().filter(|_| needs_space).map(|why| (Reason::Overloaded, why))
     }
 
     /// The number of peers that must admit a new node, and the number that have admitted this one.
@@ -344,8 +345,8 @@ pub(crate) struct Alarm {
 
 impl Alarm {
     /// Checks disk space and logs if necessary. Call it periodically.
-    pub(crate) fn look(&mut self, standing: &Standing, now: Micros) {
-        match (standing.shortage(), self.warned_at) {
+    pub(crate) fn snapshot(&mut self, admission: &Admission, now: Micros) {
+        match (admission.shortage(), self.warned_at) {
             (Some(_), Some(warned_at)) if now < warned_at + ALARM_PERIOD => {}
             (Some(why), _) => {
                 warn!("{why}");
@@ -363,7 +364,7 @@ impl Alarm {
 #[cfg(test)]
 mod tests {
     use super::accepts;
-    use journal::Room;
+    use journal::Capacity;
     use protocol::message::{CheckStatus, CommitInvalidate, PreAccept, Verb};
     use protocol::{Ballot, Blob, Txn};
 
@@ -376,9 +377,9 @@ mod tests {
         });
         let finish = Verb::CommitInvalidate(CommitInvalidate {});
         let ask = Verb::CheckStatus(CheckStatus { ballot: Ballot::ZERO });
-        let taken = |room| [&begin, &finish, &ask].map(|verb| accepts(room, verb));
-        assert_eq!(taken(Room::Ample), [true, true, true]);
-        assert_eq!(taken(Room::Scarce), [false, true, true]);
-        assert_eq!(taken(Room::Exhausted), [false, false, true]);
+        let taken = |capacity| [&begin, &finish, &ask].map(|verb| accepts(capacity, verb));
+        assert_eq!(taken(Capacity::Ample), [true, true, true]);
+        assert_eq!(taken(Capacity::Scarce), [false, true, true]);
+        assert_eq!(taken(Capacity::Exhausted), [false, false, true]);
     }
 }

@@ -9,7 +9,7 @@
 //! A new cluster skips both steps; see [`Membership::join`]. A node at version 2 has no links to older builds, and
 //! every frame carries the sender's version, so a new format cannot reach an older build through a third node.
 
-use super::metadata::{Facts, reconcile, witnesses};
+use super::metadata::{NodeMetadata, reconcile, witnesses};
 use super::{history, placement};
 use auth::Party;
 use protocol::{ClusterVersion, Hlc, Micros, NodeId, Token};
@@ -48,7 +48,7 @@ impl Peer {
 /// One node's knowledge of itself and its peers.
 pub(super) struct Membership {
     node: NodeId,
-    pub(super) metadata: Facts,
+    pub(super) metadata: NodeMetadata,
     peers: BTreeMap<NodeId, Peer>,
     /// The id that this run records before it votes. Never 0.
     run: u64,
@@ -58,7 +58,7 @@ pub(super) struct Membership {
 }
 
 impl Membership {
-    pub(super) fn new(node: NodeId, metadata: Facts, run: u64, run_start: u64) -> Self {
+    pub(super) fn new(node: NodeId, metadata: NodeMetadata, run: u64, run_start: u64) -> Self {
         let mut this = Self { node, metadata, peers: BTreeMap::new(), run: run.max(1), run_start, has_joined: false };
         if this.metadata.required >= ClusterVersion::V2 {
             history::start_run(&mut this.metadata.runs, run_start);
@@ -73,7 +73,7 @@ impl Membership {
 
     /// Whether this node's journal has never been admitted to the cluster, and so holds no votes.
     pub(super) fn is_new(&self) -> bool {
-        !self.metadata.own.is_some_and(|own| own.is_settled)
+        !self.metadata.own.is_some_and(|own| own.is_admitted)
     }
 
     fn is_founding(&self) -> bool {
@@ -87,7 +87,7 @@ impl Membership {
 
     /// What this node tells its peers. `required` is the durable value of `metadata.required`.
     pub(super) fn profile(&self, required: ClusterVersion) -> Profile {
-        let Facts { active, ring, runs, .. } = &self.metadata;
+        let NodeMetadata { active, ring, runs, .. } = &self.metadata;
         let (required, active) = (required as u8, *active as u8);
         Profile {
             versions: Versions { supported: LATEST, required, active, is_founding: self.is_founding() },
@@ -137,8 +137,8 @@ impl Membership {
             && let Some(watermark) = self.metadata.watermarks.get(&node)
         {
             let runs = profile.as_ref().map_or(&[][..], |profile| &profile.runs);
-            let is_settled = known.is_settled || introduction.is_settled;
-            return (!history::lacks(runs, *watermark)).then_some(Introduction { is_settled, ..*introduction });
+            let is_admitted = known.is_admitted || introduction.is_admitted;
+            return (!history::lacks(runs, *watermark)).then_some(Introduction { is_admitted, ..*introduction });
         }
         // Without a watermark, compare clocks: a journal reserves every timestamp before its node uses it.
         let previous = self.peers.get(&node).filter(|peer| peer.incarnation != party.incarnation);
@@ -200,7 +200,7 @@ impl Membership {
         if is_new_cluster || links.is_empty() || admitted_by.iter().any(|peer| peer.active >= LATEST) {
             self.activate();
         }
-        self.metadata.own.get_or_insert_default().is_settled = true;
+        self.metadata.own.get_or_insert_default().is_admitted = true;
         self.has_joined = true;
     }
 

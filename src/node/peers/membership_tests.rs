@@ -7,8 +7,8 @@ const START: Micros = Micros(0);
 /// Node `id` of `count`, at cluster version 1.
 fn node(id: u32, count: u32, has_voted: bool) -> Membership {
     let ring = (1..=count).map(|id| (NodeId(id), Token(id.into()))).collect();
-    let own = Some(Introduction { journal: id.into(), is_settled: has_voted, ..Introduction::default() });
-    Membership::new(NodeId(id), Facts { ring, own, ..Facts::default() }, 1, 0)
+    let own = Some(Introduction { journal: id.into(), is_admitted: has_voted, ..Introduction::default() });
+    Membership::new(NodeId(id), NodeMetadata { ring, own, ..NodeMetadata::default() }, 1, 0)
 }
 
 /// The next run of `node`, from a journal that ends at `position`.
@@ -139,7 +139,7 @@ fn a_watermark_survives_a_restart_and_is_dropped_after_a_rebuild() {
     assert_eq!(verdict(&mut one, &restart(&two, 100), START), Ok(()));
 
     let mut rebuilt = node(2, 2, true);
-    rebuilt.metadata.own = Some(Introduction { journal: 9, is_settled: true, is_rebuilt: true, clock: 0 });
+    rebuilt.metadata.own = Some(Introduction { journal: 9, is_admitted: true, is_rebuilt: true, clock: 0 });
     assert_eq!(verdict(&mut one, &rebuilt, SILENCE_MAX), Ok(()));
     assert!(one.metadata.watermarks.is_empty());
 }

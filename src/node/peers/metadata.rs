@@ -34,7 +34,7 @@ const WATERMARKS: u8 = 7;
 
 /// All node metadata. It is rewritten in full before a journal segment is deleted.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Facts {
+pub(crate) struct NodeMetadata {
     /// The number of command stores. The journal cannot be replayed with a different number.
     pub(crate) stores: Option<u16>,
     /// The token ring under which the data was written.
@@ -55,7 +55,7 @@ pub(crate) struct Facts {
     pub(crate) watermarks: BTreeMap<NodeId, RunPosition>,
 }
 
-impl Default for Facts {
+impl Default for NodeMetadata {
     fn default() -> Self {
         Self {
             stores: None,
@@ -71,7 +71,7 @@ impl Default for Facts {
     }
 }
 
-impl Facts {
+impl NodeMetadata {
     /// Applies a replayed `NODE_META` record. Fails if its version, type or contents are unknown to this build.
     pub(crate) fn take(&mut self, record: &Replayed) -> Result<(), String> {
         if record.version == VERSION && self.decode(record.id, &record.payload).is_some() {
@@ -111,7 +111,7 @@ impl Facts {
     /// Fails if the node may hold data that was placed by a ring other than `configured`. A node that was never admitted
     /// holds no data, so a mistake in its first configuration can still be corrected.
     pub(crate) fn check_ring(&self, configured: &[(NodeId, Token)]) -> Result<(), String> {
-        if self.ring.is_empty() || self.ring == configured || self.own.is_some_and(|own| !own.is_settled) {
+        if self.ring.is_empty() || self.ring == configured || self.own.is_some_and(|own| !own.is_admitted) {
             return Ok(());
         }
         match placement::difference([(&self.ring, "in the data directory"), (configured, "in the configuration")]) {
@@ -197,13 +197,13 @@ pub(crate) fn reconcile(known: Option<Introduction>, presented: Introduction) ->
     match known {
         Some(known) if known.journal == presented.journal && (1..known.clock).contains(&presented.clock) => None,
         Some(known) if known.journal == presented.journal => {
-            let (is_settled, clock) = (known.is_settled || presented.is_settled, known.clock.max(presented.clock));
-            Some(Introduction { is_settled, clock, ..presented })
+            let (is_admitted, clock) = (known.is_admitted || presented.is_admitted, known.clock.max(presented.clock));
+            Some(Introduction { is_admitted, clock, ..presented })
         }
         Some(known) if presented.is_rebuilt && (!known.is_rebuilt || known.journal < presented.journal) => {
             Some(presented)
         }
-        Some(known) if known.is_settled || !presented.is_settled => None,
+        Some(known) if known.is_admitted || !presented.is_admitted => None,
         Some(_) | None => Some(presented),
     }
 }
@@ -219,8 +219,8 @@ mod tests {
     use super::*;
     use journal::{BytePosition, Options};
 
-    const fn identity(journal: u64, is_settled: bool) -> Introduction {
-        Introduction { journal, is_settled, is_rebuilt: false, clock: 0 }
+    const fn identity(journal: u64, is_admitted: bool) -> Introduction {
+        Introduction { journal, is_admitted, is_rebuilt: false, clock: 0 }
     }
 
     #[test]
@@ -280,11 +280,11 @@ mod tests {
     }
 
     /// Checks that `metadata` round-trips. Returns the type, last id byte and payload of each record.
-    fn records(metadata: &Facts) -> Vec<(u8, u8, Vec<u8>)> {
+    fn records(metadata: &NodeMetadata) -> Vec<(u8, u8, Vec<u8>)> {
         let mut batch = Batch::new(&Options::new([0; 32], 0));
         metadata.push(&mut batch).unwrap();
         let mut rest = batch.as_bytes();
-        let (mut found, mut seen) = (Facts::default(), Vec::new());
+        let (mut found, mut seen) = (NodeMetadata::default(), Vec::new());
         while let Some((head, after)) = rest.split_first_chunk::<{ journal::RECORD_HEADER_SIZE }>() {
             let (payload, next) = after.split_at(usize::from(head[3]));
             assert_eq!(head[5], 1, "record version");
@@ -307,7 +307,7 @@ mod tests {
             (RUNS, 1, &[0; 17]),
         ];
         for (kind, version, payload) in cases {
-            let error = Facts::default().take(&record(id(kind, 0), version, payload)).unwrap_err();
+            let error = NodeMetadata::default().take(&record(id(kind, 0), version, payload)).unwrap_err();
             assert!(error.contains(&format!("(type {kind}, version {version}, ")), "{error}");
         }
     }
@@ -316,7 +316,12 @@ mod tests {
     fn records_of_cluster_version_2_are_pinned() {
         let at = RunPosition { run: 8, position: 9 };
         let watermarks = BTreeMap::from([(NodeId(3), at)]);
-        let seen = records(&Facts { required: ClusterVersion::V2, runs: vec![at], watermarks, ..Facts::default() });
+        let seen = records(&NodeMetadata {
+            required: ClusterVersion::V2,
+            runs: vec![at],
+            watermarks,
+            ..NodeMetadata::default()
+        });
         let run = vec![0, 0, 0, 0, 0, 0, 0, 8, 0, 0, 0, 0, 0, 0, 0, 9];
         let watermark = [&[0, 0, 0, 3], &run[..]].concat();
         assert_eq!(seen, [(5, 0, vec![2, 1]), (6, 0, run), (7, 0, watermark), (3, 0, vec![0; 8])]);
@@ -324,13 +329,13 @@ mod tests {
 
     #[test]
     fn records_of_cluster_version_1_are_pinned() {
-        let seen = records(&Facts {
+        let seen = records(&NodeMetadata {
             stores: Some(2),
             ring: vec![(NodeId(1), Token(-1)), (NodeId(3), Token(7))],
             own: Some(identity(0x0102, true)),
             peers: BTreeMap::from([(NodeId(3), identity(9, false))]),
             begins_at: BytePosition(0x0304),
-            ..Facts::default()
+            ..NodeMetadata::default()
         });
         let own = vec![0, 0, 0, 0, 0, 0, 1, 2, 1, 0, 0, 0, 0, 0, 0, 0, 0];
         let peer = vec![0, 0, 0, 0, 0, 0, 0, 9, 0, 0, 0, 0, 0, 0, 0, 0, 0];

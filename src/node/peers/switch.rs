@@ -4,7 +4,7 @@
 //! batching: each call sends at most one batch to each store and to the coordinator. Messages to the local node are
 //! passed without encoding.
 
-use super::admission::Standing;
+use super::admission::Admission;
 use crate::clock::Clock;
 use crate::node::clients::Clients;
 use crate::node::observability::counters::Counters;
@@ -39,7 +39,7 @@ pub(crate) struct SwitchContext {
     pub(crate) topology: Arc<Topology>,
     pub(crate) links: Links,
     pub(crate) schema: Rc<SchemaBoard>,
-    pub(crate) standing: Rc<Standing>,
+    pub(crate) admission: Rc<Admission>,
     pub(crate) counters: Rc<Counters>,
     /// Set once clients can connect.
     pub(crate) clients: Rc<OnceCell<Clients>>,
@@ -148,7 +148,7 @@ impl Switch {
             }
             Message::InformTraced(session) => {
                 if let Some(clients) = self.context.clients.get() {
-                    clients.traced_elsewhere(session);
+                    clients.add_remote_trace(session);
                 }
             }
         }
@@ -156,7 +156,7 @@ impl Switch {
 
     fn spread(&mut self, from: NodeId, request: Request) {
         let (id, ballot) = (request.txn_id, request.verb.ballot());
-        if let Some(why) = self.context.standing.refuses(&request.verb) {
+        if let Some(why) = self.context.admission.refuses(&request.verb) {
             let verb = ReplyVerb::Unavailable(Unavailable { why: why.to_owned() });
             return self.answer(from, Reply { txn_id: id, ballot, verb });
         }
@@ -284,7 +284,7 @@ pub(crate) async fn watch_link(links: Links, peer: NodeId, switch: SharedSwitch)
 /// The inbound handler: decodes verified frames and passes their messages to the switch.
 pub(crate) struct InboundHandler {
     pub(crate) switch: SharedSwitch,
-    pub(crate) standing: Rc<Standing>,
+    pub(crate) admission: Rc<Admission>,
     pub(crate) counters: Rc<Counters>,
     pub(crate) time: Clock,
 }
@@ -296,7 +296,7 @@ impl InboundHandler {
             Message::Request(request) if request.txn_id.node() == from => Some(request.txn_id.hlc()),
             _ => None,
         });
-        self.standing.on_messages(from, own.max());
+        self.admission.on_messages(from, own.max());
         let begun = messages.iter().filter_map(|message| match message {
             Message::Request(Request { txn_id, verb: Verb::PreAccept(_), .. }) => Some(*txn_id),
             _ => None,
@@ -312,17 +312,17 @@ impl InboundHandler {
 impl Inbound for InboundHandler {
     async fn admit(&self, candidate: Candidate) -> Result<(), Refusal> {
         let peer = NodeId(candidate.party.node);
-        self.standing.admit(candidate).await?;
+        self.admission.admit(candidate).await?;
         self.switch.borrow().peer_connected(peer);
         Ok(())
     }
 
     fn on_frame(&self, from: Party, status: Status) {
-        self.standing.on_frame(from, status);
+        self.admission.on_frame(from, status);
     }
 
     fn on_closed(&self, from: Party) {
-        self.standing.on_closed(from);
+        self.admission.on_closed(from);
     }
 
     fn deliver(&self, from: u32, batch: Verified<Batch<'_>>) {

@@ -55,7 +55,7 @@ pub(crate) struct SchemaBoard {
     /// Callbacks waiting for the next schema refresh.
     askers: RefCell<Vec<Asker>>,
     wake: Notify,
-    doubts: Arc<Staleness>,
+    staleness: Arc<Staleness>,
 }
 
 impl SchemaBoard {
@@ -71,7 +71,7 @@ impl SchemaBoard {
             waiters: RefCell::default(),
             askers: RefCell::default(),
             wake: Notify::new(),
-            doubts: Arc::default(),
+            staleness: Arc::default(),
         })
     }
 
@@ -83,13 +83,13 @@ impl SchemaBoard {
 
     /// Marks the local schema as possibly stale and schedules a refresh.
     pub(crate) fn mark_stale(&self) {
-        self.doubts.raise();
+        self.staleness.raise();
         self.ask(Box::new(|_| {}));
     }
 
     /// The staleness flag, readable on any thread.
-    pub(crate) fn doubts(&self) -> Arc<Staleness> {
-        Arc::clone(&self.doubts)
+    pub(crate) fn staleness(&self) -> Arc<Staleness> {
+        Arc::clone(&self.staleness)
     }
 
     /// Waits until a refresh has been requested.

@@ -7,13 +7,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 #[derive(Debug)]
 pub(crate) struct Staleness {
     raised: AtomicU64,
-    settled: AtomicU64,
+    resolved: AtomicU64,
 }
 
 impl Default for Staleness {
     /// The schema is possibly stale at startup.
     fn default() -> Self {
-        Self { raised: AtomicU64::new(1), settled: AtomicU64::new(0) }
+        Self { raised: AtomicU64::new(1), resolved: AtomicU64::new(0) }
     }
 }
 
@@ -28,11 +28,11 @@ impl Staleness {
     }
 
     pub(crate) fn settle(&self, upto: u64) {
-        self.settled.fetch_max(upto, Ordering::Relaxed);
+        self.resolved.fetch_max(upto, Ordering::Relaxed);
     }
 
     pub(crate) fn is_fresh(&self) -> bool {
-        self.settled.load(Ordering::Relaxed) == self.raised()
+        self.resolved.load(Ordering::Relaxed) == self.raised()
     }
 }
 
@@ -42,12 +42,12 @@ mod tests {
 
     #[test]
     fn a_mark_set_during_a_refresh_survives_it() {
-        let doubts = Staleness::default();
-        let first = doubts.raised();
-        doubts.raise();
-        doubts.settle(first);
-        assert!(!doubts.is_fresh());
-        doubts.settle(doubts.raised());
-        assert!(doubts.is_fresh());
+        let staleness = Staleness::default();
+        let first = staleness.raised();
+        staleness.raise();
+        staleness.settle(first);
+        assert!(!staleness.is_fresh());
+        staleness.settle(staleness.raised());
+        assert!(staleness.is_fresh());
     }
 }

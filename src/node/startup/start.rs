@@ -2,18 +2,18 @@
 
 use super::failpoint;
 use super::ports::Port;
-use super::tasks::{Reservations, keep_up, pass_news_on, settle, sweep, tick, weigh};
+use super::tasks::{Reservations, forward_durability, keep_schema_current, settle, sweep, tick, weigh};
 use crate::Error;
 use crate::clock::Clock;
 use crate::config::Config;
 use crate::node::NodeSetup;
 use crate::node::clients::backend::NodeBackend;
-use crate::node::clients::{Clients, ClusterView, Names, Room, Serving, follow_name, look_names_up};
-use crate::node::observability::counters::{Counters, Figures};
+use crate::node::clients::{Capacity, Clients, ClusterView, Names, Serving, follow_name, resolve_names};
+use crate::node::observability::counters::{Counters, ProtocolCounts};
 use crate::node::observability::health::Health;
 use crate::node::observability::http::MetricsPort;
 use crate::node::observability::observer::Observer;
-use crate::node::peers::admission::Standing;
+use crate::node::peers::admission::Admission;
 use crate::node::peers::switch::{InboundHandler, Links, Mailboxes, SharedSwitch, Switch, SwitchContext, watch_link};
 use crate::node::schema::board::SchemaBoard;
 use crate::node::storage::checkpoint::Checkpointer;
@@ -24,10 +24,10 @@ use crate::node::storage::rebuild;
 use crate::node::storage::recover::{Recovered, recover};
 use actix::{Actor, Addr};
 use auth::KeyRing;
-use command_store::actor::{CommandStoreActor, Rows, StoreSeams};
+use command_store::actor::{CommandStoreActor, Rows, StoreCallbacks};
 use command_store::{CommandStore, Slices, StoreInput};
 use coordinator::Coordinator;
-use coordinator::actor::{CoordinatorActor, CoordinatorSeams, CountCoordinations, Desk};
+use coordinator::actor::{CoordinatorActor, CoordinatorCallbacks, CountCoordinations, RequestQueue};
 use cql_txn::{CqlSemantics, schema_key};
 use journal::{BytePosition, DirLock, RowCheckpoint};
 use protocol::{Epoch, Micros, NoHooks, NodeClock, NodeId, Note, Now, RESERVATION, RowStore, StoreId, Tell, Topology};
@@ -86,14 +86,14 @@ pub struct Node {
 }
 
 /// The shared state that is created before the actors start.
-pub(crate) struct Groundwork {
+pub(crate) struct NodeBase {
     pub(crate) id: NodeId,
     pub(crate) config: Arc<Config>,
     pub(crate) time: Clock,
     pub(crate) topology: Arc<Topology>,
     clock: Arc<NodeClock>,
     pub(crate) log: Rc<RefCell<NodeLog>>,
-    pub(crate) standing: Rc<Standing>,
+    pub(crate) admission: Rc<Admission>,
     schema: Rc<SchemaBoard>,
     counters: Rc<Counters>,
     clients: Rc<OnceCell<Clients>>,
@@ -105,7 +105,7 @@ pub(crate) struct Groundwork {
 /// Recovered state that has not been passed to its actor yet.
 pub(crate) struct Found {
     lock: DirLock,
-    pub(crate) news: watch::Receiver<Durability>,
+    pub(crate) durable_rx: watch::Receiver<Durability>,
     pub(crate) checkpoint: RowCheckpoint,
     stores: Vec<(CommandStore<NoHooks>, Rows)>,
 }
@@ -123,8 +123,8 @@ struct Actors {
     switch: SharedSwitch,
     coordinator: Addr<CoordinatorActor>,
     stores: Vec<Addr<CommandStoreActor<NodeLog>>>,
-    desk: Rc<Desk>,
-    room: Arc<Room>,
+    request_queue: Rc<RequestQueue>,
+    capacity: Arc<Capacity>,
 }
 
 impl Node {
@@ -135,11 +135,11 @@ impl Node {
         let is_closing = Rc::new(Cell::new(false));
         let health = Rc::new(Health::default());
         let fatal = until_closing(&is_closing, noted(&health, fatal));
-        let (ground, found, ring) = Groundwork::lay(setup, &[Port::Peer, Port::Client], health, fatal).await?;
+        let (ground, found, ring) = NodeBase::lay(setup, &[Port::Peer, Port::Client], health, fatal).await?;
         let peers = ground.peers(ring).await?;
         let actors = ground.actors(found.stores, &peers.links);
         let backend = ground.backend(&actors, &peers.links);
-        look_names_up(&backend.view).await;
+        resolve_names(&backend.view).await;
         let serving = ground.client_port(&backend).await?;
         ground.schema.open(serving.clients.clone());
         // This is the only call that sets the cell, so it cannot fail.
@@ -148,15 +148,15 @@ impl Node {
             checkpoint: found.checkpoint,
             stores: actors.stores.clone(),
             log: Rc::clone(&ground.log),
-            news: found.news.clone(),
+            durable_rx: found.durable_rx.clone(),
             fatal: Rc::clone(&ground.fatal),
             end: Notify::new(),
             wanted: Notify::new(),
             has_failed: Cell::new(false),
             reached: Cell::new(BytePosition::ZERO),
         });
-        ground.start_observer(&backend, &actors, peers.listener.counters(), found.news.clone());
-        let mut tasks = ground.tasks(&actors, &backend, found.news);
+        ground.start_observer(&backend, &actors, peers.listener.counters(), found.durable_rx.clone());
+        let mut tasks = ground.tasks(&actors, &backend, found.durable_rx);
         let follow = |named| spawn_local(follow_name(Arc::clone(&backend.view), named, serving.clients.clone()));
         tasks.extend(backend.view.named().into_iter().map(follow));
         let metrics_address = ground.serve_metrics(&backend, &mut tasks).await;
@@ -164,9 +164,9 @@ impl Node {
             dir: ground.journal_dir.clone(),
             log: Rc::clone(&ground.log),
             stores: actors.stores.clone(),
-            standing: Rc::clone(&ground.standing),
+            admission: Rc::clone(&ground.admission),
             checkpointer: Rc::clone(&checkpointer),
-            news: checkpointer.news.clone(),
+            durable_rx: checkpointer.durable_rx.clone(),
             ready_max: ready_max(ground.config.journal.max_bytes, ground.config.journal.segment_size),
         };
         tasks.push(spawn_local(compactor.run()));
@@ -178,7 +178,7 @@ impl Node {
                 .map(|peer| spawn_local(watch_link(Arc::clone(&peers.links), *peer, Rc::clone(&actors.switch)))),
         );
         let (counters, time) = (Rc::clone(&ground.counters), ground.time);
-        let handler = InboundHandler { switch: actors.switch, standing: ground.standing, counters, time };
+        let handler = InboundHandler { switch: actors.switch, admission: ground.admission, counters, time };
         tasks.push(spawn_local(async move { peers.listener.run(handler).await }));
         let node = Self {
             id: ground.id,
@@ -221,7 +221,7 @@ impl Node {
     }
 
     /// The node's transaction counters.
-    pub fn figures(&self) -> Figures {
+    pub fn figures(&self) -> ProtocolCounts {
         self.counters.figures()
     }
 
@@ -255,7 +255,7 @@ impl Node {
         let checkpointer = Rc::into_inner(self.checkpointer);
         let checkpointer = checkpointer
             .ok_or_else(|| Error::Failed("cannot shut down cleanly: a row checkpoint is still running".to_owned()))?;
-        self.backend.standing.write_watermarks().map_err(Error::Failed)?;
+        self.backend.admission.write_watermarks().map_err(Error::Failed)?;
         self.is_closing.set(true);
         checkpointer.finish().await?;
         drop(self.lock);
@@ -284,9 +284,9 @@ fn noted(health: &Rc<Health>, fatal: Fatal) -> Fatal {
 }
 
 /// Wraps `fatal` to report a removed data directory in place of the I/O error that it caused.
-fn explained(standing: &Rc<Standing>, fatal: Fatal) -> Fatal {
-    let standing = Rc::clone(standing);
-    Rc::new(move |why| fatal(standing.uprooted().unwrap_or(why)))
+fn explained(admission: &Rc<Admission>, fatal: Fatal) -> Fatal {
+    let admission = Rc::clone(admission);
+    Rc::new(move |why| fatal(admission.data_dir_moved().unwrap_or(why)))
 }
 
 /// Waits until no coordination is active or `deadline` passes. Other nodes recover any unfinished transactions.
@@ -301,7 +301,7 @@ async fn idle(coordinator: &Addr<CoordinatorActor>, deadline: Instant) {
     }
 }
 
-impl Groundwork {
+impl NodeBase {
     /// Recovers the state from disk and makes the first clock reservation durable, which must precede any timestamp.
     pub(crate) async fn lay(
         setup: NodeSetup,
@@ -329,17 +329,17 @@ impl Groundwork {
         for port in ports {
             port.check_available(&config, id).await?;
         }
-        let Recovered { lock, journal, mut news, checkpoint, stores, facts } = verified.open().await?;
+        let Recovered { lock, journal, mut durable_rx, checkpoint, stores, metadata } = verified.open().await?;
         let log = Rc::new(RefCell::new(NodeLog::new(journal)));
-        let standing = Standing::new(&setup, Rc::clone(&log), news.clone(), facts)?;
+        let admission = Admission::new(&setup, Rc::clone(&log), durable_rx.clone(), metadata)?;
         let clock = Arc::new(NodeClock::new(id, Epoch(1), resume_at));
         if let Some(upto) = clock.reservation_due(time.now()) {
             let position = log.borrow_mut().reserve(upto.0).map_err(Error::Failed)?;
-            wait_for(&mut news, position).await.map_err(Error::Failed)?;
+            wait_for(&mut durable_rx, position).await.map_err(Error::Failed)?;
             clock.reserved(upto);
         }
         let (counters, clients) = (Rc::new(Counters::default()), Rc::default());
-        let fatal = explained(&standing, fatal);
+        let fatal = explained(&admission, fatal);
         let ground = Self {
             id,
             config,
@@ -347,7 +347,7 @@ impl Groundwork {
             topology,
             clock,
             log,
-            standing,
+            admission,
             schema,
             counters,
             clients,
@@ -355,7 +355,7 @@ impl Groundwork {
             fatal,
             journal_dir,
         };
-        Ok((ground, Found { lock, news, checkpoint, stores }, setup.ring))
+        Ok((ground, Found { lock, durable_rx, checkpoint, stores }, setup.ring))
     }
 
     pub(crate) async fn peers(&self, ring: KeyRing) -> Result<Peers, Error> {
@@ -380,7 +380,7 @@ impl Groundwork {
             tasks.push(spawn_local(task.run()));
         }
         let links = Arc::new(links);
-        self.standing.introduce(endpoint, Arc::clone(&links));
+        self.admission.introduce(endpoint, Arc::clone(&links));
         Ok(Peers { listener, address, links, tasks })
     }
 
@@ -397,17 +397,17 @@ impl Groundwork {
             topology: Arc::clone(&self.topology),
             links: Arc::clone(links),
             schema: Rc::clone(&self.schema),
-            standing: Rc::clone(&self.standing),
+            admission: Rc::clone(&self.admission),
             counters: Rc::clone(&self.counters),
             clients: Rc::clone(&self.clients),
         };
         let switch = Rc::new(RefCell::new(Switch::new(context, Slices::new(self.config.node.stores))));
-        let (desk, room) = (Rc::new(Desk::default()), Arc::new(Room::default()));
-        let coordinator = self.coordinator(&switch, &desk, &room);
+        let (request_queue, capacity) = (Rc::new(RequestQueue::default()), Arc::new(Capacity::default()));
+        let coordinator = self.coordinator(&switch, &request_queue, &capacity);
         let stores = stores.into_iter().zip(0..).map(|((machine, rows), store)| {
             let (log, clock) = (Rc::clone(&self.log), Arc::clone(&self.clock));
-            let seams = self.store_seams(&switch, &coordinator);
-            CommandStoreActor::new(StoreId(store), machine, rows, Arc::new(CqlSemantics), log, clock, seams).start()
+            let callbacks = self.store_callbacks(&switch, &coordinator);
+            CommandStoreActor::new(StoreId(store), machine, rows, Arc::new(CqlSemantics), log, clock, callbacks).start()
         });
         let stores: Vec<_> = stores.collect();
         switch.borrow_mut().connect(Mailboxes {
@@ -419,10 +419,15 @@ impl Groundwork {
             // An empty batch makes the store resume the work that the replay left pending.
             store.do_send(Tell(Vec::<StoreInput>::new()));
         }
-        Actors { switch, coordinator, stores, desk, room }
+        Actors { switch, coordinator, stores, request_queue, capacity }
     }
 
-    fn coordinator(&self, switch: &SharedSwitch, desk: &Rc<Desk>, room: &Arc<Room>) -> Addr<CoordinatorActor> {
+    fn coordinator(
+        &self,
+        switch: &SharedSwitch,
+        request_queue: &Rc<RequestQueue>,
+        capacity: &Arc<Capacity>,
+    ) -> Addr<CoordinatorActor> {
         let config = self.config.coordinator_config(self.id, Arc::clone(&self.topology));
         let machine = Coordinator::new(config, Arc::new(CqlSemantics), NoHooks);
         let switch = Rc::clone(switch);
@@ -433,24 +438,25 @@ impl Groundwork {
             clocks()
         });
         let output = Box::new(move |output| switch.borrow_mut().take_output(output));
-        let (room, counters, time) = (Arc::clone(room), Rc::clone(&self.counters), self.time);
-        let room = Box::new(move |places, why| {
-            let refused = room.set(places, &why);
+        let (capacity, counters, time) = (Arc::clone(capacity), Rc::clone(&self.counters), self.time);
+        let capacity = Box::new(move |places, why| {
+            let refused = capacity.set(places, &why);
             if refused > 0 {
                 counters.ends.count_refused(refused, why, time.now().mono);
             }
         });
-        let seams = CoordinatorSeams { output, now, note: self.note(), room, fatal: Rc::clone(&self.fatal) };
-        CoordinatorActor::new(machine, Rc::clone(desk), Arc::clone(&self.clock), seams).start()
+        let callbacks =
+            CoordinatorCallbacks { output, now, note: self.note(), capacity, fatal: Rc::clone(&self.fatal) };
+        CoordinatorActor::new(machine, Rc::clone(request_queue), Arc::clone(&self.clock), callbacks).start()
     }
 
-    fn store_seams(&self, switch: &SharedSwitch, coordinator: &Addr<CoordinatorActor>) -> StoreSeams {
+    fn store_callbacks(&self, switch: &SharedSwitch, coordinator: &Addr<CoordinatorActor>) -> StoreCallbacks {
         let schema = Rc::clone(&self.schema);
         let key = schema.key().clone();
         let switch = Rc::clone(switch);
-        StoreSeams {
+        StoreCallbacks {
             replies: Box::new(move |replies| switch.borrow_mut().take_replies(replies)),
-            chases: coordinator.clone().recipient(),
+            progress_checks: coordinator.clone().recipient(),
             watched: Some((key, Box::new(move |rows| schema.written(rows)))),
             now: self.now(),
             note: self.note(),
@@ -475,21 +481,21 @@ impl Groundwork {
             topology: Arc::clone(&self.topology),
             links: Arc::clone(links),
             schema: self.schema.shared(),
-            doubts: self.schema.doubts(),
+            staleness: self.schema.staleness(),
             client_address: OnceLock::new(),
             names: Names::default(),
-            cluster_version: self.standing.cluster_version(),
+            cluster_version: self.admission.cluster_version(),
             began: std::time::Instant::now(),
-            is_stranger: AtomicBool::new(false),
+            is_unadmitted: AtomicBool::new(false),
         };
         Rc::new(NodeBackend {
             view: Arc::new(view),
             schema: Rc::clone(&self.schema),
-            desk: Rc::clone(&actors.desk),
-            room: Arc::clone(&actors.room),
+            request_queue: Rc::clone(&actors.request_queue),
+            capacity: Arc::clone(&actors.capacity),
             coordinator: actors.coordinator.clone().recipient(),
             log: Rc::clone(&self.log),
-            standing: Rc::clone(&self.standing),
+            admission: Rc::clone(&self.admission),
             time: self.time,
             counters: Rc::clone(&self.counters),
             health: Rc::clone(&self.health),
@@ -506,7 +512,7 @@ impl Groundwork {
         backend: &Rc<NodeBackend>,
         actors: &Actors,
         inbound: Arc<ListenerCounters>,
-        news: watch::Receiver<Durability>,
+        durable_rx: watch::Receiver<Durability>,
     ) {
         let observer = Observer {
             backend: Rc::downgrade(backend),
@@ -515,7 +521,7 @@ impl Groundwork {
             stores: actors.stores.clone(),
             coordinator: actors.coordinator.clone(),
             inbound,
-            news,
+            durable_rx,
         };
         // This is the only call that sets the cell, so it cannot fail.
         let _ = backend.observer.set(Rc::new(observer));
@@ -534,16 +540,16 @@ impl Groundwork {
         &self,
         actors: &Actors,
         backend: &Rc<NodeBackend>,
-        news: watch::Receiver<Durability>,
+        durable_rx: watch::Receiver<Durability>,
     ) -> Vec<JoinHandle<()>> {
         let reservations = Reservations::new(Rc::clone(&self.log), Arc::clone(&self.clock), self.time);
         let stores = actors.stores.iter().map(|store| store.clone().recipient()).collect();
-        let (standing, fatal) = (Rc::clone(&self.standing), Rc::clone(&self.fatal));
+        let (admission, fatal) = (Rc::clone(&self.admission), Rc::clone(&self.fatal));
         vec![
-            spawn_local(async move { standing.run().await.unwrap_or_else(|why| fatal(why)) }),
-            spawn_local(pass_news_on(news, stores, reservations.clone(), Rc::clone(&self.fatal))),
+            spawn_local(async move { admission.run().await.unwrap_or_else(|why| fatal(why)) }),
+            spawn_local(forward_durability(durable_rx, stores, reservations.clone(), Rc::clone(&self.fatal))),
             spawn_local(tick(reservations, Rc::clone(backend), Rc::clone(&actors.switch), Rc::clone(&self.fatal))),
-            spawn_local(keep_up(Rc::clone(backend))),
+            spawn_local(keep_schema_current(Rc::clone(backend))),
             spawn_local(sweep(Rc::clone(backend), actors.stores.clone())),
             spawn_local(weigh(Rc::clone(backend), actors.stores.clone())),
             spawn_local(settle(actors.coordinator.clone().recipient())),

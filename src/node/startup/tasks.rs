@@ -3,7 +3,7 @@
 
 use super::start::Fatal;
 use crate::clock::Clock;
-use crate::node::clients::MEETING_TIME;
+use crate::node::clients::PEER_WAIT;
 use crate::node::clients::backend::NodeBackend;
 use crate::node::peers::admission::Alarm;
 use crate::node::peers::switch::SharedSwitch;
@@ -11,7 +11,7 @@ use crate::node::schema::board::Asker;
 use crate::node::storage::durability::Durability;
 use crate::node::storage::log::NodeLog;
 use actix::{Addr, Recipient};
-use command_store::actor::{CommandStoreActor, Durable, Position, Sweep, Weigh};
+use command_store::actor::{CommandStoreActor, Durable, GetRowBytes, Position, Sweep};
 use coordinator::CoordinatorInput;
 use coordinator::actor::Output;
 use cql_server::{Answer, NewTxn};
@@ -81,7 +81,7 @@ impl Reservations {
 }
 
 /// Forwards the journal's durable position to the stores and the clock, until the journal closes.
-pub(crate) async fn pass_news_on(
+pub(crate) async fn forward_durability(
     mut durability: watch::Receiver<Durability>,
     stores: Vec<Recipient<Tell<Durable>>>,
     reservations: Reservations,
@@ -109,10 +109,10 @@ pub(crate) async fn tick(reservations: Reservations, backend: Rc<NodeBackend>, s
         if let Err(why) = reservations.renew() {
             return fatal(why);
         }
-        if let Some(why) = backend.standing.disowned().or_else(|| backend.standing.uprooted()) {
+        if let Some(why) = backend.admission.fatal_refusal().or_else(|| backend.admission.data_dir_moved()) {
             return fatal(why);
         }
-        alarm.look(&backend.standing, backend.time.now().mono);
+        alarm.snapshot(&backend.admission, backend.time.now().mono);
         let sends = backend.schema.settle(|node| backend.view.is_live(node));
         if !sends.is_empty() {
             switch.borrow_mut().take_output(Output { sends, ..Output::default() });
@@ -135,7 +135,7 @@ pub(crate) async fn weigh(backend: Rc<NodeBackend>, stores: Vec<Addr<CommandStor
     loop {
         let mut bytes = 0;
         for store in &stores {
-            bytes += store.send(Weigh).await.unwrap_or_default() as u64;
+            bytes += store.send(GetRowBytes).await.unwrap_or_default() as u64;
         }
         backend.row_bytes.set(bytes);
         sleep(ROW_MEMORY_INTERVAL).await;
@@ -162,19 +162,19 @@ pub(crate) async fn sweep(backend: Rc<NodeBackend>, stores: Vec<Addr<CommandStor
 }
 
 /// Refreshes the schema at startup and on request, so that it is at least as new as any that a client has seen.
-pub(crate) async fn keep_up(backend: Rc<NodeBackend>) {
+pub(crate) async fn keep_schema_current(backend: Rc<NodeBackend>) {
     // `since` is when the oldest waiting request arrived. Startup counts as a request.
     let (mut askers, mut since) = (Vec::new(), Some(Instant::now()));
     loop {
-        let doubts = backend.view.doubts.raised();
-        let is_known = backend.standing.is_settled();
-        backend.view.is_stranger.store(!is_known, Ordering::Relaxed);
+        let staleness = backend.view.staleness.raised();
+        let is_known = backend.admission.is_admitted();
+        backend.view.is_unadmitted.store(!is_known, Ordering::Relaxed);
         let is_refreshed = is_known && timeout(REFRESH_TIMEOUT, refresh_schema(&backend)).await == Ok(true);
         if is_refreshed {
             backend.health.set_has_schema();
-            backend.view.doubts.settle(doubts);
+            backend.view.staleness.settle(staleness);
         }
-        let has_time = since.is_some_and(|since| since.elapsed() < MEETING_TIME) && !backend.is_stopping.get();
+        let has_time = since.is_some_and(|since| since.elapsed() < PEER_WAIT) && !backend.is_stopping.get();
         let retries = !is_refreshed && has_time && backend.view.may_find_out();
         if !retries {
             since = None;

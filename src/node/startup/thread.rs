@@ -1,7 +1,7 @@
 //! Runs a node on its own thread, so that one process can host several nodes.
 
 use crate::Error;
-use crate::node::{Figures, Node, NodeSetup, stop_process};
+use crate::node::{Node, NodeSetup, ProtocolCounts, stop_process};
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::thread::JoinHandle;
@@ -17,7 +17,7 @@ pub struct NodeReport {
     /// Number of connected peers.
     pub connected_count: usize,
     /// The node's transaction counters.
-    pub figures: Figures,
+    pub figures: ProtocolCounts,
 }
 
 enum Order {

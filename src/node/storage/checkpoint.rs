@@ -7,7 +7,7 @@ use crate::Error;
 use crate::node::startup::start::Fatal;
 use actix::Addr;
 use command_store::actor::{CommandStoreActor, CountDirty, Position, TakeDirty};
-use journal::{BytePosition, Journal, Room, RowChange, RowCheckpoint};
+use journal::{BytePosition, Capacity, Journal, RowChange, RowCheckpoint};
 use protocol::{Bytes, Key};
 use std::cell::{Cell, RefCell};
 use std::pin::pin;
@@ -39,7 +39,7 @@ pub(crate) struct Checkpointer {
     pub(crate) checkpoint: RowCheckpoint,
     pub(crate) stores: Vec<Addr<CommandStoreActor<NodeLog>>>,
     pub(crate) log: Rc<RefCell<NodeLog>>,
-    pub(crate) news: watch::Receiver<Durability>,
+    pub(crate) durable_rx: watch::Receiver<Durability>,
     pub(crate) fatal: Fatal,
     /// Notified when the node stops.
     pub(crate) end: Notify,
@@ -161,7 +161,7 @@ impl Checkpointer {
                 write_rows(&self.checkpoint, &rows).await?;
                 count += rows.len();
                 // Do not throttle when the journal needs this checkpoint to free space.
-                if self.log.borrow().room() == Room::Ample {
+                if self.log.borrow().capacity() == Capacity::Ample {
                     self.pause(chunk_pause).await;
                 }
             }
@@ -197,8 +197,8 @@ impl Checkpointer {
     /// Waits until the journal is durable up to `upto`. A stopping node times out, since a full disk can stall the
     /// journal.
     async fn wait_durable(&self, upto: Position) -> Result<(), Error> {
-        let mut news = self.news.clone();
-        let durable = pin!(wait_for(&mut news, upto));
+        let mut durable_rx = self.durable_rx.clone();
+        let durable = pin!(wait_for(&mut durable_rx, upto));
         let stopped = async {
             while !self.pause(FIRST).await {}
             sleep(STOP_TIMEOUT).await;

@@ -5,11 +5,11 @@ use super::checkpoint::Checkpointer;
 use super::durability::{Durability, wait_for};
 use super::log::NodeLog;
 use crate::Error;
-use crate::node::peers::admission::Standing;
+use crate::node::peers::admission::Admission;
 use actix::Addr;
 use command_store::StoreInput;
 use command_store::actor::{CommandStoreActor, RewritesLeft, Survivors};
-use journal::{BytePosition, Oldest, RealDisk, RecordId, Room};
+use journal::{BytePosition, Capacity, Oldest, RealDisk, RecordId};
 use protocol::{Inbox, Tell, Timestamp, TxnId};
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -50,9 +50,9 @@ pub(crate) struct Compactor {
     pub(crate) dir: PathBuf,
     pub(crate) log: Rc<RefCell<NodeLog>>,
     pub(crate) stores: Vec<Addr<CommandStoreActor<NodeLog>>>,
-    pub(crate) standing: Rc<Standing>,
+    pub(crate) admission: Rc<Admission>,
     pub(crate) checkpointer: Rc<Checkpointer>,
-    pub(crate) news: watch::Receiver<Durability>,
+    pub(crate) durable_rx: watch::Receiver<Durability>,
     /// See [`ready_max`].
     pub(crate) ready_max: usize,
 }
@@ -105,7 +105,7 @@ impl Compactor {
             self.purge_below(ready.end).await?;
             return Ok(true);
         }
-        let is_scarce = !progress.ready.is_empty() && self.log.borrow().room() != Room::Ample;
+        let is_scarce = !progress.ready.is_empty() && self.log.borrow().capacity() != Capacity::Ample;
         let enough = if progress.asked.is_none() { READY_FIRST.min(self.ready_max) } else { self.ready_max };
         if (is_scarce || progress.ready.len() >= enough) && progress.asked.replace(reached) != Some(reached) {
             self.checkpointer.wanted.notify_one();
@@ -148,8 +148,8 @@ impl Compactor {
     }
 
     async fn purge_below(&self, end: BytePosition) -> Result<(), Error> {
-        let noted = self.standing.give_up_below(end).map_err(Error::Failed)?;
-        wait_for(&mut self.news.clone(), noted).await.map_err(Error::Failed)?;
+        let noted = self.admission.record_journal_start(end).map_err(Error::Failed)?;
+        wait_for(&mut self.durable_rx.clone(), noted).await.map_err(Error::Failed)?;
         NodeLog::purge_below(&self.log, end).await?;
         debug!(%end, "deleted compacted journal segments");
         Ok(())

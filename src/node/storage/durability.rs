@@ -17,22 +17,22 @@ pub(crate) struct Durability {
 /// Returns the journal's callback and a receiver for its notifications. A slow receiver sees only the latest state.
 pub(crate) fn channel() -> (OnDurable, watch::Receiver<Durability>) {
     let (sender, receiver) = watch::channel(Durability::default());
-    let news = move |durable: Durable| {
+    let durable_rx = move |durable: Durable| {
         failpoint::hit("journal");
         sender.send_modify(|state| match durable {
             Durable::Synced(lsn) | Durable::Written(lsn) => state.upto = state.upto.max(Position(lsn.0)),
             Durable::Failed(why) => state.failed = Some(why),
         });
     };
-    (Box::new(news), receiver)
+    (Box::new(durable_rx), receiver)
 }
 
 /// Waits until the journal is durable up to `position`.
 ///
 /// # Errors
 /// The journal failed or was closed first.
-pub(crate) async fn wait_for(news: &mut watch::Receiver<Durability>, position: Position) -> Result<(), String> {
-    let state = news.wait_for(|state| state.upto >= position || state.failed.is_some()).await;
+pub(crate) async fn wait_for(durable_rx: &mut watch::Receiver<Durability>, position: Position) -> Result<(), String> {
+    let state = durable_rx.wait_for(|state| state.upto >= position || state.failed.is_some()).await;
     match state {
         Ok(state) if state.upto >= position => Ok(()),
         Ok(state) => Err(state.failed.as_deref().unwrap_or("the journal failed").to_owned()),
@@ -47,13 +47,13 @@ mod tests {
 
     #[tokio::test]
     async fn waiting_ends_when_the_position_is_durable_or_the_journal_fails() {
-        let (sender, mut news) = channel();
+        let (sender, mut durable_rx) = channel();
         sender(Durable::Synced(BytePosition(7)));
-        assert_eq!(wait_for(&mut news, Position(7)).await, Ok(()));
+        assert_eq!(wait_for(&mut durable_rx, Position(7)).await, Ok(()));
         sender(Durable::Failed("no space".into()));
-        assert_eq!(wait_for(&mut news, Position(7)).await, Ok(()));
-        assert_eq!(wait_for(&mut news, Position(8)).await, Err("no space".to_owned()));
+        assert_eq!(wait_for(&mut durable_rx, Position(7)).await, Ok(()));
+        assert_eq!(wait_for(&mut durable_rx, Position(8)).await, Err("no space".to_owned()));
         drop(sender);
-        assert!(wait_for(&mut news, Position(9)).await.is_err());
+        assert!(wait_for(&mut durable_rx, Position(9)).await.is_err());
     }
 }

@@ -1,9 +1,9 @@
 //! Adapts the journal to the command stores' `Log` trait. Each processing step of a store appends one batch.
 
-use crate::node::peers::metadata::Facts;
+use crate::node::peers::metadata::NodeMetadata;
 use crate::node::startup::failpoint;
 use command_store::actor::{Loaded, Log, Position};
-use journal::{Batch, BytePosition, Error, Journal, Kind, Room, Stats, Stored};
+use journal::{Batch, BytePosition, Capacity, Error, Journal, Kind, Stats, Stored};
 use protocol::{Command, CommandDiff, Status, StoreId, TxnId, codec};
 use std::cell::RefCell;
 use std::path::Path;
@@ -37,10 +37,10 @@ impl NodeLog {
     }
 
     /// Appends the node metadata and returns the position to wait for.
-    pub(crate) fn note(&mut self, facts: &Facts) -> Result<Position, String> {
+    pub(crate) fn note(&mut self, metadata: &NodeMetadata) -> Result<Position, String> {
         let noted = self.open().and_then(|journal| {
             let mut batch = journal.batch();
-            facts.push(&mut batch)?;
+            metadata.push(&mut batch)?;
             journal.append(&mut batch)
         });
         noted.map(position).map_err(|error| error.to_string())
@@ -79,8 +79,8 @@ impl NodeLog {
     }
 
     /// The journal's remaining space. A closed journal reports `Ample`, so that shutdown raises no disk-space warning.
-    pub(crate) fn room(&self) -> Room {
-        self.journal.as_ref().map_or(Room::Ample, Journal::room)
+    pub(crate) fn capacity(&self) -> Capacity {
+        self.journal.as_ref().map_or(Capacity::Ample, Journal::capacity)
     }
 
     /// Makes the journal leave `bytes` of disk space for the row checkpoint.

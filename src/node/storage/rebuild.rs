@@ -5,10 +5,10 @@ use super::durability::wait_for;
 use super::log::NodeLog;
 use crate::Error;
 use crate::node::observability::health::Health;
-use crate::node::peers::admission::Standing;
+use crate::node::peers::admission::Admission;
 use crate::node::peers::switch::Links;
 use crate::node::startup::ports::Port;
-use crate::node::startup::start::{Found, Groundwork, LEAD_MAX, Peers};
+use crate::node::startup::start::{Found, LEAD_MAX, NodeBase, Peers};
 use crate::node::{NodeSetup, stop_process};
 use auth::Verified;
 use command_store::actor::Log;
@@ -52,13 +52,13 @@ pub async fn rebuild(setup: NodeSetup) -> Result<u64, Error> {
     let dir = setup.data_dir.clone();
     clear(&dir)?;
     let fatal = Rc::new(|why: String| stop_process(&why));
-    let (ground, found, ring) = Groundwork::lay(setup, &[Port::Peer], Rc::new(Health::default()), fatal).await?;
+    let (ground, found, ring) = NodeBase::lay(setup, &[Port::Peer], Rc::new(Health::default()), fatal).await?;
     // An upper bound on every timestamp that this node issued or voted for before it lost its data.
     let bound = Hlc(ground.time.now().wall.0 + ground.config.max_clock_skew().0 + LEAD_MAX.0);
-    ground.standing.begin_anew(bound.0).map_err(Error::Failed)?;
+    ground.admission.mark_rebuilt(bound.0).map_err(Error::Failed)?;
     let Peers { listener, links, tasks, .. } = ground.peers(ring).await?;
     let (heard, answers) = channel(REPLIES_MAX);
-    let listening = spawn_local(listener.run(ReplyHandler { heard, standing: Rc::clone(&ground.standing) }));
+    let listening = spawn_local(listener.run(ReplyHandler { heard, admission: Rc::clone(&ground.admission) }));
     let (restored, last, count) = fetch_state(&ground, &found, bound, &links, answers).await?;
     listening.abort();
     tasks.iter().for_each(tokio::task::JoinHandle::abort);
@@ -107,7 +107,7 @@ fn unusable(dir: &Path, error: &std::io::Error) -> Error {
 
 /// Runs the rebuild state machine to completion, sending rows to the row store as they arrive.
 async fn fetch_state(
-    ground: &Groundwork,
+    ground: &NodeBase,
     found: &Found,
     bound: Hlc,
     links: &Links,
@@ -138,7 +138,7 @@ async fn fetch_state(
         if let Some(restored) = rebuild.restored() {
             return Ok((restored, clock.last(), count));
         }
-        if let Some(why) = ground.standing.disowned() {
+        if let Some(why) = ground.admission.fatal_refusal() {
             return Err(Error::Failed(why));
         }
         if logged_at.elapsed() > REPORT_PERIOD {
@@ -164,7 +164,7 @@ fn send(links: &Links, mut effects: Effects) {
 }
 
 /// Appends the stores' initial watermarks, then closes the journal and the row store.
-async fn begin_log(ground: &Groundwork, mut found: Found, restored: &[Restored], last: Hlc) -> Result<(), Error> {
+async fn begin_log(ground: &NodeBase, mut found: Found, restored: &[Restored], last: Hlc) -> Result<(), Error> {
     let position = {
         let mut log = ground.log.borrow_mut();
         for store in 0..ground.config.node.stores {
@@ -172,7 +172,7 @@ async fn begin_log(ground: &Groundwork, mut found: Found, restored: &[Restored],
         }
         log.commit().and_then(|_| log.reserve(last.0)).map_err(Error::Failed)?
     };
-    wait_for(&mut found.news, position).await.map_err(Error::Failed)?;
+    wait_for(&mut found.durable_rx, position).await.map_err(Error::Failed)?;
     let failed = |error: journal::Error| Error::Failed(error.to_string());
     let journal = ground.log.borrow_mut().take();
     journal.map_or(Ok(()), Journal::close).map_err(failed)?;
@@ -185,7 +185,7 @@ async fn begin_log(ground: &Groundwork, mut found: Found, restored: &[Restored],
 
 fn push_bounds(log: &mut NodeLog, store: StoreId, node: NodeId, restored: &[Restored]) -> Result<(), String> {
     for part in restored {
-        for (id, diff) in command_store::rebuilt(node, &part.ranges, part.settled, part.latest) {
+        for (id, diff) in command_store::rebuilt(node, &part.ranges, part.gc_before, part.latest) {
             log.push(store, id, &diff)?;
         }
     }
@@ -195,7 +195,7 @@ fn push_bounds(log: &mut NodeLog, store: StoreId, node: NodeId, restored: &[Rest
 /// Accepts only replies, because a rebuilding node must not vote.
 struct ReplyHandler {
     heard: Sender<(NodeId, Reply)>,
-    standing: Rc<Standing>,
+    admission: Rc<Admission>,
 }
 
 impl Inbound for ReplyHandler {
@@ -209,6 +209,6 @@ impl Inbound for ReplyHandler {
     }
 
     async fn admit(&self, candidate: Candidate) -> Result<(), Refusal> {
-        self.standing.admit(candidate).await
+        self.admission.admit(candidate).await
     }
 }

@@ -7,7 +7,7 @@ use crate::Error;
 use crate::clock::Clock;
 use crate::config::Sync;
 use crate::node::NodeSetup;
-use crate::node::peers::metadata::Facts;
+use crate::node::peers::metadata::NodeMetadata;
 use crate::node::startup::failpoint;
 use command_store::actor::{Position, Rows};
 use command_store::{CommandStore, Replay, Slices, StoreConfig};
@@ -26,11 +26,11 @@ use transport::Introduction;
 pub(crate) struct Recovered {
     pub(crate) lock: DirLock,
     pub(crate) journal: Journal,
-    pub(crate) news: watch::Receiver<Durability>,
+    pub(crate) durable_rx: watch::Receiver<Durability>,
     pub(crate) checkpoint: RowCheckpoint,
     pub(crate) stores: Vec<(CommandStore<NoHooks>, Rows)>,
     /// Metadata about this node and its peers.
-    pub(crate) facts: Facts,
+    pub(crate) metadata: NodeMetadata,
 }
 
 /// A node's state, loaded from a data directory that is locked and still unmodified.
@@ -38,8 +38,8 @@ pub(crate) struct Verified {
     pub(crate) stores: Vec<(CommandStore<NoHooks>, Rows)>,
     /// The node's clock must resume above this value.
     pub(crate) resume_at: Hlc,
-    facts: Facts,
-    /// Whether `facts` has entries that the journal lacks.
+    metadata: NodeMetadata,
+    /// Whether `metadata` has entries that the journal lacks.
     has_new_metadata: bool,
     log: VerifiedLog,
     row_options: RowOptions,
@@ -55,8 +55,8 @@ impl Verified {
     /// # Errors
     /// An I/O error or a full disk.
     pub(crate) async fn open(self) -> Result<Recovered, Error> {
-        let Self { stores, facts, row_options, mut lock, .. } = self;
-        let (on_durable, mut news) = durability::channel();
+        let Self { stores, metadata, row_options, mut lock, .. } = self;
+        let (on_durable, mut durable_rx) = durability::channel();
         let (mut journal, replay) = Journal::start(self.log, on_durable).map_err(failed)?;
         lock.record_pid();
         for warning in replay.warnings() {
@@ -64,10 +64,10 @@ impl Verified {
         }
         if self.has_new_metadata {
             let mut batch = journal.batch();
-            let end = facts.push(&mut batch).and_then(|()| journal.append(&mut batch)).map_err(failed)?;
+            let end = metadata.push(&mut batch).and_then(|()| journal.append(&mut batch)).map_err(failed)?;
             // The first records must precede the row directory, or a crash here would look like a lost journal.
             if replay.end() == BytePosition::ZERO {
-                wait_for(&mut news, Position(end.0)).await.map_err(Error::Failed)?;
+                wait_for(&mut durable_rx, Position(end.0)).await.map_err(Error::Failed)?;
             }
         }
         if let RowState::Unusable(reason) = self.row_state {
@@ -78,7 +78,7 @@ impl Verified {
         }
         let checkpoint = RowCheckpoint::open(&row_options, Arc::new(RealDisk)).map_err(failed)?;
         checkpoint.set_live_bytes(self.row_bytes);
-        Ok(Recovered { lock, journal, news, checkpoint, stores, facts })
+        Ok(Recovered { lock, journal, durable_rx, checkpoint, stores, metadata })
     }
 }
 
@@ -116,29 +116,29 @@ pub(crate) fn recover(setup: &NodeSetup, topology: &Arc<Topology>) -> Result<Ver
         record.kind.check_version(record.version, &journal_dir).map_err(failed)?;
         replayer.take(&record)?;
     }
-    is_whole(dir, has_records || !has_rows, first <= replayer.facts.begins_at)?;
-    if !has_checkpoint && replayer.facts.own.is_some_and(|own| own.is_rebuilt) {
+    is_whole(dir, has_records || !has_rows, first <= replayer.metadata.begins_at)?;
+    if !has_checkpoint && replayer.metadata.own.is_some_and(|own| own.is_rebuilt) {
         return Err(needs_rebuild(dir, "the rows are lost, and the journal of a rebuilt node cannot restore them"));
     }
     if !is_new {
         info!(records = count, rows = replayer.row_count(), "replayed the journal");
     }
-    let (resume_at, mut facts) = (replayer.resume_at, std::mem::take(&mut replayer.facts));
-    if facts.own.is_none() {
+    let (resume_at, mut metadata) = (replayer.resume_at, std::mem::take(&mut replayer.metadata));
+    if metadata.own.is_none() {
         // A journal from before journal ids existed may contain votes, so its node counts as admitted.
-        facts.own =
-            Some(Introduction { journal: crate::entropy::number()?, is_settled: !is_new, ..Introduction::default() });
-        facts.stores = Some(setup.config.node.stores);
+        metadata.own =
+            Some(Introduction { journal: crate::entropy::number()?, is_admitted: !is_new, ..Introduction::default() });
+        metadata.stores = Some(setup.config.node.stores);
     }
-    let has_new_metadata = facts.ring != setup.config.tokens();
+    let has_new_metadata = metadata.ring != setup.config.tokens();
     if has_new_metadata {
-        facts.ring = setup.config.tokens();
+        metadata.ring = setup.config.tokens();
     }
-    if let Some(own) = &mut facts.own {
+    if let Some(own) = &mut metadata.own {
         own.clock = resume_at.0;
     }
     let stores = replayer.finish(setup.clock);
-    Ok(Verified { stores, resume_at, facts, has_new_metadata, log, row_options, row_state, row_bytes, lock })
+    Ok(Verified { stores, resume_at, metadata, has_new_metadata, log, row_options, row_state, row_bytes, lock })
 }
 
 /// Fails if the journal or its first segments are missing. A node that has lost votes must not vote again.
@@ -198,7 +198,7 @@ struct Replayer {
     slices: Slices,
     stores: Vec<(Replay<NoHooks>, Rows)>,
     resume_at: Hlc,
-    facts: Facts,
+    metadata: NodeMetadata,
 }
 
 impl Replayer {
@@ -210,7 +210,7 @@ impl Replayer {
         };
         let stores = (0..slices.count()).map(store).collect();
         let ring = setup.config.tokens();
-        Self { node: setup.id, ring, slices, stores, resume_at: Hlc(0), facts: Facts::default() }
+        Self { node: setup.id, ring, slices, stores, resume_at: Hlc(0), metadata: NodeMetadata::default() }
     }
 
     fn row_count(&self) -> usize {
@@ -244,7 +244,7 @@ impl Replayer {
             ))
         };
         if record.kind == Kind::NODE_META {
-            self.facts.take(record).map_err(Error::Failed)?;
+            self.metadata.take(record).map_err(Error::Failed)?;
             return self.check_shape();
         }
         if record.kind == Kind::HLC_RESERVATION {
@@ -265,8 +265,8 @@ impl Replayer {
     }
 
     fn check_shape(&self) -> Result<(), Error> {
-        self.facts.check_ring(&self.ring).map_err(Error::Config)?;
-        let Some(stored) = self.facts.stores.filter(|stored| *stored != self.slices.count()) else { return Ok(()) };
+        self.metadata.check_ring(&self.ring).map_err(Error::Config)?;
+        let Some(stored) = self.metadata.stores.filter(|stored| *stored != self.slices.count()) else { return Ok(()) };
         Err(Error::Config(format!(
             "[node] stores = {}: this data directory was written with {stored}, and the number cannot change; set \
              it back to {stored}",

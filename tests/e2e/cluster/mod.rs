@@ -13,7 +13,7 @@ use std::time::Duration;
 use workload::{CheckArgs, InitArgs, RunArgs};
 
 /// Timeout for the nodes to connect to each other.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A temporary directory that is deleted on drop.
 pub(crate) struct TempDir {
@@ -56,7 +56,7 @@ pub(crate) async fn three_nodes(dir: &TempDir, config: Config) -> LocalCluster {
     HOOK.call_once(accordd::node::abort_on_panic_of_a_node);
     let mut cluster = LocalCluster::prepare(config, 3, dir.path()).expect("prepared");
     cluster.start_all().await.expect("started");
-    cluster.wait_linked(PATIENCE).await.expect("linked");
+    cluster.wait_linked(WAIT_TIMEOUT).await.expect("linked");
     cluster
 }
 

@@ -16,7 +16,7 @@ pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_accordd");
 const OTHER_PROGRAM: &str = "ACCORDD_PROGRAM";
 
 /// Timeout for a node to start serving. It is generous because test machines can stall.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// First port of the first block. All blocks are below the ephemeral range, and the metrics ports, at an offset of
 /// [`METRICS`], are above all blocks.
@@ -138,12 +138,12 @@ impl Processes {
     /// Starts all nodes and waits until the cluster is healthy.
     pub(crate) async fn start_all(&mut self) {
         (0..self.nodes.len()).for_each(|index| self.start(index));
-        self.wait_well().await;
+        self.wait_healthy().await;
     }
 
     /// Waits until all nodes are up, ready and linked.
-    pub(crate) async fn wait_well(&self) {
-        let deadline = Instant::now() + PATIENCE;
+    pub(crate) async fn wait_healthy(&self) {
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
             let status = self.status(&[]);
             if status.status.success() {
@@ -157,7 +157,7 @@ impl Processes {
 
     /// Polls `condition` until it holds.
     pub(crate) async fn wait_until(&self, condition: impl Fn() -> bool) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         while !condition() {
             assert!(Instant::now() < deadline, "timed out\n{}", self.logs());
             sleep(Duration::from_millis(50)).await;
@@ -175,7 +175,7 @@ impl Processes {
     }
 
     pub(crate) async fn wait_serving(&self, index: usize) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         while let Err(error) = Connection::connect(&self.contacts[index], &ConnectOptions::default()).await {
             assert!(Instant::now() < deadline, "node {}: {error}\n{}", index + 1, self.log(index));
             sleep(Duration::from_millis(20)).await;
@@ -211,7 +211,7 @@ impl Processes {
 
     /// Waits until a node exits.
     pub(crate) async fn wait_ended(&mut self, index: usize) -> ExitStatus {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
             if let Some(ended) = self.ended(index) {
                 return ended;

@@ -40,7 +40,7 @@ impl Survey {
     /// Returns `None` while the clock cannot issue request ids.
     pub(super) fn new(cx: &Context<'_>) -> Option<Self> {
         let (node, mut sets) = (cx.config.node, Vec::new());
-        for (nodes, ranges) in cx.config.topology.territories() {
+        for (nodes, ranges) in cx.config.topology.replica_sets() {
             if nodes.contains(node) && nodes.len() > 1 {
                 sets.push(ReplicaSet { request: cx.request_id()?, nodes, ranges, counts: BTreeMap::new() });
             }
@@ -109,7 +109,7 @@ impl ReplicaSet {
 
     /// The gaps of `node` from the highest reported GC watermark up to and including period `last`.
     fn gaps(&self, node: NodeId, period_len: u64, last: u64) -> impl Iterator<Item = Gap> {
-        let first = self.counts.values().map(|counts| counts.settled.0 / period_len).max().unwrap_or_default();
+        let first = self.counts.values().map(|counts| counts.gc_before.0 / period_len).max().unwrap_or_default();
         let periods: BTreeSet<u64> = self.applied_periods().filter(|period| (first..=last).contains(period)).collect();
         periods.into_iter().filter_map(move |period| self.gap(node, period))
     }

@@ -21,9 +21,9 @@ fn invalidating_a_transitive_dependency_unblocks_all_keys_after_restart() {
     stable_after(&mut replica, named, named.as_timestamp(), unheard);
     stable_after(&mut replica, first, time(X + 9), named);
     replica.restart();
-    assert_eq!(replica.store.look(9).oldest_blocked, Some(first));
-    assert_eq!(replica.store.look(9).blocked_count, 2);
+    assert_eq!(replica.store.snapshot(9).oldest_blocked, Some(first));
+    assert_eq!(replica.store.snapshot(9).blocked_count, 2);
     // The invalidation covers only one of the two keys.
     replica.effects(unheard, commit_invalidate());
-    assert_eq!(replica.store.look(9).blocked_count, 1);
+    assert_eq!(replica.store.snapshot(9).blocked_count, 1);
 }

@@ -113,7 +113,7 @@ fn recovering_node_retains_the_outcome() {
     let mut stage = Stage::recovery(id(5), vec![key(1)]);
     let word = |stage: &Stage| {
         let mut status = CheckStatusReply { is_coordinating: false, slices: Vec::new() };
-        stage.add_word(&mut status);
+        stage.complete_status(&mut status);
         status.slices.first().map(|slice| slice.status)
     };
     assert_eq!(word(&stage), None);

@@ -71,7 +71,7 @@ fn recover_up_to_accept(script: &mut Script, node: u32, txn: u32, heard: &'stati
         "Commit" | "Stable" | "Apply" => Ruling::Drop,
         _ => Ruling::Pass,
     });
-    script.chase(node, txn);
+    script.progress_check(node, txn);
     script.run_for(100);
 }
 
@@ -82,7 +82,7 @@ fn recover_with_one_promising_first(script: &mut Script, txn: u32) {
         ("BeginRecovery", 4 | 5) | ("Accept", _) => Ruling::Drop,
         _ => Ruling::Pass,
     });
-    script.chase(1, txn);
+    script.progress_check(1, txn);
     script.run_for(100);
     assert!(command(script, 1, txn).promised() > command(script, 3, txn).promised());
     release(script, |m| m.name == "BeginRecovery");
@@ -103,7 +103,7 @@ pub(crate) fn recovery_keeps_the_union_of_dependencies() {
     let second = script.begin(1, 0, 0b1);
     script.run_for(5);
     script.kill(1);
-    script.chase(3, second);
+    script.progress_check(3, second);
     script.run_for(100);
     assert_eq!(script.counters().get("recovery ProposedAtId"), 1);
     for node in [2, 3] {
@@ -137,7 +137,7 @@ pub(crate) fn abandoned_insert_is_invalidated_after_a_later_one_commits() {
     let later = script.begin(3, 0b1, 0b1);
     script.run_for(200);
     assert_eq!(script.reads(later), Some(vec![(0, vec![])]), "the later insert should see no row");
-    script.chase(2, abandoned);
+    script.progress_check(2, abandoned);
     script.run_for(500);
     assert_eq!(command(&script, 2, abandoned).status(), Status::Invalidated);
     assert_eq!(script.list(3, 0), [later]);
@@ -156,7 +156,7 @@ pub(crate) fn later_insert_waits_until_the_abandoned_one_is_decided() {
     script.run_for(300);
     assert_eq!(script.answer(later), None);
     script.start(1);
-    script.chase(2, abandoned);
+    script.progress_check(2, abandoned);
     script.run_for(500);
     let seen = script.reads(later).expect("the later one is answered");
     let list = script.list(2, 0);
@@ -183,7 +183,7 @@ pub(crate) fn recovery_does_not_contradict_an_acknowledged_read() {
     script.run_for(5);
     script.kill_coordination(older);
     script.drop_held();
-    script.chase(3, older);
+    script.progress_check(3, older);
     script.run_for(500);
     assert_eq!(command(&script, 3, older).status(), Status::Invalidated);
     assert_eq!(script.list(3, 0), [first]);
@@ -221,7 +221,7 @@ fn promise_binds(is_killed: bool, is_decided: bool) {
     let txn = script.begin(1, 0, 0b1);
     script.run_for(5);
     let id = id_of(&script, txn);
-    script.chase(2, txn);
+    script.progress_check(2, txn);
     script.run_for(200);
     let promised = command(&script, 2, txn).promised();
     assert!(!promised.is_zero());
@@ -325,7 +325,7 @@ fn answer_and_die_at(setting: Setting, path: &str, branch: &str, ahead: i64, los
     run_until(&mut script, 200, |script| script.is_applied(txn)).expect("the client is answered");
     assert_eq!(script.counters().get(&format!("path {path}")), taken + 1);
     script.kill(1);
-    script.chase(2, txn);
+    script.progress_check(2, txn);
     script.run_for(400);
     assert_eq!(script.counters().get(branch), 1);
     let read = script.begin(3, 0b1, 0);
@@ -358,7 +358,7 @@ pub(crate) fn read_after_recovery_has_applied_is_refused() {
     // The local store does not reply, so another replica is asked to read.
     script.run_for(60);
     assert_eq!(script.answer(txn), None);
-    script.chase(3, txn);
+    script.progress_check(3, txn);
     script.run_for(100);
     assert_eq!(script.list(2, 0), [txn]);
     release(&mut script, |m| m.to == 2);

@@ -9,7 +9,7 @@ use std::fmt;
 
 /// The phases and votes of one transaction, as seen by its coordinator. Times are relative to its arrival.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Journey {
+pub struct TxnTrace {
     /// Arrival time on the node's monotonic clock.
     began: Micros,
     /// Name and start time of each phase, in order.
@@ -30,7 +30,7 @@ pub struct Journey {
     pub key_count: usize,
 }
 
-impl Journey {
+impl TxnTrace {
     /// Starts the trace of a transaction on `key_count` partitions.
     pub fn begin(now: Micros, key_count: usize) -> Self {
         Self {
@@ -75,7 +75,7 @@ impl Journey {
     }
 
     /// Explains why the transaction missed the fast path; `None` if all replicas voted for it.
-    pub fn hindrance(&self) -> Option<String> {
+    pub fn fast_path_obstacle(&self) -> Option<String> {
         let named = |nodes: &NodeSet| nodes.iter().map(|node| node.to_string()).collect::<Vec<_>>().join(", ");
         let against = (!self.against.is_empty())
             .then(|| format!("{} had seen a conflicting transaction of a later time", named(&self.against)));
@@ -86,7 +86,7 @@ impl Journey {
 }
 
 /// Prints the phases, for example `pre-accept 412 us, execute 230 us`.
-impl fmt::Display for Journey {
+impl fmt::Display for TxnTrace {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (nth, (phase, took)) in self.legs().enumerate() {
             write!(f, "{}{phase} {} us", if nth > 0 { ", " } else { "" }, took.0)?;
@@ -102,21 +102,21 @@ mod tests {
 
     #[test]
     fn a_phase_lasts_until_the_next_phase_or_the_response() {
-        let mut journey = Journey::begin(Micros(1000), 2);
-        journey.enter("pre-accept", Micros(1000));
-        journey.enter("execute", Micros(1400));
-        journey.end(Micros(1650));
-        assert_eq!(journey.to_string(), "pre-accept 400 us, execute 250 us");
-        assert_eq!(journey.took, Micros(650));
+        let mut txn_trace = TxnTrace::begin(Micros(1000), 2);
+        txn_trace.enter("pre-accept", Micros(1000));
+        txn_trace.enter("execute", Micros(1400));
+        txn_trace.end(Micros(1650));
+        assert_eq!(txn_trace.to_string(), "pre-accept 400 us, execute 250 us");
+        assert_eq!(txn_trace.took, Micros(650));
     }
 
     #[test]
     fn replicas_that_prevented_the_fast_path_are_named() {
-        let mut journey = Journey::begin(Micros(0), 1);
-        assert_eq!(journey.hindrance(), None);
-        journey.against = [NodeId(3)].into_iter().collect();
-        journey.silent = [NodeId(1), NodeId(2)].into_iter().collect();
-        let text = journey.hindrance().expect("two reasons");
+        let mut txn_trace = TxnTrace::begin(Micros(0), 1);
+        assert_eq!(txn_trace.fast_path_obstacle(), None);
+        txn_trace.against = [NodeId(3)].into_iter().collect();
+        txn_trace.silent = [NodeId(1), NodeId(2)].into_iter().collect();
+        let text = txn_trace.fast_path_obstacle().expect("two reasons");
         assert_eq!(text, "n3 had seen a conflicting transaction of a later time; n1, n2 did not vote in time");
     }
 }

@@ -228,7 +228,7 @@ fn client_times_out_while_the_read_is_blocked() {
     let done = stage.data(1, &[key(1)]);
     assert!(done.sends("Apply") && done.answer().is_none(), "the coordination continues without answering twice");
     let mut status = CheckStatusReply { is_coordinating: false, slices: Vec::new() };
-    stage.add_word(&mut status);
+    stage.complete_status(&mut status);
     assert_eq!(status.slices[0].status, Status::Applied, "the outcome is retained for lookups");
 }
 

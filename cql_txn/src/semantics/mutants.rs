@@ -10,9 +10,9 @@ use protocol::{Blob, Bytes, Execution, Key, Mutant, Semantics, Timestamp, TxnId,
 
 /// [`CqlSemantics`] with one injected bug.
 #[derive(Clone, Copy, Debug)]
-pub struct Planted(pub Mutant);
+pub struct MutantSemantics(pub Mutant);
 
-impl Semantics for Planted {
+impl Semantics for MutantSemantics {
     fn read(&self, body: &Blob, key: &Key, rows: Option<&[u8]>, at: Timestamp) -> Vec<u8> {
         if self.0 == Mutant::RequestIdIgnored && key.table == REQUESTS_TABLE {
             return CqlSemantics.read(body, key, None, at);
@@ -50,7 +50,7 @@ impl Semantics for Planted {
     }
 }
 
-impl Planted {
+impl MutantSemantics {
     /// The body with `change` applied to its plan; `None` if the body is not a plan.
     fn mutated(&self, body: &Blob, change: impl FnOnce(&mut Plan<'_>)) -> Option<Blob> {
         if body.kind != crate::BLOB_PLAN {

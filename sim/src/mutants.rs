@@ -15,7 +15,7 @@ const LOST: &[&str] = &["I1", "I2", "I3", "I4", "I5", "I6", "I16", "I19", "T-DSG
 
 /// The search parameters for one injected bug.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Hunt {
+pub struct Search {
     /// The fault generator that exposes the bug.
     pub generator: Generator,
     /// The cluster layout, if the bug needs a particular one.
@@ -26,7 +26,7 @@ pub struct Hunt {
     pub checkers: &'static [&'static str],
 }
 
-impl Hunt {
+impl Search {
     /// The search parameters for `mutant`.
     pub fn of(mutant: Mutant) -> Self {
         let five = Some(Layout::Five);
@@ -80,16 +80,16 @@ impl Hunt {
 
     /// The parameters for a search with only the black-box checkers and twenty times as many seeds.
     pub fn from_outside(mutant: Mutant) -> Self {
-        let hunt = Self::of(mutant);
+        let search = Self::of(mutant);
         let generator = match mutant {
             // Clients notice lost replica state only if nodes restart often.
             Mutant::PromiseNotPersisted
             | Mutant::ReplyBeforeSync
             | Mutant::ReackBeforeSync
             | Mutant::RejectedLostOnReack => Relapse,
-            _ => hunt.generator,
+            _ => search.generator,
         };
-        Self { generator, limit: 20 * hunt.limit, checkers: BLACK_BOX, ..hunt }
+        Self { generator, limit: 20 * search.limit, checkers: BLACK_BOX, ..search }
     }
 
     /// Runs seeds from `first` until a checker detects `mutant`, calling `running` before each. Returns the seed, the

@@ -292,8 +292,8 @@ impl Stage {
         let one = vec![shard(None, i64::MAX, nodes(1..=n))];
         let mut stage = Self::on(one, |config| config.eager_recovery = true);
         let scope = Scope::Full(Route::of_keys(keys.clone(), &keys[0]));
-        let chase = Chase { txn_id: id, scope, txn: Some(Txn { body: body() }), attempt: 1 };
-        let done = stage.turn(vec![CoordinatorInput::Chase(chase)]);
+        let progress_check = ProgressCheck { txn_id: id, scope, txn: Some(Txn { body: body() }), attempt: 1 };
+        let done = stage.turn(vec![CoordinatorInput::ProgressCheck(progress_check)]);
         assert_eq!(done.verb().name(), "BeginRecovery");
         (stage.id, stage.ballot) = (id, done.verb().ballot());
         stage
@@ -303,7 +303,12 @@ impl Stage {
     pub(crate) fn named(id: TxnId, keys: Vec<Key>) -> Self {
         let mut stage = Self::on(vec![shard(None, i64::MAX, nodes(1..=3))], |_| {});
         let scope = Scope::Part(Participants::of_keys(keys));
-        let done = stage.turn(vec![CoordinatorInput::Chase(Chase { txn_id: id, scope, txn: None, attempt: 0 })]);
+        let done = stage.turn(vec![CoordinatorInput::ProgressCheck(ProgressCheck {
+            txn_id: id,
+            scope,
+            txn: None,
+            attempt: 0,
+        })]);
         assert_eq!((done.verb().name(), done.sent()[0].0), ("CheckStatus", &[id.node()].into_iter().collect()));
         (stage.id, stage.ballot) = (id, done.verb().ballot());
         stage
@@ -336,8 +341,8 @@ impl Stage {
     }
 
     /// Adds the coordinator's state to a status reply.
-    pub(crate) fn add_word(&self, status: &mut CheckStatusReply) {
-        self.coordinator.add_word(self.id, NodeId(3), status);
+    pub(crate) fn complete_status(&self, status: &mut CheckStatusReply) {
+        self.coordinator.complete_status(self.id, NodeId(3), status);
     }
 
     pub(crate) fn at_id(&self) -> Timestamp {
