@@ -73,7 +73,12 @@ impl Config {
 
     fn parse(source: &Source) -> Result<Self, Error> {
         source.check_keys()?;
-        let config: Self = toml::from_str(source.text()).map_err(|error| source.refused(&error))?;
+        let mut config: Self = toml::from_str(source.text()).map_err(|error| source.refused(&error))?;
+        let written: toml::Table = source.text().parse().map_err(|error| source.refused(&error))?;
+        // A default must not invalidate a file that sets only `rpc_timeout`.
+        if written.get("timeouts").and_then(|section| section.get("client_deadline")).is_none() {
+            config.timeouts.client_deadline = config.timeouts.client_deadline.max(config.timeouts.rpc_timeout);
+        }
         config.validate().map_err(|problem| source.problem(&problem))?;
         Ok(config)
     }

@@ -215,3 +215,11 @@ fn a_cluster_has_at_most_nine_nodes() {
     assert_eq!(nine.topology().unwrap().largest_group(), 9, "every node replicates the schema");
     assert!(refused(&cluster(10)).ends_with("10 nodes are listed; this version supports at most 9"));
 }
+
+#[test]
+fn default_client_deadline_is_at_least_the_rpc_timeout() {
+    let timeouts = "[timeouts]\nrpc_timeout = '10s'";
+    let config = Config::from_text("a.toml", &format!("{THREE}\n{timeouts}")).expect("valid in the first release");
+    assert_eq!(config.timeouts.client_deadline, Duration::from_secs(10));
+    assert!(with(&format!("{timeouts}\nclient_deadline = '8s'")).contains("client_deadline"));
+}
