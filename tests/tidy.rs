@@ -1,10 +1,10 @@
-//! The rules of the house that a program can check.
+//! Checks the workspace's structure and the paths and links in its documentation.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Every room and the rooms it may import; `accordd` itself may import all.
+/// Each crate and the workspace crates that it may depend on. `accordd` may depend on all.
 const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 14] = [
     ("protocol", &[]),
     ("auth", &["protocol"]),
@@ -22,10 +22,10 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 14] = [
     ("fuzz", &["protocol", "auth", "journal", "cql_txn", "cql_server", "transport"]),
 ];
 
-/// Rooms in which nothing waits and nothing depends on the order of a hash.
+/// Deterministic crates: no async code and no dependence on hash order.
 const PURE: [&str; 6] = ["protocol", "auth", "command_store", "coordinator", "cql_txn", "sim"];
 
-/// Longest file, its tests at the bottom not counted.
+/// Maximum length of a source file, excluding its test module.
 const LINES_MAX: usize = 600;
 
 fn root() -> &'static Path {
@@ -59,7 +59,7 @@ fn sources() -> Vec<PathBuf> {
     members.chain(own).flat_map(|dir| files(&dir, ".rs")).collect()
 }
 
-/// Code lines: those that are no comment, without what follows `//`.
+/// The numbered lines of `text` that contain code, without comments.
 fn code(text: &str) -> impl Iterator<Item = (usize, &str)> {
     let lines = text.lines().enumerate().map(|(at, line)| (at + 1, line.split("//").next().unwrap_or("")));
     lines.filter(|(_, line)| !line.trim().is_empty())
@@ -70,7 +70,7 @@ fn assert_none(found: &[String], rule: &str) {
 }
 
 #[test]
-fn pure_rooms_never_wait() {
+fn pure_crates_have_no_async_code() {
     let mut found = Vec::new();
     for path in PURE.iter().flat_map(|member| files(&root().join(member).join("src"), ".rs")) {
         if path.ends_with("actor.rs") {
@@ -85,11 +85,11 @@ fn pure_rooms_never_wait() {
         };
         found.extend(code(&text).filter(|(_, line)| waits(line)).map(|(at, _)| format!("{}:{at}", path.display())));
     }
-    assert_none(&found, "a pure room awaits");
+    assert_none(&found, "async code in a pure crate");
 }
 
 #[test]
-fn pure_rooms_use_no_hash_of_unknown_order() {
+fn pure_crates_use_no_randomly_ordered_collection() {
     let mut found = Vec::new();
     for path in PURE.iter().flat_map(|member| files(&root().join(member).join("src"), ".rs")) {
         let text = read(&path);
@@ -99,11 +99,11 @@ fn pure_rooms_use_no_hash_of_unknown_order() {
         };
         found.extend(code(&text).filter(|(_, line)| hashes(line)).map(|(at, _)| format!("{}:{at}", path.display())));
     }
-    assert_none(&found, "a pure room uses a randomly ordered collection");
+    assert_none(&found, "a pure crate uses a randomly ordered collection");
 }
 
 #[test]
-fn pure_rooms_forbid_clocks_and_threads() {
+fn pure_crates_forbid_clocks_and_threads() {
     for member in PURE {
         let path = root().join(member).join("clippy.toml");
         let text = read(&path);
@@ -114,7 +114,7 @@ fn pure_rooms_forbid_clocks_and_threads() {
 }
 
 #[test]
-fn rooms_import_only_what_the_arrows_allow() {
+fn crates_have_only_allowed_dependencies() {
     let members: BTreeSet<&str> = ALLOWED_DEPENDENCIES.iter().map(|(member, _)| *member).collect();
     let mut found = Vec::new();
     for (member, allowed) in ALLOWED_DEPENDENCIES {
@@ -127,11 +127,11 @@ fn rooms_import_only_what_the_arrows_allow() {
             found.extend(foreign.map(|name| format!("{member} -> {name}")));
         }
     }
-    assert_none(&found, "an arrow that the house does not have");
+    assert_none(&found, "dependencies missing from ALLOWED_DEPENDENCIES");
 }
 
 #[test]
-fn every_room_is_a_member_and_known_here() {
+fn every_workspace_member_has_a_dependency_rule() {
     let manifest: toml::Table = read(&root().join("Cargo.toml")).parse().expect("valid manifest");
     let members = manifest["workspace"]["members"].as_array().expect("members");
     let members: BTreeSet<&str> = members.iter().filter_map(toml::Value::as_str).filter(|name| *name != ".").collect();
@@ -139,14 +139,14 @@ fn every_room_is_a_member_and_known_here() {
 }
 
 #[test]
-fn one_generation_of_cryptography_is_locked() {
+fn digest_and_sha2_have_one_version_each() {
     let lock = read(&root().join("Cargo.lock"));
     assert_eq!(lock.matches("\nname = \"digest\"\n").count(), 1, "Cargo.lock");
     assert_eq!(lock.matches("\nname = \"sha2\"\n").count(), 1, "Cargo.lock");
 }
 
 #[test]
-fn licence_is_here_and_named_by_every_room() {
+fn every_crate_declares_the_licence() {
     let text = read(&root().join("LICENSE"));
     assert!(text.contains("Apache License") && text.contains("END OF TERMS AND CONDITIONS"));
     for (member, _) in ALLOWED_DEPENDENCIES {
@@ -171,7 +171,7 @@ fn ready_made_configurations_are_valid() {
 }
 
 #[test]
-fn no_file_is_too_long_to_hold_one_thing() {
+fn no_source_file_exceeds_the_line_limit() {
     let mut found = Vec::new();
     for path in sources() {
         let text = read(&path);
@@ -180,21 +180,24 @@ fn no_file_is_too_long_to_hold_one_thing() {
             found.push(format!("{}: {lines} lines, at most {LINES_MAX}", path.display()));
         }
     }
-    assert_none(&found, "a file to split");
+    assert_none(&found, "these files must be split");
+}
+
+fn documents() -> impl Iterator<Item = PathBuf> {
+    let top = ["README.md", "CONTRIBUTING.md", "CHANGELOG.md"].map(|name| root().join(name));
+    top.into_iter().chain(files(&root().join("docs"), ".md"))
 }
 
 #[test]
 fn documents_name_paths_that_exist() {
-    let documents = ["README.md", "CONTRIBUTING.md", "CHANGELOG.md"].map(|name| root().join(name));
-    let documents = documents.into_iter().chain(files(&root().join("docs"), ".md"));
     let tops: BTreeSet<String> = fs::read_dir(root())
         .expect("readable")
         .map(|entry| entry.expect("readable").file_name().to_string_lossy().into_owned())
         .collect();
     let mut found = Vec::new();
-    for document in documents {
+    for document in documents() {
         for (at, line) in read(&document).lines().enumerate() {
-            // words in single back-ticks, at the odd places of the line
+            // Every second piece of the split line is a code span.
             for word in line.split('`').skip(1).step_by(2) {
                 let is_path = word.contains('/') && word.chars().all(|c| c.is_alphanumeric() || "/._-".contains(c));
                 let top = word.trim_start_matches("./").split('/').next().unwrap_or("");
@@ -206,4 +209,26 @@ fn documents_name_paths_that_exist() {
         }
     }
     assert_none(&found, "a document names a path that does not exist");
+}
+
+#[test]
+fn links_in_documents_have_targets() {
+    let anchor_of = |heading: &str| {
+        let words = heading.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
+        words.replace(|c: char| !c.is_alphanumeric() && !"-_".contains(c), "")
+    };
+    let mut found = Vec::new();
+    for document in documents() {
+        let text = read(&document);
+        let links = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
+        for link in links.filter(|link| !link.contains("://")) {
+            let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
+            let target = if file.is_empty() { document.clone() } else { document.with_file_name(file) };
+            let is_heading = |line: &str| line.starts_with('#') && anchor_of(line) == anchor;
+            if !target.exists() || !(anchor.is_empty() || read(&target).lines().any(is_heading)) {
+                found.push(format!("{}: {link}", document.display()));
+            }
+        }
+    }
+    assert_none(&found, "broken links");
 }

@@ -8,7 +8,7 @@
 pub enum ClusterVersion {
     /// The formats of the first release.
     V1 = 1,
-    /// Adds version 2 of plans, DDL statements and the schema.
+    /// Adds version 2 of plans and DDL statements, and the types that they introduce.
     V2 = 2,
 }
 

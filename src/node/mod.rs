@@ -4,9 +4,9 @@
 //! the journal reader, the row checkpoint and optionally the client port have their own threads.
 //!
 //! ```text
-//! clients ─ ClientPort ═ NodeBackend ─ Desk ─ CoordinatorActor ─┐
-//!                                                               Switch ─ Link ─ peers
-//!            NodeLog (journal) ─ CommandStoreActor × stores ────┘      ▲ InboundHandler ─ Listener
+//! clients ─ ClientPort ═ NodeBackend ─ RequestQueue ─ CoordinatorActor ─┐
+//!                                                                       Switch ─ Link ─ peers
+//!            NodeLog (journal) ─ CommandStoreActor × stores ────────────┘      ▲ InboundHandler ─ Listener
 //! ```
 //!
 //! `Observer` queries these parts for the `accord` virtual tables, `/metrics` and `accordd status`.
