@@ -280,7 +280,7 @@ fn transcript(wire: u16, verdict: Result<(), Refusal>) -> String {
         let ring = nodes.ring(id).offering(Suite::HmacSha256);
         Endpoint::new(ring, id.into(), settings, |bytes: &mut [u8]| bytes.fill(0xaa)).unwrap()
     });
-    let introduction = Introduction { journal: 77, is_settled: true, is_rebuilt: false, clock: 5 };
+    let introduction = Introduction { journal: 77, is_admitted: true, is_rebuilt: false, clock: 5 };
     let profile = Profile { ring: vec![(1, -1), (2, 9)], ..Profile::default() };
     one.introduce_as(introduction, profile.clone());
     let admit = async |candidate| {

@@ -17,7 +17,7 @@ pub(crate) const INTRODUCED_SINCE: u16 = 2;
 pub struct Introduction {
     pub journal: u64,
     /// The node may have voted with this journal.
-    pub is_settled: bool,
+    pub is_admitted: bool,
     /// The journal comes from `accordd rebuild`: the peers have finished every transaction that the node voted on
     /// before.
     pub is_rebuilt: bool,
@@ -31,7 +31,7 @@ impl Introduction {
     pub fn encode(self) -> [u8; INTRODUCTION_LEN] {
         let mut out = [0; INTRODUCTION_LEN];
         out[..8].copy_from_slice(&self.journal.to_be_bytes());
-        out[8] = if self.is_rebuilt { 2 } else { u8::from(self.is_settled) };
+        out[8] = if self.is_rebuilt { 2 } else { u8::from(self.is_admitted) };
         out[9..].copy_from_slice(&self.clock.to_be_bytes());
         out
     }
@@ -44,13 +44,13 @@ impl Introduction {
             [] => 0,
             clock => u64::from_be_bytes(clock.try_into().ok()?),
         };
-        let (is_settled, is_rebuilt) = match state {
+        let (is_admitted, is_rebuilt) = match state {
             0 => (false, false),
             1 => (true, false),
             2 => (true, true),
             _ => return None,
         };
-        Some(Self { journal: u64::from_be_bytes(*journal), is_settled, is_rebuilt, clock })
+        Some(Self { journal: u64::from_be_bytes(*journal), is_admitted, is_rebuilt, clock })
     }
 }
 
@@ -60,8 +60,8 @@ mod tests {
 
     #[test]
     fn layout_is_pinned_and_invalid_bytes_are_refused() {
-        for (is_settled, is_rebuilt, last) in [(false, false, 0), (true, false, 1), (true, true, 2)] {
-            let introduction = Introduction { journal: 0x0102_0304_0506_0708, is_settled, is_rebuilt, clock: 0x090a };
+        for (is_admitted, is_rebuilt, last) in [(false, false, 0), (true, false, 1), (true, true, 2)] {
+            let introduction = Introduction { journal: 0x0102_0304_0506_0708, is_admitted, is_rebuilt, clock: 0x090a };
             let bytes = introduction.encode();
             assert_eq!(bytes, [1, 2, 3, 4, 5, 6, 7, 8, last, 0, 0, 0, 0, 0, 0, 9, 10]);
             assert_eq!(Introduction::decode(&bytes), Some(introduction));

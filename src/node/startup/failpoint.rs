@@ -39,7 +39,7 @@ mod injected {
     }
 
     /// Panics if the environment selects this failpoint.
-    pub(in crate::node) fn hit(name: &str) {
+    pub(crate) fn hit(name: &str) {
         static SELECTED: OnceLock<Option<Failpoint>> = OnceLock::new();
         let injected = SELECTED.get_or_init(|| std::env::var(VARIABLE).ok().map(|text| Failpoint::parse(&text)));
         if injected.as_ref().is_some_and(|injected| injected.is_due(name)) {
