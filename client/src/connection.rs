@@ -96,7 +96,7 @@ impl Connection {
     /// Fails with [`Error::Connect`], [`Error::Handshake`], [`Error::Auth`], [`Error::Options`].
     pub async fn connect(address: &str, options: &ConnectOptions) -> Result<Self, Error> {
         if !(1..=1 << 15).contains(&options.in_flight_max) {
-            return Err(Error::Options { reason: "in_flight_max must lie in 1..=32768".to_owned() });
+            return Err(Error::Options { reason: "in_flight_max must be between 1 and 32768".to_owned() });
         }
         let opening = open(address, options);
         let late = || Error::Connect {

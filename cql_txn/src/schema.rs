@@ -225,7 +225,7 @@ impl Table {
         };
         Err(Error::invalid(
             at,
-            format!("table {table} has transactional_mode = 'off', which is not served yet; {advice}"),
+            format!("table {table} has transactional_mode = 'off' and cannot be read or written; {advice}"),
         ))
     }
 

@@ -161,7 +161,7 @@ impl Journal {
 
     /// Queues the records, empties the batch and returns the position after them. Never blocks.
     ///
-    /// On a full disk the records wait in memory, so check [`capacity`](Self::room) before admitting new work.
+    /// On a full disk the records wait in memory, so check [`capacity`](Self::capacity) before admitting new work.
     ///
     /// # Errors
     /// `Full` or `RecordTooLarge`, which leave the batch unchanged; `Poisoned` after a failure.

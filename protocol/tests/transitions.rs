@@ -6,8 +6,8 @@ use std::fmt::Write as _;
 const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/transitions.txt");
 
 const HEADING: &str = "\
-# May a record at the status of the row, accepted at some ballot, move to the status of the column?
-# Yes at a lower ballot: l, at the same: e, at a higher: h. No: a dot in its place.
+# Legal transitions from the row's status to the column's status.
+# Allowed at a ballot lower than (l), equal to (e) or higher than (h) the accepted one; a dot means not allowed.
 ";
 
 fn ballot(hlc: u64) -> Ballot {

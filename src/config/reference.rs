@@ -51,7 +51,7 @@ const KEYS: &[Key] = &[
     key(
         "cluster",
         "default_transactional_mode",
-        "mode of a table created through this node without transactional_mode: full or off (not served yet)",
+        "Default mode of tables created through this node: full, or off (cannot be read or written)",
     ),
     optional(
         "cluster",
@@ -235,7 +235,11 @@ const KEYS: &[Key] = &[
         "Maximum lead of another node's clock; transactions with later timestamps are rejected",
     ),
     key("limits", "pre_accept_timeout", "Age of a transaction after which replicas reject its PreAccept"),
-    key("limits", "outcome_retention", "How long transaction outcomes can be queried and request ids are remembered"),
+    key(
+        "limits",
+        "outcome_retention",
+        "How long request ids are remembered, and recovered or timed-out outcomes are cached",
+    ),
     key("limits", "under_way_max", "Maximum transactions that one node coordinates at once; further ones are queued"),
     key(
         "limits",

@@ -28,7 +28,8 @@ impl<'a> Binder<'a> {
         let (mut items, specs) = self.selected(table, &select.selection)?;
         let split = self.split(table, select)?;
         if split.is_scan && items.iter().any(ItemUse::is_aggregate) {
-            // A hidden row count tells the scan which partition holds the first row.
+            // A hidden row count lets the scan skip empty partitions: non-aggregate columns come from the first row
+            // found.
             items.push(ItemUse { function: Some(Function::Count), column: None, part: PartUse::Whole, at: select.at });
         }
         let (read, limit) = self.read(table, select, &items, false, &split)?;

@@ -82,7 +82,7 @@ impl Parser<'_> {
 
     fn selection(&mut self) -> Result<Selection, Error> {
         if self.is_modifier() {
-            return Err(self.unsupported("this form of SELECT"));
+            return Err(self.unsupported("SELECT JSON or SELECT DISTINCT"));
         }
         if self.accept(Symbol::Star)? {
             return Ok(Selection::All);

@@ -256,7 +256,7 @@ impl Admission {
         wait_for(&mut self.durability.clone(), self.peers_written_at.get()).await.map_err(unavailable)
     }
 
-    /// Returns the reason to exit if a peer has refused this process for good.
+    /// Returns the reason to exit if a peer has refused this process permanently.
     pub(crate) fn fatal_refusal(&self) -> Option<String> {
         let (_, links, _) = self.peers.get()?;
         let mut states = links.iter().map(|(peer, link)| (peer.0, link.state()));

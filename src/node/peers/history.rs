@@ -10,8 +10,8 @@ use transport::RunPosition;
 /// Runs that a node keeps. A peer whose watermark is older than all of them cannot check the journal.
 const RUNS_MAX: usize = 32;
 
-/// Records that a run starts at `position`. Consecutive runs that never voted share one entry, so restarting a refused
-/// copy in a loop cannot evict the entry that exposes it.
+/// Records that a process run starts at journal `position`. Consecutive runs that never voted share one entry, so
+/// repeated starts of an outdated data directory cannot evict the entry that proves it is outdated.
 pub(super) fn start_run(runs: &mut Vec<RunPosition>, position: u64) {
     if runs.last().is_none_or(|last| last.run != 0) {
         runs.push(RunPosition { run: 0, position });
