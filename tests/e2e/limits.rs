@@ -79,7 +79,7 @@ async fn node_out_of_file_descriptors_keeps_its_peers() {
         processes.start_with_files(index, 64);
     })
     .await;
-    assert!(bank.processes.log(0).contains("connections_max is 16 instead of"), "{}", bank.processes.log(0));
+    assert!(bank.processes.log(0).contains("connections_max was lowered from 4096 to 16"), "{}", bank.processes.log(0));
     // Open far more client and metrics connections than the node has descriptors. Some are accepted; the rest wait or
     // are rejected.
     let mut flood: Vec<Raw> = (0..300).map(|_| bank.victim()).collect();
@@ -309,7 +309,7 @@ fn invalid_configuration_prevents_startup() {
         (format!("{good}\n[paths]\nf = 1\n"), "unknown key \"f\""),
         (format!("{good}\n[limits]\ntxn_max = \"1GiB\"\n"), "half of [peer_port] queue_max"),
         (String::new(), "missing"),
-        (format!("{good}\n{}", "#".repeat(10 << 20)), "bytes; a configuration has at most"),
+        (format!("{good}\n{}", "#".repeat(10 << 20)), "larger than the limit of 1048576 bytes"),
     ];
     for (at, (text, words)) in slips.iter().enumerate() {
         let file = dir.path().join(format!("slip-{at}.toml"));
