@@ -42,7 +42,8 @@ def load(cluster):
 
 def wait_for_transactions(cluster):
     def applied(node):
-        return cluster.metrics(node)['accordd_transactions_total{outcome="applied"}']
+        samples = cluster.metrics(node).items()
+        return sum(n for name, n in samples if name.startswith("accordd_transactions_total") and '"applied"' in name)
 
     goals = {node: applied(node) + 50 for node in NODES}
     wait_until("every node has coordinated transactions", lambda: all(applied(n) >= goals[n] for n in NODES))

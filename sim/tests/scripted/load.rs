@@ -6,11 +6,11 @@ use sim::{Script, Setting};
 use std::cell::Cell;
 use std::rc::Rc;
 
-/// No decision reaches node 3. Transactions must neither wait for it nor read its stale data.
+/// No decision reaches node 3, even by catch-up. Transactions must neither wait for it nor read its stale data.
 #[test]
 pub(crate) fn lagging_replica_does_not_block_transactions() {
     let mut script = Script::new(quiet());
-    rule(&mut script, |m| hold_if(m.to == 3 && m.is(&["Commit", "Stable", "Apply"])));
+    rule(&mut script, |m| hold_if(m.to == 3 && m.is(&["Commit", "Stable", "Apply", "CheckStatusReply"])));
     let mut written = Vec::new();
     for nth in 0..100 {
         let txn = script.begin(1 + nth % 2, 0b1, 0b1);

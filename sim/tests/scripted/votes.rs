@@ -281,7 +281,7 @@ pub(crate) fn vote_survives_a_power_loss() {
     let id = id_of(&script, txn);
     let (request, _) = pre_accept_of(&script, id);
     release(&mut script, |m| m.to == 2);
-    run_until(&mut script, 5, |script| count(script, 2, id, "node 2 votes") == 1).expect("it votes");
+    run_until(&mut script, 5, |script| count(script, 2, id, "PreAcceptOk") == 1).expect("node 2 votes");
     script.kill(2);
     script.start(2);
     script.deliver(1, 2, Message::Request(request));
