@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Each crate and the workspace crates that it may depend on. `accordd` may depend on all.
-const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 14] = [
+const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 15] = [
     ("protocol", &[]),
     ("auth", &["protocol"]),
     ("command_store", &["protocol", "auth"]),
@@ -13,9 +13,10 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 14] = [
     ("journal", &["protocol"]),
     ("cql_txn", &["protocol"]),
     ("cql_wire", &[]),
-    ("cql_server", &["protocol", "cql_txn", "cql_wire", "auth"]),
-    ("transport", &["protocol", "auth"]),
-    ("client", &["protocol", "cql_wire", "auth"]),
+    ("cql_server", &["protocol", "cql_txn", "cql_wire", "auth", "tls"]),
+    ("tls", &[]),
+    ("transport", &["protocol", "auth", "tls"]),
+    ("client", &["protocol", "cql_wire", "auth", "tls"]),
     ("cql_shell", &["client"]),
     ("sim", &["protocol", "command_store", "coordinator", "journal", "cql_txn", "auth"]),
     ("workload", &["protocol", "client"]),
