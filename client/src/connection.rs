@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tls::Stream;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -15,6 +16,7 @@ use crate::response::{self, Answer, Prepared, Response};
 use crate::ring::decode_tokens;
 use crate::socket::{self, Shared};
 use crate::streams::{Arrival, Ticket};
+use crate::tls_options::TlsOptions;
 use crate::value::Value;
 
 /// Node metadata from `system.local`.
@@ -95,10 +97,21 @@ impl Connection {
     ///
     /// Fails with [`Error::Connect`], [`Error::Handshake`], [`Error::Auth`], [`Error::Options`].
     pub async fn connect(address: &str, options: &ConnectOptions) -> Result<Self, Error> {
+        Self::connect_with_tls(address, options, None).await
+    }
+
+    /// Like [`Connection::connect`], over TLS if `tls` is given. It never falls back to plain text.
+    ///
+    /// Also fails with [`Error::Tls`] and [`Error::TlsOptions`].
+    pub async fn connect_with_tls(
+        address: &str,
+        options: &ConnectOptions,
+        tls: Option<&TlsOptions>,
+    ) -> Result<Self, Error> {
         if !(1..=1 << 15).contains(&options.in_flight_max) {
             return Err(Error::Options { reason: "in_flight_max must be between 1 and 32768".to_owned() });
         }
-        let opening = open(address, options);
+        let opening = open(address, options, tls);
         let late = || Error::Connect {
             address: address.to_owned(),
             reason: format!("no connection within {:?}", options.connect_timeout),
@@ -233,11 +246,24 @@ impl Connection {
     }
 }
 
-async fn open(address: &str, options: &ConnectOptions) -> Result<(TcpStream, crate::inbox::Inbox), Error> {
+async fn open(
+    address: &str,
+    options: &ConnectOptions,
+    tls: Option<&TlsOptions>,
+) -> Result<(Stream, crate::inbox::Inbox), Error> {
+    let tls = match tls {
+        Some(tls) => Some((tls.connector().await?, tls.server_name.as_deref().unwrap_or(address))),
+        None => None,
+    };
     let refused = |error: std::io::Error| Error::Connect { address: address.to_owned(), reason: error.to_string() };
     let socket = TcpStream::connect(address).await.map_err(refused)?;
     socket.set_nodelay(true).map_err(refused)?;
-    Handshake::new(address, socket, options).run().await
+    let failed = |error: tls::HandshakeError| Error::Tls { address: address.to_owned(), reason: error.to_string() };
+    let stream = match tls {
+        Some((connector, name)) => connector.connect(socket, name).await.map_err(failed)?,
+        None => Stream::plain(socket),
+    };
+    Handshake::new(address, stream, options).run().await
 }
 
 fn not_sent(reason: String) -> Error {

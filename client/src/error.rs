@@ -66,6 +66,12 @@ pub enum Error {
     /// A connection or session option is invalid.
     #[error("invalid session options: {reason}")]
     Options { reason: String },
+    /// The TLS handshake failed, or the server refused the client certificate.
+    #[error("{address}: TLS handshake failed: {reason}")]
+    Tls { address: String, reason: String },
+    /// A certificate, key or CA file is unusable.
+    #[error("invalid TLS options: {reason}")]
+    TlsOptions { reason: String },
 }
 
 impl Error {
@@ -88,6 +94,8 @@ impl Error {
             | Self::NotSent { .. }
             | Self::TooLong { .. }
             | Self::ValueCount { .. }
+            | Self::Tls { .. }
+            | Self::TlsOptions { .. }
             | Self::Options { .. } => Class::DefiniteNo,
         }
     }

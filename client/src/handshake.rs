@@ -1,7 +1,7 @@
 //! The connection handshake: OPTIONS, STARTUP and optional password authentication.
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tls::Stream;
+use tokio::io::AsyncReadExt;
 
 use crate::connection::ConnectOptions;
 use crate::error::Error;
@@ -16,20 +16,20 @@ use cql_wire::segment;
 #[derive(Debug)]
 pub(crate) struct Handshake<'a> {
     address: &'a str,
-    socket: TcpStream,
+    socket: Stream,
     inbox: Inbox,
     options: &'a ConnectOptions,
 }
 
 impl<'a> Handshake<'a> {
-    pub(crate) fn new(address: &'a str, socket: TcpStream, options: &'a ConnectOptions) -> Self {
+    pub(crate) fn new(address: &'a str, socket: Stream, options: &'a ConnectOptions) -> Self {
         Self { address, socket, inbox: Inbox::new(options.body_max), options }
     }
 
     /// Completes the handshake and returns the socket with its receive buffer.
     ///
     /// Fails with [`Error::Auth`] for missing or rejected credentials, otherwise with [`Error::Handshake`].
-    pub(crate) async fn run(mut self) -> Result<(TcpStream, Inbox), Error> {
+    pub(crate) async fn run(mut self) -> Result<(Stream, Inbox), Error> {
         let version = self.options.version;
         self.send(&request::options(version)?).await?;
         let supported = self.receive().await?;
@@ -46,7 +46,7 @@ impl<'a> Handshake<'a> {
         }
     }
 
-    async fn log_in(mut self, challenge: &Envelope) -> Result<(TcpStream, Inbox), Error> {
+    async fn log_in(mut self, challenge: &Envelope) -> Result<(Stream, Inbox), Error> {
         let mechanism = Reader::new(&challenge.body).string("authenticator")?;
         let Some(login) = &self.options.credentials else {
             let reason = format!("the server requires authentication ({mechanism}); provide a user and password");
@@ -85,7 +85,7 @@ impl<'a> Handshake<'a> {
     }
 
     async fn send(&mut self, bytes: &[u8]) -> Result<(), Error> {
-        let written = self.socket.write_all(bytes).await;
+        let written = tls::send(&mut self.socket, bytes).await;
         written.map_err(|error| self.broken(&format!("write: {error}")))
     }
 
@@ -98,6 +98,9 @@ impl<'a> Handshake<'a> {
             match self.socket.read_buf(self.inbox.buffer()).await {
                 Ok(0) => return Err(self.broken("the server closed the connection")),
                 Ok(_) => {}
+                Err(error) if error.kind() == std::io::ErrorKind::InvalidData => {
+                    return Err(Error::Tls { address: self.address.to_owned(), reason: error.to_string() });
+                }
                 Err(error) => return Err(self.broken(&format!("read: {error}"))),
             }
         }

@@ -19,6 +19,7 @@ mod session;
 mod slot;
 mod socket;
 mod streams;
+mod tls_options;
 mod value;
 mod wire;
 
@@ -32,4 +33,5 @@ pub use request::{Consistency, RequestOptions};
 pub use response::{Answer, Prepared, Response, SchemaChange};
 pub use rows::{Row, Rows};
 pub use session::{Session, SessionOptions, Statement};
+pub use tls_options::TlsOptions;
 pub use value::{Value, bigint, boolean, bytes, decode_bigint, decode_boolean, decode_int, decode_text, int, text};

@@ -12,6 +12,7 @@ use crate::request::RequestOptions;
 use crate::response::{Prepared, Response};
 use crate::ring::{Ring, partition};
 use crate::slot::{ConnectionSlot, keep_connected};
+use crate::tls_options::TlsOptions;
 use crate::value::Value;
 
 /// Capacity of the statement cache. A full cache is cleared; statements that callers hold stay valid.
@@ -60,6 +61,11 @@ impl Session {
     ///
     /// Fails with [`Error::Options`] without contacts; the last failure if no contact can be reached.
     pub async fn connect(options: SessionOptions) -> Result<Self, Error> {
+        Self::connect_with_tls(options, None).await
+    }
+
+    /// Like [`Session::connect`], over TLS if `tls` is given. It never falls back to plain text.
+    pub async fn connect_with_tls(options: SessionOptions, tls: Option<&TlsOptions>) -> Result<Self, Error> {
         let reason = match (options.contacts.is_empty(), options.connections_per_node) {
             (true, _) => Some("at least one contact point is needed"),
             (_, 0) => Some("connections_per_node must be at least 1"),
@@ -70,7 +76,9 @@ impl Session {
         }
         let rounds = (0..options.connections_per_node).flat_map(|_| &options.contacts);
         let cluster = Arc::new(OnceLock::new());
-        let slot = |address: &String| ConnectionSlot::new(address.clone(), options.connect.clone(), cluster.clone());
+        let slot = |address: &String| {
+            ConnectionSlot::new(address.clone(), options.connect.clone(), tls.cloned(), cluster.clone())
+        };
         let slots: Vec<_> = rounds.map(|address| Arc::new(slot(address))).collect();
         connect_all(&slots).await?;
         for slot in &slots {

@@ -7,6 +7,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::connection::{ConnectOptions, Connection, Local};
 use crate::error::Error;
+use crate::tls_options::TlsOptions;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
@@ -21,6 +22,7 @@ const TIMEOUT_PENALTY: Duration = Duration::from_secs(5);
 pub(crate) struct ConnectionSlot {
     pub(crate) address: String,
     options: ConnectOptions,
+    tls: Option<TlsOptions>,
     /// The cluster name reported on the session's first connection.
     cluster: Arc<OnceLock<String>>,
     current: Mutex<Current>,
@@ -37,8 +39,13 @@ struct Current {
 }
 
 impl ConnectionSlot {
-    pub(crate) fn new(address: String, options: ConnectOptions, cluster: Arc<OnceLock<String>>) -> Self {
-        Self { address, options, cluster, current: Mutex::default() }
+    pub(crate) fn new(
+        address: String,
+        options: ConnectOptions,
+        tls: Option<TlsOptions>,
+        cluster: Arc<OnceLock<String>>,
+    ) -> Self {
+        Self { address, options, tls, cluster, current: Mutex::default() }
     }
 
     /// Returns the connection if it accepts requests.
@@ -87,7 +94,7 @@ impl ConnectionSlot {
 
     /// Connects and checks the cluster name, because another cluster may have taken over a stopped node's address.
     async fn open(&self) -> Result<(Connection, Vec<i64>), Error> {
-        let connection = Connection::connect(&self.address, &self.options).await?;
+        let connection = Connection::connect_with_tls(&self.address, &self.options, self.tls.as_ref()).await?;
         let Local { cluster: got, tokens } = connection.local().await?;
         let wanted = self.cluster.get_or_init(|| got.clone());
         if got != *wanted {

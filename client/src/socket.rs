@@ -3,9 +3,8 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tls::Stream;
+use tokio::io::{AsyncReadExt, ReadHalf, WriteHalf};
 use tokio::sync::{Notify, Semaphore, oneshot, watch};
 
 use crate::frame::{self, Version};
@@ -182,8 +181,8 @@ impl Shared {
 }
 
 /// Runs the socket until it closes, then fails every waiting caller.
-pub(crate) async fn serve(socket: TcpStream, inbox: Inbox, version: Version, shared: Arc<Shared>) {
-    let (reading, writing) = socket.into_split();
+pub(crate) async fn serve(socket: Stream, inbox: Inbox, version: Version, shared: Arc<Shared>) {
+    let (reading, writing) = tokio::io::split(socket);
     let why = tokio::select! {
         why = read(reading, inbox, &shared) => why,
         why = write(writing, version, &shared) => why,
@@ -199,7 +198,7 @@ async fn linger(shared: &Shared) -> String {
     shared.end_reason().unwrap_or_default()
 }
 
-async fn read(mut socket: OwnedReadHalf, mut inbox: Inbox, shared: &Shared) -> String {
+async fn read(mut socket: ReadHalf<Stream>, mut inbox: Inbox, shared: &Shared) -> String {
     loop {
         if let Err(why) = shared.deliver(&mut inbox) {
             return why;
@@ -212,7 +211,7 @@ async fn read(mut socket: OwnedReadHalf, mut inbox: Inbox, shared: &Shared) -> S
     }
 }
 
-async fn write(mut socket: OwnedWriteHalf, version: Version, shared: &Shared) -> String {
+async fn write(mut socket: WriteHalf<Stream>, version: Version, shared: &Shared) -> String {
     let (mut envelopes, mut segments) = (Vec::new(), Vec::new());
     loop {
         shared.wake.notified().await;
@@ -229,7 +228,7 @@ async fn write(mut socket: OwnedWriteHalf, version: Version, shared: &Shared) ->
                 &segments
             }
         };
-        if let Err(error) = socket.write_all(bytes).await {
+        if let Err(error) = tls::send(&mut socket, bytes).await {
             return format!("write: {error}");
         }
         for buffer in [&mut envelopes, &mut segments] {
