@@ -13,11 +13,11 @@ use crate::session::{Session, Step};
 use crate::timeout::{Awaited, Timeout};
 use std::future::Future;
 use std::io;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
-use tokio::io::AsyncWrite;
-use tokio::net::TcpStream;
+use tls::Stream;
+use tokio::io::{AsyncReadExt, AsyncWrite};
 
 /// The number of socket reads after which the task yields.
 const TURNS_MAX: usize = 8;
@@ -26,7 +26,7 @@ const LINGER_MAX_BYTES: usize = 1 << 20;
 
 /// The future that serves one connection until it closes.
 pub(crate) struct Connection {
-    stream: TcpStream,
+    stream: Stream,
     server: Rc<Server>,
     outbox: Rc<Outbox>,
     input: Input,
@@ -45,6 +45,8 @@ pub(crate) struct Connection {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Phase {
     Open,
+    /// The port requires TLS and the client did not use it. Its first request gets an error.
+    LackingTls,
     /// The client has closed its side. Responses to requests in flight are still sent.
     TxnOutcome,
     /// The server closes the connection once the buffered output is sent.
@@ -63,12 +65,18 @@ enum Turn {
 }
 
 impl Connection {
-    pub(crate) fn new(stream: TcpStream, slot: ConnectionSlot, server: Rc<Server>) -> Self {
+    pub(crate) fn new(stream: Stream, slot: ConnectionSlot, server: Rc<Server>) -> Self {
         let outbox = server.open_outbox(slot.address());
         let session = Session::new(Rc::clone(&server), Rc::clone(&outbox));
         let input = Input::new(server.config().handshake_max_bytes);
         let (timeout, phase, slot) = (Timeout::default(), Phase::Open, Some(slot));
         Self { stream, server, outbox, input, session, timeout, phase, served: 0, sent: 0, held_input: 0, slot }
+    }
+
+    /// Makes the connection refuse its client for not using TLS.
+    pub(crate) fn lacking_tls(mut self) -> Self {
+        self.phase = Phase::LackingTls;
+        self
     }
 
     fn turn(&mut self, cx: &mut Context<'_>) -> Result<Turn, io::Error> {
@@ -79,6 +87,7 @@ impl Connection {
         self.serve_retries();
         match self.phase {
             Phase::Open => self.turn_open(cx),
+            Phase::LackingTls => self.turn_lacking_tls(cx),
             Phase::TxnOutcome => {
                 let flushed = self.flush(cx)?;
                 let is_over = flushed && self.outbox.in_flight() == 0;
@@ -98,6 +107,26 @@ impl Connection {
                 Ok(if len == 0 || len >= left_bytes { Turn::Done } else { Turn::Again })
             }
         }
+    }
+
+    /// Waits for the first request, because a driver reports only an error with that request's version and stream id.
+    fn turn_lacking_tls(&mut self, cx: &mut Context<'_>) -> Result<Turn, io::Error> {
+        let (stream, error) = match self.input.next() {
+            Ok(None) if self.server.is_closing() => return Ok(Turn::Done),
+            Ok(None) => {
+                let Poll::Ready(len) = self.read_input(cx)? else { return Ok(Turn::Wait) };
+                return Ok(if len == 0 { Turn::Done } else { Turn::Again });
+            }
+            Ok(Some(Cut::Envelope(header, _) | Cut::TooLarge(header))) => {
+                self.outbox.set_version(header.version);
+                (header.stream, Error::Protocol("this node requires TLS; turn on TLS (SSL) in the client".into()))
+            }
+            Err(fatal) => (fatal.stream.max(0), fatal.error),
+        };
+        self.outbox.send_error(stream, Prefix::NONE, &error);
+        self.outbox.close();
+        self.phase = Phase::Closing;
+        Ok(Turn::Again)
     }
 
     /// Retries the requests that waited for a schema refresh.
@@ -127,11 +156,7 @@ impl Connection {
         if !has_served_all {
             return Ok(Turn::Again);
         }
-        let read = self.read(cx, |connection, bytes| {
-            connection.input.push(bytes);
-            bytes.len()
-        });
-        match read {
+        match self.read_input(cx) {
             Poll::Pending => Ok(Turn::Wait),
             Poll::Ready(len) => {
                 if len? == 0 {
@@ -216,7 +241,14 @@ impl Connection {
             self.outbox.with_output(|output| output.advance(written));
             self.sent += written as u64;
         }
-        Ok(true)
+        Ok(Pin::new(&mut self.stream).poll_flush(cx)?.is_ready())
+    }
+
+    fn read_input(&mut self, cx: &mut Context<'_>) -> Poll<Result<usize, io::Error>> {
+        self.read(cx, |connection, bytes| {
+            connection.input.push(bytes);
+            bytes.len()
+        })
     }
 
     /// Reads once into the scratch buffer all connections share.
@@ -227,15 +259,9 @@ impl Connection {
     ) -> Poll<Result<usize, io::Error>> {
         let server = Rc::clone(&self.server);
         let mut scratch = server.scratch();
-        loop {
-            ready!(self.stream.poll_read_ready(cx))?;
-            scratch.clear();
-            match self.stream.try_read_buf(&mut *scratch) {
-                Ok(_) => return Poll::Ready(Ok(take(self, &scratch))),
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                Err(error) => return Poll::Ready(Err(error)),
-            }
-        }
+        scratch.clear();
+        ready!(pin!(self.stream.read_buf(&mut *scratch)).poll(cx))?;
+        Poll::Ready(Ok(take(self, &scratch)))
     }
 
     /// The client action that this idle connection waits for, if a timeout applies to it.
@@ -243,7 +269,7 @@ impl Connection {
         match self.phase {
             Phase::Lingering { .. } => Some(Awaited::Linger),
             _ if !self.session.is_open() => Some(Awaited::Login),
-            _ if self.outbox.pending() > 0 => Some(Awaited::Reader { sent: self.sent }),
+            _ if self.outbox.pending() > 0 || self.stream.needs_flush() => Some(Awaited::Reader { sent: self.sent }),
             // The request timeout does not run while back-pressure stops the server from reading.
             Phase::Open if self.may_serve() && self.input.is_within_request() => {
                 Some(Awaited::Request { served: self.served })

@@ -23,6 +23,7 @@ mod files;
 #[doc(hidden)]
 pub mod fuzzing;
 mod members;
+mod negotiate;
 mod outbox;
 mod payload;
 mod port;

@@ -4,12 +4,15 @@ use crate::backend::Backend;
 use crate::config::PortConfig;
 use crate::connection::Connection;
 use crate::files::{connections_within, files_max};
+use crate::negotiate::Negotiator;
 use crate::server::Server;
 use protocol::message::TraceSession;
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
+use tls::{PortTls, Stream};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::spawn_local;
 use tokio::time::Instant;
@@ -26,6 +29,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(1);
 /// A bound client port. Everything it starts stays on the thread that calls [`ClientPort::serve`].
 pub struct ClientPort {
     listener: TcpListener,
+    tls: Option<Rc<Negotiator>>,
     server: Rc<Server>,
 }
 
@@ -49,7 +53,13 @@ impl ClientPort {
             );
         }
         let config = PortConfig { connections_max, ..config };
-        Ok(Self { listener, server: Rc::new(Server::new(config, backend)) })
+        Ok(Self { listener, tls: None, server: Rc::new(Server::new(config, backend)) })
+    }
+
+    /// Turns on TLS if `tls` is given.
+    #[must_use]
+    pub fn with_tls(self, tls: Option<Arc<PortTls>>) -> Self {
+        Self { tls: tls.map(Negotiator::new), ..self }
     }
 
     /// The bound address, including the port that the operating system chose for port 0.
@@ -68,14 +78,14 @@ impl ClientPort {
     ///
     /// *Panics*: outside a `LocalSet` (an actix arbiter has one).
     pub async fn serve(self) {
-        let Self { listener, server } = self;
+        let Self { listener, tls, server } = self;
         let (mut refused, mut failed) = (LogThrottle::default(), LogThrottle::default());
         loop {
             tokio::select! {
                 biased;
                 () = server.stopped() => break,
                 accepted = listener.accept() => match accepted {
-                    Ok((stream, address)) => admit(stream, address, &server, &mut refused),
+                    Ok((stream, address)) => admit(stream, address, &server, tls.as_ref(), &mut refused),
                     Err(error) => {
                         if let Some(times) = failed.is_due() {
                             tracing::warn!(%error, times, "cannot accept a client connection");
@@ -89,20 +99,23 @@ impl ClientPort {
         // Refuse requests that are still in transit. Closing at once would leave their clients with an unknown outcome.
         tokio::time::sleep(SHUTDOWN_GRACE).await;
         server.close();
+        if let Some(tls) = tls {
+            tls.close();
+        }
         server.drained().await;
     }
 }
 
 /// Rate-limits the log line for a problem that may occur thousands of times a second.
 #[derive(Default)]
-struct LogThrottle {
+pub(crate) struct LogThrottle {
     last: Option<Instant>,
     times: u64,
 }
 
 impl LogThrottle {
     /// Counts an occurrence. If a log line is due, returns the number of occurrences since the last one.
-    fn is_due(&mut self) -> Option<u64> {
+    pub(crate) fn is_due(&mut self) -> Option<u64> {
         self.times += 1;
         let now = Instant::now();
         if self.last.is_some_and(|last| now.duration_since(last) < LOG_INTERVAL) {
@@ -113,7 +126,13 @@ impl LogThrottle {
     }
 }
 
-fn admit(stream: TcpStream, address: SocketAddr, server: &Rc<Server>, refused: &mut LogThrottle) {
+fn admit(
+    stream: TcpStream,
+    address: SocketAddr,
+    server: &Rc<Server>,
+    tls: Option<&Rc<Negotiator>>,
+    refused: &mut LogThrottle,
+) {
     let slot = match server.enter(address.ip().to_canonical()) {
         Ok(slot) => slot,
         Err(full) => {
@@ -126,7 +145,10 @@ fn admit(stream: TcpStream, address: SocketAddr, server: &Rc<Server>, refused: &
     if let Err(error) = stream.set_nodelay(true) {
         tracing::debug!(%error, "cannot set TCP_NODELAY");
     }
-    spawn_local(Connection::new(stream, slot, Rc::clone(server)));
+    match tls {
+        Some(tls) => spawn_local(Rc::clone(tls).serve(stream, slot, Rc::clone(server))),
+        None => spawn_local(Connection::new(Stream::plain(stream), slot, Rc::clone(server))),
+    };
 }
 
 impl PortHandle {

@@ -1,4 +1,4 @@
-//! The mutual authentication handshake that starts every peer connection.
+//! The mutual authentication handshake that starts every peer connection. With TLS, it runs inside the TLS session.
 //!
 //! 1. The dialler sends a hello: wire versions, cluster, node id, incarnation and a nonce.
 //! 2. The acceptor replies with its own hello and a MAC over both, under a key that only these two nodes can derive. It
@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use auth::frame::{HEADER_LEN, MAC_LEN, Tag, claimed_len};
 use auth::{ClusterDigest, Opener, Party, Refused, Sealer, Session, Suite};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 
 use crate::hello::{HELLO_LEN, Hello, common_version};
 use crate::introduction::{INTRODUCED_SINCE, INTRODUCTION_LEN, INTRODUCTION_LEN_V2, Introduction};
@@ -69,11 +69,19 @@ pub enum HandshakeFailure {
     /// The acceptor refused this node.
     #[error("handshake refused: {0}")]
     RefusedByPeer(Refusal),
+    #[error("TLS handshake failed: {0}")]
+    Tls(#[from] tls::HandshakeError),
+    #[error("the peer connected without TLS, but [tls] peers is \"required\" on this node; turn TLS on there")]
+    TlsRequired,
+    #[error(
+        "the peer tried TLS, but [tls] peers is \"off\" on this node; this is expected while TLS is being turned on"
+    )]
+    TlsOff,
 }
 
 impl HandshakeFailure {
     /// Labels of the causes, in the order of [`HandshakeFailure::index`].
-    pub const CAUSES: [&'static str; 19] = [
+    pub const CAUSES: [&'static str; 22] = [
         "timeout",
         "closed",
         "io",
@@ -93,6 +101,9 @@ impl HandshakeFailure {
         "placement",
         "duplicate",
         "unavailable",
+        "tls",
+        "tls_required",
+        "tls_off",
     ];
 
     /// Position of the cause in [`HandshakeFailure::CAUSES`], for counters.
@@ -119,6 +130,9 @@ impl HandshakeFailure {
                 RefusalKind::Duplicate => 17,
                 RefusalKind::Unavailable => 18,
             },
+            Self::Tls(_) => 19,
+            Self::TlsRequired => 20,
+            Self::TlsOff => 21,
         }
     }
 
@@ -162,7 +176,7 @@ pub(crate) async fn dial(
     peer: u32,
 ) -> Result<Dialled, HandshakeFailure> {
     let ours = new_hello(endpoint, peer);
-    stream.write_all(&ours.encode()).await?;
+    tls::send(stream, &ours.encode()).await?;
     let (theirs, their_bytes) = read_hello(stream).await?;
     let mut tag: Tag = [0; MAC_LEN];
     stream.read_exact(&mut tag).await?;
@@ -187,7 +201,7 @@ pub(crate) async fn dial(
     if proven && wire >= PROFILE_SINCE {
         sealer.seal(&profile.encode(), 0, &mut proof).map_err(no_key)?;
     }
-    stream.write_all(&proof).await?;
+    tls::send(stream, &proof).await?;
     if !proven {
         return Err(HandshakeFailure::WrongKey(peer));
     }
@@ -219,7 +233,7 @@ pub(crate) async fn accept(
     let session = Session { wire, from: theirs.from, to: ours.from, suite, transcript };
     let no_key = |problem| HandshakeFailure::NoKey { node, problem };
     let tag = endpoint.ring.handshake_mac(&session).map_err(no_key)?;
-    stream.write_all(&[&our_bytes[..], &tag].concat()).await?;
+    tls::send(stream, &[&our_bytes[..], &tag].concat()).await?;
     if wire == 0 {
         return Err(no_common_version(&ours, &theirs));
     }
@@ -251,6 +265,9 @@ fn new_hello(endpoint: &Endpoint, to: u32) -> Hello {
 async fn read_hello(stream: &mut (impl AsyncRead + Unpin)) -> Result<(Hello, [u8; HELLO_LEN]), HandshakeFailure> {
     let mut bytes = [0; HELLO_LEN];
     stream.read_exact(&mut bytes).await?;
+    if tls::starts_handshake(&bytes) {
+        return Err(HandshakeFailure::TlsOff);
+    }
     let hello = Hello::decode(&bytes).ok_or(HandshakeFailure::NotAPeer)?;
     Ok((hello, bytes))
 }

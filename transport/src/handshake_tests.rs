@@ -2,7 +2,7 @@ use std::future::Future;
 use std::sync::Arc;
 
 use auth::{ClusterId, KeyRing, Suite};
-use tokio::io::{DuplexStream, duplex};
+use tokio::io::{AsyncWriteExt, DuplexStream, duplex};
 
 use super::*;
 use crate::Settings;

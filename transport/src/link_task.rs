@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use auth::Sealer;
 use auth::frame::HEADER_LEN;
+use tls::{HandshakeError, Stream};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info, warn};
 
@@ -82,52 +82,73 @@ impl LinkTask {
         self.drop_queue();
     }
 
-    async fn connect(&self) -> Result<(TcpStream, Dialled), Failure> {
+    async fn connect(&self) -> Result<(Stream, Dialled), Failure> {
+        let mut stream = self.open_stream().await?;
+        let limit = self.endpoint.settings.handshake_timeout;
+        let dialled = timeout(limit, dial(&mut stream, &self.endpoint, self.peer)).await;
+        let dialled = dialled.unwrap_or(Err(HandshakeFailure::Timeout(limit)));
+        Ok((stream, dialled.map_err(|failure| self.count_failure(failure))?))
+    }
+
+    /// Connects with TLS if it is turned on. If TLS is optional and the peer closes the connection, as a peer without TLS
+    /// does, connects again without it. A certificate error never causes that fallback.
+    async fn open_stream(&self) -> Result<Stream, Failure> {
+        let socket = self.open_socket().await?;
+        let Some(tls) = &self.endpoint.settings.tls else { return Ok(Stream::plain(socket)) };
+        let limit = self.endpoint.settings.handshake_timeout;
+        let connected = timeout(limit, tls.connector().connect(socket, &self.address)).await;
+        match connected.unwrap_or(Err(HandshakeError::Timeout(limit))) {
+            Err(HandshakeError::Closed) if !tls.is_required() => self.open_socket().await.map(Stream::plain),
+            connected => connected.map_err(|error| self.count_failure(error.into())),
+        }
+    }
+
+    async fn open_socket(&self) -> Result<TcpStream, Failure> {
         let settings = &self.endpoint.settings;
         let reach = timeout(settings.connect_timeout, TcpStream::connect(&self.address));
         let reached = reach.await.unwrap_or_else(|_| Err(timed_out("connecting", settings.connect_timeout)));
-        let mut stream = reached.map_err(|error| {
+        let stream = reached.map_err(|error| {
             self.shared.counters.unreachable.add(1);
             Failure::Unreachable(error)
         })?;
         prepare(&stream).map_err(Failure::Unreachable)?;
-        let handshake = timeout(settings.handshake_timeout, dial(&mut stream, &self.endpoint, self.peer));
-        match handshake.await.unwrap_or(Err(HandshakeFailure::Timeout(settings.handshake_timeout))) {
-            Ok(dialled) => Ok((stream, dialled)),
-            Err(failure) => {
-                self.shared.counters.handshake_failures.count(&failure);
-                Err(Failure::Handshake(failure))
-            }
-        }
+        Ok(stream)
+    }
+
+    fn count_failure(&self, failure: HandshakeFailure) -> Failure {
+        self.shared.counters.handshake_failures.count(&failure);
+        Failure::Handshake(failure)
     }
 
     /// Writes queued messages and heartbeats until the link is closed (`Ok`) or the connection fails.
-    async fn stay_connected(&self, mut stream: TcpStream, dialled: Dialled) -> Result<(), Failure> {
+    async fn stay_connected(&self, mut stream: Stream, dialled: Dialled) -> Result<(), Failure> {
         let Dialled { mut sealer, admitted_by, peer, wire } = dialled;
         self.shared.counters.connects.add(1);
         self.shared.set_up(peer.incarnation, admitted_by);
-        info!(peer = self.peer, address = self.address, wire, "link up");
-        let (mut read, mut write) = stream.split();
+        info!(peer = self.peer, address = self.address, wire, tls = stream.is_tls(), "link up");
+        if self.endpoint.settings.tls.is_some() && !stream.is_tls() {
+            warn!("the link to node {} is not encrypted, because that node did not accept TLS", self.peer);
+        }
         let period = self.endpoint.settings.heartbeat;
         let mut heartbeat = std::pin::pin!(sleep(period));
         loop {
             let closing = tokio::select! {
                 biased;
                 () = self.shared.wake.notified() => false,
-                lost = end_of(&mut read) => return Err(Failure::Lost(lost)),
+                lost = end_of(&mut stream) => return Err(Failure::Lost(lost)),
                 () = self.shared.stop.notified() => true,
                 () = &mut heartbeat, if wire >= PROFILE_SINCE => {
                     heartbeat.as_mut().reset(Instant::now() + period);
-                    self.write_frame(&mut write, &mut sealer, wire, &mut vec![0; HEADER_LEN], 0).await?;
+                    self.write_frame(&mut stream, &mut sealer, wire, &mut vec![0; HEADER_LEN], 0).await?;
                     false
                 }
             };
             while let Some(taken) = self.shared.queue.take() {
-                self.write(&mut write, &mut sealer, wire, taken).await?;
+                self.write(&mut stream, &mut sealer, wire, taken).await?;
             }
             if closing {
                 // All frames are written, and dropping the socket closes it even if shutdown fails.
-                let _ = write.shutdown().await;
+                let _ = timeout(self.endpoint.settings.write_timeout, stream.shutdown()).await;
                 return Ok(());
             }
         }
@@ -136,7 +157,7 @@ impl LinkTask {
     /// Appends this node's status to `frame`, which holds `count` messages, then seals and writes it.
     async fn write_frame(
         &self,
-        write: &mut WriteHalf<'_>,
+        stream: &mut Stream,
         sealer: &mut Sealer,
         wire: u16,
         frame: &mut Vec<u8>,
@@ -150,20 +171,14 @@ impl LinkTask {
         sealer.set_epoch(self.endpoint.epoch());
         sealer.seal_in_place(frame, count).map_err(Failure::Seal)?;
         let limit = self.endpoint.settings.write_timeout;
-        let written = timeout(limit, write.write_all(frame)).await;
+        let written = timeout(limit, tls::send(stream, frame)).await;
         written.unwrap_or_else(|_| Err(timed_out("writing", limit))).map_err(Failure::Lost)
     }
 
-    async fn write(
-        &self,
-        write: &mut WriteHalf<'_>,
-        sealer: &mut Sealer,
-        wire: u16,
-        taken: Taken,
-    ) -> Result<(), Failure> {
+    async fn write(&self, stream: &mut Stream, sealer: &mut Sealer, wire: u16, taken: Taken) -> Result<(), Failure> {
         let Taken { mut frame, count } = taken;
         let payload = frame.len() - HEADER_LEN;
-        let written = self.write_frame(write, sealer, wire, &mut frame, count).await;
+        let written = self.write_frame(stream, sealer, wire, &mut frame, count).await;
         let counters = &self.shared.counters;
         match &written {
             Ok(()) => {
@@ -209,8 +224,8 @@ impl LinkTask {
 }
 
 /// Waits until the peer closes the connection. A peer sends no data on it after the handshake.
-async fn end_of(read: &mut ReadHalf<'_>) -> io::Error {
-    match read.read(&mut [0; 1]).await {
+async fn end_of(stream: &mut Stream) -> io::Error {
+    match stream.read(&mut [0; 1]).await {
         Ok(0) => io::Error::new(io::ErrorKind::UnexpectedEof, "closed by the peer"),
         Ok(_) => io::Error::new(io::ErrorKind::InvalidData, "the peer sent data on a send-only connection"),
         Err(error) => error,

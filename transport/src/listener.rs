@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use auth::{Party, Verified};
+use tls::Stream;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 
-use crate::handshake::accept;
+use crate::handshake::{Accepted, accept};
 use crate::receive::receive;
 use crate::registry::Registry;
 use crate::socket::prepare;
@@ -117,19 +118,30 @@ fn propagate_panic(ended: Result<(), JoinError>) {
     }
 }
 
-/// Serves one connection. `permit` counts against `unauthenticated_max` until the handshake ends.
-async fn serve<I: Inbound>(port: &Port<I>, mut stream: TcpStream, address: SocketAddr, permit: OwnedSemaphorePermit) {
-    let limit = port.endpoint.settings.handshake_timeout;
-    let handshake = match prepare(&stream) {
-        Ok(()) => {
-            let admit = async |candidate| port.inbound.admit(candidate).await;
-            timeout(limit, accept(&mut stream, &port.endpoint, admit)).await
-        }
-        Err(error) => Ok(Err(HandshakeFailure::Io(error))),
+/// Runs the TLS handshake, if any, and then the peer handshake. Each has its own timeout.
+async fn handshake<I: Inbound>(port: &Port<I>, socket: TcpStream) -> Result<(Stream, Accepted), HandshakeFailure> {
+    let settings = &port.endpoint.settings;
+    let limit = settings.handshake_timeout;
+    prepare(&socket).map_err(HandshakeFailure::Io)?;
+    let mut stream = match &settings.tls {
+        Some(tls) => match tls.accept(socket, limit).await? {
+            Some(stream) if tls.allows(&stream) => stream,
+            Some(_) => return Err(HandshakeFailure::TlsRequired),
+            None => return Err(HandshakeFailure::Closed),
+        },
+        None => Stream::plain(socket),
     };
+    let admit = async |candidate| port.inbound.admit(candidate).await;
+    let accepted = timeout(limit, accept(&mut stream, &port.endpoint, admit)).await;
+    Ok((stream, accepted.unwrap_or(Err(HandshakeFailure::Timeout(limit)))?))
+}
+
+/// Serves one connection. `permit` counts against `unauthenticated_max` until the handshake ends.
+async fn serve<I: Inbound>(port: &Port<I>, socket: TcpStream, address: SocketAddr, permit: OwnedSemaphorePermit) {
+    let handshake = handshake(port, socket).await;
     drop(permit);
-    match handshake.unwrap_or(Err(HandshakeFailure::Timeout(limit))) {
-        Ok(accepted) => receive(port, stream, accepted, address).await,
+    match handshake {
+        Ok((stream, accepted)) => receive(port, stream, accepted, address).await,
         Err(failure) => {
             let count = port.counters.handshake_failures.count(&failure);
             let cause = failure.cause();

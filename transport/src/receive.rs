@@ -2,8 +2,8 @@ use std::io;
 use std::net::SocketAddr;
 
 use auth::{Payload, Refused};
+use tls::Stream;
 use tokio::io::AsyncReadExt;
-use tokio::net::TcpStream;
 use tracing::{info, warn};
 
 use crate::counters::InboundCounters;
@@ -40,7 +40,7 @@ enum End {
 ///
 /// An invalid frame closes the connection, because the rest of the stream cannot be trusted. The peer then reconnects
 /// with a new key.
-pub(crate) async fn receive<I: Inbound>(port: &Port<I>, stream: TcpStream, accepted: Accepted, address: SocketAddr) {
+pub(crate) async fn receive<I: Inbound>(port: &Port<I>, stream: Stream, accepted: Accepted, address: SocketAddr) {
     let Accepted { peer, wire, .. } = accepted;
     let (mut registration, arrival) = port.registry.enter(peer);
     let node = peer.node;
@@ -66,7 +66,7 @@ pub(crate) async fn receive<I: Inbound>(port: &Port<I>, stream: TcpStream, accep
 async fn read_frames<I: Inbound>(
     port: &Port<I>,
     counters: &InboundCounters,
-    mut stream: TcpStream,
+    mut stream: Stream,
     mut accepted: Accepted,
     registration: &mut Registration,
 ) -> End {

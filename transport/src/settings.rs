@@ -1,7 +1,9 @@
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 use std::time::Duration;
 
 use auth::frame::{HEADER_LEN, MAC_LEN};
+use tls::PortTls;
 
 use crate::Error;
 use crate::profile::STATUS_LEN;
@@ -25,6 +27,8 @@ pub struct Settings {
     pub heartbeat: Duration,
     /// Supported wire versions. 0 is not a valid version.
     pub wire: RangeInclusive<u16>,
+    /// TLS for inbound and outbound connections, if it is turned on.
+    pub tls: Option<Arc<PortTls>>,
 }
 
 impl Default for Settings {
@@ -39,6 +43,7 @@ impl Default for Settings {
             backoff: Duration::from_millis(50)..=Duration::from_secs(2),
             heartbeat: Duration::from_millis(500),
             wire: 1..=4,
+            tls: None,
         }
     }
 }

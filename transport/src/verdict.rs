@@ -5,7 +5,7 @@
 
 use auth::frame::MAC_LEN;
 use auth::{Party, Session};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 
 use crate::profile::PROFILE_SINCE;
 use crate::{Endpoint, HandshakeFailure, Introduction, Profile, Versions};
@@ -75,7 +75,7 @@ pub(crate) async fn write(
     }
     let mac = endpoint.ring.handshake_mac(&with_verdict(session, &bytes));
     bytes.extend(mac.map_err(|problem| HandshakeFailure::NoKey { node: session.from.node, problem })?);
-    Ok(stream.write_all(&bytes).await?)
+    Ok(tls::send(stream, &bytes).await?)
 }
 
 /// Returns the acceptor's versions if it admitted this node.
