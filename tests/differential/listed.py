@@ -3,12 +3,13 @@
 import math
 import re
 import struct
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 
 from .compare import Difference, different_cells
 from .draw.scalars import varint
-from .outcome import Spec
+from .draw.tables import Column, Table
+from .outcome import Outcome, Spec
 
 ACCEPTED = "(void|rows|ok) instead of invalid"
 REFUSED = "invalid instead of (void|rows)"
@@ -70,6 +71,45 @@ def only_missing_statics(difference: Difference) -> bool:
     statics = {column.name for column in difference.table.cells if column.static}
     cells = different_cells(difference.ours, difference.theirs)
     return not_applied(difference) and all(spec.name in statics and theirs is None for spec, _, theirs in cells)
+
+
+def mentions(text: str, column: Column, suffix: str = r"(?!\w)") -> bool:
+    return bool(re.search(rf"(?<!\w){re.escape(column.name)}{suffix}", text))
+
+
+def stored_cells(table: Table, outcome: Outcome) -> Iterator[list[Column]]:
+    """For each row of the outcome, the non-key columns that have a value."""
+    for row in outcome.rows:
+        names = {spec.name for spec, cell in zip(outcome.columns, row, strict=True) if cell is not None}
+        yield [column for column in table.cells if column.name.strip('"') in names]
+
+
+def tests_frozen_map(difference: Difference) -> bool:
+    """One server applied a condition on an element of a stored frozen map whose key and value types differ."""
+    flags = {row[0] for row in (*difference.ours.rows, *difference.theirs.rows)}
+    if difference.theirs.columns[0].name != "[applied]" or len(flags) < 2:
+        return False
+    refused = difference.theirs if not_applied(difference) else difference.ours
+    stored = (column for cells in stored_cells(difference.table, refused) for column in cells)
+    maps = (it for it in stored if it.type.name == "map" and it.type.frozen and it.type.parts[0] != it.type.parts[1])
+    return any(mentions(difference.cause.text(), column, r"\[") for column in maps)
+
+
+def skips_surviving_cells(difference: Difference) -> bool:
+    """An INSERT has expired, and the table has a row of whose regular cells the statement reads none."""
+    *earlier, last = difference.steps
+    checks = [step.theirs for step in earlier if step.statement.kind == "check"]
+    if not checks or not any(re.fullmatch(r"(?s)INSERT.* TTL 1", step.statement.text()) for step in earlier):
+        return False
+    rows = ([it for it in cells if not it.static] for cells in stored_cells(difference.table, checks[-1]))
+    return any(cells and not any(mentions(last.statement.text(), it) for it in cells) for cells in rows)
+
+
+def found_no_rows(difference: Difference) -> bool:
+    """accordd returned no rows, or aggregates of none."""
+    ours = difference.ours
+    aggregates = re.search(r"\b(count|min|max|sum|avg)\(", difference.cause.text())
+    return not ours.rows or bool(aggregates and not any(any(cell or b"") for cell in ours.rows[0]))
 
 
 def binds_bytes(length: int) -> Callable[[Difference], bool]:
@@ -209,7 +249,7 @@ STATEMENTS = (
         ours="may not be (empty|null|unset)",
         when=lambda it: not it.theirs.rows,
     ),
-    Rule("no-rows", "rows instead of invalid", cql=RANGE, theirs=BAD_VALUE, when=lambda it: not it.ours.rows),
+    Rule("no-rows", "rows instead of invalid", cql=RANGE, theirs=BAD_VALUE, when=found_no_rows),
     Rule("token-with-key", REFUSED, cql=r"WHERE(?=.*token\()(?=.*\bp (=|IN) )", ours="requires filtering"),
     Rule("literal-in-name", "marker names", cql=" IF ", when=only_specs(r"\[.*(''|'[+-]?\d+-\d\d-|'[\da-f]+:)")),
     Rule("token-with-key", ACCEPTED, cql=r"WHERE.*token\(.*ALLOW FILTERING", theirs="Key may not be empty"),
@@ -220,12 +260,17 @@ STATEMENTS = (
     Rule("average-of-scan", REFUSED, ours=r"avg\(\) "),
     Rule("order-across-partitions", REFUSED, cql=r"\b[pq] IN .*ORDER BY", ours="ORDER BY .* partition"),
     Rule("redefined-column", ACCEPTED, theirs="Cannot (re-)?add .*previously dropped|Cannot drop non-frozen column"),
+    Rule("frozen-map-condition", "(column|row) count", cql=CONDITIONAL, when=tests_frozen_map),
+    Rule("expired-insert", DATA, cql=r"^SELECT (?!\*)", when=skips_surviving_cells),
     Rule("counter-column", "invalid instead of config", cql=r"ADD \w+ counter"),
 )
 
 TXN = "^BEGIN TRANSACTION.*"
 TRANSACTIONS = (
     Rule("in-in-transaction", REFUSED, cql=TXN + "LET [^;]* IN ", ours="LET"),
+    Rule(
+        "increment-with-in", ACCEPTED, cql=TXN + r"(UPDATE|DELETE) [^;]*\b[pq] IN ", theirs="select a single partition"
+    ),
     Rule("null-inequality", f"{DATA}|{REFUSED}", when=tagged("nullable-inequality")),
     Rule("part-of-key", f"{DATA}|column names|marker (names|types)|{ACCEPTED}", when=tagged("part-of-key")),
     Rule("static-with-clustering", ACCEPTED, cql=TXN, theirs="modifies only static columns"),
