@@ -13,13 +13,10 @@ from pathlib import Path
 from .draw.scenarios import PROFILES
 from .node import temporary_node
 from .runner import Options, Runner
+from .wire import address
 
 # A run in which Cassandra fails on a larger share of the statements does not count as passed.
 NOT_COMPARABLE_MAX = 0.1
-
-
-def address(text: str) -> str:
-    return text if ":" in text else f"{text}:9042"
 
 
 def positive(text: str) -> int:

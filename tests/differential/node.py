@@ -30,6 +30,11 @@ key_file = "keys/node-{{id}}.key"
 ecdh_key_file = "keys/node-{{id}}.ecdh.key"
 admin_public_file = "keys/admin.public"
 """
+AUTH = """
+[auth]
+enabled = true
+superuser_password_file = "admin.password"
+"""
 
 
 def is_listening(port: int) -> bool:
@@ -38,13 +43,19 @@ def is_listening(port: int) -> bool:
 
 
 @contextmanager
-def temporary_node(binary: Path) -> Iterator[str]:
-    """Yields the node's client address. The node and its data are removed afterwards."""
+def temporary_node(binary: Path, admin_password: str = "") -> Iterator[str]:
+    """Yields the node's client address. The node and its data are removed afterwards. A password turns logins on."""
     with socket.create_server(("127.0.0.1", 0)) as peer, socket.create_server(("127.0.0.1", 0)) as client:
         peer_port, client_port = peer.getsockname()[1], client.getsockname()[1]
     with tempfile.TemporaryDirectory(prefix="accordd-differential-") as directory:
         config, log = Path(directory, "node.toml"), Path(directory, "node.log")
-        config.write_text(CONFIG.format(peer_port=peer_port, client_port=client_port))
+        text = CONFIG.format(peer_port=peer_port, client_port=client_port)
+        if admin_password:
+            password_file = Path(directory, "admin.password")
+            password_file.touch(0o600)
+            password_file.write_text(admin_password)
+            text += AUTH
+        config.write_text(text)
         subprocess.run([binary, "keygen", "--config", config], check=True, stdout=subprocess.DEVNULL)
         with log.open("w") as output:
             node = subprocess.Popen([binary, "serve", "--config", config, "--node", "1"], stdout=output, stderr=output)

@@ -7,6 +7,7 @@ Row = tuple[bytes | None, ...]
 
 # Errors that judge the statement, by protocol code. Any other error is a failure of the server.
 ERROR_CLASSES = {
+    0x0100: "bad_credentials",
     0x2000: "syntax",
     0x2100: "unauthorized",
     0x2200: "invalid",

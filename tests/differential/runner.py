@@ -20,7 +20,7 @@ from .pair import Keyspace, TablePair
 from .report import Report, gist, signature
 from .shrink import Shrinker
 from .statement import Statement
-from .wire import Connection, ServerError
+from .wire import CASSANDRA_LOGIN, Connection, ServerError
 
 # Replays that shrinking one difference may take. The lower limit applies if a replay needs DDL or waits for a TTL.
 REPLAYS_MAX = 120
@@ -55,7 +55,7 @@ class Runner:
     async def connect(self) -> AsyncIterator[tuple[Connection, Connection]]:
         with (
             closing(await Connection.open(self.options.accordd)) as ours,
-            closing(await Connection.open(self.options.cassandra)) as theirs,
+            closing(await Connection.open(self.options.cassandra, CASSANDRA_LOGIN)) as theirs,
         ):
             yield ours, theirs
 

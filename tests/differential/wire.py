@@ -8,11 +8,12 @@ import asyncio
 import struct
 from collections.abc import Sequence
 from dataclasses import replace
+from typing import NamedTuple
 
 from .outcome import ERROR_CLASSES, Outcome, Row, Spec
 from .statement import Bound, Statement, Unset
 
-ERROR, STARTUP, QUERY, PREPARE, EXECUTE = 0x00, 0x01, 0x07, 0x09, 0x0A
+ERROR, STARTUP, QUERY, PREPARE, EXECUTE, BATCH, AUTH_RESPONSE = 0x00, 0x01, 0x07, 0x09, 0x0A, 0x0D, 0x0F
 VOID, ROWS = 1, 2
 QUORUM = 4
 HAS_WARNINGS = 0x08
@@ -33,6 +34,10 @@ SCALARS = {
 }  # fmt: skip
 
 
+def address(text: str) -> str:
+    return text if ":" in text else f"{text}:9042"
+
+
 def sized(value: Bound) -> bytes:
     """Serializes a value with its length prefix."""
     if isinstance(value, bytes):
@@ -42,6 +47,15 @@ def sized(value: Bound) -> bytes:
 
 def short_sized(value: bytes) -> bytes:
     return struct.pack(">H", len(value)) + value
+
+
+class Login(NamedTuple):
+    role: str
+    password: str
+
+
+# The superuser of a new Cassandra cluster.
+CASSANDRA_LOGIN = Login("cassandra", "cassandra")
 
 
 class ServerError(Exception):
@@ -126,12 +140,22 @@ class Connection:
         self.reader = reader
         self.writer = writer
         self.known_columns: dict[int, tuple[bytes, tuple[Spec, ...]]] = {}
+        # Of the last response.
+        self.warnings: list[str] = []
 
     @classmethod
-    async def open(cls, contact: str) -> "Connection":
+    async def open(cls, contact: str, login: Login | None = None) -> "Connection":
+        """Uses `login` if the server asks for one."""
         host, _, port = contact.rpartition(":")
         connection = cls(*await asyncio.open_connection(host, int(port)))
-        await connection.request(STARTUP, b"\0\1" + short_sized(b"CQL_VERSION") + short_sized(b"3.0.0"))
+        try:
+            reply = await connection.request(STARTUP, b"\0\1" + short_sized(b"CQL_VERSION") + short_sized(b"3.0.0"))
+            # READY has no body, and AUTHENTICATE names the authenticator.
+            if reply.data and login:
+                await connection.request(AUTH_RESPONSE, sized(f"\0{login.role}\0{login.password}".encode()))
+        except ServerError:
+            connection.close()
+            raise
         return connection
 
     def close(self) -> None:
@@ -142,9 +166,7 @@ class Connection:
         async with asyncio.timeout(TIMEOUT_SECONDS):
             _, flags, _, opcode, length = HEADER.unpack(await self.reader.readexactly(HEADER.size))
             body = Body(await self.reader.readexactly(length))
-        if flags & HAS_WARNINGS:
-            for _ in range(body.short()):
-                body.string()
+        self.warnings = [body.string() for _ in range(body.short())] if flags & HAS_WARNINGS else []
         if opcode == ERROR:
             raise ServerError(body.integer(), body.string())
         return body
@@ -170,13 +192,29 @@ class Connection:
                     return error.outcome
         return Outcome("failure", message="the prepared statement was evicted repeatedly")
 
-    async def prepare_and_execute(self, text: bytes, statement: Statement) -> Outcome:
+    async def prepare(self, text: bytes) -> tuple[bytes, tuple[Spec, ...]]:
+        """Returns the statement's id, with its length prefix, and its markers."""
         body = await self.request(PREPARE, text)
         _kind, prepared_id = body.integer(), body.take(body.short())
         flags, count = body.integer(), body.integer()
         _key_indexes = body.take(2 * body.integer())
-        outcome = await self.fetch(EXECUTE, short_sized(prepared_id), statement.values, statement.page_size)
-        return replace(outcome, markers=body.specs(flags, count))
+        return short_sized(prepared_id), body.specs(flags, count)
+
+    async def prepare_and_execute(self, text: bytes, statement: Statement) -> Outcome:
+        head, markers = await self.prepare(text)
+        return replace(await self.fetch(EXECUTE, head, statement.values, statement.page_size), markers=markers)
+
+    async def batch(self, heads: Sequence[bytes], *, prepared: bool) -> Outcome:
+        """Sends a logged BATCH of statement texts or ids without values. Rows of the result are not decoded."""
+        entries = b"".join(bytes([prepared]) + head + b"\0\0" for head in heads)
+        body = await self.request(BATCH, struct.pack(">BH", 0, len(heads)) + entries + parameters((), 0, None))
+        return Outcome("rows" if body.integer() == ROWS else "void")
+
+    async def state_after_first_row(self, opcode: int, head: bytes) -> bytes | None:
+        body = await self.request(opcode, head + parameters((), 1, None))
+        _kind, flags, _count = body.integer(), body.integer(), body.integer()
+        assert flags & MORE_PAGES, "the result has only one page"
+        return body.value()
 
     def columns(self, body: Body, flags: int, count: int) -> tuple[Spec, ...]:
         """Decodes result metadata. Most results repeat the last metadata that had this column count."""
@@ -189,10 +227,11 @@ class Connection:
             self.known_columns[count] = body.data[start : body.offset], specs
         return specs
 
-    async def fetch(self, opcode: int, head: bytes, values: Sequence[Bound], page_size: int) -> Outcome:
+    async def fetch(
+        self, opcode: int, head: bytes, values: Sequence[Bound], page_size: int, paging_state: bytes | None = None
+    ) -> Outcome:
         """Sends a QUERY or EXECUTE and collects all pages."""
         rows: list[Row] = []
-        paging_state = None
         for _ in range(PAGES_MAX):
             body = await self.request(opcode, head + parameters(values, page_size, paging_state))
             if (kind := body.integer()) != ROWS:

@@ -1,0 +1,1 @@
+"""Tests roles and permissions on accordd and on Apache Cassandra."""
