@@ -33,7 +33,7 @@ enum Command {
     Status(command::status::Args),
     /// Start a CQL shell or run a script. Exit code 1: a statement in the script failed.
     Cql(Box<command::cql::Args>),
-    /// Generate the keys of a new cluster.
+    /// Generate the keys of a new cluster, or create and renew TLS certificates.
     Keygen(command::keygen::Args),
     /// Validate a configuration file without starting a node.
     CheckConfig(command::check_config::Args),

@@ -2,7 +2,9 @@
 
 use super::{OK, say};
 use crate::Error;
-use crate::config::{Config, Mac, Sync};
+use crate::config::{Config, Mac, Sync, TlsMode};
+use crate::node::expiry_warnings;
+use protocol::NodeId;
 use std::fmt::Write;
 use std::path::PathBuf;
 
@@ -19,14 +21,38 @@ pub struct Args {
 /// Validates the file and prints a summary.
 ///
 /// # Errors
-/// The file is unreadable or invalid.
+/// The file, or a TLS file that it names, is unreadable or invalid.
 pub fn run(args: &Args) -> Result<u8, Error> {
     let mut config = Config::read(&args.file)?;
     if args.node.is_some() {
         config.choose_node(args.node)?;
     }
-    say(&summary(&args.file.display().to_string(), &config));
+    let tls = check_tls(&config)?;
+    say(&(summary(&args.file.display().to_string(), &config) + &tls));
     Ok(OK)
+}
+
+/// Checks the TLS files of the chosen node. If none is chosen, checks every node whose key is on this machine.
+fn check_tls(config: &Config) -> Result<String, Error> {
+    let all = || config.cluster.nodes.iter().map(|node| node.id).collect();
+    let ids: Vec<u32> = config.node.id.map_or_else(all, |id| vec![id]);
+    let has_key = |id: &u32| config.tls_settings(NodeId(*id)).key_file.exists();
+    let may_skip = config.tls.is_on() && ids.iter().any(has_key);
+    let mut text = String::new();
+    for id in ids {
+        if may_skip && !has_key(&id) {
+            let _ = writeln!(text, "warning: node {id}: its TLS key is not on this machine, so it was not checked");
+        } else if let Some(tls) = config.load_tls(NodeId(id))? {
+            let _ = writeln!(text, "  node {id}: TLS certificate valid until {}", tls::date(tls.expiry().node));
+            text.extend(expiry_warnings(tls.expiry()).map(|warning| format!("warning: node {id}: {warning}\n")));
+        }
+    }
+    for (key, mode) in [("clients", config.tls.clients), ("peers", config.tls.peers)] {
+        if mode == TlsMode::Optional {
+            let _ = writeln!(text, "warning: [tls] {key} = \"optional\": unencrypted connections are still allowed");
+        }
+    }
+    Ok(text)
 }
 
 fn summary(name: &str, config: &Config) -> String {

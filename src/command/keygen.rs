@@ -1,4 +1,7 @@
-//! `accordd keygen`: generates a new cluster's admin key, and each node's keys and identity.
+//! `accordd keygen`: generates a new cluster's admin key, and each node's keys, identity and TLS certificate.
+
+mod certificates;
+mod files;
 
 use super::{OK, say};
 use crate::Error;
@@ -7,15 +10,15 @@ use crate::config::Config;
 use auth::ClusterId;
 use auth::keygen::{ClusterFiles, Request, new_cluster, to_hex};
 use auth::rand_core::{TryCryptoRng, TryRng, UnwrapErr};
+use certificates::{CertificateArgs, Plan};
+use files::{NewFile, write_all};
 use protocol::NodeId;
 use std::fmt::Write;
-use std::fs;
-use std::io::Write as _;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
 const DAY_S: u64 = 24 * 60 * 60;
-/// Identities are backdated by this many seconds, so that nodes with slow clocks accept them.
+/// Identities and certificates are backdated by this many seconds, so that nodes with slow clocks accept them.
 const BEFORE_S: u64 = DAY_S;
 
 /// Options of `keygen`.
@@ -33,19 +36,14 @@ pub struct Args {
     /// Cluster id as 32 hexadecimal digits. Random by default.
     #[arg(long, value_name = "HEX")]
     pub cluster_id: Option<ClusterId>,
-    /// How long the identities are valid.
+    /// How long the identities and certificates are valid.
     #[arg(long, value_name = "DAYS", default_value_t = 3650, value_parser = clap::value_parser!(u64).range(1..=36_500))]
     pub days: u64,
+    #[command(flatten)]
+    pub certificates: CertificateArgs,
 }
 
-/// A file to be written.
-struct NewFile<'a> {
-    path: PathBuf,
-    text: &'a str,
-    is_secret: bool,
-}
-
-/// Generates and writes the key files. Never overwrites a file.
+/// Generates and writes the key files. Replaces a file only on request, and then keeps a backup.
 ///
 /// # Errors
 /// [`Error::Config`] for an invalid configuration, [`Error::Failed`] if a file exists or cannot be written.
@@ -55,10 +53,17 @@ pub fn run(args: &Args) -> Result<u8, Error> {
         (None, Some(out)) => (plain_config(out, args)?, true),
         (None, None) => return Err(Error::Config("give --config FILE or --out DIR --nodes N".into())),
     };
-    let keys = new_keys(&config, args.days)?;
-    let files = files_of(&config, &keys);
-    write_all(&files)?;
-    say(&describe(&files, drawn.then_some(&config)));
+    let is_tls_only = args.certificates.tls;
+    let mut files = if is_tls_only { Vec::new() } else { files_of(&config, &new_keys(&config, args.days)?) };
+    let wants_tls = is_tls_only || (config.tls.is_on() && !certificates::any_exist(&config));
+    let plan = if wants_tls { certificates::plan(&config, &args.certificates, args.days)? } else { Plan::default() };
+    files.extend(plan.files);
+    let mut text = write_all(&files)?;
+    text.extend(plan.notes.into_iter().map(|note| note + "\n"));
+    if !is_tls_only {
+        text.push_str(&advice(drawn.then_some(&config)));
+    }
+    say(&text);
     Ok(OK)
 }
 
@@ -92,13 +97,19 @@ fn plain_config(out: &Path, args: &Args) -> Result<Config, Error> {
     Ok(config)
 }
 
-pub(crate) fn new_keys(config: &Config, days: u64) -> Result<ClusterFiles, Error> {
+/// A validity period that ends in `days`, in seconds since 1970.
+fn validity(days: u64) -> RangeInclusive<u64> {
     let now_s = Clock::start().now().wall.0 / 1_000_000;
+    now_s.saturating_sub(BEFORE_S)..=now_s + days * DAY_S
+}
+
+pub(crate) fn new_keys(config: &Config, days: u64) -> Result<ClusterFiles, Error> {
+    let (not_before, not_after) = validity(days).into_inner();
     let request = Request {
         cluster: config.cluster_id(),
         nodes: config.cluster.nodes.iter().map(|node| node.id).collect(),
-        not_before: now_s.saturating_sub(BEFORE_S),
-        not_after: now_s + days * DAY_S,
+        not_before,
+        not_after,
         first_serial: 1,
     };
     // Key generation would panic if the random source failed, so test the source first.
@@ -106,15 +117,15 @@ pub(crate) fn new_keys(config: &Config, days: u64) -> Result<ClusterFiles, Error
     new_cluster(&mut UnwrapErr(SystemRandom), &request).map_err(|error| Error::Failed(format!("keygen: {error}")))
 }
 
-fn files_of<'a>(config: &Config, keys: &'a ClusterFiles) -> Vec<NewFile<'a>> {
+fn files_of(config: &Config, keys: &ClusterFiles) -> Vec<NewFile> {
     let admin_public = config.paths_of(NodeId(0)).admin_public_file;
-    let secret = NewFile { path: admin_secret_path(&admin_public), text: keys.admin_secret.expose(), is_secret: true };
-    let mut files = vec![secret, NewFile { path: admin_public, text: &keys.admin_public, is_secret: false }];
+    let secret = NewFile::secret(admin_secret_path(&admin_public), keys.admin_secret.expose());
+    let mut files = vec![secret, NewFile::public(admin_public, &keys.admin_public)];
     for node in &keys.nodes {
         let paths = config.paths_of(NodeId(node.id));
-        files.push(NewFile { path: paths.identity_file, text: &node.identity, is_secret: false });
-        files.push(NewFile { path: paths.key_file, text: node.signing.expose(), is_secret: true });
-        files.push(NewFile { path: paths.ecdh_key_file, text: node.agreement.expose(), is_secret: true });
+        files.push(NewFile::public(paths.identity_file, &node.identity));
+        files.push(NewFile::secret(paths.key_file, node.signing.expose()));
+        files.push(NewFile::secret(paths.ecdh_key_file, node.agreement.expose()));
     }
     files
 }
@@ -123,34 +134,8 @@ fn admin_secret_path(admin_public: &Path) -> PathBuf {
     admin_public.with_file_name("admin.secret")
 }
 
-fn write_all(files: &[NewFile<'_>]) -> Result<(), Error> {
-    if let Some(file) = files.iter().find(|file| file.path.exists()) {
-        let text = "exists already; keys are never overwritten: keep them, or move them away first";
-        return Err(Error::Failed(format!("{}: {text}", file.path.display())));
-    }
-    for file in files {
-        write(file).map_err(|error| Error::Failed(format!("{}: cannot be written: {error}", file.path.display())))?;
-    }
-    Ok(())
-}
-
-fn write(file: &NewFile<'_>) -> std::io::Result<()> {
-    if let Some(dir) = file.path.parent() {
-        fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
-    }
-    let mode = if file.is_secret { 0o600 } else { 0o644 };
-    let mut out = fs::OpenOptions::new().write(true).create_new(true).mode(mode).open(&file.path)?;
-    out.write_all(file.text.as_bytes())?;
-    out.sync_all()
-}
-
-fn describe(files: &[NewFile<'_>], drawn: Option<&Config>) -> String {
-    let mut text = String::new();
-    for file in files {
-        let secret = if file.is_secret { "  (secret, mode 0600)" } else { "" };
-        let _ = writeln!(text, "wrote {}{secret}", file.path.display());
-    }
-    text.push_str("admin.secret signs node identities. Nodes do not need it: store it elsewhere.\n");
+fn advice(drawn: Option<&Config>) -> String {
+    let mut text = String::from("admin.secret signs node identities. Nodes do not need it: store it elsewhere.\n");
     let Some(config) = drawn else { return text };
     let security = &config.security;
     let _ = write!(

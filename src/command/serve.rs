@@ -3,7 +3,7 @@
 use super::OK;
 use crate::Error;
 use crate::config::Config;
-use crate::node::{Node, NodeSetup, abort_on_panic, stop_process};
+use crate::node::{Node, NodeSetup, abort_on_panic, keep_tls_current, stop_process};
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ pub struct Args {
 }
 
 /// Serves until SIGTERM or SIGINT, then shuts down gracefully. A second signal exits immediately. Returns 0 if all
-/// requests finished, otherwise 3.
+/// requests finished, otherwise 3. With TLS on, SIGHUP reloads the certificates.
 ///
 /// # Errors
 /// [`Error::Config`] for an invalid configuration or keys, [`Error::Failed`] for an unusable port or directory.
@@ -45,6 +45,9 @@ pub fn run(args: &Args) -> Result<u8, Error> {
 async fn serve(setup: NodeSetup) -> Result<u8, Error> {
     let listen = |kind| signal(kind).map_err(|error| Error::Failed(format!("cannot listen for signals: {error}")));
     let (mut terminate, mut interrupt) = (listen(SignalKind::terminate())?, listen(SignalKind::interrupt())?);
+    if let Some(tls) = setup.tls.clone() {
+        tokio::spawn(keep_tls_current(tls, setup.config.tls.reload_period, listen(SignalKind::hangup())?));
+    }
     let node = tokio::select! {
         node = Node::start(setup, Rc::new(|why| stop_process(&why))) => node?,
         () = either(&mut terminate, &mut interrupt) => return Ok(OK),

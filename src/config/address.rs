@@ -92,7 +92,7 @@ impl FromStr for Address {
 }
 
 /// Whether `text` is a valid host name. A numeric last label indicates a mistyped IP address.
-fn is_name(text: &str) -> bool {
+pub(super) fn is_name(text: &str) -> bool {
     let is_part = |part: &str| {
         let fits = part.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_');
         fits && (1..=63).contains(&part.len()) && !part.starts_with('-')

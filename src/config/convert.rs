@@ -110,7 +110,7 @@ impl Config {
         }
     }
 
-    pub fn transport_settings(&self) -> transport::Settings {
+    pub fn transport_settings(&self, tls: Option<&tls::NodeTls>) -> transport::Settings {
         let port = &self.peer_port;
         transport::Settings {
             queue_max: bytes(port.queue_max),
@@ -120,6 +120,7 @@ impl Config {
             handshake_timeout: port.handshake_timeout,
             write_timeout: port.write_timeout,
             backoff: port.backoff_min..=port.backoff_max,
+            tls: tls.and_then(|tls| tls.peers.clone()),
             ..transport::Settings::default()
         }
     }

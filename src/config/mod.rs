@@ -9,6 +9,7 @@ mod reference;
 mod sections;
 mod source;
 mod text;
+mod tls_section;
 mod units;
 mod validate;
 
@@ -19,6 +20,7 @@ pub use sections::{
     MetricsSection, NodeEntry, NodeSection, PathsSection, PeerPortSection, RowsSection, SecuritySection, Sync,
     TableMode, TimeoutsSection, VotesFirst,
 };
+pub use tls_section::{TlsMode, TlsSection};
 
 pub(crate) use text::read_text;
 pub(crate) use units::duration::parse as parse_duration;
@@ -45,6 +47,7 @@ pub struct Config {
     pub limits: LimitsSection,
     pub timeouts: TimeoutsSection,
     pub metrics: MetricsSection,
+    pub tls: TlsSection,
 }
 
 /// The paths of one node's data directory and key files.
@@ -95,7 +98,7 @@ impl Config {
         let SecuritySection { identity_file, key_file, ecdh_key_file, admin_public_file, .. } = &mut self.security;
         let identities = self.cluster.nodes.iter_mut().filter_map(|node| node.identity.as_mut());
         let paths = [&mut self.node.data_dir, identity_file, key_file, ecdh_key_file, admin_public_file];
-        for path in paths.into_iter().chain(identities) {
+        for path in paths.into_iter().chain(identities).chain(self.tls.paths_mut()) {
             *path = from_base(base, path);
         }
         Ok(())

@@ -283,6 +283,24 @@ const KEYS: &[Key] = &[
     key("timeouts", "drain", "Time that a stopping node waits for transactions in flight"),
     key("metrics", "address", "IP address for /metrics and /health, which have no authentication; \"\" disables them"),
     key("metrics", "port", "TCP port for /metrics and /health; 0 means the client port + 1000"),
+    key("tls", "clients", "TLS on the client port: \"off\", \"optional\" (with or without TLS) or \"required\""),
+    key("tls", "peers", "Mutual TLS between nodes: \"off\", \"optional\" (for a rolling restart) or \"required\""),
+    key(
+        "tls",
+        "client_certificates",
+        "Certificates of clients: \"off\", \"optional\" (verified if sent) or \"required\"",
+    ),
+    key("tls", "cert_file", "PEM certificate of node {id}, followed by any intermediate certificates"),
+    key("tls", "key_file", "Unencrypted PEM private key of node {id}; use mode 0600"),
+    key("tls", "ca_file", "PEM certificates of the CAs that sign node certificates"),
+    optional(
+        "tls",
+        "client_ca_file",
+        "\"keys/client-ca.crt\"",
+        "CAs that sign client certificates; defaults to ca_file",
+    ),
+    key("tls", "extra_names", "More host names or IP addresses that keygen puts in the certificate of node {id}"),
+    key("tls", "reload_period", "Interval between checks for changed TLS files; \"0s\" reloads only on SIGHUP"),
 ];
 
 pub(super) fn sections() -> Vec<&'static str> {

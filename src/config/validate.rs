@@ -24,6 +24,7 @@ impl Config {
         self.check_journal()?;
         self.check_client_port()?;
         self.check_peer_port()?;
+        self.tls.validate()?;
         self.check_limits()?;
         self.check_timeouts()?;
         self.check_metrics()

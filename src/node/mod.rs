@@ -23,6 +23,7 @@ pub use startup::local::LocalCluster;
 pub use startup::setup::NodeSetup;
 pub use startup::start::{Fatal, Node};
 pub use startup::thread::{NodeReport, NodeThread};
+pub(crate) use startup::tls_reload::{expiry_warnings, keep_tls_current};
 pub use storage::rebuild::rebuild;
 
 use std::backtrace::Backtrace;

@@ -147,7 +147,7 @@ async fn serve(
         Ok(port)
     });
     let port = match port {
-        Ok(port) => port,
+        Ok(port) => port.with_tls(proxy.view.tls.as_ref().and_then(|tls| tls.clients.clone())),
         // Sending fails only if startup was cancelled.
         Err(error) => return drop(ready.send(Err(error))),
     };

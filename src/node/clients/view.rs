@@ -32,6 +32,7 @@ pub(crate) struct ClusterView {
     pub(crate) client_address: OnceLock<SocketAddr>,
     /// Resolved addresses of the nodes that are configured by host name.
     pub(crate) names: Names,
+    pub(crate) tls: Option<Arc<tls::NodeTls>>,
     /// When this node started to dial its peers.
     pub(crate) began: Instant,
     /// Set while this node has not been admitted by its peers.

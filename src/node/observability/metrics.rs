@@ -112,6 +112,7 @@ pub(crate) fn samples(snapshot: &Snapshot) -> Vec<Sample> {
     add_transactions(&mut list, snapshot);
     add_coordination(&mut list, snapshot);
     add_replica(&mut list, snapshot);
+    add_tls(&mut list, snapshot);
     add_journal(&mut list, snapshot);
     add_links(&mut list, snapshot);
     list.0
@@ -250,6 +251,30 @@ fn add_replica(list: &mut List, snapshot: &Snapshot) {
     );
     let dirty = snapshot.sum(|store| store.dirty_count);
     list.gauge("accordd_rows_not_checkpointed", dirty, "partitions changed since the last checkpoint");
+}
+
+fn add_tls(list: &mut List, snapshot: &Snapshot) {
+    let Some(tls) = &snapshot.backend.view.tls else { return };
+    type Of = fn(tls::PortStats) -> u64;
+    let figures: [(Kind, &str, Of, &str); 3] = [
+        (Kind::Gauge, "accordd_tls_connections", |port| port.encrypted, "open inbound connections with TLS"),
+        (Kind::Gauge, "accordd_tls_plain_connections", |port| port.plain, "open inbound connections without TLS"),
+        (Kind::Counter, "accordd_tls_handshake_failures_total", |port| port.failures, "failed inbound TLS handshakes"),
+    ];
+    for (kind, name, of, help) in figures {
+        for (label, port) in [("client", &tls.clients), ("peer", &tls.peers)] {
+            if let Some(port) = port {
+                list.add(kind, name, format!("port=\"{label}\""), of(port.stats()), help);
+            }
+        }
+    }
+    list.counter("accordd_tls_reloads_total", tls.reloads(), "times that changed TLS files were loaded");
+    list.counter("accordd_tls_reload_failures_total", tls.failed_reloads(), "checks that found unusable TLS files");
+    let expiry = tls.expiry();
+    list.gauge("accordd_tls_certificate_expiry_seconds", expiry.node, "Unix time at which the certificate expires");
+    if let Some(at) = expiry.ca {
+        list.gauge("accordd_tls_ca_expiry_seconds", at, "Unix time at which the first trusted CA expires");
+    }
 }
 
 fn add_journal(list: &mut List, snapshot: &Snapshot) {

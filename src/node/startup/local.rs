@@ -154,6 +154,7 @@ impl LocalCluster {
             config: Arc::clone(&self.config),
             id,
             ring: self.ring(id)?,
+            tls: self.config.load_tls(id)?.map(Arc::new),
             data_dir: self.dir.join(format!("node-{}", id.0)),
             clock: self.clock,
         })

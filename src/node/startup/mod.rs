@@ -8,3 +8,4 @@ pub(super) mod setup;
 pub(super) mod start;
 pub(super) mod tasks;
 pub(super) mod thread;
+pub(super) mod tls_reload;

@@ -20,6 +20,8 @@ pub struct NodeSetup {
     pub id: NodeId,
     /// The node's keys and the secrets that it shares with its peers.
     pub ring: KeyRing,
+    /// The node's certificates, if TLS is on.
+    pub tls: Option<Arc<tls::NodeTls>>,
     /// The node's data directory.
     pub data_dir: PathBuf,
     /// The clocks of the process.
@@ -31,8 +33,12 @@ impl NodeSetup {
     /// another cluster.
     pub fn from_files(config: Arc<Config>, id: NodeId) -> Result<Self, Error> {
         let ring = ring_from_files(&config, id)?;
+        let tls = config.load_tls(id)?.map(Arc::new);
+        if tls.is_some() {
+            warn_if_shared(&config.tls_settings(id).key_file);
+        }
         let data_dir = config.paths_of(id).data_dir;
-        Ok(Self { config, id, ring, data_dir, clock: Clock::start() })
+        Ok(Self { config, id, ring, tls, data_dir, clock: Clock::start() })
     }
 }
 
@@ -87,11 +93,13 @@ fn read_text(path: &Path) -> Result<String, Error> {
 
 /// Reads a secret key file and warns if other users can access it.
 fn read_secret(path: &Path) -> Result<String, Error> {
-    let text = read_text(path)?;
+    read_text(path).inspect(|_| warn_if_shared(path))
+}
+
+fn warn_if_shared(path: &Path) {
     if std::fs::metadata(path).is_ok_and(|metadata| metadata.permissions().mode() & 0o077 != 0) {
         warn!("{}: other users can read this secret key: chmod 600 it", path.display());
     }
-    Ok(text)
 }
 
 fn read<T>(path: &Path, parse: impl FnOnce(&str) -> Result<T, auth::Error>) -> Result<T, Error> {

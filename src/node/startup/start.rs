@@ -92,6 +92,7 @@ pub(crate) struct NodeBase {
     pub(crate) time: Clock,
     pub(crate) topology: Arc<Topology>,
     clock: Arc<NodeClock>,
+    tls: Option<Arc<tls::NodeTls>>,
     pub(crate) log: Rc<RefCell<NodeLog>>,
     pub(crate) admission: Rc<Admission>,
     schema: Rc<SchemaBoard>,
@@ -346,6 +347,7 @@ impl NodeBase {
             time,
             topology,
             clock,
+            tls: setup.tls,
             log,
             admission,
             schema,
@@ -367,7 +369,8 @@ impl NodeBase {
             }
         };
         let incarnation = crate::entropy::number()?;
-        let endpoint = Endpoint::new(ring, incarnation, self.config.transport_settings(), entropy).map_err(bad)?;
+        let settings = self.config.transport_settings(self.tls.as_deref());
+        let endpoint = Endpoint::new(ring, incarnation, settings, entropy).map_err(bad)?;
         endpoint.set_epoch(self.clock.epoch().0);
         let listen = Port::Peer.resolve(&self.config, self.id).await?;
         let listener = Listener::bind(Arc::clone(&endpoint), &listen.to_string()).await;
@@ -484,6 +487,7 @@ impl NodeBase {
             staleness: self.schema.staleness(),
             client_address: OnceLock::new(),
             names: Names::default(),
+            tls: self.tls.clone(),
             cluster_version: self.admission.cluster_version(),
             began: std::time::Instant::now(),
             is_unadmitted: AtomicBool::new(false),
