@@ -26,3 +26,4 @@ mod rebuild;
 mod regressions;
 mod shell;
 mod silence;
+mod tls;
