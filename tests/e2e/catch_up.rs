@@ -35,6 +35,31 @@ async fn get(processes: &Processes, index: usize, path: &str) -> std::io::Result
     Ok(response)
 }
 
+/// Returns the log of node 1 once it contains `text`.
+async fn wait_for_log(processes: &Processes, text: &str) -> String {
+    let deadline = Instant::now() + WAIT_TIMEOUT;
+    loop {
+        let log = processes.log(0);
+        if log.contains(text) {
+            return log;
+        }
+        assert!(Instant::now() < deadline, "the log lacks {text:?}:\n{log}");
+        sleep(Duration::from_millis(20)).await;
+    }
+}
+
+#[tokio::test]
+async fn log_reports_catch_up_separately_from_open_ports() {
+    let mut processes = Processes::prepare("catch-up-log");
+    processes.start(0);
+    wait_for_log(&processes, "node 1 is ready").await;
+    let log = wait_for_log(&processes, "checking for missed transactions").await;
+    assert!(log.contains("caught_up=false") && !log.contains("caught up with the other replicas"), "{log}");
+    processes.start(1);
+    processes.start(2);
+    wait_for_log(&processes, "caught up with the other replicas").await;
+}
+
 #[tokio::test]
 async fn node_catches_up_from_peers_whose_journals_are_full() {
     let mut processes = Processes::prepare("catch-up");

@@ -21,7 +21,8 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Runs until the coordinator stops.
 pub(crate) async fn run(coordinator: Addr<CoordinatorActor>, backend: Rc<NodeBackend>) {
-    let (mut polls, mut progress) = (1, None);
+    info!("checking for missed transactions; /health/ready returns 503 until this node has caught up");
+    let (mut polls, mut progress, mut previous) = (1, None, CatchUpStatus::Unknown);
     loop {
         // On a full disk, fetched outcomes would use up the journal's reserve. Reaching `max_bytes` does not pause
         // catch-up, because the journal cannot shrink until the node has caught up.
@@ -32,7 +33,10 @@ pub(crate) async fn run(coordinator: Addr<CoordinatorActor>, backend: Rc<NodeBac
             sleep(POLL_INTERVAL).await;
             let Ok(status) = coordinator.send(GetCatchUpStatus).await else { return };
             backend.health.set_catch_up(status);
-            progress = log_progress(progress, status);
+            if (previous, status) == (CatchUpStatus::Unknown, CatchUpStatus::CaughtUp) {
+                info!("caught up with the other replicas: no missed transactions to fetch");
+            }
+            (progress, previous) = (log_progress(progress, status), status);
         }
         polls = (polls * 2).min(POLLS_PER_TICK_MAX);
     }

@@ -196,7 +196,8 @@ impl Node {
             is_closing,
             lock: found.lock,
         };
-        info!(node = node.id.0, clients = %node.client_address(), peers = %node.peer_address, "node {} is ready", node.id.0);
+        // Programs wait for this message, so its text must not change.
+        info!(node = node.id.0, clients = %node.client_address(), peers = %node.peer_address, caught_up = false, "node {} is ready", node.id.0);
         Ok(node)
     }
 
