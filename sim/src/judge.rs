@@ -90,8 +90,14 @@ fn check_dependencies(options: &Options, ghost: &mut Ghost) {
         .collect();
     let mut missing = None;
     for (id, txn) in ghost.txns.iter().filter(|(id, _)| decided.contains_key(id)) {
+        // Replicas usually store the same set for a key, and it needs only one check.
+        let mut checked = Vec::new();
         for deps in txn.stable.values() {
-            for (key, _) in deps.sets() {
+            for (key, set) in deps.sets() {
+                if checked.contains(&(key, set)) {
+                    continue;
+                }
+                checked.push((key, set));
                 // Without dependency elision, every dependency must be direct.
                 let through = if options.is_elided { &decided } else { &BTreeMap::new() };
                 let reached = reachable(ghost, through, *id, key, deps);

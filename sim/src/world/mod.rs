@@ -268,8 +268,7 @@ impl<'a> World<'a> {
 
     /// Runs to completion and performs the final checks.
     pub(crate) fn finish(mut self, seed: u64) -> (Self, SeedReport) {
-        let shown = format!("{:?}", self.options);
-        self.trace.say(0, || shown);
+        self.trace.say(0, || format!("{:?}", self.options));
         let mut rest = None;
         if self.options.generator == Generator::Storm {
             self.run_until(self.options.fault_end * TICK);
