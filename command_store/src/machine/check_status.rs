@@ -43,7 +43,8 @@ impl<H: Hooks> CommandStore<H> {
             return;
         }
         if self.is_truncated(id, &propagate.scope) {
-            return;
+            // The watch may cover only a shard with a lower GC watermark, so its own timer would not end it.
+            return self.unwatch_truncated(id, turn.now.mono);
         }
         if self.must_load(id, &propagate.scope) {
             return self.load_first(turn, StoreInput::Propagate(Box::new(propagate)));

@@ -22,15 +22,15 @@ impl<H: Hooks> CommandStore<H> {
         }
     }
 
-    /// Ends the watch on a transaction that the GC watermark has passed at the watched keys.
+    /// Ends the watch on a transaction that the GC watermark has passed at one of its local keys.
     ///
     /// A watch without an open entry, such as one started by `RecoverAwait`, does not hold the watermark back. The store
     /// ignores all messages about a truncated transaction, so no update would ever end that watch.
-    fn unwatch_truncated(&mut self, id: TxnId, now: Micros) {
+    pub(super) fn unwatch_truncated(&mut self, id: TxnId, now: Micros) {
         self.progress.done(id);
         // A recovery that is still waiting repeats its request.
         self.waiters.remove(&id);
-        // The transaction may still be an open dependency at a key outside the watched scope.
+        // The transaction may still be an open dependency at a key outside the truncated scope.
         let mut keys = self.transitive_keys.remove(&id).unwrap_or_default();
         keys.retain(|key| self.keys.get(key).and_then(|cfk| cfk.get(id)).is_some_and(|entry| !entry.status.is_done()));
         if !keys.is_empty() {
