@@ -80,7 +80,7 @@ impl Session {
             ConnectionSlot::new(address.clone(), options.connect.clone(), tls.cloned(), cluster.clone())
         };
         let slots: Vec<_> = rounds.map(|address| Arc::new(slot(address))).collect();
-        connect_all(&slots).await?;
+        connect_all(&slots, options.contacts.len()).await?;
         for slot in &slots {
             tokio::spawn(keep_connected(Arc::downgrade(slot)));
         }
@@ -147,7 +147,8 @@ impl Session {
 
     /// Returns the next live connection in round-robin order.
     ///
-    /// Fails with [`Error::NoConnection`] if none is live; the session keeps reconnecting in the background.
+    /// Fails with [`Error::NoConnection`] if none is live, or with [`Error::Auth`] if a node also refused the login.
+    /// The session keeps reconnecting in the background.
     pub fn connection(&self) -> Result<Connection, Error> {
         self.connection_at(None)
     }
@@ -169,6 +170,9 @@ impl Session {
         let start = owner.map_or(turn, |owner| owner + turn % slots.len() * contact_count) % slots.len();
         let turn = slots[start..].iter().chain(&slots[..start]);
         turn.clone().find_map(|slot| slot.live()).ok_or_else(|| {
+            if let Some(refusal) = slots.iter().find_map(|slot| slot.refusal()) {
+                return refusal;
+            }
             let last = turn.map(|slot| slot.last_failure()).find(|failure| !failure.is_empty());
             Error::NoConnection { nodes: slots.len(), last: last.unwrap_or_else(|| "none yet".to_owned()) }
         })
@@ -200,17 +204,28 @@ impl Session {
     }
 }
 
-async fn connect_all(slots: &[Arc<ConnectionSlot>]) -> Result<(), Error> {
+async fn connect_all(slots: &[Arc<ConnectionSlot>], contact_count: usize) -> Result<(), Error> {
     let mut attempts = JoinSet::new();
-    for slot in slots {
-        let slot = slot.clone();
-        attempts.spawn(async move { slot.connect().await });
+    for (at, first) in slots.iter().enumerate().take(contact_count) {
+        let others = slots.iter().skip(at + contact_count).step_by(contact_count);
+        attempts.spawn(connect_node(first.clone(), others.cloned().collect()));
     }
     let outcomes = attempts.join_all().await;
     if outcomes.iter().any(Result::is_ok) {
         return Ok(());
     }
+    if let Some(refusal) = slots.iter().find_map(|slot| slot.refusal()) {
+        return Err(refusal);
+    }
     outcomes.into_iter().last().unwrap_or_else(|| Err(Error::Options { reason: "no contacts".to_owned() }))
+}
+
+/// Opens a node's first connection before the others, so that a wrong password counts as one failed login.
+async fn connect_node(first: Arc<ConnectionSlot>, others: Vec<Arc<ConnectionSlot>>) -> Result<(), Error> {
+    first.connect().await.inspect_err(|error| others.iter().for_each(|slot| slot.record_failure(error)))?;
+    let attempts: JoinSet<_> = others.into_iter().map(|slot| async move { slot.connect().await }).collect();
+    attempts.join_all().await;
+    Ok(())
 }
 
 /// Failover is safe only if the connection closed before the request was sent.

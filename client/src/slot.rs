@@ -11,6 +11,8 @@ use crate::tls_options::TlsOptions;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
+/// The pause after a refused login. Nodes rate-limit failed logins, but an operator may still restore the role.
+const REFUSAL_PAUSE: Duration = Duration::from_secs(60);
 /// A connection that lasted this long is replaced immediately. A shorter one continues the backoff.
 const STABLE_AFTER: Duration = Duration::from_secs(1);
 
@@ -32,6 +34,8 @@ pub(crate) struct ConnectionSlot {
 struct Current {
     connection: Option<Connection>,
     last_failure: String,
+    /// The error of the last attempt, if the node refused the login.
+    refusal: Option<Error>,
     /// The tokens that the node last reported.
     tokens: Vec<i64>,
     /// When a request to the node last timed out.
@@ -77,19 +81,23 @@ impl ConnectionSlot {
 
     /// Makes one connection attempt and stores the connection or the error.
     pub(crate) async fn connect(&self) -> Result<(), Error> {
-        let outcome = self.open().await;
+        let (connection, tokens) = self.open().await.inspect_err(|error| self.record_failure(error))?;
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
-        match outcome {
-            Ok((connection, tokens)) => {
-                (current.connection, current.tokens) = (Some(connection), tokens);
-                Ok(())
-            }
-            Err(error) => {
-                current.connection = None;
-                current.last_failure = error.to_string();
-                Err(error)
-            }
-        }
+        (current.connection, current.tokens, current.refusal) = (Some(connection), tokens, None);
+        Ok(())
+    }
+
+    /// Records a failed attempt to connect to the slot's node.
+    pub(crate) fn record_failure(&self, error: &Error) {
+        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        current.connection = None;
+        current.last_failure = error.to_string();
+        current.refusal = matches!(error, Error::Auth { .. }).then(|| error.clone());
+    }
+
+    /// The error of the last attempt, if the node refused the login.
+    pub(crate) fn refusal(&self) -> Option<Error> {
+        self.current.lock().unwrap_or_else(PoisonError::into_inner).refusal.clone()
     }
 
     /// Connects and checks the cluster name, because another cluster may have taken over a stopped node's address.
@@ -126,6 +134,9 @@ pub(crate) async fn keep_connected(slot: Weak<ConnectionSlot>) {
         }
         let Some(strong) = slot.upgrade() else { return };
         strong.record_close_reason();
+        if strong.refusal().is_some() {
+            pause = REFUSAL_PAUSE;
+        }
         drop(strong);
         sleep(pause).await;
         pause = (pause * 2).clamp(BACKOFF_MIN, BACKOFF_MAX);

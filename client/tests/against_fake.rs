@@ -218,6 +218,41 @@ async fn authentication_requires_the_right_password() {
 }
 
 #[tokio::test]
+async fn session_logs_in_on_reconnect_and_pauses_after_a_refusal() {
+    let server = FakeServer::listen("127.0.0.1:0", Some("org.example.Password"), echo).await;
+    let mut options = SessionOptions::new(vec![server.address.clone()]);
+    options.connect.credentials = Some(Credentials { user: "alice".into(), password: "new".into() });
+    let refused = Session::connect(SessionOptions { connections_per_node: 8, ..options.clone() }).await;
+    assert!(matches!(refused, Err(Error::Auth { .. })));
+    assert_eq!(server.login_count(), 1);
+
+    server.set_password("new");
+    let session = Session::connect(options).await.expect("logged in");
+    let until = async |condition: &dyn Fn() -> bool| {
+        let poll = async {
+            while !condition() {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(120), poll).await.expect("the condition holds");
+    };
+    let skip = async |seconds| {
+        tokio::time::pause();
+        tokio::time::sleep(Duration::from_secs(seconds)).await;
+        tokio::time::resume();
+    };
+    server.set_password("newer");
+    server.cut_connections();
+    until(&|| matches!(session.connection(), Err(Error::Auth { .. }))).await;
+    server.set_password("new");
+    skip(30).await;
+    assert!(matches!(session.connection(), Err(Error::Auth { .. })));
+    assert_eq!(server.login_count(), 3);
+    skip(30).await;
+    until(&|| session.live_count() == 1).await;
+}
+
+#[tokio::test]
 async fn session_caches_statements_and_prepares_again_after_eviction() {
     for version in BOTH {
         let server = FakeServer::start(|ask| {

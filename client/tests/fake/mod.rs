@@ -28,6 +28,8 @@ struct State {
     authenticator: Option<String>,
     statements: Mutex<HashMap<Vec<u8>, String>>,
     prepare_count: AtomicUsize,
+    password: Mutex<&'static str>,
+    login_count: AtomicUsize,
     cluster: Mutex<String>,
     connections: Mutex<Vec<tokio::task::AbortHandle>>,
 }
@@ -56,6 +58,8 @@ impl FakeServer {
             authenticator: authenticator.map(str::to_owned),
             statements: Mutex::default(),
             prepare_count: AtomicUsize::new(0),
+            password: Mutex::new("secret"),
+            login_count: AtomicUsize::new(0),
             cluster: Mutex::new("fake".to_owned()),
             connections: Mutex::default(),
         });
@@ -70,6 +74,14 @@ impl FakeServer {
 
     pub(crate) fn prepare_count(&self) -> usize {
         self.state.prepare_count.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn login_count(&self) -> usize {
+        self.state.login_count.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_password(&self, password: &'static str) {
+        *self.state.password.lock().unwrap() = password;
     }
 
     /// Changes the cluster name that the server reports.
@@ -133,7 +145,8 @@ impl Serving {
     }
 
     async fn log_in(&mut self, version: u8, stream: [u8; 2], body: &[u8]) -> Option<()> {
-        let good = &body[4..] == b"\0alice\0secret";
+        self.state.login_count.fetch_add(1, Ordering::Relaxed);
+        let good = &body[4..] == format!("\0alice\0{}", self.state.password.lock().unwrap()).as_bytes();
         let answer = match good {
             true => bytes::envelope(version, 0, stream, 0x10, &[0xff; 4]),
             false => bytes::encode(version, stream, &Reply::error(0x0100, "wrong password")),
