@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Each crate and the workspace crates that it may depend on. `accordd` may depend on all.
-const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 15] = [
+const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 16] = [
     ("protocol", &[]),
     ("auth", &["protocol"]),
     ("command_store", &["protocol", "auth"]),
@@ -17,9 +17,10 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 15] = [
     ("tls", &[]),
     ("transport", &["protocol", "auth", "tls"]),
     ("client", &["protocol", "cql_wire", "auth", "tls"]),
-    ("cql_shell", &["client"]),
+    ("client_args", &["client"]),
+    ("cql_shell", &["client", "client_args"]),
     ("sim", &["protocol", "command_store", "coordinator", "journal", "cql_txn", "auth"]),
-    ("workload", &["protocol", "client"]),
+    ("workload", &["protocol", "client", "client_args"]),
     ("fuzz", &["protocol", "auth", "journal", "cql_txn", "cql_server", "transport"]),
 ];
 

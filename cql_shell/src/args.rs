@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::ValueEnum;
+use client_args::SecurityArgs;
 
 /// Options of `accordd cql`.
 #[derive(Clone, clap::Args)]
@@ -13,12 +14,8 @@ pub struct Args {
     /// Initial keyspace.
     #[arg(long, short)]
     pub keyspace: Option<String>,
-    /// User name, if the server requires authentication.
-    #[arg(long, short, requires = "password")]
-    pub user: Option<String>,
-    /// Password for --user. Prefer the environment variable, which process listings do not show.
-    #[arg(long, short, env = "ACCORDD_PASSWORD", hide_env_values = true)]
-    pub password: Option<String>,
+    #[command(flatten)]
+    pub security: SecurityArgs,
     /// Run these statements and exit.
     #[arg(long, short, value_name = "TEXT", conflicts_with = "file")]
     pub execute: Option<String>,
@@ -47,8 +44,11 @@ pub struct Args {
 
 impl std::fmt::Debug for Args {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // Omit the password from debug output.
-        f.debug_struct("Args").field("contacts", &self.contacts).field("user", &self.user).finish_non_exhaustive()
+        // The text of --execute may contain a password.
+        f.debug_struct("Args")
+            .field("contacts", &self.contacts)
+            .field("security", &self.security)
+            .finish_non_exhaustive()
     }
 }
 

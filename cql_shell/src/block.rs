@@ -19,7 +19,8 @@ pub(crate) enum StatementKind {
 }
 
 /// First words of the shell's own commands, which need no `;`.
-const LINE_WORDS: [&str; 9] = ["CONSISTENCY", "DESC", "DESCRIBE", "EXIT", "EXPAND", "HELP", "QUIT", "SOURCE", "USE"];
+const LINE_WORDS: [&str; 10] =
+    ["CONSISTENCY", "DESC", "DESCRIBE", "EXIT", "EXPAND", "HELP", "LOGIN", "QUIT", "SOURCE", "USE"];
 
 /// Words are truncated to this length, which exceeds that of every keyword matched here.
 pub(crate) const WORD_MAX: usize = 12;

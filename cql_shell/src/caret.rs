@@ -1,11 +1,12 @@
 //! Shows an error's source line with a caret under the reported column.
 
 use crate::escape::{clean, escape, width};
+use crate::secret::{is_revealed_by, may_contain_password};
 use crate::splitter::{Position, Statement};
 
 /// Formats a server message. If it starts with `[line:column]`, adds that line of the statement and a caret.
 ///
-/// Line numbers refer to the whole script, whose name is `source`.
+/// Line numbers refer to the whole script, whose name is `source`. A statement with a password is not shown.
 pub(crate) fn explain(statement: &Statement, source: Option<&str>, message: &str) -> String {
     let message = clean(message);
     let Some((at, rest)) = position(&message) else { return format!("{message}\n") };
@@ -13,9 +14,22 @@ pub(crate) fn explain(statement: &Statement, source: Option<&str>, message: &str
     let number = statement.start.line + at.line - 1;
     let column = if at.line == 1 { statement.start.column + at.column - 1 } else { at.column };
     let position = source.map_or_else(|| format!("{number}:{column}"), |source| format!("{source}:{number}:{column}"));
+    if may_contain_password(&statement.text) {
+        return format!("{position}: {rest}\n");
+    }
     let (line, before) = window(line, at.column - 1);
     let margin = " ".repeat(number.to_string().len());
     format!("{position}: {rest}\n {number} | {line}\n {margin} | {}^\n", " ".repeat(before))
+}
+
+/// Like [`explain`], but hides the message if it quotes a token that may be a password.
+pub(crate) fn explain_syntax_error(statement: &Statement, source: Option<&str>, message: &str) -> String {
+    let details = position(message).map_or(message, |(_, rest)| rest);
+    if may_contain_password(&statement.text) && is_revealed_by(&statement.text, details) {
+        let at = &message[..message.len() - details.len()];
+        return explain(statement, source, &format!("{at}details are hidden because they may quote a password"));
+    }
+    explain(statement, source, message)
 }
 
 /// Splits a leading `[line:column]` from the message.
@@ -80,6 +94,24 @@ mod tests {
     fn long_line_is_trimmed_around_the_caret() {
         let text = explain(&statement(&"é".repeat(1000)), None, "[1:1001] no");
         assert!(text.lines().all(|line| width(line) < 300), "{text}");
+    }
+
+    #[test]
+    fn errors_show_the_position_but_not_the_password() {
+        let shown = |password: &str, message: &str| {
+            let statement = statement(&format!("ALTER ROLE a WITH PASSWORD {password}"));
+            explain_syntax_error(&statement, Some("a.cql"), &format!("[1:28] {message}"))
+        };
+        assert_eq!(shown("'sesame'", "expected ="), "a.cql:10:32: expected =\n");
+        for (password, quoted) in [
+            ("'sesame'", "'sesame'"),
+            ("= Open-Sesame", "open"),
+            ("'!?#'", "'!?#'"),
+            ("$$abcdefghijk$$", "abcdefghi..."),
+        ] {
+            let hidden = "a.cql:10:32: details are hidden because they may quote a password\n";
+            assert_eq!(shown(password, &format!("unexpected {quoted}")), hidden);
+        }
     }
 
     proptest! {

@@ -1,6 +1,7 @@
 //! Recognises and parses the shell's own commands.
 
 use client::Consistency;
+use client_args::Password;
 
 /// The action that a statement requests.
 #[derive(Clone, Debug, PartialEq)]
@@ -8,6 +9,12 @@ pub(crate) enum Command {
     /// A statement that is sent to the server unchanged, including `USE`.
     Server,
     Help,
+    HelpRoles,
+    /// Reconnects as another user. Prompts if there is no password.
+    Login {
+        user: String,
+        password: Option<Password>,
+    },
     Exit,
     Describe(Describe),
     /// Shows or sets the consistency level.
@@ -48,9 +55,12 @@ pub(crate) fn parse(text: &str) -> Result<Command, String> {
     let capitals: Vec<&str> = capitals.iter().map(String::as_str).collect();
     match (capitals.as_slice(), words.len()) {
         (["HELP" | "EXIT" | "QUIT" | "EXPAND" | "CONSISTENCY" | "SOURCE" | "DESC" | "DESCRIBE", ..], _) => {}
+        (["LOGIN", ..], _) => return login(text).ok_or_else(|| "expected LOGIN user ['password']".to_owned()),
         _ => return Ok(Command::Server),
     }
     match capitals.as_slice() {
+        ["HELP", "ROLES" | "USERS" | "PERMISSIONS" | "GRANT" | "REVOKE" | "LIST", ..]
+        | ["HELP", _, "ROLE" | "USER"] => Ok(Command::HelpRoles),
         ["HELP", ..] => Ok(Command::Help),
         ["EXIT" | "QUIT"] => Ok(Command::Exit),
         ["EXPAND"] => Ok(Command::Expand(None)),
@@ -73,6 +83,35 @@ fn consistency(level: &str) -> Result<Command, String> {
         let names: Vec<&str> = LEVELS.iter().map(|(name, _)| *name).collect();
         format!("unknown consistency level {level}; expected one of {}", names.join(", "))
     })
+}
+
+/// Parses LOGIN. As in cqlsh, the user name keeps its case even without quotes.
+fn login(text: &str) -> Option<Command> {
+    let rest = text.split_once(char::is_whitespace)?.1.trim();
+    let (user, rest) = unquote(rest).unwrap_or_else(|| {
+        let (user, rest) = rest.split_at(rest.find([' ', '\t', '\'', '"', '$']).unwrap_or(rest.len()));
+        (user.to_owned(), rest)
+    });
+    let password = match rest.trim_start() {
+        "" => None,
+        rest => Some(Password(unquote(rest).filter(|(_, rest)| rest.is_empty())?.0)),
+    };
+    Some(Command::Login { user, password })
+}
+
+/// Returns the value of a leading string or quoted name, and the text after it.
+fn unquote(text: &str) -> Option<(String, &str)> {
+    if let Some(rest) = text.strip_prefix("$$") {
+        return rest.split_once("$$").map(|(value, rest)| (value.to_owned(), rest));
+    }
+    let quote = ["'", "\""].into_iter().find(|quote| text.starts_with(quote))?;
+    let (mut parts, mut rest) = (Vec::new(), text);
+    while let Some(inside) = rest.strip_prefix(quote) {
+        let (part, after) = inside.split_once(quote)?;
+        parts.push(part);
+        rest = after;
+    }
+    Some((parts.join(quote), rest))
 }
 
 /// Parses the argument of SOURCE, which may be quoted.
@@ -107,10 +146,26 @@ mod tests {
         }
     }
 
+    #[test]
+    fn login_takes_a_user_and_an_optional_quoted_password() {
+        for (text, user, password) in [
+            ("login Alice", "Alice", None),
+            ("LOGIN alice  'it''s me'", "alice", Some("it's me")),
+            ("LOGIN \"a b\" $$x'y$$", "a b", Some("x'y")),
+            ("LOGIN 'a@b' ''", "a@b", Some("")),
+        ] {
+            let password = password.map(|text| Password(text.to_owned()));
+            assert_eq!(parse(text), Ok(Command::Login { user: user.to_owned(), password }));
+        }
+        for text in ["LOGIN", "LOGIN alice sesame", "LOGIN alice 'open' sesame", "LOGIN alice 'sesame"] {
+            assert_eq!(parse(text).unwrap_err(), "expected LOGIN user ['password']");
+        }
+    }
+
     proptest! {
         #[test]
         fn no_panic_on_arbitrary_text(rest: String) {
-            for word in ["DESC TABLE ", "DESC KEYSPACE ", "SOURCE ", "CONSISTENCY ", ""] {
+            for word in ["DESC TABLE ", "DESC KEYSPACE ", "SOURCE ", "LOGIN ", "CONSISTENCY ", ""] {
                 let _ = parse(&format!("{word}{rest}"));
             }
         }

@@ -13,6 +13,7 @@ use rustyline::{CompletionType, Config, Context, Editor, Helper};
 
 use crate::error::Error;
 use crate::names::Names;
+use crate::secret::may_contain_password;
 use crate::splitter::is_complete;
 
 /// Maximum number of history entries.
@@ -88,7 +89,7 @@ impl Terminal {
 
 /// Keeps passwords, blank input and very long input out of the history file.
 fn belongs_in_history(text: &str) -> bool {
-    let is_secret = text.to_ascii_uppercase().contains("PASSWORD");
+    let is_secret = text.to_ascii_uppercase().contains("PASSWORD") || may_contain_password(text);
     !text.trim().is_empty() && text.len() <= ENTRY_MAX && !is_secret
 }
 
@@ -137,6 +138,7 @@ mod tests {
     fn passwords_and_long_texts_are_not_kept() {
         assert!(belongs_in_history("SELECT 1;"));
         assert!(!belongs_in_history("CREATE ROLE r WITH password = 'x';"));
+        assert!(!belongs_in_history("LOGIN r 'x'"));
         assert!(!belongs_in_history(" \n"));
         assert!(!belongs_in_history(&"x".repeat(ENTRY_MAX + 1)));
     }

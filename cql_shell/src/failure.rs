@@ -1,8 +1,8 @@
 //! Formats the error of a failed statement.
 
-use client::{Class, Error, TXN_ID_KEY};
+use client::{Class, Error, ErrorCode, TXN_ID_KEY};
 
-use crate::caret::explain;
+use crate::caret::{explain, explain_syntax_error};
 use crate::escape::clean;
 use crate::literal::quoted;
 use crate::splitter::Statement;
@@ -11,6 +11,7 @@ use crate::splitter::Statement;
 pub(crate) fn describe(statement: &Statement, source: Option<&str>, error: &Error) -> String {
     let mut out = match error.server() {
         Some(server) => {
+            let explain = if server.code == ErrorCode::SyntaxError { explain_syntax_error } else { explain };
             let message = explain(statement, source, &server.message);
             format!("{:?} (0x{:04x}): {message}", server.code, server.code.number())
         }
@@ -30,7 +31,7 @@ pub(crate) fn describe(statement: &Statement, source: Option<&str>, error: &Erro
 mod tests {
     use super::*;
     use crate::splitter::Position;
-    use client::{Detail, ErrorCode, Payload, ServerError};
+    use client::{Detail, Payload, ServerError};
 
     fn statement() -> Statement {
         Statement { text: "SELEC 1".to_owned(), start: Position { line: 3, column: 1 } }

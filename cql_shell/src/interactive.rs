@@ -18,7 +18,8 @@ pub(crate) async fn run(shell: &mut Shell) -> Result<(), Error> {
         if std::mem::take(&mut shell.are_names_stale) {
             refresh(shell, &names).await;
         }
-        let prompt = format!("{}> ", escape(shell.link.keyspace().unwrap_or("cql")));
+        let user = shell.link.user().map(|user| format!("{}@", escape(user))).unwrap_or_default();
+        let prompt = format!("{user}{}> ", escape(shell.link.keyspace().unwrap_or("cql")));
         // Read on a blocking thread, so that the connection's task keeps running.
         let reading = tokio::task::spawn_blocking(move || {
             let input = terminal.read(&prompt);

@@ -27,6 +27,7 @@ mod run;
 mod scalar;
 mod schema;
 mod script;
+mod secret;
 mod shell;
 mod splitter;
 mod table;

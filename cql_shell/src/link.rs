@@ -2,36 +2,59 @@
 
 use std::time::Duration;
 
-use client::{Answer, ConnectOptions, Connection, Credentials, Error, RequestOptions, Response, Version};
+use client::{Answer, ConnectOptions, Connection, Credentials, Error, RequestOptions, Response, TlsOptions, Version};
+use client_args::Security;
 
 use crate::args::Args;
 use crate::literal::name;
 
 /// A connection that fails over to another contact point before the next statement.
+#[derive(Clone)]
 pub(crate) struct Link {
     contacts: Vec<String>,
     options: ConnectOptions,
+    tls: Option<TlsOptions>,
     connection: Option<Connection>,
     keyspace: Option<String>,
+    /// Set once a node has rejected the credentials. They are not sent again, because nodes rate-limit failed logins.
+    refusal: Option<Error>,
 }
 
 impl Link {
     /// Connects to the first reachable contact point and selects the keyspace.
     ///
     /// Returns the last connection error if no node is reachable, or the server's error if `USE` fails.
-    pub(crate) async fn open(args: &Args) -> Result<Self, Error> {
-        let credentials = args.user.clone().zip(args.password.clone());
+    pub(crate) async fn open(args: &Args, security: Security) -> Result<Self, Error> {
         let options = ConnectOptions {
             version: if args.protocol == 4 { Version::V4 } else { Version::V5 },
-            credentials: credentials.map(|(user, password)| Credentials { user, password }),
             request_timeout: Duration::from_secs(args.timeout),
             driver_name: "accordd cql".to_owned(),
+            credentials: security.credentials,
             ..ConnectOptions::default()
         };
-        let mut link =
-            Self { contacts: args.contacts.clone(), options, connection: None, keyspace: args.keyspace.clone() };
+        let mut link = Self {
+            contacts: args.contacts.clone(),
+            options,
+            tls: security.tls,
+            connection: None,
+            keyspace: args.keyspace.clone(),
+            refusal: None,
+        };
         link.live().await?;
         Ok(link)
+    }
+
+    /// Reconnects with other credentials, in the same keyspace. A failure leaves the current login in place.
+    pub(crate) async fn log_in(&mut self, credentials: Credentials) -> Result<(), Error> {
+        let mut link = Self { connection: None, refusal: None, ..self.clone() };
+        link.options.credentials = Some(credentials);
+        link.live().await?;
+        *self = link;
+        Ok(())
+    }
+
+    pub(crate) fn user(&self) -> Option<&str> {
+        self.options.credentials.as_ref().map(|credentials| credentials.user.as_str())
     }
 
     /// The current keyspace.
@@ -60,13 +83,20 @@ impl Link {
         if let Some(connection) = self.connection.as_ref().filter(|connection| connection.is_live()) {
             return Ok(connection.clone());
         }
+        if let Some(refusal) = &self.refusal {
+            return Err(refusal.clone());
+        }
         let mut last = Error::Options { reason: "at least one contact point is needed".to_owned() };
         for contact in &self.contacts {
-            match Connection::connect(contact, &self.options).await {
+            match Connection::connect_with_tls(contact, &self.options, self.tls.as_ref()).await {
                 Ok(connection) => {
                     self.use_keyspace(&connection).await?;
                     self.connection = Some(connection.clone());
                     return Ok(connection);
+                }
+                Err(error @ Error::Auth { .. }) if self.user().is_some() => {
+                    self.refusal = Some(error.clone());
+                    return Err(error);
                 }
                 Err(error) => last = error,
             }

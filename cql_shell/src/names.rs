@@ -1,15 +1,17 @@
 //! Tab completion of keywords and schema names.
 
-/// Maximum number of names loaded per kind: keyspaces, tables or columns.
+/// Maximum number of names loaded per kind: keyspaces, tables, columns or roles.
 pub(crate) const NAMES_MAX: usize = 10_000;
 /// Maximum number of completion candidates.
 const CANDIDATES_MAX: usize = 200;
 
-const KEYWORDS: [&str; 62] = [
+const KEYWORDS: [&str; 83] = [
+    "ALL",
     "ALTER",
     "AND",
     "APPLY",
     "ASC",
+    "AUTHORIZE",
     "BATCH",
     "BEGIN",
     "BETWEEN",
@@ -29,6 +31,8 @@ const KEYWORDS: [&str; 62] = [
     "EXPAND",
     "FROM",
     "FULL",
+    "GRANT",
+    "HASHED",
     "HELP",
     "IF",
     "IN",
@@ -41,22 +45,36 @@ const KEYWORDS: [&str; 62] = [
     "KEYSPACES",
     "LET",
     "LIMIT",
+    "LIST",
+    "LOGIN",
+    "MODIFY",
+    "NORECURSIVE",
+    "NOSUPERUSER",
     "NOT",
     "NULL",
+    "OF",
     "OFF",
     "ON",
     "ORDER",
+    "PASSWORD",
+    "PERMISSION",
+    "PERMISSIONS",
     "PRIMARY",
     "QUIT",
     "REPLICATION",
+    "REVOKE",
+    "ROLE",
+    "ROLES",
     "SELECT",
     "SET",
     "SOURCE",
     "STATIC",
+    "SUPERUSER",
     "TABLE",
     "TABLES",
     "THEN",
     "TIMESTAMP",
+    "TO",
     "TOKEN",
     "TRANSACTION",
     "TRANSACTIONAL_MODE",
@@ -65,9 +83,12 @@ const KEYWORDS: [&str; 62] = [
     "UNLOGGED",
     "UPDATE",
     "USE",
+    "USER",
+    "USERS",
     "USING",
     "VALUES",
     "WHERE",
+    "WITH",
 ];
 
 /// Keywords that precede a table name.
@@ -80,6 +101,7 @@ pub(crate) struct Names {
     /// Keyspace and table.
     pub(crate) tables: Vec<(String, String)>,
     pub(crate) columns: Vec<String>,
+    pub(crate) roles: Vec<String>,
     /// The current keyspace.
     pub(crate) used: Option<String>,
 }
@@ -111,6 +133,14 @@ impl Names {
         if last == "USE" || last == "KEYSPACE" {
             return starting(self.keyspaces.iter(), word);
         }
+        let first = before.rsplit(';').next().and_then(|statement| statement.split_whitespace().next());
+        let roles = starting(self.roles.iter(), word);
+        let roles = match (first.unwrap_or("").to_ascii_uppercase().as_str(), last.as_str()) {
+            ("GRANT", "TO") | ("REVOKE", "FROM") | ("LIST", "OF") | ("LOGIN", "LOGIN") => return roles,
+            ("ALTER" | "DROP" | "GRANT" | "REVOKE" | "LIST", "ROLE" | "USER") if !roles.is_empty() => return roles,
+            (_, "GRANT" | "REVOKE") => roles,
+            _ => Vec::new(),
+        };
         let used = |keyspace: &String| self.used.as_ref() == Some(keyspace);
         let tables = self.tables.iter().filter(|(keyspace, _)| used(keyspace)).map(|(_, table)| table);
         if BEFORE_TABLES.contains(&last.as_str()) {
@@ -120,6 +150,7 @@ impl Names {
             return Vec::new();
         }
         let mut found = starting(self.columns.iter().chain(tables).chain(&self.keyspaces), word);
+        found.extend(roles);
         let (capitals, is_lower) = (word.to_ascii_uppercase(), word.chars().all(|c| !c.is_ascii_uppercase()));
         let keywords = KEYWORDS.iter().filter(|keyword| keyword.starts_with(&capitals));
         found.extend(keywords.map(|keyword| if is_lower { keyword.to_lowercase() } else { (*keyword).to_owned() }));
@@ -145,6 +176,7 @@ mod tests {
             keyspaces: vec!["bank".to_owned(), "shop".to_owned()],
             tables: vec![("bank".to_owned(), "accounts".to_owned()), ("shop".to_owned(), "baskets".to_owned())],
             columns: vec!["balance".to_owned(), "owner".to_owned()],
+            roles: vec!["admin".to_owned(), "sales".to_owned()],
             used: Some("bank".to_owned()),
         }
     }
@@ -172,6 +204,15 @@ mod tests {
     #[test]
     fn word_starts_after_the_last_punctuation() {
         assert_eq!(names().complete("SELECT é(bal", "SELECT é(bal".len()), (10, vec!["balance".to_owned()]));
+    }
+
+    #[test]
+    fn role_statements_complete_roles_and_keywords() {
+        for line in ["GRANT SELECT ON t TO ", "USE k; revoke a from ", "LIST ROLES OF ", "DROP ROLE ", "LOGIN "] {
+            assert_eq!(offered(line), ["admin", "sales"], "{line}");
+        }
+        assert_eq!(offered("GRANT sa"), ["sales"]);
+        assert_eq!(offered("GRANT MOD"), ["MODIFY"]);
     }
 
     proptest! {

@@ -17,7 +17,7 @@ const FAILED: u8 = 1;
 
 /// Runs the shell inside a tokio runtime. Returns the exit code: 0, or 1 if a statement of a script failed.
 ///
-/// Fails with [`Error::Usage`] if the file cannot be opened, or [`Error::Failed`] if no node or terminal is available.
+/// Fails with [`Error::Usage`] if a file cannot be read, or [`Error::Failed`] if no node or terminal is available.
 pub async fn run(args: &Args) -> Result<u8, Error> {
     let source = match (&args.execute, &args.file) {
         (Some(text), _) => Some(Source::text(text.clone())),
@@ -25,7 +25,8 @@ pub async fn run(args: &Args) -> Result<u8, Error> {
         (None, None) if !std::io::stdin().is_terminal() => Some(Source::standard_input()),
         (None, None) => None,
     };
-    let link = Link::open(args).await.map_err(|error| Error::Failed(clean(&error.to_string())))?;
+    let security = args.security.resolve().map_err(|error| Error::Usage(error.to_string()))?;
+    let link = Link::open(args, security).await.map_err(|error| Error::Failed(clean(&error.to_string())))?;
     let mut shell = Shell::new(link, args);
     match source {
         Some(source) => {

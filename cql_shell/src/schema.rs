@@ -33,14 +33,21 @@ fn description(rows: &Rows) -> String {
     }
 }
 
-/// Loads keyspace, table and column names for completion.
+/// Loads keyspace, table, column and role names for completion.
 pub(crate) async fn names(link: &mut Link) -> Result<Names, Error> {
     let quote = |found: String| name(&found);
     let keyspaces = keyspaces(link).await?.into_iter().map(quote).collect();
     let tables = tables(link).await?.into_iter().map(|(keyspace, table)| (quote(keyspace), quote(table))).collect();
     let rows = select(link, "SELECT column_name FROM system_schema.columns").await?;
     let columns = each(&rows, |row| text(row, 0)).into_iter().map(quote).collect();
-    Ok(Names { keyspaces, tables, columns, used: link.keyspace().map(name) })
+    let roles = roles(link).await.unwrap_or_default();
+    Ok(Names { keyspaces, tables, columns, roles, used: link.keyspace().map(name) })
+}
+
+/// Returns the roles that the user may see, or `None` without a login.
+async fn roles(link: &mut Link) -> Option<Vec<String>> {
+    link.user()?;
+    Some(each(&select(link, "LIST ROLES").await.ok()?, |row| name(&text(row, 0))))
 }
 
 async fn keyspaces(link: &mut Link) -> Result<Vec<String>, Error> {

@@ -3,7 +3,8 @@
 use std::io::Write;
 use std::time::Instant;
 
-use client::{Answer, Consistency, Payload, RequestOptions, Response};
+use client::{Answer, Consistency, Credentials, Payload, RequestOptions, Response};
+use client_args::{Password, prompt_password};
 
 use crate::args::{Args, Format};
 use crate::command::{self, Command, LEVELS};
@@ -67,6 +68,11 @@ impl Shell {
         match command {
             Command::Server => self.execute(statement, source).await,
             Command::Help => self.print(HELP),
+            Command::HelpRoles => self.print(HELP_ROLES),
+            Command::Login { user, password } => match self.log_in(user, password).await {
+                Ok(()) => Outcome::Done,
+                Err(error) => self.fail(&format!("error: {}\n", clean(&error.to_string()))),
+            },
             Command::Exit => Outcome::Exit,
             Command::Describe(what) => match schema::describe(&mut self.link, &what).await {
                 Ok(text) => self.print(&clean(&text)),
@@ -109,6 +115,16 @@ impl Shell {
         Outcome::Failed
     }
 
+    async fn log_in(&mut self, user: String, password: Option<Password>) -> Result<(), Box<dyn std::error::Error>> {
+        let password = match password {
+            Some(Password(password)) => password,
+            None => prompt_password(&clean(&user))?,
+        };
+        self.link.log_in(Credentials { user, password }).await?;
+        self.are_names_stale = true;
+        Ok(())
+    }
+
     async fn execute(&mut self, statement: &Statement, source: Option<&str>) -> Outcome {
         let options =
             RequestOptions { consistency: self.consistency, payload: Payload::trace(), ..RequestOptions::default() };
@@ -125,7 +141,7 @@ impl Shell {
         match outcome {
             Ok(response) => {
                 let changed = matches!(response.answer, Answer::SchemaChange(_) | Answer::SetKeyspace(_));
-                self.are_names_stale |= changed;
+                self.are_names_stale |= changed || is_role_definition(&statement.text);
                 let text = self.answer(&response) + &self.footer(&response, took);
                 self.print(&text)
             }
@@ -176,9 +192,33 @@ impl Shell {
     }
 }
 
+/// Whether a valid statement creates, alters or drops a role. Its response does not say so.
+fn is_role_definition(text: &str) -> bool {
+    text.split_whitespace().nth(1).is_some_and(|word| ["ROLE", "USER"].contains(&word.to_ascii_uppercase().as_str()))
+}
+
+const HELP_ROLES: &str = "\
+Roles and permissions:
+  CREATE ROLE [IF NOT EXISTS] role [WITH option [AND option ...]];
+  ALTER ROLE role WITH option [AND option ...];
+  DROP ROLE [IF EXISTS] role;
+  GRANT role TO role;
+  REVOKE role FROM role;
+  GRANT permission ON resource TO role;
+  REVOKE permission ON resource FROM role;
+  LIST ROLES [OF role] [NORECURSIVE];
+  LIST USERS;
+  LIST permission [ON resource] [OF role] [NORECURSIVE];
+option:     PASSWORD = 'text', HASHED PASSWORD = 'bcrypt hash', LOGIN = true|false, SUPERUSER = true|false
+permission: ALL PERMISSIONS, ALTER, AUTHORIZE, CREATE, DESCRIBE, DROP, MODIFY, SELECT
+resource:   ALL KEYSPACES, KEYSPACE keyspace, TABLE [keyspace.]table, ALL ROLES, ROLE role
+";
+
 const HELP: &str = "\
 End a statement with ;, a transaction with COMMIT TRANSACTION and a batch with APPLY BATCH. Shell commands:
   HELP                              show this help
+  HELP ROLES                        show the statements for roles and permissions
+  LOGIN user ['password']           reconnect as another user; prompts if the password is omitted
   USE keyspace                      set the keyspace for unqualified names
   DESCRIBE KEYSPACES                list keyspaces; DESCRIBE can be shortened to DESC
   DESCRIBE TABLES                   list tables, only of the current keyspace if one is set

@@ -6,9 +6,10 @@ mod screen;
 
 use super::say;
 use crate::Error;
-use crate::config::Config;
+use crate::config::{Config, TlsMode};
+use client_args::SecurityArgs;
 use protocol::{NodeId, Topology};
-use query::{NodeStatus, Peer, Target, query};
+use query::{Link, NodeStatus, Peer, Target, query};
 use risk::{Risk, risk};
 use serde::Serialize;
 use std::path::PathBuf;
@@ -39,6 +40,8 @@ pub struct Args {
     /// Repeat at this interval until interrupted.
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=3600))]
     pub watch: Option<u64>,
+    #[command(flatten)]
+    pub security: SecurityArgs,
 }
 
 /// The overall health of the cluster.
@@ -66,7 +69,7 @@ struct Report {
 /// reachable.
 ///
 /// # Errors
-/// The configuration is invalid.
+/// The configuration is invalid, or every node that responds refuses access.
 pub fn run(args: &Args) -> Result<u8, Error> {
     let config = Config::read(&args.config)?;
     let topology = config.topology()?;
@@ -74,8 +77,14 @@ pub fn run(args: &Args) -> Result<u8, Error> {
         .enable_all()
         .build()
         .map_err(|error| Error::Failed(format!("cannot start a runtime: {error}")))?;
+    let mut targets = targets(&config, &args.security)?;
     loop {
-        let nodes = runtime.block_on(query_all(&config, Duration::from_secs(args.timeout)));
+        let nodes = runtime.block_on(query_all(&mut targets, Duration::from_secs(args.timeout)));
+        if let Some(NodeStatus { id, reason: Some(reason), .. }) = nodes.iter().find(|node| node.refused)
+            && nodes.iter().all(|node| !node.up)
+        {
+            return Err(Error::Config(format!("status: node {id} refused access: {reason}")));
+        }
         let report = Report::of(config.cluster.name.clone(), &topology, nodes);
         let text = match args.json {
             true => serde_json::to_string_pretty(&report).map(|text| text + "\n"),
@@ -88,17 +97,48 @@ pub fn run(args: &Args) -> Result<u8, Error> {
         };
         // In text mode, clear the terminal first.
         say(&if args.json { text } else { format!("\x1b[2J\x1b[H{text}") });
-        runtime.block_on(tokio::time::sleep(Duration::from_secs(period)));
+        runtime.block_on(async { tokio::time::sleep(Duration::from_secs(period)).await });
     }
 }
 
-async fn query_all(config: &Config, timeout: Duration) -> Vec<NodeStatus> {
-    let mut asked = tokio::task::JoinSet::new();
+fn targets(config: &Config, args: &SecurityArgs) -> Result<Vec<Target>, Error> {
+    let mut targets = Vec::new();
     for entry in &config.cluster.nodes {
+        let args = with_tls_defaults(args.clone(), config, NodeId(entry.id));
+        let security = args.resolve().map_err(|error| Error::Config(format!("status: {error}")))?;
         let (id, address) = (entry.id, entry.client_address().to_string());
-        asked.spawn(query(Target { id, address, cluster: config.cluster.name.clone() }, timeout));
+        targets.push(Target { id, address, cluster: config.cluster.name.clone(), security, link: Link::Closed });
     }
-    let mut nodes = asked.join_all().await;
+    Ok(targets)
+}
+
+/// Fills in the TLS options that the configuration implies. A node's certificate is also valid as a client's.
+fn with_tls_defaults(mut args: SecurityArgs, config: &Config, node: NodeId) -> SecurityArgs {
+    let uses_tls = match config.tls.clients {
+        TlsMode::Off => false,
+        // During a rolling restart, some nodes do not accept TLS yet.
+        TlsMode::Optional => args.tls_options().is_some(),
+        TlsMode::Required => true,
+    };
+    if uses_tls {
+        args.tls_ca.get_or_insert_with(|| config.tls_settings(node).ca_file);
+    }
+    if config.tls.client_certificates == TlsMode::Required && args.tls_cert.is_none() {
+        let mut nodes = config.cluster.nodes.iter().map(|entry| config.tls_settings(NodeId(entry.id)));
+        if let Some(local) = nodes.find(|settings| settings.key_file.exists()) {
+            (args.tls_cert, args.tls_key) = (Some(local.cert_file), Some(local.key_file));
+        }
+    }
+    args
+}
+
+async fn query_all(targets: &mut Vec<Target>, timeout: Duration) -> Vec<NodeStatus> {
+    let mut asked = tokio::task::JoinSet::new();
+    for mut target in targets.drain(..) {
+        asked.spawn(async move { (query(&mut target, timeout).await, target) });
+    }
+    let mut nodes: Vec<NodeStatus>;
+    (nodes, *targets) = asked.join_all().await.into_iter().unzip();
     nodes.sort_by_key(|node| node.id);
     nodes
 }
@@ -139,7 +179,11 @@ impl Report {
         for node in &self.nodes {
             let id = node.id;
             if !node.ready {
-                let state = if node.up { "not ready" } else { "down" };
+                let state = match (node.up, node.refused) {
+                    (true, _) => "not ready",
+                    (false, true) => "refusing access",
+                    (false, false) => "down",
+                };
                 problems.push(format!("node {id} is {state}: {}", node.reason.as_deref().unwrap_or("no reason given")));
             }
             for peer in node.peers.iter().filter(|peer| !peer.connected && self.is_up(peer.id)) {

@@ -139,7 +139,9 @@ impl<L: Load> Run<L> {
         self.events.with(|events| {
             events.first_error[failure.class.index()].get_or_insert_with(|| error.to_string());
         });
-        if failure.class == FailureClass::Invalid {
+        if matches!(error, client::Error::Auth { .. }) {
+            self.abort(Error::Login(error.clone()));
+        } else if failure.class == FailureClass::Invalid {
             let kind = self.load.kind(transaction).name();
             self.abort(Error::Refused { cycle, kind, source: error.clone() });
         }

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use client::{ConnectOptions, Credentials, Session, SessionOptions, Version};
+use client::{ConnectOptions, Session, SessionOptions, Version};
+use client_args::{Security, SecurityArgs};
 
 use crate::args::parse_duration;
 use crate::error::Error;
@@ -33,29 +34,29 @@ pub struct ClusterArgs {
     /// Request timeout.
     #[arg(long, default_value = "12s", value_parser = parse_duration)]
     pub timeout: Duration,
-    /// User name, for clusters that require authentication.
-    #[arg(long, requires = "password")]
-    pub user: Option<String>,
-    /// Password for --user.
-    #[arg(long, requires = "user")]
-    pub password: Option<String>,
+    #[command(flatten)]
+    pub security: SecurityArgs,
 }
 
 impl ClusterArgs {
     /// Opens a session sized for `in_flight` concurrent requests to any single node.
     pub(crate) async fn connect(&self, in_flight: u32) -> Result<Session, Error> {
-        let credentials = self.user.clone().zip(self.password.clone());
+        let Security { credentials, tls } = self.security.resolve().map_err(|error| Error::Usage(error.to_string()))?;
         let connect = ConnectOptions {
             version: if self.protocol == 4 { Version::V4 } else { Version::V5 },
-            credentials: credentials.map(|(user, password)| Credentials { user, password }),
             request_timeout: self.timeout,
             in_flight_max: (in_flight as usize).clamp(IN_FLIGHT_MIN, IN_FLIGHT_MAX),
             driver_name: "accordd workload".to_owned(),
+            credentials,
             ..ConnectOptions::default()
         };
         let contacts = self.contacts.clone();
         let needed = in_flight.div_ceil(CLIENTS_PER_CONNECTION).clamp(1, 64);
         let connections_per_node = self.connections.map_or(needed as usize, usize::from);
-        Session::connect(SessionOptions { contacts, connections_per_node, connect }).await.map_err(Error::Connect)
+        let options = SessionOptions { contacts, connections_per_node, connect };
+        Session::connect_with_tls(options, tls.as_ref()).await.map_err(|error| match error {
+            client::Error::Auth { .. } => Error::Login(error),
+            _ => Error::Connect(error),
+        })
     }
 }

@@ -13,6 +13,9 @@ pub enum Error {
     /// No contact point could be reached.
     #[error("cannot reach the cluster: {0}")]
     Connect(#[source] client::Error),
+    /// A node refused the login.
+    #[error(transparent)]
+    Login(client::Error),
     /// A required setup or verification statement failed.
     #[error("{what}: {source}")]
     Statement { what: String, source: client::Error },

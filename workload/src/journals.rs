@@ -1,6 +1,6 @@
 //! Polls the nodes' journal segment counts during a run. Continuous growth means that the load is not sustainable.
 
-use client::{Connection, RequestOptions, Session};
+use client::{Connection, Error, ErrorCode, RequestOptions, Session};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -27,7 +27,12 @@ impl Journals {
         let watcher = tokio::spawn(async move {
             loop {
                 let sum = sum(&session.connections()).await;
-                seen.store(sum.unwrap_or(UNKNOWN), Ordering::Relaxed);
+                // Each denied poll would add a line to the node's audit log.
+                let is_denied = matches!(&sum, Err(Error::Server(error)) if error.code == ErrorCode::Unauthorized);
+                seen.store(sum.ok().flatten().unwrap_or(UNKNOWN), Ordering::Relaxed);
+                if is_denied {
+                    return;
+                }
                 sleep(PAUSE).await;
             }
         });
@@ -46,12 +51,14 @@ impl Drop for Journals {
     }
 }
 
-/// Sums the segment counts of `nodes`. Returns `None` if any query fails.
-async fn sum(nodes: &[Connection]) -> Option<u64> {
+/// Sums the segment counts of `nodes`. Returns `None` if a node reports none.
+async fn sum(nodes: &[Connection]) -> Result<Option<u64>, Error> {
     let mut sum = 0;
     for node in nodes {
-        let reported = node.query("SELECT segments FROM accord.journal", &[], &RequestOptions::default()).await.ok()?;
-        sum += u64::try_from(reported.rows()?.row(0)?.bigint(0).ok()??).ok()?;
+        let reported = node.query("SELECT segments FROM accord.journal", &[], &RequestOptions::default()).await?;
+        let count = reported.rows().and_then(|rows| u64::try_from(rows.row(0)?.bigint(0).ok()??).ok());
+        let Some(count) = count else { return Ok(None) };
+        sum += count;
     }
-    Some(sum).filter(|_| !nodes.is_empty())
+    Ok(Some(sum).filter(|_| !nodes.is_empty()))
 }

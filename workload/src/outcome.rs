@@ -13,7 +13,7 @@ pub enum FailureClass {
     Unavailable,
     /// The connection was lost, or there was none.
     Connection,
-    /// The statement is invalid or unauthorised. This ends the run.
+    /// The statement is invalid or unauthorised, or the login was refused. This ends the run.
     Invalid,
     /// Any other server error, or a response that cannot be decoded.
     Server,
@@ -53,7 +53,9 @@ fn class(error: &Error) -> FailureClass {
     match error {
         Error::Server(server) => server_class(server.code),
         Error::Timeout { .. } => FailureClass::Timeout,
-        Error::TooLong { .. } | Error::ValueCount { .. } | Error::Options { .. } => FailureClass::Invalid,
+        Error::Auth { .. } | Error::TooLong { .. } | Error::ValueCount { .. } | Error::Options { .. } => {
+            FailureClass::Invalid
+        }
         Error::Decode { .. } | Error::Unexpected { .. } | Error::Value { .. } => FailureClass::Server,
         _ => FailureClass::Connection,
     }

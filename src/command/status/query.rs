@@ -1,6 +1,7 @@
 //! Reads one node's status over CQL, from `system.local` and the `accord` keyspace.
 
-use client::{ConnectOptions, Connection, RequestOptions, Row, Rows};
+use client::{ConnectOptions, Connection, ErrorCode, RequestOptions, Row, Rows};
+use client_args::Security;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,7 +11,21 @@ pub(super) struct Target {
     pub(super) id: u32,
     pub(super) address: String,
     pub(super) cluster: String,
+    pub(super) security: Security,
+    pub(super) link: Link,
 }
+
+/// The result of the previous query, so that `--watch` does not log in at every interval.
+#[derive(Default)]
+pub(super) enum Link {
+    #[default]
+    Closed,
+    Open(Connection),
+    /// The node refused the login and is not asked again.
+    Refused(client::Error),
+}
+
+type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 /// The status of one node.
 #[derive(Debug, Clone, PartialEq, Default, Serialize)]
@@ -18,6 +33,8 @@ pub(super) struct NodeStatus {
     pub(super) id: u32,
     pub(super) address: String,
     pub(super) up: bool,
+    /// The node refused the login or a permission, so its state is unknown.
+    pub(super) refused: bool,
     /// The node is up and ready for clients.
     pub(super) ready: bool,
     pub(super) release: Option<String>,
@@ -68,48 +85,75 @@ pub(super) struct Metrics {
 }
 
 /// Queries a node. It counts as down if a request exceeds `timeout`, or all of them together twice that.
-pub(super) async fn query(target: Target, timeout: Duration) -> NodeStatus {
+pub(super) async fn query(target: &mut Target, timeout: Duration) -> NodeStatus {
     let nothing = NodeStatus { id: target.id, address: target.address.clone(), ..NodeStatus::default() };
-    match tokio::time::timeout(2 * timeout, read_status(&target, timeout)).await {
+    match tokio::time::timeout(2 * timeout, read_status(target, timeout)).await {
         Ok(Ok(status)) => status,
-        Ok(Err(reason)) => NodeStatus { reason: Some(reason), ..nothing },
+        Ok(Err(error)) => {
+            let (refused, advice) = match error.downcast_ref() {
+                Some(client::Error::Auth { .. }) => (true, ""),
+                Some(client::Error::Server(error)) if error.code == ErrorCode::Unauthorized => {
+                    (true, "; the role needs GRANT SELECT ON KEYSPACE accord")
+                }
+                _ => (false, ""),
+            };
+            NodeStatus { refused, reason: Some(format!("{error}{advice}")), ..nothing }
+        }
         Err(_) => NodeStatus { reason: Some(format!("no answer within {:?}", 2 * timeout)), ..nothing },
     }
 }
 
-async fn read_status(target: &Target, timeout: Duration) -> Result<NodeStatus, String> {
-    let Target { id, address, cluster } = target;
-    let options = ConnectOptions { connect_timeout: timeout, request_timeout: timeout, ..ConnectOptions::default() };
-    let connection = Connection::connect(address, &options).await.map_err(|error| error.to_string())?;
+/// Takes the target's connection, or opens one.
+async fn connect(target: &mut Target, timeout: Duration) -> Result<Connection, client::Error> {
+    let Security { credentials, tls } = target.security.clone();
+    let options =
+        ConnectOptions { credentials, connect_timeout: timeout, request_timeout: timeout, ..ConnectOptions::default() };
+    let connected = match std::mem::take(&mut target.link) {
+        Link::Open(connection) if connection.is_live() => Ok(connection),
+        Link::Refused(error) => Err(error),
+        _ => Connection::connect_with_tls(&target.address, &options, tls.as_ref()).await,
+    };
+    if let Err(error @ client::Error::Auth { .. }) = &connected {
+        target.link = Link::Refused(error.clone());
+    }
+    connected
+}
+
+async fn read_status(target: &mut Target, timeout: Duration) -> Result<NodeStatus, Failure> {
+    let connection = connect(target, timeout).await?;
+    let Target { id, address, cluster, .. } = &*target;
     let text = "SELECT cluster_name, release_version, schema_version FROM system.local WHERE key = 'local'";
     let local = rows(&connection, text).await?;
     let row = local.row(0).ok_or("system.local is empty")?;
     let name = word(&row, 0)?.unwrap_or_default();
     if name != *cluster {
-        return Err(format!("belongs to cluster {name:?}"));
+        return Err(format!("belongs to cluster {name:?}").into());
     }
     let own = rows(&connection, &format!("SELECT state, reason FROM accord.nodes WHERE node = {id}")).await?;
     let own = own
         .row(0)
         .ok_or("the node does not list this id in accord.nodes; check that it uses the same configuration")?;
-    Ok(NodeStatus {
+    let status = NodeStatus {
         id: *id,
         address: address.clone(),
         up: true,
+        refused: false,
         ready: word(&own, 0)?.as_deref() == Some("ready"),
         release: word(&row, 1)?,
         schema_version: row.bytes(2).map(uuid_text),
         reason: word(&own, 1)?,
         figures: Some(figures(&rows(&connection, "SELECT name, labels, value FROM accord.metrics").await?)?),
         peers: peers(&rows(&connection, PEERS).await?)?,
-    })
+    };
+    target.link = Link::Open(connection);
+    Ok(status)
 }
 
 const PEERS: &str = "SELECT node, connected, clock_lead_us, queued_bytes, dropped_messages, failure FROM accord.peers";
 
-async fn rows(connection: &Connection, text: &str) -> Result<Rows, String> {
-    let response = connection.query(text, &[], &RequestOptions::default()).await.map_err(|error| error.to_string())?;
-    response.rows().cloned().ok_or_else(|| format!("the query returned no result set: {text}"))
+async fn rows(connection: &Connection, text: &str) -> Result<Rows, Failure> {
+    let response = connection.query(text, &[], &RequestOptions::default()).await?;
+    response.rows().cloned().ok_or_else(|| format!("the query returned no result set: {text}").into())
 }
 
 fn word(row: &Row<'_>, at: usize) -> Result<Option<String>, String> {

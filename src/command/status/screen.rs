@@ -48,6 +48,7 @@ pub(super) fn screen(report: &Report) -> String {
 
 fn work(node: &NodeStatus, clock_us: Option<i64>) -> String {
     let state = match (node.up, node.ready) {
+        (false, _) if node.refused => "refused",
         (false, _) => "down",
         (true, false) => "not ready",
         (true, true) => "ready",
