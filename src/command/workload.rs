@@ -17,12 +17,12 @@ pub fn run(args: &Args) -> Result<u8, Error> {
     let format = args.format();
     let mut progress: Box<dyn Progress> = match format {
         RunFormat::Text | RunFormat::Ycsb => Box::new(TextProgress::new(stderr())),
-        RunFormat::Cstress => Box::new(StressProgress::new(stdout())),
+        RunFormat::Cstress | RunFormat::CstressLegacy => Box::new(StressProgress::new(stdout())),
         RunFormat::Json => Box::new(()),
     };
     let report = runtime.block_on(workload::run(args, &mut *progress))?;
     say(&report.print(format));
-    if matches!(format, RunFormat::Cstress | RunFormat::Ycsb) {
+    if matches!(format, RunFormat::Cstress | RunFormat::CstressLegacy | RunFormat::Ycsb) {
         // These output formats have no field for remarks.
         let _ = stderr().write_all(report.remarks().as_bytes());
     }

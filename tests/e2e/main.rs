@@ -26,4 +26,5 @@ mod rebuild;
 mod regressions;
 mod shell;
 mod silence;
+mod stress;
 mod tls;

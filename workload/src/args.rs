@@ -12,6 +12,7 @@ use crate::find_max::FindMaxArgs;
 use crate::mix::{Kind, Mix};
 use crate::plot::PlotArgs;
 use crate::rate_args::RateArgs;
+use crate::stress::StressArgs;
 use crate::sweep::SweepArgs;
 use crate::ycsb::YcsbArgs;
 
@@ -29,6 +30,8 @@ pub enum Workload {
     Simplebank(Box<SimplebankArgs>),
     /// The core workloads of YCSB.
     Ycsb(Box<YcsbArgs>),
+    /// The default write and read workloads of cassandra-stress.
+    Stress(Box<StressArgs>),
     /// Plot JSON run reports as SVG or HTML.
     Plot(PlotArgs),
     /// Compare two run reports and show which differences exceed noise. Exits with code 4 if a --fail-if condition is
@@ -204,6 +207,8 @@ pub enum RunFormat {
     Json,
     /// The output format of cassandra-stress; latencies in ms.
     Cstress,
+    /// Like cstress, with the lower-case summary of older Cassandra versions.
+    CstressLegacy,
     /// The output format of YCSB; latencies in µs.
     Ycsb,
 }

@@ -1,8 +1,8 @@
 //! The load driver: loads data over the native protocol, runs and measures transactions, and verifies the results.
 //!
 //! [`run`] implements the command line. [`simplebank`] offers the same commands with an in-memory ledger,
-//! [`list_append`] records histories for serializability checking, [`ycsb`] implements the YCSB core workloads, and
-//! [`plot`] renders reports.
+//! [`list_append`] records histories for serializability checking, [`ycsb`] implements the YCSB core workloads,
+//! [`stress`] those of cassandra-stress, and [`plot`] renders reports.
 //!
 //! A *cycle* is the sequence number of a transaction within a run. A *tick* is one progress-reporting interval.
 
@@ -43,6 +43,7 @@ mod scramble;
 pub mod simplebank;
 mod speed;
 mod stats;
+pub mod stress;
 mod sweep;
 mod text_file;
 mod ticker;
@@ -85,6 +86,7 @@ pub async fn run(args: &Args, progress: &mut dyn Progress) -> Result<Report, Err
     match &args.workload {
         Workload::Simplebank(bank) => simplebank::command(&bank.action, progress).await,
         Workload::Ycsb(ycsb) => ycsb::command(&ycsb.action, progress).await,
+        Workload::Stress(args) => stress::run(args, progress).await.map(|report| Report::Run(Box::new(report))),
         Workload::Plot(args) => plot::plot(args).map(Report::Plot),
         Workload::Compare(args) => compare::compare(args).map(Report::Compare),
     }
@@ -96,6 +98,7 @@ impl Args {
         match &self.workload {
             Workload::Simplebank(bank) => bank.action.format(),
             Workload::Ycsb(ycsb) => ycsb.action.format(),
+            Workload::Stress(args) => args.format,
             Workload::Plot(_) => RunFormat::Text,
             Workload::Compare(args) => args.format.into(),
         }

@@ -18,6 +18,7 @@ use crate::plot::PlotReport;
 use crate::schedule_report::ScheduleReport;
 use crate::simplebank::SimplebankInfo;
 use crate::stats::{PATHS, TypeStats};
+use crate::stress::StressInfo;
 use crate::sweep::SweepReport;
 use crate::ticker::{SeriesPoint, rate};
 use crate::ycsb::{YcsbInfo, YcsbInitReport};
@@ -69,6 +70,7 @@ impl Report {
         match (self, format) {
             (_, RunFormat::Json) => self.json() + "\n",
             (Self::Run(report), RunFormat::Cstress) => report.stress(),
+            (Self::Run(report), RunFormat::CstressLegacy) => report.stress_legacy(),
             (Self::Run(report), RunFormat::Ycsb) => report.ycsb(),
             _ => self.text(),
         }
@@ -191,6 +193,7 @@ pub struct WorkloadInfo {
 pub enum LoadInfo {
     Simplebank(SimplebankInfo),
     Ycsb(YcsbInfo),
+    Stress(StressInfo),
 }
 
 /// Results for one transaction type, or for all types together.

@@ -158,6 +158,33 @@ impl RunReport {
         ]
         .concat()
     }
+
+    /// The closing block of older versions, with lower-case labels and without units or thousands separators.
+    pub(crate) fn stress_legacy(&self) -> String {
+        let line = |label: &str, decimals: usize, value: fn(&TypeReport) -> f64| {
+            let types: Vec<_> =
+                self.by_type.iter().map(|(name, result)| format!("{name}:{:.decimals$}", value(result))).collect();
+            format!("{label:<26}: {:.decimals$} [{}]\n", value(&self.totals), types.join(", "))
+        };
+        let gc = ["total gc count", "total gc mb", "total gc time (s)", "avg gc time(ms)", "stdev gc time(ms)"];
+        [
+            "\nResults:\n".to_owned(),
+            line("op rate", 0, |result| result.tps),
+            line("partition rate", 0, |result| share(result.touched.partitions, result.ok) * result.tps),
+            line("row rate", 0, |result| share(result.touched.rows, result.ok) * result.tps),
+            line("latency mean", 1, |result| result.latency().mean),
+            line("latency median", 1, |result| result.latency().p50),
+            line("latency 95th percentile", 1, |result| result.latency().p95),
+            line("latency 99th percentile", 1, |result| result.latency().p99),
+            line("latency 99.9th percentile", 1, |result| result.latency().p999),
+            line("latency max", 1, |result| result.latency().max),
+            line("Total partitions", 0, |result| result.touched.partitions as f64),
+            line("Total errors", 0, |result| (result.ops - result.ok) as f64),
+            gc.map(|label| format!("{label:<26}: 0\n")).concat(),
+            format!("Total operation time      : {}\nEND\n", clock(self.workload.duration_s.round() as u64)),
+        ]
+        .concat()
+    }
 }
 
 /// Formats seconds as `HH:MM:SS`.

@@ -137,6 +137,7 @@ fn closing_block(report: &RunReport) -> String {
             match &workload.load {
                 LoadInfo::Simplebank(info) => info.to_string(),
                 LoadInfo::Ycsb(info) => info.to_string(),
+                LoadInfo::Stress(info) => info.to_string(),
             },
             workload.protocol
         ),

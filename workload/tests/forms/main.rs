@@ -116,6 +116,7 @@ fn every_format_matches_its_golden_file() {
         (RunFormat::Text, "text"),
         (RunFormat::Json, "json"),
         (RunFormat::Cstress, "cstress"),
+        (RunFormat::CstressLegacy, "cstress-legacy"),
         (RunFormat::Ycsb, "ycsb"),
     ] {
         let text = report().print(format);
