@@ -69,6 +69,8 @@ def not_applied(difference: Difference) -> bool:
 
 def only_missing_statics(difference: Difference) -> bool:
     statics = {column.name for column in difference.table.cells if column.static}
+    alters = (step.statement.text() for step in difference.steps if step.statement.kind == "alter")
+    statics.update(name for text in alters for name in re.findall(r"ADD (\w+) .* STATIC$", text))
     cells = different_cells(difference.ours, difference.theirs)
     return not_applied(difference) and all(spec.name in statics and theirs is None for spec, _, theirs in cells)
 
@@ -106,10 +108,10 @@ def skips_surviving_cells(difference: Difference) -> bool:
 
 
 def found_no_rows(difference: Difference) -> bool:
-    """accordd returned no rows, or aggregates of none."""
-    ours = difference.ours
+    """The server that accepted the statement returned no rows, or aggregates of none."""
+    rows = difference.ours.rows or difference.theirs.rows
     aggregates = re.search(r"\b(count|min|max|sum|avg)\(", difference.cause.text())
-    return not ours.rows or bool(aggregates and not any(any(cell or b"") for cell in ours.rows[0]))
+    return not rows or bool(aggregates and not any(any(cell or b"") for cell in rows[0]))
 
 
 def binds_bytes(length: int) -> Callable[[Difference], bool]:
@@ -215,7 +217,7 @@ STATEMENTS = (
         ours="deleting columns",
     ),
     Rule("no-rows", ACCEPTED, theirs=BAD_VALUE, when=tagged("empty-in")),
-    Rule("no-rows", REFUSED, ours="null|unset|empty|bound value", when=tagged("empty-in")),
+    Rule("no-rows", REFUSED, ours="null|unset|empty|bound value|TTL must be", when=tagged("empty-in")),
     Rule("minimum-token", REFUSED, cql=r"token\((''|0x|\?|:m\d+)\)", ours="key column p .* empty"),
     Rule("marker-in-token", "marker names", when=only_specs(r"^arg\d\(system\.token\)[.[]")),
     Rule("unset-value", ACCEPTED, cql=r"\] = \?", theirs=NO_ELEMENT, when=tagged("unset")),
@@ -247,13 +249,13 @@ STATEMENTS = (
         "invalid instead of rows",
         cql=RANGE,
         ours="may not be (empty|null|unset)",
-        when=lambda it: not it.theirs.rows,
+        when=found_no_rows,
     ),
     Rule("no-rows", "rows instead of invalid", cql=RANGE, theirs=BAD_VALUE, when=found_no_rows),
     Rule("token-with-key", REFUSED, cql=r"WHERE(?=.*token\()(?=.*\bp (=|IN) )", ours="requires filtering"),
     Rule("literal-in-name", "marker names", cql=" IF ", when=only_specs(r"\[.*(''|'[+-]?\d+-\d\d-|'[\da-f]+:)")),
     Rule("token-with-key", ACCEPTED, cql=r"WHERE.*token\(.*ALLOW FILTERING", theirs="Key may not be empty"),
-    Rule("two-errors", "invalid instead of syntax", ours="one partition|is missing", theirs=r"USING TTL \["),
+    Rule("two-errors", "invalid instead of syntax", theirs=r"USING TTL \["),
     Rule("element-ttl", REFUSED, cql="USING TTL", ours="changing part of column"),
     Rule("static-in-failed-insert", "values", cql="IF NOT EXISTS", when=only_missing_statics),
     Rule("aggregate-partition-limit", ACCEPTED, theirs="PER PARTITION LIMIT is not allowed with aggregate"),
@@ -262,6 +264,12 @@ STATEMENTS = (
     Rule("redefined-column", ACCEPTED, theirs="Cannot (re-)?add .*previously dropped|Cannot drop non-frozen column"),
     Rule("frozen-map-condition", "(column|row) count", cql=CONDITIONAL, when=tests_frozen_map),
     Rule("expired-insert", DATA, cql=r"^SELECT (?!\*)", when=skips_surviving_cells),
+    Rule(
+        "in-in-conditional-batch",
+        "rows instead of invalid",
+        cql=r"BATCH.*DELETE FROM t WHERE(?:(?! IF ).)* IN (?:(?! IF ).)*? (APPLY|INSERT|UPDATE|DELETE) ",
+        theirs="IN on the clustering key columns is not supported with conditional deletions",
+    ),
     Rule("counter-column", "invalid instead of config", cql=r"ADD \w+ counter"),
 )
 
@@ -271,6 +279,7 @@ TRANSACTIONS = (
     Rule(
         "increment-with-in", ACCEPTED, cql=TXN + r"(UPDATE|DELETE) [^;]*\b[pq] IN ", theirs="select a single partition"
     ),
+    Rule("early-validation", REFUSED, cql=TXN + " THEN ", ours="index or key of an element may not be null"),
     Rule("null-inequality", f"{DATA}|{REFUSED}", when=tagged("nullable-inequality")),
     Rule("part-of-key", f"{DATA}|column names|marker (names|types)|{ACCEPTED}", when=tagged("part-of-key")),
     Rule("static-with-clustering", ACCEPTED, cql=TXN, theirs="modifies only static columns"),

@@ -84,12 +84,13 @@ impl Binder<'_> {
         };
         let writes_rows = used.table.clustering().is_empty()
             || writes.iter().any(|of| !of.rows.prefix.is_empty() || !of.rows.bounds.is_empty());
-        let conditional = writes.iter().zip(mutations).filter(|(_, mutation)| condition_of(mutation).is_some());
-        let writes_statics = conditional
-            .map(|(write, _)| write)
-            .chain(writes.first())
-            .flat_map(|write| &write.assignments)
-            .any(|of| of.is_static);
+        let statements = writes.iter().zip(mutations);
+        let conditional = statements.clone().filter(|(_, mutation)| condition_of(mutation).is_some());
+        let writes_statics = statements.take(1).chain(conditional).any(|(write, mutation)| {
+            // INSERT JSON names every column, even with DEFAULT UNSET.
+            matches!(mutation, Mutation::Insert(insert) if insert.json.is_some())
+                || write.assignments.iter().any(|of| of.is_static)
+        });
         // A single IF EXISTS fails only when its row is absent, so it never returns regular values.
         let needs_regular = writes_rows && (is_batch || !expects(Expectation::Exists));
         let mut fetched = tested;
