@@ -33,6 +33,7 @@ admin_public_file = "keys/admin.public"
 AUTH = """
 [auth]
 enabled = true
+hash_cost = 4
 superuser_password_file = "admin.password"
 """
 

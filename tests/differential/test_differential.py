@@ -18,6 +18,7 @@ from .draw.scenarios import PROFILES, Profile
 from .draw.tables import Column, Table
 from .listed import RULES, listed_as
 from .outcome import Outcome, Spec
+from .permissions.scripts import LISTED
 from .shrink import Shrinker
 from .statement import Items, Marker, Statement, Unset, Values
 
@@ -70,7 +71,7 @@ class ListedTest(unittest.TestCase):
     def test_the_manual_lists_exactly_the_rules(self) -> None:
         manual = (Path(__file__).parents[2] / "docs/cql.md").read_text(encoding="utf-8")
         names = re.findall(r"^\| `([a-z0-9-]+)` \|", manual.partition("## Differences from Cassandra")[2], re.MULTILINE)
-        self.assertEqual(set(names), {rule.name for rule in RULES})
+        self.assertEqual(set(names), {rule.name for rule in RULES} | LISTED)
 
     def test_a_listed_column_type_does_not_hide_a_wrong_value(self) -> None:
         theirs = rows(1, ty="org.apache.cassandra.db.marshal.LegacyTimeUUIDType")

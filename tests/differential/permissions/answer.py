@@ -11,8 +11,8 @@ LAYOUTS = {
     "name text, super boolean, datacenters text": "users",
     "role text, username text, resource text, permission text": "permissions",
 }
-# Left out: each server's first superuser, and permissions for masks and functions, which accordd does not have.
-HIDDEN = re.compile(r"\b(admin|cassandra|UNMASK|SELECT_MASKED|functions)\b")
+# Left out: each server's first superuser, and permissions on functions, which accordd does not have.
+HIDDEN = re.compile(r"\b(admin|cassandra|functions)\b")
 
 
 def cell_text(column: Spec, cell: bytes | None) -> str:
@@ -28,7 +28,7 @@ def cell_text(column: Spec, cell: bytes | None) -> str:
             return str(body.integer())
         case "set<text>":
             items = ((body.value() or b"").decode() for _ in range(body.integer()))
-            return f"{{{','.join(item for item in items if not HIDDEN.search(item))}}}"
+            return f"{{{','.join(items)}}}"
         case "map<text, text>" if body.integer() == 0:
             return "{}"
     return cell.hex()
