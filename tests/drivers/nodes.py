@@ -1,6 +1,8 @@
 """Runs three `accordd serve` processes for the driver tests."""
 
 import json
+import os
+import secrets
 import shutil
 import socket
 import subprocess
@@ -9,6 +11,7 @@ import tempfile
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
+from enum import IntEnum
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -16,6 +19,15 @@ ROOT = Path(__file__).resolve().parents[2]
 HOSTS = ["127.0.0.1", "127.0.0.2", "127.0.0.3"]
 TIMEOUT_S = 120
 METRICS_PORT_OFFSET = 1000
+
+
+class Security(IntEnum):
+    """What a cluster requires of clients. Each level includes the previous ones."""
+
+    NONE = 0
+    LOGINS = 1
+    TLS = 2
+    CLIENT_CERTIFICATES = 3
 
 
 @contextmanager
@@ -39,7 +51,7 @@ def reserved_ports() -> Iterator[tuple[int, int]]:
 class Nodes:
     """The configuration, data directory and processes of one cluster."""
 
-    def __init__(self, binary: str, port: int, peer_port: int) -> None:
+    def __init__(self, binary: str, port: int, peer_port: int, security: Security = Security.NONE) -> None:
         self.binary = binary
         self.port = port
         self.dir = Path(tempfile.mkdtemp(prefix="accordd-drivers-"))
@@ -50,8 +62,36 @@ class Nodes:
             text = text.replace(f"127.0.0.1:{9042 + index}", f"{host}:{port}")
         self.config = self.dir / "config/three-node.toml"
         self.config.parent.mkdir()
-        self.config.write_text(text)
-        subprocess.run([binary, "keygen", "--config", self.config], check=True, stdout=subprocess.DEVNULL)
+        self.tls_files: dict[str, Path] = {}
+        # Gives the sub-commands their credentials.
+        self.environment = dict(os.environ)
+        self.config.write_text(text + self._secure(security))
+        keygen = [binary, "keygen", "--config", str(self.config)]
+        subprocess.run(keygen, check=True, stdout=subprocess.DEVNULL)
+        if security >= Security.CLIENT_CERTIFICATES:
+            subprocess.run([*keygen, "--tls", "--client", "app"], check=True, stdout=subprocess.DEVNULL)
+
+    def _secure(self, security: Security) -> str:
+        """Sets the clients' credentials and returns the matching sections of the configuration."""
+        text, keys = "", self.config.with_name("keys")
+        if security >= Security.LOGINS:
+            password, file = secrets.token_hex(16), self.config.with_name("admin.password")
+            file.touch(0o600)
+            file.write_text(password)
+            self.environment |= {"ACCORDD_USER": "admin", "ACCORDD_PASSWORD": password}
+            text += f'[auth]\nenabled = true\nhash_cost = 4\nsuperuser_password_file = "{file.name}"\n'
+        if security >= Security.TLS:
+            self.tls_files["ca"] = keys / "ca.crt"
+            text += '[tls]\nclients = "required"\npeers = "required"\n'
+        if security >= Security.CLIENT_CERTIFICATES:
+            self.tls_files |= {"cert": keys / "client-app.crt", "key": keys / "client-app.key"}
+            text += 'client_certificates = "required"\n'
+        self.environment |= {f"ACCORDD_TLS_{name.upper()}": str(path) for name, path in self.tls_files.items()}
+        return text
+
+    def cql(self, script: str) -> None:
+        command = [self.binary, "cql", "--contact", f"{HOSTS[0]}:{self.port}", "--no-footer"]
+        subprocess.run(command, input=script.encode(), env=self.environment, check=True)
 
     def start(self, node: int) -> None:
         command = [self.binary, "serve", "--config", str(self.config), "--node", str(node)]
@@ -72,7 +112,7 @@ class Nodes:
 
     def _status(self) -> subprocess.CompletedProcess[str]:
         command = [self.binary, "status", "--config", str(self.config), "--json", "--timeout", "20"]
-        return subprocess.run(command, capture_output=True, text=True, check=False)
+        return subprocess.run(command, env=self.environment, capture_output=True, text=True, check=False)
 
     def kill(self, node: int) -> None:
         process = self.running.pop(node)
@@ -88,10 +128,10 @@ class Nodes:
 
 
 @contextmanager
-def three_nodes(binary: str) -> Iterator[Nodes]:
+def three_nodes(binary: str, security: Security = Security.NONE) -> Iterator[Nodes]:
     """Yields a healthy cluster. After a failure, prints the end of each log and keeps the directory."""
     with reserved_ports() as ports:
-        nodes = Nodes(binary, *ports)
+        nodes = Nodes(binary, *ports, security)
         try:
             for node in (1, 2, 3):
                 nodes.start(node)

@@ -39,8 +39,8 @@ SUITES = {
         [sys.executable, "tests/drivers/test_python.py", "-v"], [sys.executable, "examples/python/transfer.py"]
     ),
     "java": Suite([*JUNIT, "drivers.DriverTest", "drivers.NodeFailureTest"], java("examples/java", "Transfer")),
-    "gocql": Suite(["tests/drivers/go/v1.test", "-test.v"], ["examples/go/transfer"]),
-    "gocql-v2": Suite(["tests/drivers/go/v2.test", "-test.v"]),
+    "gocql": Suite(["tests/drivers/go/v1.test", "-test.v", "-test.skip=Login"], ["examples/go/transfer"]),
+    "gocql-v2": Suite(["tests/drivers/go/v2.test", "-test.v", "-test.skip=Login"]),
     "node": Suite(["node", "tests/drivers/node/driver.test.mjs"], ["node", "examples/node/transfer.mjs"]),
     "schemas": Suite([*JUNIT, "drivers.SchemaFilesTest"], kills_node=False),
     "pekko": Suite([*SCALATEST, "-s", "drivers.Pekko$Journal", "-s", "drivers.Pekko$Snapshots"], kills_node=False),
@@ -50,8 +50,7 @@ SUITES = {
 def run(binary: str, suite: Suite, schemas: Path) -> None:
     with three_nodes(binary) as nodes:
         contact = f"{HOSTS[0]}:{nodes.port}"
-        fixture = ROOT / "tests/drivers/fixture.cql"
-        subprocess.run([binary, "cql", "--contact", contact, "--no-footer", "--file", fixture], check=True)
+        nodes.cql((ROOT / "tests/drivers/fixture.cql").read_text())
         if suite.example:
             output = subprocess.check_output([*suite.example, contact], cwd=ROOT, text=True, timeout=SUITE_TIMEOUT_S)
             assert output == "balance: 90\nbalance: 110\n", f"the example printed {output!r}"

@@ -65,3 +65,27 @@ fn gocql_v2_driver() {
 fn node_driver_and_example() {
     run("run.py", &["node"]);
 }
+
+#[test]
+#[ignore = "needs tests/drivers/install python"]
+fn python_and_cqlsh_log_in_with_and_without_tls() {
+    run("logins.py", &["python"]);
+}
+
+#[test]
+#[ignore = "needs tests/drivers/install java"]
+fn java_logs_in_with_and_without_tls() {
+    run("logins.py", &["java"]);
+}
+
+#[test]
+#[ignore = "needs tests/drivers/install go"]
+fn gocql_logs_in_with_and_without_tls() {
+    run("logins.py", &["gocql"]);
+}
+
+#[test]
+#[ignore = "needs tests/drivers/install node"]
+fn node_logs_in_with_and_without_tls() {
+    run("logins.py", &["node"]);
+}

@@ -45,17 +45,21 @@ func envInt(t *testing.T, name string) int {
 	return value
 }
 
-// connect returns once the driver, which connects in the background, has used all three nodes.
 func connect(t *testing.T, tokenAware bool) *session {
 	s, err := newSession(os.Getenv("ACCORDD_HOST"), envInt(t, "ACCORDD_PORT"), tokenAware)
 	check(t, err)
 	t.Cleanup(s.Close)
+	awaitAllNodes(t, s)
+	return s
+}
+
+// awaitAllNodes returns once the driver, which connects in the background, has used all three nodes.
+func awaitAllNodes(t *testing.T, s *session) {
 	used := map[string]bool{}
 	for deadline := time.Now().Add(time.Minute); len(used) < 3 && time.Now().Before(deadline); {
 		used[coordinator(t, s, "SELECT now() FROM system.local")] = true
 	}
 	equal(t, len(used), 3)
-	return s
 }
 
 // coordinator executes a statement and returns the id of the node that served it.

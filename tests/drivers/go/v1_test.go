@@ -15,3 +15,14 @@ func newSession(host string, port int, tokenAware bool) (*session, error) {
 	}
 	return cluster.CreateSession()
 }
+
+func newAppSession(host string, port int, password, caFile string) (*session, error) {
+	cluster := gocql.NewCluster(host)
+	cluster.Port = port
+	cluster.Keyspace = "shop"
+	cluster.Authenticator = gocql.PasswordAuthenticator{Username: "app", Password: password}
+	if caFile != "" {
+		cluster.SslOpts = &gocql.SslOptions{CaPath: caFile, EnableHostVerification: true}
+	}
+	return cluster.CreateSession()
+}
