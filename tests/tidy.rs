@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Each crate and the workspace crates that it may depend on. `accordd` may depend on all.
-const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 16] = [
+const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 17] = [
     ("protocol", &[]),
     ("auth", &["protocol"]),
     ("command_store", &["protocol", "auth"]),
@@ -13,7 +13,8 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 16] = [
     ("journal", &["protocol"]),
     ("cql_txn", &["protocol"]),
     ("cql_wire", &[]),
-    ("cql_server", &["protocol", "cql_txn", "cql_wire", "auth", "tls"]),
+    ("access", &["cql_txn"]),
+    ("cql_server", &["access", "protocol", "cql_txn", "cql_wire", "auth", "tls"]),
     ("tls", &[]),
     ("transport", &["protocol", "auth", "tls"]),
     ("client", &["protocol", "cql_wire", "auth", "tls"]),

@@ -20,10 +20,10 @@ use actix::{Actor, AsyncContext, Context, Handler, Message, Recipient, SpawnHand
 use protocol::message::{KeysListed, Reply, RowsFetched};
 use protocol::{
     Bytes, Command, CommandDiff, Effect, Effects, Inbox, Key, Lsn, Machine, Micros, NoHooks, NodeClock, NodeId, Note,
-    Now, ProgressCheck, RowStore, Semantics, StoreId, Tell, Ticket, Timestamp, TxnId, paranoid,
+    Now, ProgressCheck, RowStore, Semantics, StoreId, TableId, Tell, Ticket, Timestamp, TxnId, paranoid,
 };
 use std::cell::RefCell;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -94,8 +94,8 @@ pub struct StoreCallbacks {
     pub replies: Box<dyn Fn(StoreReplies)>,
     /// Receives requests for progress checks.
     pub progress_checks: Recipient<Tell<Vec<ProgressCheck>>>,
-    /// A key whose writes are reported to a callback.
-    pub watched: Option<(Key, Watcher)>,
+    /// Keys whose writes are reported to a callback.
+    pub watched: Vec<(Key, Watcher)>,
     /// Reads the clocks.
     pub now: Rc<dyn Fn() -> Now>,
     /// Receives events for metrics.
@@ -135,6 +135,8 @@ pub struct CommandStoreActor<L> {
     loads: Vec<TxnId>,
     armed: Option<(Micros, SpawnHandle)>,
     has_failed: bool,
+    /// Partition reads of each table, for metrics.
+    reads: BTreeMap<TableId, u64>,
 }
 
 impl<L: Log> CommandStoreActor<L> {
@@ -165,6 +167,7 @@ impl<L: Log> CommandStoreActor<L> {
             loads: Vec::new(),
             armed: None,
             has_failed: false,
+            reads: BTreeMap::new(),
         }
     }
 
@@ -218,6 +221,7 @@ impl<L: Log> CommandStoreActor<L> {
                 if after <= self.durable { self.free.push(reply) } else { self.held.push_back(Held { after, reply }) }
             }
             Effect::ReadRows { txn_id, keys } => {
+                keys.iter().for_each(|key| *self.reads.entry(key.table).or_default() += 1);
                 let rows = keys.into_iter().map(|key| (self.rows.get(&key), key)).map(|(rows, key)| (key, rows));
                 next.push(StoreInput::Rows { txn_id, rows: rows.collect() });
             }
@@ -251,11 +255,12 @@ impl<L: Log> CommandStoreActor<L> {
         if let Err(error) = self.rows.apply(&*self.semantics, at, writes) {
             return self.check(Err(error.to_string()));
         }
-        if let Some((key, watcher)) = &self.callbacks.watched
-            && writes.iter().any(|(written, _)| written == key)
-            && let Some(rows) = self.rows.get(key)
-        {
-            watcher(&rows);
+        for (key, watcher) in &self.callbacks.watched {
+            if writes.iter().any(|(written, _)| written == key)
+                && let Some(rows) = self.rows.get(key)
+            {
+                watcher(&rows);
+            }
         }
     }
 

@@ -99,7 +99,7 @@ fn stage(log: FakeLog) -> Stage {
     let callbacks = StoreCallbacks {
         replies: Box::new(move |replies| sink.borrow_mut().extend(replies)),
         progress_checks: CheckSink.start().recipient(),
-        watched: None,
+        watched: Vec::new(),
         now: Rc::new(|| Now { mono: Micros(5), wall: Micros(WALL) }),
         note: Rc::new(|_| ()),
         fatal: Rc::new(move |why| told.borrow_mut().push(why)),

@@ -3,7 +3,8 @@
 //! The port calls it on one thread. The node calls each callback exactly once on that thread, either during the call or
 //! later. If the node drops a callback instead, the client receives an unknown outcome.
 
-use cql_txn::Schema;
+use crate::security::Security;
+use cql_txn::{Bound, Schema};
 use protocol::message::{KeysListed, ListKeys, TraceSession};
 use protocol::{Blob, ClusterVersion, Key, NodeId, TxnId, TxnKind, TxnTrace};
 use std::net::IpAddr;
@@ -22,6 +23,13 @@ pub struct NewTxn {
     pub body: Blob,
     /// Whether the client asked for a trace.
     pub wants_trace: bool,
+}
+
+impl NewTxn {
+    pub(crate) fn of(bound: Bound, wants_trace: bool) -> Self {
+        let Bound { kind, ephemeral_candidate, keys, body, .. } = bound;
+        Self { kind, ephemeral_candidate, keys, body, wants_trace }
+    }
 }
 
 /// Why a transaction was certainly not applied.
@@ -155,6 +163,10 @@ pub enum VirtualTable {
     Settings,
     /// All metrics.
     Metrics,
+    /// The hits and misses of the caches of role data.
+    AuthCaches,
+    /// Storage reads per table.
+    TableReads,
 }
 
 /// A value of a virtual table.
@@ -177,6 +189,11 @@ pub type VirtualRow = Vec<(&'static str, Field)>;
 pub trait Backend: 'static {
     /// An immutable snapshot of this node's current schema.
     fn schema(&self) -> Arc<Schema>;
+
+    /// The node's access control. The port calls this once. The node must install each write to the roles key in it.
+    fn security(&self) -> Security {
+        Security::default()
+    }
 
     /// The newest formats that new transactions may use.
     fn cluster_version(&self) -> ClusterVersion {

@@ -2,7 +2,7 @@
 
 use crate::error::Error;
 use crate::request::{Parameters, Values};
-use crate::statement::Statement;
+use crate::statement::{Plan, Statement};
 use crate::wire::Reader;
 use std::rc::Rc;
 
@@ -63,6 +63,9 @@ impl<'a> Batch<'a> {
         for (place, (sent, count)) in self.statements.iter().enumerate() {
             let statement = find(*sent)?;
             let wrong = |what: String| Err(Error::Invalid(format!("statement {} of the batch {what}", place + 1)));
+            if matches!(statement.plan(), Plan::Roles(_)) {
+                return wrong("is a role statement; a batch takes only INSERT, UPDATE and DELETE".to_owned());
+            }
             if statement.marker_count() != *count {
                 return wrong(format!("takes {} values, and {count} are given", statement.marker_count()));
             }

@@ -59,6 +59,11 @@ impl Input {
         (self.envelope_max, self.skipped_max, self.segmented) = (envelope_max, SKIPPED_MAX, segmented);
     }
 
+    /// Sets the framing for the login, during which the handshake's size limit still applies.
+    pub(crate) fn set_segmented(&mut self, segmented: bool) {
+        self.segmented = segmented;
+    }
+
     pub(crate) fn push(&mut self, bytes: &[u8]) {
         if self.start == self.raw.len() {
             self.raw.clear();

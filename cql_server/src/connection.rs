@@ -139,6 +139,8 @@ impl Connection {
 
     fn turn_open(&mut self, cx: &mut Context<'_>) -> Result<Turn, io::Error> {
         let has_served_all = self.serve();
+        let step = self.session.poll_login(cx);
+        self.take_step(step);
         // A schema refresh completes immediately if the node has no peer to ask.
         self.serve_retries();
         self.bound_input();
@@ -172,7 +174,7 @@ impl Connection {
         let config = self.server.config();
         let is_below_limit =
             self.outbox.in_flight() < config.connection_in_flight_max || self.session.throws_on_overload();
-        is_below_limit && self.outbox.pending() <= config.output_pause_bytes
+        is_below_limit && self.outbox.pending() <= config.output_pause_bytes && !self.session.is_logging_in()
     }
 
     /// Handles buffered requests; returns `false` if it stopped before the input was exhausted.
@@ -199,19 +201,24 @@ impl Connection {
                     Step::Close
                 }
             };
-            match step {
-                Step::Continue => {}
-                Step::Opened => {
-                    let segmented = self.outbox.version() >= 5;
-                    self.input.open(self.server.config().envelope_max_bytes, segmented);
-                }
-                Step::Close => {
-                    self.outbox.close();
-                    self.phase = Phase::Closing;
-                }
-            }
+            self.take_step(step);
         }
         false
+    }
+
+    fn take_step(&mut self, step: Step) {
+        match step {
+            Step::Continue => {}
+            Step::Challenged => self.input.set_segmented(self.outbox.version() >= 5),
+            Step::Opened => {
+                let segmented = self.outbox.version() >= 5;
+                self.input.open(self.server.config().envelope_max_bytes, segmented);
+            }
+            Step::Close => {
+                self.outbox.close();
+                self.phase = Phase::Closing;
+            }
+        }
     }
 
     /// Closes this connection if the partially received requests of all connections exceed their memory limit.

@@ -16,6 +16,9 @@ pub enum Error {
     /// The request violates the native protocol.
     #[error("{0}")]
     Protocol(String),
+    /// The login was refused.
+    #[error("{0}")]
+    BadCredentials(String),
     /// Not applied: no quorum could be reached.
     #[error("{message}")]
     Unavailable {
@@ -73,6 +76,7 @@ impl Error {
         match self {
             Self::Server(_) => 0x0000,
             Self::Protocol(_) => 0x000a,
+            Self::BadCredentials(_) => 0x0100,
             Self::Unavailable { .. } => 0x1000,
             Self::Overloaded(_) => 0x1001,
             Self::WriteTimeout(_) => 0x1100,

@@ -4,7 +4,7 @@
 //! system tables or passes it to the node through [`Backend`]. Responses collect in the connection's `outbox` until its
 //! task writes them in one batch. The port runs on one thread and makes no consensus decisions.
 //!
-//! Authentication, roles and compression are not implemented.
+//! Compression is not implemented.
 
 #[cfg(test)]
 extern crate self as cql_server;
@@ -32,6 +32,7 @@ mod request;
 mod response;
 mod scan;
 mod schema_events;
+mod security;
 mod server;
 mod session;
 mod statement;
@@ -54,3 +55,4 @@ pub use backend::{
 pub use config::PortConfig;
 pub use error::Error;
 pub use port::{ClientPort, PortHandle};
+pub use security::Security;

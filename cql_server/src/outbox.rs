@@ -4,7 +4,8 @@ use crate::admission::Permit;
 use crate::codec::Output;
 use crate::envelope::{Header, Prefix, opcode};
 use crate::error::Error;
-use std::cell::{Cell, RefCell};
+use cql_txn::roles::Actor;
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
 use std::net::{IpAddr, Ipv4Addr};
 use std::rc::Rc;
@@ -29,6 +30,7 @@ pub(crate) struct Outbox {
     version: Cell<u8>,
     subscriptions: Cell<Subscriptions>,
     client: IpAddr,
+    actor: OnceCell<Actor>,
     /// Requests to retry, now that their schema refresh has ended.
     retry: RefCell<VecDeque<Retry>>,
 }
@@ -79,6 +81,7 @@ impl Outbox {
             version: Cell::new(crate::envelope::VERSION_MAX),
             subscriptions: Cell::default(),
             client: IpAddr::V4(Ipv4Addr::UNSPECIFIED),
+            actor: OnceCell::new(),
             retry: RefCell::default(),
         }
     }
@@ -91,6 +94,15 @@ impl Outbox {
 
     pub(crate) fn client(&self) -> IpAddr {
         self.client
+    }
+
+    /// The role as which the client has logged in; `None` if logins are off.
+    pub(crate) fn actor(&self) -> Option<&Actor> {
+        self.actor.get()
+    }
+
+    pub(crate) fn set_actor(&self, actor: Actor) {
+        self.actor.get_or_init(|| actor);
     }
 
     /// Queues a request for the connection task to retry.

@@ -5,6 +5,7 @@ use crate::config::PortConfig;
 use crate::connection::Connection;
 use crate::files::{connections_within, files_max};
 use crate::negotiate::Negotiator;
+use crate::security::lease;
 use crate::server::Server;
 use protocol::message::TraceSession;
 use std::io;
@@ -79,6 +80,9 @@ impl ClientPort {
     /// *Panics*: outside a `LocalSet` (an actix arbiter has one).
     pub async fn serve(self) {
         let Self { listener, tls, server } = self;
+        if let Some(access) = server.security().access.clone() {
+            spawn_local(lease::keep(Rc::clone(&server), access));
+        }
         let (mut refused, mut failed) = (LogThrottle::default(), LogThrottle::default());
         loop {
             tokio::select! {

@@ -30,9 +30,13 @@ struct Port {
 
 /// Runs `test` against a new port.
 fn with_port<F: Future<Output = ()>>(config: PortConfig, test: impl FnOnce(Port) -> F) {
+    with_node(OneNode::default(), config, test);
+}
+
+fn with_node<F: Future<Output = ()>>(node: OneNode, config: PortConfig, test: impl FnOnce(Port) -> F) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("runtime");
     LocalSet::new().block_on(&runtime, async {
-        let node = Rc::new(OneNode::default());
+        let node = Rc::new(node);
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
         let port = ClientPort::bind(address, config.clone(), Rc::clone(&node) as _).await.expect("bind");
         let (address, handle) = (port.local_addr().expect("address"), port.handle());
@@ -270,6 +274,7 @@ mod errors;
 mod flow;
 mod handshake;
 mod limits;
+mod logins;
 mod pages;
 mod schema;
 mod statements;

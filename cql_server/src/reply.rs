@@ -47,7 +47,7 @@ impl Reply {
         ReplyOptions { stream, metadata, asked }: ReplyOptions,
         (kind, warnings): (TxnKind, Vec<String>),
     ) -> Self {
-        let traced = asked.session.then(|| server.trace(permit.outbox().client(), statement.text()));
+        let traced = asked.session.then(|| server.trace(permit.outbox(), &statement.redacted_text()));
         Self {
             permit,
             server,
@@ -104,7 +104,15 @@ impl Reply {
         }
     }
 
-    fn deliver_outcome(mut self, outcome: Outcome) {
+    pub(crate) fn wants_trace(&self) -> bool {
+        self.asked.trace || self.asked.session
+    }
+
+    pub(crate) fn warn(&mut self, warning: String) {
+        self.warnings.push(warning);
+    }
+
+    pub(crate) fn deliver_outcome(mut self, outcome: Outcome) {
         match outcome {
             Outcome::Void => self.send(put_void),
             Outcome::Rows(rows) => {
@@ -196,22 +204,23 @@ impl Reply {
     }
 
     fn send(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
-        self.answered(|| "answered".to_owned());
+        self.answered(None);
         let entries = self.trace.entries();
         self.permit.outbox().send(self.stream, opcode::RESULT, self.prefix(&entries), write);
     }
 
     /// Marks the request as answered. A trace is stored first, so that it exists when the client queries it.
-    fn answered(&mut self, summary: impl FnOnce() -> String) {
+    fn answered(&mut self, error: Option<&Error>) {
         self.is_answered = true;
+        self.server.security().audit_request(self.permit.outbox(), Some(&self.statement), error);
         if let Some(traced) = &self.traced {
-            self.details.summary = summary();
+            self.details.summary = error.map_or_else(|| "answered".to_owned(), |error| format!("refused: {error}"));
             self.server.traced(traced.finish(self.server.statements().moment().micros, &self.details));
         }
     }
 
     fn fail(&mut self, error: &Error) {
-        self.answered(|| format!("refused: {error}"));
+        self.answered(Some(error));
         let entries = self.trace.entries();
         self.permit.outbox().send_error(self.stream, self.prefix(&entries), error);
     }

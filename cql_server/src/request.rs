@@ -23,7 +23,7 @@ pub(crate) enum Request<'a> {
     Prepare { text: &'a str, keyspace: Option<&'a str> },
     Execute { id: &'a [u8], result_metadata_id: Option<&'a [u8]>, parameters: Parameters<'a> },
     Batch(Batch<'a>),
-    AuthResponse,
+    AuthResponse(&'a [u8]),
 }
 
 /// The query parameters of QUERY, EXECUTE and BATCH.
@@ -97,11 +97,7 @@ impl<'a> Request<'a> {
                 Self::Execute { id, result_metadata_id, parameters: Parameters::decode(reader, version)? }
             }
             opcode::BATCH => Self::Batch(Batch::decode(reader, version)?),
-            // The session refuses every AUTH_RESPONSE, so the body is skipped.
-            opcode::AUTH_RESPONSE => {
-                reader.take(reader.rest().len(), "body")?;
-                Self::AuthResponse
-            }
+            opcode::AUTH_RESPONSE => Self::AuthResponse(reader.bytes("AUTH_RESPONSE token")?.unwrap_or_default()),
             other => return Err(Error::Protocol(format!("opcode {other:#04x} is not a request"))),
         })
     }

@@ -91,13 +91,7 @@ async fn submit(server: &Server, bound: Bound) -> Result<oneshot::Receiver<Answe
         )
     })?;
     let (sender, receiver) = oneshot::channel();
-    let txn = NewTxn {
-        kind: bound.kind,
-        ephemeral_candidate: bound.ephemeral_candidate,
-        keys: bound.keys,
-        body: bound.body,
-        wants_trace: false,
-    };
+    let txn = NewTxn::of(bound, false);
     let answer = move |answer, _| {
         drop(permit);
         drop(sender.send(answer));

@@ -8,6 +8,8 @@ use crate::error::Error;
 use crate::outbox::{Outbox, Subscriptions, UnsentBytes};
 use crate::response::{put_schema_event, put_status_event};
 use crate::schema_events::changes;
+use crate::security::Security;
+use crate::security::lease::Renewals;
 use crate::statements::Statements;
 use crate::traces::{Traced, Traces};
 use cql_txn::{Bound, Schema};
@@ -26,6 +28,8 @@ const EVENT_STREAM: i16 = -1;
 pub(crate) struct Server {
     backend: Rc<dyn Backend>,
     config: PortConfig,
+    security: Security,
+    renewals: Renewals,
     admission: Admission,
     statements: Statements,
     outboxes: RefCell<Vec<Weak<Outbox>>>,
@@ -50,6 +54,8 @@ pub(crate) struct Server {
 impl Server {
     pub(crate) fn new(config: PortConfig, backend: Rc<dyn Backend>) -> Self {
         Self {
+            security: backend.security(),
+            renewals: Renewals::default(),
             admission: Admission::new(config.in_flight_max),
             statements: Statements::new(&config),
             outboxes: RefCell::default(),
@@ -76,16 +82,24 @@ impl Server {
         &self.config
     }
 
+    pub(crate) fn security(&self) -> &Security {
+        &self.security
+    }
+
+    pub(crate) fn renewals(&self) -> &Renewals {
+        &self.renewals
+    }
+
     pub(crate) fn statements(&self) -> &Statements {
         &self.statements
     }
 
     /// Starts a trace of the statement `text` from `client`.
-    pub(crate) fn trace(&self, client: IpAddr, text: &str) -> Traced {
+    pub(crate) fn trace(&self, client: &Outbox, text: &str) -> Traced {
         let local = self.backend.local_node();
         let node = self.backend.nodes().into_iter().find(|node| node.id == local);
         let own = node.map_or(SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)), |node| (node.address, node.port).into());
-        Traced::begin(self.statements.moment(), client, own, text)
+        Traced::begin(self.statements.moment(), client.client(), own, text).owned_by(client.actor())
     }
 
     /// Stores a finished trace and sends it to the other nodes.

@@ -1,8 +1,11 @@
-//! The protocol state of one connection: the handshake, and the dispatch of each request.
+//! The protocol state of one connection, and the dispatch of each request.
 
+mod handshake;
+
+use crate::backend::NewTxn;
 use crate::batch::{Batch, Sent};
 use crate::client_metadata::ClientMetadata;
-use crate::envelope::{Header, Prefix, VERSION_MAX, VERSION_MIN, opcode};
+use crate::envelope::{Header, Prefix, opcode};
 use crate::error::Error;
 use crate::members::{check_data_centres, check_origin};
 use crate::outbox::{Outbox, Retry, Subscriptions};
@@ -11,12 +14,16 @@ use crate::reply::{Reply, ReplyOptions, not_applied};
 use crate::request::{Parameters, Request};
 use crate::response::{Metadata, put_prepared, put_rows, put_set_keyspace};
 use crate::scan;
+use crate::security::{login, logins_are_off, role_statement};
 use crate::server::Server;
 use crate::statement::{Plan, Statement};
-use crate::system::{CQL_VERSION, Describe, Source, SystemSelect, View, VirtualRead, is_system_keyspace, outcomes};
-use crate::wire::Put;
+use crate::system::{Describe, Source, SystemSelect, View, VirtualRead, is_system_keyspace, outcomes};
 use crate::wire_type::Cell;
-use cql_txn::{Once, Schema, Value};
+use access::{Lapse, User};
+use cql_txn::roles::{Command, RoleStatement};
+use cql_txn::{Ddl, Once, Schema, Value};
+use handshake::{Stage, put_supported};
+use protocol::{ClusterVersion, TxnKind};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -24,6 +31,8 @@ use std::sync::Arc;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Step {
     Continue,
+    /// The client was asked to log in, and version 5 starts to use segments.
+    Challenged,
     /// The handshake is complete: the normal size limits now apply, and version 5 starts to use segments.
     Opened,
     Close,
@@ -33,7 +42,11 @@ pub(crate) enum Step {
 pub(crate) struct Session {
     server: Rc<Server>,
     outbox: Rc<Outbox>,
-    is_open: bool,
+    stage: Stage,
+    /// The logged-in role; `None` if logins are off.
+    user: Option<User>,
+    /// Whether the role was dropped and created again. The connection is then closed, so that the driver logs in again.
+    is_replaced: bool,
     throws_on_overload: bool,
     keyspace: Option<Rc<str>>,
     /// Set while a request is retried after a schema refresh: whether the refresh succeeded.
@@ -50,18 +63,15 @@ impl Session {
         Self {
             server,
             outbox,
-            is_open: false,
+            stage: Stage::AwaitingStartup,
+            user: None,
+            is_replaced: false,
             throws_on_overload: false,
             keyspace: None,
             renewed: None,
             is_schema_current: false,
             metadata: ClientMetadata::new(),
         }
-    }
-
-    /// Whether the handshake is done.
-    pub(crate) fn is_open(&self) -> bool {
-        self.is_open
     }
 
     /// Whether STARTUP asked for Overloaded errors instead of back-pressure.
@@ -126,9 +136,11 @@ impl Session {
                 if matches!(error, Error::Unprepared(_)) {
                     self.metadata.record_unprepared();
                 }
+                self.server.security().audit_request(&self.outbox, None, Some(&error));
                 self.outbox.send_error(stream, Prefix::NONE, &error);
                 // An error during the handshake closes the connection. Later errors leave the framing intact.
-                if self.is_open { Step::Continue } else { Step::Close }
+                let must_close = !self.is_open() || self.is_replaced && self.outbox.in_flight() == 0;
+                if must_close { Step::Close } else { Step::Continue }
             }
         }
     }
@@ -137,7 +149,8 @@ impl Session {
         match request {
             Request::Options => self.outbox.send(stream, opcode::SUPPORTED, Prefix::NONE, put_supported),
             Request::Startup(options) => return self.start(stream, &options),
-            _ if !self.is_open => return Err(Error::Protocol("the first request must be STARTUP or OPTIONS".into())),
+            Request::AuthResponse(token) => self.begin_login(stream, token)?,
+            _ if !self.is_open() => return Err(self.too_early()),
             Request::Register(types) => self.register(stream, &types)?,
             Request::Query { text, parameters } => self.query(stream, text, &parameters, asked)?,
             Request::Prepare { text, keyspace } => self.prepare(stream, text, keyspace)?,
@@ -149,34 +162,24 @@ impl Session {
                 self.run(statement, &schema, &parameters, manner)?;
             }
             Request::Batch(batch) => self.batch(stream, &batch, asked)?,
-            Request::AuthResponse => {
-                return Err(Error::Protocol(
-                    "unexpected AUTH_RESPONSE: this server does not use authentication".into(),
-                ));
-            }
         }
         Ok(Step::Continue)
     }
 
-    fn start(&mut self, stream: i16, options: &[(&str, &str)]) -> Result<Step, Error> {
-        if self.is_open {
-            return Err(Error::Protocol("STARTUP was already sent on this connection".into()));
-        }
-        let option = |name| options.iter().find(|(key, _)| *key == name).map(|(_, value)| *value);
-        if option("CQL_VERSION").is_none() {
-            return Err(Error::Protocol("STARTUP lacks CQL_VERSION".into()));
-        }
-        if let Some(name) = option("COMPRESSION").filter(|name| !name.is_empty()) {
-            let text = format!("COMPRESSION {name:?} is not supported: connect without compression");
-            return Err(Error::Protocol(text));
-        }
-        self.throws_on_overload = option("THROW_ON_OVERLOAD").is_some_and(|value| matches!(value, "1" | "true"));
-        self.is_open = true;
-        self.outbox.send(stream, opcode::READY, Prefix::NONE, |_| {});
-        if self.outbox.version() >= 5 {
-            self.outbox.use_segments();
-        }
-        Ok(Step::Opened)
+    /// Checks that the client's login is still valid and that it may run `statement`. Every execution passes here,
+    /// including each page and statements that another role prepared.
+    fn authorize(&mut self, statement: &Statement) -> Result<(), Error> {
+        self.revalidate()?;
+        let Some(user) = &self.user else { return Ok(()) };
+        Ok(statement.needs().iter().try_for_each(|need| user.rights().check(need))?)
+    }
+
+    fn revalidate(&mut self) -> Result<(), Error> {
+        let (Some(access), Some(user)) = (&self.server.security().access, &mut self.user) else { return Ok(()) };
+        access.roles.revalidate(user).map_err(|lapse| {
+            self.is_replaced = lapse == Lapse::Replaced;
+            login::lapsed(&self.server, user.rights().actor(), lapse)
+        })
     }
 
     fn register(&self, stream: i16, types: &[&str]) -> Result<(), Error> {
@@ -220,6 +223,7 @@ impl Session {
     }
 
     fn prepare(&mut self, stream: i16, text: &str, keyspace: Option<&str>) -> Result<(), Error> {
+        self.revalidate()?;
         let schema = self.server.backend().schema();
         let keyspace = keyspace.or(self.keyspace.as_deref());
         let statement = self.server.statements().prepare(text, keyspace, &schema)?;
@@ -240,6 +244,7 @@ impl Session {
         parameters: &Parameters<'_>,
         manner: ReplyOptions,
     ) -> Result<(), Error> {
+        self.authorize(&statement)?;
         let reordered;
         let values = match &parameters.names {
             Some(names) => {
@@ -249,10 +254,13 @@ impl Session {
             None => &parameters.values,
         };
         match statement.plan() {
-            Plan::System(_) | Plan::Describe(_) | Plan::Use(_) if parameters.page.state.is_some() => Err(no_page()),
+            Plan::System(_) | Plan::Describe(_) | Plan::Use(_) | Plan::Roles(_) if parameters.page.state.is_some() => {
+                Err(no_page())
+            }
             Plan::System(select) => self.read_system(select, &statement, values, manner),
             Plan::Describe(describe) => self.describe(describe, &statement, manner),
             Plan::Use(keyspace) => self.use_keyspace(keyspace, schema, manner.stream),
+            Plan::Roles(parsed) => self.run_on_roles(parsed, &statement, values, manner),
             Plan::Language(_) if !self.is_schema_current => {
                 let text = "this node was disconnected and may have missed a schema change; try again".to_owned();
                 Err(if self.renewed.is_some() { Error::Overloaded(text) } else { Error::Missing(text) })
@@ -279,28 +287,52 @@ impl Session {
                 let mut bound = prepared.bind_at(values, moment.as_ref(), schema, version)?;
                 if let Some(request_id) = manner.asked.request_id {
                     let retention = self.server.config().outcome_retention.as_secs().try_into().unwrap_or(u32::MAX);
-                    bound = bound.once(&Once { request_id, statement: statement.id_with(values), retention })?;
+                    bound = bound.once(&Once {
+                        request_id,
+                        statement: statement.id_with(values, self.outbox.actor()),
+                        retention,
+                    })?;
                 }
                 self.server.check_size(&bound)?;
+                // Also without logins: grants that survived a DROP would apply to the next table of that name.
+                if version >= ClusterVersion::V2 && statement.ddl().is_some_and(Ddl::changes_grants) {
+                    bound = Command::Ddl(self.outbox.actor().cloned(), bound.body).bind(schema.largest_group);
+                }
                 let permit = self.server.admit(&self.outbox)?;
-                let with = (bound.kind, bound.warnings);
+                let with = (bound.kind, std::mem::take(&mut bound.warnings));
                 let reply = Reply::new((Rc::clone(&self.server), permit), Rc::clone(&statement), manner, with);
                 if let Some(result) = &bound.immediate_result {
                     reply.deliver_admitted(result);
                     return Ok(());
                 }
-                let txn = crate::backend::NewTxn {
-                    kind: bound.kind,
-                    ephemeral_candidate: bound.ephemeral_candidate,
-                    keys: bound.keys,
-                    body: bound.body,
-                    wants_trace,
-                };
+                let txn = NewTxn::of(bound, wants_trace);
                 let deliver = move |answer, txn_trace| reply.deliver(answer, txn_trace);
                 self.server.backend().submit(txn, Box::new(deliver));
                 Ok(())
             }
         }
+    }
+
+    fn run_on_roles(
+        &self,
+        parsed: &RoleStatement,
+        statement: &Rc<Statement>,
+        values: &[Value<'_>],
+        manner: ReplyOptions,
+    ) -> Result<(), Error> {
+        let kind = if matches!(parsed, RoleStatement::List(_)) { TxnKind::Read } else { TxnKind::Write };
+        if !values.is_empty() || kind == TxnKind::Write && manner.asked.request_id.is_some() {
+            return Err(Error::Invalid("a role statement takes neither bound values nor a request id".into()));
+        }
+        let permit = self.server.admit(&self.outbox)?;
+        let reply = Reply::new((Rc::clone(&self.server), permit), Rc::clone(statement), manner, (kind, Vec::new()));
+        tokio::task::spawn_local(role_statement::run(
+            Rc::clone(&self.server),
+            self.user.clone(),
+            parsed.clone(),
+            reply,
+        ));
+        Ok(())
     }
 
     fn read_system(
@@ -317,7 +349,19 @@ impl Session {
                 self.send_rows(statement, manner, &rows);
             }
             Source::Traces(rows) => {
-                let rows = select.pick(&wanted, rows(self.server.traces()));
+                // A trace contains statement text, so reading those of other roles takes a grant.
+                let rows = match self.user.as_ref().map(User::rights) {
+                    Some(rights) if rights.check(&select.table().need()).is_err() => {
+                        rows(&self.server.traces().of(rights.actor()))
+                    }
+                    _ => rows(self.server.traces()),
+                };
+                self.send_rows(statement, manner, &select.pick(&wanted, rows));
+            }
+            Source::Roles(rows) => {
+                let (access, user) =
+                    self.server.security().access.as_ref().zip(self.user.as_ref()).ok_or_else(logins_are_off)?;
+                let rows = select.pick(&wanted, rows(&access.roles.catalog(), user.rights()));
                 self.send_rows(statement, manner, &rows);
             }
             Source::Node(table) => {
@@ -363,17 +407,4 @@ impl Session {
 
 fn no_page() -> Error {
     Error::Protocol("the request has a paging state, but this statement is never paged".into())
-}
-
-fn put_supported(body: &mut Vec<u8>) {
-    let versions: Vec<String> = (VERSION_MIN..=VERSION_MAX).map(|version| format!("{version}/v{version}")).collect();
-    let versions: Vec<&str> = versions.iter().map(String::as_str).collect();
-    // The Python driver requires the COMPRESSION key, even if its list is empty.
-    let options: [(&str, &[&str]); 3] =
-        [("CQL_VERSION", &[CQL_VERSION]), ("COMPRESSION", &[]), ("PROTOCOL_VERSIONS", &versions)];
-    body.put_u16(options.len() as u16);
-    for (name, values) in options {
-        body.put_string(name);
-        body.put_string_list(values.iter().copied());
-    }
 }

@@ -3,10 +3,13 @@
 use crate::error::Error;
 use crate::request::Values;
 use crate::response::{ColumnSpec, Columns, PreparedResult, result_metadata_id};
-use crate::system::{Describe, SystemSelect};
+use crate::system::{Describe, SystemSelect, auth};
 use crate::wire_type::{ColumnType, digest};
+use access::Event;
 use cql_txn::ast::StatementKind;
+use cql_txn::roles::{self, Actor, Need, RoleStatement, Secret};
 use cql_txn::{Action, Ddl, Schema, TransactionalMode, Value};
+use std::borrow::Cow;
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,6 +24,8 @@ pub(crate) enum Plan {
     Describe(Describe),
     /// Sets the connection's keyspace.
     Use(String),
+    /// Changes or lists roles and permissions.
+    Roles(RoleStatement),
     /// Runs a transaction: a read, a write or DDL.
     Language(Box<cql_txn::Prepared>),
 }
@@ -34,6 +39,8 @@ pub(crate) struct Statement {
     id: OnceCell<StatementId>,
     schema_version: u64,
     plan: Plan,
+    /// Computed lazily, because a node without logins never checks them.
+    needs: OnceCell<Vec<Need>>,
     markers: Columns,
     marker_names: Vec<String>,
     key_markers: Vec<u16>,
@@ -68,6 +75,10 @@ impl Statement {
             let columns = Some(Columns::new(&describe.columns()));
             return Ok(Self { columns, ..Self::bare(text, keyspace, schema, Plan::Describe(describe)) });
         }
+        if let Some(qualified) = roles::parse(text, None) {
+            let keyspace = keyspace.filter(|_| qualified.is_err());
+            return Ok(Self::of_roles(text, keyspace, schema, roles::parse(text, keyspace).unwrap_or(qualified)?));
+        }
         let mut parsed = cql_txn::parse(text)?;
         if let (StatementKind::CreateTable(create), TransactionalMode::Off) = (&mut parsed.kind, default_mode) {
             create.default_to_off();
@@ -94,6 +105,14 @@ impl Statement {
         }
     }
 
+    fn of_roles(text: &str, keyspace: Option<&str>, schema: &Schema, statement: RoleStatement) -> Self {
+        let columns = match &statement {
+            RoleStatement::List(listing) => Some(Columns::new(&auth::list_columns(listing))),
+            RoleStatement::Change { .. } => None,
+        };
+        Self { columns, ..Self::bare(text, keyspace, schema, Plan::Roles(statement)) }
+    }
+
     fn of_language(text: &str, keyspace: Option<&str>, schema: &Schema, prepared: cql_txn::Prepared) -> Self {
         let specs = |columns: &[cql_txn::ColumnSpec]| Columns::new(&columns.iter().map(spec_of).collect::<Vec<_>>());
         Self {
@@ -113,6 +132,7 @@ impl Statement {
             id: OnceCell::new(),
             schema_version: schema.version,
             plan,
+            needs: OnceCell::new(),
             markers: Columns::new(&[]),
             marker_names: Vec::new(),
             key_markers: Vec::new(),
@@ -153,8 +173,9 @@ impl Statement {
         })
     }
 
-    /// A digest of the statement and its bound values.
-    pub(crate) fn id_with(&self, values: &[Value<'_>]) -> StatementId {
+    /// A digest of the statement, its bound values and the client's role. A request id is valid for one digest, so no
+    /// role can fetch the stored result of another.
+    pub(crate) fn id_with(&self, values: &[Value<'_>], actor: Option<&Actor>) -> StatementId {
         let id = self.id();
         let mut parts: Vec<&[u8]> = vec![&id];
         for value in values {
@@ -165,11 +186,42 @@ impl Statement {
             };
             parts.extend([tag, bytes]);
         }
+        if let Some(actor) = actor {
+            parts.extend([&b"role"[..], actor.name.as_bytes()]);
+        }
         digest("statement and values", &parts)
     }
 
     pub(crate) fn text(&self) -> &str {
         &self.text
+    }
+
+    /// The text without any password or hash, for traces and the audit log.
+    pub(crate) fn redacted_text(&self) -> Cow<'_, str> {
+        match &self.plan {
+            Plan::Roles(RoleStatement::Change { change, password: None }) => change.to_string().into(),
+            Plan::Roles(RoleStatement::Change { change, .. }) => {
+                change.clone().with_hash(Secret(String::new())).to_string().into()
+            }
+            _ => self.text().into(),
+        }
+    }
+
+    /// The audit event that each execution causes, if any.
+    pub(crate) fn audit_event(&self) -> Option<Event> {
+        match &self.plan {
+            Plan::Roles(RoleStatement::Change { .. }) => Some(Event::RoleChange),
+            _ => self.ddl().map(|_| Event::SchemaChange),
+        }
+    }
+
+    /// The permissions that each execution needs. Role statements have rules that depend on the current roles.
+    pub(crate) fn needs(&self) -> &[Need] {
+        self.needs.get_or_init(|| match &self.plan {
+            Plan::Language(prepared) => Need::of(prepared),
+            Plan::System(select) if !select.table().is_public() => vec![select.table().need()],
+            Plan::System(_) | Plan::Describe(_) | Plan::Use(_) | Plan::Roles(_) => Vec::new(),
+        })
     }
 
     /// The keyspace of the statement's unqualified names, if it has any.

@@ -3,7 +3,7 @@
 use crate::clock_cache::ClockCache;
 use crate::config::PortConfig;
 use crate::error::Error;
-use crate::statement::{Statement, StatementId};
+use crate::statement::{Plan, Statement, StatementId};
 use cql_txn::{Moment, Schema, TransactionalMode};
 use std::cell::{Cell, RefCell};
 use std::collections::hash_map::RandomState;
@@ -96,7 +96,8 @@ impl Statements {
         let statement = Rc::new(Statement::of(text, keyspace, schema, self.default_mode)?);
         let mut seen = self.seen.borrow_mut();
         let slot = &mut seen[(hash >> 32) as usize % SEEN];
-        if *slot == hash {
+        // A role statement may contain a password, which should not stay in memory.
+        if *slot == hash && !matches!(statement.plan(), Plan::Roles(_)) {
             self.texts.borrow_mut().insert(hash, Rc::clone(&statement), statement.weight());
         }
         *slot = hash;

@@ -4,6 +4,7 @@
 
 use crate::wire::truncate;
 use cql_txn::Moment;
+use cql_txn::roles::Actor;
 use protocol::message::{TraceEvent, TraceSession};
 use protocol::{TxnId, TxnTrace};
 use std::cell::RefCell;
@@ -40,10 +41,21 @@ impl Traces {
         }
     }
 
+    /// The sessions of the requests that `actor` made.
+    pub(crate) fn of(&self, actor: &Actor) -> Self {
+        let (sessions, owner) = (self.0.borrow(), owner_parameters(actor));
+        Self(RefCell::new(sessions.iter().filter(|session| session.parameters.ends_with(&owner)).cloned().collect()))
+    }
+
     /// Maps `show` over the sessions, oldest first.
     pub(crate) fn show<T>(&self, show: impl FnMut(&TraceSession) -> T) -> Vec<T> {
         self.0.borrow().iter().map(show).collect()
     }
+}
+
+/// The last parameters of a session, which name the role that may read it.
+fn owner_parameters(actor: &Actor) -> [(String, String); 2] {
+    [("role".to_owned(), actor.name.clone()), ("role_id".to_owned(), actor.id.to_string())]
 }
 
 /// A traced request in flight.
@@ -52,12 +64,17 @@ pub(crate) struct Traced {
     client: IpAddr,
     coordinator: SocketAddr,
     request: String,
+    owner: Option<Actor>,
 }
 
 impl Traced {
     /// Starts the trace of statement `text`, which `client` sent to `coordinator`.
     pub(crate) fn begin(moment: Moment, client: IpAddr, coordinator: SocketAddr, text: &str) -> Self {
-        Self { moment, client, coordinator, request: truncate(text, TEXT_MAX_BYTES).to_owned() }
+        Self { moment, client, coordinator, request: truncate(text, TEXT_MAX_BYTES).to_owned(), owner: None }
+    }
+
+    pub(crate) fn owned_by(self, owner: Option<&Actor>) -> Self {
+        Self { owner: owner.cloned(), ..self }
     }
 
     /// The session id that the response carries.
@@ -89,6 +106,7 @@ impl Traced {
                 .chain(path)
                 .chain(keys)
                 .map(|(name, value)| (name.to_owned(), value))
+                .chain(self.owner.iter().flat_map(owner_parameters))
                 .collect(),
             events: steps.into_iter().enumerate().map(event).collect(),
         }

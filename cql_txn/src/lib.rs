@@ -20,6 +20,7 @@ mod parser;
 mod plan;
 mod print;
 mod result;
+pub mod roles;
 mod row;
 mod scan;
 mod schema;
@@ -38,7 +39,8 @@ pub use print::{quote_name, quote_text};
 pub use result::{Outcome, TxnResult, decode_result};
 pub use scan::{Page, Row, Scan, ScanStep, Scanned};
 pub use schema::{
-    Column, ColumnKind, Keyspace, Replication, SCHEMA_TABLE, Schema, Setting, Table, TransactionalMode, schema_key,
+    Column, ColumnKind, Keyspace, Replication, SCHEMA_TABLE, Schema, Setting, Table, TransactionalMode,
+    is_system_keyspace, schema_key,
 };
 #[cfg(feature = "mutants")]
 pub use semantics::MutantSemantics;
@@ -57,6 +59,9 @@ pub const BLOB_DDL: u8 = 3;
 
 /// Blob kind of a plan with a request id.
 pub const BLOB_ONCE: u8 = 4;
+
+/// Blob kind of a [`roles::Command`].
+pub const BLOB_ROLES: u8 = 5;
 
 /// The first format version of every blob kind.
 pub const BLOB_VERSION: u8 = 1;

@@ -32,6 +32,12 @@ pub fn schema_key(largest_group: u8) -> Key {
     Key::with_token(largest_group, Token(0), SCHEMA_TABLE, b"schema")
 }
 
+/// Whether the client port answers the reads of `keyspace` itself.
+pub fn is_system_keyspace(keyspace: &str) -> bool {
+    const SUFFIXES: [&str; 7] = ["", "_auth", "_distributed", "_schema", "_traces", "_views", "_virtual_schema"];
+    keyspace == "accord" || keyspace.strip_prefix("system").is_some_and(|suffix| SUFFIXES.contains(&suffix))
+}
+
 /// All keyspaces at one version.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Schema {
@@ -166,10 +172,12 @@ impl Schema {
 
     /// Encodes the schema for storage: format byte, schema version, MessagePack body.
     pub fn encode(&self) -> Vec<u8> {
-        let mut bytes = vec![FORMAT];
-        bytes.extend_from_slice(&self.version.to_be_bytes());
-        rmp_serde::encode::write(&mut bytes, self).expect("encoding a schema into a vector cannot fail");
-        bytes
+        encode_versioned(self.version, self)
+    }
+
+    /// The schema that a transaction has read at `key`. A new cluster stores nothing there.
+    pub(crate) fn of_stored(key: &Key, stored: &[u8]) -> Result<Self, Error> {
+        if stored.is_empty() { Ok(Self::new(key.routing.group)) } else { Self::decode(stored) }
     }
 
     /// Reads the stored form.
@@ -177,8 +185,7 @@ impl Schema {
     /// *Errors*: [`crate::Class::Server`] if the bytes are not exactly one schema of a known format.
     pub fn decode(bytes: &[u8]) -> Result<Self, Error> {
         let schema = || -> Option<Self> {
-            let version = stored_version(bytes)?;
-            let schema: Self = decode_exactly(&bytes[HEAD_BYTES..])?;
+            let (version, schema): (u64, Self) = decode_versioned(bytes)?;
             let is_well_formed =
                 schema.keyspaces.values().all(|keyspace| keyspace.tables.values().all(Table::is_well_formed));
             (schema.version == version && is_well_formed).then_some(schema)
@@ -253,7 +260,19 @@ pub(crate) const COLUMNS_MAX: usize = 1000;
 /// The maximum number of partition key columns, and of clustering columns.
 pub(crate) const KEY_COLUMNS_MAX: usize = 100;
 
-/// The version of a stored schema without reading the rest.
+/// The stored form of the schema or the roles.
+pub(crate) fn encode_versioned(version: u64, body: &impl Serialize) -> Vec<u8> {
+    let mut bytes = vec![FORMAT];
+    bytes.extend_from_slice(&version.to_be_bytes());
+    rmp_serde::encode::write(&mut bytes, body).expect("encoding into a vector cannot fail");
+    bytes
+}
+
+pub(crate) fn decode_versioned<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Option<(u64, T)> {
+    Some((stored_version(bytes)?, decode_exactly(&bytes[HEAD_BYTES..])?))
+}
+
+/// The version of the stored schema or roles, without reading the rest.
 pub(crate) fn stored_version(bytes: &[u8]) -> Option<u64> {
     let (format, rest) = bytes.split_first()?;
     let version = rest.first_chunk()?;

@@ -18,6 +18,7 @@ use crate::error::{At, Error};
 use crate::once::{self, REQUESTS_TABLE};
 use crate::plan::Plan;
 use crate::result;
+use crate::roles::{self, ROLES_TABLE};
 use crate::row::{self, Partition};
 use crate::schema::{SCHEMA_TABLE, Schema, stored_version};
 use protocol::{Blob, Bytes, Execution, Key, Semantics, TableId, Timestamp, TxnId, UnknownFormat};
@@ -32,7 +33,7 @@ impl Semantics for CqlSemantics {
     fn check_format(&self, body: &Blob) -> Result<(), UnknownFormat> {
         match (body.kind, body.version) {
             (crate::BLOB_PLAN | crate::BLOB_ONCE, crate::BLOB_VERSION | crate::PLAN_VERSION_2) => Ok(()),
-            (crate::BLOB_DDL, DDL_V1 | DDL_V2) => Ok(()),
+            (crate::BLOB_DDL, DDL_V1 | DDL_V2) | (crate::BLOB_ROLES, crate::BLOB_VERSION) => Ok(()),
             (kind, version) => Err(UnknownFormat(format!("a transaction of kind {kind}, format version {version}"))),
         }
     }
@@ -40,6 +41,9 @@ impl Semantics for CqlSemantics {
     fn read(&self, body: &Blob, key: &Key, rows: Option<&[u8]>, at: Timestamp) -> Vec<u8> {
         if key.table == SCHEMA_TABLE {
             return rows.unwrap_or_default().to_vec();
+        }
+        if key.table == ROLES_TABLE {
+            return roles::command::read(body, rows.unwrap_or_default());
         }
         if key.table == REQUESTS_TABLE {
             return once::read(body, rows, at);
@@ -58,6 +62,9 @@ impl Semantics for CqlSemantics {
     fn execute(&self, body: &Blob, _id: TxnId, at: Timestamp, data: &[(Key, Bytes)]) -> Execution {
         if body.kind == crate::BLOB_DDL {
             return execute_ddl(body, data);
+        }
+        if body.kind == crate::BLOB_ROLES {
+            return roles::command::execute(body, data).unwrap_or_else(|error| reject(&error));
         }
         let run = |plan: &[u8], data: &[(Key, Bytes)]| {
             let execution = match Plan::decode(plan, body.version) {
@@ -84,7 +91,7 @@ impl Semantics for CqlSemantics {
         rows: Option<&[u8]>,
     ) -> Result<Option<Vec<u8>>, UnknownFormat> {
         let applied = match key.table {
-            SCHEMA_TABLE => newer_schema(write, rows).map(|schema| Some(schema.to_vec())),
+            SCHEMA_TABLE | ROLES_TABLE => newer_version(write, rows).map(|newer| Some(newer.to_vec())),
             REQUESTS_TABLE => once::apply(at, write, rows).map(Some),
             _ => row::merge(rows, write, &at.to_bytes()),
         };
@@ -92,8 +99,8 @@ impl Semantics for CqlSemantics {
     }
 }
 
-/// The encoded schema with the higher version; `None` if either has an unknown format.
-fn newer_schema<'a>(write: &'a [u8], stored: Option<&'a [u8]>) -> Option<&'a [u8]> {
+/// The encoded schema or roles with the higher version; `None` if either has an unknown format.
+fn newer_version<'a>(write: &'a [u8], stored: Option<&'a [u8]>) -> Option<&'a [u8]> {
     let stored = stored.unwrap_or(write);
     Some(if stored_version(write)? > stored_version(stored)? { write } else { stored })
 }
@@ -118,10 +125,7 @@ fn reject(error: &Error) -> Execution {
 fn execute_ddl(body: &Blob, data: &[(Key, Bytes)]) -> Execution {
     let run = || {
         let [(key, stored)] = data else { return Err(Error::server("a DDL statement has exactly one key")) };
-        let schema = match stored.is_empty() {
-            true => Schema::new(key.routing.group),
-            false => Schema::decode(stored)?,
-        };
+        let schema = Schema::of_stored(key, stored)?;
         apply_body(&schema, body).map(|(schema, change)| (key.clone(), schema, change))
     };
     match run() {
@@ -139,5 +143,9 @@ fn execute_ddl(body: &Blob, data: &[(Key, Bytes)]) -> Execution {
 
 /// Whether this build can open a stored partition of `table`. Cheap enough to call for each partition loaded from disk.
 pub fn rows_are_readable(table: TableId, rows: &[u8]) -> bool {
-    if table == REQUESTS_TABLE { once::is_readable(rows) } else { Partition::open(Some(rows), 0).is_some() }
+    match table {
+        REQUESTS_TABLE => once::is_readable(rows),
+        ROLES_TABLE => roles::Catalog::decode(rows).is_ok(),
+        _ => Partition::open(Some(rows), 0).is_some(),
+    }
 }

@@ -82,7 +82,6 @@ fn unsupported_cql_is_reported_as_unsupported() {
         "SELECT JSON * FROM t WHERE p = 1",
         "SELECT * FROM t WHERE (p, q) > (1, 2)",
         "SELECT * FROM t WHERE p CONTAINS 1",
-        "GRANT SELECT ON t TO x",
     ] {
         let error = parse(text).expect_err(text);
         assert!(error.class == Class::Invalid && error.message.contains("not supported yet"), "{text}: {error:?}");

@@ -22,6 +22,9 @@ pub struct Args {
     /// Id of this node, if the file does not set it.
     #[arg(long, value_name = "ID", env = "ACCORDD_NODE")]
     pub node: Option<u32>,
+    /// Make the role admin a superuser with the password in `[auth] superuser_password_file`, after a lost password.
+    #[arg(long)]
+    pub reset_admin_password: bool,
 }
 
 /// Serves until SIGTERM or SIGINT, then shuts down gracefully. A second signal exits immediately. Returns 0 if all
@@ -33,6 +36,7 @@ pub fn run(args: &Args) -> Result<u8, Error> {
     crate::logging::start("info");
     let mut config = Config::read(&args.config)?;
     let id = config.choose_node(args.node)?;
+    config.auth.resets_admin = args.reset_admin_password;
     abort_on_panic();
     let setup = NodeSetup::from_files(Arc::new(config), id)?;
     let system = actix::System::new();

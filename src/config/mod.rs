@@ -3,6 +3,7 @@
 //! All nodes can share one file: `{id}` in a path is replaced by the node id, which [`Config::choose_node`] selects.
 
 mod address;
+mod auth;
 mod convert;
 mod problem;
 mod reference;
@@ -14,6 +15,7 @@ mod units;
 mod validate;
 
 pub use address::Address;
+pub use auth::AuthSection;
 pub use reference::reference_text;
 pub use sections::{
     BacklogSection, ClientPortSection, ClusterSection, JournalSection, LimitsSection, METRICS_PORT_STEP, Mac,
@@ -40,6 +42,7 @@ pub struct Config {
     pub client_port: ClientPortSection,
     pub peer_port: PeerPortSection,
     pub security: SecuritySection,
+    pub auth: AuthSection,
     pub journal: JournalSection,
     pub rows: RowsSection,
     pub paths: PathsSection,
@@ -101,6 +104,9 @@ impl Config {
         for path in paths.into_iter().chain(identities).chain(self.tls.paths_mut()) {
             *path = from_base(base, path);
         }
+        for path in self.auth.superuser_password_file.iter_mut().chain(&mut self.auth.audit_file) {
+            *path = from_base(base, path);
+        }
         Ok(())
     }
 
@@ -137,6 +143,11 @@ impl Config {
             ecdh_key_file: with_id(&security.ecdh_key_file, node),
             admin_public_file: with_id(&security.admin_public_file, node),
         }
+    }
+
+    /// The configured audit log of `node`, with `{id}` replaced.
+    pub(crate) fn audit_file(&self, node: NodeId) -> Option<PathBuf> {
+        self.auth.audit_file.as_ref().map(|path| with_id(path, node))
     }
 
     /// The effective configuration as TOML. It contains key file names but no secrets.

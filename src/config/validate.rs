@@ -21,6 +21,7 @@ impl Config {
         self.check_nodes()?;
         self.check_tokens()?;
         self.check_node()?;
+        self.auth.validate()?;
         self.check_journal()?;
         self.check_client_port()?;
         self.check_peer_port()?;

@@ -4,6 +4,7 @@ use super::{CommandStoreActor, Log};
 use crate::StoreSnapshot;
 use actix::{Context, Handler, Message, MessageResult};
 use protocol::{Hlc, TableId};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Requests a status snapshot for monitoring. No protocol decision may depend on it.
@@ -26,6 +27,8 @@ pub struct ActorSnapshot {
     pub dirty_count: usize,
     /// Number of replies waiting for fsync.
     pub held_count: usize,
+    /// Partition reads of each table since the node started.
+    pub reads: BTreeMap<TableId, u64>,
 }
 
 /// Requests the number and estimated bytes of the partitions changed since the last checkpoint. Takes constant time.
@@ -78,6 +81,7 @@ impl<L: Log> Handler<Sweep> for CommandStoreActor<L> {
     type Result = Option<usize>;
 
     fn handle(&mut self, Sweep { since, is_gone }: Sweep, _: &mut Context<Self>) -> Option<usize> {
+        self.reads.retain(|table, _| !is_gone(*table));
         (self.machine.min_gc_before() >= since).then(|| self.rows.sweep(&*is_gone))
     }
 }
@@ -96,6 +100,7 @@ impl<L: Log> Handler<GetSnapshot> for CommandStoreActor<L> {
             row_bytes: self.rows.bytes(),
             dirty_count: self.rows.dirty_count(),
             held_count: self.held.len(),
+            reads: self.reads.clone(),
         })
     }
 }

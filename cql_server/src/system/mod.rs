@@ -2,6 +2,7 @@
 //!
 //! Reads are answered from memory and run no transaction.
 
+pub(crate) mod auth;
 mod describe;
 mod function;
 pub(crate) mod outcomes;

@@ -375,6 +375,7 @@ pub(super) mod tests {
             for table in tables::ordinary() {
                 let rows = match table.source {
                     tables::Source::Port(rows) => rows(view),
+                    tables::Source::Roles(_) => continue,
                     tables::Source::Traces(rows) => rows(&Traces::with_one()),
                     _ => panic!("{} is not computed by the port", table.name),
                 };

@@ -160,6 +160,10 @@ impl SystemSelect {
         self.table.source
     }
 
+    pub(crate) fn table(&self) -> &'static SystemTable {
+        self.table
+    }
+
     /// All columns of the selected table.
     pub(super) fn table_columns(&self) -> &'static [SystemColumn] {
         self.table.columns

@@ -1,10 +1,13 @@
 //! Definitions of the system tables.
 
 use super::rows::{self, View};
-use super::{traces, virtual_tables};
+use super::{auth, traces, virtual_tables};
 use crate::backend::VirtualTable;
 use crate::traces::Traces;
 use crate::wire_type::{Cell, WireType};
+use cql_txn::roles::{Catalog, Need, Permission, Resource, Rights};
+
+pub(crate) use cql_txn::is_system_keyspace;
 
 /// A table answered from memory.
 pub(crate) struct SystemTable {
@@ -16,6 +19,21 @@ pub(crate) struct SystemTable {
     pub(crate) source: Source,
 }
 
+impl SystemTable {
+    /// Whether every logged-in role may query the table, because drivers do.
+    pub(crate) fn is_public(&self) -> bool {
+        matches!(
+            (self.keyspace, self.name),
+            ("system", "local" | "peers" | "peers_v2") | ("system_schema" | VIRTUAL | TRACES, _)
+        )
+    }
+
+    /// The permission to read all rows.
+    pub(crate) fn need(&self) -> Need {
+        Need::new(Permission::Select, &Resource::Table(self.keyspace.to_owned(), self.name.to_owned()))
+    }
+}
+
 /// Where the rows of a table come from.
 #[derive(Clone, Copy)]
 pub(crate) enum Source {
@@ -25,6 +43,8 @@ pub(crate) enum Source {
     Node(VirtualTable),
     /// The node asks the cluster for the outcome of one transaction.
     Outcomes,
+    /// The rows come from the cached roles, as the reader may see them.
+    Roles(fn(&Catalog, &Rights) -> Vec<Vec<Cell>>),
     /// The rows come from the stored request traces.
     Traces(fn(&Traces) -> Vec<Vec<Cell>>),
 }
@@ -59,21 +79,14 @@ pub(super) const fn regular(name: &'static str, ty: WireType) -> SystemColumn {
 
 const T: WireType = WireType::TEXT;
 
-/// System and reserved keyspaces. A SELECT from one of them never reads a user table.
-const KEYSPACES: &[&str] =
-    &["system", "system_auth", "system_distributed", "system_schema", TRACES, "system_views", VIRTUAL, NODE_KEYSPACE];
 const TRACES: &str = "system_traces";
 const VIRTUAL: &str = "system_virtual_schema";
 /// The keyspace of the virtual tables that expose a node's state.
 pub(super) const NODE_KEYSPACE: &str = "accord";
 
-pub(crate) fn is_system_keyspace(keyspace: &str) -> bool {
-    KEYSPACES.contains(&keyspace)
-}
-
 /// The system keyspaces that `system_schema.keyspaces` lists.
 pub(crate) fn described_keyspaces() -> impl Iterator<Item = &'static str> {
-    ["system", "system_schema", TRACES, VIRTUAL].into_iter()
+    ["system", auth::KEYSPACE, "system_schema", TRACES, VIRTUAL].into_iter()
 }
 
 /// All system keyspaces that have tables, including the virtual one.
@@ -87,12 +100,12 @@ pub(crate) fn find(keyspace: &str, name: &str) -> Option<&'static SystemTable> {
 
 /// All system tables, including virtual tables.
 pub(crate) fn all() -> impl Iterator<Item = &'static SystemTable> {
-    TABLES.iter().chain(virtual_tables::TABLES)
+    ordinary().chain(virtual_tables::TABLES)
 }
 
 /// The system tables that `system_schema` describes.
 pub(crate) fn ordinary() -> impl Iterator<Item = &'static SystemTable> {
-    TABLES.iter()
+    TABLES.iter().chain(auth::TABLES)
 }
 
 /// The virtual tables, which `system_virtual_schema` describes.

@@ -1,6 +1,6 @@
 //! The virtual tables of keyspace `accord`, which expose a node's state to CQL clients.
 //!
-//! Times are in microseconds and sizes in bytes. The rows come from [`Backend::snapshot`](crate::Backend::look).
+//! Times are in microseconds and sizes in bytes. The rows come from [`Backend::snapshot`](crate::Backend::snapshot).
 
 use super::outcomes;
 use super::tables::{NODE_KEYSPACE, Source, SystemColumn, SystemTable, clustering, partition, regular};
@@ -22,6 +22,7 @@ const fn table(
 }
 
 pub(super) static TABLES: &[SystemTable] = &[
+    table("auth_caches", VirtualTable::AuthCaches, "lookups in this node's caches of role data", AUTH_CACHES),
     table("blocked_by", VirtualTable::BlockedBy, "blocked transactions on this node and their blockers", BLOCKED_BY),
     table("caches", VirtualTable::Caches, "memory use of this node's caches", CACHES),
     table("journal", VirtualTable::Journal, "the state of this node's journal", JOURNAL),
@@ -37,6 +38,7 @@ pub(super) static TABLES: &[SystemTable] = &[
     table("peers", VirtualTable::Peers, "this node's connections to its peers", PEERS),
     table("settings", VirtualTable::Settings, "the effective configuration, without secrets", SETTINGS),
     table("stores", VirtualTable::Stores, "the command stores of this node", STORES),
+    table("table_reads", VirtualTable::TableReads, "partition reads from this node's storage", TABLE_READS),
     table("transactions", VirtualTable::Transactions, "active transactions on this node, at most 1000", TRANSACTIONS),
 ];
 
@@ -106,6 +108,11 @@ const JOURNAL: &[SystemColumn] = &[
 
 const CACHES: &[SystemColumn] =
     &[partition("name", T), regular("bytes", L), regular("entries", L), regular("max_bytes", L)];
+
+const AUTH_CACHES: &[SystemColumn] =
+    &[partition("name", T), regular("entries", L), regular("hits", L), regular("misses", L)];
+
+const TABLE_READS: &[SystemColumn] = &[partition("keyspace_name", T), clustering("table_name", T), regular("reads", L)];
 
 const PEERS: &[SystemColumn] = &[
     partition("node", I),

@@ -1,6 +1,7 @@
 //! An in-memory backend with one replica, which executes each transaction synchronously.
 
-use cql_server::{Answer, Answered, Backend, Listed, NewTxn, NodeInfo, Reason};
+use cql_server::{Answer, Answered, Backend, Listed, NewTxn, NodeInfo, Reason, Security};
+use cql_txn::roles::{Catalog, roles_key};
 use cql_txn::{CqlSemantics, Schema, schema_key};
 use protocol::message::{KeysListed, ListKeys};
 use protocol::{Epoch, Hlc, Key, NodeId, Semantics, TxnId, TxnShape};
@@ -26,6 +27,7 @@ pub(crate) struct OneNode {
     is_full: Cell<bool>,
     /// Whether schema agreement is reported immediately, or never.
     agrees: Cell<bool>,
+    security: Security,
 }
 
 impl Default for OneNode {
@@ -39,12 +41,17 @@ impl Default for OneNode {
             held: RefCell::default(),
             is_full: Cell::new(false),
             agrees: Cell::new(true),
+            security: Security::default(),
         }
     }
 }
 
 #[allow(dead_code, reason = "each test program uses a part of it")]
 impl OneNode {
+    pub(crate) fn secured(security: Security) -> Self {
+        Self { security, ..Self::default() }
+    }
+
     pub(crate) fn set_port(&self, port: u16) {
         self.port.set(port);
     }
@@ -122,6 +129,9 @@ impl OneNode {
                 None => rows.remove(key),
             };
         }
+        if let (Some(access), Some(stored)) = (&self.security.access, rows.get(&roles_key(GROUP))) {
+            access.install(Catalog::decode(stored).expect("roles"));
+        }
         drop(rows);
         self.recall_schema();
         Answer::Applied { result: execution.result, txn_id, path: "fast" }
@@ -131,6 +141,10 @@ impl OneNode {
 impl Backend for OneNode {
     fn schema(&self) -> Arc<Schema> {
         Arc::clone(&self.schema.borrow())
+    }
+
+    fn security(&self) -> Security {
+        self.security.clone()
     }
 
     fn refuses_all(&self) -> Option<(Reason, String)> {

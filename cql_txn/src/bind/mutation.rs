@@ -354,9 +354,8 @@ impl Binder<'_> {
 
     /// Adds the read of the column's old value, and returns its index.
     fn old_value(&mut self, table: usize, restricted: &Restricted, column: usize) -> usize {
-        // Changing a set, map or user type needs no SELECT permission, although it is implemented with a read.
+        // This read needs no SELECT permission, because the client never sees the value.
         let ty = &self.column_at(table, column).ty;
-        self.tables[table].is_read |= !ty.is_open() || matches!(ty, Type::List(_));
         let with_ttl = [column, column | usize::from(TIME_TO_LIVE)];
         let columns = if ty.is_open() { &with_ttl[..] } else { &with_ttl[..1] };
         if self.tables[table].is_static(column) {

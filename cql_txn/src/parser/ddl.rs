@@ -27,7 +27,7 @@ impl Parser<'_> {
         if self.accept_word("type")? {
             return self.create_type().map(StatementKind::CreateType);
         }
-        Err(self.unsupported_object("KEYSPACE, TABLE or TYPE"))
+        Err(self.unsupported_object("KEYSPACE, TABLE, TYPE or ROLE"))
     }
 
     /// Parses the rest of a statement that starts with DROP.
@@ -44,15 +44,15 @@ impl Parser<'_> {
             let if_exists = self.if_exists()?;
             return Ok(StatementKind::DropType(DropTable { table: self.table_name()?, if_exists }));
         }
-        Err(self.unsupported_object("KEYSPACE, TABLE or TYPE"))
+        Err(self.unsupported_object("KEYSPACE, TABLE, TYPE or ROLE"))
     }
 
     /// Parses the rest of a statement that starts with ALTER.
     pub(super) fn alter(&mut self) -> Result<StatementKind, Error> {
         if !self.accept_word("table")? && !self.accept_word("columnfamily")? {
-            return Err(match ["keyspace", "type", "role", "user"].iter().any(|word| self.is_word(word)) {
+            return Err(match ["keyspace", "type"].iter().any(|word| self.is_word(word)) {
                 true => self.unsupported("this statement"),
-                false => self.unexpected("TABLE"),
+                false => self.unexpected("TABLE or ROLE"),
             });
         }
         let if_exists = self.if_exists()?;
@@ -162,8 +162,7 @@ impl Parser<'_> {
     }
 
     fn unsupported_object(&self, wanted: &str) -> Error {
-        const LATER: [&str; 9] =
-            ["role", "user", "index", "function", "aggregate", "materialized", "trigger", "custom", "or"];
+        const LATER: [&str; 7] = ["index", "function", "aggregate", "materialized", "trigger", "custom", "or"];
         if LATER.iter().any(|word| self.is_word(word)) {
             self.unsupported("this statement")
         } else {
@@ -171,14 +170,14 @@ impl Parser<'_> {
         }
     }
 
-    fn if_exists(&mut self) -> Result<bool, Error> {
+    pub(super) fn if_exists(&mut self) -> Result<bool, Error> {
         if !self.accept_word("if")? {
             return Ok(false);
         }
         self.expect_word("exists").map(|()| true)
     }
 
-    fn if_not_exists(&mut self) -> Result<bool, Error> {
+    pub(super) fn if_not_exists(&mut self) -> Result<bool, Error> {
         if !self.accept_word("if")? {
             return Ok(false);
         }

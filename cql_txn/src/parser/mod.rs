@@ -4,6 +4,7 @@
 
 mod ddl;
 mod mutation;
+pub(crate) mod roles;
 mod select;
 mod term;
 mod transaction;
@@ -24,7 +25,7 @@ const LIST_MAX: usize = 4096;
 /// The maximum nesting depth of values and types.
 const DEPTH_MAX: usize = 16;
 
-/// Parses one statement with optional trailing semicolons.
+/// Parses one statement with optional trailing semicolons. Role statements have their own [`crate::roles::parse`].
 ///
 /// Fails with [`crate::Class::Syntax`] for a grammar error and with [`crate::Class::Invalid`] for unsupported CQL. Both
 /// carry a line and column.
@@ -35,10 +36,7 @@ pub fn parse(text: &str) -> Result<Statement, Error> {
     }
     let mut parser = Parser::new(text)?;
     let kind = parser.statement()?;
-    while parser.accept(Symbol::Semicolon)? {}
-    if parser.token.kind != Kind::End {
-        return Err(parser.unexpected("the end of the statement"));
-    }
+    parser.expect_end()?;
     Ok(Statement { kind, markers: parser.markers })
 }
 
@@ -50,13 +48,20 @@ struct Parser<'a> {
     in_transaction: bool,
     /// The current nesting depth.
     depth: usize,
+    /// Set where a password may follow, so that errors do not quote the text.
+    hides_text: bool,
 }
 
 impl<'a> Parser<'a> {
     fn new(text: &'a str) -> Result<Self, Error> {
         let mut lexer = Lexer::new(text);
         let token = lexer.next_token()?;
-        Ok(Self { lexer, token, markers: Vec::new(), in_transaction: false, depth: 0 })
+        Ok(Self { lexer, token, markers: Vec::new(), in_transaction: false, depth: 0, hides_text: false })
+    }
+
+    fn expect_end(&mut self) -> Result<(), Error> {
+        while self.accept(Symbol::Semicolon)? {}
+        if self.token.kind == Kind::End { Ok(()) } else { Err(self.unexpected("the end of the statement")) }
     }
 
     fn statement(&mut self) -> Result<StatementKind, Error> {
@@ -88,7 +93,7 @@ impl<'a> Parser<'a> {
             self.accept_word("table")?;
             return self.table_name().map(StatementKind::Truncate);
         }
-        const LATER: [&str; 6] = ["grant", "revoke", "list", "describe", "desc", "batch"];
+        const LATER: [&str; 3] = ["describe", "desc", "batch"];
         if LATER.iter().any(|word| self.is_word(word)) {
             return Err(self.unsupported("this statement"));
         }
@@ -115,7 +120,10 @@ impl<'a> Parser<'a> {
     }
 
     fn advance(&mut self) -> Result<Token, Error> {
-        let next = self.lexer.next_token()?;
+        let next = self.lexer.next_token().map_err(|error| match self.hides_text {
+            true => Error::syntax(error.at, "unexpected character or unclosed quote; put a password in single quotes"),
+            false => error,
+        })?;
         Ok(std::mem::replace(&mut self.token, next))
     }
 
@@ -172,6 +180,7 @@ impl<'a> Parser<'a> {
         let slice = self.slice();
         match slice.char_indices().nth(SHOWN) {
             None if self.token.kind == Kind::End => "the end of the text".to_owned(),
+            _ if self.hides_text => "other text (not shown, because it may be a password)".to_owned(),
             None => format!("'{slice}'"),
             Some((end, _)) => format!("'{}…'", &slice[..end]),
         }
@@ -182,7 +191,7 @@ impl<'a> Parser<'a> {
         let text = match self.token.kind {
             Kind::Word if !keyword::is_reserved(self.slice()) => self.slice().to_ascii_lowercase(),
             Kind::Word => {
-                let message = format!("the name of {what} expected, found the reserved word {}", self.found());
+                let message = format!("the name of {what} expected, found the reserved word '{}'", self.slice());
                 return Err(Error::syntax(self.token.at, message));
             }
             Kind::QuotedName => unquote(self.slice(), '"'),

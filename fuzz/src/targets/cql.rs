@@ -3,6 +3,7 @@
 
 use crate::{Outcome, Target, measure_memory};
 use cql_txn::ast::Statement;
+use cql_txn::roles::{self, RoleStatement};
 use cql_txn::{parse, prepare};
 
 use super::operations::schema;
@@ -65,6 +66,9 @@ const DICTIONARY: &[&[u8]] = &[
 
 fn run(input: &[u8]) -> Outcome {
     let text = String::from_utf8_lossy(input);
+    if let Some(parsed) = roles::parse(&text, Some("bank")) {
+        return check_role_statement(parsed);
+    }
     let (parsed, memory) = measure_memory(|| parse(&text));
     assert!(memory.total <= 1024 * text.len() + (64 << 10), "{} bytes for a text of {}", memory.total, text.len());
     let statement = match parsed {
@@ -83,6 +87,16 @@ fn run(input: &[u8]) -> Outcome {
         }
         Err(error) => Outcome::of(&format!("{} not prepared: {:.40}", kind_of(&statement), error.message)),
     }
+}
+
+/// The audit log must describe exactly the change that was made.
+fn check_role_statement(parsed: Result<RoleStatement, cql_txn::Error>) -> Outcome {
+    if let Ok(RoleStatement::Change { change, .. }) = &parsed
+        && let Some(Ok(RoleStatement::Change { change: again, .. })) = roles::parse(&change.to_string(), None)
+    {
+        assert_eq!(again, *change);
+    }
+    Outcome::of(&parsed.map_or_else(|error| format!("{:.24}", error.message), |_| "role statement".to_owned()))
 }
 
 fn check_print_round_trip(statement: &Statement) {
@@ -107,6 +121,9 @@ fn kind_of(statement: &Statement) -> String {
 
 fn seeds() -> Vec<Vec<u8>> {
     [
+        "CREATE ROLE IF NOT EXISTS 'a b' WITH PASSWORD = $$p$$ AND LOGIN = true AND ACCESS TO ALL DATACENTERS",
+        "GRANT SELECT, MODIFY PERMISSION ON ALL TABLES IN KEYSPACE bank TO \"R\"",
+        "LIST ALL PERMISSIONS ON accounts OF r NORECURSIVE",
         "SELECT id, kind, balance FROM bank.accounts WHERE id = 1 AND kind IN ('a', 'b') LIMIT 3",
         "SELECT * FROM accounts WHERE id = ?",
         "INSERT INTO accounts (id, kind, balance) VALUES (1, 'a', -5) IF NOT EXISTS USING TIMESTAMP 7",

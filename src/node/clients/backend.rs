@@ -12,6 +12,7 @@ use actix::Recipient;
 use coordinator::actor::{RequestQueue, Submission, Submitted};
 use cql_server::{Answer, Listed, NewTxn, Reason, TxnOutcome, VirtualRow, VirtualTable};
 use cql_txn::SCHEMA_TABLE;
+use cql_txn::roles::ROLES_TABLE;
 use protocol::message::{KeysListed, ListKeys};
 use protocol::{ClientOutcome, NotApplied, Tell, TxnId, TxnKind, TxnTrace};
 use std::cell::{Cell, OnceCell, RefCell};
@@ -65,6 +66,9 @@ impl NodeBackend {
         if short.next().is_some() {
             return Some("too few nodes are connected and responding to form a quorum".to_owned());
         }
+        if self.view.security.access.as_ref().is_some_and(|access| !access.roles.is_fresh()) {
+            return Some("the node has not confirmed its roles with a quorum, so it refuses logins".to_owned());
+        }
         self.health.lag_reason()
     }
 
@@ -73,8 +77,9 @@ impl NodeBackend {
         if self.is_stopping.get() {
             return Some((Reason::Stopping, "this node is stopping; use another node".to_owned()));
         }
-        // Schema changes are exempt, so that a table can be dropped to free memory.
-        let adds_rows = txn.kind == TxnKind::Write && txn.keys.iter().any(|key| key.table != SCHEMA_TABLE);
+        // Schema and role changes are exempt, so that a table can be dropped to free memory.
+        let adds_rows =
+            txn.kind == TxnKind::Write && txn.keys.iter().any(|key| ![SCHEMA_TABLE, ROLES_TABLE].contains(&key.table));
         let (bytes, most) = (self.row_bytes.get(), self.view.config.rows.memory_max);
         if adds_rows && bytes > most {
             let text = format!(

@@ -5,7 +5,8 @@ use super::capacity::Capacity;
 use super::view::ClusterView;
 use crate::node::clients::backend::{NodeBackend, reason};
 use cql_server::{
-    Answer, Answered, Backend, Listed, NewTxn, NodeInfo, PortHandle, Reason, TxnOutcome, VirtualRow, VirtualTable,
+    Answer, Answered, Backend, Listed, NewTxn, NodeInfo, PortHandle, Reason, Security, TxnOutcome, VirtualRow,
+    VirtualTable,
 };
 use cql_txn::Schema;
 use protocol::message::{ListKeys, TraceSession};
@@ -97,6 +98,10 @@ impl NodeProxy {
 impl Backend for NodeProxy {
     fn schema(&self) -> Arc<Schema> {
         self.view.schema.load_full()
+    }
+
+    fn security(&self) -> Security {
+        self.view.security.clone()
     }
 
     fn cluster_version(&self) -> ClusterVersion {

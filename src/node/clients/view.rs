@@ -5,7 +5,7 @@ use crate::config::{Address, Config, NodeEntry};
 use crate::node::peers::switch::Links;
 use crate::node::schema::staleness::Staleness;
 use arc_swap::ArcSwap;
-use cql_server::NodeInfo;
+use cql_server::{NodeInfo, Security};
 use cql_txn::Schema;
 use protocol::message::{Message, TraceSession};
 use protocol::{ClusterVersion, NodeId, Topology, codec};
@@ -28,6 +28,7 @@ pub(crate) struct ClusterView {
     pub(crate) cluster_version: watch::Receiver<ClusterVersion>,
     pub(crate) schema: Arc<ArcSwap<Schema>>,
     pub(crate) staleness: Arc<Staleness>,
+    pub(crate) security: Security,
     /// The bound address of this node's client port.
     pub(crate) client_address: OnceLock<SocketAddr>,
     /// Resolved addresses of the nodes that are configured by host name.

@@ -88,14 +88,21 @@ pub(crate) fn exposition(samples: &[Sample]) -> String {
 
 /// Gathers samples.
 #[derive(Default)]
-struct List(Vec<Sample>);
+pub(super) struct List(Vec<Sample>);
 
 impl List {
-    fn add(&mut self, kind: Kind, name: &'static str, labels: String, value: impl TryInto<i64>, help: &'static str) {
+    pub(super) fn add(
+        &mut self,
+        kind: Kind,
+        name: &'static str,
+        labels: String,
+        value: impl TryInto<i64>,
+        help: &'static str,
+    ) {
         self.0.push(Sample { name, labels, help, kind, value: value.try_into().unwrap_or(i64::MAX) });
     }
 
-    fn counter(&mut self, name: &'static str, value: u64, help: &'static str) {
+    pub(super) fn counter(&mut self, name: &'static str, value: u64, help: &'static str) {
         self.add(Kind::Counter, name, String::new(), value, help);
     }
 
@@ -113,6 +120,7 @@ pub(crate) fn samples(snapshot: &Snapshot) -> Vec<Sample> {
     add_coordination(&mut list, snapshot);
     add_replica(&mut list, snapshot);
     add_tls(&mut list, snapshot);
+    super::access::add_samples(&mut list, snapshot);
     add_journal(&mut list, snapshot);
     add_links(&mut list, snapshot);
     list.0

@@ -1,5 +1,6 @@
 //! Metrics, health checks and virtual tables.
 
+mod access;
 pub(super) mod counters;
 pub(super) mod health;
 pub(super) mod http;

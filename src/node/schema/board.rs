@@ -148,7 +148,7 @@ impl SchemaBoard {
 
     /// Tracks an outgoing request if it is an Apply on the schema key.
     pub(crate) fn on_request(&self, to: &NodeSet, request: &Request) {
-        if matches!(request.verb, Verb::Apply(_)) && request.scope.keys() == [self.key.clone()] {
+        if matches!(request.verb, Verb::Apply(_)) && request.scope.keys().first() == Some(&self.key) {
             let mut pending = self.pending.borrow_mut();
             pending.entry(request.txn_id).or_insert_with(|| Pending {
                 apply: request.clone(),

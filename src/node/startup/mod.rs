@@ -4,6 +4,7 @@ mod catch_up;
 pub(super) mod failpoint;
 pub(super) mod local;
 pub(super) mod ports;
+mod security;
 pub(super) mod setup;
 pub(super) mod start;
 pub(super) mod tasks;

@@ -1,8 +1,8 @@
 //! The startup and shutdown sequence of a node.
 
-use super::failpoint;
 use super::ports::Port;
 use super::tasks::{Reservations, forward_durability, keep_schema_current, settle, sweep, tick, weigh};
+use super::{failpoint, security};
 use crate::Error;
 use crate::clock::Clock;
 use crate::config::Config;
@@ -28,6 +28,8 @@ use command_store::actor::{CommandStoreActor, Rows, StoreCallbacks};
 use command_store::{CommandStore, Slices, StoreInput};
 use coordinator::Coordinator;
 use coordinator::actor::{CoordinatorActor, CoordinatorCallbacks, CountCoordinations, RequestQueue};
+use cql_server::Security;
+use cql_txn::roles::roles_key;
 use cql_txn::{CqlSemantics, schema_key};
 use journal::{BytePosition, DirLock, RowCheckpoint};
 use protocol::{Epoch, Micros, NoHooks, NodeClock, NodeId, Note, Now, RESERVATION, RowStore, StoreId, Tell, Topology};
@@ -101,6 +103,7 @@ pub(crate) struct NodeBase {
     health: Rc<Health>,
     fatal: Fatal,
     journal_dir: PathBuf,
+    security: Security,
 }
 
 /// Recovered state that has not been passed to its actor yet.
@@ -325,7 +328,11 @@ impl NodeBase {
             warn!("the journal has timestamps ahead of the system clock; delaying startup by {} s", ahead.as_secs());
         }
         sleep(ahead).await;
-        let schema = stored_schema(&config, &topology, &verified.stores);
+        let stored = |key| verified.stores.iter().find_map(|(_, rows)| rows.get(&key));
+        let has_roles = stored(roles_key(topology.largest_group())).is_some();
+        let serves_clients = ports.iter().any(|port| matches!(port, Port::Client));
+        let security = if serves_clients { security::open(&setup, has_roles)? } else { Security::default() };
+        let schema = stored(schema_key(topology.largest_group()));
         let schema = SchemaBoard::new(id, topology.largest_group(), schema.as_deref());
         let schema = Rc::new(schema.map_err(|error| Error::Failed(format!("{error}; start a newer accordd")))?);
         for port in ports {
@@ -357,6 +364,7 @@ impl NodeBase {
             health,
             fatal,
             journal_dir,
+            security,
         };
         Ok((ground, Found { lock, durable_rx, checkpoint, stores }, setup.ring))
     }
@@ -390,6 +398,7 @@ impl NodeBase {
 
     async fn client_port(&self, backend: &Rc<NodeBackend>) -> Result<Serving, Error> {
         let listen = Port::Client.resolve(&self.config, self.id).await?;
+        security::warn_if_exposed(&self.config, self.id, listen);
         let has_thread = self.config.node.arbiters > 1;
         let serving = Serving::start(backend, has_thread, listen, self.config.port_config()).await;
         serving.map_err(|error| Port::Client.bind_error(&format!("cannot listen on {listen}: {error}")))
@@ -456,12 +465,16 @@ impl NodeBase {
 
     fn store_callbacks(&self, switch: &SharedSwitch, coordinator: &Addr<CoordinatorActor>) -> StoreCallbacks {
         let schema = Rc::clone(&self.schema);
-        let key = schema.key().clone();
+        let (key, security) = (schema.key().clone(), self.security.clone());
         let switch = Rc::clone(switch);
         StoreCallbacks {
             replies: Box::new(move |replies| switch.borrow_mut().take_replies(replies)),
             progress_checks: coordinator.clone().recipient(),
-            watched: Some((key, Box::new(move |rows| schema.written(rows)))),
+            watched: vec![
+                // The roles come first, so that no client sees a new table with the grants of a dropped one.
+                (roles_key(key.routing.group), Box::new(move |rows| security::roles_written(&security, rows))),
+                (key, Box::new(move |rows| schema.written(rows))),
+            ],
             now: self.now(),
             note: self.note(),
             fatal: Rc::clone(&self.fatal),
@@ -486,6 +499,7 @@ impl NodeBase {
             links: Arc::clone(links),
             schema: self.schema.shared(),
             staleness: self.schema.staleness(),
+            security: self.security.clone(),
             client_address: OnceLock::new(),
             names: Names::default(),
             tls: self.tls.clone(),
@@ -573,15 +587,4 @@ fn clock_was_ahead(dir: &Path, ahead: Duration) -> Error {
         dir.display(),
         ahead.as_secs()
     ))
-}
-
-/// Reads the encoded schema from the store that owns the schema key.
-fn stored_schema(
-    config: &Config,
-    topology: &Topology,
-    stores: &[(CommandStore<NoHooks>, Rows)],
-) -> Option<protocol::Bytes> {
-    let key = schema_key(topology.largest_group());
-    let store = Slices::new(config.node.stores).store_of(key.routing);
-    stores.get(usize::from(store.0)).and_then(|(_, rows)| rows.get(&key))
 }

@@ -92,22 +92,27 @@ impl Processes {
     pub(crate) fn start_with(&mut self, index: usize, environment: &[(&str, &str)]) {
         let mut node = Command::new(std::env::var_os(OTHER_PROGRAM).unwrap_or(PROGRAM.into()));
         node.envs(environment.iter().copied());
-        self.spawn(index, node);
+        self.spawn(index, node, &[]);
+    }
+
+    /// Starts a node with extra flags of `serve`.
+    pub(crate) fn start_with_flags(&mut self, index: usize, flags: &[&str]) {
+        self.spawn(index, Command::new(PROGRAM), flags);
     }
 
     /// Starts a node with a limit of `files_max` open files.
     pub(crate) fn start_with_files(&mut self, index: usize, files_max: u32) {
         let mut shell = Command::new("sh");
         shell.args(["-c", "ulimit -n \"$0\" && exec \"$@\"", &files_max.to_string(), PROGRAM]);
-        self.spawn(index, shell);
+        self.spawn(index, shell, &[]);
     }
 
-    fn spawn(&mut self, index: usize, mut node: Command) {
+    fn spawn(&mut self, index: usize, mut node: Command, flags: &[&str]) {
         let log = self.dir.path().join(format!("node-{}.log", index + 1));
         let log = File::options().create(true).append(true).open(log).expect("a log file");
         node.envs(self.environments[index].iter().map(|(name, value)| (name, value)));
         node.args(["serve", "--node", &(index + 1).to_string(), "--config"]).arg(&self.files[index]).stderr(log);
-        self.nodes[index] = Some(node.spawn().expect("starts"));
+        self.nodes[index] = Some(node.args(flags).spawn().expect("starts"));
     }
 
     /// The current and peak resident memory of a node, in bytes. Linux only.

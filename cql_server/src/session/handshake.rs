@@ -1,0 +1,105 @@
+//! The start of a connection: OPTIONS, STARTUP and the login.
+
+use super::{Session, Step};
+use crate::envelope::{Prefix, VERSION_MAX, VERSION_MIN, opcode};
+use crate::error::Error;
+use crate::security::login::{self, AUTHENTICATOR, PendingLogin};
+use crate::system::CQL_VERSION;
+use crate::wire::Put;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+/// How far a connection's handshake has come.
+pub(super) enum Stage {
+    AwaitingStartup,
+    AwaitingCredentials,
+    /// The credentials that arrived on this stream are being checked.
+    Checking(i16, PendingLogin),
+    Open,
+}
+
+impl Session {
+    /// Whether the handshake is done.
+    pub(crate) fn is_open(&self) -> bool {
+        matches!(self.stage, Stage::Open)
+    }
+
+    /// Whether a password is being checked. Further requests stay in the socket meanwhile.
+    pub(crate) fn is_logging_in(&self) -> bool {
+        matches!(self.stage, Stage::Checking(..))
+    }
+
+    /// Handles STARTUP.
+    pub(super) fn start(&mut self, stream: i16, options: &[(&str, &str)]) -> Result<Step, Error> {
+        if !matches!(self.stage, Stage::AwaitingStartup) {
+            return Err(Error::Protocol("STARTUP was already sent on this connection".into()));
+        }
+        let option = |name| options.iter().find(|(key, _)| *key == name).map(|(_, value)| *value);
+        if option("CQL_VERSION").is_none() {
+            return Err(Error::Protocol("STARTUP lacks CQL_VERSION".into()));
+        }
+        if let Some(name) = option("COMPRESSION").filter(|name| !name.is_empty()) {
+            let text = format!("COMPRESSION {name:?} is not supported: connect without compression");
+            return Err(Error::Protocol(text));
+        }
+        self.throws_on_overload = option("THROW_ON_OVERLOAD").is_some_and(|value| matches!(value, "1" | "true"));
+        if self.server.security().access.is_some() {
+            self.stage = Stage::AwaitingCredentials;
+            self.outbox.send(stream, opcode::AUTHENTICATE, Prefix::NONE, |body| body.put_string(AUTHENTICATOR));
+        } else {
+            self.stage = Stage::Open;
+            self.outbox.send(stream, opcode::READY, Prefix::NONE, |_| {});
+        }
+        if self.outbox.version() >= 5 {
+            self.outbox.use_segments();
+        }
+        Ok(if self.is_open() { Step::Opened } else { Step::Challenged })
+    }
+
+    /// Handles AUTH_RESPONSE.
+    pub(super) fn begin_login(&mut self, stream: i16, token: &[u8]) -> Result<(), Error> {
+        let (Stage::AwaitingCredentials, Some(access)) = (&self.stage, &self.server.security().access) else {
+            return Err(Error::Protocol("unexpected AUTH_RESPONSE: this server has not asked for credentials".into()));
+        };
+        let login = login::log_in(Rc::clone(&self.server), Arc::clone(access), self.outbox.client(), token.to_vec());
+        self.stage = Stage::Checking(stream, Box::pin(login));
+        Ok(())
+    }
+
+    /// Answers a pending login if its check has finished. Otherwise `cx` is woken when it does.
+    pub(crate) fn poll_login(&mut self, cx: &mut Context<'_>) -> Step {
+        let Stage::Checking(stream, login) = &mut self.stage else { return Step::Continue };
+        let (stream, Poll::Ready(user)) = (*stream, login.as_mut().poll(cx)) else { return Step::Continue };
+        self.stage = Stage::AwaitingCredentials;
+        let opened = user.map(|user| {
+            self.outbox.set_actor(user.rights().actor().clone());
+            self.outbox.send(stream, opcode::AUTH_SUCCESS, Prefix::NONE, |body| body.put_bytes(None));
+            (self.stage, self.user) = (Stage::Open, Some(user));
+            Step::Opened
+        });
+        self.conclude(stream, opened)
+    }
+
+    /// The error for a request that arrives before the handshake is done.
+    pub(super) fn too_early(&self) -> Error {
+        Error::Protocol(match self.stage {
+            Stage::AwaitingStartup => "the first request must be STARTUP or OPTIONS".into(),
+            _ => "this server requires a login: connect with a user name and password".into(),
+        })
+    }
+}
+
+/// Writes the answer to OPTIONS.
+pub(super) fn put_supported(body: &mut Vec<u8>) {
+    let versions: Vec<String> = (VERSION_MIN..=VERSION_MAX).map(|version| format!("{version}/v{version}")).collect();
+    let versions: Vec<&str> = versions.iter().map(String::as_str).collect();
+    // The Python driver requires the COMPRESSION key, even if its list is empty.
+    let options: [(&str, &[&str]); 3] =
+        [("CQL_VERSION", &[CQL_VERSION]), ("COMPRESSION", &[]), ("PROTOCOL_VERSIONS", &versions)];
+    body.put_u16(options.len() as u16);
+    for (name, values) in options {
+        body.put_string(name);
+        body.put_string_list(values.iter().copied());
+    }
+}

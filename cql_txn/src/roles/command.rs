@@ -1,0 +1,120 @@
+//! Transactions on the roles key. Their rules and messages are part of the body's format version.
+
+use super::{Actor, Catalog, RoleChange, Secret};
+use crate::ddl::{ChangeKind, Ddl, apply_body};
+use crate::error::{At, Error};
+use crate::schema::{SCHEMA_TABLE, Schema, decode_exactly, schema_key, stored_version};
+use crate::{BLOB_ROLES, BLOB_VERSION, Bound, result};
+use protocol::{Blob, Bytes, Execution, Key, TableId, Token, TxnKind};
+use serde::{Deserialize, Serialize};
+
+/// The table id under which the roles are stored.
+pub const ROLES_TABLE: TableId = TableId(1);
+
+/// The maximum size of the encoded catalog, which every change rewrites.
+const CATALOG_MAX_BYTES: usize = 2 << 20;
+
+/// The key that stores the roles. It has the token of the schema key, so one store applies a change to both at once.
+pub fn roles_key(largest_group: u8) -> Key {
+    Key::with_token(largest_group, Token(0), ROLES_TABLE, b"roles")
+}
+
+/// The body of a transaction on the roles. It requires [`protocol::ClusterVersion::V2`].
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Command {
+    /// Returns one cell: the encoded catalog if it is newer than this version, and null otherwise.
+    ReadIfNewer(u64),
+    /// Creates the role `admin` with this hash. It is rejected if the cluster already has roles.
+    CreateAdmin(Secret),
+    /// Makes `admin` a superuser that can log in, with this hash.
+    ResetAdmin(Secret),
+    /// Makes a change if the actor is authorised at the transaction's place in the order.
+    Change(Actor, RoleChange),
+    /// Runs a DDL body and updates the grants on its keyspace or table atomically. The actor becomes the owner.
+    Ddl(Option<Actor>, Blob),
+}
+
+impl Ddl {
+    /// Whether the statement must run as [`Command::Ddl`].
+    pub fn changes_grants(&self) -> bool {
+        matches!(
+            self,
+            Self::CreateKeyspace { .. } | Self::DropKeyspace { .. } | Self::CreateTable { .. } | Self::DropTable { .. }
+        )
+    }
+}
+
+impl Command {
+    /// The transaction that runs this command.
+    pub fn bind(&self, largest_group: u8) -> Bound {
+        let is_read = matches!(self, Self::ReadIfNewer(_));
+        let uses_schema = matches!(self, Self::Change(..) | Self::Ddl(..));
+        let bytes = rmp_serde::to_vec(self).expect("encoding a role command into a vector cannot fail");
+        Bound {
+            kind: if is_read { TxnKind::Read } else { TxnKind::Write },
+            keys: uses_schema
+                .then(|| schema_key(largest_group))
+                .into_iter()
+                .chain([roles_key(largest_group)])
+                .collect(),
+            body: Blob { kind: BLOB_ROLES, version: BLOB_VERSION, bytes: bytes.into() },
+            ephemeral_candidate: is_read,
+            warnings: Vec::new(),
+            immediate_result: None,
+        }
+    }
+}
+
+/// What a replica sends the coordinator for the roles key.
+pub(crate) fn read(body: &Blob, stored: &[u8]) -> Vec<u8> {
+    match (decode_exactly(&body.bytes), stored_version(stored)) {
+        (Some(Command::ReadIfNewer(known)), Some(version)) if version <= known => Vec::new(),
+        _ => stored.to_vec(),
+    }
+}
+
+pub(crate) fn execute(body: &Blob, data: &[(Key, Bytes)]) -> Result<Execution, Error> {
+    let malformed = || Error::server("the role command is malformed");
+    let find = |table| data.iter().find(|(key, _)| key.table == table).ok_or_else(malformed);
+    let schema = || find(SCHEMA_TABLE).and_then(|(key, stored)| Schema::of_stored(key, stored));
+    let (key, stored) = find(ROLES_TABLE)?;
+    let old = if stored.is_empty() { Catalog::default() } else { Catalog::decode(stored)? };
+    let mut new = Catalog { version: old.version + 1, ..old.clone() };
+    let mut execution = Execution { writes: Vec::new(), result: result::void(&[]) };
+    let command = decode_exactly(&body.bytes).ok_or_else(malformed)?;
+    match &command {
+        Command::ReadIfNewer(_) => execution.result = one_cell((!stored.is_empty()).then_some(&stored[..])),
+        Command::CreateAdmin(_) if old.version > 0 => {
+            return Err(Error::invalid(At::NOWHERE, "the cluster already has roles"));
+        }
+        Command::CreateAdmin(hash) | Command::ResetAdmin(hash) => new = old.clone().with_admin(hash.clone()),
+        Command::Change(actor, change) => {
+            old.rights(actor).ok_or_else(|| actor.revoked())?.check_change(change, &old)?;
+            execution.result = result::void(new.apply(actor, change, &schema()?)?.as_slice());
+        }
+        Command::Ddl(actor, ddl) => {
+            let (schema, change) = apply_body(&schema()?, ddl)?;
+            new.follow_schema(actor.as_ref(), &change, &schema);
+            if change.kind != ChangeKind::Nothing {
+                execution.writes.push((find(SCHEMA_TABLE)?.0.clone(), schema.encode().into()));
+            }
+            execution.result = result::schema(&change, schema.version);
+        }
+    }
+    if new.roles != old.roles {
+        let bytes = new.encode();
+        if bytes.len() > CATALOG_MAX_BYTES.max(stored.len()) && !matches!(command, Command::ResetAdmin(_)) {
+            let message = format!("roles and grants would exceed {CATALOG_MAX_BYTES} bytes; drop or revoke some first");
+            return Err(Error::invalid(At::NOWHERE, message));
+        }
+        execution.writes.push((key.clone(), bytes.into()));
+    }
+    Ok(execution)
+}
+
+fn one_cell(value: Option<&[u8]>) -> Blob {
+    let mut out = result::begin(&[]);
+    result::put_rows_head(&mut out, 1, 1);
+    result::put_value(&mut out, value);
+    result::blob(out)
+}

@@ -1,0 +1,48 @@
+//! The permissions that reads, writes and DDL statements need.
+
+use super::Permission::{self, Alter, Create, Drop, Modify, Select};
+use super::Resource::{self, AllKeyspaces, AllTables, Keyspace, Table};
+use crate::{Action, Ddl, Prepared};
+
+/// A required permission. It is computed once per statement, so that checking it allocates nothing.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Need {
+    pub(super) permission: Permission,
+    /// The resource, then the groups that cover it.
+    pub(super) chain: Vec<Resource>,
+}
+
+impl Need {
+    /// `permission` on `resource`.
+    pub fn new(permission: Permission, resource: &Resource) -> Self {
+        Self { permission, chain: resource.chain() }
+    }
+
+    /// Everything that `prepared` needs, whichever of its conditions hold.
+    pub fn of(prepared: &Prepared) -> Vec<Self> {
+        if let Action::Ddl(ddl) = prepared.action() {
+            return vec![Self::of_ddl(ddl)];
+        }
+        let mut needs = Vec::new();
+        for access in prepared.accesses() {
+            let table = Table(access.keyspace.clone(), access.table.clone());
+            needs.extend(access.is_written.then(|| Self::new(Modify, &table)));
+            needs.extend(access.is_read.then(|| Self::new(Select, &table)));
+        }
+        needs
+    }
+
+    fn of_ddl(ddl: &Ddl) -> Self {
+        let (permission, resource) = match ddl {
+            Ddl::CreateKeyspace { .. } => (Create, AllKeyspaces),
+            Ddl::DropKeyspace { name, .. } => (Drop, Keyspace(name.clone())),
+            Ddl::CreateTable { keyspace, .. } => (Create, AllTables(keyspace.clone())),
+            Ddl::CreateType { ty, .. } => (Create, AllTables(ty.keyspace.clone())),
+            Ddl::DropType { keyspace, .. } => (Drop, AllTables(keyspace.clone())),
+            Ddl::DropTable { keyspace, name, .. } => (Drop, Table(keyspace.clone(), name.clone())),
+            Ddl::AlterTable { keyspace, name, .. } => (Alter, Table(keyspace.clone(), name.clone())),
+            Ddl::Truncate { keyspace, name } => (Modify, Table(keyspace.clone(), name.clone())),
+        };
+        Self::new(permission, &resource)
+    }
+}

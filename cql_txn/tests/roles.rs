@@ -1,0 +1,160 @@
+//! Role commands as transactions: their formats, their atomicity with DDL, and their limits.
+
+use cql_txn::roles::{self, ADMIN, Actor, Catalog, Command, RoleStatement, Secret, roles_key};
+use cql_txn::{Class, CqlSemantics, Outcome, Schema, decode_result, schema_key};
+use protocol::{Key, Semantics, Timestamp, TxnId};
+use std::collections::BTreeMap;
+
+const KEYSPACE: &str = "CREATE KEYSPACE k WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1}";
+const TABLE: &str = "CREATE TABLE k.t (a int PRIMARY KEY)";
+
+#[derive(Default)]
+struct Replica {
+    rows: BTreeMap<Key, Vec<u8>>,
+    /// Every body, result and write so far, in hexadecimal.
+    transcript: String,
+}
+
+impl Replica {
+    fn with(statements: &[&str]) -> Self {
+        let mut replica = Self::default();
+        assert_eq!(replica.execute(&Command::CreateAdmin(Secret("h".into()))), Ok(Outcome::Void));
+        for text in statements {
+            replica.run(ADMIN, text).expect(text);
+        }
+        replica
+    }
+
+    fn catalog(&self) -> Catalog {
+        Catalog::decode(&self.rows[&roles_key(1)]).unwrap()
+    }
+
+    fn command(&self, actor: Option<Actor>, text: &str) -> Command {
+        if let Some(statement) = roles::parse(text, None) {
+            let RoleStatement::Change { change, .. } = statement.unwrap() else { panic!("{text}") };
+            return Command::Change(actor.unwrap(), change);
+        }
+        let schema = self.rows.get(&schema_key(1)).map_or(Schema::new(1), |stored| Schema::decode(stored).unwrap());
+        let prepared = cql_txn::prepare(&cql_txn::parse(text).unwrap(), &schema, None).unwrap();
+        Command::Ddl(actor, prepared.bind(&[], &schema).unwrap().body)
+    }
+
+    fn run(&mut self, role: &str, text: &str) -> Result<Outcome, Class> {
+        self.execute(&self.command(self.catalog().actor(role), text))
+    }
+
+    fn execute(&mut self, command: &Command) -> Result<Outcome, Class> {
+        let (bound, at) = (command.bind(1), Timestamp::NONE);
+        assert!(bound.keys.is_sorted() && CqlSemantics.check_format(&bound.body).is_ok());
+        let read = |key| CqlSemantics.read(&bound.body, key, self.rows.get(key).map(Vec::as_slice), at);
+        let data: Vec<_> = bound.keys.iter().map(|key| (key.clone(), read(key).into())).collect();
+        let execution = CqlSemantics.execute(&bound.body, TxnId::NONE, at, &data);
+        self.note("body", &bound.body.bytes);
+        self.note("result", &execution.result.bytes);
+        for (key, write) in &execution.writes {
+            let applied = CqlSemantics.apply(key, at, write, self.rows.get(key).map(Vec::as_slice));
+            self.rows.insert(key.clone(), applied.unwrap().unwrap());
+            self.note("write", write);
+        }
+        match decode_result(&execution.result).unwrap().outcome {
+            Outcome::Rejected(error) => Err(error.class),
+            outcome => Ok(outcome),
+        }
+    }
+
+    fn note(&mut self, what: &str, bytes: &[u8]) {
+        let hex: String = bytes.iter().take(1000).map(|byte| format!("{byte:02x}")).collect();
+        self.transcript += &format!("{what} {hex}\n");
+    }
+
+    fn grants(&self, role: &str) -> Vec<String> {
+        self.catalog().role(role).unwrap().grants.keys().map(roles::Resource::path).collect()
+    }
+}
+
+#[test]
+fn the_bytes_of_every_command_and_resource_are_pinned() {
+    let mut replica = Replica::with(&[
+        KEYSPACE,
+        TABLE,
+        "CREATE ROLE IF NOT EXISTS r WITH HASHED PASSWORD = 'x' AND LOGIN = true",
+        "ALTER ROLE r WITH SUPERUSER = false",
+        "GRANT ALL ON ALL KEYSPACES TO r",
+        "GRANT SELECT ON ALL TABLES IN KEYSPACE k TO r",
+        "REVOKE DESCRIBE ON ALL ROLES FROM r",
+        "GRANT r TO admin",
+        "REVOKE r FROM admin",
+        "DROP ROLE r",
+    ]);
+    for command in [Command::ResetAdmin(Secret("g".into())), Command::ReadIfNewer(0)] {
+        replica.execute(&command).unwrap();
+    }
+    assert_eq!(replica.transcript, include_str!("roles.pinned"));
+}
+
+#[test]
+fn a_change_is_authorised_at_its_place_in_the_order() {
+    for overtaking in [
+        &["REVOKE ALTER ON ROLE b FROM a"][..],
+        &["ALTER ROLE b WITH SUPERUSER = true"],
+        &["GRANT admin TO b"],
+        &["ALTER ROLE a WITH LOGIN = false"],
+        &["DROP ROLE a", "CREATE USER a SUPERUSER"],
+    ] {
+        let mut replica = Replica::with(&["CREATE USER a", "CREATE USER b", "GRANT ALTER ON ROLE b TO a"]);
+        let change = replica.command(replica.catalog().actor("a"), "ALTER ROLE b WITH HASHED PASSWORD = 'x'");
+        assert_eq!(replica.execute(&change), Ok(Outcome::Void));
+        for text in overtaking {
+            replica.run(ADMIN, text).unwrap();
+        }
+        assert_eq!(replica.execute(&change), Err(Class::Unauthorized), "{overtaking:?}");
+    }
+}
+
+#[test]
+fn grants_begin_and_end_with_their_table() {
+    let mut replica = Replica::with(&[KEYSPACE, "CREATE USER a", "CREATE USER b", "GRANT CREATE ON KEYSPACE k TO a"]);
+    replica.run("a", TABLE).unwrap();
+    replica.run("b", &TABLE.replace("TABLE", "TABLE IF NOT EXISTS")).unwrap();
+    assert_eq!(replica.grants("a"), ["data/k", "data/k/t"]);
+    assert!(replica.grants("b").is_empty());
+    replica.execute(&replica.command(None, "DROP TABLE k.t")).unwrap();
+    assert_eq!(replica.grants("a"), ["data/k"]);
+    assert_eq!(replica.run(ADMIN, "GRANT SELECT ON k.t TO b"), Err(Class::Invalid));
+    replica.run(ADMIN, "DROP KEYSPACE k").unwrap();
+    assert!(replica.grants("a").is_empty());
+}
+
+#[test]
+fn admin_is_created_once_and_a_replayed_write_changes_nothing() {
+    let mut replica = Replica::with(&["CREATE USER root SUPERUSER"]);
+    let earlier = replica.catalog().encode();
+    replica.run("root", "DROP ROLE admin").unwrap();
+    assert_eq!(replica.execute(&Command::CreateAdmin(Secret("h".into()))), Err(Class::Invalid));
+    let (stored, version) = (replica.catalog().encode(), replica.catalog().version());
+    assert_eq!(CqlSemantics.apply(&roles_key(1), Timestamp::MAX, &earlier, Some(&stored)).unwrap(), Some(stored));
+    assert_eq!(replica.execute(&Command::ReadIfNewer(version)), Ok(Outcome::Rows(vec![vec![None]])));
+}
+
+#[test]
+fn a_full_catalog_refuses_growth_and_allows_removal() {
+    let large = |name: &str| format!("CREATE ROLE {name} WITH HASHED PASSWORD = '{}'", "x".repeat(1 << 20));
+    let mut replica = Replica::with(&[&large("a")]);
+    assert_eq!(replica.run(ADMIN, &large("b")), Err(Class::Invalid));
+    replica.run(ADMIN, "DROP ROLE a").unwrap();
+    replica.run(ADMIN, &large("b")).unwrap();
+}
+
+#[test]
+fn no_mistyped_statement_echoes_its_password() {
+    for text in
+        ["CREATE ROLE r WITH LOGIN = true AND PASSWORD = 'zq~zq'", "ALTER USER r WITH HASHED PASSWORD $$zq zq$$"]
+    {
+        let start = text.find("WITH").unwrap();
+        for (from, to) in (start..text.len()).flat_map(|from| (from..=text.len()).map(move |to| (from, to))) {
+            let mistyped = format!("{}{}", &text[..from], &text[to..]);
+            let shown = format!("{:?}", roles::parse(&mistyped, None).unwrap());
+            assert!(!shown.contains("zq") && !shown.contains('~'), "{mistyped}: {shown}");
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! The `[auth]` section: logins and the audit log.
+
+use super::problem::Problem;
+use super::units::{duration, size};
+use access::password::COSTS;
+use serde::{Deserialize, Serialize};
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// `[auth]`: logins, permissions and the audit log.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct AuthSection {
+    pub enabled: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub superuser_password_file: Option<PathBuf>,
+    #[serde(with = "duration")]
+    pub max_staleness: Duration,
+    pub hash_cost: u32,
+    pub hash_threads: usize,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub audit_file: Option<PathBuf>,
+    #[serde(with = "size")]
+    pub audit_max: u64,
+    /// Set by `serve --reset-admin-password`. It is not a key, because a key would reset the password at every start.
+    #[serde(skip)]
+    pub resets_admin: bool,
+}
+
+impl Default for AuthSection {
+    fn default() -> Self {
+        Self {
+            enabled: false,
+            superuser_password_file: None,
+            max_staleness: Duration::from_secs(30),
+            hash_cost: 10,
+            hash_threads: 1,
+            audit_file: None,
+            audit_max: 256 << 20,
+            resets_admin: false,
+        }
+    }
+}
+
+impl AuthSection {
+    pub(super) fn validate(&self) -> Result<(), Problem> {
+        let require = |holds, key, range: &str| match holds {
+            true => Ok(()),
+            false => Err(Problem::new("auth", key, format!("must be {range}"))),
+        };
+        require((1..=24 * 3600).contains(&self.max_staleness.as_secs()), "max_staleness", "between 1s and 24h")?;
+        require(
+            COSTS.contains(&self.hash_cost),
+            "hash_cost",
+            &format!("between {} and {}", COSTS.start(), COSTS.end()),
+        )?;
+        require((1..=64).contains(&self.hash_threads), "hash_threads", "between 1 and 64")?;
+        require(self.audit_max >= 1 << 20, "audit_max", "at least 1MiB")
+    }
+}
