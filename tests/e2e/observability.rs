@@ -12,8 +12,19 @@ use tokio::net::TcpStream;
 use workload::RunArgs;
 use workload::simplebank;
 
-const TABLES: [&str; 9] =
-    ["blocked_by", "caches", "journal", "metrics", "nodes", "peers", "settings", "stores", "transactions"];
+const TABLES: [&str; 11] = [
+    "auth_caches",
+    "blocked_by",
+    "caches",
+    "journal",
+    "metrics",
+    "nodes",
+    "peers",
+    "settings",
+    "stores",
+    "table_reads",
+    "transactions",
+];
 
 async fn rows(connection: &Connection, text: &str) -> Rows {
     let response = connection.query(text, &[], &RequestOptions::default()).await;
@@ -68,7 +79,7 @@ async fn tables_are_described_and_read(connection: &Connection) {
         );
         let shown = rows(connection, &format!("SELECT * FROM accord.{table}")).await;
         assert_eq!(rows(connection, &columns).await.len(), shown.columns().len(), "{table}");
-        let may_be_empty = ["blocked_by", "transactions"].contains(&table);
+        let may_be_empty = ["auth_caches", "blocked_by", "transactions"].contains(&table);
         assert!(may_be_empty || !shown.is_empty(), "{table} is empty");
     }
     assert_eq!(rows(connection, "SELECT node FROM accord.nodes").await.len(), 3);
