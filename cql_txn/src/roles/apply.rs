@@ -18,7 +18,8 @@ impl Catalog {
             RoleChange::GrantRole { role, member } => self.add_member(role, member)?,
             RoleChange::RevokeRole { role, member } => {
                 self.existing(role)?;
-                if !self.existing_mut(member)?.member_of.remove(role) {
+                // As in Cassandra, revoking a role from itself succeeds and changes nothing.
+                if !self.existing_mut(member)?.member_of.remove(role) && role != member {
                     return Err(invalid(format!("role {member} is not a direct member of {role}")));
                 }
             }

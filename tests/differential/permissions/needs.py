@@ -104,7 +104,7 @@ SCHEMA = (
 
 AUTH_TABLES = ("roles", "role_members", "role_permissions", "resource_role_permissons_index")
 PUBLIC_TABLES = (
-    *(f"system.{table}" for table in ("local", "peers", "peers_v2", "size_estimates")),
+    *(f"system.{table}" for table in ("local", "peers", "peers_v2")),
     *(f"system_schema.{table}" for table in ("keyspaces", "tables", "columns", "types", "indexes", "views")),
     *(f"system_virtual_schema.{table}" for table in ("keyspaces", "tables", "columns")),
 )
