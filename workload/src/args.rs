@@ -371,7 +371,7 @@ mod tests {
             &["--duration", "30"],
             &["--duration", "99999999999h"],
             &["--clients", "0"],
-            &["--user", "alice"],
+            &["--password-file", "secret"],
             &["--rate", "0"],
             &["--rate", "NaN"],
             &["--rate", "10", "--burst", "0.9"],
