@@ -31,6 +31,19 @@ impl Bytes {
         short[..bytes.len()].copy_from_slice(bytes);
         Self(Form::Short { len: bytes.len() as u8, bytes: short })
     }
+
+    /// Replaces the contents, in place if the length is equal and no clone exists. Freeing a long-lived block would
+    /// cost a cache miss when the allocator reuses it.
+    pub fn overwrite(&mut self, new: Self) {
+        if let Form::Shared(old) = &mut self.0
+            && old.len() == new.len()
+            && let Some(old) = Arc::get_mut(old)
+        {
+            old.copy_from_slice(&new);
+        } else {
+            *self = new;
+        }
+    }
 }
 
 impl Default for Bytes {
@@ -128,4 +141,22 @@ pub struct Blob {
     pub version: u8,
     /// The content.
     pub bytes: Bytes,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn overwrite_reuses_a_block_but_leaves_clones_unchanged() {
+        let mut bytes = Bytes::copy_of(&[1; 40]);
+        let block = bytes.as_ptr();
+        bytes.overwrite(Bytes::copy_of(&[2; 40]));
+        assert_eq!((bytes.as_ptr(), &*bytes), (block, &[2; 40][..]));
+        let clone = bytes.clone();
+        for new in [&[3; 40][..], &[4; 41], &[5; 2]] {
+            bytes.overwrite(Bytes::copy_of(new));
+            assert_eq!((&*bytes, &*clone), (new, &[2; 40][..]));
+        }
+    }
 }

@@ -11,7 +11,9 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 /// The name of a partition's header. It sorts before all other names.
-pub const HEADER: &[u8] = &[];
+///
+/// It points at mapped memory. With the dangling pointer of `&[]`, glibc's AVX-512 `memcmp` takes 100 ns instead of 2.
+pub const HEADER: &[u8] = b"\0".split_at(0).0;
 
 /// The name of the only entry of a partition that is stored as one value, such as the schema.
 pub const SOLE_ENTRY: &[u8] = &[1];

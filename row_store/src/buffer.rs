@@ -8,7 +8,7 @@ use rustc_hash::FxHashMap;
 pub(crate) const PARTITION_OVERHEAD: usize = 192;
 pub(crate) const ENTRY_OVERHEAD: usize = 96;
 
-pub(crate) type Deltas = EntryMap<Bytes>;
+pub(crate) type Deltas = EntryMap<Bytes, 1>;
 
 /// Changed entries, by partition.
 #[derive(Clone, Debug, Default)]
@@ -32,7 +32,7 @@ impl Buffer {
         if let Some(known) = deltas.get_mut(name) {
             let merged = format.merge(key.table, name, known, delta)?;
             self.data_bytes = self.data_bytes + merged.len() - known.len();
-            *known = merged;
+            known.overwrite(merged);
         } else {
             self.entries += 1;
             self.data_bytes += name.len() + delta.len();

@@ -52,7 +52,8 @@ pub(crate) struct Context<'a> {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CachedPartition {
-    slots: EntryMap<Slot>,
+    /// A partition of one row has two slots, because the header has one even if it is absent.
+    slots: EntryMap<Slot, 2>,
     memory: usize,
     /// The lowest horizon at which one of the entries is worth purging.
     due: Option<Hlc>,
@@ -193,6 +194,11 @@ impl CachedPartition {
     fn set_present(&mut self, context: Context<'_>, name: Bytes, value: Bytes, is_gap_known: bool) {
         self.due =
             self.due.into_iter().chain(context.format.purge_due(context.table, &name, &value, context.horizon)).min();
+        if let Some(Slot { value: Lookup::Present(old), is_gap_known: old_gap }) = self.slots.get_mut(&name) {
+            self.memory = self.memory + value.len() - old.len();
+            *old_gap = is_gap_known;
+            return old.overwrite(value);
+        }
         self.put(name, Slot { value: Lookup::Present(value), is_gap_known });
     }
 

@@ -2,6 +2,7 @@
 
 use imbl::OrdMap;
 use protocol::Bytes;
+use smallvec::SmallVec;
 use std::ops::Bound;
 
 /// The most entries that are kept in a vector.
@@ -9,16 +10,17 @@ const FEW_MAX: usize = 16;
 
 pub(crate) type Bounds<'a> = (Bound<&'a [u8]>, Bound<&'a [u8]>);
 
+/// The first `INLINE` entries need no allocation, which saves a cache miss for each access to a partition of one row.
 #[derive(Clone, Debug)]
-pub(crate) enum EntryMap<V> {
+pub(crate) enum EntryMap<V, const INLINE: usize> {
     /// Sorted by name.
-    Few(Vec<(Bytes, V)>),
+    Few(SmallVec<[(Bytes, V); INLINE]>),
     Many(OrdMap<Bytes, V>),
 }
 
-impl<V> Default for EntryMap<V> {
+impl<V, const INLINE: usize> Default for EntryMap<V, INLINE> {
     fn default() -> Self {
-        Self::Few(Vec::new())
+        Self::Few(SmallVec::new())
     }
 }
 
@@ -26,7 +28,7 @@ fn search<V>(entries: &[(Bytes, V)], name: &[u8]) -> Result<usize, usize> {
     entries.binary_search_by(|(known, _)| (**known).cmp(name))
 }
 
-impl<V: Clone> EntryMap<V> {
+impl<V: Clone, const INLINE: usize> EntryMap<V, INLINE> {
     pub(crate) fn get(&self, name: &[u8]) -> Option<&V> {
         match self {
             Self::Few(entries) => search(entries, name).ok().map(|at| &entries[at].1),
@@ -83,7 +85,7 @@ impl<V: Clone> EntryMap<V> {
         &'a self,
         bounds: Bounds<'_>,
         backwards: bool,
-    ) -> impl Iterator<Item = (&'a Bytes, &'a V)> + use<'a, V> {
+    ) -> impl Iterator<Item = (&'a Bytes, &'a V)> + use<'a, V, INLINE> {
         let (mut few, mut many) = ([].iter(), None);
         match self {
             Self::Few(entries) => {
