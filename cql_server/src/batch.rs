@@ -97,8 +97,9 @@ mod tests {
 
     fn joined(batch: &Batch<'_>, most: usize) -> Result<(String, Option<String>), Error> {
         let schema = Schema::new(3);
+        let target = crate::statement::Target { schema: &schema, version: protocol::ClusterVersion::LATEST };
         batch.join(most, |sent| match sent {
-            Sent::Text(text) => Statement::of(text, None, &schema, cql_txn::TransactionalMode::Full).map(Rc::new),
+            Sent::Text(text) => Statement::of(text, None, target, cql_txn::TransactionalMode::Full).map(Rc::new),
             Sent::Prepared(id) => Err(Error::Unprepared(id.to_vec())),
         })
     }

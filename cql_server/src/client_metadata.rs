@@ -1,4 +1,4 @@
-//! Keeps a client from using the metadata of a prepared statement after a schema change has outdated it.
+//! Keeps a client from using the metadata of a prepared statement that a schema change or an upgrade has outdated.
 //!
 //! A statement id cannot change with the schema, because drivers fail if preparing again returns another id. Evicting the
 //! statement is not enough either: the first client to prepare it again would hide the change from all others. So each
@@ -7,15 +7,15 @@
 use crate::clock_cache::ClockCache;
 use crate::error::Error;
 use crate::response::Metadata;
-use crate::statement::{Statement, StatementId};
+use crate::statement::{Generation, Statement, StatementId};
 
 /// Statements tracked per connection. An evicted entry costs the client one more PREPARE.
 const TRACKED_MAX: usize = 1024;
 
 /// The statement metadata that one connection has received.
 pub(crate) struct ClientMetadata {
-    /// The schema version of the latest PREPARE of each statement that is redefined or selects `*`.
-    prepared_at: ClockCache<StatementId, u64>,
+    /// The generation of the latest PREPARE of each statement that is redefined or selects `*`.
+    prepared_at: ClockCache<StatementId, Generation>,
     /// Whether the client has used an id that this connection could not serve, and so holds metadata of unknown age.
     was_unprepared: bool,
 }
@@ -27,7 +27,7 @@ impl ClientMetadata {
 
     pub(crate) fn record_prepare(&mut self, statement: &Statement) {
         if statement.is_redefined() || statement.selects_wildcard() {
-            self.prepared_at.insert(statement.id(), statement.schema_version(), 1);
+            self.prepared_at.insert(statement.id(), statement.generation(), 1);
         }
     }
 
@@ -65,7 +65,7 @@ impl ClientMetadata {
 
     fn require_prepare(&self, statement: &Statement) -> Result<(), Error> {
         match self.prepared_at.get(&statement.id()) {
-            Some(version) if *version >= statement.defined_at() => Ok(()),
+            Some(generation) if *generation >= statement.defined_at() => Ok(()),
             _ => Err(Error::Unprepared(statement.id().to_vec())),
         }
     }

@@ -16,7 +16,7 @@ use crate::response::{Metadata, put_prepared, put_rows, put_set_keyspace};
 use crate::scan;
 use crate::security::{login, logins_are_off, role_statement};
 use crate::server::Server;
-use crate::statement::{Plan, Statement};
+use crate::statement::{Plan, Statement, Target};
 use crate::system::{Describe, Source, SystemSelect, View, VirtualRead, is_system_keyspace, outcomes};
 use crate::wire_type::Cell;
 use access::{Lapse, User};
@@ -124,6 +124,10 @@ impl Session {
         self.server.backend().schema()
     }
 
+    fn target<'a>(&self, schema: &'a Schema) -> Target<'a> {
+        Target { schema, version: self.server.backend().cluster_version() }
+    }
+
     fn attempt(&mut self, header: &Header, body: &[u8]) -> Result<Step, Error> {
         let (request, asked) = Request::decode(header, body)?;
         self.perform(header.stream, request, asked)
@@ -156,7 +160,7 @@ impl Session {
             Request::Prepare { text, keyspace } => self.prepare(stream, text, keyspace)?,
             Request::Execute { id, result_metadata_id, parameters } => {
                 let schema = self.schema();
-                let statement = self.server.statements().prepared(id, &schema)?;
+                let statement = self.server.statements().prepared(id, self.target(&schema))?;
                 let metadata = self.metadata.for_execute(&statement, result_metadata_id, parameters.skip_metadata)?;
                 let manner = ReplyOptions { stream, metadata, asked };
                 self.run(statement, &schema, &parameters, manner)?;
@@ -203,7 +207,7 @@ impl Session {
     ) -> Result<(), Error> {
         let schema = self.schema();
         let keyspace = parameters.keyspace.or(self.keyspace.as_deref());
-        let statement = self.server.statements().text(text, keyspace, &schema)?;
+        let statement = self.server.statements().text(text, keyspace, self.target(&schema))?;
         let metadata = if parameters.skip_metadata { Metadata::Skipped } else { Metadata::Full };
         self.run(statement, &schema, parameters, ReplyOptions { stream, metadata, asked })
     }
@@ -212,13 +216,13 @@ impl Session {
         let schema = self.schema();
         let keyspace = batch.parameters.keyspace.or(self.keyspace.as_deref());
         let (text, keyspace) = batch.join(self.server.config().txn_max_bytes, |sent| match sent {
-            Sent::Text(text) => self.server.statements().text(text, keyspace, &schema),
+            Sent::Text(text) => self.server.statements().text(text, keyspace, self.target(&schema)),
             Sent::Prepared(id) => {
-                let statement = self.server.statements().prepared(id, &schema)?;
+                let statement = self.server.statements().prepared(id, self.target(&schema))?;
                 self.metadata.check(&statement).map(|()| statement)
             }
         })?;
-        let statement = self.server.statements().text(&text, keyspace.as_deref(), &schema)?;
+        let statement = self.server.statements().text(&text, keyspace.as_deref(), self.target(&schema))?;
         self.run(statement, &schema, &batch.parameters, ReplyOptions { stream, metadata: Metadata::Full, asked })
     }
 
@@ -226,7 +230,7 @@ impl Session {
         self.revalidate()?;
         let schema = self.server.backend().schema();
         let keyspace = keyspace.or(self.keyspace.as_deref());
-        let statement = self.server.statements().prepare(text, keyspace, &schema)?;
+        let statement = self.server.statements().prepare(text, keyspace, self.target(&schema))?;
         if let Plan::Language(prepared) = statement.plan() {
             prepared.check_version(self.server.backend().cluster_version())?;
         }

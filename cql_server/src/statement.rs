@@ -9,6 +9,7 @@ use access::Event;
 use cql_txn::ast::StatementKind;
 use cql_txn::roles::{self, Actor, Need, RoleStatement, Secret};
 use cql_txn::{Action, Ddl, Schema, TransactionalMode, Value};
+use protocol::ClusterVersion;
 use std::borrow::Cow;
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,14 +31,30 @@ pub(crate) enum Plan {
     Language(Box<cql_txn::Prepared>),
 }
 
-/// A statement prepared for one schema version.
+/// The cluster version and the schema version. A statement's metadata depends on both, and neither ever decreases.
+pub(crate) type Generation = (ClusterVersion, u64);
+
+/// What statements are prepared against.
+#[derive(Clone, Copy)]
+pub(crate) struct Target<'a> {
+    pub(crate) schema: &'a Schema,
+    pub(crate) version: ClusterVersion,
+}
+
+impl Target<'_> {
+    pub(crate) fn generation(self) -> Generation {
+        (self.version, self.schema.version)
+    }
+}
+
+/// A statement prepared for one [`Generation`].
 pub(crate) struct Statement {
     text: String,
     /// The keyspace of unqualified names; `None` if all names are qualified.
     keyspace: Option<String>,
     /// Computed lazily, because most unprepared statements never need the id.
     id: OnceCell<StatementId>,
-    schema_version: u64,
+    generation: Generation,
     plan: Plan,
     /// Computed lazily, because a node without logins never checks them.
     needs: OnceCell<Vec<Need>>,
@@ -48,8 +65,8 @@ pub(crate) struct Statement {
     /// For a conditional statement, the metadata of a result that has only `[applied]`.
     first_column: Option<Columns>,
     is_redefined: bool,
-    /// The schema version since which this node has known the statement with its current markers and result columns.
-    defined_at: u64,
+    /// The generation since which this node has known the statement with its current markers and result columns.
+    defined_at: Generation,
     /// Whether the text contains `*`, so that its result columns may change when a column is added.
     has_wildcard: bool,
 }
@@ -61,59 +78,60 @@ impl Statement {
     pub(crate) fn of(
         text: &str,
         keyspace: Option<&str>,
-        schema: &Schema,
+        target: Target<'_>,
         default_mode: TransactionalMode,
     ) -> Result<Self, Error> {
         if let Some(select) = SystemSelect::parse(text, None) {
-            return Ok(Self::of_system(text, None, schema, select?));
+            return Ok(Self::of_system(text, None, target, select?));
         }
         if let Some(select) = SystemSelect::parse(text, keyspace) {
-            return Ok(Self::of_system(text, keyspace, schema, select?));
+            return Ok(Self::of_system(text, keyspace, target, select?));
         }
         if let Some(describe) = Describe::parse(text, keyspace) {
             let describe = describe?;
             let columns = Some(Columns::new(&describe.columns()));
-            return Ok(Self { columns, ..Self::bare(text, keyspace, schema, Plan::Describe(describe)) });
+            return Ok(Self { columns, ..Self::bare(text, keyspace, target, Plan::Describe(describe)) });
         }
         if let Some(qualified) = roles::parse(text, None) {
             let keyspace = keyspace.filter(|_| qualified.is_err());
-            return Ok(Self::of_roles(text, keyspace, schema, roles::parse(text, keyspace).unwrap_or(qualified)?));
+            return Ok(Self::of_roles(text, keyspace, target, roles::parse(text, keyspace).unwrap_or(qualified)?));
         }
         let mut parsed = cql_txn::parse(text)?;
         if let (StatementKind::CreateTable(create), TransactionalMode::Off) = (&mut parsed.kind, default_mode) {
             create.default_to_off();
         }
         if let StatementKind::Use(name) = &parsed.kind {
-            return Ok(Self::bare(text, None, schema, Plan::Use(name.text.clone())));
+            return Ok(Self::bare(text, None, target, Plan::Use(name.text.clone())));
         }
-        let (prepared, keyspace) = match (cql_txn::prepare(&parsed, schema, None), keyspace) {
+        let prepare = |keyspace| cql_txn::prepare_at(&parsed, target.schema, keyspace, target.version);
+        let (prepared, keyspace) = match (prepare(None), keyspace) {
             (Ok(prepared), _) => (prepared, None),
-            (Err(_), Some(keyspace)) => (cql_txn::prepare(&parsed, schema, Some(keyspace))?, Some(keyspace)),
+            (Err(_), Some(keyspace)) => (prepare(Some(keyspace))?, Some(keyspace)),
             (Err(error), None) => return Err(error.into()),
         };
-        Ok(Self::of_language(text, keyspace, schema, prepared))
+        Ok(Self::of_language(text, keyspace, target, prepared))
     }
 
-    fn of_system(text: &str, keyspace: Option<&str>, schema: &Schema, select: SystemSelect) -> Self {
+    fn of_system(text: &str, keyspace: Option<&str>, target: Target<'_>, select: SystemSelect) -> Self {
         let (markers, columns) = (Columns::new(&select.markers()), Columns::new(&select.columns()));
         let marker_names = select.markers().iter().map(|marker| marker.name.to_owned()).collect();
         Self {
             markers,
             marker_names,
             columns: Some(columns),
-            ..Self::bare(text, keyspace, schema, Plan::System(select))
+            ..Self::bare(text, keyspace, target, Plan::System(select))
         }
     }
 
-    fn of_roles(text: &str, keyspace: Option<&str>, schema: &Schema, statement: RoleStatement) -> Self {
+    fn of_roles(text: &str, keyspace: Option<&str>, target: Target<'_>, statement: RoleStatement) -> Self {
         let columns = match &statement {
             RoleStatement::List(listing) => Some(Columns::new(&auth::list_columns(listing))),
             RoleStatement::Change { .. } => None,
         };
-        Self { columns, ..Self::bare(text, keyspace, schema, Plan::Roles(statement)) }
+        Self { columns, ..Self::bare(text, keyspace, target, Plan::Roles(statement)) }
     }
 
-    fn of_language(text: &str, keyspace: Option<&str>, schema: &Schema, prepared: cql_txn::Prepared) -> Self {
+    fn of_language(text: &str, keyspace: Option<&str>, target: Target<'_>, prepared: cql_txn::Prepared) -> Self {
         let specs = |columns: &[cql_txn::ColumnSpec]| Columns::new(&columns.iter().map(spec_of).collect::<Vec<_>>());
         Self {
             markers: specs(prepared.variables()),
@@ -121,16 +139,16 @@ impl Statement {
             key_markers: prepared.partition_key_markers().to_vec(),
             columns: prepared.result_columns().map(specs),
             first_column: prepared.result_columns().and_then(first_of_several).map(specs),
-            ..Self::bare(text, keyspace, schema, Plan::Language(Box::new(prepared)))
+            ..Self::bare(text, keyspace, target, Plan::Language(Box::new(prepared)))
         }
     }
 
-    fn bare(text: &str, keyspace: Option<&str>, schema: &Schema, plan: Plan) -> Self {
+    fn bare(text: &str, keyspace: Option<&str>, target: Target<'_>, plan: Plan) -> Self {
         Self {
             text: text.to_owned(),
             keyspace: keyspace.map(str::to_owned),
             id: OnceCell::new(),
-            schema_version: schema.version,
+            generation: target.generation(),
             plan,
             needs: OnceCell::new(),
             markers: Columns::new(&[]),
@@ -139,12 +157,12 @@ impl Statement {
             columns: None,
             first_column: None,
             is_redefined: false,
-            defined_at: schema.version,
+            defined_at: target.generation(),
             has_wildcard: text.contains('*'),
         }
     }
 
-    /// Records whether the metadata differs from that of `previous`, the same text prepared under an older schema.
+    /// Records whether the metadata differs from that of `previous`, the same text prepared for an older generation.
     pub(crate) fn replacing(self, previous: &Self) -> Self {
         if self.result_metadata_id() == previous.result_metadata_id() && self.markers.id() == previous.markers.id() {
             return Self { is_redefined: previous.is_redefined, defined_at: previous.defined_at, ..self };
@@ -152,7 +170,7 @@ impl Statement {
         Self { is_redefined: true, ..self }
     }
 
-    pub(crate) fn defined_at(&self) -> u64 {
+    pub(crate) fn defined_at(&self) -> Generation {
         self.defined_at
     }
 
@@ -233,8 +251,8 @@ impl Statement {
         self.marker_names.len()
     }
 
-    pub(crate) fn schema_version(&self) -> u64 {
-        self.schema_version
+    pub(crate) fn generation(&self) -> Generation {
+        self.generation
     }
 
     pub(crate) fn plan(&self) -> &Plan {

@@ -3,8 +3,8 @@
 use crate::clock_cache::ClockCache;
 use crate::config::PortConfig;
 use crate::error::Error;
-use crate::statement::{Plan, Statement, StatementId};
-use cql_txn::{Moment, Schema, TransactionalMode};
+use crate::statement::{Plan, Statement, StatementId, Target};
+use cql_txn::{Moment, TransactionalMode};
 use std::cell::{Cell, RefCell};
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher;
@@ -18,7 +18,7 @@ const TEXTS_MAX_BYTES: usize = 4 << 20;
 /// The number of slots for hashes of recently seen texts; a power of two.
 const SEEN: usize = 4096;
 
-/// The caches of one port. An entry from an older schema version is prepared again on its next use.
+/// The caches of one port. An entry from an older generation is prepared again on its next use.
 pub(crate) struct Statements {
     prepared: RefCell<ClockCache<StatementId, Rc<Statement>>>,
     texts: RefCell<ClockCache<u64, Rc<Statement>>>,
@@ -54,11 +54,16 @@ impl Statements {
     }
 
     /// Prepares `text` and caches it under its id.
-    pub(crate) fn prepare(&self, text: &str, keyspace: Option<&str>, schema: &Schema) -> Result<Rc<Statement>, Error> {
-        let statement = Statement::of(text, keyspace, schema, self.default_mode)?;
+    pub(crate) fn prepare(
+        &self,
+        text: &str,
+        keyspace: Option<&str>,
+        target: Target<'_>,
+    ) -> Result<Rc<Statement>, Error> {
+        let statement = Statement::of(text, keyspace, target, self.default_mode)?;
         let known = self.prepared.borrow().get(&statement.id()).cloned();
         Ok(match known {
-            Some(known) if known.schema_version() == schema.version => known,
+            Some(known) if known.generation() == target.generation() => known,
             Some(known) => self.keep(statement.replacing(&known)),
             None => self.keep(statement),
         })
@@ -71,29 +76,29 @@ impl Statements {
         statement
     }
 
-    /// The prepared statement `id`, updated to `schema`.
+    /// The prepared statement `id`, updated to `target`.
     ///
-    /// *Errors*: Unprepared if it is not cached; a prepare error if it is no longer valid under `schema`.
-    pub(crate) fn prepared(&self, id: &[u8], schema: &Schema) -> Result<Rc<Statement>, Error> {
+    /// *Errors*: Unprepared if it is not cached; a prepare error if it is no longer valid for `target`.
+    pub(crate) fn prepared(&self, id: &[u8], target: Target<'_>) -> Result<Rc<Statement>, Error> {
         let key = StatementId::try_from(id).map_err(|_| Error::Unprepared(id.to_vec()))?;
         let known = self.prepared.borrow().get(&key).cloned().ok_or_else(|| Error::Unprepared(id.to_vec()))?;
-        if known.schema_version() == schema.version {
+        if known.generation() == target.generation() {
             Ok(known)
         } else {
-            self.prepare(known.text(), known.keyspace(), schema)
+            self.prepare(known.text(), known.keyspace(), target)
         }
     }
 
     /// The statement for the text of a QUERY, from the cache if possible.
-    pub(crate) fn text(&self, text: &str, keyspace: Option<&str>, schema: &Schema) -> Result<Rc<Statement>, Error> {
+    pub(crate) fn text(&self, text: &str, keyspace: Option<&str>, target: Target<'_>) -> Result<Rc<Statement>, Error> {
         // The hash is never zero, which marks an empty slot in `seen`.
         let hash = self.hasher.hash_one((keyspace, text)) | 1;
         let known = self.texts.borrow().get(&hash).cloned();
-        let fits = |known: &Rc<Statement>| known.schema_version() == schema.version && known.is_of(text, keyspace);
+        let fits = |known: &Rc<Statement>| known.generation() == target.generation() && known.is_of(text, keyspace);
         if let Some(known) = known.filter(fits) {
             return Ok(known);
         }
-        let statement = Rc::new(Statement::of(text, keyspace, schema, self.default_mode)?);
+        let statement = Rc::new(Statement::of(text, keyspace, target, self.default_mode)?);
         let mut seen = self.seen.borrow_mut();
         let slot = &mut seen[(hash >> 32) as usize % SEEN];
         // A role statement may contain a password, which should not stay in memory.

@@ -30,7 +30,7 @@ mod template;
 mod testing;
 mod value;
 
-pub use bind::{Action, Bound, ColumnSpec, Prepared, TableAccess, prepare};
+pub use bind::{Action, Bound, ColumnSpec, Prepared, TableAccess, prepare, prepare_at};
 pub use ddl::{Change, ChangeKind, Ddl, TableChange, apply_ddl};
 pub use error::{At, Class, Error};
 pub use once::{Once, REQUESTS_TABLE};

@@ -83,6 +83,16 @@ fn statements_that_cassandra_refuses_run_until_the_upgrade_is_finished() {
 }
 
 #[test]
+fn the_times_of_a_collection_are_single_values_until_the_upgrade_is_finished() {
+    let mut world = world(ClusterVersion::V1);
+    world.ok("UPDATE t USING TIMESTAMP 7 SET l = [5, 6] WHERE p = 1 AND c = 1");
+    let text = "SELECT writetime(l) FROM t WHERE p = 1";
+    assert_eq!(world.rows_of(text), [["7"]]);
+    world.version = ClusterVersion::V2;
+    assert_eq!(world.rows_of(text), [["[7, 7]"]]);
+}
+
+#[test]
 fn conditions_are_correct_during_the_upgrade() {
     let mut world = world(ClusterVersion::V1);
     for (condition, applied) in [("s = null AND v = null", "false"), ("s = 2 AND v = null AND l = []", "true")] {

@@ -3,7 +3,7 @@
 import threading
 import unittest
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from signal import SIGKILL, SIGTERM
 
 from cassandra import InvalidRequest
@@ -12,6 +12,7 @@ from . import dataset
 from .cluster import NEW, NODES, OLD, output, released_cluster, run, wait_until
 
 NEEDS_NEW_FORMAT = "CREATE TABLE up.expiring (k int PRIMARY KEY, v int) WITH default_time_to_live = 600"
+TIMES = "SELECT writetime(s) FROM up.tags WHERE k = 1"
 
 
 def bank(cluster, verb, *args, nodes=NODES):
@@ -51,7 +52,7 @@ def wait_for_transactions(cluster):
 
 class RollingUpgrade(unittest.TestCase):
     def test_no_acknowledged_transaction_is_lost(self):
-        with released_cluster() as cluster:
+        with released_cluster() as cluster, ExitStack() as stack:
             bank(cluster, "init")
             with load(cluster):
                 wait_for_transactions(cluster)
@@ -61,11 +62,15 @@ class RollingUpgrade(unittest.TestCase):
                 self.replace(cluster, 1, SIGKILL)
                 self.replace(cluster, 2, SIGKILL)
                 self.assertEqual(cluster.metrics(1)["accordd_cluster_version"], 1)
+                connected = stack.enter_context(cluster.session(1))
+                times = connected.prepare(TIMES)
+                self.assertEqual(connected.execute(times).one()[0], 7)
                 self.replace(cluster, 3, SIGTERM)
             for node in NODES:
                 bank(cluster, "check", nodes=[node])
                 wait_until("the version rises", lambda n=node: cluster.metrics(n)["accordd_cluster_version"] > 1)
                 self.assertNotIn("ERROR", cluster.log(node).read_text())
+            self.assertEqual(connected.execute(times).one()[0], [7, 7])
             with cluster.session(3) as session:
                 session.execute(NEEDS_NEW_FORMAT)
                 dataset.verify(session, 1)
@@ -85,6 +90,9 @@ class RollingUpgrade(unittest.TestCase):
             dataset.write(new, 1)
             dataset.verify(old, 1)
             self.assertEqual(dataset.snapshot(old), dataset.snapshot(new))
+            new.execute("CREATE TABLE up.tags (k int PRIMARY KEY, s set<int>) WITH transactional_mode = 'full'")
+            new.execute("INSERT INTO up.tags (k, s) VALUES (1, {1, 2}) USING TIMESTAMP 7")
+            self.assertEqual([it.execute(TIMES).one()[0] for it in (old, new)], [7, 7])
             with self.assertRaisesRegex(InvalidRequest, "upgrade"):
                 new.execute(NEEDS_NEW_FORMAT)
 

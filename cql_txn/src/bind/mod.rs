@@ -25,19 +25,31 @@ use crate::schema::{Column, ColumnKind, Keyspace, Schema, Table};
 use crate::template::{TableUse, Template};
 use crate::value::{Type, parts};
 use prepared::Extra;
+use protocol::ClusterVersion;
 use std::borrow::Cow;
 
-/// Prepares `statement` against `schema`. Unqualified table names refer to `keyspace`.
+/// Prepares `statement` against `schema`, for a cluster at the latest version. Unqualified table names refer to
+/// `keyspace`.
 ///
 /// Reports the errors that depend neither on bound values nor on the cluster version.
 pub fn prepare(statement: &Statement, schema: &Schema, keyspace: Option<&str>) -> Result<Prepared, Error> {
+    prepare_at(statement, schema, keyspace, ClusterVersion::LATEST)
+}
+
+/// Like [`prepare`], with the result types that every node of a cluster at `version` reports.
+pub fn prepare_at(
+    statement: &Statement,
+    schema: &Schema,
+    keyspace: Option<&str>,
+    version: ClusterVersion,
+) -> Result<Prepared, Error> {
     if let Some(action) = ddl::action(&statement.kind, schema, keyspace)? {
         return match statement.markers.first() {
             Some(marker) => Err(Error::syntax(marker.at, "a schema statement cannot contain bind markers")),
             None => Ok(Prepared::without_template(action, schema.version)),
         };
     }
-    let mut binder = Binder::new(schema, keyspace, &statement.markers);
+    let mut binder = Binder { version, ..Binder::new(schema, keyspace, &statement.markers) };
     let result = match &statement.kind {
         StatementKind::Select(select) => Some(binder.returning_select(select)?),
         StatementKind::Mutation(mutation) => binder.single(std::slice::from_ref(mutation))?,
@@ -70,6 +82,8 @@ struct UsedLet<'a> {
 struct Binder<'a> {
     schema: &'a Schema,
     keyspace: Option<&'a str>,
+    /// Affects only result types. Everything else follows the version at which values are bound.
+    version: ClusterVersion,
     markers: &'a [Marker],
     variables: Vec<Option<ColumnSpec>>,
     tables: Vec<UsedTable<'a>>,
@@ -95,6 +109,7 @@ impl<'a> Binder<'a> {
         Self {
             schema,
             keyspace,
+            version: ClusterVersion::LATEST,
             markers,
             variables: vec![None; markers.len()],
             tables: Vec::new(),

@@ -10,6 +10,7 @@ use crate::template::{
     Choices, Fetch, ItemUse, KeyPart, LimitUse, PartUse, ReadUse, ReferenceUse, ReturningUse, Source,
 };
 use crate::value::{Type, is_number};
+use protocol::ClusterVersion;
 
 impl<'a> Binder<'a> {
     /// Binds a SELECT that returns rows to the client, and returns its result columns.
@@ -86,12 +87,11 @@ impl<'a> Binder<'a> {
                 return Err(Error::invalid(at, format!("{word}() cannot be used on primary key column {}", spec.name)));
             }
             let mut ty = if function == Function::Ttl { Type::Int } else { Type::BigInt };
-            let is_open = self.column_at(table, column).ty.is_open();
             if function == Function::MaxWriteTime {
                 self.require_v2(at, "maxwritetime()");
             } else if part != PartUse::Whole {
                 self.require_v2(at, &format!("{word}() of an element or field"));
-            } else if is_open {
+            } else if self.has_element_times(table, column) {
                 self.require_v2(at, &format!("{word}() of a non-frozen collection or user type"));
                 ty = Type::List(Box::new(ty));
             }
@@ -113,6 +113,11 @@ impl<'a> Binder<'a> {
             }
         }
         Ok((ItemUse { function: Some(function), column: Some(column), part, at }, spec))
+    }
+
+    /// Whether `ttl()` and `writetime()` of the column are lists. At cluster version 1, a column has one of each.
+    fn has_element_times(&self, table: usize, column: usize) -> bool {
+        self.version >= ClusterVersion::V2 && self.column_at(table, column).ty.is_open()
     }
 
     /// Binds `token(…)`, which must name all partition key columns in order.
@@ -173,7 +178,11 @@ impl<'a> Binder<'a> {
         let backwards = self.backwards(table, select, !split.is_scan && key.iter().all(is_at_most_one))?;
         let mut wanted: Vec<usize> = Vec::with_capacity(items.len());
         for item in items {
-            let is_open = item.column.is_some_and(|column| self.column_at(table, column).ty.is_open());
+            let has_elements = |column| match item.function {
+                Some(Function::MaxWriteTime) => self.column_at(table, column).ty.is_open(),
+                _ => self.has_element_times(table, column),
+            };
+            let is_open = item.column.is_some_and(has_elements);
             let what = match item.function {
                 Some(function) if function.is_time() && (is_open || item.part != PartUse::Whole) => CELLS,
                 Some(Function::WriteTime | Function::MaxWriteTime) => WRITE_TIME,

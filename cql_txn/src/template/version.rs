@@ -1,6 +1,6 @@
 //! How a prepared statement depends on the cluster version.
 //!
-//! The version is supplied each time values are bound, so a statement prepared during an upgrade needs no new PREPARE.
+//! The version is supplied each time values are bound, so a statement prepared during an upgrade stays valid.
 
 use crate::error::Error;
 use crate::plan::Header;

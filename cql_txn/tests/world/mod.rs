@@ -51,7 +51,7 @@ impl World {
     }
 
     pub(crate) fn prepare(&self, text: &str) -> Result<Prepared, Error> {
-        cql_txn::prepare(&cql_txn::parse(text)?, &self.schema(), Some("bank"))
+        cql_txn::prepare_at(&cql_txn::parse(text)?, &self.schema(), Some("bank"), self.version)
     }
 
     pub(crate) fn execute(&mut self, prepared: &Prepared, values: &[Value<'_>]) -> Result<TxnResult, Error> {
