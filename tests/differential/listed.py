@@ -3,6 +3,7 @@
 import math
 import re
 import struct
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 
@@ -120,6 +121,12 @@ def found_no_rows(difference: Difference) -> bool:
     rows = difference.ours.rows or difference.theirs.rows
     aggregates = re.search(r"\b(count|min|max|sum|avg)\(", difference.cause.text())
     return not rows or bool(aggregates and not any(any(cell or b"") for cell in rows[0]))
+
+
+def may_differ_by_order(difference: Difference) -> bool:
+    """The rows are the same in another order, or the order decides which rows are returned or come first."""
+    depends_on_order = re.search(r"(?<!PARTITION) LIMIT |\b(count|min|max|sum|avg)\(", difference.cause.text())
+    return bool(depends_on_order) or Counter(difference.ours.rows) == Counter(difference.theirs.rows)
 
 
 def binds_bytes(length: int) -> Callable[[Difference], bool]:
@@ -273,6 +280,7 @@ STATEMENTS = (
     Rule("token-with-key", REFUSED, cql=r"WHERE(?=.*token\()(?=.*\bp (=|IN) )", ours="requires filtering"),
     Rule("literal-in-name", "marker names", cql=" IF ", when=only_specs(r"\[.*(''|'[+-]?\d+-\d\d-|'[\da-f]+:)")),
     Rule("token-with-key", ACCEPTED, cql=r"WHERE.*token\(.*ALLOW FILTERING", theirs="Key may not be empty"),
+    Rule("token-with-key", "values", cql=r"WHERE(?=.*token\()(?=.*\b[pq] IN )", when=may_differ_by_order),
     Rule("two-errors", "invalid instead of syntax", theirs=r"USING TTL \["),
     Rule("static-in-failed-insert", "values", cql="IF NOT EXISTS", when=only_missing_statics),
     Rule("aggregate-partition-limit", ACCEPTED, theirs="PER PARTITION LIMIT is not allowed with aggregate"),
@@ -298,6 +306,7 @@ TRANSACTIONS = (
     ),
     Rule("early-validation", REFUSED, cql=TXN + " THEN ", ours="index or key of an element may not be null"),
     Rule("early-validation", REFUSED, cql=f"{TXN} THEN DELETE FROM.*{RANGE}", ours="invalid comparison with null"),
+    Rule("null-element", REFUSED, cql=TXN + r"\br\d\.[^;]*\[", ours="index or key of an element may not be null"),
     Rule("null-inequality", f"{DATA}|{REFUSED}", when=tagged("nullable-inequality")),
     Rule("part-of-key", f"{DATA}|column names|marker (names|types)|{ACCEPTED}", when=tagged("part-of-key")),
     Rule("static-with-clustering", ACCEPTED, cql=TXN, theirs="modifies only static columns"),
