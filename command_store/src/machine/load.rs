@@ -36,8 +36,7 @@ impl<H: Hooks> CommandStore<H> {
 
     /// Evicts a finished command. Its CommandsForKey entries remain.
     fn evict_if_idle(&mut self, id: TxnId) {
-        let must_stay = |tracked: &Tracked| !tracked.readers.is_empty() || !is_reloadable(&tracked.command);
-        if self.config.evict && !self.commands.get(&id).is_some_and(must_stay) {
+        if self.config.evict && self.commands.get(&id).is_some_and(|tracked| self.may_evict(id, tracked)) {
             let evicted = self.commands.remove(&id);
             invariant!(
                 self.hooks.has_mutant() || evicted.is_none_or(|tracked| tracked.waiting_on.is_empty()),
@@ -46,11 +45,14 @@ impl<H: Hooks> CommandStore<H> {
         }
     }
 
+    /// A command stays while a load of it is in flight. The load may have read an older state, which would replace it.
+    fn may_evict(&self, id: TxnId, tracked: &Tracked) -> bool {
+        tracked.readers.is_empty() && is_reloadable(&tracked.command) && !self.loading.held.contains_key(&id)
+    }
+
     /// Evicts `id` immediately if it is finished, for a host that is low on memory. Returns whether it was evicted.
     pub fn evict(&mut self, id: TxnId) -> bool {
-        let is_idle = |tracked: &Tracked| {
-            is_done(&tracked.command) && tracked.readers.is_empty() && is_reloadable(&tracked.command)
-        };
+        let is_idle = |tracked: &Tracked| is_done(&tracked.command) && self.may_evict(id, tracked);
         self.commands.get(&id).is_some_and(is_idle) && self.commands.remove(&id).is_some()
     }
 
@@ -140,7 +142,7 @@ impl<H: Hooks> CommandStore<H> {
         if command.scope().is_some_and(|scope| self.is_truncated(id, scope)) {
             return self.answer_from_truncated_record(turn, id, command, held);
         }
-        // A command created during the load is active, and must not be queued for eviction.
+        // A command created during the load is newer than the loaded one, and is evicted only once it is finished.
         let is_reloaded = !self.commands.contains_key(&id);
         self.commands.entry(id).or_insert_with(|| Tracked { command, is_scheduled: true, ..Tracked::default() });
         for input in held {
@@ -148,6 +150,8 @@ impl<H: Hooks> CommandStore<H> {
         }
         if is_reloaded {
             self.loading.reloaded.push_back(id);
+        } else if self.command(id).is_some_and(is_done) {
+            self.finish(id);
         }
         let is_full = self.loading.reloaded.len() > RELOADED_MAX;
         if is_full && let Some(oldest) = self.loading.reloaded.pop_front() {

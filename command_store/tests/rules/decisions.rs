@@ -277,3 +277,16 @@ fn lookup_by_id_reads_the_journal_and_creates_no_command() {
     known.fold(&CommandDiff { status: Some(Status::Invalidated), scope, ..CommandDiff::default() });
     assert_eq!(replica.loaded(id(X), known), [Status::Invalidated]);
 }
+
+#[test]
+fn a_slow_load_does_not_replace_a_command_that_finished_meanwhile() {
+    for reads_first_delta in [false, true] {
+        let mut replica = Replica::evicting();
+        replica.effects_over(id(X), Scope::nowhere(), check());
+        replica.effects(id(X), not_accept(b0()));
+        let stale = if reads_first_delta { replica.logged(id(X)) } else { Command::default() };
+        replica.effects(id(X), commit_invalidate());
+        assert_eq!(replica.loaded(id(X), stale), [Status::Invalidated]);
+        assert!(replica.store.txn_ids().is_empty(), "the command is evicted after the load");
+    }
+}
