@@ -235,7 +235,7 @@ STATEMENTS = (
     Rule("early-validation", "invalid instead of rows", when=not_applied),
     Rule(
         "early-validation",
-        "invalid instead of void",
+        REFUSED,
         cql=r"DELETE (?!FROM).*(<|BETWEEN| IN [(?:])",
         ours="deleting columns",
     ),
