@@ -10,6 +10,7 @@ mod cql;
 pub mod exhaustive;
 mod faults;
 mod ghost;
+pub mod hardened;
 mod hooks;
 mod island;
 mod judge;

@@ -1,0 +1,192 @@
+//! The administrator's changes to the policy.
+
+use super::policy::{Body, DOMAIN, POLICY_MAX};
+use super::{Client, Member, Options, Policy, Rules};
+use auth::{AdminSecret, ClusterId, PublicKeys};
+use cql_txn::ast::{CreateTable, OptionValue, StatementKind};
+use cql_txn::{Action, Ddl, Schema, TableChange, Type};
+use protocol::{Bytes, GROUP_MAX, Micros, NodeId, TableId};
+use std::collections::BTreeMap;
+
+/// With fewer replicas, none may be Byzantine.
+const REPLICAS_MIN: u8 = 4;
+
+const NAME_MAX: usize = 64;
+
+/// The next policy, before it is signed.
+#[derive(Clone, Debug)]
+pub struct Draft {
+    body: Body,
+    schema: Schema,
+}
+
+impl Draft {
+    /// The first policy of a cluster.
+    pub fn new(cluster: ClusterId, members: BTreeMap<NodeId, Member>) -> Self {
+        let schema = Schema::hardened(members.len().min(GROUP_MAX) as u8);
+        let (cluster, (clients, tables)) = (Bytes::copy_of(&cluster.0), Default::default());
+        Self { body: Body { cluster, epoch: 1, members, clients, tables, schema: Bytes::default() }, schema }
+    }
+
+    /// The policy that follows `policy`.
+    pub fn after(policy: &Policy) -> Self {
+        Self { body: Body { epoch: policy.epoch() + 1, ..policy.body.clone() }, schema: Schema::clone(policy.schema()) }
+    }
+
+    /// Signs the policy. Fails if it is too large.
+    pub fn sign(mut self, admin: &AdminSecret) -> Result<Policy, String> {
+        self.body.schema = self.schema.encode().into();
+        let mut message = DOMAIN.to_vec();
+        crate::encode(&self.body, &mut message);
+        let signed = [&admin.sign(&message), &message[..]].concat();
+        if signed.len() > POLICY_MAX {
+            return Err(format!("the policy would have {} bytes; the limit is {POLICY_MAX}", signed.len()));
+        }
+        Policy::open(&signed, &admin.public(), None).map_err(str::to_owned)
+    }
+
+    /// Runs a statement that creates, alters, truncates or drops a keyspace, type or table.
+    pub fn ddl(&mut self, text: &str) -> Result<(), String> {
+        let mut parsed = cql_txn::parse(text).map_err(|error| error.to_string())?;
+        let options = match &mut parsed.kind {
+            StatementKind::CreateTable(create) => Some(take_options(create)?),
+            _ => None,
+        };
+        let prepared = cql_txn::prepare(&parsed, &self.schema, None).map_err(|error| error.to_string())?;
+        let Action::Ddl(ddl) = prepared.action() else {
+            return Err("only CREATE, ALTER, TRUNCATE and DROP change the policy; qualify names with a keyspace".into());
+        };
+        if matches!(ddl, Ddl::AlterTable { change: TableChange::With { mode: Some(_), .. }, .. }) {
+            return Err("a hardened table has no transactional_mode".to_owned());
+        }
+        let next = ddl.apply_signed(&self.schema).map_err(|error| error.to_string())?;
+        let mut tables = BTreeMap::new();
+        for (keyspace, table) in next.tables() {
+            let replicas = keyspace.replication.factor;
+            if replicas < REPLICAS_MIN {
+                let name = &keyspace.name;
+                return Err(format!(
+                    "a hardened table needs {REPLICAS_MIN} replicas, but keyspace {name} has {replicas}"
+                ));
+            }
+            if let Some(column) = table.columns.iter().find(|column| has_own_cells(&column.ty)) {
+                let (name, ty) = (&column.name, column.ty.cql_name());
+                return Err(format!(
+                    "column {name}: a hardened table cannot have type {ty}; use a frozen type or bigint"
+                ));
+            }
+            // TRUNCATE gives the table a new id, so find it by its name.
+            let before = self.schema.table(&keyspace.name, &table.name);
+            let mut rules = before.and_then(|before| self.body.tables.get(&before.id)).cloned().unwrap_or_else(|| {
+                Rules { version: 0, replicas, options: options.unwrap_or_default(), grants: BTreeMap::new() }
+            });
+            if before != Some(table) {
+                rules.version = self.body.epoch;
+            }
+            tables.insert(table.id, rules);
+        }
+        (self.schema, self.body.tables) = (next, tables);
+        Ok(())
+    }
+
+    /// Adds a client without any access, and returns its id.
+    pub fn add_client(&mut self, name: &str, keys: &PublicKeys) -> Result<u32, String> {
+        let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "_-".contains(letter);
+        if !(1..=NAME_MAX).contains(&name.len()) || !name.chars().all(is_plain) {
+            return Err(format!("a client's name has 1 to {NAME_MAX} letters, digits, '_' or '-'"));
+        }
+        if self.client(name).is_ok() {
+            return Err(format!("client {name} already exists; a new key needs a new name"));
+        }
+        let id = self.body.clients.last_key_value().map_or(1, |(last, _)| last + 1);
+        self.body.clients.insert(id, Client { name: name.to_owned(), keys: keys.encode().into() });
+        Ok(id)
+    }
+
+    /// Lets a client read, and optionally write, the tables of `scope` before `until`. `scope` is `keyspace` or
+    /// `keyspace.table`.
+    pub fn grant(
+        &mut self,
+        client: &str,
+        scope: &str,
+        may_write: bool,
+        (now, until): (Micros, Micros),
+    ) -> Result<(), String> {
+        let client = self.client(client)?;
+        self.change(Some(scope), |rules| {
+            let grant = rules.grants.entry(client).or_default();
+            grant.read_until = until.0;
+            grant.write_until = if may_write { until.0 } else { grant.write_until.min(now.0) };
+        })
+    }
+
+    /// Ends a client's access to the tables of `scope`, or to all tables.
+    pub fn revoke(&mut self, client: &str, scope: Option<&str>, now: Micros) -> Result<(), String> {
+        let client = self.client(client)?;
+        self.change(scope, |rules| {
+            if let Some(grant) = rules.grants.get_mut(&client) {
+                (grant.read_until, grant.write_until) = (0, grant.write_until.min(now.0));
+            }
+        })
+    }
+
+    /// Replaces the keys, address or validity of a member.
+    pub fn set_member(&mut self, node: NodeId, member: Member) -> Result<(), String> {
+        let known = self.body.members.get_mut(&node).ok_or_else(|| format!("node {} is not a member", node.0))?;
+        if known.token != member.token {
+            return Err(format!("node {} has another token in the policy, and tokens cannot change", node.0));
+        }
+        *known = member;
+        self.change(None, |_| {})
+    }
+
+    /// The members.
+    pub fn members(&self) -> &BTreeMap<NodeId, Member> {
+        &self.body.members
+    }
+
+    fn client(&self, name: &str) -> Result<u32, String> {
+        let found = self.body.clients.iter().find(|(_, client)| client.name == name);
+        found.map(|(id, _)| *id).ok_or_else(|| format!("there is no client {name:?}; create it with add-client"))
+    }
+
+    fn change(&mut self, scope: Option<&str>, mut change: impl FnMut(&mut Rules)) -> Result<(), String> {
+        let named = self.schema.tables().filter(|(keyspace, table)| {
+            scope.is_none_or(|scope| crate::node::is_in_scope(scope, &keyspace.name, &table.name))
+        });
+        let named: Vec<TableId> = named.map(|(_, table)| table.id).collect();
+        if let Some(scope) = scope.filter(|_| named.is_empty()) {
+            return Err(format!("{scope:?} names no hardened table; write keyspace or keyspace.table"));
+        }
+        for (_, rules) in self.body.tables.iter_mut().filter(|(id, _)| named.contains(id)) {
+            change(rules);
+            rules.version = self.body.epoch;
+        }
+        Ok(())
+    }
+}
+
+/// Whether a column of this type is not written as one cell.
+fn has_own_cells(ty: &Type) -> bool {
+    matches!(ty, Type::List(_) | Type::Set(_) | Type::Map(_) | Type::User(_) | Type::Counter)
+}
+
+/// Removes the options that only the policy knows.
+fn take_options(create: &mut CreateTable) -> Result<Options, String> {
+    let (mut is_hardened, mut options) = (false, Options::default());
+    for option in std::mem::take(&mut create.options) {
+        match (&*option.name.text, &option.value) {
+            ("hardened", value) => is_hardened = value.to_string().eq_ignore_ascii_case("true"),
+            ("hardened_options", OptionValue::Map(entries)) => options = Options::parse(entries)?,
+            ("hardened_options", _) => return Err("hardened_options must be a map".to_owned()),
+            ("transactional_mode", _) => return Err("a hardened table has no transactional_mode".to_owned()),
+            _ => create.options.push(option),
+        }
+    }
+    create.default_to_off();
+    if is_hardened {
+        Ok(options)
+    } else {
+        Err("the policy holds only hardened tables; add WITH hardened = true".into())
+    }
+}

@@ -1,0 +1,311 @@
+//! Digests, MACs and signatures. Every input starts with a domain tag, and every variable field has a length.
+
+use super::envelope::Envelope;
+use super::{Mode, Policy, Rules, Scheme};
+use crate::codec::{Reader, length};
+use crate::message::{Auth, Digest, Read, Statement, Status, Write};
+use auth::{ClusterId, NodeSecrets, PublicKeys};
+use hmac::{Hmac, KeyInit, Mac};
+use protocol::{Bytes, Key, NodeId};
+use rustc_hash::{FxHashMap, FxHashSet};
+use sha2::{Digest as _, Sha256};
+
+/// HMAC-SHA256 is truncated to this many bytes.
+const MAC_BYTES: usize = 16;
+
+/// The most writes under one signature, and the length of their Merkle paths.
+pub(super) const BATCH_MAX: usize = 1 << STEPS_MAX;
+const STEPS_MAX: u8 = 6;
+
+/// Verified roots are remembered in two generations of this size.
+const ROOTS_MAX: usize = 1 << 15;
+
+/// A deliberate bug, which the simulator must find. It takes effect only with the feature `mutants`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Mutant {
+    /// The client counts a replica once for each of its statements.
+    SignerCountedTwice,
+    /// Statements do not depend on the nonce of a read.
+    NonceUnchecked,
+    /// A majority is taken for a quorum.
+    MajorityQuorum,
+    /// A MAC of the wrong length counts as valid.
+    FailOpen,
+    /// The MACs of clients and replicas have the same key and no domain tag.
+    DomainTagDropped,
+}
+
+/// The purpose of a MAC. Each has its own key for each pair of a client and a node.
+#[derive(Clone, Copy)]
+enum Direction {
+    Seal,
+    Statement,
+}
+
+/// The keys of one party, and its counts of public-key operations.
+#[derive(Clone)]
+pub struct Crypto {
+    cluster: ClusterId,
+    secrets: Option<NodeSecrets>,
+    /// By client and node, indexed by [`Direction`]. At most one for each party of the policy.
+    macs: FxHashMap<(u32, NodeId), [Hmac<Sha256>; 2]>,
+    roots: [FxHashSet<Digest>; 2],
+    mutant: Option<Mutant>,
+    /// Signatures made.
+    pub signatures: u64,
+    /// Signatures verified.
+    pub verifications: u64,
+}
+
+fn finish(hash: Sha256) -> Digest {
+    Digest(hash.finalize().into())
+}
+
+fn put(hash: &mut Sha256, bytes: &[u8]) {
+    hash.update(length(bytes));
+    hash.update(bytes);
+}
+
+fn parent(left: &Digest, right: &Digest) -> Digest {
+    finish(Sha256::new_with_prefix(b"AHC1.node").chain_update(left.0).chain_update(right.0))
+}
+
+impl Crypto {
+    /// Without `secrets`, only signatures can be verified.
+    pub fn new(cluster: ClusterId, secrets: Option<NodeSecrets>) -> Self {
+        let (macs, roots) = Default::default();
+        Self { cluster, secrets, macs, roots, mutant: None, signatures: 0, verifications: 0 }
+    }
+
+    /// Turns on a deliberate bug.
+    #[cfg(feature = "mutants")]
+    pub fn set_mutant(&mut self, mutant: Option<Mutant>) {
+        self.mutant = mutant;
+    }
+
+    pub(crate) fn has(&self, mutant: Mutant) -> bool {
+        cfg!(feature = "mutants") && self.mutant == Some(mutant)
+    }
+
+    /// Call it when the policy changes, because a member may have new keys.
+    pub(crate) fn clear_keys(&mut self) {
+        self.macs.clear();
+    }
+
+    /// The digest of an encoded answer.
+    pub fn answer_digest(data: &[u8]) -> Digest {
+        finish(Sha256::new_with_prefix(b"AHC1.answer").chain_update(data))
+    }
+
+    fn begin(&self, domain: &[u8; 10], key: &Key) -> Sha256 {
+        let mut hash = Sha256::new_with_prefix(domain).chain_update(self.cluster.0);
+        hash.update(key.table.0.to_be_bytes());
+        put(&mut hash, &key.partition);
+        hash
+    }
+
+    fn begin_request(&self, domain: &[u8; 10], key: &Key, auth: &Auth) -> Sha256 {
+        let hash =
+            self.begin(domain, key).chain_update([key.routing.group]).chain_update(key.routing.token.0.to_be_bytes());
+        hash.chain_update(auth.client.to_be_bytes()).chain_update(auth.version.to_be_bytes())
+    }
+
+    /// The digest that the seals and statements of a write cover. It includes the signatures.
+    pub fn write_digest(&self, write: &Write, auth: &Auth) -> Digest {
+        let mut hash = self.begin_request(b"AHC1.write", &write.key, auth).chain_update([u8::from(write.is_relayed)]);
+        write.entries.iter().flat_map(|(name, value)| [name, value]).for_each(|bytes| put(&mut hash, bytes));
+        finish(hash)
+    }
+
+    /// The digest that the seals and statements of a read cover.
+    pub fn read_digest(&self, read: &Read, auth: &Auth) -> Digest {
+        let mut hash = self.begin_request(b"AHC1.query", &read.key, auth);
+        put(&mut hash, &read.query);
+        put(&mut hash, if self.has(Mutant::NonceUnchecked) { &[] } else { &read.nonce });
+        finish(hash)
+    }
+
+    /// The Merkle leaf of a write to the entry `name`.
+    pub fn leaf(&self, key: &Key, name: &[u8], body: &[u8]) -> Digest {
+        let mut hash = self.begin(b"AHC1.entry", key);
+        [name, body].into_iter().for_each(|bytes| put(&mut hash, bytes));
+        finish(hash)
+    }
+
+    fn sign(&mut self, scheme: Scheme, message: &[u8]) -> Vec<u8> {
+        self.signatures += 1;
+        match (scheme, &self.secrets) {
+            (Scheme::Ecdsa, Some(secrets)) => secrets.sign(message).to_vec(),
+            #[cfg(feature = "bench")]
+            (Scheme::Rsa | Scheme::Unsigned, _) => super::bench::sign(scheme, message),
+            _ => Vec::new(),
+        }
+    }
+
+    fn has_signed(&mut self, scheme: Scheme, signer: &PublicKeys, message: &[u8], signature: &[u8]) -> bool {
+        self.verifications += 1;
+        match scheme {
+            Scheme::Ecdsa => signer.has_signed(message, signature),
+            #[cfg(feature = "bench")]
+            _ => super::bench::verify(scheme, message, signature),
+            #[cfg(not(feature = "bench"))]
+            _ => false,
+        }
+    }
+
+    /// Signs the Merkle root of up to [`BATCH_MAX`] leaves, and returns the proof of each.
+    pub fn sign_leaves(&mut self, scheme: Scheme, leaves: &[Digest]) -> Vec<Vec<u8>> {
+        let mut proofs: Vec<Vec<u8>> = leaves.iter().map(|_| vec![0]).collect();
+        let (mut level, mut height) = (leaves.to_vec(), 0);
+        while level.len() > 1 {
+            for (leaf, proof) in proofs.iter_mut().enumerate() {
+                let index = leaf >> height;
+                if let Some(sibling) = level.get(index ^ 1) {
+                    proof[0] += 1;
+                    proof.push((index & 1) as u8);
+                    proof.extend_from_slice(&sibling.0);
+                }
+            }
+            level = level.chunks(2).map(|pair| pair.get(1).map_or(pair[0], |right| parent(&pair[0], right))).collect();
+            height += 1;
+        }
+        let Some(root) = level.first() else { return proofs };
+        let signature = self.sign(scheme, &[b"AHC1.root", &root.0[..]].concat());
+        proofs.iter_mut().for_each(|proof| proof.extend_from_slice(&signature));
+        proofs
+    }
+
+    /// Whether `client` signed `envelope` for the entry `name`. A root that was verified recently is not verified again.
+    pub(crate) fn is_authentic(
+        &mut self,
+        (policy, rules): (&Policy, &Rules),
+        (key, name): (&Key, &[u8]),
+        client: u32,
+        envelope: Envelope<'_>,
+    ) -> bool {
+        let mut from = Reader(envelope.proof);
+        let mut climb = || {
+            let [steps] = from.array().filter(|[steps]| *steps <= STEPS_MAX)?;
+            (0..steps).try_fold(self.leaf(key, name, envelope.body), |node, _| {
+                let (is_left, sibling) = (from.flag()?, Digest(from.array()?));
+                Some(if is_left { parent(&sibling, &node) } else { parent(&node, &sibling) })
+            })
+        };
+        let (Some(root), Some(signer)) = (climb(), policy.client_keys(client)) else { return false };
+        let seen = finish(Sha256::new_with_prefix(root.0).chain_update(client.to_be_bytes()).chain_update(from.0));
+        if self.roots.iter().any(|roots| roots.contains(&seen)) {
+            return true;
+        }
+        let is_valid = self.has_signed(rules.options.scheme, signer, &[b"AHC1.root", &root.0[..]].concat(), from.0);
+        if is_valid {
+            if self.roots[0].len() == ROOTS_MAX {
+                self.roots[1] = std::mem::take(&mut self.roots[0]);
+            }
+            self.roots[0].insert(seen);
+        }
+        is_valid
+    }
+
+    /// The bytes that a statement's proof covers. A seal covers those of an empty statement, in another domain.
+    fn message(&self, direction: Direction, request: &Digest, statement: &Statement) -> [u8; 112] {
+        let mut out = [0; 112];
+        if !self.has(Mutant::DomainTagDropped) {
+            out[..9].copy_from_slice([b"AHC1.seal", b"AHC1.stmt"][direction as usize]);
+        }
+        out[9..13].copy_from_slice(&statement.node.0.to_be_bytes());
+        out[13] = statement.status as u8;
+        out[14..46].copy_from_slice(&request.0);
+        for (field, digest) in out[46..].chunks_mut(33).zip([statement.digest, statement.full_digest]) {
+            field[0] = u8::from(digest.is_some());
+            field[1..].copy_from_slice(&digest.unwrap_or_default().0);
+        }
+        out
+    }
+
+    /// The MAC state after the statement. `other` are the keys of the party that this one is not.
+    fn mac(
+        &mut self,
+        direction: Direction,
+        (client, other): (u32, &PublicKeys),
+        request: &Digest,
+        statement: &Statement,
+    ) -> Option<Hmac<Sha256>> {
+        let (message, node) = (self.message(direction, request, statement), statement.node);
+        let index = if self.has(Mutant::DomainTagDropped) { 0 } else { direction as usize };
+        let (secrets, cluster) = (self.secrets.as_ref()?, self.cluster);
+        let macs = self.macs.entry((client, node)).or_insert_with(|| {
+            let shared = secrets.shared_with(cluster, other);
+            [0, 1].map(|direction| {
+                let info =
+                    [&b"AHC1.kdf.client"[..], &[direction], &client.to_be_bytes(), &node.0.to_be_bytes()].concat();
+                let mut key = [0; 64];
+                shared.expand(&info, &mut key).expect("HKDF can derive 64 bytes");
+                Hmac::new(&key.into())
+            })
+        });
+        Some(macs[index].clone().chain_update(message))
+    }
+
+    fn is_mac(&self, mac: Option<Hmac<Sha256>>, tag: &[u8]) -> bool {
+        if tag.len() != MAC_BYTES {
+            return self.has(Mutant::FailOpen);
+        }
+        mac.is_some_and(|mac| mac.verify_truncated_left(tag).is_ok())
+    }
+
+    /// A client's MAC of a request for `node`.
+    pub fn seal(&mut self, policy: &Policy, client: u32, node: NodeId, request: &Digest) -> Bytes {
+        let empty = Statement::bare(node, Status::Ok);
+        tag(policy.member_keys(node).and_then(|keys| self.mac(Direction::Seal, (client, keys), request, &empty)))
+    }
+
+    /// Whether the client of `auth` has sealed the request for this `node`.
+    pub(crate) fn is_sealed(&mut self, policy: &Policy, auth: &Auth, node: NodeId, request: &Digest) -> bool {
+        let seal = auth.seals.iter().find(|(target, _)| *target == node);
+        let Some(((_, seal), keys)) = seal.zip(policy.client_keys(auth.client)) else { return false };
+        let mac = self.mac(Direction::Seal, (auth.client, keys), request, &Statement::bare(node, Status::Ok));
+        self.is_mac(mac, seal)
+    }
+
+    /// A replica's proof of its statement to `client`. A refusal always has a MAC, so that it costs no signature.
+    pub fn prove(
+        &mut self,
+        policy: &Policy,
+        rules: Option<&Rules>,
+        client: u32,
+        request: &Digest,
+        of: &Statement,
+    ) -> Bytes {
+        match rules.filter(|rules| is_signed(rules, of)) {
+            Some(rules) => self.sign(rules.options.scheme, &self.message(Direction::Statement, request, of)).into(),
+            None => tag(policy
+                .client_keys(client)
+                .and_then(|keys| self.mac(Direction::Statement, (client, keys), request, of))),
+        }
+    }
+
+    /// Whether the node that `statement` names has made it for this request. Only `client` can verify a MAC.
+    pub(crate) fn is_proven(
+        &mut self,
+        (policy, rules): (&Policy, &Rules),
+        client: u32,
+        request: &Digest,
+        statement: &Statement,
+    ) -> bool {
+        let Some(keys) = policy.member_keys(statement.node) else { return false };
+        if is_signed(rules, statement) {
+            let message = self.message(Direction::Statement, request, statement);
+            return self.has_signed(rules.options.scheme, keys, &message, &statement.proof);
+        }
+        let mac = self.mac(Direction::Statement, (client, keys), request, statement);
+        self.is_mac(mac, &statement.proof)
+    }
+}
+
+fn is_signed(rules: &Rules, statement: &Statement) -> bool {
+    rules.options.mode == Mode::PublicKey && statement.status == Status::Ok
+}
+
+fn tag(mac: Option<Hmac<Sha256>>) -> Bytes {
+    mac.map_or_else(Bytes::default, |mac| Bytes::copy_of(&mac.finalize().into_bytes()[..MAC_BYTES]))
+}

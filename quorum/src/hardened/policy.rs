@@ -1,0 +1,228 @@
+//! The policy: members, clients, table definitions and access lists, signed by the administrator.
+//!
+//! ```text
+//! signed policy   signature 64 | "AHC1.policy" 1 | MessagePack body         the signature covers all that follows it
+//! ```
+
+use super::Options;
+use auth::{AdminPublic, ClusterId, PublicKeys, SIGNATURE_LEN};
+use cql_txn::Schema;
+use protocol::{Bytes, Epoch, Key, Micros, NodeId, TableId, Token, Topology};
+use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+pub(super) const DOMAIN: &[u8] = b"AHC1.policy\x01";
+
+/// The most bytes of a signed policy.
+pub(super) const POLICY_MAX: usize = 4 << 20;
+
+/// How many of `replicas` may be Byzantine.
+pub const fn faults_tolerated(replicas: usize) -> usize {
+    replicas.saturating_sub(1) / 3
+}
+
+/// The size of a quorum. Two quorums share a correct replica, and the correct replicas form one.
+pub const fn quorum_size(replicas: usize) -> usize {
+    (replicas + faults_tolerated(replicas)) / 2 + 1
+}
+
+/// A node that stores hardened tables.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Member {
+    /// Its place on the ring.
+    pub token: Token,
+    /// Its client port.
+    pub address: String,
+    /// Its encoded [`PublicKeys`].
+    pub keys: Bytes,
+    /// Its statements do not count from this time on, in seconds since 1970. Zero if it is revoked.
+    pub until: u64,
+}
+
+/// A holder of a client key. It stays in the policy for ever, because stored writes have its signature.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Client {
+    /// The name that the administrator gave it.
+    pub name: String,
+    /// Its encoded [`PublicKeys`].
+    pub keys: Bytes,
+}
+
+/// A client's access to one table. Times are in microseconds since 1970; a revocation sets them to its own time.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Grant {
+    /// It may read before this time.
+    pub read_until: u64,
+    /// It may write before this time. Its writes with an earlier timestamp stay valid afterwards.
+    pub write_until: u64,
+}
+
+/// The protocol settings and the access list of one table.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Rules {
+    /// The epoch of the last change that concerns the table. A replica serves only clients with the same version.
+    pub version: u64,
+    /// The replication factor.
+    pub replicas: u8,
+    /// The variant of the protocol.
+    pub options: Options,
+    /// By client id.
+    pub grants: BTreeMap<u32, Grant>,
+}
+
+impl Rules {
+    /// The size of a quorum.
+    pub fn quorum(&self) -> usize {
+        quorum_size(self.replicas.into())
+    }
+
+    /// The access of `client`, which is none if it has no grant.
+    pub fn grant(&self, client: u32) -> Grant {
+        self.grants.get(&client).copied().unwrap_or_default()
+    }
+
+    /// Whether `timestamp` is too far ahead of the wall clock.
+    pub(crate) fn is_future(&self, timestamp: u64, wall: Micros) -> bool {
+        timestamp > (wall + Micros::from_millis(self.options.skew_ms.into())).0
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) struct Body {
+    pub(super) cluster: Bytes,
+    pub(super) epoch: u64,
+    pub(super) members: BTreeMap<NodeId, Member>,
+    pub(super) clients: BTreeMap<u32, Client>,
+    pub(super) tables: BTreeMap<TableId, Rules>,
+    /// The encoded [`Schema`] of the hardened tables.
+    pub(super) schema: Bytes,
+}
+
+/// A policy whose signature was verified.
+#[derive(Debug)]
+pub struct Policy {
+    signed: Bytes,
+    pub(super) body: Body,
+    cluster: ClusterId,
+    schema: Arc<Schema>,
+    topology: Topology,
+    member_keys: BTreeMap<NodeId, PublicKeys>,
+    client_keys: BTreeMap<u32, PublicKeys>,
+}
+
+impl Policy {
+    /// Verifies and decodes a signed policy. `cluster` is the cluster that it must be for, if the caller knows that.
+    pub fn open(signed: &[u8], admin: &AdminPublic, cluster: Option<ClusterId>) -> Result<Self, &'static str> {
+        let parts = signed.split_at_checked(SIGNATURE_LEN).filter(|_| signed.len() <= POLICY_MAX);
+        let (_, message) = parts
+            .filter(|(signature, message)| admin.has_signed(message, signature))
+            .ok_or("the policy is not signed by this administrator")?;
+        let policy = Self::decode(signed, message).ok_or("the policy has a format that this build cannot read")?;
+        if cluster.is_some_and(|cluster| cluster != policy.cluster) {
+            return Err("the policy belongs to another cluster");
+        }
+        Ok(policy)
+    }
+
+    fn decode(signed: &[u8], message: &[u8]) -> Option<Self> {
+        let body: Body = crate::decode(message.strip_prefix(DOMAIN)?)?;
+        let ring: Vec<(NodeId, Token)> = body.members.iter().map(|(id, member)| (*id, member.token)).collect();
+        let members = body.members.iter().map(|(id, member)| Some((*id, PublicKeys::decode(&member.keys).ok()?)));
+        let clients = body.clients.iter().map(|(id, client)| Some((*id, PublicKeys::decode(&client.keys).ok()?)));
+        Some(Self {
+            signed: Bytes::copy_of(signed),
+            cluster: ClusterId((*body.cluster).try_into().ok()?),
+            schema: Arc::new(Schema::decode(&body.schema).ok()?),
+            topology: Topology::ring(Epoch(1), &ring).ok()?,
+            member_keys: members.collect::<Option<_>>()?,
+            client_keys: clients.collect::<Option<_>>()?,
+            body,
+        })
+    }
+
+    /// The bytes that were verified.
+    pub fn signed(&self) -> &Bytes {
+        &self.signed
+    }
+
+    /// Rises with every change.
+    pub fn epoch(&self) -> u64 {
+        self.body.epoch
+    }
+
+    /// The cluster that the policy is for.
+    pub fn cluster(&self) -> ClusterId {
+        self.cluster
+    }
+
+    /// The hardened tables, with their keyspaces and types.
+    pub fn schema(&self) -> &Arc<Schema> {
+        &self.schema
+    }
+
+    /// The nodes.
+    pub fn members(&self) -> &BTreeMap<NodeId, Member> {
+        &self.body.members
+    }
+
+    /// The clients, by id.
+    pub fn clients(&self) -> &BTreeMap<u32, Client> {
+        &self.body.clients
+    }
+
+    /// The rules of a table that exists.
+    pub fn rules(&self, table: TableId) -> Option<&Rules> {
+        self.body.tables.get(&table)
+    }
+
+    pub(crate) fn topology(&self) -> &Topology {
+        &self.topology
+    }
+
+    /// The keys of a node.
+    pub fn member_keys(&self, node: NodeId) -> Option<&PublicKeys> {
+        self.member_keys.get(&node)
+    }
+
+    /// The keys of a client.
+    pub fn client_keys(&self, client: u32) -> Option<&PublicKeys> {
+        self.client_keys.get(&client)
+    }
+
+    /// Whether `node` is a member that has neither expired nor been revoked.
+    pub(crate) fn is_member(&self, node: NodeId, wall: Micros) -> bool {
+        self.body.members.get(&node).is_some_and(|member| wall.0 / 1_000_000 < member.until)
+    }
+
+    /// The rules of the key's table. `None` if there is none, or if the key's token or group is wrong.
+    pub(crate) fn rules_of(&self, key: &Key) -> Option<&Rules> {
+        let is_placed = |rules: &&Rules| rules.replicas == key.routing.group;
+        self.rules(key.table).filter(is_placed).filter(|_| key.routing.token.0 == protocol::murmur3(&key.partition))
+    }
+
+    /// The valid members that replicate `key`. The first is its preferred proxy: replicas that get a partition's reads
+    /// and writes from one proxy see them in one order, and so agree.
+    pub fn replicas(&self, key: &Key, wall: Micros) -> SmallVec<[NodeId; 8]> {
+        let all = self.topology.shard_of(key.routing).into_iter().flat_map(|shard| shard.nodes.iter());
+        let mut replicas: SmallVec<[NodeId; 8]> = all.filter(|node| self.is_member(*node, wall)).collect();
+        let first = (key.routing.token.0.cast_unsigned() >> 8).checked_rem(replicas.len() as u64).unwrap_or(0);
+        replicas.rotate_left(first as usize);
+        replicas
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quorums_share_a_correct_replica_and_survive_the_faults() {
+        assert_eq!([4, 5, 6, 7].map(quorum_size), [3, 4, 4, 5]);
+        for replicas in 1..=9 {
+            let (quorum, faults) = (quorum_size(replicas), faults_tolerated(replicas));
+            assert!(2 * quorum - replicas > faults && quorum <= replicas - faults, "{replicas}");
+        }
+    }
+}

@@ -1,0 +1,194 @@
+//! Decides which signed writes from untrusted replicas count.
+
+use super::envelope::{self, Envelope, envelopes};
+use super::{Crypto, ENVELOPES_MAX, Policy, Rules};
+use crate::message::{Digest, Response, Status};
+use crate::query::{Answer, Query};
+use protocol::message::EntryPosition;
+use protocol::{Bytes, Entry, Key, Micros, NodeId, NodeSet, TableId};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// An answer with more invalid writes is discarded, because each costs a verification.
+const IGNORED_MAX: usize = 8;
+
+/// What a verifier finds about one write.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Verdict {
+    Valid,
+    /// Its client may not write the table at that timestamp.
+    Unauthorized,
+    /// Its timestamp is too far ahead of the verifier's clock.
+    Future,
+    /// Its signature is wrong.
+    Forged,
+}
+
+/// The table whose writes are verified, and the verifier's clock.
+#[derive(Clone, Copy)]
+pub(crate) struct Judge<'p> {
+    pub(crate) policy: &'p Policy,
+    pub(crate) rules: &'p Rules,
+    pub(crate) wall: Micros,
+}
+
+/// The merge of differing answers.
+pub(crate) struct Screened {
+    /// The valid writes of the answers that were not discarded.
+    pub(crate) answer: Answer,
+    /// Those of them that no quorum has, up to [`ENVELOPES_MAX`].
+    pub(crate) unconfirmed: Vec<Entry>,
+    /// Whether `unconfirmed` is complete.
+    pub(crate) is_complete: bool,
+    pub(crate) discarded: NodeSet,
+    /// The replicas that have a forged write, with the name of its entry.
+    pub(crate) forged: Vec<(NodeId, Bytes)>,
+}
+
+impl Judge<'_> {
+    /// The checks that need no signature.
+    pub(crate) fn permits(self, envelope: Envelope<'_>) -> Verdict {
+        match envelope.open() {
+            None => Verdict::Forged,
+            Some(body) if body.timestamp >= self.rules.grant(body.client).write_until => Verdict::Unauthorized,
+            Some(body) if self.rules.is_future(body.timestamp, self.wall) => Verdict::Future,
+            Some(_) => Verdict::Valid,
+        }
+    }
+
+    pub(crate) fn verdict(self, crypto: &mut Crypto, place: (&Key, &[u8]), envelope: Envelope<'_>) -> Verdict {
+        match (self.permits(envelope), envelope.open()) {
+            (Verdict::Valid, Some(body))
+                if !crypto.is_authentic((self.policy, self.rules), place, body.client, envelope) =>
+            {
+                Verdict::Forged
+            }
+            (verdict, _) => verdict,
+        }
+    }
+
+    /// Merges authenticated answers. A write that a quorum has needs no verification, because a correct replica
+    /// accepted it.
+    ///
+    /// A write that only seems to be in the future may have completed, so it is never ignored: its answer is discarded.
+    pub(crate) fn screen(
+        self,
+        crypto: &mut Crypto,
+        key: &Key,
+        query: &Query,
+        answers: &[(NodeId, Answer)],
+    ) -> Screened {
+        let mut holders: BTreeMap<(&[u8], &[u8]), usize> = BTreeMap::new();
+        for (name, value) in answers.iter().flat_map(|(_, answer)| &answer.entries) {
+            envelopes(value).for_each(|of| *holders.entry((name, of.body)).or_default() += 1);
+        }
+        let is_confirmed = |name: &[u8], of: &Envelope<'_>| holders[&(name, of.body)] >= self.rules.quorum();
+        let (mut usable, mut discarded, mut forged) = (Vec::new(), NodeSet::new(), Vec::new());
+        for (node, answer) in answers {
+            // Invalid writes could fill an answer, so that it is cut before it reaches any real row.
+            let mut allowed = Some(if answer.cut.is_some() { 0 } else { IGNORED_MAX });
+            let mut entries = Vec::with_capacity(answer.entries.len());
+            for (name, value) in &answer.entries {
+                let is_valid = |of: &Envelope<'_>| {
+                    if allowed.is_none() || is_confirmed(name, of) {
+                        return true;
+                    }
+                    let verdict = self.verdict(crypto, (key, name), *of);
+                    forged.extend((verdict == Verdict::Forged).then(|| (*node, name.clone())));
+                    if verdict != Verdict::Valid {
+                        allowed = allowed.filter(|_| verdict != Verdict::Future).and_then(|left| left.checked_sub(1));
+                    }
+                    verdict == Verdict::Valid
+                };
+                let valid: Vec<Envelope<'_>> = envelopes(value).filter(is_valid).collect();
+                entries.extend(envelope::entry(valid.into_iter()).map(|value| (name.clone(), value)));
+            }
+            match allowed {
+                Some(_) => usable.push(Answer { entries, cut: answer.cut.clone() }),
+                None => drop(discarded.insert(*node)),
+            }
+        }
+        let answer = Answer::merge(key.table, query, usable.iter());
+        let (mut unconfirmed, mut count) = (Vec::new(), 0);
+        for (name, value) in &answer.entries {
+            let lacking = envelopes(value).filter(|of| !is_confirmed(name, of));
+            let left = ENVELOPES_MAX.saturating_sub(count);
+            count += lacking.clone().count();
+            unconfirmed.extend(envelope::entry(lacking.take(left)).map(|value| (name.clone(), value)));
+        }
+        Screened { answer, unconfirmed, is_complete: count <= ENVELOPES_MAX, discarded, forged }
+    }
+}
+
+/// An encoded answer without its signatures.
+pub(crate) fn stripped(data: &[u8]) -> Vec<u8> {
+    let mut out = Vec::with_capacity(data.len());
+    let mut from = crate::codec::Reader(data);
+    out.extend(from.array::<1>().unwrap_or_default());
+    while let Some((name, value)) = from.bytes().zip(from.bytes()) {
+        crate::codec::put_bytes(&mut out, name);
+        envelope::put_stripped(&mut out, value);
+    }
+    out
+}
+
+/// The answer in a response, if it is well formed and has the digests of its statement.
+pub(crate) fn answer_of(table: TableId, query: &Query, response: &Response) -> Option<Answer> {
+    let (data, statement) = (response.data.as_ref()?, &response.statement);
+    let is_intact = match statement.full_digest {
+        Some(full) => {
+            full == Crypto::answer_digest(data) && statement.digest == Some(Crypto::answer_digest(&stripped(data)))
+        }
+        None => statement.digest == Some(Crypto::answer_digest(data)),
+    };
+    Answer::decode(table, query, data).filter(|_| is_intact && statement.status == Status::Ok)
+}
+
+/// A digest that at least `needed` of the responses have.
+pub(crate) fn agreed<'r>(responses: impl Iterator<Item = &'r Response> + Clone, needed: usize) -> Option<Digest> {
+    let digests = responses.filter(|of| of.statement.status == Status::Ok).filter_map(|of| of.statement.digest);
+    digests.clone().find(|digest| digests.clone().filter(|other| other == digest).count() >= needed)
+}
+
+/// Entries of a repair whose signatures must be verified. It takes long, so the host runs it on another thread.
+#[derive(Debug)]
+pub struct Audit {
+    pub(crate) policy: Arc<Policy>,
+    pub(crate) wall: Micros,
+    pub(crate) entries: Vec<(EntryPosition, Bytes)>,
+    /// Whether the entries come from a peer, which has verified them itself unless it lies.
+    pub(crate) stops_at_forgery: bool,
+}
+
+/// The result of an [`Audit`].
+#[derive(Debug)]
+pub struct Audited {
+    pub(crate) valid: Vec<(EntryPosition, Bytes)>,
+    /// The first entry with a forged write, and the client that the write names.
+    pub(crate) forged: Option<(EntryPosition, Bytes, u32)>,
+    pub(crate) verifications: u64,
+}
+
+impl Audit {
+    /// Keeps the writes that are valid.
+    pub fn run(self) -> Audited {
+        let (policy, mut crypto) = (&*self.policy, Crypto::new(self.policy.cluster(), None));
+        let (mut valid, mut forged) = (Vec::new(), None);
+        for (at, value) in &self.entries {
+            let Some(rules) = policy.rules_of(&at.key) else { continue };
+            let is_valid = |of: &Envelope<'_>| {
+                if self.stops_at_forgery && forged.is_some() {
+                    return false;
+                }
+                let verdict = Judge { policy, rules, wall: self.wall }.verdict(&mut crypto, (&at.key, &at.name), *of);
+                if verdict == Verdict::Forged {
+                    forged.get_or_insert_with(|| (at.clone(), value.clone(), of.open().map_or(0, |body| body.client)));
+                }
+                verdict == Verdict::Valid
+            };
+            let kept: Vec<Envelope<'_>> = envelopes(value).filter(is_valid).collect();
+            valid.extend(envelope::entry(kept.into_iter()).map(|value| (at.clone(), value)));
+        }
+        Audited { valid, forged, verifications: crypto.verifications }
+    }
+}

@@ -1,0 +1,392 @@
+//! The client of hardened tables. It signs writes, and trusts only what a quorum of replicas has authenticated.
+//!
+//! A proxy only carries messages. If its reply does not complete an operation, the client asks it again without the
+//! replicas whose statements were invalid, and then asks the next proxy. Valid statements from all rounds add up.
+
+mod signing;
+
+pub use signing::Unsigned;
+
+use super::screen::{Judge, agreed, answer_of};
+use super::{Crypto, Mutant, Policy, ProvenRead, Rules, faults_tolerated};
+use crate::codec::encoded;
+use crate::message::{Auth, Digest, Read, Reply, Request, Response, Status, Write};
+use crate::query::{Answer, Query};
+use auth::ClientKey;
+use protocol::{Bytes, Entry, Key, Micros, NodeId, NodeSet, Now};
+use smallvec::SmallVec;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Suspicions end after this long without a new one.
+const SUSPICION: Micros = Micros::from_secs(30);
+
+/// Why an operation cannot succeed.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum Refusal {
+    /// The table is not in the client's policy.
+    #[error("the hardened table was dropped or truncated")]
+    UnknownTable,
+    /// The policy gives the client no such access.
+    #[error("this client key may not {0} the table; the grant is missing, revoked or expired")]
+    Denied(&'static str),
+    /// A correct replica refuses the timestamp.
+    #[error("the timestamp is too far ahead of the replicas' clocks; check this machine's clock")]
+    Future,
+    /// A correct replica refuses the request as malformed, or the client cannot sign it.
+    #[error("{0}")]
+    Invalid(&'static str),
+}
+
+/// A request to send.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Attempt {
+    /// The node to send it to.
+    pub proxy: NodeId,
+    /// An encoded [`Request`].
+    pub request: Vec<u8>,
+}
+
+/// The state of an operation after a reply.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Progress {
+    /// Make the next attempt.
+    Continue,
+    /// No proxy helped. Wait, refresh the policy, and make the next attempt unless the table's version has changed.
+    Pause,
+    /// A quorum has the write.
+    Written,
+    /// A quorum has at least this answer, which includes every write that completed before the read began.
+    Found(Answer, Option<Box<ProvenRead>>),
+    /// The operation has failed. A write may still be stored on some replicas.
+    Refused(Refusal),
+}
+
+/// One read or write of a partition.
+#[derive(Clone, Debug)]
+pub struct Operation {
+    policy: Arc<Policy>,
+    key: Key,
+    replicas: SmallVec<[NodeId; 8]>,
+    reading: Option<Reading>,
+    /// For a read, the write-back.
+    writing: Option<Writing>,
+    /// The valid statements of the current phase, the latest of each replica.
+    responses: Vec<Response>,
+    /// The replicas whose statements were unusable through the current proxy.
+    invalid: NodeSet,
+    proxy: Option<NodeId>,
+    /// The proxies that have failed since the last pause.
+    tried: NodeSet,
+    /// The requests to the current proxy.
+    rounds: usize,
+    /// What proxies said about their failures. It is not verified.
+    hearsay: Option<String>,
+}
+
+#[derive(Clone, Debug)]
+struct Reading {
+    read: Read,
+    query: Query,
+    digest: Digest,
+    is_full: bool,
+    wants_proof: bool,
+}
+
+#[derive(Clone, Debug)]
+struct Writing {
+    write: Write,
+    digest: Digest,
+    /// The answer that is final once the write-back is.
+    answer: Option<Answer>,
+}
+
+impl Operation {
+    fn rules(&self) -> &Rules {
+        self.policy.rules(self.key.table).expect("an operation starts only on a known table")
+    }
+
+    /// Whether `policy` has other rules for the table, so that the statement must start again.
+    pub fn is_outdated(&self, policy: &Policy) -> bool {
+        policy.rules(self.key.table).is_none_or(|rules| rules.version != self.rules().version)
+    }
+
+    /// How far the operation has come, for the error after a timeout.
+    pub fn describe(&self) -> String {
+        let valid = self.responses.iter().filter(|of| of.statement.status == Status::Ok).count();
+        let hearsay = self.hearsay.as_ref().map_or(String::new(), |text| format!("; unverified: {text}"));
+        format!("{valid} valid answers of the {} that must agree{hearsay}", self.rules().quorum())
+    }
+
+    fn with_status(&self, status: Status) -> impl Iterator<Item = &Response> + Clone {
+        self.responses.iter().filter(move |of| of.statement.status == status)
+    }
+}
+
+/// The keys, policy and suspicions of one client.
+pub struct Verifier {
+    id: u32,
+    policy: Arc<Policy>,
+    /// The client's keys and counters.
+    pub crypto: Crypto,
+    /// How often each node was involved in a failed round. This only steers requests; it proves nothing.
+    suspicion: BTreeMap<NodeId, u64>,
+    suspected_at: Micros,
+    last_timestamp: u64,
+}
+
+impl Verifier {
+    /// Fails if the policy does not have the client's public keys.
+    pub fn new(key: &ClientKey, policy: Arc<Policy>) -> Result<Self, &'static str> {
+        if policy.client_keys(key.id) != Some(&key.secrets.public_keys()) {
+            return Err("the cluster's policy does not have this client key");
+        }
+        let crypto = Crypto::new(key.cluster, Some(key.secrets.clone()));
+        Ok(Self { id: key.id, policy, crypto, suspicion: BTreeMap::new(), suspected_at: Micros(0), last_timestamp: 0 })
+    }
+
+    /// The newest policy that the client has seen.
+    pub fn policy(&self) -> &Arc<Policy> {
+        &self.policy
+    }
+
+    /// Uses `policy` from now on if it is newer.
+    pub fn update(&mut self, policy: Arc<Policy>) {
+        if policy.epoch() > self.policy.epoch() {
+            self.policy = policy;
+            self.crypto.clear_keys();
+        }
+    }
+
+    /// A timestamp above all that this client has used.
+    pub fn timestamp(&mut self, wall: Micros) -> u64 {
+        self.last_timestamp = wall.0.max(self.last_timestamp + 1);
+        self.last_timestamp
+    }
+
+    /// The nodes that were involved in failed rounds recently, with how often.
+    pub fn suspects(&self) -> &BTreeMap<NodeId, u64> {
+        &self.suspicion
+    }
+
+    fn begin(&self, now: Now, key: &Key) -> Result<Operation, Refusal> {
+        let rules = self.policy.rules(key.table).ok_or(Refusal::UnknownTable)?;
+        let key = Key::with_token(rules.replicas, key.routing.token, key.table, &key.partition);
+        let replicas = self.policy.replicas(&key, now.wall);
+        if replicas.len() < rules.quorum() {
+            return Err(Refusal::Invalid("too many members of the policy have expired or are revoked"));
+        }
+        let (policy, (responses, invalid, tried)) = (Arc::clone(&self.policy), Default::default());
+        let (reading, writing, proxy, hearsay) = (None, None, None, None);
+        Ok(Operation { policy, key, replicas, reading, writing, responses, invalid, proxy, tried, rounds: 0, hearsay })
+    }
+
+    fn auth(&mut self, op: &Operation, digest: impl FnOnce(&Crypto, &Auth) -> Digest) -> (Option<Auth>, Digest) {
+        let mut auth = Auth { client: self.id, version: op.rules().version, seals: Vec::new() };
+        let digest = digest(&self.crypto, &auth);
+        auth.seals =
+            op.replicas.iter().map(|node| (*node, self.crypto.seal(&op.policy, self.id, *node, &digest))).collect();
+        (Some(auth), digest)
+    }
+
+    fn writing(&mut self, op: &Operation, entries: Vec<Entry>, answer: Option<Answer>) -> Writing {
+        let write = Write { key: op.key.clone(), entries, is_relayed: op.reading.is_some(), auth: None };
+        let (auth, digest) = self.auth(op, |crypto, auth| crypto.write_digest(&write, auth));
+        Writing { write: Write { auth, ..write }, digest, answer }
+    }
+
+    /// Starts a write of entries from [`Self::sign`].
+    pub fn write(&mut self, now: Now, key: &Key, entries: Vec<Entry>) -> Result<Operation, Refusal> {
+        let mut op = self.begin(now, key)?;
+        op.writing = Some(self.writing(&op, entries, None));
+        Ok(op)
+    }
+
+    /// Starts a read. `nonce` must be unpredictable. With `wants_proof`, it repeats until a quorum agrees.
+    pub fn read(
+        &mut self,
+        now: Now,
+        key: &Key,
+        query: Query,
+        nonce: [u8; 16],
+        wants_proof: bool,
+    ) -> Result<Operation, Refusal> {
+        let mut op = self.begin(now, key)?;
+        let read = Read { key: op.key.clone(), query: query.encode(), nonce: Bytes::copy_of(&nonce), auth: None };
+        let (auth, digest) = self.auth(&op, |crypto, auth| crypto.read_digest(&read, auth));
+        op.reading = Some(Reading { read: Read { auth, ..read }, query, digest, is_full: false, wants_proof });
+        Ok(op)
+    }
+
+    fn quorum(&self, op: &Operation) -> usize {
+        let majority = usize::from(op.rules().replicas) / 2 + 1;
+        if self.crypto.has(Mutant::MajorityQuorum) { majority } else { op.rules().quorum() }
+    }
+
+    /// The most suspect replicas, as many as a quorum can do without.
+    fn avoided(&mut self, now: Now, op: &Operation) -> NodeSet {
+        if now.mono > self.suspected_at + SUSPICION {
+            self.suspicion.clear();
+        }
+        let mut suspects: SmallVec<[(u64, NodeId); 8]> =
+            op.replicas.iter().filter_map(|node| Some((*self.suspicion.get(node)?, *node))).collect();
+        suspects.sort_unstable();
+        suspects.iter().rev().take(op.replicas.len() - op.rules().quorum()).map(|(_, node)| *node).collect()
+    }
+
+    fn suspect(&mut self, now: Now, node: NodeId, weight: u64) {
+        *self.suspicion.entry(node).or_default() += weight;
+        self.suspected_at = now.mono;
+    }
+
+    /// The next request of an operation. Pass its reply to [`Self::on_reply`].
+    pub fn attempt(&mut self, now: Now, op: &mut Operation) -> Attempt {
+        let suspects = self.avoided(now, op);
+        let untried = op.replicas.iter().filter(|node| !op.tried.contains(**node));
+        let proxy = *op
+            .proxy
+            .get_or_insert(untried.min_by_key(|node| suspects.contains(**node)).map_or(op.replicas[0], |node| *node));
+        // Suspicions may be wrong, so only the first request relies on them.
+        let avoid = if op.rounds == 0 && op.tried.is_empty() { suspects } else { op.invalid.clone() };
+        op.rounds += 1;
+        let request = match (&op.writing, &op.reading) {
+            (Some(Writing { write, .. }), _) => {
+                let stored: NodeSet = op.with_status(Status::Ok).map(|of| of.statement.node).collect();
+                let needed = self.quorum(op).saturating_sub(stored.len()) as u8;
+                Request::Write { write: write.clone(), needed, avoid: avoid.union(&stored) }
+            }
+            (None, Some(Reading { read, is_full, .. })) => {
+                Request::Read { read: read.clone(), is_full: *is_full, avoid }
+            }
+            (None, None) => Request::GetPolicy(0),
+        };
+        Attempt { proxy, request: encoded(&request) }
+    }
+
+    /// Takes the reply to the last attempt, or the reason why there is none.
+    pub fn on_reply(&mut self, now: Now, op: &mut Operation, reply: Result<&[u8], String>) -> Progress {
+        let invalid_before = op.invalid.len();
+        let responses = match reply.map(crate::decode) {
+            Ok(Some(Reply::Responses(responses))) if responses.len() <= op.replicas.len() => responses,
+            Ok(Some(Reply::Refused(why))) | Err(why) => {
+                op.hearsay = Some(why.chars().take(300).collect());
+                Vec::new()
+            }
+            _ => Vec::new(),
+        };
+        let is_answered = !responses.is_empty();
+        responses.into_iter().for_each(|response| self.take(now, op, response));
+        if let Some(progress) = self.conclude(now, op) {
+            return progress;
+        }
+        let faults = faults_tolerated(op.rules().replicas.into());
+        let is_new = op.invalid.len() > invalid_before
+            || op.reading.as_mut().is_some_and(|of| !std::mem::replace(&mut of.is_full, true));
+        let is_useless = !is_answered || !is_new || op.invalid.len() > faults;
+        let is_outdated = op.with_status(Status::Outdated).count() > faults;
+        if let Some(proxy) = op.proxy.filter(|_| !is_outdated) {
+            self.suspect(now, proxy, if is_useless { 2 } else { 1 });
+        }
+        if is_useless || is_outdated { next_proxy(op, is_outdated) } else { Progress::Continue }
+    }
+
+    /// Keeps a response if a replica has authenticated it.
+    fn take(&mut self, now: Now, op: &mut Operation, mut response: Response) {
+        let (node, status) = (response.statement.node, response.statement.status);
+        let digest = op.writing.as_ref().map(|of| of.digest).or(op.reading.as_ref().map(|of| of.digest));
+        let Some(digest) = digest.filter(|_| op.replicas.contains(&node)) else { return };
+        if !self.crypto.is_proven((&op.policy, op.rules()), self.id, &digest, &response.statement) {
+            op.hearsay.get_or_insert_with(|| format!("node {} answered {status:?} without a valid proof", node.0));
+            if op.invalid.insert(node) {
+                self.suspect(now, node, 2);
+            }
+            return;
+        }
+        let is_same = |known: &Response| known.statement.node == node && !self.crypto.has(Mutant::SignerCountedTwice);
+        if let Some(index) = op.responses.iter().position(is_same) {
+            let known = op.responses.swap_remove(index);
+            if known.statement.status == Status::Ok && status != Status::Ok {
+                response = known;
+            }
+        }
+        op.responses.push(response);
+    }
+
+    /// The progress that the valid statements allow, if any.
+    fn conclude(&mut self, now: Now, op: &mut Operation) -> Option<Progress> {
+        let faults = faults_tolerated(op.rules().replicas.into());
+        let is_refused = |status| op.with_status(status).count() > faults;
+        let verb = if op.reading.is_some() { "read" } else { "write" };
+        // A write-back may be refused for now: its timestamps need not be the reader's.
+        let is_own = op.reading.is_none() || op.writing.is_none();
+        if is_own && is_refused(Status::Denied) {
+            return Some(Progress::Refused(Refusal::Denied(verb)));
+        } else if is_own && is_refused(Status::Future) {
+            return Some(Progress::Refused(Refusal::Future));
+        } else if is_own && is_refused(Status::Invalid) {
+            return Some(Progress::Refused(Refusal::Invalid("the replicas refuse the request as invalid")));
+        } else if op.with_status(Status::Ok).count() < self.quorum(op) {
+            return None;
+        }
+        let Some(writing) = op.writing.take() else { return self.conclude_read(now, op) };
+        op.responses.clear();
+        Some(match (&op.reading, writing.answer) {
+            (None, _) => Progress::Written,
+            (Some(_), Some(answer)) => Progress::Found(answer, None),
+            // A lying proxy could replay the answers from before the write-back for ever.
+            (Some(_), None) if op.rounds > 2 * (faults + 2) => next_proxy(op, false),
+            (Some(_), None) => Progress::Continue,
+        })
+    }
+
+    fn conclude_read(&mut self, now: Now, op: &mut Operation) -> Option<Progress> {
+        let Reading { read, query, wants_proof, .. } = op.reading.as_ref()?;
+        if let Some(digest) = agreed(op.responses.iter(), self.quorum(op)) {
+            let agreeing = op.with_status(Status::Ok).filter(|of| of.statement.digest == Some(digest));
+            if let Some(answer) = agreeing.clone().find_map(|of| answer_of(op.key.table, query, of)) {
+                let proof = wants_proof.then(|| {
+                    let auth = read.auth.clone().map(|auth| Auth { seals: Vec::new(), ..auth });
+                    Box::new(ProvenRead { read: Read { auth, ..read.clone() }, responses: agreeing.cloned().collect() })
+                });
+                return Some(Progress::Found(answer, proof));
+            }
+        }
+        let mut answers = Vec::new();
+        for response in op.responses.iter().filter(|of| of.statement.full_digest.is_some()) {
+            match answer_of(op.key.table, query, response) {
+                Some(answer) => answers.push((response.statement.node, answer)),
+                None => drop(op.invalid.insert(response.statement.node)),
+            }
+        }
+        if answers.len() < self.quorum(op) {
+            return None;
+        }
+        let judge = Judge { policy: &op.policy, rules: op.rules(), wall: now.wall };
+        let screened = judge.screen(&mut self.crypto, &op.key, query, &answers);
+        screened.forged.iter().for_each(|(node, _)| self.suspect(now, *node, 2));
+        if answers.len() - screened.discarded.len() < self.quorum(op) {
+            op.invalid = op.invalid.union(&screened.discarded);
+            return None;
+        }
+        if screened.unconfirmed.is_empty() {
+            return (!wants_proof).then_some(Progress::Found(screened.answer, None));
+        }
+        let answer = (screened.is_complete && !wants_proof).then_some(screened.answer);
+        op.writing = Some(self.writing(op, screened.unconfirmed, answer));
+        op.responses.clear();
+        Some(Progress::Continue)
+    }
+}
+
+/// Moves on from the current proxy. Pauses if it was the last one, or if `must_pause`.
+fn next_proxy(op: &mut Operation, must_pause: bool) -> Progress {
+    op.tried = op.tried.union(&op.proxy.take().into_iter().collect());
+    (op.invalid, op.rounds) = (NodeSet::new(), 0);
+    if op.tried.len() == op.replicas.len() {
+        op.tried = NodeSet::new();
+    } else if !must_pause {
+        return Progress::Continue;
+    }
+    op.responses.retain(|of| of.statement.status == Status::Ok);
+    Progress::Pause
+}

@@ -1,0 +1,77 @@
+//! Turns a statement's changes into signed writes. Concurrent writes share one signature, of their Merkle root.
+
+use super::{Refusal, Verifier};
+use crate::hardened::crypto::BATCH_MAX;
+use crate::hardened::envelope::{self, Envelope};
+use crate::hardened::{ENVELOPES_MAX, Scheme, Unit};
+use crate::message::Digest;
+use cql_txn::by_timestamp::{CellChange, PartitionChange};
+use protocol::{Bytes, Entry, Key};
+
+/// The most bytes of one partition's changes.
+const CHANGE_MAX: usize = 4 << 20;
+
+/// The changes to one partition, ready to be signed.
+#[derive(Clone, Debug)]
+pub struct Unsigned {
+    scheme: Scheme,
+    /// The entry name, body and leaf of each write, sorted.
+    writes: Vec<(Bytes, Vec<u8>, Digest)>,
+}
+
+impl Verifier {
+    /// Encodes the changes to a partition.
+    pub fn prepare(&self, key: &Key, change: PartitionChange) -> Result<Unsigned, Refusal> {
+        let options = self.policy.rules(key.table).ok_or(Refusal::UnknownTable)?.options;
+        let mut writes = Vec::new();
+        let mut add = |name: &Bytes, timestamp: i64, cells: &[CellChange<'_>]| {
+            let timestamp = u64::try_from(timestamp);
+            let timestamp = timestamp.map_err(|_| Refusal::Invalid("a hardened table takes no negative timestamp"))?;
+            let body = envelope::body(self.id, timestamp, cells);
+            let leaf = self.crypto.leaf(key, name, &body);
+            writes.push((name.clone(), body, leaf));
+            Ok(())
+        };
+        for range in &change.ranges {
+            if !range.start.is_empty() {
+                return Err(Refusal::Invalid("a hardened table cannot delete a range; delete rows or the partition"));
+            }
+            add(&Bytes::default(), range.timestamp, &[])?;
+        }
+        for (name, mut row) in change.rows {
+            row.deleted.map_or(Ok(()), |timestamp| add(&name, timestamp, &[]))?;
+            row.cells.sort_by(|a, b| (a.timestamp, a.column, b.rank()).cmp(&(b.timestamp, b.column, a.rank())));
+            row.cells.dedup_by_key(|cell| (cell.timestamp, cell.column));
+            let units = row.cells.chunk_by(|a, b| options.unit == Unit::Row && a.timestamp == b.timestamp);
+            units.into_iter().try_for_each(|cells| add(&name, cells[0].timestamp, cells))?;
+        }
+        writes.sort_unstable();
+        writes.dedup();
+        let bytes: usize = writes.iter().map(|(name, body, _)| name.len() + body.len()).sum();
+        if writes.len() > ENVELOPES_MAX || bytes > CHANGE_MAX {
+            return Err(Refusal::Invalid(
+                "a statement may make 1,024 signed writes or 4 MiB in one hardened partition",
+            ));
+        }
+        Ok(Unsigned { scheme: options.scheme, writes })
+    }
+
+    /// Signs a batch, with one signature for up to `per_signature` writes, and returns the entries of each change.
+    pub fn sign(&mut self, batch: &[Unsigned], per_signature: usize) -> Vec<Vec<Entry>> {
+        let mut proofs = Vec::new();
+        for same in batch.chunk_by(|one, next| one.scheme == next.scheme) {
+            let leaves: Vec<Digest> = same.iter().flat_map(|of| &of.writes).map(|(_, _, leaf)| *leaf).collect();
+            for leaves in leaves.chunks(per_signature.clamp(1, BATCH_MAX)) {
+                proofs.extend(self.crypto.sign_leaves(same[0].scheme, leaves));
+            }
+        }
+        let mut rest = &proofs[..];
+        let mut entry = |writes: &[(Bytes, Vec<u8>, Digest)]| {
+            let own = rest.split_off(..writes.len())?;
+            let value = envelope::entry(writes.iter().zip(own).map(|((_, body, _), proof)| Envelope { body, proof }))?;
+            // Merging drops the writes that others of the same statement supersede.
+            Some((writes[0].0.clone(), if writes.len() > 1 { envelope::merge(&value, &[])? } else { value }))
+        };
+        batch.iter().map(|of| of.writes.chunk_by(|a, b| a.0 == b.0).filter_map(&mut entry).collect()).collect()
+    }
+}

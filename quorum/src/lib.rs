@@ -1,0 +1,27 @@
+//! Reads and writes without consensus: quorum tables, and hardened tables that tolerate Byzantine nodes.
+//!
+//! Replicas store opaque entries and merge them by timestamp. A [`Run`] turns a CQL plan into queries and changes of
+//! single partitions. A [`Node`] coordinates those, serves them as a replica, and repairs its data. For a hardened table
+//! the client holds the `Run`, and a [`hardened::Verifier`] checks what the replicas say.
+//!
+//! The crate does no I/O. See `docs/quorum.md` and `docs/hardened.md`.
+#![deny(missing_docs)]
+
+mod codec;
+mod consistency;
+mod format;
+pub mod hardened;
+pub mod message;
+mod node;
+mod query;
+mod run;
+
+pub use codec::{decode, encode};
+pub use consistency::Consistency;
+pub use format::Format;
+pub use node::{
+    Config, Counts, Culprit, Done, Effect, Evidence, Failure, Input, Interceptor, Node, NodeKeys, Outcome, Page,
+    Submission,
+};
+pub use query::{Answer, Query};
+pub use run::{Run, Step};

@@ -1,0 +1,151 @@
+//! What the parts of a node share: its view of the cluster, and the effects of the current step.
+
+use super::{Config, Counts, Culprit, Effect, Evidence};
+use crate::hardened::{Crypto, Policy};
+use crate::message::Message;
+use auth::ClusterId;
+use cql_txn::{Schema, Storage};
+use protocol::message::EntryPosition;
+use protocol::{Bytes, Micros, NodeId, NodeSet, Now, TableId, Topology};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+pub(super) const NO_KEYS: &str =
+    "hardened tables need node keys; remove [security] mac = \"off\" and run accordd keygen";
+
+/// Evidence against one party is stored at most this often, with this many bytes of what it sent.
+const EVIDENCE_PAUSE: Micros = Micros::from_secs(1);
+const SAMPLE_MAX: usize = 1024;
+
+/// The sender of a request, and the id for the reply.
+pub(super) type Origin = (NodeId, u64);
+
+/// A table of the schema that Accord stores.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Plain {
+    pub(super) is_quorum: bool,
+    pub(super) gc_grace: Micros,
+}
+
+pub(super) struct Context {
+    pub(super) config: Config,
+    pub(super) now: Now,
+    pub(super) live: NodeSet,
+    pub(super) policy: Option<Arc<Policy>>,
+    pub(super) schema: Option<Arc<Schema>>,
+    pub(super) tables: BTreeMap<TableId, Plain>,
+    pub(super) crypto: Crypto,
+    pub(super) counts: Counts,
+    pub(super) out: Vec<Effect>,
+    /// Messages to this node itself.
+    pub(super) local: VecDeque<Message>,
+    /// Entries on which a replica differs, to be fetched from it and verified.
+    pub(super) doubted: Vec<(NodeId, EntryPosition)>,
+    accused_at: BTreeMap<Culprit, Micros>,
+    last_id: u64,
+}
+
+impl Context {
+    pub(super) fn new(config: Config) -> Self {
+        let cluster = config.keys.as_ref().map_or(ClusterId([0; 16]), |keys| keys.cluster);
+        Self {
+            crypto: Crypto::new(cluster, config.keys.as_ref().map(|keys| keys.secrets.clone())),
+            last_id: config.first_id,
+            config,
+            now: Now::default(),
+            live: NodeSet::new(),
+            policy: None,
+            schema: None,
+            tables: BTreeMap::new(),
+            counts: Counts::default(),
+            out: Vec::new(),
+            local: VecDeque::new(),
+            doubted: Vec::new(),
+            accused_at: BTreeMap::new(),
+        }
+    }
+
+    /// A new id for a request or a ticket.
+    pub(super) fn next_id(&mut self) -> u64 {
+        self.last_id = self.last_id.wrapping_add(1);
+        self.last_id
+    }
+
+    pub(super) fn open_policy(&self, signed: &[u8]) -> Result<Policy, &'static str> {
+        let keys = self.config.keys.as_ref().ok_or(NO_KEYS)?;
+        Policy::open(signed, &keys.admin, Some(keys.cluster))
+    }
+
+    pub(super) fn set_schema(&mut self, schema: Arc<Schema>) {
+        let plain = |table: &cql_txn::Table| Plain {
+            is_quorum: table.storage() == Storage::Quorum,
+            gc_grace: Micros::from_secs(table.gc_grace().into()),
+        };
+        self.tables = schema.tables().map(|(_, table)| (table.id, plain(table))).collect();
+        self.schema = Some(schema);
+    }
+
+    /// Whether this replica serves `table` as a quorum table. It may not have learned of a new table yet.
+    pub(super) fn serves_plain(&self, table: TableId) -> bool {
+        let is_new = || self.schema.as_ref().is_some_and(|schema| !schema.has_dropped(table));
+        !Storage::is_hardened(table) && self.tables.get(&table).map_or_else(is_new, |table| table.is_quorum)
+    }
+
+    /// The placement of `table`.
+    pub(super) fn topology(&self, table: TableId) -> &Topology {
+        self.policy.as_deref().filter(|_| Storage::is_hardened(table)).map_or(&self.config.topology, Policy::topology)
+    }
+
+    pub(super) fn is_live(&self, node: NodeId) -> bool {
+        node == self.config.id || self.live.contains(node)
+    }
+
+    pub(super) fn send(&mut self, mut to: NodeSet, message: Message) {
+        if to.remove(self.config.id) {
+            if to.is_empty() {
+                return self.local.push_back(message);
+            }
+            self.local.push_back(message.clone());
+        }
+        if !to.is_empty() {
+            self.out.push(Effect::Send(to, message));
+        }
+    }
+
+    pub(super) fn send_to(&mut self, to: NodeId, message: Message) {
+        self.send([to].into_iter().collect(), message);
+    }
+
+    /// Records that `culprit` itself sent something that no correct party sends.
+    pub(super) fn accuse(&mut self, culprit: Culprit, what: &str, sample: &[u8]) {
+        *self.counts.caught.entry(culprit).or_default() += 1;
+        if self.accused_at.get(&culprit).is_none_or(|at| self.now.mono >= *at + EVIDENCE_PAUSE) {
+            self.accused_at.insert(culprit, self.now.mono);
+            let sample = Bytes::copy_of(&sample[..sample.len().min(SAMPLE_MAX)]);
+            self.out.push(Effect::Accuse(Evidence { culprit, at: self.now.wall.0, what: what.to_owned(), sample }));
+        }
+    }
+}
+
+/// Limits how much work each party may cause: a leaky bucket that holds one second.
+#[derive(Debug)]
+pub(super) struct Budgets<Party> {
+    empty_at: BTreeMap<Party, Micros>,
+}
+
+impl<Party> Default for Budgets<Party> {
+    fn default() -> Self {
+        Self { empty_at: BTreeMap::new() }
+    }
+}
+
+impl<Party: Ord> Budgets<Party> {
+    pub(super) fn allows(&self, party: &Party, now: Now) -> bool {
+        self.empty_at.get(party).is_none_or(|at| *at < now.mono + Micros::from_secs(1))
+    }
+
+    pub(super) fn charge(&mut self, party: Party, now: Now, cost: Micros) {
+        let empty_at = self.empty_at.entry(party).or_default();
+        *empty_at = now.mono.max(*empty_at) + cost;
+    }
+}

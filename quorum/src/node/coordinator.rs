@@ -1,0 +1,283 @@
+//! The requests that this node coordinates for its own clients, or relays for verifying ones.
+
+use super::context::{Context, Origin};
+use super::hints::Hints;
+use super::read::Reading;
+use super::write::{Then, Writing};
+use super::{Culprit, Effect, Failure, Outcome, Submission};
+use crate::Consistency;
+use crate::codec::encoded;
+use crate::hardened::Crypto;
+use crate::message::{Auth, Digest, Message, Read, Reply, Response, Statement, Status, Write};
+use cql_txn::Storage;
+use protocol::message::{KeysListed, ListKeys};
+use protocol::{Bytes, Key, Micros, NodeId, NodeSet};
+use rustc_hash::FxHashMap;
+use smallvec::SmallVec;
+use std::collections::{BTreeMap, VecDeque};
+
+/// The most requests in flight, including answered writes that still wait for a replica.
+const OPERATIONS_MAX: usize = 1 << 18;
+
+/// After this long, a read stops waiting for the replicas that it chose.
+const SPECULATION: Micros = Micros::from_millis(50);
+
+/// How long reads prefer other replicas after one was slow or differed.
+const AVOIDANCE: Micros = Micros::from_secs(1);
+
+/// Replicas, in the order in which they are preferred.
+pub(super) type Replicas = SmallVec<[NodeId; 8]>;
+
+pub(super) enum Operation {
+    Write(Writing),
+    Read(Reading),
+    List(Listing),
+}
+
+pub(super) struct Listing {
+    ticket: u64,
+    /// The replicas of each shard, and how many of them must answer.
+    shards: Vec<NodeSet>,
+    required: usize,
+    answered: NodeSet,
+    keys: KeysListed,
+}
+
+#[derive(Default)]
+pub(super) struct Coordinator {
+    operations: FxHashMap<u64, Operation>,
+    /// Ids in the order of their times. They may name operations that have ended.
+    deadlines: VecDeque<(Micros, u64)>,
+    speculations: VecDeque<(Micros, u64)>,
+    avoided_until: BTreeMap<NodeId, Micros>,
+    pub(super) hints: Hints,
+}
+
+/// The replicas of `key`, and how many of them `consistency` requires.
+fn placement(
+    context: &Context,
+    key: &Key,
+    consistency: Consistency,
+    is_write: bool,
+) -> Result<(Replicas, usize), Failure> {
+    let (replicas, required) = if Storage::is_hardened(key.table) {
+        hardened_placement(context, key)
+            .filter(|_| !is_write)
+            .ok_or(Failure::Invalid("the hardened table was dropped"))?
+    } else {
+        let all = context.config.topology.shard_of(key.routing).into_iter().flat_map(|shard| shard.nodes.iter());
+        let mut replicas: Replicas = all.collect();
+        let (required, first) =
+            (consistency.required(replicas.len(), is_write), key.routing.token.0.cast_unsigned() >> 8);
+        let first = first.checked_rem(replicas.len() as u64).unwrap_or(0) as usize;
+        replicas.rotate_left(first);
+        (replicas, required.map_err(Failure::Invalid)?)
+    };
+    let alive = replicas.iter().filter(|node| context.is_live(**node)).count();
+    if alive < required { Err(Failure::Unavailable { required, alive }) } else { Ok((replicas, required)) }
+}
+
+fn hardened_placement(context: &Context, key: &Key) -> Option<(Replicas, usize)> {
+    let policy = context.policy.as_ref()?;
+    Some((policy.replicas(key, context.now.wall), policy.rules_of(key)?.quorum()))
+}
+
+pub(super) fn fail(context: &mut Context, ticket: u64, failure: Failure) {
+    context.counts.failures += u64::from(!matches!(failure, Failure::Invalid(_)));
+    context.out.push(Effect::Answer(ticket, Outcome::Failed(failure)));
+}
+
+pub(super) fn reply(context: &mut Context, ticket: u64, reply: &Reply) {
+    context.out.push(Effect::Answer(ticket, Outcome::Relayed(encoded(reply))));
+}
+
+impl Coordinator {
+    pub(super) fn is_busy(&self) -> bool {
+        !self.operations.is_empty()
+    }
+
+    /// Registers an operation under a new id, with its deadline.
+    pub(super) fn begin(&mut self, context: &mut Context) -> u64 {
+        let id = context.next_id();
+        self.deadlines.push_back((context.now.mono + context.config.timeout, id));
+        id
+    }
+
+    pub(super) fn speculate(&mut self, context: &Context, id: u64) {
+        self.speculations.push_back((context.now.mono + SPECULATION, id));
+    }
+
+    /// Keeps an operation that has not ended.
+    pub(super) fn keep(&mut self, id: u64, operation: Operation) {
+        self.operations.insert(id, operation);
+    }
+
+    pub(super) fn avoid(&mut self, context: &Context, node: NodeId) {
+        self.avoided_until.insert(node, context.now.mono + AVOIDANCE);
+    }
+
+    pub(super) fn is_avoided(&self, context: &Context, node: NodeId) -> bool {
+        self.avoided_until.get(&node).is_some_and(|until| context.now.mono < *until)
+    }
+
+    pub(super) fn submit(&mut self, context: &mut Context, ticket: u64, submission: Submission) {
+        let begun = match submission {
+            _ if self.operations.len() >= OPERATIONS_MAX => Err(Failure::Overloaded),
+            Submission::Write(key, entries, consistency) => {
+                placement(context, &key, consistency, true).map(|(replicas, needed)| {
+                    context.counts.writes += 1;
+                    let write = Write { key, entries, is_relayed: false, auth: None };
+                    self.write(
+                        context,
+                        write,
+                        &replicas,
+                        (needed, NodeSet::new()),
+                        Then::Answer(ticket, Outcome::Written),
+                    );
+                })
+            }
+            Submission::Read(mut key, query, consistency) => {
+                // The keyspace that a direct driver sees may have another replication factor than the policy's.
+                let rules = context.policy.as_ref().and_then(|policy| policy.rules(key.table));
+                key.routing.group = rules.map_or(key.routing.group, |rules| rules.replicas);
+                placement(context, &key, consistency, false).map(|(replicas, needed)| {
+                    let read = Read { key, query: query.encode(), nonce: Bytes::default(), auth: None };
+                    self.read(context, Reading::new(ticket, read, replicas, needed, NodeSet::new()), false);
+                })
+            }
+            Submission::List(list, consistency) => self.list(context, ticket, list, consistency, false),
+            Submission::Fence(list) => self.list(context, ticket, list, Consistency::ALL, true),
+            Submission::Relay { .. } => Err(Failure::Invalid("a relayed request has no consistency level")),
+        };
+        begun.unwrap_or_else(|failure| fail(context, ticket, failure));
+    }
+
+    /// The replicas and quorum of a relayed request. Answers the client if there are none.
+    fn relayed(&self, context: &mut Context, ticket: u64, key: &Key) -> Option<(Replicas, usize)> {
+        let why = match hardened_placement(context, key) {
+            Some(placement) if self.operations.len() < OPERATIONS_MAX => return Some(placement),
+            Some(_) => "too many requests are in flight at the proxy",
+            None => "the proxy's policy has no such table",
+        };
+        reply(context, ticket, &Reply::Refused(why.to_owned()));
+        None
+    }
+
+    pub(super) fn relay_write(
+        &mut self,
+        context: &mut Context,
+        ticket: u64,
+        write: Write,
+        needed: usize,
+        avoid: NodeSet,
+    ) {
+        if let Some((replicas, _)) = self.relayed(context, ticket, &write.key) {
+            context.counts.writes += 1;
+            self.write(context, write, &replicas, (needed, avoid), Then::Relay(ticket, Vec::new()));
+        }
+    }
+
+    pub(super) fn relay_read(&mut self, context: &mut Context, ticket: u64, read: Read, is_full: bool, avoid: NodeSet) {
+        if let Some((replicas, needed)) = self.relayed(context, ticket, &read.key) {
+            self.read(context, Reading::new(ticket, read, replicas, needed, avoid), is_full);
+        }
+    }
+
+    fn list(
+        &mut self,
+        context: &mut Context,
+        ticket: u64,
+        list: ListKeys,
+        level: Consistency,
+        is_fence: bool,
+    ) -> Result<(), Failure> {
+        let required = level.required(list.range.group.into(), false).map_err(Failure::Invalid)?;
+        let shards = context.config.topology.shards().iter().filter(|shard| shard.range.meets(&list.range));
+        let live = |nodes: &NodeSet| nodes.iter().filter(|node| context.is_live(*node)).collect::<NodeSet>();
+        let shards: Vec<NodeSet> = shards.map(|shard| live(&shard.nodes)).collect();
+        if let Some(alive) = shards.iter().map(NodeSet::len).min().filter(|alive| *alive < required) {
+            return Err(Failure::Unavailable { required, alive });
+        }
+        let id = self.begin(context);
+        context.send(shards.iter().flat_map(NodeSet::iter).collect(), Message::List { id, list, is_fence });
+        let keys = KeysListed { keys: Vec::new(), is_all: true };
+        self.advance_list(context, id, Listing { ticket, shards, required, answered: NodeSet::new(), keys });
+        Ok(())
+    }
+
+    pub(super) fn on_listed(&mut self, context: &mut Context, (from, id): Origin, keys: KeysListed) {
+        match self.operations.remove(&id) {
+            Some(Operation::List(mut listing)) => {
+                listing.answered.insert(from);
+                listing.keys = listing.keys.join(keys);
+                self.advance_list(context, id, listing);
+            }
+            other => self.operations.extend(other.map(|operation| (id, operation))),
+        }
+    }
+
+    fn advance_list(&mut self, context: &mut Context, id: u64, listing: Listing) {
+        if listing.shards.iter().all(|shard| shard.count_in(&listing.answered) >= listing.required) {
+            context.out.push(Effect::Answer(listing.ticket, Outcome::Listed(listing.keys)));
+        } else {
+            self.keep(id, Operation::List(listing));
+        }
+    }
+
+    pub(super) fn on_response(&mut self, context: &mut Context, id: u64, response: Response) {
+        let is_ready = match self.operations.get_mut(&id) {
+            Some(Operation::Write(writing)) => writing.take(context, response),
+            Some(Operation::Read(reading)) => reading.take(context, response),
+            _ => false,
+        };
+        if is_ready {
+            self.advance(context, id, false);
+        }
+    }
+
+    fn advance(&mut self, context: &mut Context, id: u64, is_late: bool) {
+        match self.operations.remove(&id) {
+            Some(Operation::Write(writing)) => self.advance_write(context, id, writing, is_late),
+            Some(Operation::Read(reading)) => self.advance_read(context, id, reading, is_late),
+            Some(Operation::List(Listing { ticket, shards, required, answered, .. })) => {
+                let received = shards.iter().map(|shard| shard.count_in(&answered)).min().unwrap_or(0);
+                fail(context, ticket, Failure::Timeout { required, received });
+            }
+            None => {}
+        }
+    }
+
+    pub(super) fn tick(&mut self, context: &mut Context) {
+        let now = context.now.mono;
+        while let Some((_, id)) = self.speculations.front().copied().filter(|(at, _)| *at <= now) {
+            self.speculations.pop_front();
+            if let Some(Operation::Read(reading)) = self.operations.get_mut(&id) {
+                reading.is_impatient = true;
+                self.advance(context, id, false);
+            }
+        }
+        while let Some((_, id)) = self.deadlines.front().copied().filter(|(at, _)| *at <= now) {
+            self.deadlines.pop_front();
+            self.advance(context, id, true);
+        }
+    }
+}
+
+/// Whether the proxy must verify `statement` and finds its signature wrong, which convicts the replica.
+pub(super) fn is_misstated(
+    context: &mut Context,
+    (key, auth): (&Key, Option<&Auth>),
+    request: impl FnOnce(&Crypto, &Auth) -> Digest,
+    statement: &Statement,
+) -> bool {
+    let Some((policy, auth)) = context.policy.as_ref().zip(auth) else { return false };
+    // Under another version, the replica may have other keys.
+    let rules = policy.rules(key.table).filter(|rules| rules.options.proxy_verifies && rules.version == auth.version);
+    let Some(rules) = rules.filter(|_| statement.status == Status::Ok) else { return false };
+    let request = request(&context.crypto, auth);
+    let is_wrong = !context.crypto.is_proven((policy, rules), auth.client, &request, statement);
+    if is_wrong {
+        context.accuse(Culprit::Node(statement.node), "sent a statement with a wrong signature", &statement.proof);
+    }
+    is_wrong
+}

@@ -1,0 +1,237 @@
+//! The inputs and effects of a [`super::Node`].
+
+use super::Page;
+use crate::hardened::{Audit, Audited, Policy};
+use crate::message::Message;
+use crate::{Answer, Consistency, Query};
+use auth::{AdminPublic, ClusterId, NodeSecrets};
+use cql_txn::Schema;
+use protocol::message::{FetchEntries, KeysListed, ListKeys};
+use protocol::{Bytes, Entry, Key, Micros, NodeId, NodeSet, TableId, Topology};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// What a node needs to serve hardened tables.
+#[derive(Clone, Debug)]
+pub struct NodeKeys {
+    /// The cluster.
+    pub cluster: ClusterId,
+    /// The key that signs the policy.
+    pub admin: AdminPublic,
+    /// The node's own keys.
+    pub secrets: NodeSecrets,
+}
+
+/// The settings of a node.
+#[derive(Clone, Debug)]
+pub struct Config {
+    /// This node.
+    pub id: NodeId,
+    /// Places quorum tables. The policy places hardened ones.
+    pub topology: Arc<Topology>,
+    /// `None` if peers use no MACs.
+    pub keys: Option<NodeKeys>,
+    /// How long a coordinator waits for replicas.
+    pub timeout: Micros,
+    /// How long a hint is kept; zero turns hints off.
+    pub hint_window: Micros,
+    /// The pause between two scheduled repairs; zero turns them off.
+    pub repair_period: Micros,
+    /// A random number, so that a late reply to an earlier process matches no request.
+    pub first_id: u64,
+}
+
+/// A request from this node's client port.
+#[derive(Clone, PartialEq, Debug)]
+pub enum Submission {
+    /// Merges entries into a partition of a quorum table.
+    Write(Key, Vec<Entry>, Consistency),
+    /// Reads a partition. For a hardened table the level is always a Byzantine quorum.
+    Read(Key, Query, Consistency),
+    /// Lists partitions of a quorum table.
+    List(ListKeys, Consistency),
+    /// Like `List` on all replicas, which then refuse writes to the table for 15 s.
+    Fence(ListKeys),
+    /// An encoded [`crate::message::Request`].
+    Relay {
+        /// The bytes from the client.
+        request: Vec<u8>,
+        /// Whether the client may run a repair.
+        is_operator: bool,
+    },
+}
+
+/// Why a submission failed.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Failure {
+    /// Too few replicas are connected. Nothing was sent.
+    Unavailable {
+        /// Replicas needed.
+        required: usize,
+        /// Replicas connected.
+        alive: usize,
+    },
+    /// Too few replicas served the request in time. A write may be stored on some.
+    Timeout {
+        /// Replicas needed.
+        required: usize,
+        /// Replicas that served it.
+        received: usize,
+    },
+    /// Too many requests are in flight. Nothing was sent.
+    Overloaded,
+    /// The request is not valid.
+    Invalid(&'static str),
+}
+
+/// The result of a submission.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Outcome {
+    /// Enough replicas have the write.
+    Written,
+    /// The merged answer.
+    Found(Answer),
+    /// The merged list.
+    Listed(KeysListed),
+    /// An encoded [`crate::message::Reply`].
+    Relayed(Vec<u8>),
+    /// No result.
+    Failed(Failure),
+}
+
+/// The result of a storage effect.
+#[derive(Debug)]
+pub enum Done {
+    /// The write is durable.
+    Stored,
+    /// The encoded answer. Everything in it is durable.
+    Read(Bytes),
+    /// The partitions.
+    Listed(KeysListed),
+    /// The entries.
+    Scanned(Page),
+    /// The result of the audit.
+    Audited(Audited),
+    /// The store is overloaded or has no disk space, and did nothing.
+    Refused,
+}
+
+/// An event.
+#[derive(Debug)]
+pub enum Input {
+    /// A message from an authenticated peer.
+    Message(NodeId, Message),
+    /// A request, with a number for its [`Effect::Answer`].
+    Submit(u64, Submission),
+    /// The result of the effect with this ticket.
+    Done(u64, Done),
+    /// The oldest hints for a node, each with its number.
+    Hints(NodeId, Vec<(u64, Bytes)>),
+    /// The schema that Accord stores. Until the first, the node serves no quorum table.
+    Schema(Arc<Schema>),
+    /// The connected peers.
+    Live(NodeSet),
+    /// Time has passed.
+    Tick,
+}
+
+/// A party that has misbehaved.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub enum Culprit {
+    /// A member.
+    Node(NodeId),
+    /// The holder of a client key.
+    Client(u32),
+}
+
+impl std::fmt::Display for Culprit {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Node(node) => write!(f, "node {}", node.0),
+            Self::Client(client) => write!(f, "client {client}"),
+        }
+    }
+}
+
+/// Something that a party sent to this node, and that no correct party sends.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Evidence {
+    /// Who sent it.
+    pub culprit: Culprit,
+    /// When, in microseconds since 1970.
+    pub at: u64,
+    /// What is wrong with it.
+    pub what: String,
+    /// Its first bytes.
+    pub sample: Bytes,
+}
+
+/// Something for the host to do. It must answer each ticket with one [`Input::Done`].
+#[derive(Debug)]
+pub enum Effect {
+    /// Send a message to other nodes. It may be lost.
+    Send(NodeSet, Message),
+    /// Answer the submission with this number.
+    Answer(u64, Outcome),
+    /// Merge entries into a partition. Later reads must see them.
+    Write(u64, Key, Vec<Entry>),
+    /// Answer an encoded query.
+    Read(u64, Key, Bytes),
+    /// List partitions.
+    List(u64, ListKeys),
+    /// Read a page of a table's entries.
+    Scan(u64, TableId, FetchEntries),
+    /// Run an audit.
+    Audit(u64, Audit),
+    /// Store a hint for a node. It may be lost.
+    SaveHint(NodeId, Vec<u8>),
+    /// Pass the oldest hints for a node to [`Input::Hints`].
+    LoadHints(NodeId),
+    /// Delete these hints for a node.
+    DropHints(NodeId, Vec<u64>),
+    /// Make the policy durable before any later effect.
+    SavePolicy(Arc<Policy>),
+    /// Store evidence. It may be lost.
+    Accuse(Evidence),
+}
+
+/// Sits between a node and its host, to make the node lie in a simulation, a demo or a benchmark.
+pub trait Interceptor: Send + std::fmt::Debug {
+    /// May change an input before the node gets it.
+    fn input(&mut self, input: &mut Input);
+
+    /// May change an effect before the host performs it.
+    fn effect(&mut self, effect: &mut Effect);
+}
+
+/// Counters since the node started.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Counts {
+    /// Writes that this node coordinated or relayed.
+    pub writes: u64,
+    /// Reads that this node coordinated or relayed.
+    pub reads: u64,
+    /// Those that failed for want of replicas.
+    pub failures: u64,
+    /// Reads that needed the entries of all replicas.
+    pub full_reads: u64,
+    /// Reads that wrote entries back.
+    pub read_repairs: u64,
+    /// Hints passed to the host.
+    pub hints_saved: u64,
+    /// Hints that a replica has stored.
+    pub hints_delivered: u64,
+    /// Entries that repair has fetched.
+    pub entries_repaired: u64,
+    /// Writes that this replica verified by signature because their MAC was wrong.
+    pub mac_fallbacks: u64,
+    /// Requests that this replica refused.
+    pub refusals: u64,
+    /// Signatures made.
+    pub signatures: u64,
+    /// Signatures verified.
+    pub verifications: u64,
+    /// How often each party was caught.
+    pub caught: BTreeMap<Culprit, u64>,
+}

@@ -1,0 +1,177 @@
+//! One node's part in quorum and hardened tables: coordinator, proxy, replica, hints and repair.
+
+mod context;
+mod coordinator;
+mod hints;
+mod interface;
+mod merkle;
+mod policy;
+mod read;
+mod repair;
+mod replica;
+mod write;
+
+pub use interface::{
+    Config, Counts, Culprit, Done, Effect, Evidence, Failure, Input, Interceptor, NodeKeys, Outcome, Submission,
+};
+pub use merkle::Page;
+
+use crate::codec::encoded;
+use crate::hardened::Policy;
+use crate::message::{Message, Reply, Request};
+use context::Context;
+use coordinator::Coordinator;
+use cql_txn::Storage;
+use protocol::{Micros, NodeId, Now};
+use repair::Repair;
+use replica::Replica;
+use std::sync::Arc;
+
+/// The interval of background work: gossip of the policy, hints and repair.
+const PERIOD: Micros = Micros::from_secs(1);
+
+/// Whether `scope`, which is `keyspace` or `keyspace.table`, includes a table.
+pub(crate) fn is_in_scope(scope: &str, keyspace: &str, table: &str) -> bool {
+    scope.split_once('.').map_or(scope == keyspace, |named| named == (keyspace, table))
+}
+
+/// The state machine. It trusts no message about a hardened table, and nothing about those depends on Accord.
+pub struct Node {
+    context: Context,
+    coordinator: Coordinator,
+    replica: Replica,
+    repair: Repair,
+    gossip: policy::Gossip,
+    periodic_at: Micros,
+}
+
+impl Node {
+    /// Starts with the signed policy that the host has stored, if any. Fails if that is not valid.
+    pub fn new(config: Config, stored: Option<&[u8]>) -> Result<Self, &'static str> {
+        let (repair, mut context) = (Repair::new(config.repair_period), Context::new(config));
+        context.policy = stored.map(|signed| context.open_policy(signed).map(Arc::new)).transpose()?;
+        let (coordinator, replica, gossip) = Default::default();
+        Ok(Self { context, coordinator, replica, repair, gossip, periodic_at: Micros(0) })
+    }
+
+    /// Turns on a deliberate bug.
+    #[cfg(feature = "mutants")]
+    pub fn set_mutant(&mut self, mutant: Option<crate::hardened::Mutant>) {
+        self.context.crypto.set_mutant(mutant);
+    }
+
+    /// The current policy.
+    pub fn policy(&self) -> Option<&Arc<Policy>> {
+        self.context.policy.as_ref()
+    }
+
+    /// The counters since the start.
+    pub fn counts(&self) -> Counts {
+        let Context { counts, crypto, .. } = &self.context;
+        Counts {
+            signatures: crypto.signatures,
+            verifications: counts.verifications + crypto.verifications,
+            ..counts.clone()
+        }
+    }
+
+    /// Whether requests are in flight. [`Input::Tick`] is then due every 10 ms, and otherwise every second.
+    pub fn is_busy(&self) -> bool {
+        self.coordinator.is_busy()
+    }
+
+    /// Handles one input, and appends its effects. The host must perform them in order.
+    pub fn step(&mut self, now: Now, input: Input, out: &mut Vec<Effect>) {
+        self.context.now = now;
+        std::mem::swap(out, &mut self.context.out);
+        self.take(input);
+        while let Some(message) = self.context.local.pop_front() {
+            self.receive(self.context.config.id, message);
+        }
+        std::mem::swap(out, &mut self.context.out);
+    }
+
+    fn take(&mut self, input: Input) {
+        let Self { context, coordinator, replica, repair, .. } = self;
+        match input {
+            Input::Message(from, message) => self.receive(from, message),
+            Input::Submit(ticket, Submission::Relay { request, is_operator }) => {
+                self.relay(ticket, &request, is_operator)
+            }
+            Input::Submit(ticket, submission) => coordinator.submit(context, ticket, submission),
+            Input::Done(ticket, done) if repair.waits_for(ticket) => repair.on_done(context, ticket, done),
+            Input::Done(ticket, done) => replica.on_done(context, ticket, done),
+            Input::Hints(to, hints) => coordinator.deliver_hints(context, to, hints),
+            Input::Schema(schema) => context.set_schema(schema),
+            Input::Live(live) => context.live = live,
+            Input::Tick => self.tick(),
+        }
+    }
+
+    fn tick(&mut self) {
+        let Self { context, coordinator, repair, .. } = self;
+        coordinator.tick(context);
+        if context.now.mono >= self.periodic_at {
+            self.periodic_at = context.now.mono + PERIOD;
+            coordinator.hints.load(context);
+            repair.tick(context);
+            policy::announce(context);
+        }
+    }
+
+    fn receive(&mut self, from: NodeId, message: Message) {
+        let Self { context, coordinator, replica, repair, gossip, .. } = self;
+        match message {
+            Message::Write { id, write } => replica.write(context, (from, id), write),
+            Message::Read { id, read, form } => replica.read(context, (from, id), read, form),
+            Message::List { id, list, is_fence } => replica.list(context, (from, id), list, is_fence),
+            Message::Compare { id, interval, leaves } => repair.serve(context, (from, id), interval, leaves),
+            Message::Response { id, response } if response.statement.node == from => {
+                coordinator.on_response(context, id, response);
+            }
+            Message::Response { .. } => {
+                context.accuse(Culprit::Node(from), "answered in the name of another node", &[])
+            }
+            Message::Listed { id, keys } => coordinator.on_listed(context, (from, id), keys),
+            Message::Compared { id, to, root, entries } => repair.on_compared(context, (from, id), to, root, entries),
+            Message::Epoch(epoch) => gossip.on_epoch(context, from, epoch),
+            Message::Policy(signed) => gossip.on_policy(context, Some(from), &signed),
+        }
+        for (node, at) in std::mem::take(&mut context.doubted) {
+            repair.challenge(context, node, at);
+        }
+    }
+
+    /// Serves a request from the client port.
+    fn relay(&mut self, ticket: u64, request: &[u8], is_operator: bool) {
+        let Self { context, coordinator, repair, gossip, .. } = self;
+        let signed = |context: &Context, above| {
+            Reply::Policy(context.policy.as_ref().filter(|of| of.epoch() > above).map(|of| of.signed().clone()))
+        };
+        let reply = match crate::decode(request) {
+            Some(Request::Write { write, needed, avoid })
+                if write.auth.is_some() && Storage::is_hardened(write.key.table) =>
+            {
+                return coordinator.relay_write(context, ticket, write, needed.into(), avoid);
+            }
+            Some(Request::Read { read, is_full, avoid })
+                if read.auth.is_some() && Storage::is_hardened(read.key.table) =>
+            {
+                return coordinator.relay_read(context, ticket, read, is_full, avoid);
+            }
+            Some(Request::GetPolicy(above)) => signed(context, above),
+            Some(Request::PutPolicy(_)) if context.config.keys.is_none() => Reply::Refused(context::NO_KEYS.to_owned()),
+            Some(Request::PutPolicy(policy)) => {
+                gossip.on_policy(context, None, &policy);
+                signed(context, 0)
+            }
+            Some(Request::Repair(_) | Request::RepairProgress) if !is_operator => {
+                Reply::Refused("only a superuser may run a repair".to_owned())
+            }
+            Some(Request::Repair(scopes)) => repair.begin(context, &scopes).map_or_else(Reply::Refused, Reply::Repair),
+            Some(Request::RepairProgress) => Reply::Repair(repair.progress()),
+            _ => Reply::Refused("the request is malformed".to_owned()),
+        };
+        context.out.push(Effect::Answer(ticket, Outcome::Relayed(encoded(&reply))));
+    }
+}

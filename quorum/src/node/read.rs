@@ -1,0 +1,265 @@
+//! Reads a partition from a quorum.
+//!
+//! The first round asks one replica for the entries and the others for a digest. If they differ or one is slow, the
+//! second asks all replicas for their entries, merges those, and writes back what a replica lacks.
+
+use super::context::Context;
+use super::coordinator::{Coordinator, Operation, Replicas, fail, is_misstated, reply};
+use super::write::Then;
+use super::{Culprit, Effect, Failure, Outcome};
+use crate::hardened::screen::{Judge, Screened, agreed, answer_of};
+use crate::hardened::{Mode, Resolver};
+use crate::message::{Digest, Form, Message, Read, Reply, Response, Status, Write};
+use crate::query::{Answer, Query};
+use cql_txn::Storage;
+use protocol::message::EntryPosition;
+use protocol::{Bytes, Entry, NodeId, NodeSet};
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Round {
+    Digests,
+    Full,
+    /// A proxy has written back, and hopes that the replicas now agree.
+    Resolved,
+}
+
+pub(super) struct Reading {
+    ticket: u64,
+    read: Read,
+    replicas: Replicas,
+    needed: usize,
+    /// These replicas do not count.
+    avoid: NodeSet,
+    round: Round,
+    waiting: NodeSet,
+    responses: Vec<Response>,
+    /// The digests of the first round, if they differed.
+    differing: Vec<(NodeId, Digest)>,
+    /// Whether the round has taken so long that it does not wait for replicas beyond those needed.
+    pub(super) is_impatient: bool,
+}
+
+impl Reading {
+    pub(super) fn new(ticket: u64, read: Read, replicas: Replicas, needed: usize, avoid: NodeSet) -> Self {
+        let (round, (waiting, responses, differing)) = (Round::Digests, Default::default());
+        Self { ticket, read, replicas, needed, avoid, round, waiting, responses, differing, is_impatient: false }
+    }
+
+    fn is_hardened(&self) -> bool {
+        Storage::is_hardened(self.read.key.table)
+    }
+
+    /// The answers that count.
+    fn served(&self) -> impl Iterator<Item = &Response> + Clone {
+        self.responses.iter().filter(|of| of.statement.status == Status::Ok && !self.avoid.contains(of.statement.node))
+    }
+
+    fn answer_in(&self, query: &Query, response: &Response) -> Option<Answer> {
+        match self.is_hardened() {
+            true => answer_of(self.read.key.table, query, response),
+            false => Answer::decode(self.read.key.table, query, response.data.as_ref()?),
+        }
+    }
+
+    /// Returns whether the read may be able to advance.
+    pub(super) fn take(&mut self, context: &mut Context, response: Response) -> bool {
+        let (node, statement) = (response.statement.node, &response.statement);
+        if !self.waiting.remove(node) {
+            return false;
+        }
+        let read = &self.read;
+        let is_checked = self.is_hardened() && node != context.config.id && statement.status == Status::Ok;
+        let is_full = self.round != Round::Digests;
+        let is_intact = || Query::decode(&read.query).is_none_or(|query| self.answer_in(&query, &response).is_some());
+        if is_checked
+            && (is_full != statement.full_digest.is_some() || (is_full || response.data.is_some()) && !is_intact())
+        {
+            let sample = response.data.as_deref().unwrap_or_default();
+            context.accuse(
+                Culprit::Node(node),
+                "sent an answer that is malformed or does not match its digest",
+                sample,
+            );
+        } else if (!self.is_hardened() || response.is_small())
+            && !is_misstated(context, (&read.key, read.auth.as_ref()), |of, auth| of.read_digest(read, auth), statement)
+        {
+            self.responses.push(response);
+        }
+        self.waiting.is_empty() || self.responses.len() >= self.needed
+    }
+
+    /// The first entry that the query asks for.
+    fn position(&self, name: Option<Bytes>) -> EntryPosition {
+        let first = || Some(Query::decode(&self.read.query)?.spans.first()?.start.clone());
+        EntryPosition { key: self.read.key.clone(), name: name.or_else(first).unwrap_or_default(), offset: 0 }
+    }
+}
+
+impl Coordinator {
+    pub(super) fn read(&mut self, context: &mut Context, mut reading: Reading, is_full: bool) {
+        context.counts.reads += 1;
+        let own = context.config.id;
+        let mut chosen = reading.replicas.clone();
+        chosen.retain(|node| context.is_live(*node) && !reading.avoid.contains(*node));
+        if is_full || chosen.len() < reading.needed {
+            return self.ask_all(context, reading, Round::Full);
+        }
+        chosen.sort_by_key(|node| (self.is_avoided(context, *node), *node != own));
+        chosen.truncate(reading.needed);
+        let id = self.begin(context);
+        self.speculate(context, id);
+        if let [first, others @ ..] = &chosen[..] {
+            context.send_to(*first, Message::Read { id, read: reading.read.clone(), form: Form::Data });
+            context.send(
+                others.iter().copied().collect(),
+                Message::Read { id, read: reading.read.clone(), form: Form::Digest },
+            );
+        }
+        reading.waiting = chosen.into_iter().collect();
+        self.keep(id, Operation::Read(reading));
+    }
+
+    fn ask_all(&mut self, context: &mut Context, reading: Reading, round: Round) {
+        context.counts.full_reads += u64::from(round == Round::Full);
+        let id = self.begin(context);
+        self.speculate(context, id);
+        let waiting: NodeSet = reading.replicas.iter().copied().filter(|node| context.is_live(*node)).collect();
+        context.send(waiting.clone(), Message::Read { id, read: reading.read.clone(), form: Form::Full });
+        self.keep(
+            id,
+            Operation::Read(Reading { round, waiting, responses: Vec::new(), is_impatient: false, ..reading }),
+        );
+    }
+
+    pub(super) fn advance_read(&mut self, context: &mut Context, id: u64, mut reading: Reading, is_late: bool) {
+        let has_data =
+            |digest: &Digest| reading.served().any(|of| of.statement.digest == Some(*digest) && of.data.is_some());
+        if let Some(digest) = agreed(reading.served(), reading.needed).filter(has_data) {
+            return self.finish_agreed(context, reading, digest);
+        }
+        let is_over = is_late || reading.waiting.is_empty();
+        let has_enough = reading.served().count() >= reading.needed && (reading.is_impatient || !reading.is_hardened());
+        match reading.round {
+            Round::Digests if is_over || reading.is_impatient => {
+                let answered: NodeSet = reading.served().map(|of| of.statement.node).collect();
+                let asked = reading.responses.iter().map(|of| of.statement.node).chain(reading.waiting.iter());
+                asked.filter(|node| !answered.contains(*node)).for_each(|node| self.avoid(context, node));
+                let digests = reading.served().filter_map(|of| Some((of.statement.node, of.statement.digest?)));
+                let digests = digests.filter(|_| is_over).collect();
+                reading.differing = digests;
+                self.ask_all(context, reading, Round::Full);
+            }
+            Round::Full | Round::Resolved if is_over || has_enough => self.resolve(context, id, reading, is_over),
+            _ => self.keep(id, Operation::Read(reading)),
+        }
+    }
+
+    fn finish_agreed(&mut self, context: &mut Context, mut reading: Reading, digest: Digest) {
+        let odd = reading.differing.iter().filter(|(_, first)| *first != digest).map(|(node, _)| *node);
+        let odd: Vec<NodeId> = odd.collect();
+        // If most differ, the partition was written between the rounds.
+        if 2 * odd.len() < reading.differing.len() && reading.is_hardened() {
+            for node in odd {
+                self.avoid(context, node);
+                context.doubted.push((node, reading.position(None)));
+            }
+        }
+        let mut responses = std::mem::take(&mut reading.responses);
+        responses.retain(|of| of.statement.digest == Some(digest));
+        if reading.read.auth.is_some() {
+            // If a statement proves invalid, the client asks for all entries again.
+            let mut has_data = false;
+            responses.sort_by_key(|of| reading.avoid.contains(of.statement.node));
+            for response in responses.iter_mut().filter(|of| of.data.is_some()) {
+                response.data = response.data.take().filter(|_| !std::mem::replace(&mut has_data, true));
+            }
+            return reply(context, reading.ticket, &Reply::Responses(responses));
+        }
+        let query = Query::decode(&reading.read.query);
+        match query.and_then(|query| responses.iter().find_map(|of| reading.answer_in(&query, of))) {
+            Some(answer) if reading.round == Round::Digests || reading.is_hardened() => {
+                context.out.push(Effect::Answer(reading.ticket, Outcome::Found(answer)));
+            }
+            Some(answer) => {
+                // The replicas that differed in the first round are repaired without delaying the client.
+                let stale = reading.differing.iter().filter(|(_, first)| *first != digest).map(|(node, _)| *node);
+                self.write_back(context, &reading, answer.entries.clone(), &stale.collect::<Vec<_>>(), Then::Nothing);
+                context.out.push(Effect::Answer(reading.ticket, Outcome::Found(answer)));
+            }
+            None => fail(context, reading.ticket, Failure::Timeout { required: reading.needed, received: 0 }),
+        }
+    }
+
+    /// Writes `entries` to the `stale` replicas. `then` waits for all of them.
+    fn write_back(
+        &mut self,
+        context: &mut Context,
+        reading: &Reading,
+        entries: Vec<Entry>,
+        stale: &[NodeId],
+        then: Then,
+    ) {
+        let stale = if entries.is_empty() { &[] } else { stale };
+        context.counts.read_repairs += u64::from(!stale.is_empty());
+        let write = Write { key: reading.read.key.clone(), entries, is_relayed: true, auth: None };
+        self.write(context, write, stale, (stale.len(), NodeSet::new()), then);
+    }
+
+    /// Merges the differing answers of a full round.
+    fn resolve(&mut self, context: &mut Context, id: u64, mut reading: Reading, is_over: bool) {
+        let (table, ticket) = (reading.read.key.table, reading.ticket);
+        let rules = context.policy.as_ref().and_then(|policy| policy.rules(table));
+        let resolves =
+            reading.round == Round::Full && rules.is_some_and(|rules| rules.options.resolver == Resolver::Proxy);
+        let query = Query::decode(&reading.read.query).filter(|_| reading.read.auth.is_none() || resolves);
+        let decoded = |of: &Response| Some((of.statement.node, reading.answer_in(query.as_ref()?, of)?));
+        let answers: Vec<(NodeId, Answer)> = reading.served().filter_map(decoded).collect();
+        let query = query.filter(|_| answers.len() >= reading.needed);
+        if let Some(query) = query.as_ref().filter(|_| !reading.is_hardened()) {
+            let answer = Answer::merge(table, query, answers.iter().map(|(_, answer)| answer));
+            let lacking: Vec<(NodeId, Vec<Entry>)> =
+                answers.iter().map(|(node, own)| (*node, answer.missing_in(own))).collect();
+            let stale: Vec<NodeId> = lacking.iter().filter(|(_, of)| !of.is_empty()).map(|(node, _)| *node).collect();
+            let mut entries: Vec<Entry> = lacking.into_iter().flat_map(|(_, entries)| entries).collect();
+            entries.sort_unstable();
+            entries.dedup();
+            // The client waits for the repair, so that a later quorum read cannot return older data.
+            return self.write_back(context, &reading, entries, &stale, Then::Answer(ticket, Outcome::Found(answer)));
+        }
+        let screened = query.and_then(|query| screen(context, &reading, &query, &answers));
+        let usable = answers.len() - screened.as_ref().map_or(0, |screened| screened.discarded.len());
+        match screened.filter(|_| usable >= reading.needed) {
+            Some(Screened { answer, unconfirmed, .. }) if reading.read.auth.is_none() => {
+                self.write_back(context, &reading, unconfirmed, &reading.replicas, Then::Nothing);
+                context.out.push(Effect::Answer(ticket, Outcome::Found(answer)));
+            }
+            // Links keep their order, so the replicas answer the next round with the write-back.
+            Some(Screened { unconfirmed, .. }) if !unconfirmed.is_empty() => {
+                self.write_back(context, &reading, unconfirmed, &reading.replicas, Then::Nothing);
+                reading.differing.clear();
+                self.ask_all(context, reading, Round::Resolved);
+            }
+            _ if reading.read.auth.is_some() => reply(context, ticket, &Reply::Responses(reading.responses)),
+            _ if !is_over => self.keep(id, Operation::Read(reading)),
+            _ => fail(context, ticket, Failure::Timeout { required: reading.needed, received: usable }),
+        }
+    }
+}
+
+/// Screens the answers from a hardened table, and follows up on forged writes.
+fn screen(context: &mut Context, reading: &Reading, query: &Query, answers: &[(NodeId, Answer)]) -> Option<Screened> {
+    let policy = context.policy.clone()?;
+    let judge = Judge { policy: &policy, rules: policy.rules(reading.read.key.table)?, wall: context.now.wall };
+    let screened = judge.screen(&mut context.crypto, &reading.read.key, query, answers);
+    for (node, name) in
+        screened.forged.iter().filter(|(node, _)| *node != context.config.id).cloned().collect::<Vec<_>>()
+    {
+        // In Full-Sym mode a correct replica may hold a wrong signature that a client sealed.
+        if judge.rules.options.mode == Mode::FullSym {
+            context.doubted.push((node, reading.position(Some(name))));
+        } else {
+            context.accuse(Culprit::Node(node), "answered a read with a forged write", &name);
+        }
+    }
+    Some(screened)
+}

@@ -1,0 +1,363 @@
+//! Anti-entropy. A node compares each table with each peer, a page at a time, and fetches what it lacks.
+//!
+//! A node only ever fetches. It compares with every peer, so one that hides entries does no harm. Entries of hardened
+//! tables are verified by both sides; a peer that sends a forged one has therefore lied.
+
+use super::context::{Budgets, Context, Origin};
+use super::merkle::{LEAVES, Page, Placed};
+use super::{Culprit, Done, Effect, is_in_scope};
+use crate::format::Format;
+use crate::hardened::{Audit, Audited, Mode, Policy};
+use crate::message::{Digest, Interval, Message, RepairProgress};
+use cql_txn::Storage;
+use protocol::message::{EntryPosition, FetchEntries};
+use protocol::{Key, Micros, NodeId, Range, Token};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+/// How long one step may take, including the peer's verification of a page.
+const STEP_TIMEOUT: Micros = Micros::from_secs(30);
+
+/// The first scheduled repair starts this long after the node, or after one period if that is shorter.
+const FIRST_DELAY: Micros = Micros::from_secs(600);
+
+/// A comparison ends once this many more of its steps were useless than useful.
+const USELESS_MAX: i64 = 64;
+
+/// What a challenge costs the budget for its peer, and the most requests of one peer that are served at once.
+const CHALLENGE_COST: Micros = Micros::from_secs(5);
+const SERVED_MAX: usize = 2;
+
+const FAILURES_MAX: usize = 100;
+
+/// A comparison of one table with one peer.
+#[derive(Debug)]
+struct Session {
+    peer: NodeId,
+    /// `keyspace.table`. Empty for a challenge, which fetches one entry.
+    name: String,
+    interval: Interval,
+    /// The local entries from the start of `interval`.
+    page: Page,
+    /// Whether the session waits for the peer.
+    is_asking: bool,
+    has_sent_leaves: bool,
+    /// The tickets of the writes that are not durable yet.
+    writes: Vec<u64>,
+    useless: i64,
+    deadline: Micros,
+}
+
+/// A peer's request that waits for a scan or an audit.
+#[derive(Debug)]
+struct Served {
+    origin: Origin,
+    to: Option<EntryPosition>,
+    leaves: Vec<Digest>,
+}
+
+#[derive(Debug)]
+pub(super) struct Repair {
+    /// By the id of the request or ticket that each waits for.
+    sessions: BTreeMap<u64, Session>,
+    served: BTreeMap<u64, Served>,
+    queue: VecDeque<(NodeId, String, Key)>,
+    progress: RepairProgress,
+    challenges: Budgets<NodeId>,
+    period: Micros,
+    due_at: Option<Micros>,
+}
+
+/// The scan of the ranges that this node shares with `peer`; `None` if there are none or the table is not served.
+fn scan(context: &Context, peer: NodeId, from: &EntryPosition) -> Option<FetchEntries> {
+    let (table, group) = (from.key.table, from.key.routing.group);
+    let is_known = match context.policy.as_ref().filter(|_| Storage::is_hardened(table)) {
+        Some(policy) => policy.rules(table).is_some() && policy.is_member(peer, context.now.wall),
+        None => context.serves_plain(table),
+    };
+    let shards = context.topology(table).shards().iter().filter(|shard| shard.range.group == group);
+    let shared = shards.filter(|shard| shard.nodes.contains(peer) && shard.nodes.contains(context.config.id));
+    let ranges: Vec<Range> = shared.map(|shard| shard.range).collect();
+    (is_known && !ranges.is_empty() && from.offset == 0).then(|| FetchEntries { ranges, from: Some(from.clone()) })
+}
+
+impl Repair {
+    pub(super) fn new(period: Micros) -> Self {
+        let (sessions, served, queue, progress, challenges) = Default::default();
+        Self { sessions, served, queue, progress, challenges, period, due_at: None }
+    }
+
+    fn is_running(&self) -> bool {
+        self.sessions.values().any(|session| !session.name.is_empty())
+    }
+
+    pub(super) fn progress(&self) -> RepairProgress {
+        RepairProgress {
+            remaining: (self.queue.len() + usize::from(self.is_running())) as u64,
+            ..self.progress.clone()
+        }
+    }
+
+    /// Queues the comparisons of the tables in `scopes`, or of all tables.
+    pub(super) fn begin(&mut self, context: &mut Context, scopes: &[String]) -> Result<RepairProgress, String> {
+        let schemas = context.schema.iter().chain(context.policy.as_ref().map(|policy| policy.schema()));
+        let tables: Vec<_> =
+            schemas.flat_map(|schema| schema.tables()).filter(|(_, of)| of.storage() != Storage::Accord).collect();
+        let names =
+            |scope: &str| tables.iter().any(|(keyspace, table)| is_in_scope(scope, &keyspace.name, &table.name));
+        if let Some(scope) = scopes.iter().find(|scope| !names(scope)) {
+            return Err(format!("{scope:?} names no quorum or hardened table; transactional tables need no repair"));
+        }
+        if self.progress().remaining == 0 {
+            self.progress = RepairProgress::default();
+        }
+        for (keyspace, table) in tables {
+            let is_named =
+                scopes.is_empty() || scopes.iter().any(|scope| is_in_scope(scope, &keyspace.name, &table.name));
+            let first = Key::with_token(keyspace.replication.factor, Token(i64::MIN), table.id, &[]);
+            let peers = context.topology(table.id).nodes().iter().map(|(node, _)| *node);
+            for peer in peers.filter(|peer| is_named && *peer != context.config.id) {
+                self.queue.push_back((peer, format!("{}.{}", keyspace.name, table.name), first.clone()));
+            }
+        }
+        let mut queued = BTreeSet::new();
+        self.queue.retain(|(peer, _, key)| queued.insert((*peer, key.table)));
+        self.start_next(context);
+        Ok(self.progress())
+    }
+
+    fn start_next(&mut self, context: &mut Context) {
+        while !self.is_running()
+            && let Some((peer, name, first)) = self.queue.pop_front()
+        {
+            self.start(context, peer, name, Interval { from: EntryPosition::start_of(first), to: None });
+        }
+    }
+
+    fn start(&mut self, context: &mut Context, peer: NodeId, name: String, interval: Interval) {
+        let (page, is_asking, has_sent_leaves, writes, useless, deadline) = Default::default();
+        self.scan(
+            context,
+            Session { peer, name, interval, page, is_asking, has_sent_leaves, writes, useless, deadline },
+        );
+    }
+
+    /// Fetches and verifies an entry on which `peer` differs.
+    pub(super) fn challenge(&mut self, context: &mut Context, peer: NodeId, at: EntryPosition) {
+        if peer != context.config.id && self.challenges.allows(&peer, context.now) {
+            self.challenges.charge(peer, context.now, CHALLENGE_COST);
+            let to = Some(EntryPosition { name: [&at.name[..], &[0]].concat().into(), ..at.clone() });
+            self.start(context, peer, String::new(), Interval { from: at, to });
+        }
+    }
+
+    /// Registers the next step of a session, and returns its id.
+    fn wait(&mut self, context: &mut Context, session: Session) -> u64 {
+        let id = context.next_id();
+        self.sessions.insert(id, Session { deadline: context.now.mono + STEP_TIMEOUT, ..session });
+        id
+    }
+
+    fn scan(&mut self, context: &mut Context, session: Session) {
+        let Some(fetch) = scan(context, session.peer, &session.interval.from) else { return };
+        if !context.is_live(session.peer) {
+            return self.note_failure(&session, "the node is not connected");
+        }
+        let table = session.interval.from.key.table;
+        let ticket = self.wait(context, Session { has_sent_leaves: false, ..session });
+        context.out.push(Effect::Scan(ticket, table, fetch));
+    }
+
+    fn note_failure(&mut self, session: &Session, why: &str) {
+        if !session.name.is_empty() && self.progress.failures.len() < FAILURES_MAX {
+            self.progress.failures.push(format!("{} with node {}: {why}", session.name, session.peer.0));
+        }
+    }
+
+    pub(super) fn tick(&mut self, context: &mut Context) {
+        let now = context.now.mono;
+        for (id, session) in std::mem::take(&mut self.sessions) {
+            match session.deadline <= now || !context.is_live(session.peer) {
+                true => self.note_failure(&session, "the node did not answer"),
+                false => drop(self.sessions.insert(id, session)),
+            }
+        }
+        if self.period.0 > 0 && now >= *self.due_at.get_or_insert(now + self.period.min(FIRST_DELAY)) {
+            self.due_at = Some(now + self.period);
+            // Without names, it cannot fail.
+            let _ = self.begin(context, &[]);
+        }
+        self.start_next(context);
+    }
+
+    pub(super) fn waits_for(&self, ticket: u64) -> bool {
+        self.served.contains_key(&ticket) || self.session_of(ticket).is_some()
+    }
+
+    fn session_of(&self, ticket: u64) -> Option<u64> {
+        let waits = |(id, session): &(&u64, &Session)| **id == ticket || session.writes.binary_search(&ticket).is_ok();
+        self.sessions.iter().find(waits).map(|(id, _)| *id)
+    }
+
+    pub(super) fn on_done(&mut self, context: &mut Context, ticket: u64, done: Done) {
+        if let Some(served) = self.served.remove(&ticket) {
+            return self.continue_serving(context, served, done);
+        }
+        let Some((id, mut session)) = self.session_of(ticket).and_then(|id| self.sessions.remove_entry(&id)) else {
+            return;
+        };
+        match done {
+            Done::Scanned(page) => {
+                session.page = page;
+                session.page.end_at(session.interval.to.as_ref());
+                self.compare(context, session, Vec::new());
+            }
+            Done::Audited(Audited { forged: Some((_, value, _)), verifications, .. }) => {
+                context.counts.verifications += verifications;
+                context.accuse(Culprit::Node(session.peer), "sent a forged write in a repair", &value);
+                self.note_failure(&session, "the node sent a forged write");
+            }
+            Done::Audited(Audited { valid, verifications, .. }) => {
+                context.counts.verifications += verifications;
+                self.store(context, session, valid);
+            }
+            // Writes become durable in order.
+            Done::Stored if session.writes.last() == Some(&ticket) => self.advance(context, session),
+            Done::Stored => drop(self.sessions.insert(id, session)),
+            _ => self.note_failure(&session, "this node is overloaded or has no disk space"),
+        }
+        self.start_next(context);
+    }
+
+    fn compare(&mut self, context: &mut Context, session: Session, leaves: Vec<Digest>) {
+        let (peer, interval) =
+            (session.peer, Interval { from: session.interval.from.clone(), to: session.page.next.clone() });
+        let id = self.wait(context, Session { has_sent_leaves: !leaves.is_empty(), is_asking: true, ..session });
+        context.send_to(peer, Message::Compare { id, interval, leaves });
+    }
+
+    pub(super) fn on_compared(
+        &mut self,
+        context: &mut Context,
+        (from, id): Origin,
+        to: Option<EntryPosition>,
+        root: Digest,
+        entries: Vec<Placed>,
+    ) {
+        let is_awaited = self.sessions.get(&id).is_some_and(|session| session.peer == from && session.is_asking);
+        let Some(mut session) = is_awaited.then(|| self.sessions.remove(&id)).flatten() else { return };
+        let (start, before) = (session.interval.from.clone(), session.page.entries.len());
+        session.is_asking = false;
+        session.page.end_at(to.as_ref());
+        session.useless +=
+            i64::from(session.page.next == to && to.is_some() && 2 * session.page.entries.len() <= before);
+        let is_inside = |at: &EntryPosition| (at.key.table, at.offset) == (start.key.table, 0) && *at >= start;
+        let fetch = scan(context, from, &start).unwrap_or(FetchEntries { ranges: Vec::new(), from: None });
+        let is_valid = |(at, value): &Placed| {
+            let is_placed =
+                fetch.covers(at.key.routing) && at.key.routing.token.0 == protocol::murmur3(&at.key.partition);
+            is_inside(at)
+                && (!Storage::is_hardened(at.key.table) || is_placed && Format::is_valid(at.key.table, &at.name, value))
+        };
+        if !to.as_ref().is_none_or(|to| is_inside(to) && *to > start)
+            || !fetch.ranges.is_empty() && !entries.iter().all(is_valid)
+        {
+            context.accuse(Culprit::Node(from), "sent a malformed page in a repair", &[]);
+            self.note_failure(&session, "the node sent a malformed page");
+        } else if session.has_sent_leaves {
+            let entries: Vec<Placed> = entries.into_iter().filter_map(|entry| session.page.news(entry)).collect();
+            match context.policy.clone().filter(|_| Storage::is_hardened(start.key.table) && !entries.is_empty()) {
+                Some(policy) => {
+                    let (ticket, wall) = (self.wait(context, session), context.now.wall);
+                    context.out.push(Effect::Audit(ticket, Audit { policy, wall, entries, stops_at_forgery: true }));
+                }
+                None => self.store(context, session, entries),
+            }
+        } else if root == session.page.root() {
+            self.advance(context, session);
+        } else {
+            let leaves = session.page.leaves();
+            self.compare(context, session, leaves);
+        }
+        self.start_next(context);
+    }
+
+    fn store(&mut self, context: &mut Context, mut session: Session, entries: Vec<Placed>) {
+        if entries.is_empty() {
+            return self.advance(context, session);
+        }
+        context.counts.entries_repaired += entries.len() as u64;
+        self.progress.fetched += if session.name.is_empty() { 0 } else { entries.len() as u64 };
+        session.useless -= 2;
+        for partition in entries.chunk_by(|(one, _), (next, _)| one.key == next.key) {
+            let ticket = context.next_id();
+            session.writes.push(ticket);
+            let entries = partition.iter().map(|(at, value)| (at.name.clone(), value.clone())).collect();
+            context.out.push(Effect::Write(ticket, partition[0].0.key.clone(), entries));
+        }
+        self.wait(context, session);
+    }
+
+    /// Goes on after the current page.
+    fn advance(&mut self, context: &mut Context, mut session: Session) {
+        let page = std::mem::take(&mut session.page);
+        self.progress.compared += if session.name.is_empty() { 0 } else { page.entries.len() as u64 };
+        let Some(from) = page.next.filter(|_| !session.name.is_empty()) else { return };
+        if session.useless > USELESS_MAX && Storage::is_hardened(from.key.table) {
+            return self.note_failure(&session, "the node sends short pages without new entries");
+        }
+        session.interval.from = from;
+        self.scan(context, Session { writes: Vec::new(), ..session });
+    }
+
+    /// Starts to answer a peer. A request beyond the limit is dropped, like a lost message.
+    pub(super) fn serve(&mut self, context: &mut Context, origin: Origin, interval: Interval, leaves: Vec<Digest>) {
+        let has_capacity = self.served.values().filter(|served| served.origin.0 == origin.0).count() < SERVED_MAX;
+        let is_valid = has_capacity && matches!(leaves.len(), 0 | LEAVES);
+        if let Some(fetch) = scan(context, origin.0, &interval.from).filter(|_| is_valid) {
+            let ticket = context.next_id();
+            self.served.insert(ticket, Served { origin, to: interval.to, leaves });
+            context.out.push(Effect::Scan(ticket, interval.from.key.table, fetch));
+        }
+    }
+
+    fn continue_serving(&mut self, context: &mut Context, mut served: Served, done: Done) {
+        let (mut root, mut entries) = (Digest::default(), Vec::new());
+        match done {
+            Done::Scanned(mut page) => {
+                page.end_at(served.to.as_ref());
+                served.to = page.next.clone();
+                if served.leaves.is_empty() {
+                    root = page.root();
+                } else {
+                    entries = page.differing(&served.leaves);
+                }
+                // A replica in Full-Sym mode has not verified the signatures that it stores.
+                let is_unverified = |policy: &Arc<Policy>| {
+                    let rules = entries.first().and_then(|(at, _)| policy.rules(at.key.table));
+                    rules.is_some_and(|rules| rules.options.mode == Mode::FullSym)
+                };
+                if let Some(policy) = context.policy.clone().filter(is_unverified) {
+                    let (ticket, wall) = (context.next_id(), context.now.wall);
+                    self.served.insert(ticket, served);
+                    return context
+                        .out
+                        .push(Effect::Audit(ticket, Audit { policy, wall, entries, stops_at_forgery: false }));
+                }
+            }
+            Done::Audited(Audited { valid, forged, verifications }) => {
+                context.counts.verifications += verifications;
+                if let Some((_, value, client)) = forged {
+                    context.accuse(
+                        Culprit::Client(client),
+                        "sent a write with a valid MAC and a wrong signature",
+                        &value,
+                    );
+                }
+                entries = valid;
+            }
+            _ => return,
+        }
+        context.send_to(served.origin.0, Message::Compared { id: served.origin.1, to: served.to, root, entries });
+    }
+}

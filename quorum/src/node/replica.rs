@@ -1,0 +1,247 @@
+//! Serves reads and writes. For a hardened table, it checks each request itself and authenticates its answer.
+
+use super::context::{Budgets, Context, Origin};
+use super::{Culprit, Done, Effect};
+use crate::format::Format;
+use crate::hardened::envelope::envelopes;
+use crate::hardened::screen::{Judge, Verdict, stripped};
+use crate::hardened::{Crypto, ENVELOPES_MAX, Mode, Policy, Rules};
+use crate::message::{Auth, Digest, Form, Message, Read, Response, Statement, Status, Write};
+use crate::query::Query;
+use cql_txn::Storage;
+use protocol::message::ListKeys;
+use protocol::{Bytes, Key, Micros, NodeId, TableId};
+use rustc_hash::FxHashMap;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The most requests of one peer that wait for the store.
+const PENDING_MAX: usize = 16_384;
+
+/// What a verification costs the budget of a peer that sends a write without a valid MAC: 200 a second.
+const UNSEALED_COST: Micros = Micros::from_millis(5);
+
+/// What a failed verification costs the budget of a client: 10 a second.
+const FORGERY_COST: Micros = Micros::from_millis(100);
+
+/// Longer than the deadline of the DDL statement that needs the fence.
+const FENCE: Micros = Micros::from_secs(15);
+
+/// The client that a statement is for, and the digest of its request.
+#[derive(Clone, Copy, Debug)]
+struct Audience {
+    client: u32,
+    request: Digest,
+}
+
+#[derive(Debug)]
+struct Pending {
+    origin: Origin,
+    table: TableId,
+    audience: Option<Audience>,
+    /// `None` for a write or a listing.
+    form: Option<Form>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Replica {
+    pending: FxHashMap<u64, Pending>,
+    pending_of: BTreeMap<NodeId, usize>,
+    budgets: Budgets<Culprit>,
+    /// Until when writes to a table are refused.
+    fences: BTreeMap<TableId, Micros>,
+}
+
+impl Replica {
+    pub(super) fn write(&mut self, context: &mut Context, origin: Origin, write: Write) {
+        let audience =
+            |auth: &Auth| Audience { client: auth.client, request: context.crypto.write_digest(&write, auth) };
+        let pending =
+            Pending { origin, table: write.key.table, audience: write.auth.as_ref().map(audience), form: None };
+        let checked = match Storage::is_hardened(write.key.table) {
+            true => self.check_signed(context, &pending, &write),
+            false if self.fences.get(&write.key.table).is_some_and(|until| context.now.mono < *until) => {
+                Err(Status::Busy)
+            }
+            false => check_plain(context, &write.key),
+        };
+        self.begin(context, pending, checked, |ticket| Effect::Write(ticket, write.key, write.entries));
+    }
+
+    pub(super) fn read(&mut self, context: &mut Context, origin: Origin, read: Read, form: Form) {
+        let audience = |auth: &Auth| Audience { client: auth.client, request: context.crypto.read_digest(&read, auth) };
+        let pending =
+            Pending { origin, table: read.key.table, audience: read.auth.as_ref().map(audience), form: Some(form) };
+        let checked = match Storage::is_hardened(read.key.table) {
+            true => check_read(context, &pending, &read),
+            false => check_plain(context, &read.key),
+        };
+        self.begin(context, pending, checked, |ticket| Effect::Read(ticket, read.key, read.query));
+    }
+
+    pub(super) fn list(&mut self, context: &mut Context, origin: Origin, list: ListKeys, is_fence: bool) {
+        if !context.serves_plain(list.table) {
+            return;
+        }
+        if is_fence && context.tables.contains_key(&list.table) {
+            self.fences.retain(|_, until| context.now.mono < *until);
+            self.fences.insert(list.table, context.now.mono + FENCE);
+        }
+        let pending = Pending { origin, table: list.table, audience: None, form: None };
+        self.begin(context, pending, Ok(()), |ticket| Effect::List(ticket, list));
+    }
+
+    fn begin(
+        &mut self,
+        context: &mut Context,
+        pending: Pending,
+        checked: Result<(), Status>,
+        effect: impl FnOnce(u64) -> Effect,
+    ) {
+        let count = self.pending_of.entry(pending.origin.0).or_default();
+        if let Err(status) = checked.and(if *count < PENDING_MAX { Ok(()) } else { Err(Status::Busy) }) {
+            return refuse(context, &pending, status);
+        }
+        *count += 1;
+        let ticket = context.next_id();
+        self.pending.insert(ticket, pending);
+        context.out.push(effect(ticket));
+    }
+
+    pub(super) fn on_done(&mut self, context: &mut Context, ticket: u64, done: Done) {
+        let Some(pending) = self.pending.remove(&ticket) else { return };
+        self.pending_of.entry(pending.origin.0).and_modify(|count| *count -= 1);
+        let statement = Statement::bare(context.config.id, Status::Ok);
+        match (done, pending.form) {
+            (Done::Stored, _) => respond(context, &pending, statement, None),
+            (Done::Listed(keys), _) => {
+                context.send_to(pending.origin.0, Message::Listed { id: pending.origin.1, keys })
+            }
+            (Done::Read(data), Some(form)) if Storage::is_hardened(pending.table) => {
+                let bare = stripped(&data);
+                let (digest, full_digest) =
+                    (Crypto::answer_digest(&bare), (form == Form::Full).then(|| Crypto::answer_digest(&data)));
+                let data = match form {
+                    Form::Digest => None,
+                    Form::Data => Some(bare.into()),
+                    Form::Full => Some(data),
+                };
+                respond(context, &pending, Statement { digest: Some(digest), full_digest, ..statement }, data);
+            }
+            (Done::Read(data), Some(form)) => {
+                let mut digest = Digest::default();
+                digest.0[..16].copy_from_slice(&xxhash_rust::xxh3::xxh3_128(&data).to_be_bytes());
+                respond(
+                    context,
+                    &pending,
+                    Statement { digest: Some(digest), ..statement },
+                    (form != Form::Digest).then_some(data),
+                );
+            }
+            _ => refuse(context, &pending, Status::Busy),
+        }
+    }
+
+    /// Checks a write to a hardened table, the cheapest checks first.
+    fn check_signed(&mut self, context: &mut Context, pending: &Pending, write: &Write) -> Result<(), Status> {
+        let policy = context.policy.clone().ok_or(Status::Outdated)?;
+        let rules = rules_for(context, &policy, pending, &write.key, write.auth.as_ref())?;
+        let judge = Judge { policy: &policy, rules, wall: context.now.wall };
+        let all = || write.entries.iter().flat_map(|(name, value)| envelopes(value).map(move |of| (name, of)));
+        let is_valid = write.entries.iter().all(|(name, value)| Format::is_valid(write.key.table, name, value));
+        if !is_valid || all().count() > ENVELOPES_MAX {
+            return Err(Status::Invalid);
+        }
+        let author = write.auth.as_ref().filter(|_| !write.is_relayed).map(|auth| auth.client);
+        if author.is_some_and(|author| context.now.wall.0 >= rules.grant(author).write_until) {
+            return Err(Status::Denied);
+        }
+        for (_, envelope) in all() {
+            match judge.permits(envelope) {
+                Verdict::Valid if author.is_none() || author == envelope.open().map(|body| body.client) => {}
+                Verdict::Future => return Err(Status::Future),
+                Verdict::Unauthorized => return Err(Status::Denied),
+                _ => return Err(Status::Invalid),
+            }
+        }
+        let sealer = sealer(context, &policy, pending, write.auth.as_ref());
+        if sealer.is_some() && author.is_some() && rules.options.mode == Mode::FullSym {
+            return Ok(());
+        }
+        let payer = sealer.map_or(Culprit::Node(pending.origin.0), Culprit::Client);
+        if !self.budgets.allows(&payer, context.now) {
+            return Err(Status::Busy);
+        }
+        context.counts.mac_fallbacks += u64::from(sealer.is_none() && write.auth.is_some());
+        let before = context.crypto.verifications;
+        let forged =
+            all().find(|(name, of)| judge.verdict(&mut context.crypto, (&write.key, name), *of) != Verdict::Valid);
+        let verified = context.crypto.verifications - before;
+        match (payer, forged) {
+            (Culprit::Node(_), _) => self.budgets.charge(payer, context.now, Micros(UNSEALED_COST.0 * verified)),
+            (Culprit::Client(_), Some((_, envelope))) => {
+                self.budgets.charge(payer, context.now, FORGERY_COST);
+                context.accuse(payer, "sent a write with a valid MAC and a wrong signature", envelope.body);
+            }
+            (Culprit::Client(_), None) => {}
+        }
+        forged.map_or(Ok(()), |_| Err(Status::Invalid))
+    }
+}
+
+fn check_plain(context: &Context, key: &Key) -> Result<(), Status> {
+    let is_served = context.serves_plain(key.table) && context.config.topology.replicates(context.config.id, key);
+    if is_served { Ok(()) } else { Err(Status::Outdated) }
+}
+
+/// A member may read without a client's MAC: it serves drivers that trust it.
+fn check_read(context: &mut Context, pending: &Pending, read: &Read) -> Result<(), Status> {
+    let policy = context.policy.clone().ok_or(Status::Outdated)?;
+    let rules = rules_for(context, &policy, pending, &read.key, read.auth.as_ref())?;
+    Query::decode(&read.query).ok_or(Status::Invalid)?;
+    match (&read.auth, sealer(context, &policy, pending, read.auth.as_ref())) {
+        (None, _) => Ok(()),
+        // Not `Invalid`: the proxy may have damaged the MAC, and the client must then try another.
+        (Some(_), None) => Err(Status::Busy),
+        (_, Some(client)) if context.now.wall.0 >= rules.grant(client).read_until => Err(Status::Denied),
+        (_, Some(_)) => Ok(()),
+    }
+}
+
+/// The rules of the key's table, if this node replicates the key and the client has the same rules.
+fn rules_for<'p>(
+    context: &Context,
+    policy: &'p Arc<Policy>,
+    pending: &Pending,
+    key: &Key,
+    auth: Option<&Auth>,
+) -> Result<&'p Rules, Status> {
+    let rules = policy.rules_of(key).filter(|rules| auth.is_none_or(|auth| auth.version == rules.version));
+    let is_placed =
+        policy.topology().replicates(context.config.id, key) && policy.is_member(pending.origin.0, context.now.wall);
+    rules.filter(|_| is_placed).ok_or(Status::Outdated)
+}
+
+/// The client whose MAC the request has for this node.
+fn sealer(context: &mut Context, policy: &Policy, pending: &Pending, auth: Option<&Auth>) -> Option<u32> {
+    let (auth, Audience { client, request }) = auth.zip(pending.audience)?;
+    context.crypto.is_sealed(policy, auth, context.config.id, &request).then_some(client)
+}
+
+fn refuse(context: &mut Context, pending: &Pending, status: Status) {
+    context.counts.refusals += 1;
+    respond(context, pending, Statement::bare(context.config.id, status), None);
+}
+
+fn respond(context: &mut Context, pending: &Pending, mut statement: Statement, mut data: Option<Bytes>) {
+    if let Some((Audience { client, request }, policy)) = pending.audience.zip(context.policy.as_ref()) {
+        let rules = policy.rules(pending.table);
+        // The table was dropped while the store worked.
+        if rules.is_none() {
+            (statement, data) = (Statement::bare(statement.node, Status::Outdated), None);
+        }
+        statement.proof = context.crypto.prove(policy, rules, client, &request, &statement);
+    }
+    context
+        .send_to(pending.origin.0, Message::Response { id: pending.origin.1, response: Response { statement, data } });
+}

@@ -1,0 +1,113 @@
+//! Sends a write to all replicas, answers once enough have it, and leaves hints for the others.
+
+use super::context::Context;
+use super::coordinator::{Coordinator, Operation, fail, is_misstated, reply};
+use super::{Effect, Failure, Outcome};
+use crate::message::{Message, Reply, Response, Status, Write};
+use protocol::{NodeId, NodeSet};
+
+/// Who waits for a write.
+pub(super) enum Then {
+    /// A client of this node, which gets this outcome on success.
+    Answer(u64, Outcome),
+    /// A verifying client, which gets the responses.
+    Relay(u64, Vec<Response>),
+    /// The delivery of the hint with this number.
+    Hint(NodeId, u64),
+    Nothing,
+}
+
+pub(super) struct Writing {
+    write: Write,
+    needed: usize,
+    /// These replicas get the write, but do not count.
+    avoid: NodeSet,
+    waiting: NodeSet,
+    stored: NodeSet,
+    /// The replicas that neither have the write nor have refused it for good.
+    missing: NodeSet,
+    /// Whether the missing replicas get a hint.
+    is_hinted: bool,
+    then: Then,
+}
+
+impl Writing {
+    fn received(&self) -> usize {
+        self.stored.len() - self.stored.count_in(&self.avoid)
+    }
+
+    /// Returns whether the write can advance.
+    pub(super) fn take(&mut self, context: &mut Context, response: Response) -> bool {
+        let (Self { write, .. }, statement) = (&*self, &response.statement);
+        if !self.waiting.contains(statement.node) {
+            return false;
+        }
+        let is_counted = !matches!(self.then, Then::Relay(..))
+            || !is_misstated(
+                context,
+                (&write.key, write.auth.as_ref()),
+                |of, auth| of.write_digest(write, auth),
+                statement,
+            );
+        self.waiting.remove(statement.node);
+        if !matches!(statement.status, Status::Busy) {
+            self.missing.remove(statement.node);
+        }
+        if is_counted && statement.status == Status::Ok {
+            self.stored.insert(statement.node);
+        }
+        if let Then::Relay(_, responses) = &mut self.then {
+            responses.extend(is_counted.then_some(Response { data: None, ..response }).filter(Response::is_small));
+        }
+        self.waiting.is_empty() || !matches!(self.then, Then::Nothing) && self.received() >= self.needed
+    }
+}
+
+impl Coordinator {
+    pub(super) fn write(
+        &mut self,
+        context: &mut Context,
+        write: Write,
+        replicas: &[NodeId],
+        (needed, avoid): (usize, NodeSet),
+        then: Then,
+    ) {
+        let id = self.begin(context);
+        let waiting: NodeSet = replicas.iter().copied().filter(|node| context.is_live(*node)).collect();
+        context.send(waiting.clone(), Message::Write { id, write: write.clone() });
+        let is_hinted = !write.is_relayed && !matches!(then, Then::Hint(..));
+        let (stored, missing) = (NodeSet::new(), replicas.iter().copied().collect());
+        self.advance_write(
+            context,
+            id,
+            Writing { write, needed, avoid, waiting, stored, missing, is_hinted, then },
+            false,
+        );
+    }
+
+    pub(super) fn advance_write(&mut self, context: &mut Context, id: u64, mut writing: Writing, is_late: bool) {
+        let (received, required) = (writing.received(), writing.needed);
+        let is_over = is_late || writing.waiting.is_empty();
+        if is_over || received >= required {
+            match std::mem::replace(&mut writing.then, Then::Nothing) {
+                Then::Answer(ticket, outcome) if received >= required => {
+                    context.out.push(Effect::Answer(ticket, outcome))
+                }
+                Then::Answer(ticket, _) => fail(context, ticket, Failure::Timeout { required, received }),
+                Then::Relay(ticket, responses) => reply(context, ticket, &Reply::Responses(responses)),
+                Then::Hint(to, number) => {
+                    context.counts.hints_delivered += received as u64;
+                    self.hints.finish(context, to, writing.missing.is_empty().then_some(number));
+                }
+                Then::Nothing => {}
+            }
+        }
+        if !is_over {
+            return self.keep(id, Operation::Write(writing));
+        }
+        // What no replica has accepted may be an unauthenticated client's junk.
+        if writing.is_hinted && !writing.stored.is_empty() {
+            writing.missing.iter().for_each(|node| self.hints.save(context, node, &writing.write));
+        }
+    }
+}

@@ -1,0 +1,5 @@
+//! The simulator of quorum and hardened tables.
+
+mod forger;
+
+pub use forger::Forger;
