@@ -1,5 +1,30 @@
 //! The simulator of quorum and hardened tables.
+//!
+//! It runs real [`quorum::Node`]s and verifying clients on a faulty network, while up to f nodes and one client lie.
+//! One seed determines the table's options, the faults, the lies and the workload.
 
+mod clients;
+mod convergence;
+mod faults;
 mod forger;
+mod history;
+mod host;
+mod lying_client;
+mod lying_peer;
+mod lying_proxy;
+mod lying_replica;
+mod misbehaviour;
+mod options;
+mod report;
+mod setup;
+mod statement;
+mod store;
+mod world;
 
 pub use forger::Forger;
+pub use misbehaviour::Misbehaviour;
+pub use options::{Convergence, Options};
+pub use report::{Check, Report, Violation};
+pub use setup::Setup;
+pub use store::Store;
+pub use world::run;

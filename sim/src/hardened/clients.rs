@@ -1,0 +1,286 @@
+//! The correct clients. Each has several sessions, which run one statement at a time and retry it until it succeeds.
+
+use super::history::{Floors, Row};
+use super::setup::TIMEOUT;
+use super::statement::{ROWS, Statement};
+use super::world::{Event, MILLISECOND, PARTITIONS, POISONED, SECOND, World};
+use super::{Check, Convergence, Misbehaviour};
+use crate::checker::Rng;
+use cql_txn::by_timestamp::Executed;
+use protocol::{Entry, Micros, NodeId, Now};
+use quorum::hardened::{Mode, Operation, Progress, Unsigned, Verifier, quorum_size};
+use quorum::{Answer, Consistency, Outcome, Query, Run, Step, Submission};
+use std::sync::Arc;
+
+/// A read takes up to three rounds at its proxy.
+const REQUEST_TIMEOUT: u64 = 3 * TIMEOUT.0 + 50 * MILLISECOND;
+
+/// How long a statement may take after the network has healed.
+const STATEMENT_TIMEOUT: u64 = 60 * SECOND;
+
+pub(super) struct Client {
+    pub(super) verifier: Verifier,
+    clock_error: i64,
+    /// How much faster its suspicions expire. A client that trusts a liar again soon meets more lies.
+    haste: u64,
+    per_signature: usize,
+    /// The writes that wait for a signature, with their sessions.
+    unsigned: Vec<(usize, Unsigned)>,
+}
+
+impl Client {
+    pub(super) fn new(verifier: Verifier, rng: &mut Rng) -> Self {
+        let (clock_error, haste) = (rng.below(4 * MILLISECOND) as i64 - 2000, [1, 2000][rng.index(2)]);
+        Self { verifier, clock_error, haste, per_signature: [1, 3, 64, 64, 64][rng.index(5)], unsigned: Vec::new() }
+    }
+}
+
+pub(super) struct Session {
+    client: usize,
+    task: Option<Task>,
+}
+
+/// A statement in flight.
+struct Task {
+    partition: i32,
+    statement: Statement,
+    timestamp: u64,
+    began_at: u64,
+    floors: Floors,
+    run: Run,
+    /// The level at which a correct node coordinates it; `None` if the client verifies it.
+    level: Option<Consistency>,
+    /// The current query of a read, or the entries of a write.
+    query: Option<Query>,
+    entries: Vec<Entry>,
+    operation: Option<Operation>,
+}
+
+impl World {
+    pub(super) fn start_sessions(&mut self) {
+        for client in 0..self.clients.len() - 1 {
+            for _ in 0..1 + self.rng.below(5) {
+                self.schedule(0, Event::Resume(self.sessions.len()));
+                self.sessions.push(Session { client, task: None });
+            }
+        }
+    }
+
+    fn client_now(&self, client: usize) -> Now {
+        let Client { clock_error, haste, .. } = self.clients[client];
+        Now { mono: Micros(self.time * haste), ..self.now(clock_error) }
+    }
+
+    pub(super) fn resume(&mut self, session: usize) {
+        if let Some(mut task) = self.sessions[session].task.take() {
+            self.refresh_policy(session, &mut task);
+            return self.request(session, task);
+        }
+        if self.begun >= self.options.operations {
+            return;
+        }
+        let value = self.unique().cast_signed();
+        let (mut partition, mut statement) =
+            (self.rng.below(PARTITIONS as u64) as i32, Statement::draw(&mut self.rng, value));
+        if self.options.has(Misbehaviour::WrongSignature) && self.rng.percent(3) {
+            (partition, statement) = (POISONED, Statement::Point { row: self.rng.below(ROWS as u64) as i32 });
+        }
+        // A driver without a key trusts its coordinator. Such reads are not ordered with the writes of one proxy.
+        let is_trusting = statement.is_read() && !self.options.is_fault_free() && self.rng.percent(5);
+        let level = (self.options.table.is_none() || is_trusting).then_some(Consistency::QUORUM);
+        self.begin(session, (partition, statement), level);
+    }
+
+    pub(super) fn begin(
+        &mut self,
+        session: usize,
+        (partition, statement): (i32, Statement),
+        level: Option<Consistency>,
+    ) {
+        let client = self.sessions[session].client;
+        let wall = self.client_now(client).wall;
+        // Coarse timestamps make writes of different clients tie.
+        let timestamp = self.clients[client].verifier.timestamp(Micros(wall.0 - wall.0 % (4 * MILLISECOND)));
+        let (run, floors) = (self.planner.run(partition, statement, wall, timestamp), self.history.floors(partition));
+        self.begun += 1;
+        self.history.begin(partition, statement, timestamp);
+        let (began_at, query, entries, operation) = (self.time, None, Vec::new(), None);
+        self.advance(
+            session,
+            Task { partition, statement, timestamp, began_at, floors, run, level, query, entries, operation },
+        );
+    }
+
+    fn advance(&mut self, session: usize, mut task: Task) {
+        let client = self.sessions[session].client;
+        match task.run.step() {
+            Err(error) => self.fail(Check::Liveness, format!("{:?} failed: {error}", task.statement)),
+            Ok(Step::Read(mut queries)) => {
+                self.report.add("further queries", u64::from(task.began_at < self.time));
+                (task.query, task.operation) = (queries.pop().map(|(_, query)| query), None);
+                self.request(session, task);
+            }
+            Ok(Step::Done(Executed { mut changes, result })) => match changes.remove(&0) {
+                None => self.finish_read(session, &task, &result),
+                Some(change) if task.level.is_some() => {
+                    self.request(session, Task { entries: change.into_entries(), ..task })
+                }
+                Some(change) => {
+                    let Client { verifier, unsigned, .. } = &mut self.clients[client];
+                    unsigned.push((session, verifier.prepare(task.run.key(0), change).expect("a small change")));
+                    if unsigned.len() == 1 {
+                        self.schedule(8 * MILLISECOND, Event::Sign(client));
+                    }
+                    self.sessions[session].task = Some(task);
+                }
+            },
+        }
+    }
+
+    pub(super) fn sign(&mut self, client: usize) {
+        let Client { verifier, unsigned, per_signature, .. } = &mut self.clients[client];
+        let (sessions, batch): (Vec<usize>, Vec<Unsigned>) = std::mem::take(unsigned).into_iter().unzip();
+        for (session, entries) in sessions.into_iter().zip(verifier.sign(&batch, *per_signature)) {
+            let task = self.sessions[session].task.take().expect("the session waits for its signature");
+            self.permit(task.run.key(0), &entries);
+            self.request(session, Task { entries, ..task });
+        }
+    }
+
+    /// Takes the policy of some node. An operation under an older one starts again.
+    fn refresh_policy(&mut self, session: usize, task: &mut Task) {
+        let policy = self.hosts[self.rng.index(self.hosts.len())].node.as_ref().and_then(|node| node.policy());
+        let verifier = &mut self.clients[self.sessions[session].client].verifier;
+        policy.into_iter().for_each(|policy| verifier.update(Arc::clone(policy)));
+        task.operation.take_if(|operation| operation.is_outdated(verifier.policy()));
+    }
+
+    /// Sends the next request of a task.
+    fn request(&mut self, session: usize, mut task: Task) {
+        let (client, key) = (self.sessions[session].client, task.run.key(0).clone());
+        let (node, submission) = if let Some(level) = task.level {
+            let node = if self.options.convergence == Convergence::Hints { NodeId(0) } else { self.any_correct_node() };
+            match task.query.clone() {
+                Some(query) => (node, Submission::Read(key, query, level)),
+                None => (node, Submission::Write(key, task.entries.clone(), level)),
+            }
+        } else {
+            let (now, nonce) = (self.client_now(client), u128::from(self.unique()).to_be_bytes());
+            let wants_proof = self.options.mode() == Some(Mode::PublicKey) && self.rng.percent(10);
+            let verifier = &mut self.clients[client].verifier;
+            let operation = task.operation.get_or_insert_with(|| {
+                let begun = match task.query.clone() {
+                    Some(query) => verifier.read(now, &key, query, nonce, wants_proof),
+                    None => verifier.write(now, &key, task.entries.clone()),
+                };
+                begun.expect("the table exists and has a quorum of members")
+            });
+            let attempt = verifier.attempt(now, operation);
+            (attempt.proxy, Submission::Relay { request: attempt.request, is_operator: false })
+        };
+        let ticket = self.unique();
+        self.report.add("requests", 1);
+        self.waiting.insert(ticket, session);
+        self.sessions[session].task = Some(task);
+        self.send_request(node, ticket, &submission);
+        self.schedule(REQUEST_TIMEOUT, Event::Outcome(ticket, None));
+    }
+
+    pub(super) fn on_outcome(&mut self, ticket: u64, outcome: Option<Outcome>) {
+        let Some(session) = self.waiting.remove(&ticket) else { return };
+        let (client, mut task) = (self.sessions[session].client, self.sessions[session].task.take().expect("a task"));
+        let (now, verifier) = (self.client_now(client), &mut self.clients[client].verifier);
+        let progress = match (&mut task.operation, outcome) {
+            (Some(operation), Some(Outcome::Relayed(reply))) => verifier.on_reply(now, operation, Ok(&reply)),
+            (Some(operation), _) => verifier.on_reply(now, operation, Err("no reply".to_owned())),
+            (None, Some(Outcome::Written)) => Progress::Written,
+            (None, Some(Outcome::Found(answer))) => Progress::Found(answer, None),
+            (None, _) => Progress::Pause,
+        };
+        match progress {
+            Progress::Continue => self.request(session, task),
+            Progress::Pause => {
+                self.sessions[session].task = Some(task);
+                self.schedule(50 * MILLISECOND, Event::Resume(session));
+            }
+            Progress::Written => self.finish_write(session, &task),
+            Progress::Found(answer, proof) => {
+                if let Some(proven) = proof.map(|proof| proof.verify(verifier.policy())) {
+                    self.check_proof(&answer, proven);
+                }
+                task.run.found(0, task.query.take().expect("a query"), answer);
+                self.advance(session, task);
+            }
+            Progress::Refused(why) => self.fail(Check::Liveness, format!("{:?} was refused: {why}", task.statement)),
+        }
+    }
+
+    fn check_proof(&mut self, answer: &Answer, proven: Result<Answer, &'static str>) {
+        self.report.add("proven reads", 1);
+        // A proof holds only under the policy that it was made with.
+        let is_current = self.policy.epoch() == self.setup.policy.epoch();
+        if proven.as_ref().map_or(is_current, |proven| proven != answer) {
+            self.fail(Check::Authenticity, format!("the proof of {answer:?} gives {proven:?}"));
+        }
+    }
+
+    fn finish_write(&mut self, session: usize, task: &Task) {
+        let (key, replicas) = (task.run.key(0), self.options.replicas);
+        let holders =
+            self.correct_replicas(key).into_iter().filter(|node| self.host(*node).store.includes(key, &task.entries));
+        let liars = self.adversary.nodes.len();
+        let needed = if self.options.table.is_some() { quorum_size(replicas) - liars } else { replicas / 2 + 1 };
+        let holders = holders.count();
+        if holders < needed {
+            self.fail(Check::Durability, format!("{:?} completed on {holders} correct replicas", task.statement));
+        }
+        self.history.complete(task.partition, task.statement, task.timestamp);
+        self.finish_task(session);
+    }
+
+    fn finish_read(&mut self, session: usize, task: &Task, result: &protocol::Blob) {
+        // The coordinator of a trusting read of a hardened table does not wait for its write-back.
+        let is_binding = task.partition != POISONED && (task.level.is_none() || self.options.table.is_none());
+        let checked = match rows_of(result) {
+            Some(rows) => self.history.check((task.partition, task.statement), &task.floors, &rows, is_binding),
+            None => {
+                Err((Check::Authenticity, format!("{:?} gave {:?}", task.statement, cql_txn::decode_result(result))))
+            }
+        };
+        checked.unwrap_or_else(|(check, what)| self.fail(check, what));
+        self.finish_task(session);
+    }
+
+    fn finish_task(&mut self, session: usize) {
+        self.report.operations += 1;
+        let pause = self.rng.below(20 * MILLISECOND);
+        self.schedule(pause, Event::Resume(session));
+    }
+
+    /// Runs until the clients have completed all their statements.
+    pub(super) fn finish_statements(&mut self) {
+        let healed_at = self.time;
+        let is_done = |world: &Self| world.report.operations >= world.options.operations.max(world.begun);
+        while !self.run_until(SECOND, is_done) && self.report.violations.is_empty() {
+            let mut tasks = self.sessions.iter().filter_map(|session| session.task.as_ref());
+            if let Some(task) = tasks.find(|task| self.time > task.began_at.max(healed_at) + STATEMENT_TIMEOUT) {
+                let state = task.operation.as_ref().map_or("unverified".to_owned(), Operation::describe);
+                self.fail(
+                    Check::Liveness,
+                    format!("{:?} of partition {} hangs: {state}", task.statement, task.partition),
+                );
+            }
+        }
+    }
+}
+
+fn rows_of(result: &protocol::Blob) -> Option<Vec<Row>> {
+    let cql_txn::Outcome::Rows(rows) = cql_txn::decode_result(result).ok()?.outcome else { return None };
+    let bigint =
+        |cell: &Option<Vec<u8>>| cell.as_deref().map(|of| of.try_into().map(i64::from_be_bytes)).transpose().ok();
+    let row = |row: &Vec<Option<Vec<u8>>>| {
+        let [Some(c), a, b] = &row[..] else { return None };
+        Some((i32::from_be_bytes(c[..].try_into().ok()?), [bigint(a)?, bigint(b)?]))
+    };
+    rows.iter().map(row).collect()
+}

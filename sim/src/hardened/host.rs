@@ -1,0 +1,233 @@
+//! Runs a node and performs its effects.
+
+use super::setup::LYING_CLIENT;
+use super::world::{Event, MILLISECOND, World};
+use super::{Check, Convergence, Forger, Misbehaviour, Setup, Store};
+use crate::checker::Rng;
+use protocol::{Bytes, Micros, NodeId};
+use quorum::message::Message;
+use quorum::{Config, Culprit, Done, Effect, Evidence, Input, Interceptor, Node, Outcome, Submission};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The ticket of the operator's requests, which do not cross the network.
+pub(super) const OPERATOR: u64 = 0;
+
+const HINTS_PER_LOAD: usize = 16;
+
+/// A node and its disk.
+pub(super) struct Host {
+    /// `None` while it is down.
+    pub(super) node: Option<Node>,
+    incarnation: u64,
+    pub(super) store: Store,
+    /// By target and number.
+    pub(super) hints: BTreeMap<(NodeId, u64), Bytes>,
+    /// The signed policy on the disk.
+    pub(super) policy: Bytes,
+    /// The store performs effects in order, and a crash loses those that it has not performed.
+    disk_idle_at: u64,
+    page_size: usize,
+    pub(super) clock_error: i64,
+    forger: Forger,
+    /// The outcome of the operator's last request.
+    pub(super) told: Option<Outcome>,
+}
+
+impl Host {
+    pub(super) fn new(rng: &mut Rng, setup: &Setup) -> Self {
+        Self {
+            node: None,
+            incarnation: 0,
+            store: Store::default(),
+            hints: BTreeMap::new(),
+            policy: setup.policy.signed().clone(),
+            disk_idle_at: 0,
+            page_size: [12, 30, 1000, 1000][rng.index(4)],
+            clock_error: rng.below(4 * MILLISECOND) as i64 - 2000,
+            forger: Forger::default(),
+            told: None,
+        }
+    }
+}
+
+impl World {
+    pub(super) fn host(&self, node: NodeId) -> &Host {
+        &self.hosts[node.0 as usize]
+    }
+
+    pub(super) fn host_mut(&mut self, node: NodeId) -> &mut Host {
+        &mut self.hosts[node.0 as usize]
+    }
+
+    /// Starts a node unless it is running.
+    pub(super) fn restart(&mut self, node: NodeId) {
+        if self.host(node).node.is_some() {
+            return;
+        }
+        let mut config = Config { first_id: self.rng.next_u64() >> 1, ..self.setup.config(node) };
+        if self.options.convergence == Convergence::Reads {
+            config.hint_window = Micros(0);
+        }
+        let host = self.host_mut(node);
+        host.node = Some(Node::new(config, Some(&host.policy)).expect("the stored policy is valid"));
+        self.step(node, Input::Schema(Arc::clone(&self.setup.schema)));
+        self.announce_links();
+    }
+
+    pub(super) fn stop(&mut self, node: NodeId) {
+        let host = self.host_mut(node);
+        host.incarnation += 1;
+        let Some(counts) = host.node.take().map(|node| node.counts()) else { return };
+        for (name, count) in [
+            ("full reads", counts.full_reads),
+            ("read repairs", counts.read_repairs),
+            ("hints delivered", counts.hints_delivered),
+            ("entries repaired", counts.entries_repaired),
+            ("MAC fallbacks", counts.mac_fallbacks),
+            ("refusals", counts.refusals),
+            ("signatures", counts.signatures),
+            ("verifications", counts.verifications),
+        ] {
+            self.report.add(name, count);
+        }
+    }
+
+    pub(super) fn tick(&mut self) {
+        let is_periodic = self.time.is_multiple_of(1000 * MILLISECOND);
+        for node in self.nodes() {
+            if is_periodic || self.host(node).node.as_ref().is_some_and(Node::is_busy) {
+                self.step(node, Input::Tick);
+            }
+        }
+        self.schedule(10 * MILLISECOND, Event::Tick);
+    }
+
+    pub(super) fn on_message(&mut self, from: NodeId, to: NodeId, bytes: &[u8]) {
+        let message = Message::decode(bytes).filter(|_| self.host(to).node.is_some());
+        let message = if self.is_liar(to) { message.and_then(|of| self.lie_on_message(from, to, of)) } else { message };
+        if let Some(message) = message {
+            self.step(to, Input::Message(from, message));
+        }
+    }
+
+    pub(super) fn on_request(&mut self, node: NodeId, ticket: u64, submission: Submission) {
+        if self.host(node).node.is_none() {
+            self.send_outcome(ticket, Outcome::Failed(quorum::Failure::Overloaded));
+        } else if !(self.is_liar(node) && self.lie_as_proxy(node, ticket, &submission)) {
+            self.step(node, Input::Submit(ticket, submission));
+        }
+    }
+
+    pub(super) fn step(&mut self, node: NodeId, mut input: Input) {
+        let (now, is_liar) = (self.now(self.host(node).clock_error), self.is_liar(node));
+        let is_forger = is_liar && self.adversary.intensity > 0 && self.options.has(Misbehaviour::Forger);
+        let is_write_back = matches!(&input, Input::Message(_, Message::Write { write, .. }) if write.is_relayed);
+        let Host { node: Some(machine), forger, .. } = self.host_mut(node) else { return };
+        let (mut effects, mut is_forged) = (Vec::new(), false);
+        if is_forger {
+            let data =
+                |input: &Input| if let Input::Done(_, Done::Read(data)) = input { Some(data.clone()) } else { None };
+            let before = data(&input);
+            forger.input(&mut input);
+            is_forged = before != data(&input);
+        }
+        machine.step(now, input, &mut effects);
+        if is_forger {
+            effects.iter_mut().for_each(|effect| forger.effect(effect));
+        }
+        if is_forged {
+            self.acted(Misbehaviour::Forger);
+        }
+        for mut effect in effects {
+            if !is_liar || self.lie_on_effect(node, &mut effect, is_write_back) {
+                self.perform(node, effect);
+            }
+        }
+    }
+
+    fn perform(&mut self, node: NodeId, effect: Effect) {
+        match effect {
+            Effect::Send(to, message) => {
+                let mut bytes = Vec::new();
+                message.encode(&mut bytes);
+                to.iter().for_each(|to| self.send_bytes(node, to, &bytes));
+            }
+            Effect::Answer(OPERATOR, outcome) => self.host_mut(node).told = Some(outcome),
+            Effect::Answer(ticket, outcome) => self.send_outcome(ticket, outcome),
+            Effect::SavePolicy(policy) => {
+                if ![&self.setup.policy, &self.policy].iter().any(|known| known.signed() == policy.signed()) {
+                    self.fail(Check::Authenticity, format!("node {} installed a forged policy", node.0));
+                }
+                self.host_mut(node).policy = policy.signed().clone();
+            }
+            Effect::Accuse(evidence) => self.check_evidence(node, &evidence),
+            effect => {
+                let (time, duration) = (self.time, self.rng.below(200));
+                let host = self.host_mut(node);
+                host.disk_idle_at = host.disk_idle_at.max(time) + duration;
+                let (delay, incarnation) = (host.disk_idle_at - time, host.incarnation);
+                self.schedule(delay, Event::Disk(node, incarnation, effect));
+            }
+        }
+    }
+
+    pub(super) fn on_disk(&mut self, node: NodeId, incarnation: u64, effect: Effect) {
+        if self.host(node).incarnation != incarnation {
+            return;
+        }
+        let wall = self.now(self.host(node).clock_error).wall;
+        let input = match effect {
+            Effect::Write(ticket, ..) | Effect::Read(ticket, ..) if self.rng.percent(self.loss / 4) => {
+                Input::Done(ticket, Done::Refused)
+            }
+            Effect::Write(ticket, key, entries) => {
+                if self.options.table.is_some() && !self.is_liar(node) && !self.is_permitted(&key, &entries) {
+                    self.fail(Check::Authenticity, format!("node {} stored {entries:?} in {key:?}", node.0));
+                }
+                self.host_mut(node).store.write(&key, &entries);
+                Input::Done(ticket, Done::Stored)
+            }
+            Effect::Read(ticket, key, query) => {
+                let data = self.host(node).store.read(&key, &query, wall);
+                let data = if self.is_liar(node) { self.lie_in_answer(&key, &query, data) } else { data };
+                Input::Done(ticket, Done::Read(data))
+            }
+            Effect::Scan(ticket, table, fetch) => {
+                let Host { store, page_size, .. } = self.host(node);
+                Input::Done(ticket, Done::Scanned(store.scan(table, &fetch, *page_size, wall)))
+            }
+            Effect::Audit(ticket, audit) => Input::Done(ticket, Done::Audited(audit.run())),
+            Effect::List(ticket, _) => Input::Done(ticket, Done::Refused),
+            Effect::SaveHint(to, hint) => {
+                let number = self.unique();
+                self.host_mut(node).hints.insert((to, number), hint.into());
+                return;
+            }
+            Effect::LoadHints(to) => {
+                let hints = self.host(node).hints.range((to, 0)..=(to, u64::MAX)).take(HINTS_PER_LOAD);
+                Input::Hints(to, hints.map(|((_, number), hint)| (*number, hint.clone())).collect())
+            }
+            Effect::DropHints(to, numbers) => {
+                return numbers.into_iter().for_each(|number| _ = self.host_mut(node).hints.remove(&(to, number)));
+            }
+            Effect::Send(..) | Effect::Answer(..) | Effect::SavePolicy(_) | Effect::Accuse(_) => return,
+        };
+        self.step(node, input);
+    }
+
+    fn check_evidence(&mut self, witness: NodeId, Evidence { culprit, what, .. }: &Evidence) {
+        let lies = &self.options.misbehaviours;
+        let is_guilty = match *culprit {
+            Culprit::Node(node) => self.is_liar(node) && lies != &[Misbehaviour::WrongClock],
+            Culprit::Client(id) => id == LYING_CLIENT && lies.iter().any(|lie| Misbehaviour::OF_CLIENT.contains(lie)),
+        };
+        if self.is_liar(witness) {
+            return;
+        }
+        self.report.add(if matches!(culprit, Culprit::Node(_)) { "nodes caught" } else { "clients caught" }, 1);
+        if !is_guilty {
+            self.fail(Check::Accusation, format!("node {} claims that {culprit} {what}", witness.0));
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! The parameters of one run.
+
+use super::Misbehaviour;
+use crate::checker::Rng;
+use quorum::hardened::{self, Mode, Resolver, Unit, faults_tolerated};
+
+/// What must make the replicas equal at the end of a run.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Convergence {
+    /// Anti-entropy.
+    Repair,
+    /// Hints alone. One node coordinates all requests and never crashes. Only for a quorum table.
+    Hints,
+    /// Reads at level ALL, without hints. Only for a quorum table.
+    Reads,
+}
+
+/// The parameters of one run.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Options {
+    /// Determines all that the other fields leave open.
+    pub seed: u64,
+    /// The replication factor, from 4 to 7.
+    pub replicas: usize,
+    /// The options of the hardened table; `None` is a quorum table.
+    pub table: Option<hardened::Options>,
+    /// How many nodes lie, if any misbehaviour is that of a node.
+    pub liars: usize,
+    /// How nodes and the lying client lie.
+    pub misbehaviours: Vec<Misbehaviour>,
+    /// Whether messages are lost, duplicated and reordered, and nodes crash.
+    pub has_faults: bool,
+    /// How the replicas converge.
+    pub convergence: Convergence,
+    /// How many statements the correct clients run.
+    pub operations: u64,
+}
+
+impl Options {
+    /// The options that `seed` selects. Modes with many signatures are rarer and shorter, because they take longer.
+    pub fn of_seed(seed: u64, replicas: Option<usize>) -> Self {
+        let rng = &mut Rng::from_seed(!seed);
+        let drawn = if rng.percent(70) { 4 } else { 7 };
+        let replicas = replicas.unwrap_or(drawn);
+        let (mode, operations) = match rng.below(100) {
+            0..8 => (None, 500),
+            8..70 => (Some(Mode::FullSym), 1000),
+            70..88 => (Some(Mode::HalfSym), 400),
+            _ => (Some(Mode::PublicKey), 150),
+        };
+        let table = mode.map(|mode| hardened::Options {
+            mode,
+            proxy_verifies: mode == Mode::PublicKey && rng.percent(50),
+            resolver: if rng.percent(50) { Resolver::Proxy } else { Resolver::Client },
+            unit: if rng.percent(50) { Unit::Row } else { Unit::Column },
+            ..hardened::Options::default()
+        });
+        let all = Misbehaviour::ALL;
+        let misbehaviours = match rng.below(100) {
+            _ if table.is_none() => Vec::new(),
+            0..5 => Vec::new(),
+            5..45 => vec![all[rng.index(all.len())]],
+            45..90 => (0..2 + rng.below(5)).map(|_| all[rng.index(all.len())]).collect(),
+            _ => all.to_vec(),
+        };
+        let convergence = match table {
+            Some(_) => Convergence::Repair,
+            None => [Convergence::Repair, Convergence::Hints, Convergence::Reads][rng.index(3)],
+        };
+        let (liars, has_faults) = (faults_tolerated(replicas), table.is_none() || rng.percent(70));
+        Self { seed, replicas, table, liars, misbehaviours, has_faults, convergence, operations }
+    }
+
+    pub(super) fn has(&self, misbehaviour: Misbehaviour) -> bool {
+        self.misbehaviours.contains(&misbehaviour)
+    }
+
+    pub(super) fn mode(&self) -> Option<Mode> {
+        self.table.map(|table| table.mode)
+    }
+
+    pub(super) fn is_fault_free(&self) -> bool {
+        !self.has_faults && self.misbehaviours.is_empty()
+    }
+}

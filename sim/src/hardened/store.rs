@@ -1,0 +1,73 @@
+//! A replica's entries in memory.
+
+use cql_txn::Storage;
+use protocol::message::{EntriesFetched, EntryPosition, FetchEntries, Piece};
+use protocol::{Bytes, Entry, HEADER, Hlc, Key, MemoryPartition, Micros, RowFormat, TableId};
+use quorum::hardened::envelope::{self, Envelope};
+use quorum::{Format, Page, Query};
+use std::collections::BTreeMap;
+
+/// The entries of all tables.
+#[derive(Clone, Debug, Default)]
+pub struct Store(pub(super) BTreeMap<Key, MemoryPartition>);
+
+impl Store {
+    /// Performs [`quorum::Effect::Write`].
+    pub fn write(&mut self, key: &Key, entries: &[Entry]) {
+        let rows = &mut self.0.entry(key.clone()).or_default().0;
+        for (name, value) in entries {
+            let merged =
+                rows.get(name).map_or_else(|| value.clone(), |old| Format::merged(key.table, name, old, value));
+            rows.insert(name.clone(), merged);
+        }
+    }
+
+    /// Performs [`quorum::Effect::Read`].
+    pub fn read(&self, key: &Key, query: &[u8], wall: Micros) -> Bytes {
+        let empty = MemoryPartition::default();
+        let mut rows = self.0.get(key).unwrap_or(&empty);
+        Query::decode(query).map_or_else(Vec::new, |query| query.answer(key.table, &mut rows, Hlc(wall.0))).into()
+    }
+
+    /// The entries of a partition that its header has not deleted.
+    fn purged(&self, key: &Key, wall: Micros) -> Vec<Entry> {
+        let Some(MemoryPartition(rows)) = self.0.get(key) else { return Vec::new() };
+        let purge = Format.purge(key.table, rows.get(HEADER).map(|header| &**header), Hlc(wall.0));
+        rows.iter().filter_map(|(name, value)| Some((name.clone(), purge(name, value)?))).collect()
+    }
+
+    /// Performs [`quorum::Effect::Scan`], with pages of `size` entries.
+    pub(super) fn scan(&self, table: TableId, fetch: &FetchEntries, size: usize, wall: Micros) -> Page {
+        let keys = self.0.keys().filter(|key| key.table == table && fetch.covers(key.routing));
+        let pieces = keys.flat_map(|key| {
+            let piece =
+                |(name, bytes)| Piece { at: EntryPosition { key: key.clone(), name, offset: 0 }, bytes, whole: None };
+            self.purged(key, wall).into_iter().map(piece)
+        });
+        let mut pieces = pieces.filter(|piece| fetch.from.as_ref().is_none_or(|from| piece.at >= *from));
+        let page = pieces.by_ref().take(size).collect();
+        let fetched = EntriesFetched { pieces: page, next: pieces.next().map(|piece| piece.at), ..Default::default() };
+        Page::of(fetched, table, Hlc(wall.0))
+    }
+
+    /// Whether the store has these writes or newer ones.
+    pub(super) fn includes(&self, key: &Key, entries: &[Entry]) -> bool {
+        entries.iter().all(|(name, value)| {
+            let own = self.0.get(key).and_then(|rows| rows.0.get(name));
+            own.is_some_and(|own| unsigned(key, &Format::merged(key.table, name, own, value)) == unsigned(key, own))
+        })
+    }
+
+    /// What must be equal on replicas that have converged.
+    pub(super) fn content(&self, key: &Key, wall: Micros) -> Vec<Entry> {
+        self.purged(key, wall).into_iter().map(|(name, value)| (name, unsigned(key, &value))).collect()
+    }
+}
+
+/// An entry without its signatures.
+pub(super) fn unsigned(key: &Key, value: &Bytes) -> Bytes {
+    if !Storage::is_hardened(key.table) {
+        return value.clone();
+    }
+    envelope::entry(envelope::envelopes(value).map(|of| Envelope { proof: &[], ..of })).unwrap_or_default()
+}

@@ -1,0 +1,290 @@
+//! The state of a run, and its event loop.
+
+use super::clients::{Client, Session};
+use super::history::History;
+use super::host::Host;
+use super::lying_proxy::Plot;
+use super::setup::{CLUSTER, KEYS, LYING_CLIENT};
+use super::statement::Planner;
+use super::{Check, Misbehaviour, Options, Report, Setup, Store, Violation};
+use crate::checker::Rng;
+use protocol::{Bytes, Entry, Key, Micros, NodeId, NodeSet, Now, TableId};
+use quorum::hardened::{Crypto, Policy, envelope};
+use quorum::message::{Response, Write};
+use quorum::{Effect, Outcome, Submission};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+pub(super) const MILLISECOND: u64 = 1000;
+pub(super) const SECOND: u64 = 1_000_000;
+
+/// The wall clock at the start of a run.
+const START: u64 = 1_800_000_000 * SECOND;
+
+/// The faults end at this time at the latest.
+const FAULTS_END: u64 = 20 * SECOND;
+
+/// The partitions of the workload are numbered from zero to below this.
+pub(super) const PARTITIONS: i32 = 6;
+
+/// The partition that the lying client damages with wrong signatures.
+pub(super) const POISONED: i32 = -1;
+
+pub(super) enum Event {
+    /// An encoded message arrives, from the first node at the second.
+    Message(NodeId, NodeId, Vec<u8>),
+    /// A request with its ticket arrives at a node.
+    Request(NodeId, u64, Submission),
+    /// The outcome of a request, or its timeout, arrives at the client.
+    Outcome(u64, Option<Outcome>),
+    /// The store of this incarnation of a node performs an effect.
+    Disk(NodeId, u64, Effect),
+    Tick,
+    /// A session begins a statement or ends a pause.
+    Resume(usize),
+    /// A client signs its waiting writes.
+    Sign(usize),
+    Fault,
+    Restart(NodeId),
+    /// A liar acts of its own accord.
+    Attack,
+    /// A lying proxy stops waiting for the replicas.
+    Plot(u64),
+    Revoke,
+}
+
+/// What the liars share.
+#[derive(Default)]
+pub(super) struct Adversary {
+    pub(super) nodes: NodeSet,
+    /// The percentage of opportunities that they use.
+    pub(super) intensity: u32,
+    /// By node. A key is used only for a liar, or for a partition that its node does not replicate.
+    pub(super) keys: Vec<Crypto>,
+    /// The first value of each entry, and the merge of all writes but the deletions.
+    pub(super) oldest: Store,
+    pub(super) undeleted: Store,
+    /// Some writes of correct clients.
+    pub(super) writes: Vec<Write>,
+    /// Earlier responses, by client, partition and query.
+    pub(super) replies: BTreeMap<(u32, Key, Bytes), Vec<Response>>,
+    pub(super) plots: BTreeMap<u64, Plot>,
+}
+
+pub(super) struct World {
+    pub(super) options: Options,
+    pub(super) setup: Setup,
+    /// The newest policy that the administrator has signed.
+    pub(super) policy: Arc<Policy>,
+    pub(super) table: TableId,
+    pub(super) planner: Planner,
+    pub(super) rng: Rng,
+    pub(super) time: u64,
+    events: BTreeMap<(u64, u64), Event>,
+    serial: u64,
+    pub(super) hosts: Vec<Host>,
+    /// When the last message on each link arrives.
+    pub(super) links: BTreeMap<(NodeId, NodeId), u64>,
+    /// The percentage of messages that are lost, and the node that is cut off from its peers.
+    pub(super) loss: u32,
+    pub(super) isolated: Option<NodeId>,
+    pub(super) has_faults: bool,
+    /// The lying client comes last, and has no sessions.
+    pub(super) clients: Vec<Client>,
+    pub(super) sessions: Vec<Session>,
+    /// The session that waits for each ticket.
+    pub(super) waiting: BTreeMap<u64, usize>,
+    pub(super) begun: u64,
+    pub(super) adversary: Adversary,
+    pub(super) history: History,
+    /// The hashes of the signed writes that a correct replica may store.
+    permitted: BTreeSet<i64>,
+    pub(super) report: Report,
+}
+
+/// Simulates one cluster until its clients have finished and its replicas have converged, or until a check fails.
+pub fn run(options: &Options) -> Report {
+    let mut world = World::new(options.clone());
+    world.start();
+    world.run_until(FAULTS_END, |world| 4 * world.begun >= 3 * world.options.operations);
+    world.heal();
+    world.finish_statements();
+    world.converge();
+    world.finish()
+}
+
+fn hashes(key: &Key, entries: &[Entry]) -> Vec<i64> {
+    let all = entries.iter().flat_map(|(name, value)| envelope::envelopes(value).map(move |of| (name, of)));
+    let table = key.table.0.to_be_bytes();
+    all.map(|(name, of)| protocol::murmur3(&[&table[..], &key.partition, name, of.body, of.proof].concat())).collect()
+}
+
+impl World {
+    fn new(options: Options) -> Self {
+        let mut rng = Rng::from_seed(options.seed);
+        let has_spare = options.has(Misbehaviour::OutsiderAck) || rng.percent(10);
+        let nodes = options.replicas + usize::from(has_spare);
+        let setup = Setup::new(nodes, options.replicas, options.table.unwrap_or_default());
+        let (schema, keyspace) =
+            if options.table.is_some() { (setup.policy.schema(), "h") } else { (&setup.schema, "q") };
+        Self {
+            policy: Arc::clone(&setup.policy),
+            table: schema.table(keyspace, "t").expect("the table of the workload").id,
+            planner: Planner::new(schema, keyspace),
+            time: 0,
+            events: BTreeMap::new(),
+            serial: 0,
+            hosts: (0..nodes).map(|_| Host::new(&mut rng, &setup)).collect(),
+            links: BTreeMap::new(),
+            loss: 0,
+            isolated: None,
+            has_faults: options.has_faults,
+            clients: (1..=LYING_CLIENT).map(|id| Client::new(setup.verifier(id), &mut rng)).collect(),
+            sessions: Vec::new(),
+            waiting: BTreeMap::new(),
+            begun: 0,
+            adversary: Adversary::default(),
+            history: History::default(),
+            permitted: BTreeSet::new(),
+            report: Report { seeds: 1, ..Report::default() },
+            options,
+            setup,
+            rng,
+        }
+    }
+
+    fn start(&mut self) {
+        self.choose_liars();
+        self.nodes().for_each(|node| self.restart(node));
+        self.start_sessions();
+        self.schedule(0, Event::Tick);
+        self.schedule(0, Event::Fault);
+        self.schedule(0, Event::Attack);
+        if self.options.has(Misbehaviour::Revoked) {
+            let delay = self.rng.below(self.options.operations * MILLISECOND);
+            self.schedule(delay, Event::Revoke);
+        }
+    }
+
+    fn choose_liars(&mut self) {
+        let lies = &self.options.misbehaviours;
+        if lies.iter().any(|lie| !Misbehaviour::OF_CLIENT.contains(lie)) {
+            // The first replica of a partition is its preferred proxy.
+            let mut replicas = self.policy.replicas(&self.key(0), Micros(START));
+            let turns = self.rng.index(replicas.len() - 1);
+            replicas[1..].rotate_left(turns);
+            self.adversary.nodes = replicas.into_iter().take(self.options.liars).collect();
+        }
+        self.adversary.intensity = [30, 70, 100][self.rng.index(3)];
+        self.adversary.keys = KEYS.nodes.iter().map(|secrets| Crypto::new(CLUSTER, Some(secrets.clone()))).collect();
+        if let Some(node) = self.adversary.nodes.iter().last().filter(|_| self.options.has(Misbehaviour::WrongClock)) {
+            self.hosts[node.0 as usize].clock_error = if self.rng.percent(50) { 600_000_000 } else { -600_000_000 };
+        }
+    }
+
+    pub(super) fn nodes(&self) -> impl Iterator<Item = NodeId> + use<> {
+        (0..self.hosts.len() as u32).map(NodeId)
+    }
+
+    pub(super) fn is_liar(&self, node: NodeId) -> bool {
+        self.adversary.nodes.contains(node)
+    }
+
+    pub(super) fn any_correct_node(&mut self) -> NodeId {
+        let correct: Vec<NodeId> = self.nodes().filter(|node| !self.is_liar(*node)).collect();
+        correct[self.rng.index(correct.len())]
+    }
+
+    pub(super) fn correct_replicas(&self, key: &Key) -> Vec<NodeId> {
+        self.nodes().filter(|node| !self.is_liar(*node) && self.setup.topology.replicates(*node, key)).collect()
+    }
+
+    pub(super) fn key(&self, partition: i32) -> Key {
+        Key::new(self.options.replicas as u8, self.table, &partition.to_be_bytes())
+    }
+
+    /// The time on a clock that is off by `error` microseconds.
+    pub(super) fn now(&self, error: i64) -> Now {
+        Now { mono: Micros(self.time), wall: Micros((START + self.time).saturating_add_signed(error)) }
+    }
+
+    /// A number that no other call returns. It is never zero.
+    pub(super) fn unique(&mut self) -> u64 {
+        self.serial += 1;
+        self.serial
+    }
+
+    pub(super) fn schedule(&mut self, delay: u64, event: Event) {
+        let serial = self.unique();
+        self.events.insert((self.time + delay, serial), event);
+    }
+
+    /// Handles events for up to `duration`, and returns whether `is_done` ended that.
+    pub(super) fn run_until(&mut self, duration: u64, is_done: impl Fn(&Self) -> bool) -> bool {
+        let end = self.time + duration;
+        while self.report.violations.is_empty() && self.time < end && !is_done(self) {
+            let ((time, _), event) = self.events.pop_first().expect("ticks never end");
+            self.time = time;
+            self.handle(event);
+        }
+        is_done(self)
+    }
+
+    fn handle(&mut self, event: Event) {
+        match event {
+            Event::Message(from, to, bytes) => self.on_message(from, to, &bytes),
+            Event::Request(node, ticket, submission) => self.on_request(node, ticket, submission),
+            Event::Outcome(ticket, outcome) => self.on_outcome(ticket, outcome),
+            Event::Disk(node, incarnation, effect) => self.on_disk(node, incarnation, effect),
+            Event::Tick => self.tick(),
+            Event::Resume(session) => self.resume(session),
+            Event::Sign(client) => self.sign(client),
+            Event::Fault => self.inject_fault(),
+            Event::Restart(node) => self.restart(node),
+            Event::Attack => self.attack(),
+            Event::Plot(id) => self.finish_plot(id),
+            Event::Revoke => self.revoke(),
+        }
+    }
+
+    /// Chooses one of the run's misbehaviours from `candidates`, unless the liars let the opportunity pass.
+    pub(super) fn choose_lie(&mut self, candidates: &[Misbehaviour]) -> Option<Misbehaviour> {
+        let mut enabled = candidates.iter().copied().filter(|lie| self.options.has(*lie));
+        let index = self.rng.index(enabled.clone().count());
+        enabled.nth(index).filter(|_| self.rng.percent(self.adversary.intensity))
+    }
+
+    pub(super) fn acted(&mut self, lie: Misbehaviour) {
+        *self.report.acted.entry(lie).or_default() += 1;
+    }
+
+    /// Allows correct replicas to store these signed writes.
+    pub(super) fn permit(&mut self, key: &Key, entries: &[Entry]) {
+        self.permitted.extend(hashes(key, entries));
+    }
+
+    pub(super) fn is_permitted(&self, key: &Key, entries: &[Entry]) -> bool {
+        hashes(key, entries).iter().all(|hash| self.permitted.contains(hash))
+    }
+
+    pub(super) fn fail(&mut self, check: Check, what: String) {
+        if self.report.violations.is_empty() {
+            let what = format!("at {} ms: {what}", self.time / MILLISECOND);
+            self.report.violations.push(Violation { seed: self.options.seed, check, what });
+        }
+    }
+
+    fn finish(mut self) -> Report {
+        self.nodes().for_each(|node| self.stop(node));
+        for Client { verifier, .. } in &self.clients {
+            self.report.add("signatures", verifier.crypto.signatures);
+            self.report.add("verifications", verifier.crypto.verifications);
+        }
+        let verifications = self.report.count("verifications");
+        let is_full_sym = self.options.mode() == Some(quorum::hardened::Mode::FullSym);
+        if is_full_sym && self.options.is_fault_free() && verifications > 0 {
+            self.fail(Check::Cost, format!("{verifications} signatures were verified"));
+        }
+        self.report
+    }
+}
