@@ -25,7 +25,7 @@ use crate::sign::{SIGNATURE_LEN, SignatureBytes, sign, verify};
 use crate::{ClusterId, Error};
 
 const PREFIX: &[u8; 8] = b"AHC1.id\x01";
-const POINT_LEN: usize = 33;
+pub(crate) const POINT_LEN: usize = 33;
 const BODY_LEN: usize = 8 + 16 + 4 + 1 + 2 * POINT_LEN + 3 * 8;
 
 /// Length of an encoded record in bytes.
@@ -218,7 +218,7 @@ impl std::fmt::Debug for AdminSecret {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AdminPublic(pub(crate) VerifyingKey);
 
-fn point(key: &PublicKey) -> [u8; POINT_LEN] {
+pub(crate) fn point(key: &PublicKey) -> [u8; POINT_LEN] {
     let encoded = VerifyingKey::from(key).to_sec1_point(true);
     let mut out = [0; POINT_LEN];
     out.copy_from_slice(encoded.as_bytes());
@@ -226,7 +226,7 @@ fn point(key: &PublicKey) -> [u8; POINT_LEN] {
 }
 
 /// Accepts only compressed points, so that a record has exactly one encoding.
-fn parse_point(bytes: &[u8; POINT_LEN], problem: &'static str) -> Result<PublicKey, Error> {
+pub(crate) fn parse_point(bytes: &[u8; POINT_LEN], problem: &'static str) -> Result<PublicKey, Error> {
     let parsed = PublicKey::from_sec1_bytes(bytes).ok().filter(|_| matches!(bytes[0], 2 | 3));
     parsed.ok_or(Error::Layout(problem))
 }

@@ -44,7 +44,7 @@ pub struct NodeFiles {
 }
 
 /// Text that is wiped when dropped and never shown by `Debug`.
-pub struct SecretText(Zeroizing<String>);
+pub struct SecretText(pub(crate) Zeroizing<String>);
 
 impl SecretText {
     /// Returns the secret text. Write it only to a file that other users cannot read.

@@ -279,7 +279,7 @@ impl KeyRing {
     }
 }
 
-fn agree(cluster: ClusterId, secret: &SecretKey, public: &PublicKey) -> Prk {
+pub(crate) fn agree(cluster: ClusterId, secret: &SecretKey, public: &PublicKey) -> Prk {
     let shared = diffie_hellman(secret.to_nonzero_scalar(), public.as_affine());
     Prk::extract(&cluster.0, shared.raw_secret_bytes())
 }

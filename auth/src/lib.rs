@@ -11,6 +11,7 @@
 //! MACs prevent injected, modified, replayed or redirected frames, and prevent one member from impersonating another.
 //! They do not protect against a malicious member.
 
+mod client_key;
 mod cluster;
 mod error;
 pub mod frame;
@@ -18,18 +19,21 @@ pub mod hkdf;
 pub mod identity;
 pub mod keygen;
 pub mod keys;
+mod public_keys;
 mod sign;
 mod suite;
 #[cfg(test)]
 mod test_rng;
 pub mod verified;
 
+pub use client_key::ClientKey;
 pub use cluster::{ClusterDigest, ClusterId};
 pub use error::Error;
 pub use frame::{Opener, Payload, Refused, Sealer};
 pub use identity::{AdminPublic, AdminSecret, Identity, IdentityRecord, Role};
 pub use keys::{KeyRing, NodeSecrets, Party, Session};
 pub use p256::elliptic_curve::rand_core;
+pub use public_keys::PublicKeys;
 pub use sign::{SIGNATURE_LEN, SignatureBytes};
 pub use suite::Suite;
 pub use verified::Verified;
