@@ -39,7 +39,7 @@ pub use print::{quote_name, quote_text};
 pub use result::{Outcome, Partial, TxnResult, decode_result};
 pub use scan::{PAGE_BYTES, Page, Paging, Row, Scan, ScanStep, Scanned};
 pub use schema::{
-    Column, ColumnKind, Keyspace, Replication, SCHEMA_TABLE, Schema, Setting, Table, TransactionalMode,
+    Column, ColumnKind, Keyspace, Replication, SCHEMA_TABLE, Schema, Setting, Storage, Table, TransactionalMode,
     is_system_keyspace, schema_key,
 };
 pub use semantics::CqlSemantics;
@@ -47,6 +47,15 @@ pub use semantics::CqlSemantics;
 pub use semantics::MutantSemantics;
 pub use template::{Moment, Value};
 pub use value::{Type, UserType};
+
+/// Statements and rows of quorum and hardened tables, on which the write with the newest timestamp wins.
+pub mod by_timestamp {
+    pub use crate::row::by_timestamp::{
+        CellChange, Grace, LIVENESS, PartitionChange, RangeChange, RowChange, entry_due, merge_entries, purge_entry,
+        spans_due,
+    };
+    pub use crate::semantics::by_timestamp::{Executed, execute, rows_wanted};
+}
 
 /// Blob kind of a plan.
 pub const BLOB_PLAN: u8 = 1;

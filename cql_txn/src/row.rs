@@ -25,6 +25,7 @@
 //! Ordered bytes drop a decimal's trailing zeros. Such a clustering value is also stored as written, in a cell with the
 //! clustering column's id and an expiry of 0, so that the cell never keeps its row alive.
 
+pub(crate) mod by_timestamp;
 mod deletions;
 mod fetched;
 mod header;

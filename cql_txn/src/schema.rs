@@ -21,6 +21,8 @@ pub const SCHEMA_TABLE: TableId = TableId(0);
 /// Lower table ids are reserved for internal tables.
 const FIRST_TABLE: u32 = 64;
 
+const FIRST_HARDENED_TABLE: u32 = 1 << 31;
+
 /// First byte of a stored schema.
 const FORMAT: u8 = 1;
 
@@ -127,7 +129,7 @@ pub enum ColumnKind {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum TransactionalMode {
-    /// The table is not transactional. Reads and writes of such tables are not implemented.
+    /// Reads and writes use quorums, and the newest timestamp wins.
     Off,
     /// Every read and write is a transaction.
     Full,
@@ -143,7 +145,47 @@ impl TransactionalMode {
     }
 }
 
+/// The protocol that replicates a table's rows.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Storage {
+    /// Transactions.
+    #[default]
+    Accord,
+    /// Tunable quorums.
+    Quorum,
+    /// Byzantine quorums and signed writes.
+    Hardened,
+}
+
+impl Storage {
+    /// Whether `table` is the id of a hardened table. Such ids come from [`Schema::hardened`] only.
+    pub fn is_hardened(table: TableId) -> bool {
+        table.0 >= FIRST_HARDENED_TABLE
+    }
+}
+
 impl Schema {
+    /// An empty schema for hardened tables. The administrator signs it, and Accord does not store it.
+    pub fn hardened(largest_group: u8) -> Self {
+        Self { next_table: FIRST_HARDENED_TABLE, ..Self::new(largest_group) }
+    }
+
+    /// This schema with the tables and types of `hardened`, which hide any of the same name.
+    pub fn with_hardened(&self, hardened: &Self) -> Self {
+        let mut both = Self { version: self.version.saturating_add(hardened.version), ..self.clone() };
+        for (name, added) in &hardened.keyspaces {
+            let keyspace = both.keyspaces.entry(name.clone()).or_insert_with(|| added.clone());
+            keyspace.tables.extend(added.tables.clone());
+            keyspace.types = added.types.clone().into_iter().chain(std::mem::take(&mut keyspace.types)).collect();
+        }
+        both
+    }
+
+    /// All tables, each with its keyspace.
+    pub fn tables(&self) -> impl Iterator<Item = (&Keyspace, &Table)> {
+        self.keyspaces.values().flat_map(|keyspace| keyspace.tables.values().map(move |table| (keyspace, table)))
+    }
+
     /// The schema of a new cluster whose largest replication group is `largest_group`.
     pub fn new(largest_group: u8) -> Self {
         Self { version: 0, largest_group, keyspaces: BTreeMap::new(), next_keyspace: 1, next_table: FIRST_TABLE }
@@ -216,8 +258,8 @@ impl Table {
         self.options.get(options::DEFAULT_TTL).and_then(|seconds| seconds.parse().ok()).unwrap_or(0)
     }
 
-    /// For how many seconds a deletion with USING TIMESTAMP is retained.
-    pub(crate) fn gc_grace(&self) -> u32 {
+    /// For how many seconds a deletion by timestamp is retained.
+    pub fn gc_grace(&self) -> u32 {
         let seconds = self.options.get(options::GC_GRACE).map_or(options::GC_GRACE_DEFAULT, String::as_str);
         seconds.parse().unwrap_or(0)
     }
@@ -226,20 +268,25 @@ impl Table {
         self.columns.iter().any(|column| column.ty == Type::Counter)
     }
 
-    /// Refuses reads and writes of a non-transactional table, naming the statement that makes it usable.
-    pub(crate) fn check_served(&self, keyspace: &str, at: At) -> Result<(), Error> {
-        if self.transactional_mode == TransactionalMode::Full {
+    /// Refuses reads and writes of a table with counters, which are not implemented.
+    pub(crate) fn refuse_counters(&self, keyspace: &str, at: At) -> Result<(), Error> {
+        if !self.has_counters() {
             return Ok(());
         }
         let table = format!("{}.{}", quote_name(keyspace), quote_name(&self.name));
-        let advice = match self.has_counters() {
-            true => "a table with counters cannot be transactional, so use bigint columns instead".to_owned(),
-            false => format!("run ALTER TABLE {table} WITH transactional_mode = 'full'"),
-        };
         Err(Error::invalid(
             at,
-            format!("table {table} has transactional_mode = 'off' and cannot be read or written; {advice}"),
+            format!("table {table} has counters, which are not supported; use bigint columns instead"),
         ))
+    }
+
+    /// Which protocol replicates the rows.
+    pub fn storage(&self) -> Storage {
+        match self.transactional_mode {
+            _ if Storage::is_hardened(self.id) => Storage::Hardened,
+            TransactionalMode::Off => Storage::Quorum,
+            TransactionalMode::Full => Storage::Accord,
+        }
     }
 
     fn count(&self, kind: ColumnKind) -> usize {

@@ -3,6 +3,7 @@
 //! Errors and warnings raised during execution are part of the replicated outcome. Nodes of different releases must
 //! produce the same bytes, so these texts cannot change within a plan version.
 
+pub(crate) mod by_timestamp;
 mod collect;
 mod execute;
 mod format;

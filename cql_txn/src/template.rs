@@ -66,6 +66,7 @@ pub(crate) struct FilledPlan {
 pub(crate) struct TableUse {
     pub(crate) id: TableId,
     pub(crate) group: u8,
+    pub(crate) storage: crate::Storage,
     pub(crate) keyspace: String,
     pub(crate) name: String,
     /// The indices of the static columns.

@@ -33,6 +33,8 @@ impl Kind {
     pub const NODE_META: Self = Self(4);
     /// Reserved for an evicted CommandsForKey. No release writes it.
     pub const CFK_SNAPSHOT: Self = Self(0x20);
+    /// Entries of one partition of a quorum or hardened table. Only the journals of those tables have this kind.
+    pub const ENTRIES: Self = Self(0x40);
     /// The batch mark: written by the log only.
     pub(crate) const MARK: u8 = 0xff;
 

@@ -1,4 +1,4 @@
-//! Reads a page of entries for a replica that is being rebuilt.
+//! Reads a page of entries for a replica that is being rebuilt or repaired.
 //!
 //! The pages of one partition may come from different replicas, which have purged different amounts. Entries are
 //! therefore purged before they are sent. Otherwise a deleted row could arrive without its tombstone.
@@ -11,7 +11,7 @@ use protocol::{Bytes, HEADER, Hlc, Key, RoutingKey, Span, TableId, Token};
 use std::ops::Bound;
 
 /// A page ends once this many bytes have been read. A larger value is sent in pieces of this size.
-const PAGE_BYTES: usize = 1 << 20;
+pub(crate) const PAGE_BYTES: usize = 1 << 20;
 
 /// The most partitions of one buffer that a page covers.
 const BUFFERED_MAX: usize = 4096;
@@ -59,13 +59,14 @@ impl Buffered {
     }
 }
 
-/// The page that starts at `fetch.from`, purged at `horizon`. The caller sets its times.
+/// The page that starts at `fetch.from`, purged at `horizon`, in pieces of at most `piece_max` bytes. The caller sets
+/// its times.
 pub(crate) fn page(
     config: &RowsConfig,
     snapshot: &dyn Snapshot,
     buffers: [Buffered; 2],
     fetch: &FetchEntries,
-    horizon: Hlc,
+    (horizon, piece_max): (Hlc, usize),
 ) -> Result<EntriesFetched, Error> {
     let format = &*config.format;
     let stored_key = |at: &EntryPosition| Bytes::from([&key::partition_prefix(&at.key)[..], &at.name].concat());
@@ -110,7 +111,7 @@ pub(crate) fn page(
                 };
                 let resumed = fetch.from.as_ref().filter(|from| (&from.key, &from.name) == (&at.key, &at.name));
                 at.offset = resumed.map_or(0, |from| from.offset);
-                let piece = Piece::of(at, &value, PAGE_BYTES);
+                let piece = Piece::of(at, &value, piece_max);
                 let rest = piece.rest();
                 page.pieces.push(piece);
                 if rest.is_some() {

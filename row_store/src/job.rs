@@ -92,7 +92,8 @@ impl Job {
             }
             RowQuery::Fetch { requester, fetch, gc_before, latest } => {
                 let sealed = sealed.map(|sealed| fetch::Buffered::of(&sealed, &fetch)).unwrap_or_default();
-                let page = fetch::page(&config, &*snapshot, [sealed, captured.buffered], &fetch, gc_before)?;
+                let bounds = (gc_before, fetch::PAGE_BYTES);
+                let page = fetch::page(&config, &*snapshot, [sealed, captured.buffered], &fetch, bounds)?;
                 let page = protocol::message::EntriesFetched { gc_before, latest, ..page };
                 Ok(RowAnswer::Reply { requester, verb: ReplyVerb::EntriesFetched(page) })
             }

@@ -6,6 +6,7 @@ use crate::job::{Captured, Miss};
 use crate::layers::Layers;
 use crate::reader::CacheReader;
 use crate::{Buffer, Error, Job, JobResult, Snapshot, fetch, key, list};
+use protocol::message::{EntriesFetched, FetchEntries};
 use protocol::{
     Blob, Bytes, Entry, Hlc, Key, MemoryPartition, RowAnswer, RowFormat, RowQuery, Semantics, Span, Timestamp, Token,
     UnknownFormat,
@@ -108,22 +109,42 @@ impl Rows {
 
     /// Applies the writes of a transaction that executes at `at`. After an error the node must stop.
     pub fn apply(&mut self, at: Timestamp, writes: &[(Key, Bytes)]) -> Result<(), UnknownFormat> {
-        let format = &*self.config.format;
         for (key, write) in writes {
-            let entries = format.entries(key.table, at, write)?;
-            entries.iter().try_for_each(|entry| self.active.merge(format, key, entry))?;
-            let context = Context { format, table: key.table, horizon: self.horizon };
-            let merge =
-                |cached: &mut CachedPartition| entries.iter().try_for_each(|entry| cached.merge(context, entry));
-            self.cache.update(key, merge).transpose()?;
-            if let Some(loading) = self.loading.get_mut(key) {
-                loading.changes.extend(entries);
-                let excess = loading.changes.len().saturating_sub(CHANGES_MAX);
-                loading.changes.drain(..excess);
-                loading.first += excess as u64;
-            }
+            self.merge(key, &self.config.format.entries(key.table, at, write)?)?;
         }
         Ok(())
+    }
+
+    /// Merges `entries` into the partition of `key`. After an error the node must stop.
+    pub fn merge(&mut self, key: &Key, entries: &[Entry]) -> Result<(), UnknownFormat> {
+        let format = &*self.config.format;
+        entries.iter().try_for_each(|entry| self.active.merge(format, key, entry))?;
+        let context = Context { format, table: key.table, horizon: self.horizon };
+        let merge = |cached: &mut CachedPartition| entries.iter().try_for_each(|entry| cached.merge(context, entry));
+        self.cache.update(key, merge).transpose()?;
+        if let Some(loading) = self.loading.get_mut(key) {
+            loading.changes.extend(entries.iter().cloned());
+            let excess = loading.changes.len().saturating_sub(CHANGES_MAX);
+            loading.changes.drain(..excess);
+            loading.first += excess as u64;
+        }
+        Ok(())
+    }
+
+    /// Returns a function that reads one page of whole entries as they are now, purged at `horizon`. It blocks on the
+    /// disk, and can run on any thread.
+    pub fn pager(
+        &self,
+        fetch: FetchEntries,
+        horizon: Hlc,
+        snapshot: Arc<dyn Snapshot>,
+    ) -> impl FnOnce() -> Result<EntriesFetched, Error> + Send + use<> {
+        let (config, sealed) = (Arc::clone(&self.config), self.sealed_above(&*snapshot).cloned());
+        let active = fetch::Buffered::of(&self.active, &fetch);
+        move || {
+            let sealed = sealed.map(|sealed| fetch::Buffered::of(&sealed, &fetch)).unwrap_or_default();
+            fetch::page(&config, &*snapshot, [sealed, active], &fetch, (horizon, usize::MAX))
+        }
     }
 
     /// Starts a query. Its answer shows the rows as they are now. `snapshot` returns the current stored tree.

@@ -373,6 +373,12 @@ fn table_options(given: &[TableOption]) -> Result<(Option<TransactionalMode>, BT
             "transactional_migration_from" => {
                 return Err(Error::config(at, "transactional_migration_from can only be 'none'"));
             }
+            "hardened" if value.eq_ignore_ascii_case("false") => {}
+            "hardened" | "hardened_options" => {
+                let message = "the administrator signs the definition of a hardened table; \
+                               run this statement with `accordd hardened ddl`";
+                return Err(Error::invalid(at, message));
+            }
             name if options::is_known(name) => {
                 stored.insert(name.to_owned(), value);
             }

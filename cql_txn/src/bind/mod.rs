@@ -12,6 +12,7 @@ mod relations;
 mod scan;
 mod select;
 mod single;
+mod storage;
 mod transaction;
 mod types;
 
@@ -57,6 +58,7 @@ pub fn prepare_at(
         StatementKind::Transaction(transaction) => binder.transaction(transaction)?,
         _ => return Err(Error::server("internal error: the binder does not handle this schema statement")),
     };
+    binder.check_storage()?;
     Ok(binder.finish(result))
 }
 
@@ -240,6 +242,7 @@ impl<'a> UsedTable<'a> {
         TableUse {
             id: self.table.id,
             group: self.keyspace.replication.factor,
+            storage: self.table.storage(),
             keyspace: self.keyspace.name.clone(),
             name: self.table.name.clone(),
             statics: (0..self.columns.len()).filter(|column| self.is_static(*column)).collect(),

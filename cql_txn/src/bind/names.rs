@@ -69,7 +69,7 @@ impl<'a> Binder<'a> {
         let table = keyspace.tables.get(&name.name.text).ok_or_else(|| {
             Error::missing(name.name.at, format!("unknown table {} in keyspace {keyspace_name}", name.name.text))
         })?;
-        table.check_served(keyspace_name, name.name.at)?;
+        table.refuse_counters(keyspace_name, name.name.at)?;
         let known = self.tables.iter().position(|used| used.table.id == table.id);
         Ok(known.unwrap_or_else(|| {
             self.tables.push(UsedTable::new(keyspace, table));

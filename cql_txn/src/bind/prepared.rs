@@ -4,7 +4,7 @@ use super::json::JsonRow;
 use crate::ddl::Ddl;
 use crate::error::{At, Error};
 use crate::once::Once;
-use crate::schema::{Schema, schema_key};
+use crate::schema::{Schema, Storage, schema_key};
 use crate::semantics::CqlSemantics;
 use crate::template::{Call, FilledPlan, KeyPart, Moment, PageRead, Template, Value};
 use crate::value::Type;
@@ -177,6 +177,11 @@ impl Prepared {
     /// The tables that the statement reads or writes.
     pub fn accesses(&self) -> &[TableAccess] {
         &self.accesses
+    }
+
+    /// The protocol that runs the statement. DDL runs through Accord.
+    pub fn storage(&self) -> Storage {
+        self.template.tables.first().map_or(Storage::Accord, |table| table.storage)
     }
 
     /// The schema version against which the statement was prepared.

@@ -6,9 +6,9 @@
 use super::{Ddl, TableChange, invalid};
 use crate::error::{At, Class, Error};
 use crate::schema::options::{self, DEFAULT_TTL};
-use crate::schema::{Column, Schema, Setting, Table};
+use crate::schema::{Column, Keyspace, Schema, Setting, Storage, Table, TransactionalMode};
 use crate::value::Type;
-use protocol::ClusterVersion;
+use protocol::{ClusterVersion, TableId};
 use std::collections::BTreeMap;
 
 /// Keyspaces whose reads the client port answers itself, which would hide the user's tables.
@@ -21,8 +21,60 @@ impl Ddl {
     pub(super) fn validate(&self, schema: &Schema, version: ClusterVersion) -> Result<(), Error> {
         match version {
             ClusterVersion::V1 => self.validate_v1(),
-            ClusterVersion::V2 => self.validate_v2(schema),
+            ClusterVersion::V2 => self.validate_storage(schema).and_then(|()| self.validate_v2(schema)),
         }
+    }
+
+    /// The table that the statement alters, truncates or drops.
+    fn target<'s>(&self, schema: &'s Schema) -> Option<(&'s Keyspace, &'s Table)> {
+        match self {
+            Self::AlterTable { keyspace, name, .. }
+            | Self::Truncate { keyspace, name }
+            | Self::DropTable { keyspace, name, .. } => {
+                schema.keyspaces.get(keyspace).zip(schema.table(keyspace, name))
+            }
+            _ => None,
+        }
+    }
+
+    /// The id and replication factor of the quorum table that the statement makes transactional. It must be empty.
+    pub fn leaves_quorum(&self, schema: &Schema) -> Option<(TableId, u8)> {
+        let (keyspace, table) = self.target(schema).filter(|(_, table)| table.storage() == Storage::Quorum)?;
+        (self.new_mode() == Some(TransactionalMode::Full)).then_some((table.id, keyspace.replication.factor))
+    }
+
+    fn new_mode(&self) -> Option<TransactionalMode> {
+        if let Self::AlterTable { change: TableChange::With { mode, .. }, .. } = self { *mode } else { None }
+    }
+
+    fn validate_storage(&self, schema: &Schema) -> Result<(), Error> {
+        let is_hardened = |table: &&Table| table.storage() == Storage::Hardened;
+        let hardened = match self {
+            Self::DropKeyspace { name, .. } => {
+                schema.keyspaces.get(name).and_then(|keyspace| keyspace.tables.values().find(is_hardened))
+            }
+            Self::CreateTable { keyspace, table, if_not_exists: false } => schema.table(keyspace, &table.name),
+            _ => self.target(schema).map(|(_, table)| table),
+        };
+        if let Some(table) = hardened.filter(is_hardened) {
+            let message = format!("table {} is hardened; only `accordd hardened ddl` can change it", table.name);
+            return Err(Error::new(Class::Unauthorized, At::NOWHERE, message));
+        }
+        let is_transactional = self.target(schema).is_some_and(|(_, table)| table.storage() == Storage::Accord);
+        if is_transactional && self.new_mode() == Some(TransactionalMode::Off) {
+            return Err(invalid(
+                "a transactional table cannot become a quorum table, because the two order their writes differently; \
+                 create a table with transactional_mode = 'off' and copy the rows"
+                    .to_owned(),
+            ));
+        }
+        Ok(())
+    }
+
+    /// Validates the statement for the schema of hardened tables, and applies it.
+    pub fn apply_signed(&self, schema: &Schema) -> Result<Schema, Error> {
+        self.validate_v2(schema)?;
+        super::apply_ddl(schema, &self.with_v2_order()).map(|(schema, _)| schema)
     }
 
     fn validate_v1(&self) -> Result<(), Error> {

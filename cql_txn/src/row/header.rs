@@ -11,6 +11,7 @@
 //! `unswept` is the time of the oldest deletion whose rows have not been purged, even if a newer one has superseded it.
 //! Without it, a range that is deleted again and again would never fall below the horizon.
 
+use super::by_timestamp::{end_of, is_over};
 use super::deletions::{Deletions, Record, Retained};
 use super::{FORMAT, hlc_of, span_of};
 use crate::encoding::{Reader, put_bytes};
@@ -140,6 +141,34 @@ impl<'a> Header<'a> {
         let mut ends: Vec<u64> = self.decode()?.iter().flat_map(|(_, of)| of.retained()).map(|of| of.end()).collect();
         let quarter = ends.len().checked_sub(1)? / 4;
         Some(*ends.select_nth_unstable(quarter).1)
+    }
+}
+
+/// For the versions of [`super::by_timestamp`]. Such a header has no retained tombstones, and `unswept` is zero.
+impl Header<'_> {
+    pub(super) fn of_range_by_timestamp(start: &[u8], end: Option<&[u8]>, deletions: Deletions<'_>) -> Vec<u8> {
+        let mut header = Self::of_range(start, end, deletions);
+        header[1..9].fill(0);
+        header
+    }
+
+    pub(super) fn purge_by_timestamp(&self, horizon: u64) -> Option<Bytes> {
+        let mut out = Builder::new(self.segments.len());
+        for (start, deletions) in self.decode()? {
+            out.push(start, Deletions { plain: deletions.plain.filter(|at| !is_over(at, horizon)), records: &[] });
+        }
+        (!out.offsets.is_empty()).then(|| out.finish(0).into())
+    }
+
+    pub(super) fn due_by_timestamp(&self) -> Option<u64> {
+        self.decode()?.iter().filter_map(|(_, deletions)| end_of(deletions.plain?)).min()
+    }
+
+    pub(super) fn spans_by_timestamp(&self, horizon: u64) -> Vec<Span> {
+        let segments = self.decode().unwrap_or_default();
+        let ends = segments.iter().skip(1).map(|(start, _)| Some(*start)).chain([None]);
+        let due = segments.iter().zip(ends).filter(|((_, of), _)| of.plain.is_some_and(|at| is_over(at, horizon)));
+        due.map(|((start, _), end)| span_of(start, end)).filter(|span| !span.is_empty()).collect()
     }
 }
 

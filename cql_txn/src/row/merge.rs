@@ -37,7 +37,7 @@ pub(crate) fn merge(name: &[u8], one: &[u8], other: &[u8]) -> Option<Vec<u8>> {
     }
 }
 
-/// The cell with the higher version. Cells of equal version come from one write, and so are equal.
+/// The cell with the higher version. Cells of equal version differ only if clients chose the same timestamp.
 fn newer<'a>(one: Option<Cell<'a>>, other: Option<Cell<'a>>) -> Option<Cell<'a>> {
-    std::cmp::max_by_key(one, other, |cell| cell.map(|cell| cell.version))
+    std::cmp::max_by_key(one, other, |cell| cell.map(|cell| (cell.version, cell.expiry, cell.value)))
 }

@@ -154,7 +154,7 @@ pub(crate) fn entries(write: &[u8], at: &Version) -> Option<Vec<Entry>> {
 }
 
 /// Merges by halves, so that many ranges do not take quadratic time.
-fn merge_headers(headers: &[Vec<u8>]) -> Option<Vec<u8>> {
+pub(super) fn merge_headers(headers: &[Vec<u8>]) -> Option<Vec<u8>> {
     if headers.len() < 2 {
         return headers.first().cloned();
     }

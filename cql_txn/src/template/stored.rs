@@ -4,6 +4,7 @@ use super::TableUse;
 use crate::plan::{
     Assigned, CELLS, Columns, FEW_ROWS, Op, PlanWrite, ROW_TIMES, Read, ReadMode, Slice, Slices, WriteKind,
 };
+use crate::schema::Storage;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,12 +18,14 @@ pub(super) fn add_reads<'t>(
     let mut wanted: BTreeMap<(usize, &[u8]), BTreeSet<u16>> = BTreeMap::new();
     let mut counted = BTreeSet::new();
     for write in writes {
-        let (table, is_timed) = (table_of(write.key), write.shown.is_some());
+        // Outside Accord the replicas compare timestamps, so a write need not read what it competes with.
+        let (table, is_blind) = (table_of(write.key), Storage::Accord != table_of(write.key).storage);
+        let is_timed = write.shown.is_some() && !is_blind;
         let is_open = |assigned: &Assigned<'_>| table.open.contains(&assigned.column);
-        write.grace = (is_timed || write.assignments.iter().any(is_open)).then_some(table.gc_grace);
+        write.grace = (is_timed || is_blind || write.assignments.iter().any(is_open)).then_some(table.gc_grace);
         match write.kind {
             WriteKind::DeleteFound(read) => {
-                let limit = if is_timed { 0 } else { FEW_ROWS + 1 };
+                let limit = if is_timed || is_blind { 0 } else { FEW_ROWS + 1 };
                 (reads[read].mode, reads[read].limit) = (ReadMode::Occupied, Some(limit));
                 counted.extend(is_timed.then_some(write.key));
             }
@@ -42,6 +45,9 @@ pub(super) fn add_reads<'t>(
             }
             let clustering = if table.statics.contains(&assigned.column) { &[][..] } else { &write.clustering };
             let finds_element = table.lists.contains(&assigned.column) && matches!(assigned.op, Op::Put | Op::Subtract);
+            if is_blind && !finds_element {
+                continue;
+            }
             let columns = wanted.entry((write.key, clustering)).or_default();
             columns.insert(assigned.column as u16 | if is_timed || finds_element { CELLS } else { 0 });
             columns.extend(is_timed.then_some(ROW_TIMES));

@@ -1,0 +1,40 @@
+//! Refuses the statements that quorum and hardened tables cannot serve.
+
+use super::{Binder, UsedTable};
+use crate::error::{At, Error};
+use crate::print::quote_name;
+use crate::schema::Storage;
+
+impl Binder<'_> {
+    /// Call it after the whole statement is bound.
+    pub(super) fn check_storage(&mut self) -> Result<(), Error> {
+        let Some(used) = self.tables.iter().find(|used| used.table.storage() != Storage::Accord) else { return Ok(()) };
+        let (storage, name) = (used.table.storage(), name_of(used));
+        let invalid = |message: String| Error::invalid(At::NOWHERE, message);
+        let (what, advice) = match storage {
+            Storage::Hardened => (format!("table {name} is hardened"), String::new()),
+            _ => (
+                format!("table {name} has transactional_mode = 'off'"),
+                format!("; run ALTER TABLE {name} WITH transactional_mode = 'full'"),
+            ),
+        };
+        if self.in_transaction || self.is_conditional {
+            let construct = if self.in_transaction { "BEGIN TRANSACTION" } else { "IF" };
+            return Err(invalid(format!("{what} and does not support {construct}{advice}")));
+        }
+        if let Some(other) = self.tables.iter().find(|other| other.table.storage() != storage) {
+            return Err(invalid(format!("{what} and cannot share a batch with {}", name_of(other))));
+        }
+        if storage == Storage::Hardened && self.template.scan.is_some() {
+            return Err(invalid(format!("{what}; restrict the partition key, because a scan cannot be verified")));
+        }
+        self.prefers_v2 = true;
+        let too_early = format!("{what} and cannot be read or written until all nodes are upgraded{advice}");
+        self.template.versions.error_at_v1 = Some(invalid(too_early));
+        Ok(())
+    }
+}
+
+fn name_of(used: &UsedTable<'_>) -> String {
+    format!("{}.{}", quote_name(&used.keyspace.name), quote_name(&used.table.name))
+}

@@ -1,0 +1,220 @@
+//! Executes a plan on a quorum or hardened table.
+//!
+//! Its writes do not depend on stored data, because replicas resolve them by timestamp. As in Cassandra, only list edits
+//! by index or value read first.
+
+use super::returned;
+use super::slots::Slots;
+use crate::error::{At, Error};
+use crate::plan::{Assigned, Op, Part, Plan, PlanColumn, PlanWrite, ReadMode, Value, WriteKind, fetched_of};
+use crate::row::Cell;
+use crate::row::by_timestamp::{CellChange, Grace, LIVENESS, PartitionChange, RangeChange};
+use crate::value::{ListPath, Type, entries};
+use protocol::{Blob, Bytes, Key, Timestamp};
+use std::collections::BTreeMap;
+
+const MALFORMED: &str = "the value does not fit the type of the column";
+
+/// The changes of a statement, by the index of their key, and its result.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Executed {
+    /// Empty for a SELECT.
+    pub changes: BTreeMap<usize, PartitionChange>,
+    /// For [`crate::decode_result`].
+    pub result: Blob,
+}
+
+/// Executes `body` on the `data` that [`protocol::Semantics::read`] returned for each of its keys. `timestamp` is the
+/// write time of statements without USING TIMESTAMP. `at` is the current time, and must be unique.
+pub fn execute(body: &Blob, at: Timestamp, timestamp: i64, data: &[(Key, Bytes)]) -> Result<Executed, Error> {
+    let plan = Plan::decode(&body.bytes, body.version).ok_or_else(|| super::unreadable(body))?;
+    let slots = Slots::open(&plan, data, at)?;
+    let mut builder = Builder { plan: &plan, slots: &slots, at, timestamp, added: 0, changes: BTreeMap::new() };
+    plan.steps.writes.iter().try_for_each(|write| builder.write(write))?;
+    Ok(Executed { changes: builder.changes, result: returned::result(&plan, &slots, true, &[])? })
+}
+
+/// The highest row limit of the plan's reads; `None` if one has no limit.
+pub fn rows_wanted(body: &Blob) -> Option<u32> {
+    super::decode_reads(body)?.steps.reads.iter().try_fold(0, |most, read| Some(read.limit?.max(most)))
+}
+
+struct Builder<'p> {
+    plan: &'p Plan<'p>,
+    slots: &'p Slots<'p>,
+    at: Timestamp,
+    timestamp: i64,
+    /// The number of list elements that the plan has added.
+    added: i32,
+    changes: BTreeMap<usize, PartitionChange>,
+}
+
+/// The writes of one statement to one column.
+struct Cells<'c> {
+    column: u16,
+    timestamp: i64,
+    expiry: Option<u64>,
+    out: &'c mut Vec<CellChange<'static>>,
+}
+
+impl Cells<'_> {
+    fn put(&mut self, path: Option<Vec<u8>>, value: Option<Vec<u8>>) {
+        let (Self { column, timestamp, .. }, expiry) = (&*self, self.expiry.filter(|_| value.is_some()));
+        self.out.push(CellChange {
+            column: *column,
+            path,
+            timestamp: *timestamp,
+            expiry,
+            value: value.map(Into::into),
+        });
+    }
+}
+
+impl<'p> Builder<'p> {
+    fn change(&mut self, write: &PlanWrite<'_>) -> &mut PartitionChange {
+        let grace = Grace { now: self.slots.now, seconds: write.grace.unwrap_or_default() };
+        self.changes.entry(write.key).or_insert_with(|| PartitionChange { grace, ..PartitionChange::default() })
+    }
+
+    fn write(&mut self, write: &'p PlanWrite<'p>) -> Result<(), Error> {
+        let (plan, timestamp) = (self.plan, write.shown.unwrap_or(self.timestamp));
+        let expiry = write.ttl.map(|ttl| self.slots.now + u64::from(ttl));
+        let range = |start: &[u8], end| RangeChange { start: start.to_vec(), end, timestamp };
+        match write.kind {
+            WriteKind::Update => {}
+            WriteKind::Insert => {
+                let out = &mut self.change(write).row(&write.clustering).cells;
+                Cells { column: LIVENESS, timestamp, expiry, out }.put(None, Some(Vec::new()));
+            }
+            WriteKind::DeleteRow => {
+                let row = self.change(write).row(&write.clustering);
+                row.deleted = row.deleted.max(Some(timestamp));
+            }
+            WriteKind::DeletePartition => self.change(write).ranges.push(range(&[], None)),
+            WriteKind::DeleteFound(read) => {
+                // The empty clustering key is the static row.
+                let slices = plan.steps.reads[read].slices.iter();
+                let ranges = slices.map(|slice| range(slice.start().max(&[0]), slice.end().map(Vec::from)));
+                self.change(write).ranges.extend(ranges);
+            }
+        }
+        let table = &plan.tables[plan.steps.keys[write.key].table];
+        let mut own: BTreeMap<usize, Vec<CellChange<'static>>> = BTreeMap::new();
+        for assigned in &write.assignments {
+            let column = &table.columns[assigned.column];
+            let cells = Cells { column: column.id, timestamp, expiry, out: own.entry(assigned.column).or_default() };
+            let failed = |why| Error::invalid(At::NOWHERE, format!("{}.{}: {why}", table.name, column.name));
+            self.assign(write, column, assigned, cells).map_err(failed)?;
+        }
+        for (column, cells) in own.into_iter().filter(|(_, cells)| !cells.is_empty()) {
+            let clustering = if table.columns[column].is_static { &[] } else { &*write.clustering };
+            self.change(write).row(clustering).cells.extend(cells);
+        }
+        Ok(())
+    }
+
+    fn assign(
+        &mut self,
+        write: &PlanWrite<'_>,
+        column: &PlanColumn<'_>,
+        assigned: &Assigned<'_>,
+        mut cells: Cells<'_>,
+    ) -> Result<(), String> {
+        let (ty, operand) = (&column.ty, if let Value::Bytes(bytes) = &assigned.value { Some(&**bytes) } else { None });
+        let list = |builder: &Self, cells: &Cells<'_>| builder.list(write, column, assigned.column, cells.out);
+        match (assigned.op, operand) {
+            (Op::KeepKey, Some(_)) if assigned.read.is_none_or(|read| self.slots.rows(read).len() == 0) => {
+                Cells { expiry: Some(0), ..cells }.put(None, operand.map(Vec::from));
+            }
+            (Op::KeepKey, _) => {}
+            (Op::Delete, _) => cells.put(None, None),
+            (Op::Set, _) if !ty.is_open() => cells.put(None, operand.map(Vec::from)),
+            _ if !ty.is_open() => return Err("arithmetic needs a table with transactional_mode = 'full'".to_owned()),
+            (Op::Set, _) => {
+                // An overwrite deletes only older elements, so two overwrites at one timestamp add up.
+                Cells { timestamp: cells.timestamp.saturating_sub(1), out: cells.out, ..cells }.put(None, None);
+                operand.map_or(Ok(()), |value| self.add(ty, value, false, &mut cells))?;
+            }
+            (Op::Add | Op::Prepend | Op::Subtract, None) => {}
+            (Op::Add | Op::Prepend, Some(value)) => self.add(ty, value, assigned.op == Op::Prepend, &mut cells)?,
+            (Op::Subtract, Some(value)) => {
+                let mut removed = entries(value, 1).ok_or(MALFORMED)?;
+                removed.sort_unstable();
+                let paths: Vec<Vec<u8>> = if let Type::List(_) = ty {
+                    let found = list(self, &cells).into_iter();
+                    found
+                        .filter(|(_, value)| removed.binary_search(&&value[..]).is_ok())
+                        .map(|(path, _)| path)
+                        .collect()
+                } else {
+                    removed.iter().map(|key| ty.key_path(key)).collect::<Option<_>>().ok_or(MALFORMED)?
+                };
+                paths.into_iter().for_each(|path| cells.put(Some(path), None));
+            }
+            (Op::Put, _) => {
+                let (path, key): (_, &[u8]) = match (ty, &assigned.part) {
+                    (Type::List(_), Part::Element(index)) => (nth(list(self, &cells), index)?, &[]),
+                    (_, Part::Element(key)) => (ty.key_path(key).ok_or(MALFORMED)?, key),
+                    (_, Part::Field(number)) => (number.to_be_bytes().to_vec(), &[]),
+                    (_, Part::Whole) => return Err(MALFORMED.to_owned()),
+                };
+                cells.put(Some(path), operand.map(|value| ty.pack_element(key, value)));
+            }
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, ty: &Type, value: &[u8], in_front: bool, cells: &mut Cells<'_>) -> Result<(), String> {
+        let elements = ty.split(value).ok_or(MALFORMED)?;
+        let first = self.added;
+        self.added += elements.len() as i32;
+        for (index, element) in (0..).zip(elements) {
+            let path = match ty {
+                Type::List(_) if in_front => ListPath::Prepended(self.at, index - self.added).encode(),
+                Type::List(_) => ListPath::Appended(self.at, first + index).encode(),
+                _ => element.path,
+            };
+            cells.put(Some(path), Some(ty.pack_element(element.key, element.value)));
+        }
+        Ok(())
+    }
+
+    /// The paths and values of a stored list, with the statement's `own` earlier changes applied.
+    fn list(
+        &self,
+        write: &PlanWrite<'_>,
+        column: &PlanColumn<'_>,
+        index: usize,
+        own: &[CellChange<'_>],
+    ) -> Vec<(Vec<u8>, Vec<u8>)> {
+        let clustering = if column.is_static { &[] } else { &*write.clustering };
+        let reads = self.plan.steps.reads.iter().enumerate();
+        let mut reads = reads.filter(|(_, read)| read.mode == ReadMode::Stored && read.key == write.key);
+        let fetched = reads.find_map(|(number, read)| {
+            let row = self.slots.rows(number).find(|row| row.clustering() == clustering)?;
+            read.columns.iter().zip(row.values()).find(|(column, _)| fetched_of(*column).1 == index)?.1
+        });
+        let stored = Cell::fetched(fetched.unwrap_or_default()).map(|cell| CellChange {
+            column: column.id,
+            path: cell.path.map(Vec::from),
+            timestamp: cell.write_time(),
+            expiry: cell.expiry,
+            value: cell.value.map(Into::into),
+        });
+        let mut all: Vec<CellChange<'_>> = stored.chain(own.iter().cloned()).collect();
+        all.sort_unstable_by(|a, b| (&a.path, b.rank()).cmp(&(&b.path, a.rank())));
+        all.dedup_by(|loser, winner| loser.path == winner.path);
+        let deleted = all.first().filter(|first| first.path.is_none()).map(|first| first.timestamp);
+        let live = all.into_iter().filter(|cell| Some(cell.timestamp) > deleted);
+        live.filter_map(|cell| Some((cell.path?, cell.value?.into_owned()))).collect()
+    }
+}
+
+/// The path of the list element with this index.
+fn nth(mut list: Vec<(Vec<u8>, Vec<u8>)>, index: &[u8]) -> Result<Vec<u8>, String> {
+    let index = i32::from_be_bytes(index.try_into().map_err(|_| MALFORMED)?);
+    match usize::try_from(index).ok().filter(|index| *index < list.len()) {
+        Some(index) => Ok(list.swap_remove(index).0),
+        None => Err(format!("list index {index} is out of range: the list has {} elements", list.len())),
+    }
+}
