@@ -3,10 +3,11 @@
 //! The port calls it on one thread. The node calls each callback exactly once on that thread, either during the call or
 //! later. If the node drops a callback instead, the client receives an unknown outcome.
 
+use crate::error::Error;
 use crate::security::Security;
 use cql_txn::{Bound, Schema};
 use protocol::message::{KeysListed, ListKeys, TraceSession};
-use protocol::{Blob, ClusterVersion, Key, NodeId, TxnId, TxnKind, TxnTrace};
+use protocol::{Blob, ClusterVersion, Key, NodeId, TableId, TxnId, TxnKind, TxnTrace};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -23,12 +24,25 @@ pub struct NewTxn {
     pub body: Blob,
     /// Whether the client asked for a trace.
     pub wants_trace: bool,
+    /// Present if the statement is on quorum or hardened tables, so that it does not go through Accord.
+    pub quorum: Option<QuorumOptions>,
+    /// For DDL: the id and replication factor of a quorum table that must be empty, because it becomes transactional.
+    pub leaves_quorum: Option<(TableId, u8)>,
+}
+
+/// The query parameters that only quorum and hardened tables use.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct QuorumOptions {
+    /// The number of the consistency level.
+    pub consistency: u16,
+    /// The write time of statements without USING TIMESTAMP.
+    pub timestamp: Option<i64>,
 }
 
 impl NewTxn {
     pub(crate) fn of(bound: Bound, wants_trace: bool) -> Self {
         let Bound { kind, ephemeral_candidate, keys, body, .. } = bound;
-        Self { kind, ephemeral_candidate, keys, body, wants_trace }
+        Self { kind, ephemeral_candidate, keys, body, wants_trace, quorum: None, leaves_quorum: None }
     }
 }
 
@@ -91,6 +105,8 @@ pub enum Answer {
         /// The transaction id, if one was assigned.
         txn_id: Option<TxnId>,
     },
+    /// The result or error of a statement that did not go through Accord.
+    Quorum(Result<Blob, Error>),
     /// The outcome is not known yet; the transaction may still execute.
     Unknown {
         /// The id by which the client can look up the outcome later.
@@ -167,6 +183,8 @@ pub enum VirtualTable {
     AuthCaches,
     /// Storage reads per table.
     TableReads,
+    /// What nodes and clients of hardened tables were caught doing.
+    Evidence,
 }
 
 /// A value of a virtual table.
@@ -217,6 +235,28 @@ pub trait Backend: 'static {
 
     /// Lists the partition keys in a token range, and calls `answer` once.
     fn list_keys(&self, list: ListKeys, answer: Box<dyn FnOnce(Listed)>);
+
+    /// Like [`Self::list_keys`], for a quorum table.
+    fn list_quorum_keys(
+        &self,
+        list: ListKeys,
+        options: QuorumOptions,
+        answer: Box<dyn FnOnce(Result<KeysListed, Error>)>,
+    ) {
+        let _ = (list, options);
+        answer(Err(Error::Invalid("this server has no quorum tables".into())));
+    }
+
+    /// Passes a request of the `quorum` crate to the node, and calls `answer` once with the reply. `is_operator` tells
+    /// whether the client is a superuser, or needs no login.
+    fn relay(&self, request: Vec<u8>, is_operator: bool, answer: Box<dyn FnOnce(Vec<u8>)>) {
+        let _ = (request, is_operator, answer);
+    }
+
+    /// Whether the backend has a client key, with which it signs and verifies the statements on hardened tables.
+    fn verifies(&self) -> bool {
+        false
+    }
 
     /// Whether this node's schema is known to be current. A node that was disconnected may have missed that a column
     /// was dropped and added again, and would write to the old column id.

@@ -44,7 +44,8 @@ impl<'a> Batch<'a> {
             statements.push((sent, usize::from(count)));
         }
         let parameters = Parameters::decode(reader, version)?;
-        if parameters != (Parameters { keyspace: parameters.keyspace, ..Parameters::default() }) {
+        let Parameters { keyspace, quorum, .. } = parameters;
+        if parameters != (Parameters { keyspace, quorum, ..Parameters::default() }) {
             return Err(Error::Protocol("BATCH flags must not request values, paging or skipped metadata".into()));
         }
         Ok(Self { opening, statements, parameters: Parameters { values, ..parameters } })

@@ -51,6 +51,8 @@ pub struct PortConfig {
     pub outcome_retention: Duration,
     /// The mode of a table whose CREATE TABLE names none.
     pub default_transactional_mode: TransactionalMode,
+    /// Whether only verifying clients are served, because logins are on and the node has no roles.
+    pub takes_only_keys: bool,
 }
 
 impl Default for PortConfig {
@@ -78,6 +80,7 @@ impl Default for PortConfig {
             schema_agreement_timeout: Duration::from_secs(10),
             outcome_retention: Duration::from_secs(600),
             default_transactional_mode: TransactionalMode::Full,
+            takes_only_keys: false,
         }
     }
 }

@@ -38,6 +38,20 @@ pub enum Error {
     /// A read timed out.
     #[error("{0}")]
     ReadTimeout(String),
+    /// Too few replicas of a quorum or hardened table are connected, or have answered.
+    #[error("{message}")]
+    TooFewReplicas {
+        /// The error message.
+        message: String,
+        /// Decides the error code.
+        kind: Shortfall,
+        /// The number of the consistency level.
+        consistency: u16,
+        /// Replicas needed.
+        required: i32,
+        /// Replicas that are connected, or that have answered.
+        found: i32,
+    },
     /// The statement is not valid CQL.
     #[error("{0}")]
     Syntax(String),
@@ -68,6 +82,17 @@ pub enum Error {
     Unprepared(Vec<u8>),
 }
 
+/// The error code of [`Error::TooFewReplicas`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Shortfall {
+    /// Nothing was sent.
+    Unavailable = 0x1000,
+    /// Some replicas may have the write.
+    WriteTimeout = 0x1100,
+    /// The read had no effect.
+    ReadTimeout = 0x1200,
+}
+
 const CONSISTENCY_SERIAL: u16 = 8;
 
 impl Error {
@@ -81,6 +106,7 @@ impl Error {
             Self::Overloaded(_) => 0x1001,
             Self::WriteTimeout(_) => 0x1100,
             Self::ReadTimeout(_) => 0x1200,
+            Self::TooFewReplicas { kind, .. } => *kind as i32,
             Self::Syntax(_) => 0x2000,
             Self::Unauthorized(_) => 0x2100,
             Self::Invalid(_) | Self::Missing(_) => 0x2200,
@@ -118,6 +144,16 @@ impl Error {
                 out.put_i32(0);
                 out.put_i32(1);
                 out.push(0);
+            }
+            Self::TooFewReplicas { kind, consistency, required, found, .. } => {
+                out.put_u16(*consistency);
+                let counts = if *kind == Shortfall::Unavailable { [required, found] } else { [found, required] };
+                counts.into_iter().for_each(|count| out.put_i32(*count));
+                match kind {
+                    Shortfall::Unavailable => {}
+                    Shortfall::WriteTimeout => out.put_string("SIMPLE"),
+                    Shortfall::ReadTimeout => out.push(0),
+                }
             }
             Self::AlreadyExists { keyspace, table, .. } => {
                 out.put_string(keyspace);

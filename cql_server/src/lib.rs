@@ -50,9 +50,10 @@ mod one_node;
 mod port_tests;
 
 pub use backend::{
-    Answer, Answered, Backend, Field, Listed, NewTxn, NodeInfo, Reason, TxnOutcome, VirtualRow, VirtualTable,
+    Answer, Answered, Backend, Field, Listed, NewTxn, NodeInfo, QuorumOptions, Reason, TxnOutcome, VirtualRow,
+    VirtualTable,
 };
 pub use config::PortConfig;
-pub use error::Error;
+pub use error::{Error, Shortfall};
 pub use port::{ClientPort, PortHandle};
 pub use security::Security;

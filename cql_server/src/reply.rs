@@ -1,7 +1,7 @@
 //! Turns the outcome of a transaction into the response to its client.
 
 use crate::admission::Permit;
-use crate::backend::{Answer, Reason};
+use crate::backend::{Answer, NewTxn, QuorumOptions, Reason};
 use crate::envelope::{Prefix, opcode};
 use crate::error::Error;
 use crate::payload::{RequestOptions, Trace};
@@ -9,7 +9,7 @@ use crate::response::{Metadata, SchemaChange, put_page, put_rows, put_schema_cha
 use crate::server::Server;
 use crate::statement::Statement;
 use crate::traces::{TraceDetails, Traced};
-use cql_txn::{Ddl, Outcome, Scanned, TxnResult, decode_result};
+use cql_txn::{Bound, Ddl, Outcome, Scanned, TxnResult, decode_result};
 use protocol::{Blob, TxnId, TxnKind, TxnTrace};
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -29,6 +29,8 @@ pub(crate) struct Reply {
     warnings: Vec<String>,
     trace: Trace,
     kind: TxnKind,
+    /// Present if the statement does not go through Accord.
+    pub(crate) quorum: Option<QuorumOptions>,
     is_answered: bool,
 }
 
@@ -60,6 +62,7 @@ impl Reply {
             warnings: Vec::new(),
             trace: Trace::default(),
             kind,
+            quorum: None,
             is_answered: false,
         }
     }
@@ -87,6 +90,7 @@ impl Reply {
                 self.trace = std::mem::take(&mut self.trace).with(self.asked, reason);
                 Err(not_applied(reason, text))
             }
+            Answer::Quorum(result) => Ok(decode_result(&result?)?),
             Answer::Unknown { txn_id } => {
                 self.record_path(txn_id, None);
                 Err(unknown(self.kind, txn_id))
@@ -121,6 +125,11 @@ impl Reply {
 
     pub(crate) fn wants_trace(&self) -> bool {
         self.asked.trace || self.asked.session
+    }
+
+    /// What the backend runs for `bound`.
+    pub(crate) fn txn(&self, bound: Bound) -> NewTxn {
+        NewTxn { quorum: self.quorum, ..NewTxn::of(bound, self.wants_trace()) }
     }
 
     pub(crate) fn warn(&mut self, warning: String) {
@@ -168,7 +177,7 @@ impl Reply {
             return self.fail(&Error::Server("internal error: rows without result columns".into()));
         };
         let metadata = self.metadata;
-        if self.details.txn_id.is_none() {
+        if self.details.txn_id.is_none() && self.quorum.is_none() {
             self.trace = Trace::of_range(self.asked);
         }
         self.send(|body| put_page(body, columns, metadata, &page.rows, page.next.as_deref()));

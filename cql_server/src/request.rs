@@ -2,6 +2,7 @@
 //!
 //! A request borrows from its body. Trailing bytes are a protocol error.
 
+use crate::backend::QuorumOptions;
 use crate::batch::Batch;
 use crate::envelope::{Header, flag, opcode};
 use crate::error::Error;
@@ -24,6 +25,7 @@ pub(crate) enum Request<'a> {
     Execute { id: &'a [u8], result_metadata_id: Option<&'a [u8]>, parameters: Parameters<'a> },
     Batch(Batch<'a>),
     AuthResponse(&'a [u8]),
+    Quorum(&'a [u8]),
 }
 
 /// The query parameters of QUERY, EXECUTE and BATCH.
@@ -35,6 +37,7 @@ pub(crate) struct Parameters<'a> {
     pub(crate) skip_metadata: bool,
     pub(crate) keyspace: Option<&'a str>,
     pub(crate) page: Page<'a>,
+    pub(crate) quorum: QuorumOptions,
 }
 
 const VALUES: u32 = 0x01;
@@ -98,6 +101,7 @@ impl<'a> Request<'a> {
             }
             opcode::BATCH => Self::Batch(Batch::decode(reader, version)?),
             opcode::AUTH_RESPONSE => Self::AuthResponse(reader.bytes("AUTH_RESPONSE token")?.unwrap_or_default()),
+            opcode::QUORUM => Self::Quorum(reader.bytes("QUORUM request")?.unwrap_or_default()),
             other => return Err(Error::Protocol(format!("opcode {other:#04x} is not a request"))),
         })
     }
@@ -115,6 +119,7 @@ impl<'a> Parameters<'a> {
             return Err(Error::Protocol(format!("query flags {flags:#x}: unknown in version {version}")));
         }
         let mut parameters = Self { skip_metadata: flags & SKIP_METADATA != 0, ..Self::default() };
+        parameters.quorum.consistency = consistency;
         if flags & VALUES != 0 {
             parameters.decode_values(reader, flags & NAMES != 0)?;
         }
@@ -128,7 +133,8 @@ impl<'a> Parameters<'a> {
         if flags & SERIAL_CONSISTENCY != 0 {
             reader.u16("serial consistency")?;
         }
-        if flags & TIMESTAMP != 0 && reader.i64("timestamp")? < 0 {
+        parameters.quorum.timestamp = (flags & TIMESTAMP != 0).then(|| reader.i64("timestamp")).transpose()?;
+        if parameters.quorum.timestamp.is_some_and(|timestamp| timestamp < 0) {
             return Err(Error::Invalid("timestamp of the request is negative".into()));
         }
         if flags & KEYSPACE != 0 {

@@ -1,6 +1,6 @@
 //! Runs one page of a SELECT by listing keys and submitting reads. `cql_txn::Scan` chooses each step.
 
-use crate::backend::{Answer, Backend, NewTxn};
+use crate::backend::{Answer, Backend, NewTxn, QuorumOptions};
 use crate::error::Error;
 use crate::reply::{Reply, dropped, not_applied, unknown};
 use crate::server::Server;
@@ -35,7 +35,7 @@ pub(crate) fn begin(server: Rc<Server>, statement: Rc<Statement>, mut reply: Rep
 
 /// Submits `bound`, the first [`ScanStep::Attempt`] of `scan`. Starts a task only if its result is not the whole answer.
 pub(crate) fn attempt(server: &Rc<Server>, statement: Rc<Statement>, mut reply: Reply, mut scan: Scan, bound: Bound) {
-    let (txn, owner) = (NewTxn::of(bound, reply.wants_trace()), Rc::clone(server));
+    let (txn, owner) = (reply.txn(bound), Rc::clone(server));
     let deliver = move |answer, txn_trace| match attempted(&mut reply, &mut scan, answer, txn_trace) {
         Ok(Some(result)) => reply.deliver_result(result),
         Ok(None) => begin(owner, statement, reply, scan),
@@ -90,19 +90,19 @@ async fn run(
             ScanStep::Attempt(bound) => {
                 let (sender, receiver) = oneshot::channel();
                 let answer = move |answer, txn_trace| drop(sender.send((answer, txn_trace)));
-                server.backend().submit(NewTxn::of(bound, reply.wants_trace()), Box::new(answer));
+                server.backend().submit(reply.txn(bound), Box::new(answer));
                 let (answer, txn_trace) = receiver.await.map_err(|_| dropped(TxnKind::Read))?;
                 if let Some(result) = attempted(reply, scan, answer, txn_trace)? {
                     return Ok(Some(result));
                 }
             }
-            ScanStep::List(list) => scan.listed(listed(server.backend(), list).await?)?,
+            ScanStep::List(list) => scan.listed(listed(server.backend(), list, reply.quorum).await?)?,
             ScanStep::Read(reads) => {
                 reply.record_separate_reads();
                 // Submit all reads before awaiting any, so that they run concurrently.
                 let mut answers = Vec::with_capacity(reads.len());
                 for bound in reads {
-                    answers.push(submit(server, bound).await?);
+                    answers.push(submit(server, NewTxn { wants_trace: false, ..reply.txn(bound) }).await?);
                 }
                 for answer in answers {
                     scan.read(outcome(answer).await?)?;
@@ -114,23 +114,26 @@ async fn run(
     }
 }
 
-async fn listed(backend: &dyn Backend, list: ListKeys) -> Result<KeysListed, Error> {
+async fn listed(backend: &dyn Backend, list: ListKeys, quorum: Option<QuorumOptions>) -> Result<KeysListed, Error> {
     let (sender, receiver) = oneshot::channel();
-    backend.list_keys(list, Box::new(move |listed| drop(sender.send(listed))));
-    let listed = receiver.await.map_err(|_| dropped(TxnKind::Read))?;
-    listed.map_err(|(reason, text)| not_applied(reason, text))
+    let answer = move |listed| drop(sender.send(listed));
+    match quorum {
+        Some(options) => backend.list_quorum_keys(list, options, Box::new(answer)),
+        None => backend
+            .list_keys(list, Box::new(|listed| answer(listed.map_err(|(reason, text)| not_applied(reason, text))))),
+    }
+    receiver.await.map_err(|_| dropped(TxnKind::Read))?
 }
 
 /// Submits a read once the limit on concurrent scan reads allows it.
 ///
 /// *Errors*: Overloaded if no permit becomes free within [`PERMIT_TIMEOUT`].
-async fn submit(server: &Server, bound: Bound) -> Result<oneshot::Receiver<Answer>, Error> {
+async fn submit(server: &Server, txn: NewTxn) -> Result<oneshot::Receiver<Answer>, Error> {
     let acquired = timeout(PERMIT_TIMEOUT, Arc::clone(server.scan_reads()).acquire_owned()).await;
     let permit = acquired.map_err(|_| {
         Error::Overloaded("too many partitions are being read for scans and paged queries; try again later".into())
     })?;
     let (sender, receiver) = oneshot::channel();
-    let txn = NewTxn::of(bound, false);
     let answer = move |answer, _| {
         drop(permit);
         drop(sender.send(answer));
@@ -142,6 +145,7 @@ async fn submit(server: &Server, bound: Bound) -> Result<oneshot::Receiver<Answe
 async fn outcome(answer: oneshot::Receiver<Answer>) -> Result<Outcome, Error> {
     match answer.await.map_err(|_| dropped(TxnKind::Read))? {
         Answer::Applied { result, .. } => Ok(decode_result(&result)?.outcome),
+        Answer::Quorum(result) => Ok(decode_result(&result?)?.outcome),
         Answer::NotApplied { reason, text, .. } => Err(not_applied(reason, text)),
         Answer::Unknown { txn_id } => Err(unknown(TxnKind::Read, txn_id)),
     }

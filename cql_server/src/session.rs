@@ -1,6 +1,7 @@
 //! The protocol state of one connection, and the dispatch of each request.
 
 mod handshake;
+mod quorum;
 
 use crate::backend::NewTxn;
 use crate::batch::{Batch, Sent};
@@ -21,7 +22,7 @@ use crate::system::{Describe, Source, SystemSelect, View, VirtualRead, is_system
 use crate::wire_type::Cell;
 use access::{Lapse, User};
 use cql_txn::roles::{Command, RoleStatement};
-use cql_txn::{Ddl, Once, Paging, ScanStep, Schema, Value};
+use cql_txn::{Ddl, Once, Paging, ScanStep, Schema, Storage, Value};
 use handshake::{Stage, put_supported};
 use protocol::{ClusterVersion, TxnKind};
 use std::rc::Rc;
@@ -155,6 +156,10 @@ impl Session {
             Request::Startup(options) => return self.start(stream, &options),
             Request::AuthResponse(token) => self.begin_login(stream, token)?,
             _ if !self.is_open() => return Err(self.too_early()),
+            Request::Quorum(request) => self.relay(stream, request)?,
+            _ if matches!(self.stage, Stage::Keyed) => {
+                return Err(Error::Protocol("this connection has not logged in, and serves only a client key".into()));
+            }
             Request::Register(types) => self.register(stream, &types)?,
             Request::Query { text, parameters } => self.query(stream, text, &parameters, asked)?,
             Request::Prepare { text, keyspace } => self.prepare(stream, text, keyspace)?,
@@ -265,19 +270,23 @@ impl Session {
             Plan::Describe(describe) => self.describe(describe, &statement, manner),
             Plan::Use(keyspace) => self.use_keyspace(keyspace, schema, manner.stream),
             Plan::Roles(parsed) => self.run_on_roles(parsed, &statement, values, manner),
-            Plan::Language(_) if !self.is_schema_current => {
+            Plan::Language(prepared) if !self.is_schema_current && prepared.storage() != Storage::Hardened => {
                 let text = "this node was disconnected and may have missed a schema change; try again".to_owned();
                 Err(if self.renewed.is_some() { Error::Overloaded(text) } else { Error::Missing(text) })
             }
             Plan::Language(prepared) => {
                 check_data_centres(prepared, || self.server.backend().nodes())?;
+                let quorum = self.quorum_options(prepared, parameters, manner.asked)?;
+                let begin = |kind| {
+                    self.reply(&statement, manner, kind).map(|reply| self.outside_accord(reply, prepared, quorum))
+                };
                 let moment = prepared.needs_moment().then(|| self.server.statements().moment());
                 let version = self.server.backend().cluster_version();
                 let bytes_max = self.server.config().result_max_bytes;
                 let paging = Paging { page: parameters.page, text: statement.text(), bytes_max };
                 let scan = match prepared.scan(values, moment.as_ref(), schema, paging, version)? {
                     Some(scan) if !scan.is_attempting() => {
-                        let reply = self.reply(&statement, manner, TxnKind::Read)?;
+                        let reply = begin(TxnKind::Read)?;
                         scan::begin(Rc::clone(&self.server), Rc::clone(&statement), reply, scan);
                         return Ok(());
                     }
@@ -287,7 +296,7 @@ impl Session {
                 let wants_trace = manner.asked.trace || manner.asked.session;
                 // Skip the early refusal for a traced request, which needs the coordinator's details, and on a stopping
                 // node, which gives another reason.
-                let takes_long_way = wants_trace || self.server.is_stopping();
+                let takes_long_way = wants_trace || self.server.is_stopping() || quorum.is_some();
                 if !takes_long_way && let Some((reason, text)) = self.server.backend().refuses_all() {
                     return Err(not_applied(reason, text));
                 }
@@ -295,7 +304,7 @@ impl Session {
                     && let ScanStep::Attempt(bound) = scan.step(prepared, schema)?
                 {
                     self.server.check_size(&bound)?;
-                    let reply = self.reply(&statement, manner, bound.kind)?;
+                    let reply = begin(bound.kind)?;
                     scan::attempt(&self.server, Rc::clone(&statement), reply, scan, bound);
                     return Ok(());
                 }
@@ -313,12 +322,14 @@ impl Session {
                 if version >= ClusterVersion::V2 && statement.ddl().is_some_and(Ddl::changes_grants) {
                     bound = Command::Ddl(self.outbox.actor().cloned(), bound.body).bind(schema.largest_group);
                 }
-                let reply = self.reply(&statement, manner, bound.kind)?;
+                let reply = begin(bound.kind)?;
                 if let Some(result) = &bound.immediate_result {
                     reply.deliver_admitted(result);
                     return Ok(());
                 }
-                let txn = NewTxn::of(bound, wants_trace);
+                let leaves_quorum =
+                    statement.ddl().filter(|_| version >= ClusterVersion::V2).and_then(|ddl| ddl.leaves_quorum(schema));
+                let txn = NewTxn { leaves_quorum, ..reply.txn(bound) };
                 let deliver = move |answer, txn_trace| reply.deliver(answer, txn_trace);
                 self.server.backend().submit(txn, Box::new(deliver));
                 Ok(())

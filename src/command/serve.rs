@@ -3,7 +3,10 @@
 use super::OK;
 use crate::Error;
 use crate::config::Config;
-use crate::node::{Node, NodeSetup, abort_on_panic, keep_tls_current, stop_process};
+use crate::node::{
+    HardenedOnly, Node, NodeSetup, abort_on_panic, arm_fallback, disarm_fallback, fall_back, fallback_reason,
+    keep_tls_current, stop_process,
+};
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -25,6 +28,10 @@ pub struct Args {
     /// Make the role admin a superuser with the password in `[auth] superuser_password_file`, after a lost password.
     #[arg(long)]
     pub reset_admin_password: bool,
+    /// Lie about hardened tables.
+    #[cfg(feature = "bench")]
+    #[arg(long)]
+    pub misbehave: bool,
 }
 
 /// Serves until SIGTERM or SIGINT, then shuts down gracefully. A second signal exits immediately. Returns 0 if all
@@ -38,12 +45,44 @@ pub fn run(args: &Args) -> Result<u8, Error> {
     let id = config.choose_node(args.node)?;
     config.auth.resets_admin = args.reset_admin_password;
     abort_on_panic();
-    let setup = NodeSetup::from_files(Arc::new(config), id)?;
+    let setup = NodeSetup { probe: std::env::current_exe().ok(), ..NodeSetup::from_files(Arc::new(config), id)? };
+    #[cfg(feature = "bench")]
+    let setup =
+        NodeSetup { interceptor: args.misbehave.then(|| Box::new(sim::hardened::Forger::default()) as _), ..setup };
     let system = actix::System::new();
     let ended = system.block_on(serve(setup));
     // Dropping the runtime would wait for pending DNS lookups, whose results are no longer needed.
     std::mem::forget(system);
     ended
+}
+
+enum Running {
+    Whole(Box<Node>),
+    HardenedOnly(HardenedOnly),
+}
+
+impl Running {
+    async fn start(setup: NodeSetup) -> Result<Self, Error> {
+        let (fatal, reason) = (Rc::new(|why: String| stop_process(&why)), fallback_reason());
+        if setup.config.quorum.hardened_only || reason.is_some() {
+            return HardenedOnly::start(setup, reason, fatal).await.map(Self::HardenedOnly);
+        }
+        setup.probe.iter().for_each(|program| arm_fallback(program.clone(), setup.data_dir.clone()));
+        let started = Node::start(setup, fatal).await.map(|node| Self::Whole(Box::new(node)));
+        started.inspect_err(|error| {
+            // An operator's mistake is reported as usual.
+            if !matches!(error, Error::Config(_)) {
+                fall_back(&error.to_string());
+            }
+        })
+    }
+
+    async fn stop(self) -> Result<bool, Error> {
+        match self {
+            Self::Whole(node) => node.stop().await,
+            Self::HardenedOnly(node) => node.stop().await,
+        }
+    }
 }
 
 async fn serve(setup: NodeSetup) -> Result<u8, Error> {
@@ -53,10 +92,11 @@ async fn serve(setup: NodeSetup) -> Result<u8, Error> {
         tokio::spawn(keep_tls_current(tls, setup.config.tls.reload_period, listen(SignalKind::hangup())?));
     }
     let node = tokio::select! {
-        node = Node::start(setup, Rc::new(|why| stop_process(&why))) => node?,
+        node = Running::start(setup) => node?,
         () = either(&mut terminate, &mut interrupt) => return Ok(OK),
     };
     either(&mut terminate, &mut interrupt).await;
+    disarm_fallback();
     info!("stopping; send a second signal to exit immediately");
     tokio::select! {
         ended = node.stop() => Ok(if ended? { OK } else { EXIT_LATE }),

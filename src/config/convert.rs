@@ -127,6 +127,7 @@ impl Config {
             output_total_max_bytes: bytes(port.output_total_max),
             prepared_max: port.prepared_max,
             prepared_max_bytes: bytes(port.prepared_memory_max),
+            takes_only_keys: false,
             default_transactional_mode: match self.cluster.default_transactional_mode {
                 super::TableMode::Off => cql_txn::TransactionalMode::Off,
                 super::TableMode::Full => cql_txn::TransactionalMode::Full,

@@ -6,6 +6,7 @@ mod address;
 mod auth;
 mod convert;
 mod problem;
+mod quorum_section;
 mod reference;
 mod sections;
 mod source;
@@ -16,6 +17,7 @@ mod validate;
 
 pub use address::Address;
 pub use auth::AuthSection;
+pub use quorum_section::QuorumSection;
 pub use reference::reference_text;
 pub use sections::{
     BacklogSection, ClientPortSection, ClusterSection, JournalSection, LimitsSection, METRICS_PORT_STEP, Mac,
@@ -45,6 +47,7 @@ pub struct Config {
     pub auth: AuthSection,
     pub journal: JournalSection,
     pub rows: RowsSection,
+    pub quorum: QuorumSection,
     pub paths: PathsSection,
     pub backlog: BacklogSection,
     pub limits: LimitsSection,

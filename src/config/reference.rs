@@ -169,6 +169,16 @@ const KEYS: &[Key] = &[
     key("rows", "pending_max", "Size at which the write buffer is flushed; at most a quarter of memory_max is used"),
     key("rows", "read_threads", "Threads that read rows from the disk"),
     key("rows", "scrub_period", "Pause between two background verifications of all row files"),
+    key(
+        "quorum",
+        "memory_max",
+        "Like [rows] memory_max, for quorum tables and again for hardened tables, once they are used",
+    ),
+    key("quorum", "timeout", "How long a coordinator waits for the replicas of a quorum or hardened table"),
+    key("quorum", "hint_window", "How long a write is kept for a replica that missed it; 0s turns hints off"),
+    key("quorum", "hints_max", "Maximum size of the stored hints; further ones are dropped"),
+    key("quorum", "repair_period", "Pause between two scheduled repairs; 0s turns them off"),
+    key("quorum", "hardened_only", "Serve only hardened tables, and ignore every Accord message"),
     key("paths", "fast_path", "Decide a transaction in one round trip when a fast quorum agrees"),
     key(
         "paths",

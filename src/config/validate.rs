@@ -26,6 +26,7 @@ impl Config {
         self.check_client_port()?;
         self.check_peer_port()?;
         self.tls.validate()?;
+        self.quorum.validate()?;
         self.check_limits()?;
         self.check_timeouts()?;
         self.check_metrics()

@@ -14,13 +14,17 @@
 mod clients;
 mod observability;
 mod peers;
+mod quorum_service;
 mod schema;
 mod startup;
 mod storage;
 
 pub use observability::counters::ProtocolCounts;
+pub(crate) use quorum_service::probe_hints;
+pub(crate) use startup::hardened_only::{HardenedOnly, arm_fallback, disarm_fallback, fall_back, fallback_reason};
 pub use startup::local::LocalCluster;
 pub use startup::setup::NodeSetup;
+pub(crate) use startup::setup::read_key;
 pub use startup::start::{Fatal, Node};
 pub use startup::thread::{NodeReport, NodeThread};
 pub(crate) use startup::tls_reload::{expiry_warnings, keep_tls_current};
@@ -32,16 +36,19 @@ use tracing::error;
 /// Exit code for a condition under which the node cannot continue safely.
 pub const EXIT_FATAL: i32 = 70;
 
-/// Logs `why` and exits with [`EXIT_FATAL`].
+/// Logs `why` and exits with [`EXIT_FATAL`]. A node that has hardened tables goes on to serve only those.
 pub fn stop_process(why: &str) {
     log_exit_reason(&format!("fatal error, stopping the node: {why}"));
+    fall_back(why);
     std::process::exit(EXIT_FATAL);
 }
 
 /// Installs a panic hook that aborts the process, so that a node never runs on without one of its actors.
 pub fn abort_on_panic() {
     std::panic::set_hook(Box::new(|panic| {
+        quorum_service::contain_panic(panic);
         log_exit_reason(&format!("internal error, please report this bug: {panic}\n{}", Backtrace::capture()));
+        fall_back(&panic.to_string());
         std::process::abort();
     }));
 }

@@ -265,7 +265,7 @@ fn wire_version_3_is_accepted_until_cluster_version_2_is_active() {
     let nodes = TestCluster::new(2);
     let (old, new) = (endpoint(nodes.ring(1), Settings { wire: 1..=3, ..Settings::default() }), node(&nodes, 2));
     for (active, cause) in [(1, "ok"), (2, "no_common_version")] {
-        let versions = Versions { supported: 2, required: 2, active, is_founding: false };
+        let versions = Versions { supported: 2, required: 2, active, ..Versions::default() };
         new.introduce_as(Introduction::default(), Profile { versions, ..Profile::default() });
         assert_eq!(causes(&handshake(&old, &new, 2)), (cause, cause));
         assert_eq!(causes(&handshake(&new, &old, 1)), (cause, cause));

@@ -45,6 +45,8 @@ pub(crate) struct Shared {
 #[derive(Debug, Default)]
 struct Status {
     incarnation: Option<u64>,
+    /// The peer's versions in the last successful handshake.
+    versions: Versions,
     failure: Option<String>,
     state: LinkState,
     refused_since: Option<Instant>,
@@ -115,9 +117,16 @@ impl Link {
         self.shared.queue.len()
     }
 
-    /// The peer's incarnation while connected.
+    /// The peer's incarnation while it is connected and takes part in Accord.
     pub fn connected_to(&self) -> Option<u64> {
-        self.shared.status().incarnation
+        let status = self.shared.status();
+        status.incarnation.filter(|_| !status.versions.is_hardened_only)
+    }
+
+    /// Whether the peer is connected, and its build knows the messages of quorum and hardened tables.
+    pub fn reaches_quorum_tables(&self) -> bool {
+        let status = self.shared.status();
+        status.incarnation.is_some() && status.versions.supported >= 2
     }
 
     /// Waits until the connection has been lost or re-established since the previous call. Only one task may wait.
@@ -162,8 +171,10 @@ impl Shared {
         if status.failure.is_some() {
             self.changed.notify_one();
         }
+        let versions = admitted_by.unwrap_or_default();
+        let admitted_by = admitted_by.filter(|versions| !versions.is_hardened_only);
         let state = LinkState { has_tried: true, admitted_by, ..LinkState::default() };
-        *status = Status { incarnation: Some(incarnation), state, ..Status::default() };
+        *status = Status { incarnation: Some(incarnation), versions, state, ..Status::default() };
     }
 
     /// Records a failed connection, with the peer's refusal if it sent one.

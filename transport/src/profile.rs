@@ -7,7 +7,7 @@ pub(crate) const PROFILE_SINCE: u16 = 4;
 /// Size of an encoded [`Status`].
 pub(crate) const STATUS_LEN: usize = 20;
 
-/// A node's progress through an upgrade, in cluster version numbers. Encoded as one byte per field.
+/// A node's progress through an upgrade, in cluster version numbers. Encoded as three bytes and a byte of flags.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Versions {
     /// The newest cluster version that the node's build supports.
@@ -18,22 +18,24 @@ pub struct Versions {
     pub active: u8,
     /// The node has never voted and has seen no peer with an older build.
     pub is_founding: bool,
+    /// The node serves only hardened tables. It casts no votes, and its verdicts on other nodes do not count.
+    pub is_hardened_only: bool,
 }
 
 impl Default for Versions {
     /// The versions of a peer that reports none, because its wire version is below 4.
     fn default() -> Self {
-        Self { supported: 1, required: 1, active: 1, is_founding: false }
+        Self { supported: 1, required: 1, active: 1, is_founding: false, is_hardened_only: false }
     }
 }
 
 impl Versions {
     pub(crate) fn encode(self) -> [u8; 4] {
-        [self.supported, self.required, self.active, u8::from(self.is_founding)]
+        [self.supported, self.required, self.active, u8::from(self.is_founding) | u8::from(self.is_hardened_only) << 1]
     }
 
     pub(crate) fn decode([supported, required, active, flags]: [u8; 4]) -> Self {
-        Self { supported, required, active, is_founding: flags & 1 == 1 }
+        Self { supported, required, active, is_founding: flags & 1 == 1, is_hardened_only: flags & 2 == 2 }
     }
 }
 
@@ -123,7 +125,8 @@ mod tests {
 
     use super::*;
 
-    const VERSIONS: Versions = Versions { supported: 4, required: 3, active: 2, is_founding: true };
+    const VERSIONS: Versions =
+        Versions { supported: 4, required: 3, active: 2, is_founding: true, is_hardened_only: false };
     const AT: RunPosition = RunPosition { run: 5, position: 6 };
 
     #[test]

@@ -278,7 +278,7 @@ fn cluster_version_2_closes_open_links_with_an_older_build() {
         let ports = [Port::open(&old, "127.0.0.1:0").await, Port::open(&new, "127.0.0.1:0").await];
         let links = [connect(&new, 1, &ports[0].address), connect(&old, 2, &ports[1].address)];
         until(|| links.iter().all(|link| link.connected_to().is_some())).await;
-        let versions = Versions { supported: 2, required: 2, active: 2, is_founding: false };
+        let versions = Versions { supported: 2, required: 2, active: 2, ..Versions::default() };
         new.introduce_as(Introduction::default(), Profile { versions, ..Profile::default() });
         for (link, port) in links.iter().zip(&ports) {
             link.send(b"message").unwrap();

@@ -145,6 +145,7 @@ pub(super) async fn submit(
 async fn run(server: &Server, command: &Command) -> Result<Outcome, Error> {
     match submit(server, command, false).await?.0 {
         Answer::Applied { result, .. } => Ok(decode_result(&result)?.outcome),
+        Answer::Quorum(result) => Ok(decode_result(&result?)?.outcome),
         Answer::NotApplied { reason, text, .. } => Err(not_applied(reason, text)),
         Answer::Unknown { txn_id } => Err(unknown(txn_id.kind(), txn_id)),
     }

@@ -6,6 +6,7 @@ use crate::error::Error;
 use crate::security::login::{self, AUTHENTICATOR, PendingLogin};
 use crate::system::CQL_VERSION;
 use crate::wire::Put;
+use cql_wire::envelope::KEYED_OPTION;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -17,12 +18,14 @@ pub(super) enum Stage {
     /// The credentials that arrived on this stream are being checked.
     Checking(i16, PendingLogin),
     Open,
+    /// Open without a login, for the requests of a verifying client only.
+    Keyed,
 }
 
 impl Session {
     /// Whether the handshake is done.
     pub(crate) fn is_open(&self) -> bool {
-        matches!(self.stage, Stage::Open)
+        matches!(self.stage, Stage::Open | Stage::Keyed)
     }
 
     /// Whether a password is being checked. Further requests stay in the socket meanwhile.
@@ -44,11 +47,17 @@ impl Session {
             return Err(Error::Protocol(text));
         }
         self.throws_on_overload = option("THROW_ON_OVERLOAD").is_some_and(|value| matches!(value, "1" | "true"));
-        if self.server.security().access.is_some() {
+        let is_keyed = option(KEYED_OPTION).is_some();
+        if self.server.config().takes_only_keys && !is_keyed {
+            let text =
+                "this node serves only hardened tables and cannot check logins; use a client key or another node";
+            return Err(Error::Overloaded(text.into()));
+        }
+        if self.server.security().access.is_some() && !is_keyed {
             self.stage = Stage::AwaitingCredentials;
             self.outbox.send(stream, opcode::AUTHENTICATE, Prefix::NONE, |body| body.put_string(AUTHENTICATOR));
         } else {
-            self.stage = Stage::Open;
+            self.stage = if is_keyed { Stage::Keyed } else { Stage::Open };
             self.outbox.send(stream, opcode::READY, Prefix::NONE, |_| {});
         }
         if self.outbox.version() >= 5 {

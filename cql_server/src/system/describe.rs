@@ -252,7 +252,10 @@ fn user_definition<'a>(keyspace: &'a str, table: &'a Table) -> TableDefinition<'
     // The id is left out, so that the statement can create a copy of the table.
     let settings = table.settings().into_iter().filter(|(name, _)| *name != "id");
     let mut options: Vec<String> = settings.map(|(name, value)| format!("{name} = {value}")).collect();
-    options.push(format!("transactional_mode = '{}'", table.transactional_mode.name()));
+    options.push(match table.storage() {
+        cql_txn::Storage::Hardened => "hardened = true".to_owned(),
+        _ => format!("transactional_mode = '{}'", table.transactional_mode.name()),
+    });
     TableDefinition { keyspace, name: &table.name, columns: table.columns.iter().map(column).collect(), options }
 }
 

@@ -25,6 +25,7 @@ pub(super) static TABLES: &[SystemTable] = &[
     table("auth_caches", VirtualTable::AuthCaches, "lookups in this node's caches of role data", AUTH_CACHES),
     table("blocked_by", VirtualTable::BlockedBy, "blocked transactions on this node and their blockers", BLOCKED_BY),
     table("caches", VirtualTable::Caches, "memory use of this node's caches", CACHES),
+    table("evidence", VirtualTable::Evidence, "nodes and clients that this node caught lying", EVIDENCE),
     table("journal", VirtualTable::Journal, "the state of this node's journal", JOURNAL),
     table("metrics", VirtualTable::Metrics, "this node's metrics, as served at /metrics", METRICS),
     table("nodes", VirtualTable::Nodes, "all nodes, as this one sees them", NODES),
@@ -111,6 +112,9 @@ const CACHES: &[SystemColumn] =
 
 const AUTH_CACHES: &[SystemColumn] =
     &[partition("name", T), regular("entries", L), regular("hits", L), regular("misses", L)];
+
+const EVIDENCE: &[SystemColumn] =
+    &[partition("culprit", T), clustering("at_us", L), regular("sample", T), regular("what", T)];
 
 const TABLE_READS: &[SystemColumn] = &[partition("keyspace_name", T), clustering("table_name", T), regular("reads", L)];
 

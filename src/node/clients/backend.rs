@@ -6,6 +6,7 @@ use crate::node::observability::counters::{Counters, End};
 use crate::node::observability::health::Health;
 use crate::node::observability::observer::Observer;
 use crate::node::peers::admission::Admission;
+use crate::node::quorum_service::QuorumService;
 use crate::node::schema::board::SchemaBoard;
 use crate::node::storage::log::NodeLog;
 use actix::Recipient;
@@ -22,6 +23,7 @@ use tokio::task::spawn_local;
 pub(crate) struct NodeBackend {
     pub(crate) view: Arc<ClusterView>,
     pub(crate) schema: Rc<SchemaBoard>,
+    pub(crate) quorum: Rc<QuorumService>,
     pub(crate) request_queue: Rc<RequestQueue>,
     pub(crate) capacity: Arc<Capacity>,
     pub(crate) coordinator: Recipient<Tell<Submitted>>,

@@ -19,9 +19,9 @@ pub(crate) use view::{ClusterView, PEER_WAIT};
 
 use crate::node::clients::backend::NodeBackend;
 use batcher::Batcher;
-use cql_server::{Answer, ClientPort, PortConfig, PortHandle};
+use cql_server::{Answer, ClientPort, NewTxn, PortConfig, PortHandle};
 use protocol::message::TraceSession;
-use protocol::{NodeId, TxnTrace};
+use protocol::{NodeId, TableId, TxnTrace};
 use proxy::{NodeProxy, ToNode, ToPort};
 use std::io;
 use std::net::SocketAddr;
@@ -166,9 +166,30 @@ fn handle_request(node: &Rc<NodeBackend>, clients: &Clients, ask: ToNode) {
     match ask {
         ToNode::Submit(number, txn) => {
             let pending = PendingAnswer { number, to_port: Some(Rc::clone(&clients.to_port)) };
-            node.submit(txn, move |answer, txn_trace| pending.send(answer, txn_trace));
+            match (txn.quorum, txn.leaves_quorum) {
+                (Some(options), _) => {
+                    node.quorum.run(txn, options, |result| pending.send(Answer::Quorum(result), None))
+                }
+                (None, Some(table)) => drop(spawn_local(alter_mode(Rc::clone(node), table, txn, pending))),
+                (None, None) => node.submit(txn, move |answer, txn_trace| pending.send(answer, txn_trace)),
+            }
+        }
+        ToNode::Relay(number, request, is_operator) => {
+            let to_port = Rc::clone(&clients.to_port);
+            node.quorum.relay(request, is_operator, move |reply| to_port.put(ToPort::Relayed(number, reply)));
         }
         ToNode::Run(task) => task(node),
+    }
+}
+
+/// Runs the DDL that makes a quorum table transactional, once that table is known to be and to stay empty.
+async fn alter_mode(node: Rc<NodeBackend>, table: (TableId, u8), txn: NewTxn, pending: PendingAnswer) {
+    match node.quorum.fence_if_empty(table).await {
+        Ok(()) => node.submit(txn, move |answer, txn_trace| pending.send(answer, txn_trace)),
+        Err(error) => {
+            node.capacity.release();
+            pending.send(Answer::Quorum(Err(error)), None);
+        }
     }
 }
 

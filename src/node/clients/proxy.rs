@@ -5,11 +5,11 @@ use super::capacity::Capacity;
 use super::view::ClusterView;
 use crate::node::clients::backend::{NodeBackend, reason};
 use cql_server::{
-    Answer, Answered, Backend, Listed, NewTxn, NodeInfo, PortHandle, Reason, Security, TxnOutcome, VirtualRow,
-    VirtualTable,
+    Answer, Answered, Backend, Error, Listed, NewTxn, NodeInfo, PortHandle, QuorumOptions, Reason, Security,
+    TxnOutcome, VirtualRow, VirtualTable,
 };
 use cql_txn::Schema;
-use protocol::message::{ListKeys, TraceSession};
+use protocol::message::{KeysListed, ListKeys, TraceSession};
 use protocol::{ClusterVersion, NodeId, TxnId, TxnTrace};
 use rustc_hash::FxHashMap;
 use std::cell::{Cell, RefCell};
@@ -25,6 +25,8 @@ type NodeTask = Box<dyn FnOnce(&Rc<NodeBackend>) + Send>;
 pub(super) enum ToNode {
     /// Coordinate a transaction and answer with this request number.
     Submit(u64, NewTxn),
+    /// Relay a verifying client's request, with whether the client is an operator, and answer with this number.
+    Relay(u64, Vec<u8>, bool),
     /// Any less frequent request.
     Run(NodeTask),
 }
@@ -33,6 +35,8 @@ pub(super) enum ToNode {
 pub(super) enum ToPort {
     /// The answer to the request with this number.
     Answer(u64, Answer, Option<Box<TxnTrace>>),
+    /// The reply to the relayed request with this number.
+    Relayed(u64, Vec<u8>),
     /// The request with this number was dropped without an answer.
     Nothing(u64),
     /// The link to a node, or its address, has changed.
@@ -48,11 +52,22 @@ pub(super) struct NodeProxy {
     capacity: Arc<Capacity>,
     last: Cell<u64>,
     waiting: RefCell<FxHashMap<u64, Answered>>,
+    relayed: RefCell<FxHashMap<u64, Relayed>>,
+    /// The schema with the hardened tables, and the versions of its two parts.
+    combined: RefCell<Option<([u64; 2], Arc<Schema>)>>,
 }
+
+type Relayed = Box<dyn FnOnce(Vec<u8>)>;
 
 impl NodeProxy {
     pub(super) fn new(view: Arc<ClusterView>, capacity: Arc<Capacity>) -> Self {
-        Self { view, capacity, to_node: Batcher::new(), last: Cell::new(0), waiting: RefCell::default() }
+        let (last, waiting, relayed, combined) = Default::default();
+        Self { view, capacity, to_node: Batcher::new(), last, waiting, relayed, combined }
+    }
+
+    fn next_number(&self) -> u64 {
+        self.last.set(self.last.get() + 1);
+        self.last.get()
     }
 
     pub(super) fn take(&self, told: ToPort, port: &PortHandle) {
@@ -61,6 +76,12 @@ impl NodeProxy {
                 let waiting = self.waiting.borrow_mut().remove(&number);
                 if let Some(answered) = waiting {
                     answered(answer, txn_trace);
+                }
+            }
+            ToPort::Relayed(number, reply) => {
+                let waiting = self.relayed.borrow_mut().remove(&number);
+                if let Some(answer) = waiting {
+                    answer(reply);
                 }
             }
             ToPort::Nothing(number) => {
@@ -97,7 +118,13 @@ impl NodeProxy {
 
 impl Backend for NodeProxy {
     fn schema(&self) -> Arc<Schema> {
-        self.view.schema.load_full()
+        let (schema, hardened) = (self.view.schema.load_full(), self.view.hardened.load());
+        if hardened.version == 0 {
+            return schema;
+        }
+        let (versions, mut combined) = ([schema.version, hardened.version], self.combined.borrow_mut());
+        combined.take_if(|(known, _)| *known != versions);
+        Arc::clone(&combined.get_or_insert_with(|| (versions, Arc::new(schema.with_hardened(&hardened)))).1)
     }
 
     fn security(&self) -> Security {
@@ -114,9 +141,10 @@ impl Backend for NodeProxy {
     }
 
     fn submit(&self, txn: NewTxn, answer: Answered) {
-        let number = self.last.get() + 1;
-        self.last.set(number);
-        self.capacity.take();
+        let number = self.next_number();
+        if txn.quorum.is_none() {
+            self.capacity.take();
+        }
         self.waiting.borrow_mut().insert(number, answer);
         self.to_node.put(ToNode::Submit(number, txn));
     }
@@ -127,6 +155,21 @@ impl Backend for NodeProxy {
 
     fn list_keys(&self, list: ListKeys, answer: Box<dyn FnOnce(Listed)>) {
         self.ask(move |node, tell| node.list_keys(list, tell), answer);
+    }
+
+    fn list_quorum_keys(
+        &self,
+        list: ListKeys,
+        options: QuorumOptions,
+        answer: Box<dyn FnOnce(Result<KeysListed, Error>)>,
+    ) {
+        self.ask(move |node, tell| node.quorum.list(list, options, tell), answer);
+    }
+
+    fn relay(&self, request: Vec<u8>, is_operator: bool, answer: Relayed) {
+        let number = self.next_number();
+        self.relayed.borrow_mut().insert(number, answer);
+        self.to_node.put(ToNode::Relay(number, request, is_operator));
     }
 
     fn knows_schema(&self) -> bool {

@@ -27,6 +27,8 @@ pub(crate) struct ClusterView {
     pub(crate) links: Links,
     pub(crate) cluster_version: watch::Receiver<ClusterVersion>,
     pub(crate) schema: Arc<ArcSwap<Schema>>,
+    /// The hardened tables.
+    pub(crate) hardened: Arc<ArcSwap<Schema>>,
     pub(crate) staleness: Arc<Staleness>,
     pub(crate) security: Security,
     /// The bound address of this node's client port.
@@ -85,7 +87,7 @@ impl ClusterView {
             peer_port: entry.peer_addr.port(),
             tokens: tokens.collect(),
             is_up: self.is_live(id),
-            schema_version: self.schema.load().version,
+            schema_version: self.schema.load().version.saturating_add(self.hardened.load().version),
             data_centre: self.config.cluster.data_centre.clone(),
             rack: self.config.cluster.rack.clone(),
         }

@@ -5,6 +5,7 @@
 
 use super::metrics::exposition;
 use super::observer::Observer;
+use crate::node::quorum_service::QuorumService;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -31,10 +32,18 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 const TEXT: &str = "text/plain; charset=utf-8";
 const EXPOSITION: &str = "text/plain; version=0.0.4; charset=utf-8";
 
+/// What the port reports on.
+#[derive(Clone)]
+pub(crate) enum Observed {
+    Node(Rc<Observer>),
+    /// A node that serves only hardened tables, with the reason unless it was configured so.
+    HardenedOnly(Rc<QuorumService>, Option<String>),
+}
+
 /// The bound metrics listener.
 pub(crate) struct MetricsPort {
     listener: TcpListener,
-    observer: Rc<Observer>,
+    observer: Observed,
 }
 
 /// An HTTP response.
@@ -54,7 +63,7 @@ struct Request<'a> {
 
 impl MetricsPort {
     /// Binds the port. On failure, logs a warning and returns `None`, and the node runs without it.
-    pub(crate) async fn bind(address: SocketAddr, observer: Rc<Observer>) -> Option<(Self, SocketAddr)> {
+    pub(crate) async fn bind(address: SocketAddr, observer: Observed) -> Option<(Self, SocketAddr)> {
         let bound = TcpListener::bind(address).await.and_then(|listener| Ok((listener.local_addr()?, listener)));
         match bound {
             Ok((address, listener)) => Some((Self { listener, observer }, address)),
@@ -72,7 +81,7 @@ impl MetricsPort {
             let Ok(permit) = Arc::clone(&permits).acquire_owned().await else { return };
             match self.listener.accept().await {
                 Ok((stream, _)) => {
-                    let observer = Rc::clone(&self.observer);
+                    let observer = self.observer.clone();
                     spawn_local(async move {
                         if timeout(REQUEST_TIMEOUT, serve(stream, &observer)).await.is_err() {
                             debug!("metrics port: request timed out");
@@ -89,7 +98,7 @@ impl MetricsPort {
     }
 }
 
-async fn serve(mut stream: TcpStream, observer: &Observer) {
+async fn serve(mut stream: TcpStream, observer: &Observed) {
     let mut head = Vec::with_capacity(512);
     let (answer, is_head) = match read_head(&mut stream, &mut head).await {
         Ok(true) => match parse(&head) {
@@ -141,11 +150,15 @@ fn parse(head: &[u8]) -> Result<Request<'_>, Response> {
     }
 }
 
-async fn answer(path: &str, observer: &Observer) -> Response {
-    match path {
-        "/metrics" => Response { status: "200 OK", kind: EXPOSITION, body: exposition(&observer.samples().await) },
-        "/health/live" => health(observer.fatal()),
-        "/health/ready" => health(observer.not_ready()),
+async fn answer(path: &str, observer: &Observed) -> Response {
+    let metrics = |samples: &[_]| Response { status: "200 OK", kind: EXPOSITION, body: exposition(samples) };
+    match (path, observer) {
+        ("/metrics", Observed::Node(observer)) => metrics(&observer.samples().await),
+        ("/health/live", Observed::Node(observer)) => health(observer.fatal()),
+        ("/health/ready", Observed::Node(observer)) => health(observer.not_ready()),
+        ("/metrics", Observed::HardenedOnly(service, _)) => metrics(&super::quorum::samples(service)),
+        ("/health/live", Observed::HardenedOnly(..)) => health(None),
+        ("/health/ready", Observed::HardenedOnly(_, trouble)) => health(trouble.clone()),
         _ => plain("404 Not Found", "unknown path; use /metrics, /health/live or /health/ready\n"),
     }
 }

@@ -89,7 +89,7 @@ pub(crate) fn exposition(samples: &[Sample]) -> String {
 
 /// Gathers samples.
 #[derive(Default)]
-pub(super) struct List(Vec<Sample>);
+pub(super) struct List(pub(super) Vec<Sample>);
 
 impl List {
     pub(super) fn add(
@@ -107,7 +107,7 @@ impl List {
         self.add(Kind::Counter, name, String::new(), value, help);
     }
 
-    fn gauge(&mut self, name: &'static str, value: u64, help: &'static str) {
+    pub(super) fn gauge(&mut self, name: &'static str, value: u64, help: &'static str) {
         self.add(Kind::Gauge, name, String::new(), value, help);
     }
 }
@@ -125,6 +125,7 @@ pub(crate) fn samples(snapshot: &Snapshot) -> Vec<Sample> {
     super::access::add_samples(&mut list, snapshot);
     add_journal(&mut list, snapshot);
     add_links(&mut list, snapshot);
+    super::quorum::add_samples(&mut list, &snapshot.backend.quorum);
     list.0
 }
 
@@ -142,7 +143,7 @@ fn add_health(list: &mut List, snapshot: &Snapshot) {
 }
 
 /// Adds the process's CPU time and memory, if the operating system reports them.
-fn add_process(list: &mut List) {
+pub(super) fn add_process(list: &mut List) {
     if let Ok(worked) = clock_gettime(ClockId::CLOCK_PROCESS_CPUTIME_ID) {
         let worked = Duration::from(worked).as_micros();
         list.add(

@@ -7,4 +7,5 @@ pub(super) mod http;
 pub(super) mod latency;
 pub(super) mod metrics;
 pub(super) mod observer;
+pub(super) mod quorum;
 pub(super) mod tables;

@@ -19,6 +19,7 @@ pub(crate) fn rows(snapshot: &Snapshot, table: VirtualTable) -> Vec<VirtualRow> 
         VirtualTable::Caches => caches(snapshot),
         VirtualTable::AuthCaches => super::access::cache_rows(snapshot),
         VirtualTable::TableReads => super::access::table_read_rows(snapshot),
+        VirtualTable::Evidence => super::quorum::evidence_rows(&snapshot.backend.quorum),
         VirtualTable::Peers => peers(snapshot),
         VirtualTable::Settings => settings(&snapshot.backend.view.config),
         VirtualTable::Metrics => metrics::samples(snapshot).into_iter().map(metrics::Sample::into_row).collect(),

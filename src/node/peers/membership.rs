@@ -90,7 +90,13 @@ impl Membership {
         let NodeMetadata { active, ring, runs, .. } = &self.metadata;
         let (required, active) = (required as u8, *active as u8);
         Profile {
-            versions: Versions { supported: LATEST, required, active, is_founding: self.is_founding() },
+            versions: Versions {
+                supported: LATEST,
+                required,
+                active,
+                is_founding: self.is_founding(),
+                is_hardened_only: false,
+            },
             ring: ring.iter().map(|(node, token)| (node.0, token.0)).collect(),
             runs: runs.clone(),
         }

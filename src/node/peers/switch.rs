@@ -8,6 +8,7 @@ use super::admission::Admission;
 use crate::clock::Clock;
 use crate::node::clients::Clients;
 use crate::node::observability::counters::Counters;
+use crate::node::quorum_service::QuorumService;
 use crate::node::schema::board::SchemaBoard;
 use actix::Recipient;
 use auth::{Party, Verified};
@@ -283,13 +284,26 @@ pub(crate) async fn watch_link(links: Links, peer: NodeId, switch: SharedSwitch)
 
 /// The inbound handler: decodes verified frames and passes their messages to the switch.
 pub(crate) struct InboundHandler {
-    pub(crate) switch: SharedSwitch,
-    pub(crate) admission: Rc<Admission>,
-    pub(crate) counters: Rc<Counters>,
-    pub(crate) time: Clock,
+    switch: SharedSwitch,
+    admission: Rc<Admission>,
+    quorum: Rc<QuorumService>,
+    counters: Rc<Counters>,
+    time: Clock,
+    /// The peers that serve only hardened tables. They are not admitted to Accord.
+    hardened_only: RefCell<NodeSet>,
 }
 
 impl InboundHandler {
+    pub(crate) fn new(
+        switch: SharedSwitch,
+        admission: Rc<Admission>,
+        quorum: Rc<QuorumService>,
+        counters: Rc<Counters>,
+        time: Clock,
+    ) -> Self {
+        Self { switch, admission, quorum, counters, time, hardened_only: RefCell::default() }
+    }
+
     /// Records the newest transaction id that `from` issued in this frame, and estimates its clock offset from it.
     fn note_lead(&self, from: NodeId, messages: &[Message]) {
         let own = messages.iter().filter_map(|message| match message {
@@ -312,13 +326,20 @@ impl InboundHandler {
 impl Inbound for InboundHandler {
     async fn admit(&self, candidate: Candidate) -> Result<(), Refusal> {
         let peer = NodeId(candidate.party.node);
-        self.admission.admit(candidate).await?;
+        if candidate.profile.as_ref().is_some_and(|profile| profile.versions.is_hardened_only) {
+            self.hardened_only.borrow_mut().insert(peer);
+        } else {
+            self.admission.admit(candidate).await?;
+            self.hardened_only.borrow_mut().remove(peer);
+        }
         self.switch.borrow().peer_connected(peer);
         Ok(())
     }
 
     fn on_frame(&self, from: Party, status: Status) {
-        self.admission.on_frame(from, status);
+        if !self.hardened_only.borrow().contains(NodeId(from.node)) {
+            self.admission.on_frame(from, status);
+        }
     }
 
     fn on_closed(&self, from: Party) {
@@ -327,14 +348,17 @@ impl Inbound for InboundHandler {
 
     fn deliver(&self, from: u32, batch: Verified<Batch<'_>>) {
         let from = NodeId(from);
-        let mut messages = Vec::with_capacity(batch.get().len());
-        for bytes in batch.into_inner() {
+        let (mut messages, votes) =
+            (Vec::with_capacity(batch.get().len()), !self.hardened_only.borrow().contains(from));
+        for bytes in batch.into_inner().iter().filter(|bytes| !self.quorum.takes(from, bytes) && votes) {
             match codec::decode(bytes) {
                 Ok(message) => messages.push(message),
                 Err(error) => self.counters.count_bad_message(from, &error),
             }
         }
-        self.note_lead(from, &messages);
-        self.switch.borrow_mut().take_frame(from, messages);
+        if !messages.is_empty() {
+            self.note_lead(from, &messages);
+            self.switch.borrow_mut().take_frame(from, messages);
+        }
     }
 }

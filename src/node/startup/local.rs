@@ -8,6 +8,7 @@ use crate::node::{NodeReport, NodeSetup, NodeThread};
 use auth::keygen::{self, ClusterFiles};
 use auth::{ClusterId, Identity, KeyRing};
 use protocol::NodeId;
+use quorum::Interceptor;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -86,9 +87,24 @@ impl LocalCluster {
 
     /// Starts the node with zero-based `index` from its data directory. Fails like [`crate::node::Node::start`].
     pub async fn start(&mut self, index: usize) -> Result<(), Error> {
-        let thread = NodeThread::start(self.setup(index)?).await?;
+        self.start_with(index, None).await
+    }
+
+    /// Like [`Self::start`], with an interceptor that makes the node lie.
+    pub async fn start_with(&mut self, index: usize, interceptor: Option<Box<dyn Interceptor>>) -> Result<(), Error> {
+        let thread = NodeThread::start(NodeSetup { interceptor, ..self.setup(index)? }).await?;
         self.nodes[index] = Some(thread);
         Ok(())
+    }
+
+    /// The configuration of the nodes.
+    pub fn config(&self) -> &Config {
+        &self.config
+    }
+
+    /// The keys of the administrator and of the nodes.
+    pub fn keys(&self) -> &ClusterFiles {
+        &self.keys
     }
 
     /// Removes the handle of node `index`, so that the caller can stop or kill it.
@@ -157,6 +173,9 @@ impl LocalCluster {
             tls: self.config.load_tls(id)?.map(Arc::new),
             data_dir: self.dir.join(format!("node-{}", id.0)),
             clock: self.clock,
+            admin: keygen::parse_admin_public(&self.keys.admin_public).ok(),
+            interceptor: None,
+            probe: None,
         })
     }
 

@@ -2,6 +2,7 @@
 
 mod catch_up;
 pub(super) mod failpoint;
+pub(super) mod hardened_only;
 pub(super) mod local;
 pub(super) mod ports;
 mod security;

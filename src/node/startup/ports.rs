@@ -2,9 +2,15 @@
 
 use crate::Error;
 use crate::config::Config;
+use crate::node::peers::switch::Links;
+use auth::KeyRing;
 use protocol::NodeId;
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use tokio::net::TcpSocket;
+use tokio::task::{JoinHandle, spawn_local};
+use transport::{Endpoint, Listener, link};
 
 /// A listening port without which a node cannot start.
 #[derive(Clone, Copy, Debug)]
@@ -49,5 +55,44 @@ impl Port {
             Self::Peer => "peer_port",
             Self::Client => "client_port",
         }
+    }
+}
+
+/// The bound peer port and the running links to all peers.
+pub(crate) struct Peers {
+    pub(crate) listener: Listener,
+    pub(crate) address: SocketAddr,
+    pub(crate) links: Links,
+    pub(crate) tasks: Vec<JoinHandle<()>>,
+}
+
+impl Peers {
+    /// The links start to dial at the caller's next await. It must introduce the node to the endpoint before that.
+    pub(crate) async fn open(
+        config: &Config,
+        ring: KeyRing,
+        tls: Option<&tls::NodeTls>,
+    ) -> Result<(Self, Arc<Endpoint>), Error> {
+        let bad = |error: transport::Error| Error::Failed(error.to_string());
+        let entropy = |bytes: &mut [u8]| {
+            if let Err(error) = crate::entropy::fill(bytes) {
+                // A predictable nonce would allow handshakes to be replayed.
+                crate::node::stop_process(&error.to_string());
+            }
+        };
+        let (id, incarnation) = (NodeId(ring.own()), crate::entropy::number()?);
+        let endpoint = Endpoint::new(ring, incarnation, config.transport_settings(tls), entropy).map_err(bad)?;
+        endpoint.set_epoch(1);
+        let listen = Port::Peer.resolve(config, id).await?;
+        let listener = Listener::bind(Arc::clone(&endpoint), &listen.to_string()).await;
+        let listener = listener.map_err(|error| Port::Peer.bind_error(&error))?;
+        let address = listener.local_addr().map_err(|error| Port::Peer.bind_error(&error))?;
+        let (mut links, mut tasks) = (BTreeMap::new(), Vec::new());
+        for entry in config.cluster.nodes.iter().filter(|entry| entry.id != id.0) {
+            let (link, task) = link(Arc::clone(&endpoint), entry.id, entry.peer_addr.to_string()).map_err(bad)?;
+            links.insert(NodeId(entry.id), link);
+            tasks.push(spawn_local(task.run()));
+        }
+        Ok((Self { listener, address, links: Arc::new(links), tasks }, endpoint))
     }
 }

@@ -3,8 +3,9 @@
 use crate::Error;
 use crate::clock::Clock;
 use crate::config::{Config, Mac};
-use auth::{KeyRing, keygen};
+use auth::{AdminPublic, KeyRing, keygen};
 use protocol::NodeId;
+use quorum::Interceptor;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -26,6 +27,12 @@ pub struct NodeSetup {
     pub data_dir: PathBuf,
     /// The clocks of the process.
     pub clock: Clock,
+    /// The key that signs the policy of hardened tables; `None` if MACs are off.
+    pub admin: Option<AdminPublic>,
+    /// Makes the node lie. `serve` never sets it in a release build.
+    pub interceptor: Option<Box<dyn Interceptor>>,
+    /// The program that checks the hints in a process of its own before the node opens them.
+    pub probe: Option<PathBuf>,
 }
 
 impl NodeSetup {
@@ -37,8 +44,11 @@ impl NodeSetup {
         if tls.is_some() {
             warn_if_shared(&config.tls_settings(id).key_file);
         }
-        let data_dir = config.paths_of(id).data_dir;
-        Ok(Self { config, id, ring, tls, data_dir, clock: Clock::start() })
+        let paths = config.paths_of(id);
+        let admin =
+            ring.secrets().map(|_| read_key(&paths.admin_public_file, keygen::parse_admin_public)).transpose()?;
+        let (data_dir, clock) = (paths.data_dir, Clock::start());
+        Ok(Self { config, id, ring, tls, data_dir, clock, admin, interceptor: None, probe: None })
     }
 }
 
@@ -54,7 +64,7 @@ fn ring_from_files(config: &Config, id: NodeId) -> Result<KeyRing, Error> {
         return Ok(KeyRing::without_keys(cluster, id.0, ids.map(|id| id.0)));
     }
     let own = config.paths_of(id);
-    let admin = read(&own.admin_public_file, keygen::parse_admin_public)?;
+    let admin = read_key(&own.admin_public_file, keygen::parse_admin_public)?;
     let [signing, agreement] = [read_secret(&own.key_file)?, read_secret(&own.ecdh_key_file)?];
     let secrets = keygen::parse_node_secrets(&signing, &agreement).map_err(|error| {
         let is_first = matches!(error, auth::Error::Pem { what: keygen::SIGNING_KEY, .. });
@@ -63,7 +73,7 @@ fn ring_from_files(config: &Config, id: NodeId) -> Result<KeyRing, Error> {
     let now = unix_seconds();
     let identity = |node: NodeId| {
         let path = config.paths_of(node).identity_file;
-        let identity = read(&path, |text| keygen::parse_identity(text)?.verify(&admin, cluster, now))?;
+        let identity = read_key(&path, |text| keygen::parse_identity(text)?.verify(&admin, cluster, now))?;
         if identity.id() == node.0 {
             return Ok(identity);
         }
@@ -102,7 +112,8 @@ fn warn_if_shared(path: &Path) {
     }
 }
 
-fn read<T>(path: &Path, parse: impl FnOnce(&str) -> Result<T, auth::Error>) -> Result<T, Error> {
+/// Reads and parses a key file. The error names the file.
+pub(crate) fn read_key<T>(path: &Path, parse: impl FnOnce(&str) -> Result<T, auth::Error>) -> Result<T, Error> {
     parse(&read_text(path)?).map_err(|error| broken(path, &error))
 }
 

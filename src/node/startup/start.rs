@@ -1,6 +1,6 @@
 //! The startup and shutdown sequence of a node.
 
-use super::ports::Port;
+use super::ports::{Peers, Port};
 use super::tasks::{Reservations, drop_tables, forward_durability, keep_schema_current, settle, tick};
 use super::{failpoint, security};
 use crate::Error;
@@ -11,10 +11,11 @@ use crate::node::clients::backend::NodeBackend;
 use crate::node::clients::{Capacity, Clients, ClusterView, Names, Serving, follow_name, resolve_names};
 use crate::node::observability::counters::{Counters, ProtocolCounts};
 use crate::node::observability::health::Health;
-use crate::node::observability::http::MetricsPort;
+use crate::node::observability::http::{MetricsPort, Observed};
 use crate::node::observability::observer::Observer;
 use crate::node::peers::admission::Admission;
 use crate::node::peers::switch::{InboundHandler, Links, Mailboxes, SharedSwitch, Switch, SwitchContext, watch_link};
+use crate::node::quorum_service::{QuorumService, QuorumSetup};
 use crate::node::schema::board::SchemaBoard;
 use crate::node::storage::buffers::Buffers;
 use crate::node::storage::checkpoint::Checkpointer;
@@ -37,7 +38,6 @@ use protocol::{Epoch, Micros, NoHooks, NodeClock, NodeId, Note, Now, RESERVATION
 use row_store::Rows;
 use row_store::disk::RowStore;
 use std::cell::{Cell, OnceCell, RefCell};
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -48,7 +48,7 @@ use tokio::sync::watch;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::{info, warn};
-use transport::{Endpoint, Listener, ListenerCounters, link};
+use transport::ListenerCounters;
 
 /// Callback that receives the reason why the node must stop.
 pub type Fatal = Rc<dyn Fn(String)>;
@@ -118,14 +118,6 @@ pub(crate) struct Found {
     stores: Vec<(CommandStore<NoHooks>, Rows)>,
 }
 
-/// The bound peer port and the running links to all peers.
-pub(crate) struct Peers {
-    pub(crate) listener: Listener,
-    address: SocketAddr,
-    pub(crate) links: Links,
-    pub(crate) tasks: Vec<JoinHandle<()>>,
-}
-
 /// The actors of a node.
 struct Actors {
     switch: SharedSwitch,
@@ -138,18 +130,23 @@ struct Actors {
 impl Node {
     /// Recovers the node from disk and starts serving. Must be called on an actix arbiter. Fails if the data directory
     /// or a port cannot be used.
-    pub async fn start(setup: NodeSetup, fatal: Fatal) -> Result<Self, Error> {
+    pub async fn start(mut setup: NodeSetup, fatal: Fatal) -> Result<Self, Error> {
         rebuild::is_whole(&setup.data_dir)?;
         let is_closing = Rc::new(Cell::new(false));
         let health = Rc::new(Health::default());
         let fatal = until_closing(&is_closing, noted(&health, fatal));
+        let quorum = QuorumSetup::take_from(&mut setup);
         let (ground, found, ring) = NodeBase::lay(setup, &[Port::Peer, Port::Client], health, fatal).await?;
         let peers = ground.peers(ring).await?;
         let actors = ground.actors(found.stores, &peers.links);
-        let backend = ground.backend(&actors, &peers.links);
+        let quorum =
+            QuorumService::start(quorum, &peers.links, Some(ground.schema.shared()), Rc::clone(&ground.fatal))?;
+        let backend = ground.backend(&actors, &peers.links, Rc::clone(&quorum));
         resolve_names(&backend.view).await;
         let serving = ground.client_port(&backend).await?;
         ground.schema.open(serving.clients.clone());
+        let clients = serving.clients.clone();
+        quorum.on_new_policy(move || clients.schema_changed());
         // This is the only call that sets the cell, so it cannot fail.
         let _ = ground.clients.set(serving.clients.clone());
         let (rows, buffers, log) = (Rc::clone(&ground.rows), Rc::clone(&ground.buffers), Rc::clone(&ground.log));
@@ -179,7 +176,7 @@ impl Node {
                 .map(|peer| spawn_local(watch_link(Arc::clone(&peers.links), *peer, Rc::clone(&actors.switch)))),
         );
         let (counters, time) = (Rc::clone(&ground.counters), ground.time);
-        let handler = InboundHandler { switch: actors.switch, admission: ground.admission, counters, time };
+        let handler = InboundHandler::new(actors.switch, ground.admission, quorum, counters, time);
         tasks.push(spawn_local(async move { peers.listener.run(handler).await }));
         let node = Self {
             id: ground.id,
@@ -256,6 +253,7 @@ impl Node {
         }
         self.backend.admission.write_watermarks().map_err(Error::Failed)?;
         self.is_closing.set(true);
+        self.backend.quorum.close().await?;
         self.checkpointer.finish().await?;
         drop(self.lock);
         info!(node = self.id.0, "node {} has stopped", self.id.0);
@@ -366,30 +364,9 @@ impl NodeBase {
     }
 
     pub(crate) async fn peers(&self, ring: KeyRing) -> Result<Peers, Error> {
-        let bad = |error: transport::Error| Error::Failed(error.to_string());
-        let entropy = |bytes: &mut [u8]| {
-            if let Err(error) = crate::entropy::fill(bytes) {
-                // A predictable nonce would allow handshakes to be replayed.
-                crate::node::stop_process(&error.to_string());
-            }
-        };
-        let incarnation = crate::entropy::number()?;
-        let settings = self.config.transport_settings(self.tls.as_deref());
-        let endpoint = Endpoint::new(ring, incarnation, settings, entropy).map_err(bad)?;
-        endpoint.set_epoch(self.clock.epoch().0);
-        let listen = Port::Peer.resolve(&self.config, self.id).await?;
-        let listener = Listener::bind(Arc::clone(&endpoint), &listen.to_string()).await;
-        let listener = listener.map_err(|error| Port::Peer.bind_error(&error))?;
-        let address = listener.local_addr().map_err(|error| Port::Peer.bind_error(&error))?;
-        let (mut links, mut tasks) = (BTreeMap::new(), Vec::new());
-        for entry in self.config.cluster.nodes.iter().filter(|entry| entry.id != self.id.0) {
-            let (link, task) = link(Arc::clone(&endpoint), entry.id, entry.peer_addr.to_string()).map_err(bad)?;
-            links.insert(NodeId(entry.id), link);
-            tasks.push(spawn_local(task.run()));
-        }
-        let links = Arc::new(links);
-        self.admission.introduce(endpoint, Arc::clone(&links));
-        Ok(Peers { listener, address, links, tasks })
+        let (peers, endpoint) = Peers::open(&self.config, ring, self.tls.as_deref()).await?;
+        self.admission.introduce(endpoint, Arc::clone(&peers.links));
+        Ok(peers)
     }
 
     async fn client_port(&self, backend: &Rc<NodeBackend>) -> Result<Serving, Error> {
@@ -494,13 +471,14 @@ impl NodeBase {
         Rc::new(move |note| counters.note(note))
     }
 
-    fn backend(&self, actors: &Actors, links: &Links) -> Rc<NodeBackend> {
+    fn backend(&self, actors: &Actors, links: &Links, quorum: Rc<QuorumService>) -> Rc<NodeBackend> {
         let view = ClusterView {
             node: self.id,
             config: Arc::clone(&self.config),
             topology: Arc::clone(&self.topology),
             links: Arc::clone(links),
             schema: self.schema.shared(),
+            hardened: quorum.hardened_schema(),
             staleness: self.schema.staleness(),
             security: self.security.clone(),
             client_address: OnceLock::new(),
@@ -512,6 +490,7 @@ impl NodeBase {
         };
         Rc::new(NodeBackend {
             view: Arc::new(view),
+            quorum,
             schema: Rc::clone(&self.schema),
             request_queue: Rc::clone(&actors.request_queue),
             capacity: Arc::clone(&actors.capacity),
@@ -552,7 +531,7 @@ impl NodeBase {
     /// Opens the metrics port if it is enabled.
     async fn serve_metrics(&self, backend: &NodeBackend, tasks: &mut Vec<JoinHandle<()>>) -> Option<SocketAddr> {
         let (listen, observer) = (self.config.metrics_listen(self.id)?, backend.observer.get()?);
-        let (port, address) = MetricsPort::bind(listen, Rc::clone(observer)).await?;
+        let (port, address) = MetricsPort::bind(listen, Observed::Node(Rc::clone(observer))).await?;
         tasks.push(spawn_local(port.run()));
         info!(%address, "serving metrics and health checks");
         Some(address)

@@ -230,6 +230,8 @@ fn no_op_schema_txn(backend: &NodeBackend) -> Option<NewTxn> {
     debug_assert!(matches!(prepared.action(), Action::Ddl(_)));
     let bound = prepared.bind(&[], &schema).ok()?;
     Some(NewTxn {
+        quorum: None,
+        leaves_quorum: None,
         // A write would be rejected while the disk is full.
         kind: TxnKind::Read,
         ephemeral_candidate: false,

@@ -179,7 +179,7 @@ pub(super) fn needs_rebuild(dir: &Path, what: &str) -> Error {
 }
 
 /// The owner field of this node's files: the cluster id, then the node id.
-fn owner(setup: &NodeSetup) -> [u8; 32] {
+pub(crate) fn owner(setup: &NodeSetup) -> [u8; 32] {
     let mut owner = [0; 32];
     owner[..16].copy_from_slice(&setup.config.cluster_id().0);
     owner[16..20].copy_from_slice(&setup.id.0.to_be_bytes());

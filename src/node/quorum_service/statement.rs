@@ -1,0 +1,188 @@
+//! Runs the statements of this node's clients on quorum tables, and their unverified reads of hardened tables.
+
+use super::QuorumService;
+use cql_server::{Error, NewTxn, QuorumOptions, Shortfall};
+use protocol::message::{KeysListed, ListKeys};
+use protocol::{Blob, Epoch, Hlc, Range, TableId, Timestamp, Token, TxnKind};
+use quorum::{Consistency, Failure, Outcome, Run, Step, Submission};
+use std::cell::RefCell;
+use std::rc::Rc;
+use tokio::sync::oneshot;
+
+/// A statement in flight, shared by the callbacks of its partitions.
+struct Running {
+    service: Rc<QuorumService>,
+    run: Run,
+    consistency: Consistency,
+    is_write: bool,
+    /// The reads or writes of the current step that have not ended.
+    pending: usize,
+    /// The writes that were not sent, because too few replicas of their partitions are connected.
+    unavailable: Vec<Failure>,
+    /// Whether some replica has a write of the statement.
+    has_written: bool,
+    /// Present once the statement writes.
+    result: Option<Blob>,
+    /// Taken by the result or the first error.
+    answer: Option<Box<dyn FnOnce(Result<Blob, Error>)>>,
+}
+
+type Shared = Rc<RefCell<Running>>;
+
+fn error_of(failure: Failure, Consistency(consistency): Consistency, is_write: bool) -> Error {
+    let shortfall = |kind, required: usize, found: usize, message| Error::TooFewReplicas {
+        message,
+        kind,
+        consistency,
+        required: required as i32,
+        found: found as i32,
+    };
+    match failure {
+        Failure::Unavailable { required, alive } => {
+            let message = format!("{required} replicas are needed and {alive} are connected to this node");
+            shortfall(Shortfall::Unavailable, required, alive, message)
+        }
+        Failure::Timeout { required, received } if is_write => {
+            let message =
+                format!("outcome unknown: {received} of the {required} replicas needed have stored the write");
+            shortfall(Shortfall::WriteTimeout, required, received, message)
+        }
+        Failure::Timeout { required, received } => {
+            let message = format!("{received} of the {required} replicas needed have answered");
+            shortfall(Shortfall::ReadTimeout, required, received, message)
+        }
+        Failure::Overloaded => Error::Overloaded("too many requests to quorum tables are in flight".to_owned()),
+        Failure::Invalid(why) => Error::Invalid(why.to_owned()),
+    }
+}
+
+fn listed(outcome: Outcome, consistency: Consistency) -> Result<KeysListed, Error> {
+    match outcome {
+        Outcome::Listed(keys) => Ok(keys),
+        Outcome::Failed(failure) => Err(error_of(failure, consistency, false)),
+        _ => Err(Error::Server("internal error: a listing has another outcome".to_owned())),
+    }
+}
+
+impl QuorumService {
+    /// Runs a statement and calls `answer` once.
+    pub(crate) fn run(
+        self: &Rc<Self>,
+        txn: NewTxn,
+        options: QuorumOptions,
+        answer: impl FnOnce(Result<Blob, Error>) + 'static,
+    ) {
+        self.last_time.set(self.clock.now().wall.0.max(self.last_time.get() + 1));
+        let at = Timestamp::new(Epoch(0), Hlc(self.last_time.get()), 0, self.id);
+        let run = Run::new(txn.body, txn.keys, at, options.timestamp.unwrap_or(at.hlc().0.cast_signed()));
+        let (service, consistency, is_write) =
+            (Rc::clone(self), Consistency(options.consistency), txn.kind == TxnKind::Write);
+        let answer: Box<dyn FnOnce(_)> = Box::new(answer);
+        advance(&Rc::new(RefCell::new(Running {
+            service,
+            run,
+            consistency,
+            is_write,
+            pending: 0,
+            result: None,
+            answer: Some(answer),
+        })));
+    }
+
+    /// Lists partitions of a quorum table.
+    pub(crate) fn list(
+        &self,
+        list: ListKeys,
+        options: QuorumOptions,
+        answer: Box<dyn FnOnce(Result<KeysListed, Error>)>,
+    ) {
+        let consistency = Consistency(options.consistency);
+        self.submit(Submission::List(list, consistency), move |outcome| answer(listed(outcome, consistency)));
+    }
+
+    /// Fails unless a quorum table is empty on every replica. If it is, they refuse writes to it for a while.
+    pub(crate) async fn fence_if_empty(&self, (table, group): (TableId, u8)) -> Result<(), Error> {
+        let list = ListKeys { range: Range { group, start: None, end: Token(i64::MAX) }, table, after: None, most: 1 };
+        // The first round spares a table that is in use from the fence.
+        for submission in [Submission::List(list.clone(), Consistency::ALL), Submission::Fence(list)] {
+            let (sender, receiver) = oneshot::channel();
+            self.submit(submission, |outcome| drop(sender.send(outcome)));
+            let outcome = receiver.await.unwrap_or(Outcome::Failed(Failure::Overloaded));
+            if !listed(outcome, Consistency::ALL)?.keys.is_empty() {
+                return Err(Error::Invalid(
+                    "the table has rows or tombstones, which transactions cannot order; TRUNCATE it first, or create a \
+                     table with transactional_mode = 'full' and copy the rows"
+                        .to_owned(),
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Starts the next step, or answers the client.
+fn advance(shared: &Shared) {
+    let running = &mut *shared.borrow_mut();
+    let (service, consistency) = (Rc::clone(&running.service), running.consistency);
+    match running.result.is_none().then(|| running.run.step()) {
+        Some(Err(error)) => return running.finish(Err(error.into())),
+        Some(Ok(Step::Read(queries))) => {
+            running.pending = queries.len();
+            // A write that reads first does so at its own level, except that ANY cannot read.
+            let consistency = if running.is_write && consistency.0 == 0 { Consistency::ONE } else { consistency };
+            for (index, query) in queries {
+                let (shared, read) =
+                    (Rc::clone(shared), Submission::Read(running.run.key(index).clone(), query.clone(), consistency));
+                service.submit(read, move |outcome| match outcome {
+                    Outcome::Found(answer) => {
+                        shared.borrow_mut().run.found(index, query, answer);
+                        end_part(&shared, Outcome::Written);
+                    }
+                    other => end_part(&shared, other),
+                });
+            }
+        }
+        Some(Ok(Step::Done(executed))) => {
+            (running.pending, running.result) = (executed.changes.len(), Some(executed.result));
+            for (index, change) in executed.changes {
+                let (shared, key) = (Rc::clone(shared), running.run.key(index).clone());
+                service.submit(Submission::Write(key, change.into_entries(), consistency), move |outcome| {
+                    end_part(&shared, outcome)
+                });
+            }
+        }
+        None => {}
+    }
+    if running.pending == 0
+        && let Some(result) = running.result.take()
+    {
+        running.finish(Ok(result));
+    }
+}
+
+/// Ends one read or write of the current step.
+fn end_part(shared: &Shared, outcome: Outcome) {
+    let mut running = shared.borrow_mut();
+    running.pending -= 1;
+    if let Outcome::Failed(mut failure) = outcome {
+        let is_writing = running.result.is_some();
+        // Another partition of the statement may be written, so the client must not be told that nothing was.
+        if let (Failure::Unavailable { required, .. }, true) = (&failure, is_writing && running.run.key_count() > 1) {
+            failure = Failure::Timeout { required: *required, received: 0 };
+        }
+        let error = error_of(failure, running.consistency, is_writing);
+        running.finish(Err(error));
+    }
+    if running.pending == 0 && running.answer.is_some() {
+        drop(running);
+        advance(shared);
+    }
+}
+
+impl Running {
+    fn finish(&mut self, result: Result<Blob, Error>) {
+        if let Some(answer) = self.answer.take() {
+            answer(result);
+        }
+    }
+}

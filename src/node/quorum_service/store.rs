@@ -1,0 +1,336 @@
+//! The journal and rows of one kind of table.
+//!
+//! A write is visible at once and acknowledged once it is durable. A read of a partition with such a write in flight is
+//! answered only then, so a replica never reports what a crash could take back.
+
+use super::QuorumSetup;
+use super::actor::{Event, QuorumActor};
+use actix::Addr;
+use journal::{Batch, BytePosition, Capacity, Durable, Journal, Kind, RealDisk, VerifiedLog};
+use protocol::message::{FetchEntries, KeysListed, ListKeys, ReplyVerb};
+use protocol::{
+    Blob, Bytes, Entry, Epoch, Hlc, Key, Micros, NodeId, Now, ReadId, Requester, RowAnswer, RowQuery, TableId, Tell,
+    Ticket, Timestamp, Token, TxnId,
+};
+use quorum::{Done, Format, Input, Page};
+use row_store::disk::{RowOptions, RowStore, Tables, Verify};
+use row_store::{Checkpoint, Job, JobResult, JobRunner, Rows, RowsConfig, Started};
+use rustc_hash::FxHashMap;
+use std::collections::VecDeque;
+use std::path::Path;
+use std::sync::Arc;
+use tokio::task::spawn_blocking;
+
+const RECORD_VERSION: u8 = 1;
+
+/// Writes are refused while this many bytes wait for the journal, or for a flush beyond the two write buffers.
+const BACKLOG_MAX: usize = 64 << 20;
+
+/// A checkpoint is taken once the journal has grown by this much, or by a quarter of its limit.
+const JOURNAL_GROWTH: u64 = 256 << 20;
+
+/// The most reads that wait for the disk, and the most that one thread runs in sequence.
+const JOBS_MAX: usize = 8192;
+const JOBS_PER_BATCH: usize = 8;
+
+/// The writes of one turn, until they are durable.
+#[derive(Default)]
+struct Unsynced {
+    end: u64,
+    tokens: Vec<Token>,
+    held: Vec<Input>,
+}
+
+pub(super) struct Store {
+    index: usize,
+    actor: Addr<QuorumActor>,
+    journal: Journal,
+    batch: Batch,
+    buffer: Vec<u8>,
+    files: RowStore,
+    rows: Rows,
+    durable: u64,
+    /// Oldest first. The last is that of the current turn.
+    unsynced: VecDeque<Unsynced>,
+    /// The number of the first of them.
+    first_unsynced: u64,
+    /// For each token, the number of the last turn that wrote it.
+    written_in: FxHashMap<Token, u64>,
+    new_jobs: Vec<Job>,
+    /// By ticket, the turn that each read from the disk waits for.
+    reading: FxHashMap<u64, u64>,
+    checkpoint: Checkpointing,
+}
+
+struct Checkpointing {
+    flush_at: usize,
+    growth_max: u64,
+    period: Micros,
+    due_at: Micros,
+    /// The last one that was sealed.
+    last: Checkpoint,
+    state: Stage,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    Idle,
+    /// It waits for the journal, or for disk space.
+    Sealed,
+    Flushing,
+}
+
+fn text(error: impl ToString) -> String {
+    error.to_string()
+}
+
+impl Store {
+    /// Opens or creates the store in `dir`, and replays its journal.
+    pub(super) fn open(
+        setup: &QuorumSetup,
+        dir: &Path,
+        index: usize,
+        actor: Addr<QuorumActor>,
+    ) -> Result<Self, String> {
+        let (section, journal_dir) = (setup.config.quorum_rows(), dir.join("journal"));
+        let options = setup.config.journal_options(setup.owner, crate::entropy::number().map_err(text)?);
+        let row_options = RowOptions {
+            block_cache_bytes: section.memory().block_cache,
+            ..setup.config.row_options(dir, setup.owner)
+        };
+        journal::Disk::make_dir(&RealDisk, dir).map_err(text)?;
+        let log = VerifiedLog::read(&journal_dir, &options, Arc::new(RealDisk)).map_err(text)?;
+        let stored =
+            Tables::read(&row_options.rows_dir(), Verify::Newest).and_then(|tables| tables.position()).map_err(text)?;
+        let (format, tokens) = (Arc::new(Format), Token(i64::MIN)..=Token(i64::MAX));
+        let cache_bytes = section.memory().row_cache;
+        let mut rows = Rows::new(RowsConfig { format: format.clone(), semantics: format.clone(), tokens, cache_bytes });
+        let replay = log.replay();
+        if stored < replay.first() {
+            return Err("the rows are missing or older than the journal".to_owned());
+        }
+        // Without fsync, a power cut can leave the rows ahead of the journal. Merging a write twice does no harm.
+        let stored = if stored > replay.end() { BytePosition::ZERO } else { stored };
+        for record in replay {
+            let record = record.map_err(text)?;
+            let is_known = (record.kind, record.version) == (Kind::ENTRIES, RECORD_VERSION);
+            let decoded = quorum::decode::<(Key, Vec<Entry>)>(&record.payload).filter(|_| is_known);
+            let (key, entries) = decoded.ok_or("the journal has a record that this build cannot decode")?;
+            if record.position > stored {
+                rows.merge(&key, &entries).map_err(text)?;
+            }
+        }
+        let notified = actor.clone();
+        let on_durable = Box::new(move |durable| notified.do_send(Tell((index, Event::Durable(durable)))));
+        let (journal, _) = Journal::start(log, on_durable).map_err(text)?;
+        let checkpoint = Checkpointing {
+            flush_at: section.memory().flush_at,
+            growth_max: JOURNAL_GROWTH.min(options.max_bytes / 4),
+            period: Micros(section.checkpoint_period.as_micros().try_into().unwrap_or(u64::MAX)),
+            due_at: Micros(0),
+            last: Checkpoint::default(),
+            state: Stage::Idle,
+        };
+        Ok(Self {
+            index,
+            actor,
+            batch: journal.batch(),
+            buffer: Vec::new(),
+            durable: journal.appended().0,
+            journal,
+            files: RowStore::open(&row_options, format, Arc::new(RealDisk)).map_err(text)?,
+            rows,
+            unsynced: VecDeque::from([Unsynced::default()]),
+            first_unsynced: 1,
+            written_in: FxHashMap::default(),
+            new_jobs: Vec::new(),
+            reading: FxHashMap::default(),
+            checkpoint,
+        })
+    }
+
+    pub(super) fn files(&self) -> &RowStore {
+        &self.files
+    }
+
+    pub(super) fn write(
+        &mut self,
+        ticket: u64,
+        key: &Key,
+        entries: &[Entry],
+        out: &mut Vec<Input>,
+    ) -> Result<(), String> {
+        let has_space = self.journal.capacity() == Capacity::Ample
+            && self.journal.pending_bytes() + self.batch.size() < BACKLOG_MAX
+            && self.rows.usage().active_bytes < self.checkpoint.flush_at + BACKLOG_MAX;
+        self.buffer.clear();
+        quorum::encode(&(key, entries), &mut self.buffer);
+        if !has_space || self.batch.push(Kind::ENTRIES, RECORD_VERSION, 0, &[0; 20], &self.buffer).is_err() {
+            out.push(Input::Done(ticket, Done::Refused));
+            return Ok(());
+        }
+        let turn = self.first_unsynced + self.unsynced.len() as u64 - 1;
+        self.written_in.insert(key.routing.token, turn);
+        self.unsynced.back_mut().into_iter().for_each(|current| current.tokens.push(key.routing.token));
+        self.answer(turn, Input::Done(ticket, Done::Stored), out);
+        self.rows.merge(key, entries).map_err(text)
+    }
+
+    /// Passes `input` on once the writes of `turn` are durable.
+    fn answer(&mut self, turn: u64, input: Input, out: &mut Vec<Input>) {
+        let unsynced = turn.checked_sub(self.first_unsynced).and_then(|index| self.unsynced.get_mut(index as usize));
+        unsynced.map_or(out, |unsynced| &mut unsynced.held).push(input);
+    }
+
+    pub(super) fn read(&mut self, ticket: u64, key: Key, query: Bytes, now: Now, out: &mut Vec<Input>) {
+        let turn = self.written_in.get(&key.routing.token).copied().unwrap_or(0);
+        let (id, at) =
+            (ReadId { txn_id: TxnId::NONE, serial: ticket }, Timestamp::new(Epoch(0), Hlc(now.wall.0), 0, NodeId(0)));
+        self.start(
+            (ticket, turn),
+            RowQuery::Read { id, body: Blob { bytes: query, ..Blob::default() }, at, keys: vec![key] },
+            out,
+        );
+    }
+
+    pub(super) fn list(&mut self, ticket: u64, list: ListKeys, out: &mut Vec<Input>) {
+        let requester = Requester { node: NodeId(0), ticket: Ticket(ticket), txn_id: TxnId::NONE };
+        self.start(
+            (ticket, 0),
+            RowQuery::List { requester, list, known: KeysListed { keys: Vec::new(), is_all: true } },
+            out,
+        );
+    }
+
+    fn start(&mut self, (ticket, turn): (u64, u64), query: RowQuery, out: &mut Vec<Input>) {
+        if self.reading.len() >= JOBS_MAX {
+            return out.push(Input::Done(ticket, Done::Refused));
+        }
+        match self.rows.start(query, || self.files.snapshot()) {
+            Started::Answered(answer) => self.answer(turn, Input::Done(ticket, done_of(answer).1), out),
+            Started::Job(job) => {
+                self.reading.insert(ticket, turn);
+                self.new_jobs.push(*job);
+            }
+        }
+    }
+
+    pub(super) fn scan(&self, ticket: u64, table: TableId, fetch: FetchEntries, now: Now) {
+        let (horizon, actor, index) = (Hlc(now.wall.0), self.actor.clone(), self.index);
+        let pager = self.rows.pager(fetch, horizon, self.files.snapshot());
+        spawn_blocking(move || {
+            let event = match pager() {
+                Ok(fetched) => Event::Input(Input::Done(ticket, Done::Scanned(Page::of(fetched, table, horizon)))),
+                Err(error) => Event::Failed(error.fatal_message()),
+            };
+            actor.do_send(Tell((index, event)));
+        });
+    }
+
+    pub(super) fn on_jobs(&mut self, results: Vec<JobResult>, out: &mut Vec<Input>) -> Result<(), String> {
+        for result in results {
+            let (ticket, done) = done_of(self.rows.finish(result).map_err(|error| error.fatal_message())?);
+            let turn = self.reading.remove(&ticket).unwrap_or(0);
+            self.answer(turn, Input::Done(ticket, done), out);
+        }
+        Ok(())
+    }
+
+    pub(super) fn on_durable(&mut self, durable: Durable) -> Result<(), String> {
+        match durable {
+            Durable::Synced(upto) | Durable::Written(upto) => self.durable = self.durable.max(upto.0),
+            Durable::Failed(why) => return Err(why.to_string()),
+        }
+        Ok(())
+    }
+
+    /// Passes on what is durable. While both write buffers are full it holds everything, which slows the clients.
+    pub(super) fn release(&mut self, out: &mut Vec<Input>) {
+        let is_behind =
+            self.checkpoint.state == Stage::Flushing && self.rows.usage().active_bytes >= self.checkpoint.flush_at;
+        while !is_behind && self.unsynced.len() > 1 && self.unsynced[0].end <= self.durable {
+            let Unsynced { tokens, held, .. } = self.unsynced.pop_front().unwrap_or_default();
+            for token in tokens {
+                if self.written_in.get(&token) == Some(&self.first_unsynced) {
+                    self.written_in.remove(&token);
+                }
+            }
+            self.first_unsynced += 1;
+            out.extend(held);
+        }
+    }
+
+    /// Ends a turn: appends its writes, starts its reads, and advances the checkpoint.
+    pub(super) fn end_turn(&mut self, now: Now) -> Result<(), String> {
+        if !self.batch.is_empty() {
+            let end = self.journal.append(&mut self.batch).map_err(text)?.0;
+            self.unsynced.back_mut().into_iter().for_each(|current| current.end = end);
+            self.unsynced.push_back(Unsynced::default());
+        }
+        let mut jobs = self.new_jobs.drain(..).peekable();
+        while jobs.peek().is_some() {
+            let (actor, index) = (self.actor.clone(), self.index);
+            let done = move |results| actor.do_send(Tell((index, Event::Jobs(results))));
+            self.files.run(jobs.by_ref().take(JOBS_PER_BATCH).collect(), Box::new(done));
+        }
+        let (checkpoint, position) = (&mut self.checkpoint, self.journal.appended().0);
+        let is_large = self.rows.usage().active_bytes >= checkpoint.flush_at
+            || position - checkpoint.last.position >= checkpoint.growth_max;
+        if checkpoint.state == Stage::Idle && (is_large || now.mono >= checkpoint.due_at) {
+            let number = checkpoint.last.number + 1;
+            checkpoint.last =
+                Checkpoint { number, buffers: vec![self.rows.seal(number)], position, horizon: Hlc(now.wall.0) };
+            (checkpoint.state, checkpoint.due_at) = (Stage::Sealed, Micros(0));
+        }
+        if checkpoint.state == Stage::Sealed
+            && self.durable >= checkpoint.last.position
+            && now.mono >= checkpoint.due_at
+        {
+            let (actor, index) = (self.actor.clone(), self.index);
+            self.files.checkpoint(checkpoint.last.clone(), move |result| {
+                actor.do_send(Tell((index, Event::Flushed(result))))
+            });
+            checkpoint.state = Stage::Flushing;
+        }
+        Ok(())
+    }
+
+    pub(super) fn on_flushed(&mut self, result: Result<(), row_store::Error>, now: Now) -> Result<(), String> {
+        let checkpoint = &mut self.checkpoint;
+        match result {
+            Ok(()) => (checkpoint.state, checkpoint.due_at) = (Stage::Idle, now.mono + checkpoint.period),
+            Err(error) if error.is_disk_full() => {
+                (checkpoint.state, checkpoint.due_at) = (Stage::Sealed, now.mono + Micros::from_secs(1));
+                return Ok(());
+            }
+            Err(error) => return Err(error.fatal_message()),
+        }
+        self.rows.release(checkpoint.last.horizon);
+        let buffers = std::mem::take(&mut checkpoint.last.buffers);
+        // Freeing the buffer would hold up the node's thread.
+        spawn_blocking(move || drop(buffers));
+        // A segment that cannot be deleted now is tried again after the next checkpoint.
+        self.journal.purge_below(BytePosition(checkpoint.last.position), drop).map_err(text)
+    }
+
+    /// Call it every second.
+    pub(super) fn check(&self) -> Result<(), String> {
+        let size = self.rows.usage().unwritten_bytes;
+        self.journal.leave_free(if self.files.has_space(size) { self.files.space_needed(size) } else { 0 });
+        self.files.check().map_err(|error| error.fatal_message())
+    }
+
+    /// The next start replays what no checkpoint holds.
+    pub(super) fn close(self) -> Result<(), String> {
+        self.journal.close().map_err(text)
+    }
+}
+
+/// The ticket and result of a query.
+fn done_of(answer: RowAnswer) -> (u64, Done) {
+    match answer {
+        RowAnswer::Data { id, mut data } => (id.serial, data.pop().map_or(Done::Refused, |(_, data)| Done::Read(data))),
+        RowAnswer::Reply { requester, verb: ReplyVerb::KeysListed(keys) } => (requester.ticket.0, Done::Listed(keys)),
+        RowAnswer::Reply { requester, .. } => (requester.ticket.0, Done::Refused),
+    }
+}
