@@ -72,7 +72,7 @@ impl fmt::Display for ColumnType {
 }
 
 impl ColumnType {
-    fn decode(reader: &mut Reader<'_>, depth: usize) -> Result<Self, Error> {
+    pub(crate) fn decode(reader: &mut Reader<'_>, depth: usize) -> Result<Self, Error> {
         let at = reader.offset();
         if depth == DEPTH_MAX {
             return Err(Error::Decode { what: "type nested too deeply", at });

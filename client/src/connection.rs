@@ -9,7 +9,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::bind::Binds;
 use crate::error::Error;
-use crate::frame::{Envelope, Version};
+use crate::frame::{Envelope, Version, opcode};
 use crate::handshake::Handshake;
 use crate::request::{self, Page, RequestOptions};
 use crate::response::{self, Answer, Prepared, Response};
@@ -114,10 +114,28 @@ impl Connection {
         options: &ConnectOptions,
         tls: Option<&TlsOptions>,
     ) -> Result<Self, Error> {
+        Self::open(address, options, tls, false).await
+    }
+
+    /// Connects without a login. The node then serves only [`Connection::relay`] for hardened tables and their policy.
+    pub async fn connect_for_keys(
+        address: &str,
+        options: &ConnectOptions,
+        tls: Option<&TlsOptions>,
+    ) -> Result<Self, Error> {
+        Self::open(address, options, tls, true).await
+    }
+
+    async fn open(
+        address: &str,
+        options: &ConnectOptions,
+        tls: Option<&TlsOptions>,
+        is_keyed: bool,
+    ) -> Result<Self, Error> {
         if !(1..=1 << 15).contains(&options.in_flight_max) {
             return Err(Error::Options { reason: "in_flight_max must be between 1 and 32768".to_owned() });
         }
-        let opening = open(address, options, tls);
+        let opening = open(address, options, tls, is_keyed);
         let late = || Error::Connect {
             address: address.to_owned(),
             reason: format!("no connection within {:?}", options.connect_timeout),
@@ -200,6 +218,16 @@ impl Connection {
         response::decode(&answer, self.handle.version, Some(&statement.columns))
     }
 
+    /// Sends an encoded request of the `quorum` crate, and returns the encoded reply, which is not verified.
+    pub async fn relay(&self, request: &[u8], timeout: Option<Duration>) -> Result<Vec<u8>, Error> {
+        let answer = self.round_trip(request::relay(self.handle.version, request)?, timeout).await?;
+        match answer.opcode {
+            opcode::QUORUM => Ok(answer.body),
+            opcode::ERROR => Err(response::server_error(&answer)?),
+            _ => Err(Error::Unexpected { wanted: "quorum reply", got: "another message type" }),
+        }
+    }
+
     /// Reads the cluster name and tokens from `system.local`.
     pub(crate) async fn local(&self) -> Result<Local, Error> {
         let text = "SELECT cluster_name, tokens FROM system.local WHERE key = 'local'";
@@ -274,6 +302,7 @@ async fn open(
     address: &str,
     options: &ConnectOptions,
     tls: Option<&TlsOptions>,
+    is_keyed: bool,
 ) -> Result<(Stream, crate::inbox::Inbox), Error> {
     let tls = match tls {
         Some(tls) => Some((tls.connector().await?, tls.server_name.as_deref().unwrap_or(address))),
@@ -287,7 +316,7 @@ async fn open(
         Some((connector, name)) => connector.connect(socket, name).await.map_err(failed)?,
         None => Stream::plain(socket),
     };
-    Handshake::new(address, stream, options).run().await
+    Handshake::new(address, stream, options).run(is_keyed).await
 }
 
 fn not_sent(reason: String) -> Error {

@@ -72,6 +72,12 @@ pub enum Error {
     /// A certificate, key or CA file is unusable.
     #[error("invalid TLS options: {reason}")]
     TlsOptions { reason: String },
+    /// No quorum of a hardened table's replicas has confirmed the request.
+    #[error("not confirmed by a quorum, outcome unknown: {reason}")]
+    Unverified { reason: String },
+    /// The client key, the policy or a proof is not valid.
+    #[error("{reason}")]
+    Key { reason: String },
 }
 
 impl Error {
@@ -85,6 +91,7 @@ impl Error {
             | Self::Decode { .. }
             | Self::Stream { .. }
             | Self::Unexpected { .. }
+            | Self::Unverified { .. }
             | Self::Value { .. } => Class::Unknown,
             Self::Connect { .. }
             | Self::Auth { .. }
@@ -96,6 +103,7 @@ impl Error {
             | Self::ValueCount { .. }
             | Self::Tls { .. }
             | Self::TlsOptions { .. }
+            | Self::Key { .. }
             | Self::Options { .. } => Class::DefiniteNo,
         }
     }

@@ -29,12 +29,12 @@ impl<'a> Handshake<'a> {
     /// Completes the handshake and returns the socket with its receive buffer.
     ///
     /// Fails with [`Error::Auth`] for missing or rejected credentials, otherwise with [`Error::Handshake`].
-    pub(crate) async fn run(mut self) -> Result<(Stream, Inbox), Error> {
+    pub(crate) async fn run(mut self, is_keyed: bool) -> Result<(Stream, Inbox), Error> {
         let version = self.options.version;
         self.send(&request::options(version)?).await?;
         let supported = self.receive().await?;
         let cql_version = self.cql_version(&supported)?;
-        self.send(&request::startup(version, cql_version.as_deref(), &self.options.driver_name)?).await?;
+        self.send(&request::startup(version, cql_version.as_deref(), &self.options.driver_name, is_keyed)?).await?;
         let first = self.receive().await?;
         if version == Version::V5 {
             self.inbox.expect_segments();

@@ -5,6 +5,9 @@
 //!
 //! `query` and `execute` return the whole result, which the server limits in size. `query_page` and `execute_page` return
 //! one [`Page`] of a result of any size.
+//!
+//! [`Hardened`] signs the writes and verifies the reads of hardened tables. [`Session::connect_with_key`] uses it for those
+//! tables.
 
 mod bind;
 mod column;
@@ -12,6 +15,7 @@ mod connection;
 mod error;
 mod frame;
 mod handshake;
+mod hardened;
 mod inbox;
 mod payload;
 mod request;
@@ -26,11 +30,13 @@ mod tls_options;
 mod value;
 mod wire;
 
+pub use auth::ClientKey;
 pub use bind::{Bind, Binds};
 pub use column::{Column, ColumnType};
 pub use connection::{ConnectOptions, Connection, Credentials};
 pub use error::{Class, Detail, Error, ErrorCode, ServerError};
 pub use frame::Version;
+pub use hardened::{Hardened, HardenedCounts, HardenedOptions, HardenedStatement, Proof};
 pub use payload::{PATH_KEY, Payload, TRACE_KEY, TXN_ID_KEY};
 pub use request::{Consistency, Page, RequestOptions};
 pub use response::{Answer, Prepared, Response, SchemaChange};

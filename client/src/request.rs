@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use cql_wire::envelope::KEYED_OPTION;
+
 use crate::bind::Binds;
 use crate::error::Error;
 use crate::frame::{self, Version, flag, opcode};
@@ -62,9 +64,15 @@ pub(crate) fn options(version: Version) -> Result<Vec<u8>, Error> {
     finished(frame::begin(version, 0, opcode::OPTIONS))
 }
 
-pub(crate) fn startup(version: Version, cql_version: Option<&str>, driver: &str) -> Result<Vec<u8>, Error> {
+pub(crate) fn startup(
+    version: Version,
+    cql_version: Option<&str>,
+    driver: &str,
+    is_keyed: bool,
+) -> Result<Vec<u8>, Error> {
     let mut out = frame::begin(version, 0, opcode::STARTUP);
-    let entries = [("CQL_VERSION", cql_version.unwrap_or(CQL_VERSION)), ("DRIVER_NAME", driver)];
+    let mut entries = vec![("CQL_VERSION", cql_version.unwrap_or(CQL_VERSION)), ("DRIVER_NAME", driver)];
+    entries.extend(is_keyed.then_some((KEYED_OPTION, "1")));
     out.extend_from_slice(&(entries.len() as u16).to_be_bytes());
     for (key, value) in entries {
         wire::put_string(&mut out, key)?;
@@ -89,6 +97,12 @@ pub(crate) fn query(
     let mut out = begin_with_payload(version, opcode::QUERY, &options.payload)?;
     wire::put_bytes(&mut out, text.as_bytes())?;
     put_parameters(&mut out, version, binds, false, options, page)?;
+    finished(out)
+}
+
+pub(crate) fn relay(version: Version, request: &[u8]) -> Result<Vec<u8>, Error> {
+    let mut out = frame::begin(version, 0, opcode::QUORUM);
+    wire::put_bytes(&mut out, request)?;
     finished(out)
 }
 

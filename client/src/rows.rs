@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::column::{Column, decode_columns};
 use crate::error::Error;
-use crate::value::{decode_bigint, decode_boolean, decode_int, decode_text};
+use crate::value::{Value, decode_bigint, decode_boolean, decode_int, decode_text};
 use crate::wire::Reader;
 
 mod flag {
@@ -27,6 +27,17 @@ pub struct Rows {
 }
 
 impl Rows {
+    /// Rows that the client has computed itself.
+    pub(crate) fn of_values(columns: Arc<[Column]>, rows: &[Vec<Value>], paging_state: Option<Vec<u8>>) -> Self {
+        let mut bytes = Vec::with_capacity(rows.iter().flatten().flatten().map(Vec::len).sum());
+        let mut put = |value: &Vec<u8>| {
+            bytes.extend_from_slice(value);
+            bytes.len() - value.len()..bytes.len()
+        };
+        let cells = rows.iter().flatten().map(|value| value.as_ref().map(&mut put)).collect();
+        Self { columns, bytes, cells, row_count: rows.len(), changed_metadata_id: None, paging_state }
+    }
+
     /// Columns in order.
     pub fn columns(&self) -> &Arc<[Column]> {
         &self.columns

@@ -9,6 +9,7 @@ use tokio::task::JoinSet;
 use crate::bind::Binds;
 use crate::connection::{ConnectOptions, Connection, checked};
 use crate::error::{Class, Error, ErrorCode};
+use crate::hardened::{Hardened, HardenedStatement};
 use crate::request::{Page, RequestOptions};
 use crate::response::{Prepared, Response};
 use crate::ring::{Ring, partition};
@@ -55,6 +56,7 @@ struct Inner {
     ring: Ring,
     next: AtomicUsize,
     statements: Mutex<HashMap<String, Statement>>,
+    hardened: Option<Hardened>,
 }
 
 impl Session {
@@ -67,6 +69,34 @@ impl Session {
 
     /// Like [`Session::connect`], over TLS if `tls` is given. It never falls back to plain text.
     pub async fn connect_with_tls(options: SessionOptions, tls: Option<&TlsOptions>) -> Result<Self, Error> {
+        Self::open(options, tls, None).await
+    }
+
+    /// Like [`Session::connect_with_tls`], but `hardened` runs the statements on its tables. Their names must include the
+    /// keyspace. The session is usable for them even if no node accepts its login.
+    pub async fn connect_with_key(
+        options: SessionOptions,
+        tls: Option<&TlsOptions>,
+        hardened: Hardened,
+    ) -> Result<Self, Error> {
+        Self::open(options, tls, Some(hardened)).await
+    }
+
+    /// The client of hardened tables, if the session has one.
+    pub fn hardened(&self) -> Option<&Hardened> {
+        self.inner.hardened.as_ref()
+    }
+
+    async fn prepare_hardened(&self, text: &str) -> Result<Option<HardenedStatement>, Error> {
+        let Some(hardened) = self.hardened() else { return Ok(None) };
+        Box::pin(hardened.prepare(text, None)).await
+    }
+
+    async fn open(
+        options: SessionOptions,
+        tls: Option<&TlsOptions>,
+        hardened: Option<Hardened>,
+    ) -> Result<Self, Error> {
         let reason = match (options.contacts.is_empty(), options.connections_per_node) {
             (true, _) => Some("at least one contact point is needed"),
             (_, 0) => Some("connections_per_node must be at least 1"),
@@ -81,7 +111,10 @@ impl Session {
             ConnectionSlot::new(address.clone(), options.connect.clone(), tls.cloned(), cluster.clone())
         };
         let slots: Vec<_> = rounds.map(|address| Arc::new(slot(address))).collect();
-        connect_all(&slots, options.contacts.len()).await?;
+        let connected = connect_all(&slots, options.contacts.len()).await;
+        if hardened.is_none() {
+            connected?;
+        }
         for slot in &slots {
             tokio::spawn(keep_connected(Arc::downgrade(slot)));
         }
@@ -92,7 +125,7 @@ impl Session {
         let is_complete = tokens.iter().all(|tokens| !tokens.is_empty());
         let ring = Ring::new(tokens.into_iter().enumerate().filter(|_| is_complete));
         let (next, statements) = (AtomicUsize::new(0), Mutex::default());
-        let inner = Inner { slots, contact_count, ring, next, statements };
+        let inner = Inner { slots, contact_count, ring, next, statements, hardened };
         Ok(Self { inner: Arc::new(inner) })
     }
 
@@ -109,6 +142,9 @@ impl Session {
         options: &RequestOptions,
         page: Page<'_>,
     ) -> Result<Response, Error> {
+        if let Some(statement) = self.prepare_hardened(text).await? {
+            return Box::pin(statement.execute(Binds::Values(values), options, page)).await;
+        }
         let mut tries = self.inner.slots.len();
         loop {
             let connection = self.connection()?;
@@ -125,8 +161,10 @@ impl Session {
         if let Some(known) = self.statements().get(text) {
             return Ok(known.clone());
         }
-        let prepared = self.connection()?.prepare(text).await?;
-        let statement = Statement::new(text, prepared);
+        let statement = match self.prepare_hardened(text).await? {
+            Some(hardened) => Statement::new(text, hardened.describe(), Some(hardened)),
+            None => Statement::new(text, self.connection()?.prepare(text).await?, None),
+        };
         let mut statements = self.statements();
         if statements.len() >= STATEMENTS_MAX {
             statements.clear();
@@ -153,6 +191,9 @@ impl Session {
         options: &RequestOptions,
         page: Page<'_>,
     ) -> Result<Response, Error> {
+        if let Some(hardened) = &statement.inner.hardened {
+            return Box::pin(hardened.execute(Binds::Values(values), options, page)).await;
+        }
         let owner = self.owner(statement, values);
         let mut tries = self.inner.slots.len();
         loop {
@@ -300,12 +341,13 @@ pub struct Statement {
 struct StatementInner {
     text: String,
     prepared: RwLock<Arc<Prepared>>,
+    hardened: Option<HardenedStatement>,
 }
 
 impl Statement {
-    fn new(text: &str, prepared: Prepared) -> Self {
+    fn new(text: &str, prepared: Prepared, hardened: Option<HardenedStatement>) -> Self {
         let prepared = RwLock::new(Arc::new(prepared));
-        Self { inner: Arc::new(StatementInner { text: text.to_owned(), prepared }) }
+        Self { inner: Arc::new(StatementInner { text: text.to_owned(), prepared, hardened }) }
     }
 
     /// The CQL text of the statement.

@@ -1,10 +1,12 @@
 //! The login and TLS options of every sub-command that connects to a cluster.
 
 mod args;
+mod key;
 mod password;
 mod prompt;
 
 pub use args::{Security, SecurityArgs};
+pub use key::read_key_file;
 pub use password::{Password, read_password_file};
 pub use prompt::prompt_password;
 

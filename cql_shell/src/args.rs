@@ -16,6 +16,12 @@ pub struct Args {
     pub keyspace: Option<String>,
     #[command(flatten)]
     pub security: SecurityArgs,
+    /// Client key with which to sign and verify the statements on hardened tables.
+    #[arg(long, value_name = "FILE", env = "ACCORDD_KEY")]
+    pub key: Option<PathBuf>,
+    /// Save the proof of the last SELECT on a hardened table, for `accordd verify-proof`.
+    #[arg(long, value_name = "FILE", requires = "key")]
+    pub save_proof: Option<PathBuf>,
     /// Run these statements and exit.
     #[arg(long, short, value_name = "TEXT", conflicts_with = "file")]
     pub execute: Option<String>,

@@ -34,4 +34,4 @@ mod table;
 
 pub use args::{Args, Format};
 pub use error::Error;
-pub use run::run;
+pub use run::{format_rows, run};

@@ -1,9 +1,11 @@
 //! The shell's connection. It uses one node at a time, because `USE` applies to a single connection.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use client::{
-    Answer, Binds, ConnectOptions, Connection, Credentials, Error, Page, RequestOptions, Response, TlsOptions, Version,
+    Answer, Binds, ClientKey, ConnectOptions, Connection, Credentials, Error, Hardened, HardenedOptions,
+    HardenedStatement, Page, RequestOptions, Response, TlsOptions, Version,
 };
 use client_args::Security;
 
@@ -20,19 +22,30 @@ pub(crate) struct Link {
     keyspace: Option<String>,
     /// Set once a node has rejected the credentials. They are not sent again, because nodes rate-limit failed logins.
     refusal: Option<Error>,
+    hardened: Option<Hardened>,
+    proof_file: Option<PathBuf>,
+    /// Whether the shell itself has verified the last response.
+    pub(crate) has_verified: bool,
 }
 
 impl Link {
     /// Connects to the first reachable contact point and selects the keyspace.
     ///
     /// Returns the last connection error if no node is reachable, or the server's error if `USE` fails.
-    pub(crate) async fn open(args: &Args, security: Security) -> Result<Self, Error> {
+    pub(crate) async fn open(args: &Args, security: Security, key: Option<ClientKey>) -> Result<Self, Error> {
         let options = ConnectOptions {
             version: if args.protocol == 4 { Version::V4 } else { Version::V5 },
             request_timeout: Duration::from_secs(args.timeout),
             driver_name: "accordd cql".to_owned(),
             credentials: security.credentials,
             ..ConnectOptions::default()
+        };
+        let hardened = match key {
+            Some(key) => Some(
+                Hardened::connect(&args.contacts, key, HardenedOptions::new(options.clone(), security.tls.clone()))
+                    .await?,
+            ),
+            None => None,
         };
         let mut link = Self {
             contacts: args.contacts.clone(),
@@ -41,9 +54,15 @@ impl Link {
             connection: None,
             keyspace: args.keyspace.clone(),
             refusal: None,
+            hardened,
+            proof_file: args.save_proof.clone(),
+            has_verified: false,
         };
-        link.live().await?;
-        Ok(link)
+        // A key is enough for hardened tables, even if the nodes require a login for all else.
+        match link.live().await {
+            Err(error) if link.hardened.is_none() || link.user().is_some() => Err(error),
+            _ => Ok(link),
+        }
     }
 
     /// Reconnects with other credentials, in the same keyspace. A failure leaves the current login in place.
@@ -66,7 +85,7 @@ impl Link {
 
     /// The address of the connected node.
     pub(crate) fn address(&self) -> &str {
-        self.connection.as_ref().map_or("", Connection::address)
+        self.connection.as_ref().map_or("the hardened tables", Connection::address)
     }
 
     /// Runs a statement. An unsent statement is retried once after reconnecting; a sent one is never retried.
@@ -81,6 +100,14 @@ impl Link {
         options: &RequestOptions,
         page: Page<'_>,
     ) -> Result<Response, Error> {
+        let hardened = match &self.hardened {
+            Some(hardened) => hardened.prepare(text, self.keyspace()).await?,
+            None => None,
+        };
+        self.has_verified = hardened.is_some();
+        if let Some(statement) = hardened {
+            return self.run_hardened(&statement, options, page).await;
+        }
         let mut outcome = self.live().await?.query_page(text, Binds::Values(&[]), options, page).await;
         if matches!(outcome, Err(Error::NotSent { .. })) {
             outcome = self.live().await?.query_page(text, Binds::Values(&[]), options, page).await;
@@ -89,6 +116,21 @@ impl Link {
             self.keyspace = Some(keyspace.clone());
         }
         outcome
+    }
+
+    async fn run_hardened(
+        &self,
+        statement: &HardenedStatement,
+        options: &RequestOptions,
+        page: Page<'_>,
+    ) -> Result<Response, Error> {
+        let Some(file) = self.proof_file.as_ref().filter(|_| !statement.describe().columns.is_empty()) else {
+            return statement.execute(Binds::Values(&[]), options, page).await;
+        };
+        let (response, proof) = statement.prove(options).await?;
+        let failed = |error| Error::Key { reason: format!("{}: cannot save the proof: {error}", file.display()) };
+        std::fs::write(file, proof.encode()).map_err(failed)?;
+        Ok(response)
     }
 
     async fn live(&mut self) -> Result<Connection, Error> {

@@ -2,13 +2,17 @@
 
 use std::io::IsTerminal;
 
-use crate::args::Args;
+use client::Rows;
+use client_args::read_key_file;
+
+use crate::args::{Args, Format};
 use crate::error::Error;
 use crate::escape::clean;
-use crate::interactive;
+use crate::grid::Grid;
 use crate::link::Link;
 use crate::script::{self, Source};
 use crate::shell::Shell;
+use crate::{csv, interactive, json, table};
 
 /// Exit code on success.
 const OK: u8 = 0;
@@ -26,7 +30,8 @@ pub async fn run(args: &Args) -> Result<u8, Error> {
         (None, None) => None,
     };
     let security = args.security.resolve().map_err(|error| Error::Usage(error.to_string()))?;
-    let link = Link::open(args, security).await.map_err(|error| Error::Failed(clean(&error.to_string())))?;
+    let key = args.key.as_deref().map(read_key_file).transpose().map_err(|error| Error::Usage(error.to_string()))?;
+    let link = Link::open(args, security, key).await.map_err(|error| Error::Failed(clean(&error.to_string())))?;
     let mut shell = Shell::new(link, args);
     match source {
         Some(source) => {
@@ -34,5 +39,15 @@ pub async fn run(args: &Args) -> Result<u8, Error> {
             Ok(if shell.has_failed { FAILED } else { OK })
         }
         None => interactive::run(&mut shell).await.map(|()| OK),
+    }
+}
+
+/// Formats rows as the shell prints them.
+pub fn format_rows(rows: &Rows, format: Format) -> String {
+    let grid = Grid::new(rows);
+    match format {
+        Format::Table => table::write(&grid),
+        Format::Json => json::write(&grid),
+        Format::Csv => csv::write(&grid, false),
     }
 }

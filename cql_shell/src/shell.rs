@@ -179,7 +179,8 @@ impl Shell {
         let write = if self.is_expanded { table::write_expanded } else { table::write };
         let text = Grid::of_pages(pages.iter().filter_map(Response::rows)).as_ref().map(write).unwrap_or_default();
         let Some((last, earlier)) = pages.split_last().filter(|_| self.has_footer) else { return text };
-        text + &footer::line(last, earlier.iter().filter_map(Response::rows).map(Rows::len).sum(), took)
+        let line = footer::line(last, earlier.iter().filter_map(Response::rows).map(Rows::len).sum(), took);
+        if self.link.has_verified { format!("{text}{}, verified\n", line.trim_end()) } else { text + &line }
     }
 
     async fn source(&mut self, file: &str) -> Outcome {

@@ -1,9 +1,10 @@
 //! Cluster connection options.
 
+use std::path::Path;
 use std::time::Duration;
 
-use client::{ConnectOptions, Session, SessionOptions, Version};
-use client_args::{Security, SecurityArgs};
+use client::{ConnectOptions, Hardened, HardenedOptions, Session, SessionOptions, Version};
+use client_args::{Security, SecurityArgs, read_key_file};
 
 use crate::args::parse_duration;
 use crate::error::Error;
@@ -41,6 +42,11 @@ pub struct ClusterArgs {
 impl ClusterArgs {
     /// Opens a session sized for `in_flight` concurrent requests to any single node.
     pub(crate) async fn connect(&self, in_flight: u32) -> Result<Session, Error> {
+        self.connect_with_key(in_flight, None).await
+    }
+
+    /// Like [`Self::connect`], with a key file for hardened tables and the most writes under one signature.
+    pub(crate) async fn connect_with_key(&self, in_flight: u32, key: Option<(&Path, u8)>) -> Result<Session, Error> {
         let Security { credentials, tls } = self.security.resolve().map_err(|error| Error::Usage(error.to_string()))?;
         let connect = ConnectOptions {
             version: if self.protocol == 4 { Version::V4 } else { Version::V5 },
@@ -54,6 +60,13 @@ impl ClusterArgs {
         let needed = in_flight.div_ceil(CLIENTS_PER_CONNECTION).clamp(1, 64);
         let connections_per_node = self.connections.map_or(needed as usize, usize::from);
         let options = SessionOptions { contacts, connections_per_node, connect };
+        if let Some((file, writes_per_signature)) = key {
+            let key = read_key_file(file).map_err(|error| Error::Usage(error.to_string()))?;
+            let mut settings = HardenedOptions::new(options.connect.clone(), tls.clone());
+            settings.writes_per_signature = writes_per_signature.into();
+            let hardened = Hardened::connect(&options.contacts, key, settings).await.map_err(Error::Connect)?;
+            return Session::connect_with_key(options, tls.as_ref(), hardened).await.map_err(Error::Connect);
+        }
         Session::connect_with_tls(options, tls.as_ref()).await.map_err(|error| match error {
             client::Error::Auth { .. } => Error::Login(error),
             _ => Error::Connect(error),

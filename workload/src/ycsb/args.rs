@@ -1,12 +1,15 @@
 //! Options of `workload ycsb`.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::builder::ArgPredicate;
 use clap::{Subcommand, ValueEnum};
+use client::Session;
 
 use crate::args::{RunFormat, parse_duration};
 use crate::cluster_args::ClusterArgs;
+use crate::error::Error;
 use crate::rate_args::RateArgs;
 use crate::ycsb::operation::{Letter, YcsbF};
 
@@ -44,6 +47,15 @@ pub struct RecordArgs {
     /// Characters in a field.
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub field_length: u32,
+    /// Use a table with transactional_mode = 'off' at consistency QUORUM. A read-modify-write is then two requests.
+    #[arg(long, conflicts_with = "key")]
+    pub quorum: bool,
+    /// Use a hardened table with this client key. Create the table with `accordd hardened ddl` first.
+    #[arg(long, value_name = "FILE")]
+    pub key: Option<PathBuf>,
+    /// With --key, the most concurrent writes that share one signature.
+    #[arg(long, value_name = "N", default_value_t = 64, value_parser = clap::value_parser!(u8).range(1..=64))]
+    pub writes_per_signature: u8,
     /// Take option defaults from a published experiment.
     #[arg(long, value_enum)]
     pub preset: Option<Preset>,
@@ -53,6 +65,18 @@ pub struct RecordArgs {
     /// Output format.
     #[arg(long, value_enum, default_value_t = RunFormat::Text)]
     pub format: RunFormat,
+}
+
+impl RecordArgs {
+    pub(crate) fn is_transactional(&self) -> bool {
+        !self.quorum && self.key.is_none()
+    }
+
+    pub(crate) async fn connect(&self, in_flight: u32) -> Result<Session, Error> {
+        self.cluster
+            .connect_with_key(in_flight, self.key.as_deref().map(|file| (file, self.writes_per_signature)))
+            .await
+    }
 }
 
 /// Published experiments whose parameters can be used as defaults.

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use client::Hardened;
 use serde::Serialize;
 
 use crate::ycsb::args::YcsbRunArgs;
@@ -21,10 +22,24 @@ pub struct YcsbInfo {
     pub fields: u16,
     pub field_length: u32,
     pub seed: u64,
+    /// `transactional`, `quorum` or `hardened`.
+    pub table: &'static str,
+    /// For a hardened table, what the client has done, including the warm-up.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hardened: Option<HardenedInfo>,
+}
+
+/// The counts of a verifying client.
+#[derive(Debug, Clone, Serialize)]
+pub struct HardenedInfo {
+    pub operations: u64,
+    pub requests: u64,
+    pub signatures: u64,
+    pub verifications: u64,
 }
 
 impl YcsbInfo {
-    pub(crate) fn new(args: &YcsbRunArgs) -> Self {
+    pub(crate) fn new(args: &YcsbRunArgs, hardened: Option<&Hardened>) -> Self {
         let table = &args.table;
         Self {
             keyspace: table.keyspace.clone(),
@@ -35,6 +50,17 @@ impl YcsbInfo {
             fields: table.fields,
             field_length: table.field_length,
             seed: table.seed,
+            table: match (hardened, table.quorum) {
+                (Some(_), _) => "hardened",
+                (None, true) => "quorum",
+                (None, false) => "transactional",
+            },
+            hardened: hardened.map(Hardened::counts).map(|counts| HardenedInfo {
+                operations: counts.operations,
+                requests: counts.requests,
+                signatures: counts.signatures,
+                verifications: counts.verifications,
+            }),
         }
     }
 }

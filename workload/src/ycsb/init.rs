@@ -30,8 +30,10 @@ pub async fn init(args: &YcsbInitArgs, progress: &mut dyn Progress) -> Result<Yc
     let table = &args.table;
     check_name(&table.keyspace)?;
     let began = Instant::now();
-    let session = table.cluster.connect(args.in_flight).await?;
-    create_schema(&session, &table.keyspace, table.cluster.rf, &create_table(table)).await?;
+    let session = table.connect(args.in_flight).await?;
+    if table.key.is_none() {
+        create_schema(&session, &table.keyspace, table.cluster.rf, &create_table(table)).await?;
+    }
     let statements = Arc::new(Statements::prepare(&session, table, std::iter::once(Operation::Insert)).await?);
     let seed = table.seed;
     let insert = move |number| {

@@ -16,7 +16,7 @@ pub(crate) enum Operation {
     Update,
     /// Writes a new record.
     Insert,
-    /// Reads all fields and writes one, in one transaction.
+    /// Reads all fields and writes one, in one transaction if the table allows it.
     ReadModifyWrite,
 }
 

@@ -28,7 +28,8 @@ pub async fn run(args: &YcsbRunArgs, progress: &mut dyn Progress) -> Result<RunR
     let config = RunConfig::from(args);
     config.validate()?;
     let shares = Shares::new(args.workload, args.ycsb_f);
-    let session = table.cluster.connect(args.clients).await?;
+    let session = table.connect(args.clients).await?;
+    let hardened = session.hardened().cloned();
     let statements = Statements::prepare(&session, table, shares.operations()).await?;
     let chooser = match args.workload {
         Letter::D => Chooser::latest(),
@@ -38,7 +39,7 @@ pub async fn run(args: &YcsbRunArgs, progress: &mut dyn Progress) -> Result<RunR
     let load = Table { shares, chooser, records, statements, seed: table.seed, loaded: table.records };
     let measured = measure(session, load, shares.operations(), &config, progress).await?;
     let check = measured.check("records_that_are_there_are_found", "found their record");
-    let info = LoadInfo::Ycsb(YcsbInfo::new(args));
+    let info = LoadInfo::Ycsb(YcsbInfo::new(args, hardened.as_ref()));
     let mut report = RunReport::new(&table.cluster, info, shares.operations(), &config, measured);
     report.checks.push(check);
     Ok(report)

@@ -11,8 +11,9 @@ use crate::ycsb::operation::Operation;
 
 pub(crate) fn create_table(table: &RecordArgs) -> String {
     let fields: String = (0..table.fields).map(|field| format!(", field{field} text")).collect();
+    let mode = if table.quorum { "off" } else { "full" };
     format!(
-        "CREATE TABLE IF NOT EXISTS {}.usertable (y_id text PRIMARY KEY{fields}) WITH transactional_mode = 'full'",
+        "CREATE TABLE IF NOT EXISTS {}.usertable (y_id text PRIMARY KEY{fields}) WITH transactional_mode = '{mode}'",
         table.keyspace
     )
 }
@@ -41,6 +42,7 @@ pub(crate) struct Statements {
     by_operation: [Vec<Statement>; 4],
     fields: u16,
     field_length: u32,
+    is_transactional: bool,
 }
 
 impl Statements {
@@ -50,8 +52,22 @@ impl Statements {
         table: &RecordArgs,
         operations: impl Iterator<Item = Operation>,
     ) -> Result<Self, Error> {
+        if let Some(hardened) = session.hardened()
+            && hardened.policy().schema().table(&table.keyspace.to_lowercase(), "usertable").is_none()
+        {
+            let create = create_table(table).replace("transactional_mode = 'full'", "hardened = true");
+            return Err(Error::Usage(format!(
+                "--key needs a hardened table; run `accordd hardened ddl` with: {create}"
+            )));
+        }
         let mut by_operation = [(); 4].map(|()| Vec::new());
-        for operation in operations {
+        let is_transactional = table.is_transactional();
+        let parts = |operation| match operation {
+            Operation::ReadModifyWrite if !is_transactional => vec![Operation::Read, Operation::Update],
+            whole => vec![whole],
+        };
+        for operation in operations.flat_map(parts) {
+            by_operation[operation.index()].clear();
             let writes_one = matches!(operation, Operation::Update | Operation::ReadModifyWrite);
             for field in 0..if writes_one { table.fields } else { 1 } {
                 let prepared = session.prepare(&request_text(operation, table, field)).await;
@@ -60,7 +76,7 @@ impl Statements {
                     .push(prepared.map_err(|source| Error::Statement { what: what(), source })?);
             }
         }
-        Ok(Self { by_operation, fields: table.fields, field_length: table.field_length })
+        Ok(Self { by_operation, fields: table.fields, field_length: table.field_length, is_transactional })
     }
 
     /// Returns the statement and values for a request. `random` chooses the contents and the field to write. Fails if
@@ -97,8 +113,14 @@ impl Statements {
         random: &mut Random,
         options: &RequestOptions,
     ) -> Result<Response, client::Error> {
-        let (statement, values) = self.bind(operation, record, random)?;
-        session.execute(statement, &values, options).await
+        let is_split = operation == Operation::ReadModifyWrite && !self.is_transactional;
+        let (statement, values) = self.bind(if is_split { Operation::Read } else { operation }, record, random)?;
+        let response = session.execute(statement, &values, options).await?;
+        if is_split {
+            let (statement, values) = self.bind(Operation::Update, record, random)?;
+            session.execute(statement, &values, options).await?;
+        }
+        Ok(response)
     }
 }
 

@@ -1,0 +1,107 @@
+//! The connections to the nodes. Each is opened when it is first needed.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use auth::ClientKey;
+use quorum::hardened::{Policy, faults_tolerated};
+use quorum::message::{Reply, Request};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::HardenedOptions;
+use crate::connection::Connection;
+use crate::error::Error;
+
+/// After a failed attempt to connect to a node, requests to it fail at once for this long.
+const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
+
+/// How long a node may take to send the policy.
+const POLICY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Once all but f nodes have answered, the others get this much more time.
+const POLICY_GRACE: Duration = Duration::from_millis(50);
+
+type Link = tokio::sync::Mutex<Option<Result<Connection, (Instant, Error)>>>;
+
+pub(super) struct Members {
+    options: HardenedOptions,
+    /// By address. Only contacts and signed policies add to it.
+    links: Mutex<HashMap<String, Arc<Link>>>,
+}
+
+/// The addresses of the members that are not revoked.
+pub(super) fn addresses(policy: &Policy) -> Vec<String> {
+    policy.members().values().filter(|member| member.until > 0).map(|member| member.address.clone()).collect()
+}
+
+impl Members {
+    pub(super) fn new(options: &HardenedOptions) -> Self {
+        Self { options: options.clone(), links: Mutex::default() }
+    }
+
+    /// Sends a request and returns the reply. `limit` includes the time to connect.
+    pub(super) async fn ask(&self, address: &str, request: &[u8], limit: Duration) -> Result<Vec<u8>, Error> {
+        let asked = async { self.connection(address).await?.relay(request, Some(limit)).await };
+        timeout(limit, asked).await.unwrap_or(Err(Error::Timeout { after: limit }))
+    }
+
+    async fn connection(&self, address: &str) -> Result<Connection, Error> {
+        let link = {
+            let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+            links.get(address).cloned().unwrap_or_else(|| Arc::clone(links.entry(address.to_owned()).or_default()))
+        };
+        let mut link = link.lock().await;
+        match &*link {
+            Some(Ok(connection)) if connection.is_live() => return Ok(connection.clone()),
+            Some(Err((at, error))) if at.elapsed() < RECONNECT_PAUSE => return Err(error.clone()),
+            _ => {}
+        }
+        let HardenedOptions { connect, tls, .. } = &self.options;
+        let opened = Box::pin(Connection::connect_for_keys(address, connect, tls.as_ref())).await;
+        *link = Some(opened.clone().map_err(|error| (Instant::now(), error)));
+        opened
+    }
+
+    /// The newest valid policy above `epoch` that these nodes have. Fails only if none gives a valid reply.
+    pub(super) async fn newest_policy(
+        self: &Arc<Self>,
+        addresses: Vec<String>,
+        key: &ClientKey,
+        epoch: u64,
+    ) -> Result<Option<Policy>, Error> {
+        let mut request = Vec::new();
+        quorum::encode(&Request::GetPolicy(epoch), &mut request);
+        let mut needed = addresses.len() - faults_tolerated(addresses.len());
+        let ask = |address: String| {
+            let (members, request) = (Arc::clone(self), request.clone());
+            async move { members.ask(&address, &request, POLICY_TIMEOUT).await }
+        };
+        let mut asked: JoinSet<_> = addresses.into_iter().map(ask).collect();
+        let mut newest = Err(Error::Options { reason: "at least one contact point is needed".to_owned() });
+        let mut deadline = Instant::now() + 2 * POLICY_TIMEOUT;
+        while let Ok(Some(Ok(reply))) = timeout_at(deadline, asked.join_next()).await {
+            match reply.and_then(|reply| open(&reply, key)) {
+                Ok(policy) => {
+                    let known = newest.ok().flatten().into_iter();
+                    newest = Ok(known.chain(policy).filter(|policy| policy.epoch() > epoch).max_by_key(Policy::epoch));
+                    needed = needed.saturating_sub(1);
+                }
+                Err(error) => newest = newest.or(Err(error)),
+            }
+            if needed == 0 {
+                deadline = deadline.min(Instant::now() + POLICY_GRACE);
+            }
+        }
+        newest
+    }
+}
+
+fn open(reply: &[u8], key: &ClientKey) -> Result<Option<Policy>, Error> {
+    let Some(Reply::Policy(signed)) = quorum::decode(reply) else {
+        return Err(Error::Unexpected { wanted: "policy", got: "another reply" });
+    };
+    let opened = signed.map(|signed| Policy::open(&signed, &key.admin, Some(key.cluster))).transpose();
+    opened.map_err(|reason| Error::Key { reason: format!("the client key is not for this cluster: {reason}") })
+}

@@ -1,0 +1,226 @@
+//! The client of hardened tables. It runs CQL itself, signs each write, and accepts only what a quorum has authenticated.
+
+mod members;
+mod operations;
+mod proof;
+mod signer;
+mod statement;
+
+pub use proof::Proof;
+pub use statement::HardenedStatement;
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use auth::ClientKey;
+use cql_txn::ast::{Mutation, Statement, StatementKind, TableName};
+use protocol::{Blob, Key, Micros, Now};
+use quorum::hardened::{Policy, Verifier};
+use tokio::time::Instant;
+
+use crate::connection::ConnectOptions;
+use crate::error::{Detail, Error, ErrorCode, ServerError};
+use crate::tls_options::TlsOptions;
+use members::Members;
+use operations::Source;
+
+/// How long a table that the policy lacks is taken for an ordinary one before the client asks again.
+const POLICY_AGE_MAX: Duration = Duration::from_secs(1);
+
+/// Settings of a [`Hardened`] client.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct HardenedOptions {
+    /// The credentials are not used: the key authenticates each request.
+    pub connect: ConnectOptions,
+    pub tls: Option<TlsOptions>,
+    /// The most concurrent writes that share one signature, from 1 to 64.
+    pub writes_per_signature: usize,
+}
+
+impl HardenedOptions {
+    pub fn new(connect: ConnectOptions, tls: Option<TlsOptions>) -> Self {
+        Self { connect, tls, writes_per_signature: 64 }
+    }
+}
+
+/// What a [`Hardened`] client has done since it connected.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct HardenedCounts {
+    /// Reads and writes of single partitions.
+    pub operations: u64,
+    /// Requests sent for them. Without faults there is one for each.
+    pub requests: u64,
+    pub signatures: u64,
+    pub verifications: u64,
+    /// The nodes that were involved in failed requests recently, by id, with a weight. This proves nothing.
+    pub suspects: BTreeMap<u32, u64>,
+}
+
+/// A verifying client of a cluster's hardened tables. Clones share connections and signatures.
+#[derive(Clone)]
+pub struct Hardened {
+    inner: Arc<Inner>,
+}
+
+struct Inner {
+    options: HardenedOptions,
+    key: ClientKey,
+    verifier: Mutex<Verifier>,
+    members: Arc<Members>,
+    /// When the last refresh of the policy that has ended began. Held during a refresh.
+    refreshed: tokio::sync::Mutex<Instant>,
+    unsigned: Mutex<signer::Queue>,
+    started: Instant,
+    in_flight: AtomicUsize,
+    operations: AtomicU64,
+    requests: AtomicU64,
+}
+
+impl std::fmt::Debug for Hardened {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Hardened").field("client", &self.inner.key.id).finish_non_exhaustive()
+    }
+}
+
+impl Hardened {
+    /// Fetches the signed policy from the contacts, and then from the members that it names. Must be called inside a
+    /// tokio runtime.
+    ///
+    /// Fails with [`Error::Key`] if no node has a policy that is signed by the key's administrator and lists the key.
+    pub async fn connect(contacts: &[String], key: ClientKey, options: HardenedOptions) -> Result<Self, Error> {
+        let (members, started) = (Arc::new(Members::new(&options)), Instant::now());
+        let first = members.newest_policy(contacts.to_vec(), &key, 0).await?;
+        let first =
+            first.ok_or_else(|| Error::Key { reason: "no node has a policy for hardened tables".to_owned() })?;
+        let newer = members.newest_policy(members::addresses(&first), &key, first.epoch()).await.ok().flatten();
+        let verifier = Verifier::new(&key, Arc::new(newer.unwrap_or(first)));
+        let verifier = Mutex::new(verifier.map_err(|reason| Error::Key { reason: reason.to_owned() })?);
+        let (refreshed, (unsigned, in_flight, operations, requests)) = (started.into(), Default::default());
+        let inner =
+            Inner { options, key, verifier, members, refreshed, unsigned, started, in_flight, operations, requests };
+        Ok(Self { inner: Arc::new(inner) })
+    }
+
+    /// Prepares a statement on hardened tables. Returns `None` for any other statement; send that to a node.
+    pub async fn prepare(&self, text: &str, keyspace: Option<&str>) -> Result<Option<HardenedStatement>, Error> {
+        let Ok(parsed) = cql_txn::parse(text) else { return Ok(None) };
+        let tables = tables_of(&parsed);
+        let is_hardened = |policy: &Policy| {
+            tables.iter().any(|table| {
+                let keyspace = table.keyspace.as_ref().map(|name| &*name.text).or(keyspace);
+                keyspace.is_some_and(|keyspace| policy.schema().table(keyspace, &table.name.text).is_some())
+            })
+        };
+        if !tables.is_empty() && !is_hardened(&self.policy()) {
+            self.refresh_if_older(POLICY_AGE_MAX).await;
+        }
+        if !is_hardened(&self.policy()) {
+            return Ok(None);
+        }
+        let prepare = || HardenedStatement::new(self.clone(), text, keyspace).map(Some);
+        if let Ok(statement) = prepare() {
+            return Ok(statement);
+        }
+        self.refresh().await;
+        prepare()
+    }
+
+    /// Runs a plan that `cql_txn` has bound against the schema of [`Self::policy`], and returns its encoded result.
+    /// `timestamp` is the write time of statements without USING TIMESTAMP.
+    pub async fn run(&self, body: Blob, keys: Vec<Key>, timestamp: Option<i64>) -> Result<Blob, Error> {
+        Source::live(self, None).run(body, keys, timestamp).await
+    }
+
+    /// The newest signed policy that the client has seen.
+    pub fn policy(&self) -> Arc<Policy> {
+        Arc::clone(self.verifier().policy())
+    }
+
+    /// Asks the members for a newer policy.
+    pub async fn refresh(&self) {
+        self.refresh_if_older(Duration::ZERO).await;
+    }
+
+    pub fn counts(&self) -> HardenedCounts {
+        let verifier = self.verifier();
+        HardenedCounts {
+            operations: self.inner.operations.load(Relaxed),
+            requests: self.inner.requests.load(Relaxed),
+            signatures: verifier.crypto.signatures,
+            verifications: verifier.crypto.verifications,
+            suspects: verifier.suspects().iter().map(|(node, weight)| (node.0, *weight)).collect(),
+        }
+    }
+
+    /// Concurrent callers share one refresh.
+    async fn refresh_if_older(&self, age: Duration) {
+        let asked = Instant::now();
+        let mut refreshed = self.inner.refreshed.lock().await;
+        if *refreshed + age > asked {
+            return;
+        }
+        let (began, policy) = (Instant::now(), self.policy());
+        let newer =
+            self.inner.members.newest_policy(members::addresses(&policy), &self.inner.key, policy.epoch()).await;
+        newer.into_iter().flatten().for_each(|policy| self.verifier().update(Arc::new(policy)));
+        *refreshed = began;
+    }
+
+    fn verifier(&self) -> MutexGuard<'_, Verifier> {
+        self.inner.verifier.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn now(&self) -> Now {
+        let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        Now { mono: Micros(self.inner.started.elapsed().as_micros() as u64), wall: Micros(wall.as_micros() as u64) }
+    }
+}
+
+/// The tables of a SELECT, a mutation or a batch.
+fn tables_of(statement: &Statement) -> Vec<&TableName> {
+    fn written(mutation: &Mutation) -> &TableName {
+        match mutation {
+            Mutation::Insert(insert) => &insert.table,
+            Mutation::Update(update) => &update.table,
+            Mutation::Delete(delete) => &delete.table,
+        }
+    }
+    match &statement.kind {
+        StatementKind::Select(select) => vec![&select.table],
+        StatementKind::Mutation(mutation) => vec![written(mutation)],
+        StatementKind::Batch(batch) => batch.mutations.iter().map(written).collect(),
+        StatementKind::Transaction(transaction) => {
+            let reads = transaction.lets.iter().map(|binding| &binding.select).chain(match &transaction.returning {
+                Some(cql_txn::ast::Returning::Select(select)) => Some(&**select),
+                _ => None,
+            });
+            reads.map(|select| &select.table).chain(transaction.mutations.iter().map(written)).collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+fn random() -> Result<[u8; 16], Error> {
+    let mut bytes = [0; 16];
+    getrandom::fill(&mut bytes).map_err(|error| Error::NotSent { reason: format!("no random numbers: {error}") })?;
+    Ok(bytes)
+}
+
+/// An error that the client finds before it sends a write, in the form that a server would give it.
+fn refused(code: ErrorCode, message: String) -> Error {
+    let (payload, warnings) = Default::default();
+    Error::Server(Box::new(ServerError { code, message, detail: Detail::None, payload, warnings }))
+}
+
+fn invalid(error: cql_txn::Error) -> Error {
+    let code = match error.class {
+        cql_txn::Class::Syntax => ErrorCode::SyntaxError,
+        cql_txn::Class::Server => ErrorCode::ServerError,
+        _ => ErrorCode::Invalid,
+    };
+    refused(code, error.to_string())
+}

@@ -1,0 +1,230 @@
+//! Performs the reads and writes of a plan. The verifier decides what to send and what to accept.
+
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use cql_txn::by_timestamp::PartitionChange;
+use protocol::{Blob, Epoch, Hlc, Key, NodeId, Now, Timestamp};
+use quorum::hardened::{Operation, Policy, Progress, ProvenRead, Refusal, Unsigned, Verifier};
+use quorum::{Answer, Query, Run, Step};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+
+use super::proof::Saved;
+use super::{Hardened, invalid, random, refused};
+use crate::error::{Error, ErrorCode};
+
+/// How long one proxy may take. It is above the nodes' default timeout, after which a proxy sends what it has.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(2500);
+
+/// The first and the longest pause after all proxies have failed.
+const PAUSE_MIN: Duration = Duration::from_millis(10);
+const PAUSE_MAX: Duration = Duration::from_millis(500);
+
+/// The most partitions of one statement that are read or written at a time.
+const CONCURRENT_MAX: usize = 32;
+
+/// Where a statement gets its answers.
+#[derive(Clone)]
+pub(super) enum Source {
+    Live(Live),
+    Saved(Arc<Saved>),
+}
+
+#[derive(Clone)]
+pub(super) struct Live {
+    client: Hardened,
+    deadline: Instant,
+    /// The statement's time in microseconds, which no other statement of this client has.
+    pub(super) at: u64,
+    /// Collects the proof of each read, if present.
+    pub(super) proofs: Option<Arc<Mutex<Vec<ProvenRead>>>>,
+}
+
+impl Live {
+    pub(super) fn new(client: &Hardened, timeout: Option<Duration>) -> Self {
+        let deadline = Instant::now() + timeout.unwrap_or(client.inner.options.connect.request_timeout);
+        let at = client.verifier().timestamp(client.now().wall);
+        Self { client: client.clone(), deadline, at, proofs: None }
+    }
+}
+
+impl Source {
+    pub(super) fn live(client: &Hardened, timeout: Option<Duration>) -> Self {
+        Self::Live(Live::new(client, timeout))
+    }
+
+    pub(super) fn at(&self) -> u64 {
+        match self {
+            Self::Live(live) => live.at,
+            Self::Saved(saved) => saved.at,
+        }
+    }
+
+    pub(super) async fn run(&self, body: Blob, keys: Vec<Key>, timestamp: Option<i64>) -> Result<Blob, Error> {
+        let at = Timestamp::new(Epoch(0), Hlc(self.at()), 0, NodeId(0));
+        let mut run = Run::new(body, keys, at, timestamp.unwrap_or(self.at().cast_signed()));
+        loop {
+            match run.step().map_err(invalid)? {
+                Step::Read(queries) => {
+                    let read = |(index, query): (usize, Query)| {
+                        let (source, key) = (self.clone(), run.key(index).clone());
+                        async move { Ok((index, query.clone(), source.read(&key, query).await?)) }
+                    };
+                    let reads = queries.into_iter().map(read).collect();
+                    all(reads).await?.into_iter().for_each(|(index, query, answer)| run.found(index, query, answer));
+                }
+                Step::Done(executed) if executed.changes.is_empty() => return Ok(executed.result),
+                Step::Done(executed) => {
+                    let Self::Live(live) = self else {
+                        return Err(Error::Key { reason: "a proof has no writes".into() });
+                    };
+                    // Every change is checked before any is signed, so that a refused statement writes nothing.
+                    let mut writes = Vec::with_capacity(executed.changes.len());
+                    for (index, change) in executed.changes {
+                        let key = run.key(index).clone();
+                        let unsigned = live.admit(&key, change).await?;
+                        writes.push(live.clone().write(key, unsigned));
+                    }
+                    return all(writes).await.map(|_| executed.result);
+                }
+            }
+        }
+    }
+
+    async fn read(&self, key: &Key, query: Query) -> Result<Answer, Error> {
+        match self {
+            Self::Live(live) => live.read(key, query).await,
+            Self::Saved(saved) => saved.answer(key, &query),
+        }
+    }
+}
+
+/// Runs the futures concurrently until one fails. The results are in no particular order.
+async fn all<T, F>(mut futures: Vec<F>) -> Result<Vec<T>, Error>
+where
+    T: Send + 'static,
+    F: Future<Output = Result<T, Error>> + Send + 'static,
+{
+    if futures.len() == 1 {
+        return Ok(vec![futures.swap_remove(0).await?]);
+    }
+    let (mut rest, mut results) = (futures.into_iter(), Vec::new());
+    let mut running: JoinSet<_> = rest.by_ref().take(CONCURRENT_MAX).collect();
+    while let Some(ended) = running.join_next().await {
+        results.push(ended.map_err(|error| Error::Unverified { reason: error.to_string() })??);
+        rest.next().map(|next| running.spawn(next));
+    }
+    Ok(results)
+}
+
+/// The error for a refusal that leaves nothing stored.
+fn definite(refusal: Refusal) -> Error {
+    let code = if matches!(refusal, Refusal::Denied(_)) { ErrorCode::Unauthorized } else { ErrorCode::Invalid };
+    refused(code, refusal.to_string())
+}
+
+/// Counts an operation while it is in flight.
+struct InFlight<'a>(&'a AtomicUsize);
+
+impl Drop for InFlight<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Relaxed);
+    }
+}
+
+impl Live {
+    fn begin(&self) -> InFlight<'_> {
+        self.client.inner.operations.fetch_add(1, Relaxed);
+        self.client.inner.in_flight.fetch_add(1, Relaxed);
+        InFlight(&self.client.inner.in_flight)
+    }
+
+    async fn read(&self, key: &Key, query: Query) -> Result<Answer, Error> {
+        let (_in_flight, nonce) = (self.begin(), random()?);
+        let start = |verifier: &mut Verifier, now| verifier.read(now, key, query.clone(), nonce, self.proofs.is_some());
+        match self.drive(start).await? {
+            Progress::Found(answer, proof) => {
+                if let Some((proofs, proof)) = self.proofs.as_ref().zip(proof) {
+                    proofs.lock().unwrap_or_else(PoisonError::into_inner).push(*proof);
+                }
+                Ok(answer)
+            }
+            Progress::Refused(refusal) => Err(definite(refusal)),
+            _ => Err(Error::Unexpected { wanted: "an answer", got: "an acknowledgement" }),
+        }
+    }
+
+    /// Refuses what the replicas would refuse. A signed write cannot be taken back once a proxy has it.
+    async fn admit(&self, key: &Key, change: PartitionChange) -> Result<Unsigned, Error> {
+        let check = || check_write(&self.client.policy(), self.client.inner.key.id, self.client.now(), key, &change);
+        if check().is_err() {
+            Box::pin(self.client.refresh()).await;
+            check().map_err(definite)?;
+        }
+        self.client.verifier().prepare(key, change).map_err(definite)
+    }
+
+    async fn write(self, key: Key, unsigned: Unsigned) -> Result<(), Error> {
+        let _in_flight = self.begin();
+        let entries = self.client.sign(unsigned).await?;
+        match self.drive(|verifier, now| verifier.write(now, &key, entries.clone())).await? {
+            // A write to a table that is gone cannot be read.
+            Progress::Refused(refusal @ Refusal::UnknownTable) => Err(definite(refusal)),
+            Progress::Refused(refusal) => Err(Error::Unverified { reason: refusal.to_string() }),
+            _ => Ok(()),
+        }
+    }
+
+    /// Runs an operation to its end, or until the deadline. It starts again if the table's rules change.
+    async fn drive(&self, start: impl Fn(&mut Verifier, Now) -> Result<Operation, Refusal>) -> Result<Progress, Error> {
+        let (client, mut pause) = (&self.client, PAUSE_MIN);
+        loop {
+            let started = start(&mut client.verifier(), client.now());
+            let mut operation = match started {
+                Ok(operation) => operation,
+                Err(refusal) => return Ok(Progress::Refused(refusal)),
+            };
+            loop {
+                let left = self.deadline.saturating_duration_since(Instant::now());
+                if left.is_zero() {
+                    return Err(Error::Unverified { reason: operation.describe() });
+                }
+                match self.attempt(&mut operation, left.min(ATTEMPT_TIMEOUT)).await {
+                    Progress::Continue => {}
+                    Progress::Pause => {
+                        Box::pin(client.refresh_if_older(pause - PAUSE_MIN)).await;
+                        if operation.is_outdated(&client.policy()) {
+                            break;
+                        }
+                        sleep(pause.min(left)).await;
+                        pause = (pause * 2).min(PAUSE_MAX);
+                    }
+                    ended => return Ok(ended),
+                }
+            }
+        }
+    }
+
+    async fn attempt(&self, operation: &mut Operation, limit: Duration) -> Progress {
+        let client = &self.client;
+        let attempt = client.verifier().attempt(client.now(), operation);
+        let policy = client.policy();
+        let address = policy.members().get(&attempt.proxy).map_or("", |member| &member.address);
+        client.inner.requests.fetch_add(1, Relaxed);
+        let reply = client.inner.members.ask(address, &attempt.request, limit).await;
+        client.verifier().on_reply(client.now(), operation, reply.as_deref().map_err(ToString::to_string))
+    }
+}
+
+fn check_write(policy: &Policy, client: u32, now: Now, key: &Key, change: &PartitionChange) -> Result<(), Refusal> {
+    let rules = policy.rules(key.table).ok_or(Refusal::UnknownTable)?;
+    let of_rows = change.rows.values().flat_map(|row| row.cells.iter().map(|cell| cell.timestamp).chain(row.deleted));
+    let newest =
+        of_rows.chain(change.ranges.iter().map(|range| range.timestamp)).max().unwrap_or(0).max(0).cast_unsigned();
+    if newest > now.wall.0 + u64::from(rules.options.skew_ms) * 1000 {
+        return Err(Refusal::Invalid("the timestamp is further in the future than the table's max_future_skew_ms"));
+    }
+    if newest.max(now.wall.0) >= rules.grant(client).write_until { Err(Refusal::Denied("write")) } else { Ok(()) }
+}

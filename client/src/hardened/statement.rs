@@ -1,0 +1,207 @@
+//! Prepares and runs CQL in the client, against the table definitions that the administrator has signed.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use cql_txn::{ColumnSpec, Moment, Outcome, Paging, ScanStep, Schema, TxnResult, Value, decode_result};
+use protocol::{Blob, ClusterVersion};
+
+use super::operations::{Live, Source};
+use super::{Hardened, Proof, invalid, random, refused};
+use crate::bind::{Bind, Binds};
+use crate::column::{Column, ColumnType};
+use crate::error::{Class, Error, ErrorCode};
+use crate::payload::Payload;
+use crate::request::{Page, RequestOptions};
+use crate::response::{Answer, Prepared, Response};
+use crate::rows::Rows;
+use crate::wire::Reader;
+
+/// The most bytes of one result or page.
+const RESULT_MAX: usize = 64 << 20;
+
+/// A statement on hardened tables. It follows changes of their definitions.
+#[derive(Debug)]
+pub struct HardenedStatement {
+    client: Hardened,
+    plan: Mutex<Arc<Plan>>,
+}
+
+/// A statement that is prepared for one schema.
+#[derive(Debug)]
+pub(super) struct Plan {
+    pub(super) text: String,
+    pub(super) keyspace: Option<String>,
+    schema: Arc<Schema>,
+    prepared: cql_txn::Prepared,
+    columns: Arc<[Column]>,
+}
+
+impl HardenedStatement {
+    pub(super) fn new(client: Hardened, text: &str, keyspace: Option<&str>) -> Result<Self, Error> {
+        let plan = Plan::new(text, keyspace, client.policy().schema())?;
+        Ok(Self { client, plan: Mutex::new(Arc::new(plan)) })
+    }
+
+    /// The markers and result columns. The ids are empty.
+    pub fn describe(&self) -> Prepared {
+        let plan = self.plan.lock().unwrap_or_else(PoisonError::into_inner);
+        let (parameters, columns) = (columns_of(plan.prepared.variables()).unwrap_or_default(), plan.columns.clone());
+        let partition_key = plan.prepared.partition_key_markers().to_vec();
+        Prepared { id: Vec::new(), result_metadata_id: Vec::new(), parameters, partition_key, columns }
+    }
+
+    /// Runs the statement. Of the options, only the timeout applies.
+    ///
+    /// After [`Error::Unverified`], a write may be stored. To repeat it safely, give it a fixed USING TIMESTAMP.
+    pub async fn execute(&self, binds: Binds<'_>, options: &RequestOptions, page: Page<'_>) -> Result<Response, Error> {
+        let (mut plan, source) = (self.plan()?, Source::live(&self.client, options.timeout));
+        loop {
+            let seed = if plan.prepared.needs_moment() { random()? } else { [0; 16] };
+            let outcome = plan.execute(&source, binds, page, seed).await;
+            let ran = std::mem::replace(&mut plan, self.plan()?);
+            // The client may only now have learnt of a TRUNCATE.
+            if Arc::ptr_eq(&ran, &plan) || !outcome.as_ref().is_err_and(|error| error.class() == Class::DefiniteNo) {
+                return outcome;
+            }
+        }
+    }
+
+    /// Runs a SELECT without markers on a table in public-key mode, and returns its result with a proof of it.
+    pub async fn prove(&self, options: &RequestOptions) -> Result<(Response, Proof), Error> {
+        self.client.refresh().await;
+        let (policy, plan) = (self.client.policy(), self.plan()?);
+        Proof::check_provable(&policy, &plan.prepared).map_err(|why| refused(ErrorCode::Invalid, why.to_owned()))?;
+        let (mut live, reads) = (Live::new(&self.client, options.timeout), Arc::default());
+        live.proofs = Some(Arc::clone(&reads));
+        let at = live.at;
+        plan.execute(&Source::Live(live), Binds::Values(&[]), Page::default(), [0; 16]).await?;
+        let reads = std::mem::take(&mut *reads.lock().unwrap_or_else(PoisonError::into_inner));
+        let proof = Proof::new(&policy, &plan, at, reads);
+        Ok((proof.verify(&self.client.inner.key.admin).await?, proof))
+    }
+
+    fn plan(&self) -> Result<Arc<Plan>, Error> {
+        let policy = self.client.policy();
+        let mut plan = self.plan.lock().unwrap_or_else(PoisonError::into_inner);
+        if plan.schema.version != policy.schema().version {
+            *plan = Arc::new(Plan::new(&plan.text, plan.keyspace.as_deref(), policy.schema())?);
+        }
+        Ok(Arc::clone(&plan))
+    }
+}
+
+fn columns_of(specs: &[ColumnSpec]) -> Result<Vec<Column>, Error> {
+    let column = |ColumnSpec { keyspace, table, name, ty }: &ColumnSpec| {
+        let mut option = Vec::new();
+        ty.put_option(&mut option);
+        let kind = ColumnType::decode(&mut Reader::new(&option), 0)?;
+        Ok(Column { keyspace: keyspace.clone(), table: table.clone(), name: name.clone(), kind })
+    };
+    specs.iter().map(column).collect()
+}
+
+fn value_of(bind: &Bind) -> Value<'_> {
+    match bind {
+        Bind::Null => Value::Null,
+        Bind::Unset => Value::NotSet,
+        Bind::Bytes(bytes) => Value::Bytes(bytes),
+    }
+}
+
+fn result_of(blob: &Blob) -> Result<TxnResult, Error> {
+    decode_result(blob).map_err(invalid)
+}
+
+impl Plan {
+    pub(super) fn new(text: &str, keyspace: Option<&str>, schema: &Arc<Schema>) -> Result<Self, Error> {
+        let prepared =
+            cql_txn::parse(text).and_then(|parsed| cql_txn::prepare(&parsed, schema, keyspace)).map_err(invalid)?;
+        let columns = columns_of(prepared.result_columns().unwrap_or_default())?.into();
+        Ok(Self {
+            text: text.to_owned(),
+            keyspace: keyspace.map(str::to_owned),
+            schema: Arc::clone(schema),
+            prepared,
+            columns,
+        })
+    }
+
+    pub(super) fn prepared(&self) -> &cql_txn::Prepared {
+        &self.prepared
+    }
+
+    fn values<'b>(&self, binds: Binds<'b>) -> Result<Vec<Value<'b>>, Error> {
+        match binds {
+            Binds::Values(values) => {
+                Ok(values.iter().map(|value| value.as_deref().map_or(Value::Null, Value::Bytes)).collect())
+            }
+            Binds::InOrder(values) => Ok(values.iter().map(value_of).collect()),
+            Binds::ByName(values) => {
+                let named = |spec: &ColumnSpec| match values.iter().find(|(name, _)| *name == spec.name) {
+                    Some((_, bind)) => Ok(value_of(bind)),
+                    None => {
+                        Err(refused(ErrorCode::Invalid, format!("no value is bound to the marker {:?}", spec.name)))
+                    }
+                };
+                self.prepared.variables().iter().map(named).collect()
+            }
+        }
+    }
+
+    pub(super) async fn execute(
+        &self,
+        source: &Source,
+        binds: Binds<'_>,
+        page: Page<'_>,
+        random: [u8; 16],
+    ) -> Result<Response, Error> {
+        let Self { text, schema, prepared, .. } = self;
+        let (values, moment) = (self.values(binds)?, Moment { micros: source.at(), random });
+        let paging = Paging { page: cql_txn::Page { size: page.size, state: page.state }, text, bytes_max: RESULT_MAX };
+        let scan = prepared.scan(&values, Some(&moment), schema, paging, ClusterVersion::LATEST).map_err(invalid)?;
+        let Some(mut scan) = scan else {
+            let bound = prepared.bind_at(&values, Some(&moment), schema, ClusterVersion::LATEST).map_err(invalid)?;
+            let result = match bound.immediate_result {
+                Some(result) => result,
+                None => source.run(bound.body, bound.keys, None).await?,
+            };
+            return self.response(result_of(&result)?, None);
+        };
+        loop {
+            match scan.step(prepared, schema).map_err(invalid)? {
+                ScanStep::Attempt(bound) => match result_of(&source.run(bound.body, bound.keys, None).await?)? {
+                    result @ TxnResult { outcome: Outcome::Rows(_), .. } => return self.response(result, None),
+                    result => scan.attempted(result.outcome).map_err(invalid)?,
+                },
+                ScanStep::Read(reads) => {
+                    for bound in reads {
+                        let result = result_of(&source.run(bound.body, bound.keys, None).await?)?;
+                        scan.read(result.outcome).map_err(invalid)?;
+                    }
+                }
+                ScanStep::List(_) => {
+                    return Err(refused(ErrorCode::Invalid, "a hardened table cannot be scanned".into()));
+                }
+                ScanStep::Done => {
+                    let page = scan.finish(prepared, text);
+                    return self
+                        .response(TxnResult { outcome: Outcome::Rows(page.rows), warnings: Vec::new() }, page.next);
+                }
+            }
+            if scan.size() > RESULT_MAX {
+                let message = format!("the result has more than {RESULT_MAX} bytes: use LIMIT or smaller pages");
+                return Err(refused(ErrorCode::Invalid, message));
+            }
+        }
+    }
+
+    fn response(&self, TxnResult { outcome, warnings }: TxnResult, next: Option<Vec<u8>>) -> Result<Response, Error> {
+        let answer = match outcome {
+            Outcome::Void => Answer::Void,
+            Outcome::Rows(rows) => Answer::Rows(Rows::of_values(Arc::clone(&self.columns), &rows, next)),
+            Outcome::Rejected(error) => return Err(invalid(error)),
+            _ => return Err(Error::Unexpected { wanted: "rows", got: "another result" }),
+        };
+        Ok(Response { answer, payload: Payload::default(), warnings })
+    }
+}
