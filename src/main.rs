@@ -33,6 +33,14 @@ enum Command {
     Status(command::status::Args),
     /// Start a CQL shell or run a script. Exit code 1: a statement in the script failed.
     Cql(Box<command::cql::Args>),
+    /// Define hardened tables, and create and revoke the keys of their clients.
+    Hardened(Box<command::hardened::Args>),
+    /// Sign and verify the statements on hardened tables for any driver on this machine.
+    Gateway(Box<command::gateway::Args>),
+    /// Check a saved answer of a hardened table without the cluster. Exit code 1: the proof is not valid.
+    VerifyProof(command::verify_proof::Args),
+    /// Make nodes fetch what they lack of quorum and hardened tables. Exit code 1: a replica could not be compared.
+    Repair(Box<command::repair::Args>),
     /// Generate the keys of a new cluster, or create and renew TLS certificates.
     Keygen(command::keygen::Args),
     /// Validate a configuration file without starting a node.
@@ -43,6 +51,8 @@ enum Command {
     Journal(command::journal::Args),
     #[command(hide = true)]
     ProbeRows(command::probe_rows::Args),
+    #[command(hide = true)]
+    ProbeHints(command::probe_hints::Args),
 }
 
 fn main() -> ExitCode {
@@ -66,6 +76,11 @@ fn run(command: &Command) -> Result<u8, Error> {
         Command::Sim(args) => command::sim::run(args),
         Command::Status(args) => command::status::run(args),
         Command::Cql(args) => command::cql::run(args),
+        Command::Hardened(args) => command::hardened::run(args),
+        Command::Gateway(args) => command::gateway::run(args),
+        Command::VerifyProof(args) => command::verify_proof::run(args),
+        Command::Repair(args) => command::repair::run(args),
+        Command::ProbeHints(args) => command::probe_hints::run(args),
         Command::Keygen(args) => command::keygen::run(args),
         Command::CheckConfig(args) => command::check_config::run(args),
         Command::Config(args) => command::config::run(args),

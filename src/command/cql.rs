@@ -9,10 +9,7 @@ pub use cql_shell::Args;
 /// # Errors
 /// The script cannot be read, or no node is reachable.
 pub fn run(args: &Args) -> Result<u8, Error> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(|error| Error::Failed(format!("cannot start a runtime: {error}")))?;
+    let runtime = super::runtime()?;
     runtime.block_on(cql_shell::run(args)).map_err(|error| match error {
         cql_shell::Error::Usage(_) => Error::Config(error.to_string()),
         error => Error::Failed(error.to_string()),

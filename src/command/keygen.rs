@@ -1,7 +1,7 @@
 //! `accordd keygen`: generates a new cluster's admin key, and each node's keys, identity and TLS certificate.
 
 mod certificates;
-mod files;
+pub(super) mod files;
 
 use super::{OK, say};
 use crate::Error;
@@ -130,12 +130,14 @@ fn files_of(config: &Config, keys: &ClusterFiles) -> Vec<NewFile> {
     files
 }
 
-fn admin_secret_path(admin_public: &Path) -> PathBuf {
+pub(super) fn admin_secret_path(admin_public: &Path) -> PathBuf {
     admin_public.with_file_name("admin.secret")
 }
 
 fn advice(drawn: Option<&Config>) -> String {
-    let mut text = String::from("admin.secret signs node identities. Nodes do not need it: store it elsewhere.\n");
+    let mut text = String::from(
+        "admin.secret signs node identities and the policy of hardened tables. Nodes do not need it: store it elsewhere.\n",
+    );
     let Some(config) = drawn else { return text };
     let security = &config.security;
     let _ = write!(
@@ -156,7 +158,7 @@ fn advice(drawn: Option<&Config>) -> String {
 }
 
 /// Adapts the operating system's random source to the `rand_core` traits.
-struct SystemRandom;
+pub(super) struct SystemRandom;
 
 impl TryRng for SystemRandom {
     type Error = Error;

@@ -1,5 +1,6 @@
 //! `accordd status`: queries every node over CQL and summarises the cluster's state.
 
+mod caught;
 mod query;
 mod risk;
 mod screen;
@@ -7,6 +8,7 @@ mod screen;
 use super::say;
 use crate::Error;
 use crate::config::{Config, TlsMode};
+use caught::Caught;
 use client_args::SecurityArgs;
 use protocol::{NodeId, Topology};
 use query::{Link, NodeStatus, Peer, Target, query};
@@ -62,6 +64,7 @@ struct Report {
     down: usize,
     writes: Risk,
     problems: Vec<String>,
+    caught_lying: Vec<Caught>,
     nodes: Vec<NodeStatus>,
 }
 
@@ -73,10 +76,7 @@ struct Report {
 pub fn run(args: &Args) -> Result<u8, Error> {
     let config = Config::read(&args.config)?;
     let topology = config.topology()?;
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(|error| Error::Failed(format!("cannot start a runtime: {error}")))?;
+    let runtime = super::runtime()?;
     let mut targets = targets(&config, &args.security)?;
     loop {
         let nodes = runtime.block_on(query_all(&mut targets, Duration::from_secs(args.timeout)));
@@ -113,7 +113,7 @@ fn targets(config: &Config, args: &SecurityArgs) -> Result<Vec<Target>, Error> {
 }
 
 /// Fills in the TLS options that the configuration implies. A node's certificate is also valid as a client's.
-fn with_tls_defaults(mut args: SecurityArgs, config: &Config, node: NodeId) -> SecurityArgs {
+pub(super) fn with_tls_defaults(mut args: SecurityArgs, config: &Config, node: NodeId) -> SecurityArgs {
     let uses_tls = match config.tls.clients {
         TlsMode::Off => false,
         // During a rolling restart, some nodes do not accept TLS yet.
@@ -166,7 +166,8 @@ impl Report {
         let ids: Vec<NodeId> = nodes.iter().filter(|node| node.up).map(|node| NodeId(node.id)).collect();
         let (up, writes) = (ids.len(), risk(topology, &ids));
         let level = if up == 0 { Level::Unreachable } else { Level::Well };
-        let mut report = Self { cluster, level, up, down: nodes.len() - up, writes, problems: Vec::new(), nodes };
+        let (down, caught_lying) = (nodes.len() - up, Caught::all(&nodes));
+        let mut report = Self { cluster, level, up, down, writes, problems: Vec::new(), caught_lying, nodes };
         report.problems = report.find_problems();
         if report.level == Level::Well && !report.problems.is_empty() {
             report.level = Level::Degraded;
@@ -195,6 +196,7 @@ impl Report {
                 problems.push(format!("the clock of node {id} is {us} us from the others'"));
             }
         }
+        problems.extend(self.caught_lying.iter().map(Caught::describe));
         problems
     }
 

@@ -1,6 +1,7 @@
 //! `accordd demo`: runs SimpleBank on an in-process cluster and verifies that money is conserved.
 
 mod chaos;
+mod hardened;
 mod report;
 mod screen;
 
@@ -57,6 +58,9 @@ pub struct Args {
     /// Kill a node at this interval during the run, and restart it two seconds later.
     #[arg(long, value_name = "TIME", value_parser = positive)]
     pub kill_every: Option<Duration>,
+    /// Instead of the bank, use a hardened table on four nodes of which one lies.
+    #[arg(long, conflicts_with_all = ["nodes", "customers", "kill_every"])]
+    pub hardened: bool,
     /// Leave the cluster running after the report until Ctrl-C, and keep its files.
     #[arg(long)]
     pub keep: bool,
@@ -70,14 +74,14 @@ pub struct Args {
 /// # Errors
 /// The cluster cannot start, or the workload fails without a report.
 pub fn run(args: &Args) -> Result<u8, Error> {
-    crate::logging::start("warn");
+    crate::logging::start(if args.hardened { "error" } else { "warn" });
     abort_on_panic();
     let dir = std::env::temp_dir().join(format!("accordd-demo-{}", std::process::id()));
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(|error| Error::Failed(format!("cannot start a runtime: {error}")))?;
-    let outcome = runtime.block_on(demonstrate(args, &dir));
+    let runtime = super::runtime()?;
+    let outcome = match args.hardened {
+        true => runtime.block_on(hardened::demonstrate(args, &dir)),
+        false => runtime.block_on(demonstrate(args, &dir)),
+    };
     if args.keep {
         tell(args, &format!("files are kept in {}\n", dir.display()));
     } else if let Err(error) = std::fs::remove_dir_all(&dir) {

@@ -40,7 +40,7 @@ impl Stop {
         }
     }
 
-    fn is_wanted(&self) -> bool {
+    pub(super) fn is_wanted(&self) -> bool {
         *self.0.borrow()
     }
 }

@@ -7,7 +7,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, chown};
 use std::path::{Path, PathBuf};
 
 /// A file to be written.
-pub(super) struct NewFile {
+pub(crate) struct NewFile {
     path: PathBuf,
     text: String,
     is_secret: bool,
@@ -19,7 +19,7 @@ impl NewFile {
         Self { path, text: text.to_owned(), is_secret: false, may_replace: false }
     }
 
-    pub(super) fn secret(path: PathBuf, text: &str) -> Self {
+    pub(crate) fn secret(path: PathBuf, text: &str) -> Self {
         Self { is_secret: true, ..Self::public(path, text) }
     }
 
@@ -49,7 +49,7 @@ impl NewFile {
 }
 
 /// Writes `files` in order and returns a line for each. Writes nothing if one conflicts with another file.
-pub(super) fn write_all(files: &[NewFile]) -> Result<String, Error> {
+pub(crate) fn write_all(files: &[NewFile]) -> Result<String, Error> {
     let failed = |file: &NewFile, text: &str| Error::Failed(format!("{}: {text}", file.path.display()));
     for (at, file) in files.iter().enumerate() {
         if !file.may_replace && file.path.exists() {

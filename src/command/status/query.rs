@@ -82,6 +82,8 @@ pub(super) struct Metrics {
     pub(super) row_bytes: i64,
     pub(super) row_max_bytes: i64,
     pub(super) commands: i64,
+    /// The parties that this node has caught lying, as `node 4` or `client 2`, with its number of records.
+    pub(super) caught_lying: BTreeMap<String, i64>,
 }
 
 /// Queries a node. It counts as down if a request exceeds `timeout`, or all of them together twice that.
@@ -219,7 +221,16 @@ fn metrics_of(samples: &[(String, String, i64)]) -> Metrics {
             None => figures.last_minute_failed += count,
         }
     }
+    for (_, labels, count) in samples.iter().filter(|(name, ..)| name == "accordd_caught_lying") {
+        figures.caught_lying.extend(culprit(labels).map(|culprit| (culprit, *count)));
+    }
     figures
+}
+
+/// Accepts only the labels that a correct node sends.
+fn culprit(labels: &str) -> Option<String> {
+    let (kind, id) = labels.split_once('=').filter(|(kind, _)| ["node", "client"].contains(kind))?;
+    Some(format!("{kind} {}", id.trim_matches('"').parse::<u32>().ok()?))
 }
 
 /// Formats 16 bytes as a UUID, and fewer as plain hex.

@@ -1,0 +1,203 @@
+//! `accordd hardened`: signs and publishes changes to the policy of hardened tables.
+//!
+//! Each signed policy is saved beside the administrator's key before any node gets it. Otherwise a change that reached
+//! only some nodes could be followed by another one with the same epoch.
+
+mod administrator;
+mod show;
+
+pub(crate) use administrator::Administrator;
+
+use super::keygen::admin_secret_path;
+use super::keygen::files::{NewFile, write_all};
+use super::status::with_tls_defaults;
+use super::{OK, say};
+use crate::Error;
+use crate::clock::Clock;
+use crate::config::{Config, Mac};
+use crate::node::read_key;
+use auth::keygen::{parse_admin_public, parse_admin_secret, parse_identity};
+use client_args::SecurityArgs;
+use protocol::{Micros, NodeId};
+use quorum::hardened::{Draft, Member, Policy};
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+/// Options of `hardened`.
+#[derive(Debug, Clone, clap::Args)]
+pub struct Args {
+    /// The cluster's configuration file.
+    #[arg(long, value_name = "FILE", global = true)]
+    pub config: Option<PathBuf>,
+    /// The administrator's secret key; admin.secret beside `[security] admin_public_file` by default.
+    #[arg(long, value_name = "FILE", global = true)]
+    pub admin_secret: Option<PathBuf>,
+    #[command(flatten)]
+    pub security: SecurityArgs,
+    #[command(subcommand)]
+    pub action: Action,
+}
+
+/// How long a grant lasts.
+#[derive(Debug, Clone, Copy, clap::Args)]
+pub struct Term {
+    /// The access expires after this many days.
+    #[arg(long, value_name = "DAYS", default_value_t = 365, value_parser = clap::value_parser!(u64).range(1..=36_500))]
+    pub days: u64,
+}
+
+/// The sub-commands of `hardened`.
+#[derive(Debug, Clone, clap::Subcommand)]
+pub enum Action {
+    /// Create, alter, truncate or drop keyspaces, types and hardened tables. All statements take effect, or none.
+    Ddl {
+        /// One CQL statement per argument, with qualified names.
+        #[arg(value_name = "STATEMENT", required = true)]
+        statements: Vec<String>,
+    },
+    /// Create a client key.
+    AddClient {
+        name: String,
+        /// The new key file.
+        #[arg(long, value_name = "FILE")]
+        out: PathBuf,
+        /// Let the client read these existing tables.
+        #[arg(long, value_name = "KEYSPACE[.TABLE]")]
+        read: Vec<String>,
+        /// Let the client read and write these existing tables.
+        #[arg(long, value_name = "KEYSPACE[.TABLE]")]
+        write: Vec<String>,
+        #[command(flatten)]
+        term: Term,
+    },
+    /// Give a client access to existing tables, or renew it.
+    Grant {
+        name: String,
+        #[arg(value_name = "KEYSPACE[.TABLE]")]
+        scope: String,
+        /// Do not let it write.
+        #[arg(long)]
+        read_only: bool,
+        #[command(flatten)]
+        term: Term,
+    },
+    /// End a client's access to some tables, or to all. What it has written stays.
+    Revoke {
+        name: String,
+        #[arg(value_name = "KEYSPACE[.TABLE]")]
+        scope: Option<String>,
+    },
+    /// Stop counting a node's answers. It then takes the place of one faulty node.
+    RevokeNode { node: u32 },
+    /// Take a node's identity and address from the configuration again. This also ends a revocation.
+    RenewNode { node: u32 },
+    /// Send the newest policy to the nodes again.
+    Publish,
+    /// Print the members, clients, tables and access lists.
+    Show,
+}
+
+/// Runs a sub-command.
+///
+/// # Errors
+/// [`Error::Config`] for an invalid file or change, [`Error::Failed`] if too few nodes answer.
+pub fn run(args: &Args) -> Result<u8, Error> {
+    let config =
+        Config::read(args.config.as_deref().ok_or_else(|| Error::Config("hardened needs --config FILE".into()))?)?;
+    if config.security.mac == Mac::Off {
+        return Err(Error::Config("hardened tables need the nodes' keys, but [security] mac is off".into()));
+    }
+    let public_file = config.paths_of(NodeId(0)).admin_public_file;
+    let secret_file = args.admin_secret.clone().unwrap_or_else(|| admin_secret_path(&public_file));
+    let secret = read_key(&secret_file, parse_admin_secret)?;
+    if secret.public() != read_key(&public_file, parse_admin_public)? {
+        return Err(Error::Config(format!(
+            "{} is not the secret key of {}",
+            secret_file.display(),
+            public_file.display()
+        )));
+    }
+    let tls = |node: NodeId| Some((node, with_tls_defaults(args.security.clone(), &config, node).tls_options()?));
+    let tls = config.cluster.nodes.iter().filter_map(|entry| tls(NodeId(entry.id))).collect();
+    let _lock = File::open(&secret_file).and_then(|file| file.lock().map(|()| file)).map_err(failed(&secret_file))?;
+    let admin = Administrator { config: &config, secret, tls };
+    super::runtime()?.block_on(administer(&admin, &secret_file.with_extension("policy"), &args.action)).map(|()| OK)
+}
+
+fn failed(path: &Path) -> impl Fn(io::Error) -> Error {
+    move |error| Error::Failed(format!("{}: {error}", path.display()))
+}
+
+async fn administer(admin: &Administrator<'_>, saved_file: &Path, action: &Action) -> Result<(), Error> {
+    let saved = match fs::read(saved_file) {
+        Ok(signed) => {
+            Some(admin.open(&signed).map_err(|why| Error::Config(format!("{}: {why}", saved_file.display())))?)
+        }
+        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+        Err(error) => return Err(failed(saved_file)(error)),
+    };
+    let newest = saved.into_iter().chain(admin.fetch().await?).max_by_key(Policy::epoch);
+    let none = || Error::Config("there is no policy yet; create a table with `accordd hardened ddl`".into());
+    let now = Clock::start().now().wall;
+    let policy = match action {
+        Action::Show => return newest.map(|policy| say(&show::text(&policy, now))).ok_or_else(none),
+        Action::Publish => newest.ok_or_else(none)?,
+        _ => {
+            let first =
+                || admin.first_draft(|node| read_key(&admin.config.paths_of(node).identity_file, parse_identity));
+            let mut draft = newest.map_or_else(first, |policy| Ok(Draft::after(&policy)))?;
+            let key_file = change(admin, &mut draft, action, now).map_err(Error::Config)?;
+            let policy = draft.sign(&admin.secret).map_err(Error::Config)?;
+            say(&write_all(key_file.as_slice())?);
+            policy
+        }
+    };
+    save(saved_file, &policy).map_err(failed(saved_file))?;
+    let lacking = admin.publish(&policy).await.map_err(|why| {
+        Error::Failed(format!("the change is signed but may not be in force; run `accordd hardened publish`: {why}"))
+    })?;
+    let nodes = admin.config.cluster.nodes.len();
+    say(&format!("policy epoch {} is on {} of {nodes} nodes\n", policy.epoch(), nodes - lacking.len()));
+    lacking.iter().for_each(|line| eprintln!("warning: {line}; it gets the policy from its peers"));
+    Ok(())
+}
+
+/// Changes the draft. Returns the key file of a new client.
+fn change(
+    admin: &Administrator<'_>,
+    draft: &mut Draft,
+    action: &Action,
+    now: Micros,
+) -> Result<Option<NewFile>, String> {
+    let period = |term: &Term| (now, now + Micros::from_secs(term.days * 86_400));
+    match action {
+        Action::Ddl { statements } => statements.iter().try_for_each(|text| draft.ddl(text))?,
+        Action::AddClient { name, out, read, write, term } => {
+            let key = admin.add_client(draft, name)?;
+            read.iter().try_for_each(|scope| draft.grant(name, scope, false, period(term)))?;
+            write.iter().try_for_each(|scope| draft.grant(name, scope, true, period(term)))?;
+            return Ok(Some(NewFile::secret(out.clone(), key.to_text().expose())));
+        }
+        Action::Grant { name, scope, read_only, term } => draft.grant(name, scope, !read_only, period(term))?,
+        Action::Revoke { name, scope } => draft.revoke(name, scope.as_deref(), now)?,
+        Action::RevokeNode { node } => {
+            let member = draft.members().get(&NodeId(*node)).ok_or_else(|| format!("node {node} is not a member"))?;
+            draft.set_member(NodeId(*node), Member { until: 0, ..member.clone() })?;
+        }
+        Action::RenewNode { node } => {
+            let record = read_key(&admin.config.paths_of(NodeId(*node)).identity_file, parse_identity);
+            draft
+                .set_member(NodeId(*node), admin.member(NodeId(*node), &record.map_err(|error| error.to_string())?)?)?;
+        }
+        Action::Publish | Action::Show => {}
+    }
+    Ok(None)
+}
+
+fn save(path: &Path, policy: &Policy) -> io::Result<()> {
+    let staged = path.with_extension("policy.new");
+    let mut file = File::create(&staged)?;
+    file.write_all(policy.signed()).and_then(|()| file.sync_all()).and_then(|()| fs::rename(&staged, path))?;
+    File::open(path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new(".")))?.sync_all()
+}

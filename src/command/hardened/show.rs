@@ -1,0 +1,33 @@
+//! Prints a policy.
+
+use crate::command::verify_proof::time_text;
+use protocol::Micros;
+use quorum::hardened::Policy;
+use std::fmt::Write;
+
+pub(super) fn text(policy: &Policy, now: Micros) -> String {
+    let mut text = format!("policy epoch {}\n", policy.epoch());
+    for (node, member) in policy.members() {
+        let state = if member.until == 0 { "revoked".to_owned() } else { format!("until {}", time_text(member.until)) };
+        let _ = writeln!(text, "node {}  {}  {state}", node.0, member.address);
+    }
+    for (id, client) in policy.clients() {
+        let _ = writeln!(text, "client {id}  {}", client.name);
+    }
+    for (keyspace, table) in policy.schema().tables() {
+        let Some(rules) = policy.rules(table.id) else { continue };
+        let (replicas, quorum) = (rules.replicas, rules.quorum());
+        let _ =
+            writeln!(text, "table {}.{}  quorum {quorum} of {replicas}  {}", keyspace.name, table.name, rules.options);
+        for (client, grant) in policy.clients().iter().filter_map(|(id, client)| Some((client, rules.grants.get(id)?)))
+        {
+            let access = match (grant.read_until > now.0, grant.write_until > now.0) {
+                (_, true) => format!("may read and write until {}", time_text(grant.write_until / 1_000_000)),
+                (true, false) => format!("may read until {}", time_text(grant.read_until / 1_000_000)),
+                (false, false) => "has no access any more".to_owned(),
+            };
+            let _ = writeln!(text, "  {} {access}", client.name);
+        }
+    }
+    text
+}
