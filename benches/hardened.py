@@ -1,0 +1,182 @@
+"""Runs YCSB on every variant of hardened tables and on a quorum table, on four-node clusters that it starts.
+
+Needs openssl, and a binary from `cargo build --release --features bench`. Run it from the repository's root:
+python3 -m benches.hardened --help
+"""
+
+import argparse
+import json
+import os
+import statistics
+import subprocess
+import tempfile
+from collections import defaultdict
+from contextlib import ExitStack
+from dataclasses import asdict, dataclass
+from pathlib import Path
+
+from tests.hardened.cluster import NODES, REPLICATION, FourNodes
+
+PLAIN = "plain quorum"
+LIAR = 4
+VERIFICATIONS = "accordd_hardened_verifications_total"
+
+
+@dataclass(frozen=True)
+class Variant:
+    name: str
+    # The hardened_options; None for the quorum table.
+    options: str | None
+    writes_per_signature: int = 64
+    has_liar: bool = False
+
+
+VARIANTS = [
+    Variant(PLAIN, None),
+    Variant("Full-Sym", ""),
+    Variant("Full-Sym, one liar", "", has_liar=True),
+    Variant("Full-Sym, column signatures", "'sign': 'column'"),
+    Variant("Full-Sym, no batching", "", writes_per_signature=1),
+    Variant("Half-Sym", "'mode': 'half_sym'"),
+    Variant("No-Verify, proxy resolves", "'mode': 'pk'"),
+    Variant("No-Verify, client resolves", "'mode': 'pk', 'resolve': 'client'"),
+    Variant("Proxy-Verifies", "'mode': 'pk', 'proxy': 'verify'"),
+    Variant("Proxy-Verifies, RSA", "'mode': 'pk', 'proxy': 'verify', 'signature': 'rsa'"),
+    Variant("No-Sign", "'mode': 'pk', 'signature': 'none'"),
+]
+
+
+@dataclass(frozen=True)
+class Result:
+    variant: str
+    columns: int
+    workload: str
+    round: int
+    per_second: float
+    # By the client and all nodes, including the warm-up.
+    verifications: int
+
+
+class Subject:
+    """A loaded table of one variant."""
+
+    def __init__(self, nodes: FourNodes, variant: Variant, columns: int, args: argparse.Namespace) -> None:
+        self.nodes, self.variant, self.columns, self.args = nodes, variant, columns, args
+        keyspace = f"ycsb_{VARIANTS.index(variant)}_{columns}"
+        self.options = [*nodes.contacts(), "--rf=4", f"--keyspace={keyspace}", f"--fields={columns}", "--format=json"]
+        self.options.append(f"--records={args.records}")
+        if variant.options is None:
+            self.options.append("--quorum")
+        else:
+            fields = "".join(f", field{field} text" for field in range(columns))
+            table = f"CREATE TABLE {keyspace}.usertable (y_id text PRIMARY KEY{fields}) WITH hardened = true"
+            table += f" AND hardened_options = {{{variant.options}}}"
+            nodes.admin("ddl", f"CREATE KEYSPACE {keyspace} {REPLICATION}", table)
+            nodes.admin("add-client", keyspace, f"--out={keyspace}.key", f"--write={keyspace}")
+            self.options += [f"--key={keyspace}.key", f"--writes-per-signature={variant.writes_per_signature}"]
+        nodes.run("workload", "ycsb", "init", *self.options)
+
+    def measure(self, workload: str, round_number: int) -> Result:
+        args, before = self.args, self.nodes.metric(VERIFICATIONS)
+        load = [f"--workload={workload}", f"--clients={args.clients}", "--errors-max=0", "--trace-every=0"]
+        times = [f"--warmup={args.warmup}", f"--duration={args.duration}"]
+        report = json.loads(self.nodes.run("workload", "ycsb", "run", *self.options, *load, *times))
+        of_client = report["workload"].get("hardened", {}).get("verifications", 0)
+        verifications = self.nodes.metric(VERIFICATIONS) - before + of_client
+        return Result(self.variant.name, self.columns, workload, round_number, report["totals"]["tps"], verifications)
+
+
+def sweep(args: argparse.Namespace, variants: list[Variant], columns: int) -> list[Result]:
+    """Runs the variants in turns. The liar has a cluster of its own, which is idle during the other runs."""
+    with ExitStack() as stack:
+        clusters = {}
+        for has_liar in {variant.has_liar for variant in variants}:
+            clusters[has_liar] = FourNodes(stack, args.binary, '[quorum]\nrepair_period = "0s"')
+            if has_liar:
+                clusters[has_liar].launch(LIAR, "--misbehave")
+            clusters[has_liar].start(*NODES)
+        subjects = [Subject(clusters[variant.has_liar], variant, columns, args) for variant in variants]
+        results = []
+        for workload in args.workloads:
+            for number in range(args.rounds):
+                for subject in subjects[:: -1 if number % 2 else 1]:
+                    results.append(subject.measure(workload, number))
+                    print(json.dumps(asdict(results[-1])), flush=True)
+        return results
+
+
+def ratios(results: list[Result]) -> dict[tuple[str, int, str], float]:
+    """The median throughput of each cell, relative to the quorum table in the same round."""
+    plain = {(of.columns, of.workload, of.round): of.per_second for of in results if of.variant == PLAIN}
+    cells = defaultdict(list)
+    for of in results:
+        cells[of.variant, of.columns, of.workload].append(of.per_second / plain[of.columns, of.workload, of.round])
+    return {cell: statistics.median(values) for cell, values in cells.items()}
+
+
+def table(results: list[Result]) -> str:
+    cells = ratios(results)
+    cases = list(dict.fromkeys((of.columns, of.workload) for of in results))
+    heads = [f"{workload.upper()} {columns}" for columns, workload in cases]
+    rows = [["variant", *heads, "verifications"], ["---"] * (len(cases) + 2)]
+    for variant in dict.fromkeys(of.variant for of in results):
+        own = [of for of in results if of.variant == variant]
+        if variant == PLAIN:
+            rates = [[of.per_second for of in own if (of.columns, of.workload) == case] for case in cases]
+            figures = [f"{statistics.median(values):,.0f}/s" for values in rates]
+        else:
+            figures = [f"{cells[variant, *case]:.2f}" for case in cases]
+        rows.append([variant, *figures, f"{sum(of.verifications for of in own):,}"])
+    return "".join(f"| {' | '.join(row)} |\n" for row in rows)
+
+
+def plot(results: list[Result]) -> str:
+    """One panel of bars for each workload and number of columns."""
+    cells, left, width, bar = ratios(results), 200, 150, 17
+    variants, all_columns, workloads = (list(dict.fromkeys(cell[part] for cell in cells)) for part in range(3))
+    height = (len(variants) + 2) * bar
+    shapes = ['<text x="8" y="18" font-weight="bold">YCSB throughput relative to a quorum table</text>']
+    for (variant, columns, workload), ratio in cells.items():
+        x = left + workloads.index(workload) * width
+        y = 50 + all_columns.index(columns) * height + variants.index(variant) * bar
+        if variant == PLAIN:
+            title = f"{workload.upper()}, {columns} column{'s' * (columns > 1)}"
+            shapes.append(f'<text x="{x}" y="{y - 6}" font-weight="bold">{title}</text>')
+        if x == left:
+            shapes.append(f'<text x="{x - 8}" y="{y + 11}" text-anchor="end">{variant}</text>')
+        length, colour = round(min(ratio, 1.15) * 100), "#999" if variant == PLAIN else "#2b6cb0"
+        shapes.append(f'<rect x="{x}" y="{y}" width="{length}" height="{bar - 4}" fill="{colour}"/>')
+        shapes.append(f'<text x="{x + length + 3}" y="{y + 11}">{ratio:.2f}</text>')
+    size = f'width="{left + len(workloads) * width}" height="{30 + len(all_columns) * height}"'
+    head = f'<svg xmlns="http://www.w3.org/2000/svg" {size} font-family="sans-serif" font-size="12">'
+    return "\n".join([head, f'<rect {size} fill="white"/>', *shapes, "</svg>\n"])
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--binary", default="target/release/accordd")
+    parser.add_argument("--variants", nargs="+", choices=[of.name for of in VARIANTS[1:]], metavar="NAME")
+    parser.add_argument("--workloads", default="abcdf")
+    parser.add_argument("--columns", type=int, nargs="+", default=[1, 10])
+    parser.add_argument("--records", type=int, default=10_000)
+    parser.add_argument("--clients", type=int, default=100)
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--warmup", default="500ms")
+    parser.add_argument("--duration", default="2s")
+    parser.add_argument("--plot", type=Path, default=Path("target/hardened.svg"))
+    args = parser.parse_args()
+    variants = [of for of in VARIANTS if of.name == PLAIN or not args.variants or of.name in args.variants]
+    with tempfile.NamedTemporaryFile() as key:
+        pem = subprocess.check_output(["openssl", "genrsa", "2048"], stderr=subprocess.DEVNULL)
+        subprocess.run(
+            ["openssl", "pkcs8", "-topk8", "-nocrypt", "-outform", "DER", "-out", key.name], input=pem, check=True
+        )
+        os.environ["ACCORDD_BENCH_RSA_KEY"] = key.name
+        results = [result for columns in args.columns for result in sweep(args, variants, columns)]
+    print(table(results))
+    args.plot.write_text(plot(results))
+    print(f"wrote {args.plot}")
+
+
+if __name__ == "__main__":
+    main()
