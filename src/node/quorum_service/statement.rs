@@ -17,9 +17,9 @@ struct Running {
     is_write: bool,
     /// The reads or writes of the current step that have not ended.
     pending: usize,
-    /// The writes that were not sent, because too few replicas of their partitions are connected.
-    unavailable: Vec<Failure>,
-    /// Whether some replica has a write of the statement.
+    /// The replicas required and alive for a partition whose write was not sent.
+    unavailable: Option<(usize, usize)>,
+    /// Whether the write of some partition has succeeded.
     has_written: bool,
     /// Present once the statement writes.
     result: Option<Blob>,
@@ -84,6 +84,8 @@ impl QuorumService {
             consistency,
             is_write,
             pending: 0,
+            unavailable: None,
+            has_written: false,
             result: None,
             answer: Some(answer),
         })));
@@ -164,14 +166,21 @@ fn advance(shared: &Shared) {
 fn end_part(shared: &Shared, outcome: Outcome) {
     let mut running = shared.borrow_mut();
     running.pending -= 1;
-    if let Outcome::Failed(mut failure) = outcome {
-        let is_writing = running.result.is_some();
-        // Another partition of the statement may be written, so the client must not be told that nothing was.
-        if let (Failure::Unavailable { required, .. }, true) = (&failure, is_writing && running.run.key_count() > 1) {
-            failure = Failure::Timeout { required: *required, received: 0 };
+    let is_writing = running.result.is_some();
+    match outcome {
+        Outcome::Failed(Failure::Unavailable { required, alive }) if is_writing => {
+            running.unavailable = Some((required, alive));
         }
-        let error = error_of(failure, running.consistency, is_writing);
-        running.finish(Err(error));
+        Outcome::Failed(failure) => running.fail(failure),
+        _ => running.has_written |= is_writing,
+    }
+    if let Some((required, alive)) = running.unavailable.filter(|_| running.pending == 0) {
+        // Unavailable tells the client that nothing was written.
+        let failure = match running.has_written {
+            true => Failure::Timeout { required, received: 0 },
+            false => Failure::Unavailable { required, alive },
+        };
+        running.fail(failure);
     }
     if running.pending == 0 && running.answer.is_some() {
         drop(running);
@@ -180,6 +189,10 @@ fn end_part(shared: &Shared, outcome: Outcome) {
 }
 
 impl Running {
+    fn fail(&mut self, failure: Failure) {
+        self.finish(Err(error_of(failure, self.consistency, self.result.is_some())));
+    }
+
     fn finish(&mut self, result: Result<Blob, Error>) {
         if let Some(answer) = self.answer.take() {
             answer(result);
