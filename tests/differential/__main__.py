@@ -36,18 +36,32 @@ def parse_arguments() -> argparse.Namespace:
     add("--statements", type=positive, default=10_000, help="minimum number to run (default: %(default)s)")
     add("--workers", type=positive, default=8, help="tables tested concurrently (default: %(default)s)")
     add("--profile", action="append", choices=[it.name for it in PROFILES], help="may be repeated (default: all)")
+    add("--mode", choices=("full", "off"), default="full", help="accordd's transactional_mode (default: %(default)s)")
     add("--shrink", type=int, default=1, help="cases to write per kind of difference (default: %(default)s)")
     add("--out", type=Path, default=Path("target/differences.toml"), help="file for the cases (default: %(default)s)")
-    return parser.parse_args()
+    args = parser.parse_args()
+    for profile in PROFILES:
+        if profile.name in (args.profile or ()) and args.mode not in profile.modes:
+            parser.error(f"profile {profile.name} does not run with --mode {args.mode}")
+    return args
 
 
 def main() -> int:
     args = parse_arguments()
-    profiles = [profile for profile in PROFILES if not args.profile or profile.name in args.profile]
+    profiles = [it for it in PROFILES if args.mode in it.modes and (not args.profile or it.name in args.profile)]
     args.out.parent.mkdir(parents=True, exist_ok=True)
     with ExitStack() as stack:
         contact = args.contact or stack.enter_context(temporary_node(args.binary.resolve()))
-        options = Options(contact, args.cassandra, args.seed, args.statements, args.workers, profiles, args.shrink)
+        options = Options(
+            contact,
+            args.cassandra,
+            args.seed,
+            args.statements,
+            args.workers,
+            profiles,
+            args.shrink,
+            args.mode == "full",
+        )
         runner = Runner(options, stack.enter_context(args.out.open("w", encoding="utf-8")))
         try:
             asyncio.run(runner.run())

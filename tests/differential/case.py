@@ -50,7 +50,7 @@ def expectation(step: Step, aspect: str) -> str:
 def conformance_case(name: str, difference: Difference, user_types: Sequence[Type]) -> str:
     table, last = difference.table, difference.steps[-1]
     setup = [ty.create() for ty in user_types if any(column.type.contains(ty.name) for column in table.columns)]
-    setup.append(table.create("t", transactional=True))
+    setup.append(table.create("t", transactional=table.transactional))
     run = [
         (step.statement.text(), expectation(step, difference.aspect if step is last else ""))
         for step in difference.steps

@@ -283,6 +283,7 @@ STATEMENTS = (
     Rule("token-with-key", "values", cql=r"WHERE(?=.*token\()(?=.*\b[pq] IN )", when=may_differ_by_order),
     Rule("two-errors", "invalid instead of syntax", theirs=r"USING TTL \["),
     Rule("static-in-failed-insert", "values", cql="IF NOT EXISTS", when=only_missing_statics),
+    Rule("static-with-clustering", ACCEPTED, theirs="selecting only static columns"),
     Rule("aggregate-partition-limit", ACCEPTED, theirs="PER PARTITION LIMIT is not allowed with aggregate"),
     Rule("average-of-scan", REFUSED, ours=r"avg\(\) "),
     Rule("order-across-partitions", REFUSED, cql=r"\b[pq] IN .*ORDER BY", ours="ORDER BY .* partition"),
@@ -310,7 +311,6 @@ TRANSACTIONS = (
     Rule("null-inequality", f"{DATA}|{REFUSED}", when=tagged("nullable-inequality")),
     Rule("part-of-key", f"{DATA}|column names|marker (names|types)|{ACCEPTED}", when=tagged("part-of-key")),
     Rule("static-with-clustering", ACCEPTED, cql=TXN, theirs="modifies only static columns"),
-    Rule("static-with-clustering", ACCEPTED, theirs="selecting only static columns"),
     Rule("repeated-assignment", REFUSED, cql=TXN, ours="earlier statement"),
     Rule("repeated-assignment", ACCEPTED, cql=TXN + r"(null|\?|:m)", theirs="multiple updates to the same key"),
     Rule("delete-and-write", DATA, cql=TXN + "(DELETE FROM.*; (INSERT|UPDATE)|(INSERT|UPDATE).*; DELETE FROM)"),
@@ -333,6 +333,14 @@ TRANSACTIONS = (
 
 RULES = VALUES + STATEMENTS + TRANSACTIONS
 
+# Quorum tables have no conditions, arithmetic or transactions, so the rules about those must excuse nothing there.
+CONDITION_RULES = {
+    "untested-row", "computed-nan", "repeated-increment", "static-in-failed-insert", "frozen-map-condition",
+    "in-in-conditional-batch",
+}  # fmt: skip
+QUORUM_RULES = tuple(rule for rule in VALUES + STATEMENTS if rule.name not in CONDITION_RULES)
+
 
 def listed_as(difference: Difference) -> str | None:
-    return next((rule.name for rule in RULES if rule.matches(difference)), None)
+    rules = RULES if difference.table.transactional else QUORUM_RULES
+    return next((rule.name for rule in rules if rule.matches(difference)), None)

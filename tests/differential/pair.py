@@ -43,7 +43,7 @@ class TablePair:
     async def create(self) -> None:
         self.name = f"{self.keyspace.name}.t{next(self.keyspace.table_numbers)}"
         async with self.keyspace.ddl_lock:
-            await self.ours.query(self.table.create(self.name, transactional=True))
+            await self.ours.query(self.table.create(self.name, transactional=self.table.transactional))
             await self.theirs.query(self.table.create(self.name, transactional=self.profile.accord))
 
     async def clear(self) -> None:

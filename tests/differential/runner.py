@@ -5,7 +5,7 @@ import secrets
 import sys
 from collections.abc import AsyncIterator, Iterable, Sequence
 from contextlib import asynccontextmanager, closing
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import cycle
 from random import Random
 from typing import TextIO
@@ -37,6 +37,7 @@ class Options:
     workers: int
     profiles: Sequence[Profile]
     cases_per_signature: int
+    transactional: bool
 
 
 class Runner:
@@ -91,7 +92,7 @@ class Runner:
             while self.drawn < self.options.statements:
                 number, profile = next(self.jobs)
                 rng = Random(f"{self.options.seed}/{number}")
-                table = profile.table(rng, self.user_types)
+                table = replace(profile.table(rng, self.user_types), transactional=self.options.transactional)
                 scenarios = [list(profile.scenario(Context(rng, table))) for _ in range(profile.scenarios_per_table)]
                 self.drawn += sum(statement.kind != "check" for scenario in scenarios for statement in scenario)
                 await self.run_table(number, TablePair(ours, theirs, self.keyspace, profile, table), scenarios)

@@ -83,6 +83,11 @@ class ListedTest(unittest.TestCase):
         for text in ("UPDATE t SET s = 9 WHERE p = 1 IF s = null", "INSERT INTO t (p, s) VALUES (1, 1) IF NOT EXISTS"):
             self.assertIsNone(listed_as(difference(text, applied, refused)))
 
+    def test_a_rule_about_transactions_does_not_apply_to_a_quorum_table(self) -> None:
+        found = difference("UPDATE", Outcome("invalid", message="null cannot be added"), VOID)
+        self.assertEqual(listed_as(found), "null-operand")
+        self.assertIsNone(listed_as(replace(found, table=replace(TABLE, transactional=False))))
+
 
 class ShrinkTest(unittest.TestCase):
     replays = 0

@@ -15,6 +15,9 @@ from .transactions import transaction
 
 Draw = Callable[[Context], Node]
 
+# A write time in the year 2096.
+FUTURE = 4 * 10**15
+
 
 def truncated(cx: Context) -> Node:
     """A statement that ends early."""
@@ -26,7 +29,10 @@ def truncated(cx: Context) -> Node:
 WRITES: list[Draw] = [writes.insert, writes.insert, writes.insert, writes.update, writes.update, writes.delete]
 READS: list[Draw] = [reads.select, reads.select, reads.select, reads.scan, reads.scan]
 CONDITIONS: list[Draw] = [writes.conditional, writes.conditional, writes.conditional, writes.conditional_batch]
-EVERYTHING: list[Draw] = [*WRITES, *READS, *CONDITIONS, writes.batch, writes.batch]
+
+
+def everything(cx: Context) -> list[Draw]:
+    return [*WRITES, *READS, *(CONDITIONS if cx.table.transactional else ()), writes.batch, writes.batch]
 
 
 def mix(cx: Context, draws: Sequence[Draw], count: int) -> Iterator[Statement]:
@@ -39,7 +45,7 @@ def mix(cx: Context, draws: Sequence[Draw], count: int) -> Iterator[Statement]:
 
 
 def plain(cx: Context) -> Iterator[Statement]:
-    yield from mix(cx, EVERYTHING, 49)
+    yield from mix(cx, everything(cx), 49)
     yield from mix(cx, [truncated], 1)
 
 
@@ -59,20 +65,37 @@ def timestamps(cx: Context) -> Iterator[Statement]:
     yield from mix(cx, [*WRITES, *WRITES, *READS, writes.batch, writes.batch], 150)
 
 
-def expiry(cx: Context) -> Iterator[Statement]:
+def expired_writes(cx: Context) -> Iterator[Statement]:
     """Nothing is read until all TTLs have expired, not even by a list edit, so results do not depend on timing."""
     cx.expiring = True
     drawn = (cx.statement(cx.rng.choice(WRITES)) for _ in range(30))
     yield from (it for it in drawn if not it.tags & {"list-element", "list-removal"})
     cx.expiring = False
     yield Statement("check", reads.check(cx), delay_ms=2100)
-    yield from mix(cx, EVERYTHING, 20)
+
+
+def expiry(cx: Context) -> Iterator[Statement]:
+    yield from expired_writes(cx)
+    yield from mix(cx, everything(cx), 20)
+
+
+def mixed_timestamps(cx: Context) -> Iterator[Statement]:
+    """Writes in the past, at the server's time and in the future compete with each other and with expired data."""
+    yield from expired_writes(cx)
+    check = Statement("check", reads.check(cx))
+    for _ in range(100):
+        cx.timestamp = cx.rng.choice((None, None, None, 1000, 1000, FUTURE))
+        yield cx.statement(cx.rng.choice([*WRITES, writes.batch]))
+        # The servers' clocks differ, so the reads must not select write times.
+        cx.timestamp = None
+        yield check
+        yield from mix(cx, READS, cx.rng.randrange(2))
 
 
 def schema_changes(cx: Context) -> Iterator[Statement]:
     dropped: list[Column] = []
     for number in range(10):
-        yield from mix(cx, EVERYTHING, 12)
+        yield from mix(cx, everything(cx), 12)
         yield alter(cx, dropped, number)
         yield Statement("check", reads.check(cx))
     yield from redefine(cx)
@@ -89,6 +112,8 @@ class Profile:
     scenarios_per_table: int
     # Whether Cassandra's table uses Accord.
     accord: bool = False
+    # The values of `transactional_mode` in accordd with which the profile runs.
+    modes: tuple[str, ...] = ("full", "off")
 
     @property
     def name(self) -> str:
@@ -100,14 +125,17 @@ class Profile:
 
     def table(self, rng: Random, user_types: Sequence[Type]) -> Table:
         table = ALL_TYPES if self.scenario is spellings else draw_table(rng, user_types)
-        return replace(table, default_ttl=0) if self.accord or self.scenario is timestamps else table
+        return (
+            replace(table, default_ttl=0) if self.accord or self.scenario in (timestamps, mixed_timestamps) else table
+        )
 
 
 PROFILES = (
     Profile(plain, weight=12, scenarios_per_table=12),
-    Profile(transactions, weight=2, scenarios_per_table=12, accord=True),
+    Profile(transactions, weight=2, scenarios_per_table=12, accord=True, modes=("full",)),
     Profile(spellings, weight=1, scenarios_per_table=60),
     Profile(schema_changes, weight=1, scenarios_per_table=1),
     Profile(timestamps, weight=1, scenarios_per_table=1),
     Profile(expiry, weight=1, scenarios_per_table=4),
+    Profile(mixed_timestamps, weight=2, scenarios_per_table=1, modes=("off",)),
 )

@@ -24,12 +24,13 @@ def names(columns: Sequence[Column]) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Table:
-    """`cells` are the static and regular columns."""
+    """`cells` are the static and regular columns. `transactional` is the table's mode in accordd."""
 
     partition: tuple[Column, ...]
     clustering: tuple[Column, ...]
     cells: tuple[Column, ...]
     default_ttl: int = 0
+    transactional: bool = True
 
     @property
     def key(self) -> tuple[Column, ...]:
