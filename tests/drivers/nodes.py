@@ -51,7 +51,9 @@ def reserved_ports() -> Iterator[tuple[int, int]]:
 class Nodes:
     """The configuration, data directory and processes of one cluster."""
 
-    def __init__(self, binary: str, port: int, peer_port: int, security: Security = Security.NONE) -> None:
+    def __init__(
+        self, binary: str, port: int, peer_port: int, security: Security = Security.NONE, settings: str = ""
+    ) -> None:
         self.binary = binary
         self.port = port
         self.dir = Path(tempfile.mkdtemp(prefix="accordd-drivers-"))
@@ -65,7 +67,7 @@ class Nodes:
         self.tls_files: dict[str, Path] = {}
         # Gives the sub-commands their credentials.
         self.environment = dict(os.environ)
-        self.config.write_text(text + self._secure(security))
+        self.config.write_text(text + settings + self._secure(security))
         keygen = [binary, "keygen", "--config", str(self.config)]
         subprocess.run(keygen, check=True, stdout=subprocess.DEVNULL)
         if security >= Security.CLIENT_CERTIFICATES:
@@ -128,10 +130,13 @@ class Nodes:
 
 
 @contextmanager
-def three_nodes(binary: str, security: Security = Security.NONE) -> Iterator[Nodes]:
-    """Yields a healthy cluster. After a failure, prints the end of each log and keeps the directory."""
+def three_nodes(binary: str, security: Security = Security.NONE, settings: str = "") -> Iterator[Nodes]:
+    """Yields a healthy cluster. After a failure, prints the end of each log and keeps the directory.
+
+    `settings` are further sections of the configuration.
+    """
     with reserved_ports() as ports:
-        nodes = Nodes(binary, *ports, security)
+        nodes = Nodes(binary, *ports, security, settings)
         try:
             for node in (1, 2, 3):
                 nodes.start(node)

@@ -26,6 +26,12 @@ fn python_protocol_versions() {
 
 #[test]
 #[ignore = "needs tests/drivers/install python"]
+fn python_quorum_tables() {
+    run("test_quorum_tables.py", &[]);
+}
+
+#[test]
+#[ignore = "needs tests/drivers/install python"]
 fn python_driver_and_example() {
     run("run.py", &["python"]);
 }

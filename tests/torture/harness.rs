@@ -168,7 +168,7 @@ impl Verdict {
 }
 
 /// Stops the nodes and reports each one that exited with a failure or logged an error.
-fn stop_in_order(processes: &mut Processes) -> Vec<String> {
+pub(crate) fn stop_in_order(processes: &mut Processes) -> Vec<String> {
     let ended = processes.terminate().into_iter().enumerate();
     let ended = ended.map(|(node, ended)| (node, ended, processes.log(node)));
     let bad = ended.filter(|(_, ended, log)| ended.code() != Some(0) || log.contains("ERROR"));

@@ -18,6 +18,7 @@ mod kills;
 mod links;
 mod partitions;
 mod power;
+mod quorum;
 mod statistics;
 
 use std::str::FromStr;

@@ -104,8 +104,12 @@ class StoredData(unittest.TestCase):
         for table in ("up.off", "up.plain"):
             insert = f"INSERT INTO {table} (g, v) VALUES (1, 2)"
             alter = f"ALTER TABLE {table} WITH {dataset.FULL}"
+            select = f"SELECT v FROM {table} WHERE g = 1"
             with self.assertRaisesRegex(InvalidRequest, alter):
-                session.execute(insert)
-            session.execute(alter)
+                session.execute(f"{insert} IF NOT EXISTS")
             session.execute(insert)
-            self.assertEqual(session.execute(f"SELECT v FROM {table} WHERE g = 1").one()[0], 2)
+            self.assertEqual(session.execute(select).one()[0], 2)
+            session.execute(f"TRUNCATE {table}")
+            session.execute(alter)
+            session.execute(f"{insert} IF NOT EXISTS")
+            self.assertEqual(session.execute(select).one()[0], 2)

@@ -13,6 +13,7 @@ from .cluster import NEW, NODES, OLD, output, released_cluster, run, wait_until
 
 NEEDS_NEW_FORMAT = "CREATE TABLE up.expiring (k int PRIMARY KEY, v int) WITH default_time_to_live = 600"
 TIMES = "SELECT writetime(s) FROM up.tags WHERE k = 1"
+QUORUM_WRITE = "INSERT INTO up.off (g, v) VALUES (1, 2)"
 
 
 def bank(cluster, verb, *args, nodes=NODES):
@@ -73,6 +74,8 @@ class RollingUpgrade(unittest.TestCase):
             self.assertEqual(connected.execute(times).one()[0], [7, 7])
             with cluster.session(3) as session:
                 session.execute(NEEDS_NEW_FORMAT)
+                session.execute(QUORUM_WRITE)
+                self.assertEqual(session.execute("SELECT v FROM up.off WHERE g = 1").one()[0], 2)
                 dataset.verify(session, 1)
             self.check_downgrade_is_refused(cluster)
 
@@ -95,6 +98,9 @@ class RollingUpgrade(unittest.TestCase):
             self.assertEqual([it.execute(TIMES).one()[0] for it in (old, new)], [7, 7])
             with self.assertRaisesRegex(InvalidRequest, "upgrade"):
                 new.execute(NEEDS_NEW_FORMAT)
+            for statement in (QUORUM_WRITE, "SELECT v FROM up.off WHERE g = 1", "SELECT v FROM up.off"):
+                with self.assertRaisesRegex(InvalidRequest, "until all nodes are upgraded"):
+                    new.execute(statement)
 
     def check_downgrade_is_refused(self, cluster):
         cluster.stop(SIGTERM, 3)
