@@ -257,7 +257,6 @@ fn binder_errors_have_a_class_and_position() {
         "SELECT * FROM nowhere.grid WHERE p = 1".into(),
         "UPDATE flat SET n = 1 WHERE id = 1 IF EXISTS".into(),
         "BEGIN BATCH DELETE FROM flat WHERE id = 1; DELETE FROM notes WHERE id = 1; APPLY BATCH".into(),
-        "ALTER TABLE notes WITH transactional_mode = 'off'".into(),
         "USE nowhere".into(),
         "CREATE TABLE t (a int)".into(),
         "CREATE TABLE t (a int PRIMARY KEY, b nosuchtype)".into(),

@@ -66,6 +66,8 @@ pub fn prepare_at(
 struct UsedTable<'a> {
     keyspace: &'a Keyspace,
     table: &'a Table,
+    /// Where the statement first names the table.
+    at: At,
     columns: Vec<&'a Column>,
     is_read: bool,
     is_written: bool,
@@ -163,9 +165,9 @@ impl<'a> Binder<'a> {
 }
 
 impl<'a> UsedTable<'a> {
-    fn new(keyspace: &'a Keyspace, table: &'a Table) -> Self {
+    fn new(keyspace: &'a Keyspace, table: &'a Table, at: At) -> Self {
         let columns = table.partition_key().iter().chain(table.clustering()).collect();
-        Self { keyspace, table, columns, is_read: false, is_written: false }
+        Self { keyspace, table, at, columns, is_read: false, is_written: false }
     }
 
     /// The index of `column` among the used columns. Adds it if necessary.

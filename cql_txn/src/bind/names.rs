@@ -72,7 +72,7 @@ impl<'a> Binder<'a> {
         table.refuse_counters(keyspace_name, name.name.at)?;
         let known = self.tables.iter().position(|used| used.table.id == table.id);
         Ok(known.unwrap_or_else(|| {
-            self.tables.push(UsedTable::new(keyspace, table));
+            self.tables.push(UsedTable::new(keyspace, table, name.name.at));
             self.tables.len() - 1
         }))
     }

@@ -1,7 +1,7 @@
 //! Refuses the statements that quorum and hardened tables cannot serve.
 
 use super::{Binder, UsedTable};
-use crate::error::{At, Error};
+use crate::error::Error;
 use crate::print::quote_name;
 use crate::schema::Storage;
 
@@ -9,8 +9,8 @@ impl Binder<'_> {
     /// Call it after the whole statement is bound.
     pub(super) fn check_storage(&mut self) -> Result<(), Error> {
         let Some(used) = self.tables.iter().find(|used| used.table.storage() != Storage::Accord) else { return Ok(()) };
-        let (storage, name) = (used.table.storage(), name_of(used));
-        let invalid = |message: String| Error::invalid(At::NOWHERE, message);
+        let (storage, name, at) = (used.table.storage(), name_of(used), used.at);
+        let invalid = |message: String| Error::invalid(at, message);
         let (what, advice) = match storage {
             Storage::Hardened => (format!("table {name} is hardened"), String::new()),
             _ => (
