@@ -24,6 +24,17 @@ impl Format {
         merged.unwrap_or_else(|| Bytes::copy_of(one.max(other)))
     }
 
+    /// Drops the signed writes that others in the same entry supersede. A store merges only into an existing entry, so
+    /// a lying node could otherwise make replicas with the same writes differ for good.
+    pub(crate) fn reduced(table: TableId, mut entries: Vec<Entry>) -> Vec<Entry> {
+        for (name, value) in entries.iter_mut().filter(|_| Storage::is_hardened(table)) {
+            if envelope::envelopes(value).nth(1).is_some() {
+                *value = Self::merged(table, name, value, &[]);
+            }
+        }
+        entries
+    }
+
     /// Whether a lying node's entry is safe to use. The nodes that serve a quorum table are trusted.
     pub(crate) fn is_valid(table: TableId, name: &[u8], value: &[u8]) -> bool {
         !Storage::is_hardened(table) || envelope::is_valid(name, value)

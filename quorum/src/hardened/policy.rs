@@ -18,6 +18,9 @@ pub(super) const DOMAIN: &[u8] = b"AHC1.policy\x01";
 /// The most bytes of a signed policy.
 pub(super) const POLICY_MAX: usize = 4 << 20;
 
+/// How long a revocation may take to reach the replicas.
+const REVOCATION_DELAY: Micros = Micros::from_secs(60);
+
 /// How many of `replicas` may be Byzantine.
 pub const fn faults_tolerated(replicas: usize) -> usize {
     replicas.saturating_sub(1) / 3
@@ -55,7 +58,7 @@ pub struct Client {
 pub struct Grant {
     /// It may read before this time.
     pub read_until: u64,
-    /// It may write before this time. Its writes with an earlier timestamp stay valid afterwards.
+    /// It may write before this time. The writes that replicas have accepted stay valid afterwards.
     pub write_until: u64,
 }
 
@@ -81,6 +84,15 @@ impl Rules {
     /// The access of `client`, which is none if it has no grant.
     pub fn grant(&self, client: u32) -> Grant {
         self.grants.get(&client).copied().unwrap_or_default()
+    }
+
+    /// Whether a correct replica may have accepted a write of `client` with this timestamp.
+    ///
+    /// That includes writes shortly after a revocation, of which the replica had not heard. Such a write has replaced
+    /// older ones there, so a reader that ignored it would lose those too.
+    pub(crate) fn may_have_written(&self, client: u32, timestamp: u64) -> bool {
+        let (until, skew) = (self.grant(client).write_until, Micros::from_millis(self.options.skew_ms.into()));
+        until > 0 && timestamp < until.saturating_add((skew + REVOCATION_DELAY).0)
     }
 
     /// Whether `timestamp` is too far ahead of the wall clock.

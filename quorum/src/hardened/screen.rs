@@ -50,7 +50,7 @@ impl Judge<'_> {
     pub(crate) fn permits(self, envelope: Envelope<'_>) -> Verdict {
         match envelope.open() {
             None => Verdict::Forged,
-            Some(body) if body.timestamp >= self.rules.grant(body.client).write_until => Verdict::Unauthorized,
+            Some(body) if !self.rules.may_have_written(body.client, body.timestamp) => Verdict::Unauthorized,
             Some(body) if self.rules.is_future(body.timestamp, self.wall) => Verdict::Future,
             Some(_) => Verdict::Valid,
         }

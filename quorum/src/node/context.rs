@@ -2,10 +2,9 @@
 
 use super::{Config, Counts, Culprit, Effect, Evidence};
 use crate::hardened::{Crypto, Policy};
-use crate::message::Message;
+use crate::message::{Interval, Message};
 use auth::ClusterId;
 use cql_txn::{Schema, Storage};
-use protocol::message::EntryPosition;
 use protocol::{Bytes, Micros, NodeId, NodeSet, Now, TableId, Topology};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -40,7 +39,7 @@ pub(super) struct Context {
     /// Messages to this node itself.
     pub(super) local: VecDeque<Message>,
     /// Entries on which a replica differs, to be fetched from it and verified.
-    pub(super) doubted: Vec<(NodeId, EntryPosition)>,
+    pub(super) doubted: Vec<(NodeId, Interval)>,
     accused_at: BTreeMap<Culprit, Micros>,
     last_id: u64,
 }

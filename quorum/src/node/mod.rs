@@ -137,8 +137,8 @@ impl Node {
             Message::Epoch(epoch) => gossip.on_epoch(context, from, epoch),
             Message::Policy(signed) => gossip.on_policy(context, Some(from), &signed),
         }
-        for (node, at) in std::mem::take(&mut context.doubted) {
-            repair.challenge(context, node, at);
+        for (node, interval) in std::mem::take(&mut context.doubted) {
+            repair.challenge(context, node, interval);
         }
     }
 

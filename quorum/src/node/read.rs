@@ -9,11 +9,11 @@ use super::write::Then;
 use super::{Culprit, Effect, Failure, Outcome};
 use crate::hardened::screen::{Judge, Screened, agreed, answer_of};
 use crate::hardened::{Mode, Resolver};
-use crate::message::{Digest, Form, Message, Read, Reply, Response, Status, Write};
-use crate::query::{Answer, Query};
+use crate::message::{Digest, Form, Interval, Message, Read, Reply, Response, Status, Write};
+use crate::query::{Answer, Query, point};
 use cql_txn::Storage;
 use protocol::message::EntryPosition;
-use protocol::{Bytes, Entry, NodeId, NodeSet};
+use protocol::{Bytes, Entry, HEADER, NodeId, NodeSet, Span};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Round {
@@ -88,10 +88,16 @@ impl Reading {
         self.waiting.is_empty() || self.responses.len() >= self.needed
     }
 
-    /// The first entry that the query asks for.
-    fn position(&self, name: Option<Bytes>) -> EntryPosition {
-        let first = || Some(Query::decode(&self.read.query)?.spans.first()?.start.clone());
-        EntryPosition { key: self.read.key.clone(), name: name.or_else(first).unwrap_or_default(), offset: 0 }
+    /// The entry `name`, or else all entries from the first to the last that the query asks for.
+    fn interval(&self, name: Option<&Bytes>) -> Interval {
+        let asked = || {
+            let spans = Query::decode(&self.read.query)?.spans;
+            Some(Span { start: spans.first()?.start.clone(), end: spans.last()?.end.clone() })
+        };
+        let Span { start, end } = name.map(|name| point(name)).or_else(asked).unwrap_or_else(|| point(HEADER));
+        let at = |name| EntryPosition { key: self.read.key.clone(), name, offset: 0 };
+        // No position marks the end of a partition, but hardly any name is above this one.
+        Interval { from: at(start), to: Some(at(end.unwrap_or_else(|| Bytes::copy_of(&[0xff; 32])))) }
     }
 }
 
@@ -161,7 +167,7 @@ impl Coordinator {
         if 2 * odd.len() < reading.differing.len() && reading.is_hardened() {
             for node in odd {
                 self.avoid(context, node);
-                context.doubted.push((node, reading.position(None)));
+                context.doubted.push((node, reading.interval(None)));
             }
         }
         let mut responses = std::mem::take(&mut reading.responses);
@@ -256,7 +262,7 @@ fn screen(context: &mut Context, reading: &Reading, query: &Query, answers: &[(N
     {
         // In Full-Sym mode a correct replica may hold a wrong signature that a client sealed.
         if judge.rules.options.mode == Mode::FullSym {
-            context.doubted.push((node, reading.position(Some(name))));
+            context.doubted.push((node, reading.interval(Some(&name))));
         } else {
             context.accuse(Culprit::Node(node), "answered a read with a forged write", &name);
         }

@@ -34,7 +34,7 @@ const FAILURES_MAX: usize = 100;
 #[derive(Debug)]
 struct Session {
     peer: NodeId,
-    /// `keyspace.table`. Empty for a challenge, which fetches one entry.
+    /// `keyspace.table`. Empty for a challenge, which compares one page.
     name: String,
     interval: Interval,
     /// The local entries from the start of `interval`.
@@ -142,12 +142,12 @@ impl Repair {
         );
     }
 
-    /// Fetches and verifies an entry on which `peer` differs.
-    pub(super) fn challenge(&mut self, context: &mut Context, peer: NodeId, at: EntryPosition) {
-        if peer != context.config.id && self.challenges.allows(&peer, context.now) {
+    /// Fetches and verifies the first page of an interval on which `peer` differs.
+    pub(super) fn challenge(&mut self, context: &mut Context, peer: NodeId, interval: Interval) {
+        let is_empty = interval.to.as_ref().is_some_and(|to| *to <= interval.from);
+        if peer != context.config.id && !is_empty && self.challenges.allows(&peer, context.now) {
             self.challenges.charge(peer, context.now, CHALLENGE_COST);
-            let to = Some(EntryPosition { name: [&at.name[..], &[0]].concat().into(), ..at.clone() });
-            self.start(context, peer, String::new(), Interval { from: at, to });
+            self.start(context, peer, String::new(), interval);
         }
     }
 
@@ -293,7 +293,9 @@ impl Repair {
             let ticket = context.next_id();
             session.writes.push(ticket);
             let entries = partition.iter().map(|(at, value)| (at.name.clone(), value.clone())).collect();
-            context.out.push(Effect::Write(ticket, partition[0].0.key.clone(), entries));
+            let key = partition[0].0.key.clone();
+            let entries = Format::reduced(key.table, entries);
+            context.out.push(Effect::Write(ticket, key, entries));
         }
         self.wait(context, session);
     }

@@ -65,7 +65,9 @@ impl Replica {
             }
             false => check_plain(context, &write.key),
         };
-        self.begin(context, pending, checked, |ticket| Effect::Write(ticket, write.key, write.entries));
+        let Write { key, entries, .. } = write;
+        let table = key.table;
+        self.begin(context, pending, checked, |ticket| Effect::Write(ticket, key, Format::reduced(table, entries)));
     }
 
     pub(super) fn read(&mut self, context: &mut Context, origin: Origin, read: Read, form: Form) {
@@ -165,6 +167,10 @@ impl Replica {
             }
         }
         let sealer = sealer(context, &policy, pending, write.auth.as_ref());
+        // A client writes back only as part of a read. Otherwise a revoked one could pass off new writes as old ones.
+        if write.is_relayed && write.auth.is_some() {
+            check_reader(context, rules, sealer)?;
+        }
         if sealer.is_some() && author.is_some() && rules.options.mode == Mode::FullSym {
             return Ok(());
         }
@@ -199,13 +205,14 @@ fn check_read(context: &mut Context, pending: &Pending, read: &Read) -> Result<(
     let policy = context.policy.clone().ok_or(Status::Outdated)?;
     let rules = rules_for(context, &policy, pending, &read.key, read.auth.as_ref())?;
     Query::decode(&read.query).ok_or(Status::Invalid)?;
-    match (&read.auth, sealer(context, &policy, pending, read.auth.as_ref())) {
-        (None, _) => Ok(()),
-        // Not `Invalid`: the proxy may have damaged the MAC, and the client must then try another.
-        (Some(_), None) => Err(Status::Busy),
-        (_, Some(client)) if context.now.wall.0 >= rules.grant(client).read_until => Err(Status::Denied),
-        (_, Some(_)) => Ok(()),
-    }
+    let sealer = sealer(context, &policy, pending, read.auth.as_ref());
+    if read.auth.is_some() { check_reader(context, rules, sealer) } else { Ok(()) }
+}
+
+fn check_reader(context: &Context, rules: &Rules, sealer: Option<u32>) -> Result<(), Status> {
+    // Not `Invalid`: the proxy may have damaged the MAC, and the client must then try another.
+    let client = sealer.ok_or(Status::Busy)?;
+    if context.now.wall.0 < rules.grant(client).read_until { Ok(()) } else { Err(Status::Denied) }
 }
 
 /// The rules of the key's table, if this node replicates the key and the client has the same rules.

@@ -1,0 +1,78 @@
+//! Pins the bytes of every kind of message, request and reply. Nodes and clients of other releases depend on them.
+
+use auth::keygen::to_hex;
+use protocol::message::{EntryPosition, KeysListed, ListKeys};
+use protocol::{Bytes, Key, NodeId, NodeSet, TableId, Token, Topology};
+use quorum::message::{
+    Auth, Digest, Form, Interval, Message, Read, RepairProgress, Reply, Request, Response, Statement, Status, Write,
+};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::fmt::Debug;
+
+/// The name of the variant and the bytes.
+fn line(family: &str, value: &impl Debug, bytes: &[u8]) -> String {
+    let name: String = format!("{value:?}").chars().take_while(char::is_ascii_alphabetic).collect();
+    format!("{family}::{name} {}\n", to_hex(bytes))
+}
+
+fn line_of<T: Serialize + DeserializeOwned + Debug + PartialEq>(family: &str, value: T) -> String {
+    let mut bytes = Vec::new();
+    quorum::encode(&value, &mut bytes);
+    assert_eq!(quorum::decode(&bytes).as_ref(), Some(&value));
+    line(family, &value, &bytes)
+}
+
+#[test]
+fn every_kind_keeps_its_bytes() {
+    let (text, digest) = (|text: &str| Bytes::copy_of(text.as_bytes()), Digest([9; 32]));
+    let key = Key::with_token(4, Token(-5), TableId(6), b"key");
+    let auth = Some(Auth { client: 1, version: 2, seals: vec![(NodeId(3), text("seal"))] });
+    let write =
+        Write { key: key.clone(), entries: vec![(text("name"), text("value"))], is_relayed: true, auth: auth.clone() };
+    let read = Read { key: key.clone(), query: text("query"), nonce: text("nonce"), auth };
+    let statement = Statement { digest: Some(digest), proof: text("proof"), ..Statement::bare(NodeId(3), Status::Ok) };
+    let response = Response { statement, data: Some(text("data")) };
+    let range = Topology::ring(protocol::Epoch(1), &[(NodeId(1), Token(0))]).unwrap().shards()[0].range;
+    let list = ListKeys { range, table: key.table, after: Some(key.clone()), most: 8 };
+    let at = EntryPosition { key: key.clone(), name: text("name"), offset: 0 };
+    let avoid: NodeSet = [NodeId(2)].into_iter().collect();
+    let messages = [
+        Message::Write { id: 7, write: write.clone() },
+        Message::Read { id: 7, read: read.clone(), form: Form::Full },
+        Message::Response { id: 7, response: response.clone() },
+        Message::List { id: 7, list, is_fence: true },
+        Message::Listed { id: 7, keys: KeysListed { keys: vec![key], is_all: true } },
+        Message::Compare { id: 7, interval: Interval { from: at.clone(), to: None }, leaves: vec![digest] },
+        Message::Compared { id: 7, to: Some(at.clone()), root: digest, entries: vec![(at, text("value"))] },
+        Message::Epoch(7),
+        Message::Policy(text("policy")),
+    ];
+    let requests = [
+        Request::Write { write, needed: 3, avoid: avoid.clone() },
+        Request::Read { read, is_full: true, avoid },
+        Request::GetPolicy(7),
+        Request::PutPolicy(text("policy")),
+        Request::Repair(vec!["k.t".to_owned()]),
+        Request::RepairProgress,
+    ];
+    let replies = [
+        Reply::Responses(vec![response]),
+        Reply::Policy(Some(text("policy"))),
+        Reply::Repair(RepairProgress { remaining: 1, compared: 2, fetched: 3, failures: vec!["why".to_owned()] }),
+        Reply::Refused("why".to_owned()),
+    ];
+    let statuses = [Status::Ok, Status::Outdated, Status::Denied, Status::Future, Status::Invalid, Status::Busy];
+    let mut lines = String::new();
+    for message in messages {
+        let mut bytes = Vec::new();
+        message.encode(&mut bytes);
+        assert_eq!(Message::decode(&bytes).as_ref(), Some(&message));
+        lines += &line("Message", &message, &bytes);
+    }
+    lines.extend(requests.map(|request| line_of("Request", request)));
+    lines.extend(replies.map(|reply| line_of("Reply", reply)));
+    lines.extend(statuses.map(|status| line_of("Status", status)));
+    lines.extend([Form::Digest, Form::Data, Form::Full].map(|form| line_of("Form", form)));
+    assert!(lines == include_str!("messages.txt"), "the bytes are now:\n{lines}");
+}
