@@ -87,6 +87,11 @@ fn stamps() {
 }
 
 #[test]
+fn hardened() {
+    fuzz(&targets::hardened::TARGET, 5_000);
+}
+
+#[test]
 fn allocator_reports_peak_and_total_memory() {
     let (_, memory) = measure_memory(|| {
         let first = vec![0u8; 100_000];

@@ -1,6 +1,7 @@
 pub mod client_frames;
 pub mod config;
 pub mod cql;
+pub mod hardened;
 pub mod journal;
 pub mod operations;
 pub mod paging;
@@ -12,7 +13,7 @@ pub mod stamps;
 use crate::Target;
 
 /// Every target.
-pub fn all() -> [&'static Target; 10] {
+pub fn all() -> [&'static Target; 11] {
     [
         &client_frames::TARGET,
         &cql::TARGET,
@@ -24,6 +25,7 @@ pub fn all() -> [&'static Target; 10] {
         &paging::TARGET,
         &sets::TARGET,
         &stamps::TARGET,
+        &hardened::TARGET,
     ]
 }
 

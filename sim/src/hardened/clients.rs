@@ -176,7 +176,9 @@ impl World {
                 begun.expect("the table exists and has a quorum of members")
             });
             let attempt = verifier.attempt(now, operation);
-            (attempt.proxy, Submission::Relay { request: attempt.request, is_operator: false })
+            // Requests through different proxies reach the replicas in different orders, so that those disagree.
+            let proxy = if self.has_faults && self.rng.percent(10) { self.any_correct_node() } else { attempt.proxy };
+            (proxy, Submission::Relay { request: attempt.request, is_operator: false })
         };
         let ticket = self.unique();
         self.report.add("requests", 1);

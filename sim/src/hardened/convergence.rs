@@ -51,6 +51,8 @@ impl World {
                 for partition in 0..PARTITIONS {
                     self.begin(0, (partition, Statement::ALL_ROWS), Some(Consistency::ALL));
                     self.finish_statements();
+                    // The session pauses after each statement.
+                    self.run_until(100 * MILLISECOND, |_| false);
                 }
             }
         }

@@ -2,19 +2,25 @@
 
 use cql_txn::Storage;
 use cql_txn::by_timestamp::CellChange;
-use protocol::{Bytes, Entry, TableId};
+use protocol::{Bytes, Entry, TableId, Token};
 use quorum::hardened::envelope::{self, Envelope};
 use quorum::message::{Digest, Message};
 use quorum::{Answer, Done, Effect, Input, Interceptor, Query};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-/// Makes a node lie about hardened tables. It acknowledges every write but drops every second one, and forges a value
-/// in every answer and repair. The node authenticates those with its own keys, so its peers can convict it.
+/// The writes to further partitions are all stored.
+const PARTITIONS_MAX: usize = 1 << 20;
+
+/// Makes a node lie about hardened tables. It acknowledges every write but stores only the first of each partition, and
+/// forges a value in every answer and repair. The node authenticates those with its own keys, so its peers can convict
+/// it.
 #[derive(Debug, Default)]
 pub struct Forger {
     /// The queries that wait for the store, by ticket.
     reads: BTreeMap<u64, (TableId, Bytes)>,
-    writes: u64,
+    written: BTreeSet<(TableId, Token)>,
+    /// The newest timestamp of any write. A forgery that is not newer would be ignored without a verification.
+    newest: u64,
 }
 
 impl Interceptor for Forger {
@@ -44,15 +50,18 @@ impl Interceptor for Forger {
                 self.reads.insert(*ticket, (key.table, query.clone()));
             }
             Effect::Write(_, key, entries) if Storage::is_hardened(key.table) => {
-                self.writes += 1;
-                if self.writes.is_multiple_of(2) {
+                let writes = entries.iter().flat_map(|(_, value)| envelope::envelopes(value));
+                self.newest = writes.filter_map(|of| Some(of.open()?.timestamp)).fold(self.newest, u64::max);
+                if self.written.contains(&(key.table, key.routing.token)) {
                     entries.clear();
+                } else if self.written.len() < PARTITIONS_MAX {
+                    self.written.insert((key.table, key.routing.token));
                 }
             }
             Effect::Send(_, Message::Compared { root, entries, .. }) => {
                 root.0[0] ^= 1;
                 for (_, value) in entries.iter_mut().filter(|(at, _)| Storage::is_hardened(at.key.table)) {
-                    *value = forged(value);
+                    *value = forged(&rewritten(value, |timestamp, _| *timestamp = self.newest.max(*timestamp)));
                 }
             }
             _ => {}

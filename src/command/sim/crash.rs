@@ -5,11 +5,17 @@ use std::cell::Cell;
 
 thread_local! {
     static RUNNING: Cell<Option<(u64, Choice)>> = const { Cell::new(None) };
+    static RUNNING_HARDENED: Cell<Option<(u64, Option<usize>)>> = const { Cell::new(None) };
 }
 
 /// Records the seed that this thread is running.
 pub(super) fn running(seed: u64, choice: &Choice) {
     RUNNING.set(Some((seed, *choice)));
+}
+
+/// Like [`running`], for `sim hardened` with its `--nodes`.
+pub(super) fn running_hardened(seed: u64, nodes: Option<usize>) {
+    RUNNING_HARDENED.set(Some((seed, nodes)));
 }
 
 /// Installs a panic hook that prints the replay command and exits with the code for a safety violation.
@@ -22,6 +28,11 @@ pub(super) fn name_the_seed() {
                 "FAILED seed {seed}: an invariant was violated\n  accordd sim replay {seed}{choice}\n"
             ));
             std::process::exit(super::verdict::SAFETY.into());
+        }
+        if let Some((seed, nodes)) = RUNNING_HARDENED.get() {
+            let replay = super::hardened::replay_command(seed, nodes);
+            super::say(&format!("FAILED seed {seed}: an invariant was violated\n  {replay}\n"));
+            std::process::exit(super::hardened::VIOLATION.into());
         }
     }));
 }

@@ -9,6 +9,7 @@ mod crash;
 mod directed;
 mod exhaustive;
 mod goal;
+mod hardened;
 #[cfg(feature = "mutants")]
 mod mutants;
 mod run;
@@ -45,6 +46,8 @@ enum Action {
     /// Inject each known bug and count the seeds until a checker finds it.
     #[cfg(feature = "mutants")]
     Mutants(mutants::Args),
+    /// Run quorum and hardened tables against lying nodes and clients. Exit code 3: a violation.
+    Hardened(hardened::Args),
     /// Compare the checkers with a brute-force search on tiny histories.
     Selftest(SelftestArgs),
     /// Check the history of a real run. Exit code 2: it is not strictly serializable.
@@ -111,6 +114,7 @@ pub fn run(args: &Args) -> Result<u8, Error> {
         Action::Determinism(args) => Ok(determinism(args)),
         #[cfg(feature = "mutants")]
         Action::Mutants(args) => Ok(mutants::run(args)),
+        Action::Hardened(args) => Ok(hardened::run(args)),
         Action::Selftest(args) => Ok(selftest(args)),
         Action::Check(args) => check::run(args),
     }

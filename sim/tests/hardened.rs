@@ -1,0 +1,132 @@
+//! Runs of quorum and hardened tables with fixed seeds.
+
+use quorum::hardened::{self, Mode, Resolver, Unit};
+use sim::hardened::{Check, Convergence, Misbehaviour, Options, Report, run};
+
+fn table(mode: Mode) -> hardened::Options {
+    hardened::Options { mode, ..hardened::Options::default() }
+}
+
+/// A run without faults or lies.
+fn quiet(seed: u64, replicas: usize, table: hardened::Options, operations: u64) -> Options {
+    let (misbehaviours, convergence) = (Vec::new(), Convergence::Repair);
+    let drawn = Options::of_seed(seed, Some(replicas));
+    Options { table: Some(table), misbehaviours, has_faults: false, convergence, operations, ..drawn }
+}
+
+fn passing(runs: impl IntoIterator<Item = Options>) -> Report {
+    let mut sum = Report::default();
+    for options in runs {
+        let report = run(&options);
+        assert_eq!(report.violations, [], "{options:?}");
+        assert!(report.operations >= options.operations, "{options:?}");
+        sum.merge(report);
+    }
+    sum
+}
+
+#[test]
+fn each_misbehaviour_acts_alone_and_does_no_harm() {
+    for (seed, &lie) in (0..).zip(Misbehaviour::ALL) {
+        let runs =
+            [(4, Mode::FullSym, 600), (7, Mode::FullSym, 200), (4, Mode::HalfSym, 150), (4, Mode::PublicKey, 30)];
+        let report = passing((4 * seed..).zip(runs).map(|(seed, (replicas, mode, operations))| Options {
+            misbehaviours: vec![lie],
+            has_faults: seed % 2 == 0,
+            ..quiet(seed, replicas, table(mode), operations)
+        }));
+        assert_eq!(report.acted.keys().collect::<Vec<_>>(), [&lie]);
+    }
+}
+
+#[test]
+fn each_variant_survives_all_misbehaviours_at_once() {
+    let mut runs = Vec::new();
+    for (mode, proxy_verifies) in
+        [(Mode::FullSym, false), (Mode::HalfSym, false), (Mode::PublicKey, false), (Mode::PublicKey, true)]
+    {
+        for resolver in [Resolver::Proxy, Resolver::Client] {
+            for unit in [Unit::Row, Unit::Column] {
+                let (seed, table) =
+                    (runs.len() as u64, hardened::Options { proxy_verifies, resolver, unit, ..table(mode) });
+                let options = quiet(seed, if seed % 3 == 0 { 7 } else { 4 }, table, 60);
+                runs.push(Options { misbehaviours: Misbehaviour::ALL.to_vec(), has_faults: true, ..options });
+            }
+        }
+    }
+    passing(runs);
+}
+
+#[test]
+fn drawn_seeds_pass_and_reach_the_slow_paths() {
+    let report = passing((0..30).map(|seed| Options::of_seed(seed, None)));
+    let paths = ["crashes", "read repairs", "hints delivered", "entries repaired", "further queries", "MAC fallbacks"];
+    for path in paths.into_iter().chain(["nodes caught", "clients caught", "proven reads"]) {
+        assert!(report.count(path) > 0, "{path}");
+    }
+}
+
+#[test]
+fn a_seed_gives_the_same_run_twice() {
+    let options = Options {
+        misbehaviours: Misbehaviour::ALL.to_vec(),
+        has_faults: true,
+        ..quiet(1, 4, table(Mode::FullSym), 300)
+    };
+    assert_eq!(run(&options), run(&options));
+}
+
+#[test]
+fn full_sym_verifies_no_signature_without_faults() {
+    let report = passing([4, 7].map(|replicas| quiet(1, replicas, table(Mode::FullSym), 1000)));
+    assert_eq!((report.count("verifications"), report.count("full reads")), (0, 0));
+}
+
+#[test]
+fn one_more_liar_than_tolerated_causes_stale_reads() {
+    for replicas in [4, 7] {
+        let tolerated = |seed| Options {
+            misbehaviours: vec![Misbehaviour::StaleCollusion],
+            ..quiet(seed, replicas, table(Mode::FullSym), 300)
+        };
+        passing((0..3).map(tolerated));
+        let runs = (0..3).map(tolerated).map(|options| run(&Options { liars: options.liars + 1, ..options }));
+        let checks: Vec<Check> = runs.flat_map(|report| report.violations).map(|violation| violation.check).collect();
+        assert!(checks.contains(&Check::Freshness), "{replicas} replicas: {checks:?}");
+    }
+}
+
+#[test]
+fn the_forger_is_caught_in_every_mode() {
+    for mode in [Mode::FullSym, Mode::HalfSym, Mode::PublicKey] {
+        let options = |seed| Options { misbehaviours: vec![Misbehaviour::Forger], ..quiet(seed, 4, table(mode), 100) };
+        assert!(passing((0..2).map(options)).count("nodes caught") > 0, "{mode:?}");
+    }
+}
+
+#[test]
+fn a_revocation_loses_no_write_and_lets_none_in() {
+    passing((0..12).map(|seed| Options {
+        misbehaviours: vec![Misbehaviour::Revoked],
+        has_faults: seed % 2 == 0,
+        ..quiet(seed, 4, table(Mode::FullSym), 800)
+    }));
+}
+
+#[test]
+fn a_quorum_table_converges_by_each_mechanism_alone() {
+    let mechanisms = [
+        (Convergence::Hints, "hints delivered"),
+        (Convergence::Reads, "read repairs"),
+        (Convergence::Repair, "entries repaired"),
+    ];
+    for (convergence, counter) in mechanisms {
+        let report = passing((0..20).map(|seed| Options {
+            table: None,
+            has_faults: true,
+            convergence,
+            ..quiet(seed, 4 + seed as usize % 4, table(Mode::FullSym), 500)
+        }));
+        assert!(report.count(counter) > 0 && report.count("crashes") > 0, "{report}");
+    }
+}

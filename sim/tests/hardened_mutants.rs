@@ -1,0 +1,206 @@
+//! Scripted attacks on hardened tables. Each injected bug has one, in which a read misses a completed write.
+
+use cql_txn::by_timestamp::{CellChange, PartitionChange};
+use protocol::{Bytes, Key, Micros, NodeId, Now};
+use quorum::hardened::envelope::{entry, envelopes};
+use quorum::hardened::{Mutant, Operation, Options, Progress, Verifier};
+use quorum::message::{Form, Message, Reply, Request, Response, Statement, Status, Write};
+use quorum::{Done, Effect, Input, Node, Query};
+use sim::hardened::{Setup, Store};
+
+const NOW: Now = Now { mono: Micros(0), wall: Micros(1_800_000_000_000_000) };
+const ROW: &[u8] = b"row";
+
+/// Replicas, one client, and a lying proxy whose part the test plays.
+struct Script {
+    replicas: Vec<(Node, Store)>,
+    /// These replicas acknowledge writes without storing them.
+    liars: usize,
+    client: Verifier,
+    key: Key,
+    reads: u8,
+}
+
+impl Script {
+    fn new(replicas: usize, mutant: Option<Mutant>) -> Self {
+        let setup = Setup::new(replicas, replicas, Options::default());
+        let replica = |id| {
+            let mut node = Node::new(setup.config(NodeId(id)), Some(setup.policy.signed())).unwrap();
+            node.set_mutant(mutant);
+            (node, Store::default())
+        };
+        let mut client = setup.verifier(1);
+        client.crypto.set_mutant(mutant);
+        let key = Key::new(replicas as u8, setup.policy.schema().table("h", "t").unwrap().id, b"key");
+        let liars = quorum::hardened::faults_tolerated(replicas);
+        Self { replicas: (0..replicas as u32).map(replica).collect(), liars, client, key, reads: 0 }
+    }
+
+    fn write(&mut self) -> Operation {
+        self.write_of(1)
+    }
+
+    fn write_of(&mut self, value: u8) -> Operation {
+        let (mut change, timestamp) = (PartitionChange::default(), NOW.wall.0.cast_signed());
+        let cell = CellChange { column: 0, path: None, timestamp, expiry: None, value: Some(vec![value].into()) };
+        change.rows.entry(Bytes::copy_of(ROW)).or_default().cells.push(cell);
+        let unsigned = self.client.prepare(&self.key, change).unwrap();
+        let entries = self.client.sign(&[unsigned], 1).remove(0);
+        self.client.write(NOW, &self.key, entries).unwrap()
+    }
+
+    fn read(&mut self) -> Operation {
+        self.reads += 1;
+        self.client.read(NOW, &self.key, Query::of_name(ROW), [self.reads; 16], false).unwrap()
+    }
+
+    fn request(&mut self, operation: &mut Operation) -> Request {
+        quorum::decode(&self.client.attempt(NOW, operation).request).unwrap()
+    }
+
+    /// Forwards the next request of `operation` to these replicas, and returns their responses.
+    fn forward(&mut self, operation: &mut Operation, to: &[usize]) -> Vec<Response> {
+        let message = match self.request(operation) {
+            Request::Write { write, .. } => Message::Write { id: 0, write },
+            Request::Read { read, .. } => Message::Read { id: 0, read, form: Form::Full },
+            other => panic!("{other:?}"),
+        };
+        to.iter().map(|index| self.serve(*index, message.clone())).collect()
+    }
+
+    fn serve(&mut self, index: usize, message: Message) -> Response {
+        let (node, store) = &mut self.replicas[index];
+        let (mut input, mut effects) = (Input::Message(NodeId(u32::from(index == 0)), message), Vec::new());
+        loop {
+            node.step(NOW, input, &mut effects);
+            input = match effects.pop().unwrap() {
+                Effect::Write(ticket, key, entries) => {
+                    store.write(&key, if index < self.liars { &[] } else { &entries });
+                    Input::Done(ticket, Done::Stored)
+                }
+                Effect::Read(ticket, key, query) => Input::Done(ticket, Done::Read(store.read(&key, &query, NOW.wall))),
+                Effect::Send(_, Message::Response { response, .. }) => return response,
+                other => panic!("{other:?}"),
+            };
+        }
+    }
+
+    fn reply(&mut self, operation: &mut Operation, responses: Vec<Response>) -> Progress {
+        let mut reply = Vec::new();
+        quorum::encode(&Reply::Responses(responses), &mut reply);
+        self.client.on_reply(NOW, operation, Ok(&reply))
+    }
+
+    /// Goes on through a correct proxy that reaches the replicas `to`.
+    fn finish(&mut self, operation: &mut Operation, mut progress: Progress, to: &[usize]) -> Progress {
+        for _ in 0..4 {
+            if progress == Progress::Continue {
+                let responses = self.forward(operation, to);
+                progress = self.reply(operation, responses);
+            }
+        }
+        progress
+    }
+
+    /// Whether a read misses the write, given the proxy's first reply to the write. There are four replicas.
+    fn is_stale_after(mut self, mut write: Operation, responses: Vec<Response>) -> bool {
+        let progress = self.reply(&mut write, responses);
+        assert_eq!(self.finish(&mut write, progress, &[1, 2, 3]), Progress::Written);
+        let mut read = self.read();
+        is_empty(self.finish(&mut read, Progress::Continue, &[1, 2, 3]))
+    }
+
+    /// Acknowledgements in the name of each replica, whose proofs are made from the client's seals.
+    fn acks(&mut self, write: &mut Operation, proof: fn(Bytes) -> Bytes) -> Vec<Response> {
+        let Request::Write { write, .. } = self.request(write) else { panic!("not a write") };
+        let statement = |(node, seal)| Statement { proof: proof(seal), ..Statement::bare(node, Status::Ok) };
+        write.auth.unwrap().seals.into_iter().map(|seal| Response { statement: statement(seal), data: None }).collect()
+    }
+}
+
+fn is_empty(progress: Progress) -> bool {
+    let Progress::Found(answer, _) = progress else { panic!("the read ended with {progress:?}") };
+    answer.entries.is_empty()
+}
+
+fn assert_only_the_mutant_fails(mutant: Mutant, is_stale: fn(Option<Mutant>) -> bool) {
+    assert!(is_stale(Some(mutant)), "the attack fails against {mutant:?}");
+    assert!(!is_stale(None), "the attack succeeds without {mutant:?}");
+}
+
+#[test]
+fn one_replica_acknowledges_three_times() {
+    assert_only_the_mutant_fails(Mutant::SignerCountedTwice, |mutant| {
+        let mut script = Script::new(4, mutant);
+        let mut write = script.write();
+        let responses = script.forward(&mut write, &[0, 0, 0]);
+        script.is_stale_after(write, responses)
+    });
+}
+
+#[test]
+fn acknowledgements_have_no_mac() {
+    assert_only_the_mutant_fails(Mutant::FailOpen, |mutant| {
+        let mut script = Script::new(4, mutant);
+        let mut write = script.write();
+        let responses = script.acks(&mut write, |_| Bytes::default());
+        script.is_stale_after(write, responses)
+    });
+}
+
+#[test]
+fn seals_come_back_as_acknowledgements() {
+    assert_only_the_mutant_fails(Mutant::DomainTagDropped, |mutant| {
+        let mut script = Script::new(4, mutant);
+        let mut write = script.write();
+        let responses = script.acks(&mut write, |seal| seal);
+        script.is_stale_after(write, responses)
+    });
+}
+
+#[test]
+fn answers_from_before_a_write_are_replayed() {
+    assert_only_the_mutant_fails(Mutant::NonceUnchecked, |mutant| {
+        let mut script = Script::new(4, mutant);
+        let (mut before, mut write, mut after) = (script.read(), script.write(), script.read());
+        let recorded = script.forward(&mut before, &[1, 2, 3]);
+        assert_eq!(script.finish(&mut write, Progress::Continue, &[1, 2, 3]), Progress::Written);
+        script.request(&mut after);
+        let progress = script.reply(&mut after, recorded);
+        is_empty(script.finish(&mut after, progress, &[1, 2, 3]))
+    });
+}
+
+/// With four replicas, a majority is a quorum. With seven, two majorities may share only liars.
+#[test]
+fn two_majorities_share_only_liars() {
+    assert_only_the_mutant_fails(Mutant::MajorityQuorum, |mutant| {
+        let mut script = Script::new(7, mutant);
+        let (mut write, mut read) = (script.write(), script.read());
+        let responses = script.forward(&mut write, &[0, 1, 2, 3]);
+        let progress = script.reply(&mut write, responses);
+        assert_eq!(script.finish(&mut write, progress, &[4]), Progress::Written);
+        let responses = script.forward(&mut read, &[0, 1, 5, 6]);
+        let progress = script.reply(&mut read, responses);
+        is_empty(script.finish(&mut read, progress, &[2, 3, 4, 5, 6]))
+    });
+}
+
+/// No repair would remove the difference, so one more lie would keep a quorum from ever agreeing.
+#[test]
+fn a_superseded_write_does_not_make_replicas_differ() {
+    let mut script = Script::new(4, None);
+    let [mut older, mut newer] = [1, 2].map(|value| script.write_of(value));
+    let [Request::Write { write: older, .. }, Request::Write { mut write, .. }] =
+        [script.request(&mut older), script.request(&mut newer)]
+    else {
+        panic!("not writes")
+    };
+    let both = envelopes(&older.entries[0].1).chain(envelopes(&write.entries[0].1));
+    write.entries[0].1 = entry(both).unwrap();
+    script.serve(1, Message::Write { id: 0, write: Write { auth: None, is_relayed: true, ..write } });
+    script.forward(&mut newer, &[2]);
+    let mut read = script.read();
+    let responses = script.forward(&mut read, &[1, 2]);
+    assert_eq!(responses[0].statement.digest, responses[1].statement.digest);
+}
