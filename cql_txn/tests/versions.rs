@@ -89,7 +89,8 @@ fn the_times_of_a_collection_are_single_values_until_the_upgrade_is_finished() {
     let text = "SELECT writetime(l) FROM t WHERE p = 1";
     assert_eq!(world.rows_of(text), [["7"]]);
     world.version = ClusterVersion::V2;
-    assert_eq!(world.rows_of(text), [["[7, 7]"]]);
+    let item = format!("{:08x}{:016x}", 8, 7);
+    assert_eq!(world.rows_of(text), [[format!("00000002{item}{item}")]]);
 }
 
 #[test]
