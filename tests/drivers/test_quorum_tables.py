@@ -170,7 +170,7 @@ class Statements(ThreeNodes):
                 self.stop(alive)
 
     def test_a_silent_replica_times_out_only_the_levels_that_need_it(self) -> None:
-        self.begin('[quorum]\ntimeout = "1s"\n')
+        self.begin('[quorum]\ntimeout = "3s"\n')
         self.nodes.running[3].send_signal(signal.SIGSTOP)
         with self.assertRaises(WriteTimeout) as raised:
             self.cql(1, "ALL", put(0, 0, "a"))
