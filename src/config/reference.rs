@@ -51,7 +51,7 @@ const KEYS: &[Key] = &[
     key(
         "cluster",
         "default_transactional_mode",
-        "Default mode of tables created through this node: full, or off (cannot be read or written)",
+        "Default mode of tables created through this node: full, or off (a quorum table)",
     ),
     optional(
         "cluster",

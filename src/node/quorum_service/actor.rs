@@ -223,7 +223,6 @@ impl QuorumActor {
                 message.encode(&mut self.buffer);
                 // A full link drops the message, like a lost packet.
                 for link in to.iter().filter_map(|node| self.links.get(&node)) {
-                    // A dropped message counts as lost.
                     let _ = link.send(&self.buffer);
                 }
             }

@@ -109,6 +109,9 @@ impl Store {
         if stored < replay.first() {
             return Err("the rows are missing or older than the journal".to_owned());
         }
+        if stored > BytePosition::ZERO && !journal_dir.exists() {
+            return Err("the journal is missing".to_owned());
+        }
         // Without fsync, a power cut can leave the rows ahead of the journal. Merging a write twice does no harm.
         let stored = if stored > replay.end() { BytePosition::ZERO } else { stored };
         for record in replay {
