@@ -132,11 +132,6 @@ impl Run {
         &self.data[index].0
     }
 
-    /// The number of partitions.
-    pub fn key_count(&self) -> usize {
-        self.data.len()
-    }
-
     /// The next step. After an error the statement has written nothing.
     pub fn step(&mut self) -> Result<Step, Error> {
         let (mut queries, mut wanted) = (Vec::new(), None);

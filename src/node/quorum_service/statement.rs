@@ -24,9 +24,10 @@ struct Running {
     /// Present once the statement writes.
     result: Option<Blob>,
     /// Taken by the result or the first error.
-    answer: Option<Box<dyn FnOnce(Result<Blob, Error>)>>,
+    answer: Option<Answered>,
 }
 
+type Answered = Box<dyn FnOnce(Result<Blob, Error>)>;
 type Shared = Rc<RefCell<Running>>;
 
 fn error_of(failure: Failure, Consistency(consistency): Consistency, is_write: bool) -> Error {
