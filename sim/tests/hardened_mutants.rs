@@ -103,7 +103,7 @@ impl Script {
     }
 
     /// Whether a read misses the write, given the proxy's first reply to the write. There are four replicas.
-    fn is_stale_after(mut self, mut write: Operation, responses: Vec<Response>) -> bool {
+    fn read_misses(mut self, mut write: Operation, responses: Vec<Response>) -> bool {
         let progress = self.reply(&mut write, responses);
         assert_eq!(self.finish(&mut write, progress, &[1, 2, 3]), Progress::Written);
         let mut read = self.read();
@@ -134,7 +134,7 @@ fn one_replica_acknowledges_three_times() {
         let mut script = Script::new(4, mutant);
         let mut write = script.write();
         let responses = script.forward(&mut write, &[0, 0, 0]);
-        script.is_stale_after(write, responses)
+        script.read_misses(write, responses)
     });
 }
 
@@ -144,7 +144,7 @@ fn acknowledgements_have_no_mac() {
         let mut script = Script::new(4, mutant);
         let mut write = script.write();
         let responses = script.acks(&mut write, |_| Bytes::default());
-        script.is_stale_after(write, responses)
+        script.read_misses(write, responses)
     });
 }
 
@@ -154,7 +154,7 @@ fn seals_come_back_as_acknowledgements() {
         let mut script = Script::new(4, mutant);
         let mut write = script.write();
         let responses = script.acks(&mut write, |seal| seal);
-        script.is_stale_after(write, responses)
+        script.read_misses(write, responses)
     });
 }
 
