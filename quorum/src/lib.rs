@@ -1,8 +1,8 @@
 //! Reads and writes without consensus: quorum tables, and hardened tables that tolerate Byzantine nodes.
 //!
 //! Replicas store opaque entries and merge them by timestamp. A [`Run`] turns a CQL plan into queries and changes of
-//! single partitions. A [`Node`] coordinates those, serves them as a replica, and repairs its data. For a hardened table
-//! the client holds the `Run`, and a [`hardened::Verifier`] checks what the replicas say.
+//! single partitions. A [`Node`] coordinates those, serves them as a replica, and repairs its data. For a hardened
+//! table the client holds the `Run`, and a [`hardened::Verifier`] checks what the replicas say.
 //!
 //! The crate does no I/O. See `docs/quorum.md` and `docs/hardened.md`.
 #![deny(missing_docs)]

@@ -175,7 +175,8 @@ impl Crypto {
         proofs
     }
 
-    /// Whether `client` signed `envelope` for the entry `name`. A root that was verified recently is not verified again.
+    /// Whether `client` signed `envelope` for the entry `name`. A root that was verified recently is not verified
+    /// again.
     pub(crate) fn is_authentic(
         &mut self,
         (policy, rules): (&Policy, &Rules),

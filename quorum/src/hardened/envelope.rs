@@ -7,8 +7,8 @@
 //! proof      steps u8 | (sibling is left u8 | sibling 32)* | signature               a Merkle path to a signed root
 //! ```
 //!
-//! The header of a partition holds only its newest deletion. Deletions are never purged, so a lying replica cannot bring
-//! deleted data back.
+//! The header of a partition holds only its newest deletion. Deletions are never purged, so a lying replica cannot
+//! bring deleted data back.
 
 use crate::codec::{Reader, put_bytes};
 use cql_txn::by_timestamp::{CellChange, Grace, RangeChange, RowChange};

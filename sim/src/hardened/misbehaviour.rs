@@ -5,8 +5,8 @@ macro_rules! misbehaviours {
         /// One way to lie. B1 to B40 number the misbehaviours of the threat model.
         ///
         /// Three have no variant, because they do not reach the state machines of `quorum`. B37 (tampered Accord
-        /// messages) and B39 (frames of an earlier incarnation) are stopped by the MACs of the peer links. B38 (a member
-        /// that lies in Accord) is not tolerated, and hardened tables do not use Accord.
+        /// messages) and B39 (frames of an earlier incarnation) are stopped by the MACs of the peer links. B38 (a
+        /// member that lies in Accord) is not tolerated, and hardened tables do not use Accord.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
         pub enum Misbehaviour {
             $($(#[$doc])* $name,)*
