@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use client::{
     Answer, Binds, ClientKey, ConnectOptions, Connection, Credentials, Error, Hardened, HardenedOptions,
-    HardenedStatement, Page, RequestOptions, Response, TlsOptions, Version,
+    HardenedStatement, Page, Proof, RequestOptions, Response, TlsOptions, Version,
 };
 use client_args::Security;
 
@@ -127,6 +127,9 @@ impl Link {
         let Some(file) = self.proof_file.as_ref().filter(|_| !statement.describe().columns.is_empty()) else {
             return statement.execute(Binds::Values(&[]), options, page).await;
         };
+        if std::fs::read(file).is_ok_and(|old| !old.is_empty() && Proof::decode(&old).is_err()) {
+            return Err(Error::Key { reason: format!("{}: the file exists and is not a proof", file.display()) });
+        }
         let (response, proof) = statement.prove(options).await?;
         let failed = |error| Error::Key { reason: format!("{}: cannot save the proof: {error}", file.display()) };
         std::fs::write(file, proof.encode()).map_err(failed)?;

@@ -52,6 +52,7 @@ pub fn run(args: &Args) -> Result<u8, Error> {
             Err(why) => vec![why],
         };
         for why in failures {
+            let why = why.strip_prefix(&format!("{address}: ")).unwrap_or(&why);
             eprintln!("{address}: {}", why.replace(char::is_control, " "));
             code = FAILED;
         }

@@ -136,6 +136,8 @@ class HardenedTest(unittest.TestCase):
         self.cql("INSERT INTO k.pk (p, c, v) VALUES (1, 1, 'needle')")
         nodes.run(*self.shell("SELECT v FROM k.pk WHERE p = 1"), "--save-proof=proof")
         self.assert_fails("'pk'", *self.shell("SELECT v FROM k.t WHERE p = 1"), "--save-proof=other")
+        self.assert_fails("not a proof", *self.shell("SELECT v FROM k.pk WHERE p = 1"), "--save-proof=app.key")
+        self.assertEqual(self.cql("SELECT v FROM k.pk WHERE p = 1"), ["needle"])
         nodes.kill(*NODES)
         verify = ("verify-proof", "proof", "--format=csv", "--admin-public=keys/admin.public")
         self.assertEqual(nodes.run(*verify).split(), ["v", "needle"])
@@ -148,14 +150,20 @@ class HardenedTest(unittest.TestCase):
 
     def test_half_of_the_nodes_confirm_nothing(self):
         nodes = self.begin()
-        nodes.admin("revoke-node", "4")
+        admin = ("hardened", "--config=cluster.toml")
+        self.assert_fails(
+            "statement 2: .* cannot change", *admin, "ddl", "DROP TABLE k.t", "ALTER TABLE k.pk WITH hardened = false"
+        )
+        self.assertEqual(nodes.attempt(*admin, "revoke-node", "4").stderr, "")
+        self.assertIn("k.t is unavailable", nodes.attempt(*admin, "revoke-node", "3").stderr)
+        nodes.admin("renew-node", "3")
         nodes.kill(3)
         read = ("cql", *nodes.contacts(), "--key=app.key", "--timeout=1", "-e", "SELECT v FROM k.t WHERE p = 1")
         self.assert_fails("of the 3 that must agree", *read)
         nodes.admin("renew-node", "4")
         self.assertEqual(self.cql(read[-1]), [])
         nodes.kill(4)
-        self.assert_fails("nothing was changed", "hardened", "--config=cluster.toml", "ddl", "DROP TABLE k.t")
+        self.assert_fails("nothing was changed", *admin, "ddl", "DROP TABLE k.t")
 
     def test_a_node_without_data_gets_the_policy_and_is_repaired(self):
         nodes = self.begin('[quorum]\nhint_window = "0s"')

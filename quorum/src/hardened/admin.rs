@@ -3,7 +3,7 @@
 use super::policy::{Body, DOMAIN, POLICY_MAX};
 use super::{Client, Member, Options, Policy, Rules};
 use auth::{AdminSecret, ClusterId, PublicKeys};
-use cql_txn::ast::{CreateTable, OptionValue, StatementKind};
+use cql_txn::ast::{AlterTable, Alteration, CreateTable, OptionValue, StatementKind};
 use cql_txn::{Action, Ddl, Schema, TableChange, Type};
 use protocol::{Bytes, GROUP_MAX, Micros, NodeId, TableId};
 use std::collections::BTreeMap;
@@ -50,6 +50,11 @@ impl Draft {
         let mut parsed = cql_txn::parse(text).map_err(|error| error.to_string())?;
         let options = match &mut parsed.kind {
             StatementKind::CreateTable(create) => Some(take_options(create)?),
+            StatementKind::AlterTable(AlterTable { change: Alteration::With(options), .. })
+                if options.iter().any(|option| option.name.text.starts_with("hardened")) =>
+            {
+                return Err("hardened and hardened_options cannot change; create a new table".to_owned());
+            }
             _ => None,
         };
         let prepared = cql_txn::prepare(&parsed, &self.schema, None).map_err(|error| error.to_string())?;
@@ -71,9 +76,8 @@ impl Draft {
             }
             if let Some(column) = table.columns.iter().find(|column| has_own_cells(&column.ty)) {
                 let (name, ty) = (&column.name, column.ty.cql_name());
-                return Err(format!(
-                    "column {name}: a hardened table cannot have type {ty}; use a frozen type or bigint"
-                ));
+                let other = if column.ty == Type::Counter { "bigint".to_owned() } else { format!("frozen<{ty}>") };
+                return Err(format!("column {name}: a hardened table cannot have type {ty}; use {other}"));
             }
             // TRUNCATE gives the table a new id, so find it by its name.
             let before = self.schema.table(&keyspace.name, &table.name);

@@ -50,7 +50,7 @@ pub struct Term {
 /// The sub-commands of `hardened`.
 #[derive(Debug, Clone, clap::Subcommand)]
 pub enum Action {
-    /// Create, alter, truncate or drop keyspaces, types and hardened tables. All statements take effect, or none.
+    /// Create or drop keyspaces, types and hardened tables, or alter or truncate a table. All statements take effect, or none.
     Ddl {
         /// One CQL statement per argument, with qualified names.
         #[arg(value_name = "STATEMENT", required = true)]
@@ -160,6 +160,8 @@ async fn administer(admin: &Administrator<'_>, saved_file: &Path, action: &Actio
     let nodes = admin.config.cluster.nodes.len();
     say(&format!("policy epoch {} is on {} of {nodes} nodes\n", policy.epoch(), nodes - lacking.len()));
     lacking.iter().for_each(|line| eprintln!("warning: {line}; it gets the policy from its peers"));
+    show::without_quorum(&policy, now)
+        .for_each(|name| eprintln!("warning: too many nodes are revoked or expired; {name} is unavailable"));
     Ok(())
 }
 
@@ -172,7 +174,11 @@ fn change(
 ) -> Result<Option<NewFile>, String> {
     let period = |term: &Term| (now, now + Micros::from_secs(term.days * 86_400));
     match action {
-        Action::Ddl { statements } => statements.iter().try_for_each(|text| draft.ddl(text))?,
+        Action::Ddl { statements } => {
+            for (number, text) in (1..).zip(statements) {
+                draft.ddl(text).map_err(|why| format!("statement {number}: {why}"))?;
+            }
+        }
         Action::AddClient { name, out, read, write, term } => {
             let key = admin.add_client(draft, name)?;
             read.iter().try_for_each(|scope| draft.grant(name, scope, false, period(term)))?;

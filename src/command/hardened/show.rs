@@ -2,7 +2,7 @@
 
 use crate::command::verify_proof::time_text;
 use protocol::Micros;
-use quorum::hardened::Policy;
+use quorum::hardened::{Policy, Rules};
 use std::fmt::Write;
 
 pub(super) fn text(policy: &Policy, now: Micros) -> String {
@@ -30,4 +30,12 @@ pub(super) fn text(policy: &Policy, now: Micros) -> String {
         }
     }
     text
+}
+
+/// The tables in which some partition may lack a quorum of valid members.
+pub(super) fn without_quorum(policy: &Policy, now: Micros) -> impl Iterator<Item = String> {
+    let invalid = policy.members().values().filter(|member| member.until <= now.0 / 1_000_000).count();
+    let lacks = move |rules: &Rules| usize::from(rules.replicas).saturating_sub(invalid) < rules.quorum();
+    let tables = policy.schema().tables().filter(move |(_, table)| policy.rules(table.id).is_some_and(lacks));
+    tables.map(|(keyspace, table)| format!("{}.{}", keyspace.name, table.name))
 }
