@@ -12,10 +12,11 @@ use tokio::net::TcpStream;
 use workload::RunArgs;
 use workload::simplebank;
 
-const TABLES: [&str; 11] = [
+const TABLES: [&str; 12] = [
     "auth_caches",
     "blocked_by",
     "caches",
+    "evidence",
     "journal",
     "metrics",
     "nodes",
@@ -79,7 +80,7 @@ async fn tables_are_described_and_read(connection: &Connection) {
         );
         let shown = rows(connection, &format!("SELECT * FROM accord.{table}")).await;
         assert_eq!(rows(connection, &columns).await.len(), shown.columns().len(), "{table}");
-        let may_be_empty = ["auth_caches", "blocked_by", "transactions"].contains(&table);
+        let may_be_empty = ["auth_caches", "blocked_by", "evidence", "transactions"].contains(&table);
         assert!(may_be_empty || !shown.is_empty(), "{table} is empty");
     }
     assert_eq!(rows(connection, "SELECT node FROM accord.nodes").await.len(), 3);
