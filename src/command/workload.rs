@@ -10,10 +10,7 @@ use workload::{Args, Progress, RunFormat, StressProgress, TextProgress};
 /// # Errors
 /// A failure that prevents a report. Violated invariants appear in the report and the exit code instead.
 pub fn run(args: &Args) -> Result<u8, Error> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(|error| Error::Failed(format!("cannot start a runtime: {error}")))?;
+    let runtime = super::runtime()?;
     let format = args.format();
     let mut progress: Box<dyn Progress> = match format {
         RunFormat::Text | RunFormat::Ycsb => Box::new(TextProgress::new(stderr())),

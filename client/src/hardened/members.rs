@@ -43,8 +43,17 @@ impl Members {
 
     /// Sends a request and returns the reply. `limit` includes the time to connect.
     pub(super) async fn ask(&self, address: &str, request: &[u8], limit: Duration) -> Result<Vec<u8>, Error> {
-        let asked = async { self.connection(address).await?.relay(request, Some(limit)).await };
+        if let Some(connection) = self.open_connection(address) {
+            return connection.relay(request, Some(limit)).await;
+        }
+        let asked = Box::pin(async { self.connection(address).await?.relay(request, Some(limit)).await });
         timeout(limit, asked).await.unwrap_or(Err(Error::Timeout { after: limit }))
+    }
+
+    fn open_connection(&self, address: &str) -> Option<Connection> {
+        let links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        let link = links.get(address)?.try_lock().ok()?;
+        link.as_ref()?.as_ref().ok().filter(|connection| connection.is_live()).cloned()
     }
 
     async fn connection(&self, address: &str) -> Result<Connection, Error> {

@@ -74,6 +74,7 @@ struct Inner {
     /// When the last refresh of the policy that has ended began. Held during a refresh.
     refreshed: tokio::sync::Mutex<Instant>,
     unsigned: Mutex<signer::Queue>,
+    random: RandomPool,
     started: Instant,
     in_flight: AtomicUsize,
     operations: AtomicU64,
@@ -99,9 +100,20 @@ impl Hardened {
         let newer = members.newest_policy(members::addresses(&first), &key, first.epoch()).await.ok().flatten();
         let verifier = Verifier::new(&key, Arc::new(newer.unwrap_or(first)));
         let verifier = Mutex::new(verifier.map_err(|reason| Error::Key { reason: reason.to_owned() })?);
-        let (refreshed, (unsigned, in_flight, operations, requests)) = (started.into(), Default::default());
-        let inner =
-            Inner { options, key, verifier, members, refreshed, unsigned, started, in_flight, operations, requests };
+        let (refreshed, (unsigned, random, in_flight, operations, requests)) = (started.into(), Default::default());
+        let inner = Inner {
+            options,
+            key,
+            verifier,
+            members,
+            refreshed,
+            unsigned,
+            random,
+            started,
+            in_flight,
+            operations,
+            requests,
+        };
         Ok(Self { inner: Arc::new(inner) })
     }
 
@@ -204,10 +216,25 @@ fn tables_of(statement: &Statement) -> Vec<&TableName> {
     }
 }
 
-fn random() -> Result<[u8; 16], Error> {
-    let mut bytes = [0; 16];
-    getrandom::fill(&mut bytes).map_err(|error| Error::NotSent { reason: format!("no random numbers: {error}") })?;
-    Ok(bytes)
+/// Random values that the client has not used yet. One system call fetches [`RANDOM_BATCH`] of them.
+#[derive(Default)]
+struct RandomPool(Mutex<Vec<[u8; 16]>>);
+
+const RANDOM_BATCH: usize = 256;
+
+impl RandomPool {
+    fn next(&self) -> Result<[u8; 16], Error> {
+        let mut pool = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        loop {
+            if let Some(value) = pool.pop() {
+                return Ok(value);
+            }
+            let mut fresh = vec![[0; 16]; RANDOM_BATCH];
+            getrandom::fill(fresh.as_flattened_mut())
+                .map_err(|error| Error::NotSent { reason: format!("no random numbers: {error}") })?;
+            *pool = fresh;
+        }
+    }
 }
 
 /// An error that the client finds before it sends a write, in the form that a server would give it.

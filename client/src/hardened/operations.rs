@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use cql_txn::by_timestamp::PartitionChange;
 use protocol::{Blob, Epoch, Hlc, Key, NodeId, Now, Timestamp};
-use quorum::hardened::{Operation, Policy, Progress, ProvenRead, Refusal, Unsigned, Verifier};
+use quorum::hardened::{Operation, Progress, ProvenRead, Refusal, Unsigned, Verifier};
 use quorum::{Answer, Query, Run, Step};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::proof::Saved;
-use super::{Hardened, invalid, random, refused};
+use super::{Hardened, invalid, refused};
 use crate::error::{Error, ErrorCode};
 
 /// How long one proxy may take. It is above the nodes' default timeout, after which a proxy sends what it has.
@@ -142,7 +142,7 @@ impl Live {
     }
 
     async fn read(&self, key: &Key, query: Query) -> Result<Answer, Error> {
-        let (_in_flight, nonce) = (self.begin(), random()?);
+        let (_in_flight, nonce) = (self.begin(), self.client.inner.random.next()?);
         let start = |verifier: &mut Verifier, now| verifier.read(now, key, query.clone(), nonce, self.proofs.is_some());
         match self.drive(start).await? {
             Progress::Found(answer, proof) => {
@@ -156,9 +156,9 @@ impl Live {
         }
     }
 
-    /// Refuses what the replicas would refuse. A signed write cannot be taken back once a proxy has it.
+    /// Refuses what the replicas would refuse.
     async fn admit(&self, key: &Key, change: PartitionChange) -> Result<Unsigned, Error> {
-        let check = || check_write(&self.client.policy(), self.client.inner.key.id, self.client.now(), key, &change);
+        let check = || self.client.verifier().check_write(self.client.now(), key, &change);
         if check().is_err() {
             Box::pin(self.client.refresh()).await;
             check().map_err(definite)?;
@@ -216,15 +216,4 @@ impl Live {
         let reply = client.inner.members.ask(address, &attempt.request, limit).await;
         client.verifier().on_reply(client.now(), operation, reply.as_deref().map_err(ToString::to_string))
     }
-}
-
-fn check_write(policy: &Policy, client: u32, now: Now, key: &Key, change: &PartitionChange) -> Result<(), Refusal> {
-    let rules = policy.rules(key.table).ok_or(Refusal::UnknownTable)?;
-    let of_rows = change.rows.values().flat_map(|row| row.cells.iter().map(|cell| cell.timestamp).chain(row.deleted));
-    let newest =
-        of_rows.chain(change.ranges.iter().map(|range| range.timestamp)).max().unwrap_or(0).max(0).cast_unsigned();
-    if newest > now.wall.0 + u64::from(rules.options.skew_ms) * 1000 {
-        return Err(Refusal::Invalid("the timestamp is further in the future than the table's max_future_skew_ms"));
-    }
-    if newest.max(now.wall.0) >= rules.grant(client).write_until { Err(Refusal::Denied("write")) } else { Ok(()) }
 }

@@ -6,7 +6,7 @@ use cql_txn::{ColumnSpec, Moment, Outcome, Paging, ScanStep, Schema, TxnResult, 
 use protocol::{Blob, ClusterVersion};
 
 use super::operations::{Live, Source};
-use super::{Hardened, Proof, invalid, random, refused};
+use super::{Hardened, Proof, invalid, refused};
 use crate::bind::{Bind, Binds};
 use crate::column::{Column, ColumnType};
 use crate::error::{Class, Error, ErrorCode};
@@ -56,7 +56,7 @@ impl HardenedStatement {
     pub async fn execute(&self, binds: Binds<'_>, options: &RequestOptions, page: Page<'_>) -> Result<Response, Error> {
         let (mut plan, source) = (self.plan()?, Source::live(&self.client, options.timeout));
         loop {
-            let seed = if plan.prepared.needs_moment() { random()? } else { [0; 16] };
+            let seed = if plan.prepared.needs_moment() { self.client.inner.random.next()? } else { [0; 16] };
             let outcome = plan.execute(&source, binds, page, seed).await;
             let ran = std::mem::replace(&mut plan, self.plan()?);
             // The client may only now have learnt of a TRUNCATE.

@@ -9,6 +9,7 @@ use hmac::{Hmac, KeyInit, Mac};
 use protocol::{Bytes, Key, NodeId};
 use rustc_hash::{FxHashMap, FxHashSet};
 use sha2::{Digest as _, Sha256};
+use smallvec::SmallVec;
 
 /// HMAC-SHA256 is truncated to this many bytes.
 const MAC_BYTES: usize = 16;
@@ -208,8 +209,8 @@ impl Crypto {
     }
 
     /// The bytes that a statement's proof covers. A seal covers those of an empty statement, in another domain.
-    fn message(&self, direction: Direction, request: &Digest, statement: &Statement) -> [u8; 112] {
-        let mut out = [0; 112];
+    fn message(&self, direction: Direction, request: &Digest, statement: &Statement) -> SmallVec<[u8; 112]> {
+        let mut out = SmallVec::from_buf([0; 112]);
         if !self.has(Mutant::DomainTagDropped) {
             out[..9].copy_from_slice([b"AHC1.seal", b"AHC1.stmt"][direction as usize]);
         }
@@ -220,6 +221,8 @@ impl Crypto {
             field[0] = u8::from(digest.is_some());
             field[1..].copy_from_slice(&digest.unwrap_or_default().0);
         }
+        // Without digests, a message fits one block of SHA-256.
+        out.truncate(if statement.digest.or(statement.full_digest).is_none() { 46 } else { 112 });
         out
     }
 

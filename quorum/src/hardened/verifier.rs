@@ -13,6 +13,7 @@ use crate::codec::encoded;
 use crate::message::{Auth, Digest, Read, Reply, Request, Response, Status, Write};
 use crate::query::{Answer, Query};
 use auth::ClientKey;
+use cql_txn::by_timestamp::PartitionChange;
 use protocol::{Bytes, Entry, Key, Micros, NodeId, NodeSet, Now};
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
@@ -193,6 +194,19 @@ impl Verifier {
         let write = Write { key: op.key.clone(), entries, is_relayed: op.reading.is_some(), auth: None };
         let (auth, digest) = self.auth(op, |crypto, auth| crypto.write_digest(&write, auth));
         Writing { write: Write { auth, ..write }, digest, answer }
+    }
+
+    /// Fails if the replicas would refuse `change`. A signed write cannot be taken back once a proxy has it.
+    pub fn check_write(&self, now: Now, key: &Key, change: &PartitionChange) -> Result<(), Refusal> {
+        let rules = self.policy.rules(key.table).ok_or(Refusal::UnknownTable)?;
+        let of_rows =
+            change.rows.values().flat_map(|row| row.cells.iter().map(|cell| cell.timestamp).chain(row.deleted));
+        let newest =
+            of_rows.chain(change.ranges.iter().map(|range| range.timestamp)).max().unwrap_or(0).max(0).cast_unsigned();
+        if rules.is_future(newest, now.wall) {
+            return Err(Refusal::Invalid("the timestamp is further in the future than the table's max_future_skew_ms"));
+        }
+        if newest.max(now.wall.0) >= rules.grant(self.id).write_until { Err(Refusal::Denied("write")) } else { Ok(()) }
     }
 
     /// Starts a write of entries from [`Self::sign`].
