@@ -96,7 +96,7 @@ impl Cluster {
     /// Runs transaction `nth` to completion, coordinated by a replica of its first key.
     fn run(&mut self, nth: usize, bound: &cql_txn::Bound) {
         let shard = self.topology.shard_of(bound.keys[0].routing).expect("the key has a shard");
-        let node = shard.nodes.iter().nth(nth % shard.nodes.len()).expect("a replica").0 as usize - 1;
+        let node = shard.nodes().iter().nth(nth % shard.nodes().len()).expect("a replica").0 as usize - 1;
         let begin = CoordinatorInput::Begin {
             request: RequestId(0),
             kind: bound.kind,

@@ -31,6 +31,8 @@ enum Command {
     Sim(command::sim::Args),
     /// Show the state of the cluster. Exit code 0: healthy, 1: degraded, 2: no node is reachable.
     Status(command::status::Args),
+    /// Add, remove, replace and list the nodes of a running cluster. Exit code 1: the change was refused.
+    Node(Box<command::node::Args>),
     /// Start a CQL shell or run a script. Exit code 1: a statement in the script failed.
     Cql(Box<command::cql::Args>),
     /// Define hardened tables, and create and revoke the keys of their clients.
@@ -41,7 +43,7 @@ enum Command {
     VerifyProof(command::verify_proof::Args),
     /// Make nodes fetch what they lack of quorum and hardened tables. Exit code 1: a replica could not be compared.
     Repair(Box<command::repair::Args>),
-    /// Generate the keys of a new cluster, or create and renew TLS certificates.
+    /// Generate the keys of a new cluster or node, or create and renew TLS certificates.
     Keygen(command::keygen::Args),
     /// Validate a configuration file without starting a node.
     CheckConfig(command::check_config::Args),
@@ -75,6 +77,7 @@ fn run(command: &Command) -> Result<u8, Error> {
         Command::Workload(args) => command::workload::run(args),
         Command::Sim(args) => command::sim::run(args),
         Command::Status(args) => command::status::run(args),
+        Command::Node(args) => command::node::run(args),
         Command::Cql(args) => command::cql::run(args),
         Command::Hardened(args) => command::hardened::run(args),
         Command::Gateway(args) => command::gateway::run(args),

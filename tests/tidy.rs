@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Each crate and the workspace crates that it may depend on. `accordd` may depend on all.
-const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 19] = [
+const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 20] = [
     ("protocol", &[]),
     ("auth", &["protocol"]),
     ("command_store", &["protocol", "auth", "row_store"]),
@@ -14,6 +14,7 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 19] = [
     ("row_store", &["protocol", "journal"]),
     ("cql_txn", &["protocol"]),
     ("quorum", &["protocol", "auth", "cql_txn"]),
+    ("cluster", &["protocol", "coordinator", "cql_txn"]),
     ("cql_wire", &[]),
     ("access", &["cql_txn"]),
     ("cql_server", &["access", "protocol", "cql_txn", "cql_wire", "auth", "tls"]),
@@ -22,13 +23,16 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 19] = [
     ("client", &["protocol", "cql_wire", "auth", "tls", "cql_txn", "quorum"]),
     ("client_args", &["client"]),
     ("cql_shell", &["client", "client_args"]),
-    ("sim", &["protocol", "command_store", "coordinator", "journal", "row_store", "cql_txn", "auth", "quorum"]),
+    (
+        "sim",
+        &["protocol", "command_store", "coordinator", "journal", "row_store", "cql_txn", "auth", "quorum", "cluster"],
+    ),
     ("workload", &["protocol", "client", "client_args"]),
     ("fuzz", &["protocol", "auth", "journal", "cql_txn", "cql_server", "transport", "quorum"]),
 ];
 
 /// Deterministic crates: no async code and no dependence on hash order.
-const PURE: [&str; 7] = ["protocol", "auth", "command_store", "coordinator", "cql_txn", "quorum", "sim"];
+const PURE: [&str; 8] = ["protocol", "auth", "cluster", "command_store", "coordinator", "cql_txn", "quorum", "sim"];
 
 /// Maximum length of a source file, excluding its test module.
 const LINES_MAX: usize = 600;

@@ -4,6 +4,7 @@
 //! incarnations, so a frame is valid only on the link, in the direction and between the processes it was sealed for.
 
 use std::collections::BTreeMap;
+use std::sync::{PoisonError, RwLock, RwLockReadGuard};
 
 use p256::ecdh::diffie_hellman;
 use p256::ecdsa::SigningKey;
@@ -127,7 +128,7 @@ impl std::fmt::Debug for NodeSecrets {
     }
 }
 
-/// A node's secret keys and the secret that it shares with each configured peer.
+/// A node's secret keys and the secret that it shares with each peer.
 #[derive(Debug)]
 pub struct KeyRing {
     cluster: ClusterId,
@@ -136,7 +137,7 @@ pub struct KeyRing {
     /// `None` if MACs are off.
     secrets: Option<NodeSecrets>,
     suite: Suite,
-    peers: BTreeMap<u32, Peer>,
+    peers: RwLock<BTreeMap<u32, Peer>>,
 }
 
 #[derive(Debug)]
@@ -174,14 +175,14 @@ impl KeyRing {
             let shared = agree(cluster, &secrets.agreement, &identity.claims().agreement);
             (id, Peer { keyed: Some(Keyed { identity, shared }) })
         });
-        let (peers, suite) = (peers.collect(), Suite::quickest());
+        let (peers, suite) = (RwLock::new(peers.collect()), Suite::quickest());
         Ok(Self { cluster, digest: cluster.digest(), own, secrets: Some(secrets), suite, peers })
     }
 
     /// A key ring for `mac = "off"`. Any host that reaches the peer port can then impersonate a node.
     pub fn without_keys(cluster: ClusterId, own: u32, peers: impl IntoIterator<Item = u32>) -> Self {
         let peers = peers.into_iter().filter(|id| *id != own).map(|id| (id, Peer { keyed: None })).collect();
-        Self { cluster, digest: cluster.digest(), own, secrets: None, suite: Suite::Off, peers }
+        Self { cluster, digest: cluster.digest(), own, secrets: None, suite: Suite::Off, peers: RwLock::new(peers) }
     }
 
     pub const fn own(&self) -> u32 {
@@ -213,18 +214,42 @@ impl KeyRing {
         self.secrets.as_ref()
     }
 
-    /// Ids of the configured peers, ascending, without this node.
-    pub fn peers(&self) -> impl Iterator<Item = u32> + '_ {
-        self.peers.keys().copied()
+    fn known(&self) -> RwLockReadGuard<'_, BTreeMap<u32, Peer>> {
+        self.peers.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Ids of the peers, ascending, without this node.
+    pub fn peers(&self) -> impl Iterator<Item = u32> + use<> {
+        Vec::from_iter(self.known().keys().copied()).into_iter()
     }
 
     pub fn is_peer(&self, node: u32) -> bool {
-        self.peers.contains_key(&node)
+        self.known().contains_key(&node)
     }
 
     /// The verified identity of a peer, or `None` if MACs are off.
-    pub fn identity(&self, node: u32) -> Option<&Identity> {
-        self.peers.get(&node)?.keyed.as_ref().map(|keyed| &keyed.identity)
+    pub fn identity(&self, node: u32) -> Option<Identity> {
+        self.known().get(&node)?.keyed.as_ref().map(|keyed| keyed.identity.clone())
+    }
+
+    /// Adds a peer or replaces its keys. Unless MACs are off, fails if `identity` is not that of the node `node`.
+    pub fn set_peer(&self, node: u32, identity: Option<Identity>) -> Result<(), Error> {
+        let keyed = self.secrets.as_ref().map(|secrets| {
+            let identity = identity.filter(|identity| identity.id() == node).ok_or(Error::UnknownPeer(node))?;
+            must_be_node(&identity)?;
+            Ok::<_, Error>(Keyed {
+                shared: agree(self.cluster, &secrets.agreement, &identity.claims().agreement),
+                identity,
+            })
+        });
+        let peer = Peer { keyed: keyed.transpose()? };
+        self.peers.write().unwrap_or_else(PoisonError::into_inner).insert(node, peer);
+        Ok(())
+    }
+
+    /// Refuses later handshakes of `node`.
+    pub fn remove_peer(&self, node: u32) {
+        self.peers.write().unwrap_or_else(PoisonError::into_inner).remove(&node);
     }
 
     /// Creates the sending side of `session`. This node must be `session.from`.
@@ -261,7 +286,8 @@ impl KeyRing {
     }
 
     fn key(&self, peer: u32, session: &Session, purpose: Purpose) -> Result<LinkKey, Error> {
-        let Some(keyed) = &self.peers.get(&peer).ok_or(Error::UnknownPeer(peer))?.keyed else {
+        let known = self.known();
+        let Some(keyed) = &known.get(&peer).ok_or(Error::UnknownPeer(peer))?.keyed else {
             return Ok(LinkKey::off());
         };
         let mut key = Zeroizing::new([0; 32]);

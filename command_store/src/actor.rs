@@ -7,10 +7,12 @@
 //! 2. A query captures the rows before any later write effect. Otherwise a read could see a later transaction.
 //! 3. Rows are checkpointed only after their journal records are durable; see [`Seal`].
 
+mod moves;
 mod rewrite;
 mod rows;
 mod snapshot;
 
+pub use moves::{EvictErased, GetReport, Ingest};
 pub use rewrite::{RewritesLeft, Survivors};
 pub use rows::{DropTables, Release, Seal, StoreRows};
 pub use snapshot::{ActorSnapshot, GetSnapshot};

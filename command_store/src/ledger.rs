@@ -4,6 +4,7 @@
 //! The counts are updated with every entry, so the cost of a comparison does not depend on the number of transactions.
 
 use protocol::message::Period;
+use protocol::{Epoch, Shard};
 use protocol::{Hlc, Key, Micros, TxnId, invariant};
 use std::collections::BTreeMap;
 
@@ -27,12 +28,12 @@ struct PeriodCounts {
     keys: Vec<Key>,
 }
 
-/// The counts of one store, by shard index and period number.
+/// The counts of one store, by shard index, period number and the epoch of the ids.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Ledger {
     /// Length of a period in microseconds. Must be equal on all nodes.
     period: u64,
-    by_period: BTreeMap<(usize, u64), PeriodCounts>,
+    by_period: BTreeMap<(usize, u64, Epoch), PeriodCounts>,
 }
 
 impl Ledger {
@@ -40,8 +41,8 @@ impl Ledger {
         Self { period: period.0.max(1), by_period: BTreeMap::new() }
     }
 
-    fn counts(&mut self, shard: usize, at: Hlc) -> &mut PeriodCounts {
-        self.by_period.entry((shard, at.0 / self.period)).or_default()
+    fn counts(&mut self, shard: usize, at: Hlc, epoch: Epoch) -> &mut PeriodCounts {
+        self.by_period.entry((shard, at.0 / self.period, epoch)).or_default()
     }
 
     /// Records a state change of `id` at `key`. `None` means that there is no entry.
@@ -49,7 +50,7 @@ impl Ledger {
         if from == to {
             return;
         }
-        let counts = self.counts(shard, id.hlc());
+        let counts = self.counts(shard, id.hlc(), id.epoch());
         match from {
             Some(GcState::Open) => {
                 invariant!(counts.open > 0, "{id} was open but its period did not count it");
@@ -75,42 +76,57 @@ impl Ledger {
 
     /// Schedules `key` for garbage collection once the GC watermark passes `at`.
     pub(crate) fn schedule_gc(&mut self, shard: usize, key: Key, at: Hlc) {
-        self.counts(shard, at).keys.push(key);
+        self.counts(shard, at, Epoch(0)).keys.push(key);
     }
 
-    /// The counts of `shard` from `gc_before` (inclusive) to `bound` (exclusive), in period order.
-    pub(crate) fn periods(&self, shard: usize, gc_before: Hlc, bound: Hlc) -> impl Iterator<Item = Period> + '_ {
-        let places =
-            (shard, gc_before.0 / self.period)..(shard, bound.0 / self.period).max((shard, gc_before.0 / self.period));
-        let of = |(place, counts): (&(usize, u64), &PeriodCounts)| Period {
-            number: place.1,
-            open: counts.open,
-            applied: counts.applied,
-            sum: counts.sum,
-        };
-        self.by_period.range(places).map(of)
+    /// The counts of a shard from `gc_before` (inclusive) to `bound` (exclusive). A period may appear more than once.
+    pub(crate) fn periods(
+        &self,
+        (index, shard): (usize, &Shard),
+        gc_before: Hlc,
+        bound: Hlc,
+    ) -> impl Iterator<Item = Period> {
+        let place = |at: Hlc| (index, at.0 / self.period, Epoch(0));
+        self.by_period.range(place(gc_before)..place(bound.max(gc_before))).map(|((_, number, epoch), counts)| {
+            let PeriodCounts { open, applied, sum, .. } = *counts;
+            Period { number: *number, open, applied, sum, generation: shard.generation(*epoch) }
+        })
     }
 
     /// The keys of one period, sorted and unique.
     pub(crate) fn keys(&self, shard: usize, period: u64) -> Vec<Key> {
-        let mut keys = self.by_period.get(&(shard, period)).map_or_else(Vec::new, |counts| counts.keys.clone());
-        keys.sort_unstable();
-        keys.dedup();
-        keys
+        let counts = self.by_period.range((shard, period, Epoch(0))..=(shard, period, Epoch(u64::MAX)));
+        distinct(counts.flat_map(|(_, counts)| counts.keys.iter().cloned()).collect())
     }
 
     /// Removes the periods of `shard` below `bound` and returns their distinct keys.
     pub(crate) fn take_below(&mut self, shard: usize, bound: Hlc) -> Vec<Key> {
-        let mut keys = Vec::new();
-        while let Some((place, _)) = self.by_period.range((shard, 0)..(shard, bound.0 / self.period)).next() {
+        let (mut keys, places) = (Vec::new(), (shard, 0, Epoch(0))..(shard, bound.0 / self.period, Epoch(0)));
+        while let Some((place, _)) = self.by_period.range(places.clone()).next() {
             let place = *place;
             keys.extend(self.by_period.remove(&place).into_iter().flat_map(|counts| counts.keys));
         }
-        // A hot key appears once per transaction, but needs to be collected only once.
-        keys.sort_unstable();
-        keys.dedup();
-        keys
+        distinct(keys)
     }
+
+    /// Gives each shard its new index. Removes the counts of the shards that have none, and returns their distinct keys.
+    pub(crate) fn renumber(&mut self, new_index: impl Fn(usize) -> Option<usize>) -> Vec<Key> {
+        let mut keys = Vec::new();
+        for ((shard, period, epoch), counts) in std::mem::take(&mut self.by_period) {
+            match new_index(shard) {
+                Some(shard) => drop(self.by_period.insert((shard, period, epoch), counts)),
+                None => keys.extend(counts.keys),
+            }
+        }
+        distinct(keys)
+    }
+}
+
+/// A hot key appears once per transaction, but needs to be visited only once.
+fn distinct(mut keys: Vec<Key>) -> Vec<Key> {
+    keys.sort_unstable();
+    keys.dedup();
+    keys
 }
 
 /// A 64-bit hash of a key and a transaction id. It must be identical on every node and in every release.
@@ -137,6 +153,10 @@ mod tests {
         Key::with_token(3, Token(token), TableId(1), b"k")
     }
 
+    fn shard() -> Shard {
+        Shard::new(protocol::Range::whole(1), protocol::Replicas::of([NodeId(1)].into_iter().collect()))
+    }
+
     fn ledger(applied: &[(i64, u64)]) -> Ledger {
         let mut ledger = Ledger::new(Micros(10));
         for (token, hlc) in applied {
@@ -148,7 +168,7 @@ mod tests {
 
     #[test]
     fn sums_depend_on_the_transactions_but_not_their_order() {
-        let sums = |applied: &[(i64, u64)]| ledger(applied).periods(0, Hlc(0), Hlc(20)).collect::<Vec<_>>();
+        let sums = |applied: &[(i64, u64)]| ledger(applied).periods((0, &shard()), Hlc(0), Hlc(20)).collect::<Vec<_>>();
         assert_eq!(sums(&[(1, 5), (2, 7), (1, 12)]), sums(&[(1, 12), (2, 7), (1, 5)]));
         assert_ne!(sums(&[(1, 5), (2, 7)]), sums(&[(1, 5), (3, 7)]));
         assert_eq!(sums(&[(1, 5)])[0].open, 0);
@@ -159,6 +179,9 @@ mod tests {
         let mut ledger = ledger(&[(1, 5), (2, 7), (1, 8), (1, 12)]);
         assert_eq!(ledger.take_below(0, Hlc(10)), [key(1), key(2)]);
         assert_eq!(ledger.take_below(0, Hlc(10)), []);
-        assert_eq!(ledger.periods(0, Hlc(0), Hlc(100)).map(|period| period.number).collect::<Vec<_>>(), [1]);
+        assert_eq!(
+            ledger.periods((0, &shard()), Hlc(0), Hlc(100)).map(|period| period.number).collect::<Vec<_>>(),
+            [1]
+        );
     }
 }

@@ -164,6 +164,11 @@ impl ProgressLog {
         ids
     }
 
+    /// The watched transactions and their known keys, unordered.
+    pub(crate) fn scopes(&self) -> impl Iterator<Item = (TxnId, &Scope)> {
+        self.watches.iter().map(|(id, watch)| (*id, &watch.scope))
+    }
+
     /// Number of watched transactions.
     pub(crate) fn len(&self) -> usize {
         self.watches.len()

@@ -1,158 +1,184 @@
-//! The per-shard watermarks of a store. Each is a clock value that only increases.
+//! The watermarks of a store, by token range. Each is a clock value that only increases.
 
 use protocol::{
-    Cardinality, Command, CommandDiff, Domain, Epoch, Hlc, Key, NodeId, Range, Route, Scope, Status, Timestamp,
-    Topology, TxnId, TxnKind, TxnShape, paranoid,
+    Cardinality, Command, CommandDiff, Domain, Epoch, Hlc, Key, NodeId, Range, Route, RoutingKey, Scope, Shard, Status,
+    Timestamp, Token, Topology, TxnId, TxnKind, TxnShape,
 };
-use std::sync::Arc;
+use std::collections::BTreeMap;
 
 // The journal stores a watermark as a command delta whose status is only a tag. The tags are part of the journal format.
 pub(crate) const ADMISSION_RECORD: Status = Status::PreAccepted;
 pub(crate) const GC_RECORD: Status = Status::Applied;
 const READ_RECORD: Status = Status::PreApplied;
 
-/// The watermarks of one store. Each vector has one element per shard, in topology order.
-#[derive(Clone, PartialEq, Debug)]
-pub(crate) struct Watermarks {
-    topology: Arc<Topology>,
+/// The watermarks of one range.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+struct Marks {
     /// The admission watermark (exclusive). A new transaction with a lower id is rejected. One that already has this
     /// store's vote keeps it and may still commit.
-    reject_before: Vec<Hlc>,
+    reject_before: Hlc,
     /// The GC watermark (exclusive), never above the admission watermark. Every transaction with a lower id is applied at
     /// all replicas of the shard or can never commit, so a dependency on it is satisfied even without a record. Its record
     /// is kept until the watermark also passes its execution time.
-    gc_before: Vec<Hlc>,
+    gc_before: Hlc,
     /// The read watermark (inclusive), set only by a rebuild. The copied rows may contain writes up to this time, so
     /// the store cannot serve a read that executes at or before it.
-    unreadable_through: Vec<Hlc>,
-    /// This and the next two fields hold the maximum over all shards, so that recent transactions need no shard lookup.
-    max_reject_before: Hlc,
-    max_gc_before: Hlc,
-    max_unreadable_through: Hlc,
+    unreadable_through: Hlc,
+}
+
+impl Marks {
+    fn join(self, other: Self) -> Self {
+        Self {
+            reject_before: self.reject_before.max(other.reject_before),
+            gc_before: self.gc_before.max(other.gc_before),
+            unreadable_through: self.unreadable_through.max(other.unreadable_through),
+        }
+    }
+}
+
+/// The watermarks of one store. Their ranges are independent of the topology, which splits and merges shards.
+#[derive(Default)]
+pub(crate) struct Watermarks {
+    /// Sorted. They cover each group that they have a part of.
+    cells: Vec<(Range, Marks)>,
+    /// The maximum over all ranges, so that recent transactions need no lookup.
+    max: Marks,
 }
 
 impl Watermarks {
-    pub(crate) fn new(topology: Arc<Topology>) -> Self {
-        let none = vec![Hlc(0); topology.shards().len()];
-        Self {
-            topology,
-            reject_before: none.clone(),
-            gc_before: none.clone(),
-            unreadable_through: none,
-            max_reject_before: Hlc(0),
-            max_gc_before: Hlc(0),
-            max_unreadable_through: Hlc(0),
-        }
-    }
-
     /// The highest admission watermark of `keys`, if `id` is below it and must be rejected.
     pub(crate) fn rejecting_watermark(&self, id: TxnId, keys: &[Key]) -> Option<Hlc> {
-        if id.hlc() >= self.max_reject_before {
+        if id.hlc() >= self.max.reject_before {
             return None;
         }
-        keys.iter().map(|key| self.at(&self.reject_before, key)).max().filter(|bound| id.hlc() < *bound)
+        keys.iter().map(|key| self.at(key).reject_before).max().filter(|bound| id.hlc() < *bound)
     }
 
     /// Whether `id` is below the GC watermark of `key`.
     pub(crate) fn is_below_gc(&self, id: TxnId, key: &Key) -> bool {
-        id.hlc() < self.max_gc_before && id.hlc() < self.gc_before_at(key)
+        id.hlc() < self.max.gc_before && id.hlc() < self.gc_before_at(key)
     }
 
-    /// Whether `id` is below the GC watermark of any shard.
-    pub(crate) fn is_below_any_gc(&self, id: TxnId) -> bool {
-        id.hlc() < self.max_gc_before
+    /// The highest GC watermark of any range.
+    pub(crate) fn max_gc_before(&self) -> Hlc {
+        self.max.gc_before
     }
 
     /// Whether the rows of `keys` may contain writes that execute after `at`.
     pub(crate) fn is_unreadable(&self, at: Timestamp, keys: &[Key]) -> bool {
-        at.hlc() <= self.max_unreadable_through
-            && keys.iter().any(|key| at.hlc() <= self.at(&self.unreadable_through, key))
+        at.hlc() <= self.max.unreadable_through && keys.iter().any(|key| at.hlc() <= self.at(key).unreadable_through)
     }
 
-    /// The GC watermark of the shard that contains `key`.
     pub(crate) fn gc_before_at(&self, key: &Key) -> Hlc {
-        self.at(&self.gc_before, key)
+        self.at(key).gc_before
     }
 
-    /// The GC watermark of the shard with index `shard`.
-    pub(crate) fn gc_before(&self, shard: usize) -> Hlc {
-        self.gc_before[shard]
+    fn at(&self, key: &Key) -> Marks {
+        let cell = self.cells.get(self.cells.partition_point(|(range, _)| range.last() < key.routing));
+        cell.filter(|(range, _)| range.group == key.routing.group).map(|(_, marks)| *marks).unwrap_or_default()
     }
 
-    fn at(&self, bounds: &[Hlc], key: &Key) -> Hlc {
-        self.topology.shard_index(key.routing).map_or(Hlc(0), |shard| bounds[shard])
+    /// The indexes of the cells that overlap `range`.
+    fn overlapping(&self, range: &Range) -> std::ops::Range<usize> {
+        let first = self.cells.partition_point(|(cell, _)| (cell.group, Some(cell.end)) <= (range.group, range.start));
+        first..first + self.cells[first..].iter().take_while(|(cell, _)| cell.meets(range)).count()
+    }
+
+    /// The lowest GC watermark of `range`.
+    pub(crate) fn gc_before(&self, range: &Range) -> Hlc {
+        self.cells[self.overlapping(range)].iter().map(|(_, marks)| marks.gc_before).min().unwrap_or_default()
     }
 
     /// The lowest GC watermark of `ranges`.
     pub(crate) fn gc_before_in(&self, ranges: &[Range]) -> Hlc {
-        self.shards(ranges).map(|shard| self.gc_before[shard]).min().unwrap_or_default()
+        ranges.iter().map(|range| self.gc_before(range)).min().unwrap_or_default()
     }
 
-    /// The lowest GC watermark of the shards that `node` replicates.
-    pub(crate) fn min_gc_before(&self, node: NodeId) -> Hlc {
-        let shards = self.topology.shards().iter().zip(&self.gc_before);
-        shards
-            .filter(|(shard, _)| shard.nodes.contains(node))
-            .map(|(_, gc_before)| *gc_before)
-            .min()
-            .unwrap_or_default()
+    /// The parts of `range` whose GC watermark is above `bound`, with that watermark.
+    pub(crate) fn gc_above(&self, range: Range, bound: Hlc) -> impl Iterator<Item = (Range, Hlc)> {
+        let above = self.cells[self.overlapping(&range)].iter().filter(move |(_, marks)| marks.gc_before > bound);
+        above.map(move |(cell, marks)| {
+            (Range { start: cell.start.max(range.start), end: cell.end.min(range.end), ..range }, marks.gc_before)
+        })
     }
 
-    /// The topology indexes of the shards whose range is in `ranges`.
-    pub(crate) fn shards<'a>(&'a self, ranges: &'a [Range]) -> impl Iterator<Item = usize> + 'a {
-        let shards = self.topology.shards().iter().enumerate();
-        shards.filter(|(_, shard)| ranges.contains(&shard.range)).map(|(at, _)| at)
+    /// Makes a cell of `group` end at `token`.
+    fn split(&mut self, group: u8, token: Token) {
+        let at = self.cells.partition_point(|(cell, _)| cell.last() < RoutingKey { group, token });
+        if self.cells.get(at).is_none_or(|(cell, _)| cell.group != group) {
+            self.cells.insert(at, (Range::whole(group), Marks::default()));
+        }
+        let (cell, marks) = self.cells[at];
+        if cell.end != token {
+            self.cells[at].0.start = Some(token);
+            self.cells.insert(at, (Range { end: token, ..cell }, marks));
+        }
+    }
+
+    /// Returns whether a watermark changed.
+    fn raise(&mut self, ranges: &[Range], to: Marks) -> bool {
+        let mut has_changed = false;
+        for range in ranges.iter().filter(|_| to != Marks::default()) {
+            range.start.into_iter().chain([range.end]).for_each(|token| self.split(range.group, token));
+            for at in self.overlapping(range) {
+                let marks = &mut self.cells[at].1;
+                has_changed |= std::mem::replace(marks, marks.join(to)) != *marks;
+            }
+            self.max = self.max.join(to);
+        }
+        has_changed
     }
 
     /// Raises the admission watermark of `ranges` to `bound`. Returns whether it changed.
     pub(crate) fn raise_reject_before(&mut self, ranges: &[Range], bound: Hlc) -> bool {
-        let shards: Vec<usize> = self.shards(ranges).filter(|shard| self.reject_before[*shard] < bound).collect();
-        shards.iter().for_each(|shard| self.reject_before[*shard] = bound);
-        self.max_reject_before = self.max_reject_before.max(if shards.is_empty() { Hlc(0) } else { bound });
-        !shards.is_empty()
+        self.raise(ranges, Marks { reject_before: bound, ..Marks::default() })
     }
 
-    /// Raises the admission and GC watermarks of `ranges` to `bound`. Returns whether a GC watermark changed.
+    /// Raises the admission and GC watermarks of `ranges` to `bound`. Returns whether they changed.
     pub(crate) fn raise_gc_before(&mut self, ranges: &[Range], bound: Hlc) -> bool {
-        self.raise_reject_before(ranges, bound);
-        let shards: Vec<usize> = self.shards(ranges).filter(|shard| self.gc_before[*shard] < bound).collect();
-        shards.iter().for_each(|shard| self.gc_before[*shard] = bound);
-        self.max_gc_before = self.max_gc_before.max(if shards.is_empty() { Hlc(0) } else { bound });
-        paranoid!(
-            self.gc_before.iter().zip(&self.reject_before).all(|(gc_before, reject_before)| gc_before <= reject_before),
-            "a shard still admits transactions below its GC watermark"
-        );
-        !shards.is_empty()
+        self.raise(ranges, Marks { reject_before: bound, gc_before: bound, ..Marks::default() })
+    }
+
+    /// Applies the floors of a new topology, and merges neighbouring cells that have become equal.
+    pub(crate) fn adopt(&mut self, topology: &Topology) {
+        for shard in topology.shards() {
+            self.raise_gc_before(&[shard.range], shard.gc_floor);
+        }
+        self.cells.dedup_by(|next, kept| {
+            let is_same = (next.0.group, next.1) == (kept.0.group, kept.1);
+            kept.0.end = if is_same { next.0.end } else { kept.0.end };
+            is_same
+        });
     }
 
     /// Replays a watermark record from the journal.
     pub(crate) fn fold(&mut self, diff: &CommandDiff) {
         let (Some(Scope::Full(route)), Some(bound)) = (&diff.scope, diff.execute_at) else { return };
         match diff.status {
-            Some(GC_RECORD) => drop(self.raise_gc_before(route.ranges(), bound.hlc())),
+            Some(GC_RECORD) => self.raise_gc_before(route.ranges(), bound.hlc()),
             Some(READ_RECORD) => {
-                let shards: Vec<usize> = self.shards(route.ranges()).collect();
-                for shard in shards {
-                    self.unreadable_through[shard] = self.unreadable_through[shard].max(bound.hlc());
-                }
-                self.max_unreadable_through = self.max_unreadable_through.max(bound.hlc());
+                self.raise(route.ranges(), Marks { unreadable_through: bound.hlc(), ..Marks::default() })
             }
-            _ => drop(self.raise_reject_before(route.ranges(), bound.hlc())),
-        }
+            _ => self.raise_reject_before(route.ranges(), bound.hlc()),
+        };
     }
 
-    /// Encodes each nonzero watermark of each shard as a journal record.
-    pub(crate) fn to_diffs(&self) -> Vec<CommandDiff> {
-        let shards = self.topology.shards().iter().enumerate();
-        let both = shards.flat_map(|(at, shard)| {
-            let of = |bound: Hlc, status| (bound > Hlc(0)).then(|| diff(&[shard.range], bound, status));
-            [
-                of(self.reject_before[at], ADMISSION_RECORD),
-                of(self.gc_before[at], GC_RECORD),
-                of(self.unreadable_through[at], READ_RECORD),
-            ]
-        });
-        both.flatten().collect()
+    /// Encodes the nonzero watermarks as journal records. The first release reads only ranges that are shards, so
+    /// `topology` splits them.
+    pub(crate) fn to_diffs(&self, topology: &Topology) -> Vec<CommandDiff> {
+        let mut records: BTreeMap<(Status, Hlc), Vec<Range>> = BTreeMap::new();
+        for Shard { range, .. } in topology.shards() {
+            for (cell, marks) in &self.cells[self.overlapping(range)] {
+                let part = Range { start: cell.start.max(range.start), end: cell.end.min(range.end), ..*range };
+                let Marks { reject_before, gc_before, unreadable_through } = *marks;
+                let all =
+                    [(ADMISSION_RECORD, reject_before), (GC_RECORD, gc_before), (READ_RECORD, unreadable_through)];
+                all.into_iter()
+                    .filter(|(_, bound)| bound.0 > 0)
+                    .for_each(|of| records.entry(of).or_default().push(part));
+            }
+        }
+        records.into_iter().map(|((status, bound), ranges)| diff(&ranges, bound, status)).collect()
     }
 }
 

@@ -14,4 +14,4 @@ pub use machine::{
     ActiveCoordination, CatchUpStatus, Coordinator, CoordinatorConfig, CoordinatorInput, CoordinatorSnapshot,
     Privileged,
 };
-pub use rebuild::{Copied, Rebuild, Restored};
+pub use rebuild::{Copied, Rebuild, Restored, Transfer};

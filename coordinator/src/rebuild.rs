@@ -6,9 +6,10 @@
 
 mod transfer;
 
-pub use transfer::Copied;
+pub use transfer::{Copied, Transfer};
 
 use crate::{Coordinator, CoordinatorConfig, CoordinatorInput};
+use protocol::Topology;
 use protocol::message::{Reply, ReplyVerb};
 use protocol::{
     ClusterVersion, Effects, Hlc, Hooks, Inbox, Machine, Micros, Mutant, NodeClock, NodeId, NodeSet, Now, Range,
@@ -16,7 +17,6 @@ use protocol::{
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use transfer::Transfer;
 
 /// Interval between sync points.
 const PAUSE: Micros = Micros::from_millis(500);
@@ -34,7 +34,9 @@ pub struct Restored {
 
 /// The state machine that rebuilds one node.
 pub struct Rebuild<H> {
+    node: NodeId,
     coordinator: Coordinator<H>,
+    inbox: Inbox<CoordinatorInput>,
     bound: Hlc,
     transfers: Vec<Transfer>,
     /// The newest version that each connected peer supports.
@@ -49,13 +51,33 @@ impl<H: Hooks> Rebuild<H> {
         let node = config.node;
         let bound = if hooks.mutant(Mutant::RebuiltAtOnce) { Hlc(0) } else { bound };
         let bound = Hlc(bound.0.next_multiple_of(config.period.0));
-        let shared = config.topology.replica_sets().into_iter().filter(|(nodes, _)| nodes.contains(node));
-        let transfer = |(nodes, ranges): (NodeSet, Vec<Range>)| {
-            Transfer::new(ranges, nodes.iter().filter(|other| *other != node).collect(), bound)
-        };
-        let transfers = shared.map(transfer).collect();
-        let coordinator = Coordinator::new(config, semantics, hooks);
-        Self { coordinator, bound, transfers, peers: BTreeMap::new(), next_sync_point: Micros(0), copied: Vec::new() }
+        let topology = Arc::clone(&config.topology);
+        let (coordinator, (transfers, peers, copied)) =
+            (Coordinator::new(config, semantics, hooks), Default::default());
+        let mut this =
+            Self { node, coordinator, inbox: Vec::new(), bound, transfers, peers, next_sync_point: Micros(0), copied };
+        this.set_topology(topology);
+        this
+    }
+
+    /// Follows a newer topology. The transfers of unchanged shards continue.
+    pub fn set_topology(&mut self, topology: Arc<Topology>) {
+        let mut old = std::mem::take(&mut self.transfers);
+        let mut by_readers: Vec<(NodeSet, Vec<Range>)> = Vec::new();
+        for shard in topology.shards().iter().filter(|shard| shard.has_voter(self.node)) {
+            let readers = shard.latest().current.voters();
+            match by_readers.iter_mut().find(|(known, _)| *known == readers) {
+                Some((_, ranges)) => ranges.push(shard.range),
+                None => by_readers.push((readers, vec![shard.range])),
+            }
+        }
+        for (readers, ranges) in by_readers {
+            let others: Vec<NodeId> = readers.iter().filter(|other| *other != self.node).collect();
+            let same = old.iter().position(|transfer| transfer.is_of(&ranges, &others));
+            self.transfers
+                .push(same.map_or_else(|| Transfer::new(ranges, others, self.bound), |at| old.swap_remove(at)));
+        }
+        self.inbox.push(CoordinatorInput::Topology(topology));
     }
 
     /// Records the newest version that `peer` supports. Rows are requested only from such peers.
@@ -65,12 +87,12 @@ impl<H: Hooks> Rebuild<H> {
 
     /// Processes replies and sends the next requests. The host must also call this periodically, to trigger retries.
     pub fn turn(&mut self, now: Now, hlc: &NodeClock, replies: Vec<(NodeId, Reply)>, out: &mut Effects) {
-        let mut inbox: Inbox<CoordinatorInput> = Vec::new();
+        let mut inbox = std::mem::take(&mut self.inbox);
         for (from, reply) in replies {
             // A page counts only if the sender's GC watermark has reached the rebuild's bound.
             match (self.transfers.iter_mut().find(|transfer| transfer.has_asked(reply.txn_id)), reply.verb) {
                 (Some(transfer), ReplyVerb::EntriesFetched(page)) if page.gc_before >= self.bound => {
-                    transfer.take_entries(page, &mut self.copied);
+                    transfer.take_entries(from, page, &mut self.copied);
                 }
                 (Some(transfer), ReplyVerb::RowsFetched(page)) if page.gc_before >= self.bound => {
                     transfer.take_partitions(page, &mut self.copied);
@@ -81,7 +103,8 @@ impl<H: Hooks> Rebuild<H> {
         }
         if now.mono >= self.next_sync_point && self.transfers.iter().any(|transfer| !transfer.has_started()) {
             self.next_sync_point = now.mono + PAUSE;
-            inbox.push(CoordinatorInput::SettleWithout { bound: self.bound });
+            let ranges = self.transfers.iter().flat_map(|transfer| transfer.ranges()).copied().collect();
+            inbox.push(CoordinatorInput::SettleWithout { bound: self.bound, ranges });
         }
         self.coordinator.turn(now, hlc, inbox, out);
         for transfer in &mut self.transfers {

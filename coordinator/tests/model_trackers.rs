@@ -43,7 +43,7 @@ impl Group {
 
     fn to_voting_group(&self) -> VotingGroup {
         let set = |nodes: &Nodes| -> NodeSet { nodes.iter().map(|node| NodeId(*node)).collect() };
-        VotingGroup { nodes: set(&self.nodes), electorate: set(&self.electorate), keys: Vec::new() }
+        VotingGroup { electorate: set(&self.electorate), ..VotingGroup::of(set(&self.nodes)) }
     }
 }
 

@@ -26,7 +26,7 @@ pub struct NewTxn {
     pub wants_trace: bool,
     /// Present if the statement is on quorum or hardened tables, so that it does not go through Accord.
     pub quorum: Option<QuorumOptions>,
-    /// For DDL: the id and replication factor of a quorum table that must be empty, because it becomes transactional.
+    /// For DDL: the id and replication group of a quorum table that must be empty, because it becomes transactional.
     pub leaves_quorum: Option<(TableId, u8)>,
 }
 

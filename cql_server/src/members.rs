@@ -2,24 +2,55 @@
 
 use crate::backend::NodeInfo;
 use crate::error::Error;
+use cql_txn::Schema;
 use cql_txn::{Action, Ddl, Prepared};
 use protocol::TxnId;
+use std::collections::BTreeMap;
 
-/// Checks that CREATE KEYSPACE names a data centre that has nodes to store its rows.
-///
-/// *Errors*: Config, listing the existing data centres.
-pub(crate) fn check_data_centres(prepared: &Prepared, nodes: impl FnOnce() -> Vec<NodeInfo>) -> Result<(), Error> {
-    let Action::Ddl(Ddl::CreateKeyspace { name, replication, .. }) = prepared.action() else { return Ok(()) };
-    let named = replication.options.keys().find(|key| !matches!(key.as_str(), "class" | "replication_factor"));
-    let Some(named) = named else { return Ok(()) };
-    let mut known: Vec<String> = nodes().into_iter().map(|node| node.data_centre).collect();
-    known.sort_unstable();
-    known.dedup();
-    if known.contains(named) {
-        return Ok(());
+/// Checks that the cluster has the data centres and the nodes for the replication that a statement sets. Returns the
+/// statement with a factor for each data centre, or `None` if it sets no replication.
+pub(crate) fn fit_replication(
+    prepared: &Prepared,
+    schema: &Schema,
+    nodes: impl FnOnce() -> Vec<NodeInfo>,
+) -> Result<Option<Prepared>, Error> {
+    let (name, electorate, mut ddl) = match prepared.action() {
+        // An application may repeat its CREATE after the cluster has changed.
+        Action::Ddl(Ddl::CreateKeyspace { name, .. }) if schema.keyspaces.contains_key(name) => return Ok(None),
+        Action::Ddl(ddl @ Ddl::CreateKeyspace { name, replication, .. }) => {
+            (name, replication.electorate(), ddl.clone())
+        }
+        Action::Ddl(ddl @ Ddl::AlterKeyspace { name, electorate, .. }) => {
+            (name, electorate.clone().unwrap_or_default(), ddl.clone())
+        }
+        _ => return Ok(None),
+    };
+    let mut sizes = BTreeMap::<String, usize>::new();
+    nodes()
+        .into_iter()
+        .filter(|node| !node.tokens.is_empty())
+        .for_each(|node| *sizes.entry(node.data_centre).or_default() += 1);
+    let size_of = |named: &str| {
+        sizes.get(named).copied().ok_or_else(|| {
+            let known = Vec::from_iter(sizes.keys().map(String::as_str)).join(", ");
+            Error::Config(format!("keyspace {name}: there is no data centre {named}; this cluster has {known}"))
+        })
+    };
+    let check = |factor: u8, most: usize, place: String| match usize::from(factor) <= most {
+        true => Ok(()),
+        false => Err(Error::Config(format!(
+            "keyspace {name}: replication factor {factor} needs {factor} nodes{place}; choose 1 to {most}"
+        ))),
+    };
+    electorate.data_centres.iter().try_for_each(|named| size_of(named).map(drop))?;
+    let Some((_, replication)) = ddl.replication_mut() else { return Ok(None) };
+    replication
+        .expand(sizes.keys().map(String::as_str), schema.keyspaces.get(name).map(|keyspace| &keyspace.replication));
+    for (named, factor) in replication.data_centres().filter(|(_, factor)| *factor > 0) {
+        check(factor, size_of(named)?, if sizes.len() > 1 { format!(" in {named}") } else { String::new() })?;
     }
-    let known = known.join(", ");
-    Err(Error::Config(format!("keyspace {name}: there is no data centre {named}; this cluster has {known}")))
+    check(replication.factor, sizes.values().sum(), String::new())?;
+    Ok(Some(prepared.with_ddl(ddl)))
 }
 
 /// Checks that the coordinator named in a transaction id is a member of this cluster.

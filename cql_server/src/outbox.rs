@@ -65,6 +65,7 @@ impl UnsentBytes {
 pub(crate) struct Subscriptions {
     pub(crate) schema: bool,
     pub(crate) status: bool,
+    pub(crate) topology: bool,
 }
 
 impl Outbox {
@@ -203,7 +204,11 @@ impl Outbox {
     /// Adds event subscriptions to the existing ones.
     pub(crate) fn subscribe(&self, more: Subscriptions) {
         let now = self.subscriptions.get();
-        self.subscriptions.set(Subscriptions { schema: now.schema || more.schema, status: now.status || more.status });
+        self.subscriptions.set(Subscriptions {
+            schema: now.schema || more.schema,
+            status: now.status || more.status,
+            topology: now.topology || more.topology,
+        });
     }
 
     pub(crate) fn subscriptions(&self) -> Subscriptions {

@@ -166,6 +166,17 @@ impl PortHandle {
         self.server.announce_status(address, is_up);
     }
 
+    /// Sends registered clients an event if the tokens of the node whose client address is `address` have changed.
+    pub fn tokens_changed(&self, address: SocketAddr, old: &[i64], new: &[i64]) {
+        let change = match (old, new) {
+            _ if old == new => return,
+            ([], _) => "NEW_NODE",
+            (_, []) => "REMOVED_NODE",
+            _ => "MOVED_NODE",
+        };
+        self.server.announce_topology(address, change);
+    }
+
     /// Stores a trace received from another node, so that clients can read it here too.
     pub fn add_remote_trace(&self, session: TraceSession) {
         self.server.traces().add_remote(session);

@@ -193,10 +193,10 @@ pub(crate) fn put_schema_event(out: &mut Vec<u8>, change: &SchemaChange) {
     change.put(out);
 }
 
-/// Appends a STATUS_CHANGE event. The address is encoded as the IP's length, the IP, and the port as an int.
-pub(crate) fn put_status_event(out: &mut Vec<u8>, node: SocketAddr, is_up: bool) {
-    out.put_string("STATUS_CHANGE");
-    out.put_string(if is_up { "UP" } else { "DOWN" });
+/// Appends a STATUS_CHANGE or TOPOLOGY_CHANGE event. The address is encoded as the IP's length, the IP, and the port as an int.
+pub(crate) fn put_node_event(out: &mut Vec<u8>, event: &str, change: &str, node: SocketAddr) {
+    out.put_string(event);
+    out.put_string(change);
     let ip = inet(node.ip()).unwrap_or_default();
     out.push(ip.len() as u8);
     out.extend_from_slice(&ip);

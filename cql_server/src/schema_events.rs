@@ -53,7 +53,9 @@ pub(crate) fn changes(old: &Schema, new: &Schema) -> Vec<SchemaChange> {
         let before = old.keyspaces.get(&keyspace.name).filter(|before| before.id == keyspace.id);
         match before {
             None => made.push(SchemaChange::of_keyspace(CREATED, keyspace)),
-            Some(before) if before.replication.options != keyspace.replication.options => {
+            Some(before)
+                if (&before.replication, before.durable_writes) != (&keyspace.replication, keyspace.durable_writes) =>
+            {
                 made.push(SchemaChange::of_keyspace(UPDATED, keyspace));
             }
             Some(_) => {}

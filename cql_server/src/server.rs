@@ -6,7 +6,7 @@ use crate::config::PortConfig;
 use crate::envelope::{Prefix, opcode};
 use crate::error::Error;
 use crate::outbox::{Outbox, Subscriptions, UnsentBytes};
-use crate::response::{put_schema_event, put_status_event};
+use crate::response::{put_node_event, put_schema_event};
 use crate::schema_events::changes;
 use crate::security::Security;
 use crate::security::lease::Renewals;
@@ -210,7 +210,15 @@ impl Server {
 
     /// Sends registered clients an UP or DOWN event for the node whose client address is `node`.
     pub(crate) fn announce_status(&self, node: SocketAddr, is_up: bool) {
-        self.announce(|subscriptions| subscriptions.status, |body| put_status_event(body, node, is_up));
+        let change = if is_up { "UP" } else { "DOWN" };
+        self.announce(|subscriptions| subscriptions.status, |body| put_node_event(body, "STATUS_CHANGE", change, node));
+    }
+
+    pub(crate) fn announce_topology(&self, node: SocketAddr, change: &str) {
+        self.announce(
+            |subscriptions| subscriptions.topology,
+            |body| put_node_event(body, "TOPOLOGY_CHANGE", change, node),
+        );
     }
 
     fn announce(&self, is_for: impl Fn(Subscriptions) -> bool, write: impl Fn(&mut Vec<u8>)) {

@@ -8,7 +8,7 @@ use crate::batch::{Batch, Sent};
 use crate::client_metadata::ClientMetadata;
 use crate::envelope::{Header, Prefix, opcode};
 use crate::error::Error;
-use crate::members::{check_data_centres, check_origin};
+use crate::members::{check_origin, fit_replication};
 use crate::outbox::{Outbox, Retry, Subscriptions};
 use crate::payload::RequestOptions;
 use crate::reply::{Reply, ReplyOptions, not_applied};
@@ -198,6 +198,7 @@ impl Session {
         self.outbox.subscribe(Subscriptions {
             schema: types.contains(&"SCHEMA_CHANGE"),
             status: types.contains(&"STATUS_CHANGE"),
+            topology: types.contains(&"TOPOLOGY_CHANGE"),
         });
         self.outbox.send(stream, opcode::READY, Prefix::NONE, |_| {});
         Ok(())
@@ -275,7 +276,8 @@ impl Session {
                 Err(if self.renewed.is_some() { Error::Overloaded(text) } else { Error::Missing(text) })
             }
             Plan::Language(prepared) => {
-                check_data_centres(prepared, || self.server.backend().nodes())?;
+                let fitted = fit_replication(prepared, schema, || self.server.backend().nodes())?;
+                let prepared = fitted.as_ref().unwrap_or(prepared);
                 let quorum = self.quorum_options(prepared, parameters, manner.asked)?;
                 let begin = |kind| {
                     self.reply(&statement, manner, kind).map(|reply| self.outside_accord(reply, prepared, quorum))

@@ -24,6 +24,8 @@ pub enum StatementKind {
     Use(Name),
     /// `CREATE KEYSPACE`
     CreateKeyspace(CreateKeyspace),
+    /// `ALTER KEYSPACE`
+    AlterKeyspace(AlterKeyspace),
     /// `DROP KEYSPACE`
     DropKeyspace(DropKeyspace),
     /// `CREATE TABLE`

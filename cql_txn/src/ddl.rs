@@ -1,6 +1,7 @@
 //! Resolved DDL statements, their encoding, and their effect on a schema.
 
 mod alter;
+mod keyspace;
 mod v2;
 mod validate;
 #[cfg(test)]
@@ -43,6 +44,19 @@ pub enum Ddl {
         replication: Replication,
         /// The `durable_writes` option.
         durable_writes: bool,
+    },
+    /// ALTER KEYSPACE, since version 2. An option that is `None` stays as it is.
+    AlterKeyspace {
+        /// The keyspace name.
+        name: String,
+        /// `IF EXISTS`
+        if_exists: bool,
+        /// The `replication` option.
+        replication: Option<Replication>,
+        /// The `fast_path` option.
+        electorate: Option<crate::Electorate>,
+        /// The `durable_writes` option.
+        durable_writes: Option<bool>,
     },
     /// DROP KEYSPACE
     DropKeyspace {
@@ -154,6 +168,7 @@ fn apply_v1(schema: &Schema, ddl: &Ddl) -> Result<(Schema, Change), Error> {
         Ddl::CreateKeyspace { name, if_not_exists, replication, durable_writes } => {
             next.create_keyspace(name, *if_not_exists, replication, *durable_writes)
         }
+        Ddl::AlterKeyspace { .. } => next.alter_keyspace(ddl),
         Ddl::DropKeyspace { name, if_exists } => next.drop_keyspace(name, *if_exists),
         Ddl::CreateTable { keyspace, if_not_exists, table } => next.create_table(keyspace, *if_not_exists, table),
         Ddl::DropTable { keyspace, name, if_exists } => next.drop_table(keyspace, name, *if_exists),
@@ -191,14 +206,11 @@ impl Ddl {
         self.validate(schema, cluster)?;
         let version = match self {
             // Both versions execute these alike.
-            Self::CreateKeyspace { .. }
-            | Self::DropKeyspace { .. }
-            | Self::DropTable { .. }
-            | Self::Truncate { .. } => DDL_V1,
+            Self::DropKeyspace { .. } | Self::DropTable { .. } | Self::Truncate { .. } => DDL_V1,
             _ if cluster == ClusterVersion::V1 => DDL_V1,
             _ => DDL_V2,
         };
-        let ddl = if version == DDL_V2 { &self.with_v2_order() } else { self };
+        let ddl = if version == DDL_V2 { &self.with_v2_order().with_layout() } else { self };
         let bytes = rmp_serde::to_vec(ddl).expect("encoding a DDL statement into a vector cannot fail");
         Ok(Blob { kind: crate::BLOB_DDL, version, bytes: bytes.into() })
     }
@@ -222,7 +234,11 @@ impl Ddl {
 
     /// Whether the first release cannot decode the statement.
     fn needs_v2(&self) -> bool {
-        matches!(self, Self::AlterTable { change: TableChange::DropIfExists(_) | TableChange::RenameIfExists(_), .. })
+        self.v2_keyspace_feature().is_some()
+            || matches!(
+                self,
+                Self::AlterTable { change: TableChange::DropIfExists(_) | TableChange::RenameIfExists(_), .. }
+            )
     }
 
     fn decode(bytes: &[u8]) -> Option<Self> {
@@ -242,19 +258,14 @@ impl Schema {
             let nothing = Change::of(ChangeKind::Nothing, name, "");
             return if if_not_exists { Ok(nothing) } else { Err(exists(name, "")) };
         }
-        let (factor, most) = (replication.factor, self.largest_group);
-        if factor == 0 || factor > most {
-            let message =
-                format!("keyspace {name}: replication factor {factor} needs {factor} nodes; choose 1 to {most}");
-            return Err(Error::config(At::NOWHERE, message));
-        }
+        let replication = self.placed(name, replication)?;
         if self.keyspaces.len() >= KEYSPACES_MAX {
             return Err(invalid(format!("there are {KEYSPACES_MAX} keyspaces already; drop one first")));
         }
         let keyspace = Keyspace {
             id: self.next_keyspace,
             name: name.to_owned(),
-            replication: replication.clone(),
+            replication,
             durable_writes,
             tables: BTreeMap::new(),
             types: BTreeMap::new(),

@@ -39,8 +39,8 @@ pub use print::{quote_name, quote_text};
 pub use result::{Outcome, Partial, TxnResult, decode_result};
 pub use scan::{PAGE_BYTES, Page, Paging, Row, Scan, ScanStep, Scanned};
 pub use schema::{
-    Column, ColumnKind, Keyspace, Replication, SCHEMA_TABLE, Schema, Setting, Storage, Table, TransactionalMode,
-    is_system_keyspace, schema_key,
+    Column, ColumnKind, Electorate, Keyspace, Layout, Replication, SCHEMA_TABLE, Schema, Setting, Storage, Table,
+    TransactionalMode, is_system_keyspace, schema_key,
 };
 pub use semantics::CqlSemantics;
 #[cfg(feature = "mutants")]

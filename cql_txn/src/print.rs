@@ -66,6 +66,11 @@ impl Printer<'_, '_> {
                 self.name(&create.name)?;
                 self.options(" WITH ", &create.options)
             }
+            StatementKind::AlterKeyspace(alter) => {
+                self.text(if alter.if_exists { "ALTER KEYSPACE IF EXISTS " } else { "ALTER KEYSPACE " })?;
+                self.name(&alter.name)?;
+                self.options(" WITH ", &alter.options)
+            }
             StatementKind::DropKeyspace(drop) => {
                 self.text(if drop.if_exists { "DROP KEYSPACE IF EXISTS " } else { "DROP KEYSPACE " })?;
                 self.name(&drop.name)

@@ -4,9 +4,11 @@
 //! are never reused, so a transaction bound before a table was dropped and recreated cannot touch the new table.
 
 pub(crate) mod options;
+mod replication;
 mod types;
 
 pub use options::Setting;
+pub use replication::{Electorate, Layout, Replication};
 
 use crate::error::{At, Error};
 use crate::print::quote_name;
@@ -45,7 +47,7 @@ pub fn is_system_keyspace(keyspace: &str) -> bool {
 pub struct Schema {
     /// The number of DDL statements that have changed the schema.
     pub version: u64,
-    /// The highest allowed replication factor, fixed when the cluster was created.
+    /// The replication group of the schema and the roles: the number of founding nodes, at most nine.
     pub largest_group: u8,
     /// The keyspaces by name.
     pub keyspaces: BTreeMap<String, Keyspace>,
@@ -70,13 +72,11 @@ pub struct Keyspace {
     pub types: BTreeMap<String, UserType>,
 }
 
-/// The replication of a keyspace.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Replication {
-    /// The number of replicas, which is also the replication group of the keyspace's keys.
-    pub factor: u8,
-    /// The options from CREATE KEYSPACE, with `class` as a short name.
-    pub options: BTreeMap<String, String>,
+impl Keyspace {
+    /// The replication group of the keys of `table`. The signed policy places a hardened table by its number of replicas.
+    pub fn group_of(&self, table: &Table) -> u8 {
+        if Storage::is_hardened(table.id) { self.replication.factor } else { self.replication.group() }
+    }
 }
 
 /// A table.
@@ -205,6 +205,13 @@ impl Schema {
     pub fn has_dropped(&self, table: TableId) -> bool {
         let mut tables = self.keyspaces.values().flat_map(|keyspace| keyspace.tables.values());
         (FIRST_TABLE..self.next_table).contains(&table.0) && !tables.any(|known| known.id == table)
+    }
+
+    /// The tables that this version has dropped or truncated.
+    pub fn dropped_tables(&self) -> protocol::DroppedTables {
+        let mut live: Vec<TableId> = self.tables().map(|(_, table)| table.id).collect();
+        live.sort_unstable();
+        protocol::DroppedTables { version: self.version, assigned: FIRST_TABLE..self.next_table, live }
     }
 
     /// How many tables there are in all keyspaces.

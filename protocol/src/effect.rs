@@ -5,6 +5,7 @@ use crate::command::CommandDiff;
 use crate::id::{NodeId, RequestId};
 use crate::key::{Key, Range};
 use crate::message::{Apply, KeysListed, Message, Reply, Stable};
+use crate::node_set::NodeSet;
 use crate::outcome::{ClientOutcome, NotApplied, Path};
 use crate::route::Scope;
 use crate::row_query::RowQuery;
@@ -12,7 +13,6 @@ use crate::semantics::Semantics;
 use crate::status::Durability;
 use crate::time::Micros;
 use crate::timestamp::{Hlc, Timestamp, TxnId};
-use crate::topology::NodeSet;
 use crate::txn::Txn;
 use crate::txn_trace::TxnTrace;
 

@@ -79,6 +79,16 @@ pub enum Mutant {
     NoBackOff,
     /// A rebuilt node votes on transactions that it may have voted on before it lost its disk.
     RebuiltAtOnce,
+    /// Old placements are retired without waiting for their transactions.
+    BarrierSkipped,
+    /// Transactions on a moving shard need only a quorum of its current replicas.
+    OneQuorumWhileMoving,
+    /// A coordinator counts the replies of fenced replicas.
+    FencedReplicaCounts,
+    /// New replicas serve reads before they have received the rows.
+    ReadBeforeStreamed,
+    /// DROP and TRUNCATE are acknowledged before the replicas know of them.
+    DropNotAwaited,
     /// Language: an increment of null counts from zero.
     NullCountsAsZero,
     /// Language: the last condition of a transaction is ignored.
@@ -99,7 +109,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// Every mutant.
-    pub const ALL: [Self; 45] = [
+    pub const ALL: [Self; 50] = [
         Self::ApplyBeforeDependencies,
         Self::FastQuorumMinusOne,
         Self::RecoveryIgnoresFastRejects,
@@ -137,6 +147,11 @@ impl Mutant {
         Self::ChasedOnce,
         Self::NoBackOff,
         Self::RebuiltAtOnce,
+        Self::BarrierSkipped,
+        Self::OneQuorumWhileMoving,
+        Self::FencedReplicaCounts,
+        Self::ReadBeforeStreamed,
+        Self::DropNotAwaited,
         Self::NullCountsAsZero,
         Self::ConditionDropped,
         Self::SeesOwnWrite,
@@ -146,6 +161,11 @@ impl Mutant {
         Self::LastStatementLost,
         Self::RequestIdIgnored,
     ];
+
+    /// Whether the bug takes effect only if the topology or the schema changes.
+    pub const fn is_of_topology(self) -> bool {
+        self as u8 >= Self::BarrierSkipped as u8 && !self.is_of_language()
+    }
 
     /// Whether the bug is in the query language and not in the protocol.
     pub const fn is_of_language(self) -> bool {

@@ -15,10 +15,10 @@ pub struct Token(pub i64);
 #[serde(transparent)]
 pub struct TableId(pub u32);
 
-/// Selects the shard and the store: the replication group (the replication factor) and the token.
+/// Selects the shard and the store: the replication group and the token.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
 pub struct RoutingKey {
-    /// Replication factor of the keyspace.
+    /// The keyspace's group. In keyspaces of the first release, it is the replication factor at their creation.
     pub group: u8,
     /// Position on the ring.
     pub token: Token,
@@ -79,6 +79,24 @@ pub struct Range {
 }
 
 impl Range {
+    /// All tokens of `group`.
+    pub const fn whole(group: u8) -> Self {
+        Self { group, start: None, end: Token(i64::MAX) }
+    }
+
+    /// The ranges between the tokens of a sorted `ring`, each with the index of the token that follows it.
+    pub fn arcs<T>(group: u8, ring: &[(T, Token)]) -> impl Iterator<Item = (Self, usize)> {
+        let starts = std::iter::once(None).chain(ring.iter().map(|(_, token)| Some(*token)));
+        let ends = ring.iter().map(|(_, token)| *token).zip(0..).chain([(Token(i64::MAX), 0)]);
+        let arcs = starts.zip(ends).map(move |(start, (end, next))| (Self { group, start, end }, next));
+        arcs.filter(|(range, _)| range.start < Some(range.end))
+    }
+
+    /// The highest routing key in the range.
+    pub const fn last(&self) -> RoutingKey {
+        RoutingKey { group: self.group, token: self.end }
+    }
+
     /// Whether the ranges overlap.
     pub fn meets(&self, other: &Self) -> bool {
         let starts_before = |one: &Self, end: Token| one.start.is_none_or(|start| start < end);

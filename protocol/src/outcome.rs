@@ -2,9 +2,9 @@
 
 use crate::bytes::Blob;
 use crate::message::Backlog;
+use crate::node_set::NodeSet;
 use crate::time::Micros;
 use crate::timestamp::Timestamp;
-use crate::topology::NodeSet;
 use std::fmt;
 
 const RETRY_MIN: Micros = Micros(10_000);
@@ -95,7 +95,7 @@ impl fmt::Display for NotApplied {
             Self::Rejected => "the transaction reached a replica too late and was invalidated; it is safe to try again",
             Self::Shed(shed) => return shed.fmt(f),
             Self::Unavailable => "not enough replicas are reachable, and nothing was sent",
-            Self::Misplaced => "the keyspace's replication factor is larger than the cluster",
+            Self::Misplaced => "the keyspace has no replicas yet, or has been dropped",
             Self::Unheard => "no node has a record of the transaction and its id has expired; it has no effect",
         })
     }

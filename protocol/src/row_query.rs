@@ -60,6 +60,8 @@ pub enum RowQuery {
         gc_before: Hlc,
         /// The latest execution time in the rows.
         latest: Hlc,
+        /// The entries are purged at this horizon.
+        horizon: Hlc,
     },
 }
 

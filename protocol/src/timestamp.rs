@@ -7,7 +7,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 
 /// A configuration epoch. 48 bits on the wire.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
+#[serde(transparent)]
 pub struct Epoch(pub u64);
 
 /// A hybrid logical clock reading.
@@ -164,7 +165,9 @@ impl<'de> Deserialize<'de> for Timestamp {
 ///
 /// Its flags encode kind, domain, cardinality and the allowed paths, so every replica and recovery coordinator derives
 /// the same quorums from the id alone.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+///
+/// Its epoch selects its replicas, and plays no part in the order of transactions: all execution times have epoch 1.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct TxnId(Timestamp);
 
 impl TxnId {
@@ -176,9 +179,19 @@ impl TxnId {
         Self(Timestamp::new(epoch, hlc, shape.to_flags(), node))
     }
 
-    /// The id as a timestamp.
+    /// The execution time on the fast path.
     pub const fn as_timestamp(self) -> Timestamp {
-        self.0
+        Timestamp { epoch: (self.0.epoch > 0) as u64, ..self.0 }
+    }
+
+    /// The same id in another epoch.
+    pub const fn in_epoch(self, epoch: Epoch) -> Self {
+        Self(Timestamp { epoch: epoch.0, ..self.0 })
+    }
+
+    /// The 20-byte form, with the epoch.
+    pub fn to_bytes(self) -> [u8; TIMESTAMP_BYTES] {
+        self.0.to_bytes()
     }
 
     /// The id with this timestamp; `None` if the flags are invalid.
@@ -214,6 +227,18 @@ impl TxnId {
     /// Whether `self` must take `other` as a dependency where they share a key.
     pub fn witnesses(self, other: Self) -> bool {
         self.kind().witnesses(other.kind())
+    }
+}
+
+impl Ord for TxnId {
+    fn cmp(&self, other: &Self) -> std::cmp::Ordering {
+        (self.0.hlc, self.0.identity, self.0.epoch).cmp(&(other.0.hlc, other.0.identity, other.0.epoch))
+    }
+}
+
+impl PartialOrd for TxnId {
+    fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
+        Some(self.cmp(other))
     }
 }
 

@@ -1,142 +1,16 @@
-//! The topology: nodes, tokens, shards and their electorates. Immutable within an epoch.
+//! The topology of one epoch: the token ring and the shards.
 
 use crate::id::NodeId;
 use crate::key::{Key, Range, RoutingKey, Token};
-use crate::quorum;
+use crate::node_set::NodeSet;
+use crate::shard::{Replicas, Shard, VotingGroup};
 use crate::timestamp::Epoch;
-use crate::txn::FastPathKind;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use smallvec::SmallVec;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::fmt;
 
-/// A small sorted set of nodes.
-#[derive(Clone, PartialEq, Eq, Default)]
-pub struct NodeSet(SmallVec<[NodeId; 4]>);
-
-impl NodeSet {
-    /// The empty set.
-    pub fn new() -> Self {
-        Self::default()
-    }
-
-    /// Adds `node`; returns false if it was already a member.
-    pub fn insert(&mut self, node: NodeId) -> bool {
-        match self.0.binary_search(&node) {
-            Ok(_) => false,
-            Err(at) => {
-                self.0.insert(at, node);
-                true
-            }
-        }
-    }
-
-    /// Removes `node`; returns false if it was not a member.
-    pub fn remove(&mut self, node: NodeId) -> bool {
-        self.0.binary_search(&node).map(|at| self.0.remove(at)).is_ok()
-    }
-
-    /// Whether `node` is a member.
-    pub fn contains(&self, node: NodeId) -> bool {
-        self.0.binary_search(&node).is_ok()
-    }
-
-    /// The members, ascending.
-    pub fn iter(&self) -> impl Iterator<Item = NodeId> + '_ {
-        self.0.iter().copied()
-    }
-
-    /// The number of members.
-    pub fn len(&self) -> usize {
-        self.0.len()
-    }
-
-    /// Whether the set is empty.
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    /// The size of the intersection with `other`.
-    pub fn count_in(&self, other: &Self) -> usize {
-        self.0.iter().filter(|node| other.contains(**node)).count()
-    }
-
-    /// The union with `other`.
-    pub fn union(&self, other: &Self) -> Self {
-        self.iter().chain(other.iter()).collect()
-    }
-}
-
-impl FromIterator<NodeId> for NodeSet {
-    fn from_iter<I: IntoIterator<Item = NodeId>>(nodes: I) -> Self {
-        let mut nodes: SmallVec<[NodeId; 4]> = nodes.into_iter().collect();
-        nodes.sort_unstable();
-        nodes.dedup();
-        Self(nodes)
-    }
-}
-
-impl Serialize for NodeSet {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        self.0.as_slice().serialize(serializer)
-    }
-}
-
-impl<'de> Deserialize<'de> for NodeSet {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Vec::<NodeId>::deserialize(deserializer).map(Self::from_iter)
-    }
-}
-
-impl fmt::Debug for NodeSet {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_set().entries(self.iter()).finish()
-    }
-}
-
-/// A range and its replicas.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Shard {
-    /// The tokens, within one group.
-    pub range: Range,
-    /// Its replicas.
-    pub nodes: NodeSet,
-    /// The replicas whose votes count on the fast path; at least a slow quorum.
-    pub electorate: NodeSet,
-}
-
-/// The shards of a transaction that have the same replicas and electorate. A node's reply covers all its keys, so these
-/// shards reach their quorums together.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct VotingGroup {
-    /// The replicas.
-    pub nodes: NodeSet,
-    /// The replicas that vote on the fast path.
-    pub electorate: NodeSet,
-    /// The transaction's keys in these shards, sorted.
-    pub keys: Vec<Key>,
-}
-
-impl VotingGroup {
-    /// The size of a majority of this group.
-    pub fn slow_quorum(&self) -> usize {
-        quorum::slow_quorum(self.nodes.len())
-    }
-
-    /// The number of failed replicas that this group tolerates.
-    pub fn max_failures(&self) -> usize {
-        quorum::max_failures(self.nodes.len())
-    }
-
-    /// The size of this group's fast quorum.
-    pub fn fast_quorum(&self, kind: FastPathKind) -> usize {
-        quorum::fast_quorum(self.nodes.len(), self.electorate.len(), kind)
-    }
-
-    /// The most electorate members that may vote against the fast path without preventing it.
-    pub fn fast_rejects_max(&self, kind: FastPathKind) -> usize {
-        quorum::fast_rejects_max(self.nodes.len(), self.electorate.len(), kind)
-    }
-}
+/// The maximum replication factor. Quorum intersection is checked up to this size.
+pub const GROUP_MAX: usize = 9;
 
 /// Why a topology is invalid.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -148,22 +22,67 @@ impl fmt::Display for BadTopology {
     }
 }
 
-/// The shards of one epoch.
-///
-/// Per group the shards cover the whole ring without overlap, sorted by range.
+/// The contents of a [`Topology`], as they are stored.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct ShardMap {
+    /// Rises with every change of the cluster's metadata.
+    pub epoch: Epoch,
+    /// The last epoch that changed an existing shard or `fenced`.
+    pub reshaped: Epoch,
+    /// The nodes that the others do not wait for. They still vote in the shards that have no quorum without them.
+    pub fenced: NodeSet,
+    /// The tokens and their nodes, sorted by token.
+    pub ring: Vec<(NodeId, Token)>,
+    /// Sorted by range, without overlap.
+    pub shards: Vec<Shard>,
+}
+
+/// Shards that have the same voters in each placement. One sync point covers them all.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ReplicaSet {
+    /// The voters of all placements.
+    pub nodes: NodeSet,
+    /// The voters of each placement, by [`Shard::generation`].
+    pub generations: Vec<(Epoch, NodeSet)>,
+    /// The shards.
+    pub ranges: Vec<Range>,
+}
+
+impl ReplicaSet {
+    /// Whether `node` must apply the transactions of `generation`.
+    pub fn has_voter(&self, generation: Epoch, node: NodeId) -> bool {
+        self.generations.iter().any(|(known, voters)| *known == generation && voters.contains(node))
+    }
+}
+
+/// A valid [`ShardMap`] with its indexes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Topology {
-    epoch: Epoch,
-    nodes: Vec<(NodeId, Token)>,
-    shards: Vec<Shard>,
-    /// For each replication group, the nodes that replicate every token.
+    map: ShardMap,
+    replica_sets: Vec<ReplicaSet>,
+    /// For each replication group, the nodes that vote on and serve every token in every epoch.
     everywhere: Vec<NodeSet>,
 }
 
-/// The maximum replication factor. Quorum intersection is checked up to this size.
-pub const GROUP_MAX: usize = 9;
-
 impl Topology {
+    /// Fails on shards that overlap or have no quorum.
+    pub fn new(map: ShardMap) -> Result<Self, BadTopology> {
+        let is_ordered = |one: &Shard, next: &Shard| one.range < next.range && !one.range.meets(&next.range);
+        if !map.shards.is_sorted_by(is_ordered) || !map.ring.is_sorted_by(|one, next| one.1 < next.1) {
+            return Err(BadTopology("the shards or tokens overlap or are not sorted".to_owned()));
+        }
+        for Shard { range, placements, .. } in &map.shards {
+            let is_valid = range.start < Some(range.end)
+                && !placements.is_empty()
+                && placements.is_sorted_by(|one, next| one.since < next.since)
+                && placements.iter().flat_map(|placement| placement.sets()).all(Replicas::is_well_formed);
+            if !is_valid {
+                return Err(BadTopology(format!("the shard {range:?} has invalid replicas: {placements:?}")));
+            }
+        }
+        Ok(Self { replica_sets: replica_sets(&map.shards), everywhere: everywhere(&map.shards), map })
+    }
+
     /// The ring of `nodes`: in every group g the replicas of a token are the g nodes walking clockwise from it.
     ///
     /// Fails on an empty list, a repeated node or a repeated token.
@@ -178,52 +97,21 @@ impl Topology {
             return Err(BadTopology(format!("{} and {} have the same token {}", twice[0].0, twice[1].0, twice[0].1.0)));
         }
         let groups = 1..=ring.len().min(GROUP_MAX) as u8;
-        let shards: Vec<Shard> = groups.flat_map(|group| Self::arcs(group, &ring)).collect();
-        Ok(Self { epoch, nodes: ring, everywhere: everywhere(&shards), shards })
+        let shards = groups.flat_map(|group| Self::arcs(group, &ring)).collect();
+        Self::new(ShardMap { epoch, ring, shards, ..ShardMap::default() })
     }
 
-    fn arcs(group: u8, ring: &[(NodeId, Token)]) -> Vec<Shard> {
-        let replicas =
-            |first: usize| -> NodeSet { (0..usize::from(group)).map(|i| ring[(first + i) % ring.len()].0).collect() };
-        let shard = |start, end, first| {
-            let nodes = replicas(first);
-            Shard { range: Range { group, start, end }, electorate: nodes.clone(), nodes }
-        };
-        let mut shards = Vec::with_capacity(ring.len() + 1);
-        let mut start = None;
-        for (index, (_, token)) in ring.iter().enumerate() {
-            shards.push(shard(start, *token, index));
-            start = Some(*token);
-        }
-        if start != Some(Token(i64::MAX)) {
-            shards.push(shard(start, Token(i64::MAX), 0));
-        }
-        shards
+    fn arcs(group: u8, ring: &[(NodeId, Token)]) -> impl Iterator<Item = Shard> {
+        Range::arcs(group, ring).map(move |(range, first)| {
+            let nodes = (0..usize::from(group)).map(|nth| ring[(first + nth) % ring.len()].0);
+            Shard::new(range, Replicas::of(nodes.collect()))
+        })
     }
 
-    /// A topology of hand-made shards, for tests and simulations with overlapping replica sets.
-    ///
-    /// Fails on a group that does not cover the ring exactly once, or an electorate that is not part of its shard or too small.
+    /// A topology of hand-made shards, for tests and simulations. Fails like [`Self::new`].
     pub fn of_shards(epoch: Epoch, mut shards: Vec<Shard>) -> Result<Self, BadTopology> {
         shards.sort_unstable_by_key(|shard| shard.range);
-        let mut expected: Option<(u8, Option<Token>)> = None;
-        for shard in &shards {
-            let Shard { range, nodes, electorate } = shard;
-            let start = match expected {
-                Some((group, Some(end))) if group == range.group => Some(end),
-                _ => None,
-            };
-            if range.start != start {
-                return Err(BadTopology(format!("group {} does not cover the ring at {:?}", range.group, range.start)));
-            }
-            if electorate.count_in(nodes) != electorate.len() || electorate.len() < quorum::slow_quorum(nodes.len()) {
-                return Err(BadTopology(format!("electorate {electorate:?} does not fit replicas {nodes:?}")));
-            }
-            expected = Some((range.group, Some(range.end)));
-        }
-        let nodes: NodeSet = shards.iter().flat_map(|shard| shard.nodes.iter().collect::<Vec<_>>()).collect();
-        let nodes = nodes.iter().map(|node| (node, Token(0))).collect();
-        Ok(Self { epoch, nodes, everywhere: everywhere(&shards), shards })
+        Self::new(ShardMap { epoch, shards, ..ShardMap::default() })
     }
 
     /// Evenly spaced tokens for `count` nodes, in node order.
@@ -232,98 +120,156 @@ impl Topology {
         (0..count).map(|i| Token((i64::MIN as i128 + (step * (i as u128 + 1)) as i128 - 1) as i64)).collect()
     }
 
-    /// The epoch it describes.
-    pub fn epoch(&self) -> Epoch {
-        self.epoch
+    /// The stored form.
+    pub fn map(&self) -> &ShardMap {
+        &self.map
     }
 
-    /// The nodes and their tokens, in ring order.
+    /// The epoch it describes.
+    pub fn epoch(&self) -> Epoch {
+        self.map.epoch
+    }
+
+    /// See [`ShardMap::reshaped`].
+    pub fn reshaped(&self) -> Epoch {
+        self.map.reshaped
+    }
+
+    /// The tokens and their nodes, in ring order.
     pub fn nodes(&self) -> &[(NodeId, Token)] {
-        &self.nodes
+        &self.map.ring
+    }
+
+    /// The nodes that vote in any shard.
+    pub fn voters(&self) -> NodeSet {
+        self.replica_sets.iter().flat_map(|set| set.nodes.iter()).collect()
     }
 
     /// All shards.
     pub fn shards(&self) -> &[Shard] {
-        &self.shards
+        &self.map.shards
     }
 
-    /// The highest replication factor that this topology supports.
-    pub fn largest_group(&self) -> u8 {
-        self.shards.iter().map(|shard| shard.range.group).max().unwrap_or(0)
-    }
-
-    /// The shard of a routing key; `None` if its group does not exist.
+    /// The shard of a routing key, if it has one.
     pub fn shard_of(&self, routing: RoutingKey) -> Option<&Shard> {
-        self.shard_index(routing).map(|at| &self.shards[at])
+        self.shard_index(routing).map(|at| &self.shards()[at])
     }
 
     /// The index in [`Self::shards`] of a routing key's shard.
     pub fn shard_index(&self, routing: RoutingKey) -> Option<usize> {
-        let at =
-            self.shards.partition_point(|shard| (shard.range.group, shard.range.end) < (routing.group, routing.token));
-        self.shards.get(at).filter(|shard| shard.range.contains(routing)).map(|_| at)
+        let at = self.shards().partition_point(|shard| shard.range.last() < routing);
+        self.shards().get(at).filter(|shard| shard.range.contains(routing)).map(|_| at)
     }
 
-    /// Each distinct replica set and the ranges that it replicates.
-    pub fn replica_sets(&self) -> Vec<(NodeSet, Vec<Range>)> {
-        let mut replica_sets: Vec<(NodeSet, Vec<Range>)> = Vec::new();
-        for shard in &self.shards {
-            match replica_sets.iter_mut().find(|(nodes, _)| *nodes == shard.nodes) {
-                Some((_, ranges)) => ranges.push(shard.range),
-                None => replica_sets.push((shard.nodes.clone(), vec![shard.range])),
-            }
-        }
-        replica_sets
+    /// The shards that overlap `range`, with their indexes.
+    pub fn shards_in(&self, range: Range) -> impl Iterator<Item = (usize, &Shard)> {
+        let is_before = |shard: &Shard| (shard.range.group, Some(shard.range.end)) <= (range.group, range.start);
+        let from = self.shards().iter().enumerate().skip(self.shards().partition_point(is_before));
+        from.take_while(move |(_, shard)| shard.range.meets(&range))
     }
 
-    /// Whether `node` replicates `key`.
+    /// The ranges of the shards that `node` votes in, which are those whose rows it needs.
+    pub fn ranges_of(&self, node: NodeId) -> Vec<Range> {
+        self.shards().iter().filter(|shard| shard.has_voter(node)).map(|shard| shard.range).collect()
+    }
+
+    /// The shards, grouped by their voters.
+    pub fn replica_sets(&self) -> &[ReplicaSet] {
+        &self.replica_sets
+    }
+
+    /// Whether a fenced node still votes in `shard`, which therefore cannot collect garbage until it returns.
+    pub fn is_blocked(&self, shard: &Shard) -> bool {
+        self.map.fenced.iter().any(|node| shard.has_voter(node))
+    }
+
+    fn is_everywhere(&self, node: NodeId, key: &Key) -> bool {
+        self.everywhere.get(usize::from(key.routing.group)).is_some_and(|nodes| nodes.contains(node))
+    }
+
+    /// Whether `node` is one of the current replicas of `key`, fenced or not.
     pub fn replicates(&self, node: NodeId, key: &Key) -> bool {
-        if self.everywhere.get(usize::from(key.routing.group)).is_some_and(|nodes| nodes.contains(node)) {
-            return true;
-        }
-        self.shard_of(key.routing).is_some_and(|shard| shard.nodes.contains(node))
+        self.is_everywhere(node, key) || self.shard_of(key.routing).is_some_and(|shard| shard.nodes().contains(node))
     }
 
-    /// The voting groups of `keys` (sorted), and the keys in each; keys of groups that do not exist are left out.
-    pub fn voting_groups(&self, keys: &[Key]) -> Vec<VotingGroup> {
-        let mut groups: Vec<VotingGroup> = Vec::with_capacity(1);
-        for key in keys {
-            let Some(shard) = self.shard_of(key.routing) else { continue };
-            match groups.iter_mut().find(|g| g.nodes == shard.nodes && g.electorate == shard.electorate) {
-                Some(group) => group.keys.push(key.clone()),
-                None => groups.push(VotingGroup {
-                    nodes: shard.nodes.clone(),
-                    electorate: shard.electorate.clone(),
-                    keys: vec![key.clone()],
-                }),
-            }
+    /// Whether `node` votes on `key` in the transactions that began in `epoch`.
+    pub fn votes(&self, node: NodeId, epoch: Epoch, key: &Key) -> bool {
+        self.is_everywhere(node, key)
+            || self.shard_of(key.routing).is_some_and(|shard| shard.placement(epoch).has_voter(node))
+    }
+
+    /// Whether `node` serves reads of `key`.
+    pub fn reads(&self, node: NodeId, key: &Key) -> bool {
+        self.is_everywhere(node, key) || self.shard_of(key.routing).is_some_and(|shard| shard.has_reader(node))
+    }
+
+    /// Whether a transaction on `keys` that began in `epoch` is too late to start, because a shard has changed since.
+    pub fn is_outdated(&self, epoch: Epoch, keys: &[Key]) -> bool {
+        let is_same = |shard: &Shard| !shard.is_closed && shard.latest().since <= epoch;
+        epoch < self.epoch() && !keys.iter().all(|key| self.shard_of(key.routing).is_some_and(is_same))
+    }
+
+    /// The voting groups of a transaction on `keys` (sorted) that began in `epoch`. Keys without a shard are left out.
+    /// A key's group of current replicas is the one that has readers.
+    pub fn voting_groups(&self, epoch: Epoch, keys: &[Key]) -> Vec<VotingGroup> {
+        let mut groups = Vec::with_capacity(1);
+        for (key, shard) in keys.iter().filter_map(|key| Some((key, self.shard_of(key.routing)?))) {
+            add_groups(&mut groups, shard, epoch, Some(key));
         }
         groups
     }
 
     /// The voting groups of the shards that overlap `range`, with empty key lists.
     pub fn voting_groups_of_range(&self, range: &Range) -> Vec<VotingGroup> {
-        let mut groups: Vec<VotingGroup> = Vec::new();
-        for shard in self.shards.iter().filter(|shard| shard.range.meets(range)) {
-            let is_known = |group: &VotingGroup| group.nodes == shard.nodes && group.electorate == shard.electorate;
-            if !groups.iter().any(is_known) {
-                let (nodes, electorate) = (shard.nodes.clone(), shard.electorate.clone());
-                groups.push(VotingGroup { nodes, electorate, keys: Vec::new() });
-            }
-        }
+        let mut groups = Vec::new();
+        self.shards_in(*range).for_each(|(_, shard)| add_groups(&mut groups, shard, self.epoch(), None));
         groups
     }
 }
 
-/// For each replication group, indexed from 0, the nodes that belong to all of its shards.
-fn everywhere(shards: &[Shard]) -> Vec<NodeSet> {
-    let groups = shards.iter().map(|shard| shard.range.group).max().unwrap_or(0);
-    let common = |group: u8| {
-        let mut nodes = shards.iter().filter(|shard| shard.range.group == group).map(|shard| &shard.nodes);
-        let first = nodes.next().cloned().unwrap_or_default();
-        nodes.fold(first, |common, other| common.iter().filter(|node| other.contains(*node)).collect())
+fn add_groups(groups: &mut Vec<VotingGroup>, shard: &Shard, epoch: Epoch, key: Option<&Key>) {
+    let placement = shard.placement(epoch);
+    let mut readers = match shard.placements.len() {
+        1 => placement.current.voters(),
+        _ => shard.nodes().iter().filter(|node| shard.has_reader(*node) && placement.has_voter(*node)).collect(),
     };
-    (0..=groups).map(common).collect()
+    for set in placement.sets() {
+        let new = VotingGroup::new(set, std::mem::take(&mut readers));
+        let at = groups.iter().position(|group| group.is_like(&new)).unwrap_or_else(|| {
+            groups.push(new);
+            groups.len() - 1
+        });
+        groups[at].keys.extend(key.cloned());
+    }
+}
+
+/// The sets are in the order of their first shards.
+fn replica_sets(shards: &[Shard]) -> Vec<ReplicaSet> {
+    let (mut sets, mut indexes) = (Vec::<ReplicaSet>::new(), BTreeMap::new());
+    for shard in shards {
+        let generations: Vec<_> = shard.placements.iter().map(|of| (shard.generation(of.since), of.voters())).collect();
+        let at = *indexes.entry(generations.clone()).or_insert_with(|| {
+            let nodes = generations.iter().flat_map(|(_, voters)| voters.iter()).collect();
+            sets.push(ReplicaSet { nodes, generations, ranges: Vec::new() });
+            sets.len() - 1
+        });
+        sets[at].ranges.push(shard.range);
+    }
+    sets
+}
+
+fn everywhere(shards: &[Shard]) -> Vec<NodeSet> {
+    let mut all = vec![NodeSet::new(); shards.last().map_or(0, |shard| usize::from(shard.range.group) + 1)];
+    for group in shards.chunk_by(|one, next| one.range.group == next.range.group) {
+        let ends = std::iter::once(None).chain(group.iter().map(|shard| Some(shard.range.end)));
+        let starts = group.iter().map(|shard| shard.range.start).chain([Some(Token(i64::MAX))]);
+        let placements = || group.iter().flat_map(|shard| &shard.placements);
+        let is_in_all = |node: &NodeId| placements().all(|placement| placement.current.has_voter(*node));
+        if ends.eq(starts) {
+            all[usize::from(group[0].range.group)] = group[0].nodes().iter().filter(is_in_all).collect();
+        }
+    }
+    all
 }
 
 #[cfg(test)]
@@ -346,7 +292,7 @@ mod tests {
         for group in 1..=3 {
             for token in [i64::MIN, -1, 0, 1, i64::MAX] {
                 let shard = topology.shard_of(RoutingKey { group, token: Token(token) }).expect("covered");
-                assert_eq!(shard.nodes.len(), usize::from(group));
+                assert_eq!(shard.nodes().len(), usize::from(group));
             }
         }
         assert_eq!(topology.shard_of(RoutingKey { group: 4, token: Token(0) }), None);
@@ -357,28 +303,47 @@ mod tests {
         let topology = three();
         let (first, token) = topology.nodes()[1];
         let shard = topology.shard_of(RoutingKey { group: 2, token }).expect("covered");
-        assert_eq!(shard.nodes, [first, topology.nodes()[2].0].into_iter().collect());
+        assert_eq!(*shard.nodes(), [first, topology.nodes()[2].0].into_iter().collect());
     }
 
     #[test]
     fn equal_replica_sets_vote_together() {
         let topology = three();
         let keys: Vec<Key> = (0..20i64).map(|i| Key::new(3, crate::TableId(1), &i.to_be_bytes())).collect();
-        let groups = topology.voting_groups(&keys);
+        let groups = topology.voting_groups(Epoch(1), &keys);
         assert_eq!(groups.len(), 1);
         assert_eq!(groups[0].keys.len(), 20);
         assert_eq!(groups[0].nodes, set(&[1, 2, 3]));
     }
 
+    fn shard(start: Option<i64>, end: i64) -> Shard {
+        Shard::new(Range { group: 3, start: start.map(Token), end: Token(end) }, Replicas::of(set(&[1, 2, 3])))
+    }
+
     #[test]
-    fn a_gap_in_hand_made_shards_is_refused() {
-        let shard = |start: Option<i64>, end: i64| Shard {
-            range: Range { group: 3, start: start.map(Token), end: Token(end) },
-            nodes: set(&[1, 2, 3]),
-            electorate: set(&[1, 2, 3]),
+    fn shards_may_leave_gaps_but_not_overlap() {
+        let topology = Topology::of_shards(Epoch(1), vec![shard(None, 0), shard(Some(5), i64::MAX)]).unwrap();
+        let votes =
+            |token| topology.votes(NodeId(1), Epoch(1), &Key::with_token(3, Token(token), crate::TableId(1), &[]));
+        assert_eq!([0, 1, 5, 6].map(votes), [true, false, false, true]);
+        assert!(Topology::of_shards(Epoch(1), vec![shard(None, 5), shard(Some(0), i64::MAX)]).is_err());
+    }
+
+    #[test]
+    fn a_transaction_keeps_the_voters_of_its_epoch_and_reads_from_the_current_replicas() {
+        let (mut moved, old, new) =
+            (shard(None, i64::MAX), Replicas::of(set(&[1, 2, 3])), Replicas::of(set(&[1, 2, 4])));
+        moved.placements.push(crate::Placement { since: Epoch(5), current: old, pending: Some(new.clone()) });
+        moved.placements.push(crate::Placement { since: Epoch(7), current: new, pending: None });
+        let topology = Topology::of_shards(Epoch(7), vec![moved]).unwrap();
+        let keys = [Key::new(3, crate::TableId(1), b"k")];
+        let groups = |epoch| -> Vec<_> {
+            topology.voting_groups(Epoch(epoch), &keys).into_iter().map(|group| (group.nodes, group.readers)).collect()
         };
-        assert!(Topology::of_shards(Epoch(1), vec![shard(None, 0), shard(Some(0), i64::MAX)]).is_ok());
-        assert!(Topology::of_shards(Epoch(1), vec![shard(None, 0), shard(Some(5), i64::MAX)]).is_err());
+        assert_eq!(groups(4), [(set(&[1, 2, 3]), set(&[1, 2]))]);
+        assert_eq!(groups(6), [(set(&[1, 2, 3]), set(&[1, 2, 4])), (set(&[1, 2, 4]), set(&[]))]);
+        assert_eq!(groups(7), [(set(&[1, 2, 4]), set(&[1, 2, 4]))]);
+        assert_eq!([6, 7].map(|epoch| topology.is_outdated(Epoch(epoch), &keys)), [true, false]);
     }
 
     #[test]

@@ -1,9 +1,9 @@
 //! The trace of a transaction, for a client that requested one.
 
 use crate::deps::Deps;
+use crate::node_set::NodeSet;
 use crate::time::Micros;
 use crate::timestamp::TxnId;
-use crate::topology::NodeSet;
 use std::collections::BTreeSet;
 use std::fmt;
 

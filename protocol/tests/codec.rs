@@ -174,7 +174,8 @@ fn reply_verbs() -> Vec<ReplyVerb> {
         ReplyVerb::Closed(Closed { bound: Hlc(6) }),
         ReplyVerb::Settled(Settled {
             gc_before: Hlc(4),
-            periods: vec![Period { number: 2, open: 1, applied: 3, sum: u64::MAX }],
+            periods: vec![Period { number: 2, open: 1, applied: 3, sum: u64::MAX, generation: Epoch(0) }],
+            ahead: Vec::new(),
         }),
         ReplyVerb::Recounted(Recounted { applied: vec![(key(1), id(3))] }),
         ReplyVerb::RowsFetched(RowsFetched {

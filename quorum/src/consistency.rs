@@ -1,4 +1,4 @@
-//! Cassandra's consistency levels. A cluster has one data centre, so the local levels equal the global ones.
+//! Cassandra's consistency levels. The local levels count the replicas of all data centres.
 
 /// A consistency level, by its number in the native protocol.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

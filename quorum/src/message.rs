@@ -166,6 +166,16 @@ pub enum Message {
 }
 
 impl Message {
+    /// Whether it is a request on a quorum table, whose replicas the sender has chosen by the cluster's metadata.
+    pub fn depends_on_topology(&self) -> bool {
+        match self {
+            Self::Write { write: Write { key, .. }, .. } | Self::Read { read: Read { key, .. }, .. } => {
+                !cql_txn::Storage::is_hardened(key.table)
+            }
+            other => matches!(other, Self::List { .. }),
+        }
+    }
+
     /// Appends the message with its [`PREFIX`].
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&PREFIX);
@@ -195,6 +205,8 @@ pub enum Request {
     Repair(Vec<String>),
     /// Asks how far the last repair has come.
     RepairProgress,
+    /// Asks for which move of the hardened tables the node has all rows.
+    Received,
 }
 
 /// The reply to a [`Request`].
@@ -208,6 +220,8 @@ pub enum Reply {
     Repair(RepairProgress),
     /// The node does not serve the request, for this reason.
     Refused(String),
+    /// The epoch of the policy that began that move, or zero.
+    Received(u64),
 }
 
 /// The state of a node's last repair.

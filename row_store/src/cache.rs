@@ -75,6 +75,13 @@ impl Cache {
         Some(result)
     }
 
+    pub(crate) fn retain(&mut self, keeps: impl Fn(&Key) -> bool) {
+        self.queue.retain(&keeps);
+        for (key, cached) in self.partitions.extract_if(|key, _| !keeps(key)) {
+            self.memory -= overhead(&key) + cached.partition.memory();
+        }
+    }
+
     fn evict(&mut self) {
         while self.memory > self.capacity
             && let Some(key) = self.queue.pop_front()

@@ -90,9 +90,9 @@ impl Job {
                 let listed = sealed.iter().fold(stored, |listed, sealed| listed.join(list::buffered(sealed, &list)));
                 Ok(RowAnswer::Reply { requester, verb: ReplyVerb::KeysListed(listed) })
             }
-            RowQuery::Fetch { requester, fetch, gc_before, latest } => {
+            RowQuery::Fetch { requester, fetch, gc_before, latest, horizon } => {
                 let sealed = sealed.map(|sealed| fetch::Buffered::of(&sealed, &fetch)).unwrap_or_default();
-                let bounds = (gc_before, fetch::PAGE_BYTES);
+                let bounds = (horizon, fetch::PAGE_BYTES);
                 let page = fetch::page(&config, &*snapshot, [sealed, captured.buffered], &fetch, bounds)?;
                 let page = protocol::message::EntriesFetched { gc_before, latest, ..page };
                 Ok(RowAnswer::Reply { requester, verb: ReplyVerb::EntriesFetched(page) })

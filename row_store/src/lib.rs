@@ -14,6 +14,7 @@ mod cached_partition;
 #[cfg(feature = "disk")]
 pub mod disk;
 mod entry_map;
+mod erase;
 mod error;
 mod fetch;
 mod flush;
@@ -30,6 +31,7 @@ mod sweep;
 mod update;
 
 pub use buffer::Buffer;
+pub use erase::Eraser;
 pub use error::Error;
 pub use flush::{Checkpoint, Flush};
 pub use job::{Job, JobResult, JobRunner};

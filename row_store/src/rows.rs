@@ -228,7 +228,17 @@ impl Rows {
 
     /// Drops the sealed buffer once its checkpoint, which has this horizon, is in the stored tree.
     pub fn release(&mut self, horizon: Hlc) {
-        (self.sealed, self.horizon) = (None, horizon);
+        (self.sealed, self.horizon) = (None, self.horizon.max(horizon));
+    }
+
+    /// Evicts the partitions that `eraser` has removed from the stored tree. No buffer may hold any of them.
+    pub fn evict_erased(&mut self, eraser: &crate::Eraser) {
+        let keeps = |key: &Key| eraser.keeping(key.routing).is_some();
+        self.cache.retain(keeps);
+        // The running jobs must not fill the cache again.
+        for (_, loading) in self.loading.iter_mut().filter(|(key, _)| !keeps(key)) {
+            loading.first += std::mem::take(&mut loading.changes).len() as u64 + 1;
+        }
     }
 
     /// The current memory and counters. Takes constant time.

@@ -160,7 +160,13 @@ impl World {
         let (mut copy, mut from, mut largest) = (BTreeMap::<Key, MemoryPartition>::new(), None::<EntryPosition>, 0);
         loop {
             let fetch = FetchEntries { ranges: ranges.to_vec(), from: from.clone() };
-            let reply = self.reply(RowQuery::Fetch { requester: REQUESTER, fetch, gc_before, latest: gc_before });
+            let reply = self.reply(RowQuery::Fetch {
+                requester: REQUESTER,
+                fetch,
+                gc_before,
+                horizon: gc_before,
+                latest: gc_before,
+            });
             let ReplyVerb::EntriesFetched(page) = reply else { panic!("not a page") };
             largest = largest.max(page.pieces.iter().map(|piece| piece.bytes.len()).sum());
             for piece in page.pieces {

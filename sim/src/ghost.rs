@@ -62,6 +62,8 @@ pub(crate) struct Ghost {
     pub(crate) violation: Option<Violation>,
     judges: Option<&'static [&'static str]>,
     place: Option<(Slices, Arc<Topology>)>,
+    /// The topologies of the nodes that have left the first epoch.
+    pub(crate) topologies: BTreeMap<NodeId, Arc<Topology>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -160,7 +162,7 @@ impl Ghost {
         let none = NodeSet::new();
         let accepted = txn.accepted.get(&ballot).unwrap_or(&none);
         let committed = txn.committed.get(&ballot).unwrap_or(&none);
-        let majority = |group: &VotingGroup, nodes: &NodeSet| nodes.count_in(&group.nodes) * 2 > group.nodes.len();
+        let majority = |group: &VotingGroup, nodes: &NodeSet| nodes.count_in(&group.nodes) * 2 > group.replica_count();
         let is_backed = groups.iter().all(|group| match kind {
             StableKind::Fast => txn.voted.count_in(&group.electorate) >= first_principles_fast_quorum(id, group),
             StableKind::Medium => majority(group, &txn.voted) && majority(group, accepted),
@@ -185,7 +187,7 @@ impl Ghost {
     /// the commit and will reject it.
     fn on_invalidation_decided(&mut self, id: TxnId, groups: &[VotingGroup]) {
         let txn = self.txn(id);
-        let is_overtaken = groups.iter().all(|group| txn.holders.count_in(&group.nodes) * 2 > group.nodes.len());
+        let is_overtaken = groups.iter().all(|group| txn.holders.count_in(&group.nodes) * 2 > group.replica_count());
         if txn.is_decided_at_id && !is_overtaken {
             self.violate(
                 "I7",
@@ -356,10 +358,12 @@ impl Ghost {
         }
     }
 
-    fn is_at(&self, at: At, key: &Key) -> bool {
-        self.place
-            .as_ref()
-            .is_some_and(|(slices, topology)| slices.store_of(key.routing) == at.1 && topology.replicates(at.0, key))
+    /// Whether the store takes part in `id` at `key`. It gets the writes of other transactions with the streamed rows.
+    fn is_at(&self, at: At, id: TxnId, key: &Key) -> bool {
+        let Some((slices, first)) = &self.place else { return false };
+        let shard = self.topologies.get(&at.0).unwrap_or(first).shard_of(key.routing);
+        slices.store_of(key.routing) == at.1
+            && shard.is_some_and(|shard| shard.placement(id.epoch()).has_voter(at.0) && id.hlc() >= shard.gc_floor)
     }
 
     fn record_time(&mut self, at: At, id: TxnId, diff: &CommandDiff) {
@@ -375,9 +379,10 @@ impl Ghost {
     fn check_fast_vote(&mut self, at: At, id: TxnId) {
         let shares =
             |other: &TxnId| match (&self.txns[&id].route, self.txns.get(other).and_then(|txn| txn.route.as_ref())) {
-                (Some(own), Some(theirs)) => {
-                    own.keys().iter().any(|key| theirs.keys().contains(key) && self.is_at(at, key))
-                }
+                (Some(own), Some(theirs)) => own
+                    .keys()
+                    .iter()
+                    .any(|key| theirs.keys().contains(key) && self.is_at(at, id, key) && self.is_at(at, *other, key)),
                 _ => false,
             };
         let later = self
@@ -399,14 +404,19 @@ impl Ghost {
     fn on_applied(&mut self, at: At, id: TxnId) {
         let Some(Decision::Commit(time)) = self.txn(id).decided else { return };
         let own: Vec<Key> = self.own_keys(at, id);
-        let applied = self.applied.entry(at).or_default();
+        let mut applied = self.applied.remove(&at).unwrap_or_default();
         let is_missing = |(other, ghost): &(&TxnId, &TxnGhost)| {
             let earlier = matches!(ghost.decided, Some(Decision::Commit(other_time)) if other_time < time);
-            let shares = ghost.route.as_ref().is_some_and(|route| own.iter().any(|key| route.keys().contains(key)));
-            **other != id && earlier && shares && conflict(id, **other) && !applied.contains(other)
+            let shares = || {
+                ghost.route.as_ref().is_some_and(|route| {
+                    own.iter().any(|key| route.keys().contains(key) && self.is_at(at, **other, key))
+                })
+            };
+            **other != id && earlier && !applied.contains(other) && shares() && conflict(id, **other)
         };
         let missing = self.txns.iter().find(is_missing).map(|(other, _)| *other);
         applied.insert(id);
+        self.applied.insert(at, applied);
         if let Some(missing) = missing {
             self.violate("I4", format!("{} {} applies {id} before {missing}, which executes earlier", at.0, at.1));
         }
@@ -507,7 +517,7 @@ pub(crate) fn conflict(one: TxnId, other: TxnId) -> bool {
 /// A privileged coordinator lowers the required overlap by one, because every member of its quorum knows its vote. It
 /// lowers it by two if it also sends its dependencies, which reveal whether it had witnessed the other transaction.
 fn first_principles_fast_quorum(id: TxnId, group: &VotingGroup) -> usize {
-    let (n, e) = (group.nodes.len(), group.electorate.len());
+    let (n, e) = (group.replica_count(), group.elector_count());
     let known = match id.shape().fast_path {
         FastPathKind::Unoptimised => 0,
         FastPathKind::PrivilegedWithoutDeps => 1,

@@ -147,7 +147,8 @@ fn reachable(
 fn check_reads(ghost: &mut Ghost) {
     let mut writers: BTreeMap<u32, Vec<(Timestamp, u32)>> = BTreeMap::new();
     let mut reads: Vec<(TxnId, Timestamp, u32, Vec<u32>)> = Vec::new();
-    for (id, txn) in &ghost.txns {
+    let is_on_lists = |route: &protocol::Route| route.keys().iter().all(|key| key.table == crate::list_append::table());
+    for (id, txn) in ghost.txns.iter().filter(|(_, txn)| txn.route.as_ref().is_none_or(is_on_lists)) {
         let (Some(Decision::Commit(at)), Some(outcome)) = (txn.decided, &txn.outcome) else { continue };
         for (key, write) in &outcome.writes {
             let number = crate::list_append::decode_list(write)[0];
@@ -167,16 +168,20 @@ fn check_reads(ghost: &mut Ghost) {
     }
 }
 
-/// T-CONV: all live replicas of a key hold the same list. Returns the final lists.
+/// T-CONV: all live replicas of a key hold the same list, and other nodes none. Returns the final lists.
 fn check_convergence(nodes: &[SimNode], ghost: &mut Ghost, options: &Options) -> BTreeMap<u32, Vec<u32>> {
     let mut finals: BTreeMap<u32, Vec<u32>> = BTreeMap::new();
     let mut differ = None;
     for key in (0..8).filter(|key| options.keys >> key & 1 == 1) {
-        let routed = crate::list_append::key_of(key, options.token_of(key));
-        let replicas = nodes.iter().filter(|node| node.is_up && options.topology.replicates(node.id, &routed));
-        for node in replicas {
+        let routed = crate::list_append::key_of(key, options);
+        for node in nodes.iter().filter(|node| node.is_up) {
             let store = options.slices().store_of(routed.routing);
             let list = stored_list(&node.stores[usize::from(store.0)].rows.partition(&routed));
+            if !options.topology.replicates(node.id, &routed) {
+                differ = differ
+                    .or((!list.is_empty()).then(|| format!("{} keeps key {key}, of which it is no replica", node.id)));
+                continue;
+            }
             let known = finals.entry(key).or_insert_with(|| list.clone());
             if *known != list {
                 differ = Some(format!("key {key} is {list:?} at {} and {known:?} elsewhere", node.id));

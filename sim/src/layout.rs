@@ -61,7 +61,7 @@ impl Layout {
             let is_last = at + 1 == shards.len();
             let end = if is_last { Token(i64::MAX) } else { Token(-1) };
             let start = (at > 0).then_some(Token(-1));
-            Shard { range: Range { group: 1, start, end }, electorate: nodes.clone(), nodes }
+            Shard::new(Range { group: 1, start, end }, protocol::Replicas::of(nodes))
         };
         let shards = shards.iter().enumerate().map(shard).collect();
         Topology::of_shards(Epoch(1), shards).expect("the built-in layouts cover the ring")

@@ -22,6 +22,7 @@ mod network;
 mod node;
 mod options;
 mod report;
+mod reshape;
 mod rows;
 mod script;
 mod shrink;

@@ -4,7 +4,7 @@
 
 use protocol::{
     Blob, Bytes, Entry, Execution, Key, MemoryPartition, PartitionReader, RowFormat, Semantics, Span, TableId,
-    Timestamp, Token, TxnId, UnknownFormat,
+    Timestamp, TxnId, UnknownFormat,
 };
 
 /// Kind byte of a body.
@@ -32,8 +32,9 @@ pub(crate) fn table() -> TableId {
 }
 
 /// Returns the key whose partition key is `number`.
-pub(crate) fn key_of(number: u32, token: Token) -> Key {
-    Key::with_token(1, token, table(), &[number as u8])
+pub(crate) fn key_of(number: u32, options: &crate::Options) -> Key {
+    let token = options.token_of(number);
+    Key::with_token(options.group(), token, table(), &[number as u8])
 }
 
 pub(crate) fn number_of(key: &Key) -> u32 {

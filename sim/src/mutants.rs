@@ -5,7 +5,7 @@
 use crate::layout::Layout;
 use crate::options::{Generator, Overrides, Work};
 use crate::world::run_seed;
-use Generator::{Duel, Island, Lagging, Orphan, Relapse, Storm, Swarm};
+use Generator::{Duel, Island, Lagging, Orphan, Relapse, Reshape, Storm, Swarm};
 use protocol::Mutant;
 
 /// The checkers that use only client-visible behaviour: serializability, CQL results and liveness.
@@ -67,6 +67,11 @@ impl Search {
             Mutant::ShedUnsettled => (Swarm, None, 500, &["T-OUTCOME", "I16"]),
             Mutant::ListsOneReplica => (Swarm, None, 500, &["T-RANGE"]),
             Mutant::ForgottenIsUnheard | Mutant::SettledByOne => (Swarm, None, 2000, LOST),
+            Mutant::BarrierSkipped
+            | Mutant::OneQuorumWhileMoving
+            | Mutant::FencedReplicaCounts
+            | Mutant::ReadBeforeStreamed => (Reshape, None, 300, LOST),
+            Mutant::DropNotAwaited => (Reshape, None, 100, &["T-DROP"]),
             Mutant::SeesOwnWrite => (Swarm, None, 1000, &["T-REPLAY"]),
             Mutant::NullCountsAsZero
             | Mutant::ConditionDropped

@@ -83,6 +83,13 @@ impl Network {
         deliveries
     }
 
+    /// Like [`Self::deliveries`], for a message that belongs to no transaction.
+    pub(crate) fn plain_deliveries(&mut self, options: &Options, is_faulty: bool) -> Deliveries {
+        let [is_lost, is_repeated] =
+            [options.drop_percent, options.duplicate_percent].map(|percent| is_faulty && self.rng.percent(percent));
+        (u8::from(is_lost)..=u8::from(is_repeated)).map(|_| self.delay(options, is_faulty, false)).collect()
+    }
+
     fn delay(&mut self, options: &Options, is_faulty: bool, is_laggard: bool) -> u64 {
         if is_laggard && self.rng.percent(90) {
             return 20 + self.rng.below(options.slow);

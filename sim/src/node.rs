@@ -6,6 +6,7 @@ use crate::options::{Language, Options};
 use crate::rows::{SimRows, files_of};
 use command_store::{CommandStore, FanIn, Replay, StoreInput};
 use coordinator::{Coordinator, CoordinatorInput};
+use protocol::Topology;
 use protocol::message::Reply;
 use protocol::{
     Command, CommandDiff, Epoch, Hlc, Hooks, Key, Lsn, Micros, Mutant, NodeClock, NodeId, Now, Status, StoreId, Ticket,
@@ -13,6 +14,7 @@ use protocol::{
 };
 use row_store::MemoryFiles;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// A record in the node's journal.
 #[derive(Clone, Debug)]
@@ -77,6 +79,8 @@ pub(crate) struct SimNode {
     pub(crate) held: Vec<Held>,
     /// Whether journal compaction is in progress.
     pub(crate) is_compacting: bool,
+    /// The topology of the state machines. A restart keeps it.
+    pub(crate) topology: Arc<Topology>,
 }
 
 impl SimNode {
@@ -104,6 +108,7 @@ impl SimNode {
             is_stalled: false,
             held: Vec::new(),
             is_compacting: false,
+            topology: Arc::clone(&options.topology),
             stores,
         };
         // The first clock reservation must be durable before the node serves requests.
@@ -165,7 +170,7 @@ impl SimNode {
     pub(crate) fn write_rows(&mut self) -> bool {
         let is_synced = self.synced == self.log.len();
         if is_synced {
-            self.stores.iter_mut().for_each(|store| store.rows.checkpoint(store.machine.min_gc_before()));
+            self.stores.iter_mut().for_each(|store| store.rows.checkpoint(store.machine.horizon()));
         }
         is_synced
     }
@@ -217,7 +222,7 @@ impl SimNode {
 
     /// Returns the node's state after a restart from its checkpoint and journal.
     pub(crate) fn restarted(&self, options: &Options, time: u64) -> Self {
-        let now = self.now(time);
+        let (now, options) = (self.now(time), &Options { topology: Arc::clone(&self.topology), ..options.clone() });
         let reserved = self.log.iter().map(|record| match record {
             Record::Reserved(upto) => *upto,
             Record::Delta(_, _, _, diff) => own_reading(self.id, diff),
@@ -266,6 +271,11 @@ fn initial_files(options: &Options, id: NodeId, store: StoreId) -> MemoryFiles {
     let owns = |key: &Key| options.slices().store_of(key.routing) == store && options.topology.replicates(id, key);
     match &options.language {
         Language::ListAppend => MemoryFiles::default(),
+        Language::Reshape(founding) => {
+            let key = cql_txn::schema_key(founding.schema.largest_group);
+            let entry = (protocol::Bytes::copy_of(protocol::SOLE_ENTRY), founding.schema.encode().into());
+            files_of(&*options.language.format(), owns(&key).then_some((key, entry)))
+        }
         Language::Cql(cql) => {
             let owned = cql.initial_rows().iter().filter(|(key, _)| owns(key));
             let entries =
@@ -283,7 +293,9 @@ fn stored(machine: CommandStore<SimHooks>, rows: SimRows) -> SimStore {
 pub(crate) fn replay(node: &SimNode, options: &Options, now: Micros) -> Vec<SimStore> {
     let hooks = SimHooks::with_mutant(options.mutant);
     let fold = |store: StoreId| {
-        let mut replay = Replay::new(options.store_config(node.id, store), options.language.semantics(), hooks);
+        let config =
+            command_store::StoreConfig { topology: Arc::clone(&node.topology), ..options.store_config(node.id, store) };
+        let mut replay = Replay::new(config, options.language.semantics(), hooks);
         let mut rows = SimRows::open(options, store, node.stores[usize::from(store.0)].rows.files.clone());
         let mut apply = |at, writes: &[_]| {
             rows.replay(at, writes);

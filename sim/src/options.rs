@@ -5,6 +5,7 @@ use crate::cql::Cql;
 use crate::faults::{Fault, FaultClass, Planned, Storm};
 use crate::layout::Layout;
 use crate::list_append::ListAppend;
+use crate::reshape::{Founding, ListsAndSchema};
 use crate::world::stream;
 use command_store::{BacklogLimits, ProgressConfig, Slices, StoreConfig};
 use coordinator::{CoordinatorConfig, Privileged};
@@ -35,6 +36,8 @@ pub enum Generator {
     Calm,
     /// One replica is always slow, and garbage collection runs without delay. Used only when requested.
     Lagging,
+    /// Like `Storm`, while nodes join, leave and are fenced, and the schema changes. Used only when requested.
+    Reshape,
 }
 
 impl Generator {
@@ -58,6 +61,8 @@ pub(crate) enum Language {
     #[default]
     ListAppend,
     Cql(Arc<Cql>),
+    /// List-append, with the cluster's metadata and the schema.
+    Reshape(Arc<Founding>),
 }
 
 impl Language {
@@ -65,6 +70,7 @@ impl Language {
         match self {
             Self::ListAppend => Arc::new(ListAppend),
             Self::Cql(cql) => cql.semantics(),
+            Self::Reshape(_) => Arc::new(cluster::WithMetadata(ListsAndSchema)),
         }
     }
 
@@ -72,6 +78,7 @@ impl Language {
         match self {
             Self::ListAppend => Arc::new(ListAppend),
             Self::Cql(_) => Arc::new(cql_txn::CqlSemantics),
+            Self::Reshape(_) => Arc::new(cluster::WithMetadata(ListsAndSchema)),
         }
     }
 }
@@ -209,7 +216,8 @@ impl Options {
         let under_way_max = if is_open { [0, 0, 1, 3][stream(seed, 18).index(4)] } else { 0 };
         let row_cache = [0, 2 << 10, 8 << 10, 1 << 20][stream(seed, 31).index(4)];
         let options = Self { key_in_flight_max, under_way_max, row_cache, ..options };
-        Self { is_ephemeral, spares_laggards, is_privileged, counts_deps, sheds, ..options }
+        let options = Self { is_ephemeral, spares_laggards, is_privileged, counts_deps, sheds, ..options };
+        if options.generator == Generator::Reshape { options.with_changes(&mut stream(seed, 40)) } else { options }
     }
 
     /// Whether recovery can starve active transactions, in which case liveness is not checked. Eager recovery, which
@@ -252,9 +260,9 @@ impl Options {
                 (options.crashes, options.sync) = (6 + rng.below(20) as u32, [1, 10, 40][rng.index(3)]);
             }
             Generator::Orphan => options.make_orphan(rng),
-            Generator::Storm => options.make_storm(rng),
+            Generator::Storm => options.make_storm(rng, 4000),
             Generator::Lagging => options.make_lagging(rng),
-            Generator::Swarm | Generator::Island | Generator::Calm => {}
+            Generator::Swarm | Generator::Island | Generator::Calm | Generator::Reshape => {}
         }
         options
     }
@@ -420,8 +428,8 @@ impl Options {
     }
 
     /// Generates a fault plan and sets the rates of disabled fault classes to zero.
-    fn make_storm(&mut self, rng: &mut Rng) {
-        self.fault_end = 400 + rng.below(4000);
+    pub(crate) fn make_storm(&mut self, rng: &mut Rng, span_max: u64) {
+        self.fault_end = 400 + rng.below(span_max);
         self.storm = Storm::draw(rng, &self.node_ids(), self.fault_end);
         let rate = |class, rate: u32| if self.storm.has(class) { rate } else { 0 };
         self.drop_percent = rate(FaultClass::Loss, 1 + rng.below(30) as u32);
@@ -469,7 +477,7 @@ impl Options {
     /// The numbers of the keys that are read once more at the end.
     pub(crate) fn key_numbers(&self) -> Vec<u32> {
         match &self.language {
-            Language::ListAppend => (0..8).filter(|key| self.keys >> key & 1 == 1).collect(),
+            Language::ListAppend | Language::Reshape(_) => (0..8).filter(|key| self.keys >> key & 1 == 1).collect(),
             Language::Cql(cql) => (0..cql.keys().len() as u32).collect(),
         }
     }

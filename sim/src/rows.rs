@@ -93,6 +93,17 @@ impl SimRows {
         };
     }
 
+    /// Removes the partitions outside `kept`. They must have been flushed.
+    pub(crate) fn erase(&mut self, kept: Vec<protocol::Range>) {
+        let mut eraser = row_store::Eraser::new(kept);
+        while let Some(changes) =
+            eraser.step(&*self.format, &self.files, Summary::read(&self.files).expect(KNOWN), SWEEP_BYTES).expect(KNOWN)
+        {
+            self.files.write(changes);
+        }
+        self.rows.evict_erased(&eraser);
+    }
+
     /// Flushes everything that has been written. The whole journal must be durable.
     pub(crate) fn checkpoint(&mut self, gc_before: Hlc) {
         let has_old_buffer = !matches!(self.phase, Phase::Idle);

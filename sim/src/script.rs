@@ -308,7 +308,7 @@ impl Script {
     /// The list `node` has stored for `key`.
     pub fn list(&self, node: u32, key: u32) -> Vec<u32> {
         let options = &self.world.options;
-        let routed = crate::list_append::key_of(key, options.token_of(key));
+        let routed = crate::list_append::key_of(key, options);
         let store = options.slices().store_of(routed.routing);
         stored_list(&self.world.nodes[node as usize - 1].stores[usize::from(store.0)].rows.partition(&routed))
     }

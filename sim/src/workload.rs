@@ -91,7 +91,7 @@ impl Workload {
     ) -> Result<Begun, String> {
         self.left -= 1;
         match &options.language {
-            Language::ListAppend => Ok(self.begin_lists(options, client, event)),
+            Language::ListAppend | Language::Reshape(_) => Ok(self.begin_lists(options, client, event)),
             Language::Cql(cql) => {
                 let (sent, bound) = cql.draw_request(&mut self.rng, options, counters, &self.sent)?;
                 Ok(self.enter_cql(options, sent, bound, client, event))
@@ -181,7 +181,7 @@ impl Workload {
         Begun {
             request: RequestId(u64::from(number)),
             kind: ephemeral_if_allowed(options, client, kind, keys.count_ones() as usize),
-            keys: (0..8).filter(|key| keys >> key & 1 == 1).map(|key| key_of(key, options.token_of(key))).collect(),
+            keys: (0..8).filter(|key| keys >> key & 1 == 1).map(|key| key_of(key, options)).collect(),
             body: operation.to_body(),
         }
     }

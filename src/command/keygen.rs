@@ -30,8 +30,11 @@ pub struct Args {
     /// Generate keys in this directory and print the matching configuration sections.
     #[arg(long, value_name = "DIR", requires = "nodes")]
     pub out: Option<PathBuf>,
+    /// Generate keys only for this node of the configuration, which is to join an existing cluster. Needs admin.secret.
+    #[arg(long, value_name = "ID", requires = "config", conflicts_with = "tls")]
+    pub add: Vec<u32>,
     /// Number of nodes; their ids are 1, 2, ...
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=protocol::GROUP_MAX as i64))]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=cluster::MEMBERS_MAX as i64))]
     pub nodes: Option<u32>,
     /// Cluster id as 32 hexadecimal digits. Random by default.
     #[arg(long, value_name = "HEX")]
@@ -53,6 +56,9 @@ pub fn run(args: &Args) -> Result<u8, Error> {
         (None, Some(out)) => (plain_config(out, args)?, true),
         (None, None) => return Err(Error::Config("give --config FILE or --out DIR --nodes N".into())),
     };
+    if !args.add.is_empty() {
+        return add_nodes(config, args).map(|text| say(&text)).map(|()| OK);
+    }
     let is_tls_only = args.certificates.tls;
     let mut files = if is_tls_only { Vec::new() } else { files_of(&config, &new_keys(&config, args.days)?) };
     let wants_tls = is_tls_only || (config.tls.is_on() && !certificates::any_exist(&config));
@@ -65,6 +71,22 @@ pub fn run(args: &Args) -> Result<u8, Error> {
     }
     say(&text);
     Ok(OK)
+}
+
+/// Writes the keys of further nodes, and their certificates if TLS is on.
+fn add_nodes(mut config: Config, args: &Args) -> Result<String, Error> {
+    if let Some(id) = args.add.iter().find(|id| config.entry(NodeId(**id)).is_none()) {
+        return Err(Error::Config(format!("node {id} is not among [cluster] nodes; add its entry first")));
+    }
+    config.cluster.nodes.retain(|entry| args.add.contains(&entry.id));
+    let secret_file = admin_secret_path(&config.paths_of(NodeId(0)).admin_public_file);
+    let admin = crate::node::read_key(&secret_file, auth::keygen::parse_admin_secret)?;
+    let nodes = auth::keygen::more_nodes(&mut UnwrapErr(SystemRandom), &admin, &request(&config, args.days)?);
+    let mut files = node_files(&config, &nodes.map_err(|error| Error::Failed(format!("keygen: {error}")))?);
+    let plan =
+        if config.tls.is_on() { certificates::plan(&config, &args.certificates, args.days)? } else { Plan::default() };
+    files.extend(plan.files);
+    Ok(write_all(&files)? + "Next, start the node and run `accordd node add`, in either order.\n")
 }
 
 /// A minimal configuration with only the ids, and key paths in `out`.
@@ -80,8 +102,7 @@ fn plain_config(out: &Path, args: &Args) -> Result<Config, Error> {
     };
     config.cluster.id = Some(to_hex(&id.0));
     let address = std::net::SocketAddr::from(([127, 0, 0, 1], 0));
-    let entry =
-        |id| crate::config::NodeEntry { id, peer_addr: address.into(), client_addr: None, identity: None, token: None };
+    let entry = |id| crate::config::NodeEntry::new(id, address.into(), None);
     config.cluster.nodes = (1..=args.nodes.unwrap_or(0)).map(entry).collect();
     let out = std::path::absolute(out).map_err(|error| Error::Config(format!("{}: {error}", out.display())))?;
     let security = &mut config.security;
@@ -103,7 +124,7 @@ fn validity(days: u64) -> RangeInclusive<u64> {
     now_s.saturating_sub(BEFORE_S)..=now_s + days * DAY_S
 }
 
-pub(crate) fn new_keys(config: &Config, days: u64) -> Result<ClusterFiles, Error> {
+fn request(config: &Config, days: u64) -> Result<Request, Error> {
     let (not_before, not_after) = validity(days).into_inner();
     let request = Request {
         cluster: config.cluster_id(),
@@ -114,14 +135,25 @@ pub(crate) fn new_keys(config: &Config, days: u64) -> Result<ClusterFiles, Error
     };
     // Key generation would panic if the random source failed, so test the source first.
     crate::entropy::fill(&mut [0; 32])?;
-    new_cluster(&mut UnwrapErr(SystemRandom), &request).map_err(|error| Error::Failed(format!("keygen: {error}")))
+    Ok(request)
+}
+
+pub(crate) fn new_keys(config: &Config, days: u64) -> Result<ClusterFiles, Error> {
+    new_cluster(&mut UnwrapErr(SystemRandom), &request(config, days)?)
+        .map_err(|error| Error::Failed(format!("keygen: {error}")))
 }
 
 fn files_of(config: &Config, keys: &ClusterFiles) -> Vec<NewFile> {
     let admin_public = config.paths_of(NodeId(0)).admin_public_file;
     let secret = NewFile::secret(admin_secret_path(&admin_public), keys.admin_secret.expose());
     let mut files = vec![secret, NewFile::public(admin_public, &keys.admin_public)];
-    for node in &keys.nodes {
+    files.extend(node_files(config, &keys.nodes));
+    files
+}
+
+fn node_files(config: &Config, nodes: &[auth::keygen::NodeFiles]) -> Vec<NewFile> {
+    let mut files = Vec::new();
+    for node in nodes {
         let paths = config.paths_of(NodeId(node.id));
         files.push(NewFile::public(paths.identity_file, &node.identity));
         files.push(NewFile::secret(paths.key_file, node.signing.expose()));

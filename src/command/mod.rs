@@ -8,6 +8,7 @@ pub mod gateway;
 pub mod hardened;
 pub mod journal;
 pub mod keygen;
+pub mod node;
 pub mod probe_hints;
 pub mod probe_rows;
 pub mod rebuild;

@@ -34,8 +34,8 @@ pub struct Args {
     pub misbehave: bool,
 }
 
-/// Serves until SIGTERM or SIGINT, then shuts down gracefully. A second signal exits immediately. Returns 0 if all
-/// requests finished, otherwise 3. With TLS on, SIGHUP reloads the certificates.
+/// Serves until SIGTERM, SIGINT or its removal from the cluster, then shuts down gracefully. A second signal exits
+/// immediately. Returns 0 if all requests finished, otherwise 3. With TLS on, SIGHUP reloads the certificates.
 ///
 /// # Errors
 /// [`Error::Config`] for an invalid configuration or keys, [`Error::Failed`] for an unusable port or directory.
@@ -77,6 +77,13 @@ impl Running {
         })
     }
 
+    async fn removed(&self) {
+        match self {
+            Self::Whole(node) => node.removed().await,
+            Self::HardenedOnly(_) => std::future::pending().await,
+        }
+    }
+
     async fn stop(self) -> Result<bool, Error> {
         match self {
             Self::Whole(node) => node.stop().await,
@@ -95,7 +102,10 @@ async fn serve(setup: NodeSetup) -> Result<u8, Error> {
         node = Running::start(setup) => node?,
         () = either(&mut terminate, &mut interrupt) => return Ok(OK),
     };
-    either(&mut terminate, &mut interrupt).await;
+    tokio::select! {
+    () = either(&mut terminate, &mut interrupt) => {}
+    () = node.removed() => info!("this node was removed from the cluster; its data directory can be deleted"),
+    }
     disarm_fallback();
     info!("stopping; send a second signal to exit immediately");
     tokio::select! {

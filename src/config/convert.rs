@@ -7,15 +7,12 @@ use command_store::{BacklogLimits, ProgressConfig};
 use coordinator::{CoordinatorConfig, Privileged};
 use cql_server::PortConfig;
 use journal::{Options, SyncMode};
-use protocol::{Epoch, Micros, NodeId, Token, Topology};
+use protocol::{Micros, NodeId, Topology};
 use row_store::disk::{RowOptions, space_for_rows};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// Client port of a node without `client_addr`.
-const CLIENT_PORT: u16 = 9042;
 
 /// The smallest write buffer, in bytes. Each flush costs several fsyncs.
 const FLUSH_MIN: u64 = 64 << 10;
@@ -41,13 +38,6 @@ impl RowsSection {
     }
 }
 
-impl NodeEntry {
-    /// Where clients reach the node: `client_addr`, else port 9042 of its peer address.
-    pub fn client_address(&self) -> Address {
-        self.client_addr.clone().unwrap_or_else(|| self.peer_addr.with_port(CLIENT_PORT))
-    }
-}
-
 /// Transactions in flight may queue this multiple of `[journal] pending_max` before the node must stop.
 const IN_FLIGHT_FACTOR: usize = 16;
 
@@ -64,19 +54,6 @@ impl Config {
     /// The cluster id, or all zeros if an unvalidated configuration has no valid one.
     pub fn cluster_id(&self) -> ClusterId {
         self.cluster.id.as_deref().and_then(|text| text.parse().ok()).unwrap_or(ClusterId([0; 16]))
-    }
-
-    /// Each node's token: as configured, or evenly spaced in the order of `[cluster] nodes`.
-    pub fn tokens(&self) -> Vec<(NodeId, Token)> {
-        let even = Topology::even_tokens(self.cluster.nodes.len());
-        let token = |(entry, even): (&NodeEntry, Token)| (NodeId(entry.id), entry.token.map_or(even, Token));
-        self.cluster.nodes.iter().zip(even).map(token).collect()
-    }
-
-    /// Builds the replica placement. It cannot fail after [`Config::check`] has passed.
-    pub fn topology(&self) -> Result<Topology, crate::Error> {
-        let refused = |bad: protocol::BadTopology| crate::Error::Config(format!("[cluster] nodes: {bad}"));
-        Topology::ring(Epoch(1), &self.tokens()).map_err(refused)
     }
 
     /// Where the client port of a node listens.
@@ -232,6 +209,18 @@ impl Config {
             blocked_delay: micros(timeouts.progress_blocked_delay),
             stagger: micros(timeouts.progress_stagger),
             delay_max: micros(timeouts.progress_delay_max),
+        }
+    }
+
+    /// The settings of the node's part in the cluster's metadata.
+    pub(crate) fn agent_config(&self, node: NodeId) -> cluster::Config {
+        cluster::Config {
+            node,
+            heartbeat: Micros::from_millis(500),
+            fence_after: micros(self.cluster.fence_after),
+            stream_rate: self.cluster.stream_rate,
+            stream_flush: 64 << 20,
+            sync_point: (micros(self.timeouts.client_deadline + SYNC_POINT_MARGIN), protocol::message::PERIOD),
         }
     }
 

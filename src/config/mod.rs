@@ -5,6 +5,7 @@
 mod address;
 mod auth;
 mod convert;
+mod members;
 mod problem;
 mod quorum_section;
 mod reference;

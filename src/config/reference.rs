@@ -20,7 +20,7 @@ const fn optional(section: &'static str, name: &'static str, example: &'static s
 }
 
 /// Keys of an entry of `[cluster] nodes`.
-const ENTRY_KEYS: [&str; 5] = ["id", "peer_addr", "client_addr", "identity", "token"];
+const ENTRY_KEYS: [&str; 7] = ["id", "peer_addr", "client_addr", "identity", "token", "data_centre", "rack"];
 
 const KEYS: &[Key] = &[
     optional("node", "id", "1", "Id of this node in [cluster] nodes; --node and ACCORDD_NODE override it"),
@@ -46,18 +46,30 @@ const KEYS: &[Key] = &[
         "\"00112233445566778899aabbccddeeff\"",
         "Required: 32 hexadecimal digits, identical on every node and never changed",
     ),
-    key("cluster", "data_centre", "Data centre name reported in system.local and system.peers"),
-    key("cluster", "rack", "Rack name reported in system.local and system.peers"),
+    key("cluster", "data_centre", "Data centre of the nodes whose entry names none"),
+    key("cluster", "rack", "Rack of the nodes whose entry names none"),
     key(
         "cluster",
         "default_transactional_mode",
         "Default mode of tables created through this node: full, or off (a quorum table)",
     ),
+    key("cluster", "num_tokens", "Tokens of each founding node, 1 to 32; fixed at first start"),
+    key(
+        "cluster",
+        "seeds",
+        "Peer addresses from which a node without data learns the cluster; it then founds none, unless it is a seed itself",
+    ),
+    key(
+        "cluster",
+        "fence_after",
+        "Least silence after which a node is fenced, once the journal of another is half full",
+    ),
+    key("cluster", "stream_rate", "Maximum size of the rows that this node receives per second as a new replica"),
     optional(
         "cluster",
         "nodes",
         "[{ id = 1, peer_addr = \"10.0.0.1:7000\", client_addr = \"10.0.0.1:9042\", token = 0 }]",
-        "Required: all nodes, at most 9, in the same order everywhere; client_addr defaults to the peer_addr host with port 9042, identity to [security] identity_file, and tokens are evenly spaced by default",
+        "Required: the founding nodes, at most 64, in the same order everywhere, or this node if it joins later; an entry may set data_centre and rack; client_addr defaults to the peer_addr host with port 9042, identity to [security] identity_file, and tokens are evenly spaced by default",
     ),
     optional(
         "client_port",

@@ -37,6 +37,12 @@ pub struct ClusterSection {
     pub data_centre: String,
     pub rack: String,
     pub default_transactional_mode: TableMode,
+    pub num_tokens: u16,
+    pub seeds: Vec<Address>,
+    #[serde(with = "duration")]
+    pub fence_after: Duration,
+    #[serde(with = "size")]
+    pub stream_rate: u64,
     pub nodes: Vec<NodeEntry>,
 }
 
@@ -56,6 +62,10 @@ impl Default for ClusterSection {
             data_centre: "datacenter1".into(),
             rack: "rack1".into(),
             default_transactional_mode: TableMode::Full,
+            num_tokens: 1,
+            seeds: Vec::new(),
+            fence_after: Duration::from_secs(20),
+            stream_rate: 32 << 20,
             nodes: Vec::new(),
         }
     }
@@ -73,6 +83,10 @@ pub struct NodeEntry {
     pub identity: Option<PathBuf>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<i64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub data_centre: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rack: Option<String>,
 }
 
 /// `[client_port]`: the native protocol.

@@ -208,14 +208,14 @@ fn metrics_port_defaults_to_an_offset_from_the_client_port() {
 }
 
 #[test]
-fn a_cluster_has_at_most_nine_nodes() {
+fn a_cluster_has_at_most_64_nodes() {
     let cluster = |count| {
         let nodes: Vec<_> = (1..=count).map(|id| format!("{{ id = {id}, peer_addr = 'node-{id}:7000' }}")).collect();
         format!("[cluster]\nid = '{:032}'\nnodes = [{}]", 1, nodes.join(", "))
     };
-    let nine = Config::from_text("a.toml", &cluster(9)).unwrap();
-    assert_eq!(nine.topology().unwrap().largest_group(), 9, "every node replicates the schema");
-    assert!(refused(&cluster(10)).ends_with("10 nodes are listed; this version supports at most 9"));
+    let founded = Config::from_text("a.toml", &cluster(64)).unwrap().founding(|_| Default::default()).unwrap();
+    assert_eq!(founded.topology.voters().len(), 64);
+    assert!(refused(&cluster(65)).ends_with("65 nodes are listed; this version supports at most 64"));
 }
 
 #[test]

@@ -5,8 +5,8 @@ use super::{Config, NodeEntry, Sync};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Every node must replicate the schema, so a cluster cannot be larger than the largest replica set.
-const NODES_MAX: usize = protocol::GROUP_MAX;
+const NODES_MAX: usize = cluster::MEMBERS_MAX;
+
 /// Maximum number of command stores. A larger value is probably a typo.
 const STORES_MAX: u16 = 256;
 
@@ -50,6 +50,19 @@ impl Config {
             let text = format!("{count} nodes are listed; this version supports at most {NODES_MAX}");
             return Err(Problem::new("cluster", "nodes", text));
         }
+        if !(1..=cluster::TOKENS_MAX).contains(&self.cluster.num_tokens) {
+            return Err(Problem::new("cluster", "num_tokens", format!("choose 1 to {}", cluster::TOKENS_MAX)));
+        }
+        if self.cluster.fence_after < Duration::from_secs(3) {
+            return Err(Problem::new(
+                "cluster",
+                "fence_after",
+                "choose 3s or more, which a node needs to notice a failure",
+            ));
+        }
+        if self.cluster.stream_rate < 64 << 10 {
+            return Err(Problem::new("cluster", "stream_rate", "choose 64KiB or more"));
+        }
         let names =
             [("name", &self.cluster.name), ("data_centre", &self.cluster.data_centre), ("rack", &self.cluster.rack)];
         let empty = names.iter().find(|(_, name)| name.is_empty());
@@ -65,6 +78,11 @@ impl Config {
             }
             if ids.insert(node.id, at).is_some() {
                 return Err(Problem::of_entry(at, "id", format!("{} is given twice; ids must be unique", node.id)));
+            }
+            for (key, name) in [("data_centre", &node.data_centre), ("rack", &node.rack)] {
+                if name.as_ref().is_some_and(String::is_empty) {
+                    return Err(Problem::of_entry(at, key, "must not be empty"));
+                }
             }
             let both = [("peer_addr", node.peer_addr.clone()), ("client_addr", node.client_address())];
             for (key, address) in both {
@@ -87,6 +105,13 @@ impl Config {
         let nodes = &self.cluster.nodes;
         if nodes.iter().all(|node| node.token.is_none()) {
             return Ok(());
+        }
+        if self.cluster.num_tokens > 1 {
+            return Err(Problem::new(
+                "cluster",
+                "num_tokens",
+                "the nodes list their tokens; remove those, or this key",
+            ));
         }
         let mut seen = BTreeMap::new();
         for (at, NodeEntry { id, token, .. }) in nodes.iter().enumerate() {

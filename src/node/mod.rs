@@ -18,6 +18,7 @@ mod quorum_service;
 mod schema;
 mod startup;
 mod storage;
+mod topology;
 
 pub use observability::counters::ProtocolCounts;
 pub(crate) use quorum_service::probe_hints;
@@ -32,6 +33,9 @@ pub use storage::rebuild::rebuild;
 
 use std::backtrace::Backtrace;
 use tracing::error;
+
+/// What transactions do, and how their rows are stored.
+const LANGUAGE: cluster::WithMetadata<cql_txn::CqlSemantics> = cluster::WithMetadata(cql_txn::CqlSemantics);
 
 /// Exit code for a condition under which the node cannot continue safely.
 pub const EXIT_FATAL: i32 = 70;

@@ -1,5 +1,6 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use auth::Refused;
 
@@ -80,22 +81,13 @@ pub struct ListenerCounters {
     /// Connections closed immediately because `unauthenticated_max` was reached.
     pub turned_away: Counter,
     pub handshake_failures: HandshakeCounters,
-    peers: BTreeMap<u32, InboundCounters>,
+    peers: Mutex<BTreeMap<u32, Arc<InboundCounters>>>,
 }
 
 impl ListenerCounters {
-    pub(crate) fn new(peers: impl Iterator<Item = u32>) -> Self {
-        Self { peers: peers.map(|id| (id, InboundCounters::default())).collect(), ..Self::default() }
-    }
-
-    /// Counters of one configured peer.
-    pub fn peer(&self, id: u32) -> Option<&InboundCounters> {
-        self.peers.get(&id)
-    }
-
-    /// Counters of all configured peers, ascending by id.
-    pub fn peers(&self) -> impl Iterator<Item = (u32, &InboundCounters)> {
-        self.peers.iter().map(|(id, counters)| (*id, counters))
+    /// Counters of the peer `id`, which start at zero.
+    pub fn peer(&self, id: u32) -> Arc<InboundCounters> {
+        Arc::clone(self.peers.lock().unwrap_or_else(PoisonError::into_inner).entry(id).or_default())
     }
 }
 

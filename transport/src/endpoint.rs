@@ -26,6 +26,7 @@ pub struct Endpoint {
     entropy: Box<dyn Entropy>,
     epoch: AtomicU64,
     epoch_floor: AtomicU64,
+    directory: Mutex<Arc<[u8]>>,
     introduction: Mutex<(Introduction, Profile)>,
     synced: OnceLock<Box<dyn Fn() -> RunPosition + Send + Sync>>,
 }
@@ -48,6 +49,7 @@ impl Endpoint {
             epoch,
             epoch_floor,
             introduction: Mutex::default(),
+            directory: Mutex::default(),
             synced: OnceLock::new(),
         }))
     }
@@ -64,6 +66,15 @@ impl Endpoint {
     /// Sets the epoch of outgoing frames.
     pub fn set_epoch(&self, epoch: u64) {
         self.epoch.store(epoch, Ordering::Relaxed);
+    }
+
+    /// Sets the metadata that a member without data can ask for.
+    pub fn set_directory(&self, metadata: Arc<[u8]>) {
+        *self.directory.lock().unwrap_or_else(PoisonError::into_inner) = metadata;
+    }
+
+    pub(crate) fn directory(&self) -> Arc<[u8]> {
+        Arc::clone(&self.directory.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Sets the oldest epoch accepted in incoming frames. Raising it disconnects every peer that has not learned the

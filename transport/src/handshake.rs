@@ -43,7 +43,9 @@ pub enum HandshakeFailure {
     WrongCluster { node: u32, found: ClusterDigest, expected: ClusterDigest },
     #[error("node {node} uses MAC suite {found}, but this node uses {expected}; set the same [security] mac on both")]
     SuiteMismatch { node: u32, found: u8, expected: u8 },
-    #[error("node {0} is not in this node's configuration; add it to [cluster] nodes with its identity record")]
+    #[error(
+        "node {0} is not in this node's configuration or cluster; list it in [cluster] nodes, or run `accordd node add`"
+    )]
     NotConfigured(u32),
     #[error("the peer has this node's id {0}; either two nodes share an id or a peer_addr points to this node")]
     OwnId(u32),
@@ -77,6 +79,9 @@ pub enum HandshakeFailure {
         "the peer tried TLS, but [tls] peers is \"off\" on this node; this is expected while TLS is being turned on"
     )]
     TlsOff,
+    /// The listener neither counts nor logs it.
+    #[error("the peer has only asked for the cluster's metadata")]
+    Directory,
 }
 
 impl HandshakeFailure {
@@ -110,7 +115,7 @@ impl HandshakeFailure {
     pub const fn index(&self) -> usize {
         match self {
             Self::Timeout(_) => 0,
-            Self::Closed => 1,
+            Self::Closed | Self::Directory => 1,
             Self::Io(_) => 2,
             Self::NotAPeer => 3,
             Self::WrongCluster { .. } => 4,
@@ -177,7 +182,8 @@ pub(crate) async fn dial(
 ) -> Result<Dialled, HandshakeFailure> {
     let ours = new_hello(endpoint, peer);
     tls::send(stream, &ours.encode()).await?;
-    let (theirs, their_bytes) = read_hello(stream).await?;
+    let their_bytes = read_first(stream).await?;
+    let theirs = Hello::decode(&their_bytes).ok_or(HandshakeFailure::NotAPeer)?;
     let mut tag: Tag = [0; MAC_LEN];
     stream.read_exact(&mut tag).await?;
     let suite = check_cluster(endpoint, &theirs)?;
@@ -216,7 +222,12 @@ pub(crate) async fn accept(
     endpoint: &Endpoint,
     admit: impl AsyncFnOnce(Candidate) -> Result<(), Refusal>,
 ) -> Result<Accepted, HandshakeFailure> {
-    let (theirs, their_bytes) = read_hello(stream).await?;
+    let their_bytes = read_first(stream).await?;
+    if let Some(request) = crate::directory::request(endpoint, &their_bytes) {
+        crate::directory::answer(stream, endpoint, request).await?;
+        return Err(HandshakeFailure::Directory);
+    }
+    let theirs = Hello::decode(&their_bytes).ok_or(HandshakeFailure::NotAPeer)?;
     let suite = check_cluster(endpoint, &theirs)?;
     let node = theirs.from.node;
     if node == endpoint.own() {
@@ -262,14 +273,13 @@ fn new_hello(endpoint: &Endpoint, to: u32) -> Hello {
     }
 }
 
-async fn read_hello(stream: &mut (impl AsyncRead + Unpin)) -> Result<(Hello, [u8; HELLO_LEN]), HandshakeFailure> {
+async fn read_first(stream: &mut (impl AsyncRead + Unpin)) -> Result<[u8; HELLO_LEN], HandshakeFailure> {
     let mut bytes = [0; HELLO_LEN];
     stream.read_exact(&mut bytes).await?;
     if tls::starts_handshake(&bytes) {
         return Err(HandshakeFailure::TlsOff);
     }
-    let hello = Hello::decode(&bytes).ok_or(HandshakeFailure::NotAPeer)?;
-    Ok((hello, bytes))
+    Ok(bytes)
 }
 
 /// Size of the introduction in the dialler's authentication frame.

@@ -10,6 +10,7 @@
 mod backoff;
 mod batch;
 mod counters;
+mod directory;
 mod endpoint;
 mod error;
 mod frame;
@@ -32,6 +33,7 @@ mod verdict;
 
 pub use batch::{Batch, BatchError, Messages};
 pub use counters::{Counter, HandshakeCounters, InboundCounters, LinkCounters, ListenerCounters};
+pub use directory::{Directory, Signed, ask_directory};
 pub use endpoint::{Endpoint, Entropy};
 pub use error::Error;
 pub use frame::{CutError, FrameDecoder};

@@ -71,6 +71,10 @@ pub fn link(endpoint: Arc<Endpoint>, peer: u32, address: String) -> Result<(Link
     if !endpoint.ring().is_peer(peer) {
         return Err(Error::UnknownPeer(peer));
     }
+    Ok(unchecked_link(endpoint, peer, address))
+}
+
+pub(crate) fn unchecked_link(endpoint: Arc<Endpoint>, peer: u32, address: String) -> (Link, LinkTask) {
     let settings = &endpoint.settings;
     let shared = Arc::new(Shared {
         queue: Queue::new(settings.queue_max, settings.payload_max()),
@@ -82,7 +86,7 @@ pub fn link(endpoint: Arc<Endpoint>, peer: u32, address: String) -> Result<(Link
         status: Mutex::default(),
     });
     let task = LinkTask::new(endpoint, peer, address, Arc::clone(&shared));
-    Ok((Link { peer, shared }, task))
+    (Link { peer, shared }, task)
 }
 
 impl Link {

@@ -29,7 +29,7 @@ pub struct LinkTask {
 
 /// Why a link is down.
 #[derive(Debug, thiserror::Error)]
-enum Failure {
+pub(crate) enum Failure {
     #[error("cannot connect: {0}")]
     Unreachable(io::Error),
     #[error("{0}")]
@@ -92,7 +92,7 @@ impl LinkTask {
 
     /// Connects with TLS if it is turned on. If TLS is optional and the peer closes the connection, as a peer without TLS
     /// does, connects again without it. A certificate error never causes that fallback.
-    async fn open_stream(&self) -> Result<Stream, Failure> {
+    pub(crate) async fn open_stream(&self) -> Result<Stream, Failure> {
         let socket = self.open_socket().await?;
         let Some(tls) = &self.endpoint.settings.tls else { return Ok(Stream::plain(socket)) };
         let limit = self.endpoint.settings.handshake_timeout;

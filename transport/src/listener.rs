@@ -61,7 +61,7 @@ impl Listener {
     pub async fn bind(endpoint: Arc<Endpoint>, address: &str) -> Result<Self, Error> {
         let bound = TcpListener::bind(address).await;
         let socket = bound.map_err(|source| Error::Bind { address: address.to_owned(), source })?;
-        let counters = Arc::new(ListenerCounters::new(endpoint.ring().peers()));
+        let counters = Arc::default();
         Ok(Self { endpoint, socket, counters })
     }
 
@@ -142,6 +142,7 @@ async fn serve<I: Inbound>(port: &Port<I>, socket: TcpStream, address: SocketAdd
     drop(permit);
     match handshake {
         Ok((stream, accepted)) => receive(port, stream, accepted, address).await,
+        Err(HandshakeFailure::Directory) => {}
         Err(failure) => {
             let count = port.counters.handshake_failures.count(&failure);
             let cause = failure.cause();

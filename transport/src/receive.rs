@@ -30,7 +30,7 @@ enum End {
     Refused(Refused),
     #[error("{0}")]
     Batch(BatchError),
-    #[error("node {0} is not in the key ring")]
+    #[error("node {0} is no longer a member")]
     Unknown(u32),
     #[error("the peer's build is too old for the cluster version; upgrade it")]
     Outdated,
@@ -49,10 +49,7 @@ pub(crate) async fn receive<I: Inbound>(port: &Port<I>, stream: Stream, accepted
     } else {
         info!(node, %address, wire, replaced = (arrival == Arrival::Replaced), "node {node} connected");
     }
-    let end = match port.counters.peer(node) {
-        Some(counters) => read_frames(port, counters, stream, accepted, &mut registration).await,
-        None => End::Unknown(node),
-    };
+    let end = read_frames(port, &port.counters.peer(node), stream, accepted, &mut registration).await;
     port.registry.leave(&registration);
     if !matches!(end, End::Replaced) {
         port.inbound.on_closed(peer);
@@ -89,6 +86,9 @@ async fn read_frames<I: Inbound>(
         }
         if accepted.wire < port.endpoint.wire_min() {
             return End::Outdated;
+        }
+        if !port.endpoint.ring().is_peer(accepted.peer.node) {
+            return End::Unknown(accepted.peer.node);
         }
         accepted.opener.set_epoch_floor(port.endpoint.epoch_floor());
         if let Err(end) = take_frames(port, counters, &mut cutter, &mut accepted) {

@@ -53,7 +53,7 @@ async fn refused_cause(at: usize) -> String {
     port.inbox.wait_for(1).await;
     assert_eq!(port.inbox.take(), [(1, b"transfer 20 to Anna".to_vec())], "the link recovers with a new key");
     proxy.abort();
-    let inbound = port.counters.peer(1).unwrap();
+    let inbound = port.counters.peer(1);
     assert_eq!(inbound.refused_total() + inbound.uncuttable.get(), 1, "counted once");
     let cause = inbound.refused().find(|(_, count)| *count > 0).map_or("uncuttable", |(cause, _)| cause);
     cause.to_owned()

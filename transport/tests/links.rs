@@ -34,7 +34,7 @@ fn two_nodes_exchange_100_000_messages_in_order() {
             port.inbox.wait_for(COUNT).await;
             let messages = port.inbox.take();
             assert!(messages.into_iter().eq((0..COUNT).map(|number| (sender, number.to_be_bytes().to_vec()))));
-            let inbound = port.counters.peer(sender).unwrap();
+            let inbound = port.counters.peer(sender);
             assert_eq!(inbound.messages.get(), COUNT as u64);
             assert_eq!(inbound.refused_total(), 0);
             until(|| link.counters().messages.get() == COUNT as u64).await;
@@ -56,7 +56,7 @@ fn messages_queued_in_one_turn_share_a_frame() {
             link.send(&[number]).unwrap();
         }
         port.inbox.wait_for(50).await;
-        assert_eq!(port.counters.peer(1).unwrap().frames.get(), 1);
+        assert_eq!(port.counters.peer(1).frames.get(), 1);
     });
 }
 
@@ -185,7 +185,7 @@ fn newer_connection_of_a_peer_replaces_the_older() {
         old.send(b"old").unwrap();
         port.inbox.wait_for(1).await;
         let new = connect(&one, 2, &port.address);
-        until(|| port.counters.peer(1).unwrap().replaced.get() == 1).await;
+        until(|| port.counters.peer(1).replaced.get() == 1).await;
         until(|| old.counters().losses.get() == 1).await;
         new.send(b"new").unwrap();
         port.inbox.wait_for(2).await;
@@ -224,7 +224,7 @@ fn frames_of_an_epoch_below_the_floor_are_refused() {
         link.send(b"fresh").unwrap();
         port.inbox.wait_for(1).await;
         assert_eq!(port.inbox.take(), [(1, b"fresh".to_vec())]);
-        assert!(port.counters.peer(1).unwrap().refused().any(|(cause, count)| cause == "epoch" && count > 0));
+        assert!(port.counters.peer(1).refused().any(|(cause, count)| cause == "epoch" && count > 0));
     });
 }
 

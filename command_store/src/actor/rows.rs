@@ -22,7 +22,7 @@ pub struct StoreRows {
     /// Jobs that have not been passed to the runner yet.
     new_jobs: Vec<Job>,
     unfinished: usize,
-    has_written: bool,
+    pub(super) has_written: bool,
     /// Partition reads of each table, for metrics.
     pub(super) reads: BTreeMap<TableId, u64>,
 }
@@ -92,7 +92,7 @@ impl<L: Log> Handler<Tell<Vec<JobResult>>> for CommandStoreActor<L> {
     }
 }
 
-/// Seals the write buffer for the checkpoint with this number. Returns it with the store's GC watermark.
+/// Seals the write buffer for the checkpoint with this number. Returns it with the store's horizon.
 ///
 /// The buffer may include writes whose deltas are not durable yet. The caller must not persist it until the journal is
 /// durable up to the last append before the reply. Otherwise a crash could leave rows that are ahead of the journal.
@@ -108,7 +108,7 @@ impl<L: Log> Handler<Seal> for CommandStoreActor<L> {
     type Result = MessageResult<Seal>;
 
     fn handle(&mut self, Seal(number): Seal, _: &mut Context<Self>) -> Self::Result {
-        let sealed = (!self.has_failed).then(|| (self.rows.rows.seal(number), self.machine.min_gc_before()));
+        let sealed = (!self.has_failed).then(|| (self.rows.rows.seal(number), self.machine.horizon()));
         (self.callbacks.buffered)(self.rows.rows.usage());
         MessageResult(sealed)
     }

@@ -179,14 +179,13 @@ impl CommandsForKey {
         }
     }
 
-    /// Inserts or replaces `entry`, and adds a `Transitive` entry for each unknown dep at or above the GC watermark
-    /// `gc_before`.
+    /// Inserts or replaces `entry`, and adds a `Transitive` entry for each unknown dep, unless `is_skipped` holds for it.
     ///
     /// Returns the ids of the added deps.
-    pub fn update(&mut self, entry: Entry, gc_before: Hlc) -> Vec<TxnId> {
+    pub fn update(&mut self, entry: Entry, is_skipped: impl Fn(TxnId) -> bool) -> Vec<TxnId> {
         let mut unknown = Vec::new();
         if let Some(deps) = entry.deps.as_ref().filter(|_| !entry.status.is_done()) {
-            for dep in deps.iter().filter(|dep| dep.id.hlc() >= gc_before) {
+            for dep in deps.iter().filter(|dep| !is_skipped(dep.id)) {
                 if let Err(at) = self.index_of(dep.id) {
                     self.insert(at, Entry::transitive(dep.id));
                     unknown.push(dep.id);
@@ -251,6 +250,11 @@ impl CommandsForKey {
 
     fn entries_below(&self, bound: Hlc) -> &[Entry] {
         &self.entries[..self.entries.partition_point(|entry| entry.id.hlc() < bound)]
+    }
+
+    /// Whether any transaction is neither applied nor invalidated.
+    pub(crate) fn has_unfinished(&self) -> bool {
+        self.entries[self.quiet..].iter().any(|entry| !entry.status.is_done())
     }
 
     /// Number of entries after the quiet prefix. Each vote on this key visits them.

@@ -209,7 +209,7 @@ impl Pair {
     fn update(&mut self, entry: Entry) -> Result<(), TestCaseError> {
         self.cfk.raise_max_conflict(entry.at);
         self.naive.seen.push(entry.at);
-        prop_assert_eq!(self.cfk.update(entry.clone(), Hlc(0)), self.naive.update(entry));
+        prop_assert_eq!(self.cfk.update(entry.clone(), |_| false), self.naive.update(entry));
         Ok(())
     }
 

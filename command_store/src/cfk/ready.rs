@@ -1,7 +1,7 @@
 //! Decides when a stable transaction can execute at one key.
 
 use super::{CommandsForKey, Entry, EntryStatus};
-use protocol::{DepSet, Hlc, Timestamp, TxnId, TxnKind};
+use protocol::{DepSet, Timestamp, TxnId, TxnKind};
 
 impl CommandsForKey {
     /// Whether every conflict that must precede `id`, which executes at `at` with `deps`, is applied or invalidated.
@@ -19,9 +19,9 @@ impl CommandsForKey {
         earlier.filter(move |entry| blocks(entry, id, at, deps))
     }
 
-    /// Whether each of `deps` has an entry or is below the GC watermark `gc_before`.
-    pub fn knows_all(&self, deps: &DepSet, gc_before: Hlc) -> bool {
-        deps.iter().all(|dep| dep.id.hlc() < gc_before || self.index_of(dep.id).is_ok())
+    /// Whether each of `deps` has an entry or needs none.
+    pub fn knows_all(&self, deps: &DepSet, is_skipped: impl Fn(TxnId) -> bool) -> bool {
+        deps.iter().all(|dep| is_skipped(dep.id) || self.index_of(dep.id).is_ok())
     }
 
     /// The undecided transactions that block `id`.

@@ -21,7 +21,7 @@ impl<H: Hooks> CommandStore<H> {
             AcceptKind::Medium => (Status::AcceptedMedium, DepsKnown::ProposedFixed),
             AcceptKind::Slow => (Status::AcceptedSlow, DepsKnown::Proposed),
         };
-        let proposed = accept.deps.slice(|key| self.owns(key));
+        let proposed = accept.deps.slice(|key| self.owns(id, key));
         let diff = CommandDiff {
             status: Some(status).filter(|_| command.status() != Status::PreCommitted),
             promised: Some(ballot),

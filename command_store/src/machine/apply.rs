@@ -42,12 +42,16 @@ impl<H: Hooks> CommandStore<H> {
         let deps = if is_stable {
             command.deps().clone()
         } else {
-            self.preserve_evidence(command, id, apply.execute_at, apply.deps.slice(|key| self.owns(key)))
+            self.preserve_evidence(command, id, apply.execute_at, apply.deps.slice(|key| self.owns(id, key)))
         };
-        if self.lacks(command, apply.txn.is_some(), &deps, scope) {
+        if self.lacks(id, command, apply.txn.is_some(), &deps, scope) {
             return Some(ApplyOutcome::Insufficient);
         }
         let is_free = self.is_free_with(id, apply.execute_at, &deps);
+        if is_free {
+            // Storing and applying in one step saves a journal record.
+            self.write_rows(turn, id, apply.execute_at, &apply.outcome, &deps);
+        }
         let diff = CommandDiff {
             status: Some(if is_free { Status::Applied } else { Status::PreApplied }),
             txn: apply.txn.filter(|_| command.txn().is_none()),
@@ -57,8 +61,6 @@ impl<H: Hooks> CommandStore<H> {
             ..CommandDiff::default()
         };
         if is_free {
-            // Storing and applying in one step saves a journal record.
-            self.write_rows(turn, apply.execute_at, diff.outcome.as_ref());
             self.refuse_readers(turn, id);
             self.update(turn, id, scope, diff);
         } else {

@@ -71,7 +71,10 @@ impl<H: Hooks> CommandStore<H> {
         let keys = request.scope.keys();
         let declines = (is_full || keys.iter().any(is_congested))
             && !self.commands.contains_key(&request.txn_id)
-            && keys.iter().filter(|key| self.config.topology.replicates(self.config.node, key)).all(is_optional);
+            && keys
+                .iter()
+                .filter(|key| self.config.topology.votes(self.config.node, request.txn_id.epoch(), key))
+                .all(is_optional);
         if !declines {
             self.lag.admitted_bytes += bytes;
         }

@@ -11,12 +11,15 @@ impl<H: Hooks> CommandStore<H> {
             self.progress.leave_to_other(reply_to.txn_id, turn.now.mono);
         }
         let command = self.record(reply_to.txn_id);
-        if scope.is_nowhere() && command == Command::default() && self.watermarks.is_below_any_gc(reply_to.txn_id) {
+        if scope.is_nowhere()
+            && command == Command::default()
+            && reply_to.txn_id.hlc() < self.watermarks.max_gc_before()
+        {
             // Compaction may have deleted the transaction's records.
             return self.report_truncated(turn, reply_to, Participants::of_keys(Vec::new()));
         }
         let slice = SliceReport {
-            keys: Participants::of_keys(self.own_keys(scope.keys()).into_vec()),
+            keys: Participants::of_keys(self.own_keys(reply_to.txn_id, scope.keys()).into_vec()),
             status: command.status(),
             promised: command.promised(),
             accepted: command.accepted(),
@@ -39,7 +42,7 @@ impl<H: Hooks> CommandStore<H> {
             return self.lag.renew(behind, turn.now.mono);
         }
         let id = propagate.txn_id;
-        if self.own_keys(propagate.scope.keys()).is_empty() {
+        if self.has_no_key(id, &propagate.scope) {
             return;
         }
         if self.is_truncated(id, &propagate.scope) {

@@ -33,7 +33,7 @@ impl<H: Hooks> CommandStore<H> {
         if command.status() >= Status::Stable || is_retransmission {
             return Err(CommitOutcome::AlreadyDone);
         }
-        if self.lacks(command, commit.txn.is_some(), &commit.deps, scope) {
+        if self.lacks(id, command, commit.txn.is_some(), &commit.deps, scope) {
             return Err(CommitOutcome::Insufficient);
         }
         let diff = CommandDiff {
@@ -42,7 +42,7 @@ impl<H: Hooks> CommandStore<H> {
             accepted: Some(commit.ballot),
             txn: commit.txn.filter(|_| command.txn().is_none()),
             execute_at: Some(commit.execute_at),
-            deps: Some((DepsKnown::Committed, commit.deps.slice(|key| self.owns(key)))),
+            deps: Some((DepsKnown::Committed, commit.deps.slice(|key| self.owns(id, key)))),
             ..CommandDiff::default()
         };
         self.update(turn, id, scope, diff);
@@ -99,8 +99,8 @@ impl<H: Hooks> CommandStore<H> {
         if is_slow && !(command.status() == Status::Committed && command.accepted() == stable.ballot) {
             return Err(CommitOutcome::Insufficient);
         }
-        let deps = if is_slow { command.deps().clone() } else { stable.deps.slice(|key| self.owns(key)) };
-        if self.lacks(command, stable.txn.is_some(), &deps, scope) {
+        let deps = if is_slow { command.deps().clone() } else { stable.deps.slice(|key| self.owns(id, key)) };
+        if self.lacks(id, command, stable.txn.is_some(), &deps, scope) {
             return Err(CommitOutcome::Insufficient);
         }
         Ok(CommandDiff {
@@ -128,10 +128,10 @@ impl<H: Hooks> CommandStore<H> {
     }
 
     /// Whether the body, the full route or the deps of any local key are missing.
-    pub(super) fn lacks(&self, command: &Command, brings_txn: bool, deps: &Deps, scope: &Scope) -> bool {
+    pub(super) fn lacks(&self, id: TxnId, command: &Command, brings_txn: bool, deps: &Deps, scope: &Scope) -> bool {
         let is_undefined = command.txn().is_none() && !brings_txn;
         let is_partial = command.route().is_none() && scope.route().is_none();
-        let owned = |key: &&Key| self.owns(key);
+        let owned = |key: &&Key| self.owns(id, key);
         is_undefined || is_partial || !deps.covers(scope.keys().iter().filter(owned))
     }
 

@@ -50,6 +50,11 @@ pub(super) struct EphemeralReads {
 }
 
 impl EphemeralReads {
+    /// Drops all reads. Their coordinators start them again in the new topology.
+    pub(super) fn clear(&mut self) {
+        *self = Self { last_serial: self.last_serial, ..Self::default() };
+    }
+
     fn next_serial(&mut self) -> u64 {
         self.last_serial += 1;
         self.last_serial
@@ -110,10 +115,11 @@ impl<H: Hooks> CommandStore<H> {
         scope: &Scope,
         get: GetEphemeralReadDeps,
     ) {
-        let keys = self.own_keys(scope.keys());
+        let keys = self.own_keys(reply_to.txn_id, scope.keys());
         let (deps, backlog) = self.conflicts(reply_to.txn_id, &keys, Timestamp::MAX);
         let can_read = get.reader == self.config.node
             && backlog.is_none()
+            && keys.iter().all(|key| self.can_read(key))
             && !self.watermarks.is_unreadable(reply_to.txn_id.as_timestamp(), &keys);
         if can_read {
             let (waits_for, serial) = (SmallVec::new(), self.ephemeral_reads.next_serial());
@@ -130,8 +136,10 @@ impl<H: Hooks> CommandStore<H> {
         scope: &Scope,
         read: ReadEphemeral,
     ) {
-        let keys = self.own_keys(scope.keys());
-        if self.watermarks.is_unreadable(reply_to.txn_id.as_timestamp(), &keys) {
+        let keys = self.own_keys(reply_to.txn_id, scope.keys());
+        if self.watermarks.is_unreadable(reply_to.txn_id.as_timestamp(), &keys)
+            || !keys.iter().all(|key| self.can_read(key))
+        {
             return self.answer(turn, reply_to, ReplyVerb::ReadSuperseded(ReadSuperseded {}), false);
         }
         let mut waits_for = SmallVec::new();
@@ -155,7 +163,7 @@ impl<H: Hooks> CommandStore<H> {
     /// Whether `id` is applied, invalidated or garbage-collected at `key`.
     fn is_done_at(&self, id: TxnId, key: &Key) -> bool {
         let entry = self.keys.get(key).and_then(|cfk| cfk.get(id));
-        entry.map_or_else(|| self.watermarks.is_below_gc(id, key), |entry| entry.status.is_done())
+        entry.map_or_else(|| self.skips(id, key), |entry| entry.status.is_done())
     }
 
     /// Ensures that the progress log watches `id`, which blocks a read at `key`.

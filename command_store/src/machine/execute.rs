@@ -7,7 +7,6 @@ use protocol::{
     Scope, Status, Timestamp, TxnId, invariant,
 };
 use smallvec::SmallVec;
-use std::sync::Arc;
 
 impl<H: Hooks> CommandStore<H> {
     /// Determines the local keys at which the stable transaction `id` is blocked, and queues it to run if there are
@@ -58,8 +57,8 @@ impl<H: Hooks> CommandStore<H> {
             return tracked.waiting_on.is_empty();
         }
         let is_ready = |(key, set): &(Key, DepSet)| match self.keys.get(key) {
-            Some(cfk) => cfk.knows_all(set, self.watermarks.gc_before_at(key)) && cfk.is_ready(id, at, set),
-            None => set.iter().all(|dep| self.watermarks.is_below_gc(dep.id, key)),
+            Some(cfk) => cfk.knows_all(set, |dep| self.skips(dep, key)) && cfk.is_ready(id, at, set),
+            None => set.iter().all(|dep| self.skips(dep.id, key)),
         };
         self.hooks.mutant(Mutant::ApplyBeforeDependencies) || deps.sets().iter().all(is_ready)
     }
@@ -83,16 +82,21 @@ impl<H: Hooks> CommandStore<H> {
         let Some(tracked) = self.commands.get(&id) else { return };
         let (Some(at), Some(scope)) = (tracked.command.execute_at(), tracked.command.scope().cloned()) else { return };
         invariant!(tracked.is_scheduled && tracked.waiting_on.is_empty(), "{id} is being applied before its deps");
-        self.write_rows(turn, at, tracked.command.outcome());
+        if let Some(outcome) = tracked.command.outcome() {
+            self.write_rows(turn, id, at, outcome, tracked.command.deps());
+        }
         self.refuse_readers(turn, id);
         self.update(turn, id, &scope, CommandDiff { status: Some(Status::Applied), ..CommandDiff::default() });
     }
 
-    /// Emits the outcome's writes to the keys that this store owns.
-    pub(super) fn write_rows(&self, turn: &mut Turn<'_>, at: Timestamp, outcome: Option<&Arc<Outcome>>) {
-        let writes: Vec<(Key, Bytes)> = outcome.map_or_else(Vec::new, |outcome| {
-            outcome.writes.iter().filter(|(key, _)| self.owns(key)).cloned().collect()
-        });
+    /// The outcome's writes to the keys that this store owns. A store also owns the transactions of a retired placement,
+    /// but has received their writes as streamed rows; it has no `deps` for those keys.
+    pub(super) fn own_writes(&self, id: TxnId, outcome: &Outcome, deps: &Deps) -> Vec<(Key, Bytes)> {
+        outcome.writes.iter().filter(|(key, _)| self.owns(id, key) && deps.at(key).is_some()).cloned().collect()
+    }
+
+    pub(super) fn write_rows(&self, turn: &mut Turn<'_>, id: TxnId, at: Timestamp, outcome: &Outcome, deps: &Deps) {
+        let writes = self.own_writes(id, outcome, deps);
         if !writes.is_empty() {
             turn.out.push(Effect::WriteRows { at, writes });
         }
@@ -112,8 +116,10 @@ impl<H: Hooks> CommandStore<H> {
         }
     }
 
+    /// The reply leaves out the keys whose rows the store lacks, and the coordinator asks another replica for them.
     fn ask_rows(&mut self, turn: &mut Turn<'_>, id: TxnId) {
-        let keys = self.keys_of(id);
+        let mut keys = self.keys_of(id);
+        keys.retain(|key| self.can_read(key));
         let Some(tracked) = self.commands.get_mut(&id) else { return };
         let (Some(txn), Some(at)) = (tracked.command.txn(), tracked.command.execute_at()) else { return };
         if !tracked.readers.is_empty() && !tracked.rows_asked && turn.out.require_format(&*self.semantics, txn) {

@@ -9,7 +9,7 @@ impl<H: Hooks> CommandStore<H> {
         let command = self.record(id);
         if command.status() == Status::Invalidated {
             // The first invalidation may have covered only some of the keys.
-            for key in self.own_keys(scope.keys()) {
+            for key in self.own_keys(id, scope.keys()) {
                 self.index_at(turn, id, &key);
             }
             return self.progress.done(id);

@@ -1,6 +1,7 @@
 //! Read-only handlers that list keys for scans and return pages of entries for a rebuild.
 
 use super::{CommandStore, ReplyTo, Turn};
+use protocol::Hlc;
 use protocol::message::{FetchEntries, KeysListed, ListKeys};
 use protocol::{Effect, Hooks, Requester, RowQuery};
 
@@ -21,7 +22,10 @@ impl<H: Hooks> CommandStore<H> {
     /// Fetches a page of entries, with the GC watermark and the time of the latest write that the page may contain.
     pub(super) fn on_fetch_entries(&self, turn: &mut Turn<'_>, reply_to: ReplyTo, fetch: FetchEntries) {
         let gc_before = self.watermarks.gc_before_in(&fetch.ranges);
+        // See `horizon`.
+        let mut shards = fetch.ranges.iter().flat_map(|range| self.config.topology.shards_in(*range));
+        let horizon = if shards.any(|(_, shard)| shard.is_moving()) { Hlc(0) } else { gc_before };
         let (requester, latest) = (reply_to.requester(), self.latest_write.max(gc_before));
-        turn.out.push(Effect::QueryRows(RowQuery::Fetch { requester, fetch, gc_before, latest }));
+        turn.out.push(Effect::QueryRows(RowQuery::Fetch { requester, fetch, gc_before, latest, horizon }));
     }
 }

@@ -80,6 +80,8 @@ impl<H: Hooks> CommandStore<H> {
             | StoreInput::RewriteBounds
             | StoreInput::Loaded { .. }
             | StoreInput::InformDurable(_)
+            | StoreInput::Topology(_)
+            | StoreInput::Dropped(_)
             | StoreInput::PeerChanged(_) => return,
         };
         let held = self.loading.held.entry(id).or_insert_with(|| {
@@ -102,8 +104,10 @@ impl<H: Hooks> CommandStore<H> {
     fn answer_unknown(&mut self, turn: &mut Turn<'_>, held: Vec<StoreInput>) {
         for input in held {
             let StoreInput::Request { from, ticket, request } = input else { continue };
-            if self.is_truncated(request.txn_id, &request.scope) {
-                let reply_to = ReplyTo { from, ticket, txn_id: request.txn_id, ballot: request.verb.ballot() };
+            let reply_to = ReplyTo { from, ticket, txn_id: request.txn_id, ballot: request.verb.ballot() };
+            if let Some(why) = self.refusal(&request) {
+                self.refuse(turn, reply_to, why);
+            } else if self.is_truncated(request.txn_id, &request.scope) {
                 self.answer_truncated(turn, reply_to, &request);
             } else {
                 self.serve(turn, from, ticket, request);
@@ -139,7 +143,9 @@ impl<H: Hooks> CommandStore<H> {
         if command.scope().is_none() && !self.commands.contains_key(&id) {
             return self.answer_unknown(turn, held);
         }
-        if command.scope().is_some_and(|scope| self.is_truncated(id, scope)) {
+        if command.scope().is_some_and(|scope| {
+            self.is_truncated(id, scope) || (self.has_no_key(id, scope) && !self.commands.contains_key(&id))
+        }) {
             return self.answer_from_truncated_record(turn, id, command, held);
         }
         // A command created during the load is newer than the loaded one, and is evicted only once it is finished.

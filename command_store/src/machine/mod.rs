@@ -14,6 +14,7 @@ mod invalidate;
 mod list;
 mod load;
 mod orphans;
+mod ownership;
 mod pre_accept;
 mod progress;
 mod recover;
@@ -30,6 +31,8 @@ use crate::ledger::Ledger;
 use crate::progress_log::{ProgressConfig, ProgressLog};
 use crate::stores::Slices;
 use crate::watermarks::Watermarks;
+use ownership::Drain;
+use protocol::DroppedTables;
 pub use replay::Replay;
 pub use snapshot::{Blocked, StoreSnapshot, Unfinished};
 
@@ -108,6 +111,10 @@ pub enum StoreInput {
     Propagate(Box<Propagate>),
     /// The link to a peer closed or reopened, so the peer may have crashed. This is only a hint and may be omitted.
     PeerChanged(NodeId),
+    /// A newer topology. The node must have persisted it, and deliver no message of its epoch before it.
+    Topology(Arc<Topology>),
+    /// The tables that a newer schema has dropped. The node must have persisted that schema.
+    Dropped(DroppedTables),
 }
 
 /// A command in memory, with its execution state.
@@ -170,9 +177,10 @@ pub struct CommandStore<H> {
     /// The highest execution time applied at this store.
     latest_write: Hlc,
     ledger: Ledger,
+    drain: Drain,
     /// Keys queued for garbage collection.
     gc_queue: VecDeque<Key>,
-    /// Transactions with an id below the GC watermark that still have entries, and the keys of those entries.
+    /// Transactions that have entries below the GC watermark or in a blocked shard, and the keys of those entries.
     lingering: FxHashMap<TxnId, SmallVec<[Key; 1]>>,
     appended: Lsn,
 }
@@ -186,9 +194,12 @@ const GC_KEYS_MAX: usize = 256;
 impl<H: Hooks> CommandStore<H> {
     /// Creates an empty store.
     pub fn new(config: StoreConfig, semantics: Arc<dyn Semantics>, hooks: H) -> Self {
+        let mut watermarks = Watermarks::default();
+        watermarks.adopt(&config.topology);
         Self {
             progress: ProgressLog::new(config.progress),
-            watermarks: Watermarks::new(Arc::clone(&config.topology)),
+            watermarks,
+            drain: Drain::default(),
             latest_write: Hlc(0),
             ledger: Ledger::new(config.period),
             gc_queue: VecDeque::new(),
@@ -234,11 +245,6 @@ impl<H: Hooks> CommandStore<H> {
         self.keys.values().map(|cfk| cfk.entries().len()).sum()
     }
 
-    /// The lowest GC watermark of this node's shards.
-    pub fn min_gc_before(&self) -> Hlc {
-        self.watermarks.min_gc_before(self.config.node)
-    }
-
     /// Whether `id` is below the GC watermark at one of `keys` and has no command or entry left.
     pub fn has_truncated(&self, id: TxnId, keys: &[Key]) -> bool {
         self.is_truncated(id, &Scope::Part(Participants::of_keys(keys.to_vec())))
@@ -266,16 +272,6 @@ impl<H: Hooks> CommandStore<H> {
         ids
     }
 
-    /// Whether this store replicates `key`.
-    pub(crate) fn owns(&self, key: &Key) -> bool {
-        self.config.slices.store_of(key.routing) == self.config.store
-            && self.config.topology.replicates(self.config.node, key)
-    }
-
-    pub(crate) fn own_keys(&self, keys: &[Key]) -> SmallVec<[Key; 2]> {
-        keys.iter().filter(|key| self.owns(key)).cloned().collect()
-    }
-
     fn take(&mut self, turn: &mut Turn<'_>, input: StoreInput) {
         match input {
             StoreInput::Request { from, ticket, request } => self.on_request(turn, from, ticket, request),
@@ -292,11 +288,17 @@ impl<H: Hooks> CommandStore<H> {
             StoreInput::Loaded { txn_id, command } => self.on_loaded(turn, txn_id, *command),
             StoreInput::Propagate(propagate) => self.on_propagate(turn, *propagate),
             StoreInput::PeerChanged(peer) => self.on_peer_changed(turn.now.mono, peer),
+            StoreInput::Topology(topology) => self.on_topology(topology),
+            StoreInput::Dropped(dropped) => self.on_dropped(dropped),
         }
     }
 
     fn on_request(&mut self, turn: &mut Turn<'_>, from: NodeId, ticket: Ticket, request: Request) {
         let is_about_one = !matches!(request.verb, Verb::RecoverAwait(_)) && !request.verb.is_about_shards();
+        if let Some(why) = self.refusal(&request) {
+            let reply_to = ReplyTo { from, ticket, txn_id: request.txn_id, ballot: request.verb.ballot() };
+            return self.refuse(turn, reply_to, why);
+        }
         if is_about_one && self.is_truncated(request.txn_id, &request.scope) {
             let reply_to = ReplyTo { from, ticket, txn_id: request.txn_id, ballot: request.verb.ballot() };
             return self.answer_truncated(turn, reply_to, &request);

@@ -57,8 +57,8 @@ impl<H: Hooks> CommandStore<H> {
 
     fn vote_first(&mut self, turn: &mut Turn<'_>, reply_to: ReplyTo, scope: &Scope, pre_accept: PreAccept) {
         let id = reply_to.txn_id;
-        let own = self.own_keys(scope.keys());
-        let vote = self.vote(turn, id, &own, true);
+        let own = self.own_keys(id, scope.keys());
+        let vote = self.vote(turn, id, scope, &own, true);
         let is_fast = vote.witnessed_at == id.as_timestamp();
         invariant!(!(is_fast && vote.rejected), "the vote for {id} both rejects it and supports its fast path");
         let (deps, backlog) = self.conflicts(id, &own, id.as_timestamp());
@@ -72,7 +72,7 @@ impl<H: Hooks> CommandStore<H> {
             execute_at: Some(vote.witnessed_at),
             rejected: Some(true).filter(|_| vote.rejected),
             privileged_vote: Some(true).filter(|_| is_fast && pre_accept.coordinator_vote),
-            deps: coordinator_deps.map(|deps| (DepsKnown::FromCoordinator, deps.slice(|key| self.owns(key)))),
+            deps: coordinator_deps.map(|deps| (DepsKnown::FromCoordinator, deps.slice(|key| self.owns(id, key)))),
             ..CommandDiff::default()
         };
         self.update(turn, id, scope, diff);
@@ -90,7 +90,7 @@ impl<H: Hooks> CommandStore<H> {
     /// Repeats the stored vote, including its `rejected` flag, with freshly computed deps.
     fn vote_again(&self, turn: &mut Turn<'_>, reply_to: ReplyTo, command: &Command, scope: &Scope) {
         let id = reply_to.txn_id;
-        let own = self.own_keys(scope.keys());
+        let own = self.own_keys(id, scope.keys());
         let (deps, backlog) = self.conflicts(id, &own, id.as_timestamp());
         let vote = Vote {
             witnessed_at: command.execute_at().unwrap_or(id.as_timestamp()),
@@ -112,7 +112,7 @@ impl<H: Hooks> CommandStore<H> {
     ) -> CommandDiff {
         let mut diff = CommandDiff { txn: Some(pre_accept.txn), ..CommandDiff::default() };
         if command.status() == Status::AcceptedInvalidate && command.execute_at().is_none() {
-            let vote = self.vote(turn, id, &self.own_keys(scope.keys()), false);
+            let vote = self.vote(turn, id, scope, &self.own_keys(id, scope.keys()), false);
             diff.execute_at = Some(vote.witnessed_at);
             diff.rejected = Some(true).filter(|_| vote.rejected);
         }
@@ -120,14 +120,14 @@ impl<H: Hooks> CommandStore<H> {
     }
 
     /// Computes the vote. A fast-path vote requires every known conflicting execution time to be below the id.
-    pub(super) fn vote(&self, turn: &Turn<'_>, id: TxnId, own: &[Key], permit_fast: bool) -> Vote {
+    pub(super) fn vote(&self, turn: &Turn<'_>, id: TxnId, scope: &Scope, own: &[Key], permit_fast: bool) -> Vote {
         let age = turn.hlc.read(turn.now).0.saturating_sub(id.hlc().0);
         if let Some(bound) = self.watermarks.rejecting_watermark(id, own) {
             // The coordinator advances its clock to this vote, so that a retry is above the watermark.
-            let bound = Timestamp::new(id.epoch(), bound, 0, id.node());
+            let bound = Timestamp::new(turn.hlc.epoch(), bound, 0, id.node());
             return Vote { witnessed_at: turn.hlc.unique_after(turn.now, bound), rejected: true };
         }
-        if age >= self.config.pre_accept_timeout.0 {
+        if age >= self.config.pre_accept_timeout.0 || self.config.topology.is_outdated(id.epoch(), scope.keys()) {
             return Vote { witnessed_at: turn.hlc.unique_after(turn.now, id.as_timestamp()), rejected: true };
         }
         let conflicts = own.iter().filter_map(|key| self.keys.get(key)).map(|cfk| cfk.max_conflict());

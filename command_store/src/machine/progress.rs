@@ -10,7 +10,7 @@ impl<H: Hooks> CommandStore<H> {
     pub(super) fn start_progress_checks(&mut self, turn: &mut Turn<'_>) {
         let now = turn.now.mono;
         for (txn_id, scope, attempt) in self.progress.fire(now, CHECKS_MAX) {
-            if self.is_truncated(txn_id, &scope) {
+            if self.is_truncated(txn_id, &scope) || self.has_no_key(txn_id, &scope) {
                 self.unwatch_truncated(txn_id, now);
             } else if !self.defers_to_catch_up(txn_id, now) {
                 let txn = self.command(txn_id).and_then(|command| command.txn().cloned());

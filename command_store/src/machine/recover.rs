@@ -35,7 +35,7 @@ impl<H: Hooks> CommandStore<H> {
             let diff = self.promise(turn, id, &scope, &command, begin);
             self.update(turn, id, &scope, diff);
         }
-        let own = self.own_keys(scope.keys());
+        let own = self.own_keys(id, scope.keys());
         let reply = self.recovery_reply(id, &own);
         self.answer(turn, reply_to, ReplyVerb::RecoverOk(reply), command.status() == Status::Invalidated);
     }
@@ -58,7 +58,7 @@ impl<H: Hooks> CommandStore<H> {
         let is_unknown = command.status() == Status::NotDefined;
         let forgets = self.hooks.mutant(Mutant::PreAcceptOverwritesAccepted) && command.status() < Status::PreCommitted;
         if is_unknown || forgets || command.execute_at().is_none() {
-            let vote = self.vote(turn, id, &self.own_keys(scope.keys()), false);
+            let vote = self.vote(turn, id, scope, &self.own_keys(id, scope.keys()), false);
             diff.execute_at = Some(vote.witnessed_at);
             diff.rejected = Some(true).filter(|_| vote.rejected);
             diff.status = Some(Status::PreAccepted).filter(|_| is_unknown || forgets);

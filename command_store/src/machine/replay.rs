@@ -35,6 +35,7 @@ impl<H: Hooks> Replay<H> {
         if store.is_left_over(id, diff.scope.as_ref()) {
             return Ok(());
         }
+        store.drain.highest = store.drain.highest.max(id.hlc());
         let tracked = store.commands.entry(id).or_default();
         tracked.command.fold(diff);
         tracked.is_scheduled = tracked.command.status().is_terminal();
@@ -54,6 +55,8 @@ impl<H: Hooks> Replay<H> {
 
     /// Returns the restored store, with its timers restarted from `now`.
     pub fn finish(mut self, now: Micros) -> CommandStore<H> {
+        self.store.watermarks.adopt(&self.store.config.topology);
+        self.store.begin_drain();
         self.store.drop_below_gc();
         let ids = self.store.txn_ids();
         for id in &ids {
@@ -77,7 +80,7 @@ impl<H: Hooks> CommandStore<H> {
     fn reapply(&mut self, id: TxnId, apply: Reapply<'_>) -> Result<(), UnknownFormat> {
         let command = &self.commands[&id].command;
         let (Some(at), Some(outcome)) = (command.execute_at(), command.outcome()) else { return Ok(()) };
-        let own: Vec<(Key, Bytes)> = outcome.writes.iter().filter(|(key, _)| self.owns(key)).cloned().collect();
+        let own = self.own_writes(id, outcome, command.deps());
         self.latest_write = self.latest_write.max(at.hlc());
         apply(at, &own)
     }

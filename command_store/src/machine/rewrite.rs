@@ -13,7 +13,7 @@ impl<H: Hooks> CommandStore<H> {
     pub fn survivors(&self, ids: impl Iterator<Item = TxnId>) -> Vec<TxnId> {
         // `lingering` is incomplete while keys are queued for garbage collection.
         let is_cleared = self.gc_queue.is_empty();
-        let gc_before = if is_cleared { self.watermarks.min_gc_before(self.config.node) } else { Hlc(0) };
+        let gc_before = if is_cleared { self.live_gc_before().unwrap_or(Hlc(u64::MAX)) } else { Hlc(0) };
         let survives = |id: &TxnId| {
             !id.kind().is_sync_point()
                 && (id.hlc() >= gc_before || self.lingering.contains_key(id) || self.commands.contains_key(id))
@@ -37,7 +37,7 @@ impl<H: Hooks> CommandStore<H> {
             cardinality: Cardinality::Any,
             ..TxnShape::default()
         };
-        for diff in self.watermarks.to_diffs() {
+        for diff in self.watermarks.to_diffs(&self.config.topology) {
             let bound = diff.execute_at.unwrap_or_default();
             turn.out.append(TxnId::new(bound.epoch(), bound.hlc(), self.config.node, shape), diff);
         }

@@ -5,12 +5,16 @@ use super::{CommandStore, ReplyTo, Turn};
 use crate::cfk::Entry;
 use crate::ledger::GcState;
 use crate::watermarks::{self, is_below};
+use protocol::Hlc;
 use protocol::message::{
     AcceptOutcome, AcceptReply, ApplyOutcome, ApplyReply, CheckStatusReply, Close, Closed, CommitOutcome, CommitReply,
     Forget, InvalidateReply, Missed, PreAcceptNack, ReadSuperseded, Recount, RecountPage, Recounted, RecoverNack,
     RecoverRefusal, ReplyVerb, Request, Settle, Settled, SliceReport, StableReply, Verb,
 };
 use protocol::{Ballot, Command, Deps, DepsKnown, Durability, Hooks, Key, Mutant, Participants, Scope, Status, TxnId};
+use protocol::{Range, Shard};
+use rustc_hash::FxHashMap;
+use smallvec::SmallVec;
 
 impl<H: Hooks> CommandStore<H> {
     /// Raises the admission watermark, but not beyond the local clock, because the sender's clock may be ahead.
@@ -24,12 +28,17 @@ impl<H: Hooks> CommandStore<H> {
     }
 
     pub(super) fn on_settle(&self, turn: &mut Turn<'_>, reply_to: ReplyTo, settle: &Settle) {
-        let shards = self.watermarks.shards(&settle.ranges);
         let gc_before = self.watermarks.gc_before_in(&settle.ranges);
-        let periods = shards.flat_map(|shard| self.ledger.periods(shard, gc_before, settle.bound));
+        let periods =
+            self.shards_in(&settle.ranges).flat_map(|shard| self.ledger.periods(shard, gc_before, settle.bound));
+        let ahead = settle.ranges.iter().flat_map(|range| self.watermarks.gc_above(*range, gc_before)).collect();
         // Joining adds up the shards' counts for each period.
-        let counts = Settled { gc_before, periods: periods.collect() }.join(Settled::default());
+        let counts = Settled { gc_before, periods: periods.collect(), ahead }.join(Settled::default());
         self.answer(turn, reply_to, ReplyVerb::Settled(counts), true);
+    }
+
+    fn shards_in(&self, ranges: &[Range]) -> impl Iterator<Item = (usize, &Shard)> {
+        ranges.iter().flat_map(|range| self.config.topology.shards_in(*range))
     }
 
     /// Replies with one page of the applied transactions, at keys above `after`.
@@ -37,7 +46,7 @@ impl<H: Hooks> CommandStore<H> {
         let (mut applied, mut page) = (Vec::new(), RecountPage::default());
         let period_of = |entry: &Entry| entry.id.hlc().0 / self.config.period.0.max(1);
         'page: for &period in &recount.periods {
-            let keys = self.watermarks.shards(&recount.ranges).flat_map(|shard| self.ledger.keys(shard, period));
+            let keys = self.shards_in(&recount.ranges).flat_map(|(shard, _)| self.ledger.keys(shard, period));
             for key in keys.filter(|key| Some(key) > after) {
                 let entries = self.keys.get(&key).map_or(&[][..], |cfk| cfk.entries());
                 let first = entries.partition_point(|entry| period_of(entry) < period);
@@ -67,10 +76,36 @@ impl<H: Hooks> CommandStore<H> {
     pub(super) fn on_forget(&mut self, turn: &mut Turn<'_>, id: TxnId, forget: &Forget) {
         if self.watermarks.raise_gc_before(&forget.ranges, forget.bound) {
             turn.out.append(id, watermarks::diff(&forget.ranges, forget.bound, watermarks::GC_RECORD));
-            for shard in self.watermarks.shards(&forget.ranges) {
-                self.gc_queue.extend(self.ledger.take_below(shard, forget.bound));
+            let shards: Vec<_> = self.shards_in(&forget.ranges).map(|(index, shard)| (index, shard.range)).collect();
+            for (index, range) in shards {
+                if self.watermarks.gc_before(&range) < forget.bound {
+                    // Only a part of the shard has advanced.
+                    let keys = self.ledger.take_below(index, Hlc(u64::MAX));
+                    self.recount(keys);
+                }
+                self.queue_gc(index);
             }
             self.collect_partial_invalidations();
+        }
+    }
+
+    /// Queues the keys of a shard that have state below its GC watermark.
+    pub(super) fn queue_gc(&mut self, shard: usize) {
+        let bound = self.watermarks.gc_before(&self.config.topology.shards()[shard].range);
+        self.gc_queue.extend(self.ledger.take_below(shard, bound));
+    }
+
+    /// Adds the entries of `keys` to the ledger, which has no counts of them.
+    pub(super) fn recount(&mut self, keys: Vec<Key>) {
+        for key in keys {
+            let Some((cfk, shard)) = self.keys.get(&key).zip(self.config.topology.shard_index(key.routing)) else {
+                continue;
+            };
+            let gc_before = self.watermarks.gc_before_at(&key);
+            for entry in cfk.entries().iter().filter(|entry| entry.id.hlc() >= gc_before) {
+                self.ledger.change(shard, &key, entry.id, None, Some(entry.gc_state()));
+            }
+            self.gc_queue.push_back(key);
         }
     }
 
@@ -84,7 +119,7 @@ impl<H: Hooks> CommandStore<H> {
 
     /// Removes invalidations with a partial scope once they are below the GC watermark of every local shard.
     fn collect_partial_invalidations(&mut self) {
-        let bound = self.watermarks.min_gc_before(self.config.node);
+        let bound = self.min_gc_before();
         self.commands.retain(|id, tracked| is_reloadable(&tracked.command) || !is_below(*id, &tracked.command, bound));
     }
 
@@ -94,10 +129,7 @@ impl<H: Hooks> CommandStore<H> {
         let collected = cfk.collect_below(bound);
         let latest = cfk.latest(bound);
         for id in cfk.entries().iter().map(|entry| entry.id).take_while(|id| id.hlc() < bound) {
-            let keys = self.lingering.entry(id).or_default();
-            if !keys.contains(&key) {
-                keys.push(key.clone());
-            }
+            linger(&mut self.lingering, id, &key);
         }
         for id in &collected {
             if let Some(keys) = self.lingering.get_mut(id) {
@@ -127,7 +159,7 @@ impl<H: Hooks> CommandStore<H> {
         for id in self.txn_ids() {
             let (keys, command) = (self.keys_of(id), &self.commands[&id].command);
             let bound = keys.iter().map(|key| self.watermarks.gc_before_at(key)).min().unwrap_or_default();
-            if is_reloadable(command) && is_below(id, command, bound) {
+            if keys.is_empty() || (is_reloadable(command) && is_below(id, command, bound)) {
                 self.commands.remove(&id);
             }
         }
@@ -136,16 +168,15 @@ impl<H: Hooks> CommandStore<H> {
 
     /// After replay, garbage-collects all keys at once, so that the ledger starts at the GC watermark.
     pub(super) fn collect_all_keys(&mut self) {
-        for shard in 0..self.config.topology.shards().len() {
-            let keys = self.ledger.take_below(shard, self.watermarks.gc_before(shard));
-            keys.into_iter().for_each(|key| self.collect_key(key));
-        }
+        let queued = self.gc_queue.len();
+        (0..self.config.topology.shards().len()).for_each(|shard| self.queue_gc(shard));
+        self.gc_queue.split_off(queued).into_iter().for_each(|key| self.collect_key(key));
     }
 
     /// Whether `id` is below the GC watermark of a local key and has no command or entry left. It was then applied at
     /// every replica of that key, or can never commit.
     pub(super) fn is_truncated(&self, id: TxnId, scope: &Scope) -> bool {
-        let is_below_gc = |key: &Key| self.owns(key) && self.watermarks.is_below_gc(id, key);
+        let is_below_gc = |key: &Key| self.owns(id, key) && self.watermarks.is_below_gc(id, key);
         if self.commands.contains_key(&id) || !scope.keys().iter().any(is_below_gc) {
             return false;
         }
@@ -180,7 +211,7 @@ impl<H: Hooks> CommandStore<H> {
                 txn: None,
             }),
             Verb::CheckStatus(_) => {
-                let own = Participants::of_keys(self.own_keys(request.scope.keys()).into_vec());
+                let own = Participants::of_keys(self.own_keys(request.txn_id, request.scope.keys()).into_vec());
                 return self.report_truncated(turn, reply_to, own);
             }
             _ => return,
@@ -191,6 +222,13 @@ impl<H: Hooks> CommandStore<H> {
     pub(super) fn report_truncated(&self, turn: &mut Turn<'_>, reply_to: ReplyTo, keys: Participants) {
         let reply = CheckStatusReply { is_coordinating: false, slices: vec![truncated(keys)] };
         self.answer(turn, reply_to, ReplyVerb::CheckStatusReply(reply), true);
+    }
+}
+
+pub(super) fn linger(lingering: &mut FxHashMap<TxnId, SmallVec<[Key; 1]>>, id: TxnId, key: &Key) {
+    let keys = lingering.entry(id).or_default();
+    if !keys.contains(key) {
+        keys.push(key.clone());
     }
 }
 

@@ -22,6 +22,7 @@ impl<H: Hooks> CommandStore<H> {
 
     /// Applies `diff` to the command, appends it to the journal, and updates all derived state.
     pub(super) fn update(&mut self, turn: &mut Turn<'_>, id: TxnId, scope: &Scope, mut diff: CommandDiff) {
+        self.drain.highest = self.drain.highest.max(id.hlc());
         let tracked = self.commands.entry(id).or_default();
         let is_wider = matches!((tracked.command.scope(), scope), (None, _) | (Some(Scope::Part(_)), Scope::Full(_)));
         if is_wider {
@@ -58,7 +59,7 @@ impl<H: Hooks> CommandStore<H> {
     /// The keys in the known scope of `id` that this store owns.
     pub(super) fn keys_of(&self, id: TxnId) -> SmallVec<[Key; 2]> {
         let scope = self.commands.get(&id).and_then(|tracked| tracked.command.scope());
-        scope.map_or_else(SmallVec::new, |scope| self.own_keys(scope.keys()))
+        scope.map_or_else(SmallVec::new, |scope| self.own_keys(id, scope.keys()))
     }
 
     /// Updates the command's entry at each of its keys, and wakes the transactions that it unblocks.
@@ -67,7 +68,7 @@ impl<H: Hooks> CommandStore<H> {
         let (scope, is_terminal) = (command.scope().cloned(), command.status().is_terminal());
         let known = scope.as_ref().map_or(&[][..], Scope::keys);
         for key in known {
-            if self.owns(key) {
+            if self.owns(id, key) {
                 self.index_at(turn, id, key);
             }
         }
@@ -94,7 +95,8 @@ impl<H: Hooks> CommandStore<H> {
 
     /// Stores `entry` at `key` and updates the ledger. Returns the deps that were unknown at that key.
     pub(super) fn enter(&mut self, key: &Key, entry: Entry, execute_at: Option<Timestamp>) -> Vec<TxnId> {
-        let Some(shard) = self.config.topology.shard_index(key.routing) else { return Vec::new() };
+        let (topology, node) = (&*self.config.topology, self.config.node);
+        let Some(shard) = topology.shard_index(key.routing) else { return Vec::new() };
         let cfk = match self.keys.get_mut(key) {
             Some(cfk) => cfk,
             None => self.keys.entry(key.clone()).or_default(),
@@ -103,9 +105,12 @@ impl<H: Hooks> CommandStore<H> {
             cfk.raise_max_conflict(at);
         }
         let (id, before) = (entry.id, cfk.get(entry.id).map(Entry::gc_state));
-        let gc_before = self.watermarks.gc_before(shard);
-        let unknown = cfk.update(entry, gc_before);
+        let gc_before = self.watermarks.gc_before_at(key);
+        let unknown = cfk.update(entry, |dep| dep.hlc() < gc_before || !topology.votes(node, dep.epoch(), key));
         let after = cfk.get(id).map(Entry::gc_state);
+        if after.is_some() && topology.is_blocked(&topology.shards()[shard]) {
+            super::sync_point::linger(&mut self.lingering, id, key);
+        }
         if id.hlc() >= gc_before {
             self.ledger.change(shard, key, id, before, after);
         } else if after != Some(GcState::Open) {
@@ -121,7 +126,7 @@ impl<H: Hooks> CommandStore<H> {
     /// Adds and watches a `Transitive` entry for `id` at `key`. Returns false if it has an entry, is below the GC
     /// watermark, or the key is not local.
     pub(super) fn track_unknown(&mut self, id: TxnId, key: &Key, now: Micros) -> bool {
-        let shard = self.config.topology.shard_index(key.routing).filter(|_| self.owns(key));
+        let shard = self.config.topology.shard_index(key.routing).filter(|_| self.owns(id, key));
         let Some(shard) = shard.filter(|_| !self.watermarks.is_below_gc(id, key)) else { return false };
         if !self.keys.entry(key.clone()).or_default().add_transitive(id) {
             return false;
@@ -194,5 +199,5 @@ impl<H: Hooks> CommandStore<H> {
 
 fn index_in_home_shard(scope: &Scope, node: NodeId, topology: &Topology) -> usize {
     let home = scope.route().and_then(|route| topology.shard_of(route.home().routing));
-    home.map_or(0, |shard| shard.nodes.iter().position(|other| other == node).unwrap_or(shard.nodes.len()))
+    home.map_or(0, |shard| shard.nodes().iter().position(|other| other == node).unwrap_or(shard.nodes().len()))
 }

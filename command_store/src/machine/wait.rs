@@ -13,7 +13,7 @@ const WAITERS_MAX: usize = 128;
 #[derive(Clone)]
 pub(super) struct Waiter {
     reply_to: ReplyTo,
-    keys: SmallVec<[Key; 2]>,
+    pub(super) keys: SmallVec<[Key; 2]>,
     until: AwaitUntil,
 }
 
@@ -33,7 +33,13 @@ impl<H: Hooks> CommandStore<H> {
         scope: &Scope,
         wait: RecoverAwait,
     ) {
-        let waiter = Waiter { reply_to, keys: self.own_keys(scope.keys()), until: wait.until };
+        // Only a replica of both transactions has evidence on their order.
+        let mut keys = self.own_keys(wait.awaited, scope.keys());
+        keys.retain(|key| self.owns(reply_to.txn_id, key));
+        if keys.is_empty() {
+            return;
+        }
+        let waiter = Waiter { reply_to, keys, until: wait.until };
         if let Some(verdict) = self.verdict(wait.awaited, &waiter) {
             return self.answer_waiter(turn, wait.awaited, &waiter, verdict);
         }

@@ -133,7 +133,7 @@ impl Replica {
     fn config() -> StoreConfig {
         let nodes: NodeSet = [1, 2, 3].into_iter().map(NodeId).collect();
         let range = Range { group: 3, start: None, end: Token(i64::MAX) };
-        let shard = Shard { range, electorate: nodes.clone(), nodes };
+        let shard = Shard::new(range, Replicas::of(nodes));
         StoreConfig {
             node: NodeId(1),
             store: StoreId(0),

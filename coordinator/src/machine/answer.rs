@@ -74,14 +74,22 @@ impl Subject {
         }
     }
 
-    /// Returns a retry of a client transaction that another node invalidated as abandoned. This saves the client a
-    /// resend.
+    /// Returns a retry of a client transaction that another node invalidated as abandoned, or that began in an outdated
+    /// topology. This saves the client a resend.
     ///
-    /// A transaction that failed without being preempted is not retried, because the retry would fail in the same way.
+    /// Any other transaction is not retried, because the retry would fail in the same way.
     fn retry<H>(&mut self, env: &Env<'_, H>, why: &NotApplied) -> Option<Arrival> {
         let is_in_time = env.now.mono + Micros(env.config.client_deadline.0 / 2) < self.deadline;
         let was_overtaken = *why == NotApplied::Invalidated && !self.highest_promise.is_zero();
-        if !was_overtaken || self.is_retry || !is_in_time || !self.holds_slots {
+        let is_outdated = matches!(why, NotApplied::Invalidated | NotApplied::Rejected)
+            && env.config.topology.is_outdated(self.txn_id.epoch(), self.scope.keys());
+        let is_wanted = is_outdated || (was_overtaken && !self.is_retry);
+        if is_wanted && is_in_time { self.arrive_again(env) } else { None }
+    }
+
+    /// Takes the client's request, to begin it under a new id.
+    pub(super) fn arrive_again<H>(&mut self, env: &Env<'_, H>) -> Option<Arrival> {
+        if !self.holds_slots {
             return None;
         }
         let (keys, body) = (self.scope.route()?.keys().to_vec(), self.txn.as_ref()?.body.clone());

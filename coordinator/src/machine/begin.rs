@@ -20,8 +20,7 @@ impl<H: Hooks> Coordinator<H> {
         if self.live_count + self.queues.len() >= self.config.in_flight_max {
             return refuse(out, arrival.request, NotApplied::Overloaded);
         }
-        let is_placed = |key: &Key| self.config.topology.shard_of(key.routing).is_some();
-        if arrival.keys.is_empty() || !arrival.keys.iter().all(is_placed) {
+        if arrival.keys.is_empty() {
             return refuse(out, arrival.request, NotApplied::Misplaced);
         }
         arrival.keys.sort_unstable();
@@ -107,6 +106,10 @@ impl<H: Hooks> Coordinator<H> {
         NotApplied::Shed(Shed { backlog, nodes: [self.config.node].into_iter().collect() })
     }
 
+    fn is_placed(&self, keys: &[Key]) -> bool {
+        keys.iter().all(|key| self.config.topology.shard_of(key.routing).is_some_and(|shard| !shard.is_closed))
+    }
+
     fn is_ephemeral(&self, arrival: &Arrival) -> bool {
         arrival.kind == TxnKind::EphemeralRead && self.config.ephemeral_reads && arrival.keys.len() == 1
     }
@@ -117,7 +120,11 @@ impl<H: Hooks> Coordinator<H> {
             return refuse(out, arrival.request, NotApplied::Invalidated);
         }
         let Arrival { request, kind, arrived_at, deadline, is_retry, is_ephemeral, .. } = arrival;
-        let groups = self.config.topology.voting_groups(&arrival.keys);
+        if !self.is_placed(&arrival.keys) {
+            self.queues.leave(arrival.counted());
+            return refuse(out, request, NotApplied::Misplaced);
+        }
+        let groups = super::reshape::groups(&self.config, &self.hooks, self.config.topology.epoch(), &arrival.keys);
         let shape = TxnShape {
             domain: Domain::Key,
             kind: if kind == TxnKind::EphemeralRead && !is_ephemeral { TxnKind::Read } else { kind },
@@ -128,7 +135,7 @@ impl<H: Hooks> Coordinator<H> {
                 false => privileged::choose(&self.config, &groups, self.laggards.nodes()),
             },
         };
-        let Some(id) = turn.1.txn_id(turn.0, shape) else {
+        let Some(id) = self.config.new_id(turn, shape) else {
             self.queues.leave(arrival.counted());
             return refuse(out, request, NotApplied::Overloaded);
         };
@@ -138,7 +145,7 @@ impl<H: Hooks> Coordinator<H> {
         if let Some(txn_trace) = txn_trace.as_mut().filter(|_| arrived_at < turn.0.mono) {
             txn_trace.enter("queue", arrived_at);
         }
-        let mut subject = Subject::live(id, route, Txn { body }, groups.into(), request, deadline);
+        let mut subject = Subject::live(id, route, Txn { body }, groups, request, deadline);
         (subject.txn_trace, subject.holds_slots, subject.is_retry) = (txn_trace, true, is_retry);
         self.live_count += 1;
         self.open(turn, out, subject, |subject, env| match is_ephemeral {

@@ -2,6 +2,7 @@
 
 use protocol::message::PERIOD;
 use protocol::{Micros, NodeId, Topology};
+use protocol::{NodeClock, Now, TxnId, TxnShape};
 use std::sync::Arc;
 
 /// When to use the privileged-coordinator fast path, in which the local replica votes before the others are asked. It
@@ -79,6 +80,11 @@ pub struct CoordinatorConfig {
 }
 
 impl CoordinatorConfig {
+    /// A new id in the epoch of the topology. `None` while the clock waits for a reservation.
+    pub(crate) fn new_id(&self, (now, hlc): (Now, &NodeClock), shape: TxnShape) -> Option<TxnId> {
+        hlc.txn_id(now, shape).map(|id| id.in_epoch(self.topology.epoch()))
+    }
+
     /// Returns the default settings for `node` in `topology`.
     pub fn new(node: NodeId, topology: Arc<Topology>) -> Self {
         Self {

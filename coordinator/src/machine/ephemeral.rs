@@ -34,12 +34,13 @@ pub(super) struct Reading {
 
 impl Reading {
     pub(super) fn start<H: Hooks>(subject: &Subject, env: &mut Env<'_, H>) -> Self {
-        let order = subject.groups.first().map_or_else(Vec::new, |group| env.readers(group, subject.txn_id));
-        let quorum = subject.groups.first().map_or(0, VotingGroup::slow_quorum);
+        let quorum =
+            |group: &VotingGroup| env.by_preference(&group.nodes, subject.txn_id).into_iter().take(group.slow_quorum());
+        let reader = subject.groups.first().and_then(|group| quorum(group).next());
         let phase = Self {
             tracker: QuorumTracker::new(subject.groups.clone()),
-            asked: order.iter().copied().take(quorum).collect(),
-            reader: order.first().copied().unwrap_or(env.config.node),
+            asked: subject.groups.iter().flat_map(quorum).collect(),
+            reader: reader.unwrap_or(env.config.node),
             deps: Deps::NONE,
             early: None,
             readers: NodeSet::new(),
@@ -121,7 +122,9 @@ impl Reading {
 
     /// Sends the read to one more replica, if any is left.
     fn ask_another<H: Hooks>(&mut self, subject: &Subject, env: &mut Env<'_, H>) {
-        if let Some(node) = self.tracker.nodes().iter().find(|node| !self.readers.contains(*node)) {
+        if let Some(node) =
+            subject.groups.iter().flat_map(|group| group.readers.iter()).find(|node| !self.readers.contains(*node))
+        {
             env.note(Note::AnotherReader);
             self.read_at(subject, env, node);
         }

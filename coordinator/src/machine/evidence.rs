@@ -86,7 +86,7 @@ impl RecoveryReplies {
         let is_vote_unknown = kind.is_privileged() && !self.iter().any(|ok| ok.coordinator_vote);
         let needs = |group: &&VotingGroup| {
             let missing = self.rejects(id, group, true) + usize::from(is_vote_unknown);
-            group.fast_quorum(kind) + missing >= group.electorate.len()
+            group.fast_quorum(kind) + missing >= group.elector_count()
         };
         let own = |(from, ok): &(NodeId, RecoverOk)| {
             let own = by_id(&ok.coordinator_rejects).into_iter();

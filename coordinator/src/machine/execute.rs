@@ -48,10 +48,13 @@ impl Executing {
         if let Some(txn_trace) = &mut subject.txn_trace {
             txn_trace.follows(&plan.deps);
         }
-        let first = |group: &VotingGroup| env.readers(group, subject.txn_id).first().copied();
-        let readers: NodeSet = subject.groups.iter().filter_map(first).collect();
+        let first = |group: &VotingGroup| env.by_preference(&group.readers, subject.txn_id).first().copied();
         let due = env.now.mono + env.config.slow_read;
         let can_announce = plan.kind != StableKind::Fast || !subject.txn_id.shape().fast_path.is_privileged();
+        let readers = match can_announce {
+            true => subject.groups.iter().filter_map(first).collect(),
+            false => [env.config.node].into_iter().collect(),
+        };
         let phase = Self { plan, readers, data: BTreeMap::new(), can_announce, attempt: 0, due };
         let to = if env.config.thrifty_stable || !can_announce { phase.readers.clone() } else { subject.replicas() };
         let verb = Verb::Stable(phase.stable(phase.plan.kind, subject, !subject.ballot.is_zero()));
@@ -91,9 +94,12 @@ impl Executing {
         match verb {
             ReplyVerb::ReadOk(read) => {
                 self.data.extend(read.data);
-                if self.lacking(subject).is_empty() {
+                if subject.scope.keys().iter().all(|key| self.data.contains_key(key)) {
                     return self.run(subject, env);
                 }
+                // The replica may have ceased to serve some keys. The local one replies only after it has stored the decision.
+                self.can_announce = true;
+                self.ask_another(subject, env, Some(from));
             }
             // The local replica may have stored this decision, or may have garbage-collected a different one.
             ReplyVerb::ReadSuperseded(_) if !self.can_announce => self.ask_whether_stored(subject, env),
@@ -161,7 +167,8 @@ impl Executing {
 
     /// The voting groups that still lack data for some key.
     fn lacking<'a>(&self, subject: &'a Subject) -> Vec<&'a VotingGroup> {
-        subject.groups.iter().filter(|group| group.keys.iter().any(|key| !self.data.contains_key(key))).collect()
+        let lacks = |group: &&VotingGroup| group.keys.iter().any(|key| !self.data.contains_key(key));
+        subject.groups.iter().filter(|group| !group.readers.is_empty()).filter(lacks).collect()
     }
 
     /// Adds a reader in each group that lacks data and, if given, contains `instead_of`. Returns false if a group has
@@ -169,10 +176,11 @@ impl Executing {
     fn ask_another<H: Hooks>(&mut self, subject: &Subject, env: &mut Env<'_, H>, instead_of: Option<NodeId>) -> bool {
         let mut has_another = true;
         for group in self.lacking(subject) {
-            if instead_of.is_some_and(|node| !group.nodes.contains(node)) {
+            let has_reader = group.readers.count_in(&self.readers) > 0;
+            if instead_of.is_some_and(|node| !group.readers.contains(node) && has_reader) {
                 continue;
             }
-            match group.nodes.iter().find(|node| !self.readers.contains(*node)) {
+            match group.readers.iter().find(|node| !self.readers.contains(*node)) {
                 Some(node) => {
                     env.note(Note::AnotherReader);
                     self.readers.insert(node);

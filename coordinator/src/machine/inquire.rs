@@ -76,7 +76,7 @@ impl Inquiring {
         for slice in reply.slices {
             subject.heard_promise(slice.promised);
             if let Some(route) = &slice.route {
-                subject.learn(route, &env.config.topology);
+                env.learn_route(subject, route);
             }
             subject.txn = subject.txn.take().or_else(|| slice.txn.clone());
             self.slices.push(slice);

@@ -9,6 +9,7 @@ use protocol::message::{
 use protocol::{Hooks, NodeId, NotApplied, Note, Status, VotingGroup};
 
 /// The phase that waits for one shard to accept the invalidation. One is enough, because a commit needs every shard.
+/// A moving shard accepts it in both sets of replicas, because the pending set is dropped if the move is cancelled.
 #[derive(Debug)]
 pub(super) struct NotAccepting {
     reason: NotApplied,
@@ -18,7 +19,7 @@ pub(super) struct NotAccepting {
 impl NotAccepting {
     /// Proposes the invalidation to the home shard at the current ballot.
     pub(super) fn start<H: Hooks>(subject: &mut Subject, env: &mut Env<'_, H>, reason: NotApplied) -> Step {
-        let groups = subject.home_group();
+        let groups = subject.home_groups();
         Self::start_at(subject, env, groups, reason)
     }
 
@@ -88,7 +89,7 @@ impl Invalidating {
         self.round.tracker.succeed(from);
         subject.heard_promise(reply.promised);
         if let Some(route) = &reply.route {
-            subject.learn(route, &env.config.topology);
+            env.learn_route(subject, route);
         }
         subject.txn = subject.txn.take().or_else(|| reply.txn.clone());
         let is_invalidated = reply.status == Status::Invalidated;
@@ -111,9 +112,12 @@ impl Invalidating {
         if is_proposed || (is_voted && !is_rejected) {
             return subject.recover(env);
         }
-        let promised = groups.iter().find(|group| self.promises_in(group) >= group.slow_quorum()).cloned();
-        match promised {
-            Some(group) => NotAccepting::start_at(subject, env, [group].into(), NotApplied::Invalidated),
+        let has_promised = |group: &VotingGroup| self.promises_in(group) >= group.slow_quorum();
+        let mut shards = groups.iter().flat_map(|group| &group.keys).map(|key| -> Groups {
+            groups.iter().filter(|group| group.keys.binary_search(key).is_ok()).cloned().collect()
+        });
+        match shards.find(|shard| shard.iter().all(has_promised)) {
+            Some(shard) => NotAccepting::start_at(subject, env, shard, NotApplied::Invalidated),
             None => subject.leave_to_others(env),
         }
     }

@@ -11,6 +11,7 @@ use protocol::{Effect, Hooks, Micros, Mutant, NodeId, NotApplied};
 /// The phase that collects key lists.
 #[derive(Debug)]
 pub(super) struct Listing {
+    pub(super) list: ListKeys,
     round: Round,
     listed: Option<KeysListed>,
 }
@@ -21,7 +22,7 @@ impl Listing {
         if env.hooks.mutant(Mutant::ListsOneReplica) {
             round.tracker = round.tracker.sparing(usize::MAX / 2);
         }
-        Self { round: round.begin(subject, env, Verb::ListKeys(list)), listed: None }
+        Self { round: round.begin(subject, env, Verb::ListKeys(list.clone())), list, listed: None }
     }
 
     pub(super) fn due(&self) -> Micros {

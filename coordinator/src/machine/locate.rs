@@ -84,8 +84,7 @@ impl Locating {
 
     /// The reachable nodes that have not replied.
     fn silent<H>(&self, env: &Env<'_, H>) -> NodeSet {
-        let nodes = env.config.topology.nodes().iter().map(|(node, _)| *node);
-        nodes.filter(|node| !self.heard.contains(*node) && !self.unreachable.contains(*node)).collect()
+        env.config.topology.voters().without(&self.heard).without(&self.unreachable)
     }
 
     fn send<H: Hooks>(&self, subject: &Subject, env: &mut Env<'_, H>) {
@@ -106,7 +105,7 @@ impl Locating {
             return Step::End;
         }
         if let Some(route) = reply.slices.iter().find_map(|slice| slice.route.as_ref()) {
-            subject.learn(route, &env.config.topology);
+            env.learn_route(subject, route);
             return Step::Enter(Phase::Inquire(Inquiring::start(subject, env)));
         }
         self.is_truncated |= reply.slices.iter().any(|slice| slice.status == Status::Truncated);

@@ -22,6 +22,7 @@ mod progress_checks;
 mod propose;
 mod queues;
 mod recover;
+mod reshape;
 mod snapshot;
 mod stabilise;
 mod subject;
@@ -42,6 +43,7 @@ use persist::{DurableNotices, Persisting};
 use pre_accept::PreAccepting;
 use progress_checks::ProgressChecks;
 use propose::Proposing;
+use protocol::Topology;
 use queues::{Arrival, Queues};
 use recover::Recovering;
 use stabilise::Stabilising;
@@ -56,7 +58,7 @@ use protocol::message::{CheckStatusReply, ListKeys, Message, Reply, ReplyVerb};
 use protocol::{
     Ballot, Blob, Cardinality, Domain, Effect, Effects, Hlc, Hooks, Inbox, Key, Machine, Micros, NodeClock, NodeId,
     NodeSet, NotApplied, Note, Now, ProgressCheck, Range, RequestId, Route, Scope, Semantics, Status, TxnId, TxnKind,
-    TxnShape, TxnTrace, VotingGroup, invariant, paranoid,
+    TxnShape, TxnTrace, invariant, paranoid,
 };
 use rustc_hash::FxHashMap;
 use std::collections::BTreeSet;
@@ -111,7 +113,11 @@ pub enum CoordinatorInput {
     SettleWithout {
         /// A time above every transaction that this node may have voted on.
         bound: Hlc,
+        /// The shards that are being rebuilt.
+        ranges: Vec<Range>,
     },
+    /// A newer topology. The node must deliver no reply that was sent in its epoch before it.
+    Topology(Arc<Topology>),
 }
 
 /// The current phase of a coordination, with the replies collected in it.
@@ -179,13 +185,22 @@ impl<H> Env<'_, H> {
         self.out.push(Effect::Note(note));
     }
 
-    /// The replicas of `group` in read preference order: this node, then the others rotated by `id`, with slow nodes
-    /// last.
-    fn readers(&self, group: &VotingGroup, id: TxnId) -> Vec<NodeId> {
-        let mut nodes: Vec<NodeId> = group.nodes.iter().collect();
-        nodes.rotate_left(id.hlc().0 as usize % group.nodes.len().max(1));
-        nodes.sort_by_key(|node| (*node != self.config.node, self.laggards.nodes().contains(*node)));
-        nodes
+    /// `nodes` in read preference order: this node, then the others rotated by `id`, with slow nodes last.
+    fn by_preference(&self, nodes: &NodeSet, id: TxnId) -> Vec<NodeId> {
+        let mut order: Vec<NodeId> = nodes.iter().collect();
+        order.rotate_left(id.hlc().0 as usize % nodes.len().max(1));
+        order.sort_by_key(|node| (*node != self.config.node, self.laggards.nodes().contains(*node)));
+        order
+    }
+
+    fn learn_route(&self, subject: &mut Subject, route: &Route)
+    where
+        H: Hooks,
+    {
+        if subject.scope.route().is_none() {
+            subject.groups = reshape::groups(self.config, self.hooks, subject.txn_id.epoch(), route.keys());
+            subject.scope = Scope::Full(route.clone());
+        }
     }
 }
 
@@ -280,7 +295,7 @@ impl<H: Hooks> Coordinator<H> {
             ..TxnShape::default()
         };
         let groups = self.config.topology.voting_groups_of_range(&list.range);
-        let id = turn.1.txn_id(turn.0, shape).filter(|_| self.live_count < self.config.in_flight_max);
+        let id = self.config.new_id(turn, shape).filter(|_| self.live_count < self.config.in_flight_max);
         let refused = if groups.is_empty() { NotApplied::Misplaced } else { NotApplied::Overloaded };
         let Some(id) = id.filter(|_| !groups.is_empty()) else {
             return out.push(Effect::Listed { request, listed: Err(refused) });
@@ -288,49 +303,6 @@ impl<H: Hooks> Coordinator<H> {
         self.live_count += 1;
         let subject = Subject::range(id, groups.into(), Some(request), turn.0.mono + self.config.client_deadline);
         self.open(turn, out, subject, |subject, env| Phase::List(Listing::start(subject, env, list)));
-    }
-
-    /// Starts a sync point for each replica set in which this node has the lowest id. A sync point needs every replica,
-    /// so no other node has to take over when this one is down.
-    fn sync_own_shards(&mut self, turn: (Now, &NodeClock), out: &mut Effects) {
-        let node = self.config.node;
-        let own =
-            self.config.topology.replica_sets().into_iter().filter(|(nodes, _)| nodes.iter().next() == Some(node));
-        let past = turn.1.read(turn.0).0.saturating_sub(self.config.sync_point_lag.0);
-        self.start_sync_points(turn, out, own.collect(), Hlc(past));
-    }
-
-    /// Starts sync points for this node's shards without this node. Uses the wall clock, because a rebuilding node's
-    /// logical clock is ahead of its peers.
-    fn sync_without_self(&mut self, turn: (Now, &NodeClock), out: &mut Effects, bound: Hlc) {
-        let node = self.config.node;
-        let past = Hlc(turn.0.wall.0.saturating_sub(self.config.sync_point_lag.0));
-        let shared = self.config.topology.replica_sets().into_iter().filter(|(nodes, _)| nodes.contains(node));
-        let others = shared.map(|(nodes, ranges)| (nodes.iter().filter(|other| *other != node).collect(), ranges));
-        let others: Vec<(NodeSet, Vec<Range>)> = others.filter(|(nodes, _): &(NodeSet, _)| !nodes.is_empty()).collect();
-        self.start_sync_points(turn, out, others, bound.min(past));
-    }
-
-    fn start_sync_points(
-        &mut self,
-        turn: (Now, &NodeClock),
-        out: &mut Effects,
-        replica_sets: Vec<(NodeSet, Vec<Range>)>,
-        bound: Hlc,
-    ) {
-        let shape = TxnShape {
-            domain: Domain::Range,
-            kind: TxnKind::ExclusiveSyncPoint,
-            cardinality: Cardinality::Any,
-            ..TxnShape::default()
-        };
-        let bound = Hlc(bound.0 - bound.0 % self.config.period.0);
-        for (nodes, ranges) in replica_sets {
-            let Some(id) = turn.1.txn_id(turn.0, shape) else { return };
-            let group = VotingGroup { electorate: nodes.clone(), nodes, keys: Vec::new() };
-            let subject = Subject::range(id, [group].into(), None, Micros(u64::MAX));
-            self.open(turn, out, subject, |subject, env| Phase::Settle(SyncPoint::start(subject, env, ranges, bound)));
-        }
     }
 
     fn open(
@@ -392,6 +364,10 @@ impl<H: Hooks> Coordinator<H> {
         if let Step::Enter(next) = step {
             subject.enter(&next, now.mono);
             *phase = next;
+        }
+        if subject.ballot != id.1 {
+            // No reply to an earlier request matches the new ballot.
+            (subject.heard, subject.distrusted) = Default::default();
         }
         let is_waited_for = subject.client.is_some() && !is_over;
         if was_waited_for && !is_waited_for {
@@ -540,12 +516,21 @@ impl<H: Hooks> Machine for Coordinator<H> {
                     }
                     let id = (reply.txn_id, reply.ballot);
                     self.step((now, hlc), out, id, |phase, subject, env| {
+                        if subject.distrusted.contains(from) {
+                            return Step::Stay;
+                        }
+                        if !matches!(reply.verb, ReplyVerb::Unavailable(_)) {
+                            subject.heard.insert(from);
+                        }
                         phase.on_reply(subject, env, from, reply.verb)
                     });
                 }
                 CoordinatorInput::ProgressCheck(check) => self.start_check((now, hlc), out, check),
                 CoordinatorInput::Settle => self.sync_own_shards((now, hlc), out),
-                CoordinatorInput::SettleWithout { bound } => self.sync_without_self((now, hlc), out, bound),
+                CoordinatorInput::SettleWithout { bound, ranges } => {
+                    self.sync_without_self((now, hlc), out, bound, &ranges)
+                }
+                CoordinatorInput::Topology(topology) => self.adopt((now, hlc), out, topology),
             }
         }
         while let Some((_, id)) = self.due.first().copied().filter(|(due, _)| *due <= now.mono) {
@@ -577,9 +562,4 @@ impl<H: Hooks> Machine for Coordinator<H> {
         let others = [self.arrivals.due(), self.queue_due(), self.durable.due(), self.outcomes.due()];
         others.into_iter().chain([timer, lookup]).flatten().min()
     }
-}
-
-/// The message scope for a transaction whose full route is known.
-fn full(route: &Route) -> Scope {
-    Scope::Full(route.clone())
 }

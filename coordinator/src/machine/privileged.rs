@@ -48,7 +48,8 @@ fn best(config: &CoordinatorConfig, groups: &[VotingGroup]) -> FastPathKind {
 /// privileged variant requires this node to vote in every group, and must shrink some fast quorum.
 pub(super) fn choose(config: &CoordinatorConfig, groups: &[VotingGroup], late: &NodeSet) -> FastPathKind {
     let kind = best(config, groups);
-    let votes_everywhere = || groups.iter().all(|group| group.electorate.contains(config.node));
+    let votes_everywhere =
+        || groups.iter().all(|group| group.electorate.contains(config.node) && group.readers.contains(config.node));
     let saves = |group: &VotingGroup| {
         let (fewer, more) = (group.fast_quorum(kind), group.fast_quorum(FastPathKind::Unoptimised));
         let in_time = group.electorate.iter().filter(|node| !late.contains(*node)).count();

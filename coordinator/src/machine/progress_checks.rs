@@ -59,7 +59,8 @@ impl<H: Hooks> Coordinator<H> {
             return;
         }
         let Some(ballot) = turn.1.ballot(turn.0, Ballot::ZERO) else { return };
-        let mut subject = Subject::seeking(check.txn_id, ballot, check.scope, &self.config.topology);
+        let groups = super::reshape::groups(&self.config, &self.hooks, check.txn_id.epoch(), check.scope.keys());
+        let mut subject = Subject::seeking(check.txn_id, ballot, check.scope, groups);
         subject.txn = check.txn;
         let is_known = subject.txn.is_some() && subject.scope.route().is_some();
         let recovers_at_once = self.config.eager_recovery && check.attempt % 2 == 1 && is_known;

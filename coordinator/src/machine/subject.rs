@@ -4,8 +4,8 @@ use super::Env;
 use crate::tracker::{Groups, QuorumTracker};
 use protocol::message::{Message, Request, Verb};
 use protocol::{
-    Ballot, Hooks, Key, Micros, NodeId, NodeSet, Participants, RequestId, Route, Scope, Timestamp, Topology, Txn,
-    TxnId, TxnKind, TxnTrace, VotingGroup,
+    Ballot, Hooks, Key, Micros, NodeId, NodeSet, Participants, RequestId, Route, Scope, Timestamp, Txn, TxnId, TxnKind,
+    TxnTrace, VotingGroup,
 };
 
 /// The coordinated transaction, its current ballot and its client.
@@ -31,6 +31,10 @@ pub(super) struct Subject {
     pub(super) holds_slots: bool,
     /// Whether this is the retry of an invalidated transaction.
     pub(super) is_retry: bool,
+    /// The replicas that have replied at this ballot.
+    pub(super) heard: NodeSet,
+    /// Nodes that have ceased to vote on a key during the coordination. Their replies are ignored.
+    pub(super) distrusted: NodeSet,
 }
 
 impl Subject {
@@ -50,6 +54,8 @@ impl Subject {
             restarts: 0,
             holds_slots: false,
             is_retry: false,
+            heard: NodeSet::new(),
+            distrusted: NodeSet::new(),
         }
     }
 
@@ -72,8 +78,7 @@ impl Subject {
     }
 
     /// An existing transaction whose progress is being checked.
-    pub(super) fn seeking(txn_id: TxnId, ballot: Ballot, scope: Scope, topology: &Topology) -> Self {
-        let groups = topology.voting_groups(scope.keys()).into();
+    pub(super) fn seeking(txn_id: TxnId, ballot: Ballot, scope: Scope, groups: Groups) -> Self {
         Self { groups, scope, ..Self::bare(txn_id, ballot, Micros(u64::MAX)) }
     }
 
@@ -94,14 +99,6 @@ impl Subject {
         self.highest_promise = self.highest_promise.max(ballot);
     }
 
-    /// Replaces a partial scope with the full route.
-    pub(super) fn learn(&mut self, route: &Route, topology: &Topology) {
-        if self.scope.route().is_none() {
-            self.groups = topology.voting_groups(route.keys()).into();
-            self.scope = super::full(route);
-        }
-    }
-
     /// The replicas of all known keys.
     pub(super) fn replicas(&self) -> NodeSet {
         self.groups.iter().fold(NodeSet::new(), |all, group| all.union(&group.nodes))
@@ -113,12 +110,11 @@ impl Subject {
         self.groups.iter().filter(holds).cloned().collect()
     }
 
-    /// The voting group of the home key, or the first group if the route is unknown.
-    pub(super) fn home_group(&self) -> Groups {
-        match self.scope.route() {
-            Some(route) => self.groups_of(std::slice::from_ref(route.home())),
-            None => self.groups.first().cloned().into_iter().collect(),
-        }
+    /// The voting groups of the home key, or of the first key that has any.
+    pub(super) fn home_groups(&self) -> Groups {
+        let first = self.groups.first().and_then(|group| group.keys.first());
+        let keys = self.scope.route().map(Route::home).into_iter().chain(first);
+        keys.map(|key| self.groups_of(std::slice::from_ref(key))).find(|groups| !groups.is_empty()).unwrap_or_default()
     }
 
     /// Builds a request for this transaction.

@@ -5,8 +5,10 @@
 //! the next one continues. See `docs/protocol.md`.
 
 use super::subject::{Round, Subject};
+use super::{Coordinator, Phase};
 use super::{Env, Step};
 use protocol::message::{Close, Forget, Missed, Period, Recount, Recounted, ReplyVerb, Settle, Settled, Verb};
+use protocol::{Cardinality, Domain, Effects, Epoch, NodeClock, Now, ReplicaSet, TxnKind, TxnShape, VotingGroup};
 use protocol::{Hlc, Hooks, Key, Micros, Mutant, NodeId, Note, Range, TxnId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,21 +26,62 @@ enum SyncRound {
     Recount(BTreeMap<NodeId, Recounted>),
 }
 
+impl<H: Hooks> Coordinator<H> {
+    /// Starts a sync point for each replica set in which this node has the lowest id. A sync point needs every replica,
+    /// so no other node has to take over when this one is down.
+    pub(super) fn sync_own_shards(&mut self, turn: (Now, &NodeClock), out: &mut Effects) {
+        let sets = self.config.topology.replica_sets().iter();
+        let own = sets.filter(|set| set.nodes.iter().next() == Some(self.config.node)).cloned().collect();
+        let past = turn.1.read(turn.0).0.saturating_sub(self.config.sync_point_lag.0);
+        self.start_sync_points(turn, out, own, Hlc(past));
+    }
+
+    /// Starts sync points for the shards that overlap `ranges`, without this node. Uses the wall clock, because a
+    /// rebuilding node's logical clock is ahead of its peers.
+    pub(super) fn sync_without_self(
+        &mut self,
+        turn: (Now, &NodeClock),
+        out: &mut Effects,
+        bound: Hlc,
+        ranges: &[Range],
+    ) {
+        let past = Hlc(turn.0.wall.0.saturating_sub(self.config.sync_point_lag.0));
+        let is_wanted = |range: &Range| ranges.iter().any(|wanted| wanted.meets(range));
+        let mut sets = self.config.topology.replica_sets().to_vec();
+        sets.retain_mut(|set| {
+            set.ranges.retain(is_wanted);
+            set.nodes.remove(self.config.node) && !set.nodes.is_empty() && !set.ranges.is_empty()
+        });
+        self.start_sync_points(turn, out, sets, bound.min(past));
+    }
+
+    fn start_sync_points(&mut self, turn: (Now, &NodeClock), out: &mut Effects, sets: Vec<ReplicaSet>, bound: Hlc) {
+        let (domain, kind) = (Domain::Range, TxnKind::ExclusiveSyncPoint);
+        let shape = TxnShape { domain, kind, cardinality: Cardinality::Any, ..TxnShape::default() };
+        let bound = Hlc(bound.0 - bound.0 % self.config.period.0);
+        for set in sets {
+            let Some(id) = self.config.new_id(turn, shape) else { return };
+            let subject = Subject::range(id, [VotingGroup::of(set.nodes.clone())].into(), None, Micros(u64::MAX));
+            self.open(turn, out, subject, |subject, env| Phase::Settle(SyncPoint::start(subject, env, set, bound)));
+        }
+    }
+}
+
 /// The state of one sync point.
 #[derive(Debug)]
 pub(super) struct SyncPoint {
-    ranges: Vec<Range>,
+    set: ReplicaSet,
     bound: Hlc,
     asked: SyncRound,
     round: Round,
 }
 
 impl SyncPoint {
-    /// Starts a sync point for `ranges` below `bound`, which must be a multiple of the period length.
-    pub(super) fn start<H: Hooks>(subject: &Subject, env: &mut Env<'_, H>, ranges: Vec<Range>, bound: Hlc) -> Self {
-        let close = Verb::Close(Close { ranges: ranges.clone(), bound });
+    /// Starts a sync point for `set` below `bound`, which must be a multiple of the period length.
+    pub(super) fn start<H: Hooks>(subject: &Subject, env: &mut Env<'_, H>, set: ReplicaSet, bound: Hlc) -> Self {
+        let close = Verb::Close(Close { ranges: set.ranges.clone(), bound });
         let round = Round::start(subject, env, subject.groups.clone(), close);
-        Self { ranges, bound, asked: SyncRound::Close, round }
+        Self { set, bound, asked: SyncRound::Close, round }
     }
 
     pub(super) fn due(&self) -> Micros {
@@ -68,7 +111,7 @@ impl SyncPoint {
         }
         match std::mem::replace(&mut self.asked, SyncRound::Close) {
             SyncRound::Close => {
-                let settle = Verb::Settle(Settle { ranges: self.ranges.clone(), bound: self.bound });
+                let settle = Verb::Settle(Settle { ranges: self.set.ranges.clone(), bound: self.bound });
                 self.ask(subject, env, SyncRound::Settle(BTreeMap::new()), settle)
             }
             SyncRound::Settle(heard) => self.compare(subject, env, &heard),
@@ -100,34 +143,49 @@ impl SyncPoint {
         let length = env.config.period.0;
         let gc_before = heard.values().map(|one| one.gc_before).max().unwrap_or_default();
         let first = gc_before.0 / length;
-        let mut numbers: BTreeSet<u64> = BTreeSet::new();
-        for one in heard.values() {
-            numbers.extend(one.periods.iter().map(|period| period.number).filter(|number| *number >= first));
-        }
-        let at = |one: &Settled, number: u64| {
-            let place = one.periods.binary_search_by_key(&number, |period| period.number);
-            place.map_or(Period { number, ..Period::default() }, |place| one.periods[place])
-        };
-        let differs = |number: &u64| {
-            let mut all = heard.values().map(|one| at(one, *number));
+        even_out(subject, env, heard);
+        let periods = heard.values().flat_map(|one| &one.periods);
+        let places: BTreeSet<(u64, Epoch)> =
+            periods.map(Period::place).filter(|(number, _)| *number >= first).collect();
+        let differs = |place: &&(u64, Epoch)| {
+            let voters = heard.iter().filter(|(node, _)| self.set.has_voter(place.1, **node));
+            let mut all = voters.map(|(_, one)| one.at(**place));
             let first = all.next().unwrap_or_default();
             first.open > 0 || all.any(|other| other != first)
         };
-        let obstacles: Vec<u64> = numbers.into_iter().filter(differs).collect();
+        let mut obstacles: Vec<u64> = places.iter().filter(differs).map(|(number, _)| *number).collect();
+        obstacles.dedup();
         let bound = obstacles.first().map_or(self.bound, |number| Hlc(number * length));
         if bound > Hlc(0) && heard.values().any(|one| one.gc_before < bound) {
             env.note(Note::Settled);
-            env.send(subject.replicas(), subject.request(Verb::Forget(Forget { ranges: self.ranges.clone(), bound })));
+            env.send(
+                subject.replicas(),
+                subject.request(Verb::Forget(Forget { ranges: self.set.ranges.clone(), bound })),
+            );
         }
-        let is_over = |number: &u64| heard.values().all(|one| at(one, *number).open == 0);
+        let is_over = |number: &u64| {
+            let mut places = places.range((*number, Epoch(0))..(*number + 1, Epoch(0)));
+            places.all(|place| heard.values().all(|one| one.at(*place).open == 0))
+        };
         // A replica that was down differs in many periods, so list several instead of only the first.
         let periods: Vec<u64> = obstacles.into_iter().filter(is_over).take(RECOUNTED_MAX).collect();
         if periods.is_empty() {
             return Step::End;
         }
         env.note(Note::Recounted);
-        let recount = Verb::Recount(Recount { ranges: self.ranges.clone(), periods });
+        let recount = Verb::Recount(Recount { ranges: self.set.ranges.clone(), periods });
         self.ask(subject, env, SyncRound::Recount(BTreeMap::new()), recount)
+    }
+}
+
+/// Passes on the watermarks of ranges that are ahead of the others, so that all replicas count the same transactions.
+fn even_out<H: Hooks>(subject: &Subject, env: &mut Env<'_, H>, heard: &BTreeMap<NodeId, Settled>) {
+    let mut ahead: BTreeMap<Hlc, BTreeSet<Range>> = BTreeMap::new();
+    for (range, bound) in heard.values().flat_map(|one| &one.ahead) {
+        ahead.entry(*bound).or_default().insert(*range);
+    }
+    for (bound, ranges) in ahead {
+        env.send(subject.replicas(), subject.request(Verb::Forget(Forget { ranges: Vec::from_iter(ranges), bound })));
     }
 }
 
@@ -137,7 +195,8 @@ fn send_missed<H: Hooks>(subject: &Subject, env: &mut Env<'_, H>, heard: &BTreeM
         heard.iter().map(|(node, one)| (*node, one.applied.iter().collect())).collect();
     let all: BTreeSet<&(Key, TxnId)> = sets.values().flatten().copied().collect();
     for (node, own) in &sets {
-        let applied: Vec<(Key, TxnId)> = all.difference(own).map(|missed| (*missed).clone()).collect();
+        let missed = all.difference(own).filter(|(key, id)| env.config.topology.votes(*node, id.epoch(), key));
+        let applied: Vec<(Key, TxnId)> = missed.map(|missed| (*missed).clone()).collect();
         if !applied.is_empty() {
             env.send([*node].into_iter().collect(), subject.request(Verb::Missed(Missed { applied })));
         }

@@ -35,7 +35,8 @@ impl Copied {
 }
 
 #[derive(Debug)]
-pub(super) struct Transfer {
+/// The copy of some shards from the replicas that have them.
+pub struct Transfer {
     ranges: Vec<Range>,
     /// The other replicas. They are tried in rotation.
     others: Vec<NodeId>,
@@ -45,6 +46,8 @@ pub(super) struct Transfer {
     timeouts: usize,
     /// Where the next page of entries starts.
     from: Option<EntryPosition>,
+    /// The replica that sent the last page.
+    source: Option<NodeId>,
     /// The first pieces of the value at `from`, with its length and hash.
     partial: Option<((u64, i64), Vec<u8>)>,
     /// The last whole partition received.
@@ -54,14 +57,47 @@ pub(super) struct Transfer {
 }
 
 impl Transfer {
-    pub(super) fn new(ranges: Vec<Range>, others: Vec<NodeId>, bound: Hlc) -> Self {
+    /// Starts to copy `ranges` from `others`. The result is no earlier than `bound`.
+    pub fn new(ranges: Vec<Range>, others: Vec<NodeId>, bound: Hlc) -> Self {
         // Data without another replica cannot be restored.
         let is_done = others.is_empty();
         let (asked, from, partial, after) = Default::default();
-        Self { ranges, others, asked, asked_at: Micros(0), timeouts: 0, from, partial, after, latest: bound, is_done }
+        Self {
+            ranges,
+            others,
+            asked,
+            asked_at: Micros(0),
+            timeouts: 0,
+            source: None,
+            from,
+            partial,
+            after,
+            latest: bound,
+            is_done,
+        }
     }
 
-    pub(super) fn has_asked(&self, id: TxnId) -> bool {
+    /// Skips the partitions before `key`.
+    pub fn resume_at(self, key: Option<Key>) -> Self {
+        Self { from: key.map(EntryPosition::start_of), ..self }
+    }
+
+    /// The first partition that has not arrived whole, and the latest execution time in the pages so far.
+    pub fn position(&self) -> (Option<&Key>, Hlc) {
+        (self.from.as_ref().map(|from| &from.key), self.latest)
+    }
+
+    /// The shards.
+    pub fn ranges(&self) -> &[Range] {
+        &self.ranges
+    }
+
+    pub(super) fn is_of(&self, ranges: &[Range], others: &[NodeId]) -> bool {
+        self.ranges == ranges && self.others == others
+    }
+
+    /// Whether `id` is that of a request for the next page.
+    pub fn has_asked(&self, id: TxnId) -> bool {
         self.asked.contains(&id)
     }
 
@@ -70,12 +106,20 @@ impl Transfer {
     }
 
     /// Once all rows have arrived: the shards, and the latest execution time in their rows.
-    pub(super) fn result(&self) -> Option<(&[Range], Hlc)> {
+    pub fn result(&self) -> Option<(&[Range], Hlc)> {
         self.is_done.then_some((&self.ranges, self.latest))
     }
 
-    pub(super) fn take_entries(&mut self, page: EntriesFetched, out: &mut Vec<Copied>) {
+    /// Takes the reply of `sender` to a request for the next page.
+    pub fn take_entries(&mut self, sender: NodeId, page: EntriesFetched, out: &mut Vec<Copied>) {
         self.asked.clear();
+        let is_other = self.source.replace(sender).is_some_and(|source| source != sender);
+        self.timeouts = 0;
+        if let Some(from) = self.from.as_mut().filter(|from| is_other && (!from.name.is_empty() || from.offset > 0)) {
+            // The previous replica may have purged a tombstone that this one still needs, so the partition starts again.
+            (*from, self.partial) = (EntryPosition::start_of(from.key.clone()), None);
+            return;
+        }
         self.latest = self.latest.max(page.latest);
         (self.is_done, self.from) = (page.next.is_none(), page.next);
         let mut partial = self.partial.take();
@@ -108,13 +152,7 @@ impl Transfer {
     }
 
     /// Requests the next page from a replica of the newest release. Uses the same replica until a request times out.
-    pub(super) fn ask(
-        &mut self,
-        now: Now,
-        hlc: &NodeClock,
-        peers: &BTreeMap<NodeId, ClusterVersion>,
-        out: &mut Effects,
-    ) {
+    pub fn ask(&mut self, now: Now, hlc: &NodeClock, peers: &BTreeMap<NodeId, ClusterVersion>, out: &mut Effects) {
         if self.is_done || (!self.asked.is_empty() && now.mono < self.asked_at + TIMEOUT) {
             return;
         }
@@ -139,7 +177,11 @@ impl Transfer {
         };
         let message =
             Message::Request(Request { txn_id: id, scope: Scope::Part(Participants::of_keys(Vec::new())), verb });
-        out.push(Effect::Send { to: [sources[self.timeouts % sources.len()]].into_iter().collect(), message });
+        let first = sources.iter().position(|source| Some(*source) == self.source).unwrap_or(0);
+        out.push(Effect::Send {
+            to: [sources[(first + self.timeouts) % sources.len()]].into_iter().collect(),
+            message,
+        });
     }
 }
 
@@ -158,6 +200,7 @@ mod tests {
             let piece = Piece::of(transfer.from.clone().unwrap_or(start.clone()), &Bytes::copy_of(value), 4);
             offsets.push(piece.at.offset);
             transfer.take_entries(
+                NodeId(2),
                 EntriesFetched { next: piece.rest(), pieces: vec![piece], ..Default::default() },
                 &mut copied,
             );

@@ -139,7 +139,7 @@ impl FastPathTracker {
         }
         let voted = self.succeeded.count_in(&group.electorate);
         let fast_failures = voted - fast_votes + self.failed.count_in(&group.electorate);
-        let is_fast_impossible = !self.is_fast_enabled || fast_failures > group.electorate.len() - fast_quorum;
+        let is_fast_impossible = !self.is_fast_enabled || fast_failures + fast_quorum > group.electorate.len();
         let is_abandoned = self.delayed.count_in(&group.electorate) > 0;
         if self.succeeded.count_in(&group.nodes) < group.slow_quorum() || !(is_fast_impossible || is_abandoned) {
             return None;

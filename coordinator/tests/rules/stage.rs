@@ -88,7 +88,7 @@ pub(crate) fn report_status(stage: &mut Stage, from: u32, slice: SliceReport) ->
 }
 
 fn shard(start: Option<Token>, end: i64, nodes: NodeSet) -> Shard {
-    Shard { range: Range { group: 3, start, end: Token(end) }, electorate: nodes.clone(), nodes }
+    Shard::new(Range { group: 3, start, end: Token(end) }, Replicas::of(nodes))
 }
 
 /// The effects of one turn.

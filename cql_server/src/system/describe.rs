@@ -225,13 +225,21 @@ fn user_keyspace(view: &View<'_>, keyspace: &Keyspace, is_only: bool) -> Vec<Vec
 }
 
 fn create_keyspace(view: &View<'_>, keyspace: &Keyspace) -> String {
-    let replication =
-        view.replication(keyspace, "").map(|(name, value)| format!("{}: {}", quote_text(name), quote_text(&value)));
+    let map = |entries: Vec<(String, String)>| {
+        let entries = entries.iter().map(|(name, value)| format!("{}: {}", quote_text(name), quote_text(value)));
+        format!("{{{}}}", Vec::from_iter(entries).join(", "))
+    };
+    let cql_txn::Electorate { size, data_centres } = keyspace.replication.electorate();
+    let size = (size > 0).then(|| ("size".to_owned(), size.to_string()));
+    let electorate = Vec::from_iter(
+        size.into_iter().chain((!data_centres.is_empty()).then(|| ("dcs".to_owned(), data_centres.join(",")))),
+    );
     format!(
-        "CREATE KEYSPACE {} WITH replication = {{{}}} AND durable_writes = {};",
+        "CREATE KEYSPACE {} WITH replication = {} AND durable_writes = {}{};",
         quote_name(&keyspace.name),
-        replication.join(", "),
-        keyspace.durable_writes
+        map(view.replication(keyspace, "")),
+        keyspace.durable_writes,
+        if electorate.is_empty() { String::new() } else { format!(" AND fast_path = {}", map(electorate)) }
     )
 }
 

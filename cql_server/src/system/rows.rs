@@ -36,16 +36,20 @@ impl<'a> View<'a> {
 
     /// The replication options from which drivers compute the replicas of `keyspace`, with `package` before the class.
     ///
-    /// All nodes are in one data centre and rack, so both strategies choose consecutive nodes of the ring, as the topology
-    /// does. The data centre has its current name, which may have been reconfigured since the keyspace was created.
-    pub(super) fn replication(&self, keyspace: &Keyspace, package: &str) -> [(&str, String); 2] {
-        let (class, factor_key) = match (keyspace.replication.options.get("class"), self.nodes.first()) {
-            (Some(class), Some(node)) if class == "NetworkTopologyStrategy" => {
-                (class.as_str(), node.data_centre.as_str())
+    /// A keyspace of the first release may name no existing data centre, and is placed like one with SimpleStrategy. In
+    /// a cluster of one rack, that is the same as NetworkTopologyStrategy.
+    pub(super) fn replication(&self, keyspace: &Keyspace, package: &str) -> Vec<(String, String)> {
+        let (of, sites) = (&keyspace.replication, || self.nodes.iter().map(|node| (&node.data_centre, &node.rack)));
+        let only = sites().next().filter(|first| of.is_per_data_centre() && sites().all(|site| site == *first));
+        let (class, factors) = match only {
+            _ if of.data_centres().any(|(name, _)| sites().any(|site| site.0 == name)) => {
+                ("NetworkTopologyStrategy", of.data_centres().collect())
             }
-            _ => ("SimpleStrategy", "replication_factor"),
+            Some((data_centre, _)) => ("NetworkTopologyStrategy", vec![(data_centre.as_str(), of.factor)]),
+            None => ("SimpleStrategy", vec![("replication_factor", of.factor)]),
         };
-        [("class", format!("{package}{class}")), (factor_key, keyspace.replication.factor.to_string())]
+        let factors = factors.into_iter().map(|(name, factor)| (name.to_owned(), factor.to_string()));
+        std::iter::once(("class".to_owned(), format!("{package}{class}"))).chain(factors).collect()
     }
 
     fn host_id(&self, node: &NodeInfo) -> Cell {
@@ -147,7 +151,7 @@ pub(super) fn keyspaces(view: &View<'_>) -> Vec<Vec<Cell>> {
     let own = tables::described_keyspaces().map(|name| vec![text(name), boolean(true), text_map(LOCAL_REPLICATION)]);
     let users = view.keyspaces().map(|keyspace| {
         let options = view.replication(keyspace, "org.apache.cassandra.locator.");
-        let replication = options.each_ref().map(|(name, value)| (*name, value.as_str()));
+        let replication = Vec::from_iter(options.iter().map(|(name, value)| (name.as_str(), value.as_str())));
         vec![text(&keyspace.name), boolean(keyspace.durable_writes), text_map(&replication)]
     });
     own.chain(users).collect()

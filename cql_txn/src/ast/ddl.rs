@@ -14,6 +14,17 @@ pub struct CreateKeyspace {
     pub options: Vec<TableOption>,
 }
 
+/// `ALTER KEYSPACE`
+#[derive(Clone, PartialEq, Debug)]
+pub struct AlterKeyspace {
+    /// The keyspace name.
+    pub name: Name,
+    /// `IF EXISTS`
+    pub if_exists: bool,
+    /// `WITH …`
+    pub options: Vec<TableOption>,
+}
+
 /// `DROP KEYSPACE`
 #[derive(Clone, PartialEq, Debug)]
 pub struct DropKeyspace {

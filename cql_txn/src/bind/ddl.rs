@@ -3,14 +3,12 @@
 use super::Action;
 use super::types::Resolver;
 use crate::ast::{
-    AlterTable, Alteration, ColumnDefinition, CreateKeyspace, CreateTable, CreateType, Name, OptionValue, PrimaryKey,
-    StatementKind, TableName, TableOption,
+    AlterTable, Alteration, ColumnDefinition, CreateTable, CreateType, Name, PrimaryKey, StatementKind, TableName,
+    TableOption,
 };
 use crate::ddl::{Ddl, TableChange};
 use crate::error::{At, Class, Error};
-use crate::schema::{
-    COLUMNS_MAX, Column, ColumnKind, KEY_COLUMNS_MAX, Replication, Schema, Table, TransactionalMode, options,
-};
+use crate::schema::{COLUMNS_MAX, Column, ColumnKind, KEY_COLUMNS_MAX, Schema, Table, TransactionalMode, options};
 use crate::value::{Type, UserType};
 use protocol::TableId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +20,11 @@ pub(super) fn action(kind: &StatementKind, schema: &Schema, keyspace: Option<&st
             return Ok(Some(Action::Use(name.text.clone())));
         }
         StatementKind::Use(name) => return Err(Error::invalid(name.at, format!("unknown keyspace {}", name.text))),
-        StatementKind::CreateKeyspace(create) => create_keyspace(create)?,
+        StatementKind::CreateKeyspace(create) => {
+            check_name(&create.name, "keyspace", KEYSPACE_NAME_MAX, Class::Invalid)?;
+            super::keyspace::create(create)?
+        }
+        StatementKind::AlterKeyspace(alter) => super::keyspace::alter(alter)?,
         StatementKind::DropKeyspace(drop) => {
             refuse_system(&drop.name.text, drop.name.at)?;
             Ddl::DropKeyspace { name: drop.name.text.clone(), if_exists: drop.if_exists }
@@ -109,68 +111,6 @@ fn check_distinct(options: &[TableOption]) -> Result<(), Error> {
     match options.iter().find(|option| !seen.insert(&option.name.text)) {
         Some(TableOption { name, .. }) => Err(Error::syntax(name.at, format!("option {} is given twice", name.text))),
         None => Ok(()),
-    }
-}
-
-fn create_keyspace(create: &CreateKeyspace) -> Result<Ddl, Error> {
-    check_name(&create.name, "keyspace", KEYSPACE_NAME_MAX, Class::Invalid)?;
-    refuse_system(&create.name.text, create.name.at)?;
-    let (mut replication_map, mut durable_writes) = (None, true);
-    for TableOption { name: Name { text, at }, value } in &create.options {
-        match (text.as_str(), value) {
-            ("replication", OptionValue::Map(entries)) => replication_map = Some(replication(entries, *at)?),
-            ("replication", _) => return Err(Error::syntax(*at, "keyspace option replication must be a map")),
-            ("durable_writes", _) => {
-                durable_writes = options::parse_boolean(&value.to_string())
-                    .ok_or_else(|| Error::syntax(*at, "keyspace option durable_writes must be true or false"))?;
-            }
-            // Every replica votes on the fast path, which is the strategy that Cassandra calls simple.
-            ("fast_path", OptionValue::Scalar(strategy)) if strategy.eq_ignore_ascii_case("simple") => {}
-            ("fast_path", _) => return Err(Error::config(*at, "keyspace option fast_path supports only 'simple'")),
-            _ => return Err(Error::syntax(*at, format!("unknown keyspace option {text}"))),
-        }
-    }
-    let Some(replication) = replication_map else {
-        let class = if create.options.is_empty() { Class::Syntax } else { Class::Invalid };
-        let message = "a keyspace needs WITH replication = {'class': 'SimpleStrategy', 'replication_factor': n}";
-        return Err(Error::new(class, create.name.at, message));
-    };
-    let (name, if_not_exists) = (create.name.text.clone(), create.if_not_exists);
-    Ok(Ddl::CreateKeyspace { name, if_not_exists, replication, durable_writes })
-}
-
-fn replication(entries: &[(String, String)], at: At) -> Result<Replication, Error> {
-    const FACTOR: &str = "replication_factor";
-    let refuse = |problem: &str| Error::config(at, format!("keyspace option replication: {problem}"));
-    let mut options = BTreeMap::new();
-    let (mut factor, mut data_centres) = (1, Vec::new());
-    for (key, value) in entries {
-        let value = if key == "class" { value.rsplit('.').next().unwrap_or(value) } else { value };
-        if options.insert(key.clone(), value.to_owned()).is_some() {
-            return Err(refuse(&format!("{key} is given twice")));
-        }
-        if key != "class" {
-            let number = value.parse::<u8>().ok().filter(|number| *number > 0);
-            let number = number.ok_or_else(|| refuse(&format!("{key} must be a number from 1 to 255, not {value}")))?;
-            if key == FACTOR { factor = number } else { data_centres.push(number) }
-        }
-    }
-    match (options.get("class").map(String::as_str), &data_centres[..]) {
-        (Some("SimpleStrategy" | "NetworkTopologyStrategy"), []) => {
-            options.entry(FACTOR.to_owned()).or_insert_with(|| factor.to_string());
-            Ok(Replication { factor, options })
-        }
-        // The factor of a data centre overrides `replication_factor`.
-        (Some("NetworkTopologyStrategy"), &[factor]) => {
-            options.remove(FACTOR);
-            Ok(Replication { factor, options })
-        }
-        (Some("SimpleStrategy"), _) => Err(refuse("SimpleStrategy takes only replication_factor")),
-        (Some("NetworkTopologyStrategy"), _) => Err(refuse("only one data centre is supported")),
-        (Some(class), _) => {
-            Err(refuse(&format!("unknown class {class}; use SimpleStrategy or NetworkTopologyStrategy")))
-        }
-        (None, _) => Err(refuse("class is missing; add 'class': 'SimpleStrategy'")),
     }
 }
 

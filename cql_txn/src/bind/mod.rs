@@ -3,6 +3,7 @@
 mod ddl;
 mod function;
 mod json;
+mod keyspace;
 mod literal;
 mod mutation;
 mod names;
@@ -243,7 +244,7 @@ impl<'a> UsedTable<'a> {
     fn table_use(&self) -> TableUse {
         TableUse {
             id: self.table.id,
-            group: self.keyspace.replication.factor,
+            group: self.keyspace.group_of(self.table),
             storage: self.table.storage(),
             keyspace: self.keyspace.name.clone(),
             name: self.table.name.clone(),

@@ -205,6 +205,11 @@ impl Prepared {
         self.bind_at(values, None, schema, ClusterVersion::LATEST)
     }
 
+    /// This schema statement, changed to run `ddl`.
+    pub fn with_ddl(&self, ddl: Ddl) -> Self {
+        Self { action: Action::Ddl(ddl), ..self.clone() }
+    }
+
     /// Like [`Self::bind`], for a cluster at `version`. `moment` determines the results of functions such as `now()`.
     pub fn bind_at(
         &self,
@@ -299,9 +304,8 @@ impl Prepared {
         }
         for used in &self.template.tables {
             let keyspace = schema.keyspaces.get(&used.keyspace);
-            let is_same_group = keyspace.is_some_and(|keyspace| keyspace.replication.factor == used.group);
-            let is_same_table = schema.table(&used.keyspace, &used.name).is_some_and(|table| table.id == used.id);
-            if !is_same_group || !is_same_table {
+            let table = keyspace.zip(schema.table(&used.keyspace, &used.name));
+            if table.is_none_or(|(keyspace, table)| (table.id, keyspace.group_of(table)) != (used.id, used.group)) {
                 let message =
                     format!("table {}.{} has been dropped; prepare the statement again", used.keyspace, used.name);
                 return Err(Error::invalid(At::NOWHERE, message));

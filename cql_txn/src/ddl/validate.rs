@@ -37,10 +37,10 @@ impl Ddl {
         }
     }
 
-    /// The id and replication factor of the quorum table that the statement makes transactional. It must be empty.
+    /// The id and replication group of the quorum table that the statement makes transactional. It must be empty.
     pub fn leaves_quorum(&self, schema: &Schema) -> Option<(TableId, u8)> {
         let (keyspace, table) = self.target(schema).filter(|(_, table)| table.storage() == Storage::Quorum)?;
-        (self.new_mode() == Some(TransactionalMode::Full)).then_some((table.id, keyspace.replication.factor))
+        (self.new_mode() == Some(TransactionalMode::Full)).then_some((table.id, keyspace.replication.group()))
     }
 
     fn new_mode(&self) -> Option<TransactionalMode> {
@@ -73,6 +73,9 @@ impl Ddl {
 
     /// Validates the statement for the schema of hardened tables, and applies it.
     pub fn apply_signed(&self, schema: &Schema) -> Result<Schema, Error> {
+        if let Some(feature) = self.v2_keyspace_feature() {
+            return Err(invalid(format!("{feature} is not supported for hardened tables")));
+        }
         self.validate_v2(schema)?;
         super::apply_ddl(schema, &self.with_v2_order()).map(|(schema, _)| schema)
     }
@@ -82,7 +85,7 @@ impl Ddl {
             invalid(format!("{what} requires cluster version 2; upgrade and start every node, then retry"))
         };
         if self.needs_v2() {
-            return Err(too_early("IF EXISTS on a column"));
+            return Err(too_early(self.v2_keyspace_feature().unwrap_or("IF EXISTS on a column")));
         }
         let (Self::CreateTable { table: Table { options, .. }, .. }
         | Self::AlterTable { change: TableChange::With { options, .. }, .. }) = self

@@ -49,6 +49,14 @@ impl Parser<'_> {
 
     /// Parses the rest of a statement that starts with ALTER.
     pub(super) fn alter(&mut self) -> Result<StatementKind, Error> {
+        if self.accept_word("keyspace")? || self.accept_word("schema")? {
+            let (if_exists, name) = (self.if_exists()?, self.name("a keyspace")?);
+            if !self.is_word("with") {
+                return Err(self.unexpected("WITH"));
+            }
+            let options = self.keyspace_options()?;
+            return Ok(StatementKind::AlterKeyspace(crate::ast::AlterKeyspace { name, if_exists, options }));
+        }
         if !self.accept_word("table")? && !self.accept_word("columnfamily")? {
             return Err(match ["keyspace", "type"].iter().any(|word| self.is_word(word)) {
                 true => self.unsupported("this statement"),
@@ -188,6 +196,10 @@ impl Parser<'_> {
     fn create_keyspace(&mut self) -> Result<CreateKeyspace, Error> {
         let if_not_exists = self.if_not_exists()?;
         let name = self.name("a keyspace")?;
+        Ok(CreateKeyspace { name, if_not_exists, options: self.keyspace_options()? })
+    }
+
+    fn keyspace_options(&mut self) -> Result<Vec<TableOption>, Error> {
         let mut options = Vec::new();
         if self.accept_word("with")? {
             options.push(self.option()?);
@@ -196,7 +208,7 @@ impl Parser<'_> {
                 options.push(self.option()?);
             }
         }
-        Ok(CreateKeyspace { name, if_not_exists, options })
+        Ok(options)
     }
 
     fn create_table(&mut self) -> Result<CreateTable, Error> {

@@ -35,6 +35,7 @@ impl Need {
     fn of_ddl(ddl: &Ddl) -> Self {
         let (permission, resource) = match ddl {
             Ddl::CreateKeyspace { .. } => (Create, AllKeyspaces),
+            Ddl::AlterKeyspace { name, .. } => (Alter, Keyspace(name.clone())),
             Ddl::DropKeyspace { name, .. } => (Drop, Keyspace(name.clone())),
             Ddl::CreateTable { keyspace, .. } => (Create, AllTables(keyspace.clone())),
             Ddl::CreateType { ty, .. } => (Create, AllTables(ty.keyspace.clone())),

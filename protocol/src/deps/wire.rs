@@ -55,7 +55,7 @@ impl Serialize for Deps {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let ids = self.sorted_ids();
         let mut bytes: SmallVec<[u8; 8 * TIMESTAMP_BYTES]> = SmallVec::new();
-        ids.iter().for_each(|id| bytes.extend_from_slice(&id.as_timestamp().to_bytes()));
+        ids.iter().for_each(|id| bytes.extend_from_slice(&id.to_bytes()));
         let mut encoded = serializer.serialize_struct("Encoded", 3)?;
         encoded.serialize_field("keys", &Keys(self))?;
         encoded.serialize_field("ids", serde_bytes::Bytes::new(&bytes))?;

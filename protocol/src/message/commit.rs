@@ -1,9 +1,9 @@
 //! Telling replicas what was decided.
 
 use crate::deps::Deps;
+use crate::node_set::NodeSet;
 use crate::numbered::numbered;
 use crate::timestamp::{Ballot, Timestamp};
-use crate::topology::NodeSet;
 use crate::txn::Txn;
 use serde::{Deserialize, Serialize};
 

@@ -7,6 +7,7 @@
 
 use crate::key::{Key, Range};
 use crate::time::Micros;
+use crate::timestamp::Epoch;
 use crate::timestamp::{Hlc, TxnId};
 use serde::{Deserialize, Serialize};
 
@@ -50,9 +51,21 @@ pub struct Period {
     /// The sum of the applied transactions' fingerprints. Replicas that applied the same transactions have the same
     /// sum.
     pub sum: u64,
+    /// The [`crate::Shard::generation`] of the transactions. The first release knows only zero, which is not encoded.
+    #[serde(default, skip_serializing_if = "is_first")]
+    pub generation: Epoch,
+}
+
+fn is_first(generation: &Epoch) -> bool {
+    generation.0 == 0
 }
 
 impl Period {
+    /// What a [`Settled`] sorts its periods by.
+    pub fn place(&self) -> (u64, Epoch) {
+        (self.number, self.generation)
+    }
+
     /// Combines the summaries of two stores of one node.
     #[must_use]
     pub fn join(self, other: Self) -> Self {
@@ -61,6 +74,7 @@ impl Period {
             open: self.open + other.open,
             applied: self.applied + other.applied,
             sum: self.sum.wrapping_add(other.sum),
+            generation: self.generation,
         }
     }
 }
@@ -72,6 +86,9 @@ pub struct Settled {
     pub gc_before: Hlc,
     /// The non-empty periods above the watermark, ascending.
     pub periods: Vec<Period>,
+    /// The ranges that have a higher watermark, because they belonged to another replica set. Not encoded if empty.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ahead: Vec<(Range, Hlc)>,
 }
 
 impl Settled {
@@ -81,15 +98,24 @@ impl Settled {
     pub fn join(self, other: Self) -> Self {
         let mut periods = self.periods;
         periods.extend(other.periods);
-        periods.sort_by_key(|period| period.number);
+        periods.sort_by_key(Period::place);
         let mut joined: Vec<Period> = Vec::with_capacity(periods.len());
         for period in periods {
-            match joined.last_mut().filter(|last| last.number == period.number) {
+            match joined.last_mut().filter(|last| last.place() == period.place()) {
                 Some(last) => *last = last.join(period),
                 None => joined.push(period),
             }
         }
-        Self { gc_before: self.gc_before.max(other.gc_before), periods: joined }
+        let mut ahead = [self.ahead, other.ahead].concat();
+        ahead.sort_unstable();
+        ahead.dedup();
+        Self { gc_before: self.gc_before.max(other.gc_before), periods: joined, ahead }
+    }
+
+    /// The summary at a [`Period::place`], which is empty if the reply has none.
+    pub fn at(&self, (number, generation): (u64, Epoch)) -> Period {
+        let index = self.periods.binary_search_by_key(&(number, generation), Period::place);
+        index.map_or(Period { number, generation, ..Period::default() }, |index| self.periods[index])
     }
 }
 

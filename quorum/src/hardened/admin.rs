@@ -25,7 +25,10 @@ impl Draft {
     pub fn new(cluster: ClusterId, members: BTreeMap<NodeId, Member>) -> Self {
         let schema = Schema::hardened(members.len().min(GROUP_MAX) as u8);
         let (cluster, (clients, tables)) = (Bytes::copy_of(&cluster.0), Default::default());
-        Self { body: Body { cluster, epoch: 1, members, clients, tables, schema: Bytes::default() }, schema }
+        Self {
+            body: Body { cluster, epoch: 1, members, clients, tables, schema: Bytes::default(), moving: None },
+            schema,
+        }
     }
 
     /// The policy that follows `policy`.
@@ -137,11 +140,51 @@ impl Draft {
     /// Replaces the keys, address or validity of a member.
     pub fn set_member(&mut self, node: NodeId, member: Member) -> Result<(), String> {
         let known = self.body.members.get_mut(&node).ok_or_else(|| format!("node {} is not a member", node.0))?;
-        if known.token != member.token {
-            return Err(format!("node {} has another token in the policy, and tokens cannot change", node.0));
-        }
-        *known = member;
+        *known = Member { token: known.token, ..member };
         self.change(None, |_| {})
+    }
+
+    /// Begins to add a member, remove one, or both. A new member takes the token of the leaving one, or else halves the
+    /// widest range.
+    pub fn begin_move(&mut self, joining: Option<(NodeId, Member)>, leaving: Option<NodeId>) -> Result<(), String> {
+        if self.body.moving.is_some() {
+            return Err("another move has not ended; run `accordd hardened move` without options to finish it".into());
+        }
+        let members = &mut self.body.members;
+        let freed = leaving
+            .map(|node| {
+                members.get(&node).map(|member| member.token).ok_or_else(|| format!("node {} is not a member", node.0))
+            })
+            .transpose()?;
+        let count = members.len() + usize::from(joining.is_some()) - usize::from(leaving.is_some());
+        let needed = self.schema.keyspaces.values().map(|keyspace| keyspace.replication.factor).max().unwrap_or(1);
+        if count < needed.into() {
+            return Err(format!("a keyspace has {needed} replicas, but only {count} members would be left"));
+        }
+        let moving =
+            super::Moving { since: self.body.epoch, joining: joining.as_ref().map(|(node, _)| *node), leaving };
+        if let Some((node, member)) = joining {
+            if members.contains_key(&node) {
+                return Err(format!("node {} is a member already", node.0));
+            }
+            let mut tokens = Vec::from_iter(members.values().map(|member| member.token.0));
+            tokens.sort_unstable();
+            let arcs = tokens
+                .iter()
+                .zip(tokens.iter().cycle().skip(1))
+                .map(|(start, end)| (end.wrapping_sub(*start).cast_unsigned().wrapping_sub(1), *start));
+            let middle = arcs.max().map_or(0, |(width, start)| start.wrapping_add_unsigned(width / 2));
+            members.insert(node, Member { token: freed.unwrap_or(protocol::Token(middle)), ..member });
+        }
+        (self.body.moving, self.schema.largest_group) = (Some(moving), count.min(GROUP_MAX) as u8);
+        self.change(None, |_| {})
+    }
+
+    /// Ends the move. Every correct member must have received its rows.
+    pub fn end_move(&mut self) {
+        if let Some(node) = self.body.moving.take().and_then(|moving| moving.leaving) {
+            self.body.members.remove(&node);
+        }
     }
 
     /// The members.

@@ -14,7 +14,7 @@ mod verifier;
 pub use admin::Draft;
 pub use crypto::{Crypto, Mutant};
 pub use options::{Mode, Options, Resolver, Scheme, Unit};
-pub use policy::{Client, Grant, Member, Policy, Rules, faults_tolerated, quorum_size};
+pub use policy::{Client, Grant, Member, Moving, Policy, Rules, faults_tolerated, quorum_size};
 pub use proof::ProvenRead;
 pub use screen::{Audit, Audited};
 pub use verifier::{Attempt, Operation, Progress, Refusal, Unsigned, Verifier};

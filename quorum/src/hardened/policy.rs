@@ -110,6 +110,41 @@ pub(super) struct Body {
     pub(super) tables: BTreeMap<TableId, Rules>,
     /// The encoded [`Schema`] of the hardened tables.
     pub(super) schema: Bytes,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) moving: Option<Moving>,
+}
+
+/// A change of the members that gives each partition at most one new replica. Both nodes are members until it ends.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Moving {
+    /// The epoch of the policy that began it.
+    pub since: u64,
+    /// The node that was not on the ring before.
+    pub joining: Option<NodeId>,
+    /// The node that is no longer on the ring. It only hands over its rows.
+    pub leaving: Option<NodeId>,
+}
+
+impl Body {
+    /// During a move, each shard has its old replicas as its first placement.
+    fn topology(&self) -> Option<Topology> {
+        let ring = |without: Option<NodeId>| {
+            let members = self.members.iter().filter(|(id, _)| Some(**id) != without);
+            Topology::ring(Epoch(1), &Vec::from_iter(members.map(|(id, member)| (*id, member.token)))).ok()
+        };
+        let Some(Moving { joining, leaving, .. }) = self.moving else { return ring(None) };
+        let (old, new, mut shards) = (ring(joining)?, ring(leaving)?, Vec::new());
+        let mut bounds = [old.nodes(), new.nodes()].concat();
+        bounds.sort_unstable_by_key(|(_, token)| *token);
+        bounds.dedup_by_key(|(_, token)| *token);
+        for (range, _) in (1..=protocol::GROUP_MAX as u8).flat_map(|group| protocol::Range::arcs(group, &bounds)) {
+            let Some(shard) = new.shard_of(range.last()) else { continue };
+            let before = old.shard_of(range.last()).unwrap_or(shard).latest().clone();
+            let placements = vec![before, protocol::Placement { since: Epoch(1), ..shard.latest().clone() }];
+            shards.push(protocol::Shard { range, placements, ..shard.clone() });
+        }
+        Topology::new(protocol::ShardMap { shards, ..new.map().clone() }).ok()
+    }
 }
 
 /// A policy whose signature was verified.
@@ -140,14 +175,14 @@ impl Policy {
 
     fn decode(signed: &[u8], message: &[u8]) -> Option<Self> {
         let body: Body = crate::decode(message.strip_prefix(DOMAIN)?)?;
-        let ring: Vec<(NodeId, Token)> = body.members.iter().map(|(id, member)| (*id, member.token)).collect();
+
         let members = body.members.iter().map(|(id, member)| Some((*id, PublicKeys::decode(&member.keys).ok()?)));
         let clients = body.clients.iter().map(|(id, client)| Some((*id, PublicKeys::decode(&client.keys).ok()?)));
         Some(Self {
             signed: Bytes::copy_of(signed),
             cluster: ClusterId((*body.cluster).try_into().ok()?),
             schema: Arc::new(Schema::decode(&body.schema).ok()?),
-            topology: Topology::ring(Epoch(1), &ring).ok()?,
+            topology: body.topology()?,
             member_keys: members.collect::<Option<_>>()?,
             client_keys: clients.collect::<Option<_>>()?,
             body,
@@ -177,6 +212,11 @@ impl Policy {
     /// The nodes.
     pub fn members(&self) -> &BTreeMap<NodeId, Member> {
         &self.body.members
+    }
+
+    /// The change of the members in progress.
+    pub fn moving(&self) -> Option<Moving> {
+        self.body.moving
     }
 
     /// The clients, by id.
@@ -217,7 +257,7 @@ impl Policy {
     /// The valid members that replicate `key`. The first is its preferred proxy: replicas that get a partition's reads
     /// and writes from one proxy see them in one order, and so agree.
     pub fn replicas(&self, key: &Key, wall: Micros) -> SmallVec<[NodeId; 8]> {
-        let all = self.topology.shard_of(key.routing).into_iter().flat_map(|shard| shard.nodes.iter());
+        let all = self.topology.shard_of(key.routing).into_iter().flat_map(|shard| shard.nodes().iter());
         let mut replicas: SmallVec<[NodeId; 8]> = all.filter(|node| self.is_member(*node, wall)).collect();
         let first = (key.routing.token.0.cast_unsigned() >> 8).checked_rem(replicas.len() as u64).unwrap_or(0);
         replicas.rotate_left(first as usize);

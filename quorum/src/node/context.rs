@@ -35,6 +35,7 @@ pub(super) struct Context {
     pub(super) tables: BTreeMap<TableId, Plain>,
     pub(super) crypto: Crypto,
     pub(super) counts: Counts,
+    pub(super) handover: super::handover::Handover,
     pub(super) out: Vec<Effect>,
     /// Messages to this node itself.
     pub(super) local: VecDeque<Message>,
@@ -57,6 +58,7 @@ impl Context {
             schema: None,
             tables: BTreeMap::new(),
             counts: Counts::default(),
+            handover: super::handover::Handover::default(),
             out: Vec::new(),
             local: VecDeque::new(),
             doubted: Vec::new(),

@@ -37,8 +37,7 @@ pub(super) enum Operation {
 pub(super) struct Listing {
     ticket: u64,
     /// The replicas of each shard, and how many of them must answer.
-    shards: Vec<NodeSet>,
-    required: usize,
+    shards: Vec<(NodeSet, usize)>,
     answered: NodeSet,
     keys: KeysListed,
 }
@@ -65,13 +64,18 @@ fn placement(
             .filter(|_| !is_write)
             .ok_or(Failure::Invalid("the hardened table was dropped"))?
     } else {
-        let all = context.config.topology.shard_of(key.routing).into_iter().flat_map(|shard| shard.nodes.iter());
+        let shard = context.config.topology.shard_of(key.routing);
+        let all = shard.into_iter().flat_map(|shard| shard.nodes().iter());
         let mut replicas: Replicas = all.collect();
         let (required, first) =
             (consistency.required(replicas.len(), is_write), key.routing.token.0.cast_unsigned() >> 8);
         let first = first.checked_rem(replicas.len() as u64).unwrap_or(0) as usize;
         replicas.rotate_left(first);
-        (replicas, required.map_err(Failure::Invalid)?)
+        // While a shard moves, a write must meet the reads of its old and of its new replicas.
+        let others = shard.filter(|shard| is_write && (shard.placements.len() > 1 || shard.is_moving()));
+        let others = others.map(|shard| shard.holders().without(shard.nodes())).unwrap_or_default();
+        replicas.extend(others.iter());
+        (replicas, required.map_err(Failure::Invalid)? + others.len())
     };
     let alive = replicas.iter().filter(|node| context.is_live(**node)).count();
     if alive < required { Err(Failure::Unavailable { required, alive }) } else { Ok((replicas, required)) }
@@ -191,17 +195,19 @@ impl Coordinator {
         level: Consistency,
         is_fence: bool,
     ) -> Result<(), Failure> {
-        let required = level.required(list.range.group.into(), false).map_err(Failure::Invalid)?;
-        let shards = context.config.topology.shards().iter().filter(|shard| shard.range.meets(&list.range));
+        let shards = || context.config.topology.shards_in(list.range).map(|(_, shard)| shard);
+        // The shard of the metadata may have more replicas than the others of its group.
+        let required = |shard: &protocol::Shard| level.required(shard.nodes().len(), false).map_err(Failure::Invalid);
         let live = |nodes: &NodeSet| nodes.iter().filter(|node| context.is_live(*node)).collect::<NodeSet>();
-        let shards: Vec<NodeSet> = shards.map(|shard| live(&shard.nodes)).collect();
-        if let Some(alive) = shards.iter().map(NodeSet::len).min().filter(|alive| *alive < required) {
-            return Err(Failure::Unavailable { required, alive });
+        let shards =
+            shards().map(|shard| Ok((live(shard.nodes()), required(shard)?))).collect::<Result<Vec<_>, _>>()?;
+        if let Some((nodes, required)) = shards.iter().find(|(nodes, required)| nodes.len() < *required) {
+            return Err(Failure::Unavailable { required: *required, alive: nodes.len() });
         }
         let id = self.begin(context);
-        context.send(shards.iter().flat_map(NodeSet::iter).collect(), Message::List { id, list, is_fence });
+        context.send(shards.iter().flat_map(|(nodes, _)| nodes.iter()).collect(), Message::List { id, list, is_fence });
         let keys = KeysListed { keys: Vec::new(), is_all: true };
-        self.advance_list(context, id, Listing { ticket, shards, required, answered: NodeSet::new(), keys });
+        self.advance_list(context, id, Listing { ticket, shards, answered: NodeSet::new(), keys });
         Ok(())
     }
 
@@ -217,7 +223,7 @@ impl Coordinator {
     }
 
     fn advance_list(&mut self, context: &mut Context, id: u64, listing: Listing) {
-        if listing.shards.iter().all(|shard| shard.count_in(&listing.answered) >= listing.required) {
+        if listing.shards.iter().all(|(nodes, required)| nodes.count_in(&listing.answered) >= *required) {
             context.out.push(Effect::Answer(listing.ticket, Outcome::Listed(listing.keys)));
         } else {
             self.keep(id, Operation::List(listing));
@@ -239,8 +245,10 @@ impl Coordinator {
         match self.operations.remove(&id) {
             Some(Operation::Write(writing)) => self.advance_write(context, id, writing, is_late),
             Some(Operation::Read(reading)) => self.advance_read(context, id, reading, is_late),
-            Some(Operation::List(Listing { ticket, shards, required, answered, .. })) => {
-                let received = shards.iter().map(|shard| shard.count_in(&answered)).min().unwrap_or(0);
+            Some(Operation::List(Listing { ticket, shards, answered, .. })) => {
+                let counts = shards.iter().map(|(nodes, required)| (nodes.count_in(&answered), *required));
+                let (received, required) =
+                    counts.filter(|(received, required)| received < required).min().unwrap_or_default();
                 fail(context, ticket, Failure::Timeout { required, received });
             }
             None => {}

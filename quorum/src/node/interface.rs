@@ -30,6 +30,8 @@ pub struct Config {
     pub id: NodeId,
     /// Places quorum tables. The policy places hardened ones.
     pub topology: Arc<Topology>,
+    /// The most bytes per second that this node fetches as a new replica.
+    pub stream_rate: u64,
     /// `None` if peers use no MACs.
     pub keys: Option<NodeKeys>,
     /// How long a coordinator waits for replicas.
@@ -130,6 +132,8 @@ pub enum Input {
     Hints(NodeId, Vec<(u64, Bytes)>),
     /// The schema that Accord stores. Until the first, the node serves no quorum table.
     Schema(Arc<Schema>),
+    /// The placement of quorum tables, and the first epoch of the move in progress or zero.
+    Topology(Arc<Topology>, protocol::Epoch),
     /// The connected peers.
     Live(NodeSet),
     /// Time has passed.
@@ -184,6 +188,9 @@ pub enum Effect {
     Scan(u64, TableId, FetchEntries),
     /// Run an audit.
     Audit(u64, Audit),
+    /// Remove the partitions of hardened or of quorum tables outside the sorted ranges, and stop removing others.
+    #[expect(missing_docs, reason = "the variant describes its fields")]
+    Retain { is_hardened: bool, kept: Vec<protocol::Range> },
     /// Store a hint for a node. It may be lost.
     SaveHint(NodeId, Vec<u8>),
     /// Pass the oldest hints for a node to [`Input::Hints`].

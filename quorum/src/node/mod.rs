@@ -2,6 +2,7 @@
 
 mod context;
 mod coordinator;
+mod handover;
 mod hints;
 mod interface;
 mod merkle;
@@ -50,6 +51,7 @@ impl Node {
     pub fn new(config: Config, stored: Option<&[u8]>) -> Result<Self, &'static str> {
         let (repair, mut context) = (Repair::new(config.repair_period), Context::new(config));
         context.policy = stored.map(|signed| context.open_policy(signed).map(Arc::new)).transpose()?;
+        context.follow_policy();
         let (coordinator, replica, gossip) = Default::default();
         Ok(Self { context, coordinator, replica, repair, gossip, periodic_at: Micros(0) })
     }
@@ -75,14 +77,20 @@ impl Node {
         }
     }
 
+    /// The move for which this node has the rows of all quorum tables, and the version of the schema that lists them.
+    pub fn streamed(&self) -> Option<(protocol::Epoch, u64)> {
+        Some((protocol::Epoch(self.context.received(false)?), self.context.schema.as_ref()?.version))
+    }
+
     /// Whether requests are in flight. [`Input::Tick`] is then due every 10 ms, and otherwise every second.
     pub fn is_busy(&self) -> bool {
-        self.coordinator.is_busy()
+        self.coordinator.is_busy() || self.repair.is_paused()
     }
 
     /// Handles one input, and appends its effects. The host must perform them in order.
     pub fn step(&mut self, now: Now, input: Input, out: &mut Vec<Effect>) {
         self.context.now = now;
+        out.append(&mut self.context.out);
         std::mem::swap(out, &mut self.context.out);
         self.take(input);
         while let Some(message) = self.context.local.pop_front() {
@@ -103,6 +111,7 @@ impl Node {
             Input::Done(ticket, done) => replica.on_done(context, ticket, done),
             Input::Hints(to, hints) => coordinator.deliver_hints(context, to, hints),
             Input::Schema(schema) => context.set_schema(schema),
+            Input::Topology(topology, moving) => context.set_topology(topology, moving),
             Input::Live(live) => context.live = live,
             Input::Tick => self.tick(),
         }
@@ -111,6 +120,7 @@ impl Node {
     fn tick(&mut self) {
         let Self { context, coordinator, repair, .. } = self;
         coordinator.tick(context);
+        repair.resume(context);
         if context.now.mono >= self.periodic_at {
             self.periodic_at = context.now.mono + PERIOD;
             coordinator.hints.load(context);
@@ -159,6 +169,7 @@ impl Node {
             {
                 return coordinator.relay_read(context, ticket, read, is_full, avoid);
             }
+            Some(Request::Received) => Reply::Received(context.received(true).unwrap_or(0)),
             Some(Request::GetPolicy(above)) => signed(context, above),
             Some(Request::PutPolicy(_)) if context.config.keys.is_none() => Reply::Refused(context::NO_KEYS.to_owned()),
             Some(Request::PutPolicy(policy)) => {

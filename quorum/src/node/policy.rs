@@ -26,6 +26,7 @@ pub(super) fn announce(context: &mut Context) {
 
 impl Gossip {
     pub(super) fn on_epoch(&mut self, context: &mut Context, from: NodeId, epoch: u64) {
+        context.handover.epochs.insert(from, epoch);
         let own = context.policy.as_ref().map_or(0, |policy| policy.epoch());
         let message = match &context.policy {
             Some(policy) if own > epoch => Message::Policy(policy.signed().clone()),
@@ -53,5 +54,6 @@ impl Gossip {
         context.out.push(Effect::SavePolicy(Arc::clone(&policy)));
         context.policy = Some(policy);
         context.crypto.clear_keys();
+        context.follow_policy();
     }
 }

@@ -46,6 +46,8 @@ struct Session {
     writes: Vec<u64>,
     useless: i64,
     deadline: Micros,
+    /// The move that the session is for, or zero.
+    moving: u64,
 }
 
 /// A peer's request that waits for a scan or an audit.
@@ -66,6 +68,11 @@ pub(super) struct Repair {
     challenges: Budgets<NodeId>,
     period: Micros,
     due_at: Option<Micros>,
+    /// A session that waits for `stream_rate`, and when that allows the next page.
+    paused: Option<Session>,
+    free_at: Micros,
+    /// The number of comparisons started for moves.
+    turn: usize,
 }
 
 /// The scan of the ranges that this node shares with `peer`; `None` if there are none or the table is not served.
@@ -76,7 +83,7 @@ fn scan(context: &Context, peer: NodeId, from: &EntryPosition) -> Option<FetchEn
         None => context.serves_plain(table),
     };
     let shards = context.topology(table).shards().iter().filter(|shard| shard.range.group == group);
-    let shared = shards.filter(|shard| shard.nodes.contains(peer) && shard.nodes.contains(context.config.id));
+    let shared = shards.filter(|shard| [peer, context.config.id].iter().all(|node| shard.holders().contains(*node)));
     let ranges: Vec<Range> = shared.map(|shard| shard.range).collect();
     (is_known && !ranges.is_empty() && from.offset == 0).then(|| FetchEntries { ranges, from: Some(from.clone()) })
 }
@@ -84,11 +91,32 @@ fn scan(context: &Context, peer: NodeId, from: &EntryPosition) -> Option<FetchEn
 impl Repair {
     pub(super) fn new(period: Micros) -> Self {
         let (sessions, served, queue, progress, challenges) = Default::default();
-        Self { sessions, served, queue, progress, challenges, period, due_at: None }
+        Self {
+            sessions,
+            served,
+            queue,
+            progress,
+            challenges,
+            period,
+            due_at: None,
+            paused: None,
+            free_at: Micros(0),
+            turn: 0,
+        }
     }
 
     fn is_running(&self) -> bool {
-        self.sessions.values().any(|session| !session.name.is_empty())
+        self.is_paused() || self.sessions.values().any(|session| !session.name.is_empty())
+    }
+
+    pub(super) fn is_paused(&self) -> bool {
+        self.paused.is_some()
+    }
+
+    pub(super) fn resume(&mut self, context: &mut Context) {
+        if let Some(session) = self.paused.take_if(|_| self.free_at <= context.now.mono) {
+            self.scan(context, session);
+        }
     }
 
     pub(super) fn progress(&self) -> RepairProgress {
@@ -114,7 +142,7 @@ impl Repair {
         for (keyspace, table) in tables {
             let is_named =
                 scopes.is_empty() || scopes.iter().any(|scope| is_in_scope(scope, &keyspace.name, &table.name));
-            let first = Key::with_token(keyspace.replication.factor, Token(i64::MIN), table.id, &[]);
+            let first = Key::with_token(keyspace.group_of(table), Token(i64::MIN), table.id, &[]);
             let peers = context.topology(table.id).nodes().iter().map(|(node, _)| *node);
             for peer in peers.filter(|peer| is_named && *peer != context.config.id) {
                 self.queue.push_back((peer, format!("{}.{}", keyspace.name, table.name), first.clone()));
@@ -127,18 +155,26 @@ impl Repair {
     }
 
     fn start_next(&mut self, context: &mut Context) {
+        // Peers take turns, so that one which stalls does not hold up the others.
+        let work = if self.is_running() { Vec::new() } else { context.handover_work() };
+        if let Some((peer, name, first)) = work.get(self.turn % work.len().max(1)).cloned() {
+            self.turn += 1;
+            let moving = context.handover.move_of(first.table);
+            self.start(context, (peer, name), Interval { from: EntryPosition::start_of(first), to: None }, moving);
+        }
         while !self.is_running()
             && let Some((peer, name, first)) = self.queue.pop_front()
         {
-            self.start(context, peer, name, Interval { from: EntryPosition::start_of(first), to: None });
+            self.start(context, (peer, name), Interval { from: EntryPosition::start_of(first), to: None }, 0);
         }
     }
 
-    fn start(&mut self, context: &mut Context, peer: NodeId, name: String, interval: Interval) {
+    fn start(&mut self, context: &mut Context, (peer, name): (NodeId, String), interval: Interval, moving: u64) {
         let (page, is_asking, has_sent_leaves, writes, useless, deadline) = Default::default();
+
         self.scan(
             context,
-            Session { peer, name, interval, page, is_asking, has_sent_leaves, writes, useless, deadline },
+            Session { peer, name, interval, page, is_asking, has_sent_leaves, writes, useless, deadline, moving },
         );
     }
 
@@ -147,7 +183,7 @@ impl Repair {
         let is_empty = interval.to.as_ref().is_some_and(|to| *to <= interval.from);
         if peer != context.config.id && !is_empty && self.challenges.allows(&peer, context.now) {
             self.challenges.charge(peer, context.now, CHALLENGE_COST);
-            self.start(context, peer, String::new(), interval);
+            self.start(context, (peer, String::new()), interval, 0);
         }
     }
 
@@ -289,6 +325,9 @@ impl Repair {
         context.counts.entries_repaired += entries.len() as u64;
         self.progress.fetched += if session.name.is_empty() { 0 } else { entries.len() as u64 };
         session.useless -= 2;
+        let bytes: usize = entries.iter().map(|(at, value)| at.key.partition.len() + at.name.len() + value.len()).sum();
+        self.free_at =
+            self.free_at.max(context.now.mono) + Micros(bytes as u64 * 1_000_000 / context.config.stream_rate.max(1));
         for partition in entries.chunk_by(|(one, _), (next, _)| one.key == next.key) {
             let ticket = context.next_id();
             session.writes.push(ticket);
@@ -304,12 +343,20 @@ impl Repair {
     fn advance(&mut self, context: &mut Context, mut session: Session) {
         let page = std::mem::take(&mut session.page);
         self.progress.compared += if session.name.is_empty() { 0 } else { page.entries.len() as u64 };
+        if page.next.is_none() && session.moving != 0 {
+            context.handover.on_compared(session.interval.from.key.table, session.peer, session.moving);
+        }
         let Some(from) = page.next.filter(|_| !session.name.is_empty()) else { return };
         if session.useless > USELESS_MAX && Storage::is_hardened(from.key.table) {
             return self.note_failure(&session, "the node sends short pages without new entries");
         }
         session.interval.from = from;
-        self.scan(context, Session { writes: Vec::new(), ..session });
+        session.writes.clear();
+        if session.moving != 0 && self.free_at > context.now.mono {
+            self.paused = Some(session)
+        } else {
+            self.scan(context, session)
+        }
     }
 
     /// Starts to answer a peer. A request beyond the limit is dropped, like a lost message.

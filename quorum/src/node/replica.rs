@@ -63,7 +63,7 @@ impl Replica {
             false if self.fences.get(&write.key.table).is_some_and(|until| context.now.mono < *until) => {
                 Err(Status::Busy)
             }
-            false => check_plain(context, &write.key),
+            false => check_plain(context, &write.key, true),
         };
         let Write { key, entries, .. } = write;
         let table = key.table;
@@ -76,7 +76,7 @@ impl Replica {
             Pending { origin, table: read.key.table, audience: read.auth.as_ref().map(audience), form: Some(form) };
         let checked = match Storage::is_hardened(read.key.table) {
             true => check_read(context, &pending, &read),
-            false => check_plain(context, &read.key),
+            false => check_plain(context, &read.key, false),
         };
         self.begin(context, pending, checked, |ticket| Effect::Read(ticket, read.key, read.query));
     }
@@ -195,8 +195,10 @@ impl Replica {
     }
 }
 
-fn check_plain(context: &Context, key: &Key) -> Result<(), Status> {
-    let is_served = context.serves_plain(key.table) && context.config.topology.replicates(context.config.id, key);
+fn check_plain(context: &Context, key: &Key, is_write: bool) -> Result<(), Status> {
+    let (topology, own) = (&context.config.topology, context.config.id);
+    let is_holder = || is_write && topology.shard_of(key.routing).is_some_and(|shard| shard.holders().contains(own));
+    let is_served = context.serves_plain(key.table) && (topology.replicates(own, key) || is_holder());
     if is_served { Ok(()) } else { Err(Status::Outdated) }
 }
 
@@ -225,8 +227,10 @@ fn rules_for<'p>(
 ) -> Result<&'p Rules, Status> {
     let rules = policy.rules_of(key).filter(|rules| auth.is_none_or(|auth| auth.version == rules.version));
     let is_placed =
-        policy.topology().replicates(context.config.id, key) && policy.is_member(pending.origin.0, context.now.wall);
-    rules.filter(|_| is_placed).ok_or(Status::Outdated)
+        policy.topology().shard_of(key.routing).is_some_and(|shard| shard.nodes().contains(context.config.id))
+            && policy.is_member(pending.origin.0, context.now.wall);
+    let rules = rules.filter(|_| is_placed).ok_or(Status::Outdated)?;
+    if context.is_receiving(key) { Err(Status::Busy) } else { Ok(rules) }
 }
 
 /// The client whose MAC the request has for this node.

@@ -196,6 +196,16 @@ impl RowStore {
         self.send(Request::Checkpoint(checkpoint, Box::new(done)));
     }
 
+    /// Runs `eraser` in the background and then calls `done`, which is dropped instead if it fails or is stopped.
+    pub fn erase(&self, eraser: crate::Eraser, done: impl FnOnce() + Send + 'static) {
+        self.send(Request::Erase(Some((eraser, Box::new(done)))));
+    }
+
+    /// Stops the running eraser before any later checkpoint is flushed.
+    pub fn stop_erasing(&self) {
+        self.send(Request::Erase(None));
+    }
+
     /// Removes the tables for which `is_gone` holds, now or once they are flushed. No transaction may read them again.
     pub fn drop_tables(&self, is_gone: Arc<dyn Fn(TableId) -> bool + Send + Sync>) {
         self.send(Request::DropTables(is_gone));

@@ -24,33 +24,39 @@ const STALL_PAUSE: Duration = Duration::from_millis(10);
 /// Tells whether a table has been dropped and no transaction can read it any more.
 pub(crate) type IsGone = Arc<dyn Fn(TableId) -> bool + Send + Sync>;
 
+/// An eraser, and what to call when it has finished.
+pub(crate) type Erasure = (crate::Eraser, Box<dyn FnOnce() + Send>);
+
 pub(crate) enum Request {
     Checkpoint(Checkpoint, Box<dyn FnOnce(Result<(), Error>) + Send>),
+    Erase(Option<Erasure>),
     DropTables(IsGone),
 }
 
 pub(crate) struct Writer {
     shared: Arc<Shared>,
+    erasure: Option<Erasure>,
     sweeper: Sweeper,
     is_gone: Option<IsGone>,
 }
 
 impl Writer {
     pub(crate) fn new(shared: Arc<Shared>) -> Self {
-        Self { shared, sweeper: Sweeper::default(), is_gone: None }
+        Self { shared, erasure: None, sweeper: Sweeper::default(), is_gone: None }
     }
 
     pub(crate) fn run(mut self, inbox: &Receiver<Request>) {
         let mut has_work = true;
         loop {
             match inbox.recv_timeout(if has_work { Duration::ZERO } else { IDLE }) {
+                Ok(Request::Erase(erasure)) => self.erasure = erasure,
                 Ok(Request::Checkpoint(checkpoint, done)) => done(self.checkpoint(&checkpoint)),
                 Ok(Request::DropTables(is_gone)) => self.is_gone = Some(is_gone),
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return,
             }
             has_work = self.maintain().unwrap_or_else(|error| {
-                self.sweeper = Sweeper::default();
+                (self.sweeper, self.erasure) = (Sweeper::default(), None);
                 self.shared.note_failure(&error);
                 false
             });
@@ -83,6 +89,14 @@ impl Writer {
         }
         if self.mark_dropped(&mut summary) {
             return tree.write(std::iter::once(Ok(summary.to_change())), None).map(|()| true);
+        }
+        if let Some((mut eraser, done)) = self.erasure.take_if(|_| tree.new_runs() < RUNS_STALL / 2) {
+            let Some(changes) = eraser.step(&**format, &*tables, summary, SWEEP_BYTES)? else {
+                done();
+                return Ok(true);
+            };
+            self.erasure = Some((eraser, done));
+            return tree.write(changes.into_iter().map(Ok), None).map(|()| true);
         }
         if tree.new_runs() >= RUNS_STALL / 2 || !self.shared.has_space(0) {
             return Ok(false);

@@ -178,6 +178,8 @@ impl World {
         }
         let wall = self.now(self.host(node).clock_error).wall;
         let input = match effect {
+            // The members of these runs do not change.
+            Effect::Retain { .. } => return,
             Effect::Write(ticket, ..) | Effect::Read(ticket, ..) if self.rng.percent(self.loss / 4) => {
                 Input::Done(ticket, Done::Refused)
             }

@@ -111,6 +111,7 @@ impl Setup {
             timeout: TIMEOUT,
             hint_window: Micros::from_secs(3600),
             repair_period: Micros(0),
+            stream_rate: 1 << 20,
             first_id: 0,
         }
     }

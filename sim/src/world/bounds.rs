@@ -18,7 +18,11 @@ impl World<'_> {
             self.ghost.violate("T-LIVE", format!("op {number} was never answered although its coordinator is up"));
         }
         let begun_again = self.counters.get("BegunAgain") as usize;
-        let txns = self.workload.ops.len() + begun_again + self.listings.count() + SYNC_POINTS_MAX;
+        let txns = self.workload.ops.len()
+            + begun_again
+            + self.listings.count()
+            + self.changes.count()
+            + SYNC_POINTS_MAX * if self.hosts.is_empty() { 1 } else { 16 };
         let mut found = None;
         for node in self.nodes.iter().filter(|node| node.is_up) {
             let mut check = |what: &str, count: usize, most: usize| {

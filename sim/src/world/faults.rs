@@ -105,7 +105,7 @@ impl World<'_> {
             return true;
         }
         let down = self.nodes.iter().filter(|node| !node.is_up).count() + 1;
-        self.options.topology.shards().iter().any(|shard| down > (shard.nodes.len() - 1) / 2)
+        self.options.topology.shards().iter().any(|shard| down > (shard.nodes().len() - 1) / 2)
     }
 
     /// Injects a planned sync failure. Returns true if the node crashed.
@@ -125,7 +125,7 @@ impl World<'_> {
     /// Returns the node that processes `event`, if any.
     fn actor_of(event: &Event) -> Option<NodeId> {
         match event {
-            Event::Deliver { to, .. } => Some(*to),
+            Event::Deliver { to, .. } | Event::Agent(to, _) => Some(*to),
             Event::StoreTurn(node, ..)
             | Event::CoordinatorTurn(node, _)
             | Event::Synced(node, ..)

@@ -34,9 +34,14 @@ enum Step {
 }
 
 impl World<'_> {
-    /// Schedules sync points. Island runs have none, because they end before there is anything to collect.
+    /// Schedules sync points. Island runs have none, because they end before there is anything to collect. Agents
+    /// start their own.
     pub(super) fn plan_sync_points(&mut self, rng: &mut Rng) {
-        let count = if self.options.has_island() { 0 } else { [0, 3, 12][rng.index(3)] };
+        let count = if self.options.has_island() || self.options.generator == Generator::Reshape {
+            0
+        } else {
+            [0, 3, 12][rng.index(3)]
+        };
         let count = if self.options.generator == Generator::Lagging { 60 } else { count };
         let count = self.tape.number(|| "settles".to_owned(), 0, || count);
         for _ in 0..count {

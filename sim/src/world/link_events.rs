@@ -23,6 +23,8 @@ impl World<'_> {
     pub(super) fn on_link_changed(&mut self, to: NodeId, about: NodeId) {
         if self.node(to).is_up {
             self.counters.add("change of a peer heard of", 1);
+            let is_open = self.node(about).is_up;
+            self.step_agent(to, Some(cluster::Input::Link(about, is_open)));
             for store in 0..self.options.store_count {
                 self.give_store(to, StoreId(store), StoreInput::PeerChanged(about));
             }

@@ -66,18 +66,17 @@ impl World<'_> {
         if up.is_empty() {
             return;
         }
-        let keys =
-            (0..8).filter(|key| self.workload.is_written(*key)).map(|key| key_of(key, self.options.token_of(key)));
+        let keys = (0..8).filter(|key| self.workload.is_written(*key)).map(|key| key_of(key, &self.options));
         let written: Vec<Key> = keys.collect();
-        let rng = &mut self.listings.rng;
+        let (rng, group) = (&mut self.listings.rng, self.options.group());
         let mut place = || Token(rng.next_u64() as i64);
         let (one, other) = (place(), place());
         let range = match rng.below(4) {
-            0 => Range { group: 1, start: Some(one.min(other)), end: one.max(other) },
-            1 => Range { group: 1, start: None, end: one },
-            _ => Range { group: 1, start: None, end: Token(i64::MAX) },
+            0 => Range { group, start: Some(one.min(other)), end: one.max(other) },
+            1 => Range { group, start: None, end: one },
+            _ => Range { group, start: None, end: Token(i64::MAX) },
         };
-        let after = (rng.below(4) == 0).then(|| key_of(1, self.options.token_of(1)));
+        let after = (rng.below(4) == 0).then(|| key_of(1, &self.options));
         let list = ListKeys { range, table: table(), after, most: 1 + rng.below(4) as u32 };
         let node = up[rng.index(up.len())];
         self.listings.last += 1;

@@ -31,8 +31,9 @@ impl World<'_> {
             self.counters.add("message lost", 1);
             self.trace.say(self.time, || format!("   lost {from}->{to} {}", shown(message)));
         }
+        let epoch = self.node(from).topology.epoch();
         for delay in deliveries {
-            self.after(delay, Event::Deliver { from, to, message: Box::new(message.clone()) });
+            self.after(delay, Event::Deliver { from, to, epoch, message: Box::new(message.clone()) });
         }
     }
 
@@ -54,6 +55,9 @@ impl World<'_> {
                     self.spread(from, to, request);
                 }
             }
+            Message::Reply(reply @ Reply { verb: ReplyVerb::EntriesFetched(_), .. }) if !self.hosts.is_empty() => {
+                self.step_agent(to, Some(cluster::Input::Reply(from, reply)));
+            }
             Message::Reply(reply) => self.give_coordinator(to, CoordinatorInput::Reply { from, reply }),
             Message::InformDurable(inform) => {
                 for store in 0..self.options.store_count {
@@ -67,10 +71,10 @@ impl World<'_> {
 
     pub(super) fn spread(&mut self, from: NodeId, to: NodeId, request: Request) {
         let mut inputs: Vec<(StoreId, StoreInput)> = Vec::new();
-        let topology = std::sync::Arc::clone(&self.options.topology);
+        let topology = std::sync::Arc::clone(&self.node(to).topology);
         let asks_coordinator = matches!(request.verb, Verb::CheckStatus(_));
         let (id, ballot) = (request.txn_id, request.verb.ballot());
-        let owns = |key: &Key| topology.replicates(to, key);
+        let owns = |key: &Key| topology.votes(to, id.epoch(), key);
         self.node(to).fan_in.spread(from, request, owns, |store, input| inputs.push((store, input)));
         if inputs.is_empty() && asks_coordinator {
             let verb = ReplyVerb::CheckStatusReply(CheckStatusReply { is_coordinating: false, slices: Vec::new() });

@@ -1,6 +1,8 @@
 //! The discrete-event loop, which advances virtual time and performs the state machines' effects.
 
+mod agents;
 mod bounds;
+mod changes;
 mod clients;
 mod faults;
 mod gc;
@@ -49,8 +51,13 @@ enum Event {
     Deliver {
         from: NodeId,
         to: NodeId,
+        /// The sender's epoch.
+        epoch: protocol::Epoch,
         message: Box<Message>,
     },
+    Agent(NodeId, agents::AgentEvent),
+    /// An operator or a client changes the cluster or the schema.
+    Change,
     StoreTurn(NodeId, u32, StoreId),
     CoordinatorTurn(NodeId, u32),
     Synced(NodeId, u32, usize),
@@ -146,6 +153,9 @@ pub(crate) struct World<'a> {
     listings: listing::Listings,
     /// The node being rebuilt and the replies that it has received.
     rebuilding: Option<rebuild::Inbox>,
+    /// One for each node; empty unless the topology changes.
+    hosts: Vec<agents::Host>,
+    changes: changes::Changes,
     outcome_queries: outcomes::OutcomeQueries,
     /// Unanswered transactions, by operation number.
     waiting: BTreeMap<u32, clients::Waiting>,
@@ -206,6 +216,8 @@ impl<'a> World<'a> {
             row_io: Some(stream(seed, 32)).filter(|_| stream(seed, 33).percent(50)),
             workload: Workload::new(stream(seed, 5), &options),
             rebuilding: None,
+            hosts: Vec::new(),
+            changes: changes::Changes::new(stream(seed, 41)),
             listings: listing::Listings::new(seed, &options),
             outcome_queries: outcomes::OutcomeQueries::new(stream(seed, 8)),
             ghost: Ghost::new(options.judges, options.slices(), std::sync::Arc::clone(&options.topology)),
@@ -225,6 +237,7 @@ impl<'a> World<'a> {
         };
         world.plan(&mut stream(seed, 6));
         world.plan_sync_points(&mut stream(seed, 9));
+        world.found_cluster();
         world
     }
 
@@ -277,6 +290,9 @@ impl<'a> World<'a> {
         if self.options.generator == Generator::Storm {
             self.run_until(self.options.fault_end * TICK);
             rest = Some(self.heal());
+        } else if self.options.generator == Generator::Reshape {
+            self.run_until(self.options.fault_end * TICK);
+            self.finish_changes();
         } else if self.options.has_permanent_loss {
             // Rebuild at a random time, often while transactions that the lost node voted on are still undecided.
             let time = stream(seed, 10).below(2 * self.options.fault_end);
@@ -389,7 +405,13 @@ impl<'a> World<'a> {
             return self.at(until, event);
         }
         match event {
-            Event::Deliver { from, to, message } => self.deliver(from, to, *message),
+            Event::Deliver { from, to, epoch, message } => {
+                if let Some(message) = self.pass_gate(from, to, epoch, *message) {
+                    self.deliver(from, to, message);
+                }
+            }
+            Event::Agent(node, event) => self.on_agent_event(node, event),
+            Event::Change => self.change(),
             Event::StoreTurn(node, incarnation, store) => {
                 if self.is_alive(node, incarnation) {
                     let store_state = &mut self.node(node).stores[usize::from(store.0)];

@@ -48,7 +48,7 @@ impl World<'_> {
         let draw = || self.row_io.as_mut().is_some_and(|rng| rng.percent(ADVANCE_PERCENT)).into();
         if self.tape.number(|| format!("checkpoint {node}"), 0, draw) == 1 && self.node(node).is_up {
             let store = &mut self.node(node).stores[usize::from(store.0)];
-            store.rows.advance(store.machine.min_gc_before(), store.machine.appended(), store.durable);
+            store.rows.advance(store.machine.horizon(), store.machine.appended(), store.durable);
         }
     }
 }

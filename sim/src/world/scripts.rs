@@ -34,7 +34,7 @@ impl World<'_> {
             held.into_iter().partition(|(from, to, message)| which(*from, *to, message));
         self.network.held = held;
         for (from, to, message) in free {
-            self.after(1, Event::Deliver { from, to, message: Box::new(message) });
+            self.after(1, Event::Deliver { from, to, epoch: protocol::Epoch(1), message: Box::new(message) });
         }
     }
 
@@ -57,7 +57,7 @@ impl World<'_> {
     }
 
     pub(crate) fn deliver_soon(&mut self, from: NodeId, to: NodeId, message: Message) {
-        self.after(1, Event::Deliver { from, to, message: Box::new(message) });
+        self.after(1, Event::Deliver { from, to, epoch: protocol::Epoch(1), message: Box::new(message) });
     }
 
     pub(crate) fn input_scripted(&mut self, node: NodeId, input: CoordinatorInput) {

@@ -91,6 +91,7 @@ impl World<'_> {
                     self.ghost.on_write(at, key, time);
                 }
                 self.node(node).stores[usize::from(store.0)].rows.apply(time, &writes);
+                self.watch_registers(node, &writes);
             }
             Effect::ProgressCheck(progress_check) => {
                 self.give_coordinator(node, CoordinatorInput::ProgressCheck(progress_check))
@@ -143,7 +144,9 @@ impl World<'_> {
                     self.ghost
                         .violate("T-LIVE", format!("{node} rejected op {} as overloaded under light load", request.0));
                 }
-                if self.dies_answering(node, txn_id) {
+                if super::changes::is_change(request) {
+                    self.on_change_answered(node, request, &outcome);
+                } else if self.dies_answering(node, txn_id) {
                     self.waiting.remove(&(request.0 as u32));
                 } else {
                     self.client_answer(request, txn_id, &outcome);
@@ -151,7 +154,9 @@ impl World<'_> {
             }
             Effect::Again { request, txn_id, body } => {
                 self.ghost.on_failure(txn_id);
-                self.unnamed.add(node, request.0 as u32, txn_id.kind(), body);
+                if !super::changes::is_change(request) {
+                    self.unnamed.add(node, request.0 as u32, txn_id.kind(), body);
+                }
             }
             Effect::Listed { request, listed } => self.listed(request, listed),
             Effect::Propagate(propagate) => {
@@ -179,7 +184,7 @@ impl World<'_> {
                 self.unnamed.claim(node, request.txn_id, &get.txn.body);
             }
             let incarnation = self.node(node).incarnation;
-            let groups = self.options.topology.voting_groups(request.scope.keys());
+            let groups = self.node(node).topology.voting_groups(request.txn_id.epoch(), request.scope.keys());
             self.ghost.on_request((node, incarnation), to, request, &groups);
         }
         if let Some(reached) = self.reached_before_death(node, message) {

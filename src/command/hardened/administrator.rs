@@ -75,9 +75,48 @@ impl Administrator<'_> {
     /// Asks every node for its policy, after offering it `offered`.
     pub(crate) async fn exchange(&self, offered: Option<&Policy>) -> Held {
         let request = offered.map_or(Request::GetPolicy(0), |policy| Request::PutPolicy(policy.signed().clone()));
+        let open = |reply: Result<Reply, String>| match reply.map_err(|why| why.replace(char::is_control, " "))? {
+            Reply::Policy(signed) => signed.map(|signed| self.open(&signed)).transpose().map_err(str::to_owned),
+            _ => Err("the reply is not a policy".to_owned()),
+        };
+        let nodes =
+            self.config.cluster.nodes.iter().map(|entry| (NodeId(entry.id), entry.client_address().to_string()));
+        self.ask_each(nodes, &request).await.into_iter().map(|(node, reply)| (node, open(reply))).collect()
+    }
+
+    /// Waits until the members that stay, and are not revoked, have received their rows for the move of `policy`.
+    pub(crate) async fn await_rows(&self, policy: &Policy) {
+        let Some(moving) = policy.moving() else { return };
+        let staying =
+            policy.members().iter().filter(|(node, member)| Some(**node) != moving.leaving && member.until > 0);
+        let address = |node: NodeId| self.config.entry(node).map(|entry| entry.client_address().to_string());
+        let mut waiting: BTreeMap<NodeId, String> =
+            staying.map(|(node, member)| (*node, address(*node).unwrap_or(member.address.clone()))).collect();
+        for round in 0u64.. {
+            for (node, reply) in self.ask_each(waiting.clone().into_iter(), &Request::Received).await {
+                waiting.retain(|other, _| *other != node || reply != Ok(Reply::Received(moving.since)));
+            }
+            if waiting.is_empty() {
+                return;
+            }
+            if round % 20 == 0 {
+                eprintln!(
+                    "waiting for nodes {:?} to fetch and verify their rows",
+                    Vec::from_iter(waiting.keys().map(|node| node.0))
+                );
+            }
+            tokio::time::sleep(Duration::from_millis(250)).await;
+        }
+    }
+
+    async fn ask_each(
+        &self,
+        nodes: impl Iterator<Item = (NodeId, String)>,
+        request: &Request,
+    ) -> Vec<(NodeId, Result<Reply, String>)> {
         let mut asked = JoinSet::new();
-        for entry in &self.config.cluster.nodes {
-            let (node, address, request) = (NodeId(entry.id), entry.client_address().to_string(), request.clone());
+        for (node, address) in nodes {
+            let request = request.clone();
             let tls = self.tls.get(&node).cloned();
             let exchange = async move {
                 let options =
@@ -87,11 +126,7 @@ impl Administrator<'_> {
             };
             asked.spawn(async move { (node, exchange.await) });
         }
-        let open = |reply: Result<Reply, String>| match reply.map_err(|why| why.replace(char::is_control, " "))? {
-            Reply::Policy(signed) => signed.map(|signed| self.open(&signed)).transpose().map_err(str::to_owned),
-            _ => Err("the reply is not a policy".to_owned()),
-        };
-        asked.join_all().await.into_iter().map(|(node, reply)| (node, open(reply))).collect()
+        asked.join_all().await
     }
 
     /// The newest policy of the nodes. Fails unless so many answer that one of them has the last published policy.

@@ -92,6 +92,15 @@ pub enum Action {
     RevokeNode { node: u32 },
     /// Take a node's identity and address from the configuration again. This also ends a revocation.
     RenewNode { node: u32 },
+    /// Move hardened tables onto a node of the cluster, off one, or from one to another. Without options, finish a move.
+    Move {
+        /// The node that is to store no hardened table any more. It may be dead.
+        #[arg(long, value_name = "ID")]
+        from: Option<u32>,
+        /// The node that is to store its share. The configuration must list it.
+        #[arg(long, value_name = "ID")]
+        to: Option<u32>,
+    },
     /// Send the newest policy to the nodes again.
     Publish,
     /// Print the members, clients, tables and access lists.
@@ -142,7 +151,7 @@ async fn administer(admin: &Administrator<'_>, saved_file: &Path, action: &Actio
     let now = Clock::start().now().wall;
     let policy = match action {
         Action::Show => return newest.map(|policy| say(&show::text(&policy, now))).ok_or_else(none),
-        Action::Publish => newest.ok_or_else(none)?,
+        Action::Publish | Action::Move { from: None, to: None } => newest.ok_or_else(none)?,
         _ => {
             let first =
                 || admin.first_draft(|node| read_key(&admin.config.paths_of(node).identity_file, parse_identity));
@@ -153,14 +162,25 @@ async fn administer(admin: &Administrator<'_>, saved_file: &Path, action: &Actio
             policy
         }
     };
-    save(saved_file, &policy).map_err(failed(saved_file))?;
-    let lacking = admin.publish(&policy).await.map_err(|why| {
+    publish(admin, saved_file, &policy).await?;
+    if matches!(action, Action::Move { .. }) && policy.moving().is_some() {
+        admin.await_rows(&policy).await;
+        let mut draft = Draft::after(&policy);
+        draft.end_move();
+        publish(admin, saved_file, &draft.sign(&admin.secret).map_err(Error::Config)?).await?;
+    }
+    Ok(())
+}
+
+async fn publish(admin: &Administrator<'_>, saved_file: &Path, policy: &Policy) -> Result<(), Error> {
+    save(saved_file, policy).map_err(failed(saved_file))?;
+    let lacking = admin.publish(policy).await.map_err(|why| {
         Error::Failed(format!("the change is signed but may not be in force; run `accordd hardened publish`: {why}"))
     })?;
     let nodes = admin.config.cluster.nodes.len();
     say(&format!("policy epoch {} is on {} of {nodes} nodes\n", policy.epoch(), nodes - lacking.len()));
     lacking.iter().for_each(|line| eprintln!("warning: {line}; it gets the policy from its peers"));
-    show::without_quorum(&policy, now)
+    show::without_quorum(policy, Clock::start().now().wall)
         .for_each(|name| eprintln!("warning: too many nodes are revoked or expired; {name} is unavailable"));
     Ok(())
 }
@@ -172,6 +192,10 @@ fn change(
     action: &Action,
     now: Micros,
 ) -> Result<Option<NewFile>, String> {
+    let member = |id: u32| {
+        let record = read_key(&admin.config.paths_of(NodeId(id)).identity_file, parse_identity);
+        admin.member(NodeId(id), &record.map_err(|error| error.to_string())?)
+    };
     let period = |term: &Term| (now, now + Micros::from_secs(term.days * 86_400));
     match action {
         Action::Ddl { statements } => {
@@ -191,11 +215,9 @@ fn change(
             let member = draft.members().get(&NodeId(*node)).ok_or_else(|| format!("node {node} is not a member"))?;
             draft.set_member(NodeId(*node), Member { until: 0, ..member.clone() })?;
         }
-        Action::RenewNode { node } => {
-            let record = read_key(&admin.config.paths_of(NodeId(*node)).identity_file, parse_identity);
-            draft
-                .set_member(NodeId(*node), admin.member(NodeId(*node), &record.map_err(|error| error.to_string())?)?)?;
-        }
+        Action::RenewNode { node } => draft.set_member(NodeId(*node), member(*node)?)?,
+        Action::Move { from, to } => draft
+            .begin_move(to.map(|id| member(id).map(|member| (NodeId(id), member))).transpose()?, from.map(NodeId))?,
         Action::Publish | Action::Show => {}
     }
     Ok(None)

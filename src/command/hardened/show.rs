@@ -11,6 +11,9 @@ pub(super) fn text(policy: &Policy, now: Micros) -> String {
         let state = if member.until == 0 { "revoked".to_owned() } else { format!("until {}", time_text(member.until)) };
         let _ = writeln!(text, "node {}  {}  {state}", node.0, member.address);
     }
+    if let Some(moving) = policy.moving() {
+        let _ = writeln!(text, "a move began in epoch {}; `accordd hardened move` finishes it", moving.since);
+    }
     for (id, client) in policy.clients() {
         let _ = writeln!(text, "client {id}  {}", client.name);
     }

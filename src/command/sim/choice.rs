@@ -45,6 +45,8 @@ pub(super) enum GeneratorName {
     Calm,
     /// One replica is always slow, and garbage collection runs as early as possible.
     Lagging,
+    /// Storms while nodes join, leave and are fenced, and the schema changes
+    Reshape,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -106,6 +108,7 @@ impl From<GeneratorName> for Generator {
             GeneratorName::Relapse => Self::Relapse,
             GeneratorName::Calm => Self::Calm,
             GeneratorName::Lagging => Self::Lagging,
+            GeneratorName::Reshape => Self::Reshape,
         }
     }
 }

@@ -18,12 +18,15 @@ pub(super) struct Risk {
 pub(super) fn risk(topology: &Topology, up: &[NodeId]) -> Risk {
     let all: Vec<NodeId> = topology.nodes().iter().map(|(node, _)| *node).collect();
     let lost = |without: Option<NodeId>| {
-        let shards = topology.shards().iter().filter(|shard| shard.range.group == topology.largest_group());
+        let shards = topology
+            .shards()
+            .iter()
+            .filter(|shard| usize::from(shard.range.group) == all.len().min(protocol::GROUP_MAX));
         let is_short = |nodes: &protocol::NodeSet| {
             let alive = nodes.iter().filter(|node| up.contains(node) && Some(*node) != without).count();
             alive < quorum::slow_quorum(nodes.len())
         };
-        shards.filter(|shard| is_short(&shard.nodes)).count()
+        shards.filter(|shard| is_short(shard.nodes())).count()
     };
     let is_stopped = lost(None) > 0;
     let mut next: Vec<u32> = match is_stopped {

@@ -24,6 +24,7 @@ pub(crate) struct NodeBackend {
     pub(crate) view: Arc<ClusterView>,
     pub(crate) schema: Rc<SchemaBoard>,
     pub(crate) quorum: Rc<QuorumService>,
+    pub(crate) topology: Rc<crate::node::topology::TopologyService>,
     pub(crate) request_queue: Rc<RequestQueue>,
     pub(crate) capacity: Arc<Capacity>,
     pub(crate) coordinator: Recipient<Tell<Submitted>>,
@@ -51,23 +52,16 @@ impl NodeBackend {
         if let Some(objection) = self.admission.objection() {
             return Some(objection);
         }
-        let short =
-            self.view.topology.shards().iter().filter(|shard| shard.range.group == self.view.topology.largest_group());
-        let mut short = short.filter(|shard| {
-            let alive = shard
-                .nodes
-                .iter()
-                .filter(|node| self.view.is_live(*node) && self.admission.is_responsive(*node))
-                .count();
-            alive <= shard.nodes.len() / 2
-        });
-        if short.next().is_some() {
+        if !self.view.has_metadata_quorum(|node| self.view.is_live(node) && self.admission.is_responsive(node)) {
             return Some("too few nodes are connected and responding to form a quorum".to_owned());
         }
         if self.view.security.access.as_ref().is_some_and(|access| !access.roles.is_fresh()) {
             return Some("the node has not confirmed its roles with a quorum, so it refuses logins".to_owned());
         }
-        self.health.lag_reason()
+        match self.view.cluster.load().state_of(self.view.node) {
+            "normal" => self.health.lag_reason(),
+            state => Some(format!("the node is {state}; see `accordd node list`")),
+        }
     }
 
     /// Returns the reason if `txn` must be refused before it starts.
@@ -82,7 +76,8 @@ impl NodeBackend {
             let text = "the disk cannot keep up with journal writes; retry shortly";
             return Some((Reason::Overloaded, text.to_owned()));
         }
-        let shards = self.view.topology.voting_groups(&txn.keys);
+        let topology = &self.view.cluster.load().topology;
+        let shards = topology.voting_groups(topology.epoch(), &txn.keys);
         let short = shards.iter().find_map(|shard| {
             let alive = shard.nodes.iter().filter(|node| self.view.is_live(*node)).count();
             (alive < shard.slow_quorum()).then(|| (shard.slow_quorum() as u32, alive as u32))

@@ -14,7 +14,7 @@ mod proxy;
 mod view;
 
 pub(crate) use capacity::Capacity;
-pub(crate) use names::{Names, follow_name, resolve_names};
+pub(crate) use names::{Names, follow_names, resolve_names};
 pub(crate) use view::{ClusterView, PEER_WAIT};
 
 use crate::node::clients::backend::NodeBackend;
@@ -47,6 +47,11 @@ impl Clients {
     /// detect failures themselves, and a partitioned node must not steer them away from healthy nodes.
     pub(crate) fn peer_changed(&self, peer: NodeId) {
         self.to_port.put(ToPort::Linked(peer));
+    }
+
+    /// Sends registered clients an event for each node whose tokens differ from those in `old`.
+    pub(crate) fn ring_changed(&self, old: Arc<cluster::Cluster>) {
+        self.to_port.put(ToPort::Ring(old));
     }
 
     /// Stores the trace of a request that another node served.
@@ -176,7 +181,12 @@ fn handle_request(node: &Rc<NodeBackend>, clients: &Clients, ask: ToNode) {
         }
         ToNode::Relay(number, request, is_operator) => {
             let to_port = Rc::clone(&clients.to_port);
-            node.quorum.relay(request, is_operator, move |reply| to_port.put(ToPort::Relayed(number, reply)));
+            let answer = move |reply| to_port.put(ToPort::Relayed(number, reply));
+            if request.first() == cluster::PREFIX.first() {
+                node.topology.relay(&request, is_operator, answer);
+            } else {
+                node.quorum.relay(request, is_operator, answer);
+            }
         }
         ToNode::Run(task) => task(node),
     }

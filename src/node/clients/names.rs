@@ -38,7 +38,8 @@ impl Names {
 impl ClusterView {
     /// The nodes that clients reach by name.
     pub(crate) fn named(&self) -> Vec<(NodeId, Address)> {
-        let all = self.config.cluster.nodes.iter().map(|entry| (NodeId(entry.id), entry.client_address()));
+        let cluster = self.cluster.load();
+        let all = self.config.members(&cluster.metadata).map(|entry| (NodeId(entry.id), entry.client_address()));
         all.filter(|(_, address)| matches!(address, Address::Name(..))).collect()
     }
 
@@ -69,8 +70,23 @@ pub(crate) async fn resolve_names(view: &Arc<ClusterView>) {
     let _ = timeout(STARTUP_WAIT, async { while lookups.join_next().await.is_some() {} }).await;
 }
 
+/// Follows the name of each member that has one.
+pub(crate) async fn follow_names(view: Arc<ClusterView>, clients: Clients) {
+    let (mut followed, mut tasks) = (Vec::new(), JoinSet::new());
+    loop {
+        if followed != view.named() {
+            followed = view.named();
+            tasks.shutdown().await;
+            for named in &followed {
+                tasks.spawn_local(follow_name(Arc::clone(&view), named.clone(), clients.clone()));
+            }
+        }
+        sleep(PAUSE).await;
+    }
+}
+
 /// Resolves a node's name periodically and notifies clients when its address changes.
-pub(crate) async fn follow_name(view: Arc<ClusterView>, named: (NodeId, Address), clients: Clients) {
+async fn follow_name(view: Arc<ClusterView>, named: (NodeId, Address), clients: Clients) {
     let (node, address) = &named;
     let mut is_missed = false;
     loop {

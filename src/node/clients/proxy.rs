@@ -41,6 +41,8 @@ pub(super) enum ToPort {
     Nothing(u64),
     /// The link to a node, or its address, has changed.
     Linked(NodeId),
+    /// This metadata was replaced.
+    Ring(Arc<cluster::Cluster>),
     /// Any less frequent notification.
     Run(Box<dyn FnOnce(&PortHandle) + Send>),
 }
@@ -93,6 +95,20 @@ impl NodeProxy {
                 let node = self.view.nodes().into_iter().find(|known| known.id == node);
                 if let Some(node) = node.filter(|node| node.is_up && !node.address.is_unspecified()) {
                     port.status_changed((node.address, node.port).into(), true);
+                }
+            }
+            ToPort::Ring(old) => {
+                let (old, new) = (self.view.nodes_in(&old.metadata), self.view.nodes());
+                let tokens = |nodes: &[NodeInfo], id| {
+                    nodes.iter().find(|node| node.id == id).map(|node| node.tokens.clone()).unwrap_or_default()
+                };
+                let gone = old.iter().filter(|node| new.iter().all(|other| other.id != node.id));
+                for node in new.iter().chain(gone).filter(|node| !node.address.is_unspecified()) {
+                    port.tokens_changed(
+                        (node.address, node.port).into(),
+                        &tokens(&old, node.id),
+                        &tokens(&new, node.id),
+                    );
                 }
             }
             ToPort::Run(task) => task(port),
@@ -181,7 +197,14 @@ impl Backend for NodeProxy {
     }
 
     fn when_schema_agreed(&self, version: u64, agreed: Box<dyn FnOnce()>) {
-        self.ask(move |node, tell| node.schema.when_agreed(version, Box::new(|| tell(()))), Box::new(|()| agreed()));
+        let wait = move |node: &Rc<NodeBackend>, tell: Box<dyn FnOnce(())>| {
+            let active = *node.view.cluster_version.borrow();
+            match active {
+                ClusterVersion::V1 => node.schema.when_agreed(version, Box::new(|| tell(()))),
+                ClusterVersion::V2 => node.topology.when_agreed(version, || tell(())),
+            }
+        };
+        self.ask(wait, Box::new(|()| agreed()));
     }
 
     fn nodes(&self) -> Vec<NodeInfo> {

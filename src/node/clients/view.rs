@@ -2,13 +2,13 @@
 
 use super::Names;
 use crate::config::{Address, Config, NodeEntry};
-use crate::node::peers::switch::Links;
+use crate::node::peers::links::Links;
 use crate::node::schema::staleness::Staleness;
 use arc_swap::ArcSwap;
 use cql_server::{NodeInfo, Security};
 use cql_txn::Schema;
 use protocol::message::{Message, TraceSession};
-use protocol::{ClusterVersion, NodeId, Topology, codec};
+use protocol::{ClusterVersion, NodeId, codec};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -23,7 +23,7 @@ pub(crate) const PEER_WAIT: Duration = Duration::from_secs(5);
 pub(crate) struct ClusterView {
     pub(crate) node: NodeId,
     pub(crate) config: Arc<Config>,
-    pub(crate) topology: Arc<Topology>,
+    pub(crate) cluster: Arc<ArcSwap<cluster::Cluster>>,
     pub(crate) links: Links,
     pub(crate) cluster_version: watch::Receiver<ClusterVersion>,
     pub(crate) schema: Arc<ArcSwap<Schema>>,
@@ -45,7 +45,7 @@ pub(crate) struct ClusterView {
 impl ClusterView {
     /// Whether `node` is this node or a connected peer.
     pub(crate) fn is_live(&self, node: NodeId) -> bool {
-        node == self.node || self.links.get(&node).is_some_and(|link| link.connected_to().is_some())
+        node == self.node || self.links.is_connected(node)
     }
 
     /// Whether statements can be bound now: the schema is up to date, or cannot be refreshed anyway.
@@ -60,16 +60,30 @@ impl ClusterView {
     }
 
     fn has_quorum(&self) -> bool {
-        let nodes = &self.config.cluster.nodes;
-        2 * nodes.iter().filter(|node| self.is_live(NodeId(node.id))).count() > nodes.len()
+        self.has_metadata_quorum(|node| self.is_live(node))
+    }
+
+    /// Whether the nodes for which `is_up` holds can read and write the schema.
+    pub(crate) fn has_metadata_quorum(&self, is_up: impl Fn(NodeId) -> bool) -> bool {
+        let cluster = self.cluster.load();
+        let groups = cluster.topology.voting_groups(cluster.epoch(), &[cql_txn::schema_key(cluster.metadata.group)]);
+        groups.iter().all(|group| group.nodes.iter().filter(|node| is_up(*node)).count() >= group.slow_quorum())
     }
 
     /// All nodes, as reported to drivers.
     pub(super) fn nodes(&self) -> Vec<NodeInfo> {
-        self.config.cluster.nodes.iter().map(|entry| self.info(entry)).collect()
+        self.nodes_in(&self.cluster.load().metadata)
     }
 
-    fn info(&self, entry: &NodeEntry) -> NodeInfo {
+    pub(super) fn nodes_in(&self, metadata: &cluster::Metadata) -> Vec<NodeInfo> {
+        let renamed = self.config.renamed_site(self.node, metadata);
+        let info = |entry: NodeEntry| {
+            self.info(&entry, metadata, renamed.as_ref().unwrap_or(&metadata.members[&NodeId(entry.id)].site))
+        };
+        self.config.members(metadata).map(info).collect()
+    }
+
+    fn info(&self, entry: &NodeEntry, metadata: &cluster::Metadata, site: &cluster::Site) -> NodeInfo {
         let id = NodeId(entry.id);
         let listed = entry.client_address();
         let own = self.client_address.get().filter(|_| id == self.node);
@@ -79,7 +93,7 @@ impl ClusterView {
         };
         // A wildcard address is useless to clients, so fall back to the configured one.
         let ip = own.map(SocketAddr::ip).filter(|own| !own.is_unspecified()).or_else(known);
-        let tokens = self.topology.nodes().iter().filter(|(node, _)| *node == id).map(|(_, token)| token.0);
+        let tokens = metadata.tokens_of(id).map(|token| token.0);
         NodeInfo {
             id,
             address: ip.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED)),
@@ -88,8 +102,8 @@ impl ClusterView {
             tokens: tokens.collect(),
             is_up: self.is_live(id),
             schema_version: self.schema.load().version.saturating_add(self.hardened.load().version),
-            data_centre: self.config.cluster.data_centre.clone(),
-            rack: self.config.cluster.rack.clone(),
+            data_centre: site.data_centre.clone(),
+            rack: site.rack.clone(),
         }
     }
 
@@ -97,7 +111,7 @@ impl ClusterView {
     pub(super) fn broadcast_trace(&self, session: &TraceSession) {
         let mut bytes = Vec::new();
         codec::encode(&Message::InformTraced(session.clone()), &mut bytes);
-        for link in self.links.values() {
+        for link in self.links.all().values() {
             // Traces are best effort: skip a peer whose queue is full.
             let _ = link.try_send(&bytes);
         }

@@ -126,6 +126,7 @@ pub(crate) fn samples(snapshot: &Snapshot) -> Vec<Sample> {
     add_journal(&mut list, snapshot);
     add_links(&mut list, snapshot);
     super::quorum::add_samples(&mut list, &snapshot.backend.quorum);
+    add_cluster(&mut list, snapshot);
     list.0
 }
 
@@ -372,7 +373,7 @@ fn add_links(list: &mut List, snapshot: &Snapshot) {
             "connections to the peer that were lost",
         ),
     ];
-    let links = &snapshot.backend.view.links;
+    let links = snapshot.backend.view.links.all();
     for (kind, name, of, help) in figures {
         for (peer, link) in links.iter() {
             list.add(kind, name, format!("peer=\"{}\"", peer.0), of(link), help);
@@ -384,6 +385,25 @@ fn add_links(list: &mut List, snapshot: &Snapshot) {
             list.add(Kind::Gauge, "accordd_peer_clock_lead_microseconds", format!("peer=\"{}\"", peer.0), lead, help);
         }
     }
+}
+
+fn add_cluster(list: &mut List, snapshot: &Snapshot) {
+    let (view, statuses) = (&snapshot.backend.view, snapshot.backend.topology.statuses());
+    let (cluster, (received, total, bytes)) =
+        (view.cluster.load(), statuses.get(&view.node).map(|own| own.streaming).unwrap_or_default());
+    list.gauge("accordd_cluster_epoch", cluster.epoch().0, "Epoch of the cluster's metadata");
+    list.gauge(
+        "accordd_cluster_fenced_nodes",
+        cluster.metadata.map.fenced.len() as u64,
+        "Nodes that count as failed until they return",
+    );
+    list.gauge(
+        "accordd_cluster_moving",
+        cluster.metadata.moving.is_some().into(),
+        "1 while shards move to other replicas",
+    );
+    list.gauge("accordd_streaming_shards", (total - received).into(), "Shards that this node has yet to receive");
+    list.gauge("accordd_streamed_bytes", bytes, "Rows that this node has received for the move in progress");
 }
 
 #[cfg(test)]

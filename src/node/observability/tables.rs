@@ -50,8 +50,9 @@ fn row<const N: usize>(columns: [(&'static str, Option<Field>); N]) -> VirtualRo
 
 fn nodes(snapshot: &Snapshot) -> Vec<VirtualRow> {
     let backend = &snapshot.backend;
-    let tokens = backend.view.topology.nodes();
-    let row_of = |entry: &crate::config::NodeEntry| {
+    let cluster = backend.view.cluster.load();
+    let tokens = cluster.topology.nodes();
+    let row_of = |entry: crate::config::NodeEntry| {
         let node = NodeId(entry.id);
         let is_local = node == backend.view.node;
         let is_up = backend.view.is_live(node);
@@ -75,11 +76,11 @@ fn nodes(snapshot: &Snapshot) -> Vec<VirtualRow> {
             ("token", tokens.iter().find(|(of, _)| *of == node).map(|(_, token)| Field::Bigint(token.0))),
         ])
     };
-    backend.view.config.cluster.nodes.iter().map(row_of).collect()
+    backend.view.config.members(&cluster.metadata).map(row_of).collect()
 }
 
 fn failure_of(snapshot: &Snapshot, node: NodeId) -> Option<String> {
-    snapshot.backend.view.links.get(&node).and_then(transport::Link::failure)
+    snapshot.backend.view.links.with(node, transport::Link::failure).flatten()
 }
 
 fn stores(snapshot: &Snapshot) -> Vec<VirtualRow> {
@@ -207,10 +208,10 @@ fn caches(snapshot: &Snapshot) -> Vec<VirtualRow> {
 
 fn peers(snapshot: &Snapshot) -> Vec<VirtualRow> {
     let queue_max = snapshot.backend.view.config.peer_port.queue_max;
-    let row_of = |(node, link): (&NodeId, &transport::Link)| {
+    let row_of = |(node, link): (&NodeId, &std::sync::Arc<transport::Link>)| {
         let sent = link.counters();
         let received = snapshot.inbound.peer(node.0);
-        let of = |count: fn(&transport::InboundCounters) -> u64| received.map(|received| big(count(received)));
+        let of = |count: fn(&transport::InboundCounters) -> u64| Some(big(count(&received)));
         row([
             ("node", Some(id(*node))),
             ("clock_lead_us", snapshot.counters.lead_of(*node, snapshot.now.mono).map(Field::Bigint)),
@@ -232,7 +233,7 @@ fn peers(snapshot: &Snapshot) -> Vec<VirtualRow> {
             ("sent_messages", Some(big(sent.messages.get()))),
         ])
     };
-    snapshot.backend.view.links.iter().map(row_of).collect()
+    snapshot.backend.view.links.all().iter().map(row_of).collect()
 }
 
 /// Lists the effective configuration by section, masking secrets and key file paths.

@@ -1,14 +1,14 @@
 //! Admission of peers, replica requests and client transactions. Performs the effects of the [`Membership`] state
 //! machine and refuses work for which the journal or the write buffer has no space.
 
+use super::links::Links;
 use super::membership::Membership;
 use super::metadata::{NodeMetadata, witnesses};
-use super::switch::Links;
 use crate::Error;
 use crate::clock::Clock;
 use crate::config::Sync;
 use crate::node::NodeSetup;
-use crate::node::startup::start::LEAD_MAX;
+use crate::node::startup::base::LEAD_MAX;
 use crate::node::storage::buffers::{Buffers, Fill};
 use crate::node::storage::durability::{Durability, wait_for};
 use crate::node::storage::log::NodeLog;
@@ -26,7 +26,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tracing::{info, warn};
-use transport::{Candidate, Endpoint, Introduction, Link, Refusal, RefusalKind, RunPosition, Status};
+use transport::{Candidate, Endpoint, Introduction, Refusal, RefusalKind, RunPosition, Status};
 
 /// Interval between repeated warnings about low disk space.
 const ALARM_PERIOD: Micros = Micros(60_000_000);
@@ -68,6 +68,8 @@ pub(crate) struct Admission {
     /// Durable positions are fsynced. With periodic sync they are not, and the node reports no watermark.
     is_synced: bool,
     version: watch::Sender<ClusterVersion>,
+    /// The peers that have tokens. Only they count as witnesses of a new journal.
+    owners: RefCell<protocol::NodeSet>,
     /// The endpoint, the links, and the time at which they started to dial.
     peers: OnceCell<(Arc<Endpoint>, Links, Micros)>,
     time: Clock,
@@ -103,6 +105,7 @@ impl Admission {
             is_synced: setup.config.journal.sync == Sync::Group,
             version: watch::Sender::new(metadata.active),
             peers: OnceCell::new(),
+            owners: RefCell::default(),
             time: setup.clock,
             // Both this node's clock and the peer's may be off by the maximum skew.
             ahead_max: Micros(2 * setup.config.max_clock_skew().0 + LEAD_MAX.0),
@@ -113,6 +116,19 @@ impl Admission {
     pub(crate) fn introduce(&self, endpoint: Arc<Endpoint>, links: Links) {
         self.peers.get_or_init(|| (endpoint, links, self.time.now().mono));
         self.announce();
+    }
+
+    /// Records that the journal is written under `cluster` from now on. Fails if the journal has failed.
+    pub(crate) fn adopt(&self, cluster: &cluster::Cluster) -> Result<(), String> {
+        self.owners.replace(cluster.topology.nodes().iter().map(|(node, _)| *node).collect());
+        self.update(|membership| membership.adopt(cluster.epoch().0))
+    }
+
+    /// The states of the links to the peers that have tokens.
+    fn witness_links(&self) -> Vec<transport::LinkState> {
+        let (links, owners) =
+            (self.peers.get().map(|(_, links, _)| links.all()).unwrap_or_default(), self.owners.borrow());
+        links.iter().filter(|(peer, _)| owners.contains(**peer)).map(|(_, link)| link.state()).collect()
     }
 
     /// The active cluster version, readable on any thread.
@@ -180,8 +196,8 @@ impl Admission {
         if self.membership.borrow().has_joined() {
             return true;
         }
-        let Some((_, links, since)) = self.peers.get() else { return false };
-        let links: Vec<_> = links.values().map(Link::state).collect();
+        let Some((.., since)) = self.peers.get() else { return false };
+        let links = self.witness_links();
         let waited = Micros(self.time.now().mono.0.saturating_sub(since.0));
         self.update(|membership| membership.join(&links, waited)).is_ok() && self.membership.borrow().has_joined()
     }
@@ -262,7 +278,7 @@ impl Admission {
 
     /// Returns the reason to exit if a peer has refused this process permanently.
     pub(crate) fn fatal_refusal(&self) -> Option<String> {
-        let (_, links, _) = self.peers.get()?;
+        let links = self.peers.get()?.1.all();
         let mut states = links.iter().map(|(peer, link)| (peer.0, link.state()));
         let (peer, state) = states.find(|(_, state)| self.membership.borrow().must_exit(state))?;
         let refusal = state.refusal?;
@@ -288,15 +304,21 @@ impl Admission {
         })
     }
 
-    /// Returns the reason if this replica must refuse `verb`.
-    pub(crate) fn refuses(&self, verb: &Verb) -> Option<&'static str> {
+    /// Returns the reason if this replica must refuse `request`.
+    pub(crate) fn refuses(&self, request: &protocol::message::Request) -> Option<&'static str> {
+        let verb = &request.verb;
         if !self.is_admitted() {
             return Some("the replica has not been admitted by its peers yet");
         }
         if self.buffers.fill() == Fill::Overfull && !accepts(Capacity::Exhausted, verb) {
             return Some("the replica's write buffer is full");
         }
-        (!accepts(self.log.borrow().capacity(), verb)).then_some("the replica has no disk space for its journal")
+        let capacity = self.log.borrow().capacity();
+        // The next epoch may fence a replica, and so free the journal.
+        let is_exempt = || {
+            capacity == Capacity::Scarce && request.scope.keys().iter().any(|key| key.table == cluster::METADATA_TABLE)
+        };
+        (!accepts(capacity, verb) && !is_exempt()).then_some("the replica has no disk space for its journal")
     }
 
     /// Returns the reason if this node cannot coordinate a transaction of this kind. Reads need no local disk space,
@@ -312,9 +334,8 @@ impl Admission {
 
     /// The number of peers that must admit a new node, and the number that have admitted this one.
     fn witnesses(&self) -> (usize, usize) {
-        let links = self.peers.get().map(|(_, links, _)| links);
-        let known = links.map_or(0, |links| links.values().filter(|link| link.state().admitted_by.is_some()).count());
-        (witnesses(links.map_or(0, |links| links.len())), known)
+        let links = self.witness_links();
+        (witnesses(links.len()), links.iter().filter(|link| link.admitted_by.is_some()).count())
     }
 
     /// Returns the reason if clients should use another node: this one is not admitted or is low on disk space.

@@ -97,7 +97,7 @@ impl Membership {
                 is_founding: self.is_founding(),
                 is_hardened_only: false,
             },
-            ring: ring.iter().map(|(node, token)| (node.0, token.0)).collect(),
+            ring: ring.iter().filter(|_| self.metadata.epoch == 1).map(|(node, token)| (node.0, token.0)).collect(),
             runs: runs.clone(),
         }
     }
@@ -122,7 +122,11 @@ impl Membership {
         Ok(())
     }
 
+    /// Founders must derive the same first epoch. A later one is stored, and replaces whatever a node has derived.
     fn check_placement(&self, node: NodeId, profile: &Profile) -> Result<(), Refusal> {
+        if self.metadata.epoch > 1 || profile.ring.is_empty() {
+            return Ok(());
+        }
         let theirs: Vec<_> = profile.ring.iter().map(|(node, token)| (NodeId(*node), Token(*token))).collect();
         let [here, there] = [self.node, node].map(|node| format!("on node {}", node.0));
         let Some(difference) = placement::difference([(&self.metadata.ring, &here), (&theirs, &there)]) else {
@@ -227,6 +231,14 @@ impl Membership {
             if let Some(last) = self.metadata.runs.last_mut() {
                 last.run = self.run;
             }
+        }
+    }
+
+    /// Records the epoch of the cluster's metadata. Only a cluster at version 2 stores any.
+    pub(super) fn adopt(&mut self, epoch: u64) {
+        self.metadata.epoch = epoch;
+        if epoch > 1 {
+            self.activate();
         }
     }
 

@@ -8,13 +8,14 @@
 //! 1, 19 zeros           | identity of this node's journal: an `Introduction`
 //! 2, 15 zeros, node u32 | identity of a peer's journal: an `Introduction`
 //! 3, 19 zeros           | position at which the journal begins: u64
-//! 4, 19 zeros           | token ring: node u32, token i64 per node
+//! 4, 19 zeros           | founding ring: node u32, token i64 per node
 //! 5, 19 zeros           | required and active cluster version: u8 each
 //! 6, 19 zeros           | this node's runs: id u64, start position u64 per run
 //! 7, 19 zeros           | watermarks: node u32, run u64, position u64 per peer
+//! 8, 19 zeros           | the epoch of the cluster's metadata: u64
 //! ```
 //!
-//! Types 5 to 7 are written only once cluster version 2 is required, because older builds refuse unknown types.
+//! Types 5 to 8 are written only once cluster version 2 is required, because older builds refuse unknown types.
 
 use super::placement;
 use journal::{Batch, BytePosition, Error, Kind, RecordId, Replayed};
@@ -31,13 +32,14 @@ const RING: u8 = 4;
 const CLUSTER_VERSION: u8 = 5;
 const RUNS: u8 = 6;
 const WATERMARKS: u8 = 7;
+const EPOCH: u8 = 8;
 
 /// All node metadata. It is rewritten in full before a journal segment is deleted.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct NodeMetadata {
     /// The number of command stores. The journal cannot be replayed with a different number.
     pub(crate) stores: Option<u16>,
-    /// The token ring under which the data was written.
+    /// One token of each node with which the cluster was founded. Empty if this node joined later.
     pub(crate) ring: Vec<(NodeId, Token)>,
     /// The identity of this node's journal.
     pub(crate) own: Option<Introduction>,
@@ -53,6 +55,8 @@ pub(crate) struct NodeMetadata {
     pub(crate) runs: Vec<RunPosition>,
     /// The latest fsynced position that each peer reported.
     pub(crate) watermarks: BTreeMap<NodeId, RunPosition>,
+    /// The epoch under which the journal was last written, or 1. The stored metadata must not be older.
+    pub(crate) epoch: u64,
 }
 
 impl Default for NodeMetadata {
@@ -67,6 +71,7 @@ impl Default for NodeMetadata {
             active: ClusterVersion::V1,
             runs: Vec::new(),
             watermarks: BTreeMap::new(),
+            epoch: 1,
         }
     }
 }
@@ -101,6 +106,7 @@ impl NodeMetadata {
                 let [required, active] = *payload else { return None };
                 (self.required, self.active) = (cluster_version(required)?, cluster_version(active)?);
             }
+            EPOCH => self.epoch = u64::from_be_bytes(payload.try_into().ok()?),
             RUNS => self.runs = entries(payload)?.map(RunPosition::decode).collect(),
             WATERMARKS => self.watermarks = entries(payload)?.map(watermark_entry).collect(),
             _ => return None,
@@ -116,8 +122,8 @@ impl NodeMetadata {
         }
         match placement::difference([(&self.ring, "in the data directory"), (configured, "in the configuration")]) {
             Some(difference) => Err(format!(
-                "[cluster] nodes: {difference}; the nodes of a cluster, their order and their tokens are fixed, so \
-                 restore the previous list"
+                "[cluster] nodes: {difference}; the founding nodes, their order and their tokens are fixed, so \
+                 restore the previous list; `accordd node` changes the nodes of a running cluster"
             )),
             None => Ok(()),
         }
@@ -141,6 +147,9 @@ impl NodeMetadata {
             let watermarks =
                 self.watermarks.iter().flat_map(|(node, at)| node.0.to_be_bytes().into_iter().chain(at.encode()));
             push(id(WATERMARKS, 0), &watermarks.collect::<Vec<_>>())?;
+        }
+        if self.epoch > 1 {
+            push(id(EPOCH, 0), &self.epoch.to_be_bytes())?;
         }
         if let Some(stores) = self.stores {
             push(id(STORES, 0), &stores.to_be_bytes())?;

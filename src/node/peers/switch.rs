@@ -5,13 +5,16 @@
 //! passed without encoding.
 
 use super::admission::Admission;
+use super::links::Links;
 use crate::clock::Clock;
 use crate::node::clients::Clients;
 use crate::node::observability::counters::Counters;
 use crate::node::quorum_service::QuorumService;
 use crate::node::schema::board::SchemaBoard;
+use crate::node::topology::TopologyService;
 use actix::Recipient;
 use auth::{Party, Verified};
+use cluster::{Gate, Input};
 use command_store::actor::{StoreReplies, StoreReply};
 use command_store::{FanIn, Slices, StoreInput};
 use coordinator::CoordinatorInput;
@@ -19,13 +22,10 @@ use coordinator::actor::{Output, Statuses};
 use protocol::message::{CheckStatusReply, Message, Reply, ReplyVerb, Request, Unavailable, Verb};
 use protocol::{Ballot, Inbox, NodeId, NodeSet, StoreId, Tell, Topology, TxnId, codec};
 use std::cell::{OnceCell, RefCell};
-use std::collections::BTreeMap;
+
 use std::rc::Rc;
 use std::sync::Arc;
 use transport::{Batch, Candidate, Inbound, Link, Refusal, SendError, Status};
-
-/// The links of a node, by peer.
-pub(crate) type Links = Arc<BTreeMap<NodeId, Link>>;
 
 /// The mailboxes of the local actors.
 pub(crate) struct Mailboxes {
@@ -52,6 +52,7 @@ pub(crate) type SharedSwitch = Rc<RefCell<Switch>>;
 /// The node's message router.
 pub(crate) struct Switch {
     context: SwitchContext,
+    gate: Gate<(NodeId, Vec<Message>)>,
     fan_in: FanIn,
     /// Set after construction, because the stores and the coordinator need the switch to start.
     mailboxes: Option<Mailboxes>,
@@ -64,6 +65,7 @@ pub(crate) struct Switch {
 impl Switch {
     pub(crate) fn new(context: SwitchContext, slices: Slices) -> Self {
         Self {
+            gate: Gate::new(context.topology.epoch()),
             context,
             fan_in: FanIn::new(slices),
             mailboxes: None,
@@ -80,16 +82,33 @@ impl Switch {
         self.flush();
     }
 
-    /// Routes the messages of one frame.
-    fn take_frame(&mut self, from: NodeId, messages: Vec<Message>) {
-        for message in messages {
-            self.deliver(from, message);
+    /// Routes the messages of one frame of about `bytes`. Returns false if they wait for the sender's `epoch`.
+    fn take_frame(&mut self, from: NodeId, (epoch, bytes): (protocol::Epoch, usize), messages: Vec<Message>) -> bool {
+        let Some((_, messages)) = self.gate.pass(epoch, bytes, (from, messages)) else { return false };
+        messages.into_iter().for_each(|message| self.deliver(from, message));
+        self.flush();
+        true
+    }
+
+    /// Passes a new topology to the stores and the coordinator, and then the messages that waited for it.
+    pub(crate) fn adopt(&mut self, topology: Arc<Topology>) {
+        self.to_stores.iter_mut().for_each(|store| store.push(StoreInput::Topology(Arc::clone(&topology))));
+        self.to_coordinator.push(CoordinatorInput::Topology(Arc::clone(&topology)));
+        self.context.topology = topology;
+        for (from, messages) in self.gate.open(self.context.topology.epoch()) {
+            messages.into_iter().for_each(|message| self.deliver(from, message));
         }
         self.flush();
     }
 
+    /// Makes the stores refuse transactions on dropped tables.
+    pub(crate) fn refuse_tables(&mut self, dropped: &protocol::DroppedTables) {
+        self.to_stores.iter_mut().for_each(|store| store.push(StoreInput::Dropped(dropped.clone())));
+        self.flush();
+    }
+
     /// Notifies the stores and clients that the link to `peer` went down or came up.
-    fn peer_changed(&mut self, peer: NodeId) {
+    pub(crate) fn peer_changed(&mut self, peer: NodeId) {
         for store in &mut self.to_stores {
             store.push(StoreInput::PeerChanged(peer));
         }
@@ -102,9 +121,7 @@ impl Switch {
     /// Handles a new inbound connection: `peer` is reachable, and may have changed the schema while it was
     /// disconnected.
     fn peer_connected(&self, peer: NodeId) {
-        if let Some(link) = self.context.links.get(&peer) {
-            link.dial_now();
-        }
+        self.context.links.with(peer, Link::dial_now);
         self.context.schema.mark_stale();
     }
 
@@ -157,18 +174,11 @@ impl Switch {
 
     fn spread(&mut self, from: NodeId, request: Request) {
         let (id, ballot) = (request.txn_id, request.verb.ballot());
-        if let Some(why) = self.context.admission.refuses(&request.verb) {
+        if let Some(why) = self.context.admission.refuses(&request) {
             let verb = ReplyVerb::Unavailable(Unavailable { why: why.to_owned() });
             return self.answer(from, Reply { txn_id: id, ballot, verb });
         }
         let asks_coordinator = matches!(request.verb, Verb::CheckStatus(_));
-        let is_first = matches!(request.verb, Verb::PreAccept(_) | Verb::GetEphemeralReadDeps(_));
-        if is_first && self.context.schema.has_dropped(request.scope.keys()) {
-            // The coordinator missed a DROP or TRUNCATE. Its writes would be lost and its reads would be stale.
-            let verb =
-                ReplyVerb::Unavailable(Unavailable { why: "a table of the transaction has been dropped".to_owned() });
-            return self.answer(from, Reply { txn_id: id, ballot, verb });
-        }
         let (node, topology) = (self.context.node, &self.context.topology);
         let to_stores = &mut self.to_stores;
         let mut is_taken = false;
@@ -176,7 +186,7 @@ impl Switch {
             is_taken = true;
             to_stores[usize::from(store.0)].push(input);
         };
-        self.fan_in.spread(from, request, |key| topology.replicates(node, key), deliver);
+        self.fan_in.spread(from, request, |key| topology.votes(node, id.epoch(), key), deliver);
         if !is_taken && asks_coordinator {
             // This node replicates none of the transaction's keys, but it may be the coordinator.
             let verb = ReplyVerb::CheckStatusReply(CheckStatusReply { is_coordinating: false, slices: Vec::new() });
@@ -211,7 +221,7 @@ impl Switch {
         if to.iter().any(|node| node != own) {
             self.encode(&message);
             for peer in to.iter().filter(|node| *node != own) {
-                match waits_for_all(&message).filter(|_| !self.is_linked(peer)) {
+                match waits_for_all(&message).filter(|_| !self.context.links.is_connected(peer)) {
                     Some(coordination) => self.deliver(peer, unavailable(coordination)),
                     None => self.send_encoded(peer),
                 }
@@ -222,10 +232,6 @@ impl Switch {
         }
     }
 
-    fn is_linked(&self, peer: NodeId) -> bool {
-        self.context.links.get(&peer).is_some_and(|link| link.connected_to().is_some())
-    }
-
     fn encode(&mut self, message: &Message) {
         self.buffer.clear();
         codec::encode(message, &mut self.buffer);
@@ -233,7 +239,7 @@ impl Switch {
 
     /// Queues the encoded message. If the link is full, the message is counted and dropped like a lost packet.
     fn send_encoded(&self, to: NodeId) {
-        match self.context.links.get(&to).map(|link| link.send(&self.buffer)) {
+        match self.context.links.with(to, |link| link.send(&self.buffer)) {
             Some(Ok(())) => {}
             Some(Err(error)) => self.context.counters.count_unsent(to, error),
             None => self.context.counters.count_unsent(to, SendError::Closed),
@@ -273,20 +279,12 @@ fn unavailable((txn_id, ballot): (TxnId, Ballot)) -> Message {
     Message::Reply(Reply { txn_id, ballot, verb })
 }
 
-/// Notifies the switch each time the link to `peer` goes down or comes up.
-pub(crate) async fn watch_link(links: Links, peer: NodeId, switch: SharedSwitch) {
-    let Some(link) = links.get(&peer) else { return };
-    loop {
-        link.changed().await;
-        switch.borrow_mut().peer_changed(peer);
-    }
-}
-
 /// The inbound handler: decodes verified frames and passes their messages to the switch.
 pub(crate) struct InboundHandler {
     switch: SharedSwitch,
     admission: Rc<Admission>,
     quorum: Rc<QuorumService>,
+    topology: Rc<TopologyService>,
     counters: Rc<Counters>,
     time: Clock,
     /// The peers that serve only hardened tables. They are not admitted to Accord.
@@ -294,14 +292,16 @@ pub(crate) struct InboundHandler {
 }
 
 impl InboundHandler {
-    pub(crate) fn new(
-        switch: SharedSwitch,
-        admission: Rc<Admission>,
-        quorum: Rc<QuorumService>,
-        counters: Rc<Counters>,
-        time: Clock,
-    ) -> Self {
-        Self { switch, admission, quorum, counters, time, hardened_only: RefCell::default() }
+    pub(crate) fn new(switch: SharedSwitch, backend: &crate::node::clients::backend::NodeBackend) -> Self {
+        Self {
+            switch,
+            admission: Rc::clone(&backend.admission),
+            quorum: Rc::clone(&backend.quorum),
+            topology: Rc::clone(&backend.topology),
+            counters: Rc::clone(&backend.counters),
+            time: backend.time,
+            hardened_only: RefCell::default(),
+        }
     }
 
     /// Records the newest transaction id that `from` issued in this frame, and estimates its clock offset from it.
@@ -347,18 +347,28 @@ impl Inbound for InboundHandler {
     }
 
     fn deliver(&self, from: u32, batch: Verified<Batch<'_>>) {
-        let from = NodeId(from);
+        let (from, epoch, mut size) = (NodeId(from), protocol::Epoch(batch.epoch()), 0);
         let (mut messages, votes) =
             (Vec::with_capacity(batch.get().len()), !self.hardened_only.borrow().contains(from));
-        for bytes in batch.into_inner().iter().filter(|bytes| !self.quorum.takes(from, bytes) && votes) {
+        let is_outdated = self.quorum.is_outdated(epoch);
+        let is_accord =
+            |bytes: &&[u8]| !self.quorum.takes(from, bytes, is_outdated) && votes && !self.topology.takes(from, bytes);
+        for bytes in batch.into_inner().iter().filter(is_accord) {
+            size += bytes.len();
             match codec::decode(bytes) {
+                Ok(Message::Reply(page @ Reply { verb: ReplyVerb::EntriesFetched(_), .. })) => {
+                    self.topology.give(Input::Reply(from, page))
+                }
                 Ok(message) => messages.push(message),
                 Err(error) => self.counters.count_bad_message(from, &error),
             }
         }
         if !messages.is_empty() {
             self.note_lead(from, &messages);
-            self.switch.borrow_mut().take_frame(from, messages);
+            let has_passed = self.switch.borrow_mut().take_frame(from, (epoch, size), messages);
+            if !has_passed {
+                self.topology.give(Input::Ahead(from));
+            }
         }
     }
 }

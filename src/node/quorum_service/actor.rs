@@ -5,7 +5,7 @@ use super::store::Store;
 use super::{QuorumService, QuorumSetup, policy_file};
 use crate::Error;
 use crate::node::Fatal;
-use crate::node::peers::switch::Links;
+use crate::node::peers::links::Links;
 use actix::{Actor, Addr, AsyncContext, Context, Handler, Message};
 use arc_swap::ArcSwap;
 use cql_txn::{Schema, Storage};
@@ -78,11 +78,11 @@ impl QuorumActor {
     pub(super) fn new(
         setup: QuorumSetup,
         service: Rc<QuorumService>,
-        (links, schema): (Links, Option<Arc<ArcSwap<Schema>>>),
+        (links, schema, topology): (Links, Option<Arc<ArcSwap<Schema>>>, Arc<protocol::Topology>),
         address: Addr<Self>,
         fatal: Fatal,
     ) -> Result<Self, Error> {
-        let (config, path) = (setup.machine_config()?, policy_file::path(&setup.data_dir));
+        let (config, path) = (setup.machine_config(topology)?, policy_file::path(&setup.data_dir));
         let stored = policy_file::read(&setup.data_dir)
             .map_err(|error| Error::Failed(format!("{}: {error}", path.display())))?;
         let machine = Node::new(config.clone(), stored.as_deref()).or_else(|why| {
@@ -154,6 +154,7 @@ impl QuorumActor {
 
     fn publish(&self, policy: &Policy) {
         self.service.hardened.store(Arc::clone(policy.schema()));
+        self.service.policy_members.replace(policy.members().keys().copied().collect());
         self.service.on_new_policy.get().into_iter().for_each(|changed| changed());
         self.drop_tables();
     }
@@ -162,7 +163,7 @@ impl QuorumActor {
     fn view_changes(&mut self) -> Vec<Input> {
         let mut changes = Vec::new();
         let live: NodeSet =
-            self.links.iter().filter(|(_, link)| link.reaches_quorum_tables()).map(|(node, _)| *node).collect();
+            self.links.all().iter().filter(|(_, link)| link.reaches_quorum_tables()).map(|(node, _)| *node).collect();
         if live != self.live {
             changes.push(Input::Live(live.clone()));
             self.live = live;
@@ -222,8 +223,8 @@ impl QuorumActor {
                 self.buffer.clear();
                 message.encode(&mut self.buffer);
                 // A full link drops the message, like a lost packet.
-                for link in to.iter().filter_map(|node| self.links.get(&node)) {
-                    let _ = link.send(&self.buffer);
+                for node in to.iter() {
+                    self.links.with(node, |link| link.send(&self.buffer));
                 }
             }
             Effect::Answer(number, outcome) => {
@@ -257,6 +258,9 @@ impl QuorumActor {
                 spawn_blocking(move || {
                     address.do_send(Tell((0, Event::Input(Input::Done(ticket, Done::Audited(audit.run()))))))
                 });
+            }
+            Effect::Retain { is_hardened, kept } => {
+                self.stores[usize::from(is_hardened)].iter_mut().for_each(|store| store.retain(kept.clone()));
             }
             Effect::SaveHint(to, hint) => self.side.save_hint(to, hint),
             Effect::LoadHints(to) => {
@@ -301,6 +305,7 @@ impl QuorumActor {
         self.check(result);
         self.inputs.push(Input::Tick);
         self.turn(ctx);
+        self.service.streamed.set(self.machine.streamed());
         let mut status = self.service.status.borrow_mut();
         status.epoch = self.machine.policy().map_or(0, |policy| policy.epoch());
         status.hint_bytes = self.side.hint_bytes();

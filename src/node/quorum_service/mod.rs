@@ -21,7 +21,7 @@ pub(crate) use side_store::{contain_panic, probe_hints};
 use crate::Error;
 use crate::clock::Clock;
 use crate::config::Config;
-use crate::node::peers::switch::Links;
+use crate::node::peers::links::Links;
 use crate::node::{Fatal, NodeSetup};
 use actix::Addr;
 use actor::{Close, QuorumActor, Wake};
@@ -53,25 +53,26 @@ pub(crate) struct QuorumSetup {
 
 impl QuorumSetup {
     pub(crate) fn take_from(setup: &mut NodeSetup) -> Self {
-        let keys = |(admin, secrets)| NodeKeys { cluster: setup.ring.cluster(), admin, secrets };
+        let keys = |(admin, secrets)| NodeKeys { cluster: setup.endpoint.ring().cluster(), admin, secrets };
         Self {
             config: Arc::clone(&setup.config),
             id: setup.id,
             data_dir: setup.data_dir.clone(),
             owner: super::storage::recover::owner(setup),
             clock: setup.clock,
-            keys: setup.admin.zip(setup.ring.secrets().cloned()).map(keys),
+            keys: setup.admin.zip(setup.endpoint.ring().secrets().cloned()).map(keys),
             interceptor: setup.interceptor.take(),
             probe: setup.probe.clone(),
         }
     }
 
-    fn machine_config(&self) -> Result<quorum::Config, Error> {
+    fn machine_config(&self, topology: Arc<protocol::Topology>) -> Result<quorum::Config, Error> {
         let micros = |time: Duration| Micros(time.as_micros().try_into().unwrap_or(u64::MAX));
         let section = &self.config.quorum;
         Ok(quorum::Config {
             id: self.id,
-            topology: Arc::new(self.config.topology()?),
+            topology,
+            stream_rate: self.config.cluster.stream_rate,
             keys: self.keys.clone(),
             timeout: micros(section.timeout),
             hint_window: micros(section.hint_window),
@@ -108,6 +109,11 @@ pub(crate) struct QuorumService {
     hardened: Arc<ArcSwap<Schema>>,
     on_new_policy: OnceCell<Box<dyn Fn()>>,
     status: RefCell<Status>,
+    policy_members: RefCell<protocol::NodeSet>,
+    /// Coordinators with an older epoch may not know the replicas that a shard has now.
+    oldest_epoch: Cell<protocol::Epoch>,
+    /// The move for which this node has the rows of all quorum tables, and the version of the schema that lists them.
+    streamed: Cell<Option<(protocol::Epoch, u64)>>,
     /// The newest records against each party.
     evidence: RefCell<BTreeMap<Culprit, VecDeque<Evidence>>>,
 }
@@ -117,7 +123,7 @@ impl QuorumService {
     pub(crate) fn start(
         setup: QuorumSetup,
         links: &Links,
-        schema: Option<Arc<ArcSwap<Schema>>>,
+        (schema, cluster): (Option<Arc<ArcSwap<Schema>>>, &cluster::Cluster),
         fatal: Fatal,
     ) -> Result<Rc<Self>, Error> {
         let service = Rc::new(Self {
@@ -131,12 +137,22 @@ impl QuorumService {
             hardened: Arc::new(ArcSwap::from_pointee(Schema::hardened(1))),
             on_new_policy: OnceCell::new(),
             status: RefCell::default(),
+            policy_members: RefCell::default(),
+            oldest_epoch: Cell::default(),
+            streamed: Cell::default(),
             evidence: RefCell::default(),
         });
         let context = actix::Context::new();
         let address = actix::AsyncContext::address(&context);
-        let actor = QuorumActor::new(setup, Rc::clone(&service), (Arc::clone(links), schema), address, fatal)?;
+        let actor = QuorumActor::new(
+            setup,
+            Rc::clone(&service),
+            (links.clone(), schema, Arc::clone(&cluster.topology)),
+            address,
+            fatal,
+        )?;
         service.actor.get_or_init(|| context.run(actor));
+        service.adopt(cluster);
         Ok(service)
     }
 
@@ -158,10 +174,34 @@ impl QuorumService {
         inbox.push(input);
     }
 
-    /// Takes a peer's message if it is of this service's kind.
-    pub(crate) fn takes(&self, from: NodeId, bytes: &[u8]) -> bool {
+    /// Places quorum tables by `cluster` from now on.
+    pub(crate) fn adopt(&self, cluster: &cluster::Cluster) {
+        let firsts = cluster.topology.shards().iter().map(|shard| shard.placements[0].since);
+        self.oldest_epoch.set(firsts.max().unwrap_or_default());
+        let moving = cluster.metadata.moving.as_ref().map(|moving| moving.since);
+        self.push(Input::Topology(Arc::clone(&cluster.topology), moving.unwrap_or_default()));
+    }
+
+    /// Whether requests on quorum tables that were sent in `epoch` must be dropped.
+    pub(crate) fn is_outdated(&self, epoch: protocol::Epoch) -> bool {
+        epoch < self.oldest_epoch.get()
+    }
+
+    /// The move for which this node has the rows of all quorum tables of this version of the schema.
+    pub(crate) fn streamed(&self, schema_version: u64) -> Option<protocol::Epoch> {
+        self.streamed.get().filter(|(_, version)| *version >= schema_version).map(|(since, _)| since)
+    }
+
+    /// The nodes that store hardened tables.
+    pub(crate) fn policy_members(&self) -> protocol::NodeSet {
+        self.policy_members.borrow().clone()
+    }
+
+    /// Takes a peer's message if it is of this service's kind. See [`Self::is_outdated`].
+    pub(crate) fn takes(&self, from: NodeId, bytes: &[u8], is_outdated: bool) -> bool {
         let is_ours = bytes.first() == PREFIX.first();
         match is_ours.then(|| Message::decode(bytes)) {
+            Some(Some(message)) if is_outdated && message.depends_on_topology() => {}
             Some(Some(message)) => self.push(Input::Message(from, message)),
             Some(None) => debug!(peer = from.0, "dropped a malformed message about a quorum table"),
             None => {}

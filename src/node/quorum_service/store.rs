@@ -60,6 +60,8 @@ pub(super) struct Store {
     /// By ticket, the turn that each read from the disk waits for.
     reading: FxHashMap<u64, u64>,
     checkpoint: Checkpointing,
+    /// What to erase once the checkpoint with this number is flushed.
+    erasure: Option<(u64, row_store::Eraser)>,
 }
 
 struct Checkpointing {
@@ -149,11 +151,20 @@ impl Store {
             new_jobs: Vec::new(),
             reading: FxHashMap::default(),
             checkpoint,
+            erasure: None,
         })
     }
 
     pub(super) fn files(&self) -> &RowStore {
         &self.files
+    }
+
+    /// Removes the partitions outside `kept` in the background.
+    pub(super) fn retain(&mut self, kept: Vec<protocol::Range>) {
+        let eraser = row_store::Eraser::new(kept);
+        self.files.stop_erasing();
+        self.rows.evict_erased(&eraser);
+        (self.erasure, self.checkpoint.due_at) = (Some((self.checkpoint.last.number + 1, eraser)), Micros(0));
     }
 
     pub(super) fn write(
@@ -309,6 +320,11 @@ impl Store {
             Err(error) => return Err(error.fatal_message()),
         }
         self.rows.release(checkpoint.last.horizon);
+        match self.erasure.take_if(|(number, _)| *number <= checkpoint.last.number) {
+            Some((_, eraser)) => self.files.erase(eraser, || ()),
+            None if self.erasure.is_some() => checkpoint.due_at = now.mono,
+            None => {}
+        }
         let buffers = std::mem::take(&mut checkpoint.last.buffers);
         // Freeing the buffer would hold up the node's thread.
         spawn_blocking(move || drop(buffers));

@@ -1,8 +1,8 @@
 //! The node's current schema, and schema agreement.
 //!
-//! A DDL statement is a transaction on the schema key, which every node replicates. A version is agreed once this node
-//! has it and every connected peer has replied to Apply that it applied it. Apply is resent to a peer that has only
-//! stored it because an earlier transaction is missing.
+//! A DDL statement is a transaction on the schema key. At cluster version 2, the agent in `topology` decides when the
+//! nodes agree. Before that, a version is agreed once this node has it and every connected replica of the key has
+//! replied to Apply that it applied it. Apply is resent to one that lacks an earlier transaction.
 
 use super::staleness::Staleness;
 use crate::node::clients::Clients;
@@ -14,7 +14,7 @@ use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::Notify;
-use tracing::{error, info};
+use tracing::info;
 
 /// Limit on tracked schema transactions. The oldest is dropped beyond it.
 const PENDING_MAX: usize = 64;
@@ -59,20 +59,18 @@ pub(crate) struct SchemaBoard {
 }
 
 impl SchemaBoard {
-    /// Starts from the `stored` schema, or from an empty one. Fails if this build cannot decode `stored`.
-    pub(crate) fn new(node: NodeId, largest_group: u8, stored: Option<&[u8]>) -> Result<Self, cql_txn::Error> {
-        let schema = stored.map_or_else(|| Ok(Schema::new(largest_group)), Schema::decode)?;
-        Ok(Self {
-            key: schema_key(largest_group),
+    pub(crate) fn new(node: NodeId, schema: Arc<Schema>) -> Self {
+        Self {
+            key: schema_key(schema.largest_group),
             node,
-            current: Arc::new(ArcSwap::from_pointee(schema)),
+            current: Arc::new(ArcSwap::new(schema)),
             clients: OnceCell::new(),
             pending: RefCell::default(),
             waiters: RefCell::default(),
             askers: RefCell::default(),
             wake: Notify::new(),
             staleness: Arc::default(),
-        })
+        }
     }
 
     /// Requests a schema refresh and calls `renewed` with whether it succeeded.
@@ -104,11 +102,6 @@ impl SchemaBoard {
         self.askers.take()
     }
 
-    /// The key under which the schema is stored.
-    pub(crate) fn key(&self) -> &Key {
-        &self.key
-    }
-
     /// A handle to the current schema, readable on any thread.
     pub(crate) fn shared(&self) -> Arc<ArcSwap<Schema>> {
         Arc::clone(&self.current)
@@ -118,29 +111,18 @@ impl SchemaBoard {
         self.current.load_full()
     }
 
-    /// Whether any of `keys` belongs to a dropped table, which means that the sender's schema is stale.
-    pub(crate) fn has_dropped(&self, keys: &[Key]) -> bool {
-        let schema = self.current.load();
-        keys.iter().any(|key| schema.has_dropped(key.table))
-    }
-
     /// Starts to notify `clients` of schema changes.
     pub(crate) fn open(&self, clients: Clients) {
         let _ = self.clients.set(clients);
     }
 
-    /// Installs the schema that was just written to the schema key, if it is newer.
-    pub(crate) fn written(&self, rows: &[u8]) {
-        let schema = match Schema::decode(rows) {
-            Ok(schema) => schema,
-            // A newer build wrote it. Keep using the current schema.
-            Err(error) => return error!("cannot decode the stored schema: {error}; start a newer accordd"),
-        };
+    /// Makes clients use `schema`, if it is newer.
+    pub(crate) fn publish(&self, schema: Arc<Schema>) {
         if schema.version <= self.current().version {
             return;
         }
         info!(version = schema.version, "new schema");
-        self.current.store(Arc::new(schema));
+        self.current.store(schema);
         if let Some(clients) = self.clients.get() {
             clients.schema_changed();
         }
@@ -222,7 +204,7 @@ mod tests {
     use std::rc::Rc;
 
     fn board() -> SchemaBoard {
-        SchemaBoard::new(NodeId(1), 3, None).expect("new")
+        SchemaBoard::new(NodeId(1), schema_of(0))
     }
 
     fn id() -> TxnId {
@@ -237,14 +219,14 @@ mod tests {
             outcome: Arc::default(),
             txn: None,
         };
-        let scope = Scope::Part(Participants::of_keys(vec![board.key().clone()]));
+        let scope = Scope::Part(Participants::of_keys(vec![board.key.clone()]));
         Request { txn_id: id(), scope, verb: Verb::Apply(apply) }
     }
 
-    fn schema_of(version: u64) -> Vec<u8> {
+    fn schema_of(version: u64) -> Arc<Schema> {
         let mut schema = Schema::new(3);
         schema.version = version;
-        schema.encode()
+        Arc::new(schema)
     }
 
     #[test]
@@ -259,7 +241,7 @@ mod tests {
         let told = Rc::clone(&known);
         board.when_known(1, Box::new(move || told.set(true)));
         let is_live = |node: NodeId| node != NodeId(3);
-        board.written(&schema_of(1));
+        board.publish(schema_of(1));
         board.settle(is_live);
         assert!(known.get() && !agreed.get(), "node 2 has not answered");
         let reply = |outcome| {
@@ -282,7 +264,7 @@ mod tests {
     fn a_waiter_for_a_later_version_keeps_waiting() {
         let board = board();
         board.when_agreed(2, Box::new(|| panic!("agreement was reported too early")));
-        board.written(&schema_of(1));
+        board.publish(schema_of(1));
         board.settle(|_| true);
         assert_eq!(board.waiters.borrow().len(), 1);
     }
@@ -290,9 +272,9 @@ mod tests {
     #[test]
     fn an_older_schema_never_replaces_a_newer_one() {
         let board = board();
-        board.written(&schema_of(4));
-        board.written(&schema_of(3));
-        board.written(b"garbage");
+        board.publish(schema_of(4));
+        board.publish(schema_of(3));
+
         assert_eq!(board.current().version, 4);
     }
 }

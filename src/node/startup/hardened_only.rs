@@ -10,7 +10,7 @@ use crate::config::Config;
 use crate::node::observability::http::{MetricsPort, Observed};
 use crate::node::observability::metrics::Sample;
 use crate::node::observability::quorum::{evidence_rows, samples};
-use crate::node::peers::switch::Links;
+use crate::node::peers::links::Links;
 use crate::node::quorum_service::{QuorumService, QuorumSetup, has_policy};
 use crate::node::{Fatal, NodeSetup};
 use auth::Verified;
@@ -95,13 +95,19 @@ impl HardenedOnly {
         std::fs::create_dir_all(&setup.data_dir).map_err(|error| failed(&error))?;
         let mut lock = DirLock::acquire(&setup.data_dir).map_err(|error| Error::Failed(error.to_string()))?;
         lock.record_pid();
-        let (quorum, NodeSetup { config, id, ring, tls, .. }) = (QuorumSetup::take_from(&mut setup), setup);
-        let (Peers { listener, links, .. }, endpoint) = Peers::open(&config, ring, tls.as_deref()).await?;
+        // The stored metadata only adds links: the failure may have come from it.
+        let stored = crate::node::topology::Files::new(&setup.data_dir).cluster().ok().flatten();
+        let cluster = stored.map_or_else(|| setup.config.founding(|_| protocol::Bytes::default()), Ok)?;
+        let Peers { listener, dialler, .. } = Peers::open(&setup.config, setup.dialler()).await?;
+        let (quorum, NodeSetup { config, id, endpoint, tls, .. }) = (QuorumSetup::take_from(&mut setup), setup);
         let latest = ClusterVersion::LATEST as u8;
         let versions = Versions { supported: latest, is_hardened_only: true, ..Versions::default() };
         endpoint.introduce_as(Introduction::default(), Profile { versions, ..Profile::default() });
-        let service = QuorumService::start(quorum, &links, None, fatal)?;
-        let handler = Handler { service: Rc::clone(&service), links };
+        dialler.follow(&cluster, &config.cluster.nodes.iter().map(|entry| NodeId(entry.id)).collect());
+        // This node learns no further epoch, and must not make its peers wait for one.
+        endpoint.set_epoch(1);
+        let service = QuorumService::start(quorum, &dialler.links, (None, &cluster), fatal)?;
+        let handler = Handler { service: Rc::clone(&service), links: dialler.links.clone() };
         spawn_local(async move { listener.run(handler).await });
         let trouble = reason.map(|why| format!("{ONLY_HARDENED} until it is restarted, because: {why}"));
         trouble.iter().for_each(|trouble| error!("{trouble}"));
@@ -133,13 +139,13 @@ impl HardenedOnly {
 
 impl Inbound for Handler {
     async fn admit(&self, candidate: Candidate) -> Result<(), Refusal> {
-        self.links.get(&NodeId(candidate.party.node)).into_iter().for_each(|link| link.dial_now());
+        self.links.with(NodeId(candidate.party.node), transport::Link::dial_now);
         Ok(())
     }
 
     fn deliver(&self, from: u32, batch: Verified<Batch<'_>>) {
         for bytes in batch.into_inner() {
-            self.service.takes(NodeId(from), bytes);
+            self.service.takes(NodeId(from), bytes, false);
         }
     }
 }

@@ -55,13 +55,9 @@ impl LocalCluster {
         crate::entropy::fill(&mut id)?;
         let Ports { guard, clients, peers } = claim_ports(count)?;
         let address = |port: &u16| SocketAddr::from((Ipv4Addr::LOCALHOST, *port));
-        let entries = (1..=count).zip(peers.iter().zip(&clients)).map(|(id, (peer, client))| NodeEntry {
-            id,
-            peer_addr: address(peer).into(),
-            client_addr: Some(address(client).into()),
-            identity: None,
-            token: None,
-        });
+        let entries = (1..=count)
+            .zip(peers.iter().zip(&clients))
+            .map(|(id, (peer, client))| NodeEntry::new(id, address(peer).into(), Some(address(client).into())));
         let mut config = config;
         let id = ClusterId(id).to_string();
         // Drivers identify a cluster by name, and one machine may run several local clusters.
@@ -166,11 +162,16 @@ impl LocalCluster {
 
     fn setup(&self, index: usize) -> Result<NodeSetup, Error> {
         let id = NodeId(self.config.cluster.nodes[index].id);
+        let tls = self.config.load_tls(id)?.map(Arc::new);
+        let record = |files: &keygen::NodeFiles| {
+            Some((NodeId(files.id), protocol::Bytes::copy_of(&keygen::parse_identity(&files.identity).ok()?.encode())))
+        };
         Ok(NodeSetup {
             config: Arc::clone(&self.config),
             id,
-            ring: self.ring(id)?,
-            tls: self.config.load_tls(id)?.map(Arc::new),
+            endpoint: super::ports::endpoint(&self.config, self.ring(id)?, tls.as_deref())?,
+            records: self.keys.nodes.iter().filter_map(record).collect(),
+            tls,
             data_dir: self.dir.join(format!("node-{}", id.0)),
             clock: self.clock,
             admin: keygen::parse_admin_public(&self.keys.admin_public).ok(),

@@ -1,5 +1,6 @@
 //! Starts and stops a node, as a process or as a thread of a local cluster.
 
+pub(super) mod base;
 mod catch_up;
 pub(super) mod failpoint;
 pub(super) mod hardened_only;

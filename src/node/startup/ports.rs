@@ -2,15 +2,15 @@
 
 use crate::Error;
 use crate::config::Config;
-use crate::node::peers::switch::Links;
+use crate::node::peers::links::Dialler;
 use auth::KeyRing;
 use protocol::NodeId;
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::rc::Rc;
 use std::sync::Arc;
 use tokio::net::TcpSocket;
-use tokio::task::{JoinHandle, spawn_local};
-use transport::{Endpoint, Listener, link};
+
+use transport::{Endpoint, Listener};
 
 /// A listening port without which a node cannot start.
 #[derive(Clone, Copy, Debug)]
@@ -58,41 +58,32 @@ impl Port {
     }
 }
 
-/// The bound peer port and the running links to all peers.
+/// The bound peer port, and the links to the peers.
 pub(crate) struct Peers {
     pub(crate) listener: Listener,
     pub(crate) address: SocketAddr,
-    pub(crate) links: Links,
-    pub(crate) tasks: Vec<JoinHandle<()>>,
+    pub(crate) dialler: Rc<Dialler>,
+}
+
+/// Creates the node's end of all peer connections.
+pub(crate) fn endpoint(config: &Config, ring: KeyRing, tls: Option<&tls::NodeTls>) -> Result<Arc<Endpoint>, Error> {
+    let entropy = |bytes: &mut [u8]| {
+        if let Err(error) = crate::entropy::fill(bytes) {
+            // A predictable nonce would allow handshakes to be replayed.
+            crate::node::stop_process(&error.to_string());
+        }
+    };
+    Endpoint::new(ring, crate::entropy::number()?, config.transport_settings(tls), entropy)
+        .map_err(|error| Error::Failed(error.to_string()))
 }
 
 impl Peers {
-    /// The links start to dial at the caller's next await. It must introduce the node to the endpoint before that.
-    pub(crate) async fn open(
-        config: &Config,
-        ring: KeyRing,
-        tls: Option<&tls::NodeTls>,
-    ) -> Result<(Self, Arc<Endpoint>), Error> {
-        let bad = |error: transport::Error| Error::Failed(error.to_string());
-        let entropy = |bytes: &mut [u8]| {
-            if let Err(error) = crate::entropy::fill(bytes) {
-                // A predictable nonce would allow handshakes to be replayed.
-                crate::node::stop_process(&error.to_string());
-            }
-        };
-        let (id, incarnation) = (NodeId(ring.own()), crate::entropy::number()?);
-        let endpoint = Endpoint::new(ring, incarnation, config.transport_settings(tls), entropy).map_err(bad)?;
-        endpoint.set_epoch(1);
-        let listen = Port::Peer.resolve(config, id).await?;
-        let listener = Listener::bind(Arc::clone(&endpoint), &listen.to_string()).await;
+    /// Binds the peer port. The caller must introduce the node to the endpoint before it lets the dialler open links.
+    pub(crate) async fn open(config: &Config, dialler: Dialler) -> Result<Self, Error> {
+        let listen = Port::Peer.resolve(config, NodeId(dialler.endpoint.own())).await?;
+        let listener = Listener::bind(Arc::clone(&dialler.endpoint), &listen.to_string()).await;
         let listener = listener.map_err(|error| Port::Peer.bind_error(&error))?;
         let address = listener.local_addr().map_err(|error| Port::Peer.bind_error(&error))?;
-        let (mut links, mut tasks) = (BTreeMap::new(), Vec::new());
-        for entry in config.cluster.nodes.iter().filter(|entry| entry.id != id.0) {
-            let (link, task) = link(Arc::clone(&endpoint), entry.id, entry.peer_addr.to_string()).map_err(bad)?;
-            links.insert(NodeId(entry.id), link);
-            tasks.push(spawn_local(task.run()));
-        }
-        Ok((Self { listener, address, links: Arc::new(links), tasks }, endpoint))
+        Ok(Self { listener, address, dialler: Rc::new(dialler) })
     }
 }

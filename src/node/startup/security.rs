@@ -15,7 +15,7 @@ use tracing::{error, warn};
 /// The audit log's default name in the data directory.
 const AUDIT_FILE: &str = "audit.jsonl";
 
-/// Opens the audit log and prepares the caches. `has_roles` tells whether the node has stored any role.
+/// Opens the audit log and prepares the caches. `has_roles` tells that the first role needs no creating.
 pub(super) fn open(setup: &NodeSetup, has_roles: bool) -> Result<Security, Error> {
     let auth = &setup.config.auth;
     if auth.resets_admin && !auth.enabled {

@@ -3,9 +3,12 @@
 use crate::Error;
 use crate::clock::Clock;
 use crate::config::{Config, Mac};
+use crate::node::peers::links::Dialler;
 use auth::{AdminPublic, KeyRing, keygen};
+use protocol::Bytes;
 use protocol::NodeId;
 use quorum::Interceptor;
+use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -19,8 +22,10 @@ pub struct NodeSetup {
     pub config: Arc<Config>,
     /// The id of this node.
     pub id: NodeId,
-    /// The node's keys and the secrets that it shares with its peers.
-    pub ring: KeyRing,
+    /// The node's keys, and those of the other nodes of the configuration.
+    pub endpoint: Arc<transport::Endpoint>,
+    /// The identity record of each node of the configuration. Empty if MACs are off.
+    pub records: BTreeMap<NodeId, Bytes>,
     /// The node's certificates, if TLS is on.
     pub tls: Option<Arc<tls::NodeTls>>,
     /// The node's data directory.
@@ -39,7 +44,8 @@ impl NodeSetup {
     /// Loads the key files named in `config`. The error names any file that is missing, malformed, expired or from
     /// another cluster.
     pub fn from_files(config: Arc<Config>, id: NodeId) -> Result<Self, Error> {
-        let ring = ring_from_files(&config, id)?;
+        let mut records = BTreeMap::new();
+        let ring = ring_from_files(&config, id, &mut records)?;
         let tls = config.load_tls(id)?.map(Arc::new);
         if tls.is_some() {
             warn_if_shared(&config.tls_settings(id).key_file);
@@ -48,7 +54,12 @@ impl NodeSetup {
         let admin =
             ring.secrets().map(|_| read_key(&paths.admin_public_file, keygen::parse_admin_public)).transpose()?;
         let (data_dir, clock) = (paths.data_dir, Clock::start());
-        Ok(Self { config, id, ring, tls, data_dir, clock, admin, interceptor: None, probe: None })
+        let endpoint = super::ports::endpoint(&config, ring, tls.as_deref())?;
+        Ok(Self { config, id, endpoint, records, tls, data_dir, clock, admin, interceptor: None, probe: None })
+    }
+
+    pub(crate) fn dialler(&self) -> Dialler {
+        Dialler::new(Arc::clone(&self.endpoint), Arc::clone(&self.config), self.admin)
     }
 }
 
@@ -57,7 +68,7 @@ fn unix_seconds() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
 }
 
-fn ring_from_files(config: &Config, id: NodeId) -> Result<KeyRing, Error> {
+fn ring_from_files(config: &Config, id: NodeId, records: &mut BTreeMap<NodeId, Bytes>) -> Result<KeyRing, Error> {
     let cluster = config.cluster_id();
     let ids = config.cluster.nodes.iter().map(|entry| NodeId(entry.id));
     if config.security.mac == Mac::Off {
@@ -71,9 +82,13 @@ fn ring_from_files(config: &Config, id: NodeId) -> Result<KeyRing, Error> {
         broken(if is_first { &own.key_file } else { &own.ecdh_key_file }, &error)
     })?;
     let now = unix_seconds();
-    let identity = |node: NodeId| {
+    let mut identity = |node: NodeId| {
         let path = config.paths_of(node).identity_file;
-        let identity = read_key(&path, |text| keygen::parse_identity(text)?.verify(&admin, cluster, now))?;
+        let identity = read_key(&path, |text| {
+            let record = keygen::parse_identity(text)?;
+            records.insert(node, Bytes::copy_of(&record.encode()));
+            record.verify(&admin, cluster, now)
+        })?;
         if identity.id() == node.0 {
             return Ok(identity);
         }

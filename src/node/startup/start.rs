@@ -1,45 +1,38 @@
 //! The startup and shutdown sequence of a node.
 
-use super::ports::{Peers, Port};
+use super::base::NodeBase;
+use super::ports::Port;
 use super::tasks::{Reservations, drop_tables, forward_durability, keep_schema_current, settle, tick};
 use super::{failpoint, security};
 use crate::Error;
-use crate::clock::Clock;
-use crate::config::Config;
+use crate::node::LANGUAGE;
 use crate::node::NodeSetup;
 use crate::node::clients::backend::NodeBackend;
-use crate::node::clients::{Capacity, Clients, ClusterView, Names, Serving, follow_name, resolve_names};
+use crate::node::clients::{Capacity, ClusterView, Names, Serving, follow_names, resolve_names};
 use crate::node::observability::counters::{Counters, ProtocolCounts};
 use crate::node::observability::health::Health;
 use crate::node::observability::http::{MetricsPort, Observed};
 use crate::node::observability::observer::Observer;
-use crate::node::peers::admission::Admission;
-use crate::node::peers::switch::{InboundHandler, Links, Mailboxes, SharedSwitch, Switch, SwitchContext, watch_link};
+use crate::node::peers::links::{Dialler, Links};
+use crate::node::peers::switch::{InboundHandler, Mailboxes, SharedSwitch, Switch, SwitchContext};
 use crate::node::quorum_service::{QuorumService, QuorumSetup};
-use crate::node::schema::board::SchemaBoard;
-use crate::node::storage::buffers::Buffers;
 use crate::node::storage::checkpoint::Checkpointer;
 use crate::node::storage::compaction::{Compactor, ready_max};
-use crate::node::storage::durability::{Durability, wait_for};
+use crate::node::storage::durability::Durability;
 use crate::node::storage::log::NodeLog;
 use crate::node::storage::rebuild;
-use crate::node::storage::recover::{Recovered, recover};
+use crate::node::topology::{Files, Host, RowMover};
 use actix::{Actor, Addr};
-use auth::KeyRing;
 use command_store::actor::{CommandStoreActor, StoreCallbacks, StoreRows};
 use command_store::{CommandStore, Slices, StoreInput};
 use coordinator::Coordinator;
 use coordinator::actor::{CoordinatorActor, CoordinatorCallbacks, CountCoordinations, RequestQueue};
-use cql_server::Security;
 use cql_txn::roles::roles_key;
-use cql_txn::{CqlSemantics, schema_key};
 use journal::DirLock;
-use protocol::{Epoch, Micros, NoHooks, NodeClock, NodeId, Note, Now, RESERVATION, StoreId, Tell, Topology};
+use protocol::{NoHooks, NodeId, Note, Now, StoreId, Tell};
 use row_store::Rows;
-use row_store::disk::RowStore;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
@@ -47,7 +40,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, sleep, timeout_at};
-use tracing::{info, warn};
+use tracing::info;
 use transport::ListenerCounters;
 
 /// Callback that receives the reason why the node must stop.
@@ -62,13 +55,6 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval at which shutdown polls the number of active coordinations.
 const DRAIN_PAUSE: Duration = Duration::from_millis(10);
 
-/// How far the node's logical clock may be ahead of the wall clock at startup: one reservation plus a margin.
-pub(crate) const LEAD_MAX: Micros = Micros(RESERVATION.0 + RESERVATION.0 / 4);
-
-/// How long startup waits for the wall clock to catch up with the journal. The wall clock may have been set back, or a
-/// peer's fast clock may have advanced this node's ballots.
-const CLOCK_WAIT_MAX: Duration = Duration::from_secs(70);
-
 /// Clients are refused when unsynced journal data exceeds `[journal] pending_max` divided by this.
 const PENDING_SHARE: usize = 4;
 
@@ -81,41 +67,14 @@ pub struct Node {
     serving: Serving,
     peer_address: SocketAddr,
     metrics_address: Option<SocketAddr>,
-    link_tasks: Vec<JoinHandle<()>>,
+    dialler: Rc<Dialler>,
+    removed: Rc<tokio::sync::Notify>,
     tasks: Vec<JoinHandle<()>>,
     checkpointing: JoinHandle<()>,
     checkpointer: Rc<Checkpointer>,
     /// Set while shutdown closes the journal. Failed appends are not fatal from then on.
     is_closing: Rc<Cell<bool>>,
     lock: DirLock,
-}
-
-/// The shared state that is created before the actors start.
-pub(crate) struct NodeBase {
-    pub(crate) id: NodeId,
-    pub(crate) config: Arc<Config>,
-    pub(crate) time: Clock,
-    pub(crate) topology: Arc<Topology>,
-    clock: Arc<NodeClock>,
-    tls: Option<Arc<tls::NodeTls>>,
-    pub(crate) log: Rc<RefCell<NodeLog>>,
-    pub(crate) rows: Rc<RowStore>,
-    buffers: Rc<Buffers>,
-    pub(crate) admission: Rc<Admission>,
-    schema: Rc<SchemaBoard>,
-    counters: Rc<Counters>,
-    clients: Rc<OnceCell<Clients>>,
-    health: Rc<Health>,
-    fatal: Fatal,
-    journal_dir: PathBuf,
-    security: Security,
-}
-
-/// Recovered state that has not been passed to its actor yet.
-pub(crate) struct Found {
-    lock: DirLock,
-    pub(crate) durable_rx: watch::Receiver<Durability>,
-    stores: Vec<(CommandStore<NoHooks>, Rows)>,
 }
 
 /// The actors of a node.
@@ -136,12 +95,20 @@ impl Node {
         let health = Rc::new(Health::default());
         let fatal = until_closing(&is_closing, noted(&health, fatal));
         let quorum = QuorumSetup::take_from(&mut setup);
-        let (ground, found, ring) = NodeBase::lay(setup, &[Port::Peer, Port::Client], health, fatal).await?;
-        let peers = ground.peers(ring).await?;
-        let actors = ground.actors(found.stores, &peers.links);
-        let quorum =
-            QuorumService::start(quorum, &peers.links, Some(ground.schema.shared()), Rc::clone(&ground.fatal))?;
-        let backend = ground.backend(&actors, &peers.links, Rc::clone(&quorum));
+        let (ground, found) = NodeBase::lay(&setup, &[Port::Peer, Port::Client], health, fatal).await?;
+        let peers = ground.peers(&setup).await?;
+        let (actors, links) = (ground.actors(found.stores, &peers.dialler.links), &peers.dialler.links);
+        let quorum = QuorumService::start(
+            quorum,
+            links,
+            (Some(ground.schema.shared()), &ground.cluster),
+            Rc::clone(&ground.fatal),
+        )?;
+        let backend = ground.backend(&actors, links, Rc::clone(&quorum));
+        let (rows, buffers, log) = (Rc::clone(&ground.rows), Rc::clone(&ground.buffers), Rc::clone(&ground.log));
+        let checkpointer =
+            Rc::new(Checkpointer::new(rows, actors.stores.clone(), buffers, log, found.durable_rx.clone()));
+        let host = ground.host(&actors, &backend, &peers.dialler, &checkpointer);
         resolve_names(&backend.view).await;
         let serving = ground.client_port(&backend).await?;
         ground.schema.open(serving.clients.clone());
@@ -149,16 +116,17 @@ impl Node {
         quorum.on_new_policy(move || clients.schema_changed());
         // This is the only call that sets the cell, so it cannot fail.
         let _ = ground.clients.set(serving.clients.clone());
-        let (rows, buffers, log) = (Rc::clone(&ground.rows), Rc::clone(&ground.buffers), Rc::clone(&ground.log));
-        let checkpointer =
-            Rc::new(Checkpointer::new(rows, actors.stores.clone(), buffers, log, found.durable_rx.clone()));
         ground.start_observer(&backend, &actors, peers.listener.counters(), found.durable_rx.clone());
         let mut tasks = ground.tasks(&actors, &backend, found.durable_rx.clone());
-        let follow = |named| spawn_local(follow_name(Arc::clone(&backend.view), named, serving.clients.clone()));
-        tasks.extend(backend.view.named().into_iter().map(follow));
+        let removed = Rc::clone(&host.removed);
+        tasks.extend([
+            spawn_local(follow_names(Arc::clone(&backend.view), serving.clients.clone())),
+            spawn_local(host.run()),
+        ]);
         let metrics_address = ground.serve_metrics(&backend, &mut tasks).await;
         let compactor = Compactor {
-            dir: ground.journal_dir.clone(),
+            dir: ground.data_dir.join("journal"),
+            is_blocked: ground.is_blocked(),
             log: Rc::clone(&ground.log),
             stores: actors.stores.clone(),
             admission: Rc::clone(&ground.admission),
@@ -169,14 +137,7 @@ impl Node {
         tasks.push(spawn_local(compactor.run()));
         let checkpointing =
             spawn_local(Rc::clone(&checkpointer).run(ground.config.rows.checkpoint_period, Rc::clone(&ground.fatal)));
-        tasks.extend(
-            peers
-                .links
-                .keys()
-                .map(|peer| spawn_local(watch_link(Arc::clone(&peers.links), *peer, Rc::clone(&actors.switch)))),
-        );
-        let (counters, time) = (Rc::clone(&ground.counters), ground.time);
-        let handler = InboundHandler::new(actors.switch, ground.admission, quorum, counters, time);
+        let handler = InboundHandler::new(actors.switch, &backend);
         tasks.push(spawn_local(async move { peers.listener.run(handler).await }));
         let node = Self {
             id: ground.id,
@@ -186,7 +147,8 @@ impl Node {
             serving,
             peer_address: peers.address,
             metrics_address,
-            link_tasks: peers.tasks,
+            dialler: peers.dialler,
+            removed,
             tasks,
             checkpointing,
             checkpointer,
@@ -216,7 +178,12 @@ impl Node {
 
     /// How many peers this node can send to now.
     pub fn connected_count(&self) -> usize {
-        self.backend.view.links.keys().filter(|peer| self.backend.view.is_live(**peer)).count()
+        self.backend.view.links.all().keys().filter(|peer| self.backend.view.is_live(**peer)).count()
+    }
+
+    /// Resolves once the node has been removed from the cluster.
+    pub async fn removed(&self) {
+        self.removed.notified().await;
     }
 
     /// The node's transaction counters.
@@ -233,11 +200,9 @@ impl Node {
         let is_drained = timeout_at(deadline, &mut self.serving.served).await.is_ok();
         idle(&self.coordinator, deadline.min(Instant::now() + IDLE_TIMEOUT)).await;
         drop(self.serving);
-        for link in self.backend.view.links.values() {
-            link.close();
-        }
+
         let flush_deadline = Instant::now() + LINK_FLUSH_TIMEOUT;
-        for task in self.link_tasks {
+        for task in self.dialler.close() {
             // A peer that does not read in time loses the queued messages, as it would in a crash.
             let _ = timeout_at(flush_deadline, task).await;
         }
@@ -280,12 +245,6 @@ fn noted(health: &Rc<Health>, fatal: Fatal) -> Fatal {
     })
 }
 
-/// Wraps `fatal` to report a removed data directory in place of the I/O error that it caused.
-fn explained(admission: &Rc<Admission>, fatal: Fatal) -> Fatal {
-    let admission = Rc::clone(admission);
-    Rc::new(move |why| fatal(admission.data_dir_moved().unwrap_or(why)))
-}
-
 /// Waits until no coordination is active or `deadline` passes. Other nodes recover any unfinished transactions.
 async fn idle(coordinator: &Addr<CoordinatorActor>, deadline: Instant) {
     while let Ok(count) = coordinator.send(CountCoordinations).await
@@ -299,76 +258,6 @@ async fn idle(coordinator: &Addr<CoordinatorActor>, deadline: Instant) {
 }
 
 impl NodeBase {
-    /// Recovers the state from disk and makes the first clock reservation durable, which must precede any timestamp.
-    pub(crate) async fn lay(
-        setup: NodeSetup,
-        ports: &[Port],
-        health: Rc<Health>,
-        fatal: Fatal,
-    ) -> Result<(Self, Found, KeyRing), Error> {
-        let topology = Arc::new(setup.config.topology()?);
-        let verified = recover(&setup, &topology)?;
-        let journal_dir = setup.data_dir.join("journal");
-        let resume_at = verified.resume_at;
-        let (config, id, time) = (Arc::clone(&setup.config), setup.id, setup.clock);
-        // Without this wait, a node in a restart loop would run further ahead each time, until its peers refused it.
-        let ahead = Duration::from_micros(resume_at.0.saturating_sub(time.now().wall.0).saturating_sub(LEAD_MAX.0));
-        if ahead > CLOCK_WAIT_MAX {
-            return Err(clock_was_ahead(&setup.data_dir, ahead));
-        }
-        if ahead > Duration::from_secs(1) {
-            warn!("the journal has timestamps ahead of the system clock; delaying startup by {} s", ahead.as_secs());
-        }
-        sleep(ahead).await;
-        let has_roles = verified.stored(&roles_key(topology.largest_group()))?.is_some();
-        let serves_clients = ports.iter().any(|port| matches!(port, Port::Client));
-        let security = if serves_clients { security::open(&setup, has_roles)? } else { Security::default() };
-        let schema = verified.stored(&schema_key(topology.largest_group()))?;
-        let schema = SchemaBoard::new(id, topology.largest_group(), schema.as_deref());
-        let schema = Rc::new(schema.map_err(|error| Error::Failed(format!("{error}; start a newer accordd")))?);
-        for port in ports {
-            port.check_available(&config, id).await?;
-        }
-        let Recovered { lock, journal, mut durable_rx, rows, stores, metadata } = verified.open().await?;
-        let log = Rc::new(RefCell::new(NodeLog::new(journal)));
-        let buffers = Rc::new(Buffers::new(config.node.stores, config.rows.memory().flush_at));
-        let admission = Admission::new(&setup, Rc::clone(&log), Rc::clone(&buffers), durable_rx.clone(), metadata)?;
-        let clock = Arc::new(NodeClock::new(id, Epoch(1), resume_at));
-        if let Some(upto) = clock.reservation_due(time.now()) {
-            let position = log.borrow_mut().reserve(upto.0).map_err(Error::Failed)?;
-            wait_for(&mut durable_rx, position).await.map_err(Error::Failed)?;
-            clock.reserved(upto);
-        }
-        let (counters, clients) = (Rc::new(Counters::default()), Rc::default());
-        let fatal = explained(&admission, fatal);
-        let ground = Self {
-            id,
-            config,
-            time,
-            topology,
-            clock,
-            tls: setup.tls,
-            log,
-            rows: Rc::new(rows),
-            buffers,
-            admission,
-            schema,
-            counters,
-            clients,
-            health,
-            fatal,
-            journal_dir,
-            security,
-        };
-        Ok((ground, Found { lock, durable_rx, stores }, setup.ring))
-    }
-
-    pub(crate) async fn peers(&self, ring: KeyRing) -> Result<Peers, Error> {
-        let (peers, endpoint) = Peers::open(&self.config, ring, self.tls.as_deref()).await?;
-        self.admission.introduce(endpoint, Arc::clone(&peers.links));
-        Ok(peers)
-    }
-
     async fn client_port(&self, backend: &Rc<NodeBackend>) -> Result<Serving, Error> {
         let listen = Port::Client.resolve(&self.config, self.id).await?;
         security::warn_if_exposed(&self.config, self.id, listen);
@@ -380,8 +269,8 @@ impl NodeBase {
     fn actors(&self, stores: Vec<(CommandStore<NoHooks>, Rows)>, links: &Links) -> Actors {
         let context = SwitchContext {
             node: self.id,
-            topology: Arc::clone(&self.topology),
-            links: Arc::clone(links),
+            topology: Arc::clone(&self.cluster.topology),
+            links: links.clone(),
             schema: Rc::clone(&self.schema),
             admission: Rc::clone(&self.admission),
             counters: Rc::clone(&self.counters),
@@ -415,8 +304,8 @@ impl NodeBase {
         request_queue: &Rc<RequestQueue>,
         capacity: &Arc<Capacity>,
     ) -> Addr<CoordinatorActor> {
-        let config = self.config.coordinator_config(self.id, Arc::clone(&self.topology));
-        let machine = Coordinator::new(config, Arc::new(CqlSemantics), NoHooks);
+        let config = self.config.coordinator_config(self.id, Arc::clone(&self.cluster.topology));
+        let machine = Coordinator::new(config, Arc::new(LANGUAGE), NoHooks);
         let switch = Rc::clone(switch);
         let clocks = self.now();
         // Only the coordinator calls this, once per turn, so the failpoint counts its turns.
@@ -443,16 +332,23 @@ impl NodeBase {
         switch: &SharedSwitch,
         coordinator: &Addr<CoordinatorActor>,
     ) -> StoreCallbacks {
-        let schema = Rc::clone(&self.schema);
-        let (key, security) = (schema.key().clone(), self.security.clone());
+        let (group, security) = (self.cluster.metadata.group, self.security.clone());
+        let register = |register: cluster::Register| -> (_, Box<dyn Fn(&protocol::Bytes)>) {
+            let topology = Rc::clone(&self.topology);
+            (
+                register.key(group),
+                Box::new(move |value| topology.give(cluster::Input::Written(register, value.clone()))),
+            )
+        };
         let (switch, buffers) = (Rc::clone(switch), Rc::clone(&self.buffers));
         StoreCallbacks {
             replies: Box::new(move |replies| switch.borrow_mut().take_replies(replies)),
             progress_checks: coordinator.clone().recipient(),
             watched: vec![
                 // The roles come first, so that no client sees a new table with the grants of a dropped one.
-                (roles_key(key.routing.group), Box::new(move |rows| security::roles_written(&security, rows))),
-                (key, Box::new(move |rows| schema.written(rows))),
+                (roles_key(group), Box::new(move |rows| security::roles_written(&security, rows))),
+                register(cluster::Register::Schema),
+                register(cluster::Register::Metadata),
             ],
             buffered: Box::new(move |usage| buffers.update(store.into(), usage)),
             now: self.now(),
@@ -475,8 +371,8 @@ impl NodeBase {
         let view = ClusterView {
             node: self.id,
             config: Arc::clone(&self.config),
-            topology: Arc::clone(&self.topology),
-            links: Arc::clone(links),
+            cluster: Arc::clone(&self.topology.current),
+            links: links.clone(),
             schema: self.schema.shared(),
             hardened: quorum.hardened_schema(),
             staleness: self.schema.staleness(),
@@ -491,6 +387,7 @@ impl NodeBase {
         Rc::new(NodeBackend {
             view: Arc::new(view),
             quorum,
+            topology: Rc::clone(&self.topology),
             schema: Rc::clone(&self.schema),
             request_queue: Rc::clone(&actors.request_queue),
             capacity: Arc::clone(&actors.capacity),
@@ -503,6 +400,47 @@ impl NodeBase {
             observer: OnceCell::new(),
             pending_max: usize::try_from(self.config.journal.pending_max).unwrap_or(usize::MAX) / PENDING_SHARE,
             is_stopping: Cell::new(false),
+        })
+    }
+
+    /// Connects the agent of the cluster's metadata to the rest of the node.
+    fn host(
+        &self,
+        actors: &Actors,
+        backend: &Rc<NodeBackend>,
+        dialler: &Rc<Dialler>,
+        checkpointer: &Rc<Checkpointer>,
+    ) -> Rc<Host> {
+        let (rows, buffers, checkpointer) = (Rc::clone(&self.rows), Rc::clone(&self.buffers), Rc::clone(checkpointer));
+        let host = Rc::new(Host {
+            backend: Rc::clone(backend),
+            switch: Rc::clone(&actors.switch),
+            dialler: Rc::clone(dialler),
+            clients: Rc::clone(&self.clients),
+            rows: RowMover { stores: actors.stores.clone(), rows, buffers, checkpointer },
+            files: Files::new(&self.data_dir),
+            fatal: Rc::clone(&self.fatal),
+            report_due: tokio::sync::Notify::new(),
+            removed: Rc::default(),
+            erasing: RefCell::default(),
+        });
+        self.topology.connect(&host);
+        let (switch, topology, links) = (Rc::clone(&actors.switch), Rc::clone(&self.topology), dialler.links.clone());
+        dialler.watch(move |peer| {
+            switch.borrow_mut().peer_changed(peer);
+            topology.give(cluster::Input::Link(peer, links.is_connected(peer)));
+        });
+        host
+    }
+
+    /// See [`Compactor::is_blocked`].
+    fn is_blocked(&self) -> Box<dyn Fn() -> bool> {
+        let (current, log, node, limit) =
+            (Arc::clone(&self.topology.current), Rc::clone(&self.log), self.id, self.config.journal.max_bytes);
+        Box::new(move || {
+            let topology = &current.load().topology;
+            log.borrow().stats().is_some_and(|stats| stats.live_bytes >= limit / 2)
+                && topology.shards().iter().any(|shard| shard.has_voter(node) && topology.is_blocked(shard))
         })
     }
 
@@ -562,16 +500,4 @@ impl NodeBase {
             spawn_local(super::catch_up::run(actors.coordinator.clone(), Rc::clone(backend))),
         ]
     }
-}
-
-/// The error for a journal with future timestamps. Until that time, this node and its peers would reject each other's
-/// transactions.
-fn clock_was_ahead(dir: &Path, ahead: Duration) -> Error {
-    Error::Failed(format!(
-        "{}: the journal has timestamps {} s ahead of this machine's clock, so the clock is slow now \
-         or was fast during the last run. Correct the clock. If it is correct, wait that long before starting the \
-         node, or move the data directory away and run `accordd rebuild`",
-        dir.display(),
-        ahead.as_secs()
-    ))
 }

@@ -40,6 +40,8 @@ pub(crate) struct Checkpointer {
     pub(crate) wanted: Notify,
     /// The number of checkpoints begun.
     count: Cell<u64>,
+    /// The number of checkpoints that are durable.
+    finished: watch::Sender<u64>,
     /// Whether buffers are sealed and not flushed. No further checkpoint may begin until they are.
     is_sealed: Cell<bool>,
     /// The journal position that the last checkpoint covers.
@@ -65,6 +67,7 @@ impl Checkpointer {
             wanted,
             count,
             is_sealed,
+            finished: watch::Sender::new(0),
             reached: Cell::new(BytePosition::ZERO),
         }
     }
@@ -74,6 +77,13 @@ impl Checkpointer {
         if let Err(error) = self.take_all(period).await {
             fatal(error.fatal_message());
         }
+    }
+
+    /// Waits until all rows that the stores have now are durable.
+    pub(crate) async fn flush_all(&self) -> Option<()> {
+        let number = self.count.get() + 1;
+        self.wanted.notify_one();
+        self.finished.subscribe().wait_for(|finished| *finished >= number).await.ok().map(drop)
     }
 
     async fn take_all(&self, period: Duration) -> Result<(), row_store::Error> {
@@ -135,6 +145,7 @@ impl Checkpointer {
             let _ = store.send(Release(checkpoint.horizon)).await;
         }
         self.is_sealed.set(false);
+        self.finished.send_replace(checkpoint.number);
         debug!(number = checkpoint.number, "row checkpoint");
         // Freeing the buffers would hold up the node's thread.
         spawn_blocking(move || drop(checkpoint));

@@ -55,6 +55,8 @@ pub(crate) struct Compactor {
     pub(crate) durable_rx: watch::Receiver<Durability>,
     /// See [`ready_max`].
     pub(crate) ready_max: usize,
+    /// Whether half of the journal is used, and a shard of this node waits for a fenced replica.
+    pub(crate) is_blocked: Box<dyn Fn() -> bool>,
 }
 
 /// A segment that can be deleted once a checkpoint covers position `after`.
@@ -133,7 +135,8 @@ impl Compactor {
     /// Copies a segment's live transactions forward and returns the position after them, or `None` if too much of the
     /// segment is live.
     async fn copy_forward(&self, segment: &Oldest) -> Result<Option<BytePosition>, Error> {
-        let mut bytes_left = SURVIVORS_MIN + segment.size() / SURVIVORS_SHARE;
+        // The transactions of a blocked shard stay until its replica returns, and must not pin their segments.
+        let mut bytes_left = SURVIVORS_MIN + segment.size() / if (self.is_blocked)() { 1 } else { SURVIVORS_SHARE };
         let mut survivors = Vec::new();
         for (nth, store) in (0..).zip(&self.stores) {
             let Some(ids) = survivors_of(segment, nth, store, &mut bytes_left).await? else { return Ok(None) };
@@ -173,7 +176,7 @@ async fn survivors_of(
     while ids.peek().is_some() {
         let asked = ids.by_ref().take(QUERY_IDS_MAX).collect();
         for id in store.send(Survivors(asked)).await.map_err(gone)? {
-            let Some(left) = bytes_left.checked_sub(segment.size_of(nth, &id.as_timestamp().to_bytes())) else {
+            let Some(left) = bytes_left.checked_sub(segment.size_of(nth, &id.to_bytes())) else {
                 return Ok(None);
             };
             *bytes_left = left;

@@ -3,8 +3,8 @@
 use super::checkpoint::flush;
 use super::recover::failed;
 use crate::Error;
+use crate::node::LANGUAGE;
 use coordinator::Copied;
-use cql_txn::CqlSemantics;
 use protocol::{Hlc, Key};
 use row_store::disk::RowStore;
 use row_store::{Buffer, Checkpoint};
@@ -31,9 +31,9 @@ impl Import {
 
     pub(super) async fn add(&mut self, copied: Vec<Copied>) -> Result<(), Error> {
         for copied in copied {
-            let (key, entries) = copied.into_entries(&CqlSemantics).map_err(failed)?;
+            let (key, entries) = copied.into_entries(&LANGUAGE).map_err(failed)?;
             for entry in &entries {
-                self.buffer.merge(&CqlSemantics, &key, entry).map_err(failed)?;
+                self.buffer.merge(&LANGUAGE, &key, entry).map_err(failed)?;
                 self.bytes += (entry.0.len() + entry.1.len()) as u64;
             }
             self.partitions += u64::from(self.last.as_ref() != Some(&key));

@@ -118,7 +118,7 @@ impl Log for NodeLog {
         }
         self.buffer.clear();
         codec::encode_diff(diff, &mut self.buffer);
-        let id = txn_id.as_timestamp().to_bytes();
+        let id = txn_id.to_bytes();
         let pushed = self.batch.push(Kind::COMMAND_DELTA, DELTA_VERSION, store.0, &id, &self.buffer);
         pushed.map_err(|error| format!("{txn_id}: {error}"))
     }
@@ -131,7 +131,7 @@ impl Log for NodeLog {
     }
 
     fn load(&mut self, store: StoreId, txn_id: TxnId, answer: Loaded) -> Result<bool, String> {
-        let id = txn_id.as_timestamp().to_bytes();
+        let id = txn_id.to_bytes();
         let answer = Box::new(move |read: Result<Vec<Stored>, Error>| {
             answer(read.map_err(|error| error.to_string()).and_then(|records| fold(txn_id, &records)));
         });

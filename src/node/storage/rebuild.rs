@@ -5,16 +5,19 @@ use super::import::Import;
 use super::log::NodeLog;
 use super::recover::failed;
 use crate::Error;
+use crate::node::LANGUAGE;
 use crate::node::observability::health::Health;
 use crate::node::peers::admission::Admission;
-use crate::node::peers::switch::Links;
+use crate::node::peers::links::Dialler;
+use crate::node::peers::links::Links;
+use crate::node::startup::base::store_cluster;
+use crate::node::startup::base::{Found, LEAD_MAX, NodeBase};
 use crate::node::startup::ports::{Peers, Port};
-use crate::node::startup::start::{Found, LEAD_MAX, NodeBase};
+use crate::node::topology::newest;
 use crate::node::{NodeSetup, stop_process};
 use auth::Verified;
 use command_store::actor::Log;
 use coordinator::{Rebuild, Restored};
-use cql_txn::CqlSemantics;
 use journal::{DirLock, Journal};
 use protocol::message::{Message, Reply};
 use protocol::{ClusterVersion, Effect, Effects, Epoch, Hlc, NoHooks, NodeClock, NodeId, StoreId, codec};
@@ -32,7 +35,7 @@ use transport::{Batch, Candidate, Inbound, Refusal};
 const UNFINISHED: &str = "rebuilding";
 
 /// The entries of a data directory that hold data.
-const CONTENTS: [&str; 3] = ["journal", "rows", "rows.marker"];
+const CONTENTS: [&str; 4] = ["journal", "metadata", "rows", "rows.marker"];
 
 /// Capacity of the reply queue. The request for a dropped reply is retried.
 const REPLIES_MAX: usize = 1024;
@@ -53,17 +56,17 @@ pub async fn rebuild(setup: NodeSetup) -> Result<u64, Error> {
     let dir = setup.data_dir.clone();
     clear(&dir)?;
     let fatal = Rc::new(|why: String| stop_process(&why));
-    let (ground, found, ring) = NodeBase::lay(setup, &[Port::Peer], Rc::new(Health::default()), fatal).await?;
+    let (ground, found) = NodeBase::lay(&setup, &[Port::Peer], Rc::new(Health::default()), fatal).await?;
     // An upper bound on every timestamp that this node issued or voted for before it lost its data.
     let bound = Hlc(ground.time.now().wall.0 + ground.config.max_clock_skew().0 + LEAD_MAX.0);
     ground.admission.mark_rebuilt(bound.0).map_err(Error::Failed)?;
-    let Peers { listener, links, tasks, .. } = ground.peers(ring).await?;
+    let Peers { listener, dialler, .. } = ground.peers(&setup).await?;
     let (heard, answers) = channel(REPLIES_MAX);
     let listening = spawn_local(listener.run(ReplyHandler { heard, admission: Rc::clone(&ground.admission) }));
     let mut import = Import::new(Rc::clone(&ground.rows), ground.config.rows.memory().flush_at);
-    let (restored, last) = fetch_state(&ground, &mut import, bound, &links, answers).await?;
+    let (restored, last) = fetch_state((&setup, &ground), &mut import, bound, &dialler, answers).await?;
     listening.abort();
-    tasks.iter().for_each(tokio::task::JoinHandle::abort);
+    dialler.close().iter().for_each(tokio::task::JoinHandle::abort);
     begin_log(&ground, found, &mut import, &restored, last).await?;
     std::fs::remove_file(dir.join(UNFINISHED)).and_then(|()| sync(&dir)).map_err(|error| unusable(&dir, &error))?;
     Ok(import.partitions)
@@ -109,14 +112,15 @@ fn unusable(dir: &Path, error: &std::io::Error) -> Error {
 
 /// Runs the rebuild state machine to completion, sending rows to the row store as they arrive.
 async fn fetch_state(
-    ground: &NodeBase,
+    (setup, ground): (&NodeSetup, &NodeBase),
     import: &mut Import,
     bound: Hlc,
-    links: &Links,
-    mut answers: Receiver<(NodeId, Reply)>,
+    dialler: &Dialler,
+    mut answers: Receiver<(Epoch, NodeId, Reply)>,
 ) -> Result<(Vec<Restored>, Hlc), Error> {
-    let config = ground.config.coordinator_config(ground.id, Arc::clone(&ground.topology));
-    let mut rebuild = Rebuild::new(config, Arc::new(CqlSemantics), NoHooks, bound);
+    let config = ground.config.coordinator_config(ground.id, Arc::clone(&ground.cluster.topology));
+    let mut epoch = ground.cluster.epoch();
+    let mut rebuild = Rebuild::new(config, Arc::new(LANGUAGE), NoHooks, bound);
     let clock = NodeClock::new(ground.id, Epoch(1), bound);
     // These timestamps only identify requests, so they need no durable reservation. The node later resumes above the
     // last one.
@@ -130,6 +134,19 @@ async fn fetch_state(
         let mut replies = Vec::new();
         // Step even without replies, so that the state machine's timers fire.
         let _ = timeout(TURN, answers.recv_many(&mut replies, REPLIES_MAX)).await;
+        if replies.iter().any(|(sent_in, ..)| *sent_in > epoch)
+            && let Some(cluster) = newest(setup).await.filter(|cluster| cluster.epoch() > epoch)
+        {
+            store_cluster(&setup.data_dir, &cluster)?;
+            ground.admission.adopt(&cluster).map_err(Error::Failed)?;
+            dialler.follow(&cluster, &protocol::NodeSet::new());
+            epoch = cluster.epoch();
+            rebuild.set_topology(cluster.topology);
+        }
+        let replies = Vec::from_iter(
+            replies.into_iter().filter(|(sent_in, ..)| *sent_in <= epoch).map(|(_, from, reply)| (from, reply)),
+        );
+        let links = dialler.links.all();
         for (peer, versions) in links.iter().filter_map(|(peer, link)| Some((*peer, link.state().admitted_by?))) {
             rebuild.set_peer_version(
                 peer,
@@ -138,7 +155,7 @@ async fn fetch_state(
         }
         let mut effects = Effects::default();
         rebuild.turn(ground.time.now(), &clock, replies, &mut effects);
-        send(links, effects);
+        send(&dialler.links, effects);
         import.add(rebuild.take_copied()).await?;
         if let Some(restored) = rebuild.restored() {
             return Ok((restored, clock.last()));
@@ -162,9 +179,9 @@ fn send(links: &Links, mut effects: Effects) {
         let Effect::Send { to, message } = effect else { continue };
         buffer.clear();
         codec::encode(&message, &mut buffer);
-        for link in to.iter().filter_map(|peer| links.get(&peer)) {
+        for peer in to.iter() {
             // The state machine retries a request that the link drops.
-            let _ = link.send(&buffer);
+            links.with(peer, |link| link.send(&buffer));
         }
     }
 }
@@ -202,16 +219,17 @@ fn push_bounds(log: &mut NodeLog, store: StoreId, node: NodeId, restored: &[Rest
 
 /// Accepts only replies, because a rebuilding node must not vote.
 struct ReplyHandler {
-    heard: Sender<(NodeId, Reply)>,
+    heard: Sender<(Epoch, NodeId, Reply)>,
     admission: Rc<Admission>,
 }
 
 impl Inbound for ReplyHandler {
     fn deliver(&self, from: u32, batch: Verified<Batch<'_>>) {
+        let epoch = Epoch(batch.epoch());
         for bytes in batch.into_inner() {
             if let Ok(Message::Reply(reply)) = codec::decode(bytes) {
                 // If the queue is full, the reply is dropped and its request is retried.
-                let _ = self.heard.try_send((NodeId(from), reply));
+                let _ = self.heard.try_send((epoch, NodeId(from), reply));
             }
         }
     }

@@ -5,12 +5,12 @@ use super::row_check::{JournalRange, RowState, check_rows};
 use crate::Error;
 use crate::clock::Clock;
 use crate::config::Sync;
+use crate::node::LANGUAGE;
 use crate::node::NodeSetup;
 use crate::node::peers::metadata::NodeMetadata;
 use crate::node::startup::failpoint;
 use command_store::actor::Position;
 use command_store::{CommandStore, Replay, Slices, StoreConfig};
-use cql_txn::CqlSemantics;
 use journal::{BytePosition, DirLock, Journal, Kind, RealDisk, Replayed, VerifiedLog};
 use protocol::{
     Bytes, CommandDiff, Hlc, Key, NoHooks, NodeId, SOLE_ENTRY, StoreId, Timestamp, Token, Topology, TxnId, codec,
@@ -92,7 +92,7 @@ impl Verified {
         }
         // Open files would keep the space of the tables that a migration replaces.
         drop(self.row_state);
-        let rows = RowStore::open(&row_options, Arc::new(CqlSemantics), Arc::new(RealDisk)).map_err(failed)?;
+        let rows = RowStore::open(&row_options, Arc::new(LANGUAGE), Arc::new(RealDisk)).map_err(failed)?;
         Ok(Recovered { lock, journal, durable_rx, rows, stores, metadata })
     }
 }
@@ -101,7 +101,7 @@ impl Verified {
 ///
 /// # Errors
 /// The directory is locked or damaged, belongs to another node, has an unknown format or does not match the configuration.
-pub(crate) fn recover(setup: &NodeSetup, topology: &Arc<Topology>) -> Result<Verified, Error> {
+pub(crate) fn recover(setup: &NodeSetup, topology: &Arc<Topology>, has_streamed: bool) -> Result<Verified, Error> {
     let dir = &setup.data_dir;
     std::fs::create_dir_all(dir)
         .map_err(|error| Error::Failed(format!("{}: cannot create the data directory: {error}", dir.display())))?;
@@ -137,6 +137,12 @@ pub(crate) fn recover(setup: &NodeSetup, topology: &Arc<Topology>) -> Result<Ver
     if !has_checkpoint && replayer.metadata.own.is_some_and(|own| own.is_rebuilt) {
         return Err(needs_rebuild(dir, "the rows are lost, and the journal of a rebuilt node cannot restore them"));
     }
+    if !has_checkpoint && has_streamed {
+        return Err(needs_rebuild(dir, "the rows are lost, and the journal cannot restore those that were streamed"));
+    }
+    if replayer.metadata.epoch > topology.epoch().0 {
+        return Err(needs_rebuild(dir, "the file metadata/cluster is missing or older than the journal"));
+    }
     if !is_new {
         info!(records = count, "replayed the journal");
     }
@@ -147,15 +153,21 @@ pub(crate) fn recover(setup: &NodeSetup, topology: &Arc<Topology>) -> Result<Ver
             Some(Introduction { journal: crate::entropy::number()?, is_admitted: !is_new, ..Introduction::default() });
         metadata.stores = Some(setup.config.node.stores);
     }
-    let has_new_metadata = metadata.ring != setup.config.tokens();
-    if has_new_metadata {
-        metadata.ring = setup.config.tokens();
+    let is_founder = topology.epoch().0 == 1;
+    let has_new_metadata = is_new || is_founder && metadata.ring != founders(setup);
+    if is_founder {
+        metadata.ring = founders(setup);
     }
     if let Some(own) = &mut metadata.own {
         own.clock = resume_at.0;
     }
     let stores = replayer.finish(setup.clock);
     Ok(Verified { stores, resume_at, metadata, has_new_metadata, log, row_options, row_state, lock })
+}
+
+/// One token of each node of the configuration, as a founder derives it.
+fn founders(setup: &NodeSetup) -> Vec<(NodeId, Token)> {
+    setup.config.founding_ring().into_iter().take(setup.config.cluster.nodes.len()).collect()
 }
 
 /// Fails if the journal or its first segments are missing. A node that has lost votes must not vote again.
@@ -212,6 +224,8 @@ fn store_config(setup: &NodeSetup, topology: &Arc<Topology>, store: StoreId) -> 
 struct Replayer {
     node: NodeId,
     ring: Vec<(NodeId, Token)>,
+    /// Whether the ring comes from the configuration, and not from stored metadata.
+    is_founding: bool,
     slices: Slices,
     stores: Vec<(Replay<NoHooks>, Rows)>,
     /// The row store holds the writes of the records up to this position, and all that executed below `horizon`.
@@ -227,17 +241,27 @@ impl Replayer {
         let store = |store| {
             let config = store_config(setup, topology, StoreId(store));
             let rows = Rows::new(RowsConfig {
-                format: Arc::new(CqlSemantics),
-                semantics: Arc::new(CqlSemantics),
+                format: Arc::new(LANGUAGE),
+                semantics: Arc::new(LANGUAGE),
                 tokens: slices.tokens_of(StoreId(store)),
                 cache_bytes: setup.config.rows.memory().row_cache / usize::from(slices.count()),
             });
-            (Replay::new(config, Arc::new(CqlSemantics), NoHooks), rows)
+            (Replay::new(config, Arc::new(LANGUAGE), NoHooks), rows)
         };
         let stores = (0..slices.count()).map(store).collect();
-        let ring = setup.config.tokens();
+        let (ring, is_founding) = (founders(setup), topology.epoch().0 == 1);
         let (checkpointed, metadata) = (BytePosition::ZERO, NodeMetadata::default());
-        Self { node: setup.id, ring, slices, stores, checkpointed, horizon: Hlc(0), resume_at: Hlc(0), metadata }
+        Self {
+            node: setup.id,
+            ring,
+            is_founding,
+            slices,
+            stores,
+            checkpointed,
+            horizon: Hlc(0),
+            resume_at: Hlc(0),
+            metadata,
+        }
     }
 
     fn take(&mut self, record: &Replayed) -> Result<(), Error> {
@@ -274,7 +298,11 @@ impl Replayer {
     }
 
     fn check_shape(&self) -> Result<(), Error> {
-        self.metadata.check_ring(&self.ring).map_err(Error::Config)?;
+        let ids = |ring: &[(NodeId, Token)]| ring.iter().map(|(node, _)| *node).collect::<protocol::NodeSet>();
+        // Later, a list of other nodes is expected. Other tokens for the same nodes would be ignored, which misleads.
+        if self.is_founding || ids(&self.ring) == ids(&self.metadata.ring) {
+            self.metadata.check_ring(&self.ring).map_err(Error::Config)?;
+        }
         let Some(stored) = self.metadata.stores.filter(|stored| *stored != self.slices.count()) else { return Ok(()) };
         Err(Error::Config(format!(
             "[node] stores = {}: this data directory was written with {stored}, and the number cannot change; set \

@@ -49,13 +49,7 @@ impl Processes {
         (config.node.stores, config.node.arbiters) = (2, 2);
         let (guard, ports) = claim_ports();
         config.cluster.nodes = (0..3)
-            .map(|at| NodeEntry {
-                id: at as u32 + 1,
-                peer_addr: local(ports[2 * at]).into(),
-                client_addr: Some(local(ports[2 * at + 1]).into()),
-                identity: None,
-                token: None,
-            })
+            .map(|at| NodeEntry::new(at as u32 + 1, local(ports[2 * at]).into(), Some(local(ports[2 * at + 1]).into())))
             .collect();
         fs::write(&file, config.to_text()).expect("written");
         let made = Command::new(PROGRAM).arg("keygen").arg("--config").arg(&file).output().expect("runs");

@@ -2,6 +2,7 @@
 
 use super::Context;
 use super::survey::Gap;
+use crate::CoordinatorConfig;
 use protocol::message::{Recount, Recounted, Verb};
 use protocol::{Key, NodeId, NodeSet, Participants, Range, Scope, TxnId};
 use rustc_hash::FxHashSet;
@@ -83,7 +84,8 @@ impl Listing {
     }
 
     /// Returns the missing transactions in id order, spread evenly over the peers that have them.
-    pub(super) fn into_missing(mut self) -> VecDeque<Missing> {
+    pub(super) fn into_missing(mut self, config: &CoordinatorConfig) -> VecDeque<Missing> {
+        self.remote.retain(|(id, key, _)| config.topology.votes(config.node, id.epoch(), key));
         self.remote.sort_unstable_by_key(|(id, ..)| *id);
         let mut missing = VecDeque::new();
         for entries in self.remote.chunk_by(|one, other| one.0 == other.0) {

@@ -73,7 +73,10 @@ impl Context<'_> {
     /// Returns an id for matching replies to a request, or `None` while the clock waits for a reservation.
     fn request_id(&self) -> Option<TxnId> {
         let (domain, kind) = (Domain::Range, TxnKind::EphemeralRead);
-        self.hlc.txn_id(self.now, TxnShape { domain, kind, cardinality: Cardinality::Any, ..TxnShape::default() })
+        self.config.new_id(
+            (self.now, self.hlc),
+            TxnShape { domain, kind, cardinality: Cardinality::Any, ..TxnShape::default() },
+        )
     }
 
     fn send(&mut self, to: impl IntoIterator<Item = NodeId>, txn_id: TxnId, scope: Scope, verb: Verb) {
@@ -131,6 +134,11 @@ impl CatchUp {
 
     pub(super) fn is_far_behind(&self) -> bool {
         self.is_limiting
+    }
+
+    /// Drops the survey and the plan, whose shards belong to an earlier topology.
+    pub(super) fn start_over(&mut self) {
+        (self.survey, self.plan, self.optional_ranges) = Default::default();
     }
 
     /// Retries a stalled fetch, and starts or repeats the survey.
@@ -194,7 +202,7 @@ impl CatchUp {
         self.has_reply = true;
         self.deadline = self.stall_deadline(cx);
         match std::mem::take(&mut self.fetch) {
-            Fetch::Listing(listing) if listing.is_complete() => self.queue = listing.into_missing(),
+            Fetch::Listing(listing) if listing.is_complete() => self.queue = listing.into_missing(cx.config),
             Fetch::Batch(batch) if batch.is_complete() => {
                 self.batch_len = batch.next_len(self.batch_len);
                 batch.propagate(cx);

@@ -2,7 +2,8 @@
 
 use super::Context;
 use protocol::message::{Period, Settle, Settled, Verb};
-use protocol::{Hlc, NodeId, NodeSet, Range, Scope, TxnId};
+use protocol::{Epoch, ReplicaSet};
+use protocol::{Hlc, NodeId, Range, Scope, TxnId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// What a node lacks in one period of one replica set.
@@ -20,10 +21,9 @@ pub(super) struct Gap {
 
 /// The shards that have the same replicas, and the counts that each replica has reported for them.
 #[derive(Debug)]
-struct ReplicaSet {
+struct Asked {
     request: TxnId,
-    nodes: NodeSet,
-    ranges: Vec<Range>,
+    replicas: ReplicaSet,
     counts: BTreeMap<NodeId, Settled>,
 }
 
@@ -33,17 +33,17 @@ pub(super) struct Survey {
     node: NodeId,
     /// Length of a period, in microseconds.
     period_len: u64,
-    sets: Vec<ReplicaSet>,
+    sets: Vec<Asked>,
 }
 
 impl Survey {
     /// Returns `None` while the clock cannot issue request ids.
     pub(super) fn new(cx: &Context<'_>) -> Option<Self> {
         let (node, mut sets) = (cx.config.node, Vec::new());
-        for (nodes, ranges) in cx.config.topology.replica_sets() {
-            if nodes.contains(node) && nodes.len() > 1 {
-                sets.push(ReplicaSet { request: cx.request_id()?, nodes, ranges, counts: BTreeMap::new() });
-            }
+        for set in
+            cx.config.topology.replica_sets().iter().filter(|set| set.nodes.contains(node) && set.nodes.len() > 1)
+        {
+            sets.push(Asked { request: cx.request_id()?, replicas: set.clone(), counts: BTreeMap::new() });
         }
         Some(Self { node, period_len: cx.config.period.0, sets })
     }
@@ -52,33 +52,40 @@ impl Survey {
     pub(super) fn send(&self, cx: &mut Context<'_>) {
         let bound = Hlc((cx.hlc.read(cx.now).0 + cx.config.max_clock_skew.0).next_multiple_of(self.period_len));
         for set in &self.sets {
-            let silent = set.nodes.iter().filter(|node| !set.counts.contains_key(node));
-            cx.send(silent, set.request, Scope::nowhere(), Verb::Settle(Settle { ranges: set.ranges.clone(), bound }));
+            let silent = set.replicas.nodes.iter().filter(|node| !set.counts.contains_key(node));
+            cx.send(
+                silent,
+                set.request,
+                Scope::nowhere(),
+                Verb::Settle(Settle { ranges: set.replicas.ranges.clone(), bound }),
+            );
         }
     }
 
     pub(super) fn on_counts(&mut self, from: NodeId, request: TxnId, counts: Settled) {
-        if let Some(set) = self.sets.iter_mut().find(|set| set.request == request && set.nodes.contains(from)) {
+        if let Some(set) = self.sets.iter_mut().find(|set| set.request == request && set.replicas.nodes.contains(from))
+        {
             set.counts.insert(from, counts);
         }
     }
 
     pub(super) fn is_complete(&self) -> bool {
-        self.sets.iter().all(|set| set.counts.len() == set.nodes.len())
+        self.sets.iter().all(|set| set.counts.len() == set.replicas.nodes.len())
     }
 
     /// Whether this node and a majority of each largest replica set have replied. Smaller sets need no majority,
     /// because a single failed node already deprives a set of two of it.
     pub(super) fn has_quorum(&self) -> bool {
-        let largest = self.sets.iter().map(|set| set.nodes.len()).max().unwrap_or_default();
+        let largest = self.sets.iter().map(|set| set.replicas.nodes.len()).max().unwrap_or_default();
         self.sets.iter().all(|set| {
-            set.counts.contains_key(&self.node) && (set.nodes.len() < largest || set.counts.len() > largest / 2)
+            set.counts.contains_key(&self.node)
+                && (set.replicas.nodes.len() < largest || set.counts.len() > largest / 2)
         })
     }
 
     /// The newest period in which any replica has applied a transaction, or zero.
     pub(super) fn newest_period(&self) -> u64 {
-        self.sets.iter().flat_map(ReplicaSet::applied_periods).max().unwrap_or_default()
+        self.sets.iter().flat_map(|set| set.applied_periods().map(|(number, _)| number)).max().unwrap_or_default()
     }
 
     /// This node's gaps in period order, up to and including period `last`.
@@ -91,39 +98,49 @@ impl Survey {
     /// The shards in which a majority has replied and lacks less than half as much as this node. The factor keeps two
     /// lagging replicas from each relying on the other.
     pub(super) fn optional_ranges(&self, last: u64) -> Vec<Range> {
-        let is_optional = |set: &&ReplicaSet| {
+        let is_optional = |set: &&Asked| {
             let missing =
                 |node| set.gaps(node, self.period_len, last).map(|gap| gap.missing).fold(0, u64::saturating_add);
             let own = missing(self.node);
-            set.counts.keys().filter(|node| missing(**node).saturating_mul(2) < own).count() > set.nodes.len() / 2
+            set.replicas.generations.len() == 1
+                && set.counts.keys().filter(|node| missing(**node).saturating_mul(2) < own).count()
+                    > set.replicas.nodes.len() / 2
         };
-        self.sets.iter().filter(is_optional).flat_map(|set| set.ranges.iter().copied()).collect()
+        self.sets.iter().filter(is_optional).flat_map(|set| set.replicas.ranges.iter().copied()).collect()
     }
 }
 
-impl ReplicaSet {
-    fn applied_periods(&self) -> impl Iterator<Item = u64> {
+impl Asked {
+    fn applied_periods(&self) -> impl Iterator<Item = (u64, Epoch)> {
         let periods = self.counts.values().flat_map(|counts| &counts.periods);
-        periods.filter(|period| period.applied > 0).map(|period| period.number)
+        periods.filter(|period| period.applied > 0).map(Period::place)
     }
 
     /// The gaps of `node` from the highest reported GC watermark up to and including period `last`.
     fn gaps(&self, node: NodeId, period_len: u64, last: u64) -> impl Iterator<Item = Gap> {
         let first = self.counts.values().map(|counts| counts.gc_before.0 / period_len).max().unwrap_or_default();
-        let periods: BTreeSet<u64> = self.applied_periods().filter(|period| (first..=last).contains(period)).collect();
-        periods.into_iter().filter_map(move |period| self.gap(node, period))
+        let is_wanted = |(period, generation): &(u64, Epoch)| {
+            (first..=last).contains(period) && self.replicas.has_voter(*generation, node)
+        };
+        let places: BTreeSet<(u64, Epoch)> = self.applied_periods().filter(is_wanted).collect();
+        places.into_iter().filter_map(move |place| self.gap(node, place))
     }
 
-    fn gap(&self, node: NodeId, period: u64) -> Option<Gap> {
+    fn gap(&self, node: NodeId, (period, generation): (u64, Epoch)) -> Option<Gap> {
         let tally = |counts: &Settled| {
-            let index = counts.periods.binary_search_by_key(&period, |period| period.number);
-            let Period { applied, sum, .. } = index.map(|index| counts.periods[index]).unwrap_or_default();
+            let Period { applied, sum, .. } = counts.at((period, generation));
             (applied, sum)
         };
         let own = tally(self.counts.get(&node)?);
         // A different set that is at least as large holds at least one transaction that `node` lacks.
         let best = self.counts.values().map(tally).filter(|other| *other != own && other.0 >= own.0).max()?;
         let sources = self.counts.iter().filter(|(_, counts)| tally(counts) == best).map(|(node, _)| *node).collect();
-        Some(Gap { period, listed: best.0, ranges: self.ranges.clone(), sources, missing: (best.0 - own.0).max(1) })
+        Some(Gap {
+            period,
+            listed: best.0,
+            ranges: self.replicas.ranges.clone(),
+            sources,
+            missing: (best.0 - own.0).max(1),
+        })
     }
 }

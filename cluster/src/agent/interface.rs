@@ -1,0 +1,148 @@
+//! The settings, inputs and effects of an [`super::Agent`].
+
+use crate::{Change, Cluster, Message, Pressure, Proposal, Register};
+use cql_txn::Schema;
+use protocol::message::Reply;
+use protocol::{Blob, Bytes, DroppedTables, Entry, Epoch, Hlc, Key, Micros, NodeId, NodeSet, Range, StoreReport};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// The settings of an agent.
+#[derive(Clone, Debug)]
+pub struct Config {
+    /// This node.
+    pub node: NodeId,
+    /// The interval between statuses. A node that misses six counts as down.
+    pub heartbeat: Micros,
+    /// A node that has been silent for less than this is never fenced.
+    pub fence_after: Micros,
+    /// The most bytes per second that this node receives as a new replica.
+    pub stream_rate: u64,
+    /// The bytes after which streamed rows are flushed, so that a restart continues from there.
+    pub stream_flush: u64,
+    /// How far sync points trail the clock, and the length of their periods.
+    pub sync_point: (Micros, Micros),
+}
+
+/// What the host knows about this node.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Local {
+    /// The joined reports of the stores.
+    pub stores: StoreReport,
+    /// Whether every node knows the metadata's formats. Until then the agent is silent.
+    pub is_enabled: bool,
+    /// See [`crate::Status::is_able`].
+    pub is_able: bool,
+    /// See [`crate::Status::is_behind`].
+    pub is_behind: bool,
+    /// See [`crate::Status::pressure`].
+    pub pressure: Pressure,
+    /// The last move for which this node has the rows of the tables that are not transactional.
+    pub others_streamed: Epoch,
+}
+
+/// How much of a move this node has received and flushed.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Progress {
+    /// The first epoch of the move. Zero if the node has never received rows.
+    pub since: Epoch,
+    /// The complete shards.
+    pub done: Vec<Range>,
+    /// The shards of the current transfer, and its first incomplete partition.
+    pub partial: Option<(Vec<Range>, Key)>,
+    /// No write in the received rows executed later.
+    pub latest: Hlc,
+}
+
+/// What a node has persisted.
+#[derive(Clone, Debug)]
+pub struct Stored {
+    /// The metadata.
+    pub cluster: Arc<Cluster>,
+    /// The schema.
+    pub schema: Arc<Schema>,
+    /// The last move.
+    pub progress: Progress,
+}
+
+/// Identifies an effect that the host answers with [`Input::Done`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Job(pub(super) u64);
+
+/// An input to an agent.
+#[derive(Clone, Debug)]
+pub enum Input {
+    /// The state of this node. It must come several times per heartbeat, and soon after each `Adopt` and `Drop`.
+    Local(Local),
+    /// A message from a peer's agent.
+    Message(NodeId, Message),
+    /// The gate holds a message of this peer.
+    Ahead(NodeId),
+    /// The link to a peer has opened or closed.
+    Link(NodeId, bool),
+    /// A local store has applied a write to a register.
+    Written(Register, Bytes),
+    /// A reply to `Effect::Request`.
+    Reply(NodeId, Reply),
+    /// An effect has ended, with whether it succeeded.
+    Done(Job, bool),
+    /// The result of a proposal; `None` if it did not execute or its outcome is unknown.
+    Proposed(Job, Option<Blob>),
+    /// An operator's request, with a ticket for the answer.
+    Change(u64, Change),
+    /// Asks for `Effect::Agreed` with this ticket once the nodes have this version of the schema.
+    AwaitSchema(u64, u64),
+}
+
+/// An action for the host. It must perform them in order.
+#[derive(Clone, Debug)]
+pub enum Effect {
+    /// Send a message to the agents of these nodes.
+    Send(NodeSet, Message),
+    /// Send a request to the stores of these nodes.
+    Request(NodeSet, protocol::message::Message),
+    /// Durably replace the local copy of a register.
+    Persist(Job, Register, Bytes),
+    /// Durably replace the progress of the move.
+    SaveProgress(Job, Progress),
+    /// Mark outgoing messages with the new epoch, give the topology to the coordinator and the stores, and then open the
+    /// gate. A running `Erase` ends.
+    Adopt(Arc<Cluster>),
+    /// Make the stores refuse these tables.
+    Drop(DroppedTables),
+    /// Bind clients' statements against this schema.
+    Publish(Arc<Schema>),
+    /// Run a write transaction.
+    Propose(Job, Proposal),
+    /// Merge entries into the stores' rows.
+    Ingest(Job, Vec<(Key, Entry)>),
+    /// Make the ingested entries durable.
+    Flush(Job),
+    /// Durably remove the rows that this node does not replicate in the adopted topology, also from its caches.
+    Erase(Job),
+    /// Answer an operator's request.
+    Answer(u64, Result<(), String>),
+    /// The nodes that are up have the schema, and no transaction can use a table that it has dropped.
+    Agreed(u64),
+    /// The cluster cannot take its next step, for this reason.
+    Stuck(String),
+}
+
+/// The effects of one step, and the numbering of jobs.
+#[derive(Debug, Default)]
+pub(super) struct Outbox {
+    pub(super) effects: Vec<Effect>,
+    last_job: u64,
+}
+
+impl Outbox {
+    pub(super) fn push(&mut self, effect: Effect) {
+        self.effects.push(effect);
+    }
+
+    pub(super) fn start(&mut self, effect: impl FnOnce(Job) -> Effect) -> Job {
+        self.last_job += 1;
+        self.effects.push(effect(Job(self.last_job)));
+        Job(self.last_job)
+    }
+}

@@ -1,0 +1,282 @@
+//! One node's part in the cluster's metadata: it keeps its copies current, reports its progress, and takes steps.
+
+mod agreement;
+mod interface;
+mod peers;
+mod proposer;
+mod stream;
+
+pub use interface::{Config, Effect, Input, Job, Local, Progress, Stored};
+
+use crate::{Cluster, Message, Register, Status};
+use agreement::Agreement;
+use cql_txn::Schema;
+use interface::Outbox;
+use peers::Peers;
+use proposer::Proposer;
+use protocol::{Bytes, Epoch, Hooks, Micros, Mutant, NodeClock, NodeId, NodeSet, Now};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use stream::Stream;
+
+/// This node's copy of a register.
+#[derive(Default)]
+struct LocalCopy {
+    /// The persisted value and its version.
+    value: Bytes,
+    version: u64,
+    /// The highest version that this node has received.
+    newest: u64,
+    /// A newer value that waits to be persisted, and the one that is being persisted.
+    unsaved: Option<Bytes>,
+    saving: Option<(Job, Bytes)>,
+    /// When the next fetch, and the next attempt to persist, may start.
+    fetch_at: Micros,
+    save_at: Micros,
+}
+
+/// The state machine.
+pub struct Agent<H> {
+    config: Config,
+    hooks: H,
+    cluster: Arc<Cluster>,
+    /// The newest schema. Clients use it once its keyspaces have shards.
+    schema: Arc<Schema>,
+    published: u64,
+    /// By [`Register`].
+    copies: [LocalCopy; 2],
+    local: Local,
+    is_clean: bool,
+    /// The job that erases rows, and when the next may start.
+    erasing: (Option<Job>, Micros),
+    /// The last status that was sent, and when the next is due.
+    announced: (Status, Micros),
+    peers: Peers,
+    stream: Stream,
+    proposer: Proposer,
+    agreement: Agreement,
+    out: Outbox,
+}
+
+impl<H: Hooks> Agent<H> {
+    /// Starts from what the node has persisted. The stores and the coordinator must already have that topology.
+    pub fn new(config: Config, Stored { cluster, schema, progress }: Stored, hooks: H) -> Self {
+        let copy = |value: Vec<u8>, version| LocalCopy {
+            value: value.into(),
+            version,
+            newest: version,
+            ..LocalCopy::default()
+        };
+        let (mut stream, mut out) = (Stream::new(progress), Outbox::default());
+        stream.adopt(&cluster);
+        out.push(Effect::Drop(schema.dropped_tables()));
+        let (local, erasing, announced, proposer, agreement) = Default::default();
+        Self {
+            copies: [copy(cluster.metadata.encode(), cluster.epoch().0), copy(schema.encode(), schema.version)],
+            is_clean: cluster.epoch() == Epoch(1),
+            published: schema.version,
+            peers: Peers::new(config.heartbeat),
+            config,
+            hooks,
+            cluster,
+            schema,
+            local,
+            erasing,
+            announced,
+            stream,
+            proposer,
+            agreement,
+            out,
+        }
+    }
+
+    /// The adopted metadata.
+    pub fn cluster(&self) -> &Arc<Cluster> {
+        &self.cluster
+    }
+
+    /// The newest schema that the node knows.
+    pub fn schema(&self) -> &Arc<Schema> {
+        &self.schema
+    }
+
+    /// See [`Status::is_clean`].
+    pub fn is_clean(&self) -> bool {
+        self.is_clean
+    }
+
+    /// The statuses of the members that are up, including this node.
+    pub fn statuses(&self, now: Now) -> BTreeMap<NodeId, Status> {
+        let status = |node| match node == self.config.node {
+            true => Some(self.status()),
+            false => self.peers.status(node, now.mono).copied(),
+        };
+        self.cluster.metadata.nodes().filter_map(|(node, _)| Some((node, status(node)?))).collect()
+    }
+
+    fn status(&self) -> Status {
+        let (cluster, node) = (&*self.cluster, self.config.node);
+        let Local { stores, is_able, is_behind, pressure, others_streamed, .. } = self.local;
+        // Once the watermark has passed the received writes, every transaction that is left executes after them.
+        let is_passed =
+            |progress: &&Progress| stores.gc_before > Some(progress.latest) && progress.since == others_streamed;
+        Status {
+            epoch: cluster.epoch(),
+            schema: self.copies[Register::Schema as usize].version,
+            is_clean: self.is_clean,
+            streamed: self
+                .stream
+                .result(cluster, node)
+                .filter(is_passed)
+                .map(|progress| progress.since)
+                .unwrap_or_default(),
+            streaming: self.stream.counts(cluster, node),
+            stores,
+            is_able,
+            is_behind,
+            pressure,
+        }
+    }
+
+    /// Handles a batch of inputs, and returns the effects.
+    pub fn step(&mut self, now: Now, clock: &NodeClock, inputs: impl IntoIterator<Item = Input>) -> Vec<Effect> {
+        self.peers.listen(now.mono);
+        inputs.into_iter().for_each(|input| self.take(now, input));
+        if self.published < self.schema.version && self.cluster.has_placed(&self.schema) {
+            self.published = self.schema.version;
+            self.out.push(Effect::Publish(Arc::clone(&self.schema)));
+        }
+        if self.local.is_enabled {
+            self.advance(now, clock);
+        }
+        std::mem::take(&mut self.out.effects)
+    }
+
+    fn advance(&mut self, now: Now, clock: &NodeClock) {
+        for (register, copy) in Register::ALL.into_iter().zip(&mut self.copies) {
+            if let Some(value) = copy.unsaved.take_if(|_| copy.saving.is_none() && now.mono >= copy.save_at) {
+                copy.saving = Some((self.out.start(|job| Effect::Persist(job, register, value.clone())), value));
+            }
+        }
+        if !self.is_clean && self.erasing.0.is_none() && now.mono >= self.erasing.1 {
+            self.erasing.0 = Some(self.out.start(Effect::Erase));
+        }
+        self.stream.advance((now, clock), &self.config, &self.cluster, &mut self.out);
+        self.propose(now);
+        if self.agreement.is_waiting() {
+            let (up, awaits_drops) = (self.statuses(now), !self.hooks.mutant(Mutant::DropNotAwaited));
+            self.agreement.answer(now.mono, (&self.cluster, self.published), &up, awaits_drops, &mut self.out);
+        }
+        let (status, (last, due)) = (self.status(), self.announced);
+        // What changes all the time waits for the next heartbeat.
+        let stores = protocol::StoreReport { gc_before: last.stores.gc_before, ..status.stores };
+        if now.mono >= due || last != (Status { stores, streaming: last.streaming, ..status }) {
+            self.announced = (status, now.mono + self.config.heartbeat);
+            let peers = self.cluster.metadata.nodes().map(|(node, _)| node).filter(|node| *node != self.config.node);
+            self.out.push(Effect::Send(peers.collect(), Message::Status(status)));
+        }
+    }
+
+    fn take(&mut self, now: Now, input: Input) {
+        match input {
+            Input::Local(local) => self.local = local,
+            Input::Message(from, Message::Status(status)) => {
+                self.peers.on_status(from, status, now.mono);
+                for register in Register::ALL {
+                    if status.version(register) > self.copies[register as usize].newest {
+                        self.fetch(now, from, register);
+                    }
+                }
+                // A node that has left gets no statuses.
+                if status.epoch < self.cluster.epoch() && !self.cluster.metadata.nodes().any(|(node, _)| node == from) {
+                    self.serve(from, Register::Metadata, status.epoch.0);
+                }
+            }
+            Input::Message(from, Message::Fetch(register, above)) => self.serve(from, register, above),
+            Input::Message(_, Message::Value(register, value)) | Input::Written(register, value) => {
+                self.learn(register, value)
+            }
+            Input::Ahead(peer) => self.fetch(now, peer, Register::Metadata),
+            Input::Link(peer, is_open) => {
+                self.peers.on_link(peer, is_open, now.mono);
+                self.announced.1 = now.mono;
+            }
+            Input::Reply(from, reply) => self.stream.on_reply(now, &self.config, (from, reply), &mut self.out),
+            Input::Done(job, has_succeeded) => self.on_done(now, job, has_succeeded),
+            Input::Proposed(job, result) => self.on_proposed(now, job, result.as_ref()),
+            Input::Change(ticket, change) => self.on_change(now, ticket, change),
+            Input::AwaitSchema(ticket, version) => self.agreement.wait(ticket, version, now.mono),
+        }
+    }
+
+    fn fetch(&mut self, now: Now, from: NodeId, register: Register) {
+        let copy = &mut self.copies[register as usize];
+        if now.mono >= copy.fetch_at {
+            copy.fetch_at = now.mono + Micros(self.config.heartbeat.0 / 4);
+            self.out.push(Effect::Send(NodeSet::from_iter([from]), Message::Fetch(register, copy.newest)));
+        }
+    }
+
+    fn serve(&mut self, to: NodeId, register: Register, above: u64) {
+        let copy = &self.copies[register as usize];
+        if copy.version > above {
+            self.out.push(Effect::Send(NodeSet::from_iter([to]), Message::Value(register, copy.value.clone())));
+        }
+    }
+
+    /// Takes a committed value.
+    fn learn(&mut self, register: Register, value: Bytes) {
+        let version = Register::version_of(&value);
+        if version <= self.copies[register as usize].newest {
+            return;
+        }
+        let decoded = match register {
+            Register::Metadata => Cluster::decode(&value).map(drop),
+            Register::Schema => Schema::decode(&value).map_err(|error| error.to_string()).map(|schema| {
+                self.agreement.on_schema(&self.schema, &schema);
+                self.out.push(Effect::Drop(schema.dropped_tables()));
+                self.schema = Arc::new(schema);
+            }),
+        };
+        let copy = &mut self.copies[register as usize];
+        match decoded {
+            Ok(()) => (copy.newest, copy.unsaved, copy.fetch_at) = (version, Some(value), Micros(0)),
+            Err(why) => self.out.push(Effect::Stuck(why)),
+        }
+    }
+
+    fn on_done(&mut self, now: Now, job: Job, has_succeeded: bool) {
+        let retry_at = now.mono + self.config.heartbeat;
+        self.stream.on_done(job, has_succeeded, &mut self.out);
+        if self.erasing.0 == Some(job) {
+            (self.is_clean, self.erasing) = (has_succeeded, (None, if has_succeeded { now.mono } else { retry_at }));
+        }
+        for register in Register::ALL {
+            let copy = &mut self.copies[register as usize];
+            let Some((_, value)) = copy.saving.take_if(|(known, _)| *known == job) else { continue };
+            if !has_succeeded {
+                (copy.unsaved, copy.save_at) = (copy.unsaved.take().or(Some(value)), retry_at);
+                continue;
+            }
+            (copy.version, copy.value) = (Register::version_of(&value), value);
+            if register == Register::Metadata
+                && let Ok(cluster) = Cluster::decode(&copy.value)
+            {
+                self.adopt(now, Arc::new(cluster));
+            }
+        }
+    }
+
+    fn adopt(&mut self, now: Now, cluster: Arc<Cluster>) {
+        self.is_clean &= cluster.topology.reshaped() == self.cluster.topology.reshaped();
+        (self.erasing.0, self.proposer.planned_at) = (None, now.mono);
+        self.stream.adopt(&cluster);
+        // The host closes the link to a node that has left, so this is its last message.
+        let is_gone = |node: &NodeId| !cluster.metadata.nodes().any(|(member, _)| member == *node);
+        for node in Vec::from_iter(self.cluster.metadata.nodes().map(|(node, _)| node).filter(is_gone)) {
+            self.serve(node, Register::Metadata, 0);
+        }
+        self.cluster = Arc::clone(&cluster);
+        self.out.push(Effect::Adopt(cluster));
+    }
+}

@@ -1,0 +1,144 @@
+//! Proposes the next epoch: an operator's change, or the next step of the cluster.
+
+use super::Agent;
+use super::interface::{Effect, Job};
+use crate::metadata::BYTES_MAX;
+use crate::steps::Planner;
+use crate::{Change, Cluster, Metadata, Phase, Proposal, Register};
+use protocol::{Blob, Bytes, Epoch, Hlc, Hooks, Micros, NodeSet, Now};
+use std::collections::VecDeque;
+
+/// The most requests that wait.
+const REQUESTS_MAX: usize = 64;
+
+/// In heartbeats: how long a request is retried, and how long a proposal may take.
+const REQUEST_BEATS: u64 = 40;
+const PROPOSAL_BEATS: u64 = 40;
+
+/// In heartbeats: how long a node waits for each node with a lower id to take a step.
+const TURN_BEATS: u64 = 4;
+
+/// Everything that decides whether a move can begin: the epoch, the schema version, and who is up and can receive.
+type Circumstances = (Epoch, u64, NodeSet, NodeSet);
+
+#[derive(Default)]
+pub(super) struct Proposer {
+    /// Each with its ticket and deadline.
+    requests: VecDeque<(u64, Change, Micros)>,
+    /// The proposal in flight, with its value and deadline.
+    in_flight: Option<(Job, Bytes, Micros)>,
+    /// No proposal is made before this time.
+    pause_until: Micros,
+    /// When this node last looked for a step, or saw another node take one.
+    pub(super) planned_at: Micros,
+    /// The last circumstances in which no move could begin.
+    futile: Option<Circumstances>,
+}
+
+impl<H: Hooks> Agent<H> {
+    fn beats(&self, count: u64) -> Micros {
+        Micros(self.config.heartbeat.0 * count)
+    }
+
+    pub(super) fn on_change(&mut self, now: Now, ticket: u64, change: Change) {
+        let refusal = match self.local.is_enabled {
+            false => "the nodes can change only at cluster version 2; upgrade and start every node first",
+            true if self.proposer.requests.len() >= REQUESTS_MAX => "too many changes are waiting; retry later",
+            true => return self.proposer.requests.push_back((ticket, change, now.mono + self.beats(REQUEST_BEATS))),
+        };
+        self.out.push(Effect::Answer(ticket, Err(refusal.to_owned())));
+    }
+
+    pub(super) fn on_proposed(&mut self, now: Now, job: Job, result: Option<&Blob>) {
+        let Some((_, value, _)) = self.proposer.in_flight.take_if(|(known, ..)| *known == job) else { return };
+        match result.map(Proposal::conflict) {
+            Some(None) => self.learn(Register::Metadata, value),
+            found => {
+                self.proposer.pause_until = now.mono + Micros(self.config.heartbeat.0 / 8);
+                found.flatten().into_iter().for_each(|stored| self.learn(Register::Metadata, Bytes::copy_of(stored)));
+            }
+        }
+    }
+
+    pub(super) fn propose(&mut self, now: Now) {
+        let expired = self.proposer.requests.partition_point(|(.., deadline)| *deadline <= now.mono);
+        for (ticket, ..) in self.proposer.requests.drain(..expired) {
+            let why = "no quorum of the metadata's replicas has answered; the change may still take effect";
+            self.out.push(Effect::Answer(ticket, Err(why.to_owned())));
+        }
+        self.proposer.in_flight.take_if(|(.., deadline)| *deadline <= now.mono);
+        let is_current = self.copies[Register::Metadata as usize].newest <= self.cluster.epoch().0;
+        if self.proposer.in_flight.is_some()
+            || now.mono < self.proposer.pause_until
+            || !is_current
+            || !self.local.is_able
+        {
+            return;
+        }
+        let Some(mut next) = self.requested(now).or_else(|| self.next_step(now)) else { return };
+        next.map.epoch = Epoch(next.epoch().0 + 1);
+        let value = next.encode();
+        // An invalid epoch would stop every node.
+        let checked = Cluster::new(next).and_then(|next| {
+            if value.len() <= BYTES_MAX {
+                Ok(next)
+            } else {
+                Err(format!("the metadata would exceed {BYTES_MAX} bytes"))
+            }
+        });
+        match checked {
+            Ok(next) => {
+                let proposal = Proposal::new(&next.metadata, &value, self.schema.version);
+                let job = self.out.start(|job| Effect::Propose(job, proposal));
+                self.proposer.in_flight = Some((job, value.into(), now.mono + self.beats(PROPOSAL_BEATS)));
+            }
+            Err(why) => {
+                self.proposer.pause_until = now.mono + self.beats(PROPOSAL_BEATS);
+                let ticket = self.proposer.requests.pop_front().map(|(ticket, ..)| ticket);
+                self.out.push(ticket.map_or(Effect::Stuck(why.clone()), |ticket| Effect::Answer(ticket, Err(why))));
+            }
+        }
+    }
+
+    /// The metadata after the first request that changes it. A request is answered once it changes nothing.
+    fn requested(&mut self, now: Now) -> Option<Metadata> {
+        while let Some((ticket, change, _)) = self.proposer.requests.front() {
+            let is_up = |node| node == self.config.node || self.peers.status(node, now.mono).is_some();
+            match change.apply(&self.cluster.metadata, &self.schema, is_up) {
+                Ok(next) if next != self.cluster.metadata => return Some(next),
+                result => self.out.push(Effect::Answer(*ticket, result.map(drop))),
+            }
+            self.proposer.requests.pop_front();
+        }
+        None
+    }
+
+    fn next_step(&mut self, now: Now) -> Option<Metadata> {
+        let (statuses, metadata) = (self.statuses(now), &self.cluster.metadata);
+        let is_before =
+            |(node, status): &(&protocol::NodeId, &crate::Status)| **node < self.config.node && status.is_able;
+        let rank = statuses.iter().filter(is_before).count() as u64;
+        if !statuses.contains_key(&self.config.node)
+            || now.mono < self.proposer.planned_at + self.beats(rank * TURN_BEATS)
+        {
+            return None;
+        }
+        self.proposer.planned_at = now.mono;
+        let is_away = |node: &protocol::NodeId| self.peers.silence(*node, now.mono) >= self.config.fence_after;
+        let away = metadata.nodes().map(|(node, _)| node).filter(is_away).collect();
+        let (lag, period) = self.config.sync_point;
+        let reported = statuses.values().filter_map(|status| status.stores.gc_before).max().unwrap_or_default();
+        let floor = Hlc(now.wall.0.saturating_sub(lag.0 / 2) / period.0.max(1) * period.0).max(reported);
+        let planner =
+            Planner { cluster: &self.cluster, schema: &self.schema, statuses, away, floor, hooks: &self.hooks };
+        let current = planner.statuses.iter().filter(|(_, status)| status.stores.epoch == metadata.epoch());
+        let up: NodeSet = current.map(|(node, _)| *node).collect();
+        let ready = up.iter().filter(|node| planner.can_receive(*node)).collect();
+        let circumstances = Some((metadata.epoch(), self.schema.version, up, ready));
+        let next = planner.next(self.proposer.futile != circumstances);
+        if next.is_none() && self.cluster.phase() == Phase::Stable {
+            self.proposer.futile = circumstances;
+        }
+        next
+    }
+}

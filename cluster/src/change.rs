@@ -1,0 +1,171 @@
+//! An operator's changes to the members.
+
+use crate::strategy::Strategy;
+use crate::{MEMBERS_MAX, Member, Metadata, State, TOKENS_MAX, steps};
+use cql_txn::Schema;
+use protocol::NodeId;
+use serde::{Deserialize, Serialize};
+
+/// The most bytes of a member's addresses, site and identity together.
+const MEMBER_BYTES_MAX: usize = 2048;
+
+/// A change of the members. Repeating one is harmless.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Change {
+    /// Adds a node whose state is `Joining` or `Replacing`. For a member, it updates the addresses and the identity.
+    Add(NodeId, Member),
+    /// Moves a node's data to the others and removes the node.
+    Remove(NodeId),
+}
+
+impl Change {
+    /// The metadata after the change, in the same epoch, or why the change is unsafe. `is_up` is the failure detector.
+    pub(crate) fn apply(
+        &self,
+        metadata: &Metadata,
+        schema: &Schema,
+        is_up: impl Fn(NodeId) -> bool,
+    ) -> Result<Metadata, String> {
+        let mut next = metadata.clone();
+        match self {
+            Self::Add(node, member) => add(&mut next, *node, member)?,
+            Self::Remove(node) => remove(&mut next, *node)?,
+        }
+        if next == *metadata {
+            return Ok(next);
+        }
+        check_factors(metadata, &next, schema)?;
+        if let Self::Remove(gone) | Self::Add(_, Member { state: State::Replacing(gone), .. }) = self
+            && !is_up(*gone)
+        {
+            check_quorums(&next, schema, *gone, is_up)?;
+        }
+        Ok(next)
+    }
+}
+
+fn state_of(metadata: &Metadata, node: NodeId) -> Result<State, String> {
+    metadata.members.get(&node).map(|member| member.state).ok_or_else(|| format!("node {} is not a member", node.0))
+}
+
+fn successor(metadata: &Metadata, node: NodeId) -> Option<NodeId> {
+    metadata.nodes().find(|(_, member)| member.state == State::Replacing(node)).map(|(node, _)| node)
+}
+
+fn add(metadata: &mut Metadata, node: NodeId, member: &Member) -> Result<(), String> {
+    let Member { peer_addr, client_addr, site, identity, state } = member;
+    let texts = [peer_addr, client_addr, &site.data_centre, &site.rack];
+    if node.0 == 0
+        || texts.iter().any(|text| text.is_empty())
+        || texts.map(String::len).iter().sum::<usize>() + identity.len() > MEMBER_BYTES_MAX
+    {
+        return Err(format!(
+            "a node needs an id above 0, two addresses, a data centre and a rack, within {MEMBER_BYTES_MAX} bytes"
+        ));
+    }
+    let addresses = [peer_addr, client_addr];
+    let is_clash = |(other, known): &(NodeId, &Member)| {
+        // A replacement may run on the machine of the node that it replaces.
+        let is_predecessor = *state == State::Replacing(*other);
+        *other != node
+            && !is_predecessor
+            && (addresses.contains(&&known.peer_addr) || addresses.contains(&&known.client_addr))
+    };
+    if let Some((other, _)) = metadata.nodes().find(is_clash) {
+        return Err(format!("node {} already has the address {peer_addr} or {client_addr}", other.0));
+    }
+    if let Some(known) = metadata.members.get_mut(&node) {
+        return match known.state {
+            State::Leaving | State::Left => Err(format!("node {} was removed; give the new node another id", node.0)),
+            _ if known.site != *site => {
+                Err(format!("node {} is in another data centre or rack, and cannot move", node.0))
+            }
+            _ => {
+                *known = Member { state: known.state, ..member.clone() };
+                Ok(())
+            }
+        };
+    }
+    match *state {
+        State::Joining(1..=TOKENS_MAX) if metadata.nodes().count() < MEMBERS_MAX => {}
+        State::Joining(1..=TOKENS_MAX) => {
+            return Err(format!("the cluster has {MEMBERS_MAX} nodes, which is the limit"));
+        }
+        State::Replacing(old) if state_of(metadata, old)? != State::Normal || successor(metadata, old).is_some() => {
+            return Err(format!("node {} is joining, leaving or being replaced; see `accordd node list`", old.0));
+        }
+        State::Replacing(old) if metadata.members[&old].site.data_centre != site.data_centre => {
+            return Err(format!("node {} is in another data centre; add the new node and remove it instead", old.0));
+        }
+        State::Replacing(_) => {}
+        _ => return Err(format!("a new node has 1 to {TOKENS_MAX} tokens")),
+    }
+    metadata.members.insert(node, member.clone());
+    Ok(())
+}
+
+fn remove(metadata: &mut Metadata, node: NodeId) -> Result<(), String> {
+    if matches!(state_of(metadata, node)?, State::Leaving | State::Left) {
+        return Ok(());
+    }
+    if let Some(new) = successor(metadata, node) {
+        return Err(format!("node {} is being replaced by node {}; to cancel that, remove node {1}", node.0, new.0));
+    }
+    if !metadata.nodes().any(|(other, member)| other != node && member.state == State::Normal) {
+        return Err(format!("node {} is the last one; add another and let it join first", node.0));
+    }
+    if metadata.tokens_of(node).next().is_none() {
+        steps::cancel_move(metadata);
+    }
+    metadata.members.entry(node).and_modify(|member| member.state = State::Leaving);
+    Ok(())
+}
+
+/// Fails if a keyspace would be left with fewer nodes than replicas.
+fn check_factors(before: &Metadata, after: &Metadata, schema: &Schema) -> Result<(), String> {
+    let count = |metadata: &Metadata, data_centre: Option<&str>| {
+        let nodes = metadata.nodes().filter(|(_, member)| member.state == State::Normal);
+        nodes.filter(|(_, member)| data_centre.is_none_or(|name| name == member.site.data_centre)).count()
+    };
+    for keyspace in schema.keyspaces.values() {
+        let strategy = Strategy::of(&keyspace.replication, &before.members);
+        let factors = match &strategy {
+            Strategy::Simple(factor) => vec![(None, *factor)],
+            Strategy::PerDataCentre(factors) => factors.iter().map(|(name, factor)| (Some(&**name), *factor)).collect(),
+        };
+        for (data_centre, factor) in factors {
+            let (left, place) =
+                (count(after, data_centre), data_centre.map(|name| format!(" in {name}")).unwrap_or_default());
+            if left < factor && left < count(before, data_centre) {
+                return Err(format!(
+                    "keyspace {} has {factor} replicas{place}, but only {left} nodes would be left; add a node or lower the replication factor first",
+                    keyspace.name
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Fails if some data of the node `gone`, which is down, has no quorum without it.
+fn check_quorums(
+    metadata: &Metadata,
+    schema: &Schema,
+    gone: NodeId,
+    is_up: impl Fn(NodeId) -> bool,
+) -> Result<(), String> {
+    for shard in metadata.map.shards.iter().filter(|shard| !shard.is_closed) {
+        let set = &shard.latest().current;
+        let up = set.voters().iter().filter(|node| is_up(*node)).count();
+        let keyspace = schema.keyspaces.values().find(|keyspace| keyspace.replication.group() == shard.range.group);
+        if let Some(keyspace) = keyspace.filter(|_| set.has_voter(gone) && 2 * up <= set.nodes.len()) {
+            return Err(format!(
+                "node {} is down, and part of keyspace {} has only {up} of {} replicas without it; start or rebuild the nodes that are down, or drop the keyspace",
+                gone.0,
+                keyspace.name,
+                set.nodes.len()
+            ));
+        }
+    }
+    Ok(())
+}

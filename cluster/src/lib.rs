@@ -1,0 +1,43 @@
+//! The cluster's metadata and its changes. See `docs/membership.md`.
+//!
+//! Each epoch of the [`Metadata`] replaces the previous one by a compare-and-set transaction. Every node runs an
+//! [`Agent`], a pure state machine that spreads the metadata and the schema, streams rows and proposes the next epoch.
+
+#![deny(missing_docs)]
+
+mod agent;
+mod change;
+mod gate;
+mod layout;
+mod listing;
+mod message;
+mod metadata;
+mod register;
+mod steps;
+mod strategy;
+mod tokens;
+
+pub use agent::{Agent, Config, Effect, Input, Job, Local, Progress, Stored};
+pub use change::Change;
+pub use gate::Gate;
+pub use listing::{Listing, NodeRow, Request};
+pub use message::{Message, PREFIX, Pressure, Status};
+pub use metadata::{Cluster, MEMBERS_MAX, Member, Metadata, Move, Site, State, TOKENS_MAX};
+pub use register::{METADATA_TABLE, Proposal, Register, WithMetadata};
+pub use steps::Phase;
+pub use tokens::ownership;
+
+/// Decodes exactly one MessagePack value.
+pub fn decode<T: serde::de::DeserializeOwned>(mut bytes: &[u8]) -> Option<T> {
+    let mut deserializer = rmp_serde::Deserializer::new(&mut bytes);
+    deserializer.set_max_depth(32);
+    let value = T::deserialize(&mut deserializer).ok()?;
+    bytes.is_empty().then_some(value)
+}
+
+/// `prefix`, followed by `value` in MessagePack.
+pub fn encode(prefix: &[u8], value: &impl serde::Serialize) -> Vec<u8> {
+    let mut bytes = prefix.to_vec();
+    rmp_serde::encode::write(&mut bytes, value).expect("encoding into a vector cannot fail");
+    bytes
+}

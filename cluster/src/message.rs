@@ -1,0 +1,75 @@
+//! The messages between agents.
+
+use crate::Register;
+use protocol::{Bytes, Epoch, StoreReport};
+use serde::{Deserialize, Serialize};
+
+/// The kind and version bytes that start a [`Message`] on a peer link.
+pub const PREFIX: [u8; 2] = [0xd1, 1];
+
+/// How much of its journal or memory a node has used for transactions that it cannot garbage-collect.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
+pub enum Pressure {
+    /// It can wait.
+    #[default]
+    Low,
+    /// It cannot wait for a replica that is away.
+    High,
+    /// It cannot wait for a replica that is catching up either.
+    Critical,
+}
+
+/// What a node tells all others, also as a heartbeat.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Status {
+    /// The epoch that the node has persisted and uses.
+    pub epoch: Epoch,
+    /// The version of the schema that it has persisted.
+    pub schema: u64,
+    /// The progress of its stores.
+    pub stores: StoreReport,
+    /// Whether it votes and has disk space.
+    pub is_able: bool,
+    /// Whether it has erased the rows that it does not replicate in `epoch`.
+    pub is_clean: bool,
+    /// Whether it is fetching transactions that it missed.
+    pub is_behind: bool,
+    /// How urgently it needs garbage collection.
+    pub pressure: Pressure,
+    /// The last move for which it has all rows, by its first epoch.
+    pub streamed: Epoch,
+    /// Of the move in progress: the shards that it has received, their total, and the bytes since its start.
+    pub streaming: (u32, u32, u64),
+}
+
+impl Status {
+    pub(crate) fn version(&self, register: Register) -> u64 {
+        match register {
+            Register::Metadata => self.epoch.0,
+            Register::Schema => self.schema,
+        }
+    }
+}
+
+/// A message between agents. It is handled whatever the sender's epoch.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Message {
+    /// The sender's state.
+    Status(Status),
+    /// Asks for the value if its version is above this one.
+    Fetch(Register, u64),
+    /// A committed value.
+    Value(Register, Bytes),
+}
+
+impl Message {
+    /// The message with its [`PREFIX`].
+    pub fn encode(&self) -> Vec<u8> {
+        crate::encode(&PREFIX, self)
+    }
+
+    /// Decodes a message with its [`PREFIX`].
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        crate::decode(bytes.strip_prefix(&PREFIX)?)
+    }
+}

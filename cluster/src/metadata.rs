@@ -1,0 +1,172 @@
+//! One epoch of the cluster's metadata.
+
+use crate::register::{self, Register};
+use crate::{layout, tokens};
+use protocol::{Bytes, Epoch, GROUP_MAX, NodeId, Replicas, Shard, ShardMap, Token, Topology};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The most nodes of a cluster.
+pub const MEMBERS_MAX: usize = 64;
+
+/// The most tokens that a node starts with.
+pub const TOKENS_MAX: u16 = 32;
+
+/// The most bytes of encoded metadata.
+pub(crate) const BYTES_MAX: usize = 3 << 20;
+
+/// Where a node is.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
+pub struct Site {
+    /// Its data centre.
+    pub data_centre: String,
+    /// Its rack within the data centre.
+    pub rack: String,
+}
+
+/// A node's progress in joining or leaving the cluster.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub enum State {
+    /// It has tokens.
+    #[default]
+    Normal,
+    /// It gets this many tokens once it runs.
+    Joining(u16),
+    /// It gets the tokens of this node once it runs.
+    Replacing(NodeId),
+    /// Its ranges move to other nodes.
+    Leaving,
+    /// It is no member any more, and its id cannot be used again.
+    Left,
+}
+
+/// A node.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Member {
+    /// Its peer port, as `host:port`.
+    pub peer_addr: String,
+    /// Its client port, as `host:port`.
+    pub client_addr: String,
+    /// Where it is.
+    pub site: Site,
+    /// Its identity record, which the administrator has signed. Empty if MACs are off.
+    pub identity: Bytes,
+    /// Whether it is joining or leaving.
+    pub state: State,
+}
+
+/// A change of the replicas that has begun and is not cut over yet.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Move {
+    /// The epoch in which it began.
+    pub since: Epoch,
+    /// The tokens after it.
+    pub ring: Vec<(NodeId, Token)>,
+}
+
+/// The members and the placement of all data in one epoch.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Metadata {
+    /// The epoch, the tokens and the shards.
+    pub map: ShardMap,
+    /// The replication group of the metadata, the schema and the roles. They all have token zero.
+    pub group: u8,
+    /// All nodes that the cluster has had.
+    pub members: BTreeMap<NodeId, Member>,
+    /// The move in progress.
+    pub moving: Option<Move>,
+}
+
+/// Valid metadata.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Cluster {
+    /// The contents.
+    pub metadata: Metadata,
+    /// The indexed form of `metadata.map`.
+    pub topology: Arc<Topology>,
+}
+
+impl Metadata {
+    /// Epoch 1, which every founding node derives from its configuration. With one token per node, it has the shards of
+    /// the first release.
+    pub fn first(members: BTreeMap<NodeId, Member>, ring: &[(NodeId, Token)]) -> Result<Self, String> {
+        let group = members.len().min(GROUP_MAX) as u8;
+        let map = if ring.len() == members.len() {
+            Topology::ring(Epoch(1), ring).map_err(|bad| bad.to_string())?.map().clone()
+        } else {
+            let mut ring = ring.to_vec();
+            ring.sort_unstable_by_key(|(_, token)| *token);
+            let replicas = Replicas::of(ring.iter().take(group.into()).map(|(node, _)| *node).collect());
+            let shards = vec![Shard::new(layout::metadata_range(group), replicas)];
+            ShardMap { epoch: Epoch(1), ring, shards, ..ShardMap::default() }
+        };
+        Ok(Self { map, group, members, moving: None })
+    }
+
+    /// Evenly spaced tokens, `count` for each node. Data centres and racks alternate; within a rack the order is kept.
+    pub fn even_ring(nodes: &[(NodeId, Site)], count: u16) -> Vec<(NodeId, Token)> {
+        let order = tokens::interleaved(nodes);
+        order.iter().copied().cycle().zip(Topology::even_tokens(order.len() * usize::from(count))).collect()
+    }
+
+    /// The epoch.
+    pub fn epoch(&self) -> Epoch {
+        self.map.epoch
+    }
+
+    /// The members that have not left.
+    pub fn nodes(&self) -> impl Iterator<Item = (NodeId, &Member)> {
+        self.members.iter().filter(|(_, member)| member.state != State::Left).map(|(node, member)| (*node, member))
+    }
+
+    /// The tokens of `node`.
+    pub fn tokens_of(&self, node: NodeId) -> impl Iterator<Item = Token> {
+        self.map.ring.iter().filter(move |(owner, _)| *owner == node).map(|(_, token)| *token)
+    }
+
+    /// The stored form.
+    pub fn encode(&self) -> Vec<u8> {
+        crate::encode(&register::header(self.epoch().0), self)
+    }
+}
+
+impl Cluster {
+    /// Fails if the shards are invalid, or name a node that is not a member.
+    pub fn new(metadata: Metadata) -> Result<Self, String> {
+        let topology = Arc::new(Topology::new(metadata.map.clone()).map_err(|bad| bad.to_string())?);
+        let rings = metadata.map.ring.iter().chain(metadata.moving.iter().flat_map(|moving| &moving.ring));
+        let named = topology.voters().union(&rings.map(|(node, _)| *node).collect());
+        if let Some(node) = named.iter().find(|node| !metadata.members.contains_key(node)) {
+            return Err(format!("node {} has data but is not a member", node.0));
+        }
+        if metadata.map.ring.is_empty() || topology.shard_of(Register::Metadata.key(metadata.group).routing).is_none() {
+            return Err("the metadata has no replicas".to_owned());
+        }
+        Ok(Self { metadata, topology })
+    }
+
+    /// Reads the stored form.
+    pub fn decode(bytes: &[u8]) -> Result<Self, String> {
+        let decoded = register::open(bytes)
+            .and_then(|(epoch, body)| crate::decode::<Metadata>(body).filter(|metadata| metadata.epoch().0 == epoch));
+        Self::new(decoded.ok_or("the cluster metadata is damaged or has a format that this build cannot read")?)
+    }
+
+    /// The epoch.
+    pub fn epoch(&self) -> Epoch {
+        self.metadata.epoch()
+    }
+
+    /// Whether the shards of every keyspace of `schema` exist and are open.
+    pub fn has_placed(&self, schema: &cql_txn::Schema) -> bool {
+        let groups: std::collections::BTreeSet<u8> =
+            schema.keyspaces.values().map(|of| of.replication.group()).collect();
+        groups.into_iter().all(|group| {
+            let shards = || self.topology.shards_in(protocol::Range::whole(group)).map(|(_, shard)| shard);
+            let ends = std::iter::once(None).chain(shards().map(|shard| Some(shard.range.end)));
+            shards().all(|shard| !shard.is_closed)
+                && ends.eq(shards().map(|shard| shard.range.start).chain([Some(Token(i64::MAX))]))
+        })
+    }
+}

@@ -1,0 +1,166 @@
+//! The metadata as a replicated value, and the transaction that replaces it.
+//!
+//! ```text
+//! value    format=1 | version u64 | MessagePack                 the metadata and the schema; the higher version wins
+//! body     schema version u64 | value                           kind 16, version 1
+//! result   0 if the value was stored; otherwise 1 | the stored value
+//! ```
+
+use crate::Metadata;
+use protocol::{
+    Blob, Bytes, Entry, Execution, Hlc, IsVoid, Key, PartitionReader, Purge, RowFormat, SOLE_ENTRY, Semantics, Span,
+    TableId, Timestamp, Token, TxnId, UnknownFormat,
+};
+use serde::{Deserialize, Serialize};
+
+/// The reserved table that stores the metadata.
+pub const METADATA_TABLE: TableId = TableId(63);
+
+const FORMAT: u8 = 1;
+const HEADER_LEN: usize = 9;
+const BODY_KIND: u8 = 16;
+const BODY_VERSION: u8 = 1;
+const STORED: u8 = 0;
+const REFUSED: u8 = 1;
+
+/// A value that a few nodes replicate, and of which every node keeps a copy.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Register {
+    /// The [`Metadata`]. Its version is the epoch.
+    Metadata,
+    /// The [`cql_txn::Schema`].
+    Schema,
+}
+
+impl Register {
+    /// Both.
+    pub const ALL: [Self; 2] = [Self::Metadata, Self::Schema];
+
+    /// Where the value is stored, given [`Metadata::group`].
+    pub fn key(self, group: u8) -> Key {
+        match self {
+            Self::Metadata => Key::with_token(group, Token(0), METADATA_TABLE, b"metadata"),
+            Self::Schema => cql_txn::schema_key(group),
+        }
+    }
+
+    /// The version of a stored value, or zero.
+    pub fn version_of(value: &[u8]) -> u64 {
+        open(value).map_or(0, |(version, _)| version)
+    }
+}
+
+pub(crate) fn header(version: u64) -> Vec<u8> {
+    [&[FORMAT][..], &version.to_be_bytes()].concat()
+}
+
+pub(crate) fn open(value: &[u8]) -> Option<(u64, &[u8])> {
+    let (version, body) = value.strip_prefix(&[FORMAT])?.split_first_chunk()?;
+    Some((u64::from_be_bytes(*version), body))
+}
+
+/// A write transaction that stores the next epoch, unless the metadata or the schema has changed.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Proposal {
+    /// The keys of both registers.
+    pub keys: Vec<Key>,
+    /// The body.
+    pub body: Blob,
+}
+
+impl Proposal {
+    pub(crate) fn new(next: &Metadata, value: &[u8], schema_version: u64) -> Self {
+        let bytes = [&schema_version.to_be_bytes(), value].concat().into();
+        let keys = [Register::Schema, Register::Metadata].map(|register| register.key(next.group)).to_vec();
+        Self { keys, body: Blob { kind: BODY_KIND, version: BODY_VERSION, bytes } }
+    }
+
+    /// The value that a refused proposal has found; `None` if it was stored.
+    pub(crate) fn conflict(result: &Blob) -> Option<&[u8]> {
+        (*result.bytes != [STORED]).then(|| result.bytes.get(1..).unwrap_or_default())
+    }
+}
+
+fn execute(body: &[u8], data: &[(Key, Bytes)]) -> Option<Execution> {
+    let ((schema_version, value), [(_, schema), (key, stored)]) = (body.split_first_chunk()?, data) else {
+        return None;
+    };
+    // Epoch 1 is not stored.
+    let is_next = Register::version_of(value).checked_sub(1) == Some(Register::version_of(stored).max(1));
+    let result = |bytes: Vec<u8>| Blob { kind: BODY_KIND, version: BODY_VERSION, bytes: bytes.into() };
+    Some(if is_next && Register::version_of(schema) == u64::from_be_bytes(*schema_version) {
+        Execution { writes: vec![(key.clone(), Bytes::copy_of(value))], result: result(vec![STORED]) }
+    } else {
+        Execution { writes: Vec::new(), result: result([&[REFUSED], &stored[..]].concat()) }
+    })
+}
+
+/// Adds the metadata and its transactions to a language.
+#[derive(Clone, Copy, Debug)]
+pub struct WithMetadata<L>(pub L);
+
+impl<L: Semantics> Semantics for WithMetadata<L> {
+    fn check_format(&self, body: &Blob) -> Result<(), UnknownFormat> {
+        if (body.kind, body.version) == (BODY_KIND, BODY_VERSION) { Ok(()) } else { self.0.check_format(body) }
+    }
+
+    fn read(&self, body: &Blob, key: &Key, rows: &mut dyn PartitionReader, at: Timestamp) -> Vec<u8> {
+        if body.kind != BODY_KIND {
+            return self.0.read(body, key, rows, at);
+        }
+        let value = rows.get(SOLE_ENTRY).unwrap_or_default();
+        value[..if key.table == METADATA_TABLE { value.len() } else { value.len().min(HEADER_LEN) }].to_vec()
+    }
+
+    fn is_blind(&self, body: &Blob) -> bool {
+        body.kind != BODY_KIND && self.0.is_blind(body)
+    }
+
+    fn execute(&self, body: &Blob, id: TxnId, at: Timestamp, data: &[(Key, Bytes)]) -> Execution {
+        match body.kind {
+            BODY_KIND => execute(&body.bytes, data).unwrap_or_default(),
+            _ => self.0.execute(body, id, at, data),
+        }
+    }
+
+    fn refuse(&self, why: &str) -> Execution {
+        self.0.refuse(why)
+    }
+}
+
+impl<L: RowFormat> RowFormat for WithMetadata<L> {
+    fn entries(&self, table: TableId, at: Timestamp, write: &[u8]) -> Result<Vec<Entry>, UnknownFormat> {
+        match table {
+            METADATA_TABLE if open(write).is_none() => Err(UnknownFormat("the cluster metadata".to_owned())),
+            METADATA_TABLE => Ok(vec![(Bytes::copy_of(SOLE_ENTRY), Bytes::copy_of(write))]),
+            _ => self.0.entries(table, at, write),
+        }
+    }
+
+    fn split(&self, table: TableId, partition: &[u8]) -> Result<Vec<Entry>, UnknownFormat> {
+        self.0.split(table, partition)
+    }
+
+    fn merge(&self, table: TableId, name: &[u8], one: &[u8], other: &[u8]) -> Result<Bytes, UnknownFormat> {
+        if table == METADATA_TABLE { Ok(Bytes::copy_of(one.max(other))) } else { self.0.merge(table, name, one, other) }
+    }
+
+    fn deleted_spans(&self, table: TableId, header: &[u8], horizon: Hlc) -> Vec<Span> {
+        self.0.deleted_spans(table, header, horizon)
+    }
+
+    fn is_void<'h>(&self, table: TableId, header: Option<&'h [u8]>) -> IsVoid<'h> {
+        if table == METADATA_TABLE { Box::new(|_, _| false) } else { self.0.is_void(table, header) }
+    }
+
+    fn purge<'h>(&self, table: TableId, header: Option<&'h [u8]>, horizon: Hlc) -> Purge<'h> {
+        match table {
+            METADATA_TABLE => Box::new(|_, value| Some(value.clone())),
+            _ => self.0.purge(table, header, horizon),
+        }
+    }
+
+    fn purge_due(&self, table: TableId, name: &[u8], value: &[u8], purged: Hlc) -> Option<Hlc> {
+        if table == METADATA_TABLE { None } else { self.0.purge_due(table, name, value, purged) }
+    }
+}

@@ -1,0 +1,361 @@
+//! Decides the next epoch. `docs/membership.md` explains why each step is safe.
+//!
+//! ```text
+//! stable ─ begin ─▶ draining ─ retire ─▶ streaming ─ cut over ─▶ draining ─ retire ─▶ stable
+//! ```
+
+use crate::layout::{self, merge, overlay};
+use crate::tokens::Balancer;
+use crate::{Cluster, Metadata, Move, Pressure, State, Status};
+use cql_txn::Schema;
+use protocol::{Epoch, Hlc, Hooks, Mutant, NodeId, NodeSet, Placement, Range, Replicas, Shard, Token, quorum};
+use std::collections::BTreeMap;
+
+/// What the cluster is doing.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Phase {
+    /// Nothing.
+    Stable,
+    /// It waits until the transactions of earlier placements have finished.
+    Draining,
+    /// New replicas receive their rows.
+    Streaming,
+}
+
+impl Cluster {
+    /// What the cluster is doing.
+    pub fn phase(&self) -> Phase {
+        let has_history =
+            |shard: &Shard| shard.is_closed || (shard.placements.len() > 1 && !self.topology.is_blocked(shard));
+        match self.metadata.moving {
+            _ if self.topology.shards().iter().any(has_history) => Phase::Draining,
+            Some(_) => Phase::Streaming,
+            None => Phase::Stable,
+        }
+    }
+
+    /// The nodes that need rows for the move in progress.
+    pub fn receivers(&self) -> NodeSet {
+        let pending =
+            self.topology.shards().iter().filter_map(|shard| shard.latest().pending.as_ref().zip(Some(shard)));
+        pending.fold(NodeSet::new(), |all, (set, shard)| {
+            all.union(&set.voters().without(&shard.latest().current.voters()))
+        })
+    }
+
+    /// The nodes that every step waits for.
+    pub fn participants(&self) -> NodeSet {
+        self.topology.voters().without(&self.metadata.map.fenced)
+    }
+
+    /// Whether the replicas differ from those that the members and `schema` call for.
+    pub fn has_work(&self, schema: &Schema) -> bool {
+        let metadata = &self.metadata;
+        let (current, wanted) = (by_range(metadata), layout::wanted(metadata, schema, &metadata.map.ring));
+        let differs = |(_, shard, wanted): &(Range, Option<&Shard>, Option<&Replicas>)| {
+            wanted.is_some_and(|wanted| shard.is_none_or(|shard| *shard.nodes() != wanted.nodes))
+        };
+        let is_returning = |shard: &Shard| !shard.latest().current.fenced.without(&metadata.map.fenced).is_empty();
+        metadata.moving.is_some()
+            || metadata.nodes().any(|(_, member)| member.state != State::Normal)
+            || metadata.map.shards.iter().any(is_returning)
+            || overlay(&current, &wanted).iter().any(differs)
+    }
+}
+
+/// What one node knows when it decides.
+pub(crate) struct Planner<'a, H> {
+    pub(crate) cluster: &'a Cluster,
+    pub(crate) schema: &'a Schema,
+    /// The nodes that were heard from recently.
+    pub(crate) statuses: BTreeMap<NodeId, Status>,
+    /// The nodes that have been silent for long enough to be fenced.
+    pub(crate) away: NodeSet,
+    /// The GC watermark for new shards. It must not be below any node's purge horizon.
+    pub(crate) floor: Hlc,
+    pub(crate) hooks: &'a H,
+}
+
+fn by_range(metadata: &Metadata) -> Vec<(Range, Shard)> {
+    metadata.map.shards.iter().map(|shard| (shard.range, shard.clone())).collect()
+}
+
+/// The epoch that follows `metadata`.
+fn following(metadata: &Metadata) -> Epoch {
+    Epoch(metadata.epoch().0 + 1)
+}
+
+/// Drops the pending replicas from all epochs. No decision has rested on them alone.
+pub(crate) fn cancel_move(metadata: &mut Metadata) {
+    if let Some(Move { since, .. }) = metadata.moving.take() {
+        let placements = metadata.map.shards.iter_mut().flat_map(|shard| &mut shard.placements);
+        placements.filter(|placement| placement.since >= since).for_each(|placement| placement.pending = None);
+        metadata.map.reshaped = following(metadata);
+    }
+}
+
+/// Makes `node` count as failed in every shard that has a quorum without it.
+fn fence(metadata: &mut Metadata, node: NodeId) {
+    cancel_move(metadata);
+    let since = following(metadata);
+    metadata.map.fenced.insert(node);
+    metadata.map.reshaped = since;
+    let can_fence = |shard: &Shard| shard.placements.iter().flat_map(Placement::sets).all(|set| set.can_fence(node));
+    for shard in metadata.map.shards.iter_mut().filter(|shard| shard.has_voter(node) && can_fence(shard)) {
+        for placement in &mut shard.placements {
+            let sets = std::iter::once(&mut placement.current).chain(&mut placement.pending);
+            for set in sets.filter(|set| set.nodes.contains(node)) {
+                set.fenced.insert(node);
+            }
+        }
+        // A smaller electorate keeps the fast path open.
+        let mut current = shard.latest().current.clone();
+        if current.electorate.remove(node) {
+            let spare = current.voters().without(&current.electorate);
+            let lacking = quorum::slow_quorum(current.nodes.len()).saturating_sub(current.electorate.len());
+            current.electorate = current.electorate.union(&spare.iter().take(lacking).collect());
+            shard.placements.push(Placement { since, current, pending: None });
+        }
+    }
+}
+
+impl<H: Hooks> Planner<'_, H> {
+    /// The metadata after the next step, still with the current epoch. Unless `may_begin`, no move is considered.
+    pub(crate) fn next(&self, may_begin: bool) -> Option<Metadata> {
+        let is_first = self.cluster.epoch() == Epoch(1);
+        self.place()
+            .or_else(|| self.fence())
+            .or_else(|| self.unfence())
+            .or_else(|| match self.cluster.phase() {
+                Phase::Draining => self.retire(),
+                Phase::Streaming => self.cut_over(),
+                Phase::Stable => self.depart().or_else(|| may_begin.then(|| self.begin()).flatten()),
+            })
+            .or_else(|| is_first.then(|| self.metadata().clone()))
+    }
+
+    fn metadata(&self) -> &Metadata {
+        &self.cluster.metadata
+    }
+
+    /// The status of `node`, if it is of the current epoch.
+    fn status(&self, node: NodeId) -> Option<&Status> {
+        let epoch = self.cluster.epoch();
+        self.statuses.get(&node).filter(|status| status.epoch == epoch && status.stores.epoch == epoch)
+    }
+
+    pub(crate) fn can_receive(&self, node: NodeId) -> bool {
+        self.status(node).is_some_and(|status| status.is_able && status.is_clean)
+    }
+
+    /// Creates the shards of new keyspaces. It precedes all other steps, which could drop a closed shard.
+    fn place(&self) -> Option<Metadata> {
+        if self.cluster.has_placed(self.schema) {
+            return None;
+        }
+        let mut next = self.metadata().clone();
+        let (current, wanted) = (by_range(&next), layout::wanted(&next, self.schema, &next.map.ring));
+        let (since, is_used) =
+            (following(&next), |group| self.schema.keyspaces.values().any(|of| of.replication.group() == group));
+        let new = overlay(&current, &wanted).into_iter().filter(|(_, shard, _)| shard.is_none());
+        let new = new.filter_map(|(range, _, wanted)| {
+            let placements = vec![Placement { since, current: wanted?.clone(), pending: None }];
+            Some(Shard { range, placements, gc_floor: self.floor, is_closed: false })
+        });
+        next.map.shards.iter_mut().for_each(|shard| shard.is_closed &= !is_used(shard.range.group));
+        next.map.shards.extend(new);
+        next.map.shards.sort_by_key(|shard| shard.range);
+        Some(next)
+    }
+
+    fn pressure(&self) -> Pressure {
+        self.statuses.values().map(|status| status.pressure).max().unwrap_or_default()
+    }
+
+    fn fence(&self) -> Option<Metadata> {
+        let metadata = self.metadata();
+        let pressure = self.pressure();
+        let is_unwanted = |node| {
+            metadata.nodes().any(|(other, member)| {
+                member.state == if other == node { State::Leaving } else { State::Replacing(node) }
+            })
+        };
+        let is_due = |node: &NodeId| match self.statuses.get(node) {
+            Some(status) => status.is_behind && pressure == Pressure::Critical,
+            None => self.away.contains(*node) && (pressure >= Pressure::High || is_unwanted(*node)),
+        };
+        let (node, mut next) = (self.cluster.participants().iter().find(is_due)?, metadata.clone());
+        fence(&mut next, node);
+        Some(next)
+    }
+
+    fn unfence(&self) -> Option<Metadata> {
+        let is_back =
+            |node: &NodeId| self.can_receive(*node) && self.status(*node).is_some_and(|status| !status.is_behind);
+        let node = self.metadata().map.fenced.iter().find(is_back).filter(|_| self.pressure() == Pressure::Low)?;
+        let mut next = self.metadata().clone();
+        next.map.fenced.remove(node);
+        next.map.reshaped = following(&next);
+        Some(next)
+    }
+
+    /// Drops the earlier placements and the closed shards, once the GC watermark has passed their transactions.
+    fn retire(&self) -> Option<Metadata> {
+        let reports = self
+            .cluster
+            .participants()
+            .iter()
+            .map(|node| Some(self.status(node)?.stores))
+            .collect::<Option<Vec<_>>>()?;
+        let all = reports.into_iter().reduce(protocol::StoreReport::join)?;
+        if all.gc_before.is_some_and(|gc_before| gc_before <= all.highest) && !self.hooks.mutant(Mutant::BarrierSkipped)
+        {
+            return None;
+        }
+        let mut next = self.metadata().clone();
+        let is_blocked = |shard: &Shard| self.cluster.topology.is_blocked(shard);
+        next.map.shards.retain(|shard| !shard.is_closed);
+        for shard in next.map.shards.iter_mut().filter(|shard| !is_blocked(shard)) {
+            shard.placements.drain(..shard.placements.len() - 1);
+            shard.gc_floor = shard.gc_floor.max(all.gc_before.unwrap_or_default());
+        }
+        merge(
+            &mut next.map.shards,
+            |shard| &mut shard.range,
+            |one, next| {
+                let ([kept], [other]) = (&mut one.placements[..], &next.placements[..]) else { return false };
+                let is_same =
+                    (&kept.current, &kept.pending, one.gc_floor) == (&other.current, &other.pending, next.gc_floor);
+                kept.since = if is_same { kept.since.max(other.since) } else { kept.since };
+                is_same
+            },
+        );
+        next.map.reshaped = following(&next);
+        Some(next)
+    }
+
+    /// Makes the pending replicas the current ones, once they have all rows.
+    fn cut_over(&self) -> Option<Metadata> {
+        let moving = self.metadata().moving.as_ref()?;
+        let has_rows = |node| self.status(node).is_some_and(|status| status.streamed == moving.since);
+        if !self.cluster.receivers().iter().all(has_rows) && !self.hooks.mutant(Mutant::ReadBeforeStreamed) {
+            return None;
+        }
+        let mut next = Metadata { moving: None, ..self.metadata().clone() };
+        let since = following(&next);
+        for shard in &mut next.map.shards {
+            let pending = shard.latest().pending.clone();
+            shard.placements.extend(pending.map(|current| Placement { since, current, pending: None }));
+        }
+        (next.map.ring, next.map.reshaped) = (moving.ring.clone(), since);
+        let has_tokens = |node: &NodeId| moving.ring.iter().any(|(owner, _)| owner == node);
+        for (node, member) in &mut next.members {
+            member.state = match member.state {
+                State::Joining(_) | State::Replacing(_) if has_tokens(node) => State::Normal,
+                State::Normal if !has_tokens(node) => State::Leaving,
+                state => state,
+            };
+        }
+        Some(next)
+    }
+
+    /// Ends the membership of the leaving nodes that have no data any more.
+    fn depart(&self) -> Option<Metadata> {
+        let metadata = self.metadata();
+        let is_replica = |node| {
+            metadata
+                .map
+                .shards
+                .iter()
+                .flat_map(|shard| &shard.placements)
+                .flat_map(Placement::sets)
+                .any(|set| set.nodes.contains(node))
+        };
+        let leaving = metadata.nodes().filter(|(_, member)| member.state == State::Leaving).map(|(node, _)| node);
+        let gone: NodeSet =
+            leaving.filter(|node| metadata.tokens_of(*node).next().is_none() && !is_replica(*node)).collect();
+        let mut next = (!gone.is_empty()).then(|| metadata.clone())?;
+        next.members
+            .iter_mut()
+            .filter(|(node, _)| gone.contains(**node))
+            .for_each(|(_, member)| member.state = State::Left);
+        next.map.fenced = next.map.fenced.without(&gone);
+        Some(next)
+    }
+
+    /// The tokens after the leaving nodes have left, and the new nodes that run have joined.
+    fn next_ring(&self) -> Vec<(NodeId, Token)> {
+        let metadata = self.metadata();
+        let (mut ring, mut joining) = (metadata.map.ring.clone(), Vec::new());
+        for (node, member) in metadata.nodes() {
+            match member.state {
+                State::Leaving => ring.retain(|(owner, _)| *owner != node),
+                _ if !self.can_receive(node) => {}
+                State::Replacing(old) => {
+                    ring.iter_mut().filter(|(owner, _)| *owner == old).for_each(|entry| entry.0 = node)
+                }
+                State::Joining(count) => joining.extend((0..count).map(|nth| (nth, node))),
+                State::Normal | State::Left => {}
+            }
+        }
+        if ring.is_empty() || (joining.is_empty() && ring.len() == metadata.map.ring.len()) {
+            return if ring.is_empty() { metadata.map.ring.clone() } else { ring };
+        }
+        joining.sort_unstable();
+        let mut balancer = Balancer::new(&metadata.members, self.schema, ring);
+        joining.into_iter().for_each(|(_, node)| balancer.add_token(node));
+        balancer.even_out();
+        balancer.ring
+    }
+
+    /// Closes unused shards, updates electorates, and starts to move the shards that have the wrong replicas.
+    fn begin(&self) -> Option<Metadata> {
+        let (metadata, may_move) =
+            (self.metadata(), self.cluster.participants().iter().all(|node| self.status(node).is_some()));
+        let ring = Some(()).filter(|()| may_move).map(|()| self.next_ring()).filter(|ring| *ring != metadata.map.ring);
+        let next =
+            ring.and_then(|ring| self.moved(ring, true)).or_else(|| self.moved(metadata.map.ring.clone(), may_move))?;
+        (next.moving.is_some() || by_tokens(&next) != by_tokens(metadata)).then_some(next)
+    }
+
+    /// The first epoch of a move to `ring`. A new ring needs every shard to move; otherwise those that can, do.
+    fn moved(&self, ring: Vec<(NodeId, Token)>, may_move: bool) -> Option<Metadata> {
+        let metadata = self.metadata();
+        let (current, wanted, since) =
+            (by_range(metadata), layout::wanted(metadata, self.schema, &ring), following(metadata));
+        let (mut shards, is_new_ring) = (Vec::new(), ring != metadata.map.ring);
+        for (range, shard, wanted) in overlay(&current, &wanted) {
+            let mut shard = Shard { range, is_closed: wanted.is_none(), ..shard?.clone() };
+            let old = shard.latest().current.clone();
+            let is_possible = |new: &Replicas| {
+                let receivers = new.voters().without(&old.voters());
+                may_move
+                    && !self.cluster.topology.is_blocked(&shard)
+                    && new.voters().count_in(&metadata.map.fenced) == 0
+                    && receivers.iter().all(|node| self.can_receive(node))
+            };
+            match wanted.filter(|new| **new != old) {
+                Some(new) if is_possible(new) && (&new.nodes, &new.fenced) == (&old.nodes, &old.fenced) => {
+                    shard.placements.push(Placement { since, current: new.clone(), pending: None });
+                }
+                Some(new) if is_possible(new) => {
+                    shard.placements.push(Placement { since, current: old, pending: Some(new.clone()) })
+                }
+                Some(new) if is_new_ring && new.nodes != old.nodes => return None,
+                _ => {}
+            }
+            shards.push(shard);
+        }
+        let mut next = metadata.clone();
+        next.moving = (is_new_ring || shards.iter().any(Shard::is_moving)).then_some(Move { since, ring });
+        (next.map.shards, next.map.reshaped) = (shards, since);
+        Some(next)
+    }
+}
+
+/// The shards, merged wherever only a bound separates them.
+fn by_tokens(metadata: &Metadata) -> Vec<Shard> {
+    let mut shards = metadata.map.shards.clone();
+    merge(&mut shards, |shard| &mut shard.range, |one, next| *one == Shard { range: one.range, ..next.clone() });
+    shards
+}

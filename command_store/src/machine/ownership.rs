@@ -1,0 +1,181 @@
+//! Which keys a store serves, and how it follows changes of the topology and the schema. See `docs/membership.md`.
+//!
+//! Ownership depends on the epoch of a transaction's id. A new replica ignores older transactions, also as
+//! dependencies: their writes reach it in the streamed rows, and it serves no read until then.
+
+use super::CommandStore;
+use super::replay::{is_done, is_reloadable};
+use protocol::message::{Request, Verb};
+use protocol::{DroppedTables, Hlc, Hooks, Key, Range, Scope, Shard, StoreReport, Topology, TxnId};
+use smallvec::SmallVec;
+use std::sync::Arc;
+
+/// What must finish before the last change of the topology or the schema is complete.
+#[derive(Default)]
+pub(super) struct Drain {
+    /// The highest id that the store has recorded.
+    pub(super) highest: Hlc,
+    /// See [`StoreReport::highest`].
+    highest_before: Hlc,
+    dropped: DroppedTables,
+    /// The keys of dropped tables that had unfinished transactions.
+    dropped_keys: Vec<Key>,
+}
+
+impl<H: Hooks> CommandStore<H> {
+    /// Whether this store replicates `key` for the transaction `id`.
+    pub(crate) fn owns(&self, id: TxnId, key: &Key) -> bool {
+        self.config.slices.store_of(key.routing) == self.config.store
+            && self.config.topology.votes(self.config.node, id.epoch(), key)
+    }
+
+    pub(crate) fn own_keys(&self, id: TxnId, keys: &[Key]) -> SmallVec<[Key; 2]> {
+        keys.iter().filter(|key| self.owns(id, key)).cloned().collect()
+    }
+
+    /// Whether this store has all rows of one of its keys.
+    pub(super) fn can_read(&self, key: &Key) -> bool {
+        self.config.topology.reads(self.config.node, key)
+    }
+
+    /// Whether a dependency on `id` at `key` is satisfied without a record.
+    pub(super) fn skips(&self, id: TxnId, key: &Key) -> bool {
+        self.watermarks.is_below_gc(id, key) || !self.owns(id, key)
+    }
+
+    /// Returns the reason if the topology or the schema forbids `request`.
+    pub(super) fn refusal(&self, request: &Request) -> Option<&'static str> {
+        let (topology, epoch, keys) = (&self.config.topology, request.txn_id.epoch(), request.scope.keys());
+        let is_outdated = match &request.verb {
+            Verb::PreAccept(_) | Verb::GetEphemeralReadDeps(_)
+                if keys.iter().any(|key| self.drain.dropped.contains(key.table)) =>
+            {
+                return Some("a table of the transaction has been dropped");
+            }
+            Verb::GetEphemeralReadDeps(_) | Verb::ReadEphemeral(_) => topology.is_outdated(epoch, keys),
+            Verb::Settle(settle) if settle.ranges.is_empty() => false,
+            Verb::ListKeys(_) | Verb::Close(_) | Verb::Settle(_) => epoch < topology.reshaped(),
+            Verb::FetchEntries(fetch) => !fetch.ranges.iter().all(|range| self.serves(*range)),
+            verb if verb.is_about_shards() || matches!(verb, Verb::RecoverAwait(_)) => false,
+            // A request that waited for a load may have outlasted the store's part in its transaction.
+            _ => !keys.is_empty() && epoch < topology.epoch() && self.has_no_key(request.txn_id, &request.scope),
+        };
+        is_outdated.then_some("the topology has changed")
+    }
+
+    pub(super) fn has_no_key(&self, id: TxnId, scope: &Scope) -> bool {
+        !scope.keys().iter().any(|key| self.owns(id, key))
+    }
+
+    fn serves(&self, range: Range) -> bool {
+        let mut shards = self.config.topology.shards_in(range).peekable();
+        shards.peek().is_some() && shards.all(|(_, shard)| shard.has_reader(self.config.node))
+    }
+
+    fn own_shards(&self) -> impl Iterator<Item = &Shard> {
+        self.config.topology.shards().iter().filter(|shard| shard.has_voter(self.config.node))
+    }
+
+    /// The lowest GC watermark of this node's shards.
+    pub fn min_gc_before(&self) -> Hlc {
+        self.own_shards().map(|shard| self.watermarks.gc_before(&shard.range)).min().unwrap_or_default()
+    }
+
+    /// The lowest GC watermark of the shards that are not blocked.
+    pub(super) fn live_gc_before(&self) -> Option<Hlc> {
+        let live = self.own_shards().filter(|shard| !self.config.topology.is_blocked(shard));
+        live.map(|shard| self.watermarks.gc_before(&shard.range)).min()
+    }
+
+    /// The time below which the rows may be purged. It does not advance while a shard moves: a new replica merges the
+    /// streamed rows with the writes that it has applied meanwhile, and needs the tombstones of both.
+    pub fn horizon(&self) -> Hlc {
+        if self.own_shards().any(Shard::is_moving) { Hlc(0) } else { self.min_gc_before() }
+    }
+
+    /// How far the store has finished the transactions of earlier topologies and schemas.
+    pub fn report(&self) -> StoreReport {
+        let Drain { highest_before, dropped, dropped_keys, .. } = &self.drain;
+        let is_drained = !dropped_keys.iter().any(|key| self.has_unfinished(key));
+        StoreReport {
+            epoch: self.config.topology.epoch(),
+            highest: *highest_before,
+            gc_before: self.live_gc_before(),
+            schema_drained: if is_drained { dropped.version } else { 0 },
+        }
+    }
+
+    fn has_unfinished(&self, key: &Key) -> bool {
+        self.keys.get(key).is_some_and(|cfk| cfk.has_unfinished())
+    }
+
+    pub(super) fn on_dropped(&mut self, dropped: DroppedTables) {
+        let keys = self.keys.keys().filter(|key| dropped.contains(key.table) && self.has_unfinished(key));
+        (self.drain.dropped_keys, self.drain.dropped) = (keys.cloned().collect(), dropped);
+    }
+
+    /// From now on, the store supports no id of an older placement.
+    pub(super) fn begin_drain(&mut self) {
+        self.drain.highest_before = self.drain.highest.max(self.watermarks.max_gc_before());
+    }
+
+    pub(super) fn on_topology(&mut self, topology: Arc<Topology>) {
+        let (old, node) = (std::mem::replace(&mut self.config.topology, Arc::clone(&topology)), self.config.node);
+        self.watermarks.adopt(&topology);
+        let new_index = |index: usize| {
+            let (was, watermarks) = (&old.shards()[index], &self.watermarks);
+            let (index, shard) = topology.shards_in(was.range).next()?;
+            let is_even = watermarks.gc_above(was.range, watermarks.gc_before(&was.range)).next().is_none();
+            (shard.range == was.range && shard.has_voter(node) && is_even).then_some(index)
+        };
+        let recounted = self.ledger.renumber(new_index);
+        if topology.reshaped() != old.reshaped() {
+            self.begin_drain();
+            self.ephemeral_reads.clear();
+            self.drop_lost_keys();
+            self.linger_in_blocked_shards();
+        }
+        self.recount(recounted);
+        (0..topology.shards().len()).for_each(|index| self.queue_gc(index));
+    }
+
+    /// Removes the keys that the store no longer owns, and the commands that have no other.
+    fn drop_lost_keys(&mut self) {
+        let (topology, node) = (Arc::clone(&self.config.topology), self.config.node);
+        let is_held = |key: &Key| topology.shard_of(key.routing).is_some_and(|shard| shard.has_voter(node));
+        self.keys.retain(|key, _| is_held(key));
+        self.lingering.retain(|_, keys| {
+            keys.retain(|key| is_held(key));
+            !keys.is_empty()
+        });
+        self.transitive_keys.retain(|_, keys| {
+            keys.retain(|key| is_held(key));
+            !keys.is_empty()
+        });
+        self.waiters.values_mut().for_each(|waiters| waiters.retain(|waiter| waiter.keys.iter().all(is_held)));
+        for id in self.txn_ids() {
+            let own = self.keys_of(id);
+            let is_on_record = own.iter().any(|key| self.keys.get(key).is_some_and(|cfk| cfk.get(id).is_some()));
+            let Some(tracked) = self.commands.get_mut(&id) else { continue };
+            if own.is_empty() || (!is_on_record && is_done(&tracked.command) && is_reloadable(&tracked.command)) {
+                self.commands.remove(&id);
+            } else if !tracked.waiting_on.iter().all(is_held) {
+                tracked.waiting_on.retain(|key| is_held(key));
+                self.runnable.extend(tracked.waiting_on.is_empty().then_some(id));
+            }
+        }
+        let lost = self.progress.scopes().filter(|(id, scope)| self.has_no_key(*id, scope));
+        for id in lost.map(|(id, _)| id).collect::<Vec<_>>() {
+            self.unwatch_truncated(id, protocol::Micros(0));
+        }
+    }
+
+    /// The GC watermark of a blocked shard stands still, so compaction must know its transactions one by one.
+    fn linger_in_blocked_shards(&mut self) {
+        let topology = &self.config.topology;
+        let is_blocked = |key: &Key| topology.shard_of(key.routing).is_some_and(|shard| topology.is_blocked(shard));
+        for (key, cfk) in self.keys.iter().filter(|(key, _)| !topology.map().fenced.is_empty() && is_blocked(key)) {
+            cfk.entries().iter().for_each(|entry| super::sync_point::linger(&mut self.lingering, entry.id, key));
+        }
+    }
+}

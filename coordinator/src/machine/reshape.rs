@@ -1,0 +1,70 @@
+//! Adopts a newer topology while coordinations are active.
+//!
+//! A transaction keeps the voters of its id's epoch, with one exception: a node that is fenced, or whose move is
+//! cancelled, ceases to vote in all epochs. The others may already have collected garbage without it, so even its
+//! earlier replies must not count.
+
+use super::inquire::Inquiring;
+use super::subject::Subject;
+use super::{Coordinator, CoordinatorConfig, Env, Phase, Step};
+use crate::tracker::Groups;
+use protocol::{Effects, Epoch, Hooks, Key, Mutant, NodeClock, NodeSet, Now, Topology};
+use std::sync::Arc;
+
+/// The voting groups of a transaction on `keys` that began in `epoch`.
+pub(super) fn groups<H: Hooks>(config: &CoordinatorConfig, hooks: &H, epoch: Epoch, keys: &[Key]) -> Groups {
+    let mut groups = config.topology.voting_groups(epoch, keys);
+    if hooks.mutant(Mutant::OneQuorumWhileMoving) {
+        groups.retain(|group| !group.readers.is_empty());
+    }
+    groups.into()
+}
+
+impl<H: Hooks> Coordinator<H> {
+    pub(super) fn adopt(&mut self, turn: (Now, &NodeClock), out: &mut Effects, topology: Arc<Topology>) {
+        let old = std::mem::replace(&mut self.config.topology, topology);
+        if old.reshaped() == self.config.topology.reshaped() {
+            return;
+        }
+        self.catch_up.start_over();
+        let mut ids: Vec<_> = self.coordinations.iter().map(|(id, work)| (*id, work.subject.ballot)).collect();
+        ids.sort_unstable();
+        let mut listings = Vec::new();
+        for id in ids {
+            self.step(turn, out, id, |phase, subject, env| match phase {
+                Phase::Locate(_) => Step::Stay,
+                Phase::Settle(_) => Step::End,
+                Phase::List(listing) => {
+                    listings.extend(subject.client.take().map(|request| (request, listing.list.clone())));
+                    Step::End
+                }
+                Phase::Read(_) => {
+                    let retry = subject.arrive_again(env);
+                    env.retries.extend(retry);
+                    Step::End
+                }
+                _ => regroup(phase, subject, env),
+            });
+        }
+        listings.into_iter().for_each(|(request, list)| self.list(turn, out, request, list));
+    }
+}
+
+fn regroup<H: Hooks>(phase: &Phase, subject: &mut Subject, env: &mut Env<'_, H>) -> Step {
+    let (topology, epoch) = (&env.config.topology, subject.txn_id.epoch());
+    let old = std::mem::replace(&mut subject.groups, groups(env.config, env.hooks, epoch, subject.scope.keys()));
+    let lost = old.iter().flat_map(|group| {
+        group.nodes.iter().filter(|node| !group.keys.iter().all(|key| topology.votes(*node, epoch, key)))
+    });
+    subject.distrusted = subject.distrusted.union(&lost.collect::<NodeSet>());
+    // The phase's tracker still has the old groups, so it may wait for a set of replicas that no longer exists.
+    let is_stuck = old.iter().any(|group| subject.distrusted.count_in(&group.nodes) > group.max_failures());
+    if subject.heard.count_in(&subject.distrusted) == 0 && !is_stuck {
+        return Step::Stay;
+    }
+    match phase {
+        Phase::Persist(_) => Step::End,
+        Phase::Inquire(_) => Step::Enter(Phase::Inquire(Inquiring::start(subject, env))),
+        _ => subject.recover(env),
+    }
+}

@@ -1,0 +1,210 @@
+//! A shard and the replicas that it has had in the epochs whose transactions may be unfinished.
+
+use crate::id::NodeId;
+use crate::key::{Key, Range};
+use crate::node_set::NodeSet;
+use crate::quorum;
+use crate::timestamp::{Epoch, Hlc};
+use crate::txn::FastPathKind;
+use serde::{Deserialize, Serialize};
+
+/// Nodes that form quorums together.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Replicas {
+    /// All of them. Their number determines the quorum sizes.
+    pub nodes: NodeSet,
+    /// Those whose votes count on the fast path; at least a slow quorum.
+    pub electorate: NodeSet,
+    /// Those that count as failed for ever, because the others collect garbage without them; at most a minority.
+    pub fenced: NodeSet,
+}
+
+impl Replicas {
+    /// Replicas that all vote on the fast path.
+    pub fn of(nodes: NodeSet) -> Self {
+        Self { electorate: nodes.clone(), nodes, fenced: NodeSet::new() }
+    }
+
+    /// Whether `node` is one of them and is not fenced.
+    pub fn has_voter(&self, node: NodeId) -> bool {
+        self.nodes.contains(node) && !self.fenced.contains(node)
+    }
+
+    /// Those that are not fenced.
+    pub fn voters(&self) -> NodeSet {
+        if self.fenced.is_empty() { self.nodes.clone() } else { self.nodes.without(&self.fenced) }
+    }
+
+    /// Whether a quorum remains if `node` is fenced too.
+    pub fn can_fence(&self, node: NodeId) -> bool {
+        !self.has_voter(node) || self.fenced.len() < quorum::max_failures(self.nodes.len())
+    }
+
+    pub(crate) fn is_well_formed(&self) -> bool {
+        let count = self.nodes.len();
+        let is_within = |part: &NodeSet| part.count_in(&self.nodes) == part.len();
+        (1..=crate::GROUP_MAX).contains(&count)
+            && is_within(&self.electorate)
+            && is_within(&self.fenced)
+            && self.electorate.len() >= quorum::slow_quorum(count)
+            && self.fenced.len() <= quorum::max_failures(count)
+    }
+}
+
+/// The replicas of a shard for the transactions that begin in some epochs.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Placement {
+    /// The first of these epochs.
+    pub since: Epoch,
+    /// The replicas that have the data.
+    pub current: Replicas,
+    /// The replicas that the shard is moving to. Every round needs a quorum of them too.
+    pub pending: Option<Replicas>,
+}
+
+impl Placement {
+    /// The current replicas, then the pending ones.
+    pub fn sets(&self) -> impl Iterator<Item = &Replicas> {
+        std::iter::once(&self.current).chain(&self.pending)
+    }
+
+    /// Whether `node` votes in either set.
+    pub fn has_voter(&self, node: NodeId) -> bool {
+        self.sets().any(|set| set.has_voter(node))
+    }
+
+    /// The voters of both sets.
+    pub fn voters(&self) -> NodeSet {
+        self.sets().flat_map(|set| set.nodes.iter().filter(|node| set.has_voter(*node))).collect()
+    }
+}
+
+/// A range and its replicas.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Shard {
+    /// The tokens, within one group.
+    pub range: Range,
+    /// Oldest first; never empty. The first one also serves all earlier epochs.
+    pub placements: Vec<Placement>,
+    /// A GC watermark that every replica has reached. Earlier placements have no unfinished transaction above it.
+    pub gc_floor: Hlc,
+    /// Whether the shard takes no new transactions, because no keyspace uses it.
+    pub is_closed: bool,
+}
+
+impl Shard {
+    /// A shard that has always had these replicas.
+    pub fn new(range: Range, current: Replicas) -> Self {
+        let placements = vec![Placement { since: Epoch(0), current, pending: None }];
+        Self { range, placements, gc_floor: Hlc(0), is_closed: false }
+    }
+
+    /// The placement of new transactions.
+    pub fn latest(&self) -> &Placement {
+        &self.placements[self.placements.len() - 1]
+    }
+
+    /// The nodes that have the data, and the fenced ones.
+    pub fn nodes(&self) -> &NodeSet {
+        &self.latest().current.nodes
+    }
+
+    /// The placement of the transactions that began in `epoch`.
+    pub fn placement(&self, epoch: Epoch) -> &Placement {
+        self.placements.iter().rfind(|placement| placement.since <= epoch).unwrap_or(&self.placements[0])
+    }
+
+    /// Names the placement of `epoch` in sync points: zero for the first, and otherwise its first epoch.
+    pub fn generation(&self, epoch: Epoch) -> Epoch {
+        self.placements[1..].iter().map(|placement| placement.since).rfind(|since| *since <= epoch).unwrap_or_default()
+    }
+
+    /// Whether `node` votes in any placement.
+    pub fn has_voter(&self, node: NodeId) -> bool {
+        self.placements.iter().any(|placement| placement.has_voter(node))
+    }
+
+    /// Whether `node` has all the data. Only such a replica serves reads, whenever the transaction began.
+    pub fn has_reader(&self, node: NodeId) -> bool {
+        self.latest().current.has_voter(node)
+    }
+
+    /// The nodes of all placements that are not fenced, and all current ones. Quorum tables are written to these.
+    pub fn holders(&self) -> NodeSet {
+        self.placements.iter().fold(self.nodes().clone(), |all, placement| all.union(&placement.voters()))
+    }
+
+    /// Whether the shard has pending replicas.
+    pub fn is_moving(&self) -> bool {
+        self.latest().pending.is_some()
+    }
+}
+
+/// The shards of a transaction that have the same replicas. A node's reply covers all its keys, so these shards reach
+/// their quorums together. The keys of a moving shard are in two groups.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct VotingGroup {
+    /// The replicas that are not fenced.
+    pub nodes: NodeSet,
+    /// Those of `nodes` that vote on the fast path.
+    pub electorate: NodeSet,
+    /// The nodes that serve reads of the keys. It is empty in a group of pending replicas.
+    pub readers: NodeSet,
+    /// The number of fenced replicas.
+    pub fenced: u8,
+    /// The number of fenced replicas in the electorate.
+    pub fenced_electors: u8,
+    /// The transaction's keys in these shards, sorted.
+    pub keys: Vec<Key>,
+}
+
+impl VotingGroup {
+    /// A group without keys, in which every node votes and reads.
+    pub fn of(nodes: NodeSet) -> Self {
+        let (electorate, readers) = (nodes.clone(), nodes.clone());
+        Self { nodes, electorate, readers, fenced: 0, fenced_electors: 0, keys: Vec::new() }
+    }
+
+    pub(crate) fn new(set: &Replicas, readers: NodeSet) -> Self {
+        let (fenced, fenced_electors) = (set.fenced.len() as u8, set.fenced.count_in(&set.electorate) as u8);
+        let electorate =
+            if fenced_electors == 0 { set.electorate.clone() } else { set.electorate.without(&set.fenced) };
+        Self { nodes: set.voters(), electorate, readers, fenced, fenced_electors, keys: Vec::new() }
+    }
+
+    /// Whether the groups differ only in their keys.
+    pub(crate) fn is_like(&self, other: &Self) -> bool {
+        (&self.nodes, &self.electorate, &self.readers) == (&other.nodes, &other.electorate, &other.readers)
+            && (self.fenced, self.fenced_electors) == (other.fenced, other.fenced_electors)
+    }
+
+    /// The number of replicas, including fenced ones.
+    pub fn replica_count(&self) -> usize {
+        self.nodes.len() + usize::from(self.fenced)
+    }
+
+    /// The size of the electorate, including fenced replicas.
+    pub fn elector_count(&self) -> usize {
+        self.electorate.len() + usize::from(self.fenced_electors)
+    }
+
+    /// The size of a majority of this group.
+    pub fn slow_quorum(&self) -> usize {
+        quorum::slow_quorum(self.replica_count())
+    }
+
+    /// The number of `nodes` that may fail.
+    pub fn max_failures(&self) -> usize {
+        self.nodes.len() - self.slow_quorum()
+    }
+
+    /// The size of this group's fast quorum.
+    pub fn fast_quorum(&self, kind: FastPathKind) -> usize {
+        quorum::fast_quorum(self.replica_count(), self.elector_count(), kind)
+    }
+
+    /// The most electorate members that may vote against the fast path without preventing it.
+    pub fn fast_rejects_max(&self, kind: FastPathKind) -> usize {
+        quorum::fast_rejects_max(self.replica_count(), self.elector_count(), kind)
+    }
+}

@@ -1,0 +1,48 @@
+//! What a command store learns about the schema, and what it reports for changes of the topology and the schema.
+
+use crate::key::TableId;
+use crate::timestamp::{Epoch, Hlc};
+use serde::{Deserialize, Serialize};
+
+/// The tables that one version of the schema has dropped or truncated.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct DroppedTables {
+    /// The version of the schema.
+    pub version: u64,
+    /// The ids that users' tables have had so far.
+    pub assigned: std::ops::Range<u32>,
+    /// The tables that exist, sorted.
+    pub live: Vec<TableId>,
+}
+
+impl DroppedTables {
+    /// Whether `table` existed and is gone.
+    pub fn contains(&self, table: TableId) -> bool {
+        self.assigned.contains(&table.0) && self.live.binary_search(&table).is_err()
+    }
+}
+
+/// How far a store, or all stores of a node, have finished earlier transactions.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct StoreReport {
+    /// The epoch of the store's topology.
+    pub epoch: Epoch,
+    /// No id that the store has supported under an older placement is above this.
+    pub highest: Hlc,
+    /// The lowest GC watermark of the store's shards that are not blocked. `None` if it has none.
+    pub gc_before: Option<Hlc>,
+    /// No transaction is unfinished, or can start, on a table that this version of the schema has dropped.
+    pub schema_drained: u64,
+}
+
+impl StoreReport {
+    /// Combines the reports of two stores.
+    pub fn join(self, other: Self) -> Self {
+        Self {
+            epoch: self.epoch.min(other.epoch),
+            highest: self.highest.max(other.highest),
+            gc_before: self.gc_before.into_iter().chain(other.gc_before).min(),
+            schema_drained: self.schema_drained.min(other.schema_drained),
+        }
+    }
+}

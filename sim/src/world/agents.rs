@@ -1,0 +1,245 @@
+//! Runs each node's cluster agent and performs its effects.
+
+use super::{Event, World};
+use crate::hooks::SimHooks;
+use crate::links::LinkFault;
+use crate::options::{Language, TICK};
+use cluster::{Agent, Cluster, Effect, Gate, Input, Job, Local, Pressure, Register, Stored};
+use command_store::StoreInput;
+use coordinator::{CatchUpStatus, CoordinatorInput};
+use cql_txn::Schema;
+use protocol::message::Message;
+use protocol::{Bytes, Epoch, Key, Micros, Mutant, NodeId, StoreId, StoreReport};
+use std::sync::Arc;
+
+/// In ticks: the interval between an agent's steps and between its statuses, and the silence that allows fencing.
+const STEP: u64 = 20;
+const HEARTBEAT: u64 = 60;
+const FENCE_AFTER: u64 = 400;
+
+/// A node starts sync points in one of this many steps.
+const SETTLE_STEPS: u64 = 5;
+
+/// A node's agent and what it has persisted.
+pub(super) struct Host {
+    pub(super) agent: Agent<SimHooks>,
+    stored: Stored,
+    gate: Gate<(NodeId, Message)>,
+    /// The schema of the node's clients.
+    pub(super) published: Arc<Schema>,
+    /// The pressure that the node reports, and until when.
+    pub(super) pressure: (Pressure, u64),
+    erasing: Option<Job>,
+}
+
+pub(super) enum AgentEvent {
+    /// The periodic step of this incarnation.
+    Step(u32),
+    Input(Box<Input>),
+    /// An effect of this incarnation reaches the disk.
+    Disk(u32, Box<Effect>),
+}
+
+impl World<'_> {
+    pub(super) fn host(&mut self, node: NodeId) -> &mut Host {
+        &mut self.hosts[node.0 as usize - 1]
+    }
+
+    /// Starts all agents. Nodes that are not members run too, and coordinate transactions like any other.
+    pub(super) fn found_cluster(&mut self) {
+        let Language::Reshape(founding) = &self.options.language else { return };
+        let (cluster, schema) = (Arc::clone(&founding.cluster), Arc::clone(&founding.schema));
+        let stored = Stored { cluster, schema, progress: cluster::Progress::default() };
+        self.hosts = self.options.node_ids().into_iter().map(|node| self.new_host(node, stored.clone())).collect();
+        self.options.node_ids().into_iter().for_each(|node| self.start_agent(node));
+        self.after(1, Event::Change);
+    }
+
+    fn new_host(&self, node: NodeId, stored: Stored) -> Host {
+        let ticks = |ticks: u64| Micros(ticks * TICK);
+        let config = cluster::Config {
+            node,
+            heartbeat: ticks(HEARTBEAT),
+            fence_after: ticks(FENCE_AFTER),
+            stream_rate: 100_000,
+            stream_flush: 1000,
+            sync_point: (ticks(self.options.lag), ticks(self.options.period)),
+        };
+        let (gate, published) = (Gate::new(stored.cluster.epoch()), Arc::clone(&stored.schema));
+        let agent = Agent::new(config, stored.clone(), SimHooks::with_mutant(self.options.mutant));
+        Host { agent, stored, gate, published, pressure: Default::default(), erasing: None }
+    }
+
+    /// Starts the agent of a node that has just replayed its journal.
+    pub(super) fn start_agent(&mut self, node: NodeId) {
+        let Some(stored) = self.hosts.get(node.0 as usize - 1).map(|host| host.stored.clone()) else { return };
+        *self.host(node) = self.new_host(node, stored);
+        let incarnation = self.node(node).incarnation;
+        self.on_agent_event(node, AgentEvent::Step(incarnation));
+    }
+
+    pub(super) fn on_agent_event(&mut self, node: NodeId, event: AgentEvent) {
+        match event {
+            AgentEvent::Input(input) => self.step_agent(node, Some(*input)),
+            AgentEvent::Disk(incarnation, effect) if self.is_alive(node, incarnation) => self.reach_disk(node, *effect),
+            AgentEvent::Step(incarnation) if self.is_alive(node, incarnation) && !self.changes.is_over => {
+                self.step_agent(node, None);
+                if (self.time / TICK / STEP).is_multiple_of(SETTLE_STEPS) {
+                    self.settle(node);
+                }
+                self.after(STEP, Event::Agent(node, AgentEvent::Step(incarnation)));
+            }
+            AgentEvent::Step(_) | AgentEvent::Disk(..) => {}
+        }
+    }
+
+    pub(super) fn step_agent(&mut self, node: NodeId, input: Option<Input>) {
+        let index = node.0 as usize - 1;
+        let state = &self.nodes[index];
+        let Some(host) = self.hosts.get_mut(index).filter(|_| state.is_up && !self.changes.is_over) else { return };
+        let stores = state.stores.iter().map(|store| store.machine.report()).reduce(StoreReport::join);
+        let local = Local {
+            stores: stores.unwrap_or_default(),
+            is_enabled: true,
+            is_able: true,
+            is_behind: matches!(state.coordinator.catch_up_status(), CatchUpStatus::Behind { .. }),
+            pressure: if self.time < host.pressure.1 { host.pressure.0 } else { Pressure::Low },
+            others_streamed: host.agent.cluster().metadata.moving.as_ref().map_or(Epoch(0), |moving| moving.since),
+        };
+        let inputs = std::iter::once(Input::Local(local)).chain(input);
+        for effect in host.agent.step(state.now(self.time), &state.clock, inputs) {
+            if self.node(node).is_up {
+                self.perform_agent(node, effect);
+            }
+        }
+    }
+
+    fn perform_agent(&mut self, node: NodeId, effect: Effect) {
+        match effect {
+            Effect::Send(to, message) => to.iter().for_each(|to| self.gossip(node, to, &message)),
+            Effect::Request(to, message) => to.iter().for_each(|to| self.send(node, to, &message)),
+            Effect::Adopt(cluster) => self.adopt(node, &cluster),
+            Effect::Drop(dropped) => self.give_stores(node, || StoreInput::Dropped(dropped.clone())),
+            Effect::Publish(schema) => self.host(node).published = schema,
+            Effect::Propose(job, proposal) => self.propose(node, job, proposal),
+            Effect::Answer(_, result) => {
+                self.counters.add(if result.is_ok() { "change accepted" } else { "change refused" }, 1)
+            }
+            Effect::Agreed(version) => self.on_agreed(node, version),
+            Effect::Stuck(why) => self.ghost.violate("T-META", format!("{node} is stuck: {why}")),
+            Effect::Ingest(job, entries) => {
+                self.counters.add("entries streamed", entries.len() as u64);
+                for (key, entry) in entries {
+                    let store = usize::from(self.options.slices().store_of(key.routing).0);
+                    self.node(node).stores[store].rows.rows.merge(&key, &[entry]).expect("a known format");
+                }
+                self.write_soon(node, Effect::Ingest(job, Vec::new()));
+            }
+            Effect::Erase(job) => {
+                self.host(node).erasing = Some(job);
+                self.write_soon(node, effect);
+            }
+            Effect::Persist(..) | Effect::SaveProgress(..) | Effect::Flush(_) => self.write_soon(node, effect),
+        }
+    }
+
+    fn write_soon(&mut self, node: NodeId, effect: Effect) {
+        let (incarnation, delay) = (self.node(node).incarnation, 1 + self.schedule.below(self.options.sync + 1));
+        let delay = delay + self.step_delay(node);
+        self.after(delay, Event::Agent(node, AgentEvent::Disk(incarnation, Box::new(effect))));
+    }
+
+    fn reach_disk(&mut self, node: NodeId, effect: Effect) {
+        let job = match effect {
+            Effect::Erase(job) if self.host(node).erasing != Some(job) => return,
+            Effect::Flush(_) | Effect::Erase(_) if !self.node(node).write_rows() => {
+                return self.write_soon(node, effect);
+            }
+            Effect::Erase(job) => {
+                let kept = self.node(node).topology.ranges_of(node);
+                self.node(node).stores.iter_mut().for_each(|store| store.rows.erase(kept.clone()));
+                job
+            }
+            Effect::Persist(job, register, value) => {
+                let stored = &mut self.host(node).stored;
+                match register {
+                    Register::Metadata => stored.cluster = Arc::new(Cluster::decode(&value).expect("valid metadata")),
+                    Register::Schema => stored.schema = Arc::new(Schema::decode(&value).expect("a valid schema")),
+                }
+                job
+            }
+            Effect::SaveProgress(job, progress) => {
+                self.host(node).stored.progress = progress;
+                job
+            }
+            Effect::Flush(job) | Effect::Ingest(job, _) => job,
+            _ => return,
+        };
+        self.step_agent(node, Some(Input::Done(job, true)));
+    }
+
+    fn gossip(&mut self, from: NodeId, to: NodeId, message: &cluster::Message) {
+        let is_faulty = self.is_faulty();
+        let deliveries = match self.link_fault(from, to) {
+            Some(LinkFault::Cut) => Vec::new(),
+            Some(LinkFault::Held { release, copies }) => vec![release + 1 - self.time / TICK; copies as usize],
+            None => self.network.plain_deliveries(&self.options, is_faulty),
+        };
+        for delay in deliveries {
+            self.after(delay, Event::Agent(to, AgentEvent::Input(Box::new(Input::Message(from, message.clone())))));
+        }
+    }
+
+    fn give_stores(&mut self, node: NodeId, input: impl Fn() -> StoreInput) {
+        (0..self.options.store_count).for_each(|store| self.give_store(node, StoreId(store), input()));
+    }
+
+    /// Steps all state machines of `node` now, so that the checkers know which topology each step has used.
+    fn step_machines(&mut self, node: NodeId) {
+        for store in (0..self.options.store_count).map(Some).chain([None]) {
+            match store {
+                _ if !self.node(node).is_up => {}
+                Some(store) => self.store_turn(node, StoreId(store)),
+                None => self.coordinator_turn(node),
+            }
+        }
+    }
+
+    fn adopt(&mut self, node: NodeId, cluster: &Arc<Cluster>) {
+        self.step_machines(node);
+        self.trace.say(self.time, || format!("== {node} adopts {:?}", cluster.metadata));
+        self.check_epoch(cluster);
+        let topology = &cluster.topology;
+        (self.host(node).erasing, self.node(node).topology) = (None, Arc::clone(topology));
+        self.ghost.topologies.insert(node, Arc::clone(topology));
+        self.give_stores(node, || StoreInput::Topology(Arc::clone(topology)));
+        self.give_coordinator(node, CoordinatorInput::Topology(Arc::clone(topology)));
+        self.step_machines(node);
+        for (from, message) in self.host(node).gate.open(cluster.epoch()) {
+            self.deliver(from, node, message);
+        }
+    }
+
+    /// Returns `message` unless it must wait for its epoch.
+    pub(super) fn pass_gate(&mut self, from: NodeId, to: NodeId, epoch: Epoch, message: Message) -> Option<Message> {
+        if self.hosts.is_empty() || self.options.mutant == Some(Mutant::FencedReplicaCounts) {
+            return Some(message);
+        }
+        let passed = self.host(to).gate.pass(epoch, 1, (from, message));
+        if passed.is_none() {
+            self.counters.add("message held for its epoch", 1);
+            self.step_agent(to, Some(Input::Ahead(from)));
+        }
+        passed.map(|(_, message)| message)
+    }
+
+    /// Tells the agent of the writes to the metadata and the schema.
+    pub(super) fn watch_registers(&mut self, node: NodeId, writes: &[(Key, Bytes)]) {
+        let Some(group) = self.hosts.first().map(|host| host.stored.cluster.metadata.group) else { return };
+        for register in Register::ALL {
+            for (_, value) in writes.iter().filter(|(key, _)| *key == register.key(group)) {
+                self.after(0, Event::Agent(node, AgentEvent::Input(Box::new(Input::Written(register, value.clone())))));
+            }
+        }
+    }
+}

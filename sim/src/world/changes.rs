@@ -1,0 +1,221 @@
+//! Changes the members and the schema at random, and checks the outcome.
+//!
+//! T-META: each epoch has one value, and the cluster becomes stable once the faults end. T-DROP: a transaction that
+//! starts after a DROP or TRUNCATE was acknowledged does not execute on the table.
+
+use super::{Event, World};
+use crate::checker::Rng;
+use crate::list_append::Operation;
+use crate::options::TICK;
+use crate::reshape::{member, simple};
+use cluster::{Change, Cluster, Input, Job, Member, Phase, Pressure, Proposal, State};
+use coordinator::CoordinatorInput;
+use cql_txn::{Outcome, Schema};
+use protocol::{Blob, ClientOutcome, Epoch, Key, NodeId, RequestId, TableId, TxnKind};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Request id flag for the transactions of this module. The low 32 bits hold the index of their purpose.
+const CHANGES: u64 = 1 << 34;
+
+/// Ticks within which the cluster must become stable after the faults have ended, and between checks.
+const STABLE_TICKS_MAX: u64 = 60_000;
+const POLL_TICKS: u64 = 100;
+
+#[derive(Clone, Copy)]
+enum Purpose {
+    Proposal(Job),
+    Ddl,
+    /// An access to a table, with whether its drop had been acknowledged.
+    Probe(TableId, bool),
+}
+
+pub(super) struct Changes {
+    rng: Rng,
+    purposes: Vec<Purpose>,
+    epochs: BTreeMap<Epoch, Arc<Cluster>>,
+    /// The newest schema that a client was told of, if its node still had that version then.
+    acknowledged: Option<Arc<Schema>>,
+    /// Set once the cluster is stable for good. The agents stop, so that the event queue can empty.
+    pub(super) is_over: bool,
+}
+
+impl Changes {
+    pub(super) fn new(rng: Rng) -> Self {
+        Self { rng, purposes: Vec::new(), epochs: BTreeMap::new(), acknowledged: None, is_over: false }
+    }
+
+    /// The number of transactions started.
+    pub(super) fn count(&self) -> usize {
+        self.purposes.len()
+    }
+}
+
+pub(super) fn is_change(request: RequestId) -> bool {
+    request.0 & CHANGES != 0
+}
+
+impl World<'_> {
+    fn any_node(&mut self) -> NodeId {
+        NodeId(1 + self.changes.rng.index(self.nodes.len()) as u32)
+    }
+
+    /// Makes one random change, and schedules the next.
+    pub(super) fn change(&mut self) {
+        if !self.is_faulty() {
+            return;
+        }
+        let [at, one, other] = [(); 3].map(|()| self.any_node());
+        let rng = &mut self.changes.rng;
+        let (choice, factor, delay) = (rng.below(40), [2, 3, 3, 3, 5][rng.index(5)], 1 + rng.below(150));
+        let pressure =
+            ([Pressure::High, Pressure::High, Pressure::Critical][rng.index(3)], self.time + rng.below(3000) * TICK);
+        let add = |state| Some(Input::Change(0, Change::Add(one, Member { state, ..member(one) })));
+        self.after(delay, Event::Change);
+        match choice {
+            _ if !self.node(at).is_up => {}
+            0..4 => self.step_agent(at, add(State::Joining(1 + choice as u16 % 3))),
+            4..6 => self.step_agent(at, add(State::Replacing(other))),
+            6 => self.step_agent(at, Some(Input::Change(0, Change::Remove(one)))),
+            7..11 => self.host(at).pressure = pressure,
+            11 => self.run_ddl(at, &format!("ALTER KEYSPACE lists WITH {}", simple(factor))),
+            12 => self.run_ddl(at, &format!("ALTER KEYSPACE lists WITH fast_path = {{'size': {factor}}}")),
+            13..18 => self.run_ddl(at, &format!("CREATE KEYSPACE side WITH {}", simple(3))),
+            18..24 => self.run_ddl(at, "CREATE TABLE side.probe (k int PRIMARY KEY)"),
+            24..28 => self.run_ddl(at, ["TRUNCATE side.probe", "DROP TABLE side.probe"][choice as usize % 2]),
+            28 => self.run_ddl(at, "DROP KEYSPACE side"),
+            _ => self.probe(at),
+        }
+    }
+
+    fn start(&mut self, node: NodeId, purpose: Purpose, (kind, keys, body): (TxnKind, Vec<Key>, Blob)) {
+        let request = RequestId(CHANGES | self.changes.purposes.len() as u64);
+        self.changes.purposes.push(purpose);
+        self.give_coordinator(node, CoordinatorInput::Begin { request, kind, keys, body, is_traced: false });
+    }
+
+    pub(super) fn propose(&mut self, node: NodeId, job: Job, Proposal { keys, body }: Proposal) {
+        self.start(node, Purpose::Proposal(job), (TxnKind::Write, keys, body));
+    }
+
+    fn run_ddl(&mut self, node: NodeId, text: &str) {
+        let schema = Arc::clone(&self.host(node).published);
+        let prepared = cql_txn::parse(text).and_then(|parsed| cql_txn::prepare(&parsed, &schema, None));
+        let bound = prepared.and_then(|prepared| prepared.bind(&[], &schema)).expect(text);
+        self.trace.say(self.time, || format!("** {text} at {node}"));
+        self.start(node, Purpose::Ddl, (bound.kind, bound.keys, bound.body));
+    }
+
+    /// Reads or writes the table `side.probe`, if `node` knows one.
+    fn probe(&mut self, node: NodeId) {
+        let schema = Arc::clone(&self.host(node).published);
+        let Some((keyspace, table)) = schema.tables().next().filter(|_| self.node(node).is_up) else { return };
+        let is_dropped = self.changes.acknowledged.as_ref().is_some_and(|schema| schema.has_dropped(table.id));
+        let kind = [TxnKind::Write, TxnKind::Read, TxnKind::EphemeralRead][self.changes.rng.index(3)];
+        let number = u32::MAX / 2 + self.changes.count() as u32;
+        let body = Operation { number, reads: 1, appends: (kind == TxnKind::Write).into() }.to_body();
+        let keys = vec![Key::new(keyspace.replication.group(), table.id, &[0, self.changes.rng.below(4) as u8])];
+        self.start(node, Purpose::Probe(table.id, is_dropped), (kind, keys, body));
+    }
+
+    pub(super) fn on_change_answered(&mut self, node: NodeId, request: RequestId, outcome: &ClientOutcome) {
+        let result = if let ClientOutcome::Applied { result, .. } = outcome { Some(result) } else { None };
+        let input = match (self.changes.purposes[request.0 as u32 as usize], result) {
+            (Purpose::Proposal(job), _) => Input::Proposed(job, result.cloned()),
+            (Purpose::Ddl, Some(result)) => match cql_txn::decode_result(result).map(|result| result.outcome) {
+                Ok(Outcome::Schema(_, version)) => Input::AwaitSchema(version, version),
+                _ => return,
+            },
+            (Purpose::Probe(table, true), Some(_)) => {
+                return self
+                    .ghost
+                    .violate("T-DROP", format!("{node} has served {table:?} after its drop was acknowledged"));
+            }
+            (Purpose::Probe(_, true), None) => return self.counters.add("dropped table refused", 1),
+            _ => return,
+        };
+        self.after(0, Event::Agent(node, super::agents::AgentEvent::Input(Box::new(input))));
+    }
+
+    /// The DDL statement that made `version` is acknowledged. Every node then tries the table that it knows.
+    pub(super) fn on_agreed(&mut self, node: NodeId, version: u64) {
+        let (schema, old) = (Arc::clone(self.host(node).agent.schema()), &self.changes.acknowledged);
+        if schema.version == version && old.as_ref().is_none_or(|old| old.version < version) {
+            self.counters.add("schema agreed", 1);
+            self.changes.acknowledged = Some(schema);
+            self.options.node_ids().into_iter().for_each(|node| self.probe(node));
+        }
+    }
+
+    pub(super) fn check_epoch(&mut self, cluster: &Arc<Cluster>) {
+        let before = self.changes.epochs.last_key_value().map(|(_, before)| Arc::clone(before));
+        match self.changes.epochs.insert(cluster.epoch(), Arc::clone(cluster)) {
+            Some(known) if known != *cluster => {
+                self.ghost.violate("T-META", format!("{:?} has two values", cluster.epoch()))
+            }
+            Some(_) => {}
+            None => {
+                let counts = |of: &Cluster| {
+                    let left = of.metadata.members.len() - of.metadata.nodes().count();
+                    [
+                        of.epoch().0 as usize,
+                        of.metadata.map.fenced.len(),
+                        usize::from(of.metadata.moving.is_some()),
+                        left,
+                    ]
+                };
+                let (old, new) = (before.map_or([1, 0, 0, 0], |before| counts(&before)), counts(cluster));
+                for (nth, name) in ["epochs", "node fenced", "move begun", "node left"].into_iter().enumerate() {
+                    self.counters.add(name, new[nth].saturating_sub(old[nth]) as u64);
+                }
+            }
+        }
+    }
+
+    /// Starts all nodes, waits until the cluster is stable, and stops the agents.
+    pub(super) fn finish_changes(&mut self) {
+        // Each step waits until the slowest clock has passed the fastest, so the clocks are corrected too.
+        let latest =
+            self.nodes.iter().map(|node| node.now(self.time).wall.0.max(node.clock.last().0)).max().unwrap_or_default();
+        for node in self.options.node_ids() {
+            self.node(node).stall = Default::default();
+            let behind = latest - self.nodes[node.0 as usize - 1].now(self.time).wall.0;
+            self.node(node).clock_error.offset += behind as i64;
+            if !self.node(node).is_up {
+                self.restart(node);
+            }
+            self.host(node).pressure = Default::default();
+        }
+        let (end, mut stable_polls) = (self.time + STABLE_TICKS_MAX * TICK, 0);
+        // A delayed change may still arrive, so the cluster must stay stable for a while.
+        while self.ghost.violation.is_none() && stable_polls < 20 {
+            self.run_until(self.time + POLL_TICKS * TICK);
+            match self.instability() {
+                Some(why) if self.time > end => {
+                    return self.ghost.violate("T-META", format!("{why}, long after the last fault"));
+                }
+                Some(_) => stable_polls = 0,
+                None => stable_polls += 1,
+            }
+        }
+        self.changes.is_over = true;
+        self.options.topology = Arc::clone(&self.nodes[0].topology);
+    }
+
+    fn instability(&self) -> Option<String> {
+        let newest = self.hosts.iter().map(|host| &host.agent).max_by_key(|agent| agent.schema().version)?;
+        let (cluster, schema) = (newest.cluster(), newest.schema());
+        for (node, host) in self.nodes.iter().zip(&self.hosts) {
+            let status = host.agent.statuses(node.now(self.time)).remove(&node.id);
+            if host.agent.cluster().epoch() != cluster.epoch()
+                || status.is_some_and(|own| own.schema != schema.version)
+                || !host.agent.is_clean()
+            {
+                return Some(format!("{} is behind: {status:?}", node.id));
+            }
+        }
+        let is_stable =
+            cluster.phase() == Phase::Stable && cluster.metadata.map.fenced.is_empty() && !cluster.has_work(schema);
+        (!is_stable).then(|| format!("the cluster is {:?}: {:?}", cluster.phase(), cluster.metadata))
+    }
+}

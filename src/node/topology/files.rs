@@ -1,0 +1,84 @@
+//! This node's copies of the cluster's metadata and of the schema, and its progress as a new replica.
+//!
+//! ```text
+//! metadata/cluster, metadata/schema    value | XXH3-64 of the value, big-endian
+//! metadata/progress                    format=1 | MessagePack | XXH3-64
+//! ```
+
+use crate::Error;
+use cluster::{Cluster, Progress, Register};
+use cql_txn::Schema;
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use xxhash_rust::xxh3::xxh3_64;
+
+const PROGRESS: &str = "progress";
+const PROGRESS_FORMAT: [u8; 1] = [1];
+
+fn name_of(register: Register) -> &'static str {
+    match register {
+        Register::Metadata => "cluster",
+        Register::Schema => "schema",
+    }
+}
+
+/// The directory `metadata`. It exists only at cluster version 2.
+#[derive(Clone)]
+pub(crate) struct Files {
+    dir: PathBuf,
+}
+
+impl Files {
+    pub(crate) fn new(data_dir: &Path) -> Self {
+        Self { dir: data_dir.join("metadata") }
+    }
+
+    pub(crate) fn cluster(&self) -> Result<Option<Cluster>, Error> {
+        self.read(name_of(Register::Metadata), |value| Cluster::decode(value).ok())
+    }
+
+    pub(crate) fn schema(&self) -> Result<Option<Schema>, Error> {
+        self.read(name_of(Register::Schema), |value| Schema::decode(value).ok())
+    }
+
+    /// `None` if the node has never received rows.
+    pub(crate) fn progress(&self) -> Result<Option<Progress>, Error> {
+        self.read(PROGRESS, |value| cluster::decode(value.strip_prefix(&PROGRESS_FORMAT)?))
+    }
+
+    fn read<T>(&self, name: &str, decode: impl FnOnce(&[u8]) -> Option<T>) -> Result<Option<T>, Error> {
+        let path = self.dir.join(name);
+        let failed = |why: &str| Error::Failed(format!("{}: {why}", path.display()));
+        let bytes = match fs::read(&path) {
+            Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
+                return Ok(None);
+            }
+            read => read.map_err(|error| failed(&error.to_string()))?,
+        };
+        let intact = bytes.split_last_chunk().filter(|(value, sum)| xxh3_64(value) == u64::from_be_bytes(**sum));
+        let damaged =
+            "the file is damaged. No file was changed. Move the data directory away and run `accordd rebuild`";
+        let (value, _) = intact.ok_or_else(|| failed(damaged))?;
+        decode(value).map(Some).ok_or_else(|| failed("this build cannot read the file; start a newer accordd"))
+    }
+
+    pub(crate) fn write_register(&self, register: Register, value: &[u8]) -> io::Result<()> {
+        self.write(name_of(register), value)
+    }
+
+    pub(super) fn write_progress(&self, progress: &Progress) -> io::Result<()> {
+        self.write(PROGRESS, &cluster::encode(&PROGRESS_FORMAT, progress))
+    }
+
+    /// Replaces a file atomically and durably.
+    fn write(&self, name: &str, value: &[u8]) -> io::Result<()> {
+        let (path, sync) = (self.dir.join(name), |dir: &Path| File::open(dir)?.sync_all());
+        let is_first = !path.exists();
+        fs::create_dir_all(&self.dir)?;
+        let mut file = File::create(path.with_extension("new"))?;
+        file.write_all(&[value, &xxh3_64(value).to_be_bytes()].concat()).and_then(|()| file.sync_all())?;
+        fs::rename(path.with_extension("new"), path)?;
+        self.dir.ancestors().take(1 + usize::from(is_first)).try_for_each(sync)
+    }
+}

@@ -1,0 +1,135 @@
+//! Runs the `cluster` crate's agent, which keeps the node's topology and schema current. See `docs/membership.md`.
+
+mod discover;
+mod files;
+mod host;
+mod rows;
+
+pub(crate) use discover::{discover, newest};
+pub(crate) use files::Files;
+pub(crate) use host::Host;
+pub(crate) use rows::RowMover;
+
+use crate::clock::Clock;
+use arc_swap::ArcSwap;
+use cluster::{Agent, Cluster, Input, Listing, Request, Status, Stored};
+use protocol::{NoHooks, NodeClock, NodeId};
+use std::cell::{Cell, OnceCell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::{Rc, Weak};
+use std::sync::Arc;
+
+/// The most callbacks that wait. The oldest is dropped first; its client has timed out by then.
+const WAITING_MAX: usize = 4096;
+
+type Waiter = Box<dyn FnOnce(Result<(), String>)>;
+
+/// The handle of the agent. It lives on the node's thread, and steps the agent as soon as it has an input.
+pub(crate) struct TopologyService {
+    agent: RefCell<Agent<NoHooks>>,
+    inbox: RefCell<Vec<Input>>,
+    /// Weak, because the host's parts hold this handle.
+    host: OnceCell<Weak<Host>>,
+    is_stepping: Cell<bool>,
+    /// The adopted metadata, readable on any thread.
+    pub(crate) current: Arc<ArcSwap<Cluster>>,
+    waiting: RefCell<BTreeMap<u64, Waiter>>,
+    last_ticket: Cell<u64>,
+    time: Clock,
+    clock: Arc<NodeClock>,
+}
+
+impl TopologyService {
+    pub(crate) fn new(config: cluster::Config, stored: Stored, time: Clock, clock: Arc<NodeClock>) -> Rc<Self> {
+        let current = Arc::new(ArcSwap::new(Arc::clone(&stored.cluster)));
+        let (inbox, host, is_stepping, waiting, last_ticket) = Default::default();
+        let agent = RefCell::new(Agent::new(config, stored, NoHooks));
+        Rc::new(Self { agent, inbox, host, is_stepping, current, waiting, last_ticket, time, clock })
+    }
+
+    /// Starts to perform effects. Call it before the stores get any request.
+    pub(crate) fn connect(&self, host: &Rc<Host>) {
+        self.host.get_or_init(|| Rc::downgrade(host));
+        self.step();
+    }
+
+    /// Must not be called while the switch is borrowed.
+    pub(crate) fn give(&self, input: Input) {
+        self.inbox.borrow_mut().push(input);
+        self.step();
+    }
+
+    fn step(&self) {
+        let Some(host) = self.host.get().and_then(Weak::upgrade).filter(|_| !self.is_stepping.replace(true)) else {
+            return;
+        };
+        loop {
+            let effects = self.agent.borrow_mut().step(self.time.now(), &self.clock, self.inbox.take());
+            effects.into_iter().for_each(|effect| host.perform(effect));
+            if self.inbox.borrow().is_empty() {
+                return self.is_stepping.set(false);
+            }
+        }
+    }
+
+    /// Takes a peer's message if it is of the agent's kind.
+    pub(crate) fn takes(&self, from: NodeId, bytes: &[u8]) -> bool {
+        let is_ours = bytes.first() == cluster::PREFIX.first();
+        match is_ours.then(|| cluster::Message::decode(bytes)) {
+            Some(Some(message)) => self.give(Input::Message(from, message)),
+            Some(None) => tracing::debug!(peer = from.0, "dropped a malformed message about the cluster's metadata"),
+            None => {}
+        }
+        is_ours
+    }
+
+    fn wait(&self, waiter: Waiter) -> u64 {
+        self.last_ticket.set(self.last_ticket.get() + 1);
+        let mut waiting = self.waiting.borrow_mut();
+        waiting.insert(self.last_ticket.get(), waiter);
+        if waiting.len() > WAITING_MAX {
+            waiting.pop_first();
+        }
+        self.last_ticket.get()
+    }
+
+    fn answer(&self, ticket: u64, result: Result<(), String>) {
+        let waiter = self.waiting.borrow_mut().remove(&ticket);
+        waiter.into_iter().zip([result]).for_each(|(waiter, result)| waiter(result));
+    }
+
+    /// Calls `agreed` once the nodes that are up have this version of the schema, and none can serve what it dropped.
+    pub(crate) fn when_agreed(&self, version: u64, agreed: impl FnOnce() + 'static) {
+        self.give(Input::AwaitSchema(self.wait(Box::new(|_| agreed())), version));
+    }
+
+    /// Serves a request of `accordd node`, which starts with the agent's prefix.
+    pub(crate) fn relay(self: &Rc<Self>, request: &[u8], is_operator: bool, answer: impl FnOnce(Vec<u8>) + 'static) {
+        let service = Rc::downgrade(self);
+        let reply = move |result: Result<(), String>| {
+            let listing = result.and_then(|()| Ok(service.upgrade().ok_or("the node is stopping")?.listing()));
+            answer(cluster::encode(&[], &listing));
+        };
+        match (
+            request.strip_prefix(&cluster::PREFIX).and_then(cluster::decode),
+            self.host.get().and_then(Weak::upgrade),
+        ) {
+            _ if !is_operator => reply(Err("only a superuser may list or change the nodes".to_owned())),
+            (Some(Request::List), _) => reply(Ok(())),
+            (Some(Request::Change(change)), Some(host)) => match host.check(&change) {
+                Ok(()) => self.give(Input::Change(self.wait(Box::new(reply)), change)),
+                refusal => reply(refusal),
+            },
+            _ => reply(Err("the request is malformed".to_owned())),
+        }
+    }
+
+    fn listing(&self) -> Listing {
+        self.agent.borrow().listing(self.time.now())
+    }
+
+    /// The statuses of the members that are up, including this node.
+    pub(crate) fn statuses(&self) -> BTreeMap<NodeId, Status> {
+        self.agent.borrow().statuses(self.time.now())
+    }
+}
