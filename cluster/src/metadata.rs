@@ -170,3 +170,22 @@ impl Cluster {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_stored_form_is_pinned_and_damage_is_refused() {
+        let site = Site { data_centre: "d".into(), rack: "r".into() };
+        let member = Member { peer_addr: "p:1".into(), client_addr: "c:2".into(), site, ..Member::default() };
+        let ring = vec![(NodeId(1), Token(i64::MAX))];
+        let mut metadata = Metadata::first([(NodeId(1), member)].into(), &ring).unwrap();
+        metadata.members.insert(NodeId(2), Member { state: State::Joining(4), ..Member::default() });
+        metadata.moving = Some(Move { since: Epoch(1), ring });
+        let bytes = metadata.encode();
+        assert_eq!(bytes.escape_ascii().to_string(), r"PIN");
+        assert_eq!(Cluster::decode(&bytes).unwrap().metadata, metadata);
+        assert!((0..bytes.len()).all(|length| Cluster::decode(&bytes[..length]).is_err()));
+    }
+}

@@ -195,6 +195,11 @@ impl<H: Hooks> Planner<'_, H> {
         let node = self.metadata().map.fenced.iter().find(is_back).filter(|_| self.pressure() == Pressure::Low)?;
         let mut next = self.metadata().clone();
         next.map.fenced.remove(node);
+        if self.hooks.mutant(Mutant::FencedReplicaCounts) {
+            for placement in next.map.shards.iter_mut().flat_map(|shard| &mut shard.placements) {
+                placement.current.fenced.remove(node);
+            }
+        }
         next.map.reshaped = following(&next);
         Some(next)
     }

@@ -168,3 +168,26 @@ impl<'m> Balancer<'m> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shares_stay_within_15_percent_of_even_as_nodes_join_and_leave() {
+        let (schema, all) = (Schema::new(3), |count| (1..=count).map(|id| (NodeId(id), Member::default())).collect());
+        let mut ring = Metadata::even_ring(&[1, 2, 3].map(|id| (NodeId(id), Site::default())), 1);
+        let mut previous = 3;
+        for count in [6, 4, 5, 12, 13, 24, 23, 7] {
+            let members: BTreeMap<NodeId, Member> = all(count);
+            ring.retain(|(node, _)| node.0 <= count);
+            let mut balancer = Balancer::new(&members, &schema, ring);
+            (0..4).flat_map(|_| previous + 1..=count).for_each(|id| balancer.add_token(NodeId(id)));
+            balancer.even_out();
+            (ring, previous) = (balancer.ring, count);
+            let shares = shares(&Strategy::Simple(3), &members, &ring);
+            let is_even = shares.values().all(|share| (share * f64::from(count) / 3.0 - 1.0).abs() < 0.15);
+            assert!(is_even && shares.len() == count as usize, "{shares:?}");
+        }
+    }
+}

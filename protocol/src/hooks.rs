@@ -83,7 +83,7 @@ pub enum Mutant {
     BarrierSkipped,
     /// Transactions on a moving shard need only a quorum of its current replicas.
     OneQuorumWhileMoving,
-    /// A coordinator counts the replies of fenced replicas.
+    /// A fenced replica votes and gives evidence again as soon as it returns.
     FencedReplicaCounts,
     /// New replicas serve reads before they have received the rows.
     ReadBeforeStreamed,

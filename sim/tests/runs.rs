@@ -11,6 +11,18 @@ fn clean(generator: Generator, seeds: u64) -> Summary {
 }
 
 #[test]
+fn topology_and_schema_change_safely_under_faults() {
+    let (overrides, mut summary) =
+        (Overrides { generator: Some(Generator::Reshape), ..Overrides::default() }, Summary::default());
+    (1..=40).for_each(|seed| summary.take(run_seed(seed, &overrides, None)));
+    assert!(summary.failures.is_empty(), "{:?}", summary.failures);
+    for name in ["node fenced", "node left", "entries streamed", "dropped table refused", "message held for its epoch"]
+    {
+        assert!(summary.counters.get(name) > 0, "no run has covered: {name}");
+    }
+}
+
+#[test]
 fn sim_swarm_is_clean() {
     let summary = clean(Generator::Swarm, 300);
     assert!(summary.counters.get("crash") > 0 && summary.counters.get("eviction reload") > 0);

@@ -32,3 +32,4 @@ mod shell;
 mod silence;
 mod stress;
 mod tls;
+mod topology;

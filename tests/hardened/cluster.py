@@ -37,17 +37,28 @@ class FourNodes:
     def __init__(self, stack: ExitStack, binary: str, settings: str = "") -> None:
         self.binary, self.port = str(Path(binary).resolve()), reserve_ports(stack)
         self.dir = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="accordd-hardened-")))
+        self.peer_ports = {node: self.port + node for node in NODES}
         self.running: dict[int, subprocess.Popen[bytes]] = {}
         text = f'{settings}\n[node]\ndata_dir = "node-{{id}}"\n[cluster]\nid = "{secrets.token_hex(16)}"\n'
         for node in NODES:
-            text += f'[[cluster.nodes]]\nid = {node}\npeer_addr = "{HOST}:{self.port + node}"\n'
-            text += f'client_addr = "{self.contact(node)}"\n'
+            text += self.entry(node)
         (self.dir / "cluster.toml").write_text(text)
         self.run("keygen", "--config=cluster.toml")
         stack.callback(lambda: self.kill(*self.running))
 
+    def entry(self, node: int) -> str:
+        addresses = f'peer_addr = "{HOST}:{self.peer_ports[node]}"\nclient_addr = "{self.contact(node)}"\n'
+        return f"[[cluster.nodes]]\nid = {node}\n{addresses}"
+
+    def prepare_joiner(self, stack: ExitStack, node: int) -> None:
+        """Adds a further node to the configuration, and creates its keys."""
+        self.peer_ports[node] = reserve_ports(stack) + 1
+        with (self.dir / "cluster.toml").open("a") as config:
+            config.write(self.entry(node))
+        self.run("keygen", "--config=cluster.toml", f"--add={node}")
+
     def client_port(self, node: int) -> int:
-        return self.port + node + CLIENT_PORT
+        return self.peer_ports[node] + CLIENT_PORT
 
     def contact(self, node: int) -> str:
         return f"{HOST}:{self.client_port(node)}"
@@ -98,7 +109,7 @@ class FourNodes:
         return (self.dir / f"{node}.log").read_text()
 
     def get(self, node: int, path: str) -> str:
-        connection = http.client.HTTPConnection(HOST, self.port + node + METRICS_PORT, timeout=TIMEOUT_S)
+        connection = http.client.HTTPConnection(HOST, self.peer_ports[node] + METRICS_PORT, timeout=TIMEOUT_S)
         connection.request("GET", path, headers={"Connection": "close"})
         with connection.getresponse() as response:
             if response.status != 200:

@@ -67,6 +67,25 @@ class HardenedTest(unittest.TestCase):
         for name in VARIANTS:
             self.assertEqual(self.cql(f"SELECT * FROM k.{name} WHERE p IN (1, 2) LIMIT 2"), ["1,2,s,b,[7]"], name)
 
+    def test_tables_move_onto_a_new_node_and_off_a_dead_one(self):
+        nodes = self.begin()
+        keys = range(40)
+        self.cql("".join(f"INSERT INTO k.t (p, c, v) VALUES ({key}, 1, 'a');" for key in keys))
+        nodes.prepare_joiner(self.enterContext(ExitStack()), 5)
+        nodes.run("node", "--config=cluster.toml", "add", "5", "--no-wait")
+        nodes.launch(5)
+        nodes.wait_for(5, "/metrics", r"accordd_hardened_policy_epoch 2")
+        self.assert_fails("stores hardened tables", "node", "--config=cluster.toml", "remove", "4")
+        self.assert_fails("only 3 members", "hardened", "--config=cluster.toml", "move", "--from=4")
+        nodes.admin("move", "--to=5")
+        nodes.kill(4)
+        nodes.admin("move", "--from=4")
+        self.assertNotIn("node 4 ", nodes.admin("show"))
+        nodes.wait_for(5, "/metrics", r"accordd_repaired_entries_total [1-9]")
+        nodes.wait_for(5, "/metrics", r"accordd_hardened_verifications_total [1-9]")
+        nodes.kill(1)
+        self.assertEqual(self.cql("".join(f"SELECT v FROM k.t WHERE p = {key};" for key in keys)).count("a"), len(keys))
+
     def test_only_tables_that_need_it_verify_signatures(self):
         nodes = self.begin()
         for name, verifications in [("t", 0), ("cells", 0), ("half", 3)]:

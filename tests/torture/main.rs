@@ -19,6 +19,7 @@ mod links;
 mod partitions;
 mod power;
 mod quorum;
+mod reshape;
 mod statistics;
 
 use std::str::FromStr;

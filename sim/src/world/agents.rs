@@ -9,7 +9,7 @@ use command_store::StoreInput;
 use coordinator::{CatchUpStatus, CoordinatorInput};
 use cql_txn::Schema;
 use protocol::message::Message;
-use protocol::{Bytes, Epoch, Key, Micros, Mutant, NodeId, StoreId, StoreReport};
+use protocol::{Bytes, Epoch, Key, Micros, NodeId, StoreId, StoreReport};
 use std::sync::Arc;
 
 /// In ticks: the interval between an agent's steps and between its statuses, and the silence that allows fencing.
@@ -222,7 +222,7 @@ impl World<'_> {
 
     /// Returns `message` unless it must wait for its epoch.
     pub(super) fn pass_gate(&mut self, from: NodeId, to: NodeId, epoch: Epoch, message: Message) -> Option<Message> {
-        if self.hosts.is_empty() || self.options.mutant == Some(Mutant::FencedReplicaCounts) {
+        if self.hosts.is_empty() {
             return Some(message);
         }
         let passed = self.host(to).gate.pass(epoch, 1, (from, message));

@@ -65,10 +65,11 @@ impl Host {
             _ if used >= limit / 2 => Pressure::High,
             _ => Pressure::Low,
         };
-        let knows_all_tables = || topology.statuses().values().all(|status| status.schema <= schema.current().version);
+        let is_enabled = *view.cluster_version.borrow() >= ClusterVersion::V2;
+let knows_all_tables = || topology.statuses().values().all(|status| status.schema <= schema.current().version);
         Local {
             stores,
-            is_enabled: *view.cluster_version.borrow() >= ClusterVersion::V2,
+            is_enabled,
             is_able: admission.is_admitted() && capacity != Capacity::Exhausted && !self.backend.is_stopping.get(),
             is_behind: health.catch_up_remaining() > 0,
             pressure,

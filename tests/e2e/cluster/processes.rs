@@ -1,4 +1,4 @@
-//! Three `accordd serve` processes on this machine, with keys from `keygen`.
+//! `accordd serve` processes on this machine, with keys from `keygen`.
 
 use super::TempDir;
 use accordd::config::{Config, NodeEntry};
@@ -36,28 +36,96 @@ pub(crate) struct Processes {
     environments: Vec<Vec<(String, String)>>,
     nodes: Vec<Option<Child>>,
     /// Reserves the cluster's ports, including those of stopped nodes.
-    _guard: TcpListener,
+    guards: Vec<TcpListener>,
+    /// The reserved ports that no node has yet.
+    spare_ports: Vec<u16>,
 }
 
 impl Processes {
+    /// Three nodes.
     pub(crate) fn prepare(name: &str) -> Self {
+        Self::prepare_with(name, 3, |_| {})
+    }
+
+    /// `count` founding nodes, whose shared configuration has `change` applied.
+    pub(crate) fn prepare_with(name: &str, count: usize, change: impl FnOnce(&mut Config)) -> Self {
         let dir = TempDir::new(name);
         let file = dir.path().join("cluster.toml");
+        let (contacts, files, environments, nodes, guards, spare_ports) = Default::default();
+        let mut this = Self { dir, file, contacts, files, environments, nodes, guards, spare_ports };
         let mut config = Config::default();
         config.cluster.id = Some("00112233445566778899aabbccddeeff".into());
         // Cover reply merging across stores and the client port thread, which in-process clusters do not use.
         (config.node.stores, config.node.arbiters) = (2, 2);
-        let (guard, ports) = claim_ports();
-        config.cluster.nodes = (0..3)
-            .map(|at| NodeEntry::new(at as u32 + 1, local(ports[2 * at]).into(), Some(local(ports[2 * at + 1]).into())))
-            .collect();
-        fs::write(&file, config.to_text()).expect("written");
-        let made = Command::new(PROGRAM).arg("keygen").arg("--config").arg(&file).output().expect("runs");
+        config.cluster.nodes = (0..count).map(|_| this.next_entry()).collect();
+        change(&mut config);
+        fs::write(&this.file, config.to_text()).expect("written");
+        this.keygen(0, &[]);
+        this
+    }
+
+    fn next_entry(&mut self) -> NodeEntry {
+        if self.spare_ports.len() < 2 {
+            let (guard, ports) = claim_ports();
+            self.guards.push(guard);
+            self.spare_ports = ports;
+        }
+        let [peer, client] = [(); 2].map(|()| local(self.spare_ports.remove(0)));
+        self.contacts.push(client.to_string());
+        self.files.push(self.file.clone());
+        self.environments.push(Vec::new());
+        self.nodes.push(None);
+        NodeEntry::new(self.nodes.len() as u32, peer.into(), Some(client.into()))
+    }
+
+    fn keygen(&self, index: usize, more: &[&str]) {
+        let made = Command::new(PROGRAM)
+            .arg("keygen")
+            .arg("--config")
+            .arg(&self.files[index])
+            .args(more)
+            .output()
+            .expect("runs");
         assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
-        let contacts = (0..3).map(|at| local(ports[2 * at + 1]).to_string()).collect();
-        let files = vec![file.clone(); 3];
-        let environments = vec![Vec::new(); 3];
-        Self { dir, file, contacts, files, environments, nodes: vec![None, None, None], _guard: guard }
+    }
+
+    /// Prepares a further node, which knows only itself and its seeds, the first two nodes. Returns its index.
+    pub(crate) fn prepare_joiner(&mut self) -> usize {
+        let (index, entry) = (self.nodes.len(), self.next_entry());
+        self.configure(index, |config| {
+            config.cluster.seeds = config.cluster.nodes.iter().take(2).map(|seed| seed.peer_addr.clone()).collect();
+            config.cluster.nodes = vec![entry];
+        });
+        self.keygen(index, &["--add", &(index + 1).to_string()]);
+        index
+    }
+
+    /// Runs `accordd node` with the configuration of a node, against any node. Returns its output or its error.
+    pub(crate) fn node_command(&self, index: usize, args: &[&str]) -> Result<String, String> {
+        let contacts = self.contacts.iter().map(|contact| format!("--contact={contact}"));
+        let ran = Command::new(PROGRAM)
+            .arg("node")
+            .arg("--config")
+            .arg(&self.files[index])
+            .args(contacts)
+            .args(args)
+            .output()
+            .expect("runs");
+        let [out, err] = [ran.stdout, ran.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+        if ran.status.success() { Ok(out) } else { Err(err) }
+    }
+
+    /// The members as any node lists them.
+    pub(crate) fn listing(&self) -> Option<::cluster::Listing> {
+        serde_json::from_str(&self.node_command(0, &["list", "--json"]).ok()?).ok()
+    }
+
+    /// Waits until no data is left to move, and the nodes have these states in the order of their ids.
+    pub(crate) async fn wait_stable(&self, states: &[&str]) {
+        let is_reached = |listing: ::cluster::Listing| {
+            listing.phase == "stable" && listing.nodes.iter().map(|node| &node.state).eq(states)
+        };
+        self.wait_until(|| self.listing().is_some_and(is_reached)).await;
     }
 
     /// Sets environment variables for all later starts of a node.
