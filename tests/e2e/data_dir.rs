@@ -182,7 +182,8 @@ async fn damage_after_compaction_is_refused_or_harmless() {
 async fn complete_journal_restores_damaged_rows() {
     let mut node = Node::with_data("damage-complete", false).await;
     assert!(node.processes.terminate()[0].success());
-    assert_eq!(node.damage_each_file().await, ["journal", "journal/segment-000001.log"]);
+    let needed = ["journal", "journal/segment-000001.log", "metadata", "metadata/cluster", "metadata/schema"];
+assert_eq!(node.damage_each_file().await, needed);
 }
 
 #[tokio::test]

@@ -66,7 +66,7 @@ impl Host {
             _ => Pressure::Low,
         };
         let is_enabled = *view.cluster_version.borrow() >= ClusterVersion::V2;
-let knows_all_tables = || topology.statuses().values().all(|status| status.schema <= schema.current().version);
+        let knows_all_tables = || topology.statuses().values().all(|status| status.schema <= schema.current().version);
         Local {
             stores,
             is_enabled,
