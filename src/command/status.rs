@@ -163,8 +163,8 @@ impl Level {
 
 impl Report {
     fn of(cluster: String, topology: &Topology, nodes: Vec<NodeStatus>) -> Self {
-        let ids: Vec<NodeId> = nodes.iter().filter(|node| node.up).map(|node| NodeId(node.id)).collect();
-        let (up, writes) = (ids.len(), risk(topology, &ids));
+        let voters: Vec<NodeId> = nodes.iter().filter(|node| node.votes()).map(|node| NodeId(node.id)).collect();
+        let (up, writes) = (nodes.iter().filter(|node| node.up).count(), risk(topology, &voters));
         let level = if up == 0 { Level::Unreachable } else { Level::Well };
         let (down, caught_lying) = (nodes.len() - up, Caught::all(&nodes));
         let mut report = Self { cluster, level, up, down, writes, problems: Vec::new(), caught_lying, nodes };
@@ -286,6 +286,13 @@ mod tests {
         assert!(shown.starts_with("cluster \"c\": 2 up, 1 down; degraded\nwrites: 1 of 3"), "{shown}");
         let all_down = (1..=3).map(|id| NodeStatus { id, ..down.clone() }).collect();
         assert_eq!(report(all_down).level.exit_code(), 2);
+    }
+
+    #[test]
+    fn a_rejoining_node_is_up_but_no_voter() {
+        let rejoining = NodeStatus { ready: false, reason: Some(crate::node::not_normal("rejoining")), ..node(3) };
+        let report = report(vec![node(1), node(2), rejoining]);
+        assert_eq!((report.up, report.writes.next), (3, vec![1, 2]));
     }
 
     #[test]

@@ -20,6 +20,7 @@ mod startup;
 mod storage;
 mod topology;
 
+pub(crate) use clients::backend::not_normal;
 pub use observability::counters::ProtocolCounts;
 pub(crate) use quorum_service::probe_hints;
 pub(crate) use startup::hardened_only::{HardenedOnly, arm_fallback, disarm_fallback, fall_back, fallback_reason};

@@ -183,7 +183,7 @@ async fn complete_journal_restores_damaged_rows() {
     let mut node = Node::with_data("damage-complete", false).await;
     assert!(node.processes.terminate()[0].success());
     let needed = ["journal", "journal/segment-000001.log", "metadata", "metadata/cluster", "metadata/schema"];
-assert_eq!(node.damage_each_file().await, needed);
+    assert_eq!(node.damage_each_file().await, needed);
 }
 
 #[tokio::test]

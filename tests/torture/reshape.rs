@@ -53,7 +53,15 @@ async fn growing_shrinking_and_replacing_lose_no_acknowledged_write() {
     let bank = Bank::open(contacts.clone(), seed).await;
     let (keyspace, pause) = ("torture".to_owned(), Duration::from_millis(20));
     // The final reads need every contact, and the third is removed.
-let load = Load::start(Options { contacts: contacts[..2].to_vec(), keyspace, clients: 12, lists: 12, appends_max: 40, pause, seed });
+    let load = Load::start(Options {
+        contacts: contacts[..2].to_vec(),
+        keyspace,
+        clients: 12,
+        lists: 12,
+        appends_max: 40,
+        pause,
+        seed,
+    });
     let load = load.await.expect("a load");
 
     for id in ["4", "5", "6"] {

@@ -46,6 +46,13 @@ pub(super) struct NodeStatus {
     pub(super) peers: Vec<Peer>,
 }
 
+impl NodeStatus {
+    /// Whether the node counts towards quorums. A fenced node does not, until it has streamed its rows again.
+    pub(super) fn votes(&self) -> bool {
+        self.up && ["fenced", "rejoining"].iter().all(|state| self.reason != Some(crate::node::not_normal(state)))
+    }
+}
+
 /// One node's view of a peer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(super) struct Peer {

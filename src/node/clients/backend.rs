@@ -60,7 +60,7 @@ impl NodeBackend {
         }
         match self.view.cluster.load().state_of(self.view.node) {
             "normal" => self.health.lag_reason(),
-            state => Some(format!("the node is {state}; see `accordd node list`")),
+            state => Some(not_normal(state)),
         }
     }
 
@@ -139,6 +139,11 @@ impl NodeBackend {
             None => answer(Vec::new()),
         }
     }
+}
+
+/// Why a member in `state` is not ready.
+pub(crate) fn not_normal(state: &str) -> String {
+    format!("the node is {state}; see `accordd node list`")
 }
 
 /// Converts the coordinator's outcome to the client port's answer.
