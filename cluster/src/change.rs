@@ -71,8 +71,17 @@ fn add(metadata: &mut Metadata, node: NodeId, member: &Member) -> Result<(), Str
             && !is_predecessor
             && (addresses.contains(&&known.peer_addr) || addresses.contains(&&known.client_addr))
     };
-    if let Some((other, _)) = metadata.nodes().find(is_clash) {
-        return Err(format!("node {} already has the address {peer_addr} or {client_addr}", other.0));
+    if let Some((other, known)) = metadata.nodes().find(is_clash) {
+        let taken = if addresses.contains(&&known.peer_addr) { &known.peer_addr } else { &known.client_addr };
+        return Err(format!("node {} already has the address {taken}", other.0));
+    }
+    // A repeated replacement finds its node replacing, or the old node gone.
+    if let (State::Replacing(old), Some(known)) = (*state, metadata.members.get(&node))
+        && !matches!(known.state, State::Leaving | State::Left)
+        && known.state != *state
+        && !matches!(state_of(metadata, old)?, State::Leaving | State::Left)
+    {
+        return Err(format!("node {} is already a member; a replacement needs a new node", node.0));
     }
     if let Some(known) = metadata.members.get_mut(&node) {
         return match known.state {
@@ -138,7 +147,7 @@ fn check_factors(before: &Metadata, after: &Metadata, schema: &Schema) -> Result
                 (count(after, data_centre), data_centre.map(|name| format!(" in {name}")).unwrap_or_default());
             if left < factor && left < count(before, data_centre) {
                 return Err(format!(
-                    "keyspace {} has {factor} replicas{place}, but only {left} nodes would be left; add a node or lower the replication factor first",
+                    "keyspace {} has {factor} replicas{place}, but the nodes left would be {left}; add a node or lower the replication factor first",
                     keyspace.name
                 ));
             }
@@ -160,7 +169,7 @@ fn check_quorums(
         let keyspace = schema.keyspaces.values().find(|keyspace| keyspace.replication.group() == shard.range.group);
         if let Some(keyspace) = keyspace.filter(|_| set.has_voter(gone) && 2 * up <= set.nodes.len()) {
             return Err(format!(
-                "node {} is down, and part of keyspace {} has only {up} of {} replicas without it; start or rebuild the nodes that are down, or drop the keyspace",
+                "node {} is down, and part of keyspace {} has {up} of {} replicas up without it; start or rebuild the nodes that are down, or drop the keyspace",
                 gone.0,
                 keyspace.name,
                 set.nodes.len()

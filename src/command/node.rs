@@ -21,6 +21,7 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Options of `node`.
 #[derive(Debug, clap::Args)]
+#[command(mut_args = |option: clap::Arg| option.global(true))]
 pub struct Args {
     /// A configuration file of the cluster. For `add` and `replace`, it must list the new node.
     #[arg(long, value_name = "FILE", global = true)]
@@ -140,7 +141,7 @@ fn joining(config: Option<&Config>, node: NodeId, state: State) -> Result<Member
         Mac::Off => Bytes::default(),
         _ if !path.exists() => {
             return Err(Error::Config(format!(
-                "{} is missing; create it with `accordd keygen --add {}`",
+                "{} is missing; create it with `accordd keygen --config FILE --add {}`",
                 path.display(),
                 node.0
             )));
@@ -240,7 +241,7 @@ fn streamed(node: &NodeRow) -> Option<String> {
 fn progress(listing: &Listing) -> String {
     let phase = match &*listing.phase {
         "draining" => "waiting for earlier transactions to finish",
-        "waiting" => "waiting for nodes",
+        "waiting" => "waiting until each node is up or fenced",
         other => other,
     };
     let notes = listing.nodes.iter().filter(|node| node.state != "left").filter_map(|node| match streamed(node) {

@@ -10,8 +10,8 @@ use crate::Error;
 use crate::config::{Config, TlsMode};
 use caught::Caught;
 use client_args::SecurityArgs;
-use protocol::{NodeId, Topology};
-use query::{Link, NodeStatus, Peer, Target, query};
+use protocol::{Epoch, NodeId, Token, Topology};
+use query::{Link, Member, NodeStatus, Peer, Target, query};
 use risk::{Risk, risk};
 use serde::Serialize;
 use std::path::PathBuf;
@@ -30,7 +30,7 @@ const CLOCK_US: i64 = 1_500_000;
 /// Options of `status`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Args {
-    /// Query every node in this configuration file.
+    /// Query the nodes in this configuration file, and the other members that they know.
     #[arg(long, value_name = "FILE")]
     pub config: PathBuf,
     /// Print one JSON object instead of tables.
@@ -75,11 +75,20 @@ struct Report {
 /// The configuration is invalid, or every node that responds refuses access.
 pub fn run(args: &Args) -> Result<u8, Error> {
     let config = Config::read(&args.config)?;
-    let topology = config.topology()?;
+    let mut topology = config.topology()?;
     let runtime = super::runtime()?;
     let mut targets = targets(&config, &args.security)?;
     loop {
-        let nodes = runtime.block_on(query_all(&mut targets, Duration::from_secs(args.timeout)));
+        let query = |targets: &mut _| runtime.block_on(query_all(targets, Duration::from_secs(args.timeout)));
+        let mut nodes = query(&mut targets);
+        let informed = nodes.iter().filter(|node| !node.members.is_empty()).min_by_key(|node| !node.ready);
+        if let Some(members) = informed.map(|node| node.members.clone()) {
+            let ring = members.iter().filter_map(|member| Some((NodeId(member.id), Token(member.token?))));
+            topology = Topology::ring(Epoch(1), &Vec::from_iter(ring)).unwrap_or(topology);
+            if follow(&members, &mut targets) {
+                nodes = query(&mut targets);
+            }
+        }
         if let Some(NodeStatus { id, reason: Some(reason), .. }) = nodes.iter().find(|node| node.refused)
             && nodes.iter().all(|node| !node.up)
         {
@@ -110,6 +119,28 @@ fn targets(config: &Config, args: &SecurityArgs) -> Result<Vec<Target>, Error> {
         targets.push(Target { id, address, cluster: config.cluster.name.clone(), security, link: Link::Closed });
     }
     Ok(targets)
+}
+
+/// Makes `targets` the members, which may differ from the nodes in the file. Returns whether that changed them.
+fn follow(members: &[Member], targets: &mut Vec<Target>) -> bool {
+    let Some((cluster, security)) = targets.first().map(|first| (first.cluster.clone(), first.security.clone())) else {
+        return false;
+    };
+    let before = targets.len();
+    targets.retain(|target| members.iter().any(|member| member.id == target.id));
+    let kept = targets.len();
+    for Member { id, address, .. } in members.iter().cloned() {
+        if targets.iter().all(|target| target.id != id) {
+            targets.push(Target {
+                id,
+                address,
+                cluster: cluster.clone(),
+                security: security.clone(),
+                link: Link::Closed,
+            });
+        }
+    }
+    before != kept || kept != targets.len()
 }
 
 /// Fills in the TLS options that the configuration implies. A node's certificate is also valid as a client's.
@@ -245,7 +276,7 @@ fn full(node: &NodeStatus) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use protocol::Epoch;
+
     use query::Metrics;
 
     fn node(id: u32) -> NodeStatus {

@@ -3,6 +3,7 @@
 use crate::cluster::processes::{Processes, WAIT_TIMEOUT};
 use accordd::config::Config;
 use client::{Connection, RequestOptions, Response};
+use std::process::Command;
 use std::time::Duration;
 
 /// Shortens the lag of garbage collection, for which every step of a move waits.
@@ -69,6 +70,27 @@ async fn a_single_node_grows_into_three_and_unsafe_steps_are_refused() {
     let last = processes.connect(third).await;
     assert_eq!([count(&last, "k.t").await, count(&last, "k.q").await], [200, 200]);
     run(&last, "CREATE TABLE k.later (id int PRIMARY KEY)").await;
+}
+
+#[tokio::test]
+async fn a_node_that_was_removed_while_it_was_dead_or_frozen_stops() {
+    let mut processes = Processes::prepare_with("removed", 5, hurry);
+    processes.start_all().await;
+    processes.wait_stable(&["normal"; 5]).await;
+    assert!(processes.node_command(0, &["list", "--help"]).unwrap().contains("--password-file"));
+    assert!(processes.node_command(0, &["replace", "1", "2"]).unwrap_err().contains("already a member"));
+    processes.kill(3);
+    processes.signal(4, "STOP");
+    processes.node_command(0, &["remove", "4", "5", "--no-wait"]).unwrap();
+    processes.wait_stable(&["normal", "normal", "normal", "left", "left"]).await;
+    processes.start(3);
+    processes.signal(4, "CONT");
+    for index in [3, 4] {
+        processes.wait_until(|| processes.log(index).contains("was removed from the cluster")).await;
+    }
+    let status =
+        Command::new(env!("CARGO_BIN_EXE_accordd")).args(["status", "--config"]).arg(&processes.file).output().unwrap();
+    assert!(String::from_utf8_lossy(&status.stdout).contains("3 up, 0 down"), "{status:?}");
 }
 
 #[tokio::test]

@@ -9,6 +9,8 @@
 //! node     signature 64 of "AHC1.directory.ask" | the member's nonce
 //! member   verdict u8 | member u32 | length u32 | metadata | signature 64 of "AHC1.directory.tell" | nonce | metadata
 //! ```
+//!
+//! A node that was removed gets no metadata, and the signature of "AHC1.directory.gone" | nonce | node.
 
 use crate::Endpoint;
 use crate::hello::HELLO_LEN;
@@ -21,11 +23,13 @@ use tokio::time::timeout;
 const MAGIC: &[u8; 4] = b"ACDR";
 const ASK_DOMAIN: &[u8] = b"AHC1.directory.ask";
 const ANSWER_DOMAIN: &[u8] = b"AHC1.directory.tell";
+const REMOVED_DOMAIN: &[u8] = b"AHC1.directory.gone";
 const METADATA_MAX: u32 = 4 << 20;
 
 /// The bits of the verdict.
 const IS_MEMBER: u8 = 1;
 const IS_FOUNDED: u8 = 2;
+const IS_REMOVED: u8 = 4;
 
 /// A member's answer.
 #[derive(Debug)]
@@ -36,23 +40,26 @@ pub enum Directory {
     NotAMember,
     /// The metadata.
     Found(Signed),
+    /// The asking node was removed from the cluster.
+    Removed(Signed),
 }
 
-/// Metadata that must not be used before [`Signed::is_signed_by`] has confirmed it.
+/// An answer that must not be used before [`Signed::is_signed_by`] has confirmed it.
 #[derive(Debug)]
 pub struct Signed {
     /// The member that claims to have sent it.
     pub member: u32,
     /// The encoded metadata.
     pub metadata: Vec<u8>,
-    nonce: [u8; 16],
+    /// What the signature must cover.
+    claim: Vec<u8>,
     signature: [u8; SIGNATURE_LEN],
 }
 
 impl Signed {
     /// Whether the holder of `identity` has sent it in answer to this request.
     pub fn is_signed_by(&self, identity: &Identity) -> bool {
-        identity.verify(&[ANSWER_DOMAIN, &self.nonce, &self.metadata].concat(), &self.signature).is_ok()
+        identity.verify(&self.claim, &self.signature).is_ok()
     }
 }
 
@@ -84,16 +91,21 @@ async fn ask(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), endpoint: &Endp
     let challenge: [u8; 16] = read(stream).await?;
     tls::send(stream, &sign(endpoint, &[ASK_DOMAIN, &challenge])).await?;
     let (verdict, member, length) = (stream.read_u8().await?, stream.read_u32().await?, stream.read_u32().await?);
-    if length > METADATA_MAX || verdict > IS_MEMBER | IS_FOUNDED {
+    if length > METADATA_MAX || verdict > IS_REMOVED {
         return Err(io::ErrorKind::InvalidData.into());
     }
     let mut metadata = vec![0; length as usize];
     stream.read_exact(&mut metadata).await?;
     let signature = read(stream).await?;
+    if verdict == IS_REMOVED {
+        let claim = [REMOVED_DOMAIN, &nonce, &endpoint.own().to_be_bytes()].concat();
+        return Ok(Directory::Removed(Signed { member, metadata, claim, signature }));
+    }
+    let claim = [ANSWER_DOMAIN, &nonce, &metadata].concat();
     Ok(match (verdict & IS_FOUNDED != 0, verdict & IS_MEMBER != 0) {
         (false, is_member) => Directory::Founding(is_member),
         (true, false) => Directory::NotAMember,
-        (true, true) => Directory::Found(Signed { member, metadata, nonce, signature }),
+        (true, true) => Directory::Found(Signed { member, metadata, claim, signature }),
     })
 }
 
@@ -112,6 +124,11 @@ pub(crate) async fn answer(
     let challenge: [u8; 16] = endpoint.random();
     tls::send(stream, &challenge).await?;
     let (signature, ring) = (read(stream).await?, &endpoint.ring);
+    if endpoint.has_removed(node) {
+        let signature = sign(endpoint, &[REMOVED_DOMAIN, &nonce, &node.to_be_bytes()]);
+        return tls::send(stream, &[&[IS_REMOVED][..], &endpoint.own().to_be_bytes(), &[0; 4], &signature].concat())
+            .await;
+    }
     let is_proven = |identity: Identity| identity.verify(&[ASK_DOMAIN, &challenge].concat(), &signature).is_ok();
     let (is_member, stored) = (ring.is_peer(node) && ring.identity(node).is_none_or(is_proven), endpoint.directory());
     let verdict = u8::from(is_member) * IS_MEMBER + u8::from(!stored.is_empty()) * IS_FOUNDED;

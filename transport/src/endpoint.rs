@@ -27,6 +27,7 @@ pub struct Endpoint {
     epoch: AtomicU64,
     epoch_floor: AtomicU64,
     directory: Mutex<Arc<[u8]>>,
+    removed: Mutex<Vec<u32>>,
     introduction: Mutex<(Introduction, Profile)>,
     synced: OnceLock<Box<dyn Fn() -> RunPosition + Send + Sync>>,
 }
@@ -50,6 +51,7 @@ impl Endpoint {
             epoch_floor,
             introduction: Mutex::default(),
             directory: Mutex::default(),
+            removed: Mutex::default(),
             synced: OnceLock::new(),
         }))
     }
@@ -71,6 +73,15 @@ impl Endpoint {
     /// Sets the metadata that a member without data can ask for.
     pub fn set_directory(&self, metadata: Arc<[u8]>) {
         *self.directory.lock().unwrap_or_else(PoisonError::into_inner) = metadata;
+    }
+
+    /// Sets the nodes that are told of their removal when they ask for the metadata.
+    pub fn set_removed(&self, nodes: Vec<u32>) {
+        *self.removed.lock().unwrap_or_else(PoisonError::into_inner) = nodes;
+    }
+
+    pub(crate) fn has_removed(&self, node: u32) -> bool {
+        self.removed.lock().unwrap_or_else(PoisonError::into_inner).contains(&node)
     }
 
     pub(crate) fn directory(&self) -> Arc<[u8]> {

@@ -44,6 +44,18 @@ pub(super) struct NodeStatus {
     pub(super) figures: Option<Metrics>,
     /// This node's view of the other nodes.
     pub(super) peers: Vec<Peer>,
+    /// The members that this node knows.
+    #[serde(skip)]
+    pub(super) members: Vec<Member>,
+}
+
+/// A row of `accord.nodes`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Member {
+    pub(super) id: u32,
+    pub(super) address: String,
+    /// One of its tokens. A node that is joining has none.
+    pub(super) token: Option<i64>,
 }
 
 impl NodeStatus {
@@ -153,11 +165,13 @@ async fn read_status(target: &mut Target, timeout: Duration) -> Result<NodeStatu
         reason: word(&own, 1)?,
         figures: Some(figures(&rows(&connection, "SELECT name, labels, value FROM accord.metrics").await?)?),
         peers: peers(&rows(&connection, PEERS).await?)?,
+        members: rows(&connection, MEMBERS).await?.iter().filter_map(member).collect(),
     };
     target.link = Link::Open(connection);
     Ok(status)
 }
 
+const MEMBERS: &str = r#"SELECT node, client_address, "token" FROM accord.nodes"#;
 const PEERS: &str = "SELECT node, connected, clock_lead_us, queued_bytes, dropped_messages, failure FROM accord.peers";
 
 async fn rows(connection: &Connection, text: &str) -> Result<Rows, Failure> {
@@ -171,6 +185,10 @@ fn word(row: &Row<'_>, at: usize) -> Result<Option<String>, String> {
 
 fn number(row: &Row<'_>, at: usize) -> Result<Option<i64>, String> {
     row.bigint(at).map_err(|error| error.to_string())
+}
+
+fn member(row: Row<'_>) -> Option<Member> {
+    Some(Member { id: row.int(0).ok()??.try_into().ok()?, address: word(&row, 1).ok()??, token: number(&row, 2).ok()? })
 }
 
 fn peers(rows: &Rows) -> Result<Vec<Peer>, String> {

@@ -84,6 +84,8 @@ impl Dialler {
         self.endpoint.set_epoch(cluster.epoch().0);
         if cluster.epoch().0 > 1 {
             self.endpoint.set_directory(cluster.metadata.encode().into());
+            let removed = cluster.metadata.members.iter().filter(|(_, member)| member.state == State::Left);
+            self.endpoint.set_removed(removed.map(|(node, _)| node.0).collect());
         }
         let members = cluster
             .metadata

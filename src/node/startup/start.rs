@@ -121,6 +121,7 @@ impl Node {
         let removed = Rc::clone(&host.removed);
         tasks.extend([
             spawn_local(follow_names(Arc::clone(&backend.view), serving.clients.clone())),
+            spawn_local(Rc::clone(&host).watch_removal()),
             spawn_local(host.run()),
         ]);
         let metrics_address = ground.serve_metrics(&backend, &mut tasks).await;

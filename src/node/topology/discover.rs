@@ -3,18 +3,24 @@
 use super::Files;
 use crate::Error;
 use crate::config::Address;
+use crate::config::Config;
 use crate::node::NodeSetup;
 use crate::node::peers::links::identity_of;
+use auth::AdminPublic;
 use cluster::{Cluster, State};
 use protocol::NodeId;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tracing::info;
+use transport::Endpoint;
 use transport::{Directory, Signed, ask_directory};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+/// How long a starting node waits to hear that it was removed while it was down.
+const REMOVAL_WAIT: Duration = Duration::from_millis(300);
 
 /// Returns the metadata, and whether it has yet to be stored. A new node waits here until it has been added.
 pub(crate) async fn discover(setup: &NodeSetup) -> Result<(Cluster, bool), Error> {
@@ -27,13 +33,41 @@ pub(crate) async fn discover(setup: &NodeSetup) -> Result<(Cluster, bool), Error
             None => (founding()?, false),
         },
     };
-    match cluster.metadata.members.get(&setup.id) {
-        Some(member) if member.state == State::Left => Err(Error::Failed(format!(
+    let asks = || timeout(REMOVAL_WAIT, was_removed(Arc::clone(&setup.endpoint), &setup.config, setup.admin, &cluster));
+    if cluster.metadata.members.get(&setup.id).is_some_and(|member| member.state == State::Left)
+        || asks().await == Ok(true)
+    {
+        return Err(Error::Failed(format!(
             "node {} was removed from the cluster; its data directory can be deleted",
             setup.id.0
-        ))),
-        _ => Ok((cluster, is_fetched)),
+        )));
     }
+    Ok((cluster, is_fetched))
+}
+
+/// Asks the members of `cluster` whether this node was removed. They refuse its links, so it gets no later epoch.
+pub(super) async fn was_removed(
+    endpoint: Arc<Endpoint>,
+    config: &Config,
+    admin: Option<AdminPublic>,
+    cluster: &Cluster,
+) -> bool {
+    let mut asked = JoinSet::new();
+    // Only a cluster that has stored metadata answers, and a node of the first release would log the question.
+    for entry in config.members(&cluster.metadata).filter(|entry| entry.id != endpoint.own() && cluster.epoch().0 > 1) {
+        asked.spawn_local(ask_directory(Arc::clone(&endpoint), entry.peer_addr.to_string()));
+    }
+    let is_authentic = |signed: &Signed| {
+        let (sender, known) = (NodeId(signed.member), endpoint.ring().identity(signed.member));
+        let stored = |admin| identity_of(config, &admin, sender, &cluster.metadata.members.get(&sender)?.identity).ok();
+        admin.is_none_or(|admin| known.or_else(|| stored(admin)).is_some_and(|identity| signed.is_signed_by(&identity)))
+    };
+    while let Some(answer) = asked.join_next().await {
+        if matches!(answer, Ok(Ok(Directory::Removed(signed))) if is_authentic(&signed)) {
+            return true;
+        }
+    }
+    false
 }
 
 /// `None` if this node is a founder of a cluster that has stored no metadata yet.
@@ -51,6 +85,10 @@ async fn wait_for_cluster(setup: &NodeSetup) -> Option<Cluster> {
                 Ok(Err(Directory::Founding(is_member))) => {
                     is_founder |= is_member;
                     "it is still founding or upgrading its cluster".to_owned()
+                }
+                Ok(Err(Directory::Removed(_))) => {
+                    is_unknown = true;
+                    format!("node {} was removed; give this node another id", setup.id.0)
                 }
                 Ok(Err(_)) => {
                     is_unknown = true;

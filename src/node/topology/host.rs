@@ -1,5 +1,6 @@
 //! Performs the agent's effects, and tells it the state of the node.
 
+use super::discover::was_removed;
 use super::{Files, RowMover};
 use crate::node::Fatal;
 use crate::node::clients::Clients;
@@ -22,6 +23,9 @@ use tracing::{error, info, warn};
 
 /// The longest interval between two reports to the agent.
 const REPORT_PERIOD: Duration = Duration::from_millis(100);
+
+/// The interval at which a node without a quorum asks whether it was removed.
+const REMOVAL_PERIOD: Duration = Duration::from_secs(2);
 
 /// The parts of the node that the agent acts on.
 pub(crate) struct Host {
@@ -50,6 +54,27 @@ impl Host {
                 self.dialler.follow(&self.backend.view.cluster.load(), &members);
             }
             let _ = timeout(REPORT_PERIOD, self.report_due.notified()).await;
+        }
+    }
+
+    /// Stops the node if it was removed while it was cut off. It would go on to serve quorum tables at ONE.
+    pub(crate) async fn watch_removal(self: Rc<Self>) {
+        let (view, Dialler { endpoint, admin, .. }) = (&self.backend.view, &*self.dialler);
+        loop {
+            tokio::time::sleep(REMOVAL_PERIOD).await;
+            let is_cut_off = !view.has_metadata_quorum(|node| view.is_live(node));
+            if is_cut_off && was_removed(Arc::clone(endpoint), &view.config, *admin, &view.cluster.load_full()).await {
+                return self.leave();
+            }
+        }
+    }
+
+    fn leave(&self) {
+        if self.backend.quorum.policy_members().contains(self.backend.view.node) {
+            // Any member can change the metadata, so that must not take hardened tables out of service.
+            (self.fatal)("this node was removed from the cluster".to_owned());
+        } else {
+            self.removed.notify_one();
         }
     }
 
@@ -203,13 +228,8 @@ impl Host {
         if let Some(clients) = self.clients.get() {
             clients.ring_changed(old);
         }
-        match cluster.state_of(view.node) {
-            // Any member can change the metadata, so that must not take hardened tables out of service.
-            "left" if quorum.policy_members().contains(view.node) => {
-                (self.fatal)("this node was removed from the cluster".to_owned())
-            }
-            "left" => self.removed.notify_one(),
-            _ => {}
+        if cluster.state_of(view.node) == "left" {
+            self.leave();
         }
     }
 }
