@@ -83,7 +83,10 @@ impl ColumnType {
         }
         let nested = |reader: &mut Reader<'_>| Self::decode(reader, depth + 1);
         match id {
-            0x0000 => Ok(Self::Custom(reader.string("custom type")?.to_owned())),
+            0x0000 => Ok(match reader.string("custom type")? {
+                "org.apache.cassandra.db.marshal.DurationType" => Self::Duration,
+                class => Self::Custom(class.to_owned()),
+            }),
             0x0020 => Ok(Self::List(Box::new(nested(reader)?))),
             0x0021 => Ok(Self::Map(Box::new(nested(reader)?), Box::new(nested(reader)?))),
             0x0022 => Ok(Self::Set(Box::new(nested(reader)?))),

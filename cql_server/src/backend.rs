@@ -183,6 +183,8 @@ pub enum VirtualTable {
     AuthCaches,
     /// Storage reads per table.
     TableReads,
+    /// The `keys` and `bytes` that this node stores for each `table_id`. The size estimates are computed from them.
+    TableSizes,
     /// What nodes and clients of hardened tables were caught doing.
     Evidence,
 }

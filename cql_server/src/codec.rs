@@ -1,7 +1,12 @@
 //! Converts between socket bytes and envelopes. After a version 5 handshake, envelopes travel inside segments.
 
-use crate::envelope::{Fatal, HEADER_BYTES, Header, Prefix, peek_request, put_envelope};
-use cql_wire::segment::{SEGMENT_HEADER_BYTES, SEGMENT_TRAILER_BYTES, Segment, put_envelopes};
+use crate::envelope::{Fatal, HEADER_BYTES, Header, Prefix, flag, peek_request, put_envelope};
+use cql_wire::compression::{Compression, Malformed};
+use cql_wire::segment::{
+    SEGMENT_HEADER_BYTES, SEGMENT_TRAILER_BYTES, Segment, decompress_segment, pack_envelopes, put_lz4_segment,
+    put_segment,
+};
+use std::collections::VecDeque;
 
 /// An oversized envelope of up to this many bytes is skipped; a larger one closes the connection.
 const SKIPPED_MAX: usize = 256 << 20;
@@ -26,7 +31,7 @@ pub(crate) struct Input {
     segmented: bool,
     /// Unconsumed payload bytes of the current self-contained segment, not counting its trailer.
     segment_left: usize,
-    /// Parts of an envelope larger than one segment.
+    /// Parts of an envelope larger than one segment, or a decompressed body.
     assembly: Vec<u8>,
     assembly_done: bool,
     /// Bytes of an oversized envelope that remain to be skipped.
@@ -35,6 +40,9 @@ pub(crate) struct Input {
     skipped_max: usize,
     /// The version of the first message, which all others must have.
     version: Option<u8>,
+    compression: Option<Compression>,
+    /// Compressed segments. They move to `raw` one at a time, which bounds the memory that they take.
+    compressed: VecDeque<u8>,
 }
 
 impl Input {
@@ -51,6 +59,8 @@ impl Input {
             envelope_max,
             skipped_max: 0,
             version: None,
+            compression: None,
+            compressed: VecDeque::new(),
         }
     }
 
@@ -64,7 +74,26 @@ impl Input {
         self.segmented = segmented;
     }
 
+    /// Applies the compression that STARTUP has asked for, from the next byte on. Call it after the framing is set.
+    pub(crate) fn set_compression(&mut self, compression: Option<Compression>) {
+        if std::mem::replace(&mut self.compression, compression).is_none() && self.has_compressed_segments() {
+            self.compressed.extend(self.raw.drain(self.start..));
+        }
+    }
+
+    fn has_compressed_segments(&self) -> bool {
+        self.segmented && self.compression.is_some()
+    }
+
     pub(crate) fn push(&mut self, bytes: &[u8]) {
+        if self.has_compressed_segments() {
+            return self.compressed.extend(bytes);
+        }
+        self.discard_consumed();
+        self.raw.extend_from_slice(bytes);
+    }
+
+    fn discard_consumed(&mut self) {
         if self.start == self.raw.len() {
             self.raw.clear();
             self.raw.shrink_to(KEPT_CAPACITY);
@@ -73,13 +102,23 @@ impl Input {
             self.raw.drain(..self.start);
             self.start = 0;
         }
-        self.raw.extend_from_slice(bytes);
+    }
+
+    /// Moves the next compressed segment to `raw`, if it is complete.
+    fn decompress_segment(&mut self) -> Result<(), Fatal> {
+        self.discard_consumed();
+        let taken = decompress_segment(self.compressed.make_contiguous(), &mut self.raw);
+        self.compressed.drain(..taken.map_err(|error| Fatal::new(0, error.to_string()))?.unwrap_or(0));
+        if self.compressed.is_empty() {
+            self.compressed.shrink_to(KEPT_CAPACITY);
+        }
+        Ok(())
     }
 
     /// The number of bytes received but not yet returned as requests.
     pub(crate) fn buffered(&self) -> usize {
         let parts = if self.assembly_done { 0 } else { self.assembly.len() };
-        self.raw.len() - self.start + parts
+        self.raw.len() - self.start + self.compressed.len() + parts
     }
 
     /// Whether a request has arrived only in part.
@@ -89,6 +128,11 @@ impl Input {
 
     /// The next request; `None` if more bytes are needed.
     pub(crate) fn next(&mut self) -> Result<Option<Cut<'_>>, Fatal> {
+        if self.assembly_done {
+            self.assembly.clear();
+            self.assembly.shrink_to(KEPT_CAPACITY);
+            self.assembly_done = false;
+        }
         if self.segmented { self.next_in_segments() } else { self.next_bare() }
     }
 
@@ -122,16 +166,29 @@ impl Input {
         }
         let body = self.start + HEADER_BYTES;
         self.start += header.envelope_len();
-        Ok(Some(Cut::Envelope(header, &self.raw[body..self.start])))
+        let body = &self.raw[body..self.start];
+        let Some(compression) = self.compression.filter(|_| header.flags & flag::COMPRESSED != 0) else {
+            return Ok(Some(Cut::Envelope(header, body)));
+        };
+        let malformed = |error: Malformed| Fatal::new(header.stream, error.to_string());
+        let header = Header {
+            flags: header.flags & !flag::COMPRESSED,
+            body_len: compression.size_of(body).map_err(malformed)?,
+            ..header
+        };
+        if header.body_len > self.envelope_max {
+            return Ok(Some(Cut::TooLarge(header)));
+        }
+        self.assembly_done = true;
+        compression.decompress(body, &mut self.assembly).map_err(malformed)?;
+        Ok(Some(Cut::Envelope(header, &self.assembly)))
     }
 
     fn next_in_segments(&mut self) -> Result<Option<Cut<'_>>, Fatal> {
-        if self.assembly_done {
-            self.assembly.clear();
-            self.assembly.shrink_to(KEPT_CAPACITY);
-            self.assembly_done = false;
-        }
         while self.segment_left == 0 {
+            if self.has_compressed_segments() {
+                self.decompress_segment()?;
+            }
             let peeked = Segment::peek(&self.raw[self.start..]).map_err(|error| Fatal::new(0, error.to_string()))?;
             let Some(segment) = peeked else { return Ok(None) };
             if !segment.self_contained {
@@ -208,12 +265,22 @@ pub(crate) struct Output {
     /// Envelopes still to be put into segments.
     open: Vec<u8>,
     segmented: bool,
+    compression: Option<Compression>,
 }
 
 impl Output {
     /// Appends one response.
     pub(crate) fn put(&mut self, head: (u8, i16, u8), prefix: Prefix<'_>, write: impl FnOnce(&mut Vec<u8>)) {
+        let start = self.ready.len();
         put_envelope(if self.segmented { &mut self.open } else { &mut self.ready }, head, prefix, write);
+        if let Some(compression) = self.compression.filter(|_| !self.segmented) {
+            compression.compress_envelope(&mut self.ready, start);
+        }
+    }
+
+    /// Compresses all later responses.
+    pub(crate) fn set_compression(&mut self, compression: Option<Compression>) {
+        self.compression = compression;
     }
 
     /// Wraps all later responses in segments.
@@ -229,7 +296,11 @@ impl Output {
     /// The bytes to write to the socket next.
     pub(crate) fn chunk(&mut self) -> &[u8] {
         if !self.open.is_empty() {
-            put_envelopes(&mut self.ready, &self.open);
+            pack_envelopes(
+                &mut self.ready,
+                &self.open,
+                if self.compression.is_some() { put_lz4_segment } else { put_segment },
+            );
             self.open.clear();
             self.open.shrink_to(KEPT_CAPACITY);
         }
@@ -254,6 +325,7 @@ impl Output {
 mod tests {
     use super::*;
     use crate::envelope::opcode;
+    use cql_wire::segment::put_envelopes;
     use proptest::prelude::*;
 
     fn request(version: u8, stream: i16, body: &[u8]) -> Vec<u8> {

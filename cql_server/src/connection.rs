@@ -209,10 +209,14 @@ impl Connection {
     fn take_step(&mut self, step: Step) {
         match step {
             Step::Continue => {}
-            Step::Challenged => self.input.set_segmented(self.outbox.version() >= 5),
+            Step::Challenged => {
+                self.input.set_segmented(self.outbox.version() >= 5);
+                self.input.set_compression(self.session.compression());
+            }
             Step::Opened => {
                 let segmented = self.outbox.version() >= 5;
                 self.input.open(self.server.config().envelope_max_bytes, segmented);
+                self.input.set_compression(self.session.compression());
             }
             Step::Close => {
                 self.outbox.close();

@@ -9,7 +9,7 @@ use crate::response::{Metadata, SchemaChange, put_page, put_rows, put_schema_cha
 use crate::server::Server;
 use crate::statement::Statement;
 use crate::traces::{TraceDetails, Traced};
-use cql_txn::{Bound, Ddl, Outcome, Scanned, TxnResult, decode_result};
+use cql_txn::{Bound, Ddl, Outcome, Projection, Scanned, TxnResult, decode_result};
 use protocol::{Blob, TxnId, TxnKind, TxnTrace};
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -31,6 +31,8 @@ pub(crate) struct Reply {
     kind: TxnKind,
     /// Present if the statement does not go through Accord.
     pub(crate) quorum: Option<QuorumOptions>,
+    /// Turns the rows of the transaction into those of the response.
+    pub(crate) projection: Option<Box<Projection>>,
     is_answered: bool,
 }
 
@@ -63,6 +65,7 @@ impl Reply {
             trace: Trace::default(),
             kind,
             quorum: None,
+            projection: None,
             is_answered: false,
         }
     }
@@ -119,6 +122,9 @@ impl Reply {
     }
 
     pub(crate) fn deliver_result(mut self, mut result: TxnResult) {
+        if let Some(projection) = self.projection.take() {
+            result = projection.apply(result);
+        }
         self.warnings.append(&mut result.warnings);
         self.deliver_outcome(result.outcome);
     }

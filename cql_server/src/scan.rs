@@ -34,7 +34,14 @@ pub(crate) fn begin(server: Rc<Server>, statement: Rc<Statement>, mut reply: Rep
 }
 
 /// Submits `bound`, the first [`ScanStep::Attempt`] of `scan`. Starts a task only if its result is not the whole answer.
-pub(crate) fn attempt(server: &Rc<Server>, statement: Rc<Statement>, mut reply: Reply, mut scan: Scan, bound: Bound) {
+pub(crate) fn attempt(
+    server: &Rc<Server>,
+    statement: Rc<Statement>,
+    mut reply: Reply,
+    mut scan: Scan,
+    mut bound: Bound,
+) {
+    reply.projection = bound.projection.take();
     let (txn, owner) = (reply.txn(bound), Rc::clone(server));
     let deliver = move |answer, txn_trace| match attempted(&mut reply, &mut scan, answer, txn_trace) {
         Ok(Some(result)) => reply.deliver_result(result),
@@ -87,7 +94,8 @@ async fn run(
             return Err(Error::Server("the client disconnected during the scan".into()));
         }
         match scan.step(prepared, &server.backend().schema())? {
-            ScanStep::Attempt(bound) => {
+            ScanStep::Attempt(mut bound) => {
+                reply.projection = bound.projection.take();
                 let (sender, receiver) = oneshot::channel();
                 let answer = move |answer, txn_trace| drop(sender.send((answer, txn_trace)));
                 server.backend().submit(reply.txn(bound), Box::new(answer));

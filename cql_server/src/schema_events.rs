@@ -31,6 +31,7 @@ impl SchemaChange {
         // The result format has no field for a type, so its name comes from the statement.
         Some(match ddl {
             Some(Ddl::CreateType { ty, .. }) => Self::of_type(CREATED, &ty.keyspace, &ty.name),
+            Some(Ddl::AlterType { keyspace, name, .. }) => Self::of_type(UPDATED, keyspace, name),
             Some(Ddl::DropType { keyspace, name, .. }) => Self::of_type(DROPPED, keyspace, name),
             _ => {
                 let object = (!change.table.is_empty()).then(|| ("TABLE", change.table.clone()));
@@ -40,7 +41,7 @@ impl SchemaChange {
     }
 }
 
-/// All changes from `old` to `new`, drops first. A recreated object is reported as dropped and then created.
+/// All changes from `old` to `new`, drops first. A recreated keyspace or table is reported as dropped and then created.
 pub(crate) fn changes(old: &Schema, new: &Schema) -> Vec<SchemaChange> {
     let mut dropped = Vec::new();
     let mut made = Vec::new();
@@ -65,10 +66,13 @@ pub(crate) fn changes(old: &Schema, new: &Schema) -> Vec<SchemaChange> {
             (before.map(Keyspace::types_in_dependency_order), keyspace.types_in_dependency_order());
         let differs = |name: &str| before.and_then(|before| before.types.get(name)) != keyspace.types.get(name);
         for ty in new_types.iter().filter(|ty| differs(&ty.name)) {
-            made.push(SchemaChange::of_type(CREATED, &keyspace.name, &ty.name));
+            let existed = before.is_some_and(|before| before.types.contains_key(&ty.name));
+            made.push(SchemaChange::of_type(if existed { UPDATED } else { CREATED }, &keyspace.name, &ty.name));
         }
         table_changes(before, keyspace, &mut dropped, &mut made);
-        for ty in old_types.iter().flatten().rev().filter(|ty| differs(&ty.name)) {
+        for ty in
+            old_types.iter().flatten().rev().filter(|ty| differs(&ty.name) && !keyspace.types.contains_key(&ty.name))
+        {
             dropped.push(SchemaChange::of_type(DROPPED, &keyspace.name, &ty.name));
         }
     }

@@ -3,7 +3,7 @@
 mod handshake;
 mod quorum;
 
-use crate::backend::NewTxn;
+use crate::backend::{NewTxn, VirtualTable};
 use crate::batch::{Batch, Sent};
 use crate::client_metadata::ClientMetadata;
 use crate::envelope::{Header, Prefix, opcode};
@@ -18,11 +18,14 @@ use crate::scan;
 use crate::security::{login, logins_are_off, role_statement};
 use crate::server::Server;
 use crate::statement::{Plan, Statement, Target};
-use crate::system::{Describe, Source, SystemSelect, View, VirtualRead, is_system_keyspace, outcomes};
+use crate::system::{
+    Describe, Filter, Source, SystemSelect, View, VirtualRead, estimates, is_system_keyspace, outcomes,
+};
 use crate::wire_type::Cell;
 use access::{Lapse, User};
 use cql_txn::roles::{Command, RoleStatement};
 use cql_txn::{Ddl, Once, Paging, ScanStep, Schema, Storage, Value};
+use cql_wire::compression::Compression;
 use handshake::{Stage, put_supported};
 use protocol::{ClusterVersion, TxnKind};
 use std::rc::Rc;
@@ -49,6 +52,8 @@ pub(crate) struct Session {
     /// Whether the role was dropped and created again. The connection is then closed, so that the driver logs in again.
     is_replaced: bool,
     throws_on_overload: bool,
+    /// What STARTUP has asked for.
+    compression: Option<Compression>,
     keyspace: Option<Rc<str>>,
     /// Set while a request is retried after a schema refresh: whether the refresh succeeded.
     renewed: Option<bool>,
@@ -68,6 +73,7 @@ impl Session {
             user: None,
             is_replaced: false,
             throws_on_overload: false,
+            compression: None,
             keyspace: None,
             renewed: None,
             is_schema_current: false,
@@ -78,6 +84,10 @@ impl Session {
     /// Whether STARTUP asked for Overloaded errors instead of back-pressure.
     pub(crate) fn throws_on_overload(&self) -> bool {
         self.throws_on_overload
+    }
+
+    pub(crate) fn compression(&self) -> Option<Compression> {
+        self.compression
     }
 
     /// Answers one request, at once or when its transaction finishes.
@@ -324,7 +334,8 @@ impl Session {
                 if version >= ClusterVersion::V2 && statement.ddl().is_some_and(Ddl::changes_grants) {
                     bound = Command::Ddl(self.outbox.actor().cloned(), bound.body).bind(schema.largest_group);
                 }
-                let reply = begin(bound.kind)?;
+                let mut reply = begin(bound.kind)?;
+                reply.projection = bound.projection.take();
                 if let Some(result) = &bound.immediate_result {
                     reply.deliver_admitted(result);
                     return Ok(());
@@ -373,10 +384,10 @@ impl Session {
         values: &[Value<'_>],
         manner: ReplyOptions,
     ) -> Result<(), Error> {
-        let wanted = select.bind(values, self.server.statements().moment())?;
+        let wanted = Filter::new(values, self.server.statements().moment());
         match select.source() {
             Source::Port(rows) => {
-                let rows = select.pick(&wanted, rows(&View::of(self.server.backend())));
+                let rows = select.pick(&wanted, &rows(&View::of(self.server.backend())))?;
                 self.send_rows(statement, manner, &rows);
             }
             Source::Traces(rows) => {
@@ -387,18 +398,25 @@ impl Session {
                     }
                     _ => rows(self.server.traces()),
                 };
-                self.send_rows(statement, manner, &select.pick(&wanted, rows));
+                self.send_rows(statement, manner, &select.pick(&wanted, &rows)?);
             }
             Source::Roles(rows) => {
                 let (access, user) =
                     self.server.security().access.as_ref().zip(self.user.as_ref()).ok_or_else(logins_are_off)?;
-                let rows = select.pick(&wanted, rows(&access.roles.catalog(), user.rights()));
+                let rows = select.pick(&wanted, &rows(&access.roles.catalog(), user.rights()))?;
                 self.send_rows(statement, manner, &rows);
             }
             Source::Node(table) => {
                 let permit = self.server.admit(&self.outbox)?;
                 let read = VirtualRead::new(permit, Rc::clone(statement), manner, wanted);
                 self.server.backend().snapshot(table, Box::new(move |rows| read.deliver(&rows)));
+            }
+            Source::Estimates => {
+                let (permit, server, table) =
+                    (self.server.admit(&self.outbox)?, Rc::clone(&self.server), select.table());
+                let read = VirtualRead::new(permit, Rc::clone(statement), manner, wanted);
+                let answer = move |sizes: Vec<_>| read.deliver(&estimates::rows(table, server.backend(), &sizes));
+                self.server.backend().snapshot(VirtualTable::TableSizes, Box::new(answer));
             }
             Source::Outcomes => {
                 let (id, text) = outcomes::asked_for(select, &wanted)?;

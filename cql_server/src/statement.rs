@@ -81,12 +81,6 @@ impl Statement {
         target: Target<'_>,
         default_mode: TransactionalMode,
     ) -> Result<Self, Error> {
-        if let Some(select) = SystemSelect::parse(text, None) {
-            return Ok(Self::of_system(text, None, target, select?));
-        }
-        if let Some(select) = SystemSelect::parse(text, keyspace) {
-            return Ok(Self::of_system(text, keyspace, target, select?));
-        }
         if let Some(describe) = Describe::parse(text, keyspace) {
             let describe = describe?;
             let columns = Some(Columns::new(&describe.columns()));
@@ -96,7 +90,12 @@ impl Statement {
             let keyspace = keyspace.filter(|_| qualified.is_err());
             return Ok(Self::of_roles(text, keyspace, target, roles::parse(text, keyspace).unwrap_or(qualified)?));
         }
-        let mut parsed = cql_txn::parse(text)?;
+        let mut parsed = cql_txn::parse(text).or_else(|error| SystemSelect::reparse(text, keyspace).ok_or(error))?;
+        for keyspace in [None, keyspace] {
+            if let Some(select) = SystemSelect::of(&parsed, keyspace) {
+                return Ok(Self::of_system(text, keyspace, target, select?));
+            }
+        }
         if let (StatementKind::CreateTable(create), TransactionalMode::Off) = (&mut parsed.kind, default_mode) {
             create.default_to_off();
         }
@@ -113,12 +112,11 @@ impl Statement {
     }
 
     fn of_system(text: &str, keyspace: Option<&str>, target: Target<'_>, select: SystemSelect) -> Self {
-        let (markers, columns) = (Columns::new(&select.markers()), Columns::new(&select.columns()));
-        let marker_names = select.markers().iter().map(|marker| marker.name.to_owned()).collect();
+        let prepared = select.prepared();
         Self {
-            markers,
-            marker_names,
-            columns: Some(columns),
+            markers: specs(prepared.variables()),
+            marker_names: prepared.variables().iter().map(|variable| variable.name.clone()).collect(),
+            columns: prepared.result_columns().map(specs),
             ..Self::bare(text, keyspace, target, Plan::System(select))
         }
     }
@@ -132,7 +130,6 @@ impl Statement {
     }
 
     fn of_language(text: &str, keyspace: Option<&str>, target: Target<'_>, prepared: cql_txn::Prepared) -> Self {
-        let specs = |columns: &[cql_txn::ColumnSpec]| Columns::new(&columns.iter().map(spec_of).collect::<Vec<_>>());
         Self {
             markers: specs(prepared.variables()),
             marker_names: prepared.variables().iter().map(|variable| variable.name.clone()).collect(),
@@ -324,6 +321,10 @@ impl Statement {
 fn first_of_several(columns: &[cql_txn::ColumnSpec]) -> Option<&[cql_txn::ColumnSpec]> {
     let is_conditional = columns.len() > 1 && columns[0].name == "[applied]";
     columns.get(..1).filter(|_| is_conditional)
+}
+
+fn specs(columns: &[cql_txn::ColumnSpec]) -> Columns {
+    Columns::new(&columns.iter().map(spec_of).collect::<Vec<_>>())
 }
 
 fn spec_of(column: &cql_txn::ColumnSpec) -> ColumnSpec<'_> {

@@ -24,8 +24,7 @@ impl WireType {
     pub(crate) const TEXT: Self = Self::Simple(0xd, "text");
     pub(crate) const TIMEUUID: Self = Self::Simple(0xf, "timeuuid");
     pub(crate) const INET: Self = Self::Simple(0x10, "inet");
-    pub(crate) const DATE: Self = Self::Simple(0x11, "date");
-    pub(crate) const TIME: Self = Self::Simple(0x12, "time");
+
     pub(crate) const TEXT_LIST: Self = Self::List(&Self::TEXT);
     pub(crate) const TEXT_SET: Self = Self::Set(&Self::TEXT);
     pub(crate) const TEXT_MAP: Self = Self::Map(&Self::TEXT, &Self::TEXT);
@@ -49,6 +48,17 @@ impl WireType {
                 out.put_u16(0x22);
                 of.put(out);
             }
+        }
+    }
+
+    /// The same type in the query language.
+    pub(crate) fn language_type(self) -> cql_txn::Type {
+        let inner = |of: &Self| of.language_type();
+        match self {
+            Self::Simple(_, name) => cql_txn::Type::named(name).expect("the name of a scalar type"),
+            Self::List(of) => cql_txn::Type::List(Box::new(inner(of))),
+            Self::Set(of) => cql_txn::Type::Set(Box::new(inner(of))),
+            Self::Map(key, value) => cql_txn::Type::Map(Box::new((inner(key), inner(value)))),
         }
     }
 

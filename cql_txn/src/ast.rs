@@ -1,10 +1,15 @@
 //! The syntax tree of a statement, before names are resolved.
 
 mod ddl;
+mod term;
+mod transaction;
 
 pub use ddl::*;
+pub use term::*;
+pub use transaction::*;
 
 use crate::error::At;
+use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
 
 /// A parsed statement and its bind markers.
@@ -40,6 +45,12 @@ pub enum StatementKind {
     CreateType(CreateType),
     /// `DROP TYPE`
     DropType(DropTable),
+    /// `ALTER TYPE`
+    AlterType(AlterType),
+    /// `CREATE INDEX`
+    CreateIndex(CreateIndex),
+    /// `DROP INDEX`
+    DropIndex(DropTable),
     /// `BEGIN BATCH … APPLY BATCH`
     Batch(Batch),
     /// A SELECT outside a transaction.
@@ -77,53 +88,8 @@ pub struct Marker {
     pub at: At,
 }
 
-/// A constant or a marker.
-#[derive(Clone, PartialEq, Debug)]
-pub struct Term {
-    /// The kind of term and its contents.
-    pub kind: TermKind,
-    /// The position in the text.
-    pub at: At,
-}
-
-/// Kinds of term. Numbers are kept as text, because their type is known only once the column is resolved.
-#[derive(Clone, PartialEq, Debug)]
-#[non_exhaustive]
-pub enum TermKind {
-    /// `null`
-    Null,
-    /// An integer with an optional sign.
-    Integer(String),
-    /// A number with a decimal point or exponent, NaN or Infinity.
-    Float(String),
-    /// `0x…`
-    Blob(Vec<u8>),
-    /// A UUID literal.
-    Uuid(String),
-    /// `[…]`
-    List(Vec<Term>),
-    /// `{…}`; without elements it may also be an empty map.
-    Set(Vec<Term>),
-    /// `{key: value, …}`
-    Map(Vec<(Term, Term)>),
-    /// `(…)`
-    Tuple(Vec<Term>),
-    /// `{field: value, …}`
-    Fields(Vec<(Name, Term)>),
-    /// A string, unescaped.
-    Text(String),
-    /// `true` or `false`
-    Boolean(bool),
-    /// A bind marker, as an index into [`Statement::markers`].
-    Marker(u16),
-    /// `function(terms)`
-    Call(Name, Vec<Term>),
-    /// `(type) term`
-    Cast(TypeName, Box<Term>),
-}
-
 /// A comparison.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Comparison {
     /// `=`
     Eq,
@@ -197,6 +163,25 @@ pub enum RelationTest {
     InList(Term),
     /// `token(columns) op bound`; the column of the relation is the first of them.
     Token(TokenTest),
+    /// `column NOT IN (terms)`
+    NotIn(Vec<Term>),
+    /// `column NOT IN ?`
+    NotInList(Term),
+    /// `column [NOT] CONTAINS [KEY] term`
+    Contains {
+        /// `KEY`
+        is_key: bool,
+        /// `NOT`
+        is_negated: bool,
+        /// The element, key or value.
+        term: Term,
+    },
+    /// `column[key] op term`
+    Entry(Term, Comparison, Term),
+    /// `column LIKE term`
+    Like(Term),
+    /// A comparison, IN or NOT IN of `(columns)` with tuples; the column of the relation is the first of them.
+    Tuple(Vec<Name>, Box<Self>),
 }
 
 /// A comparison of the token of the partition key.
@@ -239,8 +224,12 @@ pub struct Select {
 /// The optional clauses of a SELECT other than WHERE and LIMIT.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Clauses {
+    /// `SELECT JSON`
+    pub json: bool,
+    /// `SELECT DISTINCT`
+    pub distinct: bool,
     /// `GROUP BY`
-    pub group_by: Vec<Name>,
+    pub group_by: Vec<Term>,
     /// `ORDER BY`: column and whether it descends.
     pub order_by: Vec<(Name, bool)>,
     /// `PER PARTITION LIMIT`
@@ -261,6 +250,15 @@ pub enum Selection {
 /// One entry of a select list.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Selector {
+    /// The selected value.
+    pub term: Term,
+    /// The name after AS.
+    pub alias: Option<Name>,
+}
+
+/// A selected value that replicas read directly. See [`Term::as_column_selector`].
+#[derive(Clone, PartialEq, Debug)]
+pub struct ColumnSelector {
     /// The function applied to the column, if any.
     pub function: Option<Function>,
     /// The column; `*` for `count(*)`.
@@ -269,12 +267,10 @@ pub struct Selector {
     pub others: Vec<Name>,
     /// The selected element or field, if any.
     pub part: Option<Part>,
-    /// The name after AS.
-    pub alias: Option<Name>,
 }
 
 /// Functions of a selected column.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Function {
     /// `count(column)` or `count(*)`
@@ -310,6 +306,10 @@ impl Function {
         Self::Avg,
         Self::MaxWriteTime,
     ];
+
+    pub(crate) fn named(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|function| function.name() == name)
+    }
 
     /// Whether the function combines all rows into one.
     pub(crate) fn is_aggregate(self) -> bool {
@@ -364,6 +364,8 @@ pub enum Operand {
     Term(Term),
     /// A value that a LET has read.
     Reference(Reference),
+    /// An expression that contains references.
+    Computed(Term),
 }
 
 /// INSERT, UPDATE or DELETE.
@@ -524,8 +526,8 @@ pub enum RowTestKind {
 /// `BEGIN BATCH … APPLY BATCH`
 #[derive(Clone, PartialEq, Debug)]
 pub struct Batch {
-    /// `UNLOGGED`
-    pub unlogged: bool,
+    /// The word between BEGIN and BATCH.
+    pub kind: BatchKind,
     /// `USING TIMESTAMP`
     pub using: Using,
     /// The statements in order.
@@ -534,56 +536,13 @@ pub struct Batch {
     pub at: At,
 }
 
-/// `BEGIN TRANSACTION … COMMIT TRANSACTION`
-#[derive(Clone, PartialEq, Debug)]
-pub struct Transaction {
-    /// The LETs in order.
-    pub lets: Vec<Let>,
-    /// The SELECT.
-    pub returning: Option<Returning>,
-    /// The conditions of IF, all of which must hold; `None` without IF.
-    pub conditions: Option<Vec<Condition>>,
-    /// The mutations in order.
-    pub mutations: Vec<Mutation>,
-    /// The position of the first token.
-    pub at: At,
-}
-
-/// `LET name = (SELECT …)`
-#[derive(Clone, PartialEq, Debug)]
-pub struct Let {
-    /// The name.
-    pub name: Name,
-    /// The read.
-    pub select: Select,
-}
-
-/// The SELECT of a transaction.
-#[derive(Clone, PartialEq, Debug)]
-pub enum Returning {
-    /// The rows of a SELECT.
-    Select(Box<Select>),
-    /// One row of references.
-    References(Vec<Reference>, At),
-}
-
-/// One condition of IF.
-#[derive(Clone, PartialEq, Debug)]
-pub struct Condition {
-    /// The tested row, column, element or field.
-    pub reference: Reference,
-    /// The operator and its operand.
-    pub test: ConditionTest,
-}
-
-/// Kinds of condition.
-#[derive(Clone, PartialEq, Debug)]
-#[non_exhaustive]
-pub enum ConditionTest {
-    /// `IS NULL`
-    Null,
-    /// `IS NOT NULL`
-    NotNull,
-    /// `reference op term`
-    Compare(Comparison, Term),
+/// Kinds of batch. All are atomic and isolated.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum BatchKind {
+    /// `BEGIN BATCH`
+    Logged,
+    /// `BEGIN UNLOGGED BATCH`
+    Unlogged,
+    /// `BEGIN COUNTER BATCH`
+    Counter,
 }

@@ -1,19 +1,22 @@
 //! Resolved DDL statements, their encoding, and their effect on a schema.
 
 mod alter;
+mod index;
 mod keyspace;
+mod user_type;
 mod v2;
 mod validate;
 #[cfg(test)]
 mod version_tests;
 
 pub use alter::TableChange;
+pub use user_type::TypeChange;
 pub use v2::apply_ddl;
 
 use crate::encoding::{Reader, put_bytes};
 use crate::error::{At, Class, Error};
-use crate::schema::{Keyspace, Replication, Schema, Table, decode_exactly};
-use crate::value::UserType;
+use crate::schema::{IndexTarget, Keyspace, Replication, Schema, Table, decode_exactly};
+use crate::value::{Type, UserType};
 use protocol::{Blob, ClusterVersion, TableId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -117,6 +120,47 @@ pub enum Ddl {
         /// `IF EXISTS`
         if_exists: bool,
     },
+    /// ALTER TYPE, since version 2.
+    AlterType {
+        /// The type's keyspace.
+        keyspace: String,
+        /// The type name.
+        name: String,
+        /// `IF EXISTS`
+        if_exists: bool,
+        /// The change to the type.
+        change: TypeChange,
+    },
+    /// CREATE INDEX, since version 2.
+    CreateIndex {
+        /// The table's keyspace.
+        keyspace: String,
+        /// The table name.
+        table: String,
+        /// The index name; `None` generates one.
+        name: Option<String>,
+        /// `IF NOT EXISTS`
+        if_not_exists: bool,
+        /// The column name.
+        column: String,
+        /// `None` chooses the target by the type of the column.
+        target: Option<IndexTarget>,
+        /// See [`crate::Index::class`].
+        class: Option<String>,
+        /// `WITH OPTIONS`
+        options: BTreeMap<String, String>,
+    },
+    /// DROP INDEX, since version 2.
+    DropIndex {
+        /// The index's keyspace.
+        keyspace: String,
+        /// The table that had the index when the statement was prepared, for which permission was checked.
+        table: Option<String>,
+        /// The index name.
+        name: String,
+        /// `IF EXISTS`
+        if_exists: bool,
+    },
 }
 
 /// The effect of a DDL statement, which the client port reports in a SCHEMA_CHANGE result.
@@ -176,6 +220,12 @@ fn apply_v1(schema: &Schema, ddl: &Ddl) -> Result<(Schema, Change), Error> {
         Ddl::Truncate { keyspace, name } => next.truncate(keyspace, name),
         Ddl::CreateType { if_not_exists, ty } => next.create_type(*if_not_exists, ty),
         Ddl::DropType { keyspace, name, if_exists } => next.drop_type(keyspace, name, *if_exists),
+        // Only a version 2 body can hold these.
+        Ddl::AlterType { keyspace, name, if_exists, change } => next.alter_type(keyspace, name, *if_exists, change),
+        Ddl::CreateIndex { .. } => next.create_index(ddl),
+        Ddl::DropIndex { keyspace, table, name, if_exists } => {
+            next.drop_index(keyspace, table.as_deref(), name, *if_exists)
+        }
     }?;
     if change.kind != ChangeKind::Nothing {
         next.version += 1;
@@ -224,6 +274,7 @@ impl Ddl {
                 columns.iter_mut().map(|column| &mut column.ty).collect()
             }
             Self::CreateType { ty, .. } => ty.fields.iter_mut().map(|(_, field)| field).collect(),
+            Self::AlterType { change: TypeChange::Add { ty, .. }, .. } => vec![ty],
             _ => Vec::new(),
         };
         for ty in types {
@@ -234,11 +285,29 @@ impl Ddl {
 
     /// Whether the first release cannot decode the statement.
     fn needs_v2(&self) -> bool {
-        self.v2_keyspace_feature().is_some()
-            || matches!(
-                self,
-                Self::AlterTable { change: TableChange::DropIfExists(_) | TableChange::RenameIfExists(_), .. }
-            )
+        self.v2_feature().is_some()
+    }
+
+    /// The part of the statement that the first release cannot decode, if any.
+    fn v2_feature(&self) -> Option<&'static str> {
+        let is_new = |ty: &Type| ty.has(&|ty| matches!(ty, Type::Duration | Type::Vector(..)));
+        let has_new_type = match self {
+            Self::AlterTable { change: TableChange::DropIfExists(_) | TableChange::RenameIfExists(_), .. } => {
+                return Some("IF EXISTS on a column");
+            }
+            Self::CreateTable { table, .. } if table.columns.iter().any(|column| column.ty == Type::Counter) => {
+                return Some("a counter");
+            }
+            Self::AlterType { .. } => return Some("ALTER TYPE"),
+            Self::CreateIndex { .. } | Self::DropIndex { .. } => return Some("an index"),
+            Self::CreateTable { table: Table { columns, .. }, .. }
+            | Self::AlterTable { change: TableChange::Add { columns, .. }, .. } => {
+                columns.iter().any(|column| is_new(&column.ty))
+            }
+            Self::CreateType { ty, .. } => ty.fields.iter().any(|(_, field)| is_new(field)),
+            _ => false,
+        };
+        has_new_type.then_some("a duration or vector").or_else(|| self.v2_keyspace_feature())
     }
 
     fn decode(bytes: &[u8]) -> Option<Self> {

@@ -21,6 +21,8 @@ pub(crate) enum Kind {
     Blob,
     /// 8-4-4-4-12 hexadecimal digits.
     Uuid,
+    /// Numbers with units, such as `1h30m`, or `P0000-00-00T01:30:00`.
+    Duration,
     /// An operator or punctuation.
     Symbol(Symbol),
     /// The end of the text.
@@ -45,7 +47,7 @@ macro_rules! symbols {
 }
 
 symbols! {
-    Le "<=" Ge ">=" Ne "!=" AddAssign "+=" SubtractAssign "-="
+    Le "<=" Ge ">=" Ne "!=" AddAssign "+=" SubtractAssign "-=" Range ".."
     Open "(" Close ")" OpenSquare "[" CloseSquare "]" OpenCurly "{" CloseCurly "}"
     Comma "," Semicolon ";" Dot "." Colon ":" Question "?" Eq "=" Lt "<" Gt ">"
     Plus "+" Minus "-" Star "*" Slash "/" Percent "%"
@@ -94,6 +96,10 @@ impl<'a> Lexer<'a> {
             Some(first) if first.is_ascii_hexdigit() && self.is_uuid() => {
                 self.position += UUID_LENGTH;
                 Kind::Uuid
+            }
+            Some(b'P' | b'p') if self.is_iso_duration() => {
+                self.position += 1 + ISO_DURATION.len();
+                Kind::Duration
             }
             Some(first) if first.is_ascii_alphabetic() => {
                 self.skip_while(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
@@ -197,6 +203,20 @@ impl<'a> Lexer<'a> {
             })
     }
 
+    fn is_iso_duration(&self) -> bool {
+        let fits =
+            |(byte, wanted): (&u8, &u8)| byte.eq_ignore_ascii_case(wanted) || *wanted == b'0' && byte.is_ascii_digit();
+        self.rest().len() > ISO_DURATION.len() && self.rest()[1..].iter().zip(ISO_DURATION).all(fits)
+    }
+
+    /// Skips a unit of a duration, if one is next.
+    fn skip_unit(&mut self) -> bool {
+        const UNITS: [&str; 11] = ["mo", "ms", "us", "µs", "ns", "y", "w", "d", "h", "m", "s"];
+        let is_next =
+            |unit: &&str| self.rest().get(..unit.len()).is_some_and(|next| next.eq_ignore_ascii_case(unit.as_bytes()));
+        UNITS.into_iter().find(is_next).inspect(|unit| self.position += unit.len()).is_some()
+    }
+
     fn blob(&mut self) -> Result<Kind, Error> {
         self.position += 2;
         self.skip_while(|byte| byte.is_ascii_hexdigit());
@@ -207,6 +227,16 @@ impl<'a> Lexer<'a> {
         self.position += 1;
         self.skip_while(|byte| byte.is_ascii_digit());
         let mut kind = Kind::Integer;
+        while self.skip_unit() {
+            kind = Kind::Duration;
+            if !self.byte(0).is_some_and(|byte| byte.is_ascii_digit()) {
+                break;
+            }
+            self.skip_while(|byte| byte.is_ascii_digit());
+        }
+        if kind == Kind::Duration {
+            return self.no_letter_follows(kind);
+        }
         if self.byte(0) == Some(b'.') && self.byte(1) != Some(b'.') {
             kind = Kind::Float;
             self.position += 1;
@@ -226,8 +256,12 @@ impl<'a> Lexer<'a> {
     fn no_letter_follows(&self, kind: Kind) -> Result<Kind, Error> {
         match self.byte(0) {
             Some(byte) if byte.is_ascii_alphanumeric() || byte == b'_' => {
-                let what = if kind == Kind::Blob { "hexadecimal" } else { "decimal" };
-                Err(Error::syntax(self.here(), format!("'{}' is not a {what} digit", char::from(byte))))
+                let what = match kind {
+                    Kind::Blob => "hexadecimal digit",
+                    Kind::Duration => "unit of a duration",
+                    _ => "decimal digit",
+                };
+                Err(Error::syntax(self.here(), format!("'{}' is not a {what}", char::from(byte))))
             }
             _ => Ok(kind),
         }
@@ -250,6 +284,8 @@ impl<'a> Lexer<'a> {
 
 const BYTE_ORDER_MARK: char = '\u{feff}';
 const UUID_LENGTH: usize = 36;
+/// The form of a duration after its `P`. A zero stands for any digit.
+const ISO_DURATION: &[u8] = b"0000-00-00T00:00:00";
 
 #[cfg(test)]
 mod tests {

@@ -13,12 +13,15 @@ mod bind;
 mod ddl;
 mod encoding;
 mod error;
+mod expr;
+mod index;
 mod keyword;
 mod lexer;
 mod once;
 mod parser;
 mod plan;
 mod print;
+mod projection;
 mod result;
 pub mod roles;
 mod row;
@@ -30,22 +33,24 @@ mod template;
 mod testing;
 mod value;
 
-pub use bind::{Action, Bound, ColumnSpec, Prepared, TableAccess, prepare, prepare_at};
-pub use ddl::{Change, ChangeKind, Ddl, TableChange, apply_ddl};
+pub use bind::{Action, Bound, ColumnSpec, Prepared, TableAccess, prepare, prepare_at, prepare_local};
+pub use ddl::{Change, ChangeKind, Ddl, TableChange, TypeChange, apply_ddl};
 pub use error::{At, Class, Error};
+pub use expr::Moment;
 pub use once::{Once, REQUESTS_TABLE};
-pub use parser::{TEXT_MAX, parse};
+pub use parser::{TEXT_MAX, parse, parse_with_names};
 pub use print::{quote_name, quote_text};
+pub use projection::Projection;
 pub use result::{Outcome, Partial, TxnResult, decode_result};
 pub use scan::{PAGE_BYTES, Page, Paging, Row, Scan, ScanStep, Scanned};
 pub use schema::{
-    Column, ColumnKind, Electorate, Keyspace, Layout, Replication, SCHEMA_TABLE, Schema, Setting, Storage, Table,
-    TransactionalMode, is_system_keyspace, schema_key,
+    Column, ColumnKind, Electorate, Index, IndexTarget, Keyspace, Layout, Replication, SCHEMA_TABLE, Schema, Setting,
+    Storage, Table, TransactionalMode, is_system_keyspace, schema_key,
 };
 pub use semantics::CqlSemantics;
 #[cfg(feature = "mutants")]
 pub use semantics::MutantSemantics;
-pub use template::{Moment, Value};
+pub use template::Value;
 pub use value::{Type, UserType};
 
 /// Statements and rows of quorum and hardened tables, on which the write with the newest timestamp wins.

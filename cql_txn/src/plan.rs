@@ -21,7 +21,8 @@
 //! Version 2 puts a header before the body and adds some codes. The binder uses it only for statements that need it.
 //!
 //! ```text
-//! header     BEGIN TRANSACTION u8 | for each table: ids of dropped columns u16*
+//! header     flags u8, 1 = BEGIN TRANSACTION, 2 = a [`Logic`] in MessagePack follows the writes |
+//!            for each table: ids of dropped columns u16*
 //! read       the backwards byte also holds the read mode, shifted left by one; columns may be clustering columns
 //!            if its top bit is set, a byte budget follows it; a column with both top bits is fetched as cells
 //! write      times u8, 4 = gc_grace_seconds u32
@@ -29,14 +30,22 @@
 //! returning  5 | read | columns u16*, or 6 | rows | filter* | limit per partition + 1,
 //!            or 7 | page rows | page bytes | may complete u8 | returning of kind 1, 4 or 6
 //! op         5 = delete the column, 6 = keep a clustering value as written
+//! value      3 | index into the values of the logic
+//! filter     the other codes of [`FilterKind`]
 //! ```
 
 mod decode;
 mod encode;
+mod filter;
+mod logic;
+
+pub(crate) use filter::{Filter, FilterKind};
+pub(crate) use logic::{Branch, Logic, StatementLogic};
 
 use crate::ast::{Comparison, Function};
 use crate::value::Type;
 use protocol::TableId;
+use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::fmt;
 
@@ -57,6 +66,8 @@ pub(crate) struct Steps<'a> {
     pub(crate) conditions: Vec<(ColumnRef<'a>, Test<'a>)>,
     pub(crate) returning: Returning<'a>,
     pub(crate) writes: Vec<PlanWrite<'a>>,
+    /// Present if a transaction has branches or expressions (version 2).
+    pub(crate) logic: Option<Logic>,
 }
 
 /// The header of a version 2 plan.
@@ -204,7 +215,7 @@ pub(crate) struct ColumnRef<'a> {
 }
 
 /// A part of a collection or user type.
-#[derive(Clone, PartialEq, Debug)]
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(crate) enum Part<'a> {
     Whole,
     Element(Cow<'a, [u8]>),
@@ -264,17 +275,8 @@ pub(crate) struct PageLimit {
     pub(crate) may_complete: bool,
 }
 
-/// An ALLOW FILTERING restriction. A null column never passes.
-#[derive(Clone, PartialEq, Debug)]
-pub(crate) struct Filter<'a> {
-    pub(crate) column: usize,
-    pub(crate) comparison: Comparison,
-    /// The row passes if the comparison holds for any of these values.
-    pub(crate) values: Vec<Cow<'a, [u8]>>,
-}
-
 /// A column of a result.
-#[derive(Clone, PartialEq, Debug)]
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(crate) struct Item<'a> {
     pub(crate) function: Option<Function>,
     /// `None` is `count(*)`.
@@ -357,6 +359,8 @@ pub(crate) enum Value<'a> {
     Null,
     Bytes(Cow<'a, [u8]>),
     Reference(ColumnRef<'a>),
+    /// An index into [`Logic::values`] (version 2).
+    Computed(usize),
 }
 
 impl Slice<'_> {
@@ -419,6 +423,9 @@ const CONTAINS_KEY: u8 = 10;
 
 const ANY_VALUE: u8 = 11;
 
+/// Flags in the first byte of a header.
+const IS_TRANSACTION: u8 = 1;
+const HAS_LOGIC: u8 = 2;
 /// Flag in a read's backwards byte: a byte budget follows.
 const HAS_BUDGET: u8 = 0x80;
 

@@ -3,12 +3,12 @@
 mod ddl;
 #[cfg(test)]
 mod laws;
+mod transaction;
 
 use crate::ast::{
-    Assignment, AssignmentOp, Batch, Clauses, Condition, ConditionTest, Delete, Insert, Marker, Mutation, Name,
-    Operand, Part, Reference, Relation, RelationTest, Returning, RowCondition, RowConditionKind, RowTest, RowTestKind,
-    Select, Selection, Selector, Statement, StatementKind, TableName, Term, TermKind, TokenBound, TokenTest,
-    Transaction, Update, Using,
+    Assignment, AssignmentOp, Batch, BatchKind, Clauses, Delete, Insert, Marker, Mutation, Name, Operand, Part,
+    Reference, Relation, RelationTest, RowCondition, RowConditionKind, RowTest, RowTestKind, Select, Selection,
+    Selector, Statement, StatementKind, TableName, Term, TermKind, TokenBound, TokenTest, Update, Using,
 };
 use crate::keyword;
 use std::fmt::{self, Display, Formatter};
@@ -90,6 +90,12 @@ impl Printer<'_, '_> {
                 self.text(if drop.if_exists { "DROP TYPE IF EXISTS " } else { "DROP TYPE " })?;
                 self.table(&drop.table)
             }
+            StatementKind::AlterType(alter) => self.alter_type(alter),
+            StatementKind::CreateIndex(create) => self.create_index(create),
+            StatementKind::DropIndex(drop) => {
+                self.text(if drop.if_exists { "DROP INDEX IF EXISTS " } else { "DROP INDEX " })?;
+                self.table(&drop.table)
+            }
             StatementKind::Batch(batch) => self.batch(batch),
             StatementKind::Select(select) => self.select(select),
             StatementKind::Mutation(mutation) => self.mutation(mutation),
@@ -116,7 +122,10 @@ impl Printer<'_, '_> {
     fn term(&mut self, term: &Term) -> fmt::Result {
         match &term.kind {
             TermKind::Null => self.text("null"),
-            TermKind::Integer(digits) | TermKind::Float(digits) | TermKind::Uuid(digits) => self.text(digits),
+            TermKind::Integer(digits)
+            | TermKind::Float(digits)
+            | TermKind::Uuid(digits)
+            | TermKind::Duration(digits) => self.text(digits),
             TermKind::Blob(bytes) => {
                 self.text("0x")?;
                 bytes.iter().try_for_each(|byte| write!(self.f, "{byte:02x}"))
@@ -135,7 +144,11 @@ impl Printer<'_, '_> {
                 printer.term(value)
             }),
             TermKind::Call(name, arguments) => {
-                self.name(name)?;
+                if name.text == "token" {
+                    self.text("token")?
+                } else {
+                    self.name(name)?
+                }
                 self.bracketed("(", arguments, ")", Self::term)
             }
             TermKind::Cast(ty, inner) => {
@@ -144,6 +157,37 @@ impl Printer<'_, '_> {
                 self.text(") ")?;
                 self.term(inner)
             }
+            TermKind::Convert(inner, ty) => {
+                self.text("CAST(")?;
+                self.term(inner)?;
+                write!(self.f, " AS {})", quote_name(&ty.text))
+            }
+            // The tree keeps the brackets of its text, as tuples of one term.
+            TermKind::Arithmetic(left, operator, right) => {
+                self.term(left)?;
+                write!(self.f, " {} ", operator.symbol())?;
+                self.term(right)
+            }
+            TermKind::Negate(inner) => self.text("- ").and_then(|()| self.term(inner)),
+            TermKind::Column(name) => self.name(name),
+            TermKind::Field(inner, name) => {
+                self.term(inner)?;
+                // A dot directly after a number would become part of it.
+                self.text(if inner.reads_rows() { "." } else { " ." })?;
+                self.name(name)
+            }
+            TermKind::Element(inner, key) => {
+                self.term(inner).and_then(|()| self.bracketed("[", std::slice::from_ref(&**key), "]", Self::term))
+            }
+            TermKind::Slice(inner, low, high) => {
+                self.term(inner)?;
+                self.text("[")?;
+                self.each(&[low, high], " .. ", |printer, bound| {
+                    bound.as_ref().map_or(Ok(()), |term| printer.term(term))
+                })?;
+                self.text("]")
+            }
+            TermKind::CountRows => self.text("count(*)"),
             TermKind::Text(text) => self.string(text),
             TermKind::Boolean(value) => write!(self.f, "{value}"),
             TermKind::Marker(index) => {
@@ -195,13 +239,14 @@ impl Printer<'_, '_> {
 
     fn operand(&mut self, operand: &Operand) -> fmt::Result {
         match operand {
-            Operand::Term(term) => self.term(term),
+            Operand::Term(term) | Operand::Computed(term) => self.term(term),
             Operand::Reference(reference) => self.reference(reference),
         }
     }
 
     fn select(&mut self, select: &Select) -> fmt::Result {
-        self.text("SELECT ")?;
+        self.text(if select.clauses.json { "SELECT JSON " } else { "SELECT " })?;
+        self.text(if select.clauses.distinct { "DISTINCT " } else { "" })?;
         match &select.selection {
             Selection::All => self.text("*")?,
             Selection::Columns(columns) => self.each(columns, ", ", Self::selector)?,
@@ -218,7 +263,7 @@ impl Printer<'_, '_> {
     fn clauses(&mut self, clauses: &Clauses) -> fmt::Result {
         if !clauses.group_by.is_empty() {
             self.text(" GROUP BY ")?;
-            self.each(&clauses.group_by, ", ", Self::name)?;
+            self.each(&clauses.group_by, ", ", Self::term)?;
         }
         if !clauses.order_by.is_empty() {
             self.text(" ORDER BY ")?;
@@ -243,26 +288,7 @@ impl Printer<'_, '_> {
     }
 
     fn selector(&mut self, selector: &Selector) -> fmt::Result {
-        match selector.function {
-            Some(function) => {
-                write!(self.f, "{}(", function.name())?;
-                if selector.column.text == "*" {
-                    self.text("*")?
-                } else {
-                    self.name(&selector.column)?
-                }
-                self.part(selector.part.as_ref())?;
-                for other in &selector.others {
-                    self.text(", ")?;
-                    self.name(other)?;
-                }
-                self.text(")")?;
-            }
-            None => {
-                self.name(&selector.column)?;
-                self.part(selector.part.as_ref())?;
-            }
-        }
+        self.term(&selector.term)?;
         let Some(alias) = &selector.alias else { return Ok(()) };
         self.text(" AS ")?;
         self.name(alias)
@@ -287,28 +313,38 @@ impl Printer<'_, '_> {
             return Ok(());
         }
         self.text(" WHERE ")?;
-        self.each(relations, " AND ", |printer, relation| {
-            if let RelationTest::Token(test) = &relation.test {
-                return printer.token_test(test);
+        self.each(relations, " AND ", |printer, Relation { column, test }| {
+            if !matches!(test, RelationTest::Token(_) | RelationTest::Tuple(..)) {
+                printer.name(column)?;
             }
-            printer.name(&relation.column)?;
-            match &relation.test {
-                RelationTest::Token(_) => Ok(()),
-                RelationTest::Compare(comparison, term) => {
-                    write!(printer.f, " {} ", comparison.symbol())?;
-                    printer.term(term)
-                }
-                RelationTest::In(terms) => {
-                    printer.text(" IN (")?;
-                    printer.each(terms, ", ", Self::term)?;
-                    printer.text(")")
-                }
-                RelationTest::InList(term) => {
-                    printer.text(" IN ")?;
-                    printer.term(term)
-                }
-            }
+            printer.relation_test(test)
         })
+    }
+
+    fn relation_test(&mut self, test: &RelationTest) -> fmt::Result {
+        let (words, term) = match test {
+            RelationTest::Token(test) => return self.token_test(test),
+            RelationTest::Tuple(columns, test) => {
+                self.bracketed("(", columns, ")", Self::name)?;
+                return self.relation_test(test);
+            }
+            RelationTest::In(terms) => return self.bracketed(" IN (", terms, ")", Self::term),
+            RelationTest::NotIn(terms) => return self.bracketed(" NOT IN (", terms, ")", Self::term),
+            RelationTest::Compare(comparison, term) => (comparison.symbol(), term),
+            RelationTest::InList(term) => ("IN", term),
+            RelationTest::NotInList(term) => ("NOT IN", term),
+            RelationTest::Like(term) => ("LIKE", term),
+            RelationTest::Contains { is_key, is_negated, term } => {
+                self.text(if *is_negated { " NOT" } else { "" })?;
+                (if *is_key { "CONTAINS KEY" } else { "CONTAINS" }, term)
+            }
+            RelationTest::Entry(key, comparison, term) => {
+                self.bracketed("[", std::slice::from_ref(key), "]", Self::term)?;
+                (comparison.symbol(), term)
+            }
+        };
+        write!(self.f, " {words} ")?;
+        self.term(term)
     }
 
     fn mutation(&mut self, mutation: &Mutation) -> fmt::Result {
@@ -416,7 +452,11 @@ impl Printer<'_, '_> {
     }
 
     fn batch(&mut self, of: &Batch) -> fmt::Result {
-        self.text(if of.unlogged { "BEGIN UNLOGGED BATCH" } else { "BEGIN BATCH" })?;
+        self.text(match of.kind {
+            BatchKind::Logged => "BEGIN BATCH",
+            BatchKind::Unlogged => "BEGIN UNLOGGED BATCH",
+            BatchKind::Counter => "BEGIN COUNTER BATCH",
+        })?;
         self.using(&of.using)?;
         for mutation in &of.mutations {
             self.text(" ")?;
@@ -424,51 +464,6 @@ impl Printer<'_, '_> {
             self.text(";")?;
         }
         self.text(" APPLY BATCH")
-    }
-
-    fn transaction(&mut self, of: &Transaction) -> fmt::Result {
-        self.text("BEGIN TRANSACTION ")?;
-        for clause in &of.lets {
-            self.text("LET ")?;
-            self.name(&clause.name)?;
-            self.text(" = (")?;
-            self.select(&clause.select)?;
-            self.text("); ")?;
-        }
-        match &of.returning {
-            None => {}
-            Some(Returning::Select(select)) => {
-                self.select(select)?;
-                self.text("; ")?;
-            }
-            Some(Returning::References(references, _)) => {
-                self.text("SELECT ")?;
-                self.each(references, ", ", Self::reference)?;
-                self.text("; ")?;
-            }
-        }
-        if let Some(conditions) = &of.conditions {
-            self.text("IF ")?;
-            self.each(conditions, " AND ", Self::condition)?;
-            self.text(" THEN ")?;
-        }
-        for mutation in &of.mutations {
-            self.mutation(mutation)?;
-            self.text("; ")?;
-        }
-        self.text(if of.conditions.is_some() { "END IF COMMIT TRANSACTION" } else { "COMMIT TRANSACTION" })
-    }
-
-    fn condition(&mut self, condition: &Condition) -> fmt::Result {
-        self.reference(&condition.reference)?;
-        match &condition.test {
-            ConditionTest::Null => self.text(" IS NULL"),
-            ConditionTest::NotNull => self.text(" IS NOT NULL"),
-            ConditionTest::Compare(comparison, term) => {
-                write!(self.f, " {} ", comparison.symbol())?;
-                self.term(term)
-            }
-        }
     }
 }
 

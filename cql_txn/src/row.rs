@@ -102,6 +102,12 @@ pub(crate) fn clustering_of(name: &[u8]) -> Option<&[u8]> {
     name.strip_prefix(&[ROW])
 }
 
+/// The values of a column in a row's entry, also deleted and expired ones, each with whether it is an element.
+pub(crate) fn stored_values(entry: &[u8], column: u16) -> impl Iterator<Item = (bool, &[u8])> {
+    let cells = StoredRow::open(entry).into_iter().flat_map(|row| row.cells);
+    cells.filter(move |cell| cell.column == column).filter_map(|cell| Some((cell.path.is_some(), cell.value?)))
+}
+
 fn flag(is_set: bool, flag: u8) -> u8 {
     if is_set { flag } else { 0 }
 }

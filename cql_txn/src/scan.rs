@@ -5,23 +5,26 @@
 //! not form a snapshot. A SELECT that does not name its partitions lists them first.
 
 mod combine;
+mod gather;
 mod pace;
 mod page;
 mod range;
 mod start;
 
+pub(crate) use combine::Running;
 pub use page::{Page, Paging};
 
 use crate::bind::{Bound, Prepared};
 use crate::error::Error;
 use crate::plan::PageLimit;
+use crate::projection::{Projection, size_of};
 use crate::result::{Outcome, Partial, Portion, response_size};
 use crate::schema::Schema;
 use crate::template::{PageRead, Value};
 use combine::Combined;
 use pace::{LISTED_MAX, Pace};
 use page::{Inside, PagingState, Position};
-use protocol::message::{KeysListed, ListKeys, ReadOk};
+use protocol::message::{IndexLookup, KeysListed, ListKeys, ReadOk};
 use protocol::{ClusterVersion, Key, Range, TableId};
 use std::collections::VecDeque;
 
@@ -40,7 +43,8 @@ pub type Row = Vec<Option<Vec<u8>>>;
 /// What a scan needs next.
 #[derive(Clone, PartialEq, Debug)]
 pub enum ScanStep {
-    /// Run this transaction over all named partitions. If its outcome is [`Outcome::Rows`], that is the whole result.
+    /// Run this transaction over all named partitions. If its outcome is [`Outcome::Rows`], that is the whole result,
+    /// after its [`Bound::projection`].
     /// Otherwise pass the outcome to [`Scan::attempted`].
     Attempt(Bound),
     /// List keys, and pass the reply to [`Scan::listed`].
@@ -74,6 +78,8 @@ pub struct Scan {
     range: Option<Range>,
     /// The key after which the next listing starts.
     listed_after: Option<Key>,
+    /// Narrows the listings.
+    index: Option<IndexLookup>,
     /// The partitions that have not been read yet.
     keys: VecDeque<Key>,
     /// The partitions whose reads are in flight.
@@ -96,6 +102,7 @@ pub struct Scan {
     is_byte_bound: bool,
     pace: Pace,
     combined: Option<Combined>,
+    projection: Option<Projection>,
 }
 
 /// A copy of the bound values, followed by the computed ones. `None` is unset.
@@ -132,7 +139,7 @@ impl Scan {
     pub fn step(&mut self, prepared: &Prepared, schema: &Schema) -> Result<ScanStep, Error> {
         let wanted = self.wanted();
         if wanted == 0 || self.is_exhausted() {
-            return Ok(ScanStep::Done);
+            return self.flush().map(|()| ScanStep::Done);
         }
         prepared.tables_are_still_there(schema)?;
         if let Some(budget) = self.whole_budget {
@@ -143,7 +150,13 @@ impl Scan {
         } else if let Some(range) = self.range.filter(|_| self.keys.is_empty()) {
             let is_v2 = self.version >= ClusterVersion::V2;
             let most = if is_v2 { self.pace.listing(self.rows.len(), wanted) } else { LISTED_MAX } as u32;
-            return Ok(ScanStep::List(ListKeys { range, table: self.table, after: self.listed_after.clone(), most }));
+            return Ok(ScanStep::List(ListKeys {
+                range,
+                table: self.table,
+                after: self.listed_after.clone(),
+                most,
+                index: self.index.clone(),
+            }));
         } else {
             let count = self.pace.round(wanted).min(self.keys.len());
             self.asked.extend(self.keys.drain(..count));
@@ -153,11 +166,24 @@ impl Scan {
 
     /// The transaction over all named partitions.
     fn attempt(&mut self, prepared: &Prepared, budget: u32) -> Result<Bound, Error> {
-        let bytes = self.page_bytes.unwrap_or(if self.combined.is_some() { PAGE_BYTES } else { WHOLE_RESULT_BYTES });
-        let page = PageLimit { rows: self.page_size.unwrap_or(u32::MAX), bytes: bytes as u32, may_complete: true };
+        let bytes = self.page_bytes.unwrap_or(if self.combined.is_some() || self.gathers() {
+            PAGE_BYTES
+        } else {
+            WHOLE_RESULT_BYTES
+        });
+        // Groups can need several pages, which take the positions of their rows.
+        let may_complete = !self.gathers() || self.page_size.is_none();
+        let page = PageLimit {
+            rows: self.page_size.filter(|_| may_complete).unwrap_or(u32::MAX),
+            bytes: bytes as u32,
+            may_complete,
+        };
+        let left = self.left.filter(|_| !self.gathers());
         let keys = self.keys.make_contiguous();
-        let read = PageRead { keys, after: None, left: self.left, partition_left: self.per_partition, budget, page };
-        prepared.bind_page(&self.values.get(), &read)
+        let read = PageRead { keys, after: None, left, partition_left: self.per_partition, budget, page };
+        let mut bound = prepared.bind_page(&self.values.get(), &read)?;
+        bound.projection = self.projection.clone().map(Box::new);
+        Ok(bound)
     }
 
     /// One read for each partition in `asked`.
@@ -166,18 +192,19 @@ impl Scan {
         if self.version < ClusterVersion::V2 {
             return keys.map(|keys| prepared.bind_found(&values, keys, self.version)).collect();
         }
-        let budget = match self.combined.is_some() || prepared.template().has_filters() {
+        let budget = match self.combined.is_some() || self.gathers() || prepared.template().has_filters() {
             true => self.pace.search_budget(self.wanted(), keys.len()),
             false => Pace::budget(self.page_bytes.map_or(usize::MAX, |max| max.saturating_sub(self.bytes)), keys.len()),
         };
         let page = PageLimit {
-            rows: self.page_size.map_or(u32::MAX, |size| size - self.rows.len() as u32),
+            rows: self.page_size.filter(|_| !self.gathers()).map_or(u32::MAX, |size| size - self.rows.len() as u32),
             // A row takes more bytes in a response than in the data that a replica reads.
             bytes: (4 * budget).min(PAGE_BYTES + PAGE_BYTES / 4) as u32,
             may_complete: false,
         };
         let (after, partition_left) = (self.inside().map(|inside| &*inside.clustering), self.partition_left());
-        let read = |keys| PageRead { keys, after, left: self.left, partition_left, budget: budget as u32, page };
+        let left = self.left.filter(|_| !self.gathers());
+        let read = |keys| PageRead { keys, after, left, partition_left, budget: budget as u32, page };
         keys.map(|keys| prepared.bind_page(&values, &read(keys))).collect()
     }
 
@@ -246,21 +273,31 @@ impl Scan {
 
     /// Takes the rows that follow `position`, as far as they fit the page, and advances `position` past them.
     fn take(&mut self, key: &Key, portion: &Portion) -> Result<(), Error> {
+        if self.gathers()
+            && let Some(mut projection) = self.projection.take()
+        {
+            let taken = self.gather(&mut projection, key, portion);
+            self.projection = Some(projection);
+            return taken;
+        }
         let mut left = self.partition_left();
         let (mut last, mut resume) = (None, portion.resume.as_deref());
         for row in portion.rows() {
             if let Some(combined) = &mut self.combined {
                 combined.take_row(row.values())?;
             } else {
-                let bytes = self.bytes + row.values().map(response_size).sum::<usize>();
+                let values = match (self.wanted(), &mut self.projection) {
+                    (1.., Some(projection)) => projection.output(&row.values().collect::<Vec<_>>(), &[])?.1,
+                    _ => row.values().map(|value| value.map(<[u8]>::to_vec)).collect(),
+                };
+                let bytes = self.bytes + size_of(&values);
                 self.is_byte_bound |= !self.rows.is_empty() && self.page_bytes.is_some_and(|max| bytes > max);
                 if self.wanted() == 0 {
                     let Some(last) = last else { return Ok(()) };
                     resume = Some(last);
                     break;
                 }
-                self.rows.push(row.values().map(|value| value.map(<[u8]>::to_vec)).collect());
-                (self.bytes, self.left) = (bytes, self.left.map(|left| left - 1));
+                self.push(values);
             }
             (last, left) = (Some(row.clustering), left.map(|left| left.saturating_sub(1)));
         }
@@ -309,7 +346,8 @@ impl Scan {
     /// The bytes found so far, as the limit on a result counts them: with length prefixes only for named partitions.
     pub fn size(&self) -> usize {
         let cells = self.rows.first().map_or(0, |row| row.len() * self.rows.len());
-        if self.is_named { self.bytes } else { self.bytes - cells * response_size(None) }
+        let held = self.projection.as_ref().map_or(0, Projection::gathered_bytes);
+        held + if self.is_named { self.bytes } else { self.bytes - cells * response_size(None) }
     }
 
     /// Returns the page's rows and the paging state. `prepared` and `text` must be those that started the scan.

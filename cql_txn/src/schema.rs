@@ -3,15 +3,17 @@
 //! The whole schema is stored under one reserved key, and a DDL statement is a write to that key. Table and column ids
 //! are never reused, so a transaction bound before a table was dropped and recreated cannot touch the new table.
 
+mod index;
 pub(crate) mod options;
 mod replication;
 mod types;
 
+pub use index::{Index, IndexTarget};
 pub use options::Setting;
 pub use replication::{Electorate, Layout, Replication};
 
-use crate::error::{At, Error};
-use crate::print::quote_name;
+use crate::error::Error;
+
 use crate::value::{Type, UserType};
 use protocol::{Key, TableId, Token};
 use serde::{Deserialize, Serialize};
@@ -94,6 +96,9 @@ pub struct Table {
     pub transactional_mode: TransactionalMode,
     /// The text of the other options, as given. [`Self::settings`] parses it.
     pub options: BTreeMap<String, String>,
+    /// The secondary indexes, sorted by name. A table without any is encoded as in the first release.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub indexes: Vec<Index>,
 }
 
 /// A column.
@@ -191,6 +196,30 @@ impl Schema {
         Self { version: 0, largest_group, keyspaces: BTreeMap::new(), next_keyspace: 1, next_table: FIRST_TABLE }
     }
 
+    /// A schema of tables whose rows the caller holds, for [`crate::prepare_local`]. Each has its keyspace, its name and
+    /// its columns in the order of `SELECT *`.
+    pub fn of_local_tables<'n>(tables: impl Iterator<Item = (&'n str, &'n str, Vec<Column>)>) -> Self {
+        let mut schema = Self::new(1);
+        for (id, (keyspace, name, columns)) in (FIRST_TABLE..).zip(tables) {
+            let keyspace = schema.keyspaces.entry(keyspace.to_owned()).or_insert_with(|| Keyspace {
+                id,
+                name: keyspace.to_owned(),
+                replication: Replication { factor: 1, options: BTreeMap::new(), layout: None },
+                durable_writes: true,
+                tables: BTreeMap::new(),
+                types: BTreeMap::new(),
+            });
+            let (next_column, transactional_mode, name) =
+                (columns.len() as u16, TransactionalMode::Full, name.to_owned());
+            let (options, indexes) = Default::default();
+            keyspace.tables.insert(
+                name.clone(),
+                Table { id: TableId(id), name, columns, next_column, transactional_mode, options, indexes },
+            );
+        }
+        schema
+    }
+
     /// Table `name` of `keyspace`.
     pub fn table(&self, keyspace: &str, name: &str) -> Option<&Table> {
         self.keyspaces.get(keyspace)?.tables.get(name)
@@ -201,10 +230,11 @@ impl Schema {
         self.keyspaces.get(keyspace)?.types.get(name)
     }
 
-    /// Whether `table` is the id of a table that was dropped or truncated.
+    /// Whether `table` is the id of a table that was dropped or truncated, or of an index that is gone.
     pub fn has_dropped(&self, table: TableId) -> bool {
         let mut tables = self.keyspaces.values().flat_map(|keyspace| keyspace.tables.values());
-        (FIRST_TABLE..self.next_table).contains(&table.0) && !tables.any(|known| known.id == table)
+        (FIRST_TABLE..self.next_table).contains(&table.0)
+            && !tables.any(|known| known.id == table || known.indexes.iter().any(|index| index.id == table))
     }
 
     /// The tables that this version has dropped or truncated.
@@ -271,28 +301,23 @@ impl Table {
         seconds.parse().unwrap_or(0)
     }
 
-    pub(crate) fn has_counters(&self) -> bool {
+    /// Whether the columns outside the primary key are counters.
+    pub fn has_counters(&self) -> bool {
         self.columns.iter().any(|column| column.ty == Type::Counter)
     }
 
-    /// Refuses reads and writes of a table with counters, which are not implemented.
-    pub(crate) fn refuse_counters(&self, keyspace: &str, at: At) -> Result<(), Error> {
-        if !self.has_counters() {
-            return Ok(());
-        }
-        let table = format!("{}.{}", quote_name(keyspace), quote_name(&self.name));
-        Err(Error::invalid(
-            at,
-            format!("table {table} has counters, which are not supported; use bigint columns instead"),
-        ))
+    /// The mode that is in effect. Counters are always transactional.
+    pub fn mode(&self) -> TransactionalMode {
+        if self.has_counters() { TransactionalMode::Full } else { self.transactional_mode }
     }
 
     /// Which protocol replicates the rows.
     pub fn storage(&self) -> Storage {
         match self.transactional_mode {
             _ if Storage::is_hardened(self.id) => Storage::Hardened,
-            TransactionalMode::Off => Storage::Quorum,
-            TransactionalMode::Full => Storage::Accord,
+            // The first release stored the mode 'off' for a table with counters, and could not write to it.
+            TransactionalMode::Off if !self.has_counters() => Storage::Quorum,
+            _ => Storage::Accord,
         }
     }
 

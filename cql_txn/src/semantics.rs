@@ -7,6 +7,7 @@ pub(crate) mod by_timestamp;
 mod collect;
 mod execute;
 mod format;
+mod logic;
 #[cfg(feature = "mutants")]
 mod mutants;
 mod returned;

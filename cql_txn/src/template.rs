@@ -1,24 +1,25 @@
 //! Plan templates. A template may contain bind markers; filling in their values gives a plan.
 
-mod call;
 mod condition;
 mod expand;
+mod local;
+mod logic;
 mod page;
 mod scan;
+mod slices;
 mod source;
 mod stored;
 mod version;
 mod write;
 
-pub use call::Moment;
-pub(crate) use call::{Argument, Call, Scalar};
 pub(crate) use condition::{AppliedUse, ConditionUse, Expectation, TestUse, compared_with_null};
+pub(crate) use logic::LogicUse;
 pub(crate) use page::PageRead;
-pub(crate) use scan::{FilterUse, ScanUse, TokenUse};
+pub(crate) use scan::{FilterUse, IndexUse, ScanUse, TokenUse};
 pub use source::Value;
 pub(crate) use source::{Choices, KeyPart, Source};
 pub(crate) use version::Versions;
-pub(crate) use write::{AssignmentUse, OperandUse, Times, WriteUse};
+pub(crate) use write::{AssignmentUse, OperandUse, Times, WriteUse, ttl_of};
 
 use crate::ast::{Comparison, Function};
 use crate::encoding::put_count;
@@ -26,6 +27,8 @@ use crate::error::{At, Error};
 use crate::plan::{
     ColumnRef, Columns, Header, Item, Op, Part, PlanKey, PlanTable, PlanWrite, Read, ReadMode, Returning, Steps,
 };
+use crate::projection::Shape;
+use crate::value::Type;
 use protocol::{Blob, ClusterVersion, Key, TableId};
 use source::Filled;
 use std::borrow::Cow;
@@ -51,6 +54,12 @@ pub(crate) struct Template {
     /// How many entries of `partitions` and `reads` belong to LET and SELECT. The rest belong to the writes.
     pub(crate) own: (usize, usize),
     pub(crate) versions: Versions,
+    /// Present if the coordinator computes the result from the rows that the plan returns.
+    pub(crate) shape: Option<Box<Shape>>,
+    /// The branches and expressions of a transaction.
+    pub(crate) logic: LogicUse,
+    /// For a table that the caller holds in memory: the position in its rows, and the type, of each used column.
+    pub(crate) local_columns: Vec<(usize, Type)>,
 }
 
 /// The plan that results from binding values to a template.
@@ -75,6 +84,7 @@ pub(crate) struct TableUse {
     pub(crate) open: Vec<usize>,
     /// The indices of the non-frozen lists.
     pub(crate) lists: Vec<usize>,
+    pub(crate) has_counters: bool,
     /// The table's `gc_grace_seconds`.
     pub(crate) gc_grace: u32,
 }
@@ -91,7 +101,7 @@ pub(crate) struct PartitionUse {
 pub(crate) struct RowsUse {
     /// The leading clustering columns, restricted by `=` or IN.
     pub(crate) prefix: Vec<KeyPart>,
-    /// Bounds on the next clustering column.
+    /// Bounds on the next clustering columns, and values that they must not have.
     pub(crate) bounds: Vec<(Comparison, KeyPart)>,
 }
 
@@ -229,6 +239,7 @@ impl Template {
             stored::add_reads(&mut reads, &mut writes, |key| &self.tables[self.table_of(&keys[key])]);
         }
         let steps = Steps {
+            logic: self.logic.fill(&filling, &statements)?,
             header,
             keys: keys.iter().map(|key| self.plan_key(key)).collect(),
             reads,
@@ -265,6 +276,7 @@ impl Template {
             reads: self.reads[..reads].to_vec(),
             returning: self.returning.clone(),
             versions: self.versions.clone(),
+            logic: self.logic.without_writes(),
             ..Self::default()
         }
     }
@@ -277,12 +289,13 @@ impl Template {
         self.tables.iter().position(|table| table.id == key.table).unwrap_or_default()
     }
 
-    /// Fails if two statements of a transaction assign the same cell, because they have no order.
+    /// Fails if two statements of a transaction assign the same cell, because they have no order. Increments of a
+    /// counter need none.
     fn refuse_overlap(&self, writes: &[PlanWrite<'_>], statements: &[usize], keys: &[Key]) -> Result<(), Error> {
         let mut cells: Vec<(usize, &[u8], usize, usize)> = Vec::with_capacity(writes.len() * 2);
         for (write, statement) in writes.iter().zip(statements) {
-            let statics = &self.tables[self.table_of(&keys[write.key])].statics;
-            for assigned in write.assignments.iter().filter(|assigned| assigned.op != Op::KeepKey) {
+            let TableUse { statics, has_counters, .. } = &self.tables[self.table_of(&keys[write.key])];
+            for assigned in write.assignments.iter().filter(|assigned| assigned.op != Op::KeepKey && !has_counters) {
                 let is_static = statics.contains(&assigned.column);
                 let clustering = if is_static { &[][..] } else { &*write.clustering };
                 cells.push((write.key, clustering, assigned.column, *statement));
@@ -291,7 +304,9 @@ impl Template {
         cells.sort_unstable();
         let is_double = |pair: &&[(usize, &[u8], usize, usize)]| {
             let [one, other] = pair else { return false };
-            (one.0, one.1, one.2) == (other.0, other.1, other.2) && one.3 != other.3
+            (one.0, one.1, one.2) == (other.0, other.1, other.2)
+                && one.3 != other.3
+                && !self.logic.plan.are_exclusive(one.3, other.3)
         };
         if let Some(pair) = cells.windows(2).find(is_double) {
             let message = "this statement assigns a column that an earlier statement of the transaction assigns \
@@ -358,7 +373,7 @@ impl LimitUse {
         self.fill(&[]).map(|_| ())
     }
 
-    fn fill_option(of: Option<&Self>, values: &[Value<'_>]) -> Result<Option<u32>, Error> {
+    pub(crate) fn fill_option(of: Option<&Self>, values: &[Value<'_>]) -> Result<Option<u32>, Error> {
         of.map_or(Ok(None), |limit| limit.fill(values))
     }
 
@@ -419,7 +434,7 @@ impl ReturningUse {
                 let limit = limit.as_ref().or(uses[*read].limit.as_ref());
                 let limit = LimitUse::fill_option(limit, filling.values)?;
                 let filters: Vec<_> =
-                    filters.iter().map(|filter| filter.fill(filling)).collect::<Result<_, Error>>()?;
+                    filters.iter().map(|filter| filter.fill(filling.values)).collect::<Result<_, Error>>()?;
                 let items = items.iter().map(|item| {
                     let (function, column) = (item.function, item.column);
                     Ok(Item { function, column, part: item.part.fill(filling, item.at)? })

@@ -14,29 +14,26 @@ const UPDATE: &str = "UPDATE t SET w = 1 WHERE p = 1;";
 fn syntax_errors() -> Vec<String> {
     let txn = |body: &str| format!("BEGIN TRANSACTION {body} COMMIT TRANSACTION");
     let inner = [
-        format!("{LET} IF a.w = 1 OR a.w = 2 THEN {UPDATE} END IF"),
-        format!("{LET} IF a.w IN (1, 2) THEN {UPDATE} END IF"),
-        format!("{LET} IF a.w = 1 THEN IF a.w = 2 THEN {UPDATE} END IF END IF"),
+        format!("{LET} IF a.w = 1 OR THEN {UPDATE} END IF"),
+        format!("{LET} IF a.w IN 1, 2 THEN {UPDATE} END IF"),
+        format!("{LET} IF a.w = 1 THEN IF a.w = 2 THEN {UPDATE} END IF"),
         format!("{LET} IF a.w = 1 THEN {UPDATE}"),
-        format!("{LET} IF a.w = 1 THEN {UPDATE} END IF;"),
-        format!("{LET} IF (a.w = 1) THEN {UPDATE} END IF"),
-        format!("{LET} IF a.w = a.w THEN {UPDATE} END IF"),
-        format!("{LET} IF NOT a.w = 1 THEN {UPDATE} END IF"),
-        format!("{LET} IF a.w = 1 THEN {UPDATE} ELSE {UPDATE} END IF"),
+        format!("{LET} IF (a.w = 1 THEN {UPDATE} END IF"),
+        format!("{LET} IF a.w THEN {UPDATE} END IF"),
+        format!("{LET} IF NOT THEN {UPDATE} END IF"),
+        format!("{LET} IF a.w = 1 THEN {UPDATE} ELSE {UPDATE} ELSE {UPDATE} END IF"),
         format!("{UPDATE} {LET}"),
         format!("{UPDATE} SELECT * FROM t WHERE p = 1;"),
-        format!("{LET} {LET} UPDATE t SET w = a.w + 1 WHERE p = 1;"),
-        format!("{LET} UPDATE t SET w = w + a.w WHERE p = 1;"),
+        format!("{LET} {LET} UPDATE t SET w = a.w + WHERE p = 1;"),
         format!("{LET} UPDATE t SET w = z + 1 WHERE p = 1;"),
         format!("{LET} UPDATE t SET w = 1 WHERE p = a.w;"),
-        format!("{LET} INSERT INTO t (p, w) VALUES (1, a.w + 1);"),
+        format!("{LET} INSERT INTO t (p, w) VALUES (1, a.w 1);"),
         "LET \"A\" = (SELECT w FROM t WHERE p = 1); SELECT a.w;".to_owned(),
         "LET user = (SELECT w FROM t WHERE p = 1); SELECT user.w;".to_owned(),
         "LET a = (SELECT w FROM t LIMIT 1); SELECT a.w;".to_owned(),
         "LET a = SELECT w FROM t WHERE p = 1; SELECT a.w;".to_owned(),
-        "LET a = (SELECT w AS v FROM t WHERE p = 1); SELECT a.w;".to_owned(),
+        "LET a = (SELECT w AS FROM t WHERE p = 1); SELECT a.w;".to_owned(),
         "LET a = (SELECT w FROM t WHERE p = 1 ORDER BY q); SELECT a.w;".to_owned(),
-        "SELECT a.w, b.w FROM t WHERE p = 1;".to_owned(),
         "UPDATE t SET w = 1 WHERE p = 1".to_owned(),
         "TRUNCATE t;".to_owned(),
         format!("; {UPDATE}"),
@@ -77,16 +74,28 @@ fn syntax_errors_have_a_position() {
 }
 
 #[test]
-fn unsupported_cql_is_reported_as_unsupported() {
-    for text in [
-        "ALTER TYPE x ADD a int",
-        "BEGIN COUNTER BATCH INSERT INTO t (p) VALUES (1); APPLY BATCH",
-        "SELECT JSON * FROM t WHERE p = 1",
-        "SELECT * FROM t WHERE (p, q) > (1, 2)",
-        "SELECT * FROM t WHERE p CONTAINS 1",
+fn unsupported_features_are_refused_by_name() {
+    for (text, name) in [
+        ("CREATE MATERIALIZED VIEW v AS SELECT * FROM t WHERE p IS NOT NULL PRIMARY KEY (p)", "materialized view"),
+        ("ALTER MATERIALIZED VIEW v WITH comment = ''", "materialized view"),
+        ("DROP MATERIALIZED VIEW v", "materialized view"),
+        ("CREATE OR REPLACE FUNCTION f (a int) CALLED ON NULL INPUT RETURNS int LANGUAGE java AS 'x'", "function"),
+        ("DROP FUNCTION f", "function"),
+        ("CREATE AGGREGATE a (int) SFUNC f STYPE int", "aggregate"),
+        ("DROP AGGREGATE a", "aggregate"),
+        ("CREATE TRIGGER g ON t USING 'a.B'", "trigger"),
+        ("DROP TRIGGER g ON t", "trigger"),
+        ("CREATE TABLE t (p int PRIMARY KEY) WITH COMPACT STORAGE", "compact storage"),
+        ("CREATE TABLE t (p int PRIMARY KEY, v text MASKED WITH DEFAULT)", "masking"),
+        ("ALTER TABLE t ALTER v MASKED WITH DEFAULT", "masking"),
+        ("SELECT * FROM t ORDER BY v ANN OF [1, 2] LIMIT 1", "vector search"),
     ] {
         let error = parse(text).expect_err(text);
-        assert!(error.class == Class::Invalid && error.message.contains("not supported yet"), "{text}: {error:?}");
+        let message = error.message.to_lowercase();
+        assert!(
+            error.class == Class::Invalid && message.contains(name) && message.contains("not supported"),
+            "{text}: {error:?}"
+        );
     }
 }
 

@@ -251,7 +251,7 @@ fn binder_errors_have_a_class_and_position() {
         "SELECT nope FROM grid WHERE p = 1".into(),
         "SELECT * FROM grid WHERE w = 1".into(),
         "SELECT * FROM grid WHERE p > 1".into(),
-        "SELECT * FROM grid WHERE p IN (1, 2) ORDER BY q".into(),
+        "SELECT * FROM grid WHERE p IN (1, 2) ORDER BY p".into(),
         "SELECT sum(body) FROM notes WHERE id = 1".into(),
         "SELECT writetime(p) FROM grid WHERE p = 1".into(),
         "SELECT * FROM nowhere.grid WHERE p = 1".into(),
@@ -263,10 +263,10 @@ fn binder_errors_have_a_class_and_position() {
         "CREATE TABLE t (a int PRIMARY KEY, b list<set<int>>)".into(),
         "CREATE TABLE t (a list<int> PRIMARY KEY)".into(),
         "CREATE TABLE t (a int PRIMARY KEY, b int STATIC)".into(),
-        "CREATE TABLE t (a int PRIMARY KEY, b counter) WITH transactional_mode = 'full'".into(),
+        "CREATE TABLE t (a int PRIMARY KEY, b counter, c int) WITH transactional_mode = 'full'".into(),
         "INSERT INTO notes (id, n) VALUES (1, 1) USING TTL -1".into(),
         "INSERT INTO notes (id, n) VALUES (1, 1) USING TTL 630720001".into(),
-        txn("INSERT INTO notes (id, n) VALUES (1, 1) USING TTL 5;"),
+        txn("INSERT INTO notes (id, n) VALUES (1, 1) USING TIMESTAMP 5;"),
     ] {
         let error = world.error(&text);
         let is_invalid = matches!(error.class, Class::Invalid | Class::Missing);

@@ -47,7 +47,7 @@ impl Pager {
             match scan.step(&prepared, &schema)? {
                 ScanStep::Attempt(bound) => {
                     self.cost.attempts += 1;
-                    match self.world.run_bound(&bound)?.outcome {
+                    match self.world.run_projected(bound)?.outcome {
                         Outcome::Rows(rows) => return Ok(Scanned { rows, next: None }),
                         outcome => scan.attempted(outcome)?,
                     }
@@ -338,3 +338,32 @@ const PLAN: &str = "00010001000000410662616e6b2e7401020400000009016b000100090161
 const DATA: &str = "01020880000000800000000500000000088000000180000000050000000100";
 const RESULT: &str = "00040001010e0880000000800000000500000000098000000080000000";
 const STATE: &str = "027c7b42e0d27895e500000008040000000109800000008000000000000006dbc756c420eeeae2";
+
+#[test]
+fn groups_distinct_partitions_and_averages_do_not_depend_on_the_page_size() {
+    let mut pager = Pager::new("DESC");
+    (0..24).for_each(|n| pager.insert([n / 6, n % 6 / 2, n % 2, n], 0));
+    let (int, long) = (|n: i32| Some(n.to_be_bytes().to_vec()), |n: i64| Some(n.to_be_bytes().to_vec()));
+    let groups = |k: i32| (0..3).rev().map(move |a| vec![int(k), long(2), int(12 * k + 4 * a + 1)]);
+    // Partitions in token order.
+    let keys = [1, 0, 2, 3];
+    for (text, expected) in [
+        ("SELECT k, count(*), sum(v) FROM t GROUP BY k, a", keys.into_iter().flat_map(groups).collect::<Vec<_>>()),
+        (
+            "SELECT k, count(*), sum(v) FROM t WHERE k IN (0, 1) GROUP BY k, a LIMIT 4",
+            groups(0).chain(groups(1)).take(4).collect(),
+        ),
+        (
+            "SELECT k, count(*), sum(v) FROM t GROUP BY k, a PER PARTITION LIMIT 2",
+            keys.into_iter().flat_map(|k| groups(k).take(2)).collect(),
+        ),
+        ("SELECT DISTINCT k FROM t", keys.map(|k| vec![int(k)]).to_vec()),
+        ("SELECT avg(v), max(v + 1) FROM t", vec![vec![int(11), int(24)]]),
+    ] {
+        for size in [1, 2, 3, 5, 100] {
+            let pages = pager.pages(text, Some(size));
+            check_bounds(&pages, size as usize, usize::MAX);
+            assert_eq!(pages.concat(), expected, "{text} in pages of {size}");
+        }
+    }
+}

@@ -160,3 +160,87 @@ fn a_corrupted_version_2_plan_still_gives_a_valid_result() {
         }
     }
 }
+
+/// Schema changes that version 1 lacks, in an order in which all succeed.
+const LATER_DDL: [&str; 8] = [
+    "CREATE TABLE hits (p int PRIMARY KEY, n counter)",
+    "CREATE TABLE kinds (p int PRIMARY KEY, d duration, x vector<float, 2>, u frozen<pair>)",
+    "ALTER TYPE pair ADD c text",
+    "ALTER TYPE pair RENAME a TO z",
+    "CREATE INDEX ON t (v)",
+    "CREATE INDEX by_element ON t (values(e)) USING 'sai'",
+    "CREATE INDEX ON t (c)",
+    "DROP INDEX t_v_idx",
+];
+
+/// Plans with filters, branches and expressions that version 1 lacks.
+const LATER: [&str; 5] = [
+    "SELECT v FROM t WHERE p = 1 AND l CONTAINS 2 AND v NOT IN (1, 2) AND l[0] = 1 ALLOW FILTERING",
+    "BEGIN TRANSACTION LET a = (SELECT * FROM t WHERE p = 1 AND c = 1); SELECT a.v * 2, -a.s, a.l[0] + 1; \
+     IF a.v < a.s OR NOT a.e CONTAINS 2 THEN UPDATE t SET v = 0 WHERE p = 1 AND c = 1; \
+     ELSE IF a.v IN (3, 4) AND a.s IS NOT NULL THEN UPDATE t SET v = abs(a.v - 9) % 4, e += {a.s} WHERE p = 1 AND c = 1; \
+     ELSE DELETE FROM t WHERE p = 1; END IF COMMIT TRANSACTION",
+    "BEGIN TRANSACTION LET a = (SELECT v, ttl(v) AS life FROM t WHERE p = 1 AND c = 1); \
+     UPDATE t USING TTL a.v SET s = a.life WHERE p = 1; COMMIT TRANSACTION",
+    "BEGIN TRANSACTION LET a = (SELECT * FROM t WHERE p = 1 AND c = 1); \
+     SELECT CAST(a.c AS int), collection_max(a.l), a.c / 3; COMMIT TRANSACTION",
+    "UPDATE hits SET n += 2 WHERE p = 1",
+];
+
+fn later_world(version: ClusterVersion) -> World {
+    let mut world = world(version);
+    world.ok("CREATE TYPE pair (a int, b int)");
+    world
+}
+
+#[test]
+fn later_language_is_refused_during_the_upgrade() {
+    let mut world = later_world(ClusterVersion::V1);
+    for text in LATER_DDL[..7].iter().chain(&LATER[..4]) {
+        let error = world.error(text);
+        assert!(error.class == Class::Invalid && error.message.contains("upgrade"), "{text}: {error}");
+    }
+}
+
+/// `UPDATE=1` rewrites the file. Only additions to it are acceptable.
+#[test]
+fn bytes_of_later_language_match_the_golden_file() {
+    let (mut world, mut actual) = (later_world(ClusterVersion::V2), String::new());
+    let mut pin = |name: String, bytes: &[u8]| {
+        writeln!(actual, "{name} {}", world::shown(&cql_txn::Type::Blob, Some(bytes))).unwrap()
+    };
+    for (number, text) in LATER_DDL.iter().chain(&LATER).enumerate() {
+        pin(format!("body_{number}"), &world.prepare(text).unwrap().bind(&[], &world.schema()).unwrap().body.bytes);
+        world.ok(text);
+    }
+    pin("schema".to_owned(), &world.schema().encode());
+    for (id, table, definition) in world.schema().index_definitions(cql_txn::Storage::Accord) {
+        pin(format!("index_{}", id.0), &definition);
+        let indexer = protocol::RowFormat::indexer(&CqlSemantics, &definition).unwrap();
+        for (key, rows) in world.rows.iter().filter(|(key, _)| key.table == table) {
+            let terms = rows.0.iter().flat_map(|(name, value)| indexer(key, name, value));
+            terms.for_each(|term| pin(format!("term_{}", id.0), &term));
+        }
+    }
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/language_v2.txt");
+    if std::env::var_os("UPDATE").is_some() {
+        std::fs::write(path, &actual).unwrap();
+    }
+    assert_eq!(actual, std::fs::read_to_string(path).unwrap());
+}
+
+#[test]
+fn a_corrupted_plan_with_expressions_still_gives_a_valid_result() {
+    let world = world(ClusterVersion::V2);
+    for text in &LATER[..4] {
+        let bound = world.prepare(text).unwrap().bind(&[], &world.schema()).unwrap();
+        for position in 0..bound.body.bytes.len() {
+            for byte in [0, 1, 2, 3, 5, 0x40, 0x90, 0x91, 0xc0, 0xff] {
+                let mut bytes = bound.body.bytes.to_vec();
+                bytes[position] = byte;
+                let (_, execution) = execute(&world, &Blob { bytes: bytes.into(), ..bound.body }, &bound.keys[0]);
+                assert!(cql_txn::decode_result(&execution.result).is_ok(), "{text}: byte {position} set to {byte}");
+            }
+        }
+    }
+}

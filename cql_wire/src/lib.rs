@@ -3,6 +3,7 @@
 //! A message is an [`envelope`], whose body is read with [`Reader`] and written with [`Put`]. In version 5, envelopes
 //! travel inside checksummed [`segment`]s. The specification is `doc/native_protocol_v5.spec` in Apache Cassandra.
 
+pub mod compression;
 pub mod envelope;
 mod reader;
 pub mod segment;

@@ -1,8 +1,12 @@
-//! Uncompressed segments of protocol version 5, which carry all envelopes after the handshake.
+//! The segments of protocol version 5, which carry all envelopes after the handshake.
 //!
 //! Layout, little-endian: a 3-byte header (17 bits of payload length, the self-contained flag, 6 zero bits), the CRC24 of
 //! the header, the payload, and the CRC32 of the payload. The checksums detect corruption, not tampering.
+//!
+//! With LZ4, the header has 5 bytes: 17 bits each of payload length and of decompressed length, the flag and 5 zero bits.
+//! A decompressed length of zero marks a payload that is not compressed.
 
+use crate::compression::{COMPRESSED_MIN, Malformed};
 use crate::envelope::Header;
 
 /// Maximum payload of one segment, in bytes.
@@ -12,6 +16,7 @@ pub const SEGMENT_HEADER_BYTES: usize = 6;
 /// Size of the payload checksum.
 pub const SEGMENT_TRAILER_BYTES: usize = 4;
 
+const LZ4_HEADER_BYTES: usize = 8;
 const SELF_CONTAINED: u32 = 1 << 17;
 const CRC24_POLYNOMIAL: u32 = 0x197_4f0b;
 const CRC24_START: u32 = 0x87_5060;
@@ -62,7 +67,9 @@ pub enum SegmentError {
     #[error("corrupt segment header: CRC24 is {found:06x}, expected {expected:06x}")]
     HeaderChecksum { found: u32, expected: u32 },
     #[error("invalid segment header {0:06x}: reserved bits are set")]
-    ReservedBits(u32),
+    ReservedBits(u64),
+    #[error("invalid segment: {0}")]
+    Compressed(#[from] Malformed),
     #[error("corrupt segment payload: CRC32 is {found:08x}, expected {expected:08x}")]
     PayloadChecksum { found: u32, expected: u32 },
 }
@@ -93,18 +100,58 @@ impl Segment {
             return Err(SegmentError::HeaderChecksum { found, expected });
         }
         if header >> 18 != 0 {
-            return Err(SegmentError::ReservedBits(header));
+            return Err(SegmentError::ReservedBits(header.into()));
         }
         let segment = Self { payload_len: header as usize & PAYLOAD_MAX, self_contained: header & SELF_CONTAINED != 0 };
         let end = SEGMENT_HEADER_BYTES + segment.payload_len;
-        let Some(trailer) = input.get(end..end + SEGMENT_TRAILER_BYTES) else { return Ok(None) };
-        let expected = u32::from_le_bytes([trailer[0], trailer[1], trailer[2], trailer[3]]);
-        let found = crc32(&input[SEGMENT_HEADER_BYTES..end]);
-        if found != expected {
-            return Err(SegmentError::PayloadChecksum { found, expected });
-        }
-        Ok(Some(segment))
+        Ok(verified_payload(input, SEGMENT_HEADER_BYTES, end)?.map(|_| segment))
     }
+}
+
+/// `input[start..end]`, if its checksum follows; `None` if that has not arrived.
+fn verified_payload(input: &[u8], start: usize, end: usize) -> Result<Option<&[u8]>, SegmentError> {
+    let Some(trailer) = input.get(end..).and_then(<[u8]>::first_chunk) else { return Ok(None) };
+    let (found, expected) = (crc32(&input[start..end]), u32::from_le_bytes(*trailer));
+    if found == expected {
+        Ok(Some(&input[start..end]))
+    } else {
+        Err(SegmentError::PayloadChecksum { found, expected })
+    }
+}
+
+/// Verifies the LZ4 segment at the start of `input`, and appends it to `out` as an uncompressed one. Returns its size in
+/// `input`; `None` if it is incomplete.
+pub fn decompress_segment(input: &[u8], out: &mut Vec<u8>) -> Result<Option<usize>, SegmentError> {
+    let Some(head) = input.first_chunk::<LZ4_HEADER_BYTES>() else { return Ok(None) };
+    let (header, found, expected) = (u64::from_le_bytes(*head) << 24 >> 24, crc24(&head[..5]), u24(&head[5..]));
+    if found != expected {
+        return Err(SegmentError::HeaderChecksum { found, expected });
+    }
+    if header >> 35 != 0 {
+        return Err(SegmentError::ReservedBits(header));
+    }
+    let [length, size] = [header, header >> 17].map(|bits| bits as usize & PAYLOAD_MAX);
+    let Some(payload) = verified_payload(input, LZ4_HEADER_BYTES, LZ4_HEADER_BYTES + length)? else { return Ok(None) };
+    let mut plain = vec![0; size];
+    if size > 0 && lz4_flex::block::decompress_into(payload, &mut plain).ok() != Some(size) {
+        return Err(Malformed.into());
+    }
+    put_segment(out, if size > 0 { &plain } else { payload }, header >> 34 != 0);
+    Ok(Some(LZ4_HEADER_BYTES + length + SEGMENT_TRAILER_BYTES))
+}
+
+/// Like [`put_segment`], for a connection with LZ4.
+pub fn put_lz4_segment(out: &mut Vec<u8>, payload: &[u8], self_contained: bool) {
+    let compressed = (payload.len() >= COMPRESSED_MIN).then(|| lz4_flex::block::compress(payload));
+    let (size, payload) = match &compressed {
+        Some(compressed) if compressed.len() < payload.len() => (payload.len(), &compressed[..]),
+        _ => (0, payload),
+    };
+    let header = (payload.len() as u64 | (size as u64) << 17 | u64::from(self_contained) << 34).to_le_bytes();
+    out.extend_from_slice(&header[..5]);
+    out.extend_from_slice(&crc24(&header[..5]).to_le_bytes()[..3]);
+    out.extend_from_slice(payload);
+    out.extend_from_slice(&crc32(payload).to_le_bytes());
 }
 
 /// Appends one segment around `payload`, which is at most [`PAYLOAD_MAX`] bytes.
@@ -120,6 +167,11 @@ pub fn put_segment(out: &mut Vec<u8>, payload: &[u8], self_contained: bool) {
 
 /// Packs complete envelopes into segments. Small envelopes share a segment; one above [`PAYLOAD_MAX`] is fragmented.
 pub fn put_envelopes(out: &mut Vec<u8>, envelopes: &[u8]) {
+    pack_envelopes(out, envelopes, put_segment);
+}
+
+/// Like [`put_envelopes`], with the function that appends each segment.
+pub fn pack_envelopes(out: &mut Vec<u8>, envelopes: &[u8], put_segment: fn(&mut Vec<u8>, &[u8], bool)) {
     let (mut start, mut end) = (0, 0);
     while end < envelopes.len() {
         let len = Header::decode(&envelopes[end..]).expect("the input holds complete envelopes").envelope_len();

@@ -4,7 +4,7 @@
 //! other entries. The row store treats all names and values as opaque.
 
 use crate::bytes::Bytes;
-use crate::key::TableId;
+use crate::key::{Key, TableId};
 use crate::semantics::UnknownFormat;
 use crate::timestamp::{Hlc, Timestamp};
 use std::collections::BTreeMap;
@@ -104,7 +104,16 @@ pub trait RowFormat: Send + Sync + 'static {
     fn purge_due(&self, _table: TableId, _name: &[u8], _value: &[u8], _purged: Hlc) -> Option<Hlc> {
         None
     }
+
+    /// The function that gives the terms under which the secondary index with this definition lists an entry; `None` if
+    /// the definition is unknown. The terms of a merged value must all be terms of the values that were merged.
+    fn indexer(&self, _definition: &[u8]) -> Option<Indexer> {
+        None
+    }
 }
+
+/// See [`RowFormat::indexer`]. Takes an entry's partition, name and value.
+pub type Indexer = Box<dyn Fn(&Key, &[u8], &[u8]) -> Vec<Vec<u8>>>;
 
 /// See [`RowFormat::is_void`]. Takes an entry's name and value.
 pub type IsVoid<'h> = Box<dyn Fn(&[u8], &[u8]) -> bool + 'h>;

@@ -74,6 +74,7 @@ fn verbs() -> Vec<Verb> {
             table: TableId(4),
             after: Some(key(1)),
             most: 100,
+            index: None,
         }),
         Verb::Close(Close { ranges: vec![range()], bound: Hlc(7) }),
         Verb::Recount(Recount { ranges: vec![range()], periods: vec![8, 9] }),

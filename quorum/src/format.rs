@@ -59,6 +59,10 @@ impl RowFormat for Format {
         Ok(Self::merged(table, name, one, other))
     }
 
+    fn indexer(&self, definition: &[u8]) -> Option<protocol::Indexer> {
+        cql_txn::CqlSemantics.indexer(definition)
+    }
+
     fn deleted_spans(&self, table: TableId, header: &[u8], horizon: Hlc) -> Vec<Span> {
         if Storage::is_hardened(table) { Vec::new() } else { by_timestamp::spans_due(header, horizon.0) }
     }

@@ -34,7 +34,7 @@ fn every_kind_keeps_its_bytes() {
     let statement = Statement { digest: Some(digest), proof: text("proof"), ..Statement::bare(NodeId(3), Status::Ok) };
     let response = Response { statement, data: Some(text("data")) };
     let range = Topology::ring(protocol::Epoch(1), &[(NodeId(1), Token(0))]).unwrap().shards()[0].range;
-    let list = ListKeys { range, table: key.table, after: Some(key.clone()), most: 8 };
+    let list = ListKeys { range, table: key.table, after: Some(key.clone()), most: 8, index: None };
     let at = EntryPosition { key: key.clone(), name: text("name"), offset: 0 };
     let avoid: NodeSet = [NodeId(2)].into_iter().collect();
     let messages = [

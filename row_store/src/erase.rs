@@ -63,6 +63,6 @@ impl Eraser {
         if summary.dropped.contains(&table) {
             return Some(key::table_prefix(table));
         }
-        self.keeping(routing).map(|range| key::token_prefix(table, range.last()))
+        self.keeping(routing).map(|range| key::token_prefix(key::table_prefix(table), range.last()))
     }
 }

@@ -139,7 +139,7 @@ fn next_wanted(config: &RowsConfig, fetch: &FetchEntries, after: &Key) -> Option
         Some(RoutingKey { group: range.group, token: Token(first).max(*config.tokens.start()) })
     });
     match starts.filter(|start| *start > after.routing).min() {
-        Some(start) => Some(key::token_prefix(after.table, start).into()),
+        Some(start) => Some(key::token_prefix(key::table_prefix(after.table), start).into()),
         None => Some(key::table_prefix(TableId(after.table.0.checked_add(1)?)).into()),
     }
 }

@@ -86,8 +86,10 @@ impl Job {
                 Ok(RowAnswer::Data { id, data })
             }
             RowQuery::List { requester, list, known } => {
-                let stored = list::stored(&*snapshot, &list, &config.tokens)?.join(known);
-                let listed = sealed.iter().fold(stored, |listed, sealed| listed.join(list::buffered(sealed, &list)));
+                let stored = list::stored(&config, &*snapshot, &list)?.join(known);
+                let listed = sealed
+                    .iter()
+                    .fold(stored, |listed, sealed| listed.join(list::buffered(&*config.format, sealed, &list)));
                 Ok(RowAnswer::Reply { requester, verb: ReplyVerb::KeysListed(listed) })
             }
             RowQuery::Fetch { requester, fetch, gc_before, latest, horizon } => {

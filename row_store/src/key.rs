@@ -5,6 +5,7 @@
 //! legacy     group u8 (1 to 127) | token | table u32 | partition key        a whole partition of the first release
 //! entry      0x80 | table u32 | group u8 | token | escaped partition key | 0x00 0x01 | name
 //! due        0x81 | horizon u64 | the key of an entry                       purge the entry at that horizon
+//! index      0x82 | index u32 | escaped term | 0x00 0x01 | the key of an entry, from its group on
 //! summary    0xff
 //! ```
 //!
@@ -17,6 +18,9 @@ pub(crate) const POSITION: &[u8] = &[0];
 pub(crate) const SUMMARY: &[u8] = &[0xff];
 const ENTRY: u8 = 0x80;
 const DUE: u8 = 0x81;
+const INDEX: u8 = 0x82;
+/// The length of the prefix of a table or index.
+const PREFIX_BYTES: usize = 5;
 const TERMINATOR: [u8; 2] = [0, 1];
 const SIGN: u64 = 1 << 63;
 
@@ -42,24 +46,69 @@ pub(crate) fn table_prefix(table: TableId) -> Vec<u8> {
     out
 }
 
-pub(crate) fn token_prefix(table: TableId, routing: RoutingKey) -> Vec<u8> {
-    let mut out = table_prefix(table);
-    out.push(routing.group);
-    out.extend_from_slice(&(routing.token.0 as u64 ^ SIGN).to_be_bytes());
-    out
+/// `base` is the prefix of a table or of an index term.
+pub(crate) fn token_prefix(mut base: Vec<u8>, routing: RoutingKey) -> Vec<u8> {
+    base.push(routing.group);
+    base.extend_from_slice(&(routing.token.0 as u64 ^ SIGN).to_be_bytes());
+    base
 }
 
 /// The bytes that precede the name in the keys of a partition's entries. They are also the key of its header.
 pub(crate) fn partition_prefix(key: &Key) -> Vec<u8> {
-    let mut out = token_prefix(key.table, key.routing);
-    for byte in key.partition.iter() {
+    partition_under(table_prefix(key.table), key)
+}
+
+/// `base` is the prefix of a table or of an index term.
+pub(crate) fn partition_under(base: Vec<u8>, key: &Key) -> Vec<u8> {
+    let mut out = token_prefix(base, key.routing);
+    put_escaped(&mut out, &key.partition);
+    out
+}
+
+fn put_escaped(out: &mut Vec<u8>, bytes: &[u8]) {
+    for byte in bytes {
         out.push(*byte);
         if *byte == 0 {
             out.push(0xff);
         }
     }
     out.extend_from_slice(&TERMINATOR);
+}
+
+/// Returns the unescaped bytes and what follows them.
+fn take_escaped(mut rest: &[u8]) -> Option<(Vec<u8>, &[u8])> {
+    let mut bytes = Vec::new();
+    loop {
+        let (byte, tail) = match rest {
+            [0, 1, tail @ ..] => return Some((bytes, tail)),
+            [0, 0xff, tail @ ..] => (0, tail),
+            [byte @ 1..=0xff, tail @ ..] => (*byte, tail),
+            _ => return None,
+        };
+        bytes.push(byte);
+        rest = tail;
+    }
+}
+
+pub(crate) fn index_prefix(index: TableId) -> Vec<u8> {
+    [&[INDEX][..], &index.0.to_be_bytes()].concat()
+}
+
+pub(crate) fn term_prefix(index: TableId, term: &[u8]) -> Vec<u8> {
+    let mut out = index_prefix(index);
+    put_escaped(&mut out, term);
     out
+}
+
+/// The key that lists the entry with the key `entry` under `term`.
+pub(crate) fn indexed(index: TableId, term: &[u8], entry: &[u8]) -> Bytes {
+    [&term_prefix(index, term), &entry[PREFIX_BYTES..]].concat().into()
+}
+
+/// The partition of `table` that an index key lists.
+pub(crate) fn decode_indexed(table: TableId, bytes: &[u8]) -> Result<Key, Error> {
+    let rest = bytes.get(PREFIX_BYTES..).and_then(take_escaped).ok_or_else(|| Error::unknown("the key of an index"))?.1;
+    Ok(decode_partition(table, rest)?.0)
 }
 
 /// The keys of the entries in `names` of the partition with this prefix.
@@ -70,22 +119,18 @@ pub(crate) fn entries_in(prefix: &[u8], names: &Span) -> Span {
 
 /// Splits an entry's key into its partition and its name.
 pub(crate) fn decode_entry(bytes: &[u8]) -> Result<(Key, &[u8]), Error> {
+    let split = bytes.strip_prefix(&[ENTRY]).and_then(<[u8]>::split_first_chunk);
+    let (table, rest) = split.ok_or_else(|| Error::unknown("the key of an entry"))?;
+    decode_partition(TableId(u32::from_be_bytes(*table)), rest)
+}
+
+/// Like [`decode_entry`], for the part of the key from its group on.
+pub(crate) fn decode_partition(table: TableId, bytes: &[u8]) -> Result<(Key, &[u8]), Error> {
     let decode = || {
-        let (table, rest) = bytes.strip_prefix(&[ENTRY])?.split_first_chunk()?;
-        let (group, rest) = rest.split_first()?;
-        let (token, mut rest) = rest.split_first_chunk()?;
-        let mut partition = Vec::new();
-        let name = loop {
-            let (byte, tail) = match rest {
-                [0, 1, name @ ..] => break name,
-                [0, 0xff, tail @ ..] => (0, tail),
-                [byte @ 1..=0xff, tail @ ..] => (*byte, tail),
-                _ => return None,
-            };
-            partition.push(byte);
-            rest = tail;
-        };
-        Some((Key::with_token(*group, decode_token(token), TableId(u32::from_be_bytes(*table)), &partition), name))
+        let (group, rest) = bytes.split_first()?;
+        let (token, rest) = rest.split_first_chunk()?;
+        let (partition, name) = take_escaped(rest)?;
+        Some((Key::with_token(*group, decode_token(token), table, &partition), name))
     };
     decode().ok_or_else(|| Error::unknown("the key of an entry"))
 }
@@ -94,10 +139,10 @@ fn decode_token(bytes: &[u8; 8]) -> Token {
     Token((u64::from_be_bytes(*bytes) ^ SIGN) as i64)
 }
 
-/// The table that an entry's key or a due key belongs to.
+/// The table that an entry's key or a due key belongs to, or the id of an index.
 pub(crate) fn table_of(key: &[u8]) -> Option<TableId> {
     let entry = due_entry(key).unwrap_or(key);
-    Some(TableId(u32::from_be_bytes(*entry.strip_prefix(&[ENTRY])?.first_chunk()?)))
+    Some(TableId(u32::from_be_bytes(*entry.strip_prefix(&[ENTRY]).or(key.strip_prefix(&[INDEX]))?.first_chunk()?)))
 }
 
 pub(crate) fn due(horizon: Hlc, entry: &[u8]) -> Bytes {

@@ -1,37 +1,110 @@
 //! Lists the partitions of a table for a scan. A listed partition may hold only deleted rows.
+//!
+//! With an index lookup, it leaves out the partitions without an entry that has one of the terms.
 
-use crate::{Buffer, Error, Snapshot, key};
-use protocol::message::{KeysListed, ListKeys};
-use protocol::{Key, RoutingKey, Span, Token};
-use std::ops::RangeInclusive;
+use crate::{Buffer, Error, RowsConfig, Snapshot, Summary, key};
+use protocol::message::{IndexLookup, KeysListed, ListKeys};
+use protocol::{Key, RoutingKey, RowFormat, Span, Token};
+use std::collections::BTreeSet;
 
 /// After this many entries of one partition, a seek is cheaper than stepping to the next partition.
 const STEPS_MAX: usize = 64;
+/// The most entries that one listing tests for their terms. It then lists the partition that it has reached.
+const TESTED_MAX: usize = 50_000;
+/// An index is used for a range with at least this many keys, however small the table.
+const RANGE_KEYS_MIN: u64 = 4096;
 
-pub(crate) fn buffered(buffer: &Buffer, list: &ListKeys) -> KeysListed {
-    KeysListed::of(buffer.iter().map(|(key, _)| key), list)
+/// Whether an entry has a term that is looked up. Takes its partition, name and value.
+type Test<'t> = &'t dyn Fn(&Key, &[u8], &[u8]) -> bool;
+
+/// Runs `list` with the test for its lookup, if it has one of a known kind.
+fn with_test<T>(format: &dyn RowFormat, lookup: Option<&IndexLookup>, list: impl FnOnce(Option<Test<'_>>) -> T) -> T {
+    let Some((lookup, indexer)) = lookup.and_then(|lookup| Some((lookup, format.indexer(&lookup.definition)?))) else {
+        return list(None);
+    };
+    let terms = Span { start: lookup.start.clone(), end: lookup.end.clone() };
+    list(Some(&|key, name, value| indexer(key, name, value).iter().any(|term| terms.contains(term))))
 }
 
-/// The first page of the stored partitions that match `list` and lie within `tokens`.
-pub(crate) fn stored(
+pub(crate) fn buffered(format: &dyn RowFormat, buffer: &Buffer, list: &ListKeys) -> KeysListed {
+    with_test(format, list.index.as_ref(), |test| {
+        let all = (std::ops::Bound::Unbounded, std::ops::Bound::Unbounded);
+        let found = buffer.iter().filter(|(key, deltas)| {
+            test.is_none_or(|test| {
+                list.takes(key) && deltas.range(all, false).any(|(name, value)| test(key, name, value))
+            })
+        });
+        KeysListed::of(found.map(|(key, _)| key), list)
+    })
+}
+
+/// The first page of the stored partitions that match `list` and belong to the store.
+pub(crate) fn stored(config: &RowsConfig, snapshot: &dyn Snapshot, list: &ListKeys) -> Result<KeysListed, Error> {
+    if let Some(lookup) = &list.index {
+        let summary = Summary::read(snapshot)?;
+        if summary.indexes.get(&lookup.id).is_some_and(|index| index.built_below.is_none()) {
+            if lookup.end.as_ref().is_some_and(|end| *end == key::successor(&lookup.start)) {
+                return under(config, snapshot, list, &key::term_prefix(lookup.id, &lookup.start), None);
+            }
+            // Each page reads a whole range of the index, so for a large range it is cheaper to go through the table once.
+            let table_keys = summary.tables.get(&list.table).map_or(0, |size| size.keys);
+            let most = table_keys.saturating_mul(list.most.into()).isqrt().max(RANGE_KEYS_MIN);
+            if let Some(listed) = in_range(config, snapshot, list, lookup, most)? {
+                return Ok(listed);
+            }
+        }
+    }
+    with_test(&*config.format, list.index.as_ref(), |test| {
+        under(config, snapshot, list, &key::table_prefix(list.table), test)
+    })
+}
+
+/// Lists by a range of terms; `None` if it has more than `most` keys.
+fn in_range(
+    config: &RowsConfig,
     snapshot: &dyn Snapshot,
     list: &ListKeys,
-    tokens: &RangeInclusive<Token>,
+    lookup: &IndexLookup,
+    most: u64,
+) -> Result<Option<KeysListed>, Error> {
+    let end = lookup.end.as_ref().map(|end| key::term_prefix(lookup.id, end).into());
+    let span = Span {
+        start: key::term_prefix(lookup.id, &lookup.start).into(),
+        end: end.or(key::with_prefix(&key::index_prefix(lookup.id)).end),
+    };
+    let mut keys = BTreeSet::new();
+    for (count, entry) in (0..).zip((!span.is_empty()).then(|| snapshot.scan(&span, false)).into_iter().flatten()) {
+        if count == most {
+            return Ok(None);
+        }
+        let key = key::decode_indexed(list.table, &entry?.0)?;
+        keys.extend((config.tokens.contains(&key.routing.token) && list.takes(&key)).then_some(key));
+    }
+    Ok(Some(KeysListed::of(keys.iter(), list)))
+}
+
+/// Lists the partitions whose keys follow `base`, the prefix of a table or of one term of an index.
+fn under(
+    config: &RowsConfig,
+    snapshot: &dyn Snapshot,
+    list: &ListKeys,
+    base: &[u8],
+    test: Option<Test<'_>>,
 ) -> Result<KeysListed, Error> {
-    let prefix = |token: Token| key::token_prefix(list.table, RoutingKey { group: list.range.group, token });
-    let after_partition = |key: &Key| key::with_prefix(&key::partition_prefix(key)).end;
+    let prefix = |token: Token| key::token_prefix(base.to_vec(), RoutingKey { group: list.range.group, token });
+    let after_partition = |key: &Key| key::with_prefix(&key::partition_under(base.to_vec(), key)).end;
     let starts = [
-        Some(prefix(*tokens.start()).into()),
+        Some(prefix(*config.tokens.start()).into()),
         list.range.start.and_then(|start| key::with_prefix(&prefix(start)).end),
         list.after.as_ref().filter(|after| after.table == list.table).and_then(after_partition),
     ];
     let start = starts.into_iter().flatten().max().unwrap_or_default();
-    let mut span = Span { start, end: key::with_prefix(&prefix(list.range.end.min(*tokens.end()))).end };
-    let (mut keys, mut bytes) = (Vec::<Key>::new(), 0);
+    let mut span = Span { start, end: key::with_prefix(&prefix(list.range.end.min(*config.tokens.end()))).end };
+    let (mut keys, mut bytes, mut tested) = (Vec::<Key>::new(), 0, 0);
     'seek: loop {
         let (mut current, mut steps) = (Vec::new(), 0);
         for entry in snapshot.scan(&span, false) {
-            let (stored, _) = entry?;
+            let (stored, value) = entry?;
             if !current.is_empty() && stored.starts_with(&current) {
                 steps += 1;
                 if steps == STEPS_MAX {
@@ -40,10 +113,14 @@ pub(crate) fn stored(
                 }
                 continue;
             }
-            if list.is_page_full(keys.len(), bytes) {
+            if list.is_page_full(keys.len(), bytes) || tested >= TESTED_MAX && !keys.is_empty() {
                 return Ok(KeysListed { keys, is_all: false });
             }
-            let (key, name) = key::decode_entry(&stored)?;
+            let (key, name) = key::decode_partition(list.table, &stored[base.len()..])?;
+            tested += usize::from(test.is_some());
+            if test.is_some_and(|test| tested < TESTED_MAX && !test(&key, name, &value)) {
+                continue;
+            }
             (current, steps) = (stored[..stored.len() - name.len()].to_vec(), 0);
             if list.takes(&key) {
                 bytes += key.partition.len();

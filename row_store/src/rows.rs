@@ -158,7 +158,7 @@ impl Rows {
                 }
             }
             RowQuery::List { list, known, .. } => {
-                *known = std::mem::take(known).join(list::buffered(&self.active, list))
+                *known = std::mem::take(known).join(list::buffered(&*self.config.format, &self.active, list))
             }
             RowQuery::Fetch { fetch, .. } => captured.buffered = fetch::Buffered::of(&self.active, fetch),
         }

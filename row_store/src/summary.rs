@@ -2,13 +2,17 @@
 //!
 //! ```text
 //! summary  version=1 | horizon u64 | count u32 | (table u32 | keys u64 | bytes u64)* | dropped table u32*
+//! index    id u32 | table u32 | length u32 | definition | length u32 | the key below which it is built, or nothing
 //! ```
+//!
+//! A tree with indexes has version 2, with a count (u32) and the indexes before the dropped tables.
 
-use crate::{Change, Error, Snapshot, key};
+use crate::{Change, Error, Snapshot, StoredIndex, key};
 use protocol::{Bytes, Hlc, TableId};
 use std::collections::{BTreeMap, BTreeSet};
 
 const VERSION: u8 = 1;
+const WITH_INDEXES: u8 = 2;
 
 /// Estimated bytes per stored entry besides its partition key, name and value.
 pub(crate) const STORED_OVERHEAD: usize = 32;
@@ -32,6 +36,8 @@ pub struct Summary {
     pub tables: BTreeMap<TableId, TableSize>,
     /// Dropped tables whose entries may still be in the files.
     pub dropped: BTreeSet<TableId>,
+    /// The secondary indexes by id. Their keys count like those of a table with that id.
+    pub indexes: BTreeMap<TableId, StoredIndex>,
 }
 
 impl Summary {
@@ -61,13 +67,23 @@ impl Summary {
 
     /// The change that stores this summary. Its key is above all others.
     pub fn to_change(&self) -> Change {
-        let mut out = vec![VERSION];
+        let mut out = vec![if self.indexes.is_empty() { VERSION } else { WITH_INDEXES }];
         out.extend_from_slice(&self.horizon.0.to_be_bytes());
         out.extend_from_slice(&(self.tables.len() as u32).to_be_bytes());
         for (table, size) in &self.tables {
             out.extend_from_slice(&table.0.to_be_bytes());
             out.extend_from_slice(&size.keys.to_be_bytes());
             out.extend_from_slice(&size.bytes.to_be_bytes());
+        }
+        if !self.indexes.is_empty() {
+            out.extend_from_slice(&(self.indexes.len() as u32).to_be_bytes());
+        }
+        for (id, StoredIndex { table, definition, built_below }) in &self.indexes {
+            out.extend([id, table].into_iter().flat_map(|id| id.0.to_be_bytes()));
+            for bytes in [&definition[..], built_below.as_deref().unwrap_or_default()] {
+                out.extend_from_slice(&(bytes.len() as u32).to_be_bytes());
+                out.extend_from_slice(bytes);
+            }
         }
         out.extend(self.dropped.iter().flat_map(|table| table.0.to_be_bytes()));
         (Bytes::copy_of(key::SUMMARY), Some(out.into()))
@@ -77,12 +93,22 @@ impl Summary {
         fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
             rest.split_off(..N)?.try_into().ok()
         }
-        let rest = &mut bytes.strip_prefix(&[VERSION])?;
+        fn sized(rest: &mut &[u8]) -> Option<Bytes> {
+            let length = u32::from_be_bytes(take(rest)?) as usize;
+            rest.split_off(..length).map(Bytes::copy_of)
+        }
+        let rest = &mut &*bytes;
+        let [version @ (VERSION | WITH_INDEXES)] = take(rest)? else { return None };
         let mut summary = Self { horizon: Hlc(u64::from_be_bytes(take(rest)?)), ..Self::default() };
         for _ in 0..u32::from_be_bytes(take(rest)?) {
             let table = TableId(u32::from_be_bytes(take(rest)?));
             let size = TableSize { keys: u64::from_be_bytes(take(rest)?), bytes: u64::from_be_bytes(take(rest)?) };
             summary.tables.insert(table, size);
+        }
+        for _ in 0..if version == WITH_INDEXES { u32::from_be_bytes(take(rest)?) } else { 0 } {
+            let [id, table] = [take(rest)?, take(rest)?].map(|id| TableId(u32::from_be_bytes(id)));
+            let (definition, built_below) = (sized(rest)?, Some(sized(rest)?).filter(|key| !key.is_empty()));
+            summary.indexes.insert(id, StoredIndex { table, definition, built_below });
         }
         while !rest.is_empty() {
             summary.dropped.insert(TableId(u32::from_be_bytes(take(rest)?)));
@@ -96,12 +122,22 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_summary_with_indexes_is_pinned() {
+        let index = |built_below| StoredIndex { table: TableId(2), definition: Bytes::copy_of(b"d"), built_below };
+        let indexes = [(TableId(3), index(None)), (TableId(4), index(Some(Bytes::copy_of(b"k"))))].into();
+        let summary = Summary { horizon: Hlc(1), indexes, ..Summary::default() };
+        let pinned = b"\x02\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x02\0\0\0\x03\0\0\0\x02\0\0\0\x01d\0\0\0\0\0\0\0\x04\0\0\0\x02\0\0\0\x01d\0\0\0\x01k";
+        assert_eq!(summary.to_change().1, Some(Bytes::copy_of(pinned)));
+        assert_eq!(Summary::decode(pinned), Some(summary));
+    }
+
+    #[test]
     fn summary_bytes_are_pinned_and_another_version_is_refused() {
         let tables = [(TableId(2), TableSize { keys: 3, bytes: 4 })].into();
-        let summary = Summary { horizon: Hlc(1), tables, dropped: [TableId(5)].into() };
+        let summary = Summary { horizon: Hlc(1), tables, dropped: [TableId(5)].into(), ..Summary::default() };
         let pinned = b"\x01\0\0\0\0\0\0\0\x01\0\0\0\x01\0\0\0\x02\0\0\0\0\0\0\0\x03\0\0\0\0\0\0\0\x04\0\0\0\x05";
         assert_eq!(summary.to_change(), (Bytes::copy_of(&[0xff]), Some(Bytes::copy_of(pinned))));
         assert_eq!(Summary::decode(pinned), Some(summary));
-        assert_eq!(Summary::decode(&[&[2], &pinned[1..]].concat()), None);
+        assert_eq!(Summary::decode(&[&[3], &pinned[1..]].concat()), None);
     }
 }

@@ -90,7 +90,7 @@ impl Sweeper {
             if let Some(next) = new.as_ref().and_then(|new| format.purge_due(table, name, new, horizon)) {
                 step.update.schedule(table, stored, next)?;
             }
-            step.replace(table, stored, &old, new);
+            step.replace(table, stored, &old, new)?;
         }
         step.update.summary.replace(table, due, Some(&[]), None);
         step.changes.insert(due.clone(), None);
@@ -107,11 +107,12 @@ impl Step<'_> {
         self.budget = self.budget.saturating_sub(bytes + ENTRY_COST);
     }
 
-    fn replace(&mut self, table: TableId, key: &[u8], old: &Bytes, new: Option<Bytes>) {
+    fn replace(&mut self, table: TableId, key: &[u8], old: &Bytes, new: Option<Bytes>) -> Result<(), Error> {
         if new.as_ref() != Some(old) {
-            self.update.summary.replace(table, key, Some(old), new.as_deref());
+            self.update.account(table, key, Some(old), new.as_deref())?;
             self.changes.insert(Bytes::copy_of(key), new);
         }
+        Ok(())
     }
 
     /// Purges the entries that a header deletes. Returns false if the budget ran out first.
@@ -136,7 +137,7 @@ impl Step<'_> {
                     {
                         self.update.schedule(table, &stored, next)?;
                     }
-                    self.replace(table, &stored, &old, new);
+                    self.replace(table, &stored, &old, new)?;
                 }
                 if self.budget == 0 {
                     span.start = key::successor(name);

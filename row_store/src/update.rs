@@ -1,5 +1,6 @@
-//! The bookkeeping of one atomic write to the tree: table sizes, and the records of when to purge each entry.
+//! The bookkeeping of one atomic write to the tree: table sizes, index keys, and the records of when to purge each entry.
 
+use crate::index::IndexChanges;
 use crate::{Change, Error, Snapshot, Summary, key};
 use protocol::{Bytes, Hlc, RowFormat, TableId};
 use std::collections::BTreeSet;
@@ -19,21 +20,34 @@ pub(crate) struct Update<'a> {
     pub(crate) summary: Summary,
     /// The due keys to add.
     due: BTreeSet<Bytes>,
+    pub(crate) indexes: IndexChanges,
 }
 
 impl<'a> Update<'a> {
     pub(crate) fn new(format: &'a dyn RowFormat, snapshot: &'a dyn Snapshot, summary: Summary) -> Self {
-        Self { format, snapshot, summary, due: BTreeSet::new() }
+        Self { format, snapshot, summary, due: BTreeSet::new(), indexes: IndexChanges::default() }
     }
 
     /// Accounts for a changed entry, and schedules its purge unless that of the old value comes first. `purged` is the
     /// horizon at which the new value was purged, or zero.
     pub(crate) fn replace(&mut self, entry: &Replaced<'_>, purged: Hlc) -> Result<(), Error> {
         let &Replaced { table, key, name, old, new } = entry;
-        self.summary.replace(table, key, old, new);
+        self.account(table, key, old, new)?;
         let Some(due) = new.and_then(|new| self.format.purge_due(table, name, new, purged)) else { return Ok(()) };
         let scheduled = old.and_then(|old| self.format.purge_due(table, name, old, Hlc(0)));
         if scheduled.is_some_and(|scheduled| scheduled <= due) { Ok(()) } else { self.schedule(table, key, due) }
+    }
+
+    /// Updates the table's size and indexes for a changed entry.
+    pub(crate) fn account(
+        &mut self,
+        table: TableId,
+        key: &[u8],
+        old: Option<&[u8]>,
+        new: Option<&[u8]>,
+    ) -> Result<(), Error> {
+        self.summary.replace(table, key, old, new);
+        self.indexes.replace(self.format, &mut self.summary, table, key, [old, new])
     }
 
     /// Schedules a purge of the entry `key`. The sweeper has passed the current horizon, so it is scheduled above that.
@@ -48,6 +62,6 @@ impl<'a> Update<'a> {
     /// The changes that complete the update, in order. Their keys are above those of all entries.
     pub(crate) fn finish(&mut self) -> impl Iterator<Item = Change> + use<> {
         let due = std::mem::take(&mut self.due).into_iter().map(|key| (key, Some(Bytes::default())));
-        due.chain([self.summary.to_change()])
+        due.chain(self.indexes.take()).chain([self.summary.to_change()])
     }
 }

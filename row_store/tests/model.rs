@@ -3,7 +3,7 @@
 mod toy;
 
 use proptest::prelude::*;
-use protocol::message::{EntryPosition, FetchEntries, KeysListed, ListKeys, ReplyVerb};
+use protocol::message::{EntryPosition, FetchEntries, IndexLookup, KeysListed, ListKeys, ReplyVerb};
 use protocol::{
     Blob, Bytes, Hlc, Key, MemoryPartition, NodeId, Range, Requester, RowAnswer, RowQuery, Semantics, Span, TableId,
     Ticket, Token, TxnId,
@@ -16,6 +16,10 @@ use toy::{NEVER, Toy, at, delete, delete_range, key, put, query, select};
 
 const REQUESTER: Requester = Requester { node: NodeId(2), ticket: Ticket(0), txn_id: TxnId::NONE };
 const ALL_TOKENS: Range = Range { group: 3, start: None, end: Token(i64::MAX) };
+
+const INDEX: TableId = TableId(9);
+/// The number of different terms in [`INDEX`].
+const TERMS: u8 = 50;
 
 /// Files that count the keys read from them.
 struct Counted(MemoryFiles, Arc<AtomicUsize>);
@@ -182,10 +186,35 @@ impl World {
         }
     }
 
+    fn build(&mut self, budget: usize) -> bool {
+        let wanted = [(INDEX, TableId(0), Bytes::copy_of(&[TERMS]))];
+        let changes = row_store::build_indexes(&Toy, &self.files, self.summary(), &wanted, budget).unwrap();
+        changes.map(|changes| self.files.write(changes)).is_some()
+    }
+
+    /// Looks up `width` terms. Returns the listed keys, and the keys with a live row that has one of the terms.
+    fn look_up(&mut self, term: u8, width: u8) -> [Vec<Key>; 2] {
+        let end = Bytes::copy_of(&[term + width - 1, 0]);
+        let lookup = IndexLookup {
+            id: INDEX,
+            definition: Bytes::copy_of(&[TERMS]),
+            start: Bytes::copy_of(&[term]),
+            end: Some(end),
+        };
+        let has_term = |rows: &[u8]| rows.chunks(12).any(|row| (term..term + width).contains(&(row[11] % TERMS)));
+        let live = self.live(&self.model).into_iter().filter(|(key, rows)| key.table == TableId(0) && has_term(rows));
+        [self.list_by(0, ALL_TOKENS, 1, Some(&lookup)), live.map(|(key, _)| key).collect()]
+    }
+
     fn list(&mut self, table: u32, range: Range, most: u32) -> Vec<Key> {
+        self.list_by(table, range, most, None)
+    }
+
+    fn list_by(&mut self, table: u32, range: Range, most: u32, index: Option<&IndexLookup>) -> Vec<Key> {
         let mut keys: Vec<Key> = Vec::new();
         loop {
-            let list = ListKeys { range, table: TableId(table), after: keys.last().cloned(), most };
+            let list =
+                ListKeys { range, table: TableId(table), after: keys.last().cloned(), most, index: index.cloned() };
             let known = KeysListed { keys: Vec::new(), is_all: true };
             let ReplyVerb::KeysListed(page) = self.reply(RowQuery::List { requester: REQUESTER, list, known }) else {
                 panic!("not a list")
@@ -396,4 +425,53 @@ fn an_interrupted_migration_continues_and_unmigrated_partitions_are_readable() {
     }
     assert_eq!((steps, world.summary().total().keys), (3, 9));
     assert_eq!(world.list(1, ALL_TOKENS, 9), keys[1..]);
+}
+
+proptest! {
+    #[test]
+    fn an_index_never_misses_a_row_and_is_exact_once_garbage_is_removed(
+        ops in prop::collection::vec((an_op(), 0..TERMS, 1u8..4), 0..300),
+    ) {
+        let mut world = World::new(3_000);
+        let key = |number: u8| key(u32::from(number == 5), number);
+        for (op, term, width) in ops {
+            let time = world.time;
+            match op {
+                Op::Put(number, row, ttl) => world.write(&key(number), put(row, ttl.map_or(NEVER, |ttl| time + ttl), &time.to_be_bytes())),
+                Op::Delete(number, row) => world.write(&key(number), delete(row)),
+                Op::DeleteRange(number, start, end) => world.write(&key(number), delete_range(start, end)),
+                Op::Read(..) => {
+                    let [listed, due] = world.look_up(term, width);
+                    prop_assert!(due.iter().all(|key| listed.contains(key)), "{listed:?} lacks one of {due:?}");
+                }
+                Op::Finish(budget) => _ = world.build(1 + budget % 300),
+                Op::Advance(lag) => world.advance(lag),
+                Op::Sweep(budget) => _ = world.sweep(budget),
+                Op::Restart => world.restart(),
+            }
+        }
+        for _ in 0..3 {
+            world.time += 100;
+            world.flush(0);
+            while world.build(500) | world.sweep(500) {}
+        }
+        for term in 0..TERMS {
+            let [listed, due] = world.look_up(term, 1 + term % 2);
+            prop_assert_eq!(listed, due);
+        }
+    }
+}
+
+#[test]
+fn a_lookup_in_a_built_index_reads_only_its_own_keys() {
+    let mut world = World::new(0);
+    for number in 0..200 {
+        (0..20).for_each(|row| world.write(&key(0, number), put(row, NEVER, &u64::from(number).to_be_bytes())));
+    }
+    world.flush(0);
+    while world.build(10_000) {}
+    world.keys_read.store(0, Ordering::Relaxed);
+    let [listed, due] = world.look_up(7, 1);
+    assert_eq!((listed.len(), &listed), (4, &due));
+    assert!(world.keys_read.load(Ordering::Relaxed) <= 4 * 25);
 }

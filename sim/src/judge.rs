@@ -21,6 +21,7 @@ pub(crate) struct End<'e> {
     pub(crate) answers: &'e BTreeMap<u32, ClientOutcome>,
     /// The single-key reads that make up the range reads.
     pub(crate) range_reads: &'e [Op],
+    pub(crate) lookups: &'e [crate::cql::indexes::Lookup],
 }
 
 /// Runs the final checks and records any violation in `ghost`.
@@ -53,6 +54,7 @@ fn judge_cql(end: &End<'_>, cql: &Cql, ghost: &mut Ghost, counters: &mut Counter
     let End { options, nodes, workload, ids, answers, .. } = *end;
     let case = oracle::Case { cql, options, nodes, sent: &workload.sent, ops: &workload.ops, ids, answers };
     oracle::judge(&case, ghost, counters);
+    crate::cql::indexes::judge(&case, end.lookups, ghost, counters);
 }
 
 /// L1: on every live node, all transactions are applied or invalidated and no coordination or progress check remains.

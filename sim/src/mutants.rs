@@ -9,7 +9,7 @@ use Generator::{Duel, Island, Lagging, Orphan, Relapse, Reshape, Storm, Swarm};
 use protocol::Mutant;
 
 /// The checkers that use only client-visible behaviour: serializability, CQL results and liveness.
-pub const BLACK_BOX: &[&str] = &["T-DSG", "T-REPLAY", "T-OUTCOME", "T-RANGE", "T-LIVE", "L1", "L2"];
+pub const BLACK_BOX: &[&str] = &["T-DSG", "T-REPLAY", "T-OUTCOME", "T-RANGE", "T-INDEX", "T-LIVE", "L1", "L2"];
 
 /// The safety checkers. Lost replica state may trigger any of them first.
 const LOST: &[&str] = &["I1", "I2", "I3", "I4", "I5", "I6", "I16", "I19", "T-DSG", "T-CONV", "T-JRN"];

@@ -7,6 +7,8 @@ use std::sync::Arc;
 
 /// Bytes that the sweeper reads after a flush. It is small, so that sweeps are interrupted.
 const SWEEP_BYTES: usize = 600;
+/// The same for building indexes.
+const BUILD_BYTES: usize = 2000;
 
 const KNOWN: &str = "the simulator writes only known formats";
 
@@ -26,6 +28,7 @@ pub(crate) struct SimRows {
     format: Arc<dyn RowFormat>,
     phase: Phase,
     sweeper: Sweeper,
+    indexes: Vec<row_store::WantedIndex>,
     /// The horizon of the files when the store started.
     horizon: Hlc,
 }
@@ -45,7 +48,11 @@ impl SimRows {
         let rows =
             Rows::new(RowsConfig { format: Arc::clone(&format), semantics, tokens, cache_bytes: options.row_cache });
         let horizon = Summary::read(&files).expect(KNOWN).horizon;
-        Self { rows, files, format, phase: Phase::Idle, sweeper: Sweeper::default(), horizon }
+        let indexes = match &options.language {
+            crate::options::Language::Cql(cql) => cql.wanted_indexes(),
+            _ => Vec::new(),
+        };
+        Self { rows, files, format, phase: Phase::Idle, sweeper: Sweeper::default(), indexes, horizon }
     }
 
     pub(crate) fn apply(&mut self, at: Timestamp, writes: &[(Key, Bytes)]) {
@@ -83,6 +90,9 @@ impl SimRows {
                 let summary = Summary::read(&self.files).expect(KNOWN);
                 let swept = self.sweeper.step(&*self.format, &self.files, summary, SWEEP_BYTES).expect(KNOWN);
                 self.files.write(swept.unwrap_or_default());
+                let summary = Summary::read(&self.files).expect(KNOWN);
+                let built = row_store::build_indexes(&*self.format, &self.files, summary, &self.indexes, BUILD_BYTES);
+                self.files.write(built.expect(KNOWN).unwrap_or_default());
                 Phase::Flushed(checkpoint.horizon)
             }
             sealed @ Phase::Sealed(..) => sealed,

@@ -6,6 +6,7 @@ import struct
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from decimal import Decimal
 
 from .compare import Difference, different_cells
 from .draw.scalars import varint
@@ -159,11 +160,11 @@ def is_canonical_form(difference: Difference) -> bool:
 
 
 def is_rounding(spec: Spec, ours: bytes | None, theirs: bytes | None) -> bool:
-    if not (ours and theirs and re.match(r"system\.(sum|avg)", spec.name)):
+    if not (ours and theirs and re.match(r"system\.(collection_)?(sum|avg)|e$", spec.name)):
         return False
     if spec.type == "decimal":
         # Cassandra rounds a running average to the scale of the values that it has seen so far.
-        return spec.name.startswith("system.avg")
+        return "avg" in spec.name
     if spec.type not in ("float", "double"):
         return False
     left, right = struct.unpack(">2f" if spec.type == "float" else ">2d", ours + theirs)
@@ -218,6 +219,66 @@ VALUES = (
     Rule("mistyped-literal", REFUSED, ours="found a blob"),
 )
 
+
+def has_descending_column(difference: Difference) -> bool:
+    return any(
+        column.descending and mentions(difference.cause.text(), column) for column in difference.table.clustering
+    )
+
+
+def has_index(difference: Difference) -> bool:
+    return any(step.statement.text().startswith("CREATE INDEX") for step in difference.steps)
+
+
+def ranges_over_index(difference: Difference) -> bool:
+    """The table has an index, and the statement has a bound on an address or a composite value."""
+    columns = (it for it in difference.table.columns if it.type.name == "inet" or it.type.parts)
+    return has_index(difference) and any(mentions(difference.cause.text(), it, " ([<>]|BETWEEN)") for it in columns)
+
+
+def misses_rows_after_removal(difference: Difference) -> bool:
+    """Cassandra's paged result is a part of accordd's, and an earlier statement removed an element."""
+    *earlier, last = difference.steps
+    has_removal = any(re.search(r" -= | - |\] = |DELETE .*\[", step.statement.text()) for step in earlier)
+    return has_removal and bool(last.statement.page_size) and Counter(last.theirs.rows) < Counter(last.ours.rows)
+
+
+def only_added_fields(difference: Difference) -> bool:
+    cells = different_cells(difference.ours, difference.theirs)
+    return any(step.statement.text().startswith("ALTER TYPE") for step in difference.steps) and all(
+        "_type{" in spec.type and ours and theirs and ours.ljust(len(theirs), b"\xff") == theirs
+        for spec, ours, theirs in cells
+    )
+
+
+def contains_in_indexed_list(difference: Difference) -> bool:
+    """The statement searches a list with a classic index, and accordd returns at least as many rows."""
+    created = [step.statement.text() for step in difference.steps]
+    lists = (it for it in difference.table.cells if f"CREATE INDEX ON t (values({it.name}))" in created)
+    is_searched = any(it.type.name == "list" and mentions(difference.cause.text(), it, " CONTAINS") for it in lists)
+    return is_searched and len(difference.ours.rows) >= len(difference.theirs.rows)
+
+
+def only_close_decimals(difference: Difference) -> bool:
+    def number(data: bytes) -> Decimal:
+        return Decimal(int.from_bytes(data[4:], signed=True)).scaleb(-int.from_bytes(data[:4], signed=True))
+
+    return all(
+        spec.type == "decimal" and ours and theirs and math.isclose(number(ours), number(theirs), rel_tol=1e-15)
+        for spec, ours, theirs in different_cells(difference.ours, difference.theirs)
+    )
+
+
+def is_saturated(difference: Difference) -> bool:
+    ty, ours, theirs = first_cell(difference)
+    return ty == "varint" and len(ours) > 8 and theirs in (varint(2**63 - 1), varint(-(2**63)))
+
+
+def only_early_years(difference: Difference) -> bool:
+    cells = different_cells(difference.ours, difference.theirs)
+    return all(spec.type in ("text", "ascii") and re.search(rb"-\d{7,}-\d\d-", ours or b"") for spec, ours, _ in cells)
+
+
 JAVA = r"org\.apache\.cassandra\."
 # User type literals and floating-point numbers.
 RESPELLED = r"""\{"?[abF]"?: |\d[.E]|NaN|Infinity"""
@@ -226,6 +287,7 @@ BAD_VALUE = (
 )
 RANGE = "(<.*>|>.*<|BETWEEN)"
 NO_ELEMENT = "list which is null|List index .* out of bound"
+WRONG_TYPE = r"requires a .*argument|non-(collection|map) column|Invalid (tuple literal|\w+ selection)|system.cast_as"
 CONDITIONAL = "^(?!BEGIN TRANSACTION).* IF "
 
 STATEMENTS = (
@@ -256,7 +318,7 @@ STATEMENTS = (
     Rule("untested-row", DATA, cql=CONDITIONAL, when=tagged("untested-read")),
     Rule("untested-row", ACCEPTED, cql=CONDITIONAL, theirs=f"{NO_ELEMENT}|non counter", when=tagged("untested-read")),
     Rule("aggregate-rounding", "values", cql=r"(sum|avg)\(", when=only_rounding),
-    Rule("computed-nan", "values", cql=r"[+-]=| [+-] ", when=only_nan_signs),
+    Rule("computed-nan", "values", cql=r"[+-]=| [-+*/%] |log(10)?\(", when=only_nan_signs),
     Rule("static-list-with-in", "values", cql=r"UPDATE .*\b[cde] IN ", when=only_static_lists),
     Rule("literal-in-name", "marker names", cql=r" IF .*\[[({]", when=only_specs(r"\[\?\]")),
     Rule(
@@ -285,8 +347,7 @@ STATEMENTS = (
     Rule("static-in-failed-insert", "values", cql="IF NOT EXISTS", when=only_missing_statics),
     Rule("static-with-clustering", ACCEPTED, theirs="selecting only static columns"),
     Rule("aggregate-partition-limit", ACCEPTED, theirs="PER PARTITION LIMIT is not allowed with aggregate"),
-    Rule("average-of-scan", REFUSED, ours=r"avg\(\) "),
-    Rule("order-across-partitions", REFUSED, cql=r"\b[pq] IN .*ORDER BY", ours="ORDER BY .* partition"),
+    Rule("order-across-partitions", ACCEPTED, theirs="Cannot page queries with both ORDER BY"),
     Rule("redefined-column", ACCEPTED, theirs="Cannot (re-)?add .*previously dropped|Cannot drop non-frozen column"),
     Rule("frozen-map-condition", "(column|row) count", cql=CONDITIONAL, when=tests_frozen_map),
     Rule("expired-insert", DATA, cql=r"^SELECT (?!\*)", when=skips_surviving_cells),
@@ -297,6 +358,40 @@ STATEMENTS = (
         theirs="IN on the clustering key columns is not supported with conditional deletions",
     ),
     Rule("counter-column", "invalid instead of config", cql=r"ADD \w+ counter"),
+    Rule("function-name", "column names", when=only_specs(r"system\.to_?json\(")),
+    Rule(
+        "descending-column",
+        ACCEPTED,
+        theirs=WRONG_TYPE,
+        when=has_descending_column,
+    ),
+    Rule("null-in-collection", REFUSED, cql="^SELECT", ours="null cannot be an element"),
+    Rule("exact-logarithm", REFUSED, ours="takes a number of a fixed width"),
+    Rule(
+        "more-restrictions",
+        ACCEPTED,
+        theirs="restricted by (more than one|CONTAINS)|predicates on frozen|on duration columns",
+    ),
+    Rule(
+        "index-combination",
+        ACCEPTED,
+        theirs="data filtering|non-alphanumeric|preceding column|Select on indexed columns",
+        when=has_index,
+    ),
+    Rule("index-order", DATA, when=ranges_over_index),
+    Rule("year-before-1", "values", when=only_early_years),
+    Rule("time-overflow", REFUSED, cql=r"AS date\)| [+-] ", ours="argument is out of range"),
+    Rule("removed-element", "row count", cql=" CONTAINS ", when=misses_rows_after_removal),
+    Rule("added-field", "values", when=only_added_fields),
+    Rule("counter-minimum", ACCEPTED, theirs="overflows supported counter precision"),
+    Rule("infinite-integer", REFUSED, cql=r"CAST\(", ours="cannot be converted to an exact number"),
+    Rule("time-before-1970", "values", cql=r"^SELECT .*(to_?[DdTtUu]|AS (date|timestamp))", when=is_rounded_down),
+    Rule("indexed-list", DATA, when=contains_in_indexed_list),
+    Rule("integer-as-decimal", "values", when=lambda it: "arithmetic" in it.cause.tags and only_close_decimals(it)),
+    Rule("infinite-integer", "values", cql="AS varint", when=is_saturated),
+    Rule("literal-in-name", "column names", when=only_specs(r" [+-] PT?\d+[HM] ")),
+    Rule("minimum-token", ACCEPTED, theirs="In call to function", when=tagged("minimum-token")),
+    Rule("unset-value", REFUSED, cql=r"DELETE .*\[\?\]", ours="may not be null or unset", when=tagged("unset")),
 )
 
 TXN = "^BEGIN TRANSACTION.*"
@@ -328,6 +423,7 @@ TRANSACTIONS = (
     ),
     Rule("static-increment", "values", cql=TXN + r"\b(s2? [+-]=|s2? = s2? [+-]|s2?\[)", when=only_statics),
     Rule("static-increment", ACCEPTED, cql=TXN, theirs="list which is null", when=edits_stored_static_list),
+    Rule("ttl-in-transaction", ACCEPTED, cql=TXN, theirs="may not specify custom ttls"),
     Rule("null-operand", REFUSED, ours="null cannot be added"),
 )
 
@@ -335,7 +431,7 @@ RULES = VALUES + STATEMENTS + TRANSACTIONS
 
 # Quorum tables have no conditions, arithmetic or transactions, so the rules about those must excuse nothing there.
 CONDITION_RULES = {
-    "untested-row", "computed-nan", "repeated-increment", "static-in-failed-insert", "frozen-map-condition",
+    "untested-row", "repeated-increment", "static-in-failed-insert", "frozen-map-condition",
     "in-in-conditional-batch",
 }  # fmt: skip
 QUORUM_RULES = tuple(rule for rule in VALUES + STATEMENTS if rule.name not in CONDITION_RULES)

@@ -135,7 +135,7 @@ class Runner:
             else:
                 yield difference
             both_refused = step.comparable and not step.ours.succeeded and not step.theirs.succeeded
-            if statement.kind in ("select", "scan") or both_refused:
+            if (statement.is_read and statement.kind != "check") or both_refused:
                 continue
             if statement.kind == "alter":
                 return

@@ -123,7 +123,7 @@ class Statement:
 
     @property
     def is_read(self) -> bool:
-        return self.kind in ("select", "scan", "check")
+        return self.kind in ("select", "scan", "distinct", "grouped", "indexed", "check")
 
     @cached_property
     def template(self) -> str:

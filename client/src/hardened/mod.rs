@@ -210,7 +210,8 @@ fn tables_of(statement: &Statement) -> Vec<&TableName> {
                 Some(cql_txn::ast::Returning::Select(select)) => Some(&**select),
                 _ => None,
             });
-            reads.map(|select| &select.table).chain(transaction.mutations.iter().map(written)).collect()
+            let writes = cql_txn::ast::Step::mutations(&transaction.body);
+            reads.map(|select| &select.table).chain(writes.into_iter().map(written)).collect()
         }
         _ => Vec::new(),
     }

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use cql_txn::{ColumnSpec, Moment, Outcome, Paging, ScanStep, Schema, TxnResult, Value, decode_result};
+use cql_txn::{ColumnSpec, Moment, Outcome, Paging, Projection, ScanStep, Schema, TxnResult, Value, decode_result};
 use protocol::{Blob, ClusterVersion};
 
 use super::operations::{Live, Source};
@@ -165,12 +165,14 @@ impl Plan {
                 Some(result) => result,
                 None => source.run(bound.body, bound.keys, None).await?,
             };
-            return self.response(result_of(&result)?, None);
+            return self.response(projected(bound.projection, result_of(&result)?), None);
         };
         loop {
             match scan.step(prepared, schema).map_err(invalid)? {
                 ScanStep::Attempt(bound) => match result_of(&source.run(bound.body, bound.keys, None).await?)? {
-                    result @ TxnResult { outcome: Outcome::Rows(_), .. } => return self.response(result, None),
+                    result @ TxnResult { outcome: Outcome::Rows(_), .. } => {
+                        return self.response(projected(bound.projection, result), None);
+                    }
                     result => scan.attempted(result.outcome).map_err(invalid)?,
                 },
                 ScanStep::Read(reads) => {
@@ -203,5 +205,12 @@ impl Plan {
             _ => return Err(Error::Unexpected { wanted: "rows", got: "another result" }),
         };
         Ok(Response { answer, payload: Payload::default(), warnings })
+    }
+}
+
+fn projected(projection: Option<Box<Projection>>, result: TxnResult) -> TxnResult {
+    match projection {
+        Some(projection) => projection.apply(result),
+        None => result,
     }
 }

@@ -1,9 +1,10 @@
 //! Read-only handlers that list keys for scans and return pages of entries for a rebuild.
 
 use super::{CommandStore, ReplyTo, Turn};
+use crate::cfk::Entry;
 use protocol::Hlc;
 use protocol::message::{FetchEntries, KeysListed, ListKeys};
-use protocol::{Effect, Hooks, Requester, RowQuery};
+use protocol::{Effect, Hooks, Requester, RowQuery, TxnKind};
 
 impl ReplyTo {
     fn requester(self) -> Requester {
@@ -15,7 +16,10 @@ impl<H: Hooks> CommandStore<H> {
     /// Lists the keys that have rows or entries. An unapplied write has only an entry, and a garbage-collected one only
     /// rows, so both must be taken at the same instant.
     pub(super) fn on_list_keys(&self, turn: &mut Turn<'_>, reply_to: ReplyTo, list: ListKeys) {
-        let known = KeysListed::of(self.keys.keys(), &list);
+        // An index lists the applied writes that match, so only the others must be added.
+        let is_pending = |of: &Entry| of.id.kind() == TxnKind::Write && !of.status.is_done();
+        let known = self.keys.iter().filter(|(_, of)| list.index.is_none() || of.entries().iter().any(is_pending));
+        let known = KeysListed::of(known.map(|(key, _)| key), &list);
         turn.out.push(Effect::QueryRows(RowQuery::List { requester: reply_to.requester(), list, known }));
     }
 

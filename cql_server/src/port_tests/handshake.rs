@@ -48,7 +48,7 @@ fn only_options_and_startup_are_allowed_before_the_handshake() {
 #[test]
 fn invalid_startup_options_are_refused() {
     with_port(PortConfig::default(), async |port| {
-        let compressed = [("CQL_VERSION", "3.0.0"), ("COMPRESSION", "lz4")];
+        let compressed = [("CQL_VERSION", "3.0.0"), ("COMPRESSION", "zip")];
         for (options, word) in [(&compressed[..], "COMPRESSION"), (&compressed[1..1], "CQL_VERSION")] {
             for version in [4, 5] {
                 let mut client = Client::connect(&port, version).await;

@@ -6,6 +6,7 @@ use crate::error::Error;
 use crate::security::login::{self, AUTHENTICATOR, PendingLogin};
 use crate::system::CQL_VERSION;
 use crate::wire::Put;
+use cql_wire::compression::Compression;
 use cql_wire::envelope::KEYED_OPTION;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -43,8 +44,13 @@ impl Session {
             return Err(Error::Protocol("STARTUP lacks CQL_VERSION".into()));
         }
         if let Some(name) = option("COMPRESSION").filter(|name| !name.is_empty()) {
-            let text = format!("COMPRESSION {name:?} is not supported: connect without compression");
-            return Err(Error::Protocol(text));
+            let is_allowed = |compression: &Compression| *compression == Compression::Lz4 || self.outbox.version() < 5;
+            let unknown = || {
+                Error::Protocol(format!(
+                    "COMPRESSION {name:?} is not supported: use lz4, or snappy with protocol version 4"
+                ))
+            };
+            self.compression = Some(Compression::named(name).filter(is_allowed).ok_or_else(unknown)?);
         }
         self.throws_on_overload = option("THROW_ON_OVERLOAD").is_some_and(|value| matches!(value, "1" | "true"));
         let is_keyed = option(KEYED_OPTION).is_some();
@@ -63,6 +69,7 @@ impl Session {
         if self.outbox.version() >= 5 {
             self.outbox.use_segments();
         }
+        self.outbox.with_output(|output| output.set_compression(self.compression));
         Ok(if self.is_open() { Step::Opened } else { Step::Challenged })
     }
 
@@ -103,9 +110,9 @@ impl Session {
 pub(super) fn put_supported(body: &mut Vec<u8>) {
     let versions: Vec<String> = (VERSION_MIN..=VERSION_MAX).map(|version| format!("{version}/v{version}")).collect();
     let versions: Vec<&str> = versions.iter().map(String::as_str).collect();
-    // The Python driver requires the COMPRESSION key, even if its list is empty.
+
     let options: [(&str, &[&str]); 3] =
-        [("CQL_VERSION", &[CQL_VERSION]), ("COMPRESSION", &[]), ("PROTOCOL_VERSIONS", &versions)];
+        [("CQL_VERSION", &[CQL_VERSION]), ("COMPRESSION", &["snappy", "lz4"]), ("PROTOCOL_VERSIONS", &versions)];
     body.put_u16(options.len() as u16);
     for (name, values) in options {
         body.put_string(name);

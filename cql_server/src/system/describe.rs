@@ -6,7 +6,7 @@ use super::tables::{self, ColumnKind, SystemTable};
 use crate::error::Error;
 use crate::response::ColumnSpec;
 use crate::wire_type::{Cell, WireType, text};
-use cql_txn::{Keyspace, Table, UserType, quote_name, quote_text};
+use cql_txn::{Index, Keyspace, Table, UserType, quote_name, quote_text};
 use std::fmt::Write;
 
 /// The target of a DESCRIBE statement. Names are unquoted.
@@ -30,7 +30,8 @@ pub(crate) enum Describe {
     },
     Table(String, String),
     Type(String, String),
-    /// A keyspace, or a table or type of the keyspace in use.
+    Index(String, String),
+    /// A keyspace, or a table, type or index of the keyspace in use.
     Any(Option<String>, String),
 }
 
@@ -73,6 +74,13 @@ impl Describe {
             () if scan.word("table") || scan.word("columnfamily") => {
                 let (keyspace, name) = Self::qualified(scan, used)?;
                 Self::Table(keyspace, name)
+            }
+            () if scan.word("index") => {
+                let (keyspace, name) = Self::qualified(scan, used)?;
+                Self::Index(keyspace, name)
+            }
+            () if scan.word("materialized") => {
+                return Err(Error::Invalid("materialized views are not supported".into()));
             }
             () if scan.word("type") => {
                 let (keyspace, name) = Self::qualified(scan, used)?;
@@ -153,13 +161,15 @@ impl Describe {
                 .ok_or_else(|| Error::Invalid(format!("keyspace {} does not exist", quote_name(name)))),
             Self::Table(of, name) => table(view, of, name).ok_or_else(|| missing("table", of, name)),
             Self::Type(of, name) => user_type(view, of, name).ok_or_else(|| missing("type", of, name)),
+            Self::Index(of, name) => index(view, of, name).ok_or_else(|| missing("index", of, name)),
             Self::Any(of, name) => any(view, of.as_deref(), name),
         }
     }
 }
 
 fn syntax_error(scan: &Scanner<'_>) -> Error {
-    let objects = "CLUSTER, KEYSPACES, TABLES, TYPES, SCHEMA, KEYSPACE name, TABLE name, TYPE name or a name";
+    let objects =
+        "CLUSTER, KEYSPACES, TABLES, TYPES, SCHEMA, KEYSPACE name, TABLE name, TYPE name, INDEX name or a name";
     Error::Syntax(format!("syntax error near {:?}: DESCRIBE takes {objects}", scan.shown()))
 }
 
@@ -169,7 +179,8 @@ fn missing(what: &str, keyspace: &str, name: &str) -> Error {
 
 fn any(view: &View<'_>, of: Option<&str>, name: &str) -> Result<Vec<Vec<Cell>>, Error> {
     let found = keyspace(view, name, false).filter(|_| of.is_none_or(|of| of != name));
-    let within = |of: &str| table(view, of, name).or_else(|| user_type(view, of, name));
+    let within =
+        |of: &str| table(view, of, name).or_else(|| user_type(view, of, name)).or_else(|| index(view, of, name));
     let found = of.and_then(within).or(found).or_else(|| keyspace(view, name, false));
     found.ok_or_else(|| match of {
         Some(of) => Error::Invalid(format!("no table or type is named {} in keyspace {of}", quote_name(name))),
@@ -199,9 +210,36 @@ fn keyspace(view: &View<'_>, name: &str, is_only: bool) -> Option<Vec<Vec<Cell>>
 }
 
 fn table(view: &View<'_>, keyspace: &str, name: &str) -> Option<Vec<Vec<Cell>>> {
-    let of_user = view.schema().table(keyspace, name).map(|table| user_definition(keyspace, table));
-    let definition = of_user.or_else(|| tables::find(keyspace, name).map(system_definition))?;
-    Some(vec![definition.row()])
+    let of_user = view.schema().table(keyspace, name).map(|table| user_table(keyspace, table).collect());
+    of_user.or_else(|| Some(vec![system_definition(tables::find(keyspace, name)?).row()]))
+}
+
+/// The table and its indexes.
+fn user_table(keyspace: &str, table: &Table) -> impl Iterator<Item = Vec<Cell>> {
+    std::iter::once(user_definition(keyspace, table).row())
+        .chain(table.indexes.iter().map(move |index| index_row(keyspace, table, index)))
+}
+
+fn index(view: &View<'_>, keyspace: &str, name: &str) -> Option<Vec<Vec<Cell>>> {
+    let (table, index) = view.schema().keyspaces.get(keyspace)?.index(name)?;
+    Some(vec![index_row(keyspace, table, index)])
+}
+
+fn index_row(keyspace: &str, table: &Table, index: &Index) -> Vec<Cell> {
+    let [name, of, table_name] = [&*index.name, keyspace, &table.name].map(quote_name);
+    let rest = format!("INDEX {name} ON {of}.{table_name} ({})", index.target_text(table));
+    let mut statement = match &index.class {
+        Some(class) => format!("CREATE CUSTOM {rest} USING {}", quote_text(class)),
+        None => format!("CREATE {rest}"),
+    };
+    if !index.options.is_empty() {
+        let _ = write!(
+            statement,
+            " WITH OPTIONS = {}",
+            cql_txn::ast::OptionValue::Map(index.options.clone().into_iter().collect())
+        );
+    }
+    element(keyspace, "index", &index.name, statement + ";")
 }
 
 fn user_type(view: &View<'_>, keyspace: &str, name: &str) -> Option<Vec<Vec<Cell>>> {
@@ -219,7 +257,7 @@ fn user_keyspace(view: &View<'_>, keyspace: &Keyspace, is_only: bool) -> Vec<Vec
     let mut rows = vec![element(of, "keyspace", of, create_keyspace(view, keyspace))];
     if !is_only {
         rows.extend(keyspace.types_in_dependency_order().into_iter().map(|ty| type_row(of, ty)));
-        rows.extend(keyspace.tables.values().map(|table| user_definition(of, table).row()));
+        rows.extend(keyspace.tables.values().flat_map(|table| user_table(of, table)));
     }
     rows
 }
@@ -262,7 +300,7 @@ fn user_definition<'a>(keyspace: &'a str, table: &'a Table) -> TableDefinition<'
     let mut options: Vec<String> = settings.map(|(name, value)| format!("{name} = {value}")).collect();
     options.push(match table.storage() {
         cql_txn::Storage::Hardened => "hardened = true".to_owned(),
-        _ => format!("transactional_mode = '{}'", table.transactional_mode.name()),
+        _ => format!("transactional_mode = '{}'", table.mode().name()),
     });
     TableDefinition { keyspace, name: &table.name, columns: table.columns.iter().map(column).collect(), options }
 }

@@ -4,7 +4,7 @@
 
 pub(crate) mod auth;
 mod describe;
-mod function;
+pub(crate) mod estimates;
 pub(crate) mod outcomes;
 mod rows;
 mod scanner;
@@ -16,6 +16,6 @@ mod virtual_tables;
 
 pub(crate) use describe::Describe;
 pub(crate) use rows::{CQL_VERSION, View};
-pub(crate) use select::SystemSelect;
+pub(crate) use select::{Filter, SystemSelect};
 pub(crate) use tables::{Source, is_system_keyspace};
 pub(crate) use virtual_read::VirtualRead;

@@ -21,7 +21,7 @@ pub(super) const COLUMNS: &[SystemColumn] = &[
 ///
 /// *Errors*: Invalid unless the statement restricts `txn_id` to one valid id.
 pub(crate) fn asked_for(select: &SystemSelect, wanted: &Filter) -> Result<(TxnId, String), Error> {
-    let text = select.text_of(wanted, "txn_id").ok_or_else(|| {
+    let text = select.key_text(wanted)?.ok_or_else(|| {
         let why =
             "accord.outcomes requires one transaction id: add WHERE txn_id = '…' with the id from the error message";
         Error::Invalid(why.into())
@@ -66,8 +66,8 @@ mod tests {
     use protocol::{Epoch, Hlc, NodeId, TxnShape};
 
     fn asked(statement: &str) -> Result<(TxnId, String), Error> {
-        let select = SystemSelect::parse(statement, None).expect("a system table")?;
-        asked_for(&select, &select.bind(&[], crate::system::select::tests::MOMENT)?)
+        let select = crate::system::select::tests::parse(statement, None).expect("a system table")?;
+        asked_for(&select, &Filter::new(&[], crate::system::select::tests::MOMENT))
     }
 
     #[test]

@@ -30,6 +30,11 @@ impl<'a> View<'a> {
         &self.schema
     }
 
+    #[cfg(test)]
+    pub(super) fn backend(&self) -> &dyn Backend {
+        self.backend
+    }
+
     pub(super) fn cluster_name(&self) -> String {
         self.backend.cluster_name()
     }
@@ -161,16 +166,23 @@ pub(super) fn tables(view: &View<'_>) -> Vec<Vec<Cell>> {
     let defaults = Setting::defaults();
     let own = tables::ordinary().map(|table| {
         let id = uuid_from_digest("system table", &[table.keyspace.as_bytes(), table.name.as_bytes()]);
-        table_row(table.keyspace, table.name, id, &defaults, "off")
+        table_row(table.keyspace, table.name, id, &defaults, "off", false)
     });
     let users = view.user_tables().map(|(keyspace, table)| {
         let id = uuid_from_digest("table", &[&table.id.0.to_be_bytes()]);
-        table_row(&keyspace.name, &table.name, id, &table.settings(), table.transactional_mode.name())
+        table_row(&keyspace.name, &table.name, id, &table.settings(), table.mode().name(), table.has_counters())
     });
     own.chain(users).collect()
 }
 
-fn table_row(keyspace: &str, name: &str, id: [u8; 16], settings: &[(&str, Setting)], mode: &str) -> Vec<Cell> {
+fn table_row(
+    keyspace: &str,
+    name: &str,
+    id: [u8; 16],
+    settings: &[(&str, Setting)],
+    mode: &str,
+    has_counters: bool,
+) -> Vec<Cell> {
     let cell = |column: &SystemColumn| {
         let setting = settings.iter().find(|(option, _)| *option == column.name).map(|(_, setting)| setting);
         match (column.name, setting) {
@@ -180,7 +192,9 @@ fn table_row(keyspace: &str, name: &str, id: [u8; 16], settings: &[(&str, Settin
             ("keyspace_name", _) => text(keyspace),
             ("table_name", _) => text(name),
             ("id", _) => uuid(id),
-            ("flags", _) => text_set(vec!["compound".to_owned()]),
+            ("flags", _) => {
+                text_set(["compound"].into_iter().chain(has_counters.then_some("counter")).map(str::to_owned).collect())
+            }
             // These options no longer exist, but some drivers fail on a null.
             ("dclocal_read_repair_chance" | "read_repair_chance", _) => double(0.0),
             ("transactional_migration_from", _) => text("none"),
@@ -214,6 +228,31 @@ pub(super) fn types(view: &View<'_>) -> Vec<Vec<Cell>> {
         }
     }
     rows
+}
+
+pub(super) fn indexes(view: &View<'_>) -> Vec<Vec<Cell>> {
+    let mut rows = Vec::new();
+    for (keyspace, table) in view.user_tables() {
+        for index in &table.indexes {
+            let target = index.target_text(table);
+            let options = index.options.iter().map(|(name, value)| (&**name, &**value));
+            let options: Vec<_> = options
+                .chain([("target", &*target)])
+                .chain(index.class.as_deref().map(|class| ("class_name", class)))
+                .collect();
+            let kind = if index.class.is_some() { "CUSTOM" } else { "COMPOSITES" };
+            rows.push(vec![text(&keyspace.name), text(&table.name), text(&index.name), text(kind), text_map(&options)]);
+        }
+    }
+    rows
+}
+
+/// The indexes that can be queried, which is all of them.
+pub(super) fn index_info(view: &View<'_>) -> Vec<Vec<Cell>> {
+    let all = view
+        .keyspaces()
+        .flat_map(|keyspace| keyspace.indexes().map(|(_, index)| vec![text(&keyspace.name), text(&index.name), None]));
+    all.collect()
 }
 
 pub(super) fn columns(view: &View<'_>) -> Vec<Vec<Cell>> {
@@ -379,7 +418,7 @@ pub(super) mod tests {
             for table in tables::ordinary() {
                 let rows = match table.source {
                     tables::Source::Port(rows) => rows(view),
-                    tables::Source::Roles(_) => continue,
+                    tables::Source::Roles(_) | tables::Source::Estimates => continue,
                     tables::Source::Traces(rows) => rows(&Traces::with_one()),
                     _ => panic!("{} is not computed by the port", table.name),
                 };

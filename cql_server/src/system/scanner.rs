@@ -1,9 +1,6 @@
-//! A tokenizer for the statements that the client port answers itself: DESCRIBE and reads of system tables.
+//! A tokenizer for DESCRIBE, which the client port answers itself.
 
 use crate::wire::truncate;
-
-/// The length of a uuid literal, in bytes.
-const UUID_LEN: usize = 36;
 
 /// A cursor over the text of a statement.
 #[derive(Clone)]
@@ -71,20 +68,6 @@ impl<'a> Scanner<'a> {
             *self = ahead;
         }
         is_next
-    }
-
-    /// Consumes a uuid literal, if one is next.
-    pub(super) fn uuid(&mut self) -> Option<[u8; 16]> {
-        self.skip_blanks();
-        let (text, rest) = self.rest.split_at_checked(UUID_LEN)?;
-        let is_shaped = text.bytes().enumerate().all(|(at, byte)| match at {
-            8 | 13 | 18 | 23 => byte == b'-',
-            _ => byte.is_ascii_hexdigit(),
-        });
-        let digits = Some(text.replace('-', "")).filter(|_| is_shaped)?;
-        let number = u128::from_str_radix(&digits, 16).ok()?;
-        self.rest = rest;
-        Some(number.to_be_bytes())
     }
 
     pub(super) fn word(&mut self, word: &str) -> bool {

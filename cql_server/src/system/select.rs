@@ -1,158 +1,80 @@
-//! Parses and evaluates the subset of SELECT that drivers use on system tables.
-//!
-//! A selector is `*`, a column, `toJson(column)` or a time or uuid function. A condition is `=` or `IN` on any column.
+//! SELECT on system tables. `cql_txn` prepares it like any other, and runs it on rows that the port computes.
 
-use super::function;
-use super::scanner::{Scanner, Token};
-use super::tables::{self, Source, SystemColumn, SystemTable};
+use super::tables::{self, ColumnKind, Source, SystemColumn, SystemTable};
 use crate::error::Error;
-use crate::response::ColumnSpec;
-use crate::wire::Reader;
-use crate::wire_type::{Cell, WireType, bigint, boolean, inet, int, text};
-use cql_txn::{Moment, Value};
-use std::collections::BTreeSet;
-use std::net::IpAddr;
+use crate::wire_type::Cell;
+use cql_txn::ast::{Statement, StatementKind, TermKind};
+use cql_txn::{Column, Moment, Prepared, Schema, Value, prepare_local};
+use std::sync::LazyLock;
 
-/// The maximum number of selectors, and of conditions, in a statement.
-const PARTS_MAX: usize = 100;
-/// A longer statement is not treated as a read of a system table.
-const TEXT_MAX_BYTES: usize = 16 << 10;
+static SCHEMA: LazyLock<Schema> = LazyLock::new(|| {
+    let column = |(id, column): (u16, &SystemColumn)| Column {
+        id,
+        name: column.name.to_owned(),
+        ty: column.ty.language_type(),
+        kind: match column.kind {
+            ColumnKind::Partition => cql_txn::ColumnKind::PartitionKey,
+            ColumnKind::Clustering => cql_txn::ColumnKind::Clustering,
+            ColumnKind::Static => cql_txn::ColumnKind::Static,
+            ColumnKind::Regular => cql_txn::ColumnKind::Regular,
+        },
+        descending: false,
+    };
+    Schema::of_local_tables(
+        tables::all().map(|table| (table.keyspace, table.name, (0..).zip(table.columns).map(column).collect())),
+    )
+});
 
 /// A statement over one system table.
 pub(crate) struct SystemSelect {
     table: &'static SystemTable,
-    selectors: Vec<Selector>,
-    is_distinct: bool,
-    /// Each restricted column with the values that it may have.
-    conditions: Vec<(usize, Vec<Operand>)>,
-    limit: Option<Operand>,
-    markers: Vec<(String, WireType)>,
+    prepared: Box<Prepared>,
+    /// Whether it has `LIMIT 0`, which the first release accepts on system tables.
+    is_empty: bool,
 }
 
-struct Selector {
-    selected: Selected,
-    name: String,
-    ty: WireType,
-}
-
-enum Selected {
-    Column(usize),
-    Json(usize),
-    Function,
-}
-
-/// The conditions and limit of one execution, with their values bound.
+/// The bound values and the time of one execution.
 pub(crate) struct Filter {
-    allowed: Vec<(usize, BTreeSet<Vec<u8>>)>,
+    /// `None` is unset.
+    values: Vec<Option<Cell>>,
     moment: Moment,
-    limit: usize,
-}
-
-enum Operand {
-    Literal(Vec<u8>),
-    Marker(usize),
-    /// The marker of `IN ?`.
-    ListMarker(usize),
 }
 
 impl SystemSelect {
-    /// Parses `statement`; returns `None` if it is not a SELECT from a system keyspace.
-    pub(crate) fn parse(statement: &str, keyspace: Option<&str>) -> Option<Result<Self, Error>> {
-        let mut scan = Scanner::of(statement);
-        if statement.len() > TEXT_MAX_BYTES || !scan.word("select") {
-            return None;
-        }
-        let selected = scan.clone();
-        while !scan.word("from") {
-            scan.next_token()?;
-        }
-        let first = scan.name()?;
-        let (keyspace, name) = match scan.symbol('.') {
-            true => (first, scan.name()?),
-            false => (keyspace?.to_owned(), first),
+    /// Parses a SELECT on a system table that names a column like a reserved word without quotes.
+    pub(crate) fn reparse(text: &str, keyspace: Option<&str>) -> Option<Statement> {
+        cql_txn::parse_with_names(text, &["entries", "token"])
+            .ok()
+            .filter(|parsed| Self::of(parsed, keyspace).is_some())
+    }
+
+    /// Prepares `statement`; returns `None` if it is not a SELECT from a system keyspace.
+    pub(crate) fn of(statement: &Statement, keyspace: Option<&str>) -> Option<Result<Self, Error>> {
+        let StatementKind::Select(select) = &statement.kind else { return None };
+        let keyspace = select
+            .table
+            .keyspace
+            .as_ref()
+            .map(|name| &*name.text)
+            .or(keyspace)
+            .filter(|name| tables::is_system_keyspace(name))?;
+        let name = &select.table.name.text;
+        let Some(table) = tables::find(keyspace, name) else {
+            return Some(Err(Error::Invalid(format!("table {keyspace}.{name} does not exist"))));
         };
-        tables::is_system_keyspace(&keyspace).then(|| Self::parse_parts(selected, scan, &keyspace, &name))
+        let mut select = select.clone();
+        let is_empty = select.limit.take_if(|limit| limit.kind == TermKind::Integer("0".to_owned())).is_some();
+        Some(match prepare_local(&select, &statement.markers, &SCHEMA, Some(keyspace)) {
+            Ok(prepared) => Ok(Self { table, prepared: Box::new(prepared), is_empty }),
+            // No newer schema has the missing column.
+            Err(error) if error.class == cql_txn::Class::Missing => Err(Error::Invalid(error.to_string())),
+            Err(error) => Err(error.into()),
+        })
     }
 
-    fn parse_parts(
-        mut selected: Scanner<'_>,
-        mut scan: Scanner<'_>,
-        keyspace: &str,
-        name: &str,
-    ) -> Result<Self, Error> {
-        let table = tables::find(keyspace, name)
-            .ok_or_else(|| Error::Invalid(format!("table {keyspace}.{name} does not exist")))?;
-        let is_distinct = selected.word("distinct");
-        let selectors = selectors(&mut selected, table)?;
-        let mut select =
-            Self { table, selectors, is_distinct, conditions: Vec::new(), limit: None, markers: Vec::new() };
-        let mut has_more = scan.word("where");
-        while has_more {
-            let column = column_of(table, &scan.name().ok_or_else(|| syntax_error(&scan))?)?;
-            let operands = select.relation(&mut scan, &table.columns[column])?;
-            select.conditions.push((column, operands));
-            has_more = scan.word("and") && select.conditions.len() < PARTS_MAX;
-        }
-        if scan.word("limit") {
-            select.limit = Some(select.operand(&mut scan, WireType::INT, "[limit]")?);
-        }
-        let _ = scan.word("allow") && scan.word("filtering");
-        while scan.symbol(';') {}
-        if scan.next_token().is_some() { Err(syntax_error(&scan)) } else { Ok(select) }
-    }
-
-    /// Parses `= value`, `IN (values)` or `IN ?`.
-    fn relation(&mut self, scan: &mut Scanner<'_>, column: &'static SystemColumn) -> Result<Vec<Operand>, Error> {
-        if scan.symbol('=') {
-            return Ok(vec![self.operand(scan, column.ty, column.name)?]);
-        }
-        if !scan.word("in") {
-            return Err(Error::Invalid(format!("system tables support only = and IN, found {:?}", scan.shown())));
-        }
-        if !scan.symbol('(') {
-            let marker = self.marker(scan, WireType::List(&column.ty), &format!("in({})", column.name));
-            return Ok(vec![Operand::ListMarker(marker.ok_or_else(|| syntax_error(scan))?)]);
-        }
-        let mut operands = Vec::new();
-        while !scan.symbol(')') {
-            if !operands.is_empty() && !scan.symbol(',') {
-                return Err(syntax_error(scan));
-            }
-            operands.push(self.operand(scan, column.ty, column.name)?);
-        }
-        Ok(operands)
-    }
-
-    fn operand(&mut self, scan: &mut Scanner<'_>, ty: WireType, column: &str) -> Result<Operand, Error> {
-        if let Some(index) = self.marker(scan, ty, column) {
-            return Ok(Operand::Marker(index));
-        }
-        if let Some(id) = matches!(ty, WireType::UUID | WireType::TIMEUUID).then(|| scan.uuid()).flatten() {
-            return Ok(Operand::Literal(id.to_vec()));
-        }
-        let literal = scan.next_token().ok_or_else(|| syntax_error(scan))?;
-        literal_bytes(literal, ty, column).map(Operand::Literal)
-    }
-
-    /// Parses a bind marker, if one is next, and returns its index.
-    fn marker(&mut self, scan: &mut Scanner<'_>, ty: WireType, default_name: &str) -> Option<usize> {
-        let name = if scan.symbol(':') { scan.name() } else { scan.symbol('?').then(|| default_name.to_owned()) };
-        self.markers.push((name?, ty));
-        Some(self.markers.len() - 1)
-    }
-
-    /// The result columns.
-    pub(crate) fn columns(&self) -> Vec<ColumnSpec<'_>> {
-        self.selectors.iter().map(|selector| self.spec(&selector.name, selector.ty)).collect()
-    }
-
-    fn spec<'a>(&self, name: &'a str, ty: WireType) -> ColumnSpec<'a> {
-        ColumnSpec { keyspace: self.table.keyspace, table: self.table.name, name, ty: ty.into() }
-    }
-
-    /// The bind markers, in text order.
-    pub(crate) fn markers(&self) -> Vec<ColumnSpec<'_>> {
-        self.markers.iter().map(|(name, ty)| self.spec(name, *ty)).collect()
+    /// Has the markers and result columns.
+    pub(crate) fn prepared(&self) -> &Prepared {
+        &self.prepared
     }
 
     /// Where the rows come from.
@@ -164,196 +86,69 @@ impl SystemSelect {
         self.table
     }
 
-    /// All columns of the selected table.
-    pub(super) fn table_columns(&self) -> &'static [SystemColumn] {
-        self.table.columns
+    /// The text that the table's first key column must be equal to, if there is such a condition.
+    pub(super) fn key_text(&self, wanted: &Filter) -> Result<Option<String>, Error> {
+        let key = self.prepared.local_key(&wanted.values(), &wanted.moment, &SCHEMA)?;
+        Ok(key.and_then(|key| String::from_utf8(key).ok()))
     }
 
-    /// Binds `values` to the conditions and the limit.
-    ///
-    /// *Errors*: Invalid if the number of values is wrong, or a condition's value is null or unset.
-    pub(crate) fn bind(&self, values: &[Value<'_>], moment: Moment) -> Result<Filter, Error> {
-        if values.len() != self.markers.len() {
-            let (given, wanted) = (values.len(), self.markers.len());
-            return Err(Error::Invalid(format!("the statement has {wanted} bind markers, but got {given} values")));
-        }
-        let mut allowed = Vec::new();
-        for (column, operands) in &self.conditions {
-            let mut choices = BTreeSet::new();
-            for operand in operands {
-                let name = self.table.columns[*column].name;
-                let invalid = || Error::Invalid(format!("the value for column {name} is null, unset or malformed"));
-                let Value::Bytes(bytes) = operand.value(values) else { return Err(invalid()) };
-                match operand {
-                    Operand::ListMarker(_) => choices.extend(list_elements(bytes).ok_or_else(invalid)?),
-                    _ => choices.extend([bytes.to_vec()]),
-                }
-            }
-            allowed.push((*column, choices));
-        }
-        let limit = match self.limit.as_ref().map(|limit| limit.value(values)) {
-            None | Some(Value::NotSet) => Some(i32::MAX),
-            Some(Value::Bytes(bytes)) => bytes.try_into().ok().map(i32::from_be_bytes),
-            Some(Value::Null) => None,
+    /// The result of the statement for a table with these `rows`.
+    pub(crate) fn pick(&self, wanted: &Filter, rows: &[Vec<Cell>]) -> Result<Vec<Vec<Cell>>, Error> {
+        let rows = self.prepared.select_from(rows, &wanted.values(), &wanted.moment, &SCHEMA)?;
+        Ok(if self.is_empty { Vec::new() } else { rows })
+    }
+}
+
+impl Filter {
+    pub(crate) fn new(values: &[Value<'_>], moment: Moment) -> Self {
+        let held = |value: &Value<'_>| match value {
+            Value::NotSet => None,
+            Value::Null => Some(None),
+            Value::Bytes(bytes) => Some(Some(bytes.to_vec())),
         };
-        let limit = limit.and_then(|limit| usize::try_from(limit).ok());
-        let limit = limit.ok_or_else(|| Error::Invalid("LIMIT must be a non-negative int".into()))?;
-        Ok(Filter { allowed, moment, limit })
+        Self { values: values.iter().map(held).collect(), moment }
     }
 
-    /// The text that `column` must be equal to, if there is such a condition.
-    pub(super) fn text_of(&self, wanted: &Filter, column: &str) -> Option<String> {
-        let (_, choices) = wanted.allowed.iter().find(|(at, _)| self.table.columns[*at].name == column)?;
-        String::from_utf8(choices.first().filter(|_| choices.len() == 1)?.clone()).ok()
+    fn values(&self) -> Vec<Value<'_>> {
+        self.values
+            .iter()
+            .map(|value| value.as_ref().map_or(Value::NotSet, |cell| cell.as_deref().map_or(Value::Null, Value::Bytes)))
+            .collect()
     }
-
-    /// Filters, projects and limits the table's `rows`.
-    pub(crate) fn pick(&self, wanted: &Filter, rows: Vec<Vec<Cell>>) -> Vec<Vec<Cell>> {
-        let matches = |row: &Vec<Cell>| {
-            wanted
-                .allowed
-                .iter()
-                .all(|(column, choices)| row[*column].as_ref().is_some_and(|cell| choices.contains(cell)))
-        };
-        let (mut calls, mut seen) = (0, BTreeSet::new());
-        let projected = rows.into_iter().filter(matches).map(|row| self.project(&row, &wanted.moment, &mut calls));
-        projected.filter(|row| !self.is_distinct || seen.insert(row.clone())).take(wanted.limit).collect()
-    }
-
-    fn project(&self, row: &[Cell], moment: &Moment, calls: &mut u64) -> Vec<Cell> {
-        let cell = |selector: &Selector| match selector.selected {
-            Selected::Column(column) => row[column].clone(),
-            Selected::Json(column) => row[column].as_deref().and_then(text_map_as_json),
-            Selected::Function => {
-                *calls += 1;
-                function::evaluate(selector.ty, moment, *calls)
-            }
-        };
-        self.selectors.iter().map(cell).collect()
-    }
-}
-
-impl Operand {
-    fn value<'a>(&'a self, values: &[Value<'a>]) -> Value<'a> {
-        match self {
-            Self::Literal(bytes) => Value::Bytes(bytes),
-            Self::Marker(index) | Self::ListMarker(index) => values[*index],
-        }
-    }
-}
-
-fn list_elements(bytes: &[u8]) -> Option<Vec<Vec<u8>>> {
-    let mut reader = Reader::new(bytes);
-    (0..reader.i32("list length").ok()?).map(|_| Some(reader.bytes("list element").ok()??.to_vec())).collect()
-}
-
-fn column_of(table: &SystemTable, name: &str) -> Result<usize, Error> {
-    let found = table.columns.iter().position(|column| column.name == name);
-    found.ok_or_else(|| Error::Invalid(format!("table {}.{} has no column {name}", table.keyspace, table.name)))
-}
-
-fn selectors(scan: &mut Scanner<'_>, table: &SystemTable) -> Result<Vec<Selector>, Error> {
-    if scan.symbol('*') {
-        let all = table.columns.iter().enumerate();
-        let all = all
-            .map(|(column, of)| Selector { selected: Selected::Column(column), name: of.name.to_owned(), ty: of.ty })
-            .collect();
-        return if scan.word("from") { Ok(all) } else { Err(syntax_error(scan)) };
-    }
-    let mut selectors = Vec::new();
-    while selectors.len() < PARTS_MAX {
-        let mut selector = selector(scan, table)?;
-        if scan.word("as") {
-            selector.name = scan.name().ok_or_else(|| syntax_error(scan))?;
-        }
-        selectors.push(selector);
-        if !scan.symbol(',') {
-            return if scan.word("from") { Ok(selectors) } else { Err(syntax_error(scan)) };
-        }
-    }
-    Err(Error::Invalid(format!("a SELECT from a system table can have at most {PARTS_MAX} selectors")))
-}
-
-fn selector(scan: &mut Scanner<'_>, table: &SystemTable) -> Result<Selector, Error> {
-    let mut name = scan.name().ok_or_else(|| syntax_error(scan))?;
-    if name == "system" && scan.symbol('.') {
-        name = scan.name().ok_or_else(|| syntax_error(scan))?;
-    }
-    if !scan.symbol('(') {
-        let column = column_of(table, &name)?;
-        return Ok(Selector { selected: Selected::Column(column), name, ty: table.columns[column].ty });
-    }
-    if !matches!(name.as_str(), "tojson" | "to_json") {
-        let unsupported = || Error::Invalid(format!("this call of {name} is not supported on system tables"));
-        let (name, ty) = function::parse(&name, scan).ok_or_else(unsupported)?;
-        return Ok(Selector { selected: Selected::Function, name, ty });
-    }
-    let argument = scan.name().ok_or_else(|| syntax_error(scan))?;
-    let column = column_of(table, &argument)?;
-    if !scan.symbol(')') || table.columns[column].ty != WireType::TEXT_MAP {
-        return Err(Error::Invalid("toJson on a system table supports only map<text, text> columns".into()));
-    }
-    Ok(Selector { selected: Selected::Json(column), name: format!("system.tojson({argument})"), ty: WireType::TEXT })
-}
-
-fn syntax_error(scan: &Scanner<'_>) -> Error {
-    Error::Syntax(format!(
-        "syntax error near {:?}: a SELECT from a system table supports only WHERE and LIMIT",
-        scan.shown()
-    ))
-}
-
-fn literal_bytes(literal: Token<'_>, ty: WireType, column: &str) -> Result<Vec<u8>, Error> {
-    let cell = match (&literal, ty) {
-        (Token::Text(value), WireType::TEXT) => text(value),
-        (Token::Text(value), WireType::INET) => value.parse::<IpAddr>().ok().and_then(inet),
-        (Token::Word(digits), WireType::INT) => digits.parse::<i32>().ok().and_then(int),
-        (Token::Word(digits), WireType::BIGINT) => digits.parse::<i64>().ok().and_then(bigint),
-        (Token::Word(word), WireType::BOOLEAN) => word.to_ascii_lowercase().parse::<bool>().ok().and_then(boolean),
-        _ => None,
-    };
-    cell.ok_or_else(|| Error::Invalid(format!("invalid literal for column {column} of type {}", ty.cql_name())))
-}
-
-/// Converts a serialized `map<text, text>` to a JSON object; returns `None` if the bytes are malformed.
-fn text_map_as_json(bytes: &[u8]) -> Cell {
-    let mut reader = Reader::new(bytes);
-    let mut parts = Vec::new();
-    for _ in 0..reader.i32("map").ok()? {
-        let mut quoted = || Some(format!("{:?}", std::str::from_utf8(reader.bytes("entry").ok()??).ok()?));
-        parts.push(format!("{}: {}", quoted()?, quoted()?));
-    }
-    text(format!("{{{}}}", parts.join(", ")))
 }
 
 #[cfg(test)]
 pub(super) mod tests {
     use super::super::rows::tests::with_view;
     use super::*;
-    use proptest::prelude::*;
+    use crate::wire_type::{bigint, text};
 
     /// One day and five milliseconds after the Unix epoch.
     pub(in crate::system) const MOMENT: Moment = Moment { micros: 86_400_005_000, random: [7; 16] };
 
+    pub(in crate::system) fn parse(statement: &str, keyspace: Option<&str>) -> Option<Result<SystemSelect, Error>> {
+        let parsed = cql_txn::parse(statement).ok().or_else(|| SystemSelect::reparse(statement, keyspace));
+        SystemSelect::of(&parsed.expect("valid syntax"), keyspace)
+    }
+
     fn run(statement: &str, values: &[Value<'_>]) -> Result<Vec<Vec<Cell>>, Error> {
-        let select = SystemSelect::parse(statement, None).expect("a system table")?;
-        let wanted = select.bind(values, MOMENT)?;
+        let select = parse(statement, None).expect("a system table")?;
         let Source::Port(rows) = select.source() else { panic!("expected a table that the port computes") };
-        Ok(with_view(|view| select.pick(&wanted, rows(view))))
+        with_view(|view| select.pick(&Filter::new(values, MOMENT), &rows(view)))
     }
 
     fn names(statement: &str) -> Vec<String> {
-        let select = SystemSelect::parse(statement, None).expect("a system table").expect("valid");
-        select.columns().iter().map(|column| column.name.to_owned()).collect()
+        let select = parse(statement, None).expect("a system table").expect("valid");
+        select.prepared().result_columns().expect("rows").iter().map(|column| column.name.clone()).collect()
     }
 
     #[test]
     fn statements_on_user_tables_are_not_parsed_here() {
-        assert!(SystemSelect::parse("SELECT * FROM ks.system", None).is_none());
-        assert!(SystemSelect::parse("UPDATE system.local SET x = 1", None).is_none());
-        assert!(SystemSelect::parse("SELECT a.b, c.d", None).is_none());
-        assert!(SystemSelect::parse("SELECT * FROM local", Some("ks")).is_none());
-        assert!(SystemSelect::parse("SELECT * FROM local", Some("system")).is_some());
+        assert!(parse("SELECT * FROM ks.system", None).is_none());
+        assert!(parse("UPDATE system.local SET x = 1 WHERE y = 1", None).is_none());
+
+        assert!(parse("SELECT * FROM local", Some("ks")).is_none());
+        assert!(parse("SELECT * FROM local", Some("system")).is_some());
     }
 
     #[test]
@@ -382,8 +177,41 @@ pub(super) mod tests {
     fn unknown_table_and_column_are_invalid() {
         assert!(matches!(run("SELECT * FROM system_schema.scylla_tables", &[]), Err(Error::Invalid(_))));
         assert!(matches!(run("SELECT nonsense FROM system.local", &[]), Err(Error::Invalid(_))));
-        assert!(matches!(run("SELECT * FROM system.local WHERE key > 'a'", &[]), Err(Error::Invalid(_))));
-        assert!(matches!(run("SELECT * FROM system.local ORDER BY key", &[]), Err(Error::Syntax(_))));
+    }
+
+    #[test]
+    fn the_whole_query_language_applies() {
+        let columns = "FROM system_schema.columns WHERE keyspace_name = 'bank'";
+        assert_eq!(run("SELECT count(*) FROM system_schema.keyspaces", &[]), Ok(vec![vec![bigint(6)]]));
+        assert_eq!(
+            run(&format!("SELECT column_name {columns} AND position >= 0 ORDER BY column_name DESC LIMIT 2"), &[]),
+            Ok(vec![vec![text("c")], vec![text("b")]])
+        );
+        assert_eq!(
+            run(&format!("SELECT JSON table_name, count(*) AS n {columns} GROUP BY table_name"), &[]),
+            Ok(vec![vec![text(r#"{"table_name": "t", "n": 4}"#)]])
+        );
+        assert_eq!(run(&format!("SELECT column_name {columns} PER PARTITION LIMIT 1"), &[]), Ok(vec![vec![text("a")]]));
+        assert_eq!(run(&format!("SELECT column_name {columns} LIMIT 0"), &[]), Ok(vec![]));
+        let replicated =
+            "SELECT replication['replication_factor'] FROM system_schema.keyspaces WHERE replication CONTAINS '2'";
+        assert_eq!(run(replicated, &[]), Ok(vec![vec![text("2")]]));
+    }
+
+    #[test]
+    fn every_column_can_be_selected_without_quotes() {
+        for table in tables::all() {
+            let columns: Vec<&str> = table.columns.iter().map(|column| column.name).collect();
+            assert_eq!(
+                names(&format!(
+                    "SELECT {} FROM {}.{}",
+                    columns.join(", "),
+                    table.keyspace,
+                    cql_txn::quote_name(table.name)
+                )),
+                columns
+            );
+        }
     }
 
     #[test]
@@ -404,13 +232,5 @@ pub(super) mod tests {
         let list = crate::wire_type::text_set(vec!["bank".into(), "system".into()]).expect("a list");
         assert_eq!(run(&format!("{select} ? LIMIT ?"), &[Value::Bytes(&list), Value::NotSet]), both);
         assert!(matches!(run(&format!("{select} ?"), &[Value::Bytes(&list[..9])]), Err(Error::Invalid(_))));
-    }
-
-    proptest! {
-        #[test]
-        fn any_text_is_read_without_panic(tail in ".{0,60}", cut in 0usize..80) {
-            let whole = "SELECT a, toJson(b) FROM system.peers WHERE peer = '10.0.0.2' AND x = ? LIMIT 3 -- c";
-            let _ = SystemSelect::parse(&format!("{}{tail}", &whole[..cut.min(whole.len())]), Some("system"));
-        }
     }
 }

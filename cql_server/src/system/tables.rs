@@ -1,7 +1,7 @@
 //! Definitions of the system tables.
 
 use super::rows::{self, View};
-use super::{auth, traces, virtual_tables};
+use super::{auth, estimates, traces, virtual_tables};
 use crate::backend::VirtualTable;
 use crate::traces::Traces;
 use crate::wire_type::{Cell, WireType};
@@ -24,7 +24,8 @@ impl SystemTable {
     pub(crate) fn is_public(&self) -> bool {
         matches!(
             (self.keyspace, self.name),
-            ("system", "local" | "peers" | "peers_v2") | ("system_schema" | VIRTUAL | TRACES, _)
+            ("system", "local" | "peers" | "peers_v2" | "size_estimates" | "table_estimates")
+                | ("system_schema" | VIRTUAL | TRACES, _)
         )
     }
 
@@ -41,6 +42,8 @@ pub(crate) enum Source {
     Port(fn(&View<'_>) -> Vec<Vec<Cell>>),
     /// The node computes the rows on request.
     Node(VirtualTable),
+    /// The port computes the rows from the sizes that the node reports.
+    Estimates,
     /// The node asks the cluster for the outcome of one transaction.
     Outcomes,
     /// The rows come from the cached roles, as the reader may see them.
@@ -129,6 +132,10 @@ const fn traced(
     SystemTable { keyspace: TRACES, name, columns, comment: "", source: Source::Traces(rows) }
 }
 
+const fn estimated(name: &'static str, columns: &'static [SystemColumn]) -> SystemTable {
+    SystemTable { keyspace: "system", name, columns, comment: "", source: Source::Estimates }
+}
+
 fn empty(_: &View<'_>) -> Vec<Vec<Cell>> {
     Vec::new()
 }
@@ -138,13 +145,16 @@ static TABLES: &[SystemTable] = &[
     table(("system", "peers"), PEERS, rows::peers),
     table(("system", "peers_v2"), PEERS_V2, rows::peers_v2),
     table(("system", "prepared_statements"), PREPARED_STATEMENTS, empty),
+    estimated("size_estimates", estimates::SIZE_ESTIMATES),
+    estimated("table_estimates", estimates::TABLE_ESTIMATES),
+    table(("system", "IndexInfo"), INDEX_INFO, rows::index_info),
     table(("system_schema", "keyspaces"), SCHEMA_KEYSPACES, rows::keyspaces),
     table(("system_schema", "tables"), SCHEMA_TABLES, rows::tables),
     table(("system_schema", "columns"), SCHEMA_COLUMNS, rows::columns),
     table(("system_schema", "types"), SCHEMA_TYPES, rows::types),
     table(("system_schema", "functions"), SCHEMA_FUNCTIONS, empty),
     table(("system_schema", "aggregates"), SCHEMA_AGGREGATES, empty),
-    table(("system_schema", "indexes"), SCHEMA_INDEXES, empty),
+    table(("system_schema", "indexes"), SCHEMA_INDEXES, rows::indexes),
     table(("system_schema", "triggers"), SCHEMA_TRIGGERS, empty),
     table(("system_schema", "views"), SCHEMA_VIEWS, empty),
     table(("system_schema", "dropped_columns"), SCHEMA_DROPPED, empty),
@@ -208,6 +218,10 @@ const PEERS_V2: &[SystemColumn] = &[
 
 const PREPARED_STATEMENTS: &[SystemColumn] =
     &[partition("prepared_id", WireType::BLOB), regular("logged_keyspace", T), regular("query_string", T)];
+
+/// As in Cassandra, `table_name` holds the keyspace.
+const INDEX_INFO: &[SystemColumn] =
+    &[partition("table_name", T), clustering("index_name", T), regular("value", WireType::BLOB)];
 
 const SCHEMA_KEYSPACES: &[SystemColumn] = &[
     partition("keyspace_name", T),

@@ -31,9 +31,8 @@ impl VirtualRead {
     pub(crate) fn deliver(mut self, rows: &[VirtualRow]) {
         let statement = Rc::clone(&self.statement);
         let (Plan::System(select), Some(columns)) = (statement.plan(), statement.columns()) else { return };
-        match cells(select, rows) {
+        match cells(select, rows).and_then(|rows| select.pick(&self.wanted, &rows)) {
             Ok(rows) => {
-                let rows = select.pick(&self.wanted, rows);
                 self.is_answered = true;
                 let write = |body: &mut Vec<u8>| put_rows(body, columns, self.manner.metadata, &rows);
                 self.permit.outbox().send(self.manner.stream, opcode::RESULT, Prefix::NONE, write);
@@ -58,7 +57,7 @@ impl Drop for VirtualRead {
 
 /// Serializes the node's rows, with one cell per column of the table.
 fn cells(select: &SystemSelect, rows: &[VirtualRow]) -> Result<Vec<Vec<Cell>>, Error> {
-    let columns = select.table_columns();
+    let columns = select.table().columns;
     let place = |row: &VirtualRow| {
         let mut placed = vec![None; columns.len()];
         for (name, field) in row {
@@ -96,7 +95,7 @@ mod tests {
     use super::*;
 
     fn select(statement: &str) -> SystemSelect {
-        SystemSelect::parse(statement, None).expect("a system table").expect("valid")
+        crate::system::select::tests::parse(statement, None).expect("a system table").expect("valid")
     }
 
     #[test]
@@ -106,8 +105,8 @@ mod tests {
             vec![("name", Field::Text("a".into())), ("value", Field::Bigint(1))],
             vec![("name", Field::Text("b".into()))],
         ];
-        let wanted = select.bind(&[], crate::system::select::tests::MOMENT).expect("no markers");
-        assert_eq!(select.pick(&wanted, cells(&select, &rows).expect("fits")), vec![vec![None]]);
+        let wanted = Filter::new(&[], crate::system::select::tests::MOMENT);
+        assert_eq!(select.pick(&wanted, &cells(&select, &rows).expect("fits")), Ok(vec![vec![None]]));
     }
 
     #[test]

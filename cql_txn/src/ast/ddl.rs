@@ -2,6 +2,7 @@
 
 use super::{Name, TableName};
 use crate::print::quote_text;
+use crate::schema::IndexTarget;
 
 /// `CREATE KEYSPACE`
 #[derive(Clone, PartialEq, Debug)]
@@ -83,6 +84,8 @@ pub struct TypeName {
     pub name: Name,
     /// The types between the angle brackets.
     pub arguments: Vec<Self>,
+    /// The number after the type of a vector's elements.
+    pub dimension: Option<u32>,
 }
 
 /// `CREATE TYPE`
@@ -94,6 +97,55 @@ pub struct CreateType {
     pub if_not_exists: bool,
     /// The fields in declaration order.
     pub fields: Vec<(Name, TypeName)>,
+}
+
+/// `ALTER TYPE`
+#[derive(Clone, PartialEq, Debug)]
+pub struct AlterType {
+    /// The type name.
+    pub name: TableName,
+    /// `IF EXISTS`
+    pub if_exists: bool,
+    /// The change to the type.
+    pub change: TypeAlteration,
+}
+
+/// What ALTER TYPE changes.
+#[derive(Clone, PartialEq, Debug)]
+pub enum TypeAlteration {
+    /// `ADD`
+    Add {
+        /// `IF NOT EXISTS`
+        if_not_exists: bool,
+        /// The new field.
+        field: (Name, TypeName),
+    },
+    /// `RENAME … TO …`
+    Rename {
+        /// `IF EXISTS`
+        if_exists: bool,
+        /// The old and new name of each field.
+        fields: Vec<(Name, Name)>,
+    },
+}
+
+/// `CREATE [CUSTOM] INDEX`
+#[derive(Clone, PartialEq, Debug)]
+pub struct CreateIndex {
+    /// The index name, if the statement gives one.
+    pub name: Option<Name>,
+    /// `IF NOT EXISTS`
+    pub if_not_exists: bool,
+    /// The table after ON.
+    pub table: TableName,
+    /// The indexed column.
+    pub column: Name,
+    /// The function around the column, if any.
+    pub target: Option<IndexTarget>,
+    /// The class after USING.
+    pub class: Option<String>,
+    /// `WITH OPTIONS`
+    pub options: Vec<(String, String)>,
 }
 
 /// `ALTER TABLE`
@@ -145,10 +197,10 @@ pub struct PrimaryKey {
     pub clustering: Vec<Name>,
 }
 
-/// `DROP TABLE` or `DROP TYPE`
+/// `DROP TABLE`, `DROP TYPE` or `DROP INDEX`
 #[derive(Clone, PartialEq, Debug)]
 pub struct DropTable {
-    /// The name of the table or type.
+    /// The name of the table, type or index.
     pub table: TableName,
     /// `IF EXISTS`
     pub if_exists: bool,

@@ -3,10 +3,10 @@
 use super::Action;
 use super::types::Resolver;
 use crate::ast::{
-    AlterTable, Alteration, ColumnDefinition, CreateTable, CreateType, Name, PrimaryKey, StatementKind, TableName,
-    TableOption,
+    AlterTable, AlterType, Alteration, ColumnDefinition, CreateTable, CreateType, Name, PrimaryKey, StatementKind,
+    TableName, TableOption, TypeAlteration, TypeName,
 };
-use crate::ddl::{Ddl, TableChange};
+use crate::ddl::{Ddl, TableChange, TypeChange};
 use crate::error::{At, Class, Error};
 use crate::schema::{COLUMNS_MAX, Column, ColumnKind, KEY_COLUMNS_MAX, Schema, Table, TransactionalMode, options};
 use crate::value::{Type, UserType};
@@ -48,6 +48,9 @@ pub(super) fn action(kind: &StatementKind, schema: &Schema, keyspace: Option<&st
             let keyspace = keyspace_of(&drop.table, keyspace)?;
             Ddl::DropType { keyspace, name: drop.table.name.text.clone(), if_exists: drop.if_exists }
         }
+        StatementKind::AlterType(alter) => alter_type(alter, schema, keyspace)?,
+        StatementKind::CreateIndex(create) => super::index::create(create, keyspace)?,
+        StatementKind::DropIndex(drop) => super::index::drop(drop, schema, keyspace)?,
         _ => return Ok(None),
     };
     Ok(Some(Action::Ddl(ddl)))
@@ -59,7 +62,7 @@ const SYSTEM: [&str; 5] = ["system", "system_schema", "system_auth", "system_tra
 const KEYSPACE_NAME_MAX: usize = 48;
 
 /// The longest table name, in bytes.
-const TABLE_NAME_MAX: usize = 222;
+pub(super) const TABLE_NAME_MAX: usize = 222;
 
 /// The longest name of a column, type or field, in bytes: the native protocol cannot send a longer one.
 const NAME_MAX: usize = u16::MAX as usize;
@@ -75,7 +78,7 @@ pub(super) fn refuse_system(keyspace: &str, at: At) -> Result<(), Error> {
     Ok(())
 }
 
-fn keyspace_of(table: &TableName, current: Option<&str>) -> Result<String, Error> {
+pub(super) fn keyspace_of(table: &TableName, current: Option<&str>) -> Result<String, Error> {
     let (keyspace, at) = match (&table.keyspace, current) {
         (Some(keyspace), _) => (keyspace.text.clone(), keyspace.at),
         (None, Some(keyspace)) => (keyspace.to_owned(), table.name.at),
@@ -88,7 +91,7 @@ fn keyspace_of(table: &TableName, current: Option<&str>) -> Result<String, Error
 }
 
 /// Checks the name of a keyspace or table; Cassandra reports the two with different error classes.
-fn check_name(name: &Name, what: &str, max: usize, class: Class) -> Result<(), Error> {
+pub(super) fn check_name(name: &Name, what: &str, max: usize, class: Class) -> Result<(), Error> {
     if name.text.len() <= max && name.text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_') {
         return Ok(());
     }
@@ -117,7 +120,8 @@ fn check_distinct(options: &[TableOption]) -> Result<(), Error> {
 fn create_type(create: &CreateType, schema: &Schema, current: Option<&str>) -> Result<Ddl, Error> {
     let keyspace = keyspace_of(&create.name, current)?;
     let mut types = Resolver::new(schema, &keyspace);
-    if Type::named(&create.name.name.text).is_some() {
+    // The first release allowed the name `duration`.
+    if Type::named(&create.name.name.text).is_some_and(|ty| ty != Type::Duration) {
         return Err(Error::syntax(create.name.name.at, "a built-in type has this name; choose another"));
     }
     let mut fields: Vec<(String, Type)> = Vec::with_capacity(create.fields.len());
@@ -125,14 +129,32 @@ fn create_type(create: &CreateType, schema: &Schema, current: Option<&str>) -> R
         if fields.iter().any(|(known, _)| *known == name.text) {
             return Err(Error::invalid(name.at, format!("field {} is defined twice", name.text)));
         }
-        let ty_of = types.resolve(ty)?;
-        if ty_of == Type::Counter {
-            return Err(Error::invalid(name.at, "a counter cannot be part of a type"));
-        }
-        fields.push((bounded(name)?, ty_of));
+        fields.push(field(name, ty, &mut types)?);
     }
     let ty = UserType { keyspace, name: bounded(&create.name.name)?, fields };
     Ok(Ddl::CreateType { if_not_exists: create.if_not_exists, ty })
+}
+
+fn field(name: &Name, ty: &TypeName, types: &mut Resolver<'_>) -> Result<(String, Type), Error> {
+    match types.resolve(ty)? {
+        Type::Counter => Err(Error::invalid(name.at, "a counter cannot be part of a type")),
+        ty => Ok((bounded(name)?, ty)),
+    }
+}
+
+fn alter_type(alter: &AlterType, schema: &Schema, current: Option<&str>) -> Result<Ddl, Error> {
+    let keyspace = keyspace_of(&alter.name, current)?;
+    let change = match &alter.change {
+        TypeAlteration::Add { if_not_exists, field: (name, ty) } => {
+            let (name, ty) = field(name, ty, &mut Resolver::new(schema, &keyspace))?;
+            TypeChange::Add { if_not_exists: *if_not_exists, name, ty }
+        }
+        TypeAlteration::Rename { if_exists, fields } => {
+            let fields = fields.iter().map(|(from, to)| Ok((from.text.clone(), bounded(to)?)));
+            TypeChange::Rename { if_exists: *if_exists, fields: fields.collect::<Result<_, Error>>()? }
+        }
+    };
+    Ok(Ddl::AlterType { keyspace, name: alter.name.name.text.clone(), if_exists: alter.if_exists, change })
 }
 
 fn alter_table(alter: &AlterTable, schema: &Schema, current: Option<&str>) -> Result<Ddl, Error> {
@@ -185,13 +207,21 @@ fn table(create: &CreateTable, schema: &Schema, keyspace: &str) -> Result<Table,
     let mut columns: Vec<Column> = columns.into_iter().map(|(_, column)| column).collect();
     clustering_order(&create.clustering_order, &key, &mut columns)?;
     let (mode, options) = table_options(&create.options)?;
-    // A table with counters cannot be transactional.
+    // A table with counters is transactional in either mode, and is stored as in the first release.
     let has_counters = columns.iter().any(|column| column.ty == Type::Counter);
-    let mode = mode.unwrap_or(if has_counters { TransactionalMode::Off } else { TransactionalMode::Full });
-    check_columns(&columns, &create.table.name, mode)?;
+    let mode = if has_counters { TransactionalMode::Off } else { mode.unwrap_or(TransactionalMode::Full) };
+    check_columns(&columns, &create.table.name)?;
     let next_column = columns.len() as u16;
     let id = TableId::default();
-    Ok(Table { id, name: name.text.clone(), columns, next_column, transactional_mode: mode, options })
+    Ok(Table {
+        id,
+        name: name.text.clone(),
+        columns,
+        next_column,
+        transactional_mode: mode,
+        options,
+        indexes: Vec::new(),
+    })
 }
 
 /// Returns the primary key, declared inline or in a clause, after checking that its columns exist and are distinct.
@@ -239,9 +269,9 @@ fn position(definition: &ColumnDefinition, key: &PrimaryKey) -> usize {
 }
 
 /// Checks key types, static columns and counters against the table as a whole.
-fn check_columns(columns: &[Column], table: &Name, mode: TransactionalMode) -> Result<(), Error> {
+fn check_columns(columns: &[Column], table: &Name) -> Result<(), Error> {
     let is_key = |column: &&Column| matches!(column.kind, ColumnKind::PartitionKey | ColumnKind::Clustering);
-    let unfit = |column: &&Column| column.ty.is_open() || column.ty == Type::Counter;
+    let unfit = |column: &&Column| column.ty.is_open() || column.ty == Type::Counter || column.ty.has_duration();
     if let Some(column) = columns.iter().filter(is_key).find(unfit) {
         let message = format!("column {} of type {} cannot be part of a key", column.name, column.ty.cql_name());
         return Err(Error::invalid(table.at, message));
@@ -255,13 +285,7 @@ fn check_columns(columns: &[Column], table: &Name, mode: TransactionalMode) -> R
         .iter()
         .filter(|column| !is_key(column))
         .partition::<Vec<&Column>, _>(|column| column.ty == Type::Counter);
-    if counters.is_empty() {
-        return Ok(());
-    }
-    if mode == TransactionalMode::Full {
-        return Err(Error::invalid(table.at, "a table with counters cannot have transactional_mode = 'full'"));
-    }
-    if !others.is_empty() {
+    if !counters.is_empty() && !others.is_empty() {
         return Err(Error::invalid(
             table.at,
             "a table cannot mix counter and non-counter columns outside its primary key",

@@ -1,143 +1,235 @@
-//! Binding of function calls and type hints in terms.
+//! The signatures of the built-in functions and of CAST.
 
-use super::literal::constant;
-use super::prepared::Extra;
+use super::expression::{Scope, Typed, is_untyped, unbracketed};
 use super::{Binder, ColumnSpec};
-use crate::ast::{Name, Term, TermKind, TypeName};
-use crate::error::{At, Error};
-use crate::template::{Argument, Call, Scalar, Source};
-use crate::value::{Type, from_text};
+use crate::ast::{Function, Name, Term, TermKind};
+use crate::error::Error;
+use crate::expr::{Builtin, Math, TimeFunction};
+use crate::value::{Type, is_number};
 
-/// Maximum number of values that function calls and INSERT JSON may produce in one statement.
-const HIDDEN_MAX: usize = 16_384;
+/// A function call that is being bound.
+struct Call<'c> {
+    place: &'c ColumnSpec,
+    name: &'c Name,
+    terms: &'c [Term],
+    /// The type that the context prefers for the result.
+    wanted: Option<&'c Type>,
+}
 
-impl Binder<'_> {
-    /// Binds a function call, whose return type must be assignable to `spec`.
-    pub(super) fn called(&mut self, spec: &ColumnSpec, name: &Name, arguments: &[Term]) -> Result<Source, Error> {
-        let call = self.call(spec, name, arguments)?;
-        let ty = call.function.ty();
-        check_assignable(spec, &ty, name)?;
-        let index = self.hide(1, Extra::Call(call), name.at)?;
-        Ok(Source::Marker { index, ty: spec.ty.clone() })
+impl Call<'_> {
+    fn argument(&self, position: usize, ty: &Type) -> ColumnSpec {
+        self.place.with(format!("arg{position}(system.{})", self.name.text), ty)
     }
 
-    /// Binds the timestamp string `'now'`.
-    pub(super) fn current_timestamp(&mut self, at: At) -> Result<Source, Error> {
-        let index = self.hide(1, Extra::Call(Call { function: Scalar::Timestamp, argument: None, at }), at)?;
-        Ok(Source::Marker { index, ty: Type::Timestamp })
-    }
-
-    /// Reserves `count` hidden markers after the client's, for the values that `extra` computes. Returns the first
-    /// index.
-    pub(super) fn hide(&mut self, count: usize, extra: Extra, at: At) -> Result<u16, Error> {
-        let first = self.hidden;
-        self.hidden += count;
-        if self.hidden > HIDDEN_MAX {
-            let message = format!("functions and JSON produce more than {HIDDEN_MAX} values; split the statement");
-            return Err(Error::invalid(at, message));
-        }
-        self.extras.push(extra);
-        Ok((self.markers.len() + first) as u16)
-    }
-
-    fn call(&mut self, spec: &ColumnSpec, name: &Name, arguments: &[Term]) -> Result<Call, Error> {
-        let (lowest, highest) = if matches!(spec.ty, Type::TimeUuid | Type::Uuid) { (0, 0xff) } else { (0x80, 0x7f) };
-        let of = &ColumnSpec { name: format!("arg0(system.{})", name.text), ..spec.clone() };
-        let plain = |function| Ok((function, None));
-        let (function, argument) = match (&*name.text, arguments) {
-            ("uuid", []) => plain(Scalar::Uuid),
-            ("now" | "currenttimeuuid" | "current_timeuuid", []) => plain(Scalar::Now),
-            ("currenttimestamp" | "current_timestamp", []) => plain(Scalar::Timestamp),
-            ("currentdate" | "current_date", []) => plain(Scalar::Date),
-            ("currenttime" | "current_time", []) => plain(Scalar::Time),
-            ("totimestamp" | "to_timestamp", [term]) => self.time_of(of, term, Scalar::ToTimestamp),
-            ("todate" | "to_date", [term]) => self.time_of(of, term, Scalar::ToDate),
-            ("tounixtimestamp" | "to_unix_timestamp", [term]) => self.time_of(of, term, Scalar::ToUnixTimestamp),
-            ("mintimeuuid" | "min_timeuuid", [term]) => self.timestamp(of, term, Scalar::MinTimeUuid(lowest)),
-            ("maxtimeuuid" | "max_timeuuid", [term]) => self.timestamp(of, term, Scalar::MaxTimeUuid(highest)),
-            (text, _) => {
-                let message = format!("unknown function {text} with {} arguments", arguments.len());
-                return Err(Error::invalid(name.at, message));
-            }
-        }?;
-        Ok(Call { function, argument, at: name.at })
-    }
-
-    /// Binds the argument of a function that takes a timestamp.
-    fn timestamp(
-        &mut self,
-        spec: &ColumnSpec,
-        term: &Term,
-        function: Scalar,
-    ) -> Result<(Scalar, Option<Argument>), Error> {
-        let (argument, ty) = self.argument(spec, term, Type::Timestamp)?;
-        if ty != Type::Timestamp {
-            return Err(Error::invalid(term.at, format!("expected a timestamp, found type {}", ty.cql_name())));
-        }
-        Ok((function, Some(argument)))
-    }
-
-    /// Binds the argument of a function that takes a timeuuid, timestamp or date.
-    fn time_of(
-        &mut self,
-        spec: &ColumnSpec,
-        term: &Term,
-        function: impl FnOnce(Type) -> Scalar,
-    ) -> Result<(Scalar, Option<Argument>), Error> {
-        let (argument, ty) = self.argument(spec, term, Type::TimeUuid)?;
-        if !matches!(ty, Type::TimeUuid | Type::Timestamp | Type::Date) {
-            let message = format!("expected a timeuuid, timestamp or date, found type {}", ty.cql_name());
-            return Err(Error::invalid(term.at, message));
-        }
-        Ok((function(ty), Some(argument)))
-    }
-
-    /// Binds a time argument and infers its type, which is `default` for a marker. A bigint counts as a timestamp.
-    fn argument(&mut self, spec: &ColumnSpec, term: &Term, default: Type) -> Result<(Argument, Type), Error> {
-        let as_time = |ty| if ty == Type::BigInt { Type::Timestamp } else { ty };
-        let ty = match &term.kind {
-            TermKind::Call(name, arguments) => {
-                let call = self.call(spec, name, arguments)?;
-                let ty = as_time(call.function.ty());
-                return Ok((Argument::Call(Box::new(call)), ty));
-            }
-            TermKind::Cast(of, _) => as_time(self.cast_type(spec, of)?),
-            TermKind::Text(_) | TermKind::Integer(_) => Type::Timestamp,
-            _ => default,
-        };
-        Ok((Argument::Source(self.source_of(ColumnSpec { ty: ty.clone(), ..spec.clone() }, term)?), ty))
-    }
-
-    /// Binds `(type) term`. A hint converts nothing: the term must be valid for both the hinted and the receiving type.
-    pub(super) fn cast(&mut self, spec: &ColumnSpec, of: &TypeName, term: &Term) -> Result<Source, Error> {
-        let ty = self.cast_type(spec, of)?;
-        check_assignable(spec, &ty, &of.name)?;
-        if let Some(constant) = constant(&term.kind) {
-            from_text(&ty, constant).map_err(|why| Error::invalid(term.at, format!("column {}: {why}", spec.name)))?;
-        }
-        self.source_of(spec.clone(), term)
-    }
-
-    fn cast_type(&self, spec: &ColumnSpec, of: &TypeName) -> Result<Type, Error> {
-        super::types::resolve(of, self.schema, &spec.keyspace)
+    fn takes(&self, what: &str, found: &Type) -> Error {
+        Error::invalid(
+            self.name.at,
+            format!("{}() takes {what}, not a value of type {}", self.name.text, found.cql_name()),
+        )
     }
 }
 
-/// Checks that the bytes of a value of type `ty` can be used unchanged as a value for `spec`.
-fn check_assignable(spec: &ColumnSpec, ty: &Type, name: &Name) -> Result<(), Error> {
-    let same_bytes = matches!(
-        (&spec.ty, ty),
-        (Type::Blob, _)
-            | (Type::VarInt, Type::Int | Type::BigInt | Type::Timestamp)
-            | (Type::BigInt, Type::Timestamp)
-            | (Type::Timestamp | Type::Time, Type::BigInt)
-            | (Type::Date, Type::Int)
-    );
-    if same_bytes || spec.ty.accepts(ty) {
-        return Ok(());
+impl Binder<'_> {
+    pub(super) fn function(
+        &mut self,
+        place: &ColumnSpec,
+        name: &Name,
+        terms: &[Term],
+        wanted: Option<&Type>,
+    ) -> Result<Typed, Error> {
+        let call = Call { place, name, terms, wanted };
+        // Most functions have a name in camel case and one in snake case.
+        let word = name.text.replace('_', "");
+        if let Some(typed) = self.time_function(&call, &word)? {
+            return Ok(typed);
+        }
+        let scalar = |name: Option<&str>| Type::named(name?);
+        if let ([_], Some(ty)) = (terms, scalar(word.strip_suffix("asblob"))) {
+            return Ok(Typed { ty: Type::Blob, ..self.argument_of(&call, 0, &ty)? });
+        }
+        if let ([_], Some(ty)) = (terms, scalar(word.strip_prefix("blobas"))) {
+            return Ok(Typed::call(Builtin::Reinterpret(ty.clone()), [self.argument_of(&call, 0, &Type::Blob)?], ty));
+        }
+        match (&*word, terms.len()) {
+            ("tojson", 1) => {
+                let value = self.argument(&call, 0, None)?;
+                Ok(Typed::call(Builtin::ToJson(value.ty.clone()), [value], Type::Text))
+            }
+            ("length", 1) => Ok(Typed::call(Builtin::Length, [self.argument_of(&call, 0, &Type::Text)?], Type::Int)),
+            ("octetlength", 1) => Ok(Typed::call(Builtin::OctetLength, [self.argument(&call, 0, None)?], Type::Int)),
+            ("abs", 1) => self.math(&call, Math::Abs),
+            ("round", 1) => self.math(&call, Math::Round),
+            ("exp", 1) => self.math(&call, Math::Exp),
+            ("log", 1) => self.math(&call, Math::Log),
+            ("log10", 1) => self.math(&call, Math::Log10),
+            (
+                "mapkeys" | "mapvalues" | "collectioncount" | "collectionmin" | "collectionmax" | "collectionsum"
+                | "collectionavg",
+                1,
+            ) => self.of_collection(&call, &word),
+            ("token", _) => self.token(&call),
+            (word, count) => {
+                let message = match Function::named(word) {
+                    Some(function) if function.is_time() => {
+                        format!("{word}() takes a column, element or field in a select list")
+                    }
+                    Some(_) if count == 1 => {
+                        format!("the aggregate {word}() is allowed only in a select list, outside other aggregates")
+                    }
+                    _ if name.text.starts_with("mask_") => {
+                        "masking functions (dynamic data masking) are not supported".to_owned()
+                    }
+                    _ if name.text.starts_with("similarity_") => {
+                        "vector search, with its similarity functions, is not supported".to_owned()
+                    }
+                    _ => format!(
+                        "unknown function {} with {count} arguments; user-defined functions are not supported",
+                        name.text
+                    ),
+                };
+                Err(Error::invalid(name.at, message))
+            }
+        }
     }
-    let (wanted, found) = (spec.ty.cql_name(), ty.cql_name());
-    let message =
-        format!("column {}: expected a value of type {wanted}, found {} of type {found}", spec.name, name.text);
-    Err(Error::invalid(name.at, message))
+
+    fn argument(&mut self, call: &Call<'_>, position: usize, wanted: Option<&Type>) -> Result<Typed, Error> {
+        self.expression(&call.argument(position, &call.place.ty), &call.terms[position], wanted)
+    }
+
+    fn argument_of(&mut self, call: &Call<'_>, position: usize, ty: &Type) -> Result<Typed, Error> {
+        Ok(Typed { expr: self.expression_for(&call.argument(position, ty), &call.terms[position])?, ty: ty.clone() })
+    }
+
+    fn time_function(&mut self, call: &Call<'_>, word: &str) -> Result<Option<Typed>, Error> {
+        let (lowest, highest) =
+            if matches!(call.wanted, Some(Type::TimeUuid | Type::Uuid)) { (0, 0xff) } else { (0x80, 0x7f) };
+        let mut arguments = Vec::new();
+        let mut time = |binder: &mut Self, allowed: &[Type]| {
+            let typed = binder.time_argument(call, allowed)?;
+            let ty = typed.ty.clone();
+            arguments.push(typed);
+            Ok::<_, Error>(ty)
+        };
+        let instants = [Type::TimeUuid, Type::Timestamp, Type::Date];
+        let function = match (word, call.terms.len()) {
+            ("uuid", 0) => TimeFunction::Uuid,
+            ("now" | "currenttimeuuid", 0) => TimeFunction::Now,
+            ("currenttimestamp", 0) => TimeFunction::Timestamp,
+            ("currentdate", 0) => TimeFunction::Date,
+            ("currenttime", 0) => TimeFunction::Time,
+            ("totimestamp", 1) => TimeFunction::ToTimestamp(time(self, &instants)?),
+            ("todate", 1) => TimeFunction::ToDate(time(self, &instants)?),
+            ("tounixtimestamp", 1) => TimeFunction::ToUnixTimestamp(time(self, &instants)?),
+            ("mintimeuuid", 1) => time(self, &[Type::Timestamp]).map(|_| TimeFunction::MinTimeUuid(lowest))?,
+            ("maxtimeuuid", 1) => time(self, &[Type::Timestamp]).map(|_| TimeFunction::MaxTimeUuid(highest))?,
+            ("floor", count @ (2 | 3)) => {
+                let allowed = [Type::Timestamp, Type::TimeUuid, Type::Date, Type::Time];
+                let ty = time(self, &allowed[..if count == 2 { 4 } else { 3 }])?;
+                arguments.push(self.argument_of(call, 1, &Type::Duration)?);
+                if count == 3 {
+                    arguments.push(self.argument_of(call, 2, if ty == Type::Date { &ty } else { &Type::Timestamp })?);
+                }
+                TimeFunction::Floor(ty)
+            }
+            _ => return Ok(None),
+        };
+        let ty = function.ty();
+        Ok(Some(Typed::call(Builtin::Time(function), arguments, ty)))
+    }
+
+    /// Binds the first argument, which must have one of the `allowed` types. A marker has the first of them, and a
+    /// number or string is a timestamp.
+    fn time_argument(&mut self, call: &Call<'_>, allowed: &[Type]) -> Result<Typed, Error> {
+        let typed = match &unbracketed(&call.terms[0]).kind {
+            TermKind::Text(_) | TermKind::Integer(_) => self.argument_of(call, 0, &Type::Timestamp)?,
+            TermKind::Cast(hint, inner) if hint.name.text == "bigint" && is_untyped(inner) => {
+                let source = self.cast(&call.argument(0, &Type::Timestamp), hint, inner)?;
+                Typed { expr: source.into(), ty: Type::Timestamp }
+            }
+            _ if is_untyped(&call.terms[0]) => self.argument_of(call, 0, &allowed[0])?,
+            _ => self.argument(call, 0, None)?,
+        };
+        let ty = match typed.ty {
+            Type::BigInt => Type::Timestamp,
+            Type::SignedTimeUuid => Type::TimeUuid,
+            ty => ty,
+        };
+        if !allowed.contains(&ty) {
+            return Err(
+                call.takes(&format!("a {}", allowed.iter().map(Type::cql_name).collect::<Vec<_>>().join(" or ")), &ty)
+            );
+        }
+        Ok(Typed { expr: typed.expr, ty })
+    }
+
+    fn math(&mut self, call: &Call<'_>, function: Math) -> Result<Typed, Error> {
+        let number = self.argument(call, 0, call.wanted.filter(|ty| is_number(ty)))?;
+        match number.ty.clone() {
+            ty @ (Type::Decimal | Type::VarInt) if !matches!(function, Math::Abs | Math::Round) => {
+                Err(call.takes("a number of a fixed width, such as CAST(x AS double)", &ty))
+            }
+            ty if is_number(&ty) => Ok(Typed::call(Builtin::Math(function, ty.clone()), [number], ty)),
+            ty => Err(call.takes("a number", &ty)),
+        }
+    }
+
+    fn of_collection(&mut self, call: &Call<'_>, word: &str) -> Result<Typed, Error> {
+        let collection = self.argument(call, 0, None)?;
+        let (function, ty) = match (word, collection.ty.unfrozen()) {
+            ("mapkeys", Type::Map(of)) => (Builtin::MapKeys, Type::Set(Box::new(of.0.clone()))),
+            ("mapvalues", Type::Map(of)) => (Builtin::MapValues, Type::List(Box::new(of.1.clone()))),
+            ("collectioncount", Type::List(_) | Type::Set(_) | Type::Map(_)) => (Builtin::Count, Type::Int),
+            ("collectionmin", Type::List(of) | Type::Set(of)) => (Builtin::Least((**of).clone()), (**of).clone()),
+            ("collectionmax", Type::List(of) | Type::Set(of)) => (Builtin::Greatest((**of).clone()), (**of).clone()),
+            ("collectionsum", Type::List(of) | Type::Set(of)) if is_number(of) => {
+                (Builtin::Sum((**of).clone()), (**of).clone())
+            }
+            ("collectionavg", Type::List(of) | Type::Set(of)) if is_number(of) => {
+                (Builtin::Average((**of).clone()), (**of).clone())
+            }
+            ("mapkeys" | "mapvalues", ty) => return Err(call.takes("a map", ty)),
+            ("collectioncount", ty) => return Err(call.takes("a collection", ty)),
+            ("collectionmin" | "collectionmax", ty) => return Err(call.takes("a list or set", ty)),
+            (_, ty) => return Err(call.takes("a list or set of numbers", ty)),
+        };
+        Ok(Typed::call(function, [collection], ty))
+    }
+
+    /// `token()` of values with the types of the table's partition key.
+    fn token(&mut self, call: &Call<'_>) -> Result<Typed, Error> {
+        let table =
+            self.schema.table(&call.place.keyspace, &call.place.table).filter(|_| self.scope != Scope::References);
+        let Some(key) = table.map(|table| table.partition_key()).filter(|key| key.len() == call.terms.len()) else {
+            return Err(Error::invalid(
+                call.name.at,
+                "token() takes one value for each partition key column of the table",
+            ));
+        };
+        let parts = key.iter().enumerate().map(|(position, column)| self.argument_of(call, position, &column.ty));
+        Ok(Typed::call(Builtin::Token, parts.collect::<Result<Vec<_>, _>>()?, Type::BigInt))
+    }
+
+    /// Binds `CAST(term AS target)`.
+    pub(super) fn conversion(&mut self, place: &ColumnSpec, term: &Term, target: &Name) -> Result<Typed, Error> {
+        let to =
+            Type::named(&target.text).ok_or_else(|| Error::syntax(target.at, "CAST needs a scalar type after AS"))?;
+        let value = self.expression(&place.with(format!("arg0(system.cast_as_{})", to.cql_name()), &to), term, None)?;
+        let from = if value.ty == Type::SignedTimeUuid { Type::TimeUuid } else { value.ty.clone() };
+        let has_text = from.components().is_empty() && !matches!(from, Type::Blob | Type::Duration | Type::Text);
+        let function = match (&from, &to) {
+            _ if from == to => return Ok(value),
+            (Type::Timestamp, Type::BigInt) => Builtin::Reinterpret(Type::BigInt),
+            _ if is_number(&from) && is_number(&to) && to != Type::Counter => Builtin::Convert(from, to.clone()),
+            (_, Type::Text | Type::Ascii) if has_text => Builtin::ToText(from),
+            (Type::TimeUuid | Type::Timestamp, Type::Date) => Builtin::Time(TimeFunction::ToDate(from)),
+            (Type::TimeUuid | Type::Date, Type::Timestamp) => Builtin::Time(TimeFunction::ToTimestamp(from)),
+            _ => {
+                return Err(Error::invalid(
+                    term.at,
+                    format!("a value of type {} cannot be cast to {}", from.cql_name(), to.cql_name()),
+                ));
+            }
+        };
+        Ok(Typed::call(function, [value], to))
+    }
 }

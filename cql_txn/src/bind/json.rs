@@ -1,4 +1,4 @@
-//! INSERT JSON: converts a JSON object to column values.
+//! INSERT JSON and `fromJson()`: converts JSON text to values.
 
 use super::prepared::{Extra, Given};
 use super::{Binder, ColumnSpec};
@@ -79,23 +79,51 @@ impl JsonRow {
             .ok_or_else(|| wrong("INSERT JSON requires a string, got null".into()))?;
         let text = String::from_utf8_lossy(&text);
         let mut fields = object(&text, self.at)?;
-        let mut binder = Binder::new(schema, None, &[]);
+
         let mut found = Vec::with_capacity(self.columns.len());
         for column in &self.columns {
             let Some(value) = fields.remove(&column.name) else {
                 found.push(if self.keeps_others { Given::NotSet } else { Given::Null });
                 continue;
             };
-            let kind =
-                term(&column.ty, value, self.at).map_err(|why| wrong(format!("column {}: {why}", column.name)))?;
-            let term = Term { kind, at: self.at };
-            found.push(binder.source_of(column.clone(), &term)?.bytes(&[], self.at)?.map_or(Given::Null, Given::Bytes));
+            found.push(value_of(column, value, schema, self.at)?);
         }
         match fields.keys().next() {
             None => Ok(found),
             Some(field) => Err(wrong(format!("unknown column {field} in the JSON object"))),
         }
     }
+}
+
+/// The argument of `fromJson()`, which is parsed at bind time.
+#[derive(Clone, PartialEq, Debug)]
+pub(super) struct JsonValue {
+    source: Source,
+    spec: ColumnSpec,
+    at: At,
+}
+
+impl Binder<'_> {
+    /// Binds `fromJson(text)` as a value for `spec`.
+    pub(super) fn json_value(&mut self, spec: &ColumnSpec, name: &Name, text: &Term) -> Result<Source, Error> {
+        let argument = ColumnSpec { name: format!("arg0(system.{})", name.text), ty: Type::Text, ..spec.clone() };
+        let value = JsonValue { source: self.source_of(argument, text)?, spec: spec.clone(), at: name.at };
+        Ok(Source::Marker { index: self.hide(1, Extra::FromJson(value), name.at)?, ty: spec.ty.clone() })
+    }
+}
+
+impl JsonValue {
+    pub(super) fn value(&self, values: &[Bind<'_>], schema: &Schema) -> Result<Given, Error> {
+        let Some(text) = self.source.bytes(values, self.at)? else { return Ok(Given::Null) };
+        let text = String::from_utf8_lossy(&text);
+        value_of(&self.spec, parse(&text).map_err(|why| Error::invalid(self.at, why))?, schema, self.at)
+    }
+}
+
+fn value_of(spec: &ColumnSpec, value: &RawValue, schema: &Schema, at: At) -> Result<Given, Error> {
+    let kind = term(&spec.ty, value, at).map_err(|why| Error::invalid(at, format!("column {}: {why}", spec.name)))?;
+    let source = Binder::new(schema, None, &[]).source_of(spec.clone(), &Term { kind, at })?;
+    Ok(source.bytes(&[], at)?.map_or(Given::Null, Given::Bytes))
 }
 
 /// Members stay unparsed until their CQL type is known, so that numbers do not lose digits in an `f64`.
@@ -161,7 +189,10 @@ fn string(ty: &Type, text: String, at: At) -> Result<TermKind, String> {
             TermKind::Blob(bytes.ok_or("a blob must be 0x followed by an even number of hex digits")?)
         }
         Type::Boolean => text.to_ascii_lowercase().parse().map_or(TermKind::Text(text), TermKind::Boolean),
-        Type::List(_) | Type::Set(_) | Type::Map(_) | Type::Tuple(_) | Type::User(_) => composite(ty, &text, at)?,
+        Type::List(_) | Type::Set(_) | Type::Map(_) | Type::Tuple(_) | Type::User(_) | Type::Vector(..) => {
+            composite(ty, &text, at)?
+        }
+        Type::Duration => TermKind::Duration(text),
         _ => number(&text),
     })
 }
@@ -171,7 +202,9 @@ fn composite(ty: &Type, text: &str, at: At) -> Result<TermKind, String> {
     let items = || parse::<Vec<&RawValue>>(text).map(Vec::into_iter);
     let members = || parse::<Object<'_>>(text).map(Object::into_iter);
     Ok(match ty.unfrozen() {
-        Type::List(item) => TermKind::List(items()?.map(|value| of(item, value)).collect::<Result<_, _>>()?),
+        Type::List(item) | Type::Vector(item, _) => {
+            TermKind::List(items()?.map(|value| of(item, value)).collect::<Result<_, _>>()?)
+        }
         Type::Set(item) => TermKind::Set(items()?.map(|value| of(item, value)).collect::<Result<_, _>>()?),
         Type::Tuple(types) => {
             let items = items()?;

@@ -8,13 +8,6 @@ use crate::value::{ScalarText, Type, composite, from_text};
 use std::borrow::Cow;
 
 impl Binder<'_> {
-    /// Binds `term` as a value for `column` of `table`.
-    pub(super) fn source(&mut self, table: usize, column: usize, term: &Term) -> Result<Source, Error> {
-        let column = self.column_at(table, column);
-        let spec = self.tables[table].spec(column);
-        self.source_of(spec, term)
-    }
-
     /// Binds `term` as a value with the name and type in `spec`.
     pub(super) fn source_of(&mut self, mut spec: ColumnSpec, term: &Term) -> Result<Source, Error> {
         if let TermKind::Marker(index) = &term.kind {
@@ -30,7 +23,9 @@ impl Binder<'_> {
         let wrong = |why: String| Error::invalid(term.at, format!("column {}: {why}", spec.name));
         match (spec.ty.unfrozen(), &term.kind) {
             (_, TermKind::Null) => Ok(Source::Null),
-            (_, TermKind::Call(name, arguments)) => self.called(&spec, name, arguments),
+            (_, TermKind::Call(..) | TermKind::Arithmetic(..) | TermKind::Negate(_) | TermKind::Convert(..)) => {
+                self.computed(&spec, term)
+            }
             (_, TermKind::Cast(ty, inner)) => self.cast(&spec, ty, inner),
             (Type::Timestamp, TermKind::Text(text)) if text.eq_ignore_ascii_case("now") => {
                 self.current_timestamp(term.at)
@@ -77,9 +72,12 @@ impl Binder<'_> {
 }
 
 /// Pairs the terms of a collection, tuple or user type literal with their types, in serialization order.
-fn part_types<'t>(ty: &Type, kind: &'t TermKind) -> Result<Vec<(Type, Option<&'t Term>)>, String> {
+pub(super) fn part_types<'t>(ty: &Type, kind: &'t TermKind) -> Result<Vec<(Type, Option<&'t Term>)>, String> {
     Ok(match (ty.unfrozen(), kind) {
         (Type::List(of), TermKind::List(terms)) | (Type::Set(of), TermKind::Set(terms)) => {
+            terms.iter().map(|term| ((**of).clone(), Some(term))).collect()
+        }
+        (Type::Vector(of, dimension), TermKind::List(terms)) if terms.len() == usize::from(*dimension) => {
             terms.iter().map(|term| ((**of).clone(), Some(term))).collect()
         }
         (Type::Map(of), TermKind::Map(entries)) => {
@@ -108,9 +106,9 @@ fn part_types<'t>(ty: &Type, kind: &'t TermKind) -> Result<Vec<(Type, Option<&'t
 }
 
 /// The name of a marker at `position` inside a literal for `spec`.
-fn part_name(spec: &ColumnSpec, position: usize) -> String {
+pub(super) fn part_name(spec: &ColumnSpec, position: usize) -> String {
     match spec.ty.unfrozen() {
-        Type::Tuple(_) => format!("{}[{position}]", spec.name),
+        Type::Tuple(_) | Type::Vector(..) => format!("{}[{position}]", spec.name),
         Type::User(user) => format!("{}.{}", spec.name, user.fields[position].0),
         Type::Map(_) if position.is_multiple_of(2) => format!("key({})", spec.name),
         _ => format!("value({})", spec.name),
@@ -126,6 +124,7 @@ pub(super) fn constant(kind: &TermKind) -> Option<ScalarText<'_>> {
         TermKind::Boolean(value) => ScalarText::Boolean(*value),
         TermKind::Blob(bytes) => ScalarText::Blob(bytes),
         TermKind::Uuid(text) => ScalarText::Uuid(text),
+        TermKind::Duration(text) => ScalarText::Duration(text),
         _ => return None,
     })
 }

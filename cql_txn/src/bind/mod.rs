@@ -1,14 +1,21 @@
 //! The binder: resolves names and checks types against a schema, turning a parsed statement into a prepared one.
 
+mod counter;
 mod ddl;
+mod expression;
+mod filter;
 mod function;
+mod index;
 mod json;
 mod keyspace;
+mod label;
 mod literal;
 mod mutation;
 mod names;
 mod part;
 mod prepared;
+mod projection;
+mod reference;
 mod relations;
 mod scan;
 mod select;
@@ -17,15 +24,15 @@ mod storage;
 mod transaction;
 mod types;
 
-pub(crate) use prepared::Given;
 pub use prepared::{Action, Bound, ColumnSpec, Prepared, TableAccess};
 
-use crate::ast::{Marker, Statement, StatementKind, Term};
+use crate::ast::{Marker, Select, Statement, StatementKind, Term};
 use crate::error::{At, Error};
 use crate::plan::{Header, Name, PlanColumn, PlanTable};
 use crate::schema::{Column, ColumnKind, Keyspace, Schema, Table};
-use crate::template::{TableUse, Template};
+use crate::template::{ItemUse, TableUse, Template};
 use crate::value::{Type, parts};
+use expression::Scope;
 use prepared::Extra;
 use protocol::ClusterVersion;
 use std::borrow::Cow;
@@ -63,6 +70,23 @@ pub fn prepare_at(
     Ok(binder.finish(result))
 }
 
+/// Prepares a SELECT on a table of `schema` whose rows the caller passes to [`Prepared::select_from`].
+///
+/// It may restrict any column without ALLOW FILTERING, and order by any column.
+pub fn prepare_local(
+    select: &Select,
+    markers: &[Marker],
+    schema: &Schema,
+    keyspace: Option<&str>,
+) -> Result<Prepared, Error> {
+    let mut binder = Binder { is_local: true, ..Binder::new(schema, keyspace, markers) };
+    let result = binder.returning_select(select)?;
+    let UsedTable { table, columns, .. } = &binder.tables[0];
+    let position = |column: &Column| table.columns.iter().take_while(|other| other.id != column.id).count();
+    binder.template.local_columns = columns.iter().map(|column| (position(column), column.ty.clone())).collect();
+    Ok(binder.finish(Some(result)))
+}
+
 /// A table and the columns that the statement uses, primary key columns first.
 struct UsedTable<'a> {
     keyspace: &'a Keyspace,
@@ -81,6 +105,8 @@ struct UsedLet<'a> {
     table: usize,
     /// `None` is `SELECT *`.
     columns: Option<Vec<usize>>,
+    /// The selectors that have an alias, with their types.
+    aliases: Vec<(&'a str, ItemUse, Type)>,
 }
 
 /// The state of preparing one statement.
@@ -99,6 +125,14 @@ struct Binder<'a> {
     /// The number of values that `extras` produce.
     hidden: usize,
     in_transaction: bool,
+    /// Whether the caller holds the table's rows.
+    is_local: bool,
+    /// What the names in an expression stand for.
+    scope: Scope,
+    /// The values that the plan of a SELECT returns for its projection.
+    items: Vec<ItemUse>,
+    /// The branch of a transaction that is being bound.
+    branch: Option<usize>,
     /// Whether the statement, or any statement of the batch, has an IF clause.
     is_conditional: bool,
     /// What the IF clauses of the statement or batch test.
@@ -123,6 +157,10 @@ impl<'a> Binder<'a> {
             extras: Vec::new(),
             hidden: 0,
             in_transaction: false,
+            is_local: false,
+            scope: Scope::Constants,
+            items: Vec::new(),
+            branch: None,
             is_conditional: false,
             tested: single::Tested::default(),
             prefers_v2: false,
@@ -251,6 +289,7 @@ impl<'a> UsedTable<'a> {
             statics: (0..self.columns.len()).filter(|column| self.is_static(*column)).collect(),
             open: (0..self.columns.len()).filter(|column| self.columns[*column].ty.is_open()).collect(),
             lists: (0..self.columns.len()).filter(|column| matches!(self.columns[*column].ty, Type::List(_))).collect(),
+            has_counters: self.table.has_counters(),
             gc_grace: self.table.gc_grace(),
         }
     }
@@ -268,7 +307,7 @@ impl<'a> UsedTable<'a> {
 fn has_decimal(ty: &Type) -> bool {
     match ty.unfrozen() {
         Type::Decimal => true,
-        Type::List(of) | Type::Set(of) => has_decimal(of),
+        Type::List(of) | Type::Set(of) | Type::Vector(of, _) => has_decimal(of),
         Type::Map(of) => has_decimal(&of.0) || has_decimal(&of.1),
         ty => parts(ty).into_iter().any(has_decimal),
     }

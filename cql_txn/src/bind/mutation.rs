@@ -1,6 +1,7 @@
 //! Binds INSERT, UPDATE and DELETE.
 
 use super::names::{Given, GivenValues, Restricted};
+
 use super::part::Usage;
 use super::{Binder, ColumnSpec};
 use crate::ast::{
@@ -8,7 +9,7 @@ use crate::ast::{
     TermKind, Update, Using,
 };
 use crate::error::{At, Error};
-use crate::plan::{Op, TIME_TO_LIVE, WriteKind};
+use crate::plan::{Op, StatementLogic, TIME_TO_LIVE, WriteKind};
 use crate::schema::ColumnKind;
 use crate::template::{AssignmentUse, OperandUse, PartUse, ReadUse, Source, Times, WriteUse};
 use crate::value::{Type, is_number};
@@ -36,15 +37,23 @@ impl Binder<'_> {
     }
 
     pub(super) fn mutation(&mut self, mutation: &Mutation) -> Result<(), Error> {
+        let table = self.written(match mutation {
+            Mutation::Insert(Insert { table, .. })
+            | Mutation::Update(Update { table, .. })
+            | Mutation::Delete(Delete { table, .. }) => table,
+        })?;
+        if self.tables[table].table.has_counters() {
+            self.check_counter_write(mutation)?;
+        }
+        self.template.logic.plan.statements.push(StatementLogic { branch: self.branch, ..StatementLogic::default() });
         match mutation {
-            Mutation::Insert(insert) => self.insert(insert),
-            Mutation::Update(update) => self.update(update),
-            Mutation::Delete(delete) => self.delete(delete),
+            Mutation::Insert(insert) => self.insert(table, insert),
+            Mutation::Update(update) => self.update(table, update),
+            Mutation::Delete(delete) => self.delete(table, delete),
         }
     }
 
-    fn insert(&mut self, insert: &Insert) -> Result<(), Error> {
-        let table = self.written(&insert.table)?;
+    fn insert(&mut self, table: usize, insert: &Insert) -> Result<(), Error> {
         let (mut keys, mut assignments, mut seen): (Vec<Given<'_>>, Vec<AssignmentUse>, Vec<usize>) =
             Default::default();
         let from_json;
@@ -62,8 +71,10 @@ impl Binder<'_> {
             }
             seen.push(column);
             match operand {
-                Operand::Term(term) if self.tables[table].is_key(column) => keys.push((column, GivenValues::One(term))),
-                Operand::Reference(_) if self.tables[table].is_key(column) => {
+                Operand::Term(term) if self.tables[table].is_key(column) => {
+                    keys.push(Given { column, tuple: None, values: GivenValues::One(term) })
+                }
+                Operand::Reference(_) | Operand::Computed(_) if self.tables[table].is_key(column) => {
                     let message = format!("key column {} cannot be taken from a reference", name.text);
                     return Err(Error::invalid(name.at, message));
                 }
@@ -86,8 +97,7 @@ impl Binder<'_> {
         Ok(())
     }
 
-    fn update(&mut self, update: &Update) -> Result<(), Error> {
-        let table = self.written(&update.table)?;
+    fn update(&mut self, table: usize, update: &Update) -> Result<(), Error> {
         let restricted = self.restrict(table, &update.relations, update.at)?;
         self.check_relations(&update.relations);
         let mut assignments: Vec<AssignmentUse> = Vec::with_capacity(update.assignments.len());
@@ -113,8 +123,7 @@ impl Binder<'_> {
         Ok(())
     }
 
-    fn delete(&mut self, delete: &Delete) -> Result<(), Error> {
-        let table = self.written(&delete.table)?;
+    fn delete(&mut self, table: usize, delete: &Delete) -> Result<(), Error> {
         let restricted = self.restrict(table, &delete.relations, delete.at)?;
         self.check_relations(&delete.relations);
         let mut assignments: Vec<AssignmentUse> = Vec::with_capacity(delete.columns.len());
@@ -162,6 +171,9 @@ impl Binder<'_> {
     fn check_repeated(&mut self, table: usize, earlier: &[AssignmentUse], new: &AssignmentUse) -> Result<(), Error> {
         let column = self.column_at(table, new.column);
         let Some(first) = earlier.iter().find(|known| known.column == new.column) else { return Ok(()) };
+        if column.ty == Type::Counter {
+            return Ok(());
+        }
         if !column.ty.is_open() {
             return Err(Error::syntax(new.at, format!("column {} is assigned twice", column.name)));
         }
@@ -195,7 +207,7 @@ impl Binder<'_> {
     /// Adds the assignments that store clustering values as written, where the ordered key loses their form.
     fn keep_key(&mut self, table: usize, restricted: &Restricted, assignments: &mut Vec<AssignmentUse>, at: At) {
         let first = self.tables[table].table.partition_key().len();
-        for position in 0..restricted.rows.prefix.len() {
+        for position in 0..restricted.rows.width() {
             let column = first + position;
             if self.tables[table].is_kept_as_written(column) {
                 let read = Some(self.read_each_row(table, restricted, &[]));
@@ -251,7 +263,8 @@ impl Binder<'_> {
             Type::User(_) => true,
             ty => ty.is_open() && of.op.reads_old_value(),
         });
-        self.template.writes.push(WriteUse { partition, kind, rows, times, assignments, at });
+        let counts = self.tables[table].table.has_counters();
+        self.template.writes.push(WriteUse { partition, kind, rows, times, counts, assignments, at });
     }
 
     /// Resolves a column to be written. Fails for a primary key column.
@@ -307,7 +320,7 @@ impl Binder<'_> {
                 format!("column {name} of type {} does not support '{sign}'", ty.cql_name()),
             ));
         }
-        if !self.in_transaction && !self.is_conditional && !ty.is_multi_cell_collection() {
+        if !self.in_transaction && !self.is_conditional && !ty.is_multi_cell_collection() && ty != Type::Counter {
             let message = format!("arithmetic on column {name} requires an IF condition or BEGIN TRANSACTION");
             return Err(Error::invalid(at, message));
         }
@@ -375,7 +388,11 @@ impl Binder<'_> {
     fn operand_of(&mut self, wanted: ColumnSpec, operand: &Operand) -> Result<OperandUse, Error> {
         let reference = match operand {
             Operand::Term(term) => return self.source_of(wanted, term).map(OperandUse::Value),
-            Operand::Reference(reference) => reference,
+            Operand::Computed(term) => return self.logic_value_for(&wanted, term).map(OperandUse::Computed),
+            Operand::Reference(reference) if self.is_plain(reference) => reference,
+            Operand::Reference(reference) => {
+                return self.logic_value_for(&wanted, &reference.to_term()).map(OperandUse::Computed);
+            }
         };
         let (at, spec) = self.column_reference(reference, "an assignment")?;
         if !wanted.ty.accepts(&spec.ty) {
@@ -421,11 +438,8 @@ impl Binder<'_> {
         let spec = |name: &str, ty| ColumnSpec { name: name.to_owned(), ty, ..key.clone() };
         let batch_time = self.batch_time.clone();
         let timestamp = using.timestamp.as_ref().or(batch_time.as_ref());
-        for (clause, term) in [("TIMESTAMP", timestamp), ("TTL", using.ttl.as_ref())] {
-            if let Some(term) = term.filter(|_| self.in_transaction) {
-                let message = format!("USING {clause} is not allowed inside a transaction; remove it");
-                return Err(Error::invalid(term.at, message));
-            }
+        if let Some(term) = timestamp.filter(|_| self.in_transaction) {
+            return Err(Error::invalid(term.at, "USING TIMESTAMP is not allowed inside a transaction; remove it"));
         }
         if let (Some(own), Some(_)) = (&using.timestamp, &batch_time) {
             self.refuse_from_v2(Error::invalid(
@@ -435,7 +449,13 @@ impl Binder<'_> {
         }
         let default_ttl = self.tables[table].table.default_ttl();
         let mut times = Times { timestamp: None, ttl: None, default_ttl, is_conditional: self.is_conditional };
-        if let Some(term) = &using.ttl {
+        if let Some(term) = using.ttl.as_ref().filter(|term| term.reads_rows()) {
+            let ttl = Some(self.logic_value_for(&spec("[ttl]", Type::Int), term)?);
+            self.template.logic.plan.statements.last_mut().into_iter().for_each(|statement| statement.ttl = ttl);
+        } else if let Some(term) = &using.ttl {
+            if self.in_transaction {
+                self.require_v2(term.at, "USING TTL inside a transaction");
+            }
             times.ttl = Some(self.using_value(spec("[ttl]", Type::Int), term)?);
             // Checks a constant now. A marker counts as unset here and is checked when it is bound.
             times.ttl(&[], term.at)?;

@@ -3,7 +3,7 @@
 use super::{Binder, ColumnSpec, UsedTable};
 use crate::ast::{Comparison, Name, Relation, RelationTest, TableName, Term};
 use crate::error::{At, Error};
-use crate::schema::Column;
+use crate::schema::{Column, ColumnKind};
 use crate::template::{Choices, KeyPart, PartitionUse, RowsUse, Source};
 use crate::value::Type;
 
@@ -28,8 +28,36 @@ impl Restricted {
     }
 }
 
-/// A key column and the values given for it.
-pub(super) type Given<'t> = (usize, GivenValues<'t>);
+/// A key column, or the first of a tuple of them, and the values given for it.
+pub(super) struct Given<'t> {
+    pub(super) column: usize,
+    /// The number of columns, if the values are tuples.
+    pub(super) tuple: Option<usize>,
+    pub(super) values: GivenValues<'t>,
+}
+
+impl<'t> Given<'t> {
+    /// What a relation compares its columns with, if it is a comparison, IN or NOT IN.
+    pub(super) fn of(column: usize, test: &'t RelationTest) -> Option<(Comparison, Self)> {
+        let (comparison, values) = match test {
+            RelationTest::Tuple(columns, test) => {
+                return Self::of(column, test)
+                    .map(|(comparison, of)| (comparison, Self { tuple: Some(columns.len()), ..of }));
+            }
+            RelationTest::Compare(comparison, term) => (*comparison, GivenValues::One(term)),
+            RelationTest::In(terms) => (Comparison::Eq, GivenValues::Each(terms)),
+            RelationTest::InList(term) => (Comparison::Eq, GivenValues::List(term)),
+            RelationTest::NotIn(terms) => (Comparison::Ne, GivenValues::Each(terms)),
+            RelationTest::NotInList(term) => (Comparison::Ne, GivenValues::List(term)),
+            _ => return None,
+        };
+        Some((comparison, Self { column, tuple: None, values }))
+    }
+
+    pub(super) fn columns(&self) -> std::ops::Range<usize> {
+        self.column..self.column + self.tuple.unwrap_or(1)
+    }
+}
 
 /// How values of a key column are given.
 pub(super) enum GivenValues<'t> {
@@ -69,7 +97,12 @@ impl<'a> Binder<'a> {
         let table = keyspace.tables.get(&name.name.text).ok_or_else(|| {
             Error::missing(name.name.at, format!("unknown table {} in keyspace {keyspace_name}", name.name.text))
         })?;
-        table.refuse_counters(keyspace_name, name.name.at)?;
+        if table.has_counters() {
+            self.require_v2(name.name.at, "a table with counters");
+        }
+        if table.columns.iter().any(|column| column.ty.has(&|ty| matches!(ty, Type::Duration | Type::Vector(..)))) {
+            self.require_v2(name.name.at, "a table with a duration or vector");
+        }
         let known = self.tables.iter().position(|used| used.table.id == table.id);
         Ok(known.unwrap_or_else(|| {
             self.tables.push(UsedTable::new(keyspace, table, name.name.at));
@@ -93,41 +126,67 @@ impl<'a> Binder<'a> {
         self.tables[table].columns[index]
     }
 
-    pub(super) fn key_part(&mut self, table: usize, column: usize, given: &GivenValues<'_>) -> Result<KeyPart, Error> {
-        let choices = match given {
-            GivenValues::One(term) => Choices::One(self.key_value(table, column, term)?),
-            GivenValues::Each(terms) => {
-                Choices::Each(terms.iter().map(|term| self.key_value(table, column, term)).collect::<Result<_, _>>()?)
+    /// Resolves the column of a relation. The columns of a tuple must be consecutive clustering columns.
+    pub(super) fn restricted_column(&mut self, table: usize, relation: &Relation) -> Result<usize, Error> {
+        let first = self.column(table, &relation.column)?;
+        let RelationTest::Tuple(names, _) = &relation.test else { return Ok(first) };
+        for (expected, name) in (first..).zip(names) {
+            let column = self.column(table, name)?;
+            if column != expected || self.column_at(table, column).kind != ColumnKind::Clustering {
+                return Err(Error::invalid(
+                    name.at,
+                    "a tuple in WHERE must name consecutive clustering columns, in their order",
+                ));
             }
-            GivenValues::List(term) => self.list(table, column, term)?,
-        };
-        let column = self.column_at(table, column);
-        let (ty, descending, name) = (column.ty.clone(), column.descending, column.name.clone());
-        Ok(KeyPart { choices, ty, descending, name, at: given.at(At::NOWHERE) })
-    }
-
-    /// Binds the marker of `IN ?`.
-    pub(super) fn list(&mut self, table: usize, column: usize, term: &Term) -> Result<Choices, Error> {
-        let spec = self.tables[table].spec(self.column_at(table, column));
-        let (name, ty) = (format!("in({})", spec.name), Type::List(Box::new(spec.ty.clone())));
-        self.source_of(ColumnSpec { name, ty, ..spec }, term).map(Choices::List)
-    }
-
-    fn key_value(&mut self, table: usize, column: usize, term: &Term) -> Result<Source, Error> {
-        let source = self.source(table, column, term)?;
-        if source == Source::Null {
-            let name = &self.column_at(table, column).name;
-            return Err(Error::invalid(term.at, format!("key column {name} may not be null")));
         }
-        Ok(source)
+        Ok(first)
+    }
+
+    pub(super) fn key_part(&mut self, table: usize, given: &Given<'_>) -> Result<KeyPart, Error> {
+        let (spec, columns) =
+            (self.given_spec(table, given), given.columns().map(|column| self.column_at(table, column)));
+        let tuple =
+            columns.filter(|_| given.tuple.is_some()).map(|column| (column.ty.clone(), column.descending)).collect();
+        let choices = self.choices(&spec, given, |name| format!("key column {name} may not be null"))?;
+        let descending = self.column_at(table, given.column).descending;
+        Ok(KeyPart { choices, ty: spec.ty, descending, tuple, name: spec.name, at: given.values.at(At::NOWHERE) })
+    }
+
+    /// The name and type of the restricted column or tuple.
+    pub(super) fn given_spec(&self, table: usize, given: &Given<'_>) -> ColumnSpec {
+        let spec = self.tables[table].spec(self.column_at(table, given.column));
+        let columns = given.columns().map(|column| self.column_at(table, column));
+        let (names, types): (Vec<&str>, _) = columns.map(|column| (&*column.name, column.ty.clone())).unzip();
+        if given.tuple.is_some() { spec.with(format!("({})", names.join(", ")), &Type::Tuple(types)) } else { spec }
+    }
+
+    /// Binds the given values. `refusal` makes the error for a null from the name of the column.
+    pub(super) fn choices(
+        &mut self,
+        spec: &ColumnSpec,
+        given: &Given<'_>,
+        refusal: fn(&str) -> String,
+    ) -> Result<Choices, Error> {
+        let mut value = |term: &Term| match self.source_of(spec.clone(), term)? {
+            Source::Null => Err(Error::invalid(term.at, refusal(&spec.name))),
+            source => Ok(source),
+        };
+        match given.values {
+            GivenValues::One(term) => value(term).map(Choices::One),
+            GivenValues::Each(terms) => terms.iter().map(value).collect::<Result<_, _>>().map(Choices::Each),
+            GivenValues::List(term) => {
+                let list = spec.with(format!("in({})", spec.name), &Type::List(Box::new(spec.ty.clone())));
+                self.source_of(list, term).map(Choices::List)
+            }
+        }
     }
 
     /// Binds a WHERE clause. It must give the whole partition key, and may give leading clustering columns and bounds
     /// on the next one.
     pub(super) fn restrict(&mut self, table: usize, relations: &[Relation], at: At) -> Result<Restricted, Error> {
-        let (mut given, mut bounds): (Vec<Given<'_>>, Vec<(usize, Comparison, &Term)>) = (Vec::new(), Vec::new());
+        let (mut given, mut bounds): (Vec<Given<'_>>, Vec<(Comparison, Given<'_>)>) = (Vec::new(), Vec::new());
         for relation in relations {
-            let column = self.column(table, &relation.column)?;
+            let column = self.restricted_column(table, relation)?;
             let name = &relation.column;
             if matches!(relation.test, RelationTest::Token(_)) {
                 return Err(Error::invalid(
@@ -140,28 +199,19 @@ impl<'a> Binder<'a> {
                     format!("column {} is not part of the primary key and cannot be restricted here", name.text);
                 return Err(Error::invalid(name.at, message));
             }
-            let twice = || Error::invalid(name.at, format!("column {} is restricted twice", name.text));
-            let values = match &relation.test {
-                RelationTest::Compare(Comparison::Eq, term) => GivenValues::One(term),
-                RelationTest::In(terms) => GivenValues::Each(terms),
-                RelationTest::InList(term) => GivenValues::List(term),
-                RelationTest::Compare(Comparison::Ne, _) => {
-                    return Err(Error::invalid(
-                        name.at,
-                        "'!=' in WHERE is supported only in a SELECT with ALLOW FILTERING",
-                    ));
-                }
-                RelationTest::Compare(..) if given.iter().any(|(known, _)| *known == column) => return Err(twice()),
-                RelationTest::Compare(comparison, term) => {
-                    bounds.push((column, *comparison, term));
-                    continue;
-                }
-                RelationTest::Token(_) => GivenValues::Each(&[]),
+            let Some((comparison, new)) = Given::of(column, &relation.test) else {
+                return Err(Error::invalid(
+                    name.at,
+                    format!("this restriction on {} is supported only in a SELECT with ALLOW FILTERING", name.text),
+                ));
             };
-            if given.iter().any(|(known, _)| *known == column) || bounds.iter().any(|(known, ..)| *known == column) {
-                return Err(twice());
+            let overlaps = |known: &Given<'_>| known.column < new.columns().end && new.column < known.columns().end;
+            if given.iter().any(overlaps)
+                || comparison == Comparison::Eq && bounds.iter().any(|(_, known)| overlaps(known))
+            {
+                return Err(Error::invalid(name.at, format!("column {} is restricted twice", name.text)));
             }
-            given.push((column, values));
+            if comparison == Comparison::Eq { given.push(new) } else { bounds.push((comparison, new)) }
         }
         self.restricted(table, &given, &bounds, at)
     }
@@ -171,12 +221,12 @@ impl<'a> Binder<'a> {
         &mut self,
         table: usize,
         given: &[Given<'_>],
-        bounds: &[(usize, Comparison, &Term)],
+        bounds: &[(Comparison, Given<'_>)],
         at: At,
     ) -> Result<Restricted, Error> {
         let partition_count = self.tables[table].table.partition_key().len();
         let clustering_count = self.tables[table].table.clustering().len();
-        let values_of = |column: usize| given.iter().find(|(known, _)| *known == column).map(|(_, values)| values);
+        let values_of = |column: usize| given.iter().find(|known| known.column == column);
         let mut parts = Vec::with_capacity(partition_count);
         for column in 0..partition_count {
             let Some(values) = values_of(column) else {
@@ -184,14 +234,14 @@ impl<'a> Binder<'a> {
                 let message = format!("partition key column {name} is missing; restrict it with '=' or IN");
                 return Err(Error::invalid(at, message));
             };
-            parts.push(self.key_part(table, column, values)?);
+            parts.push(self.key_part(table, values)?);
         }
         let mut rows = RowsUse::default();
         for column in partition_count..partition_count + clustering_count {
-            let bound_terms: Vec<_> = bounds.iter().filter(|(known, ..)| *known == column).collect();
-            let is_next = partition_count + rows.prefix.len() == column;
-            let given_at = values_of(column).map(|values| values.at(at));
-            if let Some(at) = given_at.or(bound_terms.first().map(|(_, _, term)| term.at))
+            let bound_terms: Vec<_> = bounds.iter().filter(|(_, known)| known.column == column).collect();
+            let is_next = partition_count + rows.width() == column;
+            let first = values_of(column).or(bound_terms.first().map(|(_, bound)| bound));
+            if let Some(at) = first.map(|first| first.values.at(at))
                 && !is_next
             {
                 let name = &self.column_at(table, column).name;
@@ -200,15 +250,15 @@ impl<'a> Binder<'a> {
                 return Err(Error::invalid(at, message));
             }
             if let Some(values) = values_of(column) {
-                let part = self.key_part(table, column, values)?;
+                let part = self.key_part(table, values)?;
                 rows.prefix.push(part);
             }
-            for (_, comparison, term) in bound_terms {
-                let part = self.key_part(table, column, &GivenValues::One(term))?;
+            for (comparison, bound) in bound_terms {
+                let part = self.key_part(table, bound)?;
                 rows.bounds.push((*comparison, part));
             }
         }
-        let is_every_row = rows.prefix.len() == clustering_count;
+        let is_every_row = rows.width() == clustering_count;
         let is_one_row = is_every_row && rows.prefix.iter().all(KeyPart::is_one) && parts.iter().all(KeyPart::is_one);
         let is_one_partition = parts.iter().all(KeyPart::is_one);
         self.template.partitions.push(PartitionUse { table, parts });

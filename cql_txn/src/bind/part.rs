@@ -1,7 +1,9 @@
 //! Resolves `column[element]` and `column.field`, and names their result columns and markers as Cassandra does.
 
+use super::label::label;
 use super::{Binder, ColumnSpec};
-use crate::ast::{Name, Part, Term, TermKind};
+use crate::ast::{Name, Part};
+use crate::encoding::hex;
 use crate::error::Error;
 use crate::print::quote_name;
 use crate::template::{PartUse, Source};
@@ -50,7 +52,7 @@ impl Binder<'_> {
                     (Usage::Condition, _) => format!("{}[{}]", quote_name(column), label(term)),
                     (Usage::Selector, _) => format!("{column}[{}]", label(term)),
                     (Usage::Assignment, _) => format!("value({column})"),
-                    (Usage::Reference, Source::Bytes(bytes)) => format!("{column}[{}]", hex(bytes)),
+                    (Usage::Reference, Source::Bytes(bytes)) => format!("{column}[0x{}]", hex(bytes)),
                     (Usage::Reference, _) => format!("{column}[?]"),
                 };
                 Ok((PartUse::Element(source), named(value, name)))
@@ -69,35 +71,4 @@ impl Binder<'_> {
             }
         }
     }
-}
-
-/// A term as it appears in a column name. This is not CQL: quotes are not escaped, and every marker is `?`.
-fn label(term: &Term) -> String {
-    fn list<T>(items: &[T], label: impl Fn(&T) -> String) -> String {
-        items.iter().map(label).collect::<Vec<_>>().join(", ")
-    }
-    match &term.kind {
-        TermKind::Null => "NULL".to_owned(),
-        TermKind::Marker(_) => "?".to_owned(),
-        TermKind::Float(text) => text.replace("nan", "NaN").replace("infinity", "Infinity"),
-        TermKind::Integer(text) | TermKind::Uuid(text) => text.clone(),
-        TermKind::Text(text) => format!("'{text}'"),
-        TermKind::Boolean(value) => value.to_string(),
-        TermKind::Blob(bytes) => hex(bytes),
-        TermKind::List(terms) => format!("[{}]", list(terms, label)),
-        TermKind::Set(terms) => format!("{{{}}}", list(terms, label)),
-        TermKind::Tuple(terms) => format!("({})", list(terms, label)),
-        TermKind::Map(entries) => {
-            format!("{{{}}}", list(entries, |(key, value)| format!("{}: {}", label(key), label(value))))
-        }
-        TermKind::Fields(fields) => {
-            format!("{{{}}}", list(fields, |(name, value)| format!("{}: {}", name.text, label(value))))
-        }
-        TermKind::Call(name, arguments) => format!("{}({})", name.text, list(arguments, label)),
-        TermKind::Cast(ty, inner) => format!("({}){}", ty.name.text, label(inner)),
-    }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    std::iter::once("0x".to_owned()).chain(bytes.iter().map(|byte| format!("{byte:02x}"))).collect()
 }

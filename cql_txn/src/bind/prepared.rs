@@ -1,14 +1,18 @@
 //! Prepared statements, and binding values to them.
 
-use super::json::JsonRow;
+use super::json::{JsonRow, JsonValue};
+use crate::Row;
 use crate::ddl::Ddl;
 use crate::error::{At, Error};
+use crate::expr::{Builtin, Evaluator, Expr, Moment};
 use crate::once::Once;
+use crate::projection::Projection;
 use crate::schema::{Schema, Storage, schema_key};
 use crate::semantics::CqlSemantics;
-use crate::template::{Call, FilledPlan, KeyPart, Moment, PageRead, Template, Value};
+use crate::template::{FilledPlan, KeyPart, PageRead, Template, Value};
 use crate::value::Type;
 use protocol::{Blob, ClusterVersion, Key, Semantics, Timestamp, TxnId, TxnKind};
+use std::cell::OnceCell;
 
 /// A column of a result or a bind variable.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -70,8 +74,10 @@ pub struct Prepared {
 /// An expression that is evaluated at bind time.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) enum Extra {
-    /// A function call, which gives one value.
-    Call(Call),
+    /// An expression, which gives one value.
+    Expression(Expr, At),
+    /// `fromJson()`, which gives one value.
+    FromJson(JsonValue),
     /// An INSERT JSON object, which gives one value per column of the table.
     Json(JsonRow),
 }
@@ -84,7 +90,7 @@ pub(crate) enum Given {
 }
 
 impl Given {
-    pub(crate) fn value(&self) -> Value<'_> {
+    fn value(&self) -> Value<'_> {
         match self {
             Self::Null => Value::Null,
             Self::NotSet => Value::NotSet,
@@ -107,6 +113,8 @@ pub struct Bound {
     pub ephemeral_candidate: bool,
     /// The result, if the statement selects no partition and so needs no transaction.
     pub immediate_result: Option<Blob>,
+    /// If present, the decoded result must pass through it before the client gets it.
+    pub projection: Option<Box<Projection>>,
 }
 
 impl Bound {
@@ -144,9 +152,16 @@ impl Prepared {
         Self { extras, ..self }
     }
 
-    /// Whether the statement calls functions, so that [`Self::bind_at`] needs a [`Moment`].
+    /// Whether the statement may call functions of the time, so that [`Self::bind_at`] needs a [`Moment`].
     pub fn needs_moment(&self) -> bool {
-        self.extras.iter().any(|extra| matches!(extra, Extra::Call(_)))
+        self.template.shape.is_some() || self.reads_clock()
+    }
+
+    fn reads_clock(&self) -> bool {
+        let reads_clock = |expr: &Expr| {
+            expr.has(&|expr| matches!(expr, Expr::Call(Builtin::Time(_), arguments) if arguments.is_empty()))
+        };
+        self.extras.iter().any(|extra| matches!(extra, Extra::Expression(expr, _) if reads_clock(expr)))
     }
 
     /// The kind of statement.
@@ -227,18 +242,54 @@ impl Prepared {
             Action::Ddl(ddl) => {
                 Ok(self.bound(vec![schema_key(schema.largest_group)], ddl.encode(schema, version)?, TxnKind::Write))
             }
-            Action::Txn if self.extras.is_empty() => self.bind_found(values, &[], version),
+            Action::Txn if self.extras.is_empty() && self.template.shape.is_none() => {
+                self.bind_found(values, &[], version)
+            }
             Action::Txn => {
-                let given = self.given(values, moment, schema)?;
-                let all: Vec<Value<'_>> = values.iter().copied().chain(given.iter().map(Given::value)).collect();
-                self.bind_found(&all, &[], version)
+                let computed = self.computed();
+                let values = self.all_values(values, &computed, moment, schema)?;
+                let mut bound = self.bind_found(&values, &[], version)?;
+                if let Some(shape) = &self.template.shape {
+                    let mut projection = shape.bind(&values, moment)?;
+                    projection.writes = bound.kind == TxnKind::Write;
+                    bound.projection = Some(Box::new(projection));
+                }
+                Ok(bound)
             }
         }
+    }
+
+    /// Runs a statement of [`crate::prepare_local`] on `rows`, which have the table's columns in the order of `SELECT *`.
+    /// `schema` is the one that it was prepared against.
+    pub fn select_from(
+        &self,
+        rows: &[Row],
+        values: &[Value<'_>],
+        moment: &Moment,
+        schema: &Schema,
+    ) -> Result<Vec<Row>, Error> {
+        self.check_count(values)?;
+        let computed = self.computed();
+        let values = self.all_values(values, &computed, Some(moment), schema)?;
+        let shape =
+            self.template.shape.as_ref().ok_or_else(|| Error::server("internal error: the statement is not local"))?;
+        shape.bind(&values, Some(moment))?.all(&self.template.read_local(&values, rows)?)
+    }
+
+    /// The one value to which a statement of [`crate::prepare_local`] restricts the first key column, if there is one.
+    pub fn local_key(&self, values: &[Value<'_>], moment: &Moment, schema: &Schema) -> Result<Option<Vec<u8>>, Error> {
+        self.check_count(values)?;
+        self.template.local_key(&self.all_values(values, &self.computed(), Some(moment), schema)?)
     }
 
     /// Checks the cluster version, the number of values, and that the statement's tables still exist.
     pub(crate) fn check(&self, values: &[Value<'_>], schema: &Schema, version: ClusterVersion) -> Result<(), Error> {
         self.check_version(version)?;
+        self.check_count(values)?;
+        self.tables_are_still_there(schema)
+    }
+
+    fn check_count(&self, values: &[Value<'_>]) -> Result<(), Error> {
         if values.len() != self.variables.len() {
             let (wanted, got) = (self.variables.len(), values.len());
             return Err(Error::invalid(
@@ -246,7 +297,7 @@ impl Prepared {
                 format!("the statement has {wanted} bind markers, but {got} values were given"),
             ));
         }
-        self.tables_are_still_there(schema)
+        Ok(())
     }
 
     /// Binds `values`, which include the computed ones, and the partitions that a scan has found.
@@ -273,29 +324,39 @@ impl Prepared {
         // A plan without keys reads no data, so its id and timestamp do not matter.
         let run = || CqlSemantics.execute(&body, TxnId::NONE, Timestamp::NONE, &[]).result;
         let immediate_result = keys.is_empty().then(run);
-        Bound { kind, keys, body, ephemeral_candidate, immediate_result }
+        Bound { kind, keys, body, ephemeral_candidate, immediate_result, projection: None }
     }
 
-    /// Evaluates the statement's function calls and JSON rows.
-    pub(crate) fn given(
+    /// Storage for the values that [`Self::all_values`] computes.
+    pub(crate) fn computed(&self) -> Vec<OnceCell<Vec<Given>>> {
+        self.extras.iter().map(|_| OnceCell::new()).collect()
+    }
+
+    /// The client's values, followed by those of the statement's expressions and JSON texts. Each may use earlier ones.
+    pub(crate) fn all_values<'v>(
         &self,
-        values: &[Value<'_>],
+        values: &[Value<'v>],
+        computed: &'v [OnceCell<Vec<Given>>],
         moment: Option<&Moment>,
         schema: &Schema,
-    ) -> Result<Vec<Given>, Error> {
-        let (mut given, mut nth) = (Vec::new(), 0);
-        for extra in &self.extras {
-            match extra {
-                Extra::Json(row) => given.extend(row.values(values, schema)?),
-                Extra::Call(call) => {
-                    let moment = moment.ok_or_else(|| {
-                        Error::server("internal error: a function call was bound without the current time")
-                    })?;
-                    given.push(call.value(values, moment, &mut nth)?.map_or(Given::Null, Given::Bytes));
-                }
-            }
+    ) -> Result<Vec<Value<'v>>, Error> {
+        if moment.is_none() && self.reads_clock() {
+            return Err(Error::server("internal error: a function was called without the current time"));
         }
-        Ok(given)
+        let (mut all, mut evaluator) = (values.to_vec(), Evaluator::new(moment));
+        for (extra, cell) in self.extras.iter().zip(computed) {
+            let given = match extra {
+                Extra::Json(row) => row.values(&all, schema)?,
+                Extra::FromJson(value) => vec![value.value(&all, schema)?],
+                Extra::Expression(expr, at) => {
+                    let expr = expr.bind(&all, *at)?;
+                    let value = evaluator.value(&expr, &[]).map_err(|why| Error::invalid(*at, why))?;
+                    vec![value.map_or(Given::Null, |value| Given::Bytes(value.into_owned()))]
+                }
+            };
+            all.extend(cell.get_or_init(|| given).iter().map(Given::value));
+        }
+        Ok(all)
     }
 
     pub(crate) fn tables_are_still_there(&self, schema: &Schema) -> Result<(), Error> {

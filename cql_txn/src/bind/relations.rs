@@ -1,6 +1,7 @@
 //! Checks that the relations of a WHERE clause can be combined.
 
 use super::Binder;
+use super::names::Given;
 use crate::ast::{Comparison, Relation, RelationTest};
 use crate::error::Error;
 use std::collections::BTreeMap;
@@ -17,8 +18,10 @@ impl Binder<'_> {
         for Relation { column, test } in relations {
             let (subject, comparison) = match test {
                 RelationTest::Token(test) => (None, test.comparison),
-                RelationTest::Compare(comparison, _) => (Some(&*column.text), *comparison),
-                RelationTest::In(_) | RelationTest::InList(_) => (Some(&*column.text), Comparison::Eq),
+                test => match Given::of(0, test) {
+                    Some((comparison, _)) => (Some(&*column.text), comparison),
+                    None => continue,
+                },
             };
             let (kind, conflicts) = match comparison {
                 Comparison::Eq => (EQUAL, u8::MAX),

@@ -1,10 +1,10 @@
 //! Binds token ranges, full-table scans and ALLOW FILTERING.
 
-use super::names::{GivenValues, Restricted};
+use super::names::{Given, GivenValues, Restricted};
 use super::{Binder, ColumnSpec};
-use crate::ast::{Comparison, Relation, RelationTest, Select, Term, TermKind, TokenBound, TokenTest};
+use crate::ast::{Comparison, Relation, RelationTest, Select, TermKind, TokenBound, TokenTest};
 use crate::error::Error;
-use crate::template::{Choices, FilterUse, KeyPart, PartitionUse, RowsUse, Source, TokenUse};
+use crate::template::{FilterUse, PartitionUse, RowsUse, TokenUse};
 use crate::value::Type;
 
 /// A WHERE clause split into key restrictions and filters.
@@ -30,20 +30,36 @@ impl Binder<'_> {
         };
         let given = |name: &str| select.relations.iter().any(|relation| is_given(&relation, name));
         let has_token = select.relations.iter().any(|relation| matches!(relation.test, RelationTest::Token(_)));
-        let is_scan = !self.in_transaction && (has_token || !partition.iter().all(|column| given(&column.name)));
-        let may_filter = !self.in_transaction && select.clauses.allow_filtering;
+        let is_scan =
+            !self.in_transaction && (self.is_local || has_token || !partition.iter().all(|column| given(&column.name)));
+        let columns = select
+            .relations
+            .iter()
+            .map(|relation| self.restricted_column(table, relation))
+            .collect::<Result<Vec<_>, _>>()?;
+        let is_keyed = self.keyed(table, select, &columns, is_scan);
+        // An index makes ALLOW FILTERING unnecessary if it serves all that the primary key does not.
+        let is_allowed = select.clauses.allow_filtering || self.is_local;
+        let may_be_indexed = !self.tables[table].table.indexes.is_empty() && is_keyed.contains(&false);
+        let may_filter = !self.in_transaction && (is_allowed || may_be_indexed);
         let mut split = Split { is_scan, keyed: Vec::new(), filters: Vec::new() };
-        for relation in &select.relations {
-            if is_scan && let RelationTest::Token(test) = &relation.test {
+        for ((relation, column), is_keyed) in select.relations.iter().zip(columns).zip(is_keyed) {
+            if is_scan
+                && !self.is_local
+                && let RelationTest::Token(test) = &relation.test
+            {
                 let bound = (test.comparison, self.token_bound(table, test)?);
                 self.template.scan.get_or_insert_default().bounds.push(bound);
                 continue;
             }
-            let column = self.column(table, &relation.column)?;
-            let names_partition = column < self.tables[table].table.partition_key().len();
+            let names_partition = column < partition.len() && Given::of(column, &relation.test).is_some();
             let names_rows = !is_scan && self.tables[table].is_key(column);
             if may_filter && (is_scan || !names_partition) {
-                split.filters.push(self.filter(table, column, relation)?);
+                let filter = self.filter(table, column, relation)?;
+                if !is_allowed && !is_keyed && self.index_for(table, &filter).is_none() {
+                    return Err(self.needs_filtering(table, relation));
+                }
+                split.filters.push(filter);
             } else if names_rows || self.in_transaction {
                 split.keyed.push(relation.clone());
             } else {
@@ -51,31 +67,28 @@ impl Binder<'_> {
             }
         }
         if is_scan {
-            self.template.scan.get_or_insert_default();
+            self.template.scan.get_or_insert_default().index = self.best_index(table, &split.filters);
         }
         self.template.filtered_rows = self.filtered_rows(table, &split.filters);
         Ok(split)
     }
 
-    /// The filters that the clustering key can serve: `=` or IN on its leading columns, and bounds on the next one.
-    fn filtered_rows(&self, table: usize, filters: &[FilterUse]) -> Option<RowsUse> {
-        let (table, mut rows) = (self.tables[table].table, RowsUse::default());
-        for (index, column) in (table.partition_key().len()..).zip(table.clustering()) {
-            let part = |filter: &FilterUse| KeyPart {
-                choices: filter.choices.clone(),
-                ty: column.ty.clone(),
-                descending: column.descending,
-                name: column.name.clone(),
-                at: filter.at,
-            };
-            let own = filters.iter().filter(|filter| filter.column == index && filter.comparison != Comparison::Ne);
-            let Some(equal) = own.clone().find(|filter| filter.comparison == Comparison::Eq) else {
-                rows.bounds.extend(own.map(|filter| (filter.comparison, part(filter))));
-                break;
-            };
-            rows.prefix.push(part(equal));
-        }
-        (rows != RowsUse::default()).then_some(rows)
+    /// For each relation, whether it selects rows by the primary key or the token alone.
+    fn keyed(&self, table: usize, select: &Select, columns: &[usize], is_scan: bool) -> Vec<bool> {
+        let given: Vec<_> =
+            select.relations.iter().zip(columns).map(|(relation, column)| Given::of(*column, &relation.test)).collect();
+        let is_equal = |column: &usize| {
+            given
+                .iter()
+                .flatten()
+                .any(|(comparison, of)| *comparison == Comparison::Eq && of.columns().contains(column))
+        };
+        let fixed = (0..).take_while(|column| self.tables[table].is_key(*column) && is_equal(column)).count();
+        let is_keyed = |(relation, given): (&Relation, &Option<(Comparison, Given<'_>)>)| match given {
+            Some((_, of)) => !is_scan && of.column <= fixed && self.tables[table].is_key(of.column),
+            None => matches!(relation.test, RelationTest::Token(_)),
+        };
+        select.relations.iter().zip(&given).map(is_keyed).collect()
     }
 
     fn needs_filtering(&self, table: usize, relation: &Relation) -> Error {
@@ -83,7 +96,7 @@ impl Binder<'_> {
         let used = &self.tables[table].table;
         let key: Vec<&str> = used.partition_key().iter().map(|column| &*column.name).collect();
         let message = format!(
-            "the restriction on {name} requires filtering; restrict only primary key columns, including the whole partition key ({}), or add ALLOW FILTERING",
+            "the restriction on {name} requires filtering; restrict only primary key columns, including the whole partition key ({}), create an index, or add ALLOW FILTERING",
             key.join(", ")
         );
         Error::invalid(relation.column.at, message)
@@ -122,7 +135,9 @@ impl Binder<'_> {
                 Ok(TokenUse::Value(self.source_of(spec, term)?, term.at))
             }
             TokenBound::Of(terms) if terms.len() == key.len() => {
-                let mut part = |(column, term)| self.key_part(table, column, &GivenValues::One(term));
+                let mut part = |(column, term)| {
+                    self.key_part(table, &Given { column, tuple: None, values: GivenValues::One(term) })
+                };
                 let parts = terms.iter().enumerate().map(&mut part);
                 let parts = parts.collect::<Result<_, _>>()?;
                 for (position, term) in terms.iter().enumerate() {
@@ -138,38 +153,6 @@ impl Binder<'_> {
                 let message = format!("token() takes {} values here, not {}", key.len(), terms.len());
                 Err(Error::invalid(at, message))
             }
-        }
-    }
-
-    fn filter(&mut self, table: usize, column: usize, relation: &Relation) -> Result<FilterUse, Error> {
-        let at = relation.column.at;
-        if self.column_at(table, column).ty.is_open() {
-            let message = format!("column {} is not frozen, so WHERE cannot compare it", relation.column.text);
-            self.refuse_from_v2(Error::invalid(at, message));
-        }
-        let (comparison, choices) = match &relation.test {
-            RelationTest::Compare(comparison, term) => {
-                (*comparison, Choices::One(self.compared(table, column, term, relation)?))
-            }
-            RelationTest::In(terms) => {
-                let sources = terms.iter().map(|term| self.compared(table, column, term, relation));
-                (Comparison::Eq, Choices::Each(sources.collect::<Result<_, _>>()?))
-            }
-            RelationTest::InList(term) => (Comparison::Eq, self.list(table, column, term)?),
-            RelationTest::Token(_) => {
-                return Err(Error::invalid(at, "token() cannot be combined with '=' on the partition key"));
-            }
-        };
-        Ok(FilterUse { column, comparison, choices, at })
-    }
-
-    fn compared(&mut self, table: usize, column: usize, term: &Term, relation: &Relation) -> Result<Source, Error> {
-        match self.source(table, column, term)? {
-            Source::Null => {
-                let message = format!("column {} cannot be compared with null in WHERE", relation.column.text);
-                Err(Error::invalid(term.at, message))
-            }
-            source => Ok(source),
         }
     }
 }

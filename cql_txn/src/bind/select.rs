@@ -1,18 +1,20 @@
-//! Binds SELECT, LET, and references to the rows of a LET.
+//! Binds SELECT.
 
 use super::part::Usage;
 use super::scan::Split;
-use super::{Binder, ColumnSpec, UsedLet};
-use crate::ast::{Comparison, Function, Let, Name, Reference, RelationTest, Select, Selection, Selector, Term};
+use super::{Binder, ColumnSpec};
+use crate::ast::{
+    ColumnSelector, Comparison, Function, Name, RelationTest, Select, Selection, Selector, Term, TermKind,
+};
 use crate::error::{At, Error};
 use crate::plan::{CELLS, Columns, TIME_TO_LIVE, WRITE_TIME};
-use crate::template::{
-    Choices, Fetch, ItemUse, KeyPart, LimitUse, PartUse, ReadUse, ReferenceUse, ReturningUse, Source,
-};
+use crate::schema::ColumnKind;
+use crate::template::{Fetch, ItemUse, LimitUse, PartUse, ReadUse, ReturningUse, Source};
 use crate::value::{Type, is_number};
 use protocol::ClusterVersion;
+use std::borrow::Cow;
 
-impl<'a> Binder<'a> {
+impl Binder<'_> {
     /// Binds a SELECT that returns rows to the client, and returns its result columns.
     pub(super) fn returning_select(&mut self, select: &Select) -> Result<Vec<ColumnSpec>, Error> {
         if self.in_transaction {
@@ -21,13 +23,30 @@ impl<'a> Binder<'a> {
                 return Err(Error::invalid(at, "ORDER BY and GROUP BY are not allowed inside a transaction"));
             }
         }
-        if let Some(name) = select.clauses.group_by.first() {
-            return Err(Error::invalid(name.at, "GROUP BY is not supported yet"));
-        }
         let table = self.table(&select.table)?;
         self.tables[table].is_read = true;
-        let (mut items, specs) = self.selected(table, &select.selection)?;
+        let selectors = self.selectors(table, select);
+        let is_sorted = self.is_sorted(table, select);
+        let simple = selectors.iter().map(|selector| self.as_simple(table, &selector.term)).collect::<Option<Vec<_>>>();
+        let has_aggregate = simple.iter().flatten().any(|of| of.function.is_some_and(Function::is_aggregate));
+        // Aggregates take the partitions in the order in which they are named.
+        let is_sorted = is_sorted && (!has_aggregate || !select.clauses.group_by.is_empty());
+        let is_plain = !(select.clauses.json || is_sorted || self.is_local) && select.clauses.group_by.is_empty();
+        let (mut items, specs) = match simple.filter(|_| is_plain) {
+            Some(simple) => self.selected(table, &selectors, &simple)?,
+            None => {
+                self.require_v2(
+                    select.at,
+                    "a SELECT with expressions, JSON, GROUP BY or ORDER BY over several partitions",
+                );
+                let specs = self.projected(table, select, &selectors, is_sorted)?;
+                (std::mem::take(&mut self.items), specs)
+            }
+        };
         let split = self.split(table, select)?;
+        if select.clauses.distinct && !self.is_local {
+            self.check_distinct(table, select, &items, split.is_scan)?;
+        }
         if split.is_scan && items.iter().any(ItemUse::is_aggregate) {
             // A hidden row count lets the scan skip empty partitions: non-aggregate columns come from the first row
             // found.
@@ -38,33 +57,81 @@ impl<'a> Binder<'a> {
         Ok(specs)
     }
 
-    /// Binds the select list. Returns its items and their result columns.
-    fn selected(&mut self, table: usize, selection: &Selection) -> Result<(Vec<ItemUse>, Vec<ColumnSpec>), Error> {
-        let (mut items, mut specs) = (Vec::new(), Vec::new());
-        match selection {
+    /// The select list, with `*` spelled out.
+    pub(super) fn selectors<'s>(&self, table: usize, select: &'s Select) -> Cow<'s, [Selector]> {
+        match &select.selection {
+            Selection::Columns(selectors) => Cow::Borrowed(selectors),
             Selection::All => {
-                let used = &mut self.tables[table];
-                for column in &used.table.columns {
-                    let column_index = Some(used.index_of(column));
-                    items.push(ItemUse { function: None, column: column_index, part: PartUse::Whole, at: At::NOWHERE });
-                    specs.push(used.spec(column));
-                }
-            }
-            Selection::Columns(selectors) => {
-                for selector in selectors {
-                    let (item, mut spec) = self.selected_item(table, selector)?;
-                    if let Some(alias) = &selector.alias {
-                        spec.name = alias.text.clone();
-                    }
-                    items.push(item);
-                    specs.push(spec);
-                }
+                let columns = self.tables[table].table.columns.iter();
+                columns.map(|column| Selector { term: column_term(&column.name, At::NOWHERE), alias: None }).collect()
             }
         }
-        Ok((items, specs))
     }
 
-    fn selected_item(&mut self, table: usize, selector: &Selector) -> Result<(ItemUse, ColumnSpec), Error> {
+    /// The term as a value that a plan can return without a projection.
+    pub(super) fn as_simple(&self, table: usize, term: &Term) -> Option<ColumnSelector> {
+        let key = self.tables[table].table.partition_key().iter().map(|column| &column.name);
+        let names_key =
+            |of: &ColumnSelector| std::iter::once(&of.column).chain(&of.others).map(|name| &name.text).eq(key);
+        term.as_column_selector().filter(|of| of.function != Some(Function::Token) || names_key(of))
+    }
+
+    /// Whether ORDER BY applies to rows that are not read in that order.
+    fn is_sorted(&self, table: usize, select: &Select) -> bool {
+        let is_empty = |name: &str| {
+            select.relations.iter().any(|of| of.column.text == name && of.test == RelationTest::In(Vec::new()))
+        };
+        let is_one = self.tables[table]
+            .table
+            .partition_key()
+            .iter()
+            .all(|column| is_fixed(select, &column.name) || is_empty(&column.name));
+        !select.clauses.order_by.is_empty() && (self.is_local || !is_one)
+    }
+
+    /// Binds a select list that needs no projection. Returns its items and their result columns.
+    pub(super) fn selected(
+        &mut self,
+        table: usize,
+        selectors: &[Selector],
+        simple: &[ColumnSelector],
+    ) -> Result<(Vec<ItemUse>, Vec<ColumnSpec>), Error> {
+        let bind = |(selector, simple): (&Selector, _)| {
+            let (item, spec) = self.selected_item(table, simple)?;
+            Ok((
+                item,
+                ColumnSpec { name: selector.alias.as_ref().map_or(spec.name, |alias| alias.text.clone()), ..spec },
+            ))
+        };
+        selectors.iter().zip(simple).map(bind).collect()
+    }
+
+    /// DISTINCT returns one row per partition, so it can select and restrict only what all its rows share.
+    fn check_distinct(&self, table: usize, select: &Select, items: &[ItemUse], is_scan: bool) -> Result<(), Error> {
+        let of = self.tables[table].table;
+        let is_shared = |kind| matches!(kind, ColumnKind::PartitionKey | ColumnKind::Static);
+        let selected = items.iter().filter_map(|item| Some(self.column_at(table, item.column?)));
+        let restricted = select.relations.iter().filter_map(|relation| of.column(&relation.column.text));
+        let is_selected =
+            |index| items.iter().any(|item| item.column == Some(index) || item.function == Some(Function::Token));
+        let problem = match selected.chain(restricted).find(|column| !is_shared(column.kind)) {
+            Some(column) => {
+                format!("can select and restrict only partition key and static columns, not {}", column.name)
+            }
+            None if select.clauses.per_partition.is_some() => "cannot have a PER PARTITION LIMIT".to_owned(),
+            None if is_scan && !(0..of.partition_key().len()).all(is_selected) => {
+                "must select all partition key columns".to_owned()
+            }
+            None => return Ok(()),
+        };
+        Err(Error::invalid(select.at, format!("SELECT DISTINCT {problem}")))
+    }
+
+    pub(super) fn selected_item(
+        &mut self,
+        table: usize,
+        selector: &ColumnSelector,
+    ) -> Result<(ItemUse, ColumnSpec), Error> {
         let at = selector.column.at;
         if let (Some(Function::Count), "*") = (selector.function, &*selector.column.text) {
             self.refuse_aggregate(at)?;
@@ -73,7 +140,7 @@ impl<'a> Binder<'a> {
             return Ok((ItemUse { function: selector.function, column: None, part: PartUse::Whole, at }, spec));
         }
         if selector.function == Some(Function::Token) {
-            return self.selected_token(table, selector);
+            return Ok(self.selected_token(table, at));
         }
         let column = self.column(table, &selector.column)?;
         let spec = self.tables[table].spec(self.column_at(table, column));
@@ -120,22 +187,15 @@ impl<'a> Binder<'a> {
         self.version >= ClusterVersion::V2 && self.column_at(table, column).ty.is_open()
     }
 
-    /// Binds `token(…)`, which must name all partition key columns in order.
-    fn selected_token(&self, table: usize, selector: &Selector) -> Result<(ItemUse, ColumnSpec), Error> {
-        let at = selector.column.at;
-        let key = self.tables[table].table.partition_key();
-        let names: Vec<&str> = key.iter().map(|column| &*column.name).collect();
-        let given = std::iter::once(&selector.column).chain(&selector.others);
-        if !given.map(|name| &*name.text).eq(names.iter().copied()) {
-            let message = format!("token() requires the partition key columns in order: {}", names.join(", "));
-            return Err(Error::invalid(at, message));
-        }
+    /// Binds `token()` of the partition key.
+    fn selected_token(&self, table: usize, at: At) -> (ItemUse, ColumnSpec) {
+        let names: Vec<&str> = self.tables[table].table.partition_key().iter().map(|column| &*column.name).collect();
         let spec = self.tables[table].spec(self.column_at(table, 0));
         let spec = ColumnSpec { name: format!("system.token({})", names.join(", ")), ty: Type::BigInt, ..spec };
-        Ok((ItemUse { function: selector.function, column: Some(0), part: PartUse::Whole, at }, spec))
+        (ItemUse { function: Some(Function::Token), column: Some(0), part: PartUse::Whole, at }, spec)
     }
 
-    fn refuse_aggregate(&self, at: At) -> Result<(), Error> {
+    pub(super) fn refuse_aggregate(&self, at: At) -> Result<(), Error> {
         match self.in_transaction {
             true => Err(Error::invalid(at, "aggregates such as count() are not allowed inside a transaction")),
             false => Ok(()),
@@ -144,7 +204,7 @@ impl<'a> Binder<'a> {
 
     /// Adds the read for `items` and the filters. Returns its index, and the LIMIT if that applies after filters or
     /// aggregates.
-    fn read(
+    pub(super) fn read(
         &mut self,
         table: usize,
         select: &Select,
@@ -165,17 +225,26 @@ impl<'a> Binder<'a> {
             let message = "LET must read one row: restrict every primary key column with '=' or add LIMIT 1";
             return Err(Error::invalid(select.at, message));
         }
-        let limit = match &select.limit {
+        let mut limit = match &select.limit {
             Some(term) => Some(self.limit("[limit]", term, must_be_one)?),
             None => None,
         };
-        let per_partition = match &select.clauses.per_partition {
+        let mut per_partition = match &select.clauses.per_partition {
             Some(term) => Some(self.limit("[per_partition_limit]", term, false)?),
             None => None,
         };
-        let key = &self.template.partitions[restricted.partition].parts;
-        let is_at_most_one = |part: &KeyPart| part.is_one() || part.choices == Choices::Each(Vec::new());
-        let backwards = self.backwards(table, select, !split.is_scan && key.iter().all(is_at_most_one))?;
+        if let Some(shape) = self.template.shape.as_mut().filter(|_| !is_let) {
+            if shape.form.combines() || shape.form.needs_all_rows() || self.is_local {
+                shape.limit = limit.take();
+            }
+            if !shape.form.group_key.is_empty() {
+                shape.per_partition = per_partition.take();
+            }
+        }
+        if select.clauses.distinct {
+            per_partition = Some(LimitUse::one());
+        }
+        let backwards = !self.is_local && self.backwards(table, select, split.is_scan)?;
         let mut wanted: Vec<usize> = Vec::with_capacity(items.len());
         for item in items {
             let has_elements = |column| match item.function {
@@ -201,32 +270,23 @@ impl<'a> Binder<'a> {
         }
         let average = items.iter().find(|item| split.is_scan && item.function == Some(Function::Avg));
         if let Some(item) = average {
-            let message = "avg() needs the partition key; across all partitions select sum() and count() instead";
-            return Err(Error::invalid(item.at, message));
+            self.require_v2(item.at, "avg() without a partition key");
         }
         self.template.reads.push(ReadUse { partition, rows, by_row: false, limit, per_partition, backwards, columns });
         Ok((self.template.reads.len() - 1, limit_of_passing))
     }
 
     /// Whether ORDER BY reverses the table's clustering order.
-    fn backwards(&mut self, table: usize, select: &Select, is_one_partition: bool) -> Result<bool, Error> {
+    fn backwards(&mut self, table: usize, select: &Select, is_scan: bool) -> Result<bool, Error> {
         let Some((first, _)) = select.clauses.order_by.first() else { return Ok(false) };
-        if !is_one_partition {
-            return Err(Error::invalid(first.at, "ORDER BY needs one partition: restrict its key by '='"));
+        if is_scan {
+            return Err(Error::invalid(first.at, "ORDER BY needs the partition key: restrict it with '=' or IN"));
         }
         let mut clustering = self.tables[table].table.clustering().iter();
         // A column that is restricted to one value may be left out.
-        let is_fixed = |name: &str| {
-            select.relations.iter().filter(|relation| relation.column.text == name).any(|relation| {
-                match &relation.test {
-                    RelationTest::In(terms) => terms.len() == 1,
-                    test => matches!(test, RelationTest::Compare(Comparison::Eq, _)),
-                }
-            })
-        };
         let mut reversed = Vec::new();
         for (name, descends) in &select.clauses.order_by {
-            let next = clustering.find(|column| column.name == name.text || !is_fixed(&column.name));
+            let next = clustering.find(|column| column.name == name.text || !is_fixed(select, &column.name));
             match next.filter(|column| column.name == name.text) {
                 Some(column) => reversed.push(column.descending != *descends),
                 None => {
@@ -262,70 +322,23 @@ impl<'a> Binder<'a> {
         }
         Ok(limit)
     }
+}
 
-    pub(super) fn let_clause(&mut self, of: &'a Let) -> Result<(), Error> {
-        if self.lets.iter().any(|known| known.name == of.name.text) {
-            return Err(Error::invalid(of.name.at, format!("LET {} is given twice", of.name.text)));
-        }
-        let table = self.table(&of.select.table)?;
-        self.tables[table].is_read = true;
-        let (items, _) = self.selected(table, &of.select.selection)?;
-        let split = self.split(table, &of.select)?;
-        let (read, _) = self.read(table, &of.select, &items, true, &split)?;
-        let columns = match of.select.selection {
-            Selection::All => None,
-            Selection::Columns(_) => {
-                let plain = items.iter().filter(|item| item.function.is_none() && item.part == PartUse::Whole);
-                Some(plain.filter_map(|item| item.column).collect())
-            }
-        };
-        self.lets.push(UsedLet { name: &of.name.text, read, table, columns });
-        Ok(())
-    }
+pub(super) fn column_term(name: &str, at: At) -> Term {
+    Term { kind: TermKind::Column(Name { text: name.to_owned(), at }), at }
+}
 
-    /// Resolves a reference and returns it with its table's index. The caller resolves any element or field.
-    pub(super) fn reference(&mut self, reference: &Reference) -> Result<(ReferenceUse, usize), Error> {
-        let name = &reference.name;
-        let Some(place) = self.lets.iter().position(|known| known.name == name.text) else {
-            return Err(Error::invalid(name.at, format!("unknown reference {}; no LET has this name", name.text)));
-        };
-        let UsedLet { read, table, .. } = self.lets[place];
-        let of = |column| ReferenceUse { read, column, part: PartUse::Whole, at: name.at };
-        let Some(column_name) = &reference.column else { return Ok((of(None), table)) };
-        let column = self.column(table, column_name)?;
-        if self.lets[place].columns.as_ref().is_some_and(|selected| !selected.contains(&column)) {
-            let message = format!("column {} is not among those that LET {} selects", column_name.text, name.text);
-            return Err(Error::invalid(column_name.at, message));
-        }
-        Ok((of(Some(column)), table))
-    }
+/// Whether the column is restricted to one value.
+pub(super) fn is_fixed(select: &Select, name: &str) -> bool {
+    select.relations.iter().any(|relation| match &relation.test {
+        RelationTest::Tuple(columns, test) => columns.iter().any(|column| column.text == name) && is_one(test),
+        test => relation.column.text == name && is_one(test),
+    })
+}
 
-    /// Resolves a reference to a column, element or field, and returns it with its name and type.
-    pub(super) fn column_reference(
-        &mut self,
-        reference: &Reference,
-        role: &str,
-    ) -> Result<(ReferenceUse, ColumnSpec), Error> {
-        let (mut of, table) = self.reference(reference)?;
-        let Some(column) = of.column else {
-            let Name { text, at } = &reference.name;
-            return Err(Error::invalid(*at, format!("{role} needs a column: write {text}.column, not the row {text}")));
-        };
-        let spec = self.tables[table].spec(self.column_at(table, column));
-        let (part, mut spec) = self.part_of(&spec, reference.part.as_ref(), Usage::Reference)?;
-        spec.name = format!("{}.{}", reference.name.text, spec.name);
-        of.part = part;
-        Ok((of, spec))
-    }
-
-    pub(super) fn returning_references(&mut self, references: &[Reference]) -> Result<Vec<ColumnSpec>, Error> {
-        let (mut columns, mut specs) = (Vec::new(), Vec::new());
-        for reference in references {
-            let (at, spec) = self.column_reference(reference, "SELECT")?;
-            columns.push(at);
-            specs.push(spec);
-        }
-        self.template.returning = ReturningUse::References(columns);
-        Ok(specs)
+fn is_one(test: &RelationTest) -> bool {
+    match test {
+        RelationTest::In(terms) => terms.len() == 1,
+        test => matches!(test, RelationTest::Compare(Comparison::Eq, _)),
     }
 }

@@ -36,7 +36,8 @@ impl Binder<'_> {
             self.using_value(spec, timestamp)?;
         }
         self.prefers_v2 |= of.mutations.len() > 1;
-        self.single(&of.mutations)
+        let result = self.single(&of.mutations)?;
+        self.check_counter_batch(of).map(|()| result)
     }
 
     /// Binds one mutation or those of a batch. Returns the result columns if there are conditions.
@@ -218,6 +219,11 @@ impl Binder<'_> {
         if matches!(part, PartUse::Element(_)) && matches!(whole.ty.unfrozen(), Type::Set(_)) {
             return Err(Error::invalid(at, "an element of a set cannot be compared; use CONTAINS"));
         }
+        if matches!(test.kind, RowTestKind::Compare(comparison, _) if !matches!(comparison, Comparison::Eq | Comparison::Ne))
+            && spec.ty.has_duration()
+        {
+            return Err(Error::invalid(at, "durations have no order; compare them with '=' or '!='"));
+        }
         let is_collection = part == PartUse::Whole && whole.ty.is_multi_cell_collection();
         let test = match &test.kind {
             RowTestKind::Compare(comparison, term) => match (self.source_of(spec, term)?, *comparison) {
@@ -241,17 +247,23 @@ impl Binder<'_> {
         Ok(ConditionUse { column: ReferenceUse { read, column: Some(column), part, at }, test, at })
     }
 
-    fn contained(&mut self, spec: ColumnSpec, term: &Term, is_key: bool) -> Result<Source, Error> {
-        let word = if is_key { "CONTAINS KEY" } else { "CONTAINS" };
-        let Some(ty) = spec.ty.contained(is_key).cloned() else {
-            let message = format!("column {} of type {} does not support {word}", spec.name, spec.ty.cql_name());
-            return Err(Error::invalid(term.at, message));
-        };
-        let name = format!("{}({})", if is_key { "key" } else { "value" }, spec.name);
-        match self.source_of(ColumnSpec { name, ty, ..spec }, term)? {
-            Source::Null => Err(Error::invalid(term.at, format!("{word} requires a value, got null"))),
+    pub(super) fn contained(&mut self, spec: ColumnSpec, term: &Term, is_key: bool) -> Result<Source, Error> {
+        match self.source_of(contained_spec(spec, is_key, term.at)?, term)? {
+            Source::Null => Err(Error::invalid(term.at, "CONTAINS requires a value, got null")),
             source => Ok(source),
         }
+    }
+}
+
+/// The name and type of the operand of CONTAINS, or of CONTAINS KEY if `is_key`.
+pub(super) fn contained_spec(spec: ColumnSpec, is_key: bool, at: At) -> Result<ColumnSpec, Error> {
+    let (word, role) = if is_key { ("CONTAINS KEY", "key") } else { ("CONTAINS", "value") };
+    match spec.ty.contained(is_key) {
+        Some(ty) => Ok(spec.with(format!("{role}({})", spec.name), ty)),
+        None => Err(Error::invalid(
+            at,
+            format!("column {} of type {} does not support {word}", spec.name, spec.ty.cql_name()),
+        )),
     }
 }
 

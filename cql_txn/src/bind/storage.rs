@@ -25,6 +25,9 @@ impl Binder<'_> {
         if let Some(other) = self.tables.iter().find(|other| other.table.storage() != storage) {
             return Err(invalid(format!("{what} and cannot share a batch with {}", name_of(other))));
         }
+        if used.table.has_counters() {
+            return Err(invalid(format!("{what} and cannot use its counters")));
+        }
         if storage == Storage::Hardened && self.template.scan.is_some() {
             return Err(invalid(format!("{what}; restrict the partition key, because a scan cannot be verified")));
         }

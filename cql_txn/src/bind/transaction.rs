@@ -1,23 +1,36 @@
 //! Binds BEGIN TRANSACTION. Errors are reported in this order: LET, SELECT, writes, conditions.
 
+use super::expression::{Scope, Typed, is_untyped, unbracketed};
 use super::{Binder, ColumnSpec};
-use crate::ast::{Condition, ConditionTest, Part, Reference, Returning, Transaction};
-use crate::error::Error;
-use crate::template::{ConditionUse, Source, TestUse, compared_with_null};
-use crate::value::Type;
+use crate::ast::{
+    Branch, Comparison, Condition, ConditionTest, Part, Reference, Returning, Step, Term, TermKind, Transaction,
+};
+use crate::error::{At, Error};
+use crate::expr::{Builtin, Expr};
+use crate::plan;
+use crate::template::{ConditionUse, ReferenceUse, Source, TestUse, compared_with_null};
+use crate::value::arithmetic::common_type;
+use crate::value::{Type, is_number};
+
+/// A test that a plan can hold without expressions: of a reference for null, or against a value.
+enum PlainTest<'t> {
+    Null(Reference, bool),
+    Compare(Reference, Comparison, &'t Term),
+}
 
 impl<'a> Binder<'a> {
     /// Binds a transaction. Returns the result columns if it has a SELECT.
     pub(super) fn transaction(&mut self, of: &'a Transaction) -> Result<Option<Vec<ColumnSpec>>, Error> {
         self.in_transaction = true;
-        of.mutations.iter().try_for_each(|mutation| self.check_overwrites(mutation))?;
-        if of.mutations.is_empty() && of.returning.is_none() {
+        let mutations = Step::mutations(&of.body);
+        mutations.iter().try_for_each(|mutation| self.check_overwrites(mutation))?;
+        if mutations.is_empty() && of.returning.is_none() {
             return Err(Error::invalid(
                 of.at,
                 "the transaction neither returns nor changes anything; add a SELECT or an update",
             ));
         }
-        if of.mutations.is_empty() && of.conditions.is_some() {
+        if mutations.is_empty() && !of.body.is_empty() {
             return Err(Error::invalid(of.at, "the IF block changes nothing; put an update between THEN and END IF"));
         }
         of.lets.iter().try_for_each(|clause| self.let_clause(clause))?;
@@ -27,40 +40,170 @@ impl<'a> Binder<'a> {
             Some(Returning::References(references, _)) => Some(self.returning_references(references)?),
         };
         self.template.own = (self.template.partitions.len(), self.template.reads.len());
-        of.mutations.iter().try_for_each(|mutation| self.mutation(mutation))?;
-        of.conditions.iter().flatten().try_for_each(|condition| self.condition(condition))?;
+        if let [Step::If(branches)] = &of.body[..]
+            && let [Branch { condition: Some(condition), body }] = &branches[..]
+            && body.iter().all(|step| matches!(step, Step::Mutation(_)))
+            && let Some(tests) = self.plain_tests(condition)
+        {
+            self.steps(body, &mut Vec::new())?;
+            tests.into_iter().try_for_each(|test| self.plain_test(test))?;
+            return Ok(result);
+        }
+        let mut conditions = Vec::new();
+        self.steps(&of.body, &mut conditions)?;
+        for (branch, condition) in conditions {
+            let expr = self.in_scope(Scope::References, |binder| binder.condition(condition))?;
+            self.template.logic.plan.branches[branch].condition = Some(self.logic_value(expr, of.at)?);
+        }
         Ok(result)
     }
 
-    fn condition(&mut self, condition: &Condition) -> Result<(), Error> {
-        let name_at = condition.reference.name.at;
-        let (comparison, term) = match &condition.test {
-            ConditionTest::Compare(comparison, term) => (*comparison, term),
-            test => {
-                let column = match condition.reference.part {
-                    None => self.reference(&condition.reference)?.0,
-                    Some(_) => self.column_reference(&condition.reference, "IS NULL")?.0,
-                };
-                let test = if *test == ConditionTest::Null { TestUse::Null } else { TestUse::NotNull };
-                self.template.conditions.push(ConditionUse { column, test, at: name_at });
-                return Ok(());
+    /// Binds the writes of `steps`, and collects their conditions, each with the index of its branch.
+    fn steps(&mut self, steps: &'a [Step], conditions: &mut Vec<(usize, &'a Condition)>) -> Result<(), Error> {
+        for step in steps {
+            match step {
+                Step::Mutation(mutation) => self.mutation(mutation)?,
+                Step::If(branches) => {
+                    let (parent, block) = (self.branch, self.template.logic.plan.branches.len());
+                    for branch in branches {
+                        let index = self.template.logic.plan.branches.len();
+                        self.template.logic.plan.branches.push(plan::Branch { parent, block, condition: None });
+                        conditions.extend(branch.condition.as_ref().map(|condition| (index, condition)));
+                        self.branch = Some(index);
+                        self.steps(&branch.body, conditions)?;
+                    }
+                    self.branch = parent;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The condition as plain tests that must all hold, if it has that form.
+    fn plain_tests<'t>(&self, condition: &'t Condition) -> Option<Vec<PlainTest<'t>>> {
+        let plain = |condition: &'t Condition| match condition {
+            Condition::Test(left, ConditionTest::Null) => Some(PlainTest::Null(self.plain_reference(left)?, true)),
+            Condition::Test(left, ConditionTest::NotNull) => Some(PlainTest::Null(self.plain_reference(left)?, false)),
+            Condition::Test(left, ConditionTest::Compare(comparison, right)) if !right.reads_rows() => {
+                Some(PlainTest::Compare(self.plain_reference(left)?, *comparison, right))
+            }
+            Condition::Test(left, ConditionTest::Compare(comparison, right)) if !left.reads_rows() => {
+                Some(PlainTest::Compare(self.plain_reference(right)?, comparison.mirrored(), left))
+            }
+            _ => None,
+        };
+        match condition {
+            Condition::All(parts) => parts.iter().map(plain).collect(),
+            one => Some(vec![plain(one)?]),
+        }
+    }
+
+    fn plain_test(&mut self, test: PlainTest<'_>) -> Result<(), Error> {
+        let condition = match test {
+            PlainTest::Null(reference, is_null) => {
+                let test = if is_null { TestUse::Null } else { TestUse::NotNull };
+                ConditionUse { column: self.tested_for_null(&reference)?, test, at: reference.name.at }
+            }
+            PlainTest::Compare(reference, comparison, term) => {
+                let (column, spec) = self.compared_reference(&reference)?;
+                let source = self.source_of(spec, term)?;
+                if source == Source::Null {
+                    return Err(compared_with_null(term.at));
+                }
+                ConditionUse { column, test: TestUse::Compare(comparison, source), at: term.at }
             }
         };
-        let (column, mut spec) = self.column_reference(&condition.reference, "a comparison")?;
-        self.refuse_set_element(&condition.reference)?;
-        if let Some(name) = &condition.reference.column {
-            spec.name = match &condition.reference.part {
+        self.template.conditions.push(condition);
+        Ok(())
+    }
+
+    fn tested_for_null(&mut self, reference: &Reference) -> Result<ReferenceUse, Error> {
+        match reference.part {
+            None => Ok(self.reference(reference)?.0),
+            Some(_) => Ok(self.column_reference(reference, "IS NULL")?.0),
+        }
+    }
+
+    fn condition(&mut self, condition: &Condition) -> Result<Expr, Error> {
+        let (function, parts) = match condition {
+            Condition::All(parts) => (Builtin::All, &parts[..]),
+            Condition::Any(parts) => (Builtin::Any, &parts[..]),
+            Condition::Not(inner) => (Builtin::Not, std::slice::from_ref(&**inner)),
+            Condition::Test(left, test) => return self.test(left, test),
+        };
+        Ok(Expr::Call(function, parts.iter().map(|part| self.condition(part)).collect::<Result<_, _>>()?))
+    }
+
+    fn test(&mut self, left: &Term, test: &ConditionTest) -> Result<Expr, Error> {
+        match test {
+            ConditionTest::Null | ConditionTest::NotNull => {
+                let value = match self.plain_reference(unbracketed(left)) {
+                    Some(reference) => self.tested_for_null(&reference).map(|of| self.logic_input(of))?,
+                    None => self.tested(left)?.0.expr,
+                };
+                let is_null = Expr::Call(Builtin::IsNull, vec![value]);
+                Ok(if *test == ConditionTest::Null { is_null } else { Expr::Call(Builtin::Not, vec![is_null]) })
+            }
+            ConditionTest::Compare(comparison, right) => {
+                let (left, comparison, right) =
+                    if left.reads_rows() { (left, *comparison, right) } else { (right, comparison.mirrored(), left) };
+                let (left, spec) = self.tested(left)?;
+                let (at, right) = (right.at, self.other_side(&spec, right)?);
+                let ty = comparable(&left.ty, &right.ty, at)?;
+                let sides = [left, right].map(|side| if is_number(&ty) { side.converted(&ty) } else { side });
+                Ok(Typed::call(Builtin::Compare(comparison, ty), sides, Type::Boolean).expr)
+            }
+            ConditionTest::In(terms) => {
+                let (left, spec) = self.tested(left)?;
+                let others = terms.iter().map(|term| self.not_null(&spec, term)).collect::<Result<Vec<_>, _>>()?;
+                Ok(Expr::Call(Builtin::In(left.ty), [vec![left.expr], others].concat()))
+            }
+            ConditionTest::Contains(term) | ConditionTest::ContainsKey(term) => {
+                let (is_key, (left, spec)) = (matches!(test, ConditionTest::ContainsKey(_)), self.tested(left)?);
+                let value = self.not_null(&super::single::contained_spec(spec, is_key, term.at)?, term)?;
+                Ok(Expr::Call(Builtin::Contains(left.ty, is_key), vec![left.expr, value]))
+            }
+        }
+    }
+
+    /// Binds the side of a test that has references. Also returns the name and type for a marker on the other side.
+    fn tested(&mut self, term: &Term) -> Result<(Typed, ColumnSpec), Error> {
+        if let Some(reference) = self.plain_reference(term) {
+            let (of, spec) = self.compared_reference(&reference)?;
+            return Ok((Typed { expr: self.logic_input(of), ty: spec.ty.clone() }, spec));
+        }
+        if !term.reads_rows() {
+            return Err(Error::syntax(term.at, "a condition must test a reference to a LET"));
+        }
+        let place = self.logic_place(term);
+        let typed = self.expression(&place, term, None)?;
+        let spec = ColumnSpec { ty: typed.ty.clone(), ..place };
+        Ok((typed, spec))
+    }
+
+    fn other_side(&mut self, spec: &ColumnSpec, term: &Term) -> Result<Typed, Error> {
+        match is_untyped(term) {
+            true => Ok(Typed { expr: self.not_null(spec, term)?, ty: spec.ty.clone() }),
+            false => self.expression(spec, term, Some(&spec.ty)),
+        }
+    }
+
+    fn not_null(&mut self, spec: &ColumnSpec, term: &Term) -> Result<Expr, Error> {
+        if term.kind == TermKind::Null { Err(compared_with_null(term.at)) } else { self.expression_for(spec, term) }
+    }
+
+    /// Resolves a reference that is compared. Also returns the name and type for a marker on the other side.
+    fn compared_reference(&mut self, reference: &Reference) -> Result<(ReferenceUse, ColumnSpec), Error> {
+        let (column, mut spec) = self.column_reference(reference, "a comparison")?;
+        self.refuse_set_element(reference)?;
+        if let Some(name) = &reference.column {
+            spec.name = match &reference.part {
                 None => name.text.clone(),
                 Some(Part::Element(_)) => format!("value({})", name.text),
                 Some(Part::Field(field)) => format!("{}.{}", name.text, field.text),
             };
         }
-        let source = self.source_of(spec, term)?;
-        if source == Source::Null {
-            return Err(compared_with_null(term.at));
-        }
-        self.template.conditions.push(ConditionUse { column, test: TestUse::Compare(comparison, source), at: term.at });
-        Ok(())
+        Ok((column, spec))
     }
 
     /// Refuses a comparison with `set[element]`, whose value can only be that element or null.
@@ -73,5 +216,18 @@ impl<'a> Binder<'a> {
             return Err(Error::invalid(term.at, "a set element can only be tested with IS NULL or IS NOT NULL"));
         }
         Ok(())
+    }
+}
+
+/// The type in which two values are compared.
+fn comparable(left: &Type, right: &Type, at: At) -> Result<Type, Error> {
+    match () {
+        () if is_number(left) && is_number(right) => Ok(common_type(left, right)),
+        () if left.accepts(right) => Ok(left.clone()),
+        () if right.accepts(left) => Ok(right.clone()),
+        () => Err(Error::invalid(
+            at,
+            format!("a value of type {} cannot be compared with one of type {}", left.cql_name(), right.cql_name()),
+        )),
     }
 }

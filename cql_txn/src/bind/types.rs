@@ -3,12 +3,7 @@
 use crate::ast::TypeName;
 use crate::error::Error;
 use crate::schema::Schema;
-use crate::value::{DEPTH_MAX, Type};
-
-/// Limit on the user type definitions that one statement copies, in bytes.
-///
-/// Every use of a user type embeds its definition, so nesting could otherwise grow a short statement exponentially.
-const EXPANDED_MAX: usize = 2 << 20;
+use crate::value::{DEPTH_MAX, DIMENSION_MAX, EXPANDED_MAX, Type};
 
 /// Resolves a single type, which may use the user types of `keyspace`.
 pub(super) fn resolve(name: &TypeName, schema: &Schema, keyspace: &str) -> Result<Type, Error> {
@@ -29,7 +24,7 @@ impl<'a> Resolver<'a> {
 
     pub(super) fn resolve(&mut self, name: &TypeName) -> Result<Type, Error> {
         let ty = self.expand(name)?;
-        if depth(&ty) > DEPTH_MAX {
+        if ty.depth() > DEPTH_MAX {
             return Err(Error::invalid(name.name.at, format!("the type nests deeper than {DEPTH_MAX} levels")));
         }
         if let Some(inner) = ty.components().into_iter().find(|inner| ty.is_open() && inner.is_open()) {
@@ -43,13 +38,23 @@ impl<'a> Resolver<'a> {
 
     fn expand(&mut self, name: &TypeName) -> Result<Type, Error> {
         let arguments = name.arguments.iter().map(|argument| self.expand(argument)).collect::<Result<Vec<_>, _>>()?;
-        let text = &*name.name.text;
+        let (text, at) = (&*name.name.text, name.name.at);
         match (text, &arguments[..]) {
+            ("set", [key]) | ("map", [key, _]) if key.has_duration() => {
+                Err(Error::invalid(at, "durations have no order, so they cannot be set elements or map keys"))
+            }
+            ("vector", [element]) => match name.dimension.and_then(|dimension| u16::try_from(dimension).ok()) {
+                Some(dimension @ 1..=DIMENSION_MAX) => Ok(Type::Vector(Box::new(element.clone()), dimension)),
+                _ => Err(Error::invalid(at, format!("the dimension of a vector must be from 1 to {DIMENSION_MAX}"))),
+            },
+            ("frozen", [vector @ Type::Vector(..)]) => Ok(vector.clone()),
             ("list", [element]) => Ok(Type::List(Box::new(element.clone()))),
             ("set", [element]) => Ok(Type::Set(Box::new(element.clone()))),
             ("map", [key, value]) => Ok(Type::Map(Box::new((key.clone(), value.clone())))),
             ("tuple", [_, ..]) => Ok(Type::Frozen(Box::new(Type::Tuple(arguments)))),
             ("frozen", [inner]) => Ok(Type::Frozen(Box::new(inner.unfrozen().clone()))),
+            // The first release had no duration type, so a user type may have that name.
+            ("duration", []) if self.schema.user_type(self.keyspace, text).is_some() => self.user_type(name),
             (_, []) => Type::named(text).filter(|_| name.keyspace.is_none()).map_or_else(|| self.user_type(name), Ok),
             _ => Err(Error::syntax(name.name.at, format!("wrong number of type parameters for {text}"))),
         }
@@ -65,24 +70,11 @@ impl<'a> Resolver<'a> {
         let user = self.schema.user_type(keyspace, text);
         let user = user.ok_or_else(|| Error::missing(at, format!("unknown type {text} in keyspace {keyspace}")))?;
         let ty = Type::User(Box::new(user.clone()));
-        self.expanded += size(&ty);
+        self.expanded += ty.size();
         if self.expanded > EXPANDED_MAX {
             let message = format!("the statement's user types expand to more than {EXPANDED_MAX} bytes; use fewer");
             return Err(Error::invalid(at, message));
         }
         Ok(ty)
     }
-}
-
-fn depth(ty: &Type) -> usize {
-    1 + ty.components().into_iter().map(depth).max().unwrap_or_default()
-}
-
-/// A lower bound of the encoded size of `ty`, in bytes.
-fn size(ty: &Type) -> usize {
-    let names = match ty.unfrozen() {
-        Type::User(user) => user.name.len() + user.fields.iter().map(|(name, _)| name.len()).sum::<usize>(),
-        _ => 0,
-    };
-    4 + names + ty.components().into_iter().map(size).sum::<usize>()
 }

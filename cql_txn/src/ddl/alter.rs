@@ -68,9 +68,11 @@ impl Schema {
 
     pub(super) fn truncate(&mut self, keyspace: &str, name: &str) -> Result<Change, Error> {
         let id = TableId(self.next_table);
+        let mut next_id = id.0 + 1;
         let table = self.keyspace_mut(keyspace)?.tables.get_mut(name).ok_or_else(|| unknown(keyspace, name))?;
         table.id = id;
-        self.next_table += 1;
+        table.renew_indexes(&mut next_id, |_| true);
+        self.next_table = next_id;
         Ok(Change::of(ChangeKind::Updated, keyspace, name))
     }
 
@@ -147,6 +149,7 @@ impl Table {
 
     fn drop_column(&mut self, name: &str) -> Result<(), Error> {
         let index = self.index_of(name)?;
+        self.refuse_indexed(index, "dropped")?;
         if matches!(self.columns[index].kind, ColumnKind::PartitionKey | ColumnKind::Clustering) {
             return Err(invalid(format!("column {name} is part of the primary key and cannot be dropped")));
         }
@@ -156,6 +159,7 @@ impl Table {
 
     fn rename(&mut self, from: &str, to: &str) -> Result<(), Error> {
         let index = self.index_of(from)?;
+        self.refuse_indexed(index, "renamed")?;
         if self.column(to).is_some() {
             return Err(invalid(format!("column {to} exists already")));
         }
@@ -168,9 +172,9 @@ impl Table {
     }
 }
 
-fn uses(ty: &Type, name: &str) -> bool {
+pub(super) fn uses(ty: &Type, name: &str) -> bool {
     match ty.unfrozen() {
-        Type::List(of) | Type::Set(of) => uses(of, name),
+        Type::List(of) | Type::Set(of) | Type::Vector(of, _) => uses(of, name),
         Type::Map(of) => uses(&of.0, name) || uses(&of.1, name),
         Type::Tuple(of) => of.iter().any(|ty| uses(ty, name)),
         Type::User(of) => of.name == name || of.fields.iter().any(|(_, ty)| uses(ty, name)),
@@ -178,6 +182,6 @@ fn uses(ty: &Type, name: &str) -> bool {
     }
 }
 
-fn unknown(keyspace: &str, table: &str) -> Error {
+pub(super) fn unknown(keyspace: &str, table: &str) -> Error {
     invalid(format!("table {keyspace}.{table} does not exist"))
 }

@@ -2,9 +2,9 @@
 //!
 //! These rules run inside the schema transaction, so concurrent statements cannot bypass them.
 
-use super::{Change, ChangeKind, Ddl, apply_v1, invalid};
+use super::{Change, ChangeKind, Ddl, TableChange, apply_v1, invalid};
 use crate::error::{At, Error};
-use crate::schema::{COLUMNS_MAX, Schema, Table};
+use crate::schema::{COLUMNS_MAX, Schema, Table, TransactionalMode};
 use crate::value::{Type, UserType};
 
 /// Applies `ddl` to `schema`. The schema version rises by one unless the change is [`ChangeKind::Nothing`].
@@ -13,17 +13,29 @@ use crate::value::{Type, UserType};
 pub fn apply_ddl(schema: &Schema, ddl: &Ddl) -> Result<(Schema, Change), Error> {
     let unchanged = |keyspace: &str| Ok((schema.clone(), Change::of(ChangeKind::Nothing, keyspace, "")));
     match ddl {
-        Ddl::AlterTable { keyspace, if_exists: true, .. } | Ddl::DropType { keyspace, if_exists: true, .. }
+        Ddl::AlterTable { keyspace, if_exists: true, .. }
+        | Ddl::DropType { keyspace, if_exists: true, .. }
+        | Ddl::AlterType { keyspace, if_exists: true, .. }
             if !schema.keyspaces.contains_key(keyspace) =>
         {
             return unchanged(keyspace);
+        }
+        // A table with counters is transactional in either mode.
+        Ddl::AlterTable { keyspace, name, if_exists, change: TableChange::With { mode: Some(_), options } }
+            if schema.table(keyspace, name).is_some_and(Table::has_counters) =>
+        {
+            let change = TableChange::With { mode: None, options: options.clone() };
+            return apply_ddl(
+                schema,
+                &Ddl::AlterTable { keyspace: keyspace.clone(), name: name.clone(), if_exists: *if_exists, change },
+            );
         }
         Ddl::CreateType { if_not_exists: false, ty } if schema.user_type(&ty.keyspace, &ty.name).is_some() => {
             return Err(invalid(format!("type {}.{} already exists", ty.keyspace, ty.name)));
         }
         _ => {}
     }
-    let (next, change) = apply_v1(schema, ddl)?;
+    let (mut next, change) = apply_v1(schema, ddl)?;
     match ddl {
         _ if change.kind == ChangeKind::Nothing => {}
         Ddl::CreateTable { table, .. } => {
@@ -40,6 +52,13 @@ pub fn apply_ddl(schema: &Schema, ddl: &Ddl) -> Result<(Schema, Change), Error> 
             }
             check_added(schema, before, after)?;
             check_counter_ttl(after)?;
+            // The table stays transactional when its last counter is dropped.
+            if before.has_counters()
+                && !after.has_counters()
+                && let Some(table) = next.keyspace_mut(keyspace)?.tables.get_mut(name)
+            {
+                table.transactional_mode = TransactionalMode::Full;
+            }
         }
         _ => {}
     }
@@ -47,12 +66,13 @@ pub fn apply_ddl(schema: &Schema, ddl: &Ddl) -> Result<(Schema, Change), Error> 
 }
 
 /// A statement carries copies of the user types that its coordinator knew; they must still be the current ones.
-fn check_types_exist(schema: &Schema, ty: &Type) -> Result<(), Error> {
+pub(super) fn check_types_exist(schema: &Schema, ty: &Type) -> Result<(), Error> {
     let is_stale = |user: &&UserType| schema.user_type(&user.keyspace, &user.name) != Some(user);
     match ty.named_user_types().into_iter().find(is_stale) {
-        Some(user) => {
-            Err(invalid(format!("type {}.{} was dropped by a concurrent statement", user.keyspace, user.name)))
-        }
+        Some(user) => Err(invalid(format!(
+            "type {}.{} was dropped or altered by a concurrent statement",
+            user.keyspace, user.name
+        ))),
         None => Ok(()),
     }
 }

@@ -3,7 +3,7 @@
 //! During a rolling upgrade a statement must not succeed on one node and fail on the next, so version 1 accepts all that
 //! the first release accepts. These checks are not part of the DDL format and may change between builds.
 
-use super::{Ddl, TableChange, invalid};
+use super::{Ddl, TableChange, TypeChange, invalid};
 use crate::error::{At, Class, Error};
 use crate::schema::options::{self, DEFAULT_TTL};
 use crate::schema::{Column, Keyspace, Schema, Setting, Storage, Table, TransactionalMode};
@@ -30,6 +30,7 @@ impl Ddl {
         match self {
             Self::AlterTable { keyspace, name, .. }
             | Self::Truncate { keyspace, name }
+            | Self::CreateIndex { keyspace, table: name, .. }
             | Self::DropTable { keyspace, name, .. } => {
                 schema.keyspaces.get(keyspace).zip(schema.table(keyspace, name))
             }
@@ -60,7 +61,8 @@ impl Ddl {
             let message = format!("table {} is hardened; only `accordd hardened ddl` can change it", table.name);
             return Err(Error::new(Class::Unauthorized, At::NOWHERE, message));
         }
-        let is_transactional = self.target(schema).is_some_and(|(_, table)| table.storage() == Storage::Accord);
+        let is_transactional =
+            self.target(schema).is_some_and(|(_, table)| table.storage() == Storage::Accord && !table.has_counters());
         if is_transactional && self.new_mode() == Some(TransactionalMode::Off) {
             return Err(invalid(
                 "a transactional table cannot become a quorum table, because the two order their writes differently; \
@@ -76,6 +78,9 @@ impl Ddl {
         if let Some(feature) = self.v2_keyspace_feature() {
             return Err(invalid(format!("{feature} is not supported for hardened tables")));
         }
+        if matches!(self, Self::CreateIndex { .. }) {
+            return Err(invalid("a hardened table cannot have an index, because a scan cannot be verified".to_owned()));
+        }
         self.validate_v2(schema)?;
         super::apply_ddl(schema, &self.with_v2_order()).map(|(schema, _)| schema)
     }
@@ -84,8 +89,8 @@ impl Ddl {
         let too_early = |what: &str| {
             invalid(format!("{what} requires cluster version 2; upgrade and start every node, then retry"))
         };
-        if self.needs_v2() {
-            return Err(too_early(self.v2_keyspace_feature().unwrap_or("IF EXISTS on a column")));
+        if let Some(feature) = self.v2_feature() {
+            return Err(too_early(feature));
         }
         let (Self::CreateTable { table: Table { options, .. }, .. }
         | Self::AlterTable { change: TableChange::With { options, .. }, .. }) = self
@@ -122,14 +127,9 @@ impl Ddl {
                 check_options(options, current.unwrap_or_default())
             }
             Self::CreateType { ty, .. } if schema.user_type(&ty.keyspace, &ty.name).is_none() => {
-                ty.fields.iter().try_for_each(|(name, field)| match field {
-                    Type::User(_) => Err(invalid(format!(
-                        "field {name}: a user type inside another must be frozen; write frozen<{}>",
-                        field.declaration()
-                    ))),
-                    _ => check_type(field),
-                })
+                ty.fields.iter().try_for_each(|(name, field)| check_field(name, field))
             }
+            Self::AlterType { change: TypeChange::Add { name, ty, .. }, .. } => check_field(name, ty),
             _ => Ok(()),
         }
     }
@@ -155,6 +155,16 @@ fn check_unique_id(table: &Table, schema: &Schema) -> Result<(), Error> {
     match tables.find(|other| id_of(other).as_ref() == Some(&id)) {
         Some(other) => Err(invalid(format!("table {} already has id {id}; omit the id option", other.name))),
         None => Ok(()),
+    }
+}
+
+fn check_field(name: &str, ty: &Type) -> Result<(), Error> {
+    match ty {
+        Type::User(_) => Err(invalid(format!(
+            "field {name}: a user type inside another must be frozen; write frozen<{}>",
+            ty.declaration()
+        ))),
+        _ => check_type(ty),
     }
 }
 

@@ -74,7 +74,7 @@ fn a_table_cannot_use_a_type_that_was_dropped_concurrently() {
     let schema = run_all(&["CREATE TYPE a (x int)"], V2);
     let create = testing::ddl(&schema, "CREATE TABLE t (p int PRIMARY KEY, v list<frozen<a>>)");
     let error = apply_ddl(&run(&schema, "DROP TYPE a", V2).unwrap(), &create).unwrap_err();
-    assert_eq!(error.message, "type bank.a was dropped by a concurrent statement");
+    assert_eq!(error.message, "type bank.a was dropped or altered by a concurrent statement");
 }
 
 #[test]

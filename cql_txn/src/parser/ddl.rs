@@ -1,9 +1,9 @@
 //! Parses DDL statements on keyspaces, tables and user types.
 
-use super::{DEPTH_MAX, Parser, unquote};
+use super::{Parser, unquote};
 use crate::ast::{
-    AlterTable, Alteration, ColumnDefinition, CreateKeyspace, CreateTable, CreateType, DropKeyspace, DropTable, Name,
-    OptionValue, PrimaryKey, StatementKind, TableOption, TypeName,
+    AlterTable, AlterType, Alteration, ColumnDefinition, CreateKeyspace, CreateTable, CreateType, DropKeyspace,
+    DropTable, Name, OptionValue, PrimaryKey, StatementKind, TableOption, TypeAlteration, TypeName,
 };
 use crate::error::Error;
 use crate::keyword;
@@ -27,7 +27,10 @@ impl Parser<'_> {
         if self.accept_word("type")? {
             return self.create_type().map(StatementKind::CreateType);
         }
-        Err(self.unsupported_object("KEYSPACE, TABLE, TYPE or ROLE"))
+        if self.is_word("index") || self.is_word("custom") {
+            return self.create_index().map(StatementKind::CreateIndex);
+        }
+        Err(self.unsupported_object("KEYSPACE, TABLE, TYPE, INDEX or ROLE"))
     }
 
     /// Parses the rest of a statement that starts with DROP.
@@ -44,7 +47,11 @@ impl Parser<'_> {
             let if_exists = self.if_exists()?;
             return Ok(StatementKind::DropType(DropTable { table: self.table_name()?, if_exists }));
         }
-        Err(self.unsupported_object("KEYSPACE, TABLE, TYPE or ROLE"))
+        if self.accept_word("index")? {
+            let if_exists = self.if_exists()?;
+            return Ok(StatementKind::DropIndex(DropTable { table: self.table_name()?, if_exists }));
+        }
+        Err(self.unsupported_object("KEYSPACE, TABLE, TYPE, INDEX or ROLE"))
     }
 
     /// Parses the rest of a statement that starts with ALTER.
@@ -58,10 +65,11 @@ impl Parser<'_> {
             return Ok(StatementKind::AlterKeyspace(crate::ast::AlterKeyspace { name, if_exists, options }));
         }
         if !self.accept_word("table")? && !self.accept_word("columnfamily")? {
-            return Err(match ["keyspace", "type"].iter().any(|word| self.is_word(word)) {
-                true => self.unsupported("this statement"),
-                false => self.unexpected("TABLE or ROLE"),
-            });
+            return match () {
+                () if self.accept_word("type")? => self.alter_type().map(StatementKind::AlterType),
+                () if self.is_word("keyspace") => Err(self.unsupported("this statement")),
+                () => Err(self.unsupported_object("TABLE, TYPE or ROLE")),
+            };
         }
         let if_exists = self.if_exists()?;
         let table = self.table_name()?;
@@ -69,6 +77,9 @@ impl Parser<'_> {
             let if_not_exists = self.if_not_exists()?;
             Alteration::Add { if_not_exists, columns: self.optionally_parenthesized(Self::column_definition)? }
         } else if self.accept_word("drop")? {
+            if self.is_word("compact") && self.second().1.eq_ignore_ascii_case("storage") {
+                return Err(self.unsupported("COMPACT STORAGE"));
+            }
             let if_exists = self.if_exists()?;
             let columns = self.optionally_parenthesized(|parser| parser.name("a column"))?;
             if self.is_word("using") {
@@ -77,7 +88,12 @@ impl Parser<'_> {
             Alteration::Drop { if_exists, columns }
         } else if self.accept_word("rename")? {
             Alteration::Rename { if_exists: self.if_exists()?, columns: self.renamings()? }
-        } else if self.is_word("alter") {
+        } else if self.accept_word("alter")? {
+            self.if_exists()?;
+            self.name("a column")?;
+            if self.is_word("masked") || self.second().1.eq_ignore_ascii_case("masked") {
+                return Err(self.refused("masked columns (dynamic data masking)"));
+            }
             return Err(Error::invalid(self.token.at, "the type of a column cannot be changed; add a new column"));
         } else if self.accept_word("with")? {
             let mut options = vec![self.option()?];
@@ -135,6 +151,24 @@ impl Parser<'_> {
         Ok(items)
     }
 
+    fn alter_type(&mut self) -> Result<AlterType, Error> {
+        let if_exists = self.if_exists()?;
+        let name = self.table_name()?;
+        let change = if self.accept_word("add")? {
+            TypeAlteration::Add {
+                if_not_exists: self.if_not_exists()?,
+                field: (self.name("a field")?, self.type_name()?),
+            }
+        } else if self.accept_word("rename")? {
+            TypeAlteration::Rename { if_exists: self.if_exists()?, fields: self.renamings()? }
+        } else if self.is_word("alter") {
+            return Err(Error::invalid(self.token.at, "the type of a field cannot be changed; add a new field"));
+        } else {
+            return Err(self.unexpected("ADD or RENAME"));
+        };
+        Ok(AlterType { name, if_exists, change })
+    }
+
     fn create_type(&mut self) -> Result<CreateType, Error> {
         let if_not_exists = self.if_not_exists()?;
         let name = self.table_name()?;
@@ -153,28 +187,35 @@ impl Parser<'_> {
             true => Name { text: "set".to_owned(), at: self.advance()?.at },
             false => self.name("a type")?,
         };
-        let mut arguments = Vec::new();
+        let mut ty = TypeName { keyspace: None, name, arguments: Vec::new(), dimension: None };
         if self.accept(Symbol::Dot)? {
-            return Ok(TypeName { keyspace: Some(name), name: self.name("a type")?, arguments });
+            return Ok(TypeName { keyspace: Some(ty.name), name: self.name("a type")?, ..ty });
         }
-        if self.accept(Symbol::Lt)? {
-            self.depth += 1;
-            if self.depth > DEPTH_MAX {
-                return Err(Error::syntax(name.at, format!("types nest deeper than {DEPTH_MAX} levels")));
+        if !self.accept(Symbol::Lt)? {
+            return Ok(ty);
+        }
+        if ty.name.text == "vector" {
+            ty.arguments.push(self.nested("types", Self::type_name)?);
+            self.expect(Symbol::Comma)?;
+            if self.token.kind != Kind::Integer {
+                return Err(self.unexpected("the dimension of the vector"));
             }
-            arguments = self.list(Self::type_name)?;
-            self.expect(Symbol::Gt)?;
-            self.depth -= 1;
+            ty.dimension = Some(self.slice().parse().unwrap_or(0));
+            self.advance()?;
+        } else {
+            ty.arguments = self.nested("types", |parser| parser.list(Self::type_name))?;
         }
-        Ok(TypeName { keyspace: None, name, arguments })
+        self.expect(Symbol::Gt).map(|()| ty)
     }
 
     fn unsupported_object(&self, wanted: &str) -> Error {
-        const LATER: [&str; 7] = ["index", "function", "aggregate", "materialized", "trigger", "custom", "or"];
-        if LATER.iter().any(|word| self.is_word(word)) {
-            self.unsupported("this statement")
-        } else {
-            self.unexpected(wanted)
+        match () {
+            () if self.is_word("materialized") => self.refused("materialized views"),
+            () if self.is_word("trigger") => self.refused("triggers"),
+            () if ["function", "aggregate", "or"].iter().any(|word| self.is_word(word)) => {
+                self.refused("user-defined functions and aggregates")
+            }
+            () => self.unexpected(wanted),
         }
     }
 
@@ -247,6 +288,9 @@ impl Parser<'_> {
         let name = self.name("a column")?;
         let type_name = self.type_name()?;
         let is_static = self.accept_word("static")?;
+        if self.is_word("masked") {
+            return Err(self.refused("masked columns (dynamic data masking)"));
+        }
         let is_primary_key = self.accept_word("primary")?;
         if is_primary_key {
             self.expect_word("key")?;
@@ -306,7 +350,7 @@ impl Parser<'_> {
         Ok(TableOption { name, value })
     }
 
-    fn option_map(&mut self) -> Result<Vec<(String, String)>, Error> {
+    pub(super) fn option_map(&mut self) -> Result<Vec<(String, String)>, Error> {
         self.expect(Symbol::OpenCurly)?;
         let mut entries = Vec::new();
         while !self.is(Symbol::CloseCurly) {
@@ -322,7 +366,7 @@ impl Parser<'_> {
         Ok(entries)
     }
 
-    fn option_constant(&mut self) -> Result<String, Error> {
+    pub(super) fn option_constant(&mut self) -> Result<String, Error> {
         let text = match self.token.kind {
             Kind::Text => unquote(self.slice(), '\''),
             Kind::DollarText => self.slice()[2..self.slice().len() - 2].to_owned(),

@@ -3,7 +3,10 @@
 //! The recursive rules (values and types) stop at a depth of [`DEPTH_MAX`].
 
 mod ddl;
+mod expression;
+mod index;
 mod mutation;
+mod relation;
 pub(crate) mod roles;
 mod select;
 mod term;
@@ -40,12 +43,37 @@ pub fn parse(text: &str) -> Result<Statement, Error> {
     Ok(Statement { kind, markers: parser.markers })
 }
 
+/// Like [`parse`], but takes the reserved words among `names` as identifiers, except before an opening bracket.
+pub fn parse_with_names(text: &str, names: &[&str]) -> Result<Statement, Error> {
+    let (mut parser, mut quoted, mut copied) = (Parser::new(text)?, String::new(), 0);
+    while parser.token.kind != Kind::End {
+        if let Some(name) = names.iter().find(|name| parser.is_word(name) && !parser.at_call()) {
+            quoted.extend([&text[copied..parser.token.start], "\"", name, "\""]);
+            copied = parser.token.end;
+        }
+        parser.advance()?;
+    }
+    parse(&(quoted + &text[copied..]))
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Names {
+    None,
+    /// The columns of a select list.
+    Columns,
+    /// The references of a transaction, and the column that an assignment changes.
+    References,
+}
+
 struct Parser<'a> {
     lexer: Lexer<'a>,
     token: Token,
     markers: Vec<Marker>,
-    /// References are values only inside a transaction.
     in_transaction: bool,
+    /// What a name in a term may stand for.
+    names: Names,
+    /// The number of statements in the blocks of a transaction so far.
+    steps: usize,
     /// The current nesting depth.
     depth: usize,
     /// Set where a password may follow, so that errors do not quote the text.
@@ -56,7 +84,16 @@ impl<'a> Parser<'a> {
     fn new(text: &'a str) -> Result<Self, Error> {
         let mut lexer = Lexer::new(text);
         let token = lexer.next_token()?;
-        Ok(Self { lexer, token, markers: Vec::new(), in_transaction: false, depth: 0, hides_text: false })
+        Ok(Self {
+            lexer,
+            token,
+            markers: Vec::new(),
+            in_transaction: false,
+            names: Names::None,
+            steps: 0,
+            depth: 0,
+            hides_text: false,
+        })
     }
 
     fn expect_end(&mut self) -> Result<(), Error> {
@@ -171,7 +208,39 @@ impl<'a> Parser<'a> {
     }
 
     fn unsupported(&self, what: &str) -> Error {
-        Error::invalid(self.token.at, format!("{what} is not supported yet (at {})", self.found()))
+        Error::invalid(self.token.at, format!("{what} is not supported (at {})", self.found()))
+    }
+
+    /// The error for a feature of Cassandra that accordd leaves out. `features` is in the plural.
+    fn refused(&self, features: &str) -> Error {
+        Error::invalid(self.token.at, format!("{features} are not supported"))
+    }
+
+    /// Runs `parse` one level of nesting deeper.
+    fn nested<T>(&mut self, what: &str, parse: impl FnOnce(&mut Self) -> Result<T, Error>) -> Result<T, Error> {
+        if self.depth == DEPTH_MAX {
+            return Err(Error::syntax(self.token.at, format!("{what} nest deeper than {DEPTH_MAX} levels")));
+        }
+        self.depth += 1;
+        let parsed = parse(self);
+        self.depth -= 1;
+        parsed
+    }
+
+    fn with_names<T>(&mut self, names: Names, parse: impl FnOnce(&mut Self) -> Result<T, Error>) -> Result<T, Error> {
+        let outer = std::mem::replace(&mut self.names, names);
+        let parsed = parse(self);
+        self.names = outer;
+        parsed
+    }
+
+    /// Runs `parse`, and returns to the current token if it fails.
+    fn attempt<T>(&mut self, parse: impl FnOnce(&mut Self) -> Result<T, Error>) -> Result<T, Error> {
+        let (lexer, token, markers) = (self.lexer, self.token, self.markers.len());
+        parse(self).inspect_err(|_| {
+            (self.lexer, self.token) = (lexer, token);
+            self.markers.truncate(markers);
+        })
     }
 
     /// The current token for an error message, truncated if it is long.

@@ -1,9 +1,9 @@
 //! Parses INSERT, UPDATE and DELETE.
 
-use super::Parser;
+use super::{Names, Parser};
 use crate::ast::{
-    Assignment, AssignmentOp, Delete, Insert, Json, Name, Operand, Part, RowCondition, RowConditionKind, RowTest,
-    RowTestKind, TableName, TermKind, Update, Using,
+    Assignment, AssignmentOp, Delete, Insert, Json, Name, Operand, Operator, Part, RowCondition, RowConditionKind,
+    RowTest, RowTestKind, TableName, Term, TermKind, Update, Using,
 };
 use crate::error::{At, Error};
 use crate::lexer::{Kind, Symbol};
@@ -114,7 +114,7 @@ impl Parser<'_> {
                 return Err(Error::syntax(self.token.at, "USING may set TTL and TIMESTAMP only once each"));
             }
             self.advance()?;
-            *slot = Some(self.term()?);
+            *slot = Some(self.value()?);
             if !self.accept_word("and")? {
                 return Ok(using);
             }
@@ -142,7 +142,7 @@ impl Parser<'_> {
         let (column, part) = (self.name("a column")?, self.part()?);
         let kind = if self.accept_word("in")? {
             match self.is(Symbol::Question) || self.is(Symbol::Colon) {
-                true => RowTestKind::InList(self.term()?),
+                true => RowTestKind::InList(self.primary()?),
                 false => RowTestKind::In(self.listed_terms()?),
             }
         } else if part.is_none() && self.accept_word("contains")? {
@@ -170,47 +170,55 @@ impl Parser<'_> {
             return Ok(Assignment { column, part, op: AssignmentOp::Subtract, operand: self.operand()? });
         }
         self.expect(Symbol::Eq)?;
-        let (op, operand) = if self.at_name() { self.assigned_name(&column)? } else { self.assigned_term(&column)? };
-        Ok(Assignment { column, part, op, operand })
+        let (op, term) = split_assigned(&column, self.with_names(Names::References, Self::expression)?)?;
+        if !self.in_transaction && term.reads_rows() {
+            return Err(Error::syntax(
+                term.at,
+                format!("a value expected; column {} can only be computed from itself, as in c = c + 1", column.text),
+            ));
+        }
+        Ok(Assignment { column, part, op, operand: operand_of(term) })
     }
 
-    /// Parses a right-hand side that starts with a name: `column + term`, `column - term`, `column -3`, or a reference.
-    fn assigned_name(&mut self, column: &Name) -> Result<(AssignmentOp, Operand), Error> {
-        let source = self.reference()?;
-        let is_integer = self.token.kind == Kind::Integer;
-        let is_sign = self.is(Symbol::Plus) || self.is(Symbol::Minus);
-        if !is_integer && !is_sign {
-            if !self.in_transaction {
-                return Err(Error::syntax(
-                    source.name.at,
-                    "a value expected; a column can only be assigned from itself",
-                ));
-            }
-            return Ok((AssignmentOp::Set, Operand::Reference(source)));
-        }
-        if source.column.is_some() {
-            let message = "arithmetic on a reference is only possible with += and -=";
-            return Err(Error::syntax(self.token.at, message));
-        }
-        same_column(column, &source.name)?;
-        if is_integer {
-            return Ok((AssignmentOp::Add, Operand::Term(self.term()?)));
-        }
-        let op = if self.is(Symbol::Plus) { AssignmentOp::Add } else { AssignmentOp::Subtract };
-        self.advance()?;
-        Ok((op, Operand::Term(self.term()?)))
+    /// Parses a term, which inside a transaction may contain references.
+    fn value(&mut self) -> Result<Term, Error> {
+        self.with_names(if self.in_transaction { Names::References } else { Names::None }, Self::expression)
     }
 
-    /// Parses a right-hand side that starts with a term: `term` or `term + column`.
-    fn assigned_term(&mut self, column: &Name) -> Result<(AssignmentOp, Operand), Error> {
-        let term = self.term()?;
-        if !self.accept(Symbol::Plus)? {
-            return Ok((AssignmentOp::Set, Operand::Term(term)));
-        }
-        let name = self.name("a column")?;
-        same_column(column, &name)?;
-        Ok((AssignmentOp::Prepend, Operand::Term(term)))
+    fn operand(&mut self) -> Result<Operand, Error> {
+        self.value().map(operand_of)
     }
+}
+
+fn operand_of(term: Term) -> Operand {
+    match term.as_reference() {
+        Some(reference) => Operand::Reference(reference),
+        None if term.reads_rows() => Operand::Computed(term),
+        None => Operand::Term(term),
+    }
+}
+
+/// Recognizes `column + terms`, `column - terms` and `term + column` on the right of `column =`.
+fn split_assigned(column: &Name, term: Term) -> Result<(AssignmentOp, Term), Error> {
+    let TermKind::Arithmetic(left, operator @ (Operator::Add | Operator::Subtract), right) = &term.kind else {
+        return Ok((AssignmentOp::Set, term));
+    };
+    let (left, operator, right) = (left.clone(), *operator, right.clone());
+    let op = if operator == Operator::Add { AssignmentOp::Add } else { AssignmentOp::Subtract };
+    if let Some(name) = left.as_name() {
+        return same_column(column, name).map(|()| (op, *right));
+    }
+    if let Some(name) = right.as_name().filter(|_| operator == Operator::Add) {
+        return same_column(column, name).map(|()| (AssignmentOp::Prepend, *left));
+    }
+    Ok(match split_assigned(column, *left)? {
+        // `c - a + b` is `c - (a - b)`.
+        (first @ (AssignmentOp::Add | AssignmentOp::Subtract), rest) => {
+            let operator = if first == op { Operator::Add } else { Operator::Subtract };
+            (first, Term { at: rest.at, kind: TermKind::Arithmetic(Box::new(rest), operator, right) })
+        }
+        _ => (AssignmentOp::Set, term),
+    })
 }
 
 fn same_column(assigned: &Name, named: &Name) -> Result<(), Error> {

@@ -1,21 +1,31 @@
-//! Constants, markers, comparisons and the references of a transaction.
+//! Constants, markers, literals in brackets, and comparisons.
 
-use super::{DEPTH_MAX, LIST_MAX, Parser, unquote};
-use crate::ast::{Comparison, Marker, Name, Operand, Part, Reference, Term, TermKind};
+use super::{LIST_MAX, Names, Parser, unquote};
+use crate::ast::{Comparison, Marker, Name, Part, Term, TermKind, TypeName};
 use crate::encoding::unhex;
 use crate::error::Error;
+use crate::keyword;
 use crate::lexer::{Kind, Symbol};
+use crate::value::{Duration, Type};
 
 impl Parser<'_> {
-    pub(super) fn term(&mut self) -> Result<Term, Error> {
+    /// Parses a term without operators.
+    pub(super) fn primary(&mut self) -> Result<Term, Error> {
         let at = self.token.at;
         let kind = match self.token.kind {
             Kind::Symbol(Symbol::Question | Symbol::Colon) => return self.marker(),
             Kind::Integer => TermKind::Integer(self.slice().to_owned()),
             Kind::Text => TermKind::Text(unquote(self.slice(), '\'')),
             Kind::DollarText => TermKind::Text(self.slice()[2..self.slice().len() - 2].to_owned()),
-            Kind::Word if self.at_call() => return self.call(),
+            Kind::Word | Kind::QuotedName if self.at_call() => {
+                return Ok(Term { kind: self.nested("values", Self::call)?, at });
+            }
+            Kind::Word if self.at_iso_duration() => TermKind::Duration(self.slice().to_owned()),
+            Kind::Word | Kind::QuotedName if self.names != Names::None && !self.is_constant() => {
+                return Ok(Term { kind: TermKind::Column(self.name("a column")?), at });
+            }
             Kind::Word => self.word_term()?,
+            Kind::Duration => TermKind::Duration(self.slice().to_owned()),
             Kind::Float => TermKind::Float(self.slice().to_owned()),
             Kind::Uuid => TermKind::Uuid(self.slice().to_ascii_lowercase()),
             Kind::Blob => match unhex(&self.slice()[2..]) {
@@ -23,16 +33,9 @@ impl Parser<'_> {
                 None => return Err(Error::invalid(at, "a blob literal must have an even number of hex digits")),
             },
             Kind::Symbol(Symbol::Open | Symbol::OpenSquare | Symbol::OpenCurly) => {
-                self.depth += 1;
-                if self.depth > DEPTH_MAX {
-                    let message = format!("values nest deeper than {DEPTH_MAX} levels");
-                    return Err(Error::syntax(at, message));
-                }
-                let kind = self.composite()?;
-                self.depth -= 1;
-                return Ok(Term { kind, at });
+                return Ok(Term { kind: self.nested("values", Self::composite)?, at });
             }
-            Kind::Symbol(Symbol::Minus) if self.second_is_word("nan") || self.second_is_word("infinity") => {
+            Kind::Symbol(Symbol::Minus) if self.at_negative_word() => {
                 self.advance()?;
                 TermKind::Float(format!("-{}", self.slice().to_ascii_lowercase()))
             }
@@ -42,36 +45,74 @@ impl Parser<'_> {
         Ok(Term { kind, at })
     }
 
-    fn second_is_word(&self, word: &str) -> bool {
-        let (kind, slice) = self.second();
-        kind == Kind::Word && slice.eq_ignore_ascii_case(word)
+    /// Whether `-NaN` or `-Infinity` is next.
+    pub(super) fn at_negative_word(&self) -> bool {
+        let (kind, word) = self.second();
+        kind == Kind::Word && ["nan", "infinity"].iter().any(|known| word.eq_ignore_ascii_case(known))
+    }
+
+    /// Whether the current word is a duration such as `P2D`. In a select list, it is a column.
+    fn at_iso_duration(&self) -> bool {
+        let may_be = match self.names {
+            Names::None => true,
+            Names::Columns => false,
+            Names::References => self.slice().starts_with('P') && self.second().0 != Kind::Symbol(Symbol::Dot),
+        };
+        may_be && Duration::parse(self.slice()).is_some()
+    }
+
+    /// Parses `type)` after an opening bracket. Where names are terms, another term must follow.
+    fn hint(&mut self) -> Result<TypeName, Error> {
+        let ty = self.type_name()?;
+        self.expect(Symbol::Close)?;
+        let is_built_in = Type::named(&ty.name.text).is_some() || !ty.arguments.is_empty();
+        let starts_term = match self.token.kind {
+            Kind::Word if self.is_constant() || self.is_word("token") => true,
+            Kind::Word => {
+                !keyword::is_reserved(self.slice())
+                    && !["as", "then", "contains", "per"].iter().any(|word| self.is_word(word))
+            }
+            Kind::Integer | Kind::Float if self.slice().starts_with('-') => is_built_in,
+            Kind::Symbol(Symbol::OpenSquare) => is_built_in,
+            Kind::Symbol(Symbol::Minus) => self.at_negative_word(),
+            Kind::Symbol(symbol) => {
+                matches!(symbol, Symbol::Open | Symbol::OpenCurly | Symbol::Question | Symbol::Colon)
+            }
+            kind => kind != Kind::End,
+        };
+        if starts_term || self.names == Names::None { Ok(ty) } else { Err(self.unexpected("a value")) }
     }
 
     /// Parses a list, set, map, tuple or user type literal, or a type hint.
     fn composite(&mut self) -> Result<TermKind, Error> {
         if self.accept(Symbol::OpenSquare)? {
-            let items = if self.is(Symbol::CloseSquare) { Vec::new() } else { self.list(Self::term)? };
+            let items = if self.is(Symbol::CloseSquare) { Vec::new() } else { self.list(Self::expression)? };
             self.expect(Symbol::CloseSquare)?;
             return Ok(TermKind::List(items));
         }
         if self.accept(Symbol::Open)? {
-            if self.at_name() {
-                let ty = self.type_name()?;
-                self.expect(Symbol::Close)?;
-                return Ok(TermKind::Cast(ty, Box::new(self.term()?)));
+            if self.at_name() && !self.at_iso_duration() {
+                match self.attempt(Self::hint) {
+                    Ok(ty) => return Ok(TermKind::Cast(ty, Box::new(self.signed()?))),
+                    Err(error) if self.names == Names::None => return Err(error),
+                    Err(_) => {}
+                }
             }
-            let items = self.list(Self::term)?;
+            let items = self.list(Self::expression)?;
             self.expect(Symbol::Close)?;
             return Ok(TermKind::Tuple(items));
         }
         self.expect(Symbol::OpenCurly)?;
         let kind = if self.is(Symbol::CloseCurly) {
             TermKind::Set(Vec::new())
-        } else if self.at_name() {
+        } else if self.at_name()
+            && !self.at_iso_duration()
+            && (self.names == Names::None || self.second().0 == Kind::Symbol(Symbol::Colon))
+        {
             TermKind::Fields(self.list(|parser| {
                 let name: Name = parser.name("a field")?;
                 parser.expect(Symbol::Colon)?;
-                Ok((name, parser.term()?))
+                Ok((name, parser.expression()?))
             })?)
         } else {
             self.set_or_map()?
@@ -81,21 +122,21 @@ impl Parser<'_> {
     }
 
     fn set_or_map(&mut self) -> Result<TermKind, Error> {
-        let first = self.term()?;
+        let first = self.expression()?;
         if !self.accept(Symbol::Colon)? {
             let mut items = vec![first];
             while self.accept(Symbol::Comma)? {
                 self.check_list_limit(items.len())?;
-                items.push(self.term()?);
+                items.push(self.expression()?);
             }
             return Ok(TermKind::Set(items));
         }
-        let mut entries = vec![(first, self.term()?)];
+        let mut entries = vec![(first, self.expression()?)];
         while self.accept(Symbol::Comma)? {
             self.check_list_limit(entries.len())?;
-            let key = self.term()?;
+            let key = self.expression()?;
             self.expect(Symbol::Colon)?;
-            entries.push((key, self.term()?));
+            entries.push((key, self.expression()?));
         }
         Ok(TermKind::Map(entries))
     }
@@ -113,23 +154,7 @@ impl Parser<'_> {
         Err(self.unexpected("a value"))
     }
 
-    /// Whether the current token starts a function call.
-    fn at_call(&self) -> bool {
-        !self.is_constant() && self.second().0 == Kind::Symbol(Symbol::Open)
-    }
-
-    fn call(&mut self) -> Result<Term, Error> {
-        let (at, name) = (self.token.at, self.name("a function")?);
-        self.depth += 1;
-        if self.depth > DEPTH_MAX {
-            return Err(Error::syntax(at, format!("values nest deeper than {DEPTH_MAX} levels")));
-        }
-        let arguments = self.listed_terms()?;
-        self.depth -= 1;
-        Ok(Term { kind: TermKind::Call(name, arguments), at })
-    }
-
-    fn is_constant(&self) -> bool {
+    pub(super) fn is_constant(&self) -> bool {
         ["true", "false", "null", "nan", "infinity"].iter().any(|word| self.is_word(word))
     }
 
@@ -151,18 +176,7 @@ impl Parser<'_> {
 
     /// Whether the current token is an identifier rather than a constant or a function name.
     pub(super) fn at_name(&self) -> bool {
-        match self.token.kind {
-            Kind::QuotedName => true,
-            Kind::Word => !self.is_constant() && self.second().0 != Kind::Symbol(Symbol::Open),
-            _ => false,
-        }
-    }
-
-    pub(super) fn reference(&mut self) -> Result<Reference, Error> {
-        let name = self.name("a LET")?;
-        let column = if self.accept(Symbol::Dot)? { Some(self.name("a column")?) } else { None };
-        let part = if column.is_some() { self.part()? } else { None };
-        Ok(Reference { name, column, part })
+        matches!(self.token.kind, Kind::Word | Kind::QuotedName) && !self.is_constant() && !self.at_call()
     }
 
     /// `[term]` or `.field`, one level deep.
@@ -183,22 +197,6 @@ impl Parser<'_> {
             ));
         }
         Ok(Some(part))
-    }
-
-    /// Parses a term or, inside a transaction, a reference.
-    pub(super) fn operand(&mut self) -> Result<Operand, Error> {
-        if !self.at_name() {
-            return self.term().map(Operand::Term);
-        }
-        if !self.in_transaction {
-            return Err(self.unexpected("a value"));
-        }
-        let reference = self.reference()?;
-        if self.is(Symbol::Plus) || self.is(Symbol::Minus) {
-            let message = "arithmetic on a reference is only possible with += and -=";
-            return Err(Error::syntax(self.token.at, message));
-        }
-        Ok(Operand::Reference(reference))
     }
 
     pub(super) fn comparison(&mut self) -> Result<Comparison, Error> {

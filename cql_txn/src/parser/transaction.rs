@@ -1,7 +1,7 @@
 //! Parses BEGIN TRANSACTION and BEGIN BATCH.
 
-use super::Parser;
-use crate::ast::{Batch, Condition, ConditionTest, Let, Mutation, Reference, StatementKind, Transaction};
+use super::{Names, Parser};
+use crate::ast::{Batch, BatchKind, Branch, Condition, ConditionTest, Let, StatementKind, Step, Transaction};
 use crate::error::{At, Error};
 use crate::keyword;
 use crate::lexer::{Kind, Symbol};
@@ -19,10 +19,11 @@ impl Parser<'_> {
     }
 
     fn batch(&mut self, at: At) -> Result<Batch, Error> {
-        if self.is_word("counter") {
-            return Err(self.unsupported("a counter batch"));
-        }
-        let unlogged = self.accept_word("unlogged")?;
+        let kind = match () {
+            () if self.accept_word("unlogged")? => BatchKind::Unlogged,
+            () if self.accept_word("counter")? => BatchKind::Counter,
+            () => BatchKind::Logged,
+        };
         self.expect_word("batch")?;
         let using = self.using()?;
         let mut mutations = Vec::new();
@@ -35,7 +36,7 @@ impl Parser<'_> {
             return Err(self.unexpected("INSERT, UPDATE, DELETE or APPLY BATCH"));
         }
         self.expect_word("batch")?;
-        Ok(Batch { unlogged, using, mutations, at })
+        Ok(Batch { kind, using, mutations, at })
     }
 
     fn transaction(&mut self, at: At) -> Result<Transaction, Error> {
@@ -50,34 +51,52 @@ impl Parser<'_> {
             returning = Some(self.returning()?);
             self.expect(Symbol::Semicolon)?;
         }
-        let conditions = if self.accept_word("if")? { Some(self.conditions()?) } else { None };
-        let mutations = self.mutations()?;
-        if conditions.is_some() {
-            if !self.accept_word("end")? {
-                return Err(self.unexpected("INSERT, UPDATE, DELETE or END IF"));
-            }
-            self.expect_word("if")?;
-        }
-        self.close(conditions.is_some())?;
-        Ok(Transaction { lets, returning, conditions, mutations, at })
-    }
-
-    fn mutations(&mut self) -> Result<Vec<Mutation>, Error> {
-        let mut mutations = Vec::new();
-        while self.at_mutation() {
-            self.check_list_limit(mutations.len())?;
-            mutations.push(self.mutation()?);
-            self.expect(Symbol::Semicolon)?;
-        }
-        Ok(mutations)
-    }
-
-    fn close(&mut self, after_if: bool) -> Result<(), Error> {
+        let body = self.steps()?;
         if !self.accept_word("commit")? && !self.accept_word("apply")? {
-            let wanted = if after_if { "COMMIT TRANSACTION" } else { "INSERT, UPDATE, DELETE or COMMIT TRANSACTION" };
-            return Err(self.unexpected(wanted));
+            return Err(self.unexpected("INSERT, UPDATE, DELETE, IF or COMMIT TRANSACTION"));
         }
-        self.expect_word("transaction")
+        self.expect_word("transaction")?;
+        Ok(Transaction { lets, returning, body, at })
+    }
+
+    fn steps(&mut self) -> Result<Vec<Step>, Error> {
+        let mut steps = Vec::new();
+        while self.at_mutation() || self.is_word("if") {
+            if self.accept_word("if")? {
+                steps.push(Step::If(self.nested("IF blocks", Self::branches)?));
+                self.accept(Symbol::Semicolon)?;
+            } else {
+                self.check_list_limit(self.steps)?;
+                self.steps += 1;
+                steps.push(Step::Mutation(Box::new(self.mutation()?)));
+                self.expect(Symbol::Semicolon)?;
+            }
+        }
+        Ok(steps)
+    }
+
+    /// Parses all that follows IF, up to and including END IF.
+    fn branches(&mut self) -> Result<Vec<Branch>, Error> {
+        let mut branches = Vec::new();
+        loop {
+            self.check_list_limit(branches.len())?;
+            let condition = self.with_names(Names::References, Self::condition)?;
+            if !self.accept_word("then")? {
+                return Err(self.unexpected("AND, OR or THEN"));
+            }
+            branches.push(Branch { condition: Some(condition), body: self.steps()? });
+            if !self.accept_word("else")? {
+                break;
+            }
+            if !self.accept_word("if")? {
+                branches.push(Branch { condition: None, body: self.steps()? });
+                break;
+            }
+        }
+        if !self.accept_word("end")? {
+            return Err(self.unexpected("INSERT, UPDATE, DELETE or END IF"));
+        }
+        self.expect_word("if").map(|()| branches)
     }
 
     fn let_clause(&mut self) -> Result<Let, Error> {
@@ -96,33 +115,67 @@ impl Parser<'_> {
         Ok(Let { name, select })
     }
 
-    /// Parses the conditions and the THEN that ends them.
-    fn conditions(&mut self) -> Result<Vec<Condition>, Error> {
-        let mut conditions = vec![self.condition()?];
-        while self.accept_word("and")? {
-            self.check_list_limit(conditions.len())?;
-            conditions.push(self.condition()?);
-        }
-        if self.accept_word("then")? { Ok(conditions) } else { Err(self.unexpected("AND or THEN")) }
+    fn condition(&mut self) -> Result<Condition, Error> {
+        self.joined("or", Condition::Any, |parser| parser.joined("and", Condition::All, Self::negation))
     }
 
-    fn condition(&mut self) -> Result<Condition, Error> {
+    /// One or more of `item`, separated by `word`.
+    fn joined(
+        &mut self,
+        word: &str,
+        join: fn(Vec<Condition>) -> Condition,
+        item: fn(&mut Self) -> Result<Condition, Error>,
+    ) -> Result<Condition, Error> {
+        let mut items = vec![item(self)?];
+        while self.accept_word(word)? {
+            self.check_list_limit(items.len())?;
+            items.push(item(self)?);
+        }
+        Ok(if items.len() == 1 { items.remove(0) } else { join(items) })
+    }
+
+    fn negation(&mut self) -> Result<Condition, Error> {
+        if self.accept_word("not")? {
+            return Ok(Condition::Not(Box::new(self.nested("conditions", Self::negation)?)));
+        }
+        if !self.is(Symbol::Open) {
+            return self.test();
+        }
+        // A bracket starts either a term or a condition. The error is that of the reading that gets further.
+        self.attempt(Self::test).or_else(|first| {
+            self.advance()?;
+            let inner =
+                self.nested("conditions", Self::condition).and_then(|inner| self.expect(Symbol::Close).map(|()| inner));
+            inner.map_err(|second| std::cmp::max_by_key(first, second, |error| (error.line(), error.column())))
+        })
+    }
+
+    fn test(&mut self) -> Result<Condition, Error> {
         if self.is_word("token") {
             return Err(self.unexpected("a reference or a value"));
         }
-        if !self.at_name() {
-            let term = self.term()?;
-            let comparison = self.comparison()?.mirrored();
-            let reference: Reference = self.reference()?;
-            return Ok(Condition { reference, test: ConditionTest::Compare(comparison, term) });
+        let left = self.expression()?;
+        if self.accept_word("is")? {
+            let test = if self.accept_word("not")? { ConditionTest::NotNull } else { ConditionTest::Null };
+            return self.expect_word("null").map(|()| Condition::Test(left, test));
         }
-        let reference = self.reference()?;
-        if !self.accept_word("is")? {
-            let comparison = self.comparison()?;
-            return Ok(Condition { reference, test: ConditionTest::Compare(comparison, self.term()?) });
-        }
-        let test = if self.accept_word("not")? { ConditionTest::NotNull } else { ConditionTest::Null };
-        self.expect_word("null")?;
-        Ok(Condition { reference, test })
+        let is_negated = self.accept_word("not")?;
+        let test = if self.accept_word("in")? {
+            self.expect(Symbol::Open)?;
+            let terms = if self.is(Symbol::Close) { Vec::new() } else { self.list(Self::expression)? };
+            self.expect(Symbol::Close)?;
+            ConditionTest::In(terms)
+        } else if self.accept_word("contains")? {
+            match self.accept_word("key")? {
+                true => ConditionTest::ContainsKey(self.expression()?),
+                false => ConditionTest::Contains(self.expression()?),
+            }
+        } else if is_negated {
+            return Err(self.unexpected("IN or CONTAINS"));
+        } else {
+            ConditionTest::Compare(self.comparison()?, self.expression()?)
+        };
+        let test = Condition::Test(left, test);
+        Ok(if is_negated { Condition::Not(Box::new(test)) } else { test })
     }
 }

@@ -2,8 +2,9 @@
 
 use super::{
     ANY_VALUE, Assigned, COMPARISONS, CONTAINS, CONTAINS_KEY, ColumnRef, Columns, FIRST_COMPARISON, FUNCTIONS, Filter,
-    HAS_BUDGET, Header, IN, Item, Name, Op, PAGED, PageLimit, Part, Plan, PlanColumn, PlanKey, PlanTable, PlanWrite,
-    Read, ReadMode, Returning, Slice, Slices, Steps, Test, Value, WriteKind, fetched_of,
+    FilterKind, HAS_BUDGET, HAS_LOGIC, Header, IN, IS_TRANSACTION, Item, Logic, Name, Op, PAGED, PageLimit, Part, Plan,
+    PlanColumn, PlanKey, PlanTable, PlanWrite, Read, ReadMode, Returning, Slice, Slices, Steps, Test, Value, WriteKind,
+    fetched_of,
 };
 use crate::ast::Comparison;
 use crate::encoding::Reader;
@@ -23,14 +24,18 @@ impl<'a> Plan<'a> {
             .all(|(at, test)| at.column.is_some() || matches!(test, Test::Null | Test::NotNull | Test::AnyValue));
         let returning = context.take_returning(&mut from)?;
         let writes = entries(&mut from, 5, |from| context.take_write(from))?;
-        let Context { header, tables, keys, reads } = context;
-        let steps = Steps { header: header.map(Cow::Owned), keys, reads, conditions, returning, writes };
+        let logic = match context.has_logic {
+            true => Some(Logic::decode(std::mem::take(&mut from.0), &writes, |read| context.read_columns(read))?),
+            false => None,
+        };
+        let Context { header, tables, keys, reads, .. } = context;
+        let steps = Steps { header: header.map(Cow::Owned), keys, reads, conditions, returning, writes, logic };
         from.end(Self { tables, steps }).filter(|_| conditions_fit)
     }
 
     /// Decodes only the tables, keys and reads, which is all that a replica needs to serve a read.
     pub(crate) fn decode_reads(bytes: &'a [u8], version: u8) -> Option<Self> {
-        let Context { header, tables, keys, reads } = Context::take(&mut Reader(bytes), version)?;
+        let Context { header, tables, keys, reads, .. } = Context::take(&mut Reader(bytes), version)?;
         let steps = Steps {
             header: header.map(Cow::Owned),
             keys,
@@ -38,6 +43,7 @@ impl<'a> Plan<'a> {
             conditions: Vec::new(),
             returning: Returning::Nothing,
             writes: Vec::new(),
+            logic: None,
         };
         Some(Self { tables, steps })
     }
@@ -70,11 +76,11 @@ fn comparison(code: u8) -> Option<&'static Comparison> {
     COMPARISONS.get(usize::from(code.checked_sub(FIRST_COMPARISON)?))
 }
 
-fn take_filter<'a>(from: &mut Reader<'a>, bound: usize) -> Option<Filter<'a>> {
+fn take_filter<'a>(from: &mut Reader<'a>, bound: usize, is_v2: bool) -> Option<Filter<'a>> {
     let column = from.count().filter(|column| *column < bound)?;
-    let comparison = *comparison(from.u8()?)?;
+    let (kind, is_negated) = FilterKind::take(from, bound - column, is_v2)?;
     let values = entries(from, 1, |from| from.bytes().map(Cow::Borrowed))?;
-    Some(Filter { column, comparison, values })
+    Some(Filter { column, kind, is_negated, values })
 }
 
 fn take_limit(from: &mut Reader<'_>) -> Option<Option<u32>> {
@@ -89,10 +95,11 @@ fn take_page(from: &mut Reader<'_>) -> Option<PageLimit> {
     Some(PageLimit { rows: from.count()? as u32, bytes: from.count()? as u32, may_complete: take_flag(from)? })
 }
 
-fn take_header(from: &mut Reader<'_>) -> Option<Header> {
-    let is_transaction = take_flag(from)?;
+/// Also returns whether the plan has a [`Logic`].
+fn take_header(from: &mut Reader<'_>) -> Option<(Header, bool)> {
+    let flags = from.u8().filter(|flags| *flags <= IS_TRANSACTION | HAS_LOGIC)?;
     let dropped = entries(from, 1, |from| entries(from, 2, Reader::u16).filter(|ids| ids.is_sorted()))?;
-    Some(Header { is_transaction, dropped })
+    Some((Header { is_transaction: flags & IS_TRANSACTION != 0, dropped }, flags & HAS_LOGIC != 0))
 }
 
 fn take_table<'a>(from: &mut Reader<'a>) -> Option<PlanTable<'a>> {
@@ -145,6 +152,7 @@ fn take_test<'a>(from: &mut Reader<'a>, is_v2: bool) -> Option<Test<'a>> {
 /// The leading sections of a plan, against which later indices are checked.
 struct Context<'a> {
     header: Option<Header>,
+    has_logic: bool,
     tables: Vec<PlanTable<'a>>,
     keys: Vec<PlanKey<'a>>,
     reads: Vec<Read<'a>>,
@@ -157,7 +165,9 @@ impl<'a> Context<'a> {
             crate::PLAN_VERSION_2 => Some(take_header(from)?),
             _ => return None,
         };
-        let mut context = Self { header, tables: entries(from, 8, take_table)?, keys: Vec::new(), reads: Vec::new() };
+        let (header, has_logic) = header.map_or((None, false), |(header, has_logic)| (Some(header), has_logic));
+        let mut context =
+            Self { header, has_logic, tables: entries(from, 8, take_table)?, keys: Vec::new(), reads: Vec::new() };
         context.keys = entries(from, 2, |from| context.take_key(from))?;
         context.reads = entries(from, 5, |from| context.take_read(from))?;
         context.header.as_ref().is_none_or(|header| header.dropped.len() == context.tables.len()).then_some(context)
@@ -234,7 +244,7 @@ impl<'a> Context<'a> {
                     .all(|read| self.table_of(read).is_some() && self.table_of(read) == self.table_of(first));
                 let items = entries(from, 3, |from| take_item(from, bound))?;
                 let filters = match kind {
-                    4 | 6 => entries(from, 3, |from| take_filter(from, bound))?,
+                    4 | 6 => entries(from, 3, |from| take_filter(from, bound, self.is_v2()))?,
                     _ => Vec::new(),
                 };
                 let per_partition = if kind == 6 { take_limit(from)? } else { None };
@@ -299,6 +309,7 @@ impl<'a> Context<'a> {
             0 => Value::Null,
             1 => Value::Bytes(Cow::Borrowed(from.bytes()?)),
             2 => Value::Reference(self.take_reference(from)?),
+            3 if self.has_logic => Value::Computed(from.count()?),
             _ => return None,
         };
         let read = match op.reads_old_value() {

@@ -2,8 +2,8 @@
 
 use super::{
     ANY_VALUE, COMPARISONS, CONTAINS, CONTAINS_KEY, ColumnRef, Columns, FIRST_COMPARISON, FUNCTIONS, Filter,
-    HAS_BUDGET, Header, IN, Item, Op, PAGED, Part, PlanTable, PlanWrite, Read, Returning, Slice, Steps, Test, Value,
-    WriteKind,
+    HAS_BUDGET, HAS_LOGIC, Header, IN, IS_TRANSACTION, Item, Op, PAGED, Part, PlanTable, PlanWrite, Read, Returning,
+    Slice, Steps, Test, Value, WriteKind,
 };
 use crate::ast::Comparison;
 use crate::encoding::{put_bytes, put_count, put_nullable, put_some};
@@ -20,8 +20,8 @@ impl Columns<'_> {
 }
 
 impl Header {
-    fn put(&self, out: &mut Vec<u8>) {
-        out.push(u8::from(self.is_transaction));
+    fn put(&self, out: &mut Vec<u8>, has_logic: bool) {
+        out.push(if self.is_transaction { IS_TRANSACTION } else { 0 } | if has_logic { HAS_LOGIC } else { 0 });
         put_count(out, self.dropped.len());
         self.dropped.iter().for_each(|ids| Columns::of(ids).put(out));
     }
@@ -48,7 +48,7 @@ impl Steps<'_> {
         let mut out =
             Vec::with_capacity(tables.len() + 32 * (self.keys.len() + self.reads.len() + self.writes.len()) + 32);
         if let Some(header) = &self.header {
-            header.put(&mut out);
+            header.put(&mut out, self.logic.is_some());
         }
         out.extend_from_slice(tables);
         put_count(&mut out, self.keys.len());
@@ -66,6 +66,7 @@ impl Steps<'_> {
         self.returning.put(&mut out);
         put_count(&mut out, self.writes.len());
         self.writes.iter().for_each(|write| write.put(&mut out));
+        self.logic.iter().for_each(|logic| logic.put(&mut out));
         out
     }
 }
@@ -200,13 +201,13 @@ impl Returning<'_> {
 impl Filter<'_> {
     fn put(&self, out: &mut Vec<u8>) {
         put_count(out, self.column);
-        out.push(number_of(self.comparison));
+        self.put_kind(out);
         put_count(out, self.values.len());
         self.values.iter().for_each(|value| put_bytes(out, value));
     }
 }
 
-fn number_of(comparison: Comparison) -> u8 {
+pub(super) fn number_of(comparison: Comparison) -> u8 {
     FIRST_COMPARISON + COMPARISONS.iter().position(|known| *known == comparison).unwrap_or_default() as u8
 }
 
@@ -248,6 +249,10 @@ impl PlanWrite<'_> {
                 Value::Bytes(bytes) => {
                     out.push(1);
                     put_bytes(out, bytes);
+                }
+                Value::Computed(index) => {
+                    out.push(3);
+                    put_count(out, *index);
                 }
                 Value::Reference(reference) => {
                     out.push(2);

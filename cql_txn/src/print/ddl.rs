@@ -2,7 +2,8 @@
 
 use super::Printer;
 use crate::ast::{
-    AlterTable, Alteration, ColumnDefinition, CreateTable, CreateType, OptionValue, TableOption, TypeName,
+    AlterTable, AlterType, Alteration, ColumnDefinition, CreateIndex, CreateTable, CreateType, Name, OptionValue,
+    TableOption, TypeAlteration, TypeName,
 };
 use std::fmt::{self, Write as _};
 
@@ -19,7 +20,8 @@ impl Printer<'_, '_> {
         } else {
             self.name(&of.name)?
         }
-        if of.arguments.is_empty() { Ok(()) } else { self.bracketed("<", &of.arguments, ">", Self::type_name) }
+        let close = of.dimension.map_or_else(|| ">".to_owned(), |dimension| format!(", {dimension}>"));
+        if of.arguments.is_empty() { Ok(()) } else { self.bracketed("<", &of.arguments, &close, Self::type_name) }
     }
 
     fn column_definition(&mut self, column: &ColumnDefinition) -> fmt::Result {
@@ -51,16 +53,55 @@ impl Printer<'_, '_> {
             Alteration::Drop { if_exists, columns } => {
                 self.bracketed(if *if_exists { " DROP IF EXISTS (" } else { " DROP (" }, columns, ")", Self::name)
             }
-            Alteration::Rename { if_exists, columns } => {
-                self.text(if *if_exists { " RENAME IF EXISTS " } else { " RENAME " })?;
-                self.each(columns, " AND ", |printer, (from, to)| {
-                    printer.name(from)?;
-                    printer.text(" TO ")?;
-                    printer.name(to)
-                })
-            }
+            Alteration::Rename { if_exists, columns } => self.renamings(*if_exists, columns),
             Alteration::With(options) => self.options(" WITH ", options),
         }
+    }
+
+    fn renamings(&mut self, if_exists: bool, names: &[(Name, Name)]) -> fmt::Result {
+        self.text(if if_exists { " RENAME IF EXISTS " } else { " RENAME " })?;
+        self.each(names, " AND ", |printer, (from, to)| {
+            printer.name(from)?;
+            printer.text(" TO ")?;
+            printer.name(to)
+        })
+    }
+
+    pub(super) fn alter_type(&mut self, alter: &AlterType) -> fmt::Result {
+        self.text(if alter.if_exists { "ALTER TYPE IF EXISTS " } else { "ALTER TYPE " })?;
+        self.table(&alter.name)?;
+        match &alter.change {
+            TypeAlteration::Add { if_not_exists, field: (name, ty) } => {
+                self.text(if *if_not_exists { " ADD IF NOT EXISTS " } else { " ADD " })?;
+                self.name(name)?;
+                self.text(" ")?;
+                self.type_name(ty)
+            }
+            TypeAlteration::Rename { if_exists, fields } => self.renamings(*if_exists, fields),
+        }
+    }
+
+    pub(super) fn create_index(&mut self, create: &CreateIndex) -> fmt::Result {
+        self.text(if create.if_not_exists { "CREATE INDEX IF NOT EXISTS " } else { "CREATE INDEX " })?;
+        if let Some(name) = &create.name {
+            self.name(name)?;
+            self.text(" ")?;
+        }
+        self.text("ON ")?;
+        self.table(&create.table)?;
+        let column = super::quote_name(&create.column.text);
+        match create.target {
+            Some(target) => write!(self.f, " ({}({column}))", target.name())?,
+            None => write!(self.f, " ({column})")?,
+        }
+        if let Some(class) = &create.class {
+            self.text(" USING ")?;
+            self.string(class)?;
+        }
+        if create.options.is_empty() {
+            return Ok(());
+        }
+        write!(self.f, " WITH OPTIONS = {}", OptionValue::Map(create.options.clone()))
     }
 
     pub(super) fn create_table(&mut self, create: &CreateTable) -> fmt::Result {

@@ -4,7 +4,7 @@ mod schema;
 mod whole;
 
 use crate::ast::{
-    Assignment, AssignmentOp, Clauses, Comparison, Delete, Function, Insert, Mutation, Name, Operand, Part, Relation,
+    Assignment, AssignmentOp, Clauses, Comparison, Delete, Insert, Mutation, Name, Operand, Operator, Part, Relation,
     RelationTest, RowCondition, RowConditionKind, RowTest, RowTestKind, Select, Selection, Selector, Statement,
     StatementKind, TableName, Term, TermKind, Update, Using,
 };
@@ -30,6 +30,7 @@ fn a_term() -> impl Strategy<Value = Term> + Clone {
         any::<bool>().prop_map(TermKind::Boolean),
         prop::collection::vec(any::<u8>(), 0..4).prop_map(TermKind::Blob),
         "[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}".prop_map(TermKind::Uuid),
+        "-?[1-9]h[1-9]ms".prop_map(TermKind::Duration),
     ];
     leaf.prop_map(kind).prop_recursive(3, 12, 3, move |inner| {
         let many = |from| prop::collection::vec(inner.clone(), from..3);
@@ -40,10 +41,37 @@ fn a_term() -> impl Strategy<Value = Term> + Clone {
             prop::collection::vec((inner.clone(), inner.clone()), 1..3).prop_map(TermKind::Map),
             prop::collection::vec((a_name(), inner.clone()), 1..3).prop_map(TermKind::Fields),
             ("f_[a-z]{0,3}", many(0)).prop_map(|(text, terms)| TermKind::Call(Name { text, at: AT }, terms)),
-            (schema::a_type(), inner.clone()).prop_map(|(ty, term)| TermKind::Cast(ty, Box::new(term))),
+            (schema::a_type(), inner.clone()).prop_map(|(ty, term)| match &term.kind {
+                // Where names may be columns, `(name) [1]` is an element and `(name) -1` a difference.
+                TermKind::List(_) if ty.arguments.is_empty() => term.kind,
+                TermKind::Integer(text) | TermKind::Float(text) | TermKind::Duration(text)
+                    if text.starts_with('-') && ty.arguments.is_empty() =>
+                    term.kind,
+                _ => TermKind::Cast(ty, Box::new(term)),
+            }),
         ]
         .prop_map(kind)
     })
+}
+
+/// Arithmetic, negation and CAST on `leaf`.
+fn an_expression(leaf: BoxedStrategy<Term>) -> BoxedStrategy<Term> {
+    use Operator::{Add, Divide, Multiply, Remainder, Subtract};
+    leaf.prop_recursive(3, 8, 2, |inner| {
+        let operator = prop::sample::select(vec![Add, Subtract, Multiply, Divide, Remainder]);
+        // Parentheses are a tuple of one term.
+let inner = inner.prop_map(|term: Term| match term.kind {
+TermKind::Arithmetic(..) | TermKind::Negate(_) => Box::new(Term { kind: TermKind::Tuple(vec![term]), at: AT }),
+_ => Box::new(term),
+});
+        prop_oneof![
+            4 => (inner.clone(), operator, inner.clone()).prop_map(|(left, op, right)| TermKind::Arithmetic(left, op, right)),
+            1 => inner.clone().prop_map(TermKind::Negate),
+            1 => inner.prop_map(|term| TermKind::Convert(term, Name { text: "int".to_owned(), at: AT })),
+        ]
+        .prop_map(|kind| Term { kind, at: AT })
+    })
+    .boxed()
 }
 
 fn a_part() -> impl Strategy<Value = Option<Part>> + Clone {
@@ -63,7 +91,17 @@ fn relations() -> impl Strategy<Value = Vec<Relation>> {
     let test = prop_oneof![
         (a_comparison(), a_term()).prop_map(|(comparison, term)| RelationTest::Compare(comparison, term)),
         prop::collection::vec(a_term(), 0..3).prop_map(RelationTest::In),
-    ];
+        prop::collection::vec(a_term(), 0..3).prop_map(RelationTest::NotIn),
+        (any::<bool>(), any::<bool>(), a_term()).prop_map(|(is_key, is_negated, term)| RelationTest::Contains {
+            is_key,
+            is_negated,
+            term
+        }),
+        (a_term(), a_comparison(), a_term())
+            .prop_map(|(key, comparison, term)| RelationTest::Entry(key, comparison, term)),
+        a_term().prop_map(RelationTest::Like),
+    ]
+    .boxed();
     prop::collection::vec((a_name(), test).prop_map(|(column, test)| Relation { column, test }), 1..3)
 }
 
@@ -105,25 +143,31 @@ fn an_assignment(operand: BoxedStrategy<Operand>) -> impl Strategy<Value = Assig
     })
 }
 
-fn a_selector() -> impl Strategy<Value = Selector> {
-    let function = prop::option::of(prop::sample::select(Function::ALL.to_vec()));
-    let others = prop::collection::vec(a_name(), 0..3);
-    (function, a_name(), others, a_part(), prop::option::of(a_name())).prop_map(
-        |(function, column, mut others, part, alias)| {
-            let part = part.filter(|_| function.is_none_or(Function::is_time));
-            others.retain(|_| function == Some(Function::Token));
-            Selector { function, column, others, part, alias }
-        },
-    )
+/// A selector. It names no field if `has_fields` is false.
+fn a_selector(has_fields: bool) -> impl Strategy<Value = Selector> {
+    let term = |kind| Term { kind, at: AT };
+    let column = move || a_name().prop_map(move |name| Box::new(term(TermKind::Column(name))));
+    let bound = || prop::option::of(a_limit().prop_map(Box::new));
+    let leaf = prop_oneof![
+        a_name().prop_map(TermKind::Column),
+        a_limit().prop_map(|number| number.kind),
+        Just(TermKind::CountRows),
+        ("max|ttl|f_", column()).prop_map(|(text, of)| TermKind::Call(Name { text, at: AT }, vec![*of])),
+        (column(), a_term()).prop_map(|(of, key)| TermKind::Element(of, Box::new(key))),
+        (column(), a_limit(), bound()).prop_map(|(of, low, high)| TermKind::Slice(of, Some(Box::new(low)), high)),
+        (column(), a_name()).prop_map(move |(of, field)| if has_fields { TermKind::Field(of, field) } else { of.kind }),
+    ];
+    (an_expression(leaf.prop_map(term).boxed()), prop::option::of(a_name()))
+        .prop_map(|(term, alias)| Selector { term, alias })
 }
 
 fn a_select() -> impl Strategy<Value = StatementKind> {
-    let selectors = prop::collection::vec(a_selector(), 1..3).prop_map(Selection::Columns);
+    let selectors = prop::collection::vec(a_selector(true), 1..3).prop_map(Selection::Columns);
     let order = prop::collection::vec((a_name(), any::<bool>()), 0..3);
     let limits = (prop::option::of(a_limit()), prop::option::of(a_limit()));
-    (selectors, a_table(), relations(), order, limits, any::<bool>()).prop_map(
-        |(selection, table, relations, order_by, (limit, per_partition), allow_filtering)| {
-            let clauses = Clauses { group_by: Vec::new(), order_by, per_partition, allow_filtering };
+    (selectors, a_table(), relations(), order, limits, any::<[bool; 3]>()).prop_map(
+        |(selection, table, relations, order_by, (limit, per_partition), [json, distinct, allow_filtering])| {
+            let clauses = Clauses { json, distinct, group_by: Vec::new(), order_by, per_partition, allow_filtering };
             StatementKind::Select(Select { selection, table, relations, clauses, limit, at: AT })
         },
     )

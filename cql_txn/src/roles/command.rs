@@ -60,6 +60,7 @@ impl Command {
             body: Blob { kind: BLOB_ROLES, version: BLOB_VERSION, bytes: bytes.into() },
             ephemeral_candidate: is_read,
             immediate_result: None,
+            projection: None,
         }
     }
 }

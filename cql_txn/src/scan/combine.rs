@@ -15,8 +15,9 @@ pub(super) struct Combined {
     has_rows: bool,
 }
 
-#[derive(Clone, PartialEq, Debug)]
-enum Running {
+/// The state of one aggregate.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Running {
     /// A column that is not an aggregate has its value in the first row, even if that is null.
     First(Option<Vec<u8>>),
     /// `count(*)` also counts nulls.
@@ -34,17 +35,10 @@ impl Combined {
     /// `None` if the statement has no aggregates.
     pub(super) fn of(template: &Template, specs: &[ColumnSpec]) -> Option<Self> {
         let ReturningUse::Rows { items, .. } = &template.returning else { return None };
-        let columns = items.iter().zip(specs).map(|(item, spec)| {
-            let running = match item.function {
-                Some(Function::Count) => Running::Count { count: 0, counts_nulls: item.column.is_none() },
-                Some(Function::Sum) => Running::Sum(None),
-                Some(Function::Avg) => Running::Average(Average::new(&spec.ty)),
-                Some(Function::Min) => Running::Extreme(Ordering::Less, None),
-                Some(Function::Max) => Running::Extreme(Ordering::Greater, None),
-                _ => Running::First(None),
-            };
-            (running, spec.ty.clone())
-        });
+        let columns = items
+            .iter()
+            .zip(specs)
+            .map(|(item, spec)| (Running::of(item.function, &spec.ty, item.column.is_none()), spec.ty.clone()));
         template.is_aggregate().then(|| Self { columns: columns.collect(), has_rows: false })
     }
 
@@ -73,20 +67,35 @@ impl Combined {
     }
 
     pub(super) fn finish(self) -> Row {
-        let value = |(running, ty): (Running, Type)| match running {
-            Running::First(value) | Running::Extreme(_, value) => value,
-            Running::Count { count, .. } => Some(count.to_be_bytes().to_vec()),
-            Running::Sum(None) => Some(zero(&ty)),
-            // Adding zero, as Cassandra does, turns 1E+2 into 100 and -0.0 into 0.0.
-            Running::Sum(Some(sum)) => Some(add(&ty, &zero(&ty), &sum, false).unwrap_or(sum)),
-            Running::Average(average) => Some(average.finish(&ty)),
-        };
-        self.columns.into_iter().map(value).collect()
+        self.columns.into_iter().map(|(running, ty)| running.finish(&ty)).collect()
     }
 }
 
 impl Running {
-    fn take(&mut self, ty: &Type, value: Option<&[u8]>, is_first: bool) -> Result<(), Error> {
+    /// `ty` is the type of the result.
+    pub(crate) fn of(function: Option<Function>, ty: &Type, counts_nulls: bool) -> Self {
+        match function {
+            Some(Function::Count) => Self::Count { count: 0, counts_nulls },
+            Some(Function::Sum) => Self::Sum(None),
+            Some(Function::Avg) => Self::Average(Average::new(ty)),
+            Some(Function::Min) => Self::Extreme(Ordering::Less, None),
+            Some(Function::Max) => Self::Extreme(Ordering::Greater, None),
+            _ => Self::First(None),
+        }
+    }
+
+    pub(crate) fn finish(self, ty: &Type) -> Option<Vec<u8>> {
+        match self {
+            Self::First(value) | Self::Extreme(_, value) => value,
+            Self::Count { count, .. } => Some(count.to_be_bytes().to_vec()),
+            Self::Sum(None) => Some(zero(ty)),
+            // Adding zero, as Cassandra does, turns 1E+2 into 100 and -0.0 into 0.0.
+            Self::Sum(Some(sum)) => Some(add(ty, &zero(ty), &sum, false).unwrap_or(sum)),
+            Self::Average(average) => Some(average.finish(ty)),
+        }
+    }
+
+    pub(crate) fn take(&mut self, ty: &Type, value: Option<&[u8]>, is_first: bool) -> Result<(), Error> {
         let failed = |why| Error::invalid(At::NOWHERE, format!("cannot compute the sum: {why}"));
         match (self, value) {
             (Self::First(first), _) if is_first => *first = value.map(<[u8]>::to_vec),

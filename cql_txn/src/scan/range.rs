@@ -35,7 +35,10 @@ mod tests {
     fn range(bounds: &[(Comparison, i64)]) -> Option<(Option<i64>, i64)> {
         let table = TableUse { id: TableId(1), group: 3, ..TableUse::default() };
         let source = |token: i64| TokenUse::Value(Source::Bytes(token.to_be_bytes().to_vec()), At::NOWHERE);
-        let scan = ScanUse { bounds: bounds.iter().map(|(comparison, token)| (*comparison, source(*token))).collect() };
+        let scan = ScanUse {
+            bounds: bounds.iter().map(|(comparison, token)| (*comparison, source(*token))).collect(),
+            index: None,
+        };
         let range = of(&scan, &table, &[]).expect("constant bounds are valid");
         range.map(|range| (range.start.map(|start| start.0), range.end.0))
     }

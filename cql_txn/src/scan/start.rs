@@ -4,10 +4,11 @@ use super::combine::Combined;
 use super::pace::Pace;
 use super::page::{self, Paging, PagingState, Position};
 use super::{HeldValues, PAGE_BYTES, Scan, WHOLE_READ_BYTES, range};
-use crate::bind::{Given, Prepared};
+use crate::bind::Prepared;
 use crate::error::Error;
+use crate::expr::Moment;
 use crate::schema::Schema;
-use crate::template::{Moment, Value};
+use crate::template::Value;
 use protocol::{ClusterVersion, Key};
 use std::collections::VecDeque;
 
@@ -36,8 +37,8 @@ impl Prepared {
         self.check(values, schema, version)?;
         let open = |state| PagingState::open(state, table, page::fingerprint(paging.text, table.id, values), version);
         let state = paging.page.state.map(open).transpose()?;
-        let given = self.given(values, moment, schema)?;
-        let values: Vec<Value<'_>> = values.iter().copied().chain(given.iter().map(Given::value)).collect();
+        let computed = self.computed();
+        let values = self.all_values(values, &computed, moment, schema)?;
         let (range, mut keys) = match &template.scan {
             Some(of) => (range::of(of, table, &values)?, VecDeque::new()),
             None => (None, template.named_keys(&values)?.into()),
@@ -62,8 +63,27 @@ impl Prepared {
             Some(_) => {}
         }
         let combined = Combined::of(template, self.result_columns().unwrap_or_default());
-        let left = template.limit(&values)?.filter(|_| combined.is_none());
-        let page_size = paging.page.size.filter(|_| combined.is_none()).map(|size| size.clamp(1, i32::MAX as u32));
+        let mut projection = template.shape.as_ref().map(|shape| shape.bind(&values, moment)).transpose()?;
+        let mut page_size = paging.page.size.filter(|_| combined.is_none()).map(|size| size.clamp(1, i32::MAX as u32));
+        let mut left = template.limit(&values)?.filter(|_| combined.is_none());
+        let mut per_partition = if is_v2 { template.per_partition_limit(&values)? } else { None };
+        match &mut projection {
+            Some(projection) if projection.form().needs_all_rows() => {
+                if state.is_some() {
+                    return Err(page::foreign());
+                }
+                projection.page_size = page_size.take();
+                // No partition has more rows among the first of a sorted result than LIMIT allows in all.
+                let limit = projection.limit.filter(|_| !projection.form().combines());
+                per_partition = per_partition.into_iter().chain(limit).min();
+            }
+            Some(projection) => left = left.or(projection.limit),
+            None => {}
+        }
+        let index = match template.scan.as_ref().and_then(|scan| scan.index.as_ref()) {
+            Some(index) => Some(index.lookup(&template.filters(&values)?)),
+            None => None,
+        };
         let page_bytes = page_size.filter(|_| is_v2).map(|_| PAGE_BYTES.min(paging.bytes_max));
         let whole_budget = (is_named && state.is_none()).then(|| {
             let wanted = match page_size {
@@ -86,7 +106,9 @@ impl Prepared {
             ready: VecDeque::new(),
             left: left.map(|limit| state.as_ref().map_or(limit, |state| limit.min(state.left))),
             position: state.map(|state| state.position),
-            per_partition: if is_v2 { template.per_partition_limit(&values)? } else { None },
+            per_partition,
+            index,
+            projection,
             page_size,
             page_bytes,
             rows: Vec::new(),

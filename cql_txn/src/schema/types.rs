@@ -21,6 +21,7 @@ impl Type {
             Self::Map(_) => format!("map<{}>", parts()),
             Self::Tuple(_) => format!("tuple<{}>", parts()),
             Self::User(user) => quote_name(&user.name),
+            Self::Vector(of, dimension) => return format!("vector<{}, {dimension}>", of.declared(is_nested)),
             scalar => return scalar.cql_name().into_owned(),
         };
         if is_nested || !self.is_open() { format!("frozen<{text}>") } else { text }
@@ -29,7 +30,7 @@ impl Type {
     /// The element, key, value or field types directly inside this type.
     pub(crate) fn components(&self) -> Vec<&Self> {
         match self.unfrozen() {
-            Self::List(element) | Self::Set(element) => vec![element],
+            Self::List(element) | Self::Set(element) | Self::Vector(element, _) => vec![element],
             Self::Map(entry) => vec![&entry.0, &entry.1],
             Self::Tuple(fields) => fields.iter().collect(),
             Self::User(user) => user.fields.iter().map(|(_, ty)| ty).collect(),

@@ -1,6 +1,7 @@
 //! Executes a plan on the data that it read: first the conditions, then the writes. The result shows the state before
 //! the writes.
 
+use super::logic::Decided;
 use super::slots::Slots;
 use super::{returned, writes};
 use crate::ast::Comparison;
@@ -13,10 +14,15 @@ use std::borrow::Cow;
 /// Executes `plan`. On an error the transaction is rejected and writes nothing.
 pub(super) fn run(plan: &Plan<'_>, at: Timestamp, data: &[(Key, Bytes)]) -> Result<Execution, Error> {
     let slots = Slots::open(plan, data, at)?;
+    let decided = plan.steps.logic.as_ref().map(|logic| Decided::of(plan, logic, &slots)).transpose()?;
+    let resolved = decided.as_ref().map(|decided| decided.resolve(plan)).transpose()?;
+    let plan = resolved.as_ref().unwrap_or(plan);
     let is_applied = all_hold(plan, &slots)?;
     let (writes, warnings) = if is_applied { writes::build(plan, &slots, at)? } else { Default::default() };
     let writes = writes.into_iter().map(|(key, write)| (data[key].0.clone(), write.into())).collect();
-    Ok(Execution { writes, result: returned::result(plan, &slots, is_applied, &warnings)? })
+    let computed = decided.as_ref().and_then(|decided| decided.result(&warnings));
+    let result = computed.map_or_else(|| returned::result(plan, &slots, is_applied, &warnings), Ok)?;
+    Ok(Execution { writes, result })
 }
 
 /// Evaluates the conditions in order, up to the first that fails.

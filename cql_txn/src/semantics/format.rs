@@ -1,11 +1,14 @@
 //! Implements the row store's [`RowFormat`] for user tables, the schema, the roles and the request ids.
 
 use super::CqlSemantics;
+use crate::index::Definition;
 use crate::once::{self, REQUESTS_TABLE};
 use crate::roles::ROLES_TABLE;
 use crate::row::{self, Header};
 use crate::schema::{SCHEMA_TABLE, stored_version};
-use protocol::{Bytes, Entry, Hlc, IsVoid, Purge, RowFormat, SOLE_ENTRY, Span, TableId, Timestamp, UnknownFormat};
+use protocol::{
+    Bytes, Entry, Hlc, Indexer, IsVoid, Purge, RowFormat, SOLE_ENTRY, Span, TableId, Timestamp, UnknownFormat,
+};
 
 impl RowFormat for CqlSemantics {
     fn entries(&self, table: TableId, at: Timestamp, write: &[u8]) -> Result<Vec<Entry>, UnknownFormat> {
@@ -54,6 +57,11 @@ impl RowFormat for CqlSemantics {
                 (!is_expired).then(|| value.clone())
             }),
         }
+    }
+
+    fn indexer(&self, definition: &[u8]) -> Option<Indexer> {
+        let definition = Definition::decode(definition)?;
+        Some(Box::new(move |key, name, value| definition.terms(key, name, value)))
     }
 
     fn purge_due(&self, table: TableId, name: &[u8], value: &[u8], purged: Hlc) -> Option<Hlc> {

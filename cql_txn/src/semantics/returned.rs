@@ -113,9 +113,7 @@ fn put_applied<'p>(
 }
 
 fn passes(slots: &Slots<'_>, read: usize, row: Found<'_>, filter: &Filter<'_>) -> bool {
-    let Some(value) = slots.value_in(read, filter.column, row) else { return false };
-    let ty = slots.type_of(read, filter.column);
-    filter.values.iter().any(|wanted| filter.comparison.holds(ty.compare(&value, wanted)))
+    filter.passes(|column| (slots.type_of(read, column), slots.value_in(read, column, row)))
 }
 
 type Rows<'p> = Vec<(usize, Found<'p>)>;
@@ -127,7 +125,7 @@ fn put_rows(slots: &Slots<'_>, rows: Rows<'_>, items: &[Item<'_>], out: &mut Vec
     }
 }
 
-fn value<'p>(slots: &Slots<'p>, read: usize, row: Found<'p>, item: &Item<'_>) -> Option<Cow<'p, [u8]>> {
+pub(super) fn value<'p>(slots: &Slots<'p>, read: usize, row: Found<'p>, item: &Item<'_>) -> Option<Cow<'p, [u8]>> {
     let column = item.column?;
     match item.function {
         Some(function) if function.is_time() => return super::times::of(slots, read, row, item),

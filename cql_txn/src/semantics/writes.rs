@@ -99,7 +99,7 @@ impl<'p> Building<'p> {
     fn removed_index(&self, table: &PlanTable<'p>, assigned: &Assigned<'p>) -> Option<[u8; 4]> {
         let is_list = matches!(table.columns[assigned.column].ty, Type::List(_));
         let is_removal = match &assigned.value {
-            Value::Null => true,
+            Value::Null | Value::Computed(_) => true,
             Value::Bytes(_) => false,
             Value::Reference(at) => is_list && assigned.op == Op::Put && self.slots.value(at).is_none(),
         };
@@ -111,7 +111,8 @@ impl<'p> Building<'p> {
 
     fn operand(&self, assigned: &Assigned<'p>) -> NewValue<'p> {
         match &assigned.value {
-            Value::Null => None,
+            // Computed values are filled in before the writes are built.
+            Value::Null | Value::Computed(_) => None,
             Value::Bytes(bytes) => Some(bytes.clone()),
             Value::Reference(at) => self.slots.value(at),
         }

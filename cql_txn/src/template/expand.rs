@@ -1,7 +1,7 @@
 //! Expands the values of a WHERE clause into partition keys and clustering slices, one per combination of IN values.
 
 use super::source::{KEY_MAX, KeyPart, Known, Value};
-use super::{PartitionUse, RowsUse, TableUse};
+use super::{PartitionUse, RowsUse, TableUse, slices};
 use crate::ast::Comparison;
 use crate::error::{At, Error};
 use crate::plan::{Slice, Slices};
@@ -132,6 +132,11 @@ fn combinations<'k>(parts: &[KeyPart], known: &'k [Known<'_>]) -> Result<Vec<Vec
 }
 
 impl RowsUse {
+    /// The number of clustering columns in the prefix.
+    pub(crate) fn width(&self) -> usize {
+        self.prefix.iter().map(KeyPart::width).sum()
+    }
+
     /// Whether the restrictions exclude every row.
     pub(super) fn is_empty(&self, values: &[Value<'_>]) -> Result<bool, Error> {
         if self.bounds.is_empty() {
@@ -165,13 +170,23 @@ impl RowsUse {
         for choice in combinations(&self.prefix, &known)? {
             rows.entry(self.ordered(choice.iter().copied())).or_insert(choice);
         }
-        Ok(rows.into_values().map(|choice| choice.into_iter().map(<[u8]>::to_vec).collect()).collect())
+        let columns = |choice: Vec<&[u8]>| {
+            self.prefix
+                .iter()
+                .zip(choice)
+                .flat_map(|(part, value)| part.columns(value))
+                .map(|(.., value)| value.to_vec())
+                .collect()
+        };
+        Ok(rows.into_values().map(columns).collect())
     }
 
     fn ordered<'c>(&self, choice: impl Iterator<Item = &'c [u8]>) -> Vec<u8> {
         let mut out = Vec::with_capacity(self.prefix.len() * 16);
         for (part, value) in self.prefix.iter().zip(choice) {
-            part.ty.put_ordered(&mut out, value, part.descending);
+            part.columns(value)
+                .into_iter()
+                .for_each(|(ty, descending, value)| ty.put_ordered(&mut out, value, descending));
         }
         out
     }
@@ -181,7 +196,17 @@ impl RowsUse {
         if self.bounds.is_empty() {
             return Ok(prefixes.into_iter().map(|prefix| Slice::Prefix(Cow::Owned(prefix))).collect());
         }
-        prefixes.into_iter().map(|prefix| self.slice(prefix, values)).collect()
+        if self.bounds.iter().all(|(comparison, part)| *comparison != Comparison::Ne && part.tuple.is_empty()) {
+            return prefixes.into_iter().map(|prefix| self.slice(prefix, values)).collect();
+        }
+        let ranges = slices::ranges(&self.bounds, values)?;
+        if prefixes.len() * ranges.len() > COMBINATIONS_MAX {
+            let message =
+                format!("the restrictions select more than {COMBINATIONS_MAX} ranges of rows; split the statement");
+            return Err(Error::invalid(self.bounds[0].1.at, message));
+        }
+        let all = prefixes.iter().flat_map(|prefix| ranges.iter().map(|range| slices::after(prefix, range)));
+        Ok(all.map(|(start, end)| Slice::Between(start.into(), end.map(Cow::Owned))).collect())
     }
 
     /// The slice of rows that start with `prefix` and satisfy all bounds.
@@ -211,7 +236,7 @@ impl RowsUse {
 }
 
 /// The lower of two end bounds; `None` is unbounded.
-fn lower_end(one: Option<Vec<u8>>, other: Option<Vec<u8>>) -> Option<Vec<u8>> {
+pub(super) fn lower_end(one: Option<Vec<u8>>, other: Option<Vec<u8>>) -> Option<Vec<u8>> {
     match (one, other) {
         (Some(one), Some(other)) => Some(one.min(other)),
         (one, other) => one.or(other),
@@ -219,7 +244,7 @@ fn lower_end(one: Option<Vec<u8>>, other: Option<Vec<u8>>) -> Option<Vec<u8>> {
 }
 
 /// The smallest byte string greater than all that start with `prefix`; `None` if there is none.
-pub(super) fn successor(prefix: &[u8]) -> Option<Vec<u8>> {
+pub(crate) fn successor(prefix: &[u8]) -> Option<Vec<u8>> {
     let kept = prefix.iter().rposition(|byte| *byte != 0xff)?;
     let mut next = prefix[..=kept].to_vec();
     next[kept] += 1;

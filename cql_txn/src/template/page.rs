@@ -34,7 +34,7 @@ impl Template {
             return false;
         };
         self.scan.is_some()
-            || read.rows.prefix.len() < clustering_count
+            || read.rows.width() < clustering_count
             || !partition.parts.iter().chain(&read.rows.prefix).all(KeyPart::is_one)
     }
 
@@ -99,6 +99,7 @@ impl Template {
             conditions: Vec::new(),
             returning,
             writes: Vec::new(),
+            logic: None,
         };
         let bytes = steps.encode(&self.encoded_tables).into();
         let body = Blob { kind: crate::BLOB_PLAN, version: steps.version(), bytes };

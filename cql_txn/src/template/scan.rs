@@ -1,18 +1,29 @@
 //! The parts of a template that describe token bounds and row filters.
 
 use super::source::Filled;
-use super::{Choices, Filling, PartitionUse, ReturningUse, Source, TableUse, Template, Value};
+use super::{Choices, PartitionUse, ReturningUse, Source, TableUse, Template, Value};
 use crate::ast::Comparison;
 use crate::error::{At, Error};
-use crate::plan::Filter;
-use crate::value::elements;
-use protocol::Token;
+use crate::index::Definition;
+use crate::plan::{Filter, FilterKind};
+use crate::value::{components, elements};
+use protocol::{TableId, Token};
 use std::borrow::Cow;
 
 /// The token bounds within which a scan lists partitions.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(crate) struct ScanUse {
     pub(crate) bounds: Vec<(Comparison, TokenUse)>,
+    pub(crate) index: Option<IndexUse>,
+}
+
+/// The index that narrows the listing of a scan.
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) struct IndexUse {
+    pub(crate) id: TableId,
+    pub(crate) definition: Definition,
+    /// The indices of the filters that it serves.
+    pub(crate) filters: Vec<usize>,
 }
 
 #[derive(Clone, PartialEq, Debug)]
@@ -22,12 +33,12 @@ pub(crate) enum TokenUse {
     Of(PartitionUse),
 }
 
-/// An ALLOW FILTERING restriction on one column.
+/// A [`Filter`] whose values may be markers.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct FilterUse {
     pub(crate) column: usize,
-    pub(crate) comparison: Comparison,
-    /// The row passes if the comparison holds for any of these values.
+    pub(crate) kind: FilterKind,
+    pub(crate) is_negated: bool,
     pub(crate) choices: Choices,
     pub(crate) at: At,
 }
@@ -60,12 +71,12 @@ fn no_token(at: At) -> Error {
 }
 
 impl FilterUse {
-    pub(super) fn fill<'v>(&'v self, filling: &Filling<'v>) -> Result<Filter<'v>, Error> {
-        let value = |source: &'v Source| match source.value(filling.values, self.at)? {
+    pub(super) fn fill<'v>(&'v self, values: &[Value<'v>]) -> Result<Filter<'v>, Error> {
+        let value = |source: &'v Source| match source.value(values, self.at)? {
             Filled::Bytes(bytes) => Ok(bytes),
             Filled::Null | Filled::NotSet => Err(Error::invalid(self.at, "a value in WHERE must not be null or unset")),
         };
-        let values = match &self.choices {
+        let values: Vec<Cow<'v, [u8]>> = match &self.choices {
             Choices::One(source) => vec![value(source)?],
             Choices::Each(sources) => sources.iter().map(value).collect::<Result<_, Error>>()?,
             Choices::List(source) => {
@@ -75,6 +86,14 @@ impl FilterUse {
                 items.into_iter().map(|item| Cow::Owned(item.to_vec())).collect()
             }
         };
-        Ok(Filter { column: self.column, comparison: self.comparison, values })
+        if let FilterKind::Tuple(_, width) = self.kind
+            && values.iter().any(|tuple| components(tuple, width).is_none_or(|parts| parts.contains(&None)))
+        {
+            return Err(Error::invalid(
+                self.at,
+                "a tuple in WHERE needs a value for each column, and none may be null",
+            ));
+        }
+        Ok(Filter { column: self.column, kind: self.kind, is_negated: self.is_negated, values })
     }
 }

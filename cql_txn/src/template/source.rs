@@ -2,7 +2,7 @@
 
 use crate::encoding::Reader;
 use crate::error::{At, Error};
-use crate::value::{Type, composite, elements};
+use crate::value::{Type, components, composite, elements};
 use smallvec::{SmallVec, smallvec};
 use std::borrow::Cow;
 
@@ -33,13 +33,15 @@ pub(crate) enum Source {
     },
 }
 
-/// The restriction of one primary key column. The name is kept for error messages.
+/// The restriction of one primary key column, or of a tuple of clustering columns. The name is kept for error messages.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct KeyPart {
     /// The allowed values.
     pub(crate) choices: Choices,
     pub(crate) ty: Type,
     pub(crate) descending: bool,
+    /// For a tuple of columns, the type of each and whether it descends. Otherwise empty.
+    pub(crate) tuple: Vec<(Type, bool)>,
     pub(crate) name: String,
     pub(crate) at: At,
 }
@@ -131,6 +133,20 @@ impl Source {
 }
 
 impl KeyPart {
+    /// The number of columns.
+    pub(crate) fn width(&self) -> usize {
+        self.tuple.len().max(1)
+    }
+
+    /// Splits one of the allowed values into the type, direction and value of each column.
+    pub(super) fn columns<'v>(&self, value: &'v [u8]) -> SmallVec<[(&Type, bool, &'v [u8]); 1]> {
+        if self.tuple.is_empty() {
+            return smallvec![(&self.ty, self.descending, value)];
+        }
+        let values = components(value, self.tuple.len()).unwrap_or_default().into_iter().flatten();
+        self.tuple.iter().zip(values).map(|((ty, descending), value)| (ty, *descending, value)).collect()
+    }
+
     /// The column's value, if it is a single constant.
     pub(crate) fn constant(&self) -> Option<&[u8]> {
         match &self.choices {
@@ -190,7 +206,12 @@ impl KeyPart {
     }
 
     fn checked<'v>(&self, value: Cow<'v, [u8]>) -> Result<Cow<'v, [u8]>, Error> {
-        if value.len() <= KEY_MAX {
+        let columns = self.columns(&value).into_iter().map(|(.., value)| value.len());
+        let (count, longest) = columns.fold((0, 0), |(count, longest), length| (count + 1, length.max(longest)));
+        if count < self.width() {
+            return Err(self.invalid("the tuple needs a value for each column, and none may be null"));
+        }
+        if longest <= KEY_MAX {
             return Ok(value);
         }
         let message = format!("the value of key column {} has more than {KEY_MAX} bytes", self.name);

@@ -4,10 +4,11 @@ use super::source::Filled;
 use super::{Filling, PartUse, PartitionUse, ReferenceUse, RowsUse, Source, Value};
 use crate::error::{At, Error};
 use crate::plan::{Assigned, Op, PlanWrite, Value as PlanValue, WriteKind};
+use crate::value::integer;
 use std::borrow::Cow;
 
 /// The longest TTL in seconds: twenty years.
-const TTL_MAX: i32 = 630_720_000;
+const TTL_MAX: i64 = 630_720_000;
 
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct WriteUse {
@@ -15,6 +16,8 @@ pub(crate) struct WriteUse {
     pub(crate) kind: WriteKind,
     pub(crate) rows: RowsUse,
     pub(crate) times: Times,
+    /// Whether the table has counters.
+    pub(crate) counts: bool,
     pub(crate) assignments: Vec<AssignmentUse>,
     pub(crate) at: At,
 }
@@ -53,6 +56,8 @@ pub(crate) enum OperandUse {
     /// The row's clustering value at this position, as the client wrote it.
     Clustering(usize),
     Reference(ReferenceUse),
+    /// An index into the values of the transaction's logic.
+    Computed(usize),
 }
 
 impl WriteUse {
@@ -70,8 +75,8 @@ impl WriteUse {
             for (row, clustering) in rows.iter().enumerate() {
                 let as_written = as_written.get(row).map_or(&[][..], Vec::as_slice);
                 let mut assignments = Vec::with_capacity(self.assignments.len());
-                // All rows of a partition share one static cell, so it is assigned once.
-                for assignment in self.assignments.iter().filter(|of| row == 0 || !of.is_static) {
+                // All rows of a partition share one static cell, so it is assigned once. A counter counts each row.
+                for assignment in self.assignments.iter().filter(|of| row == 0 || !of.is_static || self.counts) {
                     let read_offset = if assignment.is_static { partition } else { partition * rows.len() + row };
                     assignments.extend(assignment.fill(filling, read_offset, as_written)?);
                 }
@@ -104,16 +109,20 @@ impl Times {
     /// The TTL in seconds. A missing or unset TTL means the table's default; zero or null means no expiry.
     pub(crate) fn ttl(&self, values: &[Value<'_>], at: At) -> Result<Option<u32>, Error> {
         let ttl = match self.ttl.as_ref().map(|source| source.value(values, at)).transpose()? {
-            None | Some(Filled::NotSet) => self.default_ttl,
+            None | Some(Filled::NotSet) => self.default_ttl.into(),
             Some(Filled::Null) => 0,
-            Some(Filled::Bytes(bytes)) => match (*bytes).try_into().map(i32::from_be_bytes).unwrap_or_default() {
-                ttl @ 0..=TTL_MAX => ttl.unsigned_abs(),
-                ttl => {
-                    return Err(Error::invalid(at, format!("TTL must be between 0 and {TTL_MAX} seconds, got {ttl}")));
-                }
-            },
+            Some(Filled::Bytes(bytes)) => integer(&bytes),
         };
-        Ok((ttl > 0).then_some(ttl))
+        ttl_of(ttl, at)
+    }
+}
+
+/// Checks a TTL in seconds. Zero means no expiry.
+pub(crate) fn ttl_of(seconds: i64, at: At) -> Result<Option<u32>, Error> {
+    match seconds {
+        0 => Ok(None),
+        1..=TTL_MAX => Ok(Some(seconds as u32)),
+        _ => Err(Error::invalid(at, format!("TTL must be between 0 and {TTL_MAX} seconds, got {seconds}"))),
     }
 }
 
@@ -127,6 +136,7 @@ impl AssignmentUse {
     ) -> Result<Option<Assigned<'v>>, Error> {
         let value = match &self.operand {
             OperandUse::Reference(at) => PlanValue::Reference(at.fill(filling)?),
+            OperandUse::Computed(index) => PlanValue::Computed(*index),
             OperandUse::Clustering(position) => match clustering.get(*position) {
                 Some(value) => PlanValue::Bytes(Cow::Owned(value.clone())),
                 None => return Ok(None),

@@ -1,4 +1,4 @@
-//! Parsing of date, time and timestamp strings.
+//! Parsing of date, time and timestamp strings, and calendar arithmetic.
 
 use super::zone;
 use jiff::civil::{Date, Time};
@@ -7,7 +7,8 @@ use jiff::{SignedDuration, Timestamp};
 use std::str::FromStr;
 
 const DAY_NANOS: i64 = 86_400_000_000_000;
-const DAY_MILLIS: i64 = 86_400_000;
+pub(crate) const DAY_MILLIS: i64 = 86_400_000;
+const EPOCH: Date = Date::constant(1970, 1, 1);
 /// The Gregorian calendar repeats every 400 years.
 const CYCLE_YEARS: i32 = 400;
 const CYCLE_DAYS: i64 = 146_097;
@@ -84,6 +85,26 @@ fn number<T: FromStr>(text: &str) -> Option<(T, &str)> {
 
 fn split_digits(text: &str) -> (&str, &str) {
     text.split_at(text.bytes().take_while(u8::is_ascii_digit).count())
+}
+
+/// The year, month and day that is `days` after 1970-01-01.
+pub(crate) fn civil_date(days: i64) -> (i64, i8, i8) {
+    let within = SignedDuration::from_hours(24 * days.rem_euclid(CYCLE_DAYS));
+    let date = EPOCH.saturating_add(within);
+    (i64::from(date.year()) + days.div_euclid(CYCLE_DAYS) * i64::from(CYCLE_YEARS), date.month(), date.day())
+}
+
+/// The timestamp that is `months` later in UTC. A day that the new month lacks becomes its last day.
+pub(crate) fn add_months(millis: i64, months: i64) -> Option<i64> {
+    let (year, month, day) = civil_date(millis.div_euclid(DAY_MILLIS));
+    let months = (year - i64::from(EPOCH.year())) * 12 + i64::from(month - 1) + months;
+    let (cycles, within) =
+        (months.div_euclid(12 * i64::from(CYCLE_YEARS)), months.rem_euclid(12 * i64::from(CYCLE_YEARS)));
+    let first = Date::new(EPOCH.year() + (within / 12) as i16, (within % 12) as i8 + 1, 1).ok()?;
+    let days = first.duration_since(EPOCH).as_hours() / 24 + i64::from(day.min(first.days_in_month()) - 1);
+    (i128::from(cycles * CYCLE_DAYS + days) * i128::from(DAY_MILLIS) + i128::from(millis.rem_euclid(DAY_MILLIS)))
+        .try_into()
+        .ok()
 }
 
 #[cfg(test)]

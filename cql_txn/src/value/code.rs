@@ -10,6 +10,11 @@ impl Type {
             out.extend_from_slice(&(text.len() as u16).to_be_bytes());
             out.extend_from_slice(text.as_bytes());
         };
+        // Protocol version 4 has no ids for these. Drivers know their class names in every version.
+        if matches!(self.unfrozen(), Self::Duration | Self::Vector(..)) {
+            out.extend_from_slice(&[0, 0]);
+            return text(out, &self.unfrozen().class_name());
+        }
         out.extend_from_slice(&self.option_id().to_be_bytes());
         match self.unfrozen() {
             Self::List(of) | Self::Set(of) => of.put_option(out),
@@ -37,10 +42,18 @@ impl Type {
     /// Appends the plan encoding: the option id (top bit set if frozen), then the parameter types. Names are omitted.
     pub(crate) fn put(&self, out: &mut Vec<u8>) {
         let frozen = if matches!(self, Self::Frozen(_)) { FROZEN } else { 0 };
-        let id = if matches!(self.unfrozen(), Self::SignedTimeUuid) { SIGNED_TIMEUUID } else { self.option_id() as u8 };
+        let id = match self.unfrozen() {
+            Self::SignedTimeUuid => SIGNED_TIMEUUID,
+            Self::Vector(..) => VECTOR,
+            _ => self.option_id() as u8,
+        };
         out.push(id | frozen);
         match self.unfrozen() {
             Self::List(of) | Self::Set(of) => of.put(out),
+            Self::Vector(of, dimension) => {
+                of.put(out);
+                out.extend_from_slice(&dimension.to_be_bytes());
+            }
             Self::Map(of) => {
                 of.0.put(out);
                 of.1.put(out);
@@ -78,6 +91,7 @@ impl Type {
                 let count = from.count_of(1)?;
                 Self::Tuple((0..count).map(|_| part(from)).collect::<Option<_>>()?)
             }
+            VECTOR => Self::Vector(Box::new(part(from)?), from.u16().filter(|dimension| *dimension > 0)?),
             SIGNED_TIMEUUID => Self::SignedTimeUuid,
             id => SIMPLE.iter().find(|(_, _, known)| *known == u16::from(id)).map(|(ty, _, _)| ty.clone())?,
         };
@@ -86,6 +100,7 @@ impl Type {
 }
 
 const FROZEN: u8 = 0x80;
+const VECTOR: u8 = 0x40;
 /// Distinguishes the two timeuuid types, which share an option id.
 const SIGNED_TIMEUUID: u8 = 0x4f;
 

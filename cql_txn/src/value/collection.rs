@@ -1,6 +1,6 @@
 //! Decoding, building and editing of serialized lists, sets, maps, tuples and user types.
 
-use super::Type;
+use super::{Type, vector};
 use crate::encoding::Reader;
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -55,7 +55,7 @@ pub(super) fn sorted_map(key: &Type, mut pairs: Vec<Entry<'_>>) -> Vec<u8> {
 }
 
 /// The `count` components of a tuple; those that are missing at the end are null.
-pub(super) fn components(bytes: &[u8], count: usize) -> Option<Vec<Option<&[u8]>>> {
+pub(crate) fn components(bytes: &[u8], count: usize) -> Option<Vec<Option<&[u8]>>> {
     let mut from = Reader(bytes);
     let mut found = Vec::with_capacity(count);
     while found.len() < count && !from.is_empty() {
@@ -133,6 +133,7 @@ pub(crate) fn composite(ty: &Type, parts: Vec<Option<Cow<'_, [u8]>>>) -> Result<
     };
     Ok(match ty.unfrozen() {
         Type::Set(of) => sorted_set(of, parts),
+        Type::Vector(of, _) => vector::build(of, &parts),
         Type::Map(of) => {
             let mut parts = parts.into_iter();
             let mut pairs = Vec::new();
@@ -163,6 +164,19 @@ impl Type {
         let first = if is_key { 0 } else { width - 1 };
         let items = entries(collection, width).unwrap_or_default();
         items.iter().skip(first).step_by(width).any(|item| of.compare(item, wanted) == Ordering::Equal)
+    }
+
+    /// The elements of a set, or the entries of a map, whose keys lie within the inclusive bounds; `None` if there are none.
+    pub(crate) fn slice(&self, collection: &[u8], low: Option<&[u8]>, high: Option<&[u8]>) -> Option<Vec<u8>> {
+        let is_map = matches!(self.unfrozen(), Self::Map(_));
+        let (key, width) = (self.contained(is_map)?, if is_map { 2 } else { 1 });
+        let is_inside = |entry: &&[&[u8]]| {
+            low.is_none_or(|low| key.compare(entry[0], low).is_ge())
+                && high.is_none_or(|high| key.compare(entry[0], high).is_le())
+        };
+        let items = entries(collection, width)?;
+        let kept: Vec<_> = items.chunks(width).filter(is_inside).flatten().collect();
+        (!kept.is_empty() || !self.is_open()).then(|| build(&kept, width))
     }
 
     /// Adds the elements of `operand` to a collection. `first` prepends them to a list.

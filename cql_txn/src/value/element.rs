@@ -54,6 +54,11 @@ impl Type {
         };
         let mut path = Vec::with_capacity(key.len() + 2);
         ty.put_ordered(&mut path, key, false);
+        if let Self::User(user) = ty.unfrozen() {
+            // Each null field is one byte. Without those at the end, a path stays the same when the type gets a new field.
+            let fields = components(key, user.fields.len()).unwrap_or_default();
+            path.truncate(path.len() - fields.iter().skip(1).rev().take_while(|field| field.is_none()).count());
+        }
         Some(path)
     }
 

@@ -1,7 +1,7 @@
 //! Validation of serialized values, and their canonical form.
 
 use super::collection::{self, entries};
-use super::{Type, calendar};
+use super::{Duration, Type, calendar, vector};
 use std::borrow::Cow;
 
 impl Type {
@@ -33,6 +33,15 @@ impl Type {
                 }
                 Ok(borrow_if_equal(bytes, collection::sorted_map(&of.0, pairs)))
             }
+            Self::Vector(of, dimension) => {
+                let items = vector::items(of, *dimension, bytes).ok_or_else(|| self.malformed())?;
+                let items = items.iter().map(|item| of.canonical(item)).collect::<Result<Vec<_>, _>>()?;
+                Ok(borrow_if_equal(bytes, vector::build(of, &items)))
+            }
+            Self::Duration => match Duration::decode(bytes) {
+                Some(duration) => Ok(borrow_if_equal(bytes, duration.encode())),
+                None => Err("a duration must consist of months, days and nanoseconds with the same sign".to_owned()),
+            },
             Self::Tuple(of) => components(self, of.iter(), bytes),
             Self::User(of) => components(self, of.fields.iter().map(|(_, ty)| ty), bytes),
             Self::VarInt => Self::VarInt.check_scalar(bytes).map(|()| Cow::Borrowed(without_padding(bytes))),

@@ -1,24 +1,38 @@
 //! CQL types and values: names, serialization, ordering, arithmetic and the sortable encoding of clustering keys.
 
-mod calendar;
+pub(crate) mod arithmetic;
+pub(crate) mod calendar;
+mod class;
 mod code;
 mod collection;
+mod duration;
 mod element;
 mod form;
 mod number;
 mod order;
 mod scalar;
+mod text;
+mod vector;
+mod vint;
 mod zone;
 
 pub(crate) use code::DEPTH_MAX;
-pub(crate) use collection::{composite, element, elements, entries, field, nullable_list, parts};
+pub(crate) use collection::{components, composite, element, elements, entries, field, nullable_list, parts};
+pub(crate) use duration::Duration;
 pub(crate) use element::ListPath;
-pub(crate) use number::{Average, add, average, is_number, is_same_number, zero};
+pub(crate) use number::{Average, add, average, integer, is_number, is_same_number, zero};
 pub(crate) use scalar::{ScalarText, from_text};
+pub(crate) use text::put_json_object;
+pub(crate) use vector::DIMENSION_MAX;
 
 use crate::encoding::Reader;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
+
+/// Limit on the user type definitions that one statement copies, in bytes.
+///
+/// Every use of a user type embeds its definition, so nesting could otherwise grow a short statement exponentially.
+pub(crate) const EXPANDED_MAX: usize = 2 << 20;
 
 /// The type of a column.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -36,7 +50,7 @@ pub enum Type {
     Ascii,
     /// Any bytes.
     Blob,
-    /// A counter. Not allowed in transactional tables.
+    /// A `bigint` that can only be incremented or deleted.
     Counter,
     /// Days, unsigned, 2^31 is 1970-01-01.
     Date,
@@ -78,6 +92,10 @@ pub enum Type {
     ///
     /// The order is part of stored keys, so columns that were created as [`Self::TimeUuid`] keep that type.
     SignedTimeUuid,
+    /// Months, days and nanoseconds. Requires cluster version 2.
+    Duration,
+    /// A fixed number of elements, none of them null. Requires cluster version 2.
+    Vector(Box<Self>, u16),
 }
 
 /// A user-defined type.
@@ -113,6 +131,7 @@ impl Type {
                 format!("tuple<{}>", of.iter().map(|ty| ty.cql_name()).collect::<Vec<_>>().join(", "))
             }
             Self::User(of) => of.name.clone(),
+            Self::Vector(of, dimension) => format!("vector<{}, {dimension}>", of.cql_name()),
             Self::Frozen(of) => format!("frozen<{}>", of.cql_name()),
             _ => String::new(),
         })
@@ -148,6 +167,7 @@ impl Type {
             Self::Map(of) => Self::Map(Box::new((of.0.with_v2_order(), of.1.with_v2_order()))),
             Self::Tuple(of) => Self::Tuple(of.into_iter().map(Self::with_v2_order).collect()),
             Self::Frozen(of) => Self::Frozen(Box::new(of.with_v2_order())),
+            Self::Vector(of, dimension) => Self::Vector(Box::new(of.with_v2_order()), dimension),
             other => other,
         }
     }
@@ -162,6 +182,30 @@ impl Type {
         matches!(self, Self::List(_) | Self::Set(_) | Self::Map(_))
     }
 
+    /// The levels of nesting; a scalar has one.
+    pub(crate) fn depth(&self) -> usize {
+        1 + self.components().into_iter().map(Self::depth).max().unwrap_or_default()
+    }
+
+    /// A lower bound of the type's size in an encoded schema, in bytes.
+    pub(crate) fn size(&self) -> usize {
+        let names = match self.unfrozen() {
+            Self::User(user) => user.name.len() + user.fields.iter().map(|(name, _)| name.len()).sum::<usize>(),
+            _ => 0,
+        };
+        4 + names + self.components().into_iter().map(Self::size).sum::<usize>()
+    }
+
+    /// Whether `wanted` holds for this type or for one inside it.
+    pub(crate) fn has(&self, wanted: &impl Fn(&Self) -> bool) -> bool {
+        wanted(self.unfrozen()) || self.components().into_iter().any(|inner| inner.has(wanted))
+    }
+
+    /// Whether the type is or contains `duration`, whose values have no order.
+    pub(crate) fn has_duration(&self) -> bool {
+        self.has(&|ty| *ty == Self::Duration)
+    }
+
     /// Whether a value of type `from` may be assigned to a column of this type.
     pub(crate) fn accepts(&self, from: &Self) -> bool {
         match (self.unfrozen(), from.unfrozen()) {
@@ -171,14 +215,17 @@ impl Type {
                 to.len() == from.len() && to.iter().zip(from).all(|(to, from)| to.accepts(from))
             }
             (Self::Uuid | Self::TimeUuid | Self::SignedTimeUuid, Self::TimeUuid | Self::SignedTimeUuid)
-            | (Self::Text, Self::Ascii) => true,
+            | (Self::Text, Self::Ascii)
+            | (Self::BigInt, Self::Counter)
+            | (Self::Counter, Self::BigInt) => true,
+            (Self::Vector(to, wanted), Self::Vector(from, found)) => wanted == found && to.accepts(from),
             (to, from) => to == from,
         }
     }
 }
 
 /// Types without parameters, their names and option ids.
-const SIMPLE: [(Type, &str, u16); 20] = [
+const SIMPLE: [(Type, &str, u16); 21] = [
     (Type::BigInt, "bigint", 0x2),
     (Type::Int, "int", 0x9),
     (Type::Text, "text", 0xd),
@@ -189,6 +236,7 @@ const SIMPLE: [(Type, &str, u16); 20] = [
     (Type::Date, "date", 0x11),
     (Type::Decimal, "decimal", 0x6),
     (Type::Double, "double", 0x7),
+    (Type::Duration, "duration", 0x15),
     (Type::Float, "float", 0x8),
     (Type::Inet, "inet", 0x10),
     (Type::SmallInt, "smallint", 0x13),

@@ -6,12 +6,12 @@ use std::cmp::Ordering;
 
 /// Whether `ty` supports numeric `+=` and `-=`.
 pub(crate) fn is_number(ty: &Type) -> bool {
-    use Type::{BigInt, Decimal, Double, Float, Int, SmallInt, TinyInt, VarInt};
-    matches!(ty, BigInt | Int | SmallInt | TinyInt | VarInt | Decimal | Double | Float)
+    use Type::{BigInt, Counter, Decimal, Double, Float, Int, SmallInt, TinyInt, VarInt};
+    matches!(ty, BigInt | Counter | Int | SmallInt | TinyInt | VarInt | Decimal | Double | Float)
 }
 
 /// A big-endian two's complement number of one, two, four or eight bytes.
-pub(super) fn integer(bytes: &[u8]) -> i64 {
+pub(crate) fn integer(bytes: &[u8]) -> i64 {
     match bytes {
         [a, b, c, d] => i32::from_be_bytes([*a, *b, *c, *d]).into(),
         [a, b] => i16::from_be_bytes([*a, *b]).into(),
@@ -30,13 +30,13 @@ pub(super) fn float(bytes: &[u8]) -> f32 {
 
 /// Serializes a computed double. The sign of a computed NaN depends on the CPU and the compiler, and values are compared
 /// by their bits, so every NaN becomes the one that the literal `NaN` denotes.
-fn put_double(value: f64) -> Vec<u8> {
+pub(super) fn put_double(value: f64) -> Vec<u8> {
     let bits = if value.is_nan() { 0x7ff8_0000_0000_0000 } else { value.to_bits() };
     bits.to_be_bytes().to_vec()
 }
 
 /// Like [`put_double`].
-fn put_float(value: f32) -> Vec<u8> {
+pub(super) fn put_float(value: f32) -> Vec<u8> {
     let bits = if value.is_nan() { 0x7fc0_0000 } else { value.to_bits() };
     bits.to_be_bytes().to_vec()
 }
@@ -56,7 +56,7 @@ fn sum(ty: &Type, old: &[u8], operand: &[u8], subtract: bool) -> Result<Vec<u8>,
         if subtract { old.wrapping_sub(operand) } else { old.wrapping_add(operand) }
     };
     Ok(match ty {
-        Type::BigInt => wrapped().to_be_bytes().to_vec(),
+        Type::BigInt | Type::Counter => wrapped().to_be_bytes().to_vec(),
         Type::Int => (wrapped() as i32).to_be_bytes().to_vec(),
         Type::SmallInt => (wrapped() as i16).to_be_bytes().to_vec(),
         Type::TinyInt => (wrapped() as i8).to_be_bytes().to_vec(),
@@ -101,15 +101,16 @@ pub(crate) fn average<V: AsRef<[u8]>>(ty: &Type, values: impl Iterator<Item = V>
 }
 
 /// The running state of [`average`]. Every call must pass the same type.
-#[derive(Clone, PartialEq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Average {
     count: u64,
     sum: Sum,
 }
 
-#[derive(Clone, PartialEq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 enum Sum {
-    Float(f64),
+    /// The bits of a double.
+    Float(u64),
     Decimal(Vec<u8>),
     Integer(BigInt),
 }
@@ -117,7 +118,7 @@ enum Sum {
 impl Average {
     pub(crate) fn new(ty: &Type) -> Self {
         let sum = match ty {
-            Type::Double | Type::Float => Sum::Float(-0.0),
+            Type::Double | Type::Float => Sum::Float((-0.0f64).to_bits()),
             Type::Decimal => Sum::Decimal(zero(ty)),
             _ => Sum::Integer(BigInt::from(0)),
         };
@@ -127,7 +128,10 @@ impl Average {
     pub(crate) fn take(&mut self, ty: &Type, value: &[u8]) -> Result<(), String> {
         self.count += 1;
         match &mut self.sum {
-            Sum::Float(sum) => *sum += if *ty == Type::Float { f64::from(float(value)) } else { double(value) },
+            Sum::Float(sum) => {
+                let value = if *ty == Type::Float { f64::from(float(value)) } else { double(value) };
+                *sum = (f64::from_bits(*sum) + value).to_bits();
+            }
             Sum::Decimal(sum) => *sum = add(ty, sum, value, false)?,
             Sum::Integer(sum) if *ty == Type::VarInt => *sum += BigInt::from_signed_bytes_be(value),
             Sum::Integer(sum) => *sum += integer(value),
@@ -139,7 +143,7 @@ impl Average {
         let count = BigInt::from(self.count.max(1));
         match self.sum {
             Sum::Float(sum) => {
-                let average = if self.count == 0 { 0.0 } else { sum / self.count as f64 };
+                let average = if self.count == 0 { 0.0 } else { f64::from_bits(sum) / self.count as f64 };
                 if *ty == Type::Float { put_float(average as f32) } else { put_double(average) }
             }
             Sum::Decimal(sum) => {

@@ -2,7 +2,7 @@
 
 use super::collection::{build, build_components, components, entries};
 use super::number::{DIGITS_MAX, decimal, double, float, integer, normal};
-use super::{Type, parts};
+use super::{Type, parts, vector};
 use crate::encoding::Reader;
 use num_bigint::BigInt;
 use std::cmp::Ordering;
@@ -30,6 +30,11 @@ impl Type {
             Self::List(of) | Self::Set(of) => compare_each(&[of], 1, left, right),
             Self::Map(of) => compare_each(&[&of.0, &of.1], 2, left, right),
             Self::Tuple(_) | Self::User(_) => self.compare_components(left, right),
+            Self::Vector(of, dimension) => {
+                let items = |value| vector::items(of, *dimension, value).unwrap_or_default();
+                let mut each = items(left).into_iter().zip(items(right)).map(|(left, right)| of.compare(left, right));
+                each.find(|order| order.is_ne()).unwrap_or(Ordering::Equal)
+            }
             _ => left.cmp(right),
         }
     }
@@ -99,6 +104,9 @@ impl Type {
                     value.into_iter().for_each(|value| ty.put_ascending(out, value));
                 }
             }
+            Self::Vector(of, dimension) => {
+                vector::items(of, *dimension, value).into_iter().flatten().for_each(|item| of.put_ascending(out, item));
+            }
             _ => put_bytes(out, value),
         }
     }
@@ -149,6 +157,10 @@ impl Type {
                     values.push(if from.u8()? ^ flip == 0 { None } else { Some(ty.take(from, flip)?) });
                 }
                 Some(build_components(&values))
+            }
+            Self::Vector(of, dimension) => {
+                let items = (0..*dimension).map(|_| of.take(from, flip)).collect::<Option<Vec<_>>>()?;
+                Some(vector::build(of, &items))
             }
             _ => take_bytes(from, flip),
         }

@@ -1,7 +1,7 @@
 //! Conversion of scalar literals to serialized values.
 
 use super::number::{decimal_from, varint_from};
-use super::{Type, calendar};
+use super::{Duration, Type, calendar};
 
 /// A scalar literal as written in a statement.
 #[derive(Clone, Copy, Debug)]
@@ -12,6 +12,7 @@ pub(crate) enum ScalarText<'t> {
     Boolean(bool),
     Blob(&'t [u8]),
     Uuid(&'t str),
+    Duration(&'t str),
 }
 
 /// Serializes a literal as a value of `ty`, or explains why it is not valid for that type.
@@ -29,7 +30,11 @@ pub(crate) fn from_text(ty: &Type, constant: ScalarText<'_>) -> Result<Vec<u8>, 
             let bytes = uuid(text).ok_or_else(|| format!("{text} is not a valid UUID"))?;
             ty.check(&bytes).map(|()| bytes)
         }
-        (_, ScalarText::Integer(digits)) => match integer(ty.unfrozen(), digits) {
+        (Type::Duration, ScalarText::Duration(text)) => Duration::parse(text).map(Duration::encode).ok_or_else(|| {
+format!("{text} is not a valid duration; give each unit at most once, from y, mo, w, d, h, m, s, ms and us to ns")
+}),
+(_, ScalarText::Duration(_)) => wrong("a duration"),
+(_, ScalarText::Integer(digits)) => match integer(ty.unfrozen(), digits) {
             Some(value) => fits(value, digits),
             None => wrong("a number"),
         },

@@ -57,7 +57,16 @@ impl World {
     pub(crate) fn execute(&mut self, prepared: &Prepared, values: &[Value<'_>]) -> Result<TxnResult, Error> {
         let micros = 1_700_000_000_000_000 + self.clock;
         let moment = Moment { micros, random: u128::from(self.clock).to_be_bytes() };
-        self.run_bound(&prepared.bind_at(values, Some(&moment), &self.schema(), self.version)?)
+        self.run_projected(prepared.bind_at(values, Some(&moment), &self.schema(), self.version)?)
+    }
+
+    /// Runs a transaction and computes the selectors from its result.
+    pub(crate) fn run_projected(&mut self, mut bound: Bound) -> Result<TxnResult, Error> {
+        let result = self.run_bound(&bound)?;
+        Ok(match bound.projection.take() {
+            Some(projection) => projection.apply(result),
+            None => result,
+        })
     }
 
     /// Runs a statement with a request id.
@@ -145,7 +154,7 @@ pub(crate) fn shown(ty: &cql_txn::Type, value: Option<&[u8]>) -> String {
         ("text", Some(text)) => String::from_utf8(text.to_vec()).expect("text"),
         ("boolean", Some(value)) => (value != [0]).to_string(),
         ("int", Some(value)) => i32::from_be_bytes(value.try_into().expect("int")).to_string(),
-        ("bigint", Some(value)) => i64::from_be_bytes(value.try_into().expect("bigint")).to_string(),
+        ("bigint" | "counter", Some(value)) => i64::from_be_bytes(value.try_into().expect("bigint")).to_string(),
         (_, Some(value)) => value.iter().map(|byte| format!("{byte:02x}")).collect(),
     }
 }

@@ -4,6 +4,7 @@
 //! replicas need no range index. The list includes the key of every acknowledged write, because a quorum recorded the
 //! write and a quorum is asked for the list.
 
+use crate::bytes::Bytes;
 use crate::key::{Key, Range, TableId};
 use serde::{Deserialize, Serialize};
 
@@ -18,6 +19,22 @@ pub struct ListKeys {
     pub after: Option<Key>,
     /// The maximum number of keys; a replica may return fewer.
     pub most: u32,
+    /// If present, a replica may leave out the keys that the index does not list. Requires cluster version 2.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub index: Option<IndexLookup>,
+}
+
+/// A range of the terms of a secondary index.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct IndexLookup {
+    /// The id of the index.
+    pub id: TableId,
+    /// See [`crate::RowFormat::indexer`]. With it, a replica can answer before it has built the index.
+    pub definition: Bytes,
+    /// Inclusive lower bound.
+    pub start: Bytes,
+    /// Exclusive upper bound; `None` is unbounded.
+    pub end: Option<Bytes>,
 }
 
 impl ListKeys {

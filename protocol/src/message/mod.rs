@@ -20,7 +20,7 @@ pub use accept::{Accept, AcceptKind, AcceptOutcome, AcceptReply, NotAccept};
 pub use apply::{Apply, ApplyOutcome, ApplyReply, InformDurable};
 pub use commit::{Commit, CommitOutcome, CommitReply, Stable, StableKind, StableReply};
 pub use ephemeral::{EphemeralReadDeps, GetEphemeralReadDeps, ReadEphemeral};
-pub use list::{KeysListed, ListKeys};
+pub use list::{IndexLookup, KeysListed, ListKeys};
 pub use pre_accept::{Backlog, PreAccept, PreAcceptNack, PreAcceptOk};
 pub use read::{ReadOk, ReadSuperseded};
 pub use recount_page::RecountPage;

@@ -4,10 +4,10 @@ use super::compactor::{Compactor, merge_all, merge_levels};
 use super::readers::{self, Batch};
 use super::tree::{Tree, Version};
 use super::writer::{Request, Writer};
-use crate::{Checkpoint, Error, Job, JobResult, JobRunner, Migration, Snapshot, Summary, TableSize};
+use crate::{Checkpoint, Error, Job, JobResult, JobRunner, Migration, Snapshot, Summary, TableSize, WantedIndex};
 use journal::{Disk, Marker};
 use protocol::{RowFormat, TableId};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{self, Sender, SyncSender};
@@ -211,6 +211,11 @@ impl RowStore {
         self.send(Request::DropTables(is_gone));
     }
 
+    /// Builds those of these indexes that the tree lacks, in the background. [`Self::drop_tables`] removes indexes too.
+    pub fn want_indexes(&self, indexes: Vec<WantedIndex>) {
+        self.send(Request::WantIndexes(indexes));
+    }
+
     fn send(&self, request: Request) {
         if let Some((requests, _)) = &self.queues {
             // The thread ends only when this handle is dropped.
@@ -238,6 +243,11 @@ impl RowStore {
         let Version { tables, summary } = self.shared.tree.current();
         let scrubbed_bytes = self.shared.scrubbed_bytes.load(Ordering::Relaxed);
         StoreStats { live: summary.total(), file_bytes: tables.size(), files: tables.iter().count(), scrubbed_bytes }
+    }
+
+    /// The stored data of each table and index, without the write buffers.
+    pub fn table_sizes(&self) -> BTreeMap<TableId, TableSize> {
+        self.shared.tree.current().summary.tables.clone()
     }
 
     /// Aborts the running merge and starts no other background work. Checkpoints and reads continue.

@@ -1,9 +1,9 @@
-//! The thread that changes entries: it flushes checkpoints, marks dropped tables and runs the sweeper. With one such
-//! thread, nothing changes an entry between its read and its write.
+//! The thread that changes entries: it flushes checkpoints, marks dropped tables, runs the sweeper and builds indexes.
+//! With one such thread, nothing changes an entry between its read and its write.
 
 use super::store::Shared;
 use super::tree::{Version, lock};
-use crate::{Checkpoint, Error, Flush, Summary, Sweeper};
+use crate::{Checkpoint, Error, Flush, Summary, Sweeper, WantedIndex, build_indexes};
 use journal::BytePosition;
 use protocol::TableId;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use std::time::Duration;
 /// Interval between checks for work while there are no requests. A full disk may have free space again.
 const IDLE: Duration = Duration::from_secs(1);
 
-/// Bytes that one step of the sweeper reads.
+/// Bytes that one step of the sweeper or of an index build handles.
 const SWEEP_BYTES: usize = 8 << 20;
 
 /// With this many level-0 runs, writes wait for a running merge, because each run slows every read.
@@ -31,6 +31,7 @@ pub(crate) enum Request {
     Checkpoint(Checkpoint, Box<dyn FnOnce(Result<(), Error>) + Send>),
     Erase(Option<Erasure>),
     DropTables(IsGone),
+    WantIndexes(Vec<WantedIndex>),
 }
 
 pub(crate) struct Writer {
@@ -38,11 +39,12 @@ pub(crate) struct Writer {
     erasure: Option<Erasure>,
     sweeper: Sweeper,
     is_gone: Option<IsGone>,
+    wanted: Vec<WantedIndex>,
 }
 
 impl Writer {
     pub(crate) fn new(shared: Arc<Shared>) -> Self {
-        Self { shared, erasure: None, sweeper: Sweeper::default(), is_gone: None }
+        Self { shared, erasure: None, sweeper: Sweeper::default(), is_gone: None, wanted: Vec::new() }
     }
 
     pub(crate) fn run(mut self, inbox: &Receiver<Request>) {
@@ -52,6 +54,7 @@ impl Writer {
                 Ok(Request::Erase(erasure)) => self.erasure = erasure,
                 Ok(Request::Checkpoint(checkpoint, done)) => done(self.checkpoint(&checkpoint)),
                 Ok(Request::DropTables(is_gone)) => self.is_gone = Some(is_gone),
+                Ok(Request::WantIndexes(wanted)) => self.wanted = wanted,
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return,
             }
@@ -101,20 +104,28 @@ impl Writer {
         if tree.new_runs() >= RUNS_STALL / 2 || !self.shared.has_space(0) {
             return Ok(false);
         }
-        let Some(changes) = self.sweeper.step(&**format, &*tables, summary, SWEEP_BYTES)? else { return Ok(false) };
+        self.wanted.retain(|(id, ..)| {
+            !summary.indexes.contains_key(id) && !self.is_gone.as_ref().is_some_and(|is_gone| is_gone(*id))
+        });
+        let changes = match self.sweeper.step(&**format, &*tables, summary.clone(), SWEEP_BYTES)? {
+            None => build_indexes(&**format, &*tables, summary, &self.wanted, SWEEP_BYTES)?,
+            swept => swept,
+        };
+        let Some(changes) = changes else { return Ok(false) };
         tree.write(changes.into_iter().map(Ok), None).map(|()| true)
     }
 
     /// Marks the tables that are gone as dropped, and unmarks those that no file holds any more. Returns whether
     /// `summary` changed.
     fn mark_dropped(&self, summary: &mut Summary) -> bool {
-        let before = summary.dropped.clone();
+        let before = (summary.dropped.clone(), summary.indexes.len());
         let erased = std::mem::take(&mut *lock(&self.shared.erased));
         summary.dropped.retain(|table| !erased.contains(table));
         if let Some(is_gone) = &self.is_gone {
             summary.dropped.extend(summary.tables.keys().filter(|table| is_gone(**table)));
             summary.tables.retain(|table, _| !summary.dropped.contains(table));
+            summary.indexes.retain(|id, _| !is_gone(*id));
         }
-        summary.dropped != before
+        summary.dropped != before.0 || summary.indexes.len() != before.1
     }
 }

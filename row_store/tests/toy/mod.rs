@@ -99,6 +99,15 @@ impl Semantics for Toy {
 }
 
 impl RowFormat for Toy {
+    /// The term of a row is the last byte of its payload, modulo the definition.
+    fn indexer(&self, definition: &[u8]) -> Option<protocol::Indexer> {
+        let modulus = *definition.first()?;
+        Some(Box::new(move |_, name, value| {
+            let last = value[16..].last().filter(|_| name != HEADER);
+            last.map(|last| vec![last % modulus]).into_iter().collect()
+        }))
+    }
+
     fn entries(&self, _: TableId, at: Timestamp, write: &[u8]) -> Result<Vec<Entry>, UnknownFormat> {
         let (name, value) = write[1..].split_at(if write[0] == 0 { 0 } else { 4 });
         Ok(vec![(Bytes::copy_of(name), [&at.hlc().0.to_be_bytes()[..], value].concat().into())])

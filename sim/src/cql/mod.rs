@@ -2,6 +2,7 @@
 //! interpreter.
 
 mod draw;
+pub(crate) mod indexes;
 pub(crate) mod oracle;
 mod reference;
 mod request;
@@ -26,7 +27,7 @@ use value::Given;
 const GROUP: u8 = 1;
 
 /// Counters that must be non-zero after a run of many seeds.
-pub(crate) const COUNTED: [&str; 11] = [
+pub(crate) const COUNTED: [&str; 13] = [
     "cql seeds",
     "cql transactions replayed",
     "cql condition true",
@@ -38,12 +39,16 @@ pub(crate) const COUNTED: [&str; 11] = [
     "cql refused in execution",
     "cql partitions compared",
     "cql request sent again",
+    "cql index found a partition",
+    "cql index left out a partition",
 ];
 
 /// The CQL state of one run.
 pub(crate) struct Cql {
     tables: Vec<Table>,
     schema: Schema,
+    /// The same tables with their indexes.
+    indexed: Schema,
     /// The partitions that transactions touch.
     places: Vec<PartitionId>,
     keys: Vec<Key>,
@@ -104,6 +109,7 @@ impl Cql {
         let schema = schema(&tables);
         let mut cql = Self {
             places: draw_places(rng, options, &tables),
+            indexed: indexes::indexed(&schema, &tables),
             tables,
             schema,
             keys: Vec::new(),
@@ -250,8 +256,11 @@ fn schema(tables: &[Table]) -> Schema {
     let keyspace = format!(
         "CREATE KEYSPACE {KEYSPACE} WITH replication = {{'class': 'SimpleStrategy', 'replication_factor': {GROUP}}}"
     );
-    let texts = std::iter::once(keyspace).chain(tables.iter().map(Table::ddl));
-    texts.fold(Schema::new(GROUP), |schema, text| {
+    with_ddl(Schema::new(GROUP), std::iter::once(keyspace).chain(tables.iter().map(Table::ddl)))
+}
+
+fn with_ddl(schema: Schema, texts: impl Iterator<Item = String>) -> Schema {
+    texts.fold(schema, |schema, text| {
         let prepared = parse(&text).and_then(|statement| prepare(&statement, &schema, None));
         let prepared = prepared.unwrap_or_else(|error| panic!("{text}: {error:?}"));
         let Action::Ddl(ddl) = prepared.action() else { panic!("{text} changes no schema") };

@@ -28,9 +28,9 @@ pub(crate) struct Case<'c> {
 }
 
 /// A transaction that took effect.
-struct Committed<'c> {
-    at: Timestamp,
-    number: u32,
+pub(super) struct Committed<'c> {
+    pub(super) at: Timestamp,
+    pub(super) number: u32,
     outcome: &'c protocol::Outcome,
 }
 
@@ -177,7 +177,7 @@ impl fmt::Display for Formatted<'_> {
 }
 
 /// The committed transactions in executeAt order.
-fn in_order<'c>(case: &Case<'c>, ghost: &'c Ghost) -> Verdict<Vec<Committed<'c>>> {
+pub(super) fn in_order<'c>(case: &Case<'c>, ghost: &'c Ghost) -> Verdict<Vec<Committed<'c>>> {
     let numbers: BTreeMap<TxnId, u32> = case.ids.iter().map(|(number, id)| (*id, *number)).collect();
     let mut committed = Vec::new();
     for (id, txn) in &ghost.txns {

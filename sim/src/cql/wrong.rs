@@ -56,14 +56,16 @@ fn syntax(of: &Parts<'_>, rng: &mut Rng) -> (Stage, Text) {
     let update = format!("UPDATE {name} SET {column} = 1 WHERE {row};");
     let text = match rng.index(8) {
         0 => format!("BEGIN TRANSACTION; {update} COMMIT TRANSACTION"),
-        1 => transaction(&format!(
-            "LET a = ({select} LIMIT 1); UPDATE {name} SET {column} = a.{column} + 1 WHERE {row};"
-        )),
+        1 => {
+            transaction(&format!("LET a = ({select} LIMIT 1); UPDATE {name} SET {column} = a.{column} + WHERE {row};"))
+        }
         2 => transaction(&format!("{select}; LET a = ({select} LIMIT 1);")),
         3 => transaction(&format!("LET a = ({select} LIMIT 1); IF a IS NULL THEN {update}")),
         4 => transaction(update.trim_end_matches(';')),
         5 => transaction(&format!("{update} {select};")),
-        6 => transaction(&format!("LET a = ({select} LIMIT 1); IF a.{column} = a.{column} THEN {update} END IF")),
+        6 => transaction(&format!(
+            "LET a = ({select} LIMIT 1); IF a.{column} = 1 THEN {update} ELSE {update} ELSE {update} END IF"
+        )),
         _ => format!("BEGIN TRANSACTION {update} APPLY BATCH"),
     };
     (Stage::Parse, Text { text, binds: Vec::new() })

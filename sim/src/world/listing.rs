@@ -32,6 +32,8 @@ pub(super) struct Listings {
     /// Whether listed keys are then read. Only list-append runs do so.
     is_reading: bool,
     reads: Vec<Op>,
+    /// The listings of a CQL run, which go through an index.
+    pub(super) lookups: Vec<crate::cql::indexes::Lookup>,
 }
 
 impl Listings {
@@ -40,7 +42,15 @@ impl Listings {
         let is_cql = matches!(options.language, Language::Cql(_));
         let (purpose, share) = if is_cql { (7, 30) } else { (18, 10) };
         let is_reading = !is_cql && options.is_ephemeral;
-        Self { rng: stream(seed, purpose), share, last: 0, open: BTreeMap::new(), is_reading, reads: Vec::new() }
+        Self {
+            rng: stream(seed, purpose),
+            share,
+            last: 0,
+            open: BTreeMap::new(),
+            is_reading,
+            reads: Vec::new(),
+            lookups: Vec::new(),
+        }
     }
 
     /// Returns the single-key reads and their outcomes so far.
@@ -77,11 +87,19 @@ impl World<'_> {
             _ => Range { group, start: None, end: Token(i64::MAX) },
         };
         let after = (rng.below(4) == 0).then(|| key_of(1, &self.options));
-        let list = ListKeys { range, table: table(), after, most: 1 + rng.below(4) as u32 };
+        let list = ListKeys { range, table: table(), after, most: 1 + rng.below(4) as u32, index: None };
         let node = up[rng.index(up.len())];
+        let list = if let Language::Cql(cql) = &self.options.language {
+            let lookup = cql.draw_lookup(rng, self.events);
+            let list = lookup.list.clone();
+            self.listings.lookups.push(lookup);
+            list
+        } else {
+            list
+        };
         self.listings.last += 1;
         let request = RequestId(self.listings.last);
-        let written = written.into_iter().filter(|key| list.takes(key)).collect();
+        let written = written.into_iter().filter(|key| list.index.is_none() && list.takes(key)).collect();
         self.listings.open.insert(request, PendingListing { node, list: list.clone(), written });
         self.trace.say(self.time, || format!("** list {list:?} at {node}"));
         self.give_coordinator(node, CoordinatorInput::List { request, list });
@@ -92,6 +110,9 @@ impl World<'_> {
         let Some(PendingListing { node, list, written }) = self.listings.open.remove(&request) else { return };
         let Ok(KeysListed { keys, is_all }) = listed else { return };
         self.counters.add("keys listed", 1);
+        if let Some(lookup) = self.listings.lookups.get_mut(request.0 as usize - 1) {
+            lookup.answer = Some((self.events, KeysListed { keys: keys.clone(), is_all }));
+        }
         let end = keys.last().filter(|_| !is_all);
         let missing = written.iter().find(|key| end.is_none_or(|end| *key <= end) && !keys.contains(key));
         if let Some(missing) = missing {

@@ -373,6 +373,7 @@ impl<'a> World<'a> {
                 ids: &self.ids,
                 answers: &self.answers,
                 range_reads: self.listings.reads(),
+                lookups: &self.listings.lookups,
             };
             judge(&end, &mut self.ghost, &mut self.counters);
         }

@@ -12,8 +12,10 @@ use command_store::actor::{ActorSnapshot, CommandStoreActor, GetSnapshot as Stor
 use coordinator::CoordinatorSnapshot;
 use coordinator::actor::{CoordinatorActor, GetSnapshot};
 use cql_server::{VirtualRow, VirtualTable};
-use protocol::{Now, TxnId};
+use protocol::{Now, TableId, TxnId};
+use row_store::TableSize;
 use row_store::disk::{RowStore, StoreStats};
+use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -43,6 +45,7 @@ pub(crate) struct Snapshot {
     pub(crate) stores: Vec<ActorSnapshot>,
     pub(crate) coordinator: CoordinatorSnapshot,
     pub(crate) row_files: StoreStats,
+    pub(crate) table_sizes: BTreeMap<TableId, TableSize>,
     pub(crate) inbound: Arc<ListenerCounters>,
     pub(crate) durability: Durability,
 }
@@ -61,6 +64,7 @@ impl Observer {
             backend: self.backend.upgrade()?,
             counters: Rc::clone(&self.counters),
             row_files: self.rows.stats(),
+            table_sizes: self.rows.table_sizes(),
             inbound: Arc::clone(&self.inbound),
             durability: self.durable_rx.borrow().clone(),
         })

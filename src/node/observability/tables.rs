@@ -22,6 +22,7 @@ pub(crate) fn rows(snapshot: &Snapshot, table: VirtualTable) -> Vec<VirtualRow> 
         VirtualTable::Evidence => super::quorum::evidence_rows(&snapshot.backend.quorum),
         VirtualTable::Peers => peers(snapshot),
         VirtualTable::Settings => settings(&snapshot.backend.view.config),
+        VirtualTable::TableSizes => table_sizes(snapshot),
         VirtualTable::Metrics => metrics::samples(snapshot).into_iter().map(metrics::Sample::into_row).collect(),
     }
 }
@@ -81,6 +82,13 @@ fn nodes(snapshot: &Snapshot) -> Vec<VirtualRow> {
 
 fn failure_of(snapshot: &Snapshot, node: NodeId) -> Option<String> {
     snapshot.backend.view.links.with(node, transport::Link::failure).flatten()
+}
+
+fn table_sizes(snapshot: &Snapshot) -> Vec<VirtualRow> {
+    let sizes = snapshot.table_sizes.iter();
+    sizes
+        .map(|(id, size)| vec![("table_id", big(id.0)), ("keys", big(size.keys)), ("bytes", big(size.bytes))])
+        .collect()
 }
 
 fn stores(snapshot: &Snapshot) -> Vec<VirtualRow> {

@@ -148,6 +148,7 @@ impl QuorumActor {
         ];
         for (store, schema) in self.stores.iter().zip(schemas).filter_map(|(store, schema)| store.as_ref().zip(schema))
         {
+            store.files().want_indexes(schema.index_definitions(Storage::Quorum));
             store.files().drop_tables(Arc::new(move |table| schema.has_dropped(table)));
         }
     }

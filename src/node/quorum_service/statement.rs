@@ -105,7 +105,13 @@ impl QuorumService {
 
     /// Fails unless a quorum table is empty on every replica. If it is, they refuse writes to it for a while.
     pub(crate) async fn fence_if_empty(&self, (table, group): (TableId, u8)) -> Result<(), Error> {
-        let list = ListKeys { range: Range { group, start: None, end: Token(i64::MAX) }, table, after: None, most: 1 };
+        let list = ListKeys {
+            range: Range { group, start: None, end: Token(i64::MAX) },
+            table,
+            after: None,
+            most: 1,
+            index: None,
+        };
         // The first round spares a table that is in use from the fence.
         for submission in [Submission::List(list.clone(), Consistency::ALL), Submission::Fence(list)] {
             let (sender, receiver) = oneshot::channel();

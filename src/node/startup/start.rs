@@ -2,7 +2,7 @@
 
 use super::base::NodeBase;
 use super::ports::Port;
-use super::tasks::{Reservations, drop_tables, forward_durability, keep_schema_current, settle, tick};
+use super::tasks::{Reservations, build_indexes, drop_tables, forward_durability, keep_schema_current, settle, tick};
 use super::{failpoint, security};
 use crate::Error;
 use crate::node::LANGUAGE;
@@ -496,6 +496,7 @@ impl NodeBase {
             )),
             spawn_local(tick(reservations, Rc::clone(backend), Rc::clone(&actors.switch), Rc::clone(&self.fatal))),
             spawn_local(keep_schema_current(Rc::clone(backend))),
+            spawn_local(build_indexes(Rc::clone(backend), Rc::clone(&self.rows))),
             spawn_local(drop_tables(Rc::clone(backend), actors.stores.clone(), Rc::clone(&self.rows))),
             spawn_local(settle(actors.coordinator.clone().recipient())),
             spawn_local(super::catch_up::run(actors.coordinator.clone(), Rc::clone(backend))),

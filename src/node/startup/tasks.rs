@@ -159,6 +159,18 @@ pub(crate) async fn drop_tables(
     }
 }
 
+/// Has the row store build the indexes of the current schema.
+pub(crate) async fn build_indexes(backend: Rc<NodeBackend>, rows: Rc<RowStore>) {
+    let mut known = None;
+    loop {
+        let schema = backend.schema.current();
+        if known.replace(schema.version) != Some(schema.version) {
+            rows.want_indexes(schema.index_definitions(cql_txn::Storage::Accord));
+        }
+        sleep(SWEEP_PAUSE).await;
+    }
+}
+
 /// Refreshes the schema at startup and on request, so that it is at least as new as any that a client has seen.
 pub(crate) async fn keep_schema_current(backend: Rc<NodeBackend>) {
     // `since` is when the oldest waiting request arrived. Startup counts as a request.

@@ -1,11 +1,11 @@
-"""ALTER TABLE and TRUNCATE."""
+"""ALTER TABLE, ALTER TYPE and TRUNCATE."""
 
 from collections.abc import Iterator
 from dataclasses import replace
 
 from ..statement import TABLE, Statement
 from .context import Context
-from .datatypes import Type
+from .datatypes import INT, Type, draw_type
 from .tables import Column, draw_cell
 
 # Statements that are refused or change nothing, whatever the table.
@@ -39,6 +39,29 @@ def alter(cx: Context, dropped: list[Column], number: int) -> Statement:
         case _:
             text = cx.rng.choice(WITHOUT_EFFECT)
     return Statement("alter", f"ALTER TABLE {TABLE} {text}")
+
+
+def add_user_type(cx: Context) -> Iterator[Statement]:
+    """Adds a column with a user type that only this table uses."""
+    ty = Type(f"{TABLE}_type", (INT,), ("b",), frozen=cx.chance(0.5))
+    column = Column("own", Type("list", (replace(ty, frozen=True),)) if cx.chance(0.3) else ty)
+    cx.table = replace(cx.table, cells=(*cx.table.cells, column))
+    yield Statement("alter", ty.create())
+    yield Statement("alter", f"ALTER TABLE {TABLE} ADD {column}")
+
+
+def alter_user_type(cx: Context, number: int) -> Statement:
+    """Adds a field to the type from `add_user_type`, or renames its first field."""
+    [column] = (it for it in cx.table.cells if it.name == "own")
+    ty, name = column.type if column.type.fields else column.type.parts[0], f"f{number}"
+    if cx.chance(0.6):
+        part = draw_type(cx.rng, (), frozen=True, composite=0.2)
+        text, ty = f"ADD {name} {part}", replace(ty, parts=(*ty.parts, part), fields=(*ty.fields, name))
+    else:
+        text, ty = f"RENAME {ty.fields[0]} TO {name}", replace(ty, fields=(name, *ty.fields[1:]))
+    altered = replace(column, type=ty if column.type.fields else Type("list", (ty,)))
+    cx.table = replace(cx.table, cells=tuple(altered if it is column else it for it in cx.table.cells))
+    return Statement("alter", f"ALTER TYPE {ty.name} {text}")
 
 
 def redefine(cx: Context) -> Iterator[Statement]:

@@ -8,7 +8,7 @@ from random import Random
 
 from ..statement import Items, Node, Statement
 from ..wire import sized
-from .scalars import NULL, SCALARS, Value
+from .scalars import CELL_TYPES, NULL, SCALARS, Value
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,6 +41,7 @@ class Type:
 
 
 INT = Type("int")
+COUNTER = Type("counter")
 
 
 def draw_type(rng: Random, user_types: Sequence[Type], *, frozen: bool, composite: float) -> Type:
@@ -117,7 +118,7 @@ class Pool:
 
     def fresh(self, ty: Type) -> Value:
         if not ty.parts:
-            return self.rng.choice(SCALARS[ty.name])
+            return self.rng.choice(SCALARS.get("bigint" if ty == COUNTER else ty.name) or CELL_TYPES[ty.name])
         if ty.is_collection:
             return compose(ty, [self.draw(part) for part in ty.parts * self.rng.choice((0, 1, 1, 2, 2, 3, 4))])
         return compose(ty, [NULL if self.rng.random() < 0.2 else self.draw(part) for part in ty.parts])

@@ -3,6 +3,8 @@
 from ..statement import TABLE, Items, Node, Tag, optional
 from .context import RANGES, Context
 from .datatypes import Type
+from .expressions import expression
+from .filters import filters, tuple_slice
 from .scalars import NUMBERS, SCALARS
 from .tables import Column, names
 
@@ -23,7 +25,7 @@ def selector(cx: Context, column: Column) -> Node:
 
 def aggregate(cx: Context, column: Column) -> Node:
     functions = ["count", "min", "max"]
-    if column.type.name in NUMBERS or cx.mistake():
+    if column.type.name in (*NUMBERS, "counter") or cx.mistake():
         functions += ["sum", "avg"]
     if cx.chance(0.3):
         return cx.rng.choice(("count(*)", "count(*)", "count(1)", column.name))
@@ -38,12 +40,18 @@ def selection(cx: Context, aggregate_rate: float = 0.2) -> Node:
     return Items(tuple(draw(cx, column) for column in cx.some(cx.table.columns, 4)))
 
 
-def filters(cx: Context, columns: tuple[Column, ...]) -> list[Node]:
-    relations: list[Node] = []
-    for column in cx.some(columns, 2):
-        if not column.type.is_multi_cell or cx.mistake(0.3):
-            relations += cx.bounds(column) if cx.chance(0.5) else [cx.equal(column, 0.2)]
-    return relations
+def computed(cx: Context, column: Column) -> Node:
+    return expression(cx, column), optional(" AS e") if cx.chance(0.2) else ""
+
+
+def head(cx: Context) -> Node:
+    """A statement up to its WHERE clause."""
+    if cx.chance(0.1):
+        columns = tuple(it.name for it in cx.some(cx.table.columns, 4))
+        return "SELECT JSON ", "*" if cx.chance(0.4) else Items(columns), f" FROM {TABLE}"
+    if cx.chance(0.3):
+        return "SELECT ", Items(tuple(computed(cx, it) for it in cx.some(cx.table.columns, 3))), f" FROM {TABLE}"
+    return "SELECT ", selection(cx), f" FROM {TABLE}"
 
 
 def order_by(cx: Context) -> Node:
@@ -64,10 +72,13 @@ def limits(cx: Context, *, filtering: bool) -> Node:
 def select(cx: Context) -> Node:
     """Reads named partitions."""
     ordered, filtering = cx.chance(0.25), cx.chance(0.2)
-    relations = cx.equalities(cx.table.partition, 0 if ordered else 0.25)
-    relations += filters(cx, cx.table.clustering + cx.table.cells) if filtering else cx.slice(0.25)
+    relations = cx.equalities(cx.table.partition, 0.25)
+    if filtering:
+        relations += filters(cx, cx.table.clustering + cx.table.cells)
+    else:
+        relations += tuple_slice(cx) if cx.table.clustering and cx.chance(0.25) else cx.slice(0.25)
     tail = cx.where(relations), order_by(cx) if ordered else "", limits(cx, filtering=filtering)
-    return "SELECT ", selection(cx), f" FROM {TABLE}", tail
+    return head(cx), tail
 
 
 def token_bound(cx: Context, operator: str) -> Node:
@@ -91,7 +102,28 @@ def scan(cx: Context) -> Node:
     if cx.chance(0.3):
         sides = [("=",)] if cx.chance(0.15) else cx.some((RANGES[:2], RANGES[2:]), 2)
         relations += [token_bound(cx, cx.rng.choice(side)) for side in sides]
-    return "SELECT ", selection(cx), f" FROM {TABLE}", cx.where(relations), limits(cx, filtering=filtering)
+    return head(cx), cx.where(relations), limits(cx, filtering=filtering)
+
+
+def distinct(cx: Context) -> Node:
+    statics = [it for it in cx.table.cells if it.static and cx.chance(0.5)]
+    columns = cx.some(cx.table.columns, 3) if cx.mistake(0.3) else [*cx.table.partition, *statics]
+    relations = cx.equalities(cx.table.partition, 0.6) if cx.chance(0.4) else []
+    if not relations and cx.chance(0.3):
+        relations.append(token_bound(cx, cx.rng.choice(RANGES)))
+    return f"SELECT DISTINCT {names(columns)} FROM {TABLE}", cx.where(relations), limits(cx, filtering=False)
+
+
+def grouped(cx: Context) -> Node:
+    table, filtering = cx.table, cx.chance(0.15)
+    is_named = cx.chance(0.5)
+    relations = cx.equalities(table.partition, 0.3) + cx.slice(0.2) if is_named else []
+    relations += filters(cx, table.cells) if filtering else []
+    key = table.key[: cx.rng.randint(len(table.partition), len(table.key))]
+    key = tuple(cx.some(table.columns, 2)) if cx.mistake(0.3) else key[cx.chance(0.1) :] or key
+    order = order_by(cx) if is_named and cx.chance(0.2) else ""
+    tail = cx.where(relations), f" GROUP BY {names(key)}", order, limits(cx, filtering=filtering)
+    return "SELECT ", selection(cx, 0.85), f" FROM {TABLE}", tail
 
 
 def check(cx: Context) -> Node:

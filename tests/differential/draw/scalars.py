@@ -119,3 +119,38 @@ SCALARS = {
     "varint": ranked((str(n), varint(n), str(n)) for n in (-(10**30), -129, -128, -1, 0, 1, 127, 128, 2**64, 10**30)),
 }
 NUMBERS = ("bigint", "decimal", "double", "float", "int", "smallint", "tinyint", "varint")
+
+
+def duration(text: str, months: int, days: int, nanos: int) -> Forms:
+    data = b""
+    for number in (months, days, nanos):
+        folded = 2 * number if number >= 0 else -2 * number - 1
+        extra = min(max(folded.bit_length() - 1, 0) // 7, 8)
+        data += (folded | (0xFF00 >> extra & 0xFF) << 8 * extra).to_bytes(extra + 1, "big")
+    return bare(text, data)
+
+
+def vector(element: str, *positions: int) -> Forms:
+    values = [SCALARS[element][at] for at in positions]
+    parts = [value.data or b"" for value in values]
+    data = b"".join(bytes([len(part)]) + part if element == "text" else part for part in parts)
+    return f"[{', '.join(it.literal for it in values)}]", data, f"[{', '.join(it.json for it in values)}]"
+
+
+# Types without parts in the generator that are drawn only for static and regular columns.
+CELL_TYPES = {
+    "duration": ranked(
+        [
+            duration("0s", 0, 0, 0),
+            duration("1h30m", 0, 0, 5400 * 10**9),
+            duration("-1d", 0, -1, 0),
+            duration("1y2mo3w4d5ns", 14, 25, 5),
+            duration("P1M", 1, 0, 0),
+            duration("PT24H", 0, 0, 86400 * 10**9),
+            duration("-13mo1us", -13, 0, -1000),
+        ]
+    ),
+    "vector<float, 2>": ranked(vector("float", *at) for at in ((1, 3), (3, 5), (5, 1), (7, 8))),
+    "vector<int, 3>": ranked(vector("int", *at) for at in ((0, 3, 4), (2, 2, 2), (4, 3, 8))),
+    "vector<text, 2>": ranked(vector("text", *at) for at in ((3, 4), (4, 7), (9, 11))),
+}

@@ -6,9 +6,11 @@ from random import Random
 
 from ..statement import Node, Statement, flatten
 from . import reads, writes
-from .alter import alter, redefine
+from .alter import add_user_type, alter, alter_user_type, redefine
 from .context import Context
+from .counters import counter_batch, increment, with_counters
 from .datatypes import Type
+from .indexes import Index, can_index, draw_index, lookup
 from .spellings import ALL_TYPES, spelling
 from .tables import Column, Table, draw_table
 from .transactions import transaction
@@ -27,12 +29,12 @@ def truncated(cx: Context) -> Node:
 
 
 WRITES: list[Draw] = [writes.insert, writes.insert, writes.insert, writes.update, writes.update, writes.delete]
-READS: list[Draw] = [reads.select, reads.select, reads.select, reads.scan, reads.scan]
+READS: list[Draw] = [*[reads.select] * 4, reads.scan, reads.scan, reads.scan, reads.distinct, reads.grouped]
 CONDITIONS: list[Draw] = [writes.conditional, writes.conditional, writes.conditional, writes.conditional_batch]
 
 
 def everything(cx: Context) -> list[Draw]:
-    return [*WRITES, *READS, *(CONDITIONS if cx.table.transactional else ()), writes.batch, writes.batch]
+    return [*WRITES, writes.insert, *READS, *(CONDITIONS if cx.table.transactional else ()), writes.batch, writes.batch]
 
 
 def mix(cx: Context, draws: Sequence[Draw], count: int) -> Iterator[Statement]:
@@ -101,6 +103,38 @@ def schema_changes(cx: Context) -> Iterator[Statement]:
     yield from redefine(cx)
 
 
+def type_changes(cx: Context) -> Iterator[Statement]:
+    cx.table = replace(cx.table, cells=cx.table.cells[:1])
+    yield from add_user_type(cx)
+    for number in range(4):
+        yield from mix(cx, everything(cx), 40)
+        yield alter_user_type(cx, number)
+    yield from mix(cx, everything(cx), 40)
+
+
+def counters(cx: Context) -> Iterator[Statement]:
+    """Deletions come last, because Cassandra leaves the value of a counter undefined once it was deleted."""
+    yield from mix(cx, [*[increment] * 5, counter_batch, counter_batch, *READS], 400)
+    yield from mix(cx, [writes.delete, *READS[2:]], 40)
+
+
+def indexes(cx: Context) -> Iterator[Statement]:
+    """Each index is created over the rows that the table has by then."""
+    created: list[Index] = []
+
+    def indexed(cx: Context) -> Node:
+        return lookup(cx, created)
+
+    is_attached = cx.chance(0.5)
+    for column in cx.some([it for it in cx.table.columns if can_index(cx, it)], 4):
+        yield from mix(cx, WRITES, 20)
+        created.append(draw_index(cx, column, is_attached=is_attached))
+        yield created[-1].create()
+        # Cassandra refuses to use an index until it is built.
+        yield Statement("check", reads.check(cx), delay_ms=1000)
+        yield from mix(cx, [*WRITES, writes.batch, *[indexed] * 10], 250)
+
+
 @dataclass(frozen=True)
 class Profile:
     """A kind of scenario. Each scenario starts with an empty table."""
@@ -125,6 +159,8 @@ class Profile:
 
     def table(self, rng: Random, user_types: Sequence[Type]) -> Table:
         table = ALL_TYPES if self.scenario is spellings else draw_table(rng, user_types)
+        if self.scenario is counters:
+            return with_counters(table)
         return (
             replace(table, default_ttl=0) if self.accord or self.scenario in (timestamps, mixed_timestamps) else table
         )
@@ -135,6 +171,9 @@ PROFILES = (
     Profile(transactions, weight=2, scenarios_per_table=12, accord=True, modes=("full",)),
     Profile(spellings, weight=1, scenarios_per_table=60),
     Profile(schema_changes, weight=1, scenarios_per_table=1),
+    Profile(type_changes, weight=1, scenarios_per_table=1),
+    Profile(counters, weight=2, scenarios_per_table=1, modes=("full",)),
+    Profile(indexes, weight=3, scenarios_per_table=1),
     Profile(timestamps, weight=1, scenarios_per_table=1),
     Profile(expiry, weight=1, scenarios_per_table=4),
     Profile(mixed_timestamps, weight=2, scenarios_per_table=1, modes=("off",)),

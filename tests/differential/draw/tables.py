@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from random import Random
 
 from .datatypes import Type, draw_type
+from .scalars import CELL_TYPES
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -53,6 +54,9 @@ class Table:
 
 
 def draw_cell(rng: Random, name: str, user_types: Sequence[Type], *, static: bool) -> Column:
+    if rng.random() < 0.06:
+        ty = Type(rng.choice([*CELL_TYPES, "duration"]))
+        return Column(name, Type("list", (ty,)) if rng.random() < 0.15 else ty, static)
     return Column(name, draw_type(rng, user_types, frozen=rng.random() < 0.25, composite=0.45), static)
 
 

@@ -2,9 +2,10 @@
 
 use super::{AT, a_name, a_table};
 use crate::ast::{
-    AlterTable, Alteration, ColumnDefinition, CreateKeyspace, CreateTable, CreateType, DropKeyspace, DropTable, Name,
-    OptionValue, PrimaryKey, StatementKind, TableOption, TypeName,
+    AlterTable, AlterType, Alteration, ColumnDefinition, CreateIndex, CreateKeyspace, CreateTable, CreateType,
+    DropKeyspace, DropTable, Name, OptionValue, PrimaryKey, StatementKind, TableOption, TypeAlteration, TypeName,
 };
+use crate::schema::IndexTarget;
 use proptest::prelude::*;
 
 fn names(from: usize) -> impl Strategy<Value = Vec<Name>> {
@@ -12,11 +13,20 @@ fn names(from: usize) -> impl Strategy<Value = Vec<Name>> {
 }
 
 pub(super) fn a_type() -> impl Strategy<Value = TypeName> + Clone {
-    let named =
-        |text: &str| TypeName { keyspace: None, name: Name { text: text.to_owned(), at: AT }, arguments: Vec::new() };
+    let named = |text: &str| TypeName {
+        keyspace: None,
+        name: Name { text: text.to_owned(), at: AT },
+        arguments: Vec::new(),
+        dimension: None,
+    };
     let leaf = prop_oneof![
         prop::sample::select(vec!["int", "text", "uuid", "person"]).prop_map(named),
-        a_table().prop_map(|ty| TypeName { keyspace: ty.keyspace, name: ty.name, arguments: Vec::new() }),
+        a_table().prop_map(|ty| TypeName {
+            keyspace: ty.keyspace,
+            name: ty.name,
+            arguments: Vec::new(),
+            dimension: None
+        }),
     ];
     leaf.prop_recursive(3, 8, 3, move |inner| {
         let outer = prop::sample::select(vec!["set", "list", "map", "tuple", "frozen"]);
@@ -64,6 +74,36 @@ fn an_alteration() -> impl Strategy<Value = Alteration> {
     ]
 }
 
+fn a_type_alteration() -> impl Strategy<Value = StatementKind> {
+    let change = prop_oneof![
+        (any::<bool>(), (a_name(), a_type()))
+            .prop_map(|(if_not_exists, field)| TypeAlteration::Add { if_not_exists, field }),
+        (any::<bool>(), prop::collection::vec((a_name(), a_name()), 1..3))
+            .prop_map(|(if_exists, fields)| TypeAlteration::Rename { if_exists, fields }),
+    ];
+    (a_table(), any::<bool>(), change)
+        .prop_map(|(name, if_exists, change)| StatementKind::AlterType(AlterType { name, if_exists, change }))
+}
+
+fn an_index() -> impl Strategy<Value = StatementKind> {
+    use IndexTarget::{Entries, Full, Keys, Values};
+    let target = prop::option::of(prop::sample::select(vec![Keys, Values, Entries, Full]));
+    (prop::option::of(a_name()), any::<[bool; 2]>(), a_table(), a_name(), target).prop_map(
+        |(name, [if_not_exists, is_attached], table, column, target)| {
+            let class = is_attached.then(|| "sai".to_owned());
+            StatementKind::CreateIndex(CreateIndex {
+                name,
+                if_not_exists,
+                table,
+                column,
+                target,
+                class,
+                options: Vec::new(),
+            })
+        },
+    )
+}
+
 pub(super) fn a_schema_statement() -> impl Strategy<Value = StatementKind> {
     let fields = prop::collection::vec((a_name(), a_type()), 1..3);
     let dropped = || (a_table(), any::<bool>()).prop_map(|(table, if_exists)| DropTable { table, if_exists });
@@ -77,6 +117,9 @@ pub(super) fn a_schema_statement() -> impl Strategy<Value = StatementKind> {
         a_new_table().boxed(),
         dropped().prop_map(StatementKind::DropTable),
         dropped().prop_map(StatementKind::DropType),
+        dropped().prop_map(StatementKind::DropIndex),
+        an_index().boxed(),
+        a_type_alteration().boxed(),
         (a_table(), any::<bool>(), an_alteration().boxed())
             .prop_map(|(table, if_exists, change)| StatementKind::AlterTable(AlterTable { table, if_exists, change })),
         a_table().prop_map(StatementKind::Truncate),

@@ -10,8 +10,9 @@ use super::stored::{RowId, Stored};
 use super::tombstones::BEFORE_ASSIGNMENTS;
 use super::{Building, invalid};
 use crate::error::Error;
-use crate::plan::{Assigned, Header, Op, PlanColumn, PlanWrite, WriteKind};
+use crate::plan::{Assigned, ColumnRef, Header, Op, Part, PlanColumn, PlanWrite, WriteKind};
 use crate::row::CellWrite;
+use crate::value::{Type, integer};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
@@ -67,7 +68,8 @@ impl<'p> Building<'p> {
                 let cells = self.collection(&target, &stored);
                 self.add(row, cells.map_err(|why| invalid(format!("{}.{}: {why}", table.name, column.name)))?);
             } else {
-                let cell = self.cell(&target, &stored)?;
+                let cell =
+                    if column.ty == Type::Counter { self.counter(&target)? } else { self.cell(&target, &stored)? };
                 self.add(row, cell);
             }
         }
@@ -111,6 +113,32 @@ impl<'p> Building<'p> {
             winner = winner.max(new.filter(|new| new.beats(old.as_ref(), stored.deleted(row))));
         }
         Ok(winner.filter(|winner| Some(winner.time) > deleted.own).map(|winner| winner.into_cell(column.id, None)))
+    }
+
+    /// The outcome of the operations on a counter. All increments add up, from zero if it has no value. A deletion in
+    /// the same batch wins.
+    fn counter(&self, target: &Target<'p>) -> Result<Option<CellWrite>, Error> {
+        let (mut sum, mut winner) = (None::<(i64, &Stamp)>, None);
+        for Operation { stamp, assigned, .. } in &target.operations {
+            let Some(read) = assigned.read else {
+                winner = winner.max(Some(stamp.write(None)));
+                continue;
+            };
+            let old = || self.slots.value(&ColumnRef { read, column: Some(assigned.column), part: Part::Whole });
+            let operand = self.operand(assigned).map(|operand| integer(&operand));
+            let operand = operand.ok_or_else(|| {
+                invalid(format!("null cannot be added to or subtracted from counter {}", target.column.name))
+            })?;
+            let before = sum.map_or_else(|| old().map_or(0, |old| integer(&old)), |(sum, _)| sum);
+            sum = Some((
+                if assigned.op == Op::Subtract { before.wrapping_sub(operand) } else { before.wrapping_add(operand) },
+                stamp,
+            ));
+        }
+        let winner = winner.max(sum.map(|(sum, stamp)| stamp.write(Some(&sum.to_be_bytes()))));
+        Ok(winner
+            .filter(|winner| Some(winner.time) > target.deleted.own)
+            .map(|winner| winner.into_cell(target.column.id, None)))
     }
 
     /// The outcome of the operations on a non-frozen collection or user type.

@@ -1,6 +1,7 @@
 //! Generates random statements. Values come from small domains, so that statements conflict.
 
 mod assignment;
+mod branches;
 mod conditional;
 mod mutation;
 mod read;
@@ -40,6 +41,8 @@ struct DrawnLet {
     name: String,
     table: usize,
     columns: Vec<usize>,
+    /// What the LET's aliases put before the names of the columns.
+    prefix: &'static str,
 }
 
 /// The INSERTs for the rows that every replica starts with.
@@ -186,37 +189,5 @@ impl<'d> Draw<'d> {
         }
         let end = if self.percent(90) { "COMMIT TRANSACTION" } else { "APPLY TRANSACTION" };
         self.emit(end);
-    }
-
-    fn changes(&mut self, has_condition: bool) {
-        if has_condition {
-            self.emit("IF ");
-            self.condition();
-            if self.percent(25) {
-                self.emit(" AND ");
-                self.condition();
-            }
-            if self.percent(20) {
-                self.emit(" AND ");
-                self.failing_condition();
-            }
-            self.emit(" THEN ");
-        }
-        let count = 1 + self.rng.index(3);
-        let mut emitted = 0;
-        for _ in 0..count {
-            if self.mutation() {
-                emitted += 1;
-                self.emit("; ");
-            }
-        }
-        if emitted == 0 {
-            let place = self.place();
-            self.delete_partition_or_row(&place);
-            self.emit("; ");
-        }
-        if has_condition {
-            self.emit("END IF ");
-        }
     }
 }

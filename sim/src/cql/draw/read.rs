@@ -124,14 +124,18 @@ impl Draw<'_> {
         let table = self.table(&place);
         let name = format!("r{nth}");
         self.emit(&format!("LET {name} = (SELECT "));
-        let columns: Vec<usize> = if self.percent(60) {
+        let is_whole = self.percent(60);
+        let prefix = if !is_whole && self.percent(30) { "as_" } else { "" };
+        let columns: Vec<usize> = if is_whole {
             self.emit("*");
             (0..table.columns.len()).collect()
         } else {
             let count = 1 + self.rng.index(table.columns.len());
             let start = self.rng.index(table.columns.len());
             let columns: Vec<usize> = (start..start + count).map(|at| at % table.columns.len()).collect();
-            let names: Vec<&str> = columns.iter().map(|at| table.columns[*at].name.as_str()).collect();
+            let named =
+                |name: &String| if prefix.is_empty() { name.clone() } else { format!("{name} AS {prefix}{name}") };
+            let names: Vec<String> = columns.iter().map(|at| named(&table.columns[*at].name)).collect();
             self.emit(&names.join(", "));
             columns
         };
@@ -145,7 +149,7 @@ impl Draw<'_> {
             self.emit(" LIMIT 1");
         }
         self.emit(")");
-        self.lets.push(DrawnLet { name, table: place.0, columns });
+        self.lets.push(DrawnLet { name, table: place.0, columns, prefix });
     }
 
     /// `SELECT … FROM …` inside or outside a transaction, without ORDER BY.
@@ -259,7 +263,7 @@ impl Draw<'_> {
         for clause in &self.lets {
             for at in &clause.columns {
                 let column = &self.tables[clause.table].columns[*at];
-                let name = format!("{}.{}", clause.name, column.name);
+                let name = format!("{}.{}{}", clause.name, clause.prefix, column.name);
                 if let Some((element, key)) = column.ty.element() {
                     let key = draw_element_key(self.rng, &column.ty, key);
                     let name = format!("{name}[{}]", key.literal());
@@ -278,17 +282,41 @@ impl Draw<'_> {
         for nth in 0..1 + self.rng.index(3) {
             if let Some(of) = self.referable(None) {
                 self.emit(if nth > 0 { ", " } else { "" });
-                self.emit(&of.name);
+                let text = if of.ty == Type::BigInt { self.computed(of.name, false) } else { of.name };
+                self.emit(&text);
+                if self.percent(15) {
+                    self.emit(&format!(" AS c{nth}"));
+                }
             }
         }
     }
 
     /// A reference to a value of `ty`, if any LET has read one.
     pub(super) fn reference_to(&mut self, ty: &Type) -> Option<String> {
-        self.referable(Some(ty)).map(|of| of.name)
+        let name = self.referable(Some(ty))?.name;
+        Some(if *ty == Type::BigInt { self.computed(name, true) } else { name })
     }
 
-    pub(super) fn condition(&mut self) {
+    /// Sometimes extends a `bigint` reference to an arithmetic expression. With `may_fail`, a divisor can be zero.
+    fn computed(&mut self, mut text: String, may_fail: bool) -> String {
+        for _ in 0..3 {
+            if self.percent(65) {
+                break;
+            }
+            let operator = ["+", "+", "-", "*", "/", "%"][self.rng.index(6)];
+            let constant = ["-1", "2", "3"][self.rng.index(3)].to_owned();
+            let may_refer = self.percent(50) && (may_fail || !matches!(operator, "/" | "%"));
+            let right = self.referable(Some(&Type::BigInt)).filter(|_| may_refer).map_or(constant, |of| of.name);
+            text = format!("{text} {operator} {right}");
+            if self.percent(30) {
+                text = format!("({text})");
+            }
+        }
+        text
+    }
+
+    /// One test of a row, a reference or an expression.
+    pub(super) fn test(&mut self) {
         let names: Vec<String> = self.lets.iter().map(|clause| clause.name.clone()).collect();
         let test = if self.percent(60) { "IS NOT NULL" } else { "IS NULL" };
         if let Some(name) = self.one(&names)
@@ -301,7 +329,19 @@ impl Draw<'_> {
             return self.emit(&format!("{name} {test}"));
         }
         let comparison = ["=", "!=", "!=", "<", "<=", ">", ">=", ">="][self.rng.index(8)];
+        let name = if ty == Type::BigInt { self.computed(name, false) } else { name };
+        if let Some(other) = self.referable(Some(&ty)).filter(|of| of.is_comparable)
+            && self.percent(25)
+        {
+            return self.emit(&format!("{name} {comparison} {}", other.name));
+        }
         let value = draw_value(self.rng, &ty);
+        if !ty.is_collection() && self.percent(10) {
+            self.emit(&format!("{name} IN ("));
+            let other = draw_value(self.rng, &ty);
+            self.listed(vec![value, other]);
+            return self.emit(")");
+        }
         if self.percent(20) {
             self.value(value);
             return self.emit(&format!(" {comparison} {name}"));

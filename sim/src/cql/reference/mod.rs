@@ -7,6 +7,7 @@ mod conditional;
 mod rows;
 mod select;
 mod stored;
+mod transaction;
 mod validation;
 mod write;
 
@@ -15,8 +16,8 @@ pub(crate) use rows::PartitionId;
 use super::table::Table;
 use super::value::{Given, Type, Value, value_of};
 use cql_txn::ast::{
-    Condition, ConditionTest, Function, Let, Mutation, Operand, Part, Reference as Named, Returning, RowCondition,
-    Select, Selection, Selector, Statement, StatementKind, TableName, Transaction, Using,
+    ColumnSelector, Function, Mutation, Part, RowCondition, Select, Selection, Statement, StatementKind, TableName,
+    Using,
 };
 use rows::{Found, Partitions};
 use std::collections::BTreeSet;
@@ -66,7 +67,7 @@ struct Run<'r> {
     binds: &'r [Given],
     /// The execution time in microseconds.
     time: i64,
-    lets: Vec<(&'r str, usize, Option<Found>)>,
+    lets: Vec<(&'r cql_txn::ast::Let, usize, Option<Found>)>,
     /// In a batch, a deletion also covers the batch's own writes.
     is_batch: bool,
 }
@@ -119,6 +120,12 @@ impl<'m> Reference<'m> {
         run.found(place.0, &of, false, None).iter().map(row).collect()
     }
 
+    /// The values of a column in the rows of a partition.
+    pub(crate) fn values(&self, place: &PartitionId, column: usize) -> Vec<Value> {
+        let rows = self.reader(&[]).found(place.0, &select::Where::of_partition(place.1.clone()), false, None);
+        rows.iter().filter_map(|row| row.value(&self.tables[place.0], column)).collect()
+    }
+
     /// The partitions that are not empty.
     pub(crate) fn places(&self) -> BTreeSet<PartitionId> {
         self.partitions.keys().cloned().collect()
@@ -150,28 +157,6 @@ impl<'r> Run<'r> {
             StatementKind::Batch(of) => self.plain(&of.mutations, of.using.timestamp.as_ref()),
             _ => Err(Stop::Unsupported("this kind of statement")),
         }
-    }
-
-    fn transaction(&mut self, of: &'r Transaction) -> Result<Done, Stop> {
-        of.lets.iter().try_for_each(|clause| self.let_clause(clause))?;
-        let answer = match &of.returning {
-            None => Answer::Void,
-            Some(Returning::Select(select)) => Answer::Rows(self.select(select)?),
-            Some(Returning::References(references, _)) => {
-                let values = references.iter().map(|of| self.value(of).map(encoded));
-                Answer::Rows(vec![values.collect::<Result<_, _>>()?])
-            }
-        };
-        let mut condition = None;
-        if let Some(conditions) = &of.conditions {
-            let holds = conditions.iter().map(|of| self.holds(of)).collect::<Result<Vec<_>, _>>()?;
-            condition = Some(holds.iter().all(|holds| *holds));
-        }
-        if condition == Some(false) {
-            return Ok(Done { answer, after: None, dropped: 0, condition });
-        }
-        let (after, dropped) = self.mutations(&of.mutations, None)?;
-        Ok(Done { answer, after: Some(after), dropped, condition })
     }
 
     fn table(&self, name: &TableName) -> Result<usize, Stop> {
@@ -207,12 +192,6 @@ impl<'r> Run<'r> {
         Ok((table, self.found(table, &of, backwards, limit)))
     }
 
-    fn let_clause(&mut self, of: &'r Let) -> Result<(), Stop> {
-        let (table, rows) = self.rows_of(&of.select, true)?;
-        self.lets.push((&of.name.text, table, rows.into_iter().next()));
-        Ok(())
-    }
-
     fn select(&self, select: &Select) -> Result<Vec<Vec<Option<Vec<u8>>>>, Stop> {
         let Selection::Columns(columns) = &select.selection else {
             let (table, rows) = self.rows_of(select, true)?;
@@ -220,6 +199,8 @@ impl<'r> Run<'r> {
             let row = |row: &Found| (0..table.columns.len()).map(|at| encoded(row.value(table, at))).collect();
             return Ok(rows.iter().map(row).collect());
         };
+        let columns: Option<Vec<_>> = columns.iter().map(|of| of.term.as_column_selector()).collect();
+        let columns = columns.ok_or(Stop::Unsupported("this selector"))?;
         let is_one = columns.iter().any(|of| {
             of.function.is_some_and(|function| !matches!(function, Function::WriteTime | Function::MaxWriteTime))
         });
@@ -232,7 +213,7 @@ impl<'r> Run<'r> {
         rows.iter().map(row).collect()
     }
 
-    fn selected(&self, table: &Table, row: &Found, of: &Selector) -> Result<Option<Vec<u8>>, Stop> {
+    fn selected(&self, table: &Table, row: &Found, of: &ColumnSelector) -> Result<Option<Vec<u8>>, Stop> {
         let column = table.column(&of.column.text).ok_or(Stop::Unsupported("an unknown column"))?;
         match of.function {
             None => Ok(encoded(self.part(row.value(table, column), &table.columns[column].ty, of.part.as_ref())?)),
@@ -244,7 +225,7 @@ impl<'r> Run<'r> {
     }
 
     /// Aggregates `rows` into one value. A plain column gives its value in the first row.
-    fn aggregated(&self, table: &Table, rows: &[Found], of: &Selector) -> Result<Option<Vec<u8>>, Stop> {
+    fn aggregated(&self, table: &Table, rows: &[Found], of: &ColumnSelector) -> Result<Option<Vec<u8>>, Stop> {
         let count = |count: usize| Ok(Some((count as i64).to_be_bytes().to_vec()));
         if of.column.text == "*" {
             return count(rows.len());
@@ -269,55 +250,6 @@ impl<'r> Run<'r> {
                 None => Err(Stop::Unsupported("this index")),
             },
             _ => Err(Stop::Unsupported("a part of a column that is not a collection")),
-        }
-    }
-
-    fn referred(&self, of: &Named) -> Result<(usize, Option<&Found>), Stop> {
-        let found = self.lets.iter().find(|(name, ..)| *name == of.name.text);
-        found.map(|(_, table, row)| (*table, row.as_ref())).ok_or(Stop::Unsupported("an unknown reference"))
-    }
-
-    fn value(&self, of: &Named) -> Result<Option<Value>, Stop> {
-        let (table, row) = self.referred(of)?;
-        let column = self.column_of(of)?;
-        let value = row.and_then(|row| row.value(&self.tables[table], column));
-        self.part(value, &self.tables[table].columns[column].ty, of.part.as_ref())
-    }
-
-    fn column_of(&self, of: &Named) -> Result<usize, Stop> {
-        let name = of.column.as_ref().ok_or(Stop::Unsupported("a row as a value"))?;
-        self.tables[self.referred(of)?.0].column(&name.text).ok_or(Stop::Unsupported("an unknown column"))
-    }
-
-    fn is_null(&self, of: &Named) -> Result<bool, Stop> {
-        match of.column {
-            Some(_) => Ok(self.value(of)?.is_none()),
-            None => Ok(self.referred(of)?.1.is_none_or(|row| row.clustering.is_none())),
-        }
-    }
-
-    /// Evaluates a transaction's condition. A comparison with a null column is false, except for `!=`.
-    fn holds(&self, of: &Condition) -> Result<bool, Stop> {
-        let (comparison, term) = match &of.test {
-            ConditionTest::Null => return self.is_null(&of.reference),
-            ConditionTest::NotNull => return self.is_null(&of.reference).map(|is_null| !is_null),
-            ConditionTest::Compare(comparison, term) => (*comparison, term),
-            _ => return Err(Stop::Unsupported("this condition")),
-        };
-        let ty = &self.tables[self.referred(&of.reference)?.0].columns[self.column_of(&of.reference)?].ty;
-        let ty = if of.reference.part.is_some() { ty.element().map_or(ty, |(element, _)| element) } else { ty };
-        let right = value_of(term, ty, self.binds).ok_or(Stop::Unsupported("a comparison with null"))?;
-        Ok(match self.value(&of.reference)? {
-            Some(left) => select::compare(comparison, left.cmp(&right)),
-            None => comparison == cql_txn::ast::Comparison::Ne,
-        })
-    }
-
-    /// Evaluates the right-hand side of an assignment as a value of `ty`.
-    fn operand(&self, of: &Operand, ty: &Type) -> Result<Given, Stop> {
-        match of {
-            Operand::Term(term) => Ok(super::value::given(term, ty, self.binds)),
-            Operand::Reference(of) => Ok(self.value(of)?.map_or(Given::Null, Given::Value)),
         }
     }
 }

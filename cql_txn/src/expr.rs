@@ -1,0 +1,137 @@
+//! Typed expressions: operators and functions over constants, bind markers and the values of a row.
+//!
+//! Terms are evaluated when values are bound, and selectors by the coordinator after it has read the rows. Only the
+//! expressions on the references of a transaction are part of its plan.
+
+mod function;
+mod time;
+
+pub(crate) use function::{Builtin, Math};
+pub use time::Moment;
+pub(crate) use time::TimeFunction;
+
+use crate::error::{At, Error};
+use crate::template::{Source, Value};
+use crate::value::Type;
+use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
+
+/// The most bytes that the functions of one row, or of one statement's terms, may produce in all.
+const PRODUCED_MAX: usize = 32 << 20;
+
+/// The names of the variants are part of the plan format.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) enum Expr {
+    /// `None` is null.
+    Constant(#[serde(with = "serde_bytes")] Option<Vec<u8>>),
+    /// A bound value, which [`Self::bind`] replaces.
+    #[serde(skip)]
+    Marker(u16, Type),
+    /// The value with this index among those that the caller supplies.
+    Input(usize),
+    Call(Builtin, Vec<Self>),
+}
+
+/// A value that may be null.
+pub(crate) type Datum<'v> = Option<Cow<'v, [u8]>>;
+
+/// The state of an evaluation.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Evaluator {
+    moment: Option<Moment>,
+    /// Counts the calls of time functions, which keeps their UUIDs distinct.
+    calls: u64,
+    produced: usize,
+}
+
+impl From<Source> for Expr {
+    fn from(source: Source) -> Self {
+        match source {
+            Source::Null => Self::Constant(None),
+            Source::Bytes(bytes) => Self::Constant(Some(bytes)),
+            Source::Marker { index, ty } => Self::Marker(index, ty),
+            Source::Composite { ty, parts } => {
+                Self::Call(Builtin::Build(ty), parts.into_iter().map(Self::from).collect())
+            }
+        }
+    }
+}
+
+impl Expr {
+    /// Whether `wanted` holds for this expression or for one inside it.
+    pub(crate) fn has(&self, wanted: &impl Fn(&Self) -> bool) -> bool {
+        wanted(self) || matches!(self, Self::Call(_, arguments) if arguments.iter().any(|inner| inner.has(wanted)))
+    }
+
+    pub(crate) fn has_input(&self) -> bool {
+        self.has(&|expr| matches!(expr, Self::Input(_)))
+    }
+
+    /// Replaces the markers by their values. Fails if one is unset or invalid for its type.
+    pub(crate) fn bind(&self, values: &[Value<'_>], at: At) -> Result<Self, Error> {
+        Ok(match self {
+            Self::Marker(index, ty) => {
+                Self::Constant(Source::Marker { index: *index, ty: ty.clone() }.bytes(values, at)?)
+            }
+            Self::Call(function, arguments) => Self::Call(
+                function.clone(),
+                arguments.iter().map(|inner| inner.bind(values, at)).collect::<Result<_, _>>()?,
+            ),
+            other => other.clone(),
+        })
+    }
+}
+
+impl Evaluator {
+    /// `moment` determines the results of functions such as `now()`.
+    pub(crate) fn new(moment: Option<&Moment>) -> Self {
+        Self { moment: moment.copied(), ..Self::default() }
+    }
+
+    /// Starts a row, which gets its own allowance of bytes.
+    pub(crate) fn next_row(&mut self) {
+        self.produced = 0;
+    }
+
+    /// Evaluates a bound expression.
+    pub(crate) fn value<'v>(&mut self, expr: &'v Expr, inputs: &[Option<&'v [u8]>]) -> Result<Datum<'v>, String> {
+        let (function, arguments) = match expr {
+            Expr::Constant(value) => return Ok(value.as_deref().map(Cow::Borrowed)),
+            Expr::Input(index) => return Ok(inputs.get(*index).copied().flatten().map(Cow::Borrowed)),
+            Expr::Marker(..) => return Err("internal error: an expression was not bound".to_owned()),
+            Expr::Call(function, arguments) => (function, arguments),
+        };
+        if let Builtin::All | Builtin::Any = function {
+            let decisive = *function == Builtin::Any;
+            for argument in arguments {
+                if self.holds(argument, inputs)? == decisive {
+                    return Ok(Some(vec![u8::from(decisive)].into()));
+                }
+            }
+            return Ok(Some(vec![u8::from(!decisive)].into()));
+        }
+        let values = arguments.iter().map(|inner| self.value(inner, inputs)).collect::<Result<Vec<_>, _>>()?;
+        if let Builtin::Build(_) = function {
+            self.charge(values.iter().flatten().map(|value| value.len()).sum())?;
+        }
+        let values: Vec<Option<&[u8]>> = values.iter().map(Option::as_deref).collect();
+        self.calls += u64::from(matches!(function, Builtin::Time(_)));
+        let value = function.apply(&values, self.moment.as_ref(), self.calls)?;
+        self.charge(value.as_ref().map_or(0, Vec::len))?;
+        Ok(value.map(Cow::Owned))
+    }
+
+    /// Evaluates a condition.
+    pub(crate) fn holds<'v>(&mut self, expr: &'v Expr, inputs: &[Option<&'v [u8]>]) -> Result<bool, String> {
+        Ok(self.value(expr, inputs)?.is_some_and(|value| *value == [1]))
+    }
+
+    /// Counts bytes against the allowance.
+    pub(crate) fn charge(&mut self, bytes: usize) -> Result<(), String> {
+        self.produced += bytes;
+        if self.produced > PRODUCED_MAX {
+            return Err(format!("the expressions produce more than {PRODUCED_MAX} bytes"));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,162 @@
+//! The terms under which a secondary index lists a row, and the terms that a query looks up.
+//!
+//! Each replica indexes its own rows, and an index only narrows the listing of a scan. The scan reads and filters the
+//! partitions that are listed, so an index may list too many, such as those of deleted rows, but never too few.
+
+use crate::ast::Comparison;
+use crate::encoding::Reader;
+use crate::plan::{Filter, FilterKind};
+use crate::row::{clustering_of, stored_values};
+use crate::schema::{ColumnKind, Index, IndexTarget, Table, decode_exactly};
+use crate::template::IndexUse;
+use crate::value::{Type, partition_component};
+use protocol::message::IndexLookup;
+use protocol::{Bytes, Key};
+use serde::{Deserialize, Serialize};
+
+/// A term is cut off after this many bytes. Longer values with the same start share it.
+const TERM_MAX: usize = 256;
+
+/// The first byte of an encoded definition. It stands for the layout of the terms too.
+const FORMAT: u8 = 1;
+
+/// All that a replica needs to index a row without the schema.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Definition {
+    location: Location,
+    ty: Type,
+    target: IndexTarget,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+enum Location {
+    /// The position of the column in the partition key, and the number of columns there.
+    Partition(usize, usize),
+    /// The types and directions of the earlier clustering columns, and the direction of this one.
+    Clustering(Vec<(Type, bool)>, bool),
+    /// The id of a static or regular column.
+    Cell(u16),
+}
+
+impl Definition {
+    pub(crate) fn of(table: &Table, index: &Index) -> Option<Self> {
+        let column = index.column_in(table)?;
+        let earlier =
+            table.columns.iter().take_while(|other| other.id != column.id).filter(|other| other.kind == column.kind);
+        let location = match column.kind {
+            ColumnKind::PartitionKey => Location::Partition(earlier.count(), table.partition_key().len()),
+            ColumnKind::Clustering => {
+                Location::Clustering(earlier.map(|of| (of.ty.clone(), of.descending)).collect(), column.descending)
+            }
+            ColumnKind::Static | ColumnKind::Regular => Location::Cell(column.id),
+        };
+        Some(Self { location, ty: column.ty.clone(), target: index.target })
+    }
+
+    pub(crate) fn encode(&self) -> Bytes {
+        let mut bytes = vec![FORMAT];
+        rmp_serde::encode::write(&mut bytes, self).expect("encoding into a vector cannot fail");
+        bytes.into()
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
+        decode_exactly(bytes.strip_prefix(&[FORMAT])?)
+    }
+
+    /// The terms of one entry of a partition.
+    pub(crate) fn terms(&self, key: &Key, name: &[u8], value: &[u8]) -> Vec<Vec<u8>> {
+        let Some(clustering) = clustering_of(name) else { return Vec::new() };
+        match &self.location {
+            Location::Partition(position, count) => partition_component(&key.partition, *position, *count)
+                .map(|value| self.terms_of(&value))
+                .unwrap_or_default(),
+            Location::Clustering(earlier, descending) => {
+                let mut from = Reader(clustering);
+                let skipped = earlier.iter().try_for_each(|(ty, descending)| ty.skip_ordered(&mut from, *descending));
+                let value = skipped.and_then(|()| self.ty.take_ordered(&mut from, *descending));
+                value.map(|value| self.terms_of(&value)).unwrap_or_default()
+            }
+            Location::Cell(column) => {
+                let terms = |(is_element, value)| match is_element {
+                    true => self
+                        .ty
+                        .unpack_element(value)
+                        .map(|(key, value)| self.element_term(key, value))
+                        .into_iter()
+                        .collect(),
+                    false => self.terms_of(value),
+                };
+                stored_values(value, *column).flat_map(terms).collect()
+            }
+        }
+    }
+
+    fn terms_of(&self, whole: &[u8]) -> Vec<Vec<u8>> {
+        match self.target {
+            IndexTarget::Full => vec![term([(Some(&self.ty), whole)])],
+            _ => self
+                .ty
+                .split(whole)
+                .into_iter()
+                .flatten()
+                .map(|element| self.element_term(element.key, element.value))
+                .collect(),
+        }
+    }
+
+    fn element_term(&self, key: &[u8], value: &[u8]) -> Vec<u8> {
+        let (keys, values) = (self.ty.contained(true), self.ty.contained(false));
+        match (self.target, self.ty.unfrozen()) {
+            (IndexTarget::Keys, _) => term([(keys, key)]),
+            (IndexTarget::Entries, _) => term([(keys, key), (values, value)]),
+            (_, Type::Set(_)) => term([(values, key)]),
+            _ => term([(values, value)]),
+        }
+    }
+}
+
+fn term<const N: usize>(values: [(Option<&Type>, &[u8]); N]) -> Vec<u8> {
+    let mut term = Vec::new();
+    for (ty, value) in values {
+        ty.into_iter().for_each(|ty| ty.put_ordered(&mut term, value, false));
+    }
+    term.truncate(TERM_MAX);
+    term
+}
+
+impl IndexTarget {
+    /// Whether an index with this target finds the rows that pass a filter with one value.
+    pub(crate) fn serves(self, kind: FilterKind) -> bool {
+        match kind {
+            FilterKind::Compare(comparison) => self == Self::Full && comparison != Comparison::Ne,
+            FilterKind::Contains => self == Self::Values,
+            FilterKind::ContainsKey => self == Self::Keys,
+            FilterKind::Entry => self == Self::Entries,
+            FilterKind::Tuple(..) | FilterKind::Like => false,
+        }
+    }
+}
+
+impl IndexUse {
+    /// The range of terms outside of which no row passes `filters`.
+    pub(crate) fn lookup(&self, filters: &[Filter<'_>]) -> IndexLookup {
+        let (definition, mut first, mut last) = (&self.definition, Vec::new(), None::<Vec<u8>>);
+        for Filter { kind, values, .. } in self.filters.iter().map(|index| &filters[*index]) {
+            let (comparison, term) = match (kind, &values[..]) {
+                (FilterKind::Compare(comparison), [value]) => (*comparison, term([(Some(&definition.ty), value)])),
+                (_, [value]) => (Comparison::Eq, definition.element_term(value, value)),
+                (_, [key, value]) => (Comparison::Eq, definition.element_term(key, value)),
+                _ => continue,
+            };
+            // Only a term that is not cut off stands for one value, which a strict bound can leave out.
+            let is_strict = matches!(comparison, Comparison::Gt | Comparison::Lt) && term.len() < TERM_MAX;
+            if !matches!(comparison, Comparison::Lt | Comparison::Le) {
+                first = first.max(if is_strict { [&term[..], &[0]].concat() } else { term.clone() });
+            }
+            if !matches!(comparison, Comparison::Gt | Comparison::Ge) {
+                last = last.into_iter().chain([if is_strict { term } else { [&term[..], &[0]].concat() }]).min();
+            }
+        }
+        IndexLookup { id: self.id, definition: definition.encode(), start: first.into(), end: last.map(Bytes::from) }
+    }
+}

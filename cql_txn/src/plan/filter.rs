@@ -1,0 +1,116 @@
+//! The restrictions of a WHERE clause that are tested row by row.
+
+use super::{COMPARISONS, CONTAINS, CONTAINS_KEY, FIRST_COMPARISON};
+use crate::ast::Comparison;
+use crate::encoding::{Reader, put_count};
+use crate::expr::Datum;
+use crate::value::{Type, components, element};
+use std::borrow::Cow;
+use std::cmp::Ordering;
+
+/// A restriction on one column, or on consecutive clustering columns. A null column never passes.
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) struct Filter<'a> {
+    pub(crate) column: usize,
+    pub(crate) kind: FilterKind,
+    /// Whether a row passes if the test holds for none of the values, instead of for any (version 2).
+    pub(crate) is_negated: bool,
+    pub(crate) values: Vec<Cow<'a, [u8]>>,
+}
+
+/// Version 1 has only [`Self::Compare`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum FilterKind {
+    Compare(Comparison),
+    /// Compares this many columns with a tuple.
+    Tuple(Comparison, usize),
+    Contains,
+    ContainsKey,
+    /// The values are a key or index, and the value that it must have. A missing element never passes.
+    Entry,
+    /// The value is a text, of which a `%` at either end matches anything.
+    Like,
+}
+
+const ENTRY: u8 = 12;
+const LIKE: u8 = 13;
+/// Flag in the code of a comparison: the number of columns follows.
+const TUPLE: u8 = 0x40;
+const NEGATED: u8 = 0x80;
+
+impl Filter<'_> {
+    /// Whether a row passes. `column` returns the type and value of one of its columns.
+    pub(crate) fn passes<'r>(&self, column: impl Fn(usize) -> (&'r Type, Datum<'r>)) -> bool {
+        let (ty, Some(value)) = column(self.column) else { return false };
+        let any = |holds: &dyn Fn(&[u8]) -> bool| self.values.iter().any(|wanted| holds(wanted));
+        let holds = match (self.kind, &self.values[..]) {
+            (FilterKind::Compare(comparison), _) => any(&|wanted| comparison.holds(ty.compare(&value, wanted))),
+            (FilterKind::Tuple(comparison, width), _) => {
+                let row: Vec<_> = (self.column..self.column + width).map(column).collect();
+                any(&|tuple| comparison.holds(compare_tuple(&row, tuple)))
+            }
+            (FilterKind::Contains | FilterKind::ContainsKey, _) => {
+                any(&|wanted| ty.contains(&value, wanted, self.kind == FilterKind::ContainsKey))
+            }
+            (FilterKind::Entry, [key, wanted]) => match ty.contained(false).zip(element(ty, &value, key)) {
+                Some((of, found)) => of.compare(found, wanted).is_eq(),
+                None => return false,
+            },
+            (FilterKind::Entry, _) => return false,
+            (FilterKind::Like, _) => {
+                any(&|pattern| is_like(&String::from_utf8_lossy(&value), &String::from_utf8_lossy(pattern)))
+            }
+        };
+        holds != self.is_negated
+    }
+
+    pub(super) fn put_kind(&self, out: &mut Vec<u8>) {
+        let code = match self.kind {
+            FilterKind::Compare(comparison) => super::encode::number_of(comparison),
+            FilterKind::Tuple(comparison, _) => super::encode::number_of(comparison) | TUPLE,
+            FilterKind::Contains => CONTAINS,
+            FilterKind::ContainsKey => CONTAINS_KEY,
+            FilterKind::Entry => ENTRY,
+            FilterKind::Like => LIKE,
+        };
+        out.push(if self.is_negated { code | NEGATED } else { code });
+        if let FilterKind::Tuple(_, width) = self.kind {
+            put_count(out, width);
+        }
+    }
+}
+
+impl FilterKind {
+    /// Decodes a kind and whether it is negated. A tuple has at most `width_max` columns.
+    pub(super) fn take(from: &mut Reader<'_>, width_max: usize, is_v2: bool) -> Option<(Self, bool)> {
+        let code = from.u8()?;
+        let comparison = |code: u8| COMPARISONS.get(usize::from(code.checked_sub(FIRST_COMPARISON)?)).copied();
+        let kind = match code & !NEGATED {
+            _ if !is_v2 => Self::Compare(comparison(code)?),
+            CONTAINS => Self::Contains,
+            CONTAINS_KEY => Self::ContainsKey,
+            ENTRY => Self::Entry,
+            LIKE => Self::Like,
+            code if code & TUPLE != 0 => {
+                Self::Tuple(comparison(code & !TUPLE)?, from.count().filter(|width| *width <= width_max)?)
+            }
+            code => Self::Compare(comparison(code)?),
+        };
+        Some((kind, code & NEGATED != 0))
+    }
+}
+
+fn compare_tuple(row: &[(&Type, Datum<'_>)], tuple: &[u8]) -> Ordering {
+    let pairs = row.iter().zip(components(tuple, row.len()).unwrap_or_default());
+    let mut orders = pairs.filter_map(|((ty, value), wanted)| Some(ty.compare(value.as_deref()?, wanted?)));
+    orders.find(|order| order.is_ne()).unwrap_or(Ordering::Equal)
+}
+
+fn is_like(text: &str, pattern: &str) -> bool {
+    match (pattern.strip_prefix('%'), pattern.strip_suffix('%')) {
+        (Some(rest), Some(_)) => text.contains(rest.strip_suffix('%').unwrap_or(rest)),
+        (Some(end), None) => text.ends_with(end),
+        (None, Some(start)) => text.starts_with(start),
+        (None, None) => text == pattern,
+    }
+}

@@ -1,0 +1,300 @@
+//! Computes the result of a SELECT from the values that its plan returns: expressions, groups, order and JSON.
+//!
+//! This runs on the node that serves the client, after the rows are read. It is no part of any stored format.
+
+use crate::Row;
+use crate::ast::Function;
+use crate::error::{At, Error};
+use crate::expr::{Evaluator, Expr, Moment};
+use crate::result::{Outcome, TxnResult, response_size};
+use crate::scan::Running;
+use crate::template::{LimitUse, Value};
+use crate::value::{Type, put_json_object};
+use std::borrow::Cow;
+use std::cmp::Ordering;
+use std::collections::BTreeSet;
+
+/// The most bytes of computed rows that one result may hold, whatever the node's own limit.
+const RESULT_BYTES_MAX: usize = 256 << 20;
+
+/// A projection whose expressions and limits may have markers.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub(crate) struct Shape {
+    pub(crate) form: Form,
+    /// LIMIT, if it applies after grouping or sorting.
+    pub(crate) limit: Option<LimitUse>,
+    /// PER PARTITION LIMIT, if it counts groups.
+    pub(crate) per_partition: Option<LimitUse>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Form {
+    /// The inputs of all expressions. `None` is the next value of a row that the plan returns.
+    pub(crate) inputs: Vec<Option<Aggregate>>,
+    pub(crate) outputs: Vec<Expr>,
+    /// For SELECT JSON, the name and type of each output.
+    pub(crate) json: Option<Vec<(String, Type)>>,
+    /// For GROUP BY, the values that the rows of a group share, starting with the partition key.
+    pub(crate) group_key: Vec<(Expr, Type)>,
+    pub(crate) partition_count: usize,
+    /// The values by which rows of several partitions are sorted, and whether each descends.
+    pub(crate) order: Vec<(Expr, Type, bool)>,
+    /// Whether a row that equals an earlier one is left out.
+    pub(crate) is_distinct: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Aggregate {
+    pub(crate) function: Function,
+    pub(crate) argument: Expr,
+    pub(crate) ty: Type,
+}
+
+/// Turns the rows that a transaction returns into those that its client asked for.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Projection {
+    form: Form,
+    evaluator: Evaluator,
+    pub(crate) limit: Option<u32>,
+    pub(crate) per_partition: Option<u32>,
+    /// The page size, which a sorted result must not exceed.
+    pub(crate) page_size: Option<u32>,
+    /// Whether the statement also writes, so that it must not be reported as failed.
+    pub(crate) writes: bool,
+    group: Option<Group>,
+    /// The rows of a result that is returned at once, each after its sort key.
+    gathered: Vec<(Row, Row)>,
+    gathered_bytes: usize,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+struct Group {
+    key: Row,
+    first: Row,
+    running: Vec<Running>,
+}
+
+impl Shape {
+    /// `values` include the computed ones.
+    pub(crate) fn bind(&self, values: &[Value<'_>], moment: Option<&Moment>) -> Result<Projection, Error> {
+        let mut form = self.form.clone();
+        let arguments = form.inputs.iter_mut().flatten().map(|aggregate| &mut aggregate.argument);
+        for expr in arguments.chain(&mut form.outputs).chain(form.group_key.iter_mut().map(|(expr, _)| expr)) {
+            *expr = expr.bind(values, At::NOWHERE)?;
+        }
+        Ok(Projection {
+            form,
+            evaluator: Evaluator::new(moment),
+            limit: LimitUse::fill_option(self.limit.as_ref(), values)?,
+            per_partition: LimitUse::fill_option(self.per_partition.as_ref(), values)?,
+            page_size: None,
+            writes: false,
+            group: None,
+            gathered: Vec::new(),
+            gathered_bytes: 0,
+        })
+    }
+}
+
+impl Form {
+    /// Whether a row of the result stands for several that were read.
+    pub(crate) fn combines(&self) -> bool {
+        !self.group_key.is_empty() || self.inputs.iter().any(Option::is_some)
+    }
+
+    /// Whether no row of the result is known before the last has been read.
+    pub(crate) fn needs_all_rows(&self) -> bool {
+        !self.order.is_empty() || self.combines() && self.group_key.is_empty()
+    }
+
+    fn inputs<'v>(&self, row: &[Option<&'v [u8]>], aggregates: &'v [Option<Vec<u8>>]) -> Vec<Option<&'v [u8]>> {
+        let (mut row, mut aggregates) = (row.iter().copied(), aggregates.iter().map(Option::as_deref));
+        self.inputs.iter().map(|input| if input.is_some() { aggregates.next() } else { row.next() }.flatten()).collect()
+    }
+
+    fn compare(&self, left: &Row, right: &Row) -> Ordering {
+        let each = self.order.iter().zip(left.iter().zip(right)).map(|((_, ty, descends), (left, right))| {
+            if *descends { compare(ty, right, left) } else { compare(ty, left, right) }
+        });
+        each.fold(Ordering::Equal, Ordering::then)
+    }
+
+    /// How many leading values two group keys share.
+    fn shared(&self, left: &Row, right: &Row) -> usize {
+        self.group_key
+            .iter()
+            .zip(left.iter().zip(right))
+            .take_while(|((_, ty), (left, right))| compare(ty, left, right).is_eq())
+            .count()
+    }
+}
+
+/// Null sorts first.
+fn compare(ty: &Type, left: &Option<Vec<u8>>, right: &Option<Vec<u8>>) -> Ordering {
+    match (left, right) {
+        (Some(left), Some(right)) => ty.compare(left, right),
+        _ => left.is_some().cmp(&right.is_some()),
+    }
+}
+
+fn evaluate<'e>(
+    evaluator: &mut Evaluator,
+    exprs: impl Iterator<Item = &'e Expr>,
+    inputs: &[Option<&[u8]>],
+) -> Result<Row, Error> {
+    evaluator.next_row();
+    let value = |expr| {
+        let value = evaluator.value(expr, inputs)?;
+        evaluator.charge(if let Some(Cow::Borrowed(value)) = value { value.len() } else { 0 })?;
+        Ok(value.map(Cow::into_owned))
+    };
+    exprs.map(value).collect::<Result<_, String>>().map_err(|why| Error::invalid(At::NOWHERE, why))
+}
+
+pub(crate) fn size_of(row: &Row) -> usize {
+    row.iter().map(|value| response_size(value.as_deref())).sum()
+}
+
+fn borrowed(row: &Row) -> Vec<Option<&[u8]>> {
+    row.iter().map(Option::as_deref).collect()
+}
+
+impl Projection {
+    /// Projects the rows of `result`, if it has any.
+    pub fn apply(self, mut result: TxnResult) -> TxnResult {
+        let (Outcome::Rows(rows), writes) = (&result.outcome, self.writes) else { return result };
+        result.outcome = match self.all(rows) {
+            Ok(rows) => Outcome::Rows(rows),
+            Err(error) if writes => {
+                result.warnings.push(format!("the transaction has committed, but its SELECT failed: {error}"));
+                Outcome::Rows(Vec::new())
+            }
+            Err(error) => Outcome::Rejected(error),
+        };
+        result
+    }
+
+    /// The result for all rows of the statement.
+    pub(crate) fn all(mut self, rows: &[Row]) -> Result<Vec<Row>, Error> {
+        let mut left = self.per_partition;
+        for row in rows.iter().map(borrowed) {
+            if !self.form.combines() {
+                let row = self.output(&row, &[])?;
+                self.gather(row)?;
+                continue;
+            }
+            let key = self.key_of(&row)?;
+            if self.starts_group(&key) {
+                let is_new_partition =
+                    self.group.as_ref().is_none_or(|of| self.form.shared(&of.key, &key) < self.form.partition_count);
+                left = if is_new_partition { self.per_partition } else { left };
+                if left == Some(0) {
+                    continue;
+                }
+                left = left.map(|left| left - 1);
+                self.close_group()?.into_iter().try_for_each(|row| self.gather(row))?;
+            }
+            self.add(key, &row)?;
+        }
+        self.finish()
+    }
+
+    pub(crate) fn form(&self) -> &Form {
+        &self.form
+    }
+
+    /// The sort key and the result for one row that was read, or for the first of a group.
+    pub(crate) fn output(
+        &mut self,
+        row: &[Option<&[u8]>],
+        aggregates: &[Option<Vec<u8>>],
+    ) -> Result<(Row, Row), Error> {
+        let inputs = self.form.inputs(row, aggregates);
+        let key = evaluate(&mut self.evaluator, self.form.order.iter().map(|(expr, ..)| expr), &inputs)?;
+        let row = evaluate(&mut self.evaluator, self.form.outputs.iter(), &inputs)?;
+        let Some(columns) = &self.form.json else { return Ok((key, row)) };
+        let mut text = String::new();
+        put_json_object(&mut text, columns.iter().zip(&row).map(|((name, ty), value)| (&**name, ty, value.as_deref())));
+        Ok((key, vec![Some(text.into_bytes())]))
+    }
+
+    pub(crate) fn key_of(&mut self, row: &[Option<&[u8]>]) -> Result<Row, Error> {
+        evaluate(&mut self.evaluator, self.form.group_key.iter().map(|(expr, _)| expr), &self.form.inputs(row, &[]))
+    }
+
+    /// Whether a row with this key does not belong to the open group.
+    pub(crate) fn starts_group(&self, key: &Row) -> bool {
+        self.group.as_ref().is_none_or(|group| self.form.shared(&group.key, key) < key.len())
+    }
+
+    fn new_group(form: &Form, key: Row, first: &[Option<&[u8]>]) -> Group {
+        let running = form.inputs.iter().flatten().map(|of| Running::of(Some(of.function), &of.ty, false)).collect();
+        Group { key, first: first.iter().map(|value| value.map(Vec::from)).collect(), running }
+    }
+
+    /// Adds a row to the open group, or opens one.
+    pub(crate) fn add(&mut self, key: Row, row: &[Option<&[u8]>]) -> Result<(), Error> {
+        let aggregates = || self.form.inputs.iter().flatten();
+        let arguments =
+            evaluate(&mut self.evaluator, aggregates().map(|of| &of.argument), &self.form.inputs(row, &[]))?;
+        let group = self.group.get_or_insert_with(|| Self::new_group(&self.form, key, row));
+        let mut all = group.running.iter_mut().zip(aggregates()).zip(arguments);
+        all.try_for_each(|((running, of), value)| running.take(&of.ty, value.as_deref(), false))
+    }
+
+    /// The [output](Self::output) of the open group, if there is one.
+    pub(crate) fn close_group(&mut self) -> Result<Option<(Row, Row)>, Error> {
+        let Some(Group { first, running, .. }) = self.group.take() else { return Ok(None) };
+        let aggregates: Row = running
+            .into_iter()
+            .zip(self.form.inputs.iter().flatten())
+            .map(|(running, of)| running.finish(&of.ty))
+            .collect();
+        self.output(&borrowed(&first), &aggregates).map(Some)
+    }
+
+    /// Keeps an [output](Self::output) for [`Self::finish`].
+    pub(crate) fn gather(&mut self, row: (Row, Row)) -> Result<(), Error> {
+        self.gathered_bytes += size_of(&row.1);
+        self.gathered.push(row);
+        if self.limit.is_some_and(|limit| self.gathered.len() > 2 * limit as usize) {
+            self.trim();
+        }
+        if self.gathered_bytes > RESULT_BYTES_MAX {
+            return Err(Error::invalid(
+                At::NOWHERE,
+                format!("the result has more than {RESULT_BYTES_MAX} bytes: read fewer rows"),
+            ));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn gathered_bytes(&self) -> usize {
+        self.gathered_bytes
+    }
+
+    fn trim(&mut self) {
+        self.gathered.sort_by(|(left, _), (right, _)| self.form.compare(left, right));
+        if self.form.is_distinct {
+            let mut seen = BTreeSet::new();
+            self.gathered.retain(|(_, row)| seen.insert(row.clone()));
+        }
+        self.gathered.truncate(self.limit.map_or(usize::MAX, |limit| limit as usize));
+        self.gathered_bytes = self.gathered.iter().map(|(_, row)| size_of(row)).sum();
+    }
+
+    /// Returns the gathered rows once all have been read. Aggregates without GROUP BY give a row even for no rows.
+    pub(crate) fn finish(mut self) -> Result<Vec<Row>, Error> {
+        if self.form.combines() && self.form.group_key.is_empty() && self.group.is_none() {
+            self.group = Some(Self::new_group(&self.form, Vec::new(), &[]));
+        }
+        self.close_group()?.into_iter().try_for_each(|row| self.gather(row))?;
+        self.trim();
+        if self.page_size.is_some_and(|size| self.gathered.len() > size as usize) {
+            let message = "ORDER BY over several partitions cannot be paged, and the result exceeds the page size; \
+                add a LIMIT, raise the page size or turn paging off";
+            return Err(Error::invalid(At::NOWHERE, message));
+        }
+        Ok(self.gathered.into_iter().map(|(_, row)| row).collect())
+    }
+}

@@ -1,0 +1,92 @@
+//! Secondary indexes as the schema declares them.
+
+use super::{Column, Keyspace, Schema, Table};
+use crate::index::Definition;
+use crate::print::quote_name;
+use protocol::{Bytes, TableId};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// A secondary index. Requires cluster version 2.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Index {
+    /// Identifies the stored entries. It is taken from the table ids, and changes when they must be built again.
+    pub id: TableId,
+    /// The name, which is unique in the keyspace.
+    pub name: String,
+    /// The id of the indexed column.
+    pub column: u16,
+    /// What is indexed of the column.
+    pub target: IndexTarget,
+    /// The class after USING, if it names a storage-attached index. All classes work alike.
+    pub class: Option<String>,
+    /// `WITH OPTIONS`
+    pub options: BTreeMap<String, String>,
+}
+
+/// What an index holds of its column.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum IndexTarget {
+    /// The whole value.
+    Full,
+    /// The elements of a list or set, or the values of a map.
+    Values,
+    /// The keys of a map.
+    Keys,
+    /// The entries of a map.
+    Entries,
+}
+
+impl IndexTarget {
+    pub(crate) const ALL: [Self; 4] = [Self::Full, Self::Values, Self::Keys, Self::Entries];
+
+    /// The function that selects the target in CREATE INDEX.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Full => "full",
+            Self::Values => "values",
+            Self::Keys => "keys",
+            Self::Entries => "entries",
+        }
+    }
+}
+
+impl Index {
+    /// The indexed column of `table`.
+    pub(crate) fn column_in<'t>(&self, table: &'t Table) -> Option<&'t Column> {
+        table.columns.iter().find(|column| column.id == self.column)
+    }
+
+    /// What CREATE INDEX has in brackets after the name of `table`.
+    pub fn target_text(&self, table: &Table) -> String {
+        match self.column_in(table) {
+            Some(column) if column.ty.contained(false).is_some() => {
+                format!("{}({})", self.target.name(), quote_name(&column.name))
+            }
+            column => column.map(|column| quote_name(&column.name)).unwrap_or_default(),
+        }
+    }
+}
+
+impl Keyspace {
+    /// All indexes, each with its table.
+    pub fn indexes(&self) -> impl Iterator<Item = (&Table, &Index)> {
+        self.tables.values().flat_map(|table| table.indexes.iter().map(move |index| (table, index)))
+    }
+
+    /// The index called `name`, with its table.
+    pub fn index(&self, name: &str) -> Option<(&Table, &Index)> {
+        self.indexes().find(|(_, index)| index.name == name)
+    }
+}
+
+impl Schema {
+    /// For each index of a table in `storage`: its id, the table's id, and what [`protocol::RowFormat::indexer`] takes.
+    pub fn index_definitions(&self, storage: super::Storage) -> Vec<(TableId, TableId, Bytes)> {
+        let indexes =
+            self.keyspaces.values().flat_map(Keyspace::indexes).filter(|(table, _)| table.storage() == storage);
+        indexes
+            .filter_map(|(table, index)| Some((index.id, table.id, Definition::of(table, index)?.encode())))
+            .collect()
+    }
+}

@@ -1,0 +1,104 @@
+//! Evaluates the branches and expressions of a transaction, which leaves a plan with plain writes.
+
+use super::returned;
+use super::slots::Slots;
+use crate::error::{At, Error};
+use crate::expr::{Datum, Evaluator};
+use crate::plan::{ColumnRef, Logic, Part, Plan, Value};
+use crate::result;
+use crate::template::ttl_of;
+use crate::value::integer;
+use protocol::Blob;
+use std::borrow::Cow;
+
+/// The values that a transaction needs. Those of branches that are not taken are never computed, so they cannot fail.
+pub(super) struct Decided<'p> {
+    logic: &'p Logic,
+    is_taken: Vec<bool>,
+    values: Vec<Option<Option<Vec<u8>>>>,
+}
+
+impl<'p> Decided<'p> {
+    pub(super) fn of(plan: &Plan<'_>, logic: &'p Logic, slots: &Slots<'_>) -> Result<Self, Error> {
+        let inputs: Vec<Datum<'_>> = logic
+            .inputs
+            .iter()
+            .map(|(read, item)| match item.column {
+                Some(_) => returned::value(slots, *read, slots.rows(*read).next()?, item),
+                None => (!slots.is_null(&ColumnRef { read: *read, column: None, part: Part::Whole }))
+                    .then_some(Cow::Borrowed(&[][..])),
+            })
+            .collect();
+        let inputs: Vec<Option<&[u8]>> = inputs.iter().map(Option::as_deref).collect();
+        let (mut evaluator, failed) = (Evaluator::default(), |why| Error::invalid(At::NOWHERE, why));
+        let (mut is_taken, mut is_decided) = (Vec::<bool>::new(), vec![false; logic.branches.len()]);
+        for branch in &logic.branches {
+            let mut holds = branch.parent.is_none_or(|parent| is_taken[parent]) && !is_decided[branch.block];
+            if let Some(condition) = branch.condition.filter(|_| holds) {
+                holds = evaluator.holds(&logic.values[condition], &inputs).map_err(failed)?;
+            }
+            is_decided[branch.block] |= holds;
+            is_taken.push(holds);
+        }
+        let mut decided = Self { logic, is_taken, values: vec![None; logic.values.len()] };
+        let mut needed = logic.returned.clone();
+        for (write, ttl) in decided.applying(&plan.steps.writes) {
+            let computed = write
+                .assignments
+                .iter()
+                .filter_map(|of| if let Value::Computed(index) = of.value { Some(index) } else { None });
+            needed.extend(computed.chain(ttl));
+        }
+        for index in needed {
+            if decided.values[index].is_none() {
+                let value = evaluator.value(&logic.values[index], &inputs).map_err(failed)?;
+                if let Some(Cow::Borrowed(value)) = value {
+                    evaluator.charge(value.len()).map_err(failed)?;
+                }
+                decided.values[index] = Some(value.map(Cow::into_owned));
+            }
+        }
+        Ok(decided)
+    }
+
+    /// The writes of the branches that are taken, each with the index of its computed TTL.
+    fn applying<'w, W>(&self, writes: &'w [W]) -> impl Iterator<Item = (&'w W, Option<usize>)> {
+        let statements = self.logic.statements.iter().flat_map(|of| std::iter::repeat_n(of, of.writes as usize));
+        let applying =
+            writes.iter().zip(statements).filter(|(_, of)| of.branch.is_none_or(|branch| self.is_taken[branch]));
+        applying.map(|(write, of)| (write, of.ttl))
+    }
+
+    fn value(&self, index: usize) -> Option<&[u8]> {
+        self.values[index].as_ref()?.as_deref()
+    }
+
+    /// The plan with only the writes that apply, and with their values filled in.
+    pub(super) fn resolve<'r>(&'r self, plan: &Plan<'r>) -> Result<Plan<'r>, Error> {
+        let mut writes = Vec::new();
+        for (write, ttl) in self.applying(&plan.steps.writes) {
+            let mut write = write.clone();
+            for assigned in &mut write.assignments {
+                if let Value::Computed(index) = assigned.value {
+                    assigned.value = self.value(index).map_or(Value::Null, |bytes| Value::Bytes(bytes.into()));
+                }
+            }
+            if let Some(index) = ttl {
+                write.ttl = ttl_of(self.value(index).map_or(0, integer), At::NOWHERE)?;
+            }
+            writes.push(write);
+        }
+        let mut resolved = plan.clone();
+        (resolved.steps.writes, resolved.steps.logic) = (writes, None);
+        Ok(resolved)
+    }
+
+    /// The result, if the transaction selects computed values.
+    pub(super) fn result(&self, warnings: &[String]) -> Option<Blob> {
+        let returned = Some(&self.logic.returned).filter(|returned| !returned.is_empty())?;
+        let mut out = result::begin(warnings);
+        result::put_rows_head(&mut out, returned.len(), 1);
+        returned.iter().for_each(|index| result::put_value(&mut out, self.value(*index)));
+        Some(result::blob(out))
+    }
+}

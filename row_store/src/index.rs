@@ -1,0 +1,138 @@
+//! Secondary indexes: for each term of a stored entry, a key that points back at the entry.
+//!
+//! The keys change in the same atomic write as their entries. A new index is built in steps, in the order of the table.
+
+use crate::update::Update;
+use crate::{Change, Error, Snapshot, Summary, key};
+use protocol::{Bytes, Indexer, RowFormat, Span, TableId};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The least that one entry or index key counts against a step's budget, in bytes.
+const KEY_COST: usize = 64;
+
+/// The state of an index in the tree.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct StoredIndex {
+    /// The indexed table.
+    pub table: TableId,
+    /// See [`RowFormat::indexer`].
+    pub definition: Bytes,
+    /// While the index is being built, the key below which the table's entries are indexed.
+    pub built_below: Option<Bytes>,
+}
+
+/// An index that should exist: its id, the id of its table, and its definition.
+pub type WantedIndex = (TableId, TableId, Bytes);
+
+/// The changes to index keys in one atomic write.
+#[derive(Default)]
+pub(crate) struct IndexChanges {
+    /// By table: the id and indexer of each index. Filled on first use.
+    indexers: BTreeMap<TableId, Vec<(TableId, Indexer)>>,
+    changes: BTreeMap<Bytes, Option<Bytes>>,
+}
+
+impl IndexChanges {
+    /// Updates the indexes of `table` for the entry with the key `stored`, whose value changes from `old` to `new`.
+    pub(crate) fn replace(
+        &mut self,
+        format: &dyn RowFormat,
+        summary: &mut Summary,
+        table: TableId,
+        stored: &[u8],
+        values: [Option<&[u8]>; 2],
+    ) -> Result<(), Error> {
+        if summary.indexes.is_empty() {
+            return Ok(());
+        }
+        if let std::collections::btree_map::Entry::Vacant(vacant) = self.indexers.entry(table) {
+            let own = summary.indexes.iter().filter(|(_, index)| index.table == table);
+            vacant.insert(own.map(|(id, index)| Ok((*id, indexer(format, index)?))).collect::<Result<_, Error>>()?);
+        }
+        for (id, indexer) in &self.indexers[&table] {
+            if summary.indexes[id].built_below.as_ref().is_none_or(|end| stored < &end[..]) {
+                reindex(&mut self.changes, summary, (*id, indexer), stored, values)?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn take(&mut self) -> impl Iterator<Item = Change> + use<> {
+        std::mem::take(&mut self.changes).into_iter()
+    }
+}
+
+fn indexer(format: &dyn RowFormat, index: &StoredIndex) -> Result<Indexer, Error> {
+    format.indexer(&index.definition).ok_or_else(|| Error::unknown("the definition of an index"))
+}
+
+/// Returns the size of the keys that change.
+fn reindex(
+    changes: &mut BTreeMap<Bytes, Option<Bytes>>,
+    summary: &mut Summary,
+    (id, indexer): (TableId, &Indexer),
+    stored: &[u8],
+    values: [Option<&[u8]>; 2],
+) -> Result<usize, Error> {
+    let (partition, name) = key::decode_entry(stored)?;
+    let [old, new] = values
+        .map(|value| BTreeSet::from_iter(value.map(|value| indexer(&partition, name, value)).unwrap_or_default()));
+    let mut bytes = 0;
+    for term in old.symmetric_difference(&new) {
+        let (key, [before, after]) =
+            (key::indexed(id, term, stored), [&old, &new].map(|terms| terms.contains(term).then_some(&[][..])));
+        summary.replace(id, &key, before, after);
+        bytes += KEY_COST + key.len();
+        changes.insert(key, after.map(Bytes::copy_of));
+    }
+    Ok(bytes)
+}
+
+/// One step of building the `wanted` indexes, which handles about `budget` bytes. Returns the changes to store atomically
+/// in key order; `None` if all are built.
+pub fn build_indexes(
+    format: &dyn RowFormat,
+    snapshot: &dyn Snapshot,
+    mut summary: Summary,
+    wanted: &[WantedIndex],
+    mut budget: usize,
+) -> Result<Option<Vec<Change>>, Error> {
+    for (id, table, definition) in wanted.iter().filter(|(.., definition)| format.indexer(definition).is_some()) {
+        let built_below = Some(key::table_prefix(*table).into());
+        summary.indexes.entry(*id).or_insert_with(|| StoredIndex {
+            table: *table,
+            definition: definition.clone(),
+            built_below,
+        });
+    }
+    let unbuilt: Vec<_> = summary
+        .indexes
+        .iter()
+        .filter(|(_, index)| index.built_below.is_some())
+        .map(|(id, index)| (*id, index.clone()))
+        .collect();
+    if unbuilt.is_empty() {
+        return Ok(None);
+    }
+    let mut update = Update::new(format, snapshot, summary);
+    for (id, mut index) in unbuilt {
+        let (indexer, start) = (indexer(format, &index)?, index.built_below.take().unwrap_or_default());
+        for entry in snapshot.scan(&Span { start, ..key::with_prefix(&key::table_prefix(index.table)) }, false) {
+            let (stored, value) = entry?;
+            if budget == 0 {
+                index.built_below = Some(stored);
+                break;
+            }
+            let written = reindex(
+                &mut update.indexes.changes,
+                &mut update.summary,
+                (id, &indexer),
+                &stored,
+                [None, Some(&value)],
+            )?;
+            budget = budget.saturating_sub(KEY_COST + value.len() + written);
+        }
+        update.summary.indexes.insert(id, index);
+    }
+    Ok(Some(update.finish().collect()))
+}

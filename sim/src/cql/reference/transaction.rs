@@ -1,0 +1,148 @@
+//! BEGIN TRANSACTION: references, expressions on them, and the choice of branches.
+
+use super::rows::Found;
+use super::{Answer, Done, Run, Stop, encoded, select};
+use crate::cql::value::{Given, Type, Value, given, value_of};
+use cql_txn::ast::{
+    Comparison, Condition, ConditionTest, Let, Mutation, Operand, Operator, Reference, Returning, Selection, Step,
+    Term, TermKind, Transaction,
+};
+
+impl<'r> Run<'r> {
+    pub(super) fn transaction(&mut self, of: &'r Transaction) -> Result<Done, Stop> {
+        for clause in &of.lets {
+            let (table, rows) = self.rows_of(&clause.select, true)?;
+            self.lets.push((clause, table, rows.into_iter().next()));
+        }
+        let answer = match &of.returning {
+            None => Answer::Void,
+            Some(Returning::Select(select)) => Answer::Rows(self.select(select)?),
+            Some(Returning::References(selectors, _)) => {
+                let values = selectors.iter().map(|of| self.evaluated(&of.term, &Type::BigInt).map(encoded));
+                Answer::Rows(vec![values.collect::<Result<_, _>>()?])
+            }
+        };
+        let mut chosen = Vec::new();
+        self.choose(&of.body, &mut chosen)?;
+        let condition = of.body.iter().any(|step| matches!(step, Step::If(_))).then_some(!chosen.is_empty());
+        if condition == Some(false) {
+            return Ok(Done { answer, after: None, dropped: 0, condition });
+        }
+        let (after, dropped) = self.mutations(&chosen, None)?;
+        Ok(Done { answer, after: Some(after), dropped, condition })
+    }
+
+    /// Collects the mutations of the branches that are taken.
+    fn choose(&self, steps: &[Step], chosen: &mut Vec<Mutation>) -> Result<(), Stop> {
+        for step in steps {
+            match step {
+                Step::Mutation(mutation) => chosen.push((**mutation).clone()),
+                Step::If(branches) => {
+                    for branch in branches {
+                        if branch.condition.as_ref().map_or(Ok(true), |of| self.holds(of))? {
+                            self.choose(&branch.body, chosen)?;
+                            break;
+                        }
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn referred(&self, of: &Reference) -> Result<&(&'r Let, usize, Option<Found>), Stop> {
+        let found = self.lets.iter().find(|(clause, ..)| clause.name.text == of.name.text);
+        found.ok_or(Stop::Unsupported("an unknown reference"))
+    }
+
+    /// The column that a reference names, directly or by an alias of its LET.
+    fn column_of(&self, of: &Reference) -> Result<usize, Stop> {
+        let mut name = of.column.as_ref().ok_or(Stop::Unsupported("a row as a value"))?;
+        let (clause, table, _) = self.referred(of)?;
+        if let Selection::Columns(selectors) = &clause.select.selection
+            && let Some(aliased) = selectors.iter().find(|of| of.alias.as_ref().is_some_and(|is| is.text == name.text))
+        {
+            name = aliased.term.as_name().ok_or(Stop::Unsupported("this alias"))?;
+        }
+        self.column(*table, &name.text)
+    }
+
+    fn value(&self, of: &Reference) -> Result<Option<Value>, Stop> {
+        let ((_, table, row), column) = (self.referred(of)?, self.column_of(of)?);
+        let value = row.as_ref().and_then(|row| row.value(&self.tables[*table], column));
+        self.part(value, &self.tables[*table].columns[column].ty, of.part.as_ref())
+    }
+
+    /// The type of a reference. The generator computes only with `bigint`.
+    fn type_of(&self, term: &Term) -> Result<&'r Type, Stop> {
+        let Some(of) = term.as_reference() else { return Ok(&Type::BigInt) };
+        let ty = &self.tables[self.referred(&of)?.1].columns[self.column_of(&of)?].ty;
+        Ok(if of.part.is_some() { ty.element().map_or(ty, |(element, _)| element) } else { ty })
+    }
+
+    /// Evaluates an expression whose constants have type `ty`.
+    fn evaluated(&self, term: &Term, ty: &Type) -> Result<Option<Value>, Stop> {
+        if let Some(reference) = term.as_reference() {
+            return self.value(&reference);
+        }
+        if let TermKind::Tuple(bracketed) = &term.kind {
+            return self.evaluated(&bracketed[0], ty);
+        }
+        let TermKind::Arithmetic(left, operator, right) = &term.kind else { return Ok(value_of(term, ty, self.binds)) };
+        let (Some(Value::Integer(left)), Some(Value::Integer(right))) =
+            (self.evaluated(left, ty)?, self.evaluated(right, ty)?)
+        else {
+            return Ok(None);
+        };
+        Ok(Some(Value::Integer(match operator {
+            Operator::Divide | Operator::Remainder if right == 0 => return Err(Stop::Refused),
+            Operator::Add => left.wrapping_add(right),
+            Operator::Subtract => left.wrapping_sub(right),
+            Operator::Multiply => left.wrapping_mul(right),
+            Operator::Divide => left.wrapping_div(right),
+            Operator::Remainder => left.wrapping_rem(right),
+        })))
+    }
+
+    fn is_null(&self, term: &Term) -> Result<bool, Stop> {
+        match term.as_reference().filter(|of| of.column.is_none()) {
+            Some(row) => Ok(self.referred(&row)?.2.as_ref().is_none_or(|row| row.clustering.is_none())),
+            None => Ok(self.evaluated(term, &Type::BigInt)?.is_none()),
+        }
+    }
+
+    fn holds(&self, of: &Condition) -> Result<bool, Stop> {
+        let each = |all: &[Condition]| all.iter().map(|of| self.holds(of)).collect::<Result<Vec<_>, _>>();
+        match of {
+            Condition::All(all) => Ok(!each(all)?.contains(&false)),
+            Condition::Any(all) => Ok(each(all)?.contains(&true)),
+            Condition::Not(inner) => Ok(!self.holds(inner)?),
+            Condition::Test(term, ConditionTest::Null) => self.is_null(term),
+            Condition::Test(term, ConditionTest::NotNull) => Ok(!self.is_null(term)?),
+            Condition::Test(left, ConditionTest::Compare(comparison, right)) => self.compares(left, *comparison, right),
+            Condition::Test(left, ConditionTest::In(terms)) => {
+                terms.iter().try_fold(false, |found, right| Ok(found || self.compares(left, Comparison::Eq, right)?))
+            }
+            Condition::Test(..) => Err(Stop::Unsupported("this condition")),
+        }
+    }
+
+    /// A comparison with null is false, except for `!=`.
+    fn compares(&self, left: &Term, comparison: Comparison, right: &Term) -> Result<bool, Stop> {
+        let ty = self.type_of(if left.reads_rows() { left } else { right })?;
+        Ok(match (self.evaluated(left, ty)?, self.evaluated(right, ty)?) {
+            (Some(left), Some(right)) => select::compare(comparison, left.cmp(&right)),
+            _ => comparison == Comparison::Ne,
+        })
+    }
+
+    /// Evaluates the right-hand side of an assignment as a value of `ty`.
+    pub(super) fn operand(&self, of: &Operand, ty: &Type) -> Result<Given, Stop> {
+        let value = match of {
+            Operand::Term(term) => return Ok(given(term, ty, self.binds)),
+            Operand::Reference(of) => self.value(of)?,
+            Operand::Computed(term) => self.evaluated(term, ty)?,
+        };
+        Ok(value.map_or(Given::Null, Given::Value))
+    }
+}
