@@ -42,6 +42,9 @@ SUITES = {
     "gocql": Suite(["tests/drivers/go/v1.test", "-test.v", "-test.skip=Login"], ["examples/go/transfer"]),
     "gocql-v2": Suite(["tests/drivers/go/v2.test", "-test.v", "-test.skip=Login"]),
     "node": Suite(["node", "tests/drivers/node/driver.test.mjs"], ["node", "examples/node/transfer.mjs"]),
+    "cqlengine": Suite([sys.executable, "tests/drivers/test_cqlengine.py", "-v"], kills_node=False),
+    "flyway": Suite([*JUNIT, "drivers.FlywayTest"], kills_node=False),
+    "scylla": Suite(["tests/drivers/rust/target/debug/scylla-bank"], kills_node=False),
     "schemas": Suite([*JUNIT, "drivers.SchemaFilesTest"], kills_node=False),
     "pekko": Suite([*SCALATEST, "-s", "drivers.Pekko$Journal", "-s", "drivers.Pekko$Snapshots"], kills_node=False),
 }

@@ -95,3 +95,21 @@ fn gocql_logs_in_with_and_without_tls() {
 fn node_logs_in_with_and_without_tls() {
     run("logins.py", &["node"]);
 }
+
+#[test]
+#[ignore = "needs tests/drivers/install python"]
+fn python_cqlengine_syncs_models_and_queries_by_index() {
+    run("run.py", &["cqlengine"]);
+}
+
+#[test]
+#[ignore = "needs tests/drivers/install java"]
+fn java_flyway_applies_migrations() {
+    run("run.py", &["flyway"]);
+}
+
+#[test]
+#[ignore = "needs tests/drivers/install rust"]
+fn rust_scylla_driver_runs_a_bank() {
+    run("run.py", &["scylla"]);
+}

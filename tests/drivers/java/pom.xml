@@ -40,6 +40,23 @@
       <version>2.0.17</version>
     </dependency>
     <dependency>
+      <groupId>org.flywaydb</groupId>
+      <artifactId>flyway-database-cassandra</artifactId>
+      <version>13.13.0</version>
+      <exclusions>
+        <!-- An older release of the driver, under its former group. -->
+        <exclusion>
+          <groupId>com.datastax.oss</groupId>
+          <artifactId>*</artifactId>
+        </exclusion>
+      </exclusions>
+    </dependency>
+    <dependency>
+      <groupId>com.ing.data</groupId>
+      <artifactId>cassandra-jdbc-wrapper</artifactId>
+      <version>4.16.3</version>
+    </dependency>
+    <dependency>
       <groupId>junit</groupId>
       <artifactId>junit</artifactId>
       <version>4.13.2</version>
@@ -64,6 +81,7 @@
         <configuration>
           <compilerArgs>
             <arg>-Xlint:all,-classfile</arg>
+            <arg>-proc:none</arg>
             <arg>-Werror</arg>
           </compilerArgs>
         </configuration>
