@@ -43,6 +43,11 @@
       <groupId>org.flywaydb</groupId>
       <artifactId>flyway-database-cassandra</artifactId>
       <version>13.13.0</version>
+    </dependency>
+    <dependency>
+      <groupId>com.ing.data</groupId>
+      <artifactId>cassandra-jdbc-wrapper</artifactId>
+      <version>4.16.3</version>
       <exclusions>
         <!-- An older release of the driver, under its former group. -->
         <exclusion>
@@ -50,11 +55,6 @@
           <artifactId>*</artifactId>
         </exclusion>
       </exclusions>
-    </dependency>
-    <dependency>
-      <groupId>com.ing.data</groupId>
-      <artifactId>cassandra-jdbc-wrapper</artifactId>
-      <version>4.16.3</version>
     </dependency>
     <dependency>
       <groupId>junit</groupId>
