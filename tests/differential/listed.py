@@ -274,6 +274,13 @@ def is_saturated(difference: Difference) -> bool:
     return ty == "varint" and len(ours) > 8 and theirs in (varint(2**63 - 1), varint(-(2**63)))
 
 
+def has_reversed_bounds(difference: Difference) -> bool:
+    """With an index, accordd finds nothing BETWEEN two numbers of which the first is greater."""
+    pairs = re.findall(r"BETWEEN (-?\d[\d.e-]*) AND (-?\d[\d.e-]*)(?: |$)", difference.cause.text())
+    is_reversed = any(re.fullmatch(r"-?[\d.]+(e-?\d+)?", low) and float(low) > float(high) for low, high in pairs)
+    return is_reversed and has_index(difference) and not difference.ours.rows
+
+
 def only_early_years(difference: Difference) -> bool:
     cells = different_cells(difference.ours, difference.theirs)
     return all(spec.type in ("text", "ascii") and re.search(rb"-\d{7,}-\d\d-", ours or b"") for spec, ours, _ in cells)
@@ -392,6 +399,7 @@ STATEMENTS = (
     Rule("literal-in-name", "column names", when=only_specs(r" [+-] PT?\d+[HM] ")),
     Rule("minimum-token", ACCEPTED, theirs="In call to function", when=tagged("minimum-token")),
     Rule("unset-value", REFUSED, cql=r"DELETE .*\[\?\]", ours="may not be null or unset", when=tagged("unset")),
+    Rule("index-order", "row count", when=has_reversed_bounds),
 )
 
 TXN = "^BEGIN TRANSACTION.*"
