@@ -184,7 +184,14 @@ mod tests {
         metadata.members.insert(NodeId(2), Member { state: State::Joining(4), ..Member::default() });
         metadata.moving = Some(Move { since: Epoch(1), ring });
         let bytes = metadata.encode();
-        assert_eq!(bytes.escape_ascii().to_string(), r"PIN");
+        let pinned = [
+            r"\x01\x00\x00\x00\x00\x00\x00\x00\x01\x94\x95\x01\x00\x90\x91\x92\x01\xcf\x7f\xff\xff\xff\xff\xff\xff\xff",
+            r"\x91\x94\x93\x01\xc0\xcf\x7f\xff\xff\xff\xff\xff\xff\xff\x91\x93\x00\x93\x91\x01\x91\x01\x90\xc0\x00\xc2",
+            r"\x01\x82\x01\x95\xa3p:1\xa3c:2\x92\xa1d\xa1r\xc4\x00\xa6Normal",
+            r"\x02\x95\xa0\xa0\x92\xa0\xa0\xc4\x00\x81\xa7Joining\x04\x92\x01\x91\x92\x01\xcf\x7f",
+            r"\xff\xff\xff\xff\xff\xff\xff",
+        ];
+        assert_eq!(bytes.escape_ascii().to_string(), pinned.concat());
         assert_eq!(Cluster::decode(&bytes).unwrap().metadata, metadata);
         assert!((0..bytes.len()).all(|length| Cluster::decode(&bytes[..length]).is_err()));
     }

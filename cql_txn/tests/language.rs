@@ -282,7 +282,7 @@ fn invalid_options_are_config_errors() {
         "CREATE TABLE t (a int PRIMARY KEY) WITH gc_grace_seconds = -5",
         "CREATE KEYSPACE k WITH replication = {'class': 'Nope', 'replication_factor': 1}",
         "CREATE KEYSPACE k WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 0}",
-        "CREATE KEYSPACE k WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 4}",
+        "CREATE KEYSPACE k WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 10}",
     ] {
         assert_eq!(world.error(text).class, Class::Config, "{text}");
     }

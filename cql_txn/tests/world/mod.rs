@@ -24,10 +24,11 @@ pub(crate) struct World {
 }
 
 impl World {
-    /// An empty keyspace `bank` with the table of SimpleBank.
+    /// An empty keyspace `bank`, as the first release creates it, with the table of SimpleBank.
     pub(crate) fn new() -> Self {
-        let mut world = Self { rows: BTreeMap::new(), writes: Vec::new(), version: ClusterVersion::LATEST, clock: 0 };
+        let mut world = Self { rows: BTreeMap::new(), writes: Vec::new(), version: ClusterVersion::V1, clock: 0 };
         world.ok("CREATE KEYSPACE bank WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 3}");
+        world.version = ClusterVersion::LATEST;
         world.ok(ACCOUNTS);
         world
     }

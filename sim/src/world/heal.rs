@@ -75,7 +75,7 @@ impl World<'_> {
     fn draw_core(&mut self) -> NodeSet {
         let mut core: NodeSet = self.nodes.iter().filter(|node| !node.is_lost).map(|node| node.id).collect();
         let has_quorum = |core: &NodeSet| {
-            self.options.topology.shards().iter().all(|shard| core.count_in(&shard.nodes()) * 2 > shard.nodes().len())
+            self.options.topology.shards().iter().all(|shard| core.count_in(shard.nodes()) * 2 > shard.nodes().len())
         };
         for node in &self.options.storm.leaving {
             if core.remove(*node) && !has_quorum(&core) {

@@ -52,6 +52,9 @@ pub(crate) fn identity_of(
 
 type Watcher = Rc<OnceCell<Box<dyn Fn(NodeId)>>>;
 
+/// The member that a link was opened for, and its task unless it could not be opened.
+type Dialled = (Member, Option<JoinHandle<()>>);
+
 /// Opens and closes the links. It lives on the node's thread.
 pub(crate) struct Dialler {
     pub(crate) endpoint: Arc<Endpoint>,
@@ -61,8 +64,8 @@ pub(crate) struct Dialler {
     config: Arc<Config>,
     /// The identities in the configuration. They override those in the metadata, which any member can change.
     configured: BTreeMap<NodeId, Option<Identity>>,
-    /// The member that each link was opened for, and its task unless it could not be opened.
-    dialled: RefCell<BTreeMap<NodeId, (Member, Option<JoinHandle<()>>)>>,
+
+    dialled: RefCell<BTreeMap<NodeId, Dialled>>,
     watcher: Watcher,
 }
 

@@ -334,7 +334,7 @@ impl NodeBase {
         coordinator: &Addr<CoordinatorActor>,
     ) -> StoreCallbacks {
         let (group, security) = (self.cluster.metadata.group, self.security.clone());
-        let register = |register: cluster::Register| -> (_, Box<dyn Fn(&protocol::Bytes)>) {
+        let register = |register: cluster::Register| -> (_, command_store::actor::Watcher) {
             let topology = Rc::clone(&self.topology);
             (
                 register.key(group),
