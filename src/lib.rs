@@ -9,6 +9,7 @@ pub mod command;
 pub mod config;
 pub mod entropy;
 mod error;
+mod lock;
 mod logging;
 pub mod node;
 

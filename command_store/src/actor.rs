@@ -18,14 +18,13 @@ pub use rows::{DropTables, Release, Seal, StoreRows};
 pub use snapshot::{ActorSnapshot, GetSnapshot};
 
 use crate::{CommandStore, StoreInput};
-use actix::{Actor, AsyncContext, Context, Handler, Recipient, SpawnHandle};
+use actix::{Actor, AsyncContext, Context, Handler, SpawnHandle};
 use protocol::message::Reply;
 use protocol::{
     Bytes, Command, CommandDiff, Effect, Effects, Inbox, Key, Lsn, Machine, Micros, NoHooks, NodeClock, NodeId, Note,
     Now, ProgressCheck, StoreId, Tell, Ticket, TxnId, paranoid,
 };
 use row_store::RowsUsage;
-use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -42,8 +41,8 @@ pub struct Durable(pub Position);
 /// Receives a command rebuilt from its journal deltas, or a read error. May be called on any thread.
 pub type Loaded = Box<dyn FnOnce(Result<Command, String>) + Send>;
 
-/// The stores' interface to the journal. All stores of a node share one instance on one thread.
-pub trait Log: 'static {
+/// A store's interface to the journal.
+pub trait Log: Unpin + 'static {
     /// Adds a delta to the batch that the next [`Log::commit`] appends.
     ///
     /// # Errors
@@ -85,7 +84,7 @@ pub struct StoreCallbacks {
     /// Receives outgoing replies synchronously.
     pub replies: Box<dyn Fn(StoreReplies)>,
     /// Receives requests for progress checks.
-    pub progress_checks: Recipient<Tell<Vec<ProgressCheck>>>,
+    pub progress_checks: Box<dyn Fn(Vec<ProgressCheck>)>,
     /// Keys whose writes are reported to a callback.
     pub watched: Vec<(Key, Watcher)>,
     /// Receives the memory of the rows whenever the write buffer has changed.
@@ -114,7 +113,7 @@ pub struct CommandStoreActor<L> {
     store: StoreId,
     machine: CommandStore<NoHooks>,
     rows: StoreRows,
-    log: Rc<RefCell<L>>,
+    log: L,
     clock: Arc<NodeClock>,
     callbacks: StoreCallbacks,
     effects: Effects,
@@ -136,7 +135,7 @@ impl<L: Log> CommandStoreActor<L> {
         store: StoreId,
         machine: CommandStore<NoHooks>,
         rows: StoreRows,
-        log: Rc<RefCell<L>>,
+        log: L,
         clock: Arc<NodeClock>,
         callbacks: StoreCallbacks,
     ) -> Self {
@@ -202,7 +201,7 @@ impl<L: Log> CommandStoreActor<L> {
     fn perform(&mut self, effect: Effect, next: &mut Inbox<StoreInput>) {
         match effect {
             Effect::Append { txn_id, diff } => {
-                let pushed = self.log.borrow_mut().push(self.store, txn_id, &diff);
+                let pushed = self.log.push(self.store, txn_id, &diff);
                 self.check(pushed);
             }
             Effect::Reply { to, ticket, reply, after } => {
@@ -229,7 +228,7 @@ impl<L: Log> CommandStoreActor<L> {
     }
 
     fn commit(&mut self) {
-        let committed = self.log.borrow_mut().commit();
+        let committed = self.log.commit();
         match committed {
             Ok(position) => self.batches.push_back((self.machine.appended(), position)),
             Err(why) => self.check(Err(why)),
@@ -260,7 +259,7 @@ impl<L: Log> CommandStoreActor<L> {
             (self.callbacks.replies)(std::mem::take(&mut self.free));
         }
         if !self.progress_checks.is_empty() {
-            self.callbacks.progress_checks.do_send(Tell(std::mem::take(&mut self.progress_checks)));
+            (self.callbacks.progress_checks)(std::mem::take(&mut self.progress_checks));
         }
     }
 
@@ -268,7 +267,7 @@ impl<L: Log> CommandStoreActor<L> {
         while let Some(txn_id) = self.loads.pop() {
             let to = ctx.address();
             let answer = Box::new(move |found| to.do_send(Tell(LoadAnswer { txn_id, found })));
-            let asked = self.log.borrow_mut().load(self.store, txn_id, answer);
+            let asked = self.log.load(self.store, txn_id, answer);
             match asked {
                 Ok(true) => {}
                 Ok(false) => {

@@ -29,6 +29,8 @@ struct Pending {
 #[derive(Debug)]
 pub struct FanIn {
     slices: Slices,
+    /// The difference between two tickets.
+    step: u64,
     last: u64,
     pending: BTreeMap<Ticket, Pending>,
 }
@@ -36,7 +38,17 @@ pub struct FanIn {
 impl FanIn {
     /// Creates the fan-in for a node whose stores divide the ring by `slices`.
     pub fn new(slices: Slices) -> Self {
-        Self { slices, last: 0, pending: BTreeMap::new() }
+        Self::in_lane(slices, 0, 1)
+    }
+
+    /// Creates one of the `count` fan-ins of a node.
+    pub fn in_lane(slices: Slices, lane: usize, count: usize) -> Self {
+        Self { slices, step: count as u64, last: lane as u64, pending: BTreeMap::new() }
+    }
+
+    /// The lane of the fan-in that must reduce the replies with `ticket`, unless any can.
+    pub fn lane_of(&self, ticket: Ticket) -> Option<usize> {
+        (ticket != SINGLE).then(|| (ticket.0 % self.step) as usize)
     }
 
     /// Delivers `request` to the store of each key that the node `owns`. Shard-wide requests and lookups by id go to
@@ -73,7 +85,7 @@ impl FanIn {
     }
 
     fn open(&mut self, missing: usize) -> Ticket {
-        self.last += 1;
+        self.last += self.step;
         let ticket = Ticket(self.last);
         self.pending.insert(ticket, Pending { missing, merged: None });
         if self.pending.len() > PENDING_MAX {

@@ -1,6 +1,6 @@
 //! The store actor sends replies only after the journal is durable.
 
-use actix::{Actor, Addr, Context, Handler, System};
+use actix::{Actor, Addr, System};
 use command_store::actor::{
     CommandStoreActor, Durable, Loaded, Log, Position, StoreCallbacks, StoreReplies, StoreRows,
 };
@@ -8,8 +8,8 @@ use command_store::{BacklogLimits, CommandStore, ProgressConfig, Slices, StoreCo
 use protocol::message::{PreAccept, Request, Verb};
 use protocol::{
     Blob, Bytes, Command, CommandDiff, Entry, Epoch, Execution, Hlc, Inbox, Key, Micros, NoHooks, NodeClock, NodeId,
-    Now, PartitionReader, ProgressCheck, Route, RowFormat, Scope, Semantics, StoreId, TableId, Tell, Ticket, Timestamp,
-    Token, Topology, Txn, TxnId, TxnKind, TxnShape, UnknownFormat,
+    Now, PartitionReader, Route, RowFormat, Scope, Semantics, StoreId, TableId, Tell, Ticket, Timestamp, Token,
+    Topology, Txn, TxnId, TxnKind, TxnShape, UnknownFormat,
 };
 use row_store::{Job, JobResult, JobRunner, MemoryFiles, Rows, RowsConfig, Snapshot};
 use std::cell::RefCell;
@@ -24,15 +24,18 @@ struct FakeLog {
     fails: bool,
 }
 
-impl Log for FakeLog {
+struct SharedLog(Rc<RefCell<FakeLog>>);
+
+impl Log for SharedLog {
     fn push(&mut self, _: StoreId, txn_id: TxnId, _: &CommandDiff) -> Result<(), String> {
-        self.pushed.push(txn_id);
+        self.0.borrow_mut().pushed.push(txn_id);
         Ok(())
     }
 
     fn commit(&mut self) -> Result<Position, String> {
-        self.committed += 1;
-        if self.fails { Err("no space".to_owned()) } else { Ok(Position(self.committed * 100)) }
+        let mut log = self.0.borrow_mut();
+        log.committed += 1;
+        if log.fails { Err("no space".to_owned()) } else { Ok(Position(log.committed * 100)) }
     }
 
     fn load(&mut self, _: StoreId, _: TxnId, answer: Loaded) -> Result<bool, String> {
@@ -77,21 +80,8 @@ impl JobRunner for Nothing {
     }
 }
 
-/// An actor that discards progress check requests.
-struct CheckSink;
-
-impl Actor for CheckSink {
-    type Context = Context<Self>;
-}
-
-impl Handler<Tell<Vec<ProgressCheck>>> for CheckSink {
-    type Result = ();
-
-    fn handle(&mut self, _: Tell<Vec<ProgressCheck>>, _: &mut Context<Self>) {}
-}
-
 struct Stage {
-    store: Addr<CommandStoreActor<FakeLog>>,
+    store: Addr<CommandStoreActor<SharedLog>>,
     heard: Rc<RefCell<StoreReplies>>,
     log: Rc<RefCell<FakeLog>>,
     failures: Rc<RefCell<Vec<String>>>,
@@ -121,7 +111,7 @@ fn stage(log: FakeLog) -> Stage {
     let told = Rc::clone(&failures);
     let callbacks = StoreCallbacks {
         replies: Box::new(move |replies| sink.borrow_mut().extend(replies)),
-        progress_checks: CheckSink.start().recipient(),
+        progress_checks: Box::new(drop),
         watched: Vec::new(),
         buffered: Box::new(|_| ()),
         now: Rc::new(|| Now { mono: Micros(5), wall: Micros(WALL) }),
@@ -132,8 +122,8 @@ fn stage(log: FakeLog) -> Stage {
     let clock = Arc::new(NodeClock::new(NodeId(1), Epoch(1), Hlc(0)));
     let store = StoreId(0);
     let (format, semantics, tokens) = (Arc::new(Nothing), Arc::new(Nothing), Slices::new(1).tokens_of(store));
-    let rows = StoreRows::new(Rows::new(RowsConfig { format, semantics, tokens, cache_bytes: 0 }), Rc::new(Nothing));
-    let actor = CommandStoreActor::new(store, machine, rows, Rc::clone(&log), clock, callbacks);
+    let rows = StoreRows::new(Rows::new(RowsConfig { format, semantics, tokens, cache_bytes: 0 }), Arc::new(Nothing));
+    let actor = CommandStoreActor::new(store, machine, rows, SharedLog(Rc::clone(&log)), clock, callbacks);
     Stage { store: actor.start(), heard, log, failures }
 }
 

@@ -9,7 +9,7 @@ use actix::{Actor, AsyncContext, Context, Handler, Message, MessageResult, Spawn
 use protocol::message::{KeysListed, ListKeys, Message as PeerMessage, Reply, ReplyVerb};
 use protocol::{
     Blob, ClientOutcome, Effect, Effects, Inbox, Key, Lsn, Machine, Micros, NoHooks, NodeClock, NodeId, NodeSet,
-    NotApplied, Note, Now, ProgressCheck, Propagate, RequestId, Tell, TxnId, TxnKind, TxnTrace,
+    NotApplied, Note, Now, Propagate, RequestId, Tell, TxnId, TxnKind, TxnTrace,
 };
 use rustc_hash::FxHashMap;
 use std::cell::RefCell;
@@ -166,7 +166,7 @@ pub struct CoordinatorCallbacks {
     pub fatal: Rc<dyn Fn(String)>,
 }
 
-/// The actor that runs all coordinations of a node.
+/// The actor that runs the coordinations of one worker.
 pub struct CoordinatorActor {
     machine: Coordinator<NoHooks>,
     request_queue: Rc<RequestQueue>,
@@ -297,14 +297,6 @@ impl Handler<Tell<Submitted>> for CoordinatorActor {
     fn handle(&mut self, _: Tell<Submitted>, ctx: &mut Context<Self>) {
         let begins = self.request_queue.take_begins();
         self.process(begins, ctx);
-    }
-}
-
-impl Handler<Tell<Vec<ProgressCheck>>> for CoordinatorActor {
-    type Result = ();
-
-    fn handle(&mut self, Tell(progress_checks): Tell<Vec<ProgressCheck>>, ctx: &mut Context<Self>) {
-        self.process(progress_checks.into_iter().map(CoordinatorInput::ProgressCheck).collect(), ctx);
     }
 }
 

@@ -1,18 +1,27 @@
 //! Admission control for connections and requests. Work is refused before it starts, never midway.
 
 use crate::outbox::Outbox;
-use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::rc::Rc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::sync::Notify;
 
-/// Counts open connections, in total and per client address.
+/// Counts open connections: in total, per client address and per thread.
 #[derive(Debug)]
 pub(crate) struct ConnectionSlots {
-    taken: Cell<usize>,
-    by_address: RefCell<HashMap<IpAddr, usize>>,
+    taken: Mutex<Taken>,
     slots_max: usize,
     address_max: usize,
+    /// Notified whenever a slot is freed.
+    freed: Notify,
+}
+
+#[derive(Debug)]
+struct Taken {
+    by_member: Vec<usize>,
+    by_address: HashMap<IpAddr, usize>,
 }
 
 /// The limit that caused a connection to be refused.
@@ -27,8 +36,10 @@ pub(crate) enum Full {
 /// One admitted connection. Dropping the value frees the slot.
 #[derive(Debug)]
 pub(crate) struct ConnectionSlot {
-    slots: Rc<ConnectionSlots>,
+    slots: Arc<ConnectionSlots>,
     address: IpAddr,
+    /// The thread that serves the connection.
+    pub(crate) member: usize,
 }
 
 impl ConnectionSlot {
@@ -39,73 +50,94 @@ impl ConnectionSlot {
 }
 
 impl ConnectionSlots {
-    pub(crate) fn new(slots_max: usize, address_max: usize) -> Self {
-        Self { taken: Cell::new(0), by_address: RefCell::default(), slots_max, address_max }
+    pub(crate) fn new(slots_max: usize, address_max: usize, members: usize) -> Self {
+        let taken = Mutex::new(Taken { by_member: vec![0; members], by_address: HashMap::new() });
+        Self { taken, slots_max, address_max, freed: Notify::new() }
     }
 
-    pub(crate) fn enter(self: &Rc<Self>, address: IpAddr) -> Result<ConnectionSlot, Full> {
-        if self.taken.get() >= self.slots_max {
+    /// Admits a connection for the thread that has the fewest. A tie goes to the last, as the first has other duties.
+    pub(crate) fn enter(self: &Arc<Self>, address: IpAddr) -> Result<ConnectionSlot, Full> {
+        let Taken { by_member, by_address } = &mut *self.lock();
+        if by_member.iter().sum::<usize>() >= self.slots_max {
             return Err(Full::Port(self.slots_max));
         }
-        let mut by_address = self.by_address.borrow_mut();
         // Refused addresses get no entry, so the connection limit also bounds the map.
         if by_address.get(&address).is_some_and(|count| *count >= self.address_max) {
             return Err(Full::Address(self.address_max));
         }
+        let member = (0..by_member.len()).rev().min_by_key(|member| by_member[*member]).unwrap_or(0);
         *by_address.entry(address).or_default() += 1;
-        self.taken.set(self.taken.get() + 1);
-        Ok(ConnectionSlot { slots: Rc::clone(self), address })
+        by_member[member] += 1;
+        Ok(ConnectionSlot { slots: Arc::clone(self), address, member })
     }
 
     pub(crate) fn taken(&self) -> usize {
-        self.taken.get()
+        self.lock().by_member.iter().sum()
+    }
+
+    /// Returns once `member` has no connection.
+    pub(crate) async fn drained(&self, member: usize) {
+        loop {
+            let freed = self.freed.notified();
+            if self.lock().by_member[member] == 0 {
+                return;
+            }
+            freed.await;
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Taken> {
+        self.taken.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Drop for ConnectionSlot {
     fn drop(&mut self) {
-        self.slots.taken.set(self.slots.taken.get() - 1);
-        let mut by_address = self.slots.by_address.borrow_mut();
+        let Taken { by_member, by_address } = &mut *self.slots.lock();
+        by_member[self.member] -= 1;
         if let Some(count) = by_address.get_mut(&self.address) {
             *count -= 1;
             if *count == 0 {
                 by_address.remove(&self.address);
             }
         }
+        self.slots.freed.notify_waiters();
     }
 }
+
+/// The count that all threads share. Permits clone a thread's `Rc` of it, which needs no atomic operation.
+#[derive(Debug)]
+struct InFlight(Arc<AtomicUsize>);
 
 /// Counts the requests in flight on all connections.
 #[derive(Debug)]
 pub(crate) struct Admission {
-    in_flight: Rc<Cell<usize>>,
+    in_flight: Rc<InFlight>,
     in_flight_max: usize,
 }
 
 /// One admitted request. Dropping the permit ends its count against the in-flight limits.
 #[derive(Debug)]
 pub(crate) struct Permit {
-    in_flight: Rc<Cell<usize>>,
+    in_flight: Rc<InFlight>,
     outbox: Rc<Outbox>,
 }
 
 impl Admission {
-    pub(crate) fn new(in_flight_max: usize) -> Self {
-        Self { in_flight: Rc::default(), in_flight_max }
+    pub(crate) fn new(in_flight_max: usize, in_flight: Arc<AtomicUsize>) -> Self {
+        Self { in_flight: Rc::new(InFlight(in_flight)), in_flight_max }
     }
 
     /// Admits a request of the connection that owns `outbox`; returns `None` if the port is at its limit.
     pub(crate) fn enter(&self, outbox: &Rc<Outbox>) -> Option<Permit> {
-        if self.in_flight.get() >= self.in_flight_max {
-            return None;
-        }
-        self.in_flight.set(self.in_flight.get() + 1);
+        let enter = |count| (count < self.in_flight_max).then_some(count + 1);
+        self.in_flight.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, enter).ok()?;
         outbox.enter();
         Some(Permit { in_flight: Rc::clone(&self.in_flight), outbox: Rc::clone(outbox) })
     }
 
     pub(crate) fn in_flight(&self) -> usize {
-        self.in_flight.get()
+        self.in_flight.0.load(Ordering::Relaxed)
     }
 }
 
@@ -117,7 +149,7 @@ impl Permit {
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        self.in_flight.set(self.in_flight.get() - 1);
+        self.in_flight.0.fetch_sub(1, Ordering::Relaxed);
         self.outbox.leave();
     }
 }
@@ -130,21 +162,21 @@ mod tests {
     #[test]
     fn connections_are_limited_in_total_and_per_address() {
         let [near, far] = [[127, 0, 0, 1], [10, 0, 0, 1]].map(IpAddr::from);
-        let slots = Rc::new(ConnectionSlots::new(3, 2));
+        let slots = Arc::new(ConnectionSlots::new(3, 2, 2));
         let first = slots.enter(near).expect("a free slot");
         let _second = slots.enter(near).expect("a free slot");
         assert_eq!(slots.enter(near).err(), Some(Full::Address(2)));
         let third = slots.enter(far).expect("a free slot");
         assert_eq!(slots.enter(far).err(), Some(Full::Port(3)));
         drop((first, third));
-        assert_eq!((slots.taken(), slots.by_address.borrow().len()), (1, 1));
+        assert_eq!((slots.taken(), slots.lock().by_address.len()), (1, 1));
         slots.enter(near).expect("a released slot");
     }
 
     #[test]
     fn dropping_a_permit_releases_it() {
-        let admission = Admission::new(1);
-        let outbox = Rc::new(Outbox::new(100, &Rc::new(UnsentBytes::new(100))));
+        let admission = Admission::new(1, Arc::default());
+        let outbox = Rc::new(Outbox::new(100, &Arc::new(UnsentBytes::new(100))));
         let permit = admission.enter(&outbox).expect("first");
         assert!(admission.enter(&outbox).is_none());
         assert_eq!((admission.in_flight(), outbox.in_flight()), (1, 1));

@@ -4,7 +4,7 @@ use crate::error::Error;
 use crate::request::{Parameters, Values};
 use crate::statement::{Plan, Statement};
 use crate::wire::Reader;
-use std::rc::Rc;
+use std::sync::Arc;
 
 /// The opening words for each batch type code: logged, unlogged, counter.
 const OPENINGS: [&str; 3] = ["BEGIN BATCH", "BEGIN UNLOGGED BATCH", "BEGIN COUNTER BATCH"];
@@ -58,7 +58,7 @@ impl<'a> Batch<'a> {
     pub(crate) fn join(
         &self,
         most: usize,
-        find: impl Fn(Sent<'a>) -> Result<Rc<Statement>, Error>,
+        find: impl Fn(Sent<'a>) -> Result<Arc<Statement>, Error>,
     ) -> Result<(String, Option<String>), Error> {
         let (mut text, mut keyspace) = (self.opening.to_owned(), None::<String>);
         for (place, (sent, count)) in self.statements.iter().enumerate() {
@@ -100,7 +100,7 @@ mod tests {
         let schema = Schema::new(3);
         let target = crate::statement::Target { schema: &schema, version: protocol::ClusterVersion::LATEST };
         batch.join(most, |sent| match sent {
-            Sent::Text(text) => Statement::of(text, None, target, cql_txn::TransactionalMode::Full).map(Rc::new),
+            Sent::Text(text) => Statement::of(text, None, target, cql_txn::TransactionalMode::Full).map(Arc::new),
             Sent::Prepared(id) => Err(Error::Unprepared(id.to_vec())),
         })
     }

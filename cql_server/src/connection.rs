@@ -340,6 +340,5 @@ impl Drop for Connection {
         self.outbox.close();
         self.server.hold_input(&mut self.held_input, 0);
         self.slot.take();
-        self.server.connection_closed();
     }
 }

@@ -22,6 +22,7 @@ mod error;
 mod files;
 #[doc(hidden)]
 pub mod fuzzing;
+mod group;
 mod members;
 mod negotiate;
 mod outbox;
@@ -55,5 +56,6 @@ pub use backend::{
 };
 pub use config::PortConfig;
 pub use error::{Error, Shortfall};
+pub use group::PortGroup;
 pub use port::{ClientPort, PortHandle};
 pub use security::Security;

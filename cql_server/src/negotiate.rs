@@ -38,8 +38,6 @@ impl Negotiator {
             Ok(None) => {}
             Err(error) => self.log(&slot, &format!("TLS handshake failed: {error}")),
         }
-        drop(slot);
-        server.connection_closed();
     }
 
     /// Ends the unfinished handshakes. Call it after [`Server::close`].

@@ -9,6 +9,8 @@ use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
 use std::net::{IpAddr, Ipv4Addr};
 use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Waker;
 
 /// Collects the responses of one connection.
@@ -26,7 +28,7 @@ pub(crate) struct Outbox {
     output_max: usize,
     /// This connection's share of the bytes counted in `waiting`.
     counted: Cell<usize>,
-    waiting: Rc<UnsentBytes>,
+    waiting: Arc<UnsentBytes>,
     version: Cell<u8>,
     subscriptions: Cell<Subscriptions>,
     client: IpAddr,
@@ -50,13 +52,13 @@ pub(crate) struct Retry {
 /// Counts the unsent response bytes of all connections.
 #[derive(Debug)]
 pub(crate) struct UnsentBytes {
-    bytes: Cell<usize>,
+    bytes: AtomicUsize,
     bytes_max: usize,
 }
 
 impl UnsentBytes {
     pub(crate) fn new(bytes_max: usize) -> Self {
-        Self { bytes: Cell::new(0), bytes_max }
+        Self { bytes: AtomicUsize::new(0), bytes_max }
     }
 }
 
@@ -69,7 +71,7 @@ pub(crate) struct Subscriptions {
 }
 
 impl Outbox {
-    pub(crate) fn new(output_max: usize, waiting: &Rc<UnsentBytes>) -> Self {
+    pub(crate) fn new(output_max: usize, waiting: &Arc<UnsentBytes>) -> Self {
         Self {
             output: RefCell::default(),
             waker: RefCell::default(),
@@ -78,7 +80,7 @@ impl Outbox {
             overflowed: Cell::new(false),
             output_max,
             counted: Cell::new(0),
-            waiting: Rc::clone(waiting),
+            waiting: Arc::clone(waiting),
             version: Cell::new(crate::envelope::VERSION_MAX),
             subscriptions: Cell::default(),
             client: IpAddr::V4(Ipv4Addr::UNSPECIFIED),
@@ -164,9 +166,7 @@ impl Outbox {
 
     /// Sets this connection's unsent bytes to `pending` and returns the total of all connections.
     fn count(&self, pending: usize) -> usize {
-        let total = self.waiting.bytes.get() - self.counted.replace(pending) + pending;
-        self.waiting.bytes.set(total);
-        total
+        replace_share(&self.waiting.bytes, self.counted.replace(pending), pending)
     }
 
     pub(crate) fn pending(&self) -> usize {
@@ -237,6 +237,14 @@ impl Drop for Outbox {
     }
 }
 
+/// Changes one connection's share of `total`, and returns the new total.
+pub(crate) fn replace_share(total: &AtomicUsize, old: usize, new: usize) -> usize {
+    match new.wrapping_sub(old) {
+        0 => total.load(Ordering::Relaxed),
+        change => total.fetch_add(change, Ordering::Relaxed).wrapping_add(change),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -255,7 +263,7 @@ mod tests {
     #[test]
     fn many_answers_wake_the_task_once() {
         let count = Arc::new(Count(AtomicUsize::new(0)));
-        let outbox = Outbox::new(1000, &Rc::new(UnsentBytes::new(1000)));
+        let outbox = Outbox::new(1000, &Arc::new(UnsentBytes::new(1000)));
         outbox.rest(&Waker::from(Arc::clone(&count)));
         (0..5).for_each(|stream| outbox.send(stream, opcode::RESULT, Prefix::NONE, |body| body.push(1)));
         assert_eq!((count.0.load(Ordering::Relaxed), outbox.pending()), (1, 50));
@@ -263,7 +271,7 @@ mod tests {
 
     #[test]
     fn a_client_that_never_reads_is_closed() {
-        let outbox = Outbox::new(100, &Rc::new(UnsentBytes::new(1000)));
+        let outbox = Outbox::new(100, &Arc::new(UnsentBytes::new(1000)));
         (0..20).for_each(|stream| outbox.send(stream, opcode::RESULT, Prefix::NONE, |body| body.push(1)));
         assert!(outbox.has_overflowed());
         assert_eq!(outbox.pending(), 0);
@@ -271,7 +279,7 @@ mod tests {
 
     #[test]
     fn unsent_output_is_limited_across_connections() {
-        let waiting = Rc::new(UnsentBytes::new(100));
+        let waiting = Arc::new(UnsentBytes::new(100));
         let [first, second] = [(), ()].map(|()| Outbox::new(1000, &waiting));
         let send = |outbox: &Outbox, count| {
             (0..count).for_each(|_| outbox.send(1, opcode::RESULT, Prefix::NONE, |body| body.push(1)));
@@ -279,10 +287,10 @@ mod tests {
         send(&first, 6);
         send(&second, 5);
         assert!(second.has_overflowed() && !first.has_overflowed());
-        assert_eq!(waiting.bytes.get(), 60);
+        assert_eq!(waiting.bytes.load(Ordering::Relaxed), 60);
         first.with_output(|output| output.advance(25));
-        assert_eq!(waiting.bytes.get(), 35);
+        assert_eq!(waiting.bytes.load(Ordering::Relaxed), 35);
         drop(first);
-        assert_eq!(waiting.bytes.get(), 0);
+        assert_eq!(waiting.bytes.load(Ordering::Relaxed), 0);
     }
 }

@@ -3,11 +3,10 @@
 use crate::backend::Backend;
 use crate::config::PortConfig;
 use crate::connection::Connection;
-use crate::files::{connections_within, files_max};
+use crate::group::PortGroup;
 use crate::negotiate::Negotiator;
 use crate::security::lease;
 use crate::server::Server;
-use protocol::message::TraceSession;
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -27,9 +26,11 @@ const SHUTDOWN_GRACE: Duration = Duration::from_millis(50);
 /// Minimum interval between log lines about the same problem.
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A bound client port. Everything it starts stays on the thread that calls [`ClientPort::serve`].
+/// One thread's part of a client port. Its connections stay on the thread that calls [`ClientPort::serve`].
 pub struct ClientPort {
-    listener: TcpListener,
+    /// Only the first member of a group has the listener.
+    listener: Option<TcpListener>,
+    member: usize,
     tls: Option<Rc<Negotiator>>,
     server: Rc<Server>,
 }
@@ -41,20 +42,21 @@ pub struct PortHandle {
 }
 
 impl ClientPort {
-    /// Binds `address`. No connection is accepted before [`ClientPort::serve`].
+    /// Binds `address` for one thread. No connection is accepted before [`ClientPort::serve`].
     ///
     /// *Errors*: the address cannot be bound.
     pub async fn bind(address: SocketAddr, config: PortConfig, backend: Rc<dyn Backend>) -> Result<Self, io::Error> {
-        let listener = TcpListener::bind(address).await?;
-        let connections_max = connections_within(config.connections_max, files_max());
-        if connections_max < config.connections_max {
-            let wanted = config.connections_max;
-            tracing::info!(
-                "connections_max was lowered from {wanted} to {connections_max}; raise the limit of open files to allow more"
-            );
-        }
-        let config = PortConfig { connections_max, ..config };
-        Ok(Self { listener, tls: None, server: Rc::new(Server::new(config, backend)) })
+        Ok(Self::in_group(PortGroup::new(config, 1), 0, backend).with_listener(TcpListener::bind(address).await?))
+    }
+
+    /// Creates the part of thread number `member`. The first member needs a listener.
+    pub fn in_group(group: Arc<PortGroup>, member: usize, backend: Rc<dyn Backend>) -> Self {
+        Self { listener: None, member, tls: None, server: Rc::new(Server::new(group, backend)) }
+    }
+
+    /// Makes this member accept the connections of its group.
+    pub fn with_listener(self, listener: TcpListener) -> Self {
+        Self { listener: Some(listener), ..self }
     }
 
     /// Turns on TLS if `tls` is given.
@@ -67,7 +69,7 @@ impl ClientPort {
     ///
     /// *Errors*: the operating system cannot report the address.
     pub fn local_addr(&self) -> Result<SocketAddr, io::Error> {
-        self.listener.local_addr()
+        self.listener.as_ref().ok_or(io::ErrorKind::NotConnected)?.local_addr()
     }
 
     /// A handle that outlives `serve`.
@@ -79,17 +81,26 @@ impl ClientPort {
     ///
     /// *Panics*: outside a `LocalSet` (an actix arbiter has one).
     pub async fn serve(self) {
-        let Self { listener, tls, server } = self;
-        if let Some(access) = server.security().access.clone() {
+        let Self { listener, member, tls, server } = self;
+        if let Some(access) = server.security().access.clone().filter(|_| member == 0) {
             spawn_local(lease::keep(Rc::clone(&server), access));
         }
+        let mut handed = server.group().take_inbox(member);
+        let start = |stream: TcpStream, slot| match &tls {
+            Some(tls) => spawn_local(Rc::clone(tls).serve(stream, slot, Rc::clone(&server))),
+            None => spawn_local(Connection::new(Stream::plain(stream), slot, Rc::clone(&server))),
+        };
         let (mut refused, mut failed) = (LogThrottle::default(), LogThrottle::default());
         loop {
             tokio::select! {
                 biased;
                 () = server.stopped() => break,
-                accepted = listener.accept() => match accepted {
-                    Ok((stream, address)) => admit(stream, address, &server, tls.as_ref(), &mut refused),
+                Some((stream, slot)) = handed.recv() => match TcpStream::from_std(stream) {
+                    Ok(stream) => drop(start(stream, slot)),
+                    Err(error) => tracing::debug!(%error, "cannot poll a client connection"),
+                },
+                accepted = accept(listener.as_ref()) => match accepted {
+                    Ok((stream, address)) => admit(stream, address, server.group(), &mut refused),
                     Err(error) => {
                         if let Some(times) = failed.is_due() {
                             tracing::warn!(%error, times, "cannot accept a client connection");
@@ -99,14 +110,14 @@ impl ClientPort {
                 },
             }
         }
-        drop(listener);
+        drop((listener, handed));
         // Refuse requests that are still in transit. Closing at once would leave their clients with an unknown outcome.
         tokio::time::sleep(SHUTDOWN_GRACE).await;
         server.close();
         if let Some(tls) = tls {
             tls.close();
         }
-        server.drained().await;
+        server.group().slots.drained(member).await;
     }
 }
 
@@ -130,14 +141,16 @@ impl LogThrottle {
     }
 }
 
-fn admit(
-    stream: TcpStream,
-    address: SocketAddr,
-    server: &Rc<Server>,
-    tls: Option<&Rc<Negotiator>>,
-    refused: &mut LogThrottle,
-) {
-    let slot = match server.enter(address.ip().to_canonical()) {
+async fn accept(listener: Option<&TcpListener>) -> io::Result<(TcpStream, SocketAddr)> {
+    match listener {
+        Some(listener) => listener.accept().await,
+        None => std::future::pending().await,
+    }
+}
+
+/// Hands a connection to the thread that has the fewest, if the limits allow it.
+fn admit(stream: TcpStream, address: SocketAddr, group: &PortGroup, refused: &mut LogThrottle) {
+    let slot = match group.slots.enter(address.ip().to_canonical()) {
         Ok(slot) => slot,
         Err(full) => {
             if let Some(times) = refused.is_due() {
@@ -149,10 +162,11 @@ fn admit(
     if let Err(error) = stream.set_nodelay(true) {
         tracing::debug!(%error, "cannot set TCP_NODELAY");
     }
-    match tls {
-        Some(tls) => spawn_local(Rc::clone(tls).serve(stream, slot, Rc::clone(server))),
-        None => spawn_local(Connection::new(Stream::plain(stream), slot, Rc::clone(server))),
-    };
+    match stream.into_std() {
+        // A member that has stopped closes the connection.
+        Ok(stream) => drop(group.members[slot.member].send((stream, slot))),
+        Err(error) => tracing::debug!(%error, "cannot hand over a client connection"),
+    }
 }
 
 impl PortHandle {
@@ -175,11 +189,6 @@ impl PortHandle {
             _ => "MOVED_NODE",
         };
         self.server.announce_topology(address, change);
-    }
-
-    /// Stores a trace received from another node, so that clients can read it here too.
-    pub fn add_remote_trace(&self, session: TraceSession) {
-        self.server.traces().add_remote(session);
     }
 
     /// Refuses new connections and requests. `serve` returns once the requests in flight are answered.

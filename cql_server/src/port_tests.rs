@@ -272,6 +272,7 @@ fn only_cell(message: &Message) -> Option<&[u8]> {
 
 mod errors;
 mod flow;
+mod group;
 mod handshake;
 mod limits;
 mod logins;

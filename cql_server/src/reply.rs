@@ -13,6 +13,7 @@ use cql_txn::{Bound, Ddl, Outcome, Projection, Scanned, TxnResult, decode_result
 use protocol::{Blob, TxnId, TxnKind, TxnTrace};
 use std::cell::RefCell;
 use std::rc::Rc;
+use std::sync::Arc;
 use tokio::task::{AbortHandle, spawn_local};
 
 /// The pending response to a request. If dropped unanswered, it tells the client that the outcome is unknown.
@@ -20,7 +21,7 @@ pub(crate) struct Reply {
     /// Counts the request as in flight until the response is queued.
     permit: Permit,
     server: Rc<Server>,
-    statement: Rc<Statement>,
+    statement: Arc<Statement>,
     stream: i16,
     metadata: Metadata,
     asked: RequestOptions,
@@ -47,7 +48,7 @@ pub(crate) struct ReplyOptions {
 impl Reply {
     pub(crate) fn new(
         (server, permit): (Rc<Server>, Permit),
-        statement: Rc<Statement>,
+        statement: Arc<Statement>,
         ReplyOptions { stream, metadata, asked }: ReplyOptions,
         kind: TxnKind,
     ) -> Self {
@@ -146,7 +147,7 @@ impl Reply {
         match outcome {
             Outcome::Void => self.send(put_void),
             Outcome::Rows(rows) => {
-                let statement = Rc::clone(&self.statement);
+                let statement = Arc::clone(&self.statement);
                 match statement.columns() {
                     Some(columns) => {
                         let metadata = if statement.first_column().is_some() { Metadata::Full } else { self.metadata };
@@ -178,7 +179,7 @@ impl Reply {
 
     /// Sends one page of a SELECT.
     pub(crate) fn deliver_page(mut self, page: Scanned) {
-        let statement = Rc::clone(&self.statement);
+        let statement = Arc::clone(&self.statement);
         let Some(columns) = statement.columns() else {
             return self.fail(&Error::Server("internal error: rows without result columns".into()));
         };

@@ -2,8 +2,8 @@
 
 use crate::wire::Put;
 use crate::wire_type::{Cell, ColumnType, digest, inet};
-use std::cell::OnceCell;
 use std::net::SocketAddr;
+use std::sync::OnceLock;
 
 const KIND_VOID: i32 = 1;
 const KIND_ROWS: i32 = 2;
@@ -33,7 +33,7 @@ pub(crate) struct Columns {
     global: bool,
     specs: Vec<u8>,
     /// Computed lazily, because unprepared statements never need the id.
-    id: OnceCell<[u8; 16]>,
+    id: OnceLock<[u8; 16]>,
 }
 
 /// The column metadata that a result includes.
@@ -63,7 +63,7 @@ impl Columns {
             specs.put_string(column.name);
             column.ty.put(&mut specs);
         }
-        Self { count: columns.len() as i32, global, specs, id: OnceCell::new() }
+        Self { count: columns.len() as i32, global, specs, id: OnceLock::new() }
     }
 
     /// Digest of the columns, the "result metadata id" of version 5.

@@ -20,7 +20,7 @@ use tokio::time::timeout;
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs `scan` and answers its client when it is done.
-pub(crate) fn begin(server: Rc<Server>, statement: Rc<Statement>, mut reply: Reply, mut scan: Scan) {
+pub(crate) fn begin(server: Rc<Server>, statement: Arc<Statement>, mut reply: Reply, mut scan: Scan) {
     drop(spawn_local(async move {
         match run(&server, &statement, &mut reply, &mut scan).await {
             Ok(Some(result)) => reply.deliver_result(result),
@@ -36,7 +36,7 @@ pub(crate) fn begin(server: Rc<Server>, statement: Rc<Statement>, mut reply: Rep
 /// Submits `bound`, the first [`ScanStep::Attempt`] of `scan`. Starts a task only if its result is not the whole answer.
 pub(crate) fn attempt(
     server: &Rc<Server>,
-    statement: Rc<Statement>,
+    statement: Arc<Statement>,
     mut reply: Reply,
     mut scan: Scan,
     mut bound: Bound,

@@ -1,11 +1,12 @@
-//! The state that all connections of a port share. It is confined to one thread.
+//! The state that the connections of one thread of a port share.
 
-use crate::admission::{Admission, ConnectionSlot, ConnectionSlots, Full, Permit};
+use crate::admission::{Admission, Permit};
 use crate::backend::Backend;
 use crate::config::PortConfig;
 use crate::envelope::{Prefix, opcode};
 use crate::error::Error;
-use crate::outbox::{Outbox, Subscriptions, UnsentBytes};
+use crate::group::PortGroup;
+use crate::outbox::{Outbox, Subscriptions, replace_share};
 use crate::response::{put_node_event, put_schema_event};
 use crate::schema_events::changes;
 use crate::security::Security;
@@ -27,50 +28,35 @@ const EVENT_STREAM: i16 = -1;
 
 pub(crate) struct Server {
     backend: Rc<dyn Backend>,
-    config: PortConfig,
+    group: Arc<PortGroup>,
     security: Security,
-    renewals: Renewals,
     admission: Admission,
     statements: Statements,
     outboxes: RefCell<Vec<Weak<Outbox>>>,
     /// The schema up to which change events have been sent.
     announced: RefCell<Arc<Schema>>,
     scratch: RefCell<Vec<u8>>,
-    slots: Rc<ConnectionSlots>,
-    traces: Traces,
-    /// Limits the concurrent partition reads of scans, so that they cannot use all of the node's admission capacity.
-    scan_reads: Arc<Semaphore>,
-    /// Unsent response bytes of all connections.
-    waiting: Rc<UnsentBytes>,
-    /// Bytes of requests that have not arrived in full, over all connections.
-    held_input: Cell<usize>,
     is_stopping: Cell<bool>,
     /// Once set, connections close as soon as they have no request in flight.
     is_closing: Cell<bool>,
-    /// Notified when shutdown starts and whenever a connection closes.
+    /// Notified when shutdown starts.
     state_changed: Notify,
 }
 
 impl Server {
-    pub(crate) fn new(config: PortConfig, backend: Rc<dyn Backend>) -> Self {
+    pub(crate) fn new(group: Arc<PortGroup>, backend: Rc<dyn Backend>) -> Self {
         Self {
             security: backend.security(),
-            renewals: Renewals::default(),
-            admission: Admission::new(config.in_flight_max),
-            statements: Statements::new(&config),
+            admission: Admission::new(group.config.in_flight_max, Arc::clone(&group.in_flight)),
+            statements: Statements::new(&group),
             outboxes: RefCell::default(),
             announced: RefCell::new(backend.schema()),
             scratch: RefCell::new(Vec::with_capacity(SCRATCH_BYTES)),
-            traces: Traces::default(),
-            scan_reads: Arc::new(Semaphore::new(config.scan_reads_max)),
-            slots: Rc::new(ConnectionSlots::new(config.connections_max, config.connections_per_address_max)),
-            waiting: Rc::new(UnsentBytes::new(config.output_total_max_bytes)),
-            held_input: Cell::new(0),
             is_stopping: Cell::new(false),
             is_closing: Cell::new(false),
             state_changed: Notify::new(),
             backend,
-            config,
+            group,
         }
     }
 
@@ -79,7 +65,7 @@ impl Server {
     }
 
     pub(crate) fn config(&self) -> &PortConfig {
-        &self.config
+        &self.group.config
     }
 
     pub(crate) fn security(&self) -> &Security {
@@ -87,7 +73,7 @@ impl Server {
     }
 
     pub(crate) fn renewals(&self) -> &Renewals {
-        &self.renewals
+        &self.group.renewals
     }
 
     pub(crate) fn statements(&self) -> &Statements {
@@ -105,15 +91,15 @@ impl Server {
     /// Stores a finished trace and sends it to the other nodes.
     pub(crate) fn traced(&self, session: TraceSession) {
         self.backend.broadcast_trace(&session);
-        self.traces.add(session);
+        self.group.traces.add(session);
     }
 
     pub(crate) fn scan_reads(&self) -> &Arc<Semaphore> {
-        &self.scan_reads
+        &self.group.scan_reads
     }
 
     pub(crate) fn traces(&self) -> &Traces {
-        &self.traces
+        &self.group.traces
     }
 
     /// The buffer every read goes through; borrowed for one read at a time.
@@ -126,14 +112,14 @@ impl Server {
         if self.is_stopping.get() {
             return Err(Error::Overloaded("this node is stopping: use another".into()));
         }
-        if outbox.in_flight() >= self.config.connection_in_flight_max {
-            let max = self.config.connection_in_flight_max;
+        if outbox.in_flight() >= self.group.config.connection_in_flight_max {
+            let max = self.group.config.connection_in_flight_max;
             return Err(Error::Overloaded(format!(
                 "{max} requests are in flight on this connection: send fewer at once"
             )));
         }
         self.admission.enter(outbox).ok_or_else(|| {
-            let max = self.config.in_flight_max;
+            let max = self.group.config.in_flight_max;
             Error::Overloaded(format!("{max} requests are in flight at this node: try later or another node"))
         })
     }
@@ -144,13 +130,13 @@ impl Server {
 
     /// Checks a transaction against the limits on keys and bytes.
     pub(crate) fn check_size(&self, bound: &Bound) -> Result<(), Error> {
-        let (keys, keys_max) = (bound.keys.len(), self.config.txn_keys_max);
+        let (keys, keys_max) = (bound.keys.len(), self.group.config.txn_keys_max);
         if keys > keys_max {
             return Err(Error::Invalid(format!(
                 "the transaction touches {keys} keys; the limit here is {keys_max} (txn_keys_max): split it"
             )));
         }
-        let (bytes, bytes_max) = (bound.body.bytes.len(), self.config.txn_max_bytes);
+        let (bytes, bytes_max) = (bound.body.bytes.len(), self.group.config.txn_max_bytes);
         if bytes > bytes_max {
             return Err(Error::Invalid(format!(
                 "the transaction has {bytes} bytes; the limit here is {bytes_max} (txn_max): split it"
@@ -159,33 +145,26 @@ impl Server {
         Ok(())
     }
 
-    /// Admits a connection if the connection limits allow it.
-    pub(crate) fn enter(&self, address: IpAddr) -> Result<ConnectionSlot, Full> {
-        self.slots.enter(address)
-    }
-
-    /// Reports that a connection has released its slot.
-    pub(crate) fn connection_closed(&self) {
-        self.state_changed.notify_waiters();
+    pub(crate) fn group(&self) -> &PortGroup {
+        &self.group
     }
 
     /// Updates a connection's buffered input from `held` to `now` bytes; returns `false` if growth exceeds the port's
     /// limit.
     pub(crate) fn hold_input(&self, held: &mut usize, now: usize) -> bool {
-        let total = self.held_input.get() - *held + now;
-        self.held_input.set(total);
+        let total = replace_share(&self.group.held_input, *held, now);
         let grows = now > *held;
         *held = now;
-        !grows || total <= self.config.input_max_bytes
+        !grows || total <= self.group.config.input_max_bytes
     }
 
     pub(crate) fn connections(&self) -> usize {
-        self.slots.taken()
+        self.group.slots.taken()
     }
 
     /// Creates the outbox of a new connection and registers it for event delivery.
     pub(crate) fn open_outbox(&self, client: IpAddr) -> Rc<Outbox> {
-        let outbox = Rc::new(Outbox::new(self.config.output_max_bytes, &self.waiting).of(client));
+        let outbox = Rc::new(Outbox::new(self.group.config.output_max_bytes, &self.group.unsent).of(client));
         let mut outboxes = self.outboxes.borrow_mut();
         outboxes.retain(|known| known.strong_count() > 0);
         outboxes.push(Rc::downgrade(&outbox));
@@ -250,13 +229,6 @@ impl Server {
     /// Returns once [`Server::stop`] was called.
     pub(crate) async fn stopped(&self) {
         while !self.is_stopping.get() {
-            self.state_changed.notified().await;
-        }
-    }
-
-    /// Returns once no connection is left.
-    pub(crate) async fn drained(&self) {
-        while self.connections() > 0 {
             self.state_changed.notified().await;
         }
     }

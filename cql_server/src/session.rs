@@ -259,7 +259,7 @@ impl Session {
 
     fn run(
         &mut self,
-        statement: Rc<Statement>,
+        statement: Arc<Statement>,
         schema: &Schema,
         parameters: &Parameters<'_>,
         manner: ReplyOptions,
@@ -299,7 +299,7 @@ impl Session {
                 let scan = match prepared.scan(values, moment.as_ref(), schema, paging, version)? {
                     Some(scan) if !scan.is_attempting() => {
                         let reply = begin(TxnKind::Read)?;
-                        scan::begin(Rc::clone(&self.server), Rc::clone(&statement), reply, scan);
+                        scan::begin(Rc::clone(&self.server), Arc::clone(&statement), reply, scan);
                         return Ok(());
                     }
                     None if parameters.page.state.is_some() => return Err(no_page()),
@@ -317,7 +317,7 @@ impl Session {
                 {
                     self.server.check_size(&bound)?;
                     let reply = begin(bound.kind)?;
-                    scan::attempt(&self.server, Rc::clone(&statement), reply, scan, bound);
+                    scan::attempt(&self.server, Arc::clone(&statement), reply, scan, bound);
                     return Ok(());
                 }
                 let mut bound = prepared.bind_at(values, moment.as_ref(), schema, version)?;
@@ -351,15 +351,15 @@ impl Session {
     }
 
     /// Admits a request and creates its pending response.
-    fn reply(&self, statement: &Rc<Statement>, manner: ReplyOptions, kind: TxnKind) -> Result<Reply, Error> {
+    fn reply(&self, statement: &Arc<Statement>, manner: ReplyOptions, kind: TxnKind) -> Result<Reply, Error> {
         let permit = self.server.admit(&self.outbox)?;
-        Ok(Reply::new((Rc::clone(&self.server), permit), Rc::clone(statement), manner, kind))
+        Ok(Reply::new((Rc::clone(&self.server), permit), Arc::clone(statement), manner, kind))
     }
 
     fn run_on_roles(
         &self,
         parsed: &RoleStatement,
-        statement: &Rc<Statement>,
+        statement: &Arc<Statement>,
         values: &[Value<'_>],
         manner: ReplyOptions,
     ) -> Result<(), Error> {
@@ -380,7 +380,7 @@ impl Session {
     fn read_system(
         &self,
         select: &SystemSelect,
-        statement: &Rc<Statement>,
+        statement: &Arc<Statement>,
         values: &[Value<'_>],
         manner: ReplyOptions,
     ) -> Result<(), Error> {
@@ -408,13 +408,13 @@ impl Session {
             }
             Source::Node(table) => {
                 let permit = self.server.admit(&self.outbox)?;
-                let read = VirtualRead::new(permit, Rc::clone(statement), manner, wanted);
+                let read = VirtualRead::new(permit, Arc::clone(statement), manner, wanted);
                 self.server.backend().snapshot(table, Box::new(move |rows| read.deliver(&rows)));
             }
             Source::Estimates => {
                 let (permit, server, table) =
                     (self.server.admit(&self.outbox)?, Rc::clone(&self.server), select.table());
-                let read = VirtualRead::new(permit, Rc::clone(statement), manner, wanted);
+                let read = VirtualRead::new(permit, Arc::clone(statement), manner, wanted);
                 let answer = move |sizes: Vec<_>| read.deliver(&estimates::rows(table, server.backend(), &sizes));
                 self.server.backend().snapshot(VirtualTable::TableSizes, Box::new(answer));
             }
@@ -422,7 +422,7 @@ impl Session {
                 let (id, text) = outcomes::asked_for(select, &wanted)?;
                 check_origin(id, &self.server.backend().nodes())?;
                 let permit = self.server.admit(&self.outbox)?;
-                let read = VirtualRead::new(permit, Rc::clone(statement), manner, wanted);
+                let read = VirtualRead::new(permit, Arc::clone(statement), manner, wanted);
                 let answer = move |txn_outcome| read.deliver(&[outcomes::row(text, &txn_outcome)]);
                 self.server.backend().lookup_outcome(id, Box::new(answer));
             }

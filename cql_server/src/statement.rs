@@ -11,8 +11,8 @@ use cql_txn::roles::{self, Actor, Need, RoleStatement, Secret};
 use cql_txn::{Action, Ddl, Schema, TransactionalMode, Value};
 use protocol::ClusterVersion;
 use std::borrow::Cow;
-use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::OnceLock;
 
 /// The id of a prepared statement, which is the same on every node.
 pub(crate) type StatementId = [u8; 16];
@@ -53,11 +53,11 @@ pub(crate) struct Statement {
     /// The keyspace of unqualified names; `None` if all names are qualified.
     keyspace: Option<String>,
     /// Computed lazily, because most unprepared statements never need the id.
-    id: OnceCell<StatementId>,
+    id: OnceLock<StatementId>,
     generation: Generation,
     plan: Plan,
     /// Computed lazily, because a node without logins never checks them.
-    needs: OnceCell<Vec<Need>>,
+    needs: OnceLock<Vec<Need>>,
     markers: Columns,
     marker_names: Vec<String>,
     key_markers: Vec<u16>,
@@ -144,10 +144,10 @@ impl Statement {
         Self {
             text: text.to_owned(),
             keyspace: keyspace.map(str::to_owned),
-            id: OnceCell::new(),
+            id: OnceLock::new(),
             generation: target.generation(),
             plan,
-            needs: OnceCell::new(),
+            needs: OnceLock::new(),
             markers: Columns::new(&[]),
             marker_names: Vec::new(),
             key_markers: Vec::new(),

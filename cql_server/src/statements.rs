@@ -3,12 +3,14 @@
 use crate::clock_cache::ClockCache;
 use crate::config::PortConfig;
 use crate::error::Error;
+use crate::group::PortGroup;
 use crate::statement::{Plan, Statement, StatementId, Target};
 use cql_txn::{Moment, TransactionalMode};
 use std::cell::{Cell, RefCell};
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher;
-use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// The maximum number of cached QUERY texts.
@@ -18,10 +20,27 @@ const TEXTS_MAX_BYTES: usize = 4 << 20;
 /// The number of slots for hashes of recently seen texts; a power of two.
 const SEEN: usize = 4096;
 
-/// The caches of one port. An entry from an older generation is prepared again on its next use.
+type ById = ClockCache<StatementId, Arc<Statement>>;
+
+/// The prepared statements of a port.
+pub(crate) struct PreparedStatements(Mutex<ById>);
+
+impl PreparedStatements {
+    pub(crate) fn new(config: &PortConfig) -> Self {
+        Self(Mutex::new(ClockCache::new(config.prepared_max, config.prepared_max_bytes)))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, ById> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The caches of one thread of a port. An entry from an older generation is prepared again on its next use.
 pub(crate) struct Statements {
-    prepared: RefCell<ClockCache<StatementId, Rc<Statement>>>,
-    texts: RefCell<ClockCache<u64, Rc<Statement>>>,
+    prepared: Arc<PreparedStatements>,
+    /// The prepared statements that this thread has used recently, so that it does not contend with others for the lock.
+    recent: Option<RefCell<ById>>,
+    texts: RefCell<ClockCache<u64, Arc<Statement>>>,
     /// A text is cached only when it is seen twice, so that one-off texts with literals do not evict others.
     seen: RefCell<Vec<u64>>,
     /// Randomly keyed, so that clients cannot craft colliding texts.
@@ -32,9 +51,13 @@ pub(crate) struct Statements {
 }
 
 impl Statements {
-    pub(crate) fn new(config: &PortConfig) -> Self {
+    pub(crate) fn new(group: &PortGroup) -> Self {
+        let config = &group.config;
+        let recent =
+            || RefCell::new(ClockCache::new(config.prepared_max, config.prepared_max_bytes / group.members.len()));
         Self {
-            prepared: RefCell::new(ClockCache::new(config.prepared_max, config.prepared_max_bytes)),
+            prepared: Arc::clone(&group.prepared),
+            recent: (group.members.len() > 1).then(recent),
             texts: RefCell::new(ClockCache::new(TEXTS_MAX, TEXTS_MAX_BYTES)),
             seen: RefCell::new(vec![0; SEEN]),
             hasher: RandomState::new(),
@@ -59,51 +82,57 @@ impl Statements {
         text: &str,
         keyspace: Option<&str>,
         target: Target<'_>,
-    ) -> Result<Rc<Statement>, Error> {
+    ) -> Result<Arc<Statement>, Error> {
         let statement = Statement::of(text, keyspace, target, self.default_mode)?;
-        let known = self.prepared.borrow().get(&statement.id()).cloned();
-        Ok(match known {
-            Some(known) if known.generation() == target.generation() => known,
-            Some(known) => self.keep(statement.replacing(&known)),
-            None => self.keep(statement),
-        })
+        let mut prepared = self.prepared.lock();
+        let statement = match prepared.get(&statement.id()) {
+            Some(known) if known.generation() == target.generation() => return Ok(self.note(Arc::clone(known))),
+            Some(known) => Arc::new(statement.replacing(known)),
+            None => Arc::new(statement),
+        };
+        prepared.insert(statement.id(), Arc::clone(&statement), statement.weight());
+        Ok(self.note(statement))
     }
 
-    fn keep(&self, statement: Statement) -> Rc<Statement> {
-        let statement = Rc::new(statement);
-        let mut prepared = self.prepared.borrow_mut();
-        prepared.insert(statement.id(), Rc::clone(&statement), statement.weight());
+    fn note(&self, statement: Arc<Statement>) -> Arc<Statement> {
+        if let Some(recent) = &self.recent {
+            recent.borrow_mut().insert(statement.id(), Arc::clone(&statement), statement.weight());
+        }
         statement
     }
 
     /// The prepared statement `id`, updated to `target`.
     ///
     /// *Errors*: Unprepared if it is not cached; a prepare error if it is no longer valid for `target`.
-    pub(crate) fn prepared(&self, id: &[u8], target: Target<'_>) -> Result<Rc<Statement>, Error> {
+    pub(crate) fn prepared(&self, id: &[u8], target: Target<'_>) -> Result<Arc<Statement>, Error> {
         let key = StatementId::try_from(id).map_err(|_| Error::Unprepared(id.to_vec()))?;
-        let known = self.prepared.borrow().get(&key).cloned().ok_or_else(|| Error::Unprepared(id.to_vec()))?;
+        let recent = self.recent.as_ref().and_then(|recent| recent.borrow().get(&key).cloned());
+        if let Some(recent) = recent.filter(|recent| recent.generation() == target.generation()) {
+            return Ok(recent);
+        }
+        let known = self.prepared.lock().get(&key).cloned().ok_or_else(|| Error::Unprepared(id.to_vec()))?;
         if known.generation() == target.generation() {
-            Ok(known)
+            Ok(self.note(known))
         } else {
             self.prepare(known.text(), known.keyspace(), target)
         }
     }
 
     /// The statement for the text of a QUERY, from the cache if possible.
-    pub(crate) fn text(&self, text: &str, keyspace: Option<&str>, target: Target<'_>) -> Result<Rc<Statement>, Error> {
+    pub(crate) fn text(&self, text: &str, keyspace: Option<&str>, target: Target<'_>) -> Result<Arc<Statement>, Error> {
         // The hash is never zero, which marks an empty slot in `seen`.
         let hash = self.hasher.hash_one((keyspace, text)) | 1;
         let known = self.texts.borrow().get(&hash).cloned();
-        let fits = |known: &Rc<Statement>| known.generation() == target.generation() && known.is_of(text, keyspace);
+        let fits = |known: &Arc<Statement>| known.generation() == target.generation() && known.is_of(text, keyspace);
         if let Some(known) = known.filter(fits) {
             return Ok(known);
         }
-        let statement = Rc::new(Statement::of(text, keyspace, target, self.default_mode)?);
+        let statement = Arc::new(Statement::of(text, keyspace, target, self.default_mode)?);
         let mut seen = self.seen.borrow_mut();
         let slot = &mut seen[(hash >> 32) as usize % SEEN];
         // A role statement may contain a password, which should not stay in memory.
         if *slot == hash && !matches!(statement.plan(), Plan::Roles(_)) {
-            self.texts.borrow_mut().insert(hash, Rc::clone(&statement), statement.weight());
+            self.texts.borrow_mut().insert(hash, Arc::clone(&statement), statement.weight());
         }
         *slot = hash;
         Ok(statement)

@@ -7,9 +7,9 @@ use cql_txn::Moment;
 use cql_txn::roles::Actor;
 use protocol::message::{TraceEvent, TraceSession};
 use protocol::{TxnId, TxnTrace};
-use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The number of sessions kept; the oldest is evicted first.
 const SESSIONS_MAX: usize = 256;
@@ -22,11 +22,15 @@ const SESSION_MAX_BYTES: usize = 16 << 10;
 
 /// The trace sessions that this node retains.
 #[derive(Default)]
-pub(crate) struct Traces(RefCell<VecDeque<TraceSession>>);
+pub(crate) struct Traces(Mutex<VecDeque<TraceSession>>);
 
 impl Traces {
+    fn lock(&self) -> MutexGuard<'_, VecDeque<TraceSession>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub(crate) fn add(&self, session: TraceSession) {
-        let mut sessions = self.0.borrow_mut();
+        let mut sessions = self.lock();
         if sessions.len() >= SESSIONS_MAX {
             sessions.pop_front();
         }
@@ -43,13 +47,13 @@ impl Traces {
 
     /// The sessions of the requests that `actor` made.
     pub(crate) fn of(&self, actor: &Actor) -> Self {
-        let (sessions, owner) = (self.0.borrow(), owner_parameters(actor));
-        Self(RefCell::new(sessions.iter().filter(|session| session.parameters.ends_with(&owner)).cloned().collect()))
+        let (sessions, owner) = (self.lock(), owner_parameters(actor));
+        Self(Mutex::new(sessions.iter().filter(|session| session.parameters.ends_with(&owner)).cloned().collect()))
     }
 
     /// Maps `show` over the sessions, oldest first.
     pub(crate) fn show<T>(&self, show: impl FnMut(&TraceSession) -> T) -> Vec<T> {
-        self.0.borrow().iter().map(show).collect()
+        self.lock().iter().map(show).collect()
     }
 }
 

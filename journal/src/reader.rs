@@ -124,7 +124,7 @@ pub(crate) enum ReaderRequest {
 }
 
 pub(crate) struct Read {
-    store: u16,
+    stores: Vec<u16>,
     id: RecordId,
     after: BytePosition,
     answer: Answer,
@@ -156,9 +156,14 @@ impl Reader {
     /// # Errors
     /// `ReadsFull` if the queue is full (the callback is dropped), `Closed` after the journal has stopped.
     pub fn read(&self, store: u16, id: &RecordId, after: BytePosition, answer: Answer) -> Result<(), Error> {
+        self.read_all(&[store], id, after, answer)
+    }
+
+    /// Like [`Reader::read`], with the records of one store after those of the other.
+    pub fn read_all(&self, stores: &[u16], id: &RecordId, after: BytePosition, answer: Answer) -> Result<(), Error> {
         let pending = self.waiting.fetch_add(1, Ordering::Relaxed);
         let sent = if pending < self.reads_max {
-            let request = ReaderRequest::Read(Read { store, id: *id, after, answer });
+            let request = ReaderRequest::Read(Read { stores: stores.to_vec(), id: *id, after, answer });
             self.requests.try_send(request).map_err(|refused| match refused {
                 TrySendError::Full(_) => Error::ReadsFull { max: self.reads_max },
                 TrySendError::Disconnected(_) => Error::Closed("journal reader"),
@@ -293,7 +298,10 @@ impl ReaderThread {
         let found = match &self.failed {
             // The result would lack the records that were never written.
             Some(text) if read.after > self.written => Err(Error::Poisoned(text.clone())),
-            _ => self.records.read(&self.index, read.store, &read.id),
+            _ => read.stores.iter().try_fold(Vec::new(), |mut found, store| {
+                found.extend(self.records.read(&self.index, *store, &read.id)?);
+                Ok(found)
+            }),
         };
         self.waiting.fetch_sub(1, Ordering::Relaxed);
         (read.answer)(found);

@@ -9,6 +9,7 @@ use crate::segment::{self, BadHeader, Mark, SEGMENT_HEADER_SIZE, SegmentHeader};
 use crate::shutdown_marker::ShutdownMarker;
 use crate::spare::check_newest;
 use crate::{BytePosition, Error, Index, Options, Replay, SyncMode, Warning};
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -33,6 +34,11 @@ impl VerifiedLog {
             contents.warnings.push(Warning::PeriodicSync { interval });
         }
         Ok(Self { dir: dir.to_path_buf(), options: options.clone(), disk, contents })
+    }
+
+    /// The stores that have indexed records, in ascending order.
+    pub fn stores(&self) -> impl Iterator<Item = u16> {
+        self.contents.stores.iter().copied()
     }
 
     /// All records before the torn tail, if any. They are only known to be durable once the log is opened for writing.
@@ -69,6 +75,7 @@ pub(crate) struct LogContents {
     pub(crate) unfinished: Option<u64>,
     pub(crate) end: BytePosition,
     pub(crate) index: Index,
+    stores: BTreeSet<u16>,
     pub(crate) retained: RetainedRecords,
     pub(crate) hlc: Option<u64>,
     pub(crate) warnings: Vec<Warning>,
@@ -189,6 +196,7 @@ impl LogContents {
         if kind.is_indexed() {
             let placement = Placement { store: head.store, id: head.id, segment: number, offset: offset as u32 };
             self.index.insert(&placement);
+            self.stores.insert(head.store);
         } else {
             self.retained.note(kind, head, payload, number);
         }

@@ -1,9 +1,10 @@
 //! The node's hybrid logical clock. It reserves ranges in the journal so that a restart never reissues a value.
 
+use crate::atomic::{AtomicU64, Ordering};
 use crate::id::NodeId;
 use crate::time::{Micros, Now};
 use crate::timestamp::{Ballot, Epoch, Hlc, Timestamp, TxnId, TxnShape};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::Arc;
 
 /// How far ahead of the wall clock a reservation reaches. A node that restarts at once comes back with a clock at most this far ahead.
 pub const RESERVATION: Micros = Micros::from_secs(2);
@@ -18,7 +19,13 @@ const STRIDE: u64 = 200_000;
 /// Issued values may pass the durable reservation by this much before issuing stops; the journal record already includes it.
 const SLACK: u64 = 100_000;
 
-/// The clock of one node, shared by its stores and coordinators and handed to each turn.
+/// How far a lane may run ahead of the node's clock. One of `n` lanes has a value every `n` microseconds.
+const LANE_LEAD_MAX: u64 = 10_000;
+
+/// The flags of the timestamps that a clock with several lanes witnesses. No transaction id has them.
+const WITNESSED: u8 = 0x0e;
+
+/// The clock of one node, shared by its stores and coordinators and handed to each turn. It is thread-safe.
 ///
 /// Every value it issues is unique on the node, and with the node id unique in the cluster. Ids and ballots leave the node without
 /// a record of their own, so they are issued only up to the durable reservation; a witnessed timestamp is journalled before it
@@ -27,9 +34,24 @@ const SLACK: u64 = 100_000;
 pub struct NodeClock {
     node: NodeId,
     epoch: Epoch,
+    shared: Arc<Shared>,
+    lane: Option<Lane>,
+}
+
+#[derive(Debug)]
+struct Shared {
     last: AtomicU64,
     reserved: AtomicU64,
     wanted: AtomicU64,
+}
+
+/// Issues the ids and ballots that equal `index` modulo `count`. They do not advance the other lanes, because each
+/// skips up to `count` values.
+#[derive(Debug)]
+struct Lane {
+    index: u64,
+    count: u64,
+    last: AtomicU64,
 }
 
 impl NodeClock {
@@ -37,7 +59,20 @@ impl NodeClock {
     ///
     /// It issues nothing until [`NodeClock::reserved`] reports a durable reservation.
     pub fn new(node: NodeId, epoch: Epoch, resume_at: Hlc) -> Self {
-        Self { node, epoch, last: AtomicU64::new(resume_at.0), reserved: AtomicU64::new(0), wanted: AtomicU64::new(0) }
+        let [last, reserved, wanted] = [resume_at.0, 0, 0].map(AtomicU64::new);
+        Self { node, epoch, shared: Arc::new(Shared { last, reserved, wanted }), lane: None }
+    }
+
+    /// Divides the clock among `count` coordinators, so that an id tells which of them issued it.
+    pub fn lanes(self, count: usize) -> Vec<Self> {
+        let (Self { node, epoch, shared, .. }, count) = (self, count as u64);
+        let lane = |index| (count > 1).then(|| Lane { index, count, last: AtomicU64::new(0) });
+        (0..count).map(|index| Self { node, epoch, shared: Arc::clone(&shared), lane: lane(index) }).collect()
+    }
+
+    /// The one of `count` lanes that issued `id`, if this node did.
+    pub fn lane_of(id: TxnId, count: usize) -> usize {
+        (id.hlc().0 % count as u64) as usize
     }
 
     /// The node that owns the clock.
@@ -52,40 +87,49 @@ impl NodeClock {
 
     /// The current reading, without issuing anything.
     pub fn read(&self, now: Now) -> Hlc {
-        Hlc(self.last.load(Ordering::Relaxed).max(now.wall.0))
+        Hlc(self.shared.last.load(Ordering::Relaxed).max(now.wall.0))
     }
 
     /// The reservation to make durable now, if the present one runs out within half its span.
     pub fn reservation_due(&self, now: Now) -> Option<Hlc> {
-        let asked = self.wanted.load(Ordering::Relaxed).min(now.wall.0 + LEAD_MAX.0);
-        let ahead = self.last.load(Ordering::Relaxed).max(asked);
+        let asked = self.shared.wanted.load(Ordering::Relaxed).min(now.wall.0 + LEAD_MAX.0);
+        let ahead = self.shared.last.load(Ordering::Relaxed).max(asked);
         let upto = |span: u64, stride: u64| (now.wall.0 + span).max(ahead + stride);
-        let is_due = upto(RESERVATION.0 / 2, STRIDE / 2) > self.reserved.load(Ordering::Relaxed);
+        let is_due = upto(RESERVATION.0 / 2, STRIDE / 2) > self.shared.reserved.load(Ordering::Relaxed);
         is_due.then(|| Hlc(upto(RESERVATION.0, STRIDE) + SLACK))
     }
 
     /// Records that a reservation up to `upto` is durable.
     pub fn reserved(&self, upto: Hlc) {
-        self.reserved.fetch_max(upto.0.saturating_sub(SLACK), Ordering::Relaxed);
+        self.shared.reserved.fetch_max(upto.0.saturating_sub(SLACK), Ordering::Relaxed);
     }
 
-    /// The next value for an id or ballot; `None` while the reservation is exhausted, for example during a stalled
-    /// fsync.
-    fn next(&self, now: Now) -> Option<u64> {
-        let reserved = self.reserved.load(Ordering::Relaxed);
-        let next = now.wall.0.min(reserved).max(self.last.load(Ordering::Relaxed) + 1);
+    /// The last value of the sequence from which ids and ballots come.
+    fn issued(&self) -> &AtomicU64 {
+        self.lane.as_ref().map_or(&self.shared.last, |lane| &lane.last)
+    }
+
+    /// The value for an id or ballot that follows `issued`; `None` while the reservation is exhausted, for example
+    /// during a stalled fsync.
+    fn next(&self, now: Now, issued: u64) -> Option<u64> {
+        let reserved = self.shared.reserved.load(Ordering::Relaxed);
+        let mut next = now.wall.0.min(reserved).max(issued + 1);
+        if let Some(Lane { index, count, .. }) = self.lane {
+            next = next.max(self.last().0 + 1);
+            next += (index + count - next % count) % count;
+        }
         (reserved != 0 && next <= reserved + SLACK).then_some(next)
     }
 
     /// Whether the reservation has enough values left for all ids and ballots of one turn.
     pub fn can_issue(&self, now: Now) -> bool {
-        self.next(now).is_some_and(|next| next <= self.reserved.load(Ordering::Relaxed) + SLACK / 2)
+        let reserved = self.shared.reserved.load(Ordering::Relaxed);
+        let limit = (reserved + SLACK / 2).min(self.read(now).0 + LANE_LEAD_MAX);
+        self.next(now, self.issued().load(Ordering::Relaxed)).is_some_and(|next| next <= limit)
     }
 
     fn issue(&self, now: Now) -> Option<Hlc> {
-        let next = self.next(now)?;
-        self.last.store(next, Ordering::Relaxed);
-        Some(Hlc(next))
+        advance(self.issued(), |issued| self.next(now, issued))
     }
 
     /// A fresh transaction id.
@@ -104,103 +148,38 @@ impl NodeClock {
     /// Makes the next reservation extend past a ballot that this node has promised, so that a local recovery can outbid
     /// it without waiting for fsync.
     pub fn reserve_above(&self, above: Ballot) {
-        self.wanted.fetch_max(above.as_timestamp().hlc().0, Ordering::Relaxed);
+        self.shared.wanted.fetch_max(above.as_timestamp().hlc().0, Ordering::Relaxed);
     }
 
     /// Advances the clock past another node's reading `hlc`, as soon as the reservation allows.
     pub fn hear(&self, hlc: Hlc) {
-        if hlc.0 <= self.reserved.load(Ordering::Relaxed) {
-            self.last.fetch_max(hlc.0, Ordering::Relaxed);
+        if hlc.0 <= self.shared.reserved.load(Ordering::Relaxed) {
+            self.shared.last.fetch_max(hlc.0, Ordering::Relaxed);
         } else {
-            self.wanted.fetch_max(hlc.0, Ordering::Relaxed);
+            self.shared.wanted.fetch_max(hlc.0, Ordering::Relaxed);
         }
     }
 
     /// A timestamp of this node, unique and with an hlc above that of `other`.
     pub fn unique_after(&self, now: Now, other: Timestamp) -> Timestamp {
-        let next = now.wall.0.max(self.last.load(Ordering::Relaxed) + 1).max(other.hlc().0 + 1);
-        self.last.store(next, Ordering::Relaxed);
-        Timestamp::new(self.epoch.max(other.epoch()), Hlc(next), 0, self.node)
+        let floor = now.wall.0.max(other.hlc().0 + 1);
+        let next = advance(&self.shared.last, |last| Some(floor.max(last + 1))).unwrap_or_default();
+        let flags = if self.lane.is_some() { WITNESSED } else { 0 };
+        Timestamp::new(self.epoch.max(other.epoch()), next, flags, self.node)
     }
 
-    /// The last value issued; for restarts and checks.
+    /// The last value issued, apart from the ids and ballots of lanes.
     pub fn last(&self) -> Hlc {
-        Hlc(self.last.load(Ordering::Relaxed))
+        Hlc(self.shared.last.load(Ordering::Relaxed))
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn now(wall: u64) -> Now {
-        Now { mono: Micros(0), wall: Micros(wall) }
-    }
-
-    fn clock() -> NodeClock {
-        NodeClock::new(NodeId(1), Epoch(1), Hlc(0))
-    }
-
-    #[test]
-    fn nothing_is_issued_before_a_reservation_is_durable() {
-        let clock = clock();
-        let wall = 10_000_000;
-        assert_eq!(clock.txn_id(now(wall), TxnShape::default()), None);
-        clock.reserved(clock.reservation_due(now(wall)).expect("due at once"));
-        assert!(clock.txn_id(now(wall), TxnShape::default()).is_some());
-    }
-
-    #[test]
-    fn issued_values_stay_below_what_is_durable_when_the_wall_jumps() {
-        let clock = clock();
-        let upto = clock.reservation_due(now(10_000_000)).expect("due");
-        clock.reserved(upto);
-        let id =
-            clock.txn_id(now(9_000_000_000), TxnShape::default()).expect("the clock advances within its reservation");
-        assert!(id.hlc() <= upto);
-    }
-
-    #[test]
-    fn a_restart_from_the_reservation_reissues_nothing() {
-        let clock = clock();
-        let upto = clock.reservation_due(now(10_000_000)).expect("due");
-        clock.reserved(upto);
-        let before = clock.txn_id(now(10_000_001), TxnShape::default()).expect("issued");
-        let after = NodeClock::new(NodeId(1), Epoch(1), upto);
-        after.reserved(after.reservation_due(now(5)).expect("due"));
-        assert!(after.txn_id(now(5), TxnShape::default()).expect("issued") > before);
-    }
-
-    #[test]
-    fn a_promise_extends_the_reservation_past_its_ballot() {
-        let clock = clock();
-        let far = Ballot::new(Epoch(1), Hlc(30_000_000), NodeId(2));
-        clock.reserve_above(far);
-        clock.reserved(clock.reservation_due(now(5_000_000)).expect("due"));
-        let id = clock.txn_id(now(5_000_000), TxnShape::default()).expect("issued");
-        assert!(id.hlc().0 < 6_000_000, "the promised ballot does not advance ids");
-        assert!(clock.ballot(now(5_000_000), far) > Some(far));
-    }
-
-    #[test]
-    fn repeated_restarts_do_not_accumulate_full_reservations() {
-        let mut resume_at = Hlc(0);
-        for _ in 0..20 {
-            let clock = NodeClock::new(NodeId(1), Epoch(1), resume_at);
-            resume_at = clock.reservation_due(now(10_000_000)).expect("due at the start");
-            clock.reserved(resume_at);
-            assert!(clock.txn_id(now(10_000_000), TxnShape::default()).is_some());
-        }
-        assert!(resume_at.0 < 10_000_000 + 5 * RESERVATION.0, "{resume_at:?}");
-    }
-
-    #[test]
-    fn unique_after_passes_the_other_and_never_repeats() {
-        let clock = clock();
-        let far = Timestamp::new(Epoch(2), Hlc(99_000_000), 3, NodeId(9));
-        let first = clock.unique_after(now(5), far);
-        let second = clock.unique_after(now(5), far);
-        assert!(far < first && first < second);
-        assert_eq!(first.epoch(), Epoch(2));
-    }
+/// Replaces `value` by its successor in one atomic step, and returns that.
+fn advance(value: &AtomicU64, successor: impl Fn(u64) -> Option<u64>) -> Option<Hlc> {
+    let mut next = None;
+    let update = |value| {
+        next = successor(value);
+        next
+    };
+    value.fetch_update(Ordering::Relaxed, Ordering::Relaxed, update).ok().and(next).map(Hlc)
 }

@@ -36,6 +36,9 @@ mod txn;
 mod txn_trace;
 mod version;
 
+// `tests/clock_model.rs` compiles the clock with other atomics.
+use std::sync::atomic;
+
 pub use bytes::{Blob, Bytes};
 pub use command::{Command, CommandDiff, Outcome};
 pub use deps::{Dep, DepSet, Deps};

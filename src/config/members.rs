@@ -1,5 +1,6 @@
 //! The nodes of the configuration as members of a cluster.
 
+use super::validate::WORKERS_MAX;
 use super::{Address, Config, NodeEntry};
 use crate::Error;
 use cluster::{Cluster, Member, Metadata, Site};
@@ -56,6 +57,17 @@ impl Config {
     fn site_of(&self, entry: &NodeEntry) -> Site {
         let data_centre = entry.data_centre.as_ref().unwrap_or(&self.cluster.data_centre).clone();
         Site { data_centre, rack: entry.rack.as_ref().unwrap_or(&self.cluster.rack).clone() }
+    }
+
+    /// The number of worker threads of `node`.
+    pub fn workers(&self, node: NodeId) -> u16 {
+        let is_loopback = |address: &Address| matches!(address, Address::Ip(address) if address.ip().is_loopback());
+        let own = self.entry(node).map(|entry| &entry.peer_addr);
+        let is_beside =
+            |other: &Address| own.is_some_and(|own| own.has_same_host(other) || is_loopback(own) && is_loopback(other));
+        let sharing = self.cluster.nodes.iter().filter(|entry| is_beside(&entry.peer_addr)).count();
+        let cores = std::thread::available_parallelism().map_or(1, usize::from) / sharing.max(1);
+        self.node.workers.unwrap_or_else(|| (cores.min(WORKERS_MAX.into()) as u16).max(self.node.arbiters))
     }
 
     /// The member that `entry` describes.

@@ -26,6 +26,7 @@ pub use sections::{
     TableMode, TimeoutsSection, VotesFirst,
 };
 pub use tls_section::{TlsMode, TlsSection};
+pub(crate) use validate::STORES_MAX;
 
 pub(crate) use text::read_text;
 pub(crate) use units::duration::parse as parse_duration;

@@ -29,15 +29,17 @@ const KEYS: &[Key] = &[
         "data_dir",
         "Directory for the journal and rows; {id} is the node id, and a relative path starts at this file's directory",
     ),
-    key(
+    optional(
         "node",
-        "arbiters",
-        "Event loop threads, 1 or 2; 2 gives the client port its own, which helps with spare cores and hundreds of clients",
+        "workers",
+        "8",
+        "Worker threads, 1 to 64; by default the cores, divided by the nodes that share this host",
     ),
+    key("node", "arbiters", "The fewest workers if workers is not set, 1 or 2"),
     key(
         "node",
         "stores",
-        "Command stores (slices of the token ring), 1 to 256; they share a thread, so 1 is fastest; fixed at first start",
+        "Command stores at the first start, 1 to 256, which cannot change; they are split to give each worker one",
     ),
     key("cluster", "name", "Cluster name reported to drivers"),
     optional(

@@ -17,13 +17,14 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(8);
 pub struct NodeSection {
     pub id: Option<u32>,
     pub data_dir: PathBuf,
+    pub workers: Option<u16>,
     pub arbiters: u16,
     pub stores: u16,
 }
 
 impl Default for NodeSection {
     fn default() -> Self {
-        Self { id: None, data_dir: "data/node-{id}".into(), arbiters: 1, stores: 1 }
+        Self { id: None, data_dir: "data/node-{id}".into(), workers: None, arbiters: 1, stores: 1 }
     }
 }
 

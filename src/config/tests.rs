@@ -73,7 +73,7 @@ fn value_of_the_wrong_type_names_key_value_and_meaning() {
     assert!(error.contains("did you mean [node]?"), "{error}");
     let error = refused(&THREE.replace("[node]", "[node]\nstores = \"2\""));
     assert!(
-        error.contains("[node] stores = \"2\": invalid type") && error.contains("slices of the token ring"),
+        error.contains("[node] stores = \"2\": invalid type") && error.contains("Command stores at the first"),
         "{error}"
     );
     let error = with("[journal]\nsync = \"sometimes\"");

@@ -8,7 +8,10 @@ use std::time::Duration;
 const NODES_MAX: usize = cluster::MEMBERS_MAX;
 
 /// Maximum number of command stores. A larger value is probably a typo.
-const STORES_MAX: u16 = 256;
+pub(crate) const STORES_MAX: u16 = 256;
+
+/// Each worker has its share of a million transaction ids a second.
+pub(super) const WORKERS_MAX: u16 = 64;
 
 type Checked = Result<(), Problem>;
 
@@ -138,8 +141,11 @@ impl Config {
         }
         let (arbiters, stores) = (self.node.arbiters, self.node.stores);
         if !(1..=2).contains(&arbiters) {
-            let text = format!("{arbiters}; choose 1, or 2 to give the client port a thread of its own");
+            let text = format!("{arbiters}; choose 1, or 2, or set [node] workers instead");
             return Err(Problem::new("node", "arbiters", text));
+        }
+        if let Some(workers) = self.node.workers.filter(|workers| !(1..=WORKERS_MAX).contains(workers)) {
+            return Err(Problem::new("node", "workers", format!("{workers}; choose 1 to {WORKERS_MAX}")));
         }
         if !(1..=STORES_MAX).contains(&stores) {
             return Err(Problem::new("node", "stores", format!("{stores}; choose 1 to {STORES_MAX}")));

@@ -1,12 +1,11 @@
 //! Assembles the crates into a node, and starts and stops it.
 //!
-//! The command stores, coordinator, switch and links run on the actix arbiter that starts the node. The journal writer,
-//! the journal reader, the row checkpoint and optionally the client port have their own threads.
+//! Each worker thread runs the parts below, and all share one journal and one row store, which have threads of their own.
 //!
 //! ```text
-//! clients ─ ClientPort ═ NodeBackend ─ RequestQueue ─ CoordinatorActor ─┐
-//!                                                                       Switch ─ Link ─ peers
-//!            NodeLog (journal) ─ CommandStoreActor × stores ────────────┘      ▲ InboundHandler ─ Listener
+//! clients ─ ClientPort ═ Worker ─ RequestQueue ─ CoordinatorActor ─┐
+//!                                                                  Switch ─ Link ─ peers
+//!       StoreLog (journal) ─ CommandStoreActor × stores ───────────┘      ▲ InboundHandler
 //! ```
 //!
 //! `Observer` queries these parts for the `accord` virtual tables, `/metrics` and `accordd status`.
@@ -19,6 +18,7 @@ mod schema;
 mod startup;
 mod storage;
 mod topology;
+mod workers;
 
 pub(crate) use clients::backend::not_normal;
 pub use observability::counters::ProtocolCounts;

@@ -33,3 +33,4 @@ mod silence;
 mod stress;
 mod tls;
 mod topology;
+mod workers;

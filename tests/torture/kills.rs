@@ -51,17 +51,25 @@ impl Harness {
 
 #[tokio::test]
 async fn kills_lose_no_acknowledged_write() {
-    run_kills(setting("TORTURE_KILLS", 4)).await;
+    run_kills(setting("TORTURE_KILLS", 4), None).await;
 }
 
 #[tokio::test]
 #[ignore = "needs about two minutes"]
 async fn many_kills_lose_no_acknowledged_write() {
-    run_kills(setting("TORTURE_KILLS", 30)).await;
+    run_kills(setting("TORTURE_KILLS", 30), None).await;
 }
 
-async fn run_kills(kills: usize) {
-    let mut harness = Harness::open("kills", |config| config.rows.memory_max = ROW_MEMORY_MIN, |_| {}).await;
+#[tokio::test]
+async fn stores_are_split_for_more_workers_between_kills() {
+    run_kills(setting("TORTURE_KILLS", 7), Some(&[4, 8, 3])).await;
+}
+
+/// With `workers`, each restart of a node has the next of these numbers.
+async fn run_kills(kills: usize, workers: Option<&[u16]>) {
+    let name = if workers.is_some() { "splits" } else { "kills" };
+    let mut workers = [(); NODES].map(|()| workers.unwrap_or_default().iter().cycle());
+    let mut harness = Harness::open(name, |config| config.rows.memory_max = ROW_MEMORY_MIN, |_| {}).await;
     let (mut count, mut slowest) = (0, Duration::ZERO);
     while count < kills {
         let pause = harness.draw(500, 2500);
@@ -69,6 +77,9 @@ async fn run_kills(kills: usize) {
         let death = harness.draw_death();
         let dead = harness.strike(death).await;
         count += dead.len();
+        for (node, workers) in dead.iter().filter_map(|node| Some((*node, *workers[*node].next()?))) {
+            harness.processes.configure(node, |config| config.node.workers = Some(workers));
+        }
         let pause = harness.draw(0, 1000);
         sleep(pause).await;
         slowest = slowest.max(harness.start_again(&dead).await);

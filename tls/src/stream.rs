@@ -1,6 +1,7 @@
 //! A TCP connection with or without TLS.
 
 use std::io;
+use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -57,6 +58,16 @@ impl Stream {
         gauge.fetch_add(1, Ordering::Relaxed);
         self.gauge = Some(Arc::clone(gauge));
         self
+    }
+
+    /// Makes the runtime of the calling thread poll the socket, in place of the one that opened it.
+    pub fn move_here(&mut self) -> io::Result<()> {
+        let socket = match &mut self.inner {
+            Inner::Plain(socket) => socket,
+            Inner::Tls(stream) => stream.get_mut().0.get_mut(),
+        };
+        *socket = TcpStream::from_std(socket.as_fd().try_clone_to_owned()?.into())?;
+        Ok(())
     }
 
     pub fn is_tls(&self) -> bool {

@@ -43,5 +43,6 @@ pub use link::{Link, LinkState, SendError, link};
 pub use link_task::LinkTask;
 pub use listener::{Inbound, Listener};
 pub use profile::{Profile, RunPosition, Status, Versions};
+pub use receive::Incoming;
 pub use settings::Settings;
 pub use verdict::{Candidate, Refusal, RefusalKind};

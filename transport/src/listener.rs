@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 
 use crate::handshake::{Accepted, accept};
-use crate::receive::receive;
+use crate::receive::Incoming;
 use crate::registry::Registry;
 use crate::socket::prepare;
 use crate::{Batch, Candidate, Endpoint, Error, HandshakeFailure, ListenerCounters, Refusal, Status};
@@ -31,6 +31,11 @@ pub trait Inbound {
     /// Anything recorded about the peer must be durable before this returns, because an admitted peer may vote.
     fn admit(&self, _candidate: Candidate) -> impl Future<Output = Result<(), Refusal>> {
         std::future::ready(Ok(()))
+    }
+
+    /// May pass an admitted connection to another thread, for [`Incoming::serve_here`]. Returns it otherwise.
+    fn hand_over(&self, connection: Incoming) -> Option<Incoming> {
+        Some(connection)
     }
 
     /// Called for every frame, including heartbeats, before its messages are delivered.
@@ -52,7 +57,7 @@ pub struct Listener {
 pub(crate) struct Port<I> {
     pub(crate) endpoint: Arc<Endpoint>,
     pub(crate) counters: Arc<ListenerCounters>,
-    pub(crate) registry: Registry,
+    pub(crate) registry: Arc<Registry>,
     pub(crate) inbound: I,
 }
 
@@ -79,7 +84,7 @@ impl Listener {
     pub async fn run<I: Inbound + 'static>(self, inbound: I) {
         let Self { endpoint, socket, counters } = self;
         let unauthenticated = Arc::new(Semaphore::new(endpoint.settings.unauthenticated_max));
-        let port = Rc::new(Port { endpoint, counters, registry: Registry::default(), inbound });
+        let port = Rc::new(Port { endpoint, counters, registry: Arc::default(), inbound });
         let mut connections = JoinSet::new();
         loop {
             let accepted = tokio::select! {
@@ -141,7 +146,11 @@ async fn serve<I: Inbound>(port: &Port<I>, socket: TcpStream, address: SocketAdd
     let handshake = handshake(port, socket).await;
     drop(permit);
     match handshake {
-        Ok((stream, accepted)) => receive(port, stream, accepted, address).await,
+        Ok((stream, accepted)) => {
+            if let Some(connection) = port.inbound.hand_over(Incoming::new(port, stream, accepted, address)) {
+                connection.serve(&port.inbound).await;
+            }
+        }
         Err(HandshakeFailure::Directory) => {}
         Err(failure) => {
             let count = port.counters.handshake_failures.count(&failure);

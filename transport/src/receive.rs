@@ -1,5 +1,8 @@
+use crate::endpoint::Endpoint;
+use crate::registry::Registry;
 use std::io;
 use std::net::SocketAddr;
+use std::sync::{Arc, Weak};
 
 use auth::{Payload, Refused};
 use tls::Stream;
@@ -36,39 +39,71 @@ enum End {
     Outdated,
 }
 
-/// Reads frames from an authenticated peer until the connection ends.
-///
-/// An invalid frame closes the connection, because the rest of the stream cannot be trusted. The peer then reconnects
-/// with a new key.
-pub(crate) async fn receive<I: Inbound>(port: &Port<I>, stream: Stream, accepted: Accepted, address: SocketAddr) {
-    let Accepted { peer, wire, .. } = accepted;
-    let (mut registration, arrival) = port.registry.enter(peer);
-    let node = peer.node;
-    if arrival == Arrival::Duplicate {
-        warn!(node, %address, "two processes are connecting alternately as node {node}; stop one of them");
-    } else {
-        info!(node, %address, wire, replaced = (arrival == Arrival::Replaced), "node {node} connected");
+/// An authenticated inbound connection. It can be served on any thread, and ends when its listener is dropped.
+pub struct Incoming {
+    endpoint: Arc<Endpoint>,
+    counters: Arc<InboundCounters>,
+    registry: Weak<Registry>,
+    registration: Registration,
+    stream: Stream,
+    accepted: Accepted,
+    address: SocketAddr,
+}
+
+impl Incoming {
+    /// Registers the connection, which replaces the peer's previous one.
+    pub(crate) fn new<I>(port: &Port<I>, stream: Stream, accepted: Accepted, address: SocketAddr) -> Self {
+        let Accepted { peer, wire, .. } = accepted;
+        let ((registration, arrival), node) = (port.registry.enter(peer), peer.node);
+        if arrival == Arrival::Duplicate {
+            warn!(node, %address, "two processes are connecting alternately as node {node}; stop one of them");
+        } else {
+            info!(node, %address, wire, replaced = (arrival == Arrival::Replaced), "node {node} connected");
+        }
+        let (endpoint, registry) = (Arc::clone(&port.endpoint), Arc::downgrade(&port.registry));
+        Self { endpoint, counters: port.counters.peer(node), registry, registration, stream, accepted, address }
     }
-    let end = read_frames(port, &port.counters.peer(node), stream, accepted, &mut registration).await;
-    port.registry.leave(&registration);
-    if !matches!(end, End::Replaced) {
-        port.inbound.on_closed(peer);
+
+    /// The id of the node at the other end.
+    pub const fn peer(&self) -> u32 {
+        self.accepted.peer.node
     }
-    match end {
-        End::Closed | End::Replaced => info!(node, %address, "connection of node {node} ended: {end}"),
-        _ => warn!(node, %address, "connection of node {node} ended: {end}"),
+
+    /// Reads frames until the connection ends, on another thread than the listener's.
+    pub async fn serve_here(mut self, inbound: &impl Inbound) {
+        if let Err(error) = self.stream.move_here() {
+            warn!(%error, "the connection of node {} is still polled by the listener's thread", self.peer());
+        }
+        self.serve(inbound).await;
+    }
+
+    /// An invalid frame closes the connection, because the rest of the stream cannot be trusted. The peer then reconnects
+    /// with a new key.
+    pub(crate) async fn serve(self, inbound: &impl Inbound) {
+        let Self { endpoint, counters, registry, mut registration, stream, accepted, address } = self;
+        let (peer, node) = (accepted.peer, accepted.peer.node);
+        let end = read_frames((&endpoint, inbound), &counters, stream, accepted, &mut registration).await;
+        let Some(registry) = registry.upgrade() else { return };
+        registry.leave(&registration);
+        if !matches!(end, End::Replaced) {
+            inbound.on_closed(peer);
+        }
+        match end {
+            End::Closed | End::Replaced => info!(node, %address, "connection of node {node} ended: {end}"),
+            _ => warn!(node, %address, "connection of node {node} ended: {end}"),
+        }
     }
 }
 
-async fn read_frames<I: Inbound>(
-    port: &Port<I>,
+async fn read_frames(
+    (endpoint, inbound): (&Endpoint, &impl Inbound),
     counters: &InboundCounters,
     mut stream: Stream,
     mut accepted: Accepted,
     registration: &mut Registration,
 ) -> End {
     counters.connections.add(1);
-    let mut cutter = FrameDecoder::new(port.endpoint.settings.frame_max);
+    let mut cutter = FrameDecoder::new(endpoint.settings.frame_max);
     loop {
         let read = tokio::select! {
             biased;
@@ -84,22 +119,22 @@ async fn read_frames<I: Inbound>(
             Ok(count) => cutter.filled(count),
             Err(error) => return End::Io(error),
         }
-        if accepted.wire < port.endpoint.wire_min() {
+        if accepted.wire < endpoint.wire_min() {
             return End::Outdated;
         }
-        if !port.endpoint.ring().is_peer(accepted.peer.node) {
+        if !endpoint.ring().is_peer(accepted.peer.node) {
             return End::Unknown(accepted.peer.node);
         }
-        accepted.opener.set_epoch_floor(port.endpoint.epoch_floor());
-        if let Err(end) = take_frames(port, counters, &mut cutter, &mut accepted) {
+        accepted.opener.set_epoch_floor(endpoint.epoch_floor());
+        if let Err(end) = take_frames(inbound, counters, &mut cutter, &mut accepted) {
             return end;
         }
     }
 }
 
 /// Verifies and delivers every complete frame in the buffer.
-fn take_frames<I: Inbound>(
-    port: &Port<I>,
+fn take_frames(
+    inbound: &impl Inbound,
     counters: &InboundCounters,
     cutter: &mut FrameDecoder,
     accepted: &mut Accepted,
@@ -118,13 +153,13 @@ fn take_frames<I: Inbound>(
             counters.malformed.add(1);
             End::Batch(error)
         })?;
-        port.inbound.on_frame(accepted.peer, status);
+        inbound.on_frame(accepted.peer, status);
         if !batch.get().is_empty() {
             counters.frames.add(1);
             counters.bytes.add(frame.len() as u64);
             counters.messages.add(batch.get().len() as u64);
 
-            port.inbound.deliver(batch.from(), batch);
+            inbound.deliver(batch.from(), batch);
         }
     }
     Ok(())

@@ -1,5 +1,5 @@
-use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
 
 use auth::Party;
 use tokio::sync::oneshot;
@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 /// would lock the peer out until TCP times out.
 #[derive(Debug, Default)]
 pub(crate) struct Registry {
-    state: RefCell<State>,
+    state: Mutex<State>,
 }
 
 #[derive(Debug, Default)]
@@ -50,7 +50,7 @@ pub(crate) struct Registration {
 impl Registry {
     pub(crate) fn enter(&self, peer: Party) -> (Registration, Arrival) {
         let (stop, replaced) = oneshot::channel();
-        let mut state = self.state.borrow_mut();
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         state.next += 1;
         let connection = state.next;
         let mut seen = Seen { connection, incarnation: peer.incarnation, earlier: None, stop: Some(stop) };
@@ -70,7 +70,7 @@ impl Registry {
     }
 
     pub(crate) fn leave(&self, registration: &Registration) {
-        let mut state = self.state.borrow_mut();
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(seen) = state.peers.get_mut(&registration.node)
             && seen.connection == registration.connection
         {

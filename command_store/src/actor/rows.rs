@@ -6,7 +6,6 @@ use actix::{AsyncContext, Context, Handler, Message, MessageResult};
 use protocol::{Bytes, Hlc, Key, RowAnswer, RowQuery, TableId, Tell, Timestamp, TxnKind};
 use row_store::{Buffer, Job, JobResult, JobRunner, Rows, Started};
 use std::collections::BTreeMap;
-use std::rc::Rc;
 use std::sync::Arc;
 
 /// With this many unfinished jobs, a store drops the queries that no transaction waits for, like lost messages.
@@ -18,7 +17,7 @@ const BATCH_MAX: usize = 8;
 /// A store's rows and their reads from the disk.
 pub struct StoreRows {
     pub(super) rows: Rows,
-    runner: Rc<dyn JobRunner>,
+    runner: Arc<dyn JobRunner>,
     /// Jobs that have not been passed to the runner yet.
     new_jobs: Vec<Job>,
     unfinished: usize,
@@ -29,7 +28,7 @@ pub struct StoreRows {
 
 impl StoreRows {
     /// `runner` serves the cache misses of `rows`.
-    pub fn new(rows: Rows, runner: Rc<dyn JobRunner>) -> Self {
+    pub fn new(rows: Rows, runner: Arc<dyn JobRunner>) -> Self {
         // The replay may have filled the buffer.
         Self { rows, runner, new_jobs: Vec::new(), unfinished: 0, has_written: true, reads: BTreeMap::new() }
     }

@@ -53,6 +53,16 @@ impl<H: Hooks> Replay<H> {
         Ok(())
     }
 
+    /// Whether the store has every command that it needs, also if its deltas come from a store with a wider slice.
+    /// A command with a partial scope may hold a promise for keys outside that scope, which a narrower store would drop.
+    pub fn may_split(&self) -> bool {
+        let bound = self.store.min_gc_before();
+        self.store
+            .commands
+            .iter()
+            .all(|(id, tracked)| matches!(tracked.command.scope(), Some(Scope::Full(_))) || id.hlc() < bound)
+    }
+
     /// Returns the restored store, with its timers restarted from `now`.
     pub fn finish(mut self, now: Micros) -> CommandStore<H> {
         self.store.watermarks.adopt(&self.store.config.topology);
@@ -71,10 +81,12 @@ impl<H: Hooks> Replay<H> {
 }
 
 impl<H: Hooks> CommandStore<H> {
-    /// Whether a delta can be skipped, because its command was already finished and evicted or began in a deleted
-    /// segment.
+    /// Whether a delta can be skipped, because its command was already finished and evicted, began in a deleted
+    /// segment, or has its keys in another part of a store that was split.
     fn is_left_over(&self, id: TxnId, scope: Option<&Scope>) -> bool {
-        !self.commands.contains_key(&id) && scope.is_none()
+        let is_in_slice = |key: &Key| self.config.slices.store_of(key.routing) == self.config.store;
+        let is_foreign = |scope: &Scope| matches!(scope, Scope::Full(_)) && !scope.keys().iter().any(is_in_slice);
+        !self.commands.contains_key(&id) && scope.is_none_or(is_foreign)
     }
 
     fn reapply(&mut self, id: TxnId, apply: Reapply<'_>) -> Result<(), UnknownFormat> {

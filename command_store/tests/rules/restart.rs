@@ -27,3 +27,26 @@ fn invalidating_a_transitive_dependency_unblocks_all_keys_after_restart() {
     replica.effects(unheard, commit_invalidate());
     assert_eq!(replica.store.snapshot(9).blocked_count, 1);
 }
+
+#[test]
+fn each_half_of_a_split_store_has_the_commands_of_its_keys() {
+    let (mut replica, low) = (Replica::new(), Key::with_token(3, Token(-1), TableId(1), b"low"));
+    let both = Scope::Full(Route::of_keys(vec![low.clone(), key(1)], &low));
+    replica.effects_over(id(X), both.clone(), pre_accept());
+    replica.effects_over(id(X), both, recover(ballot(X + 5)));
+    replica.effects(id(X + 1), pre_accept());
+    let [lower, upper] = replica.split().unwrap().map(|half| half.store);
+    assert_eq!((lower.txn_ids(), upper.txn_ids()), (vec![id(X)], vec![id(X), id(X + 1)]));
+    assert_eq!([&lower, &upper].map(|half| half.command(id(X))), [replica.store.command(id(X)); 2]);
+    assert_eq!([&lower, &upper].map(|half| half.entry_count()), [1, 2]);
+    assert!(lower.commands_for_key(&key(1)).is_none() && upper.commands_for_key(&low).is_none());
+}
+
+#[test]
+fn a_store_is_not_split_while_a_promise_has_only_some_of_its_keys() {
+    let mut replica = Replica::new();
+    replica.effects_over(id(X), Scope::Part(Participants::of_keys(vec![key(1)])), invalidate(ballot(X + 5)));
+    assert!(replica.split().is_none());
+    replica.effects(id(X), recover(ballot(X + 6)));
+    assert_eq!(replica.split().unwrap()[1].store.command(id(X)).unwrap().promised(), ballot(X + 6));
+}

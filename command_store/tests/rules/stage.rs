@@ -123,11 +123,24 @@ impl Replica {
 
     /// Restarts the store by replaying its journal.
     pub(crate) fn restart(&mut self) {
-        let mut replay = Replay::new(Self::config(), Arc::new(Plain), NoHooks);
+        self.store = self.replay(Self::config()).finish(Micros(WALL));
+    }
+
+    /// The stores of the negative and the other tokens, restarted from this store's journal, if that is allowed.
+    pub(crate) fn split(&self) -> Option<[Self; 2]> {
+        let halves = [0, 1]
+            .map(|store| self.replay(StoreConfig { store: StoreId(store), slices: Slices::new(2), ..Self::config() }));
+        let restarted =
+            |replay: Replay<NoHooks>| Self { store: replay.finish(Micros(WALL)), log: self.log.clone(), ..Self::new() };
+        halves.iter().all(Replay::may_split).then(|| halves.map(restarted))
+    }
+
+    fn replay(&self, config: StoreConfig) -> Replay<NoHooks> {
+        let mut replay = Replay::new(config, Arc::new(Plain), NoHooks);
         for (id, diff) in &self.log {
             replay.fold(*id, diff, &mut |_, _| Ok(())).expect("a known format");
         }
-        self.store = replay.finish(Micros(WALL));
+        replay
     }
 
     fn config() -> StoreConfig {

@@ -120,6 +120,19 @@ pub enum CoordinatorInput {
     Topology(Arc<Topology>),
 }
 
+impl CoordinatorInput {
+    /// The one of a node's `count` coordinators that must get this input. The first one catches up and runs sync points.
+    pub fn lane(&self, count: usize) -> usize {
+        match self {
+            Self::Reply { reply, .. } if CatchUp::expects(reply) => 0,
+            Self::Reply { reply: Reply { txn_id, .. }, .. }
+            | Self::Ask { txn_id, .. }
+            | Self::ProgressCheck(ProgressCheck { txn_id, .. }) => NodeClock::lane_of(*txn_id, count),
+            _ => 0,
+        }
+    }
+}
+
 /// The current phase of a coordination, with the replies collected in it.
 #[derive(Debug)]
 enum Phase {

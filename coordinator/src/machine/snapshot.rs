@@ -18,6 +18,22 @@ pub struct CoordinatorSnapshot {
     pub active: Vec<ActiveCoordination>,
 }
 
+impl CoordinatorSnapshot {
+    /// Combines the snapshots of two coordinators of a node, listing at most `most` coordinations.
+    pub fn join(mut self, other: Self, most: usize) -> Self {
+        self.active.extend(other.active);
+        self.active.sort_unstable_by_key(|one| one.txn_id);
+        self.active.truncate(most);
+        Self {
+            count: self.count + other.count,
+            live_count: self.live_count + other.live_count,
+            waiting_count: self.waiting_count + other.waiting_count,
+            recovering_count: self.recovering_count + other.recovering_count,
+            active: self.active,
+        }
+    }
+}
+
 /// A snapshot of one active coordination.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ActiveCoordination {

@@ -8,7 +8,7 @@ use access::{Access, Event, Record};
 use cql_txn::roles::{ADMIN, Catalog, Command, Secret};
 use cql_txn::{Outcome, decode_result};
 use protocol::{ClusterVersion, TxnTrace};
-use std::cell::RefCell;
+
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,7 +29,7 @@ pub(crate) struct Renewals {
     /// When the last finished attempt started.
     attempted: watch::Sender<Option<Instant>>,
     /// Why the last attempt failed.
-    failure: RefCell<Option<Error>>,
+    failure: watch::Sender<Option<Error>>,
 }
 
 impl Renewals {
@@ -67,7 +67,7 @@ pub(crate) async fn keep(server: Rc<Server>, access: Arc<Access>) {
         let began = Instant::now();
         let failure = renew(&server, &access, &mut admin).await.err();
         let pause = if failure.is_some() { RETRY_INTERVAL } else { access.settings.max_staleness / RENEWALS_PER_LEASE };
-        renewals.failure.replace(failure);
+        renewals.failure.send_replace(failure);
         renewals.attempted.send_replace(Some(began));
         let _ = timeout_at(began + pause, renewals.wanted.notified()).await;
     }

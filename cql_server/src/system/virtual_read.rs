@@ -10,26 +10,26 @@ use crate::reply::ReplyOptions;
 use crate::response::put_rows;
 use crate::statement::{Plan, Statement};
 use crate::wire_type::{Cell, WireType, bigint, boolean, int, text};
-use std::rc::Rc;
+use std::sync::Arc;
 
 /// A pending read of a virtual table. If dropped unanswered, it tells the client that the node is stopping.
 pub(crate) struct VirtualRead {
     /// Counts the request as in flight until the response is queued.
     permit: Permit,
-    statement: Rc<Statement>,
+    statement: Arc<Statement>,
     manner: ReplyOptions,
     wanted: Filter,
     is_answered: bool,
 }
 
 impl VirtualRead {
-    pub(crate) fn new(permit: Permit, statement: Rc<Statement>, manner: ReplyOptions, wanted: Filter) -> Self {
+    pub(crate) fn new(permit: Permit, statement: Arc<Statement>, manner: ReplyOptions, wanted: Filter) -> Self {
         Self { permit, statement, manner, wanted, is_answered: false }
     }
 
     /// Responds with the rows that match the statement.
     pub(crate) fn deliver(mut self, rows: &[VirtualRow]) {
-        let statement = Rc::clone(&self.statement);
+        let statement = Arc::clone(&self.statement);
         let (Plan::System(select), Some(columns)) = (statement.plan(), statement.columns()) else { return };
         match cells(select, rows).and_then(|rows| select.pick(&self.wanted, &rows)) {
             Ok(rows) => {

@@ -1,14 +1,15 @@
-//! The client port's proxy for the node, which may run on another thread.
+//! The proxy through which one worker's part of the client port reaches all workers.
 
-use super::batcher::Batcher;
-use super::capacity::Capacity;
+use super::answers::reason;
 use super::view::ClusterView;
-use crate::node::clients::backend::{NodeBackend, reason};
+use crate::node::clients::backend::NodeBackend;
+use crate::node::workers::{Batcher, ToWorker, Worker, Workers};
 use cql_server::{
     Answer, Answered, Backend, Error, Listed, NewTxn, NodeInfo, PortHandle, QuorumOptions, Reason, Security,
     TxnOutcome, VirtualRow, VirtualTable,
 };
 use cql_txn::Schema;
+use protocol::NodeClock;
 use protocol::message::{KeysListed, ListKeys, TraceSession};
 use protocol::{ClusterVersion, NodeId, TxnId, TxnTrace};
 use rustc_hash::FxHashMap;
@@ -18,21 +19,8 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 use tokio::task::spawn_local;
 
-/// A closure to run on the node's thread.
-type NodeTask = Box<dyn FnOnce(&Rc<NodeBackend>) + Send>;
-
-/// A request from the client port to the node.
-pub(super) enum ToNode {
-    /// Coordinate a transaction and answer with this request number.
-    Submit(u64, NewTxn),
-    /// Relay a verifying client's request, with whether the client is an operator, and answer with this number.
-    Relay(u64, Vec<u8>, bool),
-    /// Any less frequent request.
-    Run(NodeTask),
-}
-
 /// A message from the node to the client port.
-pub(super) enum ToPort {
+pub(crate) enum ToPort {
     /// The answer to the request with this number.
     Answer(u64, Answer, Option<Box<TxnTrace>>),
     /// The reply to the relayed request with this number.
@@ -44,14 +32,15 @@ pub(super) enum ToPort {
     /// This metadata was replaced.
     Ring(Arc<cluster::Cluster>),
     /// Any less frequent notification.
-    Run(Box<dyn FnOnce(&PortHandle) + Send>),
+    Run(fn(&PortHandle)),
 }
 
-/// Forwards requests to the node's thread and keeps their callbacks, which must stay on the port's thread.
+/// Forwards requests to the workers and keeps their callbacks, which must stay on this thread.
 pub(super) struct NodeProxy {
-    pub(super) view: Arc<ClusterView>,
-    pub(super) to_node: Rc<Batcher<ToNode>>,
-    capacity: Arc<Capacity>,
+    view: Arc<ClusterView>,
+    workers: Arc<Workers>,
+    lane: usize,
+    to_workers: Rc<Batcher<ToWorker>>,
     last: Cell<u64>,
     waiting: RefCell<FxHashMap<u64, Answered>>,
     relayed: RefCell<FxHashMap<u64, Relayed>>,
@@ -62,9 +51,10 @@ pub(super) struct NodeProxy {
 type Relayed = Box<dyn FnOnce(Vec<u8>)>;
 
 impl NodeProxy {
-    pub(super) fn new(view: Arc<ClusterView>, capacity: Arc<Capacity>) -> Self {
+    pub(super) fn new(view: Arc<ClusterView>, workers: Arc<Workers>, lane: usize) -> Self {
         let (last, waiting, relayed, combined) = Default::default();
-        Self { view, capacity, to_node: Batcher::new(), last, waiting, relayed, combined }
+        let to_workers = Batcher::start(workers.lanes.iter().map(|lane| lane.to_worker.clone()));
+        Self { view, workers, lane, to_workers, last, waiting, relayed, combined }
     }
 
     fn next_number(&self) -> u64 {
@@ -115,21 +105,38 @@ impl NodeProxy {
         }
     }
 
-    /// Runs `ask` on the node's thread and passes its result to `answer` on this thread.
+    /// Runs `ask` on the first worker and passes its result to `answer` on this thread.
     fn ask<T: Send + 'static>(
         &self,
         ask: impl FnOnce(&Rc<NodeBackend>, Box<dyn FnOnce(T)>) + Send + 'static,
         answer: Box<dyn FnOnce(T)>,
     ) {
-        let (tell, told) = oneshot::channel();
-        // Sending fails if the client port has stopped.
-        self.to_node.put(ToNode::Run(Box::new(move |node| ask(node, Box::new(|told| drop(tell.send(told)))))));
-        spawn_local(async move {
-            if let Ok(told) = told.await {
-                answer(told);
-            }
-        });
+        let tell = forward_to(answer);
+        self.to_workers.put(0, ToWorker::Node(Box::new(move |node| ask(node, Box::new(tell)))));
     }
+
+    /// Like [`Self::ask`], for worker `lane`.
+    fn ask_worker<T: Send + 'static>(
+        &self,
+        lane: usize,
+        ask: impl FnOnce(&Worker, Box<dyn FnOnce(T)>) + Send + 'static,
+        answer: Box<dyn FnOnce(T)>,
+    ) {
+        let tell = forward_to(answer);
+        self.to_workers.put(lane, ToWorker::Run(Box::new(move |worker| ask(worker, Box::new(tell)))));
+    }
+}
+
+/// A callback for any thread, which calls `answer` on this one.
+fn forward_to<T: Send + 'static>(answer: Box<dyn FnOnce(T)>) -> impl FnOnce(T) + Send {
+    let (tell, told) = oneshot::channel();
+    spawn_local(async move {
+        if let Ok(told) = told.await {
+            answer(told);
+        }
+    });
+    // Sending fails if the client port has stopped.
+    |told| drop(tell.send(told))
 }
 
 impl Backend for NodeProxy {
@@ -152,25 +159,31 @@ impl Backend for NodeProxy {
     }
 
     fn refuses_all(&self) -> Option<(Reason, String)> {
-        let why = self.capacity.refusal()?;
+        // The request's worker is not known before it is bound.
+        let (lanes, own) = (&self.workers.lanes, &self.workers.lanes[self.lane].capacity);
+        let why =
+            (own.is_used_up() && lanes.iter().all(|lane| lane.capacity.is_used_up())).then(|| own.refusal())??;
         Some((reason(&why), why.to_string()))
     }
 
     fn submit(&self, txn: NewTxn, answer: Answered) {
         let number = self.next_number();
+        let is_for_first = txn.quorum.is_some() || txn.leaves_quorum.is_some();
+        let home = if is_for_first { 0 } else { self.workers.home_of(&txn.keys) };
         if txn.quorum.is_none() {
-            self.capacity.take();
+            self.workers.lanes[home].capacity.take();
         }
         self.waiting.borrow_mut().insert(number, answer);
-        self.to_node.put(ToNode::Submit(number, txn));
+        self.to_workers.put(home, ToWorker::Submit((self.lane, number), txn));
     }
 
     fn lookup_outcome(&self, txn_id: TxnId, answer: Box<dyn FnOnce(TxnOutcome)>) {
-        self.ask(move |node, tell| node.lookup_outcome(txn_id, tell), answer);
+        let lane = NodeClock::lane_of(txn_id, self.workers.lanes.len());
+        self.ask_worker(lane, move |worker, tell| worker.lookup_outcome(txn_id, tell), answer);
     }
 
     fn list_keys(&self, list: ListKeys, answer: Box<dyn FnOnce(Listed)>) {
-        self.ask(move |node, tell| node.list_keys(list, tell), answer);
+        self.ask_worker(self.lane, move |worker, tell| worker.list_keys(list, tell), answer);
     }
 
     fn list_quorum_keys(
@@ -185,7 +198,7 @@ impl Backend for NodeProxy {
     fn relay(&self, request: Vec<u8>, is_operator: bool, answer: Relayed) {
         let number = self.next_number();
         self.relayed.borrow_mut().insert(number, answer);
-        self.to_node.put(ToNode::Relay(number, request, is_operator));
+        self.to_workers.put(0, ToWorker::Relay((self.lane, number), request, is_operator));
     }
 
     fn knows_schema(&self) -> bool {

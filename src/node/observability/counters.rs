@@ -1,4 +1,4 @@
-//! Node counters, accessed only from the node's thread.
+//! The counters of a worker, and their sum over a node.
 
 use super::latency::{Histogram, Minute};
 use protocol::codec::DecodeError;
@@ -120,7 +120,7 @@ impl ClockLead {
     }
 }
 
-/// Counters of one node.
+/// Counters of one worker.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     notes: RefCell<BTreeMap<Note, u64>>,
@@ -135,6 +135,24 @@ pub(crate) struct Counters {
 }
 
 impl Counters {
+    /// Adds the counts of another worker.
+    pub(crate) fn add(&self, other: &Self) {
+        let add = |sum: &Cell<u64>, count: &Cell<u64>| sum.set(sum.get() + count.get());
+        other
+            .notes
+            .borrow()
+            .iter()
+            .for_each(|(note, count)| *self.notes.borrow_mut().entry(*note).or_default() += count);
+        add(&self.bad_messages, &other.bad_messages);
+        add(&self.unsent, &other.unsent);
+        add(&self.ends.latency_sum_us, &other.ends.latency_sum_us);
+        self.ends.counts.iter().zip(&other.ends.counts).for_each(|(sum, count)| add(sum, count));
+        self.ends.latencies.add(&other.ends.latencies);
+        self.ends.minute.add(&other.ends.minute);
+        // One worker reads all frames of a peer.
+        self.leads.borrow_mut().extend(other.leads.borrow().iter());
+    }
+
     pub(crate) fn note(&self, note: Note) {
         *self.notes.borrow_mut().entry(note).or_default() += 1;
         if !matches!(note, Note::PathTaken(_)) {

@@ -38,7 +38,7 @@ impl Histogram {
         self.0.iter().for_each(|count| count.set(0));
     }
 
-    fn add(&self, other: &Self) {
+    pub(super) fn add(&self, other: &Self) {
         self.0.iter().zip(&other.0).for_each(|(sum, count)| sum.set(sum.get() + count.get()));
     }
 
@@ -87,6 +87,15 @@ struct Slot<const N: usize> {
     latencies: Histogram,
 }
 
+impl<const N: usize> Slot<N> {
+    fn turn_to(&self, nth: u64) {
+        if self.nth.replace(nth) != nth {
+            self.latencies.clear();
+            self.counts.iter().for_each(|count| count.set(0));
+        }
+    }
+}
+
 impl<const N: usize> Default for Minute<N> {
     fn default() -> Self {
         let slot =
@@ -100,13 +109,21 @@ impl<const N: usize> Minute<N> {
     pub(crate) fn record(&self, now_us: u64, kind: usize, latency_us: Option<u64>) {
         let nth = now_us / (SLOT_S * 1_000_000);
         let slot = &self.slots[nth as usize % SLOTS];
-        if slot.nth.replace(nth) != nth {
-            slot.latencies.clear();
-            slot.counts.iter().for_each(|count| count.set(0));
-        }
+        slot.turn_to(nth);
         slot.counts[kind].set(slot.counts[kind].get() + 1);
         if let Some(us) = latency_us {
             slot.latencies.record(us);
+        }
+    }
+
+    /// Adds the events of another worker. Of two intervals in one slot, the later one stays.
+    pub(super) fn add(&self, other: &Self) {
+        for (slot, other) in self.slots.iter().zip(&other.slots).filter(|(_, other)| other.nth.get() != u64::MAX) {
+            if slot.nth.get() == u64::MAX || slot.nth.get() <= other.nth.get() {
+                slot.turn_to(other.nth.get());
+                slot.counts.iter().zip(&other.counts).for_each(|(sum, count)| sum.set(sum.get() + count.get()));
+                slot.latencies.add(&other.latencies);
+            }
         }
     }
 

@@ -319,7 +319,7 @@ fn add_tls(list: &mut List, snapshot: &Snapshot) {
 }
 
 fn add_journal(list: &mut List, snapshot: &Snapshot) {
-    let log = snapshot.backend.log.borrow();
+    let log = &snapshot.backend.log;
     let config = &snapshot.backend.view.config.journal;
     if let Some(stats) = log.stats() {
         list.gauge("accordd_journal_live_bytes", stats.live_bytes, "total size of the journal segments");

@@ -6,11 +6,10 @@ use super::tables;
 use crate::clock::Clock;
 use crate::node::clients::backend::NodeBackend;
 use crate::node::storage::durability::Durability;
-use crate::node::storage::log::NodeLog;
-use actix::Addr;
-use command_store::actor::{ActorSnapshot, CommandStoreActor, GetSnapshot as StoreSnapshot};
+use crate::node::workers::Workers;
+use command_store::actor::{ActorSnapshot, GetSnapshot as StoreSnapshot};
 use coordinator::CoordinatorSnapshot;
-use coordinator::actor::{CoordinatorActor, GetSnapshot};
+use coordinator::actor::GetSnapshot;
 use cql_server::{VirtualRow, VirtualTable};
 use protocol::{Now, TableId, TxnId};
 use row_store::TableSize;
@@ -29,10 +28,8 @@ pub(crate) struct Observer {
     /// Weak, because the backend owns the observer.
     pub(crate) backend: Weak<NodeBackend>,
     pub(crate) time: Clock,
-    pub(crate) counters: Rc<Counters>,
-    pub(crate) stores: Vec<Addr<CommandStoreActor<NodeLog>>>,
-    pub(crate) coordinator: Addr<CoordinatorActor>,
-    pub(crate) rows: Rc<RowStore>,
+    pub(crate) workers: Arc<Workers>,
+    pub(crate) rows: Arc<RowStore>,
     pub(crate) inbound: Arc<ListenerCounters>,
     pub(crate) durable_rx: watch::Receiver<Durability>,
 }
@@ -41,7 +38,7 @@ pub(crate) struct Observer {
 pub(crate) struct Snapshot {
     pub(crate) now: Now,
     pub(crate) backend: Rc<NodeBackend>,
-    pub(crate) counters: Rc<Counters>,
+    pub(crate) counters: Counters,
     pub(crate) stores: Vec<ActorSnapshot>,
     pub(crate) coordinator: CoordinatorSnapshot,
     pub(crate) row_files: StoreStats,
@@ -53,16 +50,20 @@ pub(crate) struct Snapshot {
 impl Observer {
     /// Takes a snapshot with at most `most` entries per list. Returns `None` during shutdown.
     pub(crate) async fn snapshot(&self, most: usize) -> Option<Snapshot> {
-        let mut stores = Vec::with_capacity(self.stores.len());
-        for store in &self.stores {
+        let mut stores = Vec::with_capacity(self.workers.stores.len());
+        for store in &self.workers.stores {
             stores.push(store.send(StoreSnapshot { most }).await.ok()?);
+        }
+        let mut coordinators = Vec::new();
+        for lane in &self.workers.lanes {
+            coordinators.push(lane.coordinator.send(GetSnapshot { most }).await.ok()?);
         }
         Some(Snapshot {
             stores,
-            coordinator: self.coordinator.send(GetSnapshot { most }).await.ok()?,
+            coordinator: coordinators.into_iter().reduce(|one, other| one.join(other, most))?,
             now: self.time.now(),
             backend: self.backend.upgrade()?,
-            counters: Rc::clone(&self.counters),
+            counters: self.workers.counters(),
             row_files: self.rows.stats(),
             table_sizes: self.rows.table_sizes(),
             inbound: Arc::clone(&self.inbound),

@@ -168,7 +168,7 @@ fn blocked_by(snapshot: &Snapshot) -> Vec<VirtualRow> {
 
 fn journal(snapshot: &Snapshot) -> VirtualRow {
     let config = &snapshot.backend.view.config.journal;
-    let log = snapshot.backend.log.borrow();
+    let log = &snapshot.backend.log;
     let stats = log.stats();
     let sync = match config.sync {
         crate::config::Sync::Group => "group",
@@ -200,7 +200,7 @@ fn caches(snapshot: &Snapshot) -> Vec<VirtualRow> {
             ("max_bytes", max.map(big)),
         ])
     };
-    let index = snapshot.backend.log.borrow().stats().map(|stats| stats.index_bytes as u64);
+    let index = snapshot.backend.log.stats().map(|stats| stats.index_bytes as u64);
     vec![
         cache("commands", snapshot.sum(|store| store.machine.command_count), None, None),
         cache("conflicts", snapshot.sum(|store| store.machine.key_count), None, None),

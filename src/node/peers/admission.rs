@@ -7,6 +7,7 @@ use super::metadata::{NodeMetadata, witnesses};
 use crate::Error;
 use crate::clock::Clock;
 use crate::config::Sync;
+use crate::lock::lock;
 use crate::node::NodeSetup;
 use crate::node::startup::base::LEAD_MAX;
 use crate::node::storage::buffers::{Buffers, Fill};
@@ -18,11 +19,10 @@ use cql_server::Reason;
 use journal::{BytePosition, Capacity};
 use protocol::message::Verb;
 use protocol::{ClusterVersion, Hlc, Micros, NodeId, TxnKind};
-use std::cell::{Cell, OnceCell, RefCell};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
 use tracing::{info, warn};
@@ -50,28 +50,58 @@ fn journal_inode(data_dir: &Path) -> Option<(u64, u64)> {
     Some((found.dev(), found.ino()))
 }
 
+/// Whether the node may vote and has space, at one moment.
+#[derive(Clone, Copy)]
+pub(crate) struct ReplicaState {
+    is_admitted: bool,
+    fill: Fill,
+    capacity: Capacity,
+}
+
+impl ReplicaState {
+    /// Returns the reason if this replica must refuse `request`.
+    pub(crate) fn refuses(self, request: &protocol::message::Request) -> Option<&'static str> {
+        let (verb, capacity) = (&request.verb, self.capacity);
+        if !self.is_admitted {
+            return Some("the replica has not been admitted by its peers yet");
+        }
+        if self.fill == Fill::Overfull && !accepts(Capacity::Exhausted, verb) {
+            return Some("the replica's write buffer is full");
+        }
+        // The next epoch may fence a replica, and so free the journal.
+        let is_exempt = || {
+            capacity == Capacity::Scarce && request.scope.keys().iter().any(|key| key.table == cluster::METADATA_TABLE)
+        };
+        (!accepts(capacity, verb) && !is_exempt()).then_some("the replica has no disk space for its journal")
+    }
+}
+
 /// The node's admission state, connected to its journal and links.
 pub(crate) struct Admission {
     data_dir: PathBuf,
     /// Device and inode of the journal directory at startup.
     inode: Option<(u64, u64)>,
-    log: Rc<RefCell<NodeLog>>,
-    buffers: Rc<Buffers>,
+    log: Arc<NodeLog>,
+    buffers: Arc<Buffers>,
     durability: watch::Receiver<Durability>,
-    membership: RefCell<Membership>,
+    membership: Mutex<Membership>,
     /// The journal position after the latest change to a peer's journal identity.
-    peers_written_at: Cell<Position>,
+    peers_written_at: Mutex<Position>,
     /// The journal position after the latest change to the required cluster version.
-    required_written_at: Cell<Position>,
+    required_written_at: Mutex<Position>,
     /// Messages, and so possibly votes, have arrived since the watermarks were last written.
-    has_new_messages: Cell<bool>,
+    has_new_messages: AtomicBool,
+    /// Set once the state machine has joined, which is final, so that requests need no lock to find that out.
+    has_joined: AtomicBool,
+    /// The peers that serve only hardened tables. They are not admitted to Accord.
+    hardened_only: Mutex<protocol::NodeSet>,
     /// Durable positions are fsynced. With periodic sync they are not, and the node reports no watermark.
     is_synced: bool,
     version: watch::Sender<ClusterVersion>,
     /// The peers that have tokens. Only they count as witnesses of a new journal.
-    owners: RefCell<protocol::NodeSet>,
+    owners: Mutex<protocol::NodeSet>,
     /// The endpoint, the links, and the time at which they started to dial.
-    peers: OnceCell<(Arc<Endpoint>, Links, Micros)>,
+    peers: OnceLock<(Arc<Endpoint>, Links, Micros)>,
     time: Clock,
     /// How far a rebuilt journal's id, which is a timestamp, may be ahead of the local clock. The peer could not be
     /// rebuilt again before that time.
@@ -82,30 +112,31 @@ impl Admission {
     /// Records the start of this run. Call it before the run appends to the journal.
     pub(crate) fn new(
         setup: &NodeSetup,
-        log: Rc<RefCell<NodeLog>>,
-        buffers: Rc<Buffers>,
+        log: Arc<NodeLog>,
+        buffers: Arc<Buffers>,
         durability: watch::Receiver<Durability>,
         metadata: NodeMetadata,
-    ) -> Result<Rc<Self>, Error> {
-        let membership =
-            Membership::new(setup.id, metadata.clone(), crate::entropy::number()?, log.borrow().appended().0);
+    ) -> Result<Arc<Self>, Error> {
+        let membership = Membership::new(setup.id, metadata.clone(), crate::entropy::number()?, log.appended().0);
         if membership.metadata != metadata {
-            log.borrow_mut().note(&membership.metadata).map_err(Error::Failed)?;
+            log.note(&membership.metadata).map_err(Error::Failed)?;
         }
-        Ok(Rc::new(Self {
+        Ok(Arc::new(Self {
             data_dir: setup.data_dir.clone(),
             inode: journal_inode(&setup.data_dir),
             log,
             buffers,
             durability,
-            membership: RefCell::new(membership),
-            peers_written_at: Cell::default(),
-            required_written_at: Cell::default(),
-            has_new_messages: Cell::new(false),
+            membership: Mutex::new(membership),
+            peers_written_at: Mutex::default(),
+            required_written_at: Mutex::default(),
+            has_new_messages: AtomicBool::new(false),
+            has_joined: AtomicBool::new(false),
+            hardened_only: Mutex::default(),
             is_synced: setup.config.journal.sync == Sync::Group,
             version: watch::Sender::new(metadata.active),
-            peers: OnceCell::new(),
-            owners: RefCell::default(),
+            peers: OnceLock::new(),
+            owners: Mutex::default(),
             time: setup.clock,
             // Both this node's clock and the peer's may be off by the maximum skew.
             ahead_max: Micros(2 * setup.config.max_clock_skew().0 + LEAD_MAX.0),
@@ -115,19 +146,19 @@ impl Admission {
     /// Sets the endpoint and links through which the node introduces itself. Called once, at startup.
     pub(crate) fn introduce(&self, endpoint: Arc<Endpoint>, links: Links) {
         self.peers.get_or_init(|| (endpoint, links, self.time.now().mono));
-        self.announce();
+        self.announce(&lock(&self.membership));
     }
 
     /// Records that the journal is written under `cluster` from now on. Fails if the journal has failed.
     pub(crate) fn adopt(&self, cluster: &cluster::Cluster) -> Result<(), String> {
-        self.owners.replace(cluster.topology.nodes().iter().map(|(node, _)| *node).collect());
+        *lock(&self.owners) = cluster.topology.nodes().iter().map(|(node, _)| *node).collect();
         self.update(|membership| membership.adopt(cluster.epoch().0))
     }
 
     /// The states of the links to the peers that have tokens.
     fn witness_links(&self) -> Vec<transport::LinkState> {
         let (links, owners) =
-            (self.peers.get().map(|(_, links, _)| links.all()).unwrap_or_default(), self.owners.borrow());
+            (self.peers.get().map(|(_, links, _)| links.all()).unwrap_or_default(), lock(&self.owners));
         links.iter().filter(|(peer, _)| owners.contains(**peer)).map(|(_, link)| link.state()).collect()
     }
 
@@ -139,43 +170,43 @@ impl Admission {
     /// Applies `event` to the state machine, journals the metadata if it changed, and announces the new state. The records
     /// precede every vote that depends on them, so they are durable whenever such a vote is.
     fn update<T>(&self, event: impl FnOnce(&mut Membership) -> T) -> Result<T, String> {
-        let required = self.durable_required();
-        let mut membership = self.membership.borrow_mut();
+        let mut membership = lock(&self.membership);
+        let required = self.durable_required(&membership);
         let before = membership.metadata.clone();
         let result = event(&mut membership);
         membership.advance(required);
         let after = &membership.metadata;
         if *after != before {
-            let written = self.log.borrow_mut().note(after);
+            let written = self.log.note(after);
             // A failed append never becomes durable, so nothing that depends on it is reported to a peer.
             let position = *written.as_ref().unwrap_or(&Position(u64::MAX));
             if after.peers != before.peers {
-                self.peers_written_at.set(position);
+                *lock(&self.peers_written_at) = position;
             }
             if after.required != before.required {
-                self.required_written_at.set(position);
+                *lock(&self.required_written_at) = position;
             }
             if let Some(run) = membership.recorded_run() {
                 self.report_synced(run, position);
             }
             written?;
         }
-        drop(membership);
-        self.announce();
+        self.announce(&membership);
+        self.has_joined.store(membership.has_joined(), Ordering::Release);
         Ok(result)
     }
 
-    fn durable_required(&self) -> ClusterVersion {
-        let is_durable = self.durability.borrow().upto >= self.required_written_at.get();
-        if is_durable { self.membership.borrow().metadata.required } else { ClusterVersion::V1 }
+    fn durable_required(&self, membership: &Membership) -> ClusterVersion {
+        let upto = self.durability.borrow().upto;
+        let is_durable = upto >= *lock(&self.required_written_at);
+        if is_durable { membership.metadata.required } else { ClusterVersion::V1 }
     }
 
-    fn announce(&self) {
+    fn announce(&self, membership: &Membership) {
         let Some((endpoint, ..)) = self.peers.get() else { return };
-        let membership = self.membership.borrow();
         let NodeMetadata { own, active, .. } = membership.metadata;
         // The endpoint must stop sending to older builds before a client thread can use the new formats.
-        endpoint.introduce_as(own.unwrap_or_default(), membership.profile(self.durable_required()));
+        endpoint.introduce_as(own.unwrap_or_default(), membership.profile(self.durable_required(membership)));
         if self.version.send_replace(active) != active {
             info!("cluster version {} is active", active as u8);
         }
@@ -193,13 +224,13 @@ impl Admission {
 
     /// Whether this node may vote. Joins the cluster first if the peers' verdicts allow it.
     pub(crate) fn is_admitted(&self) -> bool {
-        if self.membership.borrow().has_joined() {
+        if self.has_joined.load(Ordering::Acquire) {
             return true;
         }
         let Some((.., since)) = self.peers.get() else { return false };
         let links = self.witness_links();
         let waited = Micros(self.time.now().mono.0.saturating_sub(since.0));
-        self.update(|membership| membership.join(&links, waited)).is_ok() && self.membership.borrow().has_joined()
+        self.update(|membership| membership.join(&links, waited)).is_ok() && lock(&self.membership).has_joined()
     }
 
     /// Drives the state machine and persists watermarks. Returns the error if the journal fails.
@@ -215,9 +246,11 @@ impl Admission {
 
     /// Journals the peers' watermarks if they may cover new votes, unless disk space is low.
     pub(crate) fn write_watermarks(&self) -> Result<(), String> {
-        let (membership, mut log) = (self.membership.borrow(), self.log.borrow_mut());
+        let (membership, log) = (lock(&self.membership), &self.log);
         let metadata = &membership.metadata;
-        if metadata.required >= ClusterVersion::V2 && log.capacity() == Capacity::Ample && self.has_new_messages.take()
+        if metadata.required >= ClusterVersion::V2
+            && log.capacity() == Capacity::Ample
+            && self.has_new_messages.swap(false, Ordering::Relaxed)
         {
             log.note(&metadata.watermarks_only())?;
         }
@@ -234,33 +267,47 @@ impl Admission {
     /// Rewrites all metadata with `end` as the start of the journal. Returns the position that must be durable before the
     /// segments below `end` are deleted. Fails if the journal has failed.
     pub(crate) fn record_journal_start(&self, end: BytePosition) -> Result<Position, String> {
-        let mut membership = self.membership.borrow_mut();
+        let mut membership = lock(&self.membership);
         membership.metadata.begins_at = end;
-        self.log.borrow_mut().note(&membership.metadata)
+        self.log.note(&membership.metadata)
     }
 
     /// Records that messages from `node` arrived. `latest` is the newest of their transactions that `node` coordinates.
     pub(super) fn on_messages(&self, node: NodeId, latest: Option<Hlc>) {
-        self.has_new_messages.set(true);
+        self.has_new_messages.store(true, Ordering::Relaxed);
         if let Some(latest) = latest {
-            self.membership.borrow_mut().on_txn(node, latest);
+            lock(&self.membership).on_txn(node, latest);
         }
     }
 
     pub(super) fn on_frame(&self, from: Party, status: Status) {
-        let has_new_versions = self.membership.borrow_mut().on_frame(from, status, self.time.now().mono);
+        let has_new_versions = lock(&self.membership).on_frame(from, status, self.time.now().mono);
         if has_new_versions && let Err(error) = self.update(|_| ()) {
             warn!("cannot record the cluster version: {error}");
         }
     }
 
     pub(super) fn on_closed(&self, from: Party) {
-        self.membership.borrow_mut().on_closed(from);
+        lock(&self.membership).on_closed(from);
+    }
+
+    /// Records whether the process that `node` runs now serves only hardened tables.
+    pub(super) fn set_hardened_only(&self, node: NodeId, is_hardened_only: bool) {
+        let mut nodes = lock(&self.hardened_only);
+        if is_hardened_only {
+            nodes.insert(node)
+        } else {
+            nodes.remove(node)
+        };
+    }
+
+    pub(super) fn is_hardened_only(&self, node: NodeId) -> bool {
+        lock(&self.hardened_only).contains(node)
     }
 
     /// Whether `node` has sent a frame recently. A frozen peer keeps its connections open but is not responsive.
     pub(crate) fn is_responsive(&self, node: NodeId) -> bool {
-        self.membership.borrow().is_responsive(node, self.time.now().mono)
+        lock(&self.membership).is_responsive(node, self.time.now().mono)
     }
 
     /// Admits or refuses a peer. An admitted peer's journal identity is durable when this returns.
@@ -273,14 +320,15 @@ impl Admission {
         }
         let unavailable = |reason| Refusal { kind: RefusalKind::Unavailable, reason };
         self.update(|membership| membership.admit(&candidate, now.mono)).map_err(unavailable)??;
-        wait_for(&mut self.durability.clone(), self.peers_written_at.get()).await.map_err(unavailable)
+        let written_at = *lock(&self.peers_written_at);
+        wait_for(&mut self.durability.clone(), written_at).await.map_err(unavailable)
     }
 
     /// Returns the reason to exit if a peer has refused this process permanently.
     pub(crate) fn fatal_refusal(&self) -> Option<String> {
         let links = self.peers.get()?.1.all();
         let mut states = links.iter().map(|(peer, link)| (peer.0, link.state()));
-        let (peer, state) = states.find(|(_, state)| self.membership.borrow().must_exit(state))?;
+        let (peer, state) = states.find(|(_, state)| lock(&self.membership).must_exit(state))?;
         let refusal = state.refusal?;
         let remedy = match refusal.kind {
             RefusalKind::Duplicate => "Check --node and [node] id, or stop the other process first".to_owned(),
@@ -304,21 +352,9 @@ impl Admission {
         })
     }
 
-    /// Returns the reason if this replica must refuse `request`.
-    pub(crate) fn refuses(&self, request: &protocol::message::Request) -> Option<&'static str> {
-        let verb = &request.verb;
-        if !self.is_admitted() {
-            return Some("the replica has not been admitted by its peers yet");
-        }
-        if self.buffers.fill() == Fill::Overfull && !accepts(Capacity::Exhausted, verb) {
-            return Some("the replica's write buffer is full");
-        }
-        let capacity = self.log.borrow().capacity();
-        // The next epoch may fence a replica, and so free the journal.
-        let is_exempt = || {
-            capacity == Capacity::Scarce && request.scope.keys().iter().any(|key| key.table == cluster::METADATA_TABLE)
-        };
-        (!accepts(capacity, verb) && !is_exempt()).then_some("the replica has no disk space for its journal")
+    /// Reads what decides about a batch of requests.
+    pub(crate) fn replica_state(&self) -> ReplicaState {
+        ReplicaState { is_admitted: self.is_admitted(), fill: self.buffers.fill(), capacity: self.log.capacity() }
     }
 
     /// Returns the reason if this node cannot coordinate a transaction of this kind. Reads need no local disk space,
@@ -346,7 +382,7 @@ impl Admission {
     /// Why the node has not joined yet. It must not join here: that could raise the cluster version after the client's
     /// statement was bound.
     fn not_joined(&self) -> Option<String> {
-        let membership = self.membership.borrow();
+        let membership = lock(&self.membership);
         if membership.has_joined() {
             return None;
         }
@@ -360,7 +396,7 @@ impl Admission {
     }
 
     fn shortage(&self) -> Option<String> {
-        let shortage = self.log.borrow().shortage().map(|why| why.to_string());
+        let shortage = self.log.shortage().map(|why| why.to_string());
         shortage.as_deref().or(self.buffers.shortage()).map(|why| format!("this node takes no writes: {why}"))
     }
 }

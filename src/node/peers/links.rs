@@ -10,6 +10,8 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
+use tokio::runtime::Handle;
+use tokio::task::JoinSet;
 use tokio::task::{JoinHandle, spawn_local};
 use tracing::warn;
 use transport::{Endpoint, Link};
@@ -67,6 +69,8 @@ pub(crate) struct Dialler {
 
     dialled: RefCell<BTreeMap<NodeId, Dialled>>,
     watcher: Watcher,
+    /// The runtimes of the workers after the first.
+    runtimes: Vec<Handle>,
 }
 
 impl Dialler {
@@ -74,7 +78,12 @@ impl Dialler {
     pub(crate) fn new(endpoint: Arc<Endpoint>, config: Arc<Config>, admin: Option<AdminPublic>) -> Self {
         let configured = endpoint.ring().peers().map(|peer| (NodeId(peer), endpoint.ring().identity(peer))).collect();
         let (links, dialled, watcher) = Default::default();
-        Self { endpoint, links, admin, config, configured, dialled, watcher }
+        Self { endpoint, links, admin, config, configured, dialled, watcher, runtimes: Vec::new() }
+    }
+
+    /// Runs the links on these runtimes as well as on the calling thread.
+    pub(crate) fn spread_over(self, runtimes: Vec<Handle>) -> Self {
+        Self { runtimes, ..self }
     }
 
     /// Sets what to call each time a link goes down or comes up.
@@ -137,10 +146,16 @@ impl Dialler {
                 watcher.get().into_iter().for_each(|changed| changed(node));
             }
         };
+        // The set ends the task when it is dropped.
+        let mut running = JoinSet::new();
+        match (node.0 as usize % (self.runtimes.len() + 1)).checked_sub(1) {
+            Some(other) => running.spawn_on(task.run(), &self.runtimes[other]),
+            None => running.spawn_local(task.run()),
+        };
         Ok((
             link,
-            spawn_local(async {
-                tokio::select! { () = task.run() => {}, () = watching => {} }
+            spawn_local(async move {
+                tokio::select! { _ = running.join_next() => {}, () = watching => {} }
             }),
         ))
     }

@@ -2,6 +2,7 @@
 
 pub(super) mod admission;
 mod history;
+pub(super) mod inbound;
 pub(super) mod links;
 mod membership;
 pub(super) mod metadata;

@@ -1,101 +1,112 @@
 //! Routes messages between the peer links, the command stores and the coordinator.
 //!
-//! The switch is shared by the node's actors and is not an actor itself, which saves a mailbox hop. It preserves
-//! batching: each call sends at most one batch to each store and to the coordinator. Messages to the local node are
-//! passed without encoding.
+//! Each worker has a switch. It is shared by the worker's actors and is not an actor itself, which saves a mailbox hop.
+//! It preserves batching: each call sends at most one batch to each store and coordinator. Messages to the local node
+//! are passed without encoding.
 
-use super::admission::Admission;
+use super::admission::{Admission, ReplicaState};
 use super::links::Links;
-use crate::clock::Clock;
-use crate::node::clients::Clients;
-use crate::node::observability::counters::Counters;
-use crate::node::quorum_service::QuorumService;
-use crate::node::schema::board::SchemaBoard;
-use crate::node::topology::TopologyService;
-use actix::Recipient;
-use auth::{Party, Verified};
-use cluster::{Gate, Input};
+use crate::lock::lock;
+use crate::node::schema::applies::SchemaApplies;
+use crate::node::workers::{ToWorker, Workers};
 use command_store::actor::{StoreReplies, StoreReply};
-use command_store::{FanIn, Slices, StoreInput};
+use command_store::{FanIn, StoreInput};
 use coordinator::CoordinatorInput;
 use coordinator::actor::{Output, Statuses};
+use cql_server::PortGroup;
 use protocol::message::{CheckStatusReply, Message, Reply, ReplyVerb, Request, Unavailable, Verb};
-use protocol::{Ballot, Inbox, NodeId, NodeSet, StoreId, Tell, Topology, TxnId, codec};
-use std::cell::{OnceCell, RefCell};
-
+use protocol::{
+    Ballot, Epoch, Inbox, NodeClock, NodeId, NodeSet, ProgressCheck, StoreId, Tell, Topology, TxnId, codec,
+};
+use std::cell::RefCell;
 use std::rc::Rc;
-use std::sync::Arc;
-use transport::{Batch, Candidate, Inbound, Link, Refusal, SendError, Status};
-
-/// The mailboxes of the local actors.
-pub(crate) struct Mailboxes {
-    pub(crate) stores: Vec<Recipient<Tell<Inbox<StoreInput>>>>,
-    pub(crate) coordinator: Recipient<Tell<Inbox<CoordinatorInput>>>,
-    pub(crate) statuses: Recipient<Tell<Statuses>>,
-}
+use std::sync::{Arc, PoisonError};
+use transport::SendError;
 
 /// The node state that the switch uses.
 pub(crate) struct SwitchContext {
     pub(crate) node: NodeId,
-    pub(crate) topology: Arc<Topology>,
+    /// The number of the switch's worker.
+    pub(crate) lane: usize,
+    pub(crate) workers: Arc<Workers>,
     pub(crate) links: Links,
-    pub(crate) schema: Rc<SchemaBoard>,
-    pub(crate) admission: Rc<Admission>,
-    pub(crate) counters: Rc<Counters>,
-    /// Set once clients can connect.
-    pub(crate) clients: Rc<OnceCell<Clients>>,
+    pub(crate) schema: Arc<SchemaApplies>,
+    pub(crate) admission: Arc<Admission>,
+    pub(crate) port: Arc<PortGroup>,
 }
 
-/// Used only on the node's thread. The switch only fills mailboxes and never calls back, so borrows cannot nest.
+/// The switch only fills mailboxes and never calls back, so borrows cannot nest.
 pub(crate) type SharedSwitch = Rc<RefCell<Switch>>;
 
-/// The node's message router.
+/// A worker's message router.
 pub(crate) struct Switch {
     context: SwitchContext,
-    gate: Gate<(NodeId, Vec<Message>)>,
+    /// The node's topology as of the current call.
+    topology: Arc<Topology>,
+    /// Read at the first request of each call.
+    replica: Option<ReplicaState>,
     fan_in: FanIn,
-    /// Set after construction, because the stores and the coordinator need the switch to start.
-    mailboxes: Option<Mailboxes>,
     to_stores: Vec<Inbox<StoreInput>>,
-    to_coordinator: Inbox<CoordinatorInput>,
-    statuses: Statuses,
+    to_lanes: Vec<ToLane>,
     buffer: Vec<u8>,
 }
 
+/// What one call sends to one worker.
+#[derive(Default)]
+struct ToLane {
+    inputs: Inbox<CoordinatorInput>,
+    statuses: Statuses,
+    /// Replies to requests that the worker's switch has spread over several stores.
+    replies: StoreReplies,
+}
+
 impl Switch {
-    pub(crate) fn new(context: SwitchContext, slices: Slices) -> Self {
+    pub(crate) fn new(context: SwitchContext) -> Self {
+        let Workers { slices, lanes, topology, .. } = &*context.workers;
+        let topology = Arc::clone(&topology.read().unwrap_or_else(PoisonError::into_inner));
         Self {
-            gate: Gate::new(context.topology.epoch()),
-            context,
-            fan_in: FanIn::new(slices),
-            mailboxes: None,
+            topology,
+            replica: None,
+            fan_in: FanIn::in_lane(*slices, context.lane, lanes.len()),
             to_stores: (0..slices.count()).map(|_| Vec::new()).collect(),
-            to_coordinator: Vec::new(),
-            statuses: Vec::new(),
+            to_lanes: lanes.iter().map(|_| ToLane::default()).collect(),
             buffer: Vec::new(),
+            context,
         }
     }
 
-    /// Connects the local actors and delivers the messages buffered for them.
-    pub(crate) fn connect(&mut self, mailboxes: Mailboxes) {
-        self.mailboxes = Some(mailboxes);
+    /// Runs `route` and fills the mailboxes, while no switch adopts a topology.
+    fn batch<T>(&mut self, route: impl FnOnce(&mut Self) -> T) -> T {
+        let workers = Arc::clone(&self.context.workers);
+        let topology = workers.topology.read().unwrap_or_else(PoisonError::into_inner);
+        if !Arc::ptr_eq(&topology, &self.topology) {
+            self.topology = Arc::clone(&topology);
+        }
+        let result = route(self);
         self.flush();
+        result
     }
 
     /// Routes the messages of one frame of about `bytes`. Returns false if they wait for the sender's `epoch`.
-    fn take_frame(&mut self, from: NodeId, (epoch, bytes): (protocol::Epoch, usize), messages: Vec<Message>) -> bool {
-        let Some((_, messages)) = self.gate.pass(epoch, bytes, (from, messages)) else { return false };
-        messages.into_iter().for_each(|message| self.deliver(from, message));
-        self.flush();
-        true
+    pub(super) fn take_frame(&mut self, from: NodeId, (epoch, bytes): (Epoch, usize), messages: Vec<Message>) -> bool {
+        self.batch(|switch| {
+            let passed = match epoch <= switch.topology.epoch() {
+                true => Some((from, messages)),
+                false => lock(&switch.context.workers.gate).pass(epoch, bytes, (from, messages)),
+            };
+            passed.map(|(_, messages)| messages.into_iter().for_each(|message| switch.deliver(from, message))).is_some()
+        })
     }
 
-    /// Passes a new topology to the stores and the coordinator, and then the messages that waited for it.
+    /// Passes a new topology to all stores and coordinators, and then the messages that waited for it. The other switches
+    /// wait meanwhile, so that no actor hears from one that has the topology before it has it too.
     pub(crate) fn adopt(&mut self, topology: Arc<Topology>) {
+        let workers = Arc::clone(&self.context.workers);
+        let mut shared = workers.topology.write().unwrap_or_else(PoisonError::into_inner);
         self.to_stores.iter_mut().for_each(|store| store.push(StoreInput::Topology(Arc::clone(&topology))));
-        self.to_coordinator.push(CoordinatorInput::Topology(Arc::clone(&topology)));
-        self.context.topology = topology;
-        for (from, messages) in self.gate.open(self.context.topology.epoch()) {
+        self.to_lanes.iter_mut().for_each(|lane| lane.inputs.push(CoordinatorInput::Topology(Arc::clone(&topology))));
+        (*shared, self.topology) = (Arc::clone(&topology), topology);
+        for (from, messages) in lock(&workers.gate).open(self.topology.epoch()) {
             messages.into_iter().for_each(|message| self.deliver(from, message));
         }
         self.flush();
@@ -103,53 +114,50 @@ impl Switch {
 
     /// Makes the stores refuse transactions on dropped tables.
     pub(crate) fn refuse_tables(&mut self, dropped: &protocol::DroppedTables) {
-        self.to_stores.iter_mut().for_each(|store| store.push(StoreInput::Dropped(dropped.clone())));
-        self.flush();
+        self.batch(|switch| {
+            switch.to_stores.iter_mut().for_each(|store| store.push(StoreInput::Dropped(dropped.clone())))
+        });
     }
 
-    /// Notifies the stores and clients that the link to `peer` went down or came up.
+    /// Notifies the stores that the link to `peer` went down or came up.
     pub(crate) fn peer_changed(&mut self, peer: NodeId) {
-        for store in &mut self.to_stores {
-            store.push(StoreInput::PeerChanged(peer));
-        }
-        if let Some(clients) = self.context.clients.get() {
-            clients.peer_changed(peer);
-        }
-        self.flush();
+        self.batch(|switch| switch.to_stores.iter_mut().for_each(|store| store.push(StoreInput::PeerChanged(peer))));
     }
 
-    /// Handles a new inbound connection: `peer` is reachable, and may have changed the schema while it was
-    /// disconnected.
-    fn peer_connected(&self, peer: NodeId) {
-        self.context.links.with(peer, Link::dial_now);
-        self.context.schema.mark_stale();
+    /// Routes a store's requests for progress checks.
+    pub(crate) fn take_checks(&mut self, checks: Vec<ProgressCheck>) {
+        self.batch(|switch| {
+            checks.into_iter().for_each(|check| switch.tell_coordinator(CoordinatorInput::ProgressCheck(check)))
+        });
     }
 
     /// Merges and routes the replies of a command store.
     pub(crate) fn take_replies(&mut self, replies: StoreReplies) {
-        for StoreReply { to, ticket, reply } in replies {
-            if let Some(reply) = self.fan_in.reduce(ticket, reply) {
-                self.answer(to, reply);
-            }
+        self.batch(|switch| replies.into_iter().for_each(|reply| switch.reduce(reply)));
+    }
+
+    fn reduce(&mut self, part: StoreReply) {
+        if let Some(lane) = self.fan_in.lane_of(part.ticket).filter(|lane| *lane != self.context.lane) {
+            self.to_lanes[lane].replies.push(part);
+        } else if let Some(reply) = self.fan_in.reduce(part.ticket, part.reply) {
+            self.answer(part.to, reply);
         }
-        self.flush();
     }
 
     /// Routes the coordinator's output.
-    pub(crate) fn take_output(&mut self, output: Output) {
-        let Output { sends, propagates, statuses } = output;
-        for (to, message) in sends {
-            self.send(&to, message);
-        }
-        for propagate in propagates {
-            for store in &mut self.to_stores {
-                store.push(StoreInput::Propagate(propagate.clone()));
+    pub(crate) fn take_output(&mut self, Output { sends, propagates, statuses }: Output) {
+        self.batch(|switch| {
+            sends.into_iter().for_each(|(to, message)| switch.send(&to, message));
+            for propagate in propagates {
+                switch.to_stores.iter_mut().for_each(|store| store.push(StoreInput::Propagate(propagate.clone())));
             }
-        }
-        for (to, reply) in statuses {
-            self.send_reply(to, reply);
-        }
-        self.flush();
+            statuses.into_iter().for_each(|(to, reply)| switch.send_reply(to, reply));
+        });
+    }
+
+    fn tell_coordinator(&mut self, input: CoordinatorInput) {
+        let lane = input.lane(self.to_lanes.len());
+        self.to_lanes[lane].inputs.push(input);
     }
 
     fn deliver(&mut self, from: NodeId, message: Message) {
@@ -157,29 +165,26 @@ impl Switch {
             Message::Request(request) => self.spread(from, request),
             Message::Reply(reply) => {
                 self.context.schema.on_reply(from, &reply);
-                self.to_coordinator.push(CoordinatorInput::Reply { from, reply });
+                self.tell_coordinator(CoordinatorInput::Reply { from, reply });
             }
             Message::InformDurable(inform) => {
                 for store in &mut self.to_stores {
                     store.push(StoreInput::InformDurable(inform.clone()));
                 }
             }
-            Message::InformTraced(session) => {
-                if let Some(clients) = self.context.clients.get() {
-                    clients.add_remote_trace(session);
-                }
-            }
+            Message::InformTraced(session) => self.context.port.add_remote_trace(session),
         }
     }
 
     fn spread(&mut self, from: NodeId, request: Request) {
         let (id, ballot) = (request.txn_id, request.verb.ballot());
-        if let Some(why) = self.context.admission.refuses(&request) {
+        if let Some(why) = self.replica.get_or_insert_with(|| self.context.admission.replica_state()).refuses(&request)
+        {
             let verb = ReplyVerb::Unavailable(Unavailable { why: why.to_owned() });
             return self.answer(from, Reply { txn_id: id, ballot, verb });
         }
         let asks_coordinator = matches!(request.verb, Verb::CheckStatus(_));
-        let (node, topology) = (self.context.node, &self.context.topology);
+        let (node, topology) = (self.context.node, &self.topology);
         let to_stores = &mut self.to_stores;
         let mut is_taken = false;
         let deliver = |store: StoreId, input| {
@@ -198,7 +203,8 @@ impl Switch {
     /// the transaction.
     fn answer(&mut self, to: NodeId, reply: Reply) {
         if matches!(reply.verb, ReplyVerb::CheckStatusReply(_)) {
-            self.statuses.push((to, reply));
+            let lane = NodeClock::lane_of(reply.txn_id, self.to_lanes.len());
+            self.to_lanes[lane].statuses.push((to, reply));
         } else {
             self.send_reply(to, reply);
         }
@@ -239,25 +245,29 @@ impl Switch {
 
     /// Queues the encoded message. If the link is full, the message is counted and dropped like a lost packet.
     fn send_encoded(&self, to: NodeId) {
-        match self.context.links.with(to, |link| link.send(&self.buffer)) {
-            Some(Ok(())) => {}
-            Some(Err(error)) => self.context.counters.count_unsent(to, error),
-            None => self.context.counters.count_unsent(to, SendError::Closed),
+        if let Err(error) =
+            self.context.links.with(to, |link| link.send(&self.buffer)).unwrap_or(Err(SendError::Closed))
+        {
+            self.context.workers.lanes[self.context.lane].counters().count_unsent(to, error);
         }
     }
 
     fn flush(&mut self) {
-        let Some(mailboxes) = &self.mailboxes else { return };
-        for (inbox, store) in self.to_stores.iter_mut().zip(&mailboxes.stores) {
-            if !inbox.is_empty() {
-                store.do_send(Tell(std::mem::take(inbox)));
+        self.replica = None;
+        let Workers { stores, lanes, .. } = &*self.context.workers;
+        for (inbox, store) in self.to_stores.iter_mut().zip(stores).filter(|(inbox, _)| !inbox.is_empty()) {
+            store.do_send(Tell(std::mem::take(inbox)));
+        }
+        for (ToLane { inputs, statuses, replies }, lane) in self.to_lanes.iter_mut().zip(lanes) {
+            if !inputs.is_empty() {
+                lane.coordinator.do_send(Tell(std::mem::take(inputs)));
             }
-        }
-        if !self.to_coordinator.is_empty() {
-            mailboxes.coordinator.do_send(Tell(std::mem::take(&mut self.to_coordinator)));
-        }
-        if !self.statuses.is_empty() {
-            mailboxes.statuses.do_send(Tell(std::mem::take(&mut self.statuses)));
+            if !statuses.is_empty() {
+                lane.coordinator.do_send(Tell(std::mem::take(statuses)));
+            }
+            if !replies.is_empty() {
+                lane.send(ToWorker::Replies(std::mem::take(replies)));
+            }
         }
     }
 }
@@ -277,98 +287,4 @@ fn waits_for_all(message: &Message) -> Option<(TxnId, Ballot)> {
 fn unavailable((txn_id, ballot): (TxnId, Ballot)) -> Message {
     let verb = ReplyVerb::Unavailable(Unavailable { why: "the replica is not connected".to_owned() });
     Message::Reply(Reply { txn_id, ballot, verb })
-}
-
-/// The inbound handler: decodes verified frames and passes their messages to the switch.
-pub(crate) struct InboundHandler {
-    switch: SharedSwitch,
-    admission: Rc<Admission>,
-    quorum: Rc<QuorumService>,
-    topology: Rc<TopologyService>,
-    counters: Rc<Counters>,
-    time: Clock,
-    /// The peers that serve only hardened tables. They are not admitted to Accord.
-    hardened_only: RefCell<NodeSet>,
-}
-
-impl InboundHandler {
-    pub(crate) fn new(switch: SharedSwitch, backend: &crate::node::clients::backend::NodeBackend) -> Self {
-        Self {
-            switch,
-            admission: Rc::clone(&backend.admission),
-            quorum: Rc::clone(&backend.quorum),
-            topology: Rc::clone(&backend.topology),
-            counters: Rc::clone(&backend.counters),
-            time: backend.time,
-            hardened_only: RefCell::default(),
-        }
-    }
-
-    /// Records the newest transaction id that `from` issued in this frame, and estimates its clock offset from it.
-    fn note_lead(&self, from: NodeId, messages: &[Message]) {
-        let own = messages.iter().filter_map(|message| match message {
-            Message::Request(request) if request.txn_id.node() == from => Some(request.txn_id.hlc()),
-            _ => None,
-        });
-        self.admission.on_messages(from, own.max());
-        let begun = messages.iter().filter_map(|message| match message {
-            Message::Request(Request { txn_id, verb: Verb::PreAccept(_), .. }) => Some(*txn_id),
-            _ => None,
-        });
-        if let Some(id) = begun.filter(|id| id.node() == from).max() {
-            let now = self.time.now();
-            let [id_us, wall_us] = [id.hlc().0, now.wall.0].map(|us| i64::try_from(us).unwrap_or(i64::MAX));
-            self.counters.note_lead(from, id_us - wall_us, now.mono);
-        }
-    }
-}
-
-impl Inbound for InboundHandler {
-    async fn admit(&self, candidate: Candidate) -> Result<(), Refusal> {
-        let peer = NodeId(candidate.party.node);
-        if candidate.profile.as_ref().is_some_and(|profile| profile.versions.is_hardened_only) {
-            self.hardened_only.borrow_mut().insert(peer);
-        } else {
-            self.admission.admit(candidate).await?;
-            self.hardened_only.borrow_mut().remove(peer);
-        }
-        self.switch.borrow().peer_connected(peer);
-        Ok(())
-    }
-
-    fn on_frame(&self, from: Party, status: Status) {
-        if !self.hardened_only.borrow().contains(NodeId(from.node)) {
-            self.admission.on_frame(from, status);
-        }
-    }
-
-    fn on_closed(&self, from: Party) {
-        self.admission.on_closed(from);
-    }
-
-    fn deliver(&self, from: u32, batch: Verified<Batch<'_>>) {
-        let (from, epoch, mut size) = (NodeId(from), protocol::Epoch(batch.epoch()), 0);
-        let (mut messages, votes) =
-            (Vec::with_capacity(batch.get().len()), !self.hardened_only.borrow().contains(from));
-        let is_outdated = self.quorum.is_outdated(epoch);
-        let is_accord =
-            |bytes: &&[u8]| !self.quorum.takes(from, bytes, is_outdated) && votes && !self.topology.takes(from, bytes);
-        for bytes in batch.into_inner().iter().filter(is_accord) {
-            size += bytes.len();
-            match codec::decode(bytes) {
-                Ok(Message::Reply(page @ Reply { verb: ReplyVerb::EntriesFetched(_), .. })) => {
-                    self.topology.give(Input::Reply(from, page))
-                }
-                Ok(message) => messages.push(message),
-                Err(error) => self.counters.count_bad_message(from, &error),
-            }
-        }
-        if !messages.is_empty() {
-            self.note_lead(from, &messages);
-            let has_passed = self.switch.borrow_mut().take_frame(from, (epoch, size), messages);
-            if !has_passed {
-                self.topology.give(Input::Ahead(from));
-            }
-        }
-    }
 }

@@ -4,23 +4,17 @@
 //! nodes agree. Before that, a version is agreed once this node has it and every connected replica of the key has
 //! replied to Apply that it applied it. Apply is resent to one that lacks an earlier transaction.
 
+use super::applies::SchemaApplies;
 use super::staleness::Staleness;
 use crate::node::clients::Clients;
 use arc_swap::ArcSwap;
 use cql_txn::{Schema, schema_key};
-use protocol::message::{ApplyOutcome, Message, Reply, ReplyVerb, Request, Verb};
-use protocol::{Key, NodeId, NodeSet, TxnId};
+use protocol::message::Message;
+use protocol::{NodeId, NodeSet};
 use std::cell::{OnceCell, RefCell};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::Notify;
 use tracing::info;
-
-/// Limit on tracked schema transactions. The oldest is dropped beyond it.
-const PENDING_MAX: usize = 64;
-
-/// Number of polls after which agreement stops waiting for a silent peer. That peer's progress log fetches the outcome.
-const POLLS_MAX: u32 = 200;
 
 /// Callback that learns whether a schema refresh succeeded.
 pub(crate) type Asker = Box<dyn FnOnce(bool)>;
@@ -32,25 +26,12 @@ struct Waiter {
     agreed: Box<dyn FnOnce()>,
 }
 
-/// A schema transaction that some peers have not applied yet.
-struct Pending {
-    /// The Apply request, kept for resending.
-    apply: Request,
-    /// Peers that have not confirmed that they applied it.
-    silent: NodeSet,
-    /// The subset of `silent` that has stored it but lacks an earlier transaction.
-    behind: NodeSet,
-    /// Number of polls so far.
-    polls: u32,
-}
-
 /// The current schema, the schema transactions in flight and the clients that wait for agreement.
 pub(crate) struct SchemaBoard {
-    key: Key,
-    node: NodeId,
+    pub(crate) applies: Arc<SchemaApplies>,
     current: Arc<ArcSwap<Schema>>,
     clients: OnceCell<Clients>,
-    pending: RefCell<BTreeMap<TxnId, Pending>>,
+
     waiters: RefCell<Vec<Waiter>>,
     /// Callbacks waiting for the next schema refresh.
     askers: RefCell<Vec<Asker>>,
@@ -61,11 +42,10 @@ pub(crate) struct SchemaBoard {
 impl SchemaBoard {
     pub(crate) fn new(node: NodeId, schema: Arc<Schema>) -> Self {
         Self {
-            key: schema_key(schema.largest_group),
-            node,
+            applies: Arc::new(SchemaApplies::new(node, schema_key(schema.largest_group))),
             current: Arc::new(ArcSwap::new(schema)),
             clients: OnceCell::new(),
-            pending: RefCell::default(),
+
             waiters: RefCell::default(),
             askers: RefCell::default(),
             wake: Notify::new(),
@@ -128,38 +108,6 @@ impl SchemaBoard {
         }
     }
 
-    /// Tracks an outgoing request if it is an Apply on the schema key.
-    pub(crate) fn on_request(&self, to: &NodeSet, request: &Request) {
-        if matches!(request.verb, Verb::Apply(_)) && request.scope.keys().first() == Some(&self.key) {
-            let mut pending = self.pending.borrow_mut();
-            pending.entry(request.txn_id).or_insert_with(|| Pending {
-                apply: request.clone(),
-                silent: to.iter().filter(|node| *node != self.node).collect(),
-                behind: NodeSet::new(),
-                polls: 0,
-            });
-            if pending.len() > PENDING_MAX {
-                pending.pop_first();
-            }
-        }
-    }
-
-    /// Records a peer's reply to a tracked Apply.
-    pub(crate) fn on_reply(&self, from: NodeId, reply: &Reply) {
-        let mut pending = self.pending.borrow_mut();
-        let Some(outcome) = pending.get_mut(&reply.txn_id) else { return };
-        match &reply.verb {
-            ReplyVerb::ApplyReply(apply) => match apply.outcome {
-                ApplyOutcome::Applied | ApplyOutcome::AlreadyDone => outcome.silent.remove(from),
-                ApplyOutcome::Stored => outcome.behind.insert(from),
-                ApplyOutcome::Insufficient => false,
-            },
-            // Treat an unavailable peer as disconnected: it catches up later.
-            ReplyVerb::Unavailable(_) => outcome.silent.remove(from),
-            _ => false,
-        };
-    }
-
     /// Calls `agreed` from [`SchemaBoard::settle`] once all live nodes have `version`.
     pub(crate) fn when_agreed(&self, version: u64, agreed: Box<dyn FnOnce()>) {
         self.waiters.borrow_mut().push(Waiter { version, is_own: false, agreed });
@@ -173,18 +121,7 @@ impl SchemaBoard {
     /// Completes the waiters whose version is agreed among the peers for which `is_live` holds. Returns the Apply
     /// requests to resend. Call it periodically.
     pub(crate) fn settle(&self, is_live: impl Fn(NodeId) -> bool) -> Vec<(NodeSet, Message)> {
-        let mut pending = self.pending.borrow_mut();
-        pending.retain(|_, outcome| {
-            outcome.polls += 1;
-            outcome.silent = outcome.silent.iter().filter(|node| is_live(*node)).collect();
-            !outcome.silent.is_empty() && outcome.polls < POLLS_MAX
-        });
-        let (is_agreed, version) = (pending.is_empty(), self.current().version);
-        let behind = pending.values_mut().filter(|outcome| !outcome.behind.is_empty());
-        let again =
-            |outcome: &mut Pending| (std::mem::take(&mut outcome.behind), Message::Request(outcome.apply.clone()));
-        let again = behind.map(again).collect();
-        drop(pending);
+        let ((is_agreed, again), version) = (self.applies.poll(is_live), self.current().version);
         let is_ready = |waiter: &Waiter| waiter.version <= version && (is_agreed || waiter.is_own);
         let (ready, rest): (Vec<Waiter>, Vec<Waiter>) = self.waiters.take().into_iter().partition(is_ready);
         *self.waiters.borrow_mut() = rest;
@@ -198,7 +135,10 @@ impl SchemaBoard {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    use protocol::TxnId;
     use protocol::message::{Apply, ApplyReply};
+    use protocol::message::{ApplyOutcome, Reply, ReplyVerb, Request, Verb};
     use protocol::{Ballot, Deps, Epoch, Hlc, Participants, Scope, Timestamp, TxnShape};
     use std::cell::Cell;
     use std::rc::Rc;
@@ -219,7 +159,7 @@ mod tests {
             outcome: Arc::default(),
             txn: None,
         };
-        let scope = Scope::Part(Participants::of_keys(vec![board.key.clone()]));
+        let scope = Scope::Part(Participants::of_keys(vec![schema_key(board.current().largest_group)]));
         Request { txn_id: id(), scope, verb: Verb::Apply(apply) }
     }
 
@@ -233,7 +173,7 @@ mod tests {
     fn a_version_is_agreed_once_applied_locally_and_at_every_connected_peer() {
         let board = board();
         let to = [1, 2, 3].into_iter().map(NodeId).collect();
-        board.on_request(&to, &apply(&board));
+        board.applies.on_request(&to, &apply(&board));
         let agreed = Rc::new(Cell::new(false));
         let told = Rc::clone(&agreed);
         board.when_agreed(1, Box::new(move || told.set(true)));
@@ -248,14 +188,14 @@ mod tests {
             let verb = ReplyVerb::ApplyReply(ApplyReply { outcome, race: false });
             Reply { txn_id: id(), ballot: Ballot::ZERO, verb }
         };
-        board.on_reply(NodeId(2), &reply(ApplyOutcome::Insufficient));
+        board.applies.on_reply(NodeId(2), &reply(ApplyOutcome::Insufficient));
         board.settle(is_live);
         assert!(!agreed.get(), "node 2 could not apply it");
-        board.on_reply(NodeId(2), &reply(ApplyOutcome::Stored));
+        board.applies.on_reply(NodeId(2), &reply(ApplyOutcome::Stored));
         let node_2 = [NodeId(2)].into_iter().collect();
         assert_eq!(board.settle(is_live), [(node_2, Message::Request(apply(&board)))], "Apply is resent");
         assert!(!agreed.get() && board.settle(is_live).is_empty(), "Apply is resent once per reply");
-        board.on_reply(NodeId(2), &reply(ApplyOutcome::Applied));
+        board.applies.on_reply(NodeId(2), &reply(ApplyOutcome::Applied));
         board.settle(is_live);
         assert!(agreed.get() && board.waiters.borrow().is_empty());
     }

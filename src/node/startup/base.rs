@@ -8,12 +8,12 @@ use crate::Error;
 use crate::clock::Clock;
 use crate::config::Config;
 use crate::node::clients::Clients;
-use crate::node::observability::counters::Counters;
 use crate::node::observability::health::Health;
 use crate::node::peers::admission::Admission;
 use crate::node::schema::board::SchemaBoard;
 use crate::node::storage::buffers::Buffers;
 use crate::node::storage::durability::{Durability, wait_for};
+use crate::node::storage::layout::Layout;
 use crate::node::storage::log::NodeLog;
 use crate::node::storage::recover::{Recovered, recover};
 use crate::node::topology::{Files, TopologyService, discover};
@@ -26,7 +26,7 @@ use journal::DirLock;
 use protocol::{Epoch, Micros, NoHooks, NodeClock, NodeId, NodeSet, RESERVATION};
 use row_store::Rows;
 use row_store::disk::RowStore;
-use std::cell::{OnceCell, RefCell};
+use std::cell::OnceCell;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -50,14 +50,16 @@ pub(crate) struct NodeBase {
     /// The metadata with which the node has started.
     pub(crate) cluster: Arc<Cluster>,
     pub(super) topology: Rc<TopologyService>,
-    pub(super) clock: Arc<NodeClock>,
+    /// One for each worker.
+    pub(super) clocks: Vec<Arc<NodeClock>>,
+    pub(crate) layout: Layout,
     pub(super) tls: Option<Arc<tls::NodeTls>>,
-    pub(crate) log: Rc<RefCell<NodeLog>>,
-    pub(crate) rows: Rc<RowStore>,
-    pub(super) buffers: Rc<Buffers>,
-    pub(crate) admission: Rc<Admission>,
+    pub(crate) log: Arc<NodeLog>,
+    pub(crate) rows: Arc<RowStore>,
+    pub(super) buffers: Arc<Buffers>,
+    pub(crate) admission: Arc<Admission>,
     pub(super) schema: Rc<SchemaBoard>,
-    pub(super) counters: Rc<Counters>,
+
     pub(super) clients: Rc<OnceCell<Clients>>,
     pub(super) health: Rc<Health>,
     pub(super) fatal: Fatal,
@@ -82,7 +84,9 @@ impl NodeBase {
     ) -> Result<(Self, Found), Error> {
         let (config, id, time, files) = (Arc::clone(&setup.config), setup.id, setup.clock, Files::new(&setup.data_dir));
         let ((cluster, is_fetched), progress) = (discover(setup).await?, files.progress()?);
-        let verified = recover(setup, &cluster.topology, progress.is_some())?;
+        let serves_clients = ports.iter().any(|port| matches!(port, Port::Client));
+        let workers = if serves_clients { config.workers(id) } else { 1 };
+        let verified = recover(setup, &cluster.topology, progress.is_some(), workers)?;
         let (resume_at, group) = (verified.resume_at, cluster.metadata.group);
         wait_for_clock(setup, resume_at).await?;
         let has_password = config.auth.superuser_password_file.as_ref().is_some_and(|file| file.exists());
@@ -90,7 +94,6 @@ impl NodeBase {
         let may_skip =
             !has_password && (is_fetched || progress.is_some() || !cluster.topology.reads(id, &roles_key(group)));
         let has_roles = may_skip || verified.stored(&roles_key(group))?.is_some();
-        let serves_clients = ports.iter().any(|port| matches!(port, Port::Client));
         let security = if serves_clients { security::open(setup, has_roles)? } else { Security::default() };
         let replicated =
             verified.stored(&Register::Schema.key(group))?.map(|stored| Schema::decode(&stored)).transpose();
@@ -104,14 +107,16 @@ impl NodeBase {
         if is_fetched {
             store_cluster(&setup.data_dir, &cluster)?;
         }
-        let Recovered { lock, journal, mut durable_rx, rows, stores, metadata } = verified.open().await?;
-        let log = Rc::new(RefCell::new(NodeLog::new(journal)));
-        let buffers = Rc::new(Buffers::new(config.node.stores, config.rows.memory().flush_at));
-        let admission = Admission::new(setup, Rc::clone(&log), Rc::clone(&buffers), durable_rx.clone(), metadata)?;
+        let Recovered { lock, journal, mut durable_rx, rows, stores, layout, metadata } = verified.open().await?;
+        let log = Arc::new(NodeLog::new(journal));
+        let buffers = Arc::new(Buffers::new(layout.slices().count(), config.rows.memory().flush_at));
+        let admission = Admission::new(setup, Arc::clone(&log), Arc::clone(&buffers), durable_rx.clone(), metadata)?;
         admission.adopt(&cluster).map_err(Error::Failed)?;
-        let clock = Arc::new(NodeClock::new(id, Epoch(1), resume_at));
+        let clocks =
+            Vec::from_iter(NodeClock::new(id, Epoch(1), resume_at).lanes(workers.into()).into_iter().map(Arc::new));
+        let clock = &clocks[0];
         if let Some(upto) = clock.reservation_due(time.now()) {
-            let position = log.borrow_mut().reserve(upto.0).map_err(Error::Failed)?;
+            let position = log.reserve(upto.0).map_err(Error::Failed)?;
             wait_for(&mut durable_rx, position).await.map_err(Error::Failed)?;
             clock.reserved(upto);
         }
@@ -121,16 +126,17 @@ impl NodeBase {
             time,
             cluster: Arc::clone(&stored.cluster),
             schema: Rc::new(SchemaBoard::new(id, Arc::clone(&stored.schema))),
-            topology: TopologyService::new(config.agent_config(id), stored, time, Arc::clone(&clock)),
+            topology: TopologyService::new(config.agent_config(id), stored, time, Arc::clone(clock)),
             config,
-            clock,
+            clocks,
+            layout,
             tls: setup.tls.clone(),
             log,
-            rows: Rc::new(rows),
+            rows: Arc::new(rows),
             buffers,
             fatal: explained(&admission, fatal),
             admission,
-            counters: Rc::default(),
+
             clients: Rc::default(),
             health,
             data_dir: setup.data_dir.clone(),
@@ -139,9 +145,9 @@ impl NodeBase {
         Ok((ground, Found { lock, durable_rx, stores }))
     }
 
-    /// Binds the peer port and starts to dial the members.
-    pub(crate) async fn peers(&self, setup: &NodeSetup) -> Result<Peers, Error> {
-        let peers = Peers::open(&self.config, setup.dialler()).await?;
+    /// Binds the peer port and starts to dial the members. `runtimes` are those of the workers after the first.
+    pub(crate) async fn peers(&self, setup: &NodeSetup, runtimes: Vec<tokio::runtime::Handle>) -> Result<Peers, Error> {
+        let peers = Peers::open(&self.config, setup.dialler().spread_over(runtimes)).await?;
         self.admission.introduce(Arc::clone(&setup.endpoint), peers.dialler.links.clone());
         peers.dialler.follow(&self.cluster, &NodeSet::new());
         Ok(peers)
@@ -175,7 +181,7 @@ async fn wait_for_clock(setup: &NodeSetup, resume_at: protocol::Hlc) -> Result<(
 }
 
 /// Wraps `fatal` to report a removed data directory in place of the I/O error that it caused.
-fn explained(admission: &Rc<Admission>, fatal: Fatal) -> Fatal {
-    let admission = Rc::clone(admission);
+fn explained(admission: &Arc<Admission>, fatal: Fatal) -> Fatal {
+    let admission = Arc::clone(admission);
     Rc::new(move |why| fatal(admission.data_dir_moved().unwrap_or(why)))
 }

@@ -26,7 +26,7 @@ pub(crate) async fn run(coordinator: Addr<CoordinatorActor>, backend: Rc<NodeBac
     loop {
         // On a full disk, fetched outcomes would use up the journal's reserve. Reaching `max_bytes` does not pause
         // catch-up, because the journal cannot shrink until the node has caught up.
-        if !matches!(backend.log.borrow().shortage(), Some(journal::Error::DiskFull { .. })) {
+        if !matches!(backend.log.shortage(), Some(journal::Error::DiskFull { .. })) {
             coordinator.do_send(Tell(vec![CoordinatorInput::CatchUp]));
         }
         for _ in 0..polls {

@@ -12,3 +12,4 @@ pub(super) mod start;
 pub(super) mod tasks;
 pub(super) mod thread;
 pub(super) mod tls_reload;
+mod workers;

@@ -6,20 +6,18 @@ use crate::clock::Clock;
 use crate::node::clients::PEER_WAIT;
 use crate::node::clients::backend::NodeBackend;
 use crate::node::peers::admission::Alarm;
-use crate::node::peers::switch::SharedSwitch;
 use crate::node::schema::board::Asker;
-use crate::node::storage::buffers::{Buffers, Fill};
 use crate::node::storage::durability::Durability;
-use crate::node::storage::log::NodeLog;
+use crate::node::storage::log::{NodeLog, StoreLog};
 use actix::{Addr, Recipient};
-use command_store::actor::{CommandStoreActor, DropTables, Durable, Position};
+use command_store::actor::{CommandStoreActor, DropTables, Position};
 use coordinator::CoordinatorInput;
 use coordinator::actor::Output;
 use cql_server::{Answer, NewTxn};
 use cql_txn::{Action, Outcome, TxnResult, decode_result};
 use protocol::{Hlc, Inbox, NodeClock, Tell, TxnKind};
 use row_store::disk::RowStore;
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -49,7 +47,7 @@ const REFRESH_INTERVAL_MIN: Duration = Duration::from_millis(20);
 /// Persists clock reservations ahead of time, so that a restarted node never reissues an id.
 #[derive(Clone)]
 pub(crate) struct Reservations {
-    log: Rc<RefCell<NodeLog>>,
+    log: Arc<NodeLog>,
     clock: Arc<NodeClock>,
     time: Clock,
     /// The reservation that is waiting for fsync, with its journal position.
@@ -57,7 +55,7 @@ pub(crate) struct Reservations {
 }
 
 impl Reservations {
-    pub(crate) fn new(log: Rc<RefCell<NodeLog>>, clock: Arc<NodeClock>, time: Clock) -> Self {
+    pub(crate) fn new(log: Arc<NodeLog>, clock: Arc<NodeClock>, time: Clock) -> Self {
         Self { log, clock, time, asked: Rc::default() }
     }
 
@@ -65,7 +63,7 @@ impl Reservations {
         if self.asked.get().is_none()
             && let Some(upto) = self.clock.reservation_due(self.time.now())
         {
-            let position = self.log.borrow_mut().reserve(upto.0)?;
+            let position = self.log.reserve(upto.0)?;
             self.asked.set(Some((position, upto)));
         }
         Ok(())
@@ -79,24 +77,14 @@ impl Reservations {
     }
 }
 
-/// Forwards the journal's durable position to the stores and the clock, until the journal closes. While the
-/// write buffers are full the stores are not told, so their votes and with them all new writes wait.
-pub(crate) async fn forward_durability(
+/// Tells the clock of its durable reservations, until the journal closes or fails.
+pub(crate) async fn watch_journal(
     mut durability: watch::Receiver<Durability>,
-    stores: Vec<Recipient<Tell<Durable>>>,
-    buffers: Rc<Buffers>,
     reservations: Reservations,
     fatal: Fatal,
 ) {
-    loop {
-        tokio::select! {
-            changed = durability.changed() => if changed.is_err() { return },
-            () = buffers.relieved.notified() => {}
-        }
+    while durability.changed().await.is_ok() {
         let Durability { upto, failed } = durability.borrow_and_update().clone();
-        if buffers.fill() == Fill::Normal {
-            stores.iter().for_each(|store| store.do_send(Tell(Durable(upto))));
-        }
         reservations.on_durable(upto);
         if let Some(why) = failed {
             return fatal(format!("the journal failed: {why}; restart the node to recover its durable state"));
@@ -105,7 +93,7 @@ pub(crate) async fn forward_durability(
 }
 
 /// Periodically renews the clock reservation, and checks node admission, disk space and schema agreement.
-pub(crate) async fn tick(reservations: Reservations, backend: Rc<NodeBackend>, switch: SharedSwitch, fatal: Fatal) {
+pub(crate) async fn tick(reservations: Reservations, backend: Rc<NodeBackend>, fatal: Fatal) {
     let mut ticks = interval(TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut alarm = Alarm::default();
@@ -120,7 +108,7 @@ pub(crate) async fn tick(reservations: Reservations, backend: Rc<NodeBackend>, s
         alarm.snapshot(&backend.admission, backend.time.now().mono);
         let sends = backend.schema.settle(|node| backend.view.is_live(node));
         if !sends.is_empty() {
-            switch.borrow_mut().take_output(Output { sends, ..Output::default() });
+            backend.worker.switch.borrow_mut().take_output(Output { sends, ..Output::default() });
         }
     }
 }
@@ -138,8 +126,8 @@ pub(crate) async fn settle(coordinator: Recipient<Tell<Inbox<CoordinatorInput>>>
 /// Removes the rows of dropped or truncated tables once no transaction can read them.
 pub(crate) async fn drop_tables(
     backend: Rc<NodeBackend>,
-    stores: Vec<Addr<CommandStoreActor<NodeLog>>>,
-    rows: Rc<RowStore>,
+    stores: Vec<Addr<CommandStoreActor<StoreLog>>>,
+    rows: Arc<RowStore>,
 ) {
     let mut swept = None;
     loop {
@@ -160,7 +148,7 @@ pub(crate) async fn drop_tables(
 }
 
 /// Has the row store build the indexes of the current schema.
-pub(crate) async fn build_indexes(backend: Rc<NodeBackend>, rows: Rc<RowStore>) {
+pub(crate) async fn build_indexes(backend: Rc<NodeBackend>, rows: Arc<RowStore>) {
     let mut known = None;
     loop {
         let schema = backend.schema.current();
@@ -184,7 +172,7 @@ pub(crate) async fn keep_schema_current(backend: Rc<NodeBackend>) {
             backend.health.set_has_schema();
             backend.view.staleness.settle(staleness);
         }
-        let has_time = since.is_some_and(|since| since.elapsed() < PEER_WAIT) && !backend.is_stopping.get();
+        let has_time = since.is_some_and(|since| since.elapsed() < PEER_WAIT) && !backend.is_stopping();
         let retries = !is_refreshed && has_time && backend.view.may_find_out();
         if !retries {
             since = None;
@@ -213,7 +201,7 @@ pub(crate) async fn keep_schema_current(backend: Rc<NodeBackend>) {
 async fn refresh_schema(backend: &NodeBackend) -> bool {
     let Some(txn) = no_op_schema_txn(backend) else { return true };
     let (sender, receiver) = oneshot::channel();
-    backend.submit(txn, move |answer, _| drop(sender.send(answer)));
+    backend.worker.submit(txn, move |answer, _| drop(sender.send(answer)));
     let result = match receiver.await {
         Ok(Answer::Applied { result, .. }) => decode_result(&result),
         answer => {

@@ -1,8 +1,10 @@
 //! Tracks the memory of the stores' write buffers, to start checkpoints and to slow writes that outrun them.
 
+use crate::lock::lock;
 use row_store::RowsUsage;
-use std::cell::{Cell, RefCell};
-use tokio::sync::Notify;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use tokio::sync::{Notify, watch};
 
 /// How far the buffers may exceed their limit through transactions that other nodes decide, in bytes.
 const EXCESS_MAX: usize = 64 << 20;
@@ -18,41 +20,59 @@ pub(crate) enum Fill {
 }
 
 pub(crate) struct Buffers {
-    stores: RefCell<Vec<RowsUsage>>,
+    stores: Vec<Mutex<RowsUsage>>,
+    /// The sums over the stores, in bytes: of the active buffers, and of those and the sealed ones.
+    active: AtomicUsize,
+    total: AtomicUsize,
     /// A checkpoint starts when the active buffers reach this many bytes. With the sealed ones they may use twice that.
     flush_at: usize,
     /// Notified when a checkpoint should start.
     pub(crate) wanted: Notify,
     /// Notified when the buffers are no longer full.
-    pub(crate) relieved: Notify,
+    pub(crate) relieved: watch::Sender<()>,
     /// Set while a checkpoint waits for disk space.
-    pub(crate) lacks_space: Cell<bool>,
+    lacks_space: AtomicBool,
 }
 
 impl Buffers {
     pub(crate) fn new(stores: u16, flush_at: usize) -> Self {
-        let stores = RefCell::new(vec![RowsUsage::default(); stores.into()]);
-        Self { stores, flush_at, wanted: Notify::new(), relieved: Notify::new(), lacks_space: Cell::new(false) }
+        let (stores, (active, total, wanted, relieved, lacks_space)) =
+            ((0..stores).map(|_| Mutex::default()).collect(), Default::default());
+        Self { stores, active, total, flush_at, wanted, relieved, lacks_space }
     }
 
     pub(crate) fn update(&self, store: usize, usage: RowsUsage) {
-        let before = self.fill();
-        self.stores.borrow_mut()[store] = usage;
-        if self.sum(|store| store.sealed_bytes) == 0 && self.is_due() {
+        let old = std::mem::replace(&mut *lock(&self.stores[store]), usage);
+        let change = |sum: &AtomicUsize, of: fn(&RowsUsage) -> usize| {
+            let change = of(&usage).wrapping_sub(of(&old));
+            let before = sum.fetch_add(change, Relaxed);
+            (before, before.wrapping_add(change))
+        };
+        let (_, active) = change(&self.active, |usage| usage.active_bytes);
+        let (before, total) = change(&self.total, |usage| usage.active_bytes + usage.sealed_bytes);
+        if total <= active && active >= self.flush_at {
             self.wanted.notify_one();
         }
-        if before > Fill::Normal && self.fill() == Fill::Normal {
-            self.relieved.notify_one();
+        if self.fill_at(before) > Fill::Normal && self.fill_at(total) == Fill::Normal {
+            self.relieved.send_replace(());
         }
+    }
+
+    pub(crate) fn set_lacks_space(&self, lacks_space: bool) {
+        self.lacks_space.store(lacks_space, Relaxed);
     }
 
     /// Whether the active buffers are large enough for a checkpoint.
     pub(crate) fn is_due(&self) -> bool {
-        self.sum(|store| store.active_bytes) >= self.flush_at
+        self.active.load(Relaxed) >= self.flush_at
     }
 
     pub(crate) fn fill(&self) -> Fill {
-        match self.sum(|store| store.active_bytes + store.sealed_bytes).checked_sub(2 * self.flush_at) {
+        self.fill_at(self.total.load(Relaxed))
+    }
+
+    fn fill_at(&self, total: usize) -> Fill {
+        match total.checked_sub(2 * self.flush_at) {
             None => Fill::Normal,
             Some(..EXCESS_MAX) => Fill::Full,
             Some(_) => Fill::Overfull,
@@ -63,7 +83,7 @@ impl Buffers {
     pub(crate) fn shortage(&self) -> Option<&'static str> {
         match self.fill() {
             Fill::Normal => None,
-            _ if self.lacks_space.get() => {
+            _ if self.lacks_space.load(Relaxed) => {
                 Some("the write buffer is full and the disk has no space for a row checkpoint")
             }
             Fill::Full => None,
@@ -73,11 +93,7 @@ impl Buffers {
 
     /// Estimated size on disk of all buffered changes, in bytes.
     pub(crate) fn unwritten(&self) -> u64 {
-        self.stores.borrow().iter().map(|store| store.unwritten_bytes).sum()
-    }
-
-    fn sum(&self, of: impl Fn(&RowsUsage) -> usize) -> usize {
-        self.stores.borrow().iter().map(of).sum()
+        self.stores.iter().map(|store| lock(store).unwritten_bytes).sum()
     }
 }
 
@@ -92,7 +108,7 @@ mod tests {
         let mut states = Vec::new();
         for (active_bytes, lacks_space) in [(49, true), (50, false), (50, true), (50 + EXCESS_MAX, false)] {
             buffers.update(1, RowsUsage { active_bytes, ..RowsUsage::default() });
-            buffers.lacks_space.set(lacks_space);
+            buffers.set_lacks_space(lacks_space);
             states.push((buffers.fill(), buffers.shortage().is_some()));
         }
         assert_eq!(states, [(Fill::Normal, false), (Fill::Full, false), (Fill::Full, true), (Fill::Overfull, true)]);

@@ -2,7 +2,7 @@
 
 use super::buffers::Buffers;
 use super::durability::{Durability, wait_for};
-use super::log::NodeLog;
+use super::log::{NodeLog, StoreLog};
 use crate::Error;
 use crate::node::startup::start::Fatal;
 use actix::Addr;
@@ -11,9 +11,10 @@ use journal::{BytePosition, Journal};
 use protocol::Hlc;
 use row_store::Checkpoint;
 use row_store::disk::RowStore;
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::pin::pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::task::spawn_blocking;
@@ -29,10 +30,10 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Takes the node's row checkpoints.
 pub(crate) struct Checkpointer {
-    rows: Rc<RowStore>,
-    stores: Vec<Addr<CommandStoreActor<NodeLog>>>,
-    buffers: Rc<Buffers>,
-    log: Rc<RefCell<NodeLog>>,
+    rows: Arc<RowStore>,
+    stores: Vec<Addr<CommandStoreActor<StoreLog>>>,
+    buffers: Arc<Buffers>,
+    log: Arc<NodeLog>,
     durable_rx: watch::Receiver<Durability>,
     /// Notified when the node stops.
     pub(crate) end: Notify,
@@ -50,10 +51,10 @@ pub(crate) struct Checkpointer {
 
 impl Checkpointer {
     pub(crate) fn new(
-        rows: Rc<RowStore>,
-        stores: Vec<Addr<CommandStoreActor<NodeLog>>>,
-        buffers: Rc<Buffers>,
-        log: Rc<RefCell<NodeLog>>,
+        rows: Arc<RowStore>,
+        stores: Vec<Addr<CommandStoreActor<StoreLog>>>,
+        buffers: Arc<Buffers>,
+        log: Arc<NodeLog>,
         durable_rx: watch::Receiver<Durability>,
     ) -> Self {
         let (end, wanted, count, is_sealed) = Default::default();
@@ -117,15 +118,15 @@ impl Checkpointer {
     fn reserve_space(&self) -> bool {
         let size = self.buffers.unwritten();
         let has_space = self.rows.has_space(size);
-        self.log.borrow().leave_free(if has_space { self.rows.space_needed(size) } else { 0 });
-        self.buffers.lacks_space.set(!has_space);
+        self.log.leave_free(if has_space { self.rows.space_needed(size) } else { 0 });
+        self.buffers.set_lacks_space(!has_space);
         has_space
     }
 
     /// Takes one checkpoint, retrying while the disk is full. Returns false if the node stopped first.
     async fn take_one(&self) -> Result<bool, row_store::Error> {
         let Some(checkpoint) = self.seal().await else { return Ok(false) };
-        let upto = self.log.borrow().appended();
+        let upto = self.log.appended();
         if !self.wait_durable(upto).await {
             return Ok(false);
         }
@@ -133,12 +134,12 @@ impl Checkpointer {
             if !error.is_disk_full() {
                 return Err(error);
             }
-            self.buffers.lacks_space.set(true);
+            self.buffers.set_lacks_space(true);
             if self.pause().await {
                 return Ok(false);
             }
         }
-        self.buffers.lacks_space.set(false);
+        self.buffers.set_lacks_space(false);
         self.reached.set(BytePosition(checkpoint.position));
         for store in &self.stores {
             // A store that has stopped takes its buffer with it.
@@ -156,7 +157,7 @@ impl Checkpointer {
     async fn seal(&self) -> Option<Checkpoint> {
         self.count.set(self.count.get() + 1);
         self.is_sealed.set(true);
-        let (number, position) = (self.count.get(), self.log.borrow().appended().0);
+        let (number, position) = (self.count.get(), self.log.appended().0);
         let mut checkpoint = Checkpoint { number, buffers: Vec::new(), position, horizon: Hlc(u64::MAX) };
         for store in &self.stores {
             let (buffer, gc_before) = store.send(Seal(number)).await.ok()??;
@@ -197,7 +198,7 @@ impl Checkpointer {
         self.rows.stop_background_work();
         let is_possible = !self.is_sealed.get() && self.rows.has_space(self.buffers.unwritten());
         let checkpoint = if is_possible { self.seal().await } else { None };
-        let journal = self.log.borrow_mut().take();
+        let journal = self.log.take();
         journal.map_or(Ok(()), Journal::close).map_err(|error| Error::Failed(error.to_string()))?;
         let Some(checkpoint) = checkpoint else { return Ok(()) };
         match flush(&self.rows, checkpoint).await {

@@ -3,18 +3,20 @@
 
 use super::checkpoint::Checkpointer;
 use super::durability::{Durability, wait_for};
-use super::log::NodeLog;
+use super::layout::Layout;
+use super::log::{NodeLog, StoreLog};
 use crate::Error;
 use crate::node::peers::admission::Admission;
 use actix::Addr;
 use command_store::StoreInput;
 use command_store::actor::{CommandStoreActor, RewritesLeft, Survivors};
 use journal::{BytePosition, Capacity, Oldest, RealDisk, RecordId};
+use protocol::StoreId;
 use protocol::{Inbox, Tell, Timestamp, TxnId};
-use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
@@ -48,9 +50,10 @@ const READY_MAX: u64 = 16;
 /// The task that compacts a node's journal.
 pub(crate) struct Compactor {
     pub(crate) dir: PathBuf,
-    pub(crate) log: Rc<RefCell<NodeLog>>,
-    pub(crate) stores: Vec<Addr<CommandStoreActor<NodeLog>>>,
-    pub(crate) admission: Rc<Admission>,
+    pub(crate) log: Arc<NodeLog>,
+    pub(crate) stores: Vec<Addr<CommandStoreActor<StoreLog>>>,
+    pub(crate) layout: Layout,
+    pub(crate) admission: Arc<Admission>,
     pub(crate) checkpointer: Rc<Checkpointer>,
     pub(crate) durable_rx: watch::Receiver<Durability>,
     /// See [`ready_max`].
@@ -107,7 +110,7 @@ impl Compactor {
             self.purge_below(ready.end).await?;
             return Ok(true);
         }
-        let is_scarce = !progress.ready.is_empty() && self.log.borrow().capacity() != Capacity::Ample;
+        let is_scarce = !progress.ready.is_empty() && self.log.capacity() != Capacity::Ample;
         let enough = if progress.asked.is_none() { READY_FIRST.min(self.ready_max) } else { self.ready_max };
         if (is_scarce || progress.ready.len() >= enough) && progress.asked.replace(reached) != Some(reached) {
             self.checkpointer.wanted.notify_one();
@@ -123,7 +126,7 @@ impl Compactor {
     /// The oldest segment not yet processed. Copied records may be copied again from their new segment, but only about
     /// a twentieth of a segment is copied each time.
     async fn next<'a>(&self, progress: &'a mut Progress) -> Result<Option<&'a Oldest>, Error> {
-        let count = self.log.borrow().stats().map_or(0, |stats| stats.segment_count);
+        let count = self.log.stats().map_or(0, |stats| stats.segment_count);
         if progress.next.is_none() && count > 1 + progress.ready.len() {
             let (dir, from) = (self.dir.clone(), progress.ready.back().map_or(BytePosition::ZERO, |ready| ready.end));
             let read = spawn_blocking(move || Oldest::read(&dir, &RealDisk, from)).await;
@@ -139,21 +142,25 @@ impl Compactor {
         let mut bytes_left = SURVIVORS_MIN + segment.size() / if (self.is_blocked)() { 1 } else { SURVIVORS_SHARE };
         let mut survivors = Vec::new();
         for (nth, store) in (0..).zip(&self.stores) {
-            let Some(ids) = survivors_of(segment, nth, store, &mut bytes_left).await? else { return Ok(None) };
-            survivors.push(ids);
+            let mut all = Vec::new();
+            for tag in self.layout.tags_of(StoreId(nth)) {
+                let Some(ids) = survivors_of(segment, tag, store, &mut bytes_left).await? else { return Ok(None) };
+                all.extend(ids);
+            }
+            survivors.push(all);
         }
         for (store, ids) in self.stores.iter().zip(&survivors) {
             rewrite(store, ids).await?;
         }
         let rewritten: usize = survivors.iter().map(Vec::len).sum();
         debug!(end = %segment.end, rewritten, "a segment waits for the next row checkpoint");
-        Ok(Some(BytePosition(self.log.borrow().appended().0)))
+        Ok(Some(BytePosition(self.log.appended().0)))
     }
 
     async fn purge_below(&self, end: BytePosition) -> Result<(), Error> {
         let noted = self.admission.record_journal_start(end).map_err(Error::Failed)?;
         wait_for(&mut self.durable_rx.clone(), noted).await.map_err(Error::Failed)?;
-        NodeLog::purge_below(&self.log, end).await?;
+        self.log.purge_below(end).await?;
         debug!(%end, "deleted compacted journal segments");
         Ok(())
     }
@@ -167,16 +174,16 @@ fn txn_id(id: &RecordId) -> Option<TxnId> {
 /// The transactions in a segment that a store still needs, or `None` if their records exceed `bytes_left`.
 async fn survivors_of(
     segment: &Oldest,
-    nth: u16,
-    store: &Addr<CommandStoreActor<NodeLog>>,
+    tag: u16,
+    store: &Addr<CommandStoreActor<StoreLog>>,
     bytes_left: &mut usize,
 ) -> Result<Option<Vec<TxnId>>, Error> {
     let mut survivors = Vec::new();
-    let mut ids = segment.ids(nth).filter_map(txn_id).peekable();
+    let mut ids = segment.ids(tag).filter_map(txn_id).peekable();
     while ids.peek().is_some() {
         let asked = ids.by_ref().take(QUERY_IDS_MAX).collect();
         for id in store.send(Survivors(asked)).await.map_err(gone)? {
-            let Some(left) = bytes_left.checked_sub(segment.size_of(nth, &id.to_bytes())) else {
+            let Some(left) = bytes_left.checked_sub(segment.size_of(tag, &id.to_bytes())) else {
                 return Ok(None);
             };
             *bytes_left = left;
@@ -187,7 +194,7 @@ async fn survivors_of(
 }
 
 /// Makes a store append the full state of `ids`, followed by its watermarks.
-async fn rewrite(store: &Addr<CommandStoreActor<NodeLog>>, ids: &[TxnId]) -> Result<(), Error> {
+async fn rewrite(store: &Addr<CommandStoreActor<StoreLog>>, ids: &[TxnId]) -> Result<(), Error> {
     for chunk in ids.chunks(CHUNK) {
         let inputs: Inbox<StoreInput> = chunk.iter().map(|id| StoreInput::Rewrite { txn_id: *id }).collect();
         store.do_send(Tell(inputs));

@@ -8,11 +8,10 @@ use coordinator::Copied;
 use protocol::{Hlc, Key};
 use row_store::disk::RowStore;
 use row_store::{Buffer, Checkpoint};
-use std::rc::Rc;
 use std::sync::Arc;
 
 pub(super) struct Import {
-    rows: Rc<RowStore>,
+    rows: Arc<RowStore>,
     buffer: Buffer,
     /// The buffer is flushed at this many bytes.
     flush_at: usize,
@@ -25,7 +24,7 @@ pub(super) struct Import {
 }
 
 impl Import {
-    pub(super) fn new(rows: Rc<RowStore>, flush_at: usize) -> Self {
+    pub(super) fn new(rows: Arc<RowStore>, flush_at: usize) -> Self {
         Self { rows, buffer: Buffer::default(), flush_at, flushes: 0, last: None, partitions: 0, bytes: 0 }
     }
 

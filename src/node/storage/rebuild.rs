@@ -2,7 +2,7 @@
 
 use super::durability::wait_for;
 use super::import::Import;
-use super::log::NodeLog;
+use super::log::StoreLog;
 use super::recover::failed;
 use crate::Error;
 use crate::node::LANGUAGE;
@@ -60,10 +60,10 @@ pub async fn rebuild(setup: NodeSetup) -> Result<u64, Error> {
     // An upper bound on every timestamp that this node issued or voted for before it lost its data.
     let bound = Hlc(ground.time.now().wall.0 + ground.config.max_clock_skew().0 + LEAD_MAX.0);
     ground.admission.mark_rebuilt(bound.0).map_err(Error::Failed)?;
-    let Peers { listener, dialler, .. } = ground.peers(&setup).await?;
+    let Peers { listener, dialler, .. } = ground.peers(&setup, Vec::new()).await?;
     let (heard, answers) = channel(REPLIES_MAX);
-    let listening = spawn_local(listener.run(ReplyHandler { heard, admission: Rc::clone(&ground.admission) }));
-    let mut import = Import::new(Rc::clone(&ground.rows), ground.config.rows.memory().flush_at);
+    let listening = spawn_local(listener.run(ReplyHandler { heard, admission: Arc::clone(&ground.admission) }));
+    let mut import = Import::new(Arc::clone(&ground.rows), ground.config.rows.memory().flush_at);
     let (restored, last) = fetch_state((&setup, &ground), &mut import, bound, &dialler, answers).await?;
     listening.abort();
     dialler.close().iter().for_each(tokio::task::JoinHandle::abort);
@@ -194,21 +194,19 @@ async fn begin_log(
     restored: &[Restored],
     last: Hlc,
 ) -> Result<(), Error> {
-    let position = {
-        let mut log = ground.log.borrow_mut();
-        for store in 0..ground.config.node.stores {
-            push_bounds(&mut log, StoreId(store), ground.id, restored).map_err(Error::Failed)?;
-        }
-        log.commit().and_then(|_| log.reserve(last.0)).map_err(Error::Failed)?
-    };
+    for store in (0..ground.layout.slices().count()).map(StoreId) {
+        let mut log = StoreLog::new(&ground.log, ground.layout.tags_of(store));
+        push_bounds(&mut log, store, ground.id, restored).and_then(|()| log.commit()).map_err(Error::Failed)?;
+    }
+    let position = ground.log.reserve(last.0).map_err(Error::Failed)?;
     wait_for(&mut found.durable_rx, position).await.map_err(Error::Failed)?;
-    let journal = ground.log.borrow_mut().take();
+    let journal = ground.log.take();
     journal.map_or(Ok(()), Journal::close).map_err(failed)?;
     // The journal cannot restore these rows. A checkpoint at a nonzero position lets startup detect their loss.
     import.flush(position.0).await
 }
 
-fn push_bounds(log: &mut NodeLog, store: StoreId, node: NodeId, restored: &[Restored]) -> Result<(), String> {
+fn push_bounds(log: &mut StoreLog, store: StoreId, node: NodeId, restored: &[Restored]) -> Result<(), String> {
     for part in restored {
         for (id, diff) in command_store::rebuilt(node, &part.ranges, part.gc_before, part.latest) {
             log.push(store, id, &diff)?;
@@ -220,7 +218,7 @@ fn push_bounds(log: &mut NodeLog, store: StoreId, node: NodeId, restored: &[Rest
 /// Accepts only replies, because a rebuilding node must not vote.
 struct ReplyHandler {
     heard: Sender<(Epoch, NodeId, Reply)>,
-    admission: Rc<Admission>,
+    admission: Arc<Admission>,
 }
 
 impl Inbound for ReplyHandler {

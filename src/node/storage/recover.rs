@@ -1,22 +1,20 @@
 //! Recovers a node's state from its data directory: first read-only, then opening the files for writing.
 
 use super::durability::{self, Durability, wait_for};
+use super::layout::Layout;
+use super::replayer::Replayer;
 use super::row_check::{JournalRange, RowState, check_rows};
 use crate::Error;
-use crate::clock::Clock;
 use crate::config::Sync;
 use crate::node::LANGUAGE;
 use crate::node::NodeSetup;
 use crate::node::peers::metadata::NodeMetadata;
-use crate::node::startup::failpoint;
+use command_store::CommandStore;
 use command_store::actor::Position;
-use command_store::{CommandStore, Replay, Slices, StoreConfig};
-use journal::{BytePosition, DirLock, Journal, Kind, RealDisk, Replayed, VerifiedLog};
-use protocol::{
-    Bytes, CommandDiff, Hlc, Key, NoHooks, NodeId, SOLE_ENTRY, StoreId, Timestamp, Token, Topology, TxnId, codec,
-};
+use journal::{BytePosition, DirLock, Journal, RealDisk, VerifiedLog};
+use protocol::{Bytes, Hlc, Key, NoHooks, NodeId, SOLE_ENTRY, Token, Topology};
 use row_store::disk::{RowOptions, RowStore, set_aside};
-use row_store::{MemoryFiles, Rows, RowsConfig, Snapshot, Summary};
+use row_store::{MemoryFiles, Rows, Snapshot};
 use std::path::Path;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -30,6 +28,7 @@ pub(crate) struct Recovered {
     pub(crate) durable_rx: watch::Receiver<Durability>,
     pub(crate) rows: RowStore,
     pub(crate) stores: Vec<(CommandStore<NoHooks>, Rows)>,
+    pub(crate) layout: Layout,
     /// Metadata about this node and its peers.
     pub(crate) metadata: NodeMetadata,
 }
@@ -37,6 +36,7 @@ pub(crate) struct Recovered {
 /// A node's state, loaded from a data directory that is locked and still unmodified.
 pub(crate) struct Verified {
     stores: Vec<(CommandStore<NoHooks>, Rows)>,
+    layout: Layout,
     /// The node's clock must resume above this value.
     pub(crate) resume_at: Hlc,
     metadata: NodeMetadata,
@@ -54,7 +54,7 @@ impl Verified {
     /// # Errors
     /// The row store is damaged or has an unknown format.
     pub(crate) fn stored(&self, key: &Key) -> Result<Option<Bytes>, Error> {
-        let store = Slices::new(self.stores.len() as u16).store_of(key.routing);
+        let store = self.layout.slices().store_of(key.routing);
         let empty = MemoryFiles::default();
         let snapshot: &dyn Snapshot = match &self.row_state {
             RowState::Checkpointed(tables, _) | RowState::Unmarked(tables) => tables,
@@ -69,7 +69,7 @@ impl Verified {
     /// # Errors
     /// An I/O error or a full disk.
     pub(crate) async fn open(self) -> Result<Recovered, Error> {
-        let Self { stores, metadata, row_options, mut lock, .. } = self;
+        let Self { stores, layout, metadata, row_options, mut lock, .. } = self;
         let (on_durable, mut durable_rx) = durability::channel();
         let (mut journal, replay) = Journal::start(self.log, on_durable).map_err(failed)?;
         lock.record_pid();
@@ -93,7 +93,7 @@ impl Verified {
         // Open files would keep the space of the tables that a migration replaces.
         drop(self.row_state);
         let rows = RowStore::open(&row_options, Arc::new(LANGUAGE), Arc::new(RealDisk)).map_err(failed)?;
-        Ok(Recovered { lock, journal, durable_rx, rows, stores, metadata })
+        Ok(Recovered { lock, journal, durable_rx, rows, stores, layout, metadata })
     }
 }
 
@@ -101,7 +101,12 @@ impl Verified {
 ///
 /// # Errors
 /// The directory is locked or damaged, belongs to another node, has an unknown format or does not match the configuration.
-pub(crate) fn recover(setup: &NodeSetup, topology: &Arc<Topology>, has_streamed: bool) -> Result<Verified, Error> {
+pub(crate) fn recover(
+    setup: &NodeSetup,
+    topology: &Arc<Topology>,
+    has_streamed: bool,
+    workers: u16,
+) -> Result<Verified, Error> {
     let dir = &setup.data_dir;
     std::fs::create_dir_all(dir)
         .map_err(|error| Error::Failed(format!("{}: cannot create the data directory: {error}", dir.display())))?;
@@ -117,21 +122,13 @@ pub(crate) fn recover(setup: &NodeSetup, topology: &Arc<Topology>, has_streamed:
     let is_synced = setup.config.journal.sync == Sync::Group;
     let row_state = check_rows(&row_options, JournalRange { first, end: replay.end(), is_synced })?;
     let has_checkpoint = matches!(row_state, RowState::Checkpointed(..));
-    let mut replayer = Replayer::new(setup, topology);
-    if let RowState::Checkpointed(tables, _) | RowState::Unmarked(tables) = &row_state {
-        replayer.horizon = Summary::read(tables).map_err(failed)?.horizon;
-    }
-    if let RowState::Checkpointed(_, position) = &row_state {
-        replayer.checkpointed = *position;
-    }
-    replayer.resume_at = Hlc(replay.hlc_reserved().unwrap_or(0));
-    let is_new = !has_records;
-    let mut count = 0u64;
-    for record in replay {
-        count += 1;
-        let record = record.map_err(failed)?;
-        record.kind.check_version(record.version, &journal_dir).map_err(failed)?;
-        replayer.take(&record)?;
+    let (is_new, stored) = (!has_records, Layout::of(setup.config.node.stores, log.stores()));
+    let replay = |layout| Replayer::new(setup, topology, layout).run(&log, &row_state, &journal_dir);
+    let mut replayer = replay(stored.split_for(workers))?;
+    if replayer.layout != stored && !replayer.may_split() {
+        info!("a later start will split the command stores; until then, some workers have none");
+        drop(replayer);
+        replayer = replay(stored)?;
     }
     is_whole(dir, has_records || !has_rows, first <= replayer.metadata.begins_at)?;
     if !has_checkpoint && replayer.metadata.own.is_some_and(|own| own.is_rebuilt) {
@@ -144,7 +141,7 @@ pub(crate) fn recover(setup: &NodeSetup, topology: &Arc<Topology>, has_streamed:
         return Err(needs_rebuild(dir, "the file metadata/cluster is missing or older than the journal"));
     }
     if !is_new {
-        info!(records = count, "replayed the journal");
+        info!(records = replayer.records, "replayed the journal");
     }
     let (resume_at, mut metadata) = (replayer.resume_at, std::mem::take(&mut replayer.metadata));
     if metadata.own.is_none() {
@@ -161,12 +158,12 @@ pub(crate) fn recover(setup: &NodeSetup, topology: &Arc<Topology>, has_streamed:
     if let Some(own) = &mut metadata.own {
         own.clock = resume_at.0;
     }
-    let stores = replayer.finish(setup.clock);
-    Ok(Verified { stores, resume_at, metadata, has_new_metadata, log, row_options, row_state, lock })
+    let (layout, stores) = (replayer.layout.clone(), replayer.finish(setup.clock));
+    Ok(Verified { stores, layout, resume_at, metadata, has_new_metadata, log, row_options, row_state, lock })
 }
 
 /// One token of each node of the configuration, as a founder derives it.
-fn founders(setup: &NodeSetup) -> Vec<(NodeId, Token)> {
+pub(super) fn founders(setup: &NodeSetup) -> Vec<(NodeId, Token)> {
     setup.config.founding_ring().into_iter().take(setup.config.cluster.nodes.len()).collect()
 }
 
@@ -200,135 +197,4 @@ pub(crate) fn owner(setup: &NodeSetup) -> [u8; 32] {
 
 pub(super) fn failed(error: impl std::error::Error) -> Error {
     Error::Failed(error.to_string())
-}
-
-/// Configuration of store `store` of a node.
-fn store_config(setup: &NodeSetup, topology: &Arc<Topology>, store: StoreId) -> StoreConfig {
-    let config = &setup.config;
-    StoreConfig {
-        node: setup.id,
-        store,
-        slices: Slices::new(config.node.stores),
-        topology: Arc::clone(topology),
-        pre_accept_timeout: config.pre_accept_timeout(),
-        max_clock_skew: config.max_clock_skew(),
-        elide: config.paths.elide_deps,
-        backlog: config.backlog_limits(),
-        evict: config.limits.evict_finished,
-        progress: config.progress_config(),
-        period: protocol::message::PERIOD,
-    }
-}
-
-/// The state of the command stores during replay.
-struct Replayer {
-    node: NodeId,
-    ring: Vec<(NodeId, Token)>,
-    /// Whether the ring comes from the configuration, and not from stored metadata.
-    is_founding: bool,
-    slices: Slices,
-    stores: Vec<(Replay<NoHooks>, Rows)>,
-    /// The row store holds the writes of the records up to this position, and all that executed below `horizon`.
-    checkpointed: BytePosition,
-    horizon: Hlc,
-    resume_at: Hlc,
-    metadata: NodeMetadata,
-}
-
-impl Replayer {
-    fn new(setup: &NodeSetup, topology: &Arc<Topology>) -> Self {
-        let slices = Slices::new(setup.config.node.stores);
-        let store = |store| {
-            let config = store_config(setup, topology, StoreId(store));
-            let rows = Rows::new(RowsConfig {
-                format: Arc::new(LANGUAGE),
-                semantics: Arc::new(LANGUAGE),
-                tokens: slices.tokens_of(StoreId(store)),
-                cache_bytes: setup.config.rows.memory().row_cache / usize::from(slices.count()),
-            });
-            (Replay::new(config, Arc::new(LANGUAGE), NoHooks), rows)
-        };
-        let stores = (0..slices.count()).map(store).collect();
-        let (ring, is_founding) = (founders(setup), topology.epoch().0 == 1);
-        let (checkpointed, metadata) = (BytePosition::ZERO, NodeMetadata::default());
-        Self {
-            node: setup.id,
-            ring,
-            is_founding,
-            slices,
-            stores,
-            checkpointed,
-            horizon: Hlc(0),
-            resume_at: Hlc(0),
-            metadata,
-        }
-    }
-
-    fn take(&mut self, record: &Replayed) -> Result<(), Error> {
-        let bad = |what: &str| {
-            Error::Failed(format!(
-                "journal segment {}, byte {}: {what}; if a newer accordd wrote this journal, start that version; \
-                 otherwise move the data directory away and run `accordd rebuild`",
-                record.segment, record.offset
-            ))
-        };
-        if record.kind == Kind::NODE_META {
-            self.metadata.take(record).map_err(Error::Failed)?;
-            return self.check_shape();
-        }
-        if record.kind == Kind::HLC_RESERVATION {
-            // `resume_at` already starts at the highest reservation.
-            return Ok(());
-        }
-        let id = Timestamp::from_bytes(&record.id).ok().and_then(TxnId::from_timestamp);
-        let id = id.ok_or_else(|| bad("a command delta has an invalid transaction id"))?;
-        let diff = codec::decode_diff(&record.payload).map_err(|error| bad(&error.to_string()))?;
-        let store = self.stores.get_mut(usize::from(record.store));
-        let (replay, rows) = store.ok_or_else(|| more_stores(self.slices.count(), record.store))?;
-        failpoint::hit("replay");
-        let mut apply = |at: Timestamp, writes: &[(Key, Bytes)]| {
-            let is_stored = record.position <= self.checkpointed || at.hlc() < self.horizon;
-            if is_stored { Ok(()) } else { rows.apply(at, writes) }
-        };
-        replay.fold(id, &diff, &mut apply).map_err(|error| {
-            Error::Failed(format!("journal segment {}, byte {}: {error}", record.segment, record.offset))
-        })?;
-        self.resume_at = self.resume_at.max(highest_own_hlc(self.node, &diff));
-        Ok(())
-    }
-
-    fn check_shape(&self) -> Result<(), Error> {
-        let ids = |ring: &[(NodeId, Token)]| ring.iter().map(|(node, _)| *node).collect::<protocol::NodeSet>();
-        // Later, a list of other nodes is expected. Other tokens for the same nodes would be ignored, which misleads.
-        if self.is_founding || ids(&self.ring) == ids(&self.metadata.ring) {
-            self.metadata.check_ring(&self.ring).map_err(Error::Config)?;
-        }
-        let Some(stored) = self.metadata.stores.filter(|stored| *stored != self.slices.count()) else { return Ok(()) };
-        Err(Error::Config(format!(
-            "[node] stores = {}: this data directory was written with {stored}, and the number cannot change; set \
-             it back to {stored}",
-            self.slices.count()
-        )))
-    }
-
-    fn finish(self, clock: Clock) -> Vec<(CommandStore<NoHooks>, Rows)> {
-        let now = clock.now().mono;
-        self.stores.into_iter().map(|(replay, rows)| (replay.finish(now), rows)).collect()
-    }
-}
-
-/// The error for a delta of a store that is not configured. After compaction, a delta can precede the record of the
-/// store count.
-fn more_stores(count: u16, found: u16) -> Error {
-    Error::Config(format!(
-        "[node] stores = {count}: this data directory was written with {} or more, and the number cannot change; \
-         set it back (earlier versions defaulted to 2)",
-        found + 1
-    ))
-}
-
-/// The highest timestamp in a delta that this node issued.
-fn highest_own_hlc(node: NodeId, diff: &CommandDiff) -> Hlc {
-    let times = [diff.execute_at, diff.promised.map(|ballot| ballot.as_timestamp())];
-    times.into_iter().flatten().filter(|time| time.node() == node).map(|time| time.hlc()).max().unwrap_or_default()
 }

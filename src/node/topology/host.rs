@@ -6,7 +6,6 @@ use crate::node::Fatal;
 use crate::node::clients::Clients;
 use crate::node::clients::backend::NodeBackend;
 use crate::node::peers::links::{Dialler, identity_of};
-use crate::node::peers::switch::SharedSwitch;
 use cluster::{Change, Cluster, Effect, Input, Job, Local, Member, Pressure, Proposal, State};
 use coordinator::actor::{Output, Submission, Submitted};
 use journal::Capacity;
@@ -30,7 +29,7 @@ const REMOVAL_PERIOD: Duration = Duration::from_secs(2);
 /// The parts of the node that the agent acts on.
 pub(crate) struct Host {
     pub(crate) backend: Rc<NodeBackend>,
-    pub(crate) switch: SharedSwitch,
+
     pub(crate) dialler: Rc<Dialler>,
     pub(crate) clients: Rc<OnceCell<Clients>>,
     pub(crate) rows: RowMover,
@@ -80,7 +79,7 @@ impl Host {
 
     fn local(&self, stores: StoreReport) -> Local {
         let NodeBackend { view, admission, log, health, quorum, schema, topology, time, .. } = &*self.backend;
-        let (capacity, used) = (log.borrow().capacity(), log.borrow().stats().map_or(0, |stats| stats.live_bytes));
+        let (capacity, used) = (log.capacity(), log.stats().map_or(0, |stats| stats.live_bytes));
         let (settings, limit) = (view.config.agent_config(view.node), view.config.journal.max_bytes);
         let patience = settings.sync_point.0 + settings.fence_after;
         let pressure = match used {
@@ -95,7 +94,7 @@ impl Host {
         Local {
             stores,
             is_enabled,
-            is_able: admission.is_admitted() && capacity != Capacity::Exhausted && !self.backend.is_stopping.get(),
+            is_able: admission.is_admitted() && capacity != Capacity::Exhausted && !self.backend.is_stopping(),
             is_behind: health.catch_up_remaining() > 0,
             pressure,
             others_streamed: quorum
@@ -142,16 +141,19 @@ impl Host {
                     self.dialler.links.with(node, |link| link.send(&bytes));
                 }
             }
-            Effect::Request(to, message) => {
-                self.switch.borrow_mut().take_output(Output { sends: vec![(to, message)], ..Output::default() })
-            }
+            Effect::Request(to, message) => self
+                .backend
+                .worker
+                .switch
+                .borrow_mut()
+                .take_output(Output { sends: vec![(to, message)], ..Output::default() }),
             Effect::Persist(job, register, value) => {
                 self.write(job, move |files| files.write_register(register, &value))
             }
             Effect::SaveProgress(job, progress) => self.write(job, move |files| files.write_progress(&progress)),
             Effect::Adopt(cluster) => self.adopt(&cluster),
             Effect::Drop(dropped) => {
-                self.switch.borrow_mut().refuse_tables(&dropped);
+                self.backend.worker.switch.borrow_mut().refuse_tables(&dropped);
                 self.report_due.notify_one();
             }
             Effect::Publish(schema) => self.backend.schema.publish(schema),
@@ -203,10 +205,11 @@ impl Host {
         });
         if self
             .backend
+            .worker
             .request_queue
             .submit(Submission { kind: TxnKind::Write, keys, body, is_traced: false }, completion)
         {
-            self.backend.coordinator.do_send(Tell(Submitted));
+            self.backend.worker.lane().coordinator.do_send(Tell(Submitted));
         }
     }
 
@@ -221,12 +224,12 @@ impl Host {
             return (self.fatal)(why);
         }
         self.dialler.follow(cluster, &quorum.policy_members());
-        self.switch.borrow_mut().adopt(Arc::clone(&cluster.topology));
+        self.backend.worker.switch.borrow_mut().adopt(Arc::clone(&cluster.topology));
         quorum.adopt(cluster);
         self.report_due.notify_one();
         log_changes(&old, cluster);
         if let Some(clients) = self.clients.get() {
-            clients.ring_changed(old);
+            clients.ring_changed(&old);
         }
         if cluster.state_of(view.node) == "left" {
             self.leave();

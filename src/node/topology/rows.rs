@@ -2,7 +2,7 @@
 
 use crate::node::storage::buffers::{Buffers, Fill};
 use crate::node::storage::checkpoint::Checkpointer;
-use crate::node::storage::log::NodeLog;
+use crate::node::storage::log::StoreLog;
 use actix::Addr;
 use command_store::Slices;
 use command_store::actor::{CommandStoreActor, EvictErased, GetReport, Ingest};
@@ -10,6 +10,7 @@ use protocol::{Entry, Key, Range, StoreReport};
 use row_store::Eraser;
 use row_store::disk::RowStore;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
@@ -18,9 +19,9 @@ const FULL_PAUSE: Duration = Duration::from_millis(20);
 
 /// Each method returns `None` if it has failed, or if the node is stopping.
 pub(crate) struct RowMover {
-    pub(crate) stores: Vec<Addr<CommandStoreActor<NodeLog>>>,
-    pub(crate) rows: Rc<RowStore>,
-    pub(crate) buffers: Rc<Buffers>,
+    pub(crate) stores: Vec<Addr<CommandStoreActor<StoreLog>>>,
+    pub(crate) rows: Arc<RowStore>,
+    pub(crate) buffers: Arc<Buffers>,
     pub(crate) checkpointer: Rc<Checkpointer>,
 }
 

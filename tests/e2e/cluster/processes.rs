@@ -55,8 +55,9 @@ impl Processes {
         let mut this = Self { dir, file, contacts, files, environments, nodes, guards, spare_ports };
         let mut config = Config::default();
         config.cluster.id = Some("00112233445566778899aabbccddeeff".into());
-        // Cover reply merging across stores and the client port thread, which in-process clusters do not use.
-        (config.node.stores, config.node.arbiters) = (2, 2);
+        // Cover reply merging across stores and threads, whatever the number of cores.
+        let workers = std::env::var("ACCORDD_TEST_WORKERS").map_or(2, |text| text.parse().expect("a number"));
+        (config.node.stores, config.node.workers) = (2, Some(workers));
         config.cluster.nodes = (0..count).map(|_| this.next_entry()).collect();
         change(&mut config);
         fs::write(&this.file, config.to_text()).expect("written");

@@ -1,4 +1,4 @@
-//! The coordinator's admission capacity, shared with the client port's thread.
+//! A coordinator's admission capacity, shared with the client port's threads.
 
 use arc_swap::ArcSwapOption;
 use protocol::NotApplied;
@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 /// The number of further transactions that the coordinator can accept, and the number refused since its last update.
 ///
-/// Both threads update the count without locking, so it is approximate. The coordinator refuses any excess itself, and
+/// The threads update the count without locking, so it is approximate. The coordinator refuses any excess itself, and
 /// clients that are refused too early retry.
 pub(crate) struct Capacity {
     slots: AtomicUsize,
@@ -33,7 +33,7 @@ impl Capacity {
     }
 
     /// Uses one slot for a submitted transaction.
-    pub(super) fn take(&self) {
+    pub(crate) fn take(&self) {
         self.change(|slots| slots.saturating_sub(1));
     }
 
@@ -48,9 +48,13 @@ impl Capacity {
         let _ = self.slots.fetch_update(Ordering::Relaxed, Ordering::Relaxed, counted);
     }
 
+    pub(crate) fn is_used_up(&self) -> bool {
+        self.slots.load(Ordering::Acquire) == 0
+    }
+
     /// If no capacity is left, counts a refusal and returns its reason.
-    pub(super) fn refusal(&self) -> Option<NotApplied> {
-        if self.slots.load(Ordering::Acquire) > 0 {
+    pub(crate) fn refusal(&self) -> Option<NotApplied> {
+        if !self.is_used_up() {
             return None;
         }
         let why = self.why.load().as_deref().cloned()?;

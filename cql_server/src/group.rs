@@ -1,0 +1,73 @@
+//! The state that the threads of one client port share: its limits, prepared statements, traces and lease.
+
+use crate::admission::{ConnectionSlot, ConnectionSlots};
+use crate::config::PortConfig;
+use crate::files::{connections_within, files_max};
+use crate::outbox::UnsentBytes;
+use crate::security::lease::Renewals;
+use crate::statements::PreparedStatements;
+use crate::traces::Traces;
+use protocol::message::TraceSession;
+use std::sync::atomic::AtomicUsize;
+use std::sync::{Arc, Mutex, PoisonError};
+use tokio::sync::Semaphore;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+
+/// An accepted connection on its way to a thread. Its slot bounds the queues that carry it.
+pub(crate) type Handover = (std::net::TcpStream, ConnectionSlot);
+
+/// A client port that several threads serve. Each runs one [`crate::ClientPort`], and the first one accepts for all.
+pub struct PortGroup {
+    pub(crate) config: PortConfig,
+    pub(crate) slots: Arc<ConnectionSlots>,
+    pub(crate) in_flight: Arc<AtomicUsize>,
+    /// Unsent response bytes of all connections.
+    pub(crate) unsent: Arc<UnsentBytes>,
+    /// Bytes of requests that have not arrived in full, over all connections.
+    pub(crate) held_input: AtomicUsize,
+    /// Limits the concurrent partition reads of scans, so that they cannot use all of the node's admission capacity.
+    pub(crate) scan_reads: Arc<Semaphore>,
+    pub(crate) prepared: Arc<PreparedStatements>,
+    pub(crate) traces: Traces,
+    pub(crate) renewals: Renewals,
+    pub(crate) members: Vec<UnboundedSender<Handover>>,
+    inboxes: Mutex<Vec<Option<UnboundedReceiver<Handover>>>>,
+}
+
+impl PortGroup {
+    /// Creates the state for `count` threads.
+    pub fn new(config: PortConfig, count: usize) -> Arc<Self> {
+        let (wanted, connections_max) =
+            (config.connections_max, connections_within(config.connections_max, files_max()));
+        if connections_max < wanted {
+            tracing::info!(
+                "connections_max was lowered from {wanted} to {connections_max}; raise the limit of open files to allow more"
+            );
+        }
+        let channels = (0..count).map(|_| unbounded_channel()).map(|(sender, inbox)| (sender, Some(inbox)));
+        let (members, inboxes) = channels.unzip();
+        Arc::new(Self {
+            slots: Arc::new(ConnectionSlots::new(connections_max, config.connections_per_address_max, count)),
+            in_flight: Arc::default(),
+            unsent: Arc::new(UnsentBytes::new(config.output_total_max_bytes)),
+            held_input: AtomicUsize::new(0),
+            scan_reads: Arc::new(Semaphore::new(config.scan_reads_max)),
+            prepared: Arc::new(PreparedStatements::new(&config)),
+            traces: Traces::default(),
+            renewals: Renewals::default(),
+            members,
+            inboxes: Mutex::new(inboxes),
+            config: PortConfig { connections_max, ..config },
+        })
+    }
+
+    /// Stores a trace received from another node, so that clients can read it here too.
+    pub fn add_remote_trace(&self, session: TraceSession) {
+        self.traces.add_remote(session);
+    }
+
+    /// Takes the queue of the connections that are handed to `member`.
+    pub(crate) fn take_inbox(&self, member: usize) -> UnboundedReceiver<Handover> {
+        self.inboxes.lock().unwrap_or_else(PoisonError::into_inner)[member].take().expect("each member joins once")
+    }
+}

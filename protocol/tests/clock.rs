@@ -1,0 +1,95 @@
+//! Reservations and lanes of the node clock.
+
+use protocol::*;
+
+fn now(wall: u64) -> Now {
+    Now { mono: Micros(0), wall: Micros(wall) }
+}
+
+fn clock() -> NodeClock {
+    NodeClock::new(NodeId(1), Epoch(1), Hlc(0))
+}
+
+#[test]
+fn nothing_is_issued_before_a_reservation_is_durable() {
+    let clock = clock();
+    let wall = 10_000_000;
+    assert_eq!(clock.txn_id(now(wall), TxnShape::default()), None);
+    clock.reserved(clock.reservation_due(now(wall)).expect("due at once"));
+    assert!(clock.txn_id(now(wall), TxnShape::default()).is_some());
+}
+
+#[test]
+fn issued_values_stay_below_what_is_durable_when_the_wall_jumps() {
+    let clock = clock();
+    let upto = clock.reservation_due(now(10_000_000)).expect("due");
+    clock.reserved(upto);
+    let id = clock.txn_id(now(9_000_000_000), TxnShape::default()).expect("the clock advances within its reservation");
+    assert!(id.hlc() <= upto);
+}
+
+#[test]
+fn a_restart_from_the_reservation_reissues_nothing() {
+    let clock = clock();
+    let upto = clock.reservation_due(now(10_000_000)).expect("due");
+    clock.reserved(upto);
+    let before = clock.txn_id(now(10_000_001), TxnShape::default()).expect("issued");
+    let after = NodeClock::new(NodeId(1), Epoch(1), upto);
+    after.reserved(after.reservation_due(now(5)).expect("due"));
+    assert!(after.txn_id(now(5), TxnShape::default()).expect("issued") > before);
+}
+
+#[test]
+fn a_promise_extends_the_reservation_past_its_ballot() {
+    let clock = clock();
+    let far = Ballot::new(Epoch(1), Hlc(30_000_000), NodeId(2));
+    clock.reserve_above(far);
+    clock.reserved(clock.reservation_due(now(5_000_000)).expect("due"));
+    let id = clock.txn_id(now(5_000_000), TxnShape::default()).expect("issued");
+    assert!(id.hlc().0 < 6_000_000, "the promised ballot does not advance ids");
+    assert!(clock.ballot(now(5_000_000), far) > Some(far));
+}
+
+#[test]
+fn repeated_restarts_do_not_accumulate_full_reservations() {
+    let mut resume_at = Hlc(0);
+    for _ in 0..20 {
+        let clock = NodeClock::new(NodeId(1), Epoch(1), resume_at);
+        resume_at = clock.reservation_due(now(10_000_000)).expect("due at the start");
+        clock.reserved(resume_at);
+        assert!(clock.txn_id(now(10_000_000), TxnShape::default()).is_some());
+    }
+    assert!(resume_at.0 < 10_000_000 + 5 * RESERVATION.0, "{resume_at:?}");
+}
+
+#[test]
+fn unique_after_passes_the_other_and_never_repeats() {
+    let clock = clock();
+    let far = Timestamp::new(Epoch(2), Hlc(99_000_000), 3, NodeId(9));
+    let first = clock.unique_after(now(5), far);
+    let second = clock.unique_after(now(5), far);
+    assert!(far < first && first < second);
+    assert_eq!(first.epoch(), Epoch(2));
+}
+
+#[test]
+fn lanes_issue_their_own_residues_and_witness_under_other_flags() {
+    let (lanes, now) = (clock().lanes(3), now(10_000_000));
+    lanes[2].reserved(lanes[0].reservation_due(now).expect("due at once"));
+    let mut seen = std::collections::BTreeSet::new();
+    for (lane, clock) in lanes.iter().enumerate().cycle().take(300) {
+        let id = clock.txn_id(now, TxnShape { kind: TxnKind::Read, ..TxnShape::default() }).expect("reserved");
+        assert_eq!(NodeClock::lane_of(id, 3), lane);
+        assert!(seen.insert(id.as_timestamp()) && seen.insert(clock.unique_after(now, Timestamp::NONE)));
+    }
+}
+
+#[test]
+fn a_lane_waits_instead_of_running_ahead_of_the_node() {
+    let (lanes, wall) = (clock().lanes(64), 10_000_000);
+    lanes[0].reserved(lanes[0].reservation_due(now(wall)).expect("due at once"));
+    let issue = || lanes[5].can_issue(now(wall)).then(|| lanes[5].txn_id(now(wall), TxnShape::default())).flatten();
+    let last = std::iter::from_fn(issue).last().expect("some ids");
+    assert!(last.hlc().0 <= wall + 10_000, "{last}");
+    assert!(lanes[6].can_issue(now(wall)) && lanes[5].can_issue(now(wall + 100)));
+}

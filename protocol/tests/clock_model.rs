@@ -1,0 +1,51 @@
+//! Runs the node clock's source under every interleaving of two threads.
+
+#[expect(dead_code, unreachable_pub, reason = "the module is compiled a second time, with loom's atomics")]
+#[path = "../src/hlc.rs"]
+mod hlc;
+
+use hlc::NodeClock;
+use loom::sync::atomic;
+use protocol::{self as id, self as time, self as timestamp};
+use protocol::{Ballot, Epoch, Hlc, Micros, NodeId, Now, Timestamp, TxnKind, TxnShape};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+const NOW: Now = Now { mono: Micros(0), wall: Micros(1000) };
+
+/// Runs `work` on two threads, which share a clock or have a lane each, and checks that no value is issued twice.
+fn check_unique(lanes: usize, work: fn(&NodeClock) -> [Timestamp; 2]) {
+    loom::model(move || {
+        let clock = NodeClock::new(NodeId(1), Epoch(1), Hlc(0));
+        clock.reserved(Hlc(1_000_000));
+        let clocks = Arc::new(clock.lanes(lanes));
+        let shared = Arc::clone(&clocks);
+        let other = loom::thread::spawn(move || work(&shared[lanes - 1]));
+        let issued = [work(&clocks[0]), other.join().expect("no panic")];
+        assert_eq!(BTreeSet::from_iter(issued.concat()).len(), 4, "{issued:?}");
+    });
+}
+
+#[test]
+fn ids_and_witnessed_timestamps_are_unique() {
+    for lanes in [1, 2] {
+        check_unique(lanes, |clock| {
+            let id = clock.txn_id(NOW, TxnShape { kind: TxnKind::Read, ..TxnShape::default() }).expect("reserved");
+            let witnessed = clock.unique_after(NOW, id.as_timestamp());
+            assert!(witnessed.hlc() > id.hlc() && clock.read(NOW) >= witnessed.hlc());
+            [id.as_timestamp(), witnessed]
+        });
+    }
+}
+
+#[test]
+fn ballots_are_unique_and_above_the_one_that_they_outbid() {
+    for lanes in [1, 2] {
+        check_unique(lanes, |clock| {
+            let first = clock.ballot(NOW, Ballot::new(Epoch(1), Hlc(5000), NodeId(2))).expect("reserved");
+            let second = clock.ballot(NOW, first).expect("reserved");
+            assert!(first.as_timestamp().hlc() > Hlc(5000) && second > first);
+            [first.as_timestamp(), second.as_timestamp()]
+        });
+    }
+}
