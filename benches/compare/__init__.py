@@ -1,0 +1,1 @@
+"""Runs SimpleBank in turns on accordd and on other databases."""

@@ -1,0 +1,80 @@
+"""Runs SimpleBank in turns on accordd, Apache Cassandra and PostgreSQL, checks the balances, and writes a table and a
+plot. It starts all servers on this machine, and needs Linux, Java 17, Maven and PostgreSQL 15 or later.
+"""
+
+import argparse
+import tempfile
+from contextlib import ExitStack
+from pathlib import Path
+
+from .accordd import Accordd, build
+from .cassandra import Cassandra
+from .postgres import Postgres
+from .report import Results, plot, table
+from .subject import SHARES, Load, Subject
+
+LOADS = ("mix", "balance", "transfer", "payment", "payment:1", "balance:1")
+OTHERS = ("cassandra", "postgres")
+PORTS_PER_SUBJECT = 10
+
+
+def load(text: str) -> Load:
+    kind, _, clients = text.partition(":")
+    if kind not in ("mix", *SHARES):
+        raise argparse.ArgumentTypeError(f"choose mix or one of {', '.join(SHARES)}")
+    return Load(kind, int(clients or 128))
+
+
+def parse_arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(prog="python3 -m benches.compare", description=__doc__)
+    add = parser.add_argument
+    add("builds", nargs="*", default=["HEAD"], metavar="BUILD[,workers=N]", help="a binary or a commit (default: HEAD)")
+    add("--others", nargs="*", choices=OTHERS, default=OTHERS, help="the other databases (default: both)")
+    add("--loads", nargs="+", type=load, default=list(map(load, LOADS)), metavar="TYPE[:CLIENTS]")
+    add("--nodes", type=int, choices=(1, 3), default=3)
+    add("--customers", type=int, default=100_000)
+    add("--rounds", type=int, default=3)
+    add("--seconds", type=int, default=8, help="of each run (default: %(default)s)")
+    add("--warm-minutes", type=int, default=40, help="the most that Cassandra gets to warm up (default: %(default)s)")
+    add("--port", type=int, default=27_400, help="uses 10 ports for each database, and accordd 10 more from 1000 above")
+    add("--out", type=Path, default=Path("target/compare"), help="writes OUT.md and OUT.svg (default: %(default)s)")
+    return parser.parse_args()
+
+
+def start(stack: ExitStack, args: argparse.Namespace) -> list[Subject]:
+    top = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="accordd-compare-")))
+    # The first build also drives the load.
+    driver, *_ = [build(spec.partition(",workers=")[0]) for spec in args.builds]
+    subjects = list[Subject]()
+    for index, spec in enumerate([*args.builds, *args.others]):
+        folder, port = top / str(index), args.port + index * PORTS_PER_SUBJECT
+        folder.mkdir()
+        if index < len(args.builds):
+            subjects.append(Accordd(stack, spec, driver, folder, port, args.nodes, args.customers))
+        elif spec == "cassandra":
+            subjects.append(Cassandra(stack, driver, folder, args.nodes, args.customers, args.warm_minutes))
+        else:
+            subjects.append(Postgres(stack, folder, port, args.nodes, args.customers))
+    return subjects
+
+
+def main() -> None:
+    args = parse_arguments()
+    args.out.parent.mkdir(parents=True, exist_ok=True)
+    with ExitStack() as stack:
+        subjects = start(stack, args)
+        results: Results = {load: [[] for _ in subjects] for load in args.loads}
+        for load, each in results.items():
+            for number in range(args.rounds):
+                for subject, rounds in list(zip(subjects, each, strict=True))[:: -1 if number % 2 else 1]:
+                    rounds.append(subject.measure(load, args.seconds))
+                    print(f"{load}: {subject.name}: {rounds[-1].per_second:,.0f}/s", flush=True)
+        for subject in subjects:
+            subject.check()
+    print(f"all balances are right\n\n{table(subjects, results)}")
+    Path(f"{args.out}.md").write_text(table(subjects, results))
+    Path(f"{args.out}.svg").write_text(plot(subjects, results))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,107 @@
+"""A PostgreSQL primary with synchronous standbys, driven by pgbench."""
+
+import os
+import re
+import shutil
+from contextlib import ExitStack
+from functools import partial
+from pathlib import Path
+
+from .subject import HOST, INITIAL_BALANCE, SHARES, WARMUP_S, Figures, Load, Subject, claim, run
+
+# With more than one client, the better of these numbers of connections counts.
+CONNECTIONS = (32, 128)
+
+PAY = (
+    "UPDATE accounts SET balance = balance + CASE WHEN id = :a THEN {} ELSE 1 END WHERE kind = 'CHECKING' AND id IN {}"
+)
+# One statement for each transaction, which saves the round trips of BEGIN and COMMIT.
+STATEMENTS = {
+    "balance": "SELECT balance FROM accounts WHERE id = :a",
+    "audit": "SELECT balance FROM accounts WHERE kind = 'CHECKING' AND id IN (:a, :b)",
+    "transfer": "UPDATE accounts SET balance = balance + CASE kind WHEN 'CHECKING' THEN -1 ELSE 1 END WHERE id = :a",
+    "payment": PAY.format(-1, "(:a, :b)"),
+    "payroll": PAY.format(-3, "(:a, :b, :c, :d)"),
+}
+
+
+def programs() -> Path:
+    """The directory of the server's programs, which Debian keeps off the PATH."""
+    found = [shutil.which("initdb"), *sorted(Path("/usr/lib/postgresql").glob("*/bin/initdb"), reverse=True)]
+    initdb = next((path for path in found if path), None)
+    if initdb is None:
+        raise RuntimeError("PostgreSQL is not installed")
+    return Path(initdb).resolve().parent
+
+
+class Postgres(Subject):
+    conditions = (
+        "syncs the primary and one standby before it answers, at SERIALIZABLE; reads only from the primary; pgbench "
+        f"has one request per connection, and the better of {CONNECTIONS[0]} and {CONNECTIONS[1]} connections counts"
+    )
+
+    def __init__(self, stack: ExitStack, folder: Path, port: int, nodes: int, customers: int) -> None:
+        self.programs, self.folder, self.customers = programs(), folder, customers
+        self.server = ["--host", HOST, "--port", str(port + 1), "--username", "bank"]
+        # The server refuses to run as root.
+        self.user = "nobody" if os.geteuid() == 0 else None
+        if self.user:
+            folder.parent.chmod(0o755)
+            shutil.chown(folder, self.user)
+        self.name = "PostgreSQL " + self.run("postgres", "--version").split()[2]
+        self.run("initdb", "--pgdata=1", "--username=bank", "--auth=trust")
+        with (folder / "1/postgresql.conf").open("a") as settings:
+            settings.write(f"listen_addresses = '{HOST}'\nunix_socket_directories = ''\nmax_connections = 200\n")
+            settings.write("shared_buffers = 1GB\nmax_wal_size = 4GB\n")
+        for node in range(1, nodes + 1):
+            if node > 1:
+                self.run(
+                    "pg_basebackup", *self.server, f"--pgdata={node}", "--write-recovery-conf", "--checkpoint=fast"
+                )
+            self.run("pg_ctl", "start", f"--pgdata={node}", f"--log={node}.log", f"--options=-p {claim(port + node)}")
+            stack.callback(partial(self.run, "pg_ctl", "stop", f"--pgdata={node}", "--mode=immediate"))
+        self.sql(
+            f"ALTER SYSTEM SET synchronous_standby_names = '{'ANY 1 (*)' * (nodes > 1)}'",
+            "SELECT pg_reload_conf()",
+            "ALTER ROLE bank SET default_transaction_isolation = serializable",
+            "CREATE TABLE accounts (id bigint, kind text, balance bigint, PRIMARY KEY (id, kind)) WITH (fillfactor=80)",
+            f"INSERT INTO accounts SELECT id, kind, {INITIAL_BALANCE} FROM generate_series(0, {customers - 1}) id, "
+            "unnest(ARRAY['CHECKING', 'SAVINGS']) kind",
+            "VACUUM ANALYZE accounts",
+        )
+        # Steps of less than a quarter of the customers give four different ones.
+        steps = "".join(
+            f"\\set {new} (:{old} + random(1, {customers // 4})) % {customers}\n" for old, new in ("ab", "bc", "cd")
+        )
+        for kind, statement in STATEMENTS.items():
+            (folder / f"{kind}.sql").write_text(f"\\set a random(0, {customers - 1})\n{steps}{statement};\n")
+
+    def run(self, program: str, *args: str) -> str:
+        return run(self.programs / program, *args, cwd=self.folder, user=self.user)
+
+    def sql(self, *statements: str) -> str:
+        commands = (f"--command={statement}" for statement in statements)
+        return self.run("psql", *self.server, "--dbname=postgres", "-AtX", "--set=ON_ERROR_STOP=1", *commands)
+
+    def pgbench(self, kind: str, connections: int, seconds: int) -> Figures:
+        shares = SHARES if kind == "mix" else {kind: 1}
+        options = [*self.server, "--no-vacuum", "--protocol=prepared", f"--client={connections}", "--max-tries=10"]
+        options += [f"--file={name}.sql@{share}" for name, share in shares.items()]
+        self.run("pgbench", *options, f"--time={WARMUP_S}", "postgres")
+        logging = ("--log", f"--sampling-rate={1 if connections == 1 else 0.1}")
+        report = self.run("pgbench", *options, f"--time={seconds}", *logging, "postgres")
+        (log,) = self.folder.glob("pgbench_log.*")
+        times = (line.split()[2] for line in log.read_text().splitlines())
+        latencies = sorted(int(time) for time in times if time.isdigit())
+        log.unlink()
+        rate, failed = (float(re.findall(it, report)[0]) for it in (r"tps = ([\d.]+)", r"failed.*: \d+ \(([\d.]+)%"))
+        return Figures(rate, latencies[len(latencies) * 99 // 100] / 1000, failed)
+
+    def measure(self, load: Load, seconds: int) -> Figures:
+        counts = {min(load.clients, count) for count in CONNECTIONS}
+        return max((self.pgbench(load.kind, count, seconds) for count in counts), key=lambda it: it.per_second)
+
+    def check(self) -> None:
+        found, rows = self.sql("SELECT count(*), sum(balance) FROM accounts").strip(), 2 * self.customers
+        if found != f"{rows}|{rows * INITIAL_BALANCE}":
+            raise RuntimeError(f"PostgreSQL has the wrong number of rows or total: {found}")

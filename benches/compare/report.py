@@ -1,0 +1,56 @@
+"""The table and the plot of a comparison."""
+
+from collections.abc import Sequence
+from html import escape
+from statistics import median
+
+from .subject import Figures, Load, Subject
+
+# For each load, the rounds of each subject.
+Results = dict[Load, list[list[Figures]]]
+
+COLOURS = ("#2b6cb0", "#dd8452", "#55a868", "#8172b3", "#937860")
+
+
+def cell(rounds: list[Figures], first: list[Figures]) -> str:
+    text = f"{median(it.per_second for it in rounds):,.0f}/s, p99 {median(it.p99_ms for it in rounds):.1f} ms"
+    if failed := round(max(it.failed_percent for it in rounds), 2):
+        text += f", up to {failed} % failed"
+    if rounds is not first:
+        ratios = [ours.per_second / max(theirs.per_second, 1) for ours, theirs in zip(first, rounds, strict=True)]
+        text += f"; **{median(ratios):.2f}** ({min(ratios):.2f} to {max(ratios):.2f})"
+    return text
+
+
+def table(subjects: Sequence[Subject], results: Results) -> str:
+    rows = [["Load", *(subject.name for subject in subjects)], ["---"] * (len(subjects) + 1)]
+    rows += [[str(load), *(cell(rounds, each[0]) for rounds in each)] for load, each in results.items()]
+    lines = [f"| {' | '.join(row)} |" for row in rows]
+    lines += ["", "Bold figures are the first column's throughput divided by this one's, round by round.", ""]
+    for index, subject in enumerate(subjects):
+        shares = [it.busiest_thread for it in next(iter(results.values()))[index] if it.busiest_thread]
+        busiest = (
+            f" Under the first load, a node's busiest thread used {median(shares):.0%} of its CPU time."
+            if shares
+            else ""
+        )
+        lines.append(f"- {subject.name} {subject.conditions}.{busiest}")
+    return "\n".join(lines) + "\n"
+
+
+def plot(subjects: Sequence[Subject], results: Results) -> str:
+    """One group of bars for each load, scaled to its longest."""
+    left, length, bar, y = 200, 400, 18, 26
+    shapes = ['<text x="8" y="18" font-weight="bold">SimpleBank transactions per second</text>']
+    for load, each in results.items():
+        shapes.append(f'<text x="{left}" y="{y + 18}" font-weight="bold">{load}</text>')
+        rates, y = [median(it.per_second for it in rounds) for rounds in each], y + 24
+        for index, (subject, rate) in enumerate(zip(subjects, rates, strict=True)):
+            width, colour = round(rate / max(*rates, 1) * length), COLOURS[index % len(COLOURS)]
+            shapes.append(f'<text x="{left - 8}" y="{y + 12}" text-anchor="end">{escape(subject.name)}</text>')
+            shapes.append(f'<rect x="{left}" y="{y}" width="{width}" height="{bar - 4}" fill="{colour}"/>')
+            shapes.append(f'<text x="{left + width + 4}" y="{y + 12}">{rate:,.0f}</text>')
+            y += bar
+    size = f'width="{left + length + 70}" height="{y + 8}"'
+    head = f'<svg xmlns="http://www.w3.org/2000/svg" {size} font-family="sans-serif" font-size="12">'
+    return "\n".join([head, f'<rect {size} fill="white"/>', *shapes, "</svg>\n"])

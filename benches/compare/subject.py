@@ -1,0 +1,86 @@
+"""What the comparison needs of a database, and the part that all CQL databases share."""
+
+import json
+import socket
+import subprocess
+from abc import ABC, abstractmethod
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[2]
+HOST = "127.0.0.1"
+SHARES = {"balance": 60, "payment": 25, "transfer": 10, "audit": 4, "payroll": 1}
+INITIAL_BALANCE = 1000
+WARMUP_S = 1
+
+
+@dataclass(frozen=True)
+class Load:
+    # "mix" or a key of SHARES.
+    kind: str
+    clients: int
+
+    def __str__(self) -> str:
+        return f"{self.kind}, {self.clients} client{'s' * (self.clients > 1)}"
+
+
+@dataclass(frozen=True)
+class Figures:
+    per_second: float
+    p99_ms: float
+    failed_percent: float
+    # The share of a node's CPU time that its busiest thread used. Only measured for accordd.
+    busiest_thread: float | None = None
+
+
+class Subject(ABC):
+    """A running cluster with loaded accounts."""
+
+    name: str
+    # What an acknowledged write survives, and how the load is sent.
+    conditions: str
+
+    @abstractmethod
+    def measure(self, load: Load, seconds: int) -> Figures: ...
+
+    @abstractmethod
+    def check(self) -> None:
+        """Raises an error unless the balances are right."""
+
+
+def run(*command: str | Path, cwd: Path, user: str | None = None) -> str:
+    result = subprocess.run(command, capture_output=True, text=True, cwd=cwd, user=user)
+    if result.returncode != 0:
+        raise RuntimeError(f"{' '.join(map(str, command))} failed:\n{result.stdout[-2000:]}{result.stderr[-2000:]}")
+    return result.stdout
+
+
+def claim(port: int, host: str = HOST) -> int:
+    """Fails if the port is taken, so that no load reaches another program."""
+    socket.create_server((host, port)).close()
+    return port
+
+
+class CqlSubject(Subject):
+    """A database that `accordd workload` drives, with every node as a contact."""
+
+    def __init__(self, driver: Path, folder: Path, contacts: Sequence[str], customers: int) -> None:
+        self.driver, self.folder, self.runs = driver, folder, 0
+        self.options = [f"--contact={contact}" for contact in contacts]
+        self.options += [f"--rf={len(contacts)}", f"--customers={customers}", f"--initial-balance={INITIAL_BALANCE}"]
+        self.bank("init")
+
+    def bank(self, *args: str) -> str:
+        options = (*self.options, "--format=json", "--ledger=ledger")
+        return run(self.driver, "workload", "simplebank", *args, *options, cwd=self.folder)
+
+    def measure(self, load: Load, seconds: int) -> Figures:
+        self.runs += 1
+        options = [f"--clients={load.clients}", f"--warmup={WARMUP_S}s", f"--duration={seconds}s"]
+        options += [f"--seed={self.runs}"] + [f"--type={load.kind}"] * (load.kind != "mix")
+        totals = json.loads(self.bank("run", *options))["totals"]
+        return Figures(totals["tps"], totals["st"]["p99"], totals["failed_percent"])
+
+    def check(self) -> None:
+        self.bank("check")
