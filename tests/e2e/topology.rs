@@ -43,10 +43,11 @@ async fn a_single_node_grows_into_three_and_unsafe_steps_are_refused() {
     processes.start_all().await;
     let first = processes.connect(0).await;
     run(&first, &format!("CREATE KEYSPACE k {}", simple(1))).await;
-    run(&first, "CREATE TABLE k.t (id int PRIMARY KEY)").await;
-    run(&first, "CREATE TABLE k.q (id int PRIMARY KEY) WITH transactional_mode = 'off'").await;
+    run(&first, "CREATE TABLE k.t (id int PRIMARY KEY, v int)").await;
+    run(&first, "CREATE INDEX ON k.t (v)").await;
+    run(&first, "CREATE TABLE k.q (id int PRIMARY KEY, v int) WITH transactional_mode = 'off'").await;
     for (id, table) in (0..200).flat_map(|id| [(id, "t"), (id, "q")]) {
-        run(&first, &format!("INSERT INTO k.{table} (id) VALUES ({id})")).await;
+        run(&first, &format!("INSERT INTO k.{table} (id, v) VALUES ({id}, {})", id % 4)).await;
     }
     let alter = format!("ALTER KEYSPACE k {}", simple(3));
     assert!(attempt(&first, &alter).await.unwrap_err().contains("needs 3 nodes"));
@@ -69,6 +70,7 @@ async fn a_single_node_grows_into_three_and_unsafe_steps_are_refused() {
     processes.wait_serving(third).await;
     let last = processes.connect(third).await;
     assert_eq!([count(&last, "k.t").await, count(&last, "k.q").await], [200, 200]);
+    assert_eq!(count(&last, "k.t WHERE v = 1").await, 50);
     run(&last, "CREATE TABLE k.later (id int PRIMARY KEY)").await;
 }
 
