@@ -8,14 +8,17 @@
 //! `-- slices` times 400 equal batches and compares the median with the fastest, which reveals a shared CPU core.
 //! To count instructions, run `valgrind --tool=callgrind <bench binary> --bench once transfer 8`.
 
-use command_store::{BacklogLimits, CommandStore, FanIn, ProgressConfig, Slices, StoreConfig, StoreInput};
-use coordinator::{Coordinator, CoordinatorConfig, CoordinatorInput};
-use cql_txn::{Action, CqlSemantics, Schema, Value, apply_ddl, parse, prepare};
+mod machines;
+
+use command_store::StoreInput;
+use coordinator::{CoordinatorConfig, CoordinatorInput};
+use cql_txn::Schema;
+use machines::*;
 use mimalloc::MiMalloc;
 use protocol::codec::{decode, encode, encode_diff};
-use protocol::message::{Message, PERIOD, Reply};
+use protocol::message::{Message, Reply};
 use protocol::*;
-use row_store::{MemoryFiles, Rows, RowsConfig, Started};
+use row_store::{MemoryFiles, Started};
 use std::alloc::{GlobalAlloc, Layout};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -48,15 +51,6 @@ unsafe impl GlobalAlloc for Counting {
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
-const STORES: u16 = 2;
-
-struct Node {
-    clock: NodeClock,
-    stores: Vec<(CommandStore<NoHooks>, Rows)>,
-    coordinator: Coordinator<NoHooks>,
-    fan_in: FanIn,
-}
-
 /// Nodes connected by in-memory queues. Each delivery advances time by one microsecond.
 struct Cluster {
     nodes: Vec<Node>,
@@ -72,10 +66,9 @@ struct Cluster {
 
 impl Cluster {
     fn new(node_count: usize) -> Self {
-        let tokens = Topology::even_tokens(node_count);
-        let ring: Vec<_> = tokens.into_iter().enumerate().map(|(i, token)| (NodeId(i as u32 + 1), token)).collect();
-        let topology = Arc::new(Topology::ring(Epoch(1), &ring).expect("a ring"));
-        let nodes = (1..=node_count as u32).map(|id| Node::new(NodeId(id), &topology)).collect();
+        let topology = ring(node_count);
+        let node = |id| Node::new(CoordinatorConfig::new(NodeId(id), Arc::clone(&topology)), Micros(0));
+        let nodes = (1..=node_count as u32).map(node).collect();
         Self {
             nodes,
             topology,
@@ -215,66 +208,6 @@ impl Cluster {
         }
     }
 }
-
-impl Node {
-    fn new(id: NodeId, topology: &Arc<Topology>) -> Self {
-        let semantics: Arc<dyn Semantics> = Arc::new(CqlSemantics);
-        let store = |store| {
-            let config = StoreConfig {
-                node: id,
-                store: StoreId(store),
-                slices: Slices::new(STORES),
-                topology: Arc::clone(topology),
-                pre_accept_timeout: Micros::from_secs(10),
-                max_clock_skew: Micros::from_secs(10),
-                elide: true,
-                backlog: BacklogLimits::default(),
-                evict: true,
-                progress: ProgressConfig::default(),
-                period: PERIOD,
-            };
-            let (format, tokens) = (Arc::new(CqlSemantics), config.slices.tokens_of(StoreId(store)));
-            let rows =
-                Rows::new(RowsConfig { format, semantics: Arc::clone(&semantics), tokens, cache_bytes: usize::MAX });
-            (CommandStore::new(config, Arc::clone(&semantics), NoHooks), rows)
-        };
-        let clock = NodeClock::new(id, Epoch(1), Hlc(0));
-        clock.reserved(Hlc(u64::MAX >> 2));
-        let config = CoordinatorConfig::new(id, Arc::clone(topology));
-        Self {
-            clock,
-            stores: (0..STORES).map(store).collect(),
-            coordinator: Coordinator::new(config, Arc::clone(&semantics), NoHooks),
-            fan_in: FanIn::new(Slices::new(STORES)),
-        }
-    }
-}
-
-fn schema() -> Schema {
-    let statements = [
-        "CREATE KEYSPACE bank WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 3}",
-        "CREATE TABLE bank.accounts (id bigint, kind text, balance bigint, PRIMARY KEY (id, kind)) \
-         WITH transactional_mode = 'full'",
-    ];
-    statements.iter().fold(Schema::new(3), |schema, text| {
-        let prepared = prepare(&parse(text).expect("parses"), &schema, None).expect("prepares");
-        let Action::Ddl(ddl) = prepared.action() else { panic!("DDL") };
-        apply_ddl(&schema, ddl).expect("applies").0
-    })
-}
-
-fn bind(schema: &Schema, text: &str, ids: &[i64]) -> cql_txn::Bound {
-    let prepared = prepare(&parse(text).expect("parses"), schema, Some("bank")).expect("prepares");
-    let bytes: Vec<[u8; 8]> = ids.iter().map(|id| id.to_be_bytes()).collect();
-    let values: Vec<Value<'_>> = bytes.iter().map(|id| Value::Bytes(id)).collect();
-    prepared.bind(&values, schema).expect("binds")
-}
-
-const TRANSFER: &str = "BEGIN TRANSACTION UPDATE accounts SET balance -= 1 WHERE id=? AND kind='CHECKING'; \
-                        UPDATE accounts SET balance += 1 WHERE id=? AND kind='SAVINGS'; COMMIT TRANSACTION";
-const PAYMENT: &str = "BEGIN TRANSACTION UPDATE accounts SET balance -= 1 WHERE id=? AND kind='CHECKING'; \
-                       UPDATE accounts SET balance += 1 WHERE id=? AND kind='CHECKING'; COMMIT TRANSACTION";
-const INSERT: &str = "INSERT INTO accounts (id, kind, balance) VALUES (?, 'CHECKING', 1000)";
 
 /// Parameters of one benchmark case.
 #[derive(Clone, Copy)]

@@ -98,6 +98,7 @@ fn stage(log: FakeLog) -> Stage {
         topology: Arc::new(topology),
         pre_accept_timeout: Micros::from_secs(10),
         max_clock_skew: Micros::from_secs(10),
+        reorder_window: Micros(0),
         elide: true,
         backlog: BacklogLimits::default(),
         evict: true,

@@ -103,6 +103,8 @@ pub struct Overrides {
     pub sheds: Option<bool>,
     /// Runs this numbered variation of the seed's schedule.
     pub variation: Option<u32>,
+    /// The window of the reorder buffer, in ticks.
+    pub reorder: u64,
     /// A deliberately injected bug.
     pub mutant: Option<Mutant>,
     /// Codes of the enabled checkers; `None` enables all.
@@ -176,6 +178,9 @@ pub struct Options {
     /// The capacity of each store's row cache, in bytes.
     #[serde(default)]
     pub(crate) row_cache: usize,
+    /// The window of the reorder buffer, in ticks.
+    #[serde(default)]
+    pub(crate) reorder: u64,
     /// Ticks by which the garbage-collection watermark trails the clock.
     pub(crate) lag: u64,
     /// Length in ticks of the periods whose transaction digests replicas compare.
@@ -215,7 +220,7 @@ impl Options {
         let key_in_flight_max = if is_open { [0, 1, 2][stream(seed, 16).index(3)] } else { 0 };
         let under_way_max = if is_open { [0, 0, 1, 3][stream(seed, 18).index(4)] } else { 0 };
         let row_cache = [0, 2 << 10, 8 << 10, 1 << 20][stream(seed, 31).index(4)];
-        let options = Self { key_in_flight_max, under_way_max, row_cache, ..options };
+        let options = Self { key_in_flight_max, under_way_max, row_cache, reorder: overrides.reorder, ..options };
         let options = Self { is_ephemeral, spares_laggards, is_privileged, counts_deps, sheds, ..options };
         if options.generator == Generator::Reshape { options.with_changes(&mut stream(seed, 40)) } else { options }
     }
@@ -353,6 +358,7 @@ impl Options {
             key_in_flight_max: 0,
             under_way_max: 0,
             row_cache: 1 << 20,
+            reorder: 0,
             lag: 1000,
             period: 100,
             compact_percent: 0,
@@ -499,6 +505,7 @@ impl Options {
             topology: Arc::clone(&self.topology),
             pre_accept_timeout: ticks(self.expire),
             max_clock_skew: Micros::from_secs(3600),
+            reorder_window: ticks(self.reorder),
             elide: self.is_elided,
             backlog: match self.sheds {
                 true => BacklogLimits { count_min: 1, count_max: 3, age_max: ticks(40), age_sum_max: ticks(60) },

@@ -23,6 +23,13 @@ fn topology_and_schema_change_safely_under_faults() {
 }
 
 #[test]
+fn runs_with_a_reorder_buffer_are_clean() {
+    let (overrides, mut summary) = (Overrides { reorder: 12, ..Overrides::default() }, Summary::default());
+    (1..=300).for_each(|seed| summary.take(run_seed(seed, &overrides, None)));
+    assert_eq!(summary.failures, []);
+}
+
+#[test]
 fn sim_swarm_is_clean() {
     let summary = clean(Generator::Swarm, 300);
     assert!(summary.counters.get("crash") > 0 && summary.counters.get("eviction reload") > 0);

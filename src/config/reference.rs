@@ -221,6 +221,11 @@ const KEYS: &[Key] = &[
     ),
     key("paths", "elide_deps", "Omit dependencies that a later dependency implies"),
     key(
+        "paths",
+        "reorder_window",
+        "Vote on a transaction only once its id is this old, in id order; the clock skew plus the longest one-way delay keeps the fast path",
+    ),
+    key(
         "backlog",
         "min_soft_reject_count",
         "A replica never reports overload for up to this many unapplied transactions on a new transaction's keys",

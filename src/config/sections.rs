@@ -307,6 +307,8 @@ pub struct PathsSection {
     pub ephemeral_reads: bool,
     pub thrifty_stable: bool,
     pub elide_deps: bool,
+    #[serde(with = "duration")]
+    pub reorder_window: Duration,
 }
 
 impl Default for PathsSection {
@@ -319,6 +321,7 @@ impl Default for PathsSection {
             ephemeral_reads: true,
             thrifty_stable: true,
             elide_deps: true,
+            reorder_window: Duration::ZERO,
         }
     }
 }

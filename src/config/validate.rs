@@ -296,6 +296,10 @@ impl Config {
     fn check_timeouts(&self) -> Checked {
         let times = &self.timeouts;
         let section = "timeouts";
+        if !self.paths.reorder_window.is_zero() && self.paths.reorder_window >= times.slow_pre_accept {
+            let text = "the coordinator would not wait for the votes; raise [timeouts] slow_pre_accept above this window plus a round trip";
+            return Err(Problem::new("paths", "reorder_window", text));
+        }
         nonzero(section, "slow_pre_accept", times.slow_pre_accept)?;
         nonzero(section, "slow_read", times.slow_read)?;
         nonzero(section, "progress_delay", times.progress_delay)?;

@@ -18,6 +18,7 @@ mod ownership;
 mod pre_accept;
 mod progress;
 mod recover;
+mod reorder;
 mod replay;
 mod rewrite;
 mod snapshot;
@@ -65,6 +66,8 @@ pub struct StoreConfig {
     pub pre_accept_timeout: Micros,
     /// A PreAccept from further in the future than this is refused.
     pub max_clock_skew: Micros,
+    /// A PreAccept waits until its id is this old, so that ids are voted on in order. Zero turns that off.
+    pub reorder_window: Micros,
     /// Omits durably committed transactions from deps when a later write covers them.
     pub elide: bool,
     /// The limits above which a vote is a soft reject.
@@ -172,6 +175,7 @@ pub struct CommandStore<H> {
     ephemeral_reads: EphemeralReads,
     progress: ProgressLog,
     loading: Loading,
+    reorder: reorder::ReorderBuffer,
     lag: Lag,
     watermarks: Watermarks,
     /// The highest execution time applied at this store.
@@ -215,6 +219,7 @@ impl<H: Hooks> CommandStore<H> {
             waiters: BTreeMap::new(),
             ephemeral_reads: EphemeralReads::default(),
             loading: Loading::default(),
+            reorder: reorder::ReorderBuffer::default(),
             lag: Lag::default(),
             appended: Lsn::default(),
         }
@@ -377,10 +382,14 @@ impl<H: Hooks> Machine for CommandStore<H> {
     fn turn(&mut self, now: Now, hlc: &NodeClock, inbox: Inbox<StoreInput>, out: &mut Effects) {
         let mut turn = Turn { now, hlc, out };
         for input in inbox {
-            self.take(&mut turn, input);
+            match input {
+                StoreInput::Request { from, ticket, request } => self.on_arrival(&mut turn, from, ticket, request),
+                input => self.take(&mut turn, input),
+            }
             self.run(&mut turn, RUN_MAX);
             self.evict_finished();
         }
+        self.serve_due(&mut turn);
         self.run(&mut turn, RUN_MAX);
         self.evict_finished();
         self.collect_queued_keys(GC_KEYS_MAX);
@@ -390,6 +399,10 @@ impl<H: Hooks> Machine for CommandStore<H> {
 
     fn next_wakeup(&self) -> Option<Micros> {
         let is_idle = self.runnable.is_empty() && self.gc_queue.is_empty();
-        if is_idle { self.progress.next_due() } else { Some(Micros(0)) }
+        if is_idle {
+            self.progress.next_due().into_iter().chain(self.reorder.next_due()).min()
+        } else {
+            Some(Micros(0))
+        }
     }
 }

@@ -5,6 +5,7 @@ mod decisions;
 mod evidence;
 mod garbage_collection;
 mod orphans;
+mod reorder;
 mod restart;
 mod stage;
 mod votes;

@@ -114,6 +114,19 @@ impl Replica {
         Self { store: CommandStore::new(config, Arc::new(Plain), NoHooks), ..Self::new() }
     }
 
+    /// A replica that votes on an id once it is `window` old.
+    pub(crate) fn reordering(window: u64) -> Self {
+        let config = StoreConfig { reorder_window: Micros(window), ..Self::config() };
+        Self { store: CommandStore::new(config, Arc::new(Plain), NoHooks), ..Self::new() }
+    }
+
+    /// The effects of the turn for which the store's timer is set.
+    pub(crate) fn wake(&mut self) -> Vec<Effect> {
+        let (at, mut out) = (self.store.next_wakeup().expect("a timer"), Effects::after(self.store.appended()));
+        self.store.turn(Now { mono: at, wall: at }, &self.hlc, Vec::new(), &mut out);
+        out.drain().collect()
+    }
+
     /// The command of `id`, rebuilt from the journal.
     pub(crate) fn logged(&self, id: TxnId) -> Command {
         let mut command = Command::default();
@@ -154,6 +167,7 @@ impl Replica {
             topology: Arc::new(Topology::of_shards(Epoch(1), vec![shard]).expect("the topology is valid")),
             pre_accept_timeout: Micros(PRE_ACCEPT_TIMEOUT),
             max_clock_skew: Micros(PRE_ACCEPT_TIMEOUT),
+            reorder_window: Micros(0),
             elide: true,
             backlog: BacklogLimits::default(),
             evict: false,

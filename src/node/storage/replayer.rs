@@ -27,6 +27,7 @@ fn store_config(setup: &NodeSetup, topology: &Arc<Topology>, slices: Slices, sto
         topology: Arc::clone(topology),
         pre_accept_timeout: config.pre_accept_timeout(),
         max_clock_skew: config.max_clock_skew(),
+        reorder_window: protocol::Micros(config.paths.reorder_window.as_micros() as u64),
         elide: config.paths.elide_deps,
         backlog: config.backlog_limits(),
         evict: config.limits.evict_finished,
