@@ -14,3 +14,4 @@ mod logging;
 pub mod node;
 
 pub use error::Error;
+pub use logging::LogFormat;

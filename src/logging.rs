@@ -1,12 +1,45 @@
 //! Logging to standard error, filtered by `RUST_LOG`.
 
 use std::io::IsTerminal;
+use std::sync::atomic::{AtomicBool, Ordering};
+use tracing::{Level, Metadata};
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::fmt::writer::MakeWriterExt;
 
-/// Installs the logger. `level` applies unless `RUST_LOG` is set.
+static EXPECTS_LINK_FAILURES: AtomicBool = AtomicBool::new(false);
+
+/// The format of the log.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, clap::ValueEnum)]
+pub enum LogFormat {
+    /// Lines for people.
+    #[default]
+    Text,
+    /// One JSON object per line.
+    Json,
+}
+
+/// Installs a text logger. `level` applies unless `RUST_LOG` is set.
 pub(crate) fn start(level: &str) {
+    start_as(LogFormat::Text, level);
+}
+
+/// Like [`start`], in any format.
+pub(crate) fn start_as(format: LogFormat, level: &str) {
     let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(level));
-    let lines = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
+    let lines = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr.with_filter(is_news));
     // Keep a logger that is already installed, for example by a test.
-    let _ = lines.with_target(false).with_ansi(std::io::stderr().is_terminal()).try_init();
+    let _ = match format {
+        LogFormat::Text => lines.with_target(false).with_ansi(std::io::stderr().is_terminal()).try_init(),
+        LogFormat::Json => lines.json().flatten_event(true).with_current_span(false).with_span_list(false).try_init(),
+    };
+}
+
+/// Hides the warnings about peer links while this process starts or stops all nodes of a cluster.
+pub(crate) fn expect_link_failures(is_expected: bool) {
+    EXPECTS_LINK_FAILURES.store(is_expected, Ordering::Relaxed);
+}
+
+fn is_news(event: &Metadata<'_>) -> bool {
+    let is_about_links = *event.level() == Level::WARN && event.target().starts_with("transport");
+    !(is_about_links && EXPECTS_LINK_FAILURES.load(Ordering::Relaxed))
 }

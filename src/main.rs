@@ -21,6 +21,10 @@ struct Line {
 enum Command {
     /// Run one node of a cluster. Exit code 3: requests were still in flight at shutdown.
     Serve(command::serve::Args),
+    /// Run a persistent local cluster for development, without configuration or keys to set up.
+    Dev(command::dev::Args),
+    /// Write a folder with the configuration and keys for each machine of a new cluster, with logins and TLS on.
+    Init(command::init::Args),
     /// Restore a node's lost data from the other nodes. The node must be stopped and all others running.
     Rebuild(command::rebuild::Args),
     /// Run a bank workload on an in-process cluster and verify the balances. Exit code 3: an invariant is violated.
@@ -72,6 +76,8 @@ fn main() -> ExitCode {
 fn run(command: &Command) -> Result<u8, Error> {
     match command {
         Command::Serve(args) => command::serve::run(args),
+        Command::Dev(args) => command::dev::run(args),
+        Command::Init(args) => command::init::run(args),
         Command::Rebuild(args) => command::rebuild::run(args),
         Command::Demo(args) => command::demo::run(args),
         Command::Workload(args) => command::workload::run(args),

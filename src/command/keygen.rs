@@ -17,6 +17,7 @@ use std::fmt::Write;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
+const DEFAULT_DAYS: u64 = 3650;
 const DAY_S: u64 = 24 * 60 * 60;
 /// Identities and certificates are backdated by this many seconds, so that nodes with slow clocks accept them.
 const BEFORE_S: u64 = DAY_S;
@@ -40,7 +41,7 @@ pub struct Args {
     #[arg(long, value_name = "HEX")]
     pub cluster_id: Option<ClusterId>,
     /// How long the identities and certificates are valid.
-    #[arg(long, value_name = "DAYS", default_value_t = 3650, value_parser = clap::value_parser!(u64).range(1..=36_500))]
+    #[arg(long, value_name = "DAYS", default_value_t = DEFAULT_DAYS, value_parser = clap::value_parser!(u64).range(1..=36_500))]
     pub days: u64,
     #[command(flatten)]
     pub certificates: CertificateArgs,
@@ -73,6 +74,22 @@ pub fn run(args: &Args) -> Result<u8, Error> {
     Ok(OK)
 }
 
+/// Writes all keys of a new cluster, and its certificates if TLS is on. Prints only warnings.
+pub(super) fn write_cluster(config: &Config) -> Result<(), Error> {
+    let mut files = files_of(config, &new_keys(config, DEFAULT_DAYS)?);
+    if config.tls.is_on() {
+        let plan = certificates::plan(config, &CertificateArgs::default(), DEFAULT_DAYS)?;
+        plan.notes.iter().filter(|note| note.starts_with("warning")).for_each(|note| eprintln!("{note}"));
+        files.extend(plan.files);
+    }
+    write_all(&files).map(drop)
+}
+
+pub(super) fn new_cluster_id() -> Result<ClusterId, Error> {
+    let mut bytes = [0; 16];
+    crate::entropy::fill(&mut bytes).map(|()| ClusterId(bytes))
+}
+
 /// Writes the keys of further nodes, and their certificates if TLS is on.
 fn add_nodes(mut config: Config, args: &Args) -> Result<String, Error> {
     if let Some(id) = args.add.iter().find(|id| config.entry(NodeId(**id)).is_none()) {
@@ -92,14 +109,7 @@ fn add_nodes(mut config: Config, args: &Args) -> Result<String, Error> {
 /// A minimal configuration with only the ids, and key paths in `out`.
 fn plain_config(out: &Path, args: &Args) -> Result<Config, Error> {
     let mut config = Config::default();
-    let id = match args.cluster_id {
-        Some(id) => id,
-        None => {
-            let mut bytes = [0; 16];
-            crate::entropy::fill(&mut bytes)?;
-            ClusterId(bytes)
-        }
-    };
+    let id = args.cluster_id.map_or_else(new_cluster_id, Ok)?;
     config.cluster.id = Some(to_hex(&id.0));
     let address = std::net::SocketAddr::from(([127, 0, 0, 1], 0));
     let entry = |id| crate::config::NodeEntry::new(id, address.into(), None);

@@ -28,6 +28,9 @@ pub struct Args {
     /// Make the role admin a superuser with the password in `[auth] superuser_password_file`, after a lost password.
     #[arg(long)]
     pub reset_admin_password: bool,
+    /// Format of the log on standard error.
+    #[arg(long, value_enum, value_name = "FORMAT", env = "ACCORDD_LOG_FORMAT", default_value_t)]
+    pub log_format: crate::LogFormat,
     /// Lie about hardened tables.
     #[cfg(feature = "bench")]
     #[arg(long)]
@@ -40,7 +43,7 @@ pub struct Args {
 /// # Errors
 /// [`Error::Config`] for an invalid configuration or keys, [`Error::Failed`] for an unusable port or directory.
 pub fn run(args: &Args) -> Result<u8, Error> {
-    crate::logging::start("info");
+    crate::logging::start_as(args.log_format, "info");
     let mut config = Config::read(&args.config)?;
     let id = config.choose_node(args.node)?;
     config.auth.resets_admin = args.reset_admin_password;

@@ -53,6 +53,7 @@ pub(super) async fn demonstrate(args: &Args, dir: &Path) -> Result<u8, Error> {
     cluster.start_with(LIAR as usize - 1, Some(Box::new(sim::hardened::Forger::default()))).await?;
     cluster.start_all().await?;
     cluster.wait_linked(LINK_TIMEOUT).await?;
+    tell(args, &super::report::console(&cluster.reports().await));
     let report = run(args, &cluster, dir).await.map_err(|error| Error::Failed(error.to_string()));
     if let Ok(report) = &report {
         say(&report.print(args.format));

@@ -75,6 +75,7 @@ pub struct Args {
 /// The cluster cannot start, or the workload fails without a report.
 pub fn run(args: &Args) -> Result<u8, Error> {
     crate::logging::start(if args.hardened { "error" } else { "warn" });
+    crate::logging::expect_link_failures(true);
     abort_on_panic();
     let dir = std::env::temp_dir().join(format!("accordd-demo-{}", std::process::id()));
     let runtime = super::runtime()?;
@@ -95,8 +96,11 @@ async fn demonstrate(args: &Args, dir: &Path) -> Result<u8, Error> {
     tell(args, &format!("starting {} nodes in {}\n", args.nodes, dir.display()));
     cluster.start_all().await?;
     cluster.wait_linked(LINK_TIMEOUT).await?;
+    // With --kill-every, links fail on purpose.
+    crate::logging::expect_link_failures(args.kill_every.is_some());
     let contacts = cluster.contacts();
     tell(args, &report::how_to_connect(&contacts));
+    tell(args, &report::console(&cluster.reports().await));
     let stop = Stop::on_signal();
     let loaded = load(args, &contacts, &mut cluster, &stop).await;
     let code = match &loaded {

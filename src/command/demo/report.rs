@@ -1,6 +1,6 @@
 //! The demo's final report.
 
-use crate::node::ProtocolCounts;
+use crate::node::{NodeReport, ProtocolCounts};
 use serde::Serialize;
 use std::fmt::Write;
 use workload::{CheckReport, Format, Report, RunReport};
@@ -93,4 +93,10 @@ pub(super) fn how_to_connect(contacts: &[String]) -> String {
          port={port}).connect()\n",
         contacts.join(", ")
     )
+}
+
+/// The address of the first node's console, if it has one.
+pub(super) fn console(reports: &[NodeReport]) -> String {
+    let address = reports.iter().find_map(|report| report.metrics_address);
+    address.map(|address| format!("console: http://{address}/console\n")).unwrap_or_default()
 }

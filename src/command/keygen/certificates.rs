@@ -17,7 +17,7 @@ const CA_DAYS: u64 = 7300;
 const NAME_MAX: usize = 64;
 
 /// The TLS options of `keygen`.
-#[derive(Debug, Clone, clap::Args)]
+#[derive(Debug, Clone, Default, clap::Args)]
 #[command(next_help_heading = "TLS certificates")]
 pub struct CertificateArgs {
     /// Create the CA and the node certificates that are missing. Identities are left as they are.

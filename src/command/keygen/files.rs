@@ -15,7 +15,7 @@ pub(crate) struct NewFile {
 }
 
 impl NewFile {
-    pub(super) fn public(path: PathBuf, text: &str) -> Self {
+    pub(crate) fn public(path: PathBuf, text: &str) -> Self {
         Self { path, text: text.to_owned(), is_secret: false, may_replace: false }
     }
 

@@ -150,14 +150,7 @@ impl LocalCluster {
     /// Shuts down all nodes, blocking the calling thread. Returns true if all requests drained in time, or the first
     /// error once every node has stopped.
     pub fn stop(mut self) -> Result<bool, Error> {
-        let threads: Vec<NodeThread> = self.nodes.iter_mut().filter_map(Option::take).collect();
-        // Stop in parallel: otherwise the last nodes would wait for replies from nodes that have already stopped.
-        let stopping: Vec<_> = threads.into_iter().map(|node| std::thread::spawn(move || node.stop())).collect();
-        let ended = stopping.into_iter().map(|thread| {
-            thread.join().unwrap_or_else(|_| Err(Error::Failed("the thread that stops a node panicked".to_owned())))
-        });
-        let ended: Vec<Result<bool, Error>> = ended.collect();
-        ended.into_iter().try_fold(true, |all, one| Ok(one? && all))
+        NodeThread::stop_all(self.nodes.iter_mut().filter_map(Option::take).collect())
     }
 
     fn setup(&self, index: usize) -> Result<NodeSetup, Error> {

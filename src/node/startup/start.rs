@@ -169,6 +169,12 @@ impl Node {
         self.backend.view.links.all().keys().filter(|peer| self.backend.view.is_live(**peer)).count()
     }
 
+    /// Whether the node is ready for clients, and uses the latest cluster version.
+    pub fn is_ready(&self) -> bool {
+        let version = *self.backend.view.cluster_version.borrow();
+        self.backend.not_ready().is_none() && version == protocol::ClusterVersion::LATEST
+    }
+
     /// Resolves once the node has been removed from the cluster.
     pub async fn removed(&self) {
         self.removed.notified().await;

@@ -14,6 +14,8 @@ pub struct NodeReport {
     pub client_address: SocketAddr,
     /// The address of the metrics and health endpoint, if it is enabled.
     pub metrics_address: Option<SocketAddr>,
+    /// Whether the node serves all statements.
+    pub is_ready: bool,
     /// Number of connected peers.
     pub connected_count: usize,
     /// The node's transaction counters.
@@ -71,6 +73,18 @@ impl NodeThread {
         self.end(Order::Stop)
     }
 
+    /// Stops all nodes of a cluster, blocking the calling thread. Returns true if all requests drained in time, or the
+    /// first error once every node has stopped.
+    pub fn stop_all(nodes: Vec<Self>) -> Result<bool, Error> {
+        crate::logging::expect_link_failures(true);
+        // Stop in parallel: otherwise the last nodes would wait for replies from nodes that have already stopped.
+        for node in &nodes {
+            let _ = node.orders.send(Order::Stop);
+        }
+        let ended: Vec<Result<bool, Error>> = nodes.into_iter().map(Self::stop).collect();
+        ended.into_iter().try_fold(true, |all, one| Ok(one? && all))
+    }
+
     /// Stops the node without draining or answering clients. Blocks until its threads have released the data directory.
     /// As in a real crash, records already passed to the journal may still reach the disk.
     pub fn kill(mut self) {
@@ -110,6 +124,7 @@ async fn live(
                 let report = NodeReport {
                     client_address: node.client_address(),
                     metrics_address: node.metrics_address(),
+                    is_ready: node.is_ready(),
                     connected_count: node.connected_count(),
                     figures: node.figures(),
                 };
