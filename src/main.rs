@@ -37,6 +37,8 @@ enum Command {
     Status(command::status::Args),
     /// Add, remove, replace and list the nodes of a running cluster. Exit code 1: the change was refused.
     Node(Box<command::node::Args>),
+    /// Take, verify and restore backups. Exit code 1: the backup is damaged or incomplete, or was refused.
+    Backup(Box<command::backup::Args>),
     /// Start a CQL shell or run a script. Exit code 1: a statement in the script failed.
     Cql(Box<command::cql::Args>),
     /// Define hardened tables, and create and revoke the keys of their clients.
@@ -84,6 +86,7 @@ fn run(command: &Command) -> Result<u8, Error> {
         Command::Sim(args) => command::sim::run(args),
         Command::Status(args) => command::status::run(args),
         Command::Node(args) => command::node::run(args),
+        Command::Backup(args) => command::backup::run(args),
         Command::Cql(args) => command::cql::run(args),
         Command::Hardened(args) => command::hardened::run(args),
         Command::Gateway(args) => command::gateway::run(args),

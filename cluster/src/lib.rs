@@ -8,6 +8,7 @@
 mod agent;
 mod change;
 mod gate;
+mod install;
 mod layout;
 mod listing;
 mod message;

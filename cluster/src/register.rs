@@ -6,7 +6,7 @@
 //! result   0 if the value was stored; otherwise 1 | the stored value
 //! ```
 
-use crate::Metadata;
+use crate::{Metadata, install};
 use protocol::{
     Blob, Bytes, Entry, Execution, Hlc, IsVoid, Key, PartitionReader, Purge, RowFormat, SOLE_ENTRY, Semantics, Span,
     TableId, Timestamp, Token, TxnId, UnknownFormat,
@@ -95,17 +95,21 @@ fn execute(body: &[u8], data: &[(Key, Bytes)]) -> Option<Execution> {
     })
 }
 
+fn is_own(body: &Blob) -> bool {
+    matches!(body.kind, BODY_KIND | install::BODY_KIND)
+}
+
 /// Adds the metadata and its transactions to a language.
 #[derive(Clone, Copy, Debug)]
 pub struct WithMetadata<L>(pub L);
 
 impl<L: Semantics> Semantics for WithMetadata<L> {
     fn check_format(&self, body: &Blob) -> Result<(), UnknownFormat> {
-        if (body.kind, body.version) == (BODY_KIND, BODY_VERSION) { Ok(()) } else { self.0.check_format(body) }
+        if is_own(body) && body.version == BODY_VERSION { Ok(()) } else { self.0.check_format(body) }
     }
 
     fn read(&self, body: &Blob, key: &Key, rows: &mut dyn PartitionReader, at: Timestamp) -> Vec<u8> {
-        if body.kind != BODY_KIND {
+        if !is_own(body) {
             return self.0.read(body, key, rows, at);
         }
         let value = rows.get(SOLE_ENTRY).unwrap_or_default();
@@ -113,12 +117,13 @@ impl<L: Semantics> Semantics for WithMetadata<L> {
     }
 
     fn is_blind(&self, body: &Blob) -> bool {
-        body.kind != BODY_KIND && self.0.is_blind(body)
+        !is_own(body) && self.0.is_blind(body)
     }
 
     fn execute(&self, body: &Blob, id: TxnId, at: Timestamp, data: &[(Key, Bytes)]) -> Execution {
         match body.kind {
             BODY_KIND => execute(&body.bytes, data).unwrap_or_default(),
+            install::BODY_KIND => install::execute(&body.bytes, data),
             _ => self.0.execute(body, id, at, data),
         }
     }

@@ -8,11 +8,13 @@
 //! 3. Rows are checkpointed only after their journal records are durable; see [`Seal`].
 
 mod moves;
+mod recording;
 mod rewrite;
 mod rows;
 mod snapshot;
 
 pub use moves::{EvictErased, GetReport, Ingest};
+pub use recording::{ProbeRecording, Recorded, StartRecording, TakeRecording};
 pub use rewrite::{RewritesLeft, Survivors};
 pub use rows::{DropTables, Release, Seal, StoreRows};
 pub use snapshot::{ActorSnapshot, GetSnapshot};
@@ -126,6 +128,7 @@ pub struct CommandStoreActor<L> {
     progress_checks: Vec<ProgressCheck>,
     loads: Vec<TxnId>,
     armed: Option<(Micros, SpawnHandle)>,
+    recordings: recording::Recordings,
     has_failed: bool,
 }
 
@@ -154,6 +157,7 @@ impl<L: Log> CommandStoreActor<L> {
             progress_checks: Vec::new(),
             loads: Vec::new(),
             armed: None,
+            recordings: recording::Recordings::default(),
             has_failed: false,
         }
     }

@@ -64,6 +64,11 @@ impl Watermarks {
         self.max.gc_before
     }
 
+    /// An upper bound on the execution times in the rows of which the store has no record.
+    pub(crate) fn max_in_rows(&self) -> Hlc {
+        self.max.gc_before.max(self.max.unreadable_through)
+    }
+
     /// Whether the rows of `keys` may contain writes that execute after `at`.
     pub(crate) fn is_unreadable(&self, at: Timestamp, keys: &[Key]) -> bool {
         at.hlc() <= self.max.unreadable_through && keys.iter().any(|key| at.hlc() <= self.at(key).unreadable_through)

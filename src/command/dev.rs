@@ -53,7 +53,10 @@ pub fn run(args: &Args) -> Result<u8, Error> {
     fs::create_dir_all(&args.dir).map_err(failed(&args.dir))?;
     let lock = fs::File::open(&args.dir).map_err(failed(&args.dir))?;
     if lock.try_lock().is_err() {
-        return Err(Error::Failed(format!("another `accordd dev` is using {}; stop it or pass --dir", args.dir.display())));
+        return Err(Error::Failed(format!(
+            "another `accordd dev` is using {}; stop it or pass --dir",
+            args.dir.display()
+        )));
     }
     if !file.exists() {
         create(args, &file)?;
@@ -111,7 +114,8 @@ fn open(args: &Args, file: &Path) -> Result<Config, Error> {
     let moves: Vec<(String, String)> = moves.map(|(old, new)| (old.to_string(), new)).collect();
     // Replacing the quoted strings keeps the comments and the keys that the user has added.
     let old_text = read_text(file).map_err(failed(file))?;
-    let pieces = old_text.split('"').map(|piece| moves.iter().find(|(old, _)| old == piece).map_or(piece, |(_, new)| new));
+    let pieces =
+        old_text.split('"').map(|piece| moves.iter().find(|(old, _)| old == piece).map_or(piece, |(_, new)| new));
     let staged = file.with_extension("new");
     fs::write(&staged, Vec::from_iter(pieces).join("\"")).map_err(failed(&staged))?;
     let moved = Config::read(&staged)?;
@@ -148,7 +152,9 @@ async fn announce(nodes: &[NodeThread], dir: &Path) {
     for node in nodes {
         loop {
             match node.report().await {
-                Some(report) if report.is_ready && report.connected_count + 1 == nodes.len() => break reports.push(report),
+                Some(report) if report.is_ready && report.connected_count + 1 == nodes.len() => {
+                    break reports.push(report);
+                }
                 _ => sleep(POLL_PERIOD).await,
             }
         }
@@ -157,6 +163,10 @@ async fn announce(nodes: &[NodeThread], dir: &Path) {
     let clients = Vec::from_iter(reports.iter().map(|report| report.client_address.to_string())).join(", ");
     let console = reports[0].metrics_address.map(|address| format!("console  http://{address}/console\n"));
     // Scripts wait for the last line.
-    say(&format!("clients  {clients}\n{}data     {}\nready; press Ctrl-C to stop\n", console.unwrap_or_default(), dir.display()));
+    say(&format!(
+        "clients  {clients}\n{}data     {}\nready; press Ctrl-C to stop\n",
+        console.unwrap_or_default(),
+        dir.display()
+    ));
     std::future::pending().await
 }

@@ -85,7 +85,8 @@ fn machines(args: &Args) -> Result<Vec<Machine>, Error> {
 /// The configuration of `own`, or that of the administrator.
 fn config_text(args: &Args, id: &str, machines: &[Machine], own: Option<&Machine>) -> String {
     let quoted = |text: &str| toml::Value::from(text).to_string();
-    let mut text = String::from("# `accordd config` prints every key. Relative paths start at this file's directory.\n");
+    let mut text =
+        String::from("# `accordd config` prints every key. Relative paths start at this file's directory.\n");
     if let Some(own) = own {
         let _ = write!(text, "\n[node]\nid = {}\ndata_dir = {}\n", own.id, quoted(&args.data_dir));
     }

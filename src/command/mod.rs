@@ -1,5 +1,6 @@
 //! The sub-commands of the binary, one file each. Each returns the exit code of the process.
 
+pub mod backup;
 pub mod check_config;
 pub mod config;
 pub mod cql;

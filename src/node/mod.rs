@@ -10,6 +10,7 @@
 //!
 //! `Observer` queries these parts for the `accord` virtual tables, `/metrics` and `accordd status`.
 
+mod backups;
 mod clients;
 mod observability;
 mod peers;
@@ -36,7 +37,7 @@ use std::backtrace::Backtrace;
 use tracing::error;
 
 /// What transactions do, and how their rows are stored.
-const LANGUAGE: cluster::WithMetadata<cql_txn::CqlSemantics> = cluster::WithMetadata(cql_txn::CqlSemantics);
+pub(crate) const LANGUAGE: cluster::WithMetadata<cql_txn::CqlSemantics> = cluster::WithMetadata(cql_txn::CqlSemantics);
 
 /// Exit code for a condition under which the node cannot continue safely.
 pub const EXIT_FATAL: i32 = 70;

@@ -476,7 +476,7 @@ fn invalid_statements() -> Vec<Vec<u8>> {
     let update = "UPDATE bank.t SET v = 2 WHERE k = 5;";
     let texts = [
         "SELECT * FROM bank.t WHERE k = 1 OR k = 2".to_owned(),
-        format!("{let_clause} IF r.v = 1 OR r.v = 2 THEN {update} END IF COMMIT TRANSACTION"),
+        format!("{let_clause} IF r.v = 1 OR THEN {update} END IF COMMIT TRANSACTION"),
         format!("{let_clause} IF r.v IN (1, 2) THEN {update} END IF COMMIT TRANSACTION"),
         format!("{let_clause} IF r.v IS NULL THEN IF r.v IS NULL THEN {update} END IF END IF COMMIT TRANSACTION"),
         format!("{let_clause} IF r.v IS NULL THEN {update} COMMIT TRANSACTION"),

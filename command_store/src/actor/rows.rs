@@ -58,6 +58,7 @@ impl<L: Log> CommandStoreActor<L> {
             return self.check(Err(error.to_string()));
         }
         self.rows.has_written = true;
+        self.recordings.add(at, writes);
         for (key, watcher) in &self.callbacks.watched {
             writes.iter().filter(|(written, _)| written == key).for_each(|(_, write)| watcher(write));
         }

@@ -124,6 +124,14 @@ impl Catalog {
         self
     }
 
+    /// These roles as the successor of an unrelated catalog with this version. No role has the id of one in that catalog,
+    /// so no login outlasts the change.
+    pub fn replacing(mut self, version: u64) -> Self {
+        self.version = self.version.saturating_add(version);
+        self.roles.values_mut().for_each(|role| role.id = role.id.saturating_add(version));
+        self
+    }
+
     /// Encodes the catalog with the same header as the schema.
     pub fn encode(&self) -> Vec<u8> {
         encode_versioned(self.version, &self.roles)

@@ -36,6 +36,18 @@ impl Draft {
         Self { body: Body { epoch: policy.epoch() + 1, ..policy.body.clone() }, schema: Schema::clone(policy.schema()) }
     }
 
+    /// The tables, clients and grants of `policy` on the members of this draft, with an epoch above `epoch`. Fails if there
+    /// are too few members.
+    pub fn taking_over(self, policy: &Policy, epoch: u64) -> Result<Self, String> {
+        let (mut draft, count) = (Self::after(policy), self.body.members.len());
+        if let Some(rules) = draft.body.tables.values().find(|rules| usize::from(rules.replicas) > count) {
+            return Err(format!("a table has {} replicas, but there are only {count} nodes", rules.replicas));
+        }
+        (draft.body.members, draft.body.moving) = (self.body.members, None);
+        (draft.body.epoch, draft.schema.largest_group) = (draft.body.epoch.max(epoch + 1), self.schema.largest_group);
+        draft.change(None, |_| {}).map(|()| draft)
+    }
+
     /// Signs the policy. Fails if it is too large.
     pub fn sign(mut self, admin: &AdminSecret) -> Result<Policy, String> {
         self.body.schema = self.schema.encode().into();

@@ -16,7 +16,7 @@ pub use crypto::{Crypto, Mutant};
 pub use options::{Mode, Options, Resolver, Scheme, Unit};
 pub use policy::{Client, Grant, Member, Moving, Policy, Rules, faults_tolerated, quorum_size};
 pub use proof::ProvenRead;
-pub use screen::{Audit, Audited};
+pub use screen::{Audit, Audited, Auditor};
 pub use verifier::{Attempt, Operation, Progress, Refusal, Unsigned, Verifier};
 
 /// The most signed writes in one request, because a replica may have to verify each.

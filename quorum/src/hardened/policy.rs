@@ -229,7 +229,8 @@ impl Policy {
         self.body.tables.get(&table)
     }
 
-    pub(crate) fn topology(&self) -> &Topology {
+    /// The placement of the hardened tables. The group of a shard is its replication factor.
+    pub fn topology(&self) -> &Topology {
         &self.topology
     }
 
@@ -244,7 +245,7 @@ impl Policy {
     }
 
     /// Whether `node` is a member that has neither expired nor been revoked.
-    pub(crate) fn is_member(&self, node: NodeId, wall: Micros) -> bool {
+    pub fn is_member(&self, node: NodeId, wall: Micros) -> bool {
         self.body.members.get(&node).is_some_and(|member| wall.0 / 1_000_000 < member.until)
     }
 

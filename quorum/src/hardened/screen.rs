@@ -192,3 +192,24 @@ impl Audit {
         Audited { valid, forged, verifications: crypto.verifications }
     }
 }
+
+/// Verifies stored entries one by one, for a backup or a restore.
+pub struct Auditor {
+    policy: Arc<Policy>,
+    crypto: Crypto,
+}
+
+impl Auditor {
+    /// Accepts the writes that `policy` allows.
+    pub fn new(policy: Arc<Policy>) -> Self {
+        Self { crypto: Crypto::new(policy.cluster(), None), policy }
+    }
+
+    /// The valid writes of an entry; `None` if it has none, or is malformed.
+    pub fn valid(&mut self, wall: Micros, key: &Key, name: &[u8], value: &[u8]) -> Option<Bytes> {
+        let rules = self.policy.rules_of(key).filter(|_| envelope::is_valid(name, value))?;
+        let judge = Judge { policy: &self.policy, rules, wall };
+        let is_valid = |of: &Envelope<'_>| judge.verdict(&mut self.crypto, (key, name), *of) == Verdict::Valid;
+        envelope::entry(Vec::from_iter(envelopes(value).filter(is_valid)).into_iter())
+    }
+}

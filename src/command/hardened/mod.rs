@@ -5,8 +5,10 @@
 
 mod administrator;
 mod show;
+mod takeover;
 
 pub(crate) use administrator::Administrator;
+pub(crate) use takeover::Takeover;
 
 use super::keygen::admin_secret_path;
 use super::keygen::files::{NewFile, write_all};
@@ -114,11 +116,22 @@ pub enum Action {
 pub fn run(args: &Args) -> Result<u8, Error> {
     let config =
         Config::read(args.config.as_deref().ok_or_else(|| Error::Config("hardened needs --config FILE".into()))?)?;
+    let (admin, secret_file) = administrator_of(&config, args.admin_secret.clone(), &args.security)?;
+    let _lock = File::open(&secret_file).and_then(|file| file.lock().map(|()| file)).map_err(failed(&secret_file))?;
+    super::runtime()?.block_on(administer(&admin, &secret_file.with_extension("policy"), &args.action)).map(|()| OK)
+}
+
+/// The administrator, and the file of the secret key.
+fn administrator_of<'c>(
+    config: &'c Config,
+    secret_file: Option<PathBuf>,
+    security: &SecurityArgs,
+) -> Result<(Administrator<'c>, PathBuf), Error> {
     if config.security.mac == Mac::Off {
         return Err(Error::Config("hardened tables need the nodes' keys, but [security] mac is off".into()));
     }
     let public_file = config.paths_of(NodeId(0)).admin_public_file;
-    let secret_file = args.admin_secret.clone().unwrap_or_else(|| admin_secret_path(&public_file));
+    let secret_file = secret_file.unwrap_or_else(|| admin_secret_path(&public_file));
     let secret = read_key(&secret_file, parse_admin_secret)?;
     if secret.public() != read_key(&public_file, parse_admin_public)? {
         return Err(Error::Config(format!(
@@ -127,11 +140,19 @@ pub fn run(args: &Args) -> Result<u8, Error> {
             public_file.display()
         )));
     }
-    let tls = |node: NodeId| Some((node, with_tls_defaults(args.security.clone(), &config, node).tls_options()?));
+    let tls = |node: NodeId| Some((node, with_tls_defaults(security.clone(), config, node).tls_options()?));
     let tls = config.cluster.nodes.iter().filter_map(|entry| tls(NodeId(entry.id))).collect();
-    let _lock = File::open(&secret_file).and_then(|file| file.lock().map(|()| file)).map_err(failed(&secret_file))?;
-    let admin = Administrator { config: &config, secret, tls };
-    super::runtime()?.block_on(administer(&admin, &secret_file.with_extension("policy"), &args.action)).map(|()| OK)
+    Ok((Administrator { config, secret, tls }, secret_file))
+}
+
+fn read_saved(admin: &Administrator<'_>, saved_file: &Path) -> Result<Option<Policy>, Error> {
+    match fs::read(saved_file) {
+        Ok(signed) => {
+            admin.open(&signed).map(Some).map_err(|why| Error::Config(format!("{}: {why}", saved_file.display())))
+        }
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(failed(saved_file)(error)),
+    }
 }
 
 fn failed(path: &Path) -> impl Fn(io::Error) -> Error {
@@ -139,13 +160,7 @@ fn failed(path: &Path) -> impl Fn(io::Error) -> Error {
 }
 
 async fn administer(admin: &Administrator<'_>, saved_file: &Path, action: &Action) -> Result<(), Error> {
-    let saved = match fs::read(saved_file) {
-        Ok(signed) => {
-            Some(admin.open(&signed).map_err(|why| Error::Config(format!("{}: {why}", saved_file.display())))?)
-        }
-        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-        Err(error) => return Err(failed(saved_file)(error)),
-    };
+    let saved = read_saved(admin, saved_file)?;
     let newest = saved.into_iter().chain(admin.fetch().await?).max_by_key(Policy::epoch);
     let none = || Error::Config("there is no policy yet; create a table with `accordd hardened ddl`".into());
     let now = Clock::start().now().wall;

@@ -3,6 +3,7 @@
 use super::ClusterView;
 use crate::clock::Clock;
 use crate::node::Fatal;
+use crate::node::backups::Pins;
 use crate::node::observability::health::Health;
 use crate::node::observability::observer::Observer;
 use crate::node::peers::admission::Admission;
@@ -24,6 +25,7 @@ pub(crate) struct NodeBackend {
     pub(crate) schema: Rc<SchemaBoard>,
     pub(crate) quorum: Rc<QuorumService>,
     pub(crate) topology: Rc<TopologyService>,
+    pub(crate) pins: Pins,
     pub(crate) log: Arc<NodeLog>,
     pub(crate) admission: Arc<Admission>,
     pub(crate) time: Clock,

@@ -55,14 +55,14 @@ pub(super) struct Wake;
 pub(super) struct Close;
 
 pub(super) struct QuorumActor {
-    setup: QuorumSetup,
+    pub(super) setup: QuorumSetup,
     service: Rc<QuorumService>,
-    machine: Node,
+    pub(super) machine: Node,
     links: Links,
     live: NodeSet,
     /// The schema that Accord stores, and the version that the machine has.
     schema: Option<(Arc<ArcSwap<Schema>>, Option<u64>)>,
-    stores: [Option<Store>; 2],
+    pub(super) stores: [Option<Store>; 2],
     open_after: Micros,
     side: SideStore,
     address: Addr<Self>,
@@ -71,7 +71,7 @@ pub(super) struct QuorumActor {
     buffer: Vec<u8>,
     is_tick_due: bool,
     /// After a failure or [`Close`], nothing may be acknowledged.
-    is_stopped: bool,
+    pub(super) is_stopped: bool,
 }
 
 impl QuorumActor {
@@ -125,7 +125,7 @@ impl QuorumActor {
     }
 
     /// The store of `table`, which is created on first use. Refuses the ticket if that fails.
-    fn store(&mut self, table: TableId, ticket: u64, now: Now) -> Option<(&mut Store, &mut Vec<Input>)> {
+    pub(super) fn store(&mut self, table: TableId, ticket: u64, now: Now) -> Option<(&mut Store, &mut Vec<Input>)> {
         let index = store_of(table);
         if self.stores[index].is_none()
             && now.mono >= self.open_after
@@ -181,7 +181,7 @@ impl QuorumActor {
     }
 
     /// Steps the machine until it has no input left.
-    fn turn(&mut self, ctx: &mut Context<Self>) {
+    pub(super) fn turn(&mut self, ctx: &mut Context<Self>) {
         if self.is_stopped {
             return self.service.inbox.borrow_mut().clear();
         }

@@ -14,9 +14,11 @@ mod policy_file;
 mod side_store;
 mod statement;
 mod store;
+mod transfer;
 
 pub(crate) use policy_file::exists as has_policy;
 pub(crate) use side_store::{contain_panic, probe_hints};
+pub(crate) use transfer::Pager;
 
 use crate::Error;
 use crate::clock::Clock;

@@ -241,6 +241,16 @@ impl Store {
         });
     }
 
+    /// Captures a page of entries with their tombstones.
+    pub(super) fn pager(&self, fetch: FetchEntries) -> super::Pager {
+        Box::new(self.rows.pager(fetch, Hlc(0), self.files.snapshot()))
+    }
+
+    /// The positions up to which the journal is appended, and durable.
+    pub(super) fn journal_ends(&self) -> (u64, u64) {
+        (self.journal.appended().0, self.durable)
+    }
+
     pub(super) fn on_jobs(&mut self, results: Vec<JobResult>, out: &mut Vec<Input>) -> Result<(), String> {
         for result in results {
             let (ticket, done) = done_of(self.rows.finish(result).map_err(|error| error.fatal_message())?);

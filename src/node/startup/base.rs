@@ -86,7 +86,8 @@ impl NodeBase {
         let ((cluster, is_fetched), progress) = (discover(setup).await?, files.progress()?);
         let serves_clients = ports.iter().any(|port| matches!(port, Port::Client));
         let workers = if serves_clients { config.workers(id) } else { 1 };
-        let verified = recover(setup, &cluster.topology, progress.is_some(), workers)?;
+        let has_foreign_rows = progress.is_some() || files.restore_mark()?.is_some();
+        let verified = recover(setup, &cluster.topology, has_foreign_rows, workers)?;
         let (resume_at, group) = (verified.resume_at, cluster.metadata.group);
         wait_for_clock(setup, resume_at).await?;
         let has_password = config.auth.superuser_password_file.as_ref().is_some_and(|file| file.exists());

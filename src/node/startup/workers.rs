@@ -99,6 +99,7 @@ impl NodeBase {
             schema: Rc::clone(&self.schema),
             quorum,
             topology: Rc::clone(&self.topology),
+            pins: Default::default(),
             log: Arc::clone(&self.log),
             admission: Arc::clone(&self.admission),
             time: self.time,

@@ -2,10 +2,11 @@
 //!
 //! ```text
 //! metadata/cluster, metadata/schema    value | XXH3-64 of the value, big-endian
-//! metadata/progress                    format=1 | MessagePack | XXH3-64
+//! metadata/progress, metadata/restore  format=1 | MessagePack | XXH3-64
 //! ```
 
 use crate::Error;
+use backup::wire::Mark;
 use cluster::{Cluster, Progress, Register};
 use cql_txn::Schema;
 use std::fs::{self, File};
@@ -14,6 +15,7 @@ use std::path::{Path, PathBuf};
 use xxhash_rust::xxh3::xxh3_64;
 
 const PROGRESS: &str = "progress";
+const RESTORE: &str = "restore";
 const PROGRESS_FORMAT: [u8; 1] = [1];
 
 fn name_of(register: Register) -> &'static str {
@@ -45,6 +47,15 @@ impl Files {
     /// `None` if the node has never received rows.
     pub(crate) fn progress(&self) -> Result<Option<Progress>, Error> {
         self.read(PROGRESS, |value| cluster::decode(value.strip_prefix(&PROGRESS_FORMAT)?))
+    }
+
+    /// `None` unless a backup was restored into the node.
+    pub(crate) fn restore_mark(&self) -> Result<Option<Mark>, Error> {
+        self.read(RESTORE, |value| cluster::decode(value.strip_prefix(&PROGRESS_FORMAT)?))
+    }
+
+    pub(crate) fn write_restore_mark(&self, mark: &Mark) -> io::Result<()> {
+        self.write(RESTORE, &cluster::encode(&PROGRESS_FORMAT, mark))
     }
 
     fn read<T>(&self, name: &str, decode: impl FnOnce(&[u8]) -> Option<T>) -> Result<Option<T>, Error> {

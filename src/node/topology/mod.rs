@@ -53,6 +53,11 @@ impl TopologyService {
         self.step();
     }
 
+    /// `None` while the node starts or stops.
+    pub(crate) fn host(&self) -> Option<Rc<Host>> {
+        self.host.get().and_then(Weak::upgrade)
+    }
+
     /// Must not be called while the switch is borrowed.
     pub(crate) fn give(&self, input: Input) {
         self.inbox.borrow_mut().push(input);

@@ -34,7 +34,7 @@ impl RowMover {
         reports.into_iter().reduce(StoreReport::join)
     }
 
-    pub(super) async fn ingest(&self, entries: Vec<(Key, Entry)>) -> Option<()> {
+    pub(crate) async fn ingest(&self, entries: Vec<(Key, Entry)>) -> Option<()> {
         while self.buffers.fill() != Fill::Normal {
             tokio::time::sleep(FULL_PAUSE).await;
         }

@@ -193,6 +193,8 @@ fn relay(node: &NodeBackend, (lane, number): Requester, request: Vec<u8>, is_ope
     let answer = move |reply| to_ports.put(lane, ToPort::Relayed(number, reply));
     if request.first() == cluster::PREFIX.first() {
         node.topology.relay(&request, is_operator, answer);
+    } else if request.first() == backup::wire::PREFIX.first() {
+        crate::node::backups::relay(node.topology.host(), request, is_operator, answer);
     } else {
         node.quorum.relay(request, is_operator, answer);
     }

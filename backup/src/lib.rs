@@ -1,0 +1,24 @@
+//! Consistent online backups. See `docs/backup.md`.
+//!
+//! A [`Barrier`] chooses a point of the transaction order, and finds replicas that together hold exactly the writes
+//! before it. A [`Merge`] joins their pages into one sorted stream, which is stored as parts and a [`Manifest`].
+//! [`Restore`] adapts the schema to a new cluster.
+//!
+//! Only the `storage` module performs I/O.
+#![deny(missing_docs)]
+
+mod barrier;
+mod coverage;
+mod manifest;
+mod merge;
+pub mod part;
+mod restore;
+#[cfg(feature = "storage")]
+pub mod storage;
+pub mod wire;
+
+pub use barrier::{Barrier, Step};
+pub use coverage::Coverage;
+pub use manifest::{BackupId, Manifest, Section, Stage};
+pub use merge::{Merge, Rules};
+pub use restore::{Restore, placement, staging_prefix};

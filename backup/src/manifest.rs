@@ -1,0 +1,207 @@
+//! The manifest, which describes a complete backup. It is JSON with a format number and a checksum.
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use protocol::Bytes;
+use serde::de::{DeserializeOwned, Error};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use sha2::{Digest, Sha256};
+use std::collections::BTreeMap;
+use std::fmt;
+
+const FORMAT: u32 = 1;
+
+/// A random number that tells the files and snapshots of different backups apart.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[serde(into = "String", try_from = "String")]
+pub struct BackupId(pub u64);
+
+impl fmt::Display for BackupId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}", self.0)
+    }
+}
+
+impl From<BackupId> for String {
+    fn from(id: BackupId) -> Self {
+        id.to_string()
+    }
+}
+
+impl TryFrom<String> for BackupId {
+    type Error = std::num::ParseIntError;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        u64::from_str_radix(&text, 16).map(Self)
+    }
+}
+
+/// The kinds of table, in the order in which they are copied.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Stage {
+    /// Transactional tables and request ids.
+    Transactional,
+    /// Quorum tables.
+    Quorum,
+    /// Hardened tables.
+    Hardened,
+}
+
+impl Stage {
+    /// All, in order.
+    pub const ALL: [Self; 3] = [Self::Transactional, Self::Quorum, Self::Hardened];
+
+    /// The name of the folder with its parts.
+    pub fn name(self) -> &'static str {
+        ["transactional", "quorum", "hardened"][self as usize]
+    }
+
+    /// The stage of a table.
+    pub fn of(table: &cql_txn::Table) -> Self {
+        match table.storage() {
+            cql_txn::Storage::Accord => Self::Transactional,
+            cql_txn::Storage::Quorum => Self::Quorum,
+            cql_txn::Storage::Hardened => Self::Hardened,
+        }
+    }
+}
+
+/// The parts of one stage. Its size does not grow with their number.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Section {
+    /// The number of parts.
+    pub parts: u64,
+    /// The rows and partition headers in them.
+    pub entries: u64,
+    /// Their size.
+    pub bytes: u64,
+    /// A chain over their checksums, in hexadecimal digits.
+    pub sha256: String,
+}
+
+impl Section {
+    /// Adds the next part, which has this many entries.
+    pub fn add(&mut self, part: &[u8], entries: usize) {
+        self.sha256 = hex_digest(&[self.sha256.as_bytes(), &part[part.len().saturating_sub(32)..]].concat());
+        self.parts += 1;
+        self.entries += entries as u64;
+        self.bytes += part.len() as u64;
+    }
+}
+
+/// Everything in a backup but its rows.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Manifest {
+    /// The backup.
+    pub id: BackupId,
+    /// The id of the cluster that it was taken from.
+    pub cluster_id: String,
+    /// That cluster's name.
+    pub cluster_name: String,
+    /// When the backup began, in microseconds since 1970.
+    pub started_at_us: u64,
+    /// It holds the transactions that executed before this time, in microseconds since 1970.
+    pub point_us: u64,
+    /// The parts.
+    pub sections: BTreeMap<Stage, Section>,
+    /// The encoded schema at the point.
+    #[serde(with = "base64_text")]
+    pub schema: Bytes,
+    /// The encoded roles at the point; empty if there were none.
+    #[serde(with = "base64_text")]
+    pub roles: Bytes,
+    /// The signed policy of the hardened tables; empty without them.
+    #[serde(with = "base64_text")]
+    pub policy: Bytes,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Sealed<T> {
+    format: u32,
+    /// Of the compact JSON of `contents`.
+    sha256: String,
+    contents: T,
+}
+
+fn hex_digest(bytes: &[u8]) -> String {
+    Sha256::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+impl Manifest {
+    /// The name of its file.
+    pub const FILE: &str = "manifest.json";
+
+    /// The stored form of a manifest, or of a record that contains one.
+    pub fn seal(contents: &impl Serialize) -> Vec<u8> {
+        let sha256 = hex_digest(&serde_json::to_vec(contents).unwrap_or_default());
+        let mut text = serde_json::to_vec_pretty(&Sealed { format: FORMAT, sha256, contents }).unwrap_or_default();
+        text.push(b'\n');
+        text
+    }
+
+    /// Reads what [`Self::seal`] has written.
+    pub fn open<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+        let damaged = |error: serde_json::Error| format!("the file is damaged at line {}", error.line());
+        let Sealed { format, .. } = serde_json::from_slice::<Sealed<serde::de::IgnoredAny>>(bytes).map_err(damaged)?;
+        if format != FORMAT {
+            return Err(format!("the file has format {format}; use the accordd that wrote it, or a later one"));
+        }
+        let Sealed { sha256, contents, .. } = serde_json::from_slice::<Sealed<T>>(bytes).map_err(damaged)?;
+        let is_intact = sha256 == hex_digest(&serde_json::to_vec(&contents).unwrap_or_default());
+        is_intact.then_some(contents).ok_or_else(|| "the file is damaged: its checksum is wrong".to_owned())
+    }
+}
+
+mod base64_text {
+    use super::{BASE64_STANDARD, Bytes, Deserialize, Deserializer, Engine, Error, Serializer};
+
+    pub(super) fn serialize<S: Serializer>(bytes: &Bytes, out: S) -> Result<S::Ok, S::Error> {
+        out.serialize_str(&BASE64_STANDARD.encode(&bytes[..]))
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Bytes, D::Error> {
+        BASE64_STANDARD.decode(String::deserialize(from)?).map(Bytes::from).map_err(D::Error::custom)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PINNED: &[u8] = include_bytes!("../tests/golden/manifest.json");
+
+    fn sample() -> Manifest {
+        let mut section = Section::default();
+        section.add(b"a part", 2);
+        Manifest {
+            id: BackupId(0xabc),
+            cluster_id: "00ff".to_owned(),
+            cluster_name: "bank \"é\"".to_owned(),
+            started_at_us: 5,
+            point_us: 4,
+            sections: [(Stage::Transactional, section), (Stage::Quorum, Section::default())].into(),
+            schema: Bytes::copy_of(b"schema"),
+            roles: Bytes::copy_of(b"roles"),
+            policy: Bytes::default(),
+        }
+    }
+
+    #[test]
+    fn format_1_is_pinned() {
+        assert_eq!(String::from_utf8_lossy(&Manifest::seal(&sample())), String::from_utf8_lossy(PINNED));
+        assert_eq!(Manifest::open(PINNED), Ok(sample()));
+        let later = String::from_utf8_lossy(PINNED).replace("\"format\": 1", "\"format\": 2");
+        assert!(Manifest::open::<Manifest>(later.as_bytes()).unwrap_err().contains("format 2"));
+    }
+
+    #[test]
+    fn no_flipped_bit_changes_the_contents_unnoticed() {
+        for bit in 0..PINNED.len() * 8 {
+            let mut bytes = PINNED.to_vec();
+            bytes[bit / 8] ^= 1 << (bit % 8);
+            assert!(Manifest::open::<Manifest>(&bytes).ok().is_none_or(|read| read == sample()), "bit {bit}");
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! The schemas through which a restore takes a new cluster.
+//!
+//! The rows are loaded while the keyspaces have other names. One transaction then gives them their own, so that no
+//! client sees a partly restored table.
+
+use crate::{BackupId, Manifest};
+use cluster::{Cluster, Metadata, State};
+use cql_txn::{Layout, Replication, Schema};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// What the names of the keyspaces start with while the backup is restored.
+pub fn staging_prefix(backup: BackupId) -> String {
+    format!("restoring_{backup}_")
+}
+
+/// A digest of the replicas of all keyspaces. `None` while one lacks its shards, moves or has a fenced replica, because
+/// rows that are loaded then could miss a replica.
+pub fn placement(cluster: &Cluster, schema: &Schema) -> Option<i64> {
+    let groups: BTreeSet<u8> = schema.keyspaces.values().map(|of| of.replication.group()).collect();
+    let shards = || cluster.topology.shards().iter().filter(|shard| groups.contains(&shard.range.group));
+    let is_settled = shards().all(|shard| !shard.is_moving() && shard.latest().current.fenced.is_empty());
+    let mut starts = Vec::from_iter(shards().map(|shard| (shard.range.start, shard.range.group, shard.nodes())));
+    // Neighbouring shards with the same replicas may be merged at any time.
+    starts.dedup_by_key(|(_, group, nodes)| (*group, *nodes));
+    (is_settled && cluster.has_placed(schema)).then(|| protocol::murmur3(&cluster::encode(&[], &starts)))
+}
+
+/// The schema of a backup, fitted to a new cluster.
+#[derive(Debug)]
+pub struct Restore {
+    schema: Schema,
+    prefix: String,
+}
+
+impl Restore {
+    /// `factor` replaces the replication of every keyspace. Fails if the cluster has too few nodes for a keyspace.
+    pub fn new(manifest: &Manifest, metadata: &Metadata, factor: Option<u8>) -> Result<Self, String> {
+        let mut schema = Schema::decode(&manifest.schema).map_err(|error| error.to_string())?;
+        schema.largest_group = metadata.group;
+        let count = |data_centre: Option<&str>| {
+            let nodes = metadata.nodes().filter(|(_, member)| member.state == State::Normal);
+            nodes.filter(|(_, member)| data_centre.is_none_or(|name| name == member.site.data_centre)).count()
+        };
+        for keyspace in schema.keyspaces.values_mut() {
+            if let Some(factor) = factor {
+                let options = [("class", "SimpleStrategy".to_owned()), (Replication::FACTOR, factor.to_string())];
+                let options = options.map(|(name, value)| (name.to_owned(), value)).into();
+                // The group is a part of every key.
+                let layout = Some(Layout { group: keyspace.replication.group(), ..Layout::default() });
+                keyspace.replication = Replication { factor, options, layout };
+            }
+            let mut factors = Vec::from_iter(keyspace.replication.data_centres().map(|(name, of)| (Some(name), of)));
+            // A keyspace of the first release may have any name for its only data centre.
+            factors.retain(|_| keyspace.replication.layout.is_some());
+            factors.push((None, keyspace.replication.factor));
+            if let Some((site, wanted)) = factors.into_iter().find(|(site, wanted)| count(*site) < usize::from(*wanted))
+            {
+                let place = site.map(|name| format!(" in data centre {name:?}")).unwrap_or_default();
+                return Err(format!(
+                    "keyspace {} has {wanted} replicas{place}, where this cluster has {} nodes; pass a --replication-factor that fits",
+                    keyspace.name.escape_debug(),
+                    count(site)
+                ));
+            }
+        }
+        Ok(Self { schema, prefix: staging_prefix(manifest.id) })
+    }
+
+    /// The schema under which the rows are loaded, as the version after `current`; `None` if that is it already. Fails if
+    /// the cluster is neither new nor in the middle of this restore.
+    pub fn staged(&self, current: &Schema) -> Result<Option<Schema>, String> {
+        let mut staged = Schema::clone(&self.schema);
+        let renamed = std::mem::take(&mut staged.keyspaces).into_values().map(|mut keyspace| {
+            keyspace.name.insert_str(0, &self.prefix);
+            (keyspace.name.clone(), keyspace)
+        });
+        (staged.keyspaces, staged.version) = (BTreeMap::from_iter(renamed), current.version);
+        if staged == *current {
+            return Ok(None);
+        }
+        // Nodes remove the rows of every table id that was dropped.
+        if current.keyspaces.is_empty() && current.dropped_tables().assigned.is_empty() {
+            staged.version += 1;
+            return Ok(Some(staged));
+        }
+        Err(match current.keyspaces.keys().next() {
+            Some(name) if name.starts_with(&self.prefix) => {
+                "this restore was begun with another --replication-factor, or the schema has changed since".to_owned()
+            }
+            Some(name) => format!("the cluster has the keyspace {name}; a restore needs a new cluster"),
+            None => "the cluster has had tables; a restore needs a new cluster".to_owned(),
+        })
+    }
+
+    /// The schema that ends the restore, as the version after `current`.
+    pub fn published(&self, current: &Schema) -> Schema {
+        let mut schema = Schema::clone(&self.schema);
+        schema.version = current.version + 1;
+        schema
+    }
+}

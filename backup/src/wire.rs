@@ -1,0 +1,107 @@
+//! The requests of `accordd backup` on the client port. Each follows [`PREFIX`], and its answer is a
+//! `Result<Reply, String>`; both are MessagePack.
+
+use crate::{BackupId, Stage};
+use protocol::message::{EntriesFetched, FetchEntries};
+use protocol::{Bytes, Entry, Epoch, Hlc, Key, NodeId};
+use serde::{Deserialize, Serialize};
+
+/// The kind and version of a request.
+pub const PREFIX: [u8; 2] = [0xd2, 1];
+
+/// A request to one node.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Request {
+    /// Answered by [`Reply::Described`].
+    Describe,
+    /// Keep the current row files, and record every write that they lack.
+    Pin(BackupId),
+    /// Answered by [`Reply::Probed`]. The node stops recording the writes that execute at or after a given time.
+    Probe(BackupId, Option<Hlc>),
+    /// Stop recording, and keep as many writes of each store as [`Probe::writes`] has counted.
+    Freeze(BackupId, Vec<u64>),
+    /// Extend the lease of a frozen snapshot. Fails if the node has none.
+    Renew(BackupId),
+    /// Answered by [`Reply::Page`]. Only transactional tables are read from the snapshot.
+    Page(BackupId, Stage, FetchEntries),
+    /// Drop the snapshot.
+    Release(BackupId),
+    /// Make the loaded entries durable, and then store the mark.
+    Mark(Mark),
+    /// Merge entries into the tables that are being restored, if the node has this [`crate::placement`].
+    Load(BackupId, i64, Stage, Vec<(Key, Entry)>),
+    /// Replace the schema, which must be the version before this one, and the roles unless they are empty.
+    Install {
+        /// The encoded schema.
+        schema: Bytes,
+        /// The encoded roles.
+        roles: Bytes,
+    },
+}
+
+/// The result of a [`Request`].
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Reply {
+    /// The request has taken effect.
+    Done,
+    /// The state of the node.
+    Described(Description),
+    /// The state of its snapshot.
+    Probed(Probe),
+    /// Whole entries in order.
+    Page(EntriesFetched),
+}
+
+/// What a node knows about itself and its cluster.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Description {
+    /// The node.
+    pub node: NodeId,
+    /// The cluster id in hexadecimal digits.
+    pub cluster_id: String,
+    /// The cluster name.
+    pub cluster_name: String,
+    /// The encoded metadata.
+    pub metadata: Bytes,
+    /// The encoded schema.
+    pub schema: Bytes,
+    /// The node's wall clock.
+    pub now: Hlc,
+    /// How far a restore has come on this node.
+    pub mark: Option<Mark>,
+}
+
+/// One look at a node that records writes.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Probe {
+    /// The epoch of its stores; zero if they differ.
+    pub epoch: Epoch,
+    /// No execution time that it has voted for, accepted or applied is later.
+    pub highest: Hlc,
+    /// The write transactions that it knows, that may execute before the given time, and that it has not applied.
+    pub unfinished: u64,
+    /// For each store, the number of recorded transactions that executed before the given time.
+    pub writes: Vec<u64>,
+}
+
+/// The progress of a restore that a node has made durable.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Mark {
+    /// The backup.
+    pub backup: BackupId,
+    /// The number of parts, counted through all stages.
+    pub parts: u64,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn requests_are_pinned() {
+        let mark = Mark { backup: BackupId(7), parts: 3 };
+        let text = |request: Request| cluster::encode(&PREFIX, &request).escape_ascii().to_string();
+        assert_eq!(text(Request::Mark(mark)), r"\xd2\x01\x81\xa4Mark\x92\xb00000000000000007\x03");
+        assert_eq!(text(Request::Describe), r"\xd2\x01\xa8Describe");
+    }
+}

@@ -1,0 +1,86 @@
+//! Records a store's writes for a backup, from before its row files are pinned until its point is complete.
+
+use super::{CommandStoreActor, Log};
+use crate::Cut;
+use actix::{Context, Handler, Message, MessageResult};
+use protocol::{Bytes, Hlc, Key, Timestamp};
+use std::collections::BTreeMap;
+
+/// A recording is abandoned once it has this many bytes.
+const BYTES_MAX: usize = 256 << 20;
+
+/// The execution time and the local writes of a transaction.
+pub type Recorded = (Timestamp, Vec<(Key, Bytes)>);
+
+struct Recording {
+    /// Only writes below it are kept.
+    point: Hlc,
+    /// In the order in which they were applied.
+    writes: Vec<Recorded>,
+    bytes: usize,
+}
+
+/// By a number that the node chooses. The node limits how many there are.
+#[derive(Default)]
+pub(super) struct Recordings(BTreeMap<u64, Recording>);
+
+impl Recordings {
+    pub(super) fn add(&mut self, at: Timestamp, writes: &[(Key, Bytes)]) {
+        if self.0.is_empty() {
+            return;
+        }
+        let size = |(key, write): &(Key, Bytes)| size_of::<(Key, Bytes)>() + key.partition.len() + write.len();
+        for recording in self.0.values_mut().filter(|recording| at.hlc() < recording.point) {
+            recording.bytes += size_of::<Recorded>() + writes.iter().map(size).sum::<usize>();
+            recording.writes.push((at, writes.to_vec()));
+        }
+        self.0.retain(|_, recording| recording.bytes <= BYTES_MAX);
+    }
+}
+
+/// Starts the recording with this number.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct StartRecording(pub u64);
+
+impl<L: Log> Handler<StartRecording> for CommandStoreActor<L> {
+    type Result = ();
+
+    fn handle(&mut self, StartRecording(number): StartRecording, _: &mut Context<Self>) {
+        self.recordings.0.insert(number, Recording { point: Hlc(u64::MAX), writes: Vec::new(), bytes: 0 });
+    }
+}
+
+/// Limits a recording to the writes below a point, if one is given. Returns their number with the store's state at the
+/// same instant, or `None` if the recording was abandoned.
+#[derive(Message)]
+#[rtype(result = "Option<(u64, Cut)>")]
+pub struct ProbeRecording(pub u64, pub Option<Hlc>);
+
+impl<L: Log> Handler<ProbeRecording> for CommandStoreActor<L> {
+    type Result = MessageResult<ProbeRecording>;
+
+    fn handle(&mut self, ProbeRecording(number, point): ProbeRecording, _: &mut Context<Self>) -> Self::Result {
+        let recording = self.recordings.0.get_mut(&number).filter(|_| !self.has_failed);
+        MessageResult(recording.map(|recording| {
+            if let Some(point) = point.filter(|point| *point < recording.point) {
+                recording.point = point;
+                recording.writes.retain(|(at, _)| at.hlc() < point);
+            }
+            (recording.writes.len() as u64, self.machine.cut(recording.point))
+        }))
+    }
+}
+
+/// Ends a recording and returns it, unless it was abandoned.
+#[derive(Message)]
+#[rtype(result = "Option<Vec<Recorded>>")]
+pub struct TakeRecording(pub u64);
+
+impl<L: Log> Handler<TakeRecording> for CommandStoreActor<L> {
+    type Result = MessageResult<TakeRecording>;
+
+    fn handle(&mut self, TakeRecording(number): TakeRecording, _: &mut Context<Self>) -> Self::Result {
+        MessageResult(self.recordings.0.remove(&number).map(|recording| recording.writes))
+    }
+}
