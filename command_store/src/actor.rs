@@ -17,7 +17,7 @@ pub use moves::{EvictErased, GetReport, Ingest};
 pub use recording::{ProbeRecording, Recorded, StartRecording, TakeRecording};
 pub use rewrite::{RewritesLeft, Survivors};
 pub use rows::{DropTables, Release, Seal, StoreRows};
-pub use snapshot::{ActorSnapshot, GetSnapshot};
+pub use snapshot::{ActorSnapshot, GetHotKeys, GetSnapshot};
 
 use crate::{CommandStore, StoreInput};
 use actix::{Actor, AsyncContext, Context, Handler, SpawnHandle};

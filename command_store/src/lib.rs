@@ -18,7 +18,7 @@ mod watermarks;
 pub use backlog::BacklogLimits;
 pub use cfk::{CommandsForKey, Entry, EntryStatus};
 pub use fan_in::FanIn;
-pub use machine::{Blocked, CommandStore, Cut, Replay, StoreConfig, StoreInput, StoreSnapshot, Unfinished};
+pub use machine::{Blocked, CommandStore, Cut, HotKey, Replay, StoreConfig, StoreInput, StoreSnapshot, Unfinished};
 pub use progress_log::ProgressConfig;
 pub use stores::Slices;
 pub use watermarks::rebuilt;

@@ -284,6 +284,17 @@ impl Table {
         &self.columns[..self.count(ColumnKind::PartitionKey)]
     }
 
+    /// A serialized partition key as `column = value`, with each value in JSON.
+    pub fn partition_text(&self, partition: &[u8]) -> String {
+        let (columns, mut text) = (self.partition_key(), String::new());
+        for (position, column) in columns.iter().enumerate() {
+            text += &format!("{}{} = ", if position > 0 { ", " } else { "" }, column.name);
+            let value = crate::value::partition_component(partition, position, columns.len());
+            column.ty.put_json(&mut text, value.as_deref());
+        }
+        text
+    }
+
     /// Clustering columns, in order.
     pub fn clustering(&self) -> &[Column] {
         let start = self.count(ColumnKind::PartitionKey);

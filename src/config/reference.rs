@@ -337,8 +337,12 @@ const KEYS: &[Key] = &[
         "The audit log; by default audit.jsonl in the data directory if logins are enabled, and none otherwise",
     ),
     key("auth", "audit_max", "Maximum size of the audit log with its three rotated files"),
-    key("metrics", "address", "IP address for /metrics and /health, which have no authentication; \"\" disables them"),
-    key("metrics", "port", "TCP port for /metrics and /health; 0 means the client port + 1000"),
+    key(
+        "metrics",
+        "address",
+        "IP address for the console, and for /metrics and /health, which have no authentication; \"\" disables them",
+    ),
+    key("metrics", "port", "TCP port for the console, /metrics and /health; 0 means the client port + 1000"),
     key("tls", "clients", "TLS on the client port: \"off\", \"optional\" (with or without TLS) or \"required\""),
     key("tls", "peers", "Mutual TLS between nodes: \"off\", \"optional\" (for a rolling restart) or \"required\""),
     key(

@@ -1,9 +1,9 @@
 //! The actor message that reports a store's status and size.
 
 use super::{CommandStoreActor, Log};
-use crate::StoreSnapshot;
+use crate::{HotKey, StoreSnapshot};
 use actix::{Context, Handler, Message, MessageResult};
-use protocol::TableId;
+use protocol::{Hlc, TableId};
 use row_store::RowsUsage;
 use std::collections::BTreeMap;
 
@@ -41,5 +41,18 @@ impl<L: Log> Handler<GetSnapshot> for CommandStoreActor<L> {
             held_count: self.held.len(),
             reads: self.rows.reads.clone(),
         })
+    }
+}
+
+/// Requests [`crate::CommandStore::hot_keys`].
+#[derive(Message)]
+#[rtype(result = "Vec<HotKey>")]
+pub struct GetHotKeys(pub Hlc, pub usize);
+
+impl<L: Log> Handler<GetHotKeys> for CommandStoreActor<L> {
+    type Result = MessageResult<GetHotKeys>;
+
+    fn handle(&mut self, GetHotKeys(since, most): GetHotKeys, _: &mut Context<Self>) -> Self::Result {
+        MessageResult(self.machine.hot_keys(since, most))
     }
 }

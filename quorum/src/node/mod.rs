@@ -87,6 +87,11 @@ impl Node {
         self.coordinator.is_busy() || self.repair.is_paused()
     }
 
+    /// The state of the running or the last repair.
+    pub fn repair_progress(&self) -> crate::message::RepairProgress {
+        self.repair.progress()
+    }
+
     /// Handles one input, and appends its effects. The host must perform them in order.
     pub fn step(&mut self, now: Now, input: Input, out: &mut Vec<Effect>) {
         self.context.now = now;

@@ -42,6 +42,11 @@ impl Histogram {
         self.0.iter().zip(&other.0).for_each(|(sum, count)| sum.set(sum.get() + count.get()));
     }
 
+    /// The latencies that were recorded since the last call with `seen`, which is brought up to date.
+    pub(crate) fn since(&self, seen: &Self) -> Self {
+        Self(self.0.iter().zip(&seen.0).map(|(now, seen)| Cell::new(now.get() - seen.replace(now.get()))).collect())
+    }
+
     pub(crate) fn count(&self) -> u64 {
         self.0.iter().map(Cell::get).sum()
     }

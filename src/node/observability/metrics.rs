@@ -69,20 +69,38 @@ impl Sample {
     }
 }
 
-/// Renders samples in the Prometheus text format, version 0.0.4.
+/// Renders samples in the Prometheus text format, version 0.0.4, as whole numbers.
 pub(crate) fn exposition(samples: &[Sample]) -> String {
-    let mut out = String::new();
-    let mut family = "";
+    render(samples.iter(), false)
+}
+
+/// Like [`exposition`], by the conventions of Prometheus: times are in seconds, and rates and quantiles are left to it.
+pub(crate) fn conventional_exposition(samples: &[Sample]) -> String {
+    let mut about = List::default();
+    let version = format!("version=\"{}\"", env!("CARGO_PKG_VERSION"));
+    about.add(Kind::Gauge, "accordd_build_info", version, 1, "Always 1; the label has the version");
+    render(about.0.iter().chain(samples).filter(|sample| !sample.name.starts_with("accordd_last_minute_")), true)
+}
+
+fn render<'s>(samples: impl Iterator<Item = &'s Sample>, uses_seconds: bool) -> String {
+    let seconds = |micros: i64| (micros as f64 / 1e6).to_string();
+    let (mut out, mut family) = (String::new(), "");
     for sample in samples {
+        let is_scaled = uses_seconds && sample.name.contains("_microseconds");
+        let named = |name: &str| if is_scaled { name.replace("_microseconds", "_seconds") } else { name.to_owned() };
         if sample.family() != family {
             family = sample.family();
-            let _ = writeln!(out, "# HELP {family} {}\n# TYPE {family} {}", sample.help, sample.kind.name());
+            let _ = writeln!(out, "# HELP {0} {1}\n# TYPE {0} {2}", named(family), sample.help, sample.kind.name());
         }
-        let Sample { name, labels, value, .. } = sample;
-        let _ = match labels.is_empty() {
-            true => writeln!(out, "{name} {value}"),
-            false => writeln!(out, "{name}{{{labels}}} {value}"),
+        let bound = sample.labels.strip_prefix("le=").and_then(|quoted| quoted.trim_matches('"').parse().ok());
+        let labels = match bound.filter(|_| is_scaled) {
+            Some(bound) => format!("{{le=\"{}\"}}", seconds(bound)),
+            None if sample.labels.is_empty() => String::new(),
+            None => format!("{{{}}}", sample.labels),
         };
+        let is_time = is_scaled && !sample.name.ends_with("_bucket") && !sample.name.ends_with("_count");
+        let value = if is_time { seconds(sample.value) } else { sample.value.to_string() };
+        let _ = writeln!(out, "{}{labels} {value}", named(sample.name));
     }
     out
 }
@@ -403,6 +421,11 @@ fn add_cluster(list: &mut List, snapshot: &Snapshot) {
         "1 while shards move to other replicas",
     );
     list.gauge("accordd_streaming_shards", (total - received).into(), "Shards that this node has yet to receive");
+    list.gauge(
+        "accordd_backup_snapshots",
+        snapshot.backend.pins.count() as u64,
+        "Backups for which this node keeps row files",
+    );
     list.gauge("accordd_streamed_bytes", bytes, "Rows that this node has received for the move in progress");
 }
 
@@ -421,6 +444,21 @@ mod tests {
         let expected = "# HELP a_total what a is\n# TYPE a_total counter\na_total 3\n# HELP t time\n# TYPE t histogram\n\
                         t_bucket{le=\"1\"} 2\nt_bucket{le=\"+Inf\"} 2\nt_sum 9\n";
         assert_eq!(exposition(&list.0), expected);
+    }
+
+    #[test]
+    fn the_conventional_form_scales_times_and_bounds_but_not_counts() {
+        let mut list = List::default();
+        for le in ["1500", "+Inf"] {
+            list.add(Kind::Histogram, "t_microseconds_bucket", format!("le=\"{le}\""), 2u64, "time");
+        }
+        list.add(Kind::Histogram, "t_microseconds_sum", String::new(), 9u64, "time");
+        list.add(Kind::Histogram, "t_microseconds_count", String::new(), 2u64, "time");
+        list.gauge("accordd_last_minute_transactions", 1, "a rate");
+        let expected = "# TYPE t_seconds histogram\nt_seconds_bucket{le=\"0.0015\"} 2\nt_seconds_bucket{le=\"+Inf\"} 2\n\
+                        t_seconds_sum 0.000009\nt_seconds_count 2\n";
+        let text = conventional_exposition(&list.0);
+        assert!(text.ends_with(expected), "{text}");
     }
 
     #[test]

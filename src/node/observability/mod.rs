@@ -1,6 +1,7 @@
 //! Metrics, health checks and virtual tables.
 
 mod access;
+mod console;
 pub(super) mod counters;
 pub(super) mod health;
 pub(super) mod http;

@@ -40,6 +40,11 @@ pub(super) fn add_samples(list: &mut List, service: &QuorumService) {
         ("accordd_hardened_verifications_total", counts.verifications, "Signatures verified"),
     ];
     counters.into_iter().for_each(|(name, value, help)| list.counter(name, value, help));
+    list.gauge(
+        "accordd_repair_remaining",
+        status.repair.remaining,
+        "Pairs of a table and a peer that repair has yet to compare",
+    );
     list.gauge("accordd_hint_bytes", status.hint_bytes, "Size of the stored hints");
     list.gauge("accordd_quorum_file_bytes", status.file_bytes, "Size of the row files of quorum and hardened tables");
     list.gauge("accordd_hardened_policy_epoch", status.epoch, "Epoch of the policy of hardened tables; 0 without one");

@@ -309,6 +309,7 @@ impl QuorumActor {
         self.service.streamed.set(self.machine.streamed());
         let mut status = self.service.status.borrow_mut();
         status.epoch = self.machine.policy().map_or(0, |policy| policy.epoch());
+        status.repair = self.machine.repair_progress();
         status.hint_bytes = self.side.hint_bytes();
         status.file_bytes = self.stores.iter().flatten().map(|store| store.files().stats().file_bytes).sum();
     }

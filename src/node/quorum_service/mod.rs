@@ -89,6 +89,7 @@ impl QuorumSetup {
 pub(crate) struct Status {
     pub(crate) counts: Counts,
     pub(crate) epoch: u64,
+    pub(crate) repair: quorum::message::RepairProgress,
     pub(crate) hint_bytes: u64,
     pub(crate) file_bytes: u64,
     /// The number of stored records against each party.

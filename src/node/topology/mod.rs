@@ -129,7 +129,7 @@ impl TopologyService {
         }
     }
 
-    fn listing(&self) -> Listing {
+    pub(crate) fn listing(&self) -> Listing {
         self.agent.borrow().listing(self.time.now())
     }
 

@@ -1,0 +1,68 @@
+# Alert rules for Prometheus. They expect a job named "accordd" that scrapes /metrics/prometheus on every node.
+groups:
+  - name: accordd
+    rules:
+      - alert: AccorddNodeDown
+        expr: up{job="accordd"} == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} does not answer. Start it again; the others' journals grow meanwhile."
+      - alert: AccorddNodeNotReady
+        expr: accordd_ready == 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} is not ready. /health/ready has the reason."
+      - alert: AccorddNodeFenced
+        expr: accordd_cluster_fenced_nodes > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "A node is fenced and counts towards no quorum. See accordd node list."
+      - alert: AccorddLinkDown
+        expr: accordd_link_connected == 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has no link to node {{ $labels.peer }}."
+      - alert: AccorddTransactionBlocked
+        expr: accordd_oldest_blocked_seconds > 10
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "A transaction is blocked on {{ $labels.instance }}. The console shows what it waits for."
+      - alert: AccorddJournalNearlyFull
+        expr: accordd_journal_live_bytes / accordd_journal_max_bytes > 0.8
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The journal of {{ $labels.instance }} is over 80 % full. At its limit the node refuses writes."
+      - alert: AccorddTransactionsFailing
+        expr: >
+          sum without (outcome, path) (rate(accordd_transactions_total{outcome!="applied"}[5m]))
+          / sum without (outcome, path) (rate(accordd_transactions_total[5m])) > 0.01
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Over 1 % of the transactions on {{ $labels.instance }} fail or have an unknown outcome."
+      - alert: AccorddHighLatency
+        expr: histogram_quantile(0.99, rate(accordd_latency_seconds_bucket[5m])) > 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The 99th percentile of latency on {{ $labels.instance }} is over a second."
+      - alert: AccorddClockSkew
+        expr: increase(accordd_clock_skew_total[5m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} refuses transactions from a clock that is ahead. Synchronise the clocks."
+      - alert: AccorddCaughtLying
+        expr: accordd_caught_lying > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has evidence against a node or client. See the table accord.evidence."
+      - alert: AccorddCertificateExpiring
+        expr: accordd_tls_certificate_expiry_seconds - time() < 14 * 86400
+        labels: { severity: warning }
+        annotations:
+          summary: "The certificate of {{ $labels.instance }} expires within 14 days. Run accordd keygen --tls --renew."
