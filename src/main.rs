@@ -6,7 +6,7 @@
 mod memory;
 
 use accordd::{Error, command};
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand};
 use std::process::ExitCode;
 
 /// A leaderless, strictly serializable transactional store that speaks CQL.
@@ -57,6 +57,10 @@ enum Command {
     Config(command::config::Args),
     /// Inspect or verify a node's journal without changing it. Exit code 1: the journal is damaged.
     Journal(command::journal::Args),
+    /// Print a completion script for a shell.
+    Completions(command::manual::CompletionArgs),
+    /// Write a manual page for each sub-command into a directory.
+    ManPages(command::manual::PageArgs),
     #[command(hide = true)]
     ProbeRows(command::probe_rows::Args),
     #[command(hide = true)]
@@ -97,6 +101,8 @@ fn run(command: &Command) -> Result<u8, Error> {
         Command::CheckConfig(args) => command::check_config::run(args),
         Command::Config(args) => command::config::run(args),
         Command::Journal(args) => command::journal::run(args),
+        Command::Completions(args) => Ok(command::manual::completions(args, Line::command())),
+        Command::ManPages(args) => command::manual::pages(args, Line::command()),
         Command::ProbeRows(args) => command::probe_rows::run(args),
     }
 }
@@ -104,7 +110,6 @@ fn run(command: &Command) -> Result<u8, Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::CommandFactory;
 
     #[test]
     fn the_command_line_is_well_formed() {

@@ -11,6 +11,7 @@ pub mod hardened;
 pub mod init;
 pub mod journal;
 pub mod keygen;
+pub mod manual;
 pub mod node;
 pub mod probe_hints;
 pub mod probe_rows;
