@@ -3,6 +3,8 @@
 //! Static ECDH gives each pair of nodes a shared secret. HKDF derives a key from it per direction and pair of
 //! incarnations, so a frame is valid only on the link, in the direction and between the processes it was sealed for.
 
+#![expect(clippy::disallowed_types, reason = "the threads of all links share one ring, to which new members are added")]
+
 use std::collections::BTreeMap;
 use std::sync::{PoisonError, RwLock, RwLockReadGuard};
 

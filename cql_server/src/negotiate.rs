@@ -30,10 +30,10 @@ impl Negotiator {
             () = self.closed(&server) => Ok(None),
         };
         match accepted {
-            Ok(Some(stream)) if self.tls.allows(&stream) => return Connection::new(stream, slot, server).await,
+            Ok(Some(stream)) if self.tls.allows(&stream) => Connection::new(stream, slot, server).await,
             Ok(Some(stream)) => {
                 self.log(&slot, "it connected without TLS, but [tls] clients is \"required\"");
-                return Connection::new(stream, slot, server).lacking_tls().await;
+                Connection::new(stream, slot, server).lacking_tls().await;
             }
             Ok(None) => {}
             Err(error) => self.log(&slot, &format!("TLS handshake failed: {error}")),

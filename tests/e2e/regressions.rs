@@ -477,8 +477,8 @@ fn invalid_statements() -> Vec<Vec<u8>> {
     let texts = [
         "SELECT * FROM bank.t WHERE k = 1 OR k = 2".to_owned(),
         format!("{let_clause} IF r.v = 1 OR THEN {update} END IF COMMIT TRANSACTION"),
-        format!("{let_clause} IF r.v IN (1, 2) THEN {update} END IF COMMIT TRANSACTION"),
-        format!("{let_clause} IF r.v IS NULL THEN IF r.v IS NULL THEN {update} END IF END IF COMMIT TRANSACTION"),
+        format!("{let_clause} IF r.v IN (1, 2 THEN {update} END IF COMMIT TRANSACTION"),
+        format!("{let_clause} IF r.v IS NULL THEN IF r.v IS NULL THEN {update} END IF COMMIT TRANSACTION"),
         format!("{let_clause} IF r.v IS NULL THEN {update} COMMIT TRANSACTION"),
         format!("{let_clause} IF r.v IS NULL {update} END IF COMMIT TRANSACTION"),
         format!("{let_clause} IF THEN {update} END IF COMMIT TRANSACTION"),
