@@ -327,7 +327,7 @@ STATEMENTS = (
     Rule("aggregate-rounding", "values", cql=r"(sum|avg)\(", when=only_rounding),
     Rule("computed-nan", "values", cql=r"[+-]=| [-+*/%] |log(10)?\(", when=only_nan_signs),
     Rule("static-list-with-in", "values", cql=r"UPDATE .*\b[cde] IN ", when=only_static_lists),
-    Rule("literal-in-name", "marker names", cql=r" IF .*\[[({]", when=only_specs(r"\[\?\]")),
+    Rule("literal-in-name", "marker names", cql=r" (IF|WHERE) .*\[[({]", when=only_specs(r"\[\?\]")),
     Rule(
         "no-rows",
         "void instead of invalid",
@@ -347,7 +347,7 @@ STATEMENTS = (
     ),
     Rule("no-rows", "rows instead of invalid", cql=RANGE, theirs=BAD_VALUE, when=found_no_rows),
     Rule("token-with-key", REFUSED, cql=r"WHERE(?=.*token\()(?=.*\bp (=|IN) )", ours="requires filtering"),
-    Rule("literal-in-name", "marker names", cql=" IF ", when=only_specs(r"\[.*(''|'[+-]?\d+-\d\d-|'[\da-f]+:)")),
+    Rule("literal-in-name", "marker names", when=only_specs(r"\[.*(''|'[+-]?\d+-\d\d-|'[\da-f]+:)")),
     Rule("token-with-key", ACCEPTED, cql=r"WHERE.*token\(.*ALLOW FILTERING", theirs="Key may not be empty"),
     Rule("token-with-key", "values", cql=r"WHERE(?=.*token\()(?=.*\b[pq] IN )", when=may_differ_by_order),
     Rule("two-errors", "invalid instead of syntax", theirs=r"USING TTL \["),
