@@ -259,6 +259,13 @@ def contains_in_indexed_list(difference: Difference) -> bool:
     return is_searched and len(difference.ours.rows) >= len(difference.theirs.rows)
 
 
+def excludes_from_static(difference: Difference) -> bool:
+    """The statement has NOT CONTAINS on a static collection, and accordd returns no more rows."""
+    statics = (it for it in difference.table.cells if it.static and not it.type.frozen)
+    is_filtered = any(mentions(difference.cause.text(), it, " NOT CONTAINS") for it in statics)
+    return is_filtered and len(difference.ours.rows) <= len(difference.theirs.rows)
+
+
 def only_close_decimals(difference: Difference) -> bool:
     def number(data: bytes) -> Decimal:
         return Decimal(int.from_bytes(data[4:], signed=True)).scaleb(-int.from_bytes(data[:4], signed=True))
@@ -400,6 +407,7 @@ STATEMENTS = (
     Rule("minimum-token", ACCEPTED, theirs="In call to function", when=tagged("minimum-token")),
     Rule("unset-value", REFUSED, cql=r"DELETE .*\[\?\]", ours="may not be null or unset", when=tagged("unset")),
     Rule("index-order", "row count", when=has_reversed_bounds),
+    Rule("deleted-static-collection", DATA, cql=r"\bp (=|IN) ", when=excludes_from_static),
 )
 
 TXN = "^BEGIN TRANSACTION.*"
