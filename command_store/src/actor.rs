@@ -21,7 +21,7 @@ pub use snapshot::{ActorSnapshot, GetHotKeys, GetSnapshot};
 
 use crate::{CommandStore, StoreInput};
 use actix::{Actor, AsyncContext, Context, Handler, SpawnHandle};
-use protocol::message::Reply;
+use protocol::message::{Reply, ReplyVerb};
 use protocol::{
     Bytes, Command, CommandDiff, Effect, Effects, Inbox, Key, Lsn, Machine, Micros, NoHooks, NodeClock, NodeId, Note,
     Now, ProgressCheck, StoreId, Tell, Ticket, TxnId, paranoid,
@@ -52,10 +52,11 @@ pub trait Log: Unpin + 'static {
     fn push(&mut self, store: StoreId, txn_id: TxnId, diff: &CommandDiff) -> Result<(), String>;
 
     /// Appends the pushed deltas as one batch and returns the position after it. Does not wait for the disk.
+    /// Unless it `is_urgent`, the batch may wait a moment to share the sync of a later one.
     ///
     /// # Errors
     /// The journal is full or has failed. This is fatal, because the store's memory has already changed.
-    fn commit(&mut self) -> Result<Position, String>;
+    fn commit(&mut self, is_urgent: bool) -> Result<Position, String>;
 
     /// Starts loading a command from all its committed deltas. Returns false if the read queue is full; retry later.
     ///
@@ -178,7 +179,7 @@ impl<L: Log> CommandStoreActor<L> {
         }
         // A failed turn must not be persisted: it may mark a write as applied that never reached the rows.
         if !self.has_failed && self.machine.appended() > before {
-            self.commit();
+            self.commit(before);
         }
         if self.has_failed {
             return;
@@ -231,8 +232,11 @@ impl<L: Log> CommandStoreActor<L> {
         }
     }
 
-    fn commit(&mut self) {
-        let committed = self.log.commit();
+    fn commit(&mut self, before: Lsn) {
+        // No client waits for the reply to an Apply, so it can share the sync and the frame of the next vote.
+        let mut new = self.held.iter().rev().take_while(|held| held.after > before);
+        let is_urgent = new.any(|held| !matches!(held.reply.reply.verb, ReplyVerb::ApplyReply(_)));
+        let committed = self.log.commit(is_urgent);
         match committed {
             Ok(position) => self.batches.push_back((self.machine.appended(), position)),
             Err(why) => self.check(Err(why)),
@@ -260,7 +264,7 @@ impl<L: Log> CommandStoreActor<L> {
 
     fn flush(&mut self) {
         if !self.free.is_empty() {
-            (self.callbacks.replies)(std::mem::take(&mut self.free));
+            (self.callbacks.replies)(self.free.drain(..).collect());
         }
         if !self.progress_checks.is_empty() {
             (self.callbacks.progress_checks)(std::mem::take(&mut self.progress_checks));

@@ -32,7 +32,7 @@ impl Log for SharedLog {
         Ok(())
     }
 
-    fn commit(&mut self) -> Result<Position, String> {
+    fn commit(&mut self, _: bool) -> Result<Position, String> {
         let mut log = self.0.borrow_mut();
         log.committed += 1;
         if log.fails { Err("no space".to_owned()) } else { Ok(Position(log.committed * 100)) }

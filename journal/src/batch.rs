@@ -3,6 +3,9 @@
 use crate::record::{self, Head, Kind, RECORD_HEADER_SIZE, RecordId};
 use crate::{Error, Options};
 
+/// Up to this size, copying the records out is cheaper than growing a new buffer for the next ones.
+const REUSED_MAX: usize = 256 << 10;
+
 /// Records that are appended together. A batch is not atomic: a crash may leave only a prefix of it.
 #[derive(Clone, Debug, Default)]
 pub struct Batch {
@@ -67,8 +70,16 @@ impl Batch {
 
     /// Takes the records out and leaves the batch empty.
     pub(crate) fn take(&mut self) -> Self {
-        let empty = Self::with_record_max(self.record_max);
-        std::mem::replace(self, empty)
+        let bytes = match self.bytes.len() {
+            ..=REUSED_MAX => {
+                let copy = self.bytes.clone();
+                self.bytes.clear();
+                copy
+            }
+            _ => std::mem::take(&mut self.bytes),
+        };
+        let (largest, count) = (std::mem::take(&mut self.largest), std::mem::take(&mut self.count));
+        Self { bytes, record_max: self.record_max, largest, count }
     }
 }
 

@@ -8,7 +8,8 @@ use crate::blocks::{Blocks, NONE, Packed};
 use crate::log::Placement;
 use crate::record::RecordId;
 use std::collections::HashMap;
-use std::hash::{BuildHasherDefault, DefaultHasher, Hash, Hasher};
+use std::hash::{BuildHasherDefault, Hash, Hasher};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The table is sharded so that resizing or purging one shard is quick.
 const SHARDS: usize = 512;
@@ -28,9 +29,7 @@ struct Fingerprint([u32; 2]);
 
 impl Fingerprint {
     fn of(store: u16, id: &RecordId) -> Self {
-        let mut hasher = DefaultHasher::new();
-        (store, id).hash(&mut hasher);
-        let hash = hasher.finish();
+        let hash = xxh3_64_with_seed(id, store.into());
         Self([(hash >> 32) as u32, hash as u32])
     }
 

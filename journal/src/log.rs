@@ -219,7 +219,7 @@ impl Log {
     }
 
     fn write_records(&mut self, batches: &[Batch]) -> Result<Vec<Placement>, Error> {
-        let mut placements = Vec::new();
+        let mut placements = Vec::with_capacity(batches.iter().map(Batch::count).sum());
         for batch in batches {
             let mut rest = batch.as_bytes();
             while let Some(head) = Head::peek(rest) {

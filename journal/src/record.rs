@@ -148,10 +148,15 @@ fn checksum(head: &[u8], payload: &[u8]) -> u32 {
 
 /// Appends one record; the caller has made sure that the payload is `head.length` bytes long.
 pub(crate) fn encode(out: &mut Vec<u8>, head: &Head, payload: &[u8]) {
-    let bytes = head.bytes();
+    // The checksum is faster in one pass, so the header first goes right before the payload.
+    let (bytes, start) = (head.bytes(), out.len());
+    out.extend_from_slice(&[0; RECORD_HEADER_SIZE - CRC_AT]);
     out.extend_from_slice(&bytes);
-    out.extend_from_slice(&checksum(&bytes, payload).to_be_bytes());
     out.extend_from_slice(payload);
+    let record = &mut out[start..];
+    let crc = crc32fast::hash(&record[RECORD_HEADER_SIZE - CRC_AT..]);
+    record[..CRC_AT].copy_from_slice(&bytes);
+    record[CRC_AT..RECORD_HEADER_SIZE].copy_from_slice(&crc.to_be_bytes());
 }
 
 /// Reads the record at the start of `bytes` and checks it.

@@ -26,6 +26,9 @@ const ALLOCATION_RETRY: Duration = Duration::from_secs(1);
 /// groups.
 const LARGE_GROUP: usize = 8;
 
+/// The longest time for which a lazy batch waits for an urgent one.
+const LAZY_WAIT_MAX: Duration = Duration::from_millis(2);
+
 /// A durability notification. The writer thread delivers them in position order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Durable {
@@ -45,6 +48,7 @@ type OnPurged = Box<dyn FnOnce(Result<Purged, Error>) + Send>;
 
 enum WriterRequest {
     Append(Batch),
+    AppendLazily(Batch),
     Purge(BytePosition, OnPurged),
 }
 
@@ -166,6 +170,18 @@ impl Journal {
     /// # Errors
     /// `Full` or `RecordTooLarge`, which leave the batch unchanged; `Poisoned` after a failure.
     pub fn append(&mut self, batch: &mut Batch) -> Result<BytePosition, Error> {
+        self.queue(batch, WriterRequest::Append)
+    }
+
+    /// Like [`append`](Self::append), but the records wait up to 2 ms to share the sync of the next such call.
+    ///
+    /// # Errors
+    /// Those of [`append`](Self::append).
+    pub fn append_lazily(&mut self, batch: &mut Batch) -> Result<BytePosition, Error> {
+        self.queue(batch, WriterRequest::AppendLazily)
+    }
+
+    fn queue(&mut self, batch: &mut Batch, request: fn(Batch) -> WriterRequest) -> Result<BytePosition, Error> {
         self.poison.check()?;
         if batch.is_empty() {
             return Ok(self.appended);
@@ -174,7 +190,7 @@ impl Journal {
         let requests = self.requests.as_ref().ok_or(Error::Closed("journal"))?;
         let position = self.appended.plus(batch.size());
         self.gauges.pending_bytes.fetch_add(batch.size(), Ordering::Relaxed);
-        requests.send(WriterRequest::Append(batch.take())).map_err(|_| Error::Closed("journal"))?;
+        requests.send(request(batch.take())).map_err(|_| Error::Closed("journal"))?;
         self.appended = position;
         Ok(position)
     }
@@ -344,6 +360,7 @@ impl WriterThread {
             };
             let step = match first {
                 Some(first) => {
+                    let first = self.await_urgent(first);
                     self.gather();
                     self.take_queued(first)
                 }
@@ -374,6 +391,20 @@ impl WriterThread {
         self.inbox.recv_timeout(timeout)
     }
 
+    /// Keeps lazy batches until another request comes or their time is up. Returns the last request.
+    fn await_urgent(&mut self, mut request: WriterRequest) -> WriterRequest {
+        let deadline = Instant::now() + LAZY_WAIT_MAX;
+        while let WriterRequest::AppendLazily(batch) = request {
+            let left = deadline.checked_duration_since(Instant::now()).filter(|_| self.mode == SyncMode::Group);
+            match left.and_then(|left| self.inbox.recv_timeout(left).ok()) {
+                Some(next) => request = next,
+                None => return WriterRequest::Append(batch),
+            }
+            self.waiting.push(batch);
+        }
+        request
+    }
+
     /// Group commit: waits for more appends if the last group was large. A single client is not delayed.
     fn gather(&self) {
         if self.mode == SyncMode::Group && self.group_size >= LARGE_GROUP {
@@ -387,7 +418,7 @@ impl WriterThread {
         let mut purges = Vec::new();
         for request in queued {
             match request {
-                WriterRequest::Append(batch) => self.waiting.push(batch),
+                WriterRequest::Append(batch) | WriterRequest::AppendLazily(batch) => self.waiting.push(batch),
                 WriterRequest::Purge(position, done) => purges.push((position, done)),
             }
         }

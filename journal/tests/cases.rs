@@ -339,6 +339,22 @@ fn sixty_four_appends_behind_a_slow_sync_share_the_next_one() {
 }
 
 #[test]
+fn lazy_appends_become_durable_in_order_with_or_without_an_urgent_one() {
+    let disk = FaultDisk::new(9);
+    let mut running = open(&disk, &options());
+    for number in 0..7 {
+        let mut batch = running.journal.batch();
+        harness::put(&mut batch, number, 100);
+        let append = if number == 3 { journal::Journal::append } else { journal::Journal::append_lazily };
+        append(&mut running.journal, &mut batch).expect("the append succeeds");
+    }
+    running.await_durable(running.journal.appended()).expect("the data becomes durable");
+    disk.cut_power();
+    drop(running);
+    assert_eq!(numbers(open(&disk, &options()).replay), [0, 1, 2, 3, 4, 5, 6]);
+}
+
+#[test]
 fn periodic_mode_warns_and_reports_positions_before_the_sync() {
     let disk = FaultDisk::new(10);
     let sync = SyncMode::Periodic { interval: Duration::from_secs(3600) };

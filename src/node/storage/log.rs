@@ -139,8 +139,9 @@ impl Log for StoreLog {
         pushed.map_err(|error| format!("{txn_id}: {error}"))
     }
 
-    fn commit(&mut self) -> Result<Position, String> {
-        let appended = self.log.with(|journal| journal.append(&mut self.batch));
+    fn commit(&mut self, is_urgent: bool) -> Result<Position, String> {
+        let append = if is_urgent { Journal::append } else { Journal::append_lazily };
+        let appended = self.log.with(|journal| append(journal, &mut self.batch));
         appended.map(position).map_err(|error| error.to_string())
     }
 

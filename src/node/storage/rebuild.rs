@@ -196,7 +196,7 @@ async fn begin_log(
 ) -> Result<(), Error> {
     for store in (0..ground.layout.slices().count()).map(StoreId) {
         let mut log = StoreLog::new(&ground.log, ground.layout.tags_of(store));
-        push_bounds(&mut log, store, ground.id, restored).and_then(|()| log.commit()).map_err(Error::Failed)?;
+        push_bounds(&mut log, store, ground.id, restored).and_then(|()| log.commit(true)).map_err(Error::Failed)?;
     }
     let position = ground.log.reserve(last.0).map_err(Error::Failed)?;
     wait_for(&mut found.durable_rx, position).await.map_err(Error::Failed)?;
