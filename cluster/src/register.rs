@@ -150,6 +150,23 @@ impl<L: RowFormat> RowFormat for WithMetadata<L> {
         if table == METADATA_TABLE { Ok(Bytes::copy_of(one.max(other))) } else { self.0.merge(table, name, one, other) }
     }
 
+    fn merge_in_place(
+        &self,
+        table: TableId,
+        entry: &Entry,
+        one: &mut Bytes,
+        scratch: &mut Vec<u8>,
+    ) -> Result<(), UnknownFormat> {
+        match table {
+            METADATA_TABLE => self.merge(table, &entry.0, one, &entry.1).map(|merged| *one = merged),
+            _ => self.0.merge_in_place(table, entry, one, scratch),
+        }
+    }
+
+    fn is_void_entry(&self, table: TableId, header: Option<&[u8]>, name: &[u8], value: &[u8]) -> bool {
+        table != METADATA_TABLE && self.0.is_void_entry(table, header, name, value)
+    }
+
     fn deleted_spans(&self, table: TableId, header: &[u8], horizon: Hlc) -> Vec<Span> {
         self.0.deleted_spans(table, header, horizon)
     }

@@ -39,7 +39,7 @@ mod write;
 
 pub(crate) use deletions::Retention;
 pub(crate) use header::Header;
-pub(crate) use merge::merge;
+pub(crate) use merge::{merge, merge_rows};
 pub(crate) use purge::{is_void, purge, purge_due};
 pub(crate) use released::split;
 pub(crate) use view::Row;

@@ -34,14 +34,14 @@ impl Bytes {
 
     /// Replaces the contents, in place if the length is equal and no clone exists. Freeing a long-lived block would
     /// cost a cache miss when the allocator reuses it.
-    pub fn overwrite(&mut self, new: Self) {
+    pub fn overwrite(&mut self, new: &[u8]) {
         if let Form::Shared(old) = &mut self.0
             && old.len() == new.len()
             && let Some(old) = Arc::get_mut(old)
         {
-            old.copy_from_slice(&new);
+            old.copy_from_slice(new);
         } else {
-            *self = new;
+            *self = Self::copy_of(new);
         }
     }
 }
@@ -151,11 +151,11 @@ mod tests {
     fn overwrite_reuses_a_block_but_leaves_clones_unchanged() {
         let mut bytes = Bytes::copy_of(&[1; 40]);
         let block = bytes.as_ptr();
-        bytes.overwrite(Bytes::copy_of(&[2; 40]));
+        bytes.overwrite(&[2; 40]);
         assert_eq!((bytes.as_ptr(), &*bytes), (block, &[2; 40][..]));
         let clone = bytes.clone();
         for new in [&[3; 40][..], &[4; 41], &[5; 2]] {
-            bytes.overwrite(Bytes::copy_of(new));
+            bytes.overwrite(new);
             assert_eq!((&*bytes, &*clone), (new, &[2; 40][..]));
         }
     }

@@ -74,6 +74,17 @@ pub trait RowFormat: Send + Sync + 'static {
     /// Merges two values of one entry. Must be commutative, associative and idempotent in what reads return.
     fn merge(&self, table: TableId, name: &[u8], one: &[u8], other: &[u8]) -> Result<Bytes, UnknownFormat>;
 
+    /// Like [`Self::merge`], but replaces `one`. It need not allocate, because `scratch` may be overwritten.
+    fn merge_in_place(
+        &self,
+        table: TableId,
+        (name, other): &Entry,
+        one: &mut Bytes,
+        _scratch: &mut Vec<u8>,
+    ) -> Result<(), UnknownFormat> {
+        self.merge(table, name, one, other).map(|merged| one.overwrite(&merged))
+    }
+
     /// The spans of the deletions in `header` that executed below `horizon`, sorted and disjoint. They never include the
     /// header itself, nor a deletion that an earlier purge of the header has dealt with. They may include newer
     /// deletions, because one of those may have superseded a deletion below the horizon.
@@ -87,6 +98,11 @@ pub trait RowFormat: Send + Sync + 'static {
     /// The returned function serves one partition, so that its header is decoded once.
     fn is_void<'h>(&self, _table: TableId, _header: Option<&'h [u8]>) -> IsVoid<'h> {
         Box::new(|_, _| false)
+    }
+
+    /// [`Self::is_void`] for one entry.
+    fn is_void_entry(&self, table: TableId, header: Option<&[u8]>, name: &[u8], value: &[u8]) -> bool {
+        self.is_void(table, header)(name, value)
     }
 
     /// Removes deleted data, expired data and tombstones below `horizon` from the entries of one partition.

@@ -17,11 +17,13 @@ pub struct Buffer {
     entries: usize,
     /// The size of the partition keys, names and values.
     data_bytes: usize,
+    scratch: Vec<u8>,
 }
 
 impl Buffer {
     /// Merges one change into the buffer.
-    pub fn merge(&mut self, format: &dyn RowFormat, key: &Key, (name, delta): &Entry) -> Result<(), UnknownFormat> {
+    pub fn merge(&mut self, format: &dyn RowFormat, key: &Key, entry: &Entry) -> Result<(), UnknownFormat> {
+        let (name, delta) = entry;
         let deltas = match self.partitions.get_mut(key) {
             Some(deltas) => deltas,
             None => {
@@ -30,15 +32,20 @@ impl Buffer {
             }
         };
         if let Some(known) = deltas.get_mut(name) {
-            let merged = format.merge(key.table, name, known, delta)?;
-            self.data_bytes = self.data_bytes + merged.len() - known.len();
-            known.overwrite(merged);
+            let before = known.len();
+            format.merge_in_place(key.table, entry, known, &mut self.scratch)?;
+            self.data_bytes = self.data_bytes + known.len() - before;
         } else {
             self.entries += 1;
             self.data_bytes += name.len() + delta.len();
             deltas.insert(name.clone(), delta.clone());
         }
         Ok(())
+    }
+
+    /// A buffer for merging one entry. It is freed with the write buffer.
+    pub(crate) fn scratch(&mut self) -> &mut Vec<u8> {
+        &mut self.scratch
     }
 
     /// Estimated memory in bytes.

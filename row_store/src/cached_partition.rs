@@ -153,6 +153,30 @@ impl CachedPartition {
         Ok(())
     }
 
+    /// Like [`Self::merge`], but changes a row that is present without allocating.
+    pub(crate) fn merge_in_place(
+        &mut self,
+        context: Context<'_>,
+        entry: &Entry,
+        scratch: &mut Vec<u8>,
+    ) -> Result<(), UnknownFormat> {
+        let (Context { format, table, horizon }, name) = (context, &entry.0);
+        let slot = self.slots.get_mut(name).filter(|_| **name != *HEADER);
+        let Some(Slot { value: Lookup::Present(value), is_gap_known }) = slot else {
+            return self.merge(context, entry);
+        };
+        let (before, is_gap_known) = (value.len(), *is_gap_known);
+        format.merge_in_place(table, entry, value, scratch)?;
+        self.memory = self.memory + value.len() - before;
+        let value = value.clone();
+        if format.is_void_entry(table, self.header(), name, &value) {
+            self.set_absent(name, is_gap_known);
+        } else {
+            self.due = self.due.into_iter().chain(format.purge_due(table, name, &value, horizon)).min();
+        }
+        Ok(())
+    }
+
     /// Merges a write into the cached entry, if the entry is known.
     pub(crate) fn merge(&mut self, context: Context<'_>, (name, delta): &Entry) -> Result<(), UnknownFormat> {
         let Context { format, table, .. } = context;
@@ -164,7 +188,7 @@ impl CachedPartition {
         };
         if **name == *HEADER {
             self.drop_void(format, table, &merged, &format.deleted_spans(table, delta, Hlc(u64::MAX)));
-        } else if format.is_void(table, self.header())(name, &merged) {
+        } else if format.is_void_entry(table, self.header(), name, &merged) {
             self.set_absent(name, is_gap_known);
             return Ok(());
         }
@@ -197,7 +221,8 @@ impl CachedPartition {
         if let Some(Slot { value: Lookup::Present(old), is_gap_known: old_gap }) = self.slots.get_mut(&name) {
             self.memory = self.memory + value.len() - old.len();
             *old_gap = is_gap_known;
-            return old.overwrite(value);
+            *old = value;
+            return;
         }
         self.put(name, Slot { value: Lookup::Present(value), is_gap_known });
     }

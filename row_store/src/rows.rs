@@ -120,7 +120,10 @@ impl Rows {
         let format = &*self.config.format;
         entries.iter().try_for_each(|entry| self.active.merge(format, key, entry))?;
         let context = Context { format, table: key.table, horizon: self.horizon };
-        let merge = |cached: &mut CachedPartition| entries.iter().try_for_each(|entry| cached.merge(context, entry));
+        let scratch = self.active.scratch();
+        let merge = |cached: &mut CachedPartition| {
+            entries.iter().try_for_each(|entry| cached.merge_in_place(context, entry, scratch))
+        };
         self.cache.update(key, merge).transpose()?;
         if let Some(loading) = self.loading.get_mut(key) {
             loading.changes.extend(entries.iter().cloned());

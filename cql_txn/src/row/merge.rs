@@ -10,12 +10,17 @@ pub(crate) fn merge(name: &[u8], one: &[u8], other: &[u8]) -> Option<Vec<u8>> {
         return Header::open(Some(one))?.merge(Header::open(Some(other))?);
     }
     let mut out = Vec::with_capacity(one.len() + other.len());
+    merge_rows(one, other, &mut out).map(|()| out)
+}
+
+/// Appends the merged value of a row's entry to `out`.
+pub(crate) fn merge_rows(one: &[u8], other: &[u8], out: &mut Vec<u8>) -> Option<()> {
     let (mut one, mut other) = (StoredRow::open(one)?, StoredRow::open(other)?);
     let mut scratch = Vec::new();
     let deletions = one.deletions.union(other.deletions, &mut scratch);
     // A cell under a retained tombstone stays: it must still beat an older version that has a newer write time.
     let is_kept = |cell: &Cell<'_>| !deletions.plain_covers(cell);
-    StoredRow::put_head(deletions, newer(one.live, other.live).filter(is_kept), &mut out);
+    StoredRow::put_head(deletions, newer(one.live, other.live).filter(is_kept), out);
     let (mut left, mut right) = (one.cells.next(), other.cells.next());
     let mut whole: Option<Cell<'_>> = None;
     loop {
@@ -26,13 +31,13 @@ pub(crate) fn merge(name: &[u8], one: &[u8], other: &[u8]) -> Option<Vec<u8>> {
         };
         let first = if order.is_le() { std::mem::replace(&mut left, one.cells.next()) } else { None };
         let second = if order.is_ge() { std::mem::replace(&mut right, other.cells.next()) } else { None };
-        let Some(cell) = newer(first, second) else { return one.cells.end(other.cells.end(out)?) };
+        let Some(cell) = newer(first, second) else { return one.cells.end(other.cells.end(())?) };
         if cell.path.is_none() {
             whole = Some(cell);
         }
         let is_replaced = whole.is_some_and(|whole| whole.column == cell.column && cell.version < whole.version);
         if !is_replaced && is_kept(&cell) {
-            cell.put(&mut out);
+            cell.put(out);
         }
     }
 }

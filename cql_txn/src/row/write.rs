@@ -139,7 +139,7 @@ pub(crate) fn entries(write: &[u8], at: &Version) -> Option<Vec<Entry>> {
         let deletions = Deletions { plain: (flags == DELETED).then_some(at), records: record.as_slice() };
         headers.push(Header::of_range(start, end, deletions));
     }
-    let mut entries = Vec::new();
+    let mut entries = Vec::with_capacity(4);
     if !headers.is_empty() {
         entries.push((Bytes::default(), merge_headers(&headers)?.into()));
     }

@@ -7,7 +7,7 @@ use crate::roles::ROLES_TABLE;
 use crate::row::{self, Header};
 use crate::schema::{SCHEMA_TABLE, stored_version};
 use protocol::{
-    Bytes, Entry, Hlc, Indexer, IsVoid, Purge, RowFormat, SOLE_ENTRY, Span, TableId, Timestamp, UnknownFormat,
+    Bytes, Entry, HEADER, Hlc, Indexer, IsVoid, Purge, RowFormat, SOLE_ENTRY, Span, TableId, Timestamp, UnknownFormat,
 };
 
 impl RowFormat for CqlSemantics {
@@ -36,6 +36,27 @@ impl RowFormat for CqlSemantics {
             _ => row::merge(name, one, other).map(Bytes::from),
         };
         merged.ok_or_else(|| UnknownFormat(format!("a stored row of table {}", table.0)))
+    }
+
+    fn merge_in_place(
+        &self,
+        table: TableId,
+        (name, other): &Entry,
+        one: &mut Bytes,
+        scratch: &mut Vec<u8>,
+    ) -> Result<(), UnknownFormat> {
+        scratch.clear();
+        let is_row = !matches!(table, SCHEMA_TABLE | ROLES_TABLE | REQUESTS_TABLE) && **name != *HEADER;
+        if is_row && row::merge_rows(one, other, scratch).is_some() {
+            one.overwrite(scratch);
+        } else {
+            *one = self.merge(table, name, one, other)?;
+        }
+        Ok(())
+    }
+
+    fn is_void_entry(&self, table: TableId, header: Option<&[u8]>, name: &[u8], value: &[u8]) -> bool {
+        header_of(table, header).is_some_and(|header| row::is_void(&header, name, value))
     }
 
     fn deleted_spans(&self, table: TableId, header: &[u8], horizon: Hlc) -> Vec<Span> {
