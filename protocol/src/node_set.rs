@@ -6,8 +6,15 @@ use smallvec::SmallVec;
 use std::fmt;
 
 /// A small sorted set of nodes.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
+#[derive(PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct NodeSet(SmallVec<[NodeId; 4]>);
+
+impl Clone for NodeSet {
+    /// The derived function would copy the members one by one.
+    fn clone(&self) -> Self {
+        Self(SmallVec::from_slice(&self.0))
+    }
+}
 
 impl NodeSet {
     /// The empty set.
@@ -33,12 +40,16 @@ impl NodeSet {
 
     /// Whether `node` is a member.
     pub fn contains(&self, node: NodeId) -> bool {
-        self.0.binary_search(&node).is_ok()
+        self.0.contains(&node)
     }
 
     /// The members, ascending.
     pub fn iter(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.0.iter().copied()
+    }
+
+    pub(crate) fn as_slice(&self) -> &[NodeId] {
+        &self.0
     }
 
     /// The number of members.
@@ -58,7 +69,7 @@ impl NodeSet {
 
     /// The union with `other`.
     pub fn union(&self, other: &Self) -> Self {
-        self.iter().chain(other.iter()).collect()
+        if self.is_empty() { other.clone() } else { self.iter().chain(other.iter()).collect() }
     }
 
     /// The members that are not in `other`.
@@ -70,8 +81,10 @@ impl NodeSet {
 impl FromIterator<NodeId> for NodeSet {
     fn from_iter<I: IntoIterator<Item = NodeId>>(nodes: I) -> Self {
         let mut nodes: SmallVec<[NodeId; 4]> = nodes.into_iter().collect();
-        nodes.sort_unstable();
-        nodes.dedup();
+        if !nodes.is_sorted_by(|one, next| one < next) {
+            nodes.sort_unstable();
+            nodes.dedup();
+        }
         Self(nodes)
     }
 }

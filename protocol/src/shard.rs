@@ -7,6 +7,7 @@ use crate::quorum;
 use crate::timestamp::{Epoch, Hlc};
 use crate::txn::FastPathKind;
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 
 /// Nodes that form quorums together.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -155,21 +156,21 @@ pub struct VotingGroup {
     /// The number of fenced replicas in the electorate.
     pub fenced_electors: u8,
     /// The transaction's keys in these shards, sorted.
-    pub keys: Vec<Key>,
+    pub keys: SmallVec<[Key; 2]>,
 }
 
 impl VotingGroup {
     /// A group without keys, in which every node votes and reads.
     pub fn of(nodes: NodeSet) -> Self {
         let (electorate, readers) = (nodes.clone(), nodes.clone());
-        Self { nodes, electorate, readers, fenced: 0, fenced_electors: 0, keys: Vec::new() }
+        Self { nodes, electorate, readers, fenced: 0, fenced_electors: 0, keys: SmallVec::new() }
     }
 
     pub(crate) fn new(set: &Replicas, readers: NodeSet) -> Self {
         let (fenced, fenced_electors) = (set.fenced.len() as u8, set.fenced.count_in(&set.electorate) as u8);
         let electorate =
             if fenced_electors == 0 { set.electorate.clone() } else { set.electorate.without(&set.fenced) };
-        Self { nodes: set.voters(), electorate, readers, fenced, fenced_electors, keys: Vec::new() }
+        Self { nodes: set.voters(), electorate, readers, fenced, fenced_electors, keys: SmallVec::new() }
     }
 
     /// Whether the groups differ only in their keys.

@@ -6,6 +6,7 @@ use crate::node_set::NodeSet;
 use crate::shard::{Replicas, Shard, VotingGroup};
 use crate::timestamp::Epoch;
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -211,8 +212,8 @@ impl Topology {
 
     /// The voting groups of a transaction on `keys` (sorted) that began in `epoch`. Keys without a shard are left out.
     /// A key's group of current replicas is the one that has readers.
-    pub fn voting_groups(&self, epoch: Epoch, keys: &[Key]) -> Vec<VotingGroup> {
-        let mut groups = Vec::with_capacity(1);
+    pub fn voting_groups(&self, epoch: Epoch, keys: &[Key]) -> VotingGroups {
+        let mut groups = VotingGroups::new();
         for (key, shard) in keys.iter().filter_map(|key| Some((key, self.shard_of(key.routing)?))) {
             add_groups(&mut groups, shard, epoch, Some(key));
         }
@@ -221,13 +222,16 @@ impl Topology {
 
     /// The voting groups of the shards that overlap `range`, with empty key lists.
     pub fn voting_groups_of_range(&self, range: &Range) -> Vec<VotingGroup> {
-        let mut groups = Vec::new();
+        let mut groups = VotingGroups::new();
         self.shards_in(*range).for_each(|(_, shard)| add_groups(&mut groups, shard, self.epoch(), None));
-        groups
+        groups.into_vec()
     }
 }
 
-fn add_groups(groups: &mut Vec<VotingGroup>, shard: &Shard, epoch: Epoch, key: Option<&Key>) {
+/// Most transactions have one group.
+type VotingGroups = SmallVec<[VotingGroup; 1]>;
+
+fn add_groups(groups: &mut VotingGroups, shard: &Shard, epoch: Epoch, key: Option<&Key>) {
     let placement = shard.placement(epoch);
     let mut readers = match shard.placements.len() {
         1 => placement.current.voters(),

@@ -9,6 +9,8 @@ use protocol::{
     RequestId, Route, Shed, Txn, TxnId, TxnKind, TxnShape,
 };
 
+use smallvec::SmallVec;
+
 /// A request may be queued for the client deadline divided by this. The remaining time is needed to run it.
 const QUEUE_SHARE: u64 = 2;
 /// A request is rejected on arrival if its estimated wait in one queue exceeds the client deadline divided by this.
@@ -157,7 +159,8 @@ impl<H: Hooks> Coordinator<H> {
     /// Chooses the home key. Prefers a key that this node replicates, so that the local progress log watches the
     /// transaction.
     fn home(&self, id: TxnId, keys: &[Key]) -> Key {
-        let own: Vec<&Key> = keys.iter().filter(|key| self.config.topology.replicates(self.config.node, key)).collect();
+        let is_own = |key: &&Key| self.config.topology.replicates(self.config.node, key);
+        let own: SmallVec<[&Key; 4]> = keys.iter().filter(is_own).collect();
         let candidates = if own.is_empty() { keys.iter().collect() } else { own };
         candidates[(id.hlc().0 % candidates.len() as u64) as usize].clone()
     }

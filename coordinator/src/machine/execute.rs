@@ -92,6 +92,9 @@ impl Executing {
         verb: ReplyVerb,
     ) -> Step {
         match verb {
+            ReplyVerb::ReadOk(read) if read.data.iter().map(|(key, _)| key).eq(subject.scope.keys()) => {
+                return self.plan.conclude(subject, env, &read.data);
+            }
             ReplyVerb::ReadOk(read) => {
                 self.data.extend(read.data);
                 if subject.scope.keys().iter().all(|key| self.data.contains_key(key)) {

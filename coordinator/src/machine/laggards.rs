@@ -6,6 +6,7 @@
 
 use protocol::message::{Reply, ReplyVerb};
 use protocol::{Micros, NodeClock, NodeId, NodeSet, Now};
+use smallvec::SmallVec;
 
 /// A vote is late if it takes longer than this multiple of the median latency.
 const LATE_FACTOR: u64 = 2;
@@ -48,7 +49,7 @@ impl Laggards {
         if quick_count * 2 >= self.averages.len() {
             return least;
         }
-        let mut averages: Vec<u64> = self.averages.iter().map(|(_, average)| average.0).collect();
+        let mut averages: SmallVec<[u64; 8]> = self.averages.iter().map(|(_, average)| average.0).collect();
         averages.sort_unstable();
         let usual = averages[(averages.len() - 1) / 2];
         Micros(usual * LATE_FACTOR).clamp(least, LATE_THRESHOLD_MAX.max(least))

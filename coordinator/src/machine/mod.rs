@@ -61,6 +61,7 @@ use protocol::{
     TxnShape, TxnTrace, invariant, paranoid,
 };
 use rustc_hash::FxHashMap;
+use smallvec::SmallVec;
 use std::collections::BTreeSet;
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
@@ -199,8 +200,8 @@ impl<H> Env<'_, H> {
     }
 
     /// `nodes` in read preference order: this node, then the others rotated by `id`, with slow nodes last.
-    fn by_preference(&self, nodes: &NodeSet, id: TxnId) -> Vec<NodeId> {
-        let mut order: Vec<NodeId> = nodes.iter().collect();
+    fn by_preference(&self, nodes: &NodeSet, id: TxnId) -> SmallVec<[NodeId; 4]> {
+        let mut order: SmallVec<[NodeId; 4]> = nodes.iter().collect();
         order.rotate_left(id.hlc().0 as usize % nodes.len().max(1));
         order.sort_by_key(|node| (*node != self.config.node, self.laggards.nodes().contains(*node)));
         order

@@ -31,7 +31,13 @@ impl PreAccepting {
         tracker.delay(env.laggards.nodes());
         let own = OwnVote::first(kind, env.hooks.mutant(Mutant::PrivilegedTellsFirst));
         let due = env.now.mono + env.laggards.late_threshold(env.config.slow_pre_accept);
-        let phase = Self { tracker, own, oks: Vec::new(), attempt: 0, due };
+        let phase = Self {
+            tracker,
+            own,
+            oks: Vec::with_capacity(subject.groups.first().map_or(0, |group| group.nodes.len())),
+            attempt: 0,
+            due,
+        };
         phase.send(subject, env);
         phase
     }

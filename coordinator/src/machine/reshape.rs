@@ -17,7 +17,10 @@ pub(super) fn groups<H: Hooks>(config: &CoordinatorConfig, hooks: &H, epoch: Epo
     if hooks.mutant(Mutant::OneQuorumWhileMoving) {
         groups.retain(|group| !group.readers.is_empty());
     }
-    groups.into()
+    match groups.into_inner() {
+        Ok(one) => Arc::new(one),
+        Err(several) => several.into_vec().into(),
+    }
 }
 
 impl<H: Hooks> Coordinator<H> {
