@@ -15,7 +15,7 @@ use coordinator::{CoordinatorConfig, CoordinatorInput};
 use cql_txn::Schema;
 use machines::*;
 use mimalloc::MiMalloc;
-use protocol::codec::{decode, encode, encode_diff};
+use protocol::codec::{decode, encode_diff, encode_for};
 use protocol::message::{Message, Reply};
 use protocol::*;
 use row_store::{MemoryFiles, Started};
@@ -181,7 +181,7 @@ impl Cluster {
 
     fn send(&mut self, from: NodeId, to: NodeSet, message: Message) {
         let mut bytes = Vec::new();
-        encode(&message, &mut bytes);
+        encode_for(ClusterVersion::LATEST, &message, &mut bytes);
         for node in to.iter().filter(|node| *node != from) {
             self.messages += 1;
             self.wire.push_back((from, node, bytes.clone()));

@@ -4,7 +4,7 @@ use crate::machines::*;
 use command_store::StoreInput;
 use coordinator::{CoordinatorConfig, CoordinatorInput};
 use cql_txn::Bound;
-use protocol::codec::{decode, encode};
+use protocol::codec::{decode, encode_for};
 use protocol::message::Message;
 use protocol::*;
 use row_store::{MemoryFiles, Started};
@@ -160,7 +160,7 @@ impl Network {
 
     fn send(&mut self, from: usize, to: &NodeSet, message: Message) {
         let mut bytes = Vec::new();
-        encode(&message, &mut bytes);
+        encode_for(ClusterVersion::LATEST, &message, &mut bytes);
         for node in to.iter().map(|node| node.0 as usize - 1).filter(|node| *node != from) {
             (self.tally.messages, self.tally.bytes) = (self.tally.messages + 1, self.tally.bytes + bytes.len());
             self.queue(self.delay(from, node), node, Event::Remote(from, bytes.clone()));

@@ -1,7 +1,11 @@
-//! Encoding of messages and journal deltas: a kind byte, a version byte, then MessagePack without field names.
+//! Encoding of messages and journal deltas: a kind byte, a version byte, then the body. Version 1 is MessagePack without
+//! field names, and version 2 is defined in `compact`.
 //!
 //! Trailing bytes are an error. `protocol/tests/golden` pins the bytes of every kind.
 
+mod compact;
+
+use crate::ClusterVersion;
 use crate::command::CommandDiff;
 use crate::message::{
     INFORM_DURABLE, INFORM_TRACED, InformDurable, Message, Reply, ReplyVerb, Request, TraceSession, Verb,
@@ -15,11 +19,9 @@ use serde::ser::SerializeStruct as _;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The version byte of peer messages.
-pub const MESSAGE_VERSION: u8 = 1;
-
-/// The version byte of command deltas in the journal.
-pub const DELTA_VERSION: u8 = 1;
+// The version bytes of messages and deltas.
+const MESSAGE_PACK: u8 = 1;
+const COMPACT: u8 = 2;
 
 /// Maximum MessagePack nesting depth; deeper than any valid message.
 const DEPTH_MAX: usize = 32;
@@ -68,9 +70,19 @@ impl From<rmp_serde::decode::Error> for DecodeError {
     }
 }
 
-/// Appends the bytes of `message` to `out`.
+/// Appends the bytes of `message` to `out`, in the newest form that all nodes of a cluster at `version` can read.
+pub fn encode_for(version: ClusterVersion, message: &Message, out: &mut Vec<u8>) {
+    let start = out.len();
+    out.extend_from_slice(&[message.kind(), COMPACT]);
+    if version < ClusterVersion::V2 || compact::put_message(message, out).is_none() {
+        out.truncate(start);
+        encode(message, out);
+    }
+}
+
+/// Appends the bytes of `message` to `out`, in the form that every release reads.
 pub fn encode(message: &Message, out: &mut Vec<u8>) {
-    out.extend_from_slice(&[message.kind(), MESSAGE_VERSION]);
+    out.extend_from_slice(&[message.kind(), MESSAGE_PACK]);
     let written = match message {
         Message::Request(request) => put(&request.txn_id, out)
             .and_then(|()| put(&request.scope, out))
@@ -92,7 +104,11 @@ fn put<T: Serialize>(value: &T, out: &mut Vec<u8>) -> Result<(), rmp_serde::enco
 ///
 /// Fails on anything that is not exactly one message of a known kind and version.
 pub fn decode(bytes: &[u8]) -> Result<Message, DecodeError> {
-    let (kind, mut body) = open(bytes)?;
+    let (kind, mut body) = match *bytes {
+        [kind, COMPACT, ref body @ ..] => return compact::take_message(kind, body),
+        [kind, version, ref body @ ..] => (kind, reader(version, body)?),
+        _ => return Err(DecodeError::TooShort),
+    };
     let message = if kind == INFORM_DURABLE {
         Message::InformDurable(InformDurable::deserialize(&mut body)?)
     } else if kind == INFORM_TRACED {
@@ -111,8 +127,13 @@ pub fn decode(bytes: &[u8]) -> Result<Message, DecodeError> {
 
 /// Appends the bytes of a journal delta to `out`: version, then body. Its kind byte is the journal's.
 pub fn encode_diff(diff: &CommandDiff, out: &mut Vec<u8>) {
-    out.push(DELTA_VERSION);
-    put(diff, out).expect("serializing to memory cannot fail");
+    let start = out.len();
+    out.push(COMPACT);
+    if compact::put_diff(diff, out).is_none() {
+        out.truncate(start);
+        out.push(MESSAGE_PACK);
+        put(diff, out).expect("serializing to memory cannot fail");
+    }
 }
 
 /// Reads a journal delta that fills `bytes`.
@@ -120,22 +141,18 @@ pub fn encode_diff(diff: &CommandDiff, out: &mut Vec<u8>) {
 /// Fails on an unknown version, a wrong shape, or bytes left over.
 pub fn decode_diff(bytes: &[u8]) -> Result<CommandDiff, DecodeError> {
     let (version, body) = bytes.split_first().ok_or(DecodeError::TooShort)?;
-    let mut body = reader(*version, DELTA_VERSION, body)?;
+    if *version == COMPACT {
+        return compact::take_diff(body);
+    }
+    let mut body = reader(*version, body)?;
     let diff = CommandDiff::deserialize(&mut body)?;
     finish(&mut body).map(|()| diff)
 }
 
 type Reader<'de> = Deserializer<ReadRefReader<'de, [u8]>>;
 
-fn open(bytes: &[u8]) -> Result<(u8, Reader<'_>), DecodeError> {
-    match bytes {
-        [kind, version, body @ ..] => Ok((*kind, reader(*version, MESSAGE_VERSION, body)?)),
-        _ => Err(DecodeError::TooShort),
-    }
-}
-
-fn reader(version: u8, supported: u8, body: &[u8]) -> Result<Reader<'_>, DecodeError> {
-    if version != supported {
+fn reader(version: u8, body: &[u8]) -> Result<Reader<'_>, DecodeError> {
+    if version != MESSAGE_PACK {
         return Err(DecodeError::UnknownVersion(version));
     }
     let mut reader = Deserializer::from_read_ref(body);

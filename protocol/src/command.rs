@@ -79,9 +79,17 @@ pub struct CommandDiff {
     pub outcome: Option<Arc<Outcome>>,
     /// New durability level.
     pub durability: Option<Durability>,
+    /// Other commands that reach `durability`. A delta that has them sets no other field.
+    #[serde(skip)]
+    pub also_durable: Option<Vec<TxnId>>,
 }
 
 impl CommandDiff {
+    /// The delta that raises the durability.
+    pub fn durable(durability: Durability) -> Self {
+        Self { durability: Some(durability), ..Self::default() }
+    }
+
     /// Whether nothing changes.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
@@ -242,6 +250,7 @@ impl Command {
             deps: (self.deps_known != DepsKnown::Unknown).then(|| (self.deps_known, self.deps.clone())),
             outcome: self.outcome.clone(),
             durability: Some(self.durability).filter(|durability| *durability != Durability::NotDurable),
+            also_durable: None,
         }
     }
 }

@@ -61,7 +61,7 @@ impl DepSet {
         Self::from_sorted(&entries)
     }
 
-    fn from_sorted(entries: &[Dep]) -> Self {
+    pub(crate) fn from_sorted(entries: &[Dep]) -> Self {
         Self(match entries {
             [] => Entries::None,
             [one] => Entries::One(*one),
@@ -182,7 +182,7 @@ impl Deps {
         Self::from_sorted(sets)
     }
 
-    fn from_sorted(sets: Sets) -> Self {
+    pub(crate) fn from_sorted(sets: Sets) -> Self {
         Self((!sets.is_empty()).then(|| Arc::new(sets)))
     }
 

@@ -33,6 +33,15 @@ impl Route {
         Self(Arc::new(RouteData { keys, ranges: Vec::new(), home: home as u16 }))
     }
 
+    /// `None` unless the keys are sorted and unique, and `home` is the index of one.
+    pub(crate) fn of_sorted(keys: SmallVec<[Key; 2]>, home: u16) -> Option<Self> {
+        Some(Self(Arc::new(RouteData { keys, ranges: Vec::new(), home }))).filter(Self::is_well_formed)
+    }
+
+    pub(crate) fn home_index(&self) -> u16 {
+        self.0.home
+    }
+
     /// The route of a sync point over whole shards; it has no keys and no home.
     pub fn of_ranges(ranges: &[Range]) -> Self {
         Self(Arc::new(RouteData { keys: SmallVec::new(), ranges: ranges.to_vec(), home: 0 }))

@@ -349,6 +349,10 @@ impl Ballot {
         Self(Timestamp::new(epoch, hlc, 0, node))
     }
 
+    pub(crate) const fn from_timestamp(timestamp: Timestamp) -> Self {
+        Self(timestamp)
+    }
+
     /// The ballot as a timestamp.
     pub const fn as_timestamp(self) -> Timestamp {
         self.0

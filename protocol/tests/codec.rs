@@ -1,7 +1,7 @@
 //! Every message and delta round-trips and keeps its released bytes. Invalid bytes are rejected without a panic.
 
 use proptest::prelude::*;
-use protocol::codec::{DecodeError, decode, decode_diff, encode, encode_diff};
+use protocol::codec::{DecodeError, decode, decode_diff, encode, encode_diff, encode_for};
 use protocol::message::*;
 use protocol::*;
 use std::sync::Arc;
@@ -224,6 +224,76 @@ fn encoded(message: &Message) -> Vec<u8> {
     bytes
 }
 
+fn compact(message: &Message) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    encode_for(ClusterVersion::V2, message, &mut bytes);
+    bytes
+}
+
+fn encoded_diff(diff: &CommandDiff) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    encode_diff(diff, &mut bytes);
+    bytes
+}
+
+/// The samples that have a compact form, with every request also on a full route.
+fn compact_samples() -> Vec<Message> {
+    let on_route = |message| match message {
+        Message::Request(request) => Message::Request(Request { scope: Scope::Full(route()), ..request }),
+        other => other,
+    };
+    samples().into_iter().map(on_route).filter(|message| compact(message)[1] == 2).collect()
+}
+
+#[test]
+fn compact_messages_come_back_equal_and_wait_for_cluster_version_2() {
+    assert_eq!(compact_samples().len(), 15);
+    for message in compact_samples() {
+        let (mut bytes, mut old) = (compact(&message), Vec::new());
+        encode_for(ClusterVersion::V1, &message, &mut old);
+        assert_eq!(old, encoded(&message));
+        assert!(bytes.len() < old.len() || !matches!(message, Message::Request(_)), "{message:?}");
+        assert!((0..bytes.len()).all(|length| decode(&bytes[..length]).is_err()), "{message:?}");
+        assert_eq!(decode(&bytes), Ok(message));
+        bytes.push(0);
+        assert_eq!(decode(&bytes), Err(DecodeError::Trailing));
+    }
+}
+
+#[test]
+fn any_number_of_keys_and_dependencies_comes_back_equal() {
+    for (keys, ids, version) in [(1, 0, 2), (8, 8, 2), (9, 1, 2), (200, 0, 2), (1, 65, 1), (200, 1, 1)] {
+        let keys: Vec<Key> = (0..keys).map(key).collect();
+        let deps = Deps::from_sets(keys.iter().map(|key| (key.clone(), DepSet::stable((1..=ids).map(id)))));
+        let writes = keys.iter().map(|key| (key.clone(), vec![7; 300].into())).collect();
+        let outcome = Arc::new(Outcome { writes, result: Blob::default() });
+        let scope = Scope::Full(Route::of_keys(keys.clone(), &keys[0]));
+        let diff = CommandDiff {
+            scope: Some(scope.clone()),
+            deps: Some((DepsKnown::Known, deps.clone())),
+            outcome: Some(outcome.clone()),
+            ..CommandDiff::default()
+        };
+        let verb =
+            Verb::Apply(Apply { ballot: Ballot::ZERO, execute_at: id(21).as_timestamp(), deps, outcome, txn: None });
+        let message = Message::Request(Request { txn_id: id(20), scope, verb });
+        assert_eq!((compact(&message)[1], encoded_diff(&diff)[0]), (version, version));
+        assert_eq!(decode_diff(&encoded_diff(&diff)), Ok(diff));
+        assert_eq!(decode(&compact(&message)), Ok(message));
+    }
+}
+
+#[test]
+fn the_compact_forms_keep_their_bytes() {
+    let batch = CommandDiff { also_durable: Some(vec![id(1), id(2)]), ..CommandDiff::durable(Durability::Majority) };
+    let messages = compact_samples().into_iter().map(|message| (message.name(), compact(&message)));
+    let deltas = [("delta/full", full_diff(ballot(), Ballot::ZERO)), ("delta/durable", batch)];
+    assert!(deltas.iter().all(|(_, diff)| decode_diff(&encoded_diff(diff)).as_ref() == Ok(diff)));
+    let all = messages.chain(deltas.map(|(name, diff)| (name, encoded_diff(&diff))));
+    let lines: Vec<String> = all.map(|(name, bytes)| format!("{name} {}", hex(&bytes))).collect();
+    assert!(lines.iter().eq(include_str!("golden/compact.txt").lines()), "the forms are now:\n{}", lines.join("\n"));
+}
+
 #[test]
 fn every_kind_has_a_sample() {
     let kinds = |all: &[(u8, &str)]| all.iter().map(|(kind, _)| *kind).collect::<Vec<_>>();
@@ -270,6 +340,7 @@ fn full_diff(promised: Ballot, accepted: Ballot) -> CommandDiff {
         deps: Some((DepsKnown::Proposed, deps())),
         outcome: Some(outcome()),
         durability: Some(Durability::Majority),
+        also_durable: None,
     }
 }
 
@@ -309,6 +380,13 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
+/// Version 1 of a delta, which must still be read.
+fn released(diff: &CommandDiff) -> Vec<u8> {
+    let bytes = [vec![1], rmp_serde::to_vec(diff).expect("a delta")].concat();
+    assert_eq!(decode_diff(&bytes).as_ref(), Ok(diff));
+    bytes
+}
+
 /// A new kind adds a line to the golden file. Existing lines are released formats and never change.
 #[test]
 fn every_message_kind_and_delta_status_keeps_its_released_bytes() {
@@ -324,9 +402,7 @@ fn every_message_kind_and_delta_status_keeps_its_released_bytes() {
     };
     for (name, diff) in deltas.chain([("full".into(), full_diff(ballot(), Ballot::ZERO)), ("ranges".into(), watermark)])
     {
-        let mut bytes = Vec::new();
-        encode_diff(&diff, &mut bytes);
-        lines.push(format!("delta/{name} {}", hex(&bytes)));
+        lines.push(format!("delta/{name} {}", hex(&released(&diff))));
     }
     let golden: Vec<&str> = include_str!("golden/kinds.txt").lines().collect();
     let unpinned: Vec<&str> = lines.iter().map(String::as_str).filter(|line| !golden.contains(line)).collect();
@@ -343,29 +419,27 @@ fn golden_bytes() {
     };
     let golden = include_str!("golden/not_accept.hex").trim();
     assert_eq!(hex(&encoded(&Message::Request(request))), golden);
-    let mut bytes = Vec::new();
     let diff = CommandDiff {
         status: Some(Status::Committed),
         deps: Some((DepsKnown::Committed, deps())),
         ..CommandDiff::default()
     };
-    encode_diff(&diff, &mut bytes);
-    assert_eq!(hex(&bytes), include_str!("golden/committed_diff.hex").trim());
+    assert_eq!(hex(&released(&diff)), include_str!("golden/committed_diff.hex").trim());
 }
 
 proptest! {
     #[test]
-    fn garbage_is_refused_and_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..200), kind in 0u8..80) {
-        let mut framed = vec![kind, 1];
+    fn garbage_is_refused_and_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..200), kind in 0u8..80, version in 1u8..=2) {
+        let mut framed = vec![kind, version];
         framed.extend_from_slice(&bytes);
         let _ = decode(&framed);
         let _ = decode_diff(&framed[1..]);
     }
 
     #[test]
-    fn a_flipped_byte_never_panics(at in 0usize..400, flip in 1u8.., sample in 0usize..64) {
-        let samples = samples();
-        let mut bytes = encoded(&samples[sample % samples.len()]);
+    fn a_flipped_byte_never_panics(at in 0usize..400, flip in 1u8.., sample in 0usize..128) {
+        let samples: Vec<_> = samples().iter().map(encoded).chain(compact_samples().iter().map(compact)).collect();
+        let mut bytes = samples[sample % samples.len()].clone();
         let at = at % bytes.len();
         bytes[at] ^= flip;
         if let Ok(message) = decode(&bytes) {

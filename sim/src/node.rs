@@ -154,6 +154,20 @@ impl SimNode {
         self.synced = upto;
     }
 
+    /// Like [`Self::load`], but with the durability that is recorded under other ids, as a replay finds it.
+    pub(crate) fn logged(&self, store: StoreId, id: TxnId) -> Command {
+        let mut command = self.load(store, id);
+        for record in &self.log {
+            if let Record::Delta(at, _, _, diff) = record
+                && *at == store
+                && diff.also_durable.as_ref().is_some_and(|ids| ids.contains(&id))
+            {
+                command.fold(diff);
+            }
+        }
+        command
+    }
+
     /// Rebuilds a command from all its deltas, including unsynced ones.
     pub(crate) fn load(&self, store: StoreId, id: TxnId) -> Command {
         let mut command = Command::default();

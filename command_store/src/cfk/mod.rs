@@ -175,6 +175,7 @@ impl CommandsForKey {
         // A new id is usually the highest.
         match self.entries.last() {
             Some(last) if last.id < id => Err(self.entries.len()),
+            Some(last) if last.id == id => Ok(self.entries.len() - 1),
             _ => self.entries.binary_search_by_key(&id, |entry| entry.id),
         }
     }

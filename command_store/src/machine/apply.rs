@@ -1,8 +1,8 @@
-//! Handles Apply and InformDurable. An outcome is stored immediately, and applied once its deps are.
+//! Handles Apply. An outcome is stored immediately, and applied once its deps are.
 
 use super::{CommandStore, ReplyTo, Turn};
-use protocol::message::{Apply, ApplyOutcome, ApplyReply, InformDurable, ReplyVerb};
-use protocol::{CommandDiff, DepsKnown, Durability, Hooks, Scope, Status, TxnId};
+use protocol::message::{Apply, ApplyOutcome, ApplyReply, ReplyVerb};
+use protocol::{CommandDiff, DepsKnown, Hooks, Scope, Status, TxnId};
 
 impl<H: Hooks> CommandStore<H> {
     pub(super) fn on_apply(&mut self, turn: &mut Turn<'_>, reply_to: ReplyTo, scope: Scope, apply: Apply) {
@@ -69,21 +69,5 @@ impl<H: Hooks> CommandStore<H> {
             self.run_now(turn, id);
         }
         Some(ApplyOutcome::Stored)
-    }
-
-    pub(super) fn on_inform_durable(&mut self, turn: &mut Turn<'_>, inform: &InformDurable) {
-        for id in &inform.ids {
-            self.learn_durable(turn, *id, inform.durability);
-        }
-    }
-
-    /// Raises the recorded durability of `id`, if it is committed locally.
-    pub(super) fn learn_durable(&mut self, turn: &mut Turn<'_>, id: TxnId, durability: Durability) {
-        let Some(tracked) = self.commands.get(&id) else { return };
-        let Some(scope) = tracked.command.scope().cloned() else { return };
-        if tracked.command.durability() < durability && tracked.command.status().is_committed() {
-            let diff = CommandDiff { durability: Some(durability), ..CommandDiff::default() };
-            self.update(turn, id, &scope, diff);
-        }
     }
 }

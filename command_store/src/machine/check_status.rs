@@ -64,6 +64,6 @@ impl<H: Hooks> CommandStore<H> {
                 self.take_apply(turn, id, &scope, apply);
             }
         }
-        self.learn_durable(turn, id, durability);
+        self.learn_durable(turn, &[id], durability);
     }
 }

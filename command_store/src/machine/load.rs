@@ -3,7 +3,7 @@
 use super::replay::{is_done, is_reloadable};
 use super::{CommandStore, ReplyTo, StoreInput, Tracked, Turn};
 use crate::cfk::EntryStatus;
-use protocol::{Command, Effect, Hooks, Scope, TxnId, invariant};
+use protocol::{Command, CommandDiff, Durability, Effect, Hooks, Key, Scope, Status, TxnId, invariant};
 use std::collections::{BTreeMap, VecDeque};
 
 /// Maximum reloaded commands kept in memory. The oldest is evicted first.
@@ -137,7 +137,18 @@ impl<H: Hooks> CommandStore<H> {
         }
     }
 
-    pub(super) fn on_loaded(&mut self, turn: &mut Turn<'_>, id: TxnId, command: Command) {
+    /// A load misses the record of a command's durability if that is indexed under another id. The entries have it.
+    fn restore_durability(&self, id: TxnId, command: &mut Command) {
+        let is_durable =
+            |key: &Key| self.keys.get(key).and_then(|cfk| cfk.get(id)).is_some_and(|entry| entry.is_durable);
+        let was_durable = |scope: &Scope| scope.keys().iter().any(is_durable) || self.is_truncated(id, scope);
+        if command.status() == Status::Applied && command.scope().is_some_and(was_durable) {
+            command.fold(&CommandDiff::durable(Durability::Majority));
+        }
+    }
+
+    pub(super) fn on_loaded(&mut self, turn: &mut Turn<'_>, id: TxnId, mut command: Command) {
+        self.restore_durability(id, &mut command);
         let held = self.loading.held.remove(&id).unwrap_or_default();
         // A command's first delta has its scope. Without it, these deltas are leftovers from a deleted segment.
         if command.scope().is_none() && !self.commands.contains_key(&id) {

@@ -284,7 +284,7 @@ impl<H: Hooks> CommandStore<H> {
     fn take(&mut self, turn: &mut Turn<'_>, input: StoreInput) {
         match input {
             StoreInput::Request { from, ticket, request } => self.on_request(turn, from, ticket, request),
-            StoreInput::InformDurable(inform) => self.on_inform_durable(turn, &inform),
+            StoreInput::InformDurable(inform) => self.learn_durable(turn, &inform.ids, inform.durability),
             StoreInput::Rows(RowAnswer::Data { id, data }) if id.txn_id.kind() == TxnKind::EphemeralRead => {
                 self.on_ephemeral_data(turn, id, data);
             }
@@ -308,11 +308,12 @@ impl<H: Hooks> CommandStore<H> {
             let reply_to = ReplyTo { from, ticket, txn_id: request.txn_id, ballot: request.verb.ballot() };
             return self.refuse(turn, reply_to, why);
         }
-        if is_about_one && self.is_truncated(request.txn_id, &request.scope) {
+        let is_absent = is_about_one && !self.commands.contains_key(&request.txn_id);
+        if is_absent && self.is_truncated(request.txn_id, &request.scope) {
             let reply_to = ReplyTo { from, ticket, txn_id: request.txn_id, ballot: request.verb.ballot() };
             return self.answer_truncated(turn, reply_to, &request);
         }
-        if is_about_one && self.must_load(request.txn_id, &request.scope) {
+        if is_absent && self.must_load(request.txn_id, &request.scope) {
             return self.load_first(turn, StoreInput::Request { from, ticket, request });
         }
         if !self.admit(&request, turn.now.mono) {

@@ -3,8 +3,8 @@
 //! Ownership depends on the epoch of a transaction's id. A new replica ignores older transactions, also as
 //! dependencies: their writes reach it in the streamed rows, and it serves no read until then.
 
-use super::CommandStore;
 use super::replay::{is_done, is_reloadable};
+use super::{CommandStore, StoreConfig};
 use protocol::message::{Request, Verb};
 use protocol::{DroppedTables, Hlc, Hooks, Key, Range, Scope, Shard, StoreReport, Topology, TxnId};
 use smallvec::SmallVec;
@@ -22,11 +22,16 @@ pub(super) struct Drain {
     dropped_keys: Vec<Key>,
 }
 
+impl StoreConfig {
+    pub(super) fn owns(&self, id: TxnId, key: &Key) -> bool {
+        self.slices.store_of(key.routing) == self.store && self.topology.votes(self.node, id.epoch(), key)
+    }
+}
+
 impl<H: Hooks> CommandStore<H> {
     /// Whether this store replicates `key` for the transaction `id`.
     pub(crate) fn owns(&self, id: TxnId, key: &Key) -> bool {
-        self.config.slices.store_of(key.routing) == self.config.store
-            && self.config.topology.votes(self.config.node, id.epoch(), key)
+        self.config.owns(id, key)
     }
 
     pub(crate) fn own_keys(&self, id: TxnId, keys: &[Key]) -> SmallVec<[Key; 2]> {

@@ -24,6 +24,10 @@ impl<H: Hooks> Replay<H> {
     /// Replays one delta. Deltas must arrive in append order. Passes the execution time and the writes of an applied
     /// transaction to `apply`, also if the rows hold them already.
     pub fn fold(&mut self, id: TxnId, diff: &CommandDiff, apply: Reapply<'_>) -> Result<(), UnknownFormat> {
+        if let (Some(durability), Some(others)) = (diff.durability, &diff.also_durable) {
+            let diff = CommandDiff::durable(durability);
+            return std::iter::once(&id).chain(others).try_for_each(|id| self.fold(*id, &diff, apply));
+        }
         let store = &mut self.store;
         if id.kind().is_sync_point() {
             store.watermarks.fold(diff);
@@ -109,7 +113,7 @@ impl<H: Hooks> CommandStore<H> {
         for key in self.keys_of(id) {
             let entry = Entry::project(id, &self.commands[&id].command, &key);
             if entry.status > EntryStatus::Transitive {
-                for unknown in self.enter(&key, entry, None) {
+                for unknown in self.enter(&key, entry, None).0 {
                     self.register_dep(unknown, &key, Micros(0));
                 }
             }

@@ -1,11 +1,12 @@
 //! The only code that changes a command. It applies and journals the delta, updates the indexes and wakes dependents.
 
 use super::replay::{is_done, needs_no_progress_check};
-use super::{CommandStore, Tracked, Turn};
-use crate::cfk::Entry;
+use super::{CommandStore, Turn};
+use crate::cfk::{Entry, EntryStatus};
 use crate::ledger::GcState;
 use protocol::{
-    Command, CommandDiff, Hooks, Key, Micros, Mutant, NodeId, Participants, Scope, Status, Timestamp, Topology, TxnId,
+    Command, CommandDiff, Durability, Hooks, Key, Micros, Mutant, NodeId, Participants, Scope, Status, Timestamp,
+    Topology, TxnId, paranoid,
 };
 use smallvec::SmallVec;
 
@@ -21,21 +22,47 @@ impl<H: Hooks> CommandStore<H> {
     }
 
     /// Applies `diff` to the command, appends it to the journal, and updates all derived state.
-    pub(super) fn update(&mut self, turn: &mut Turn<'_>, id: TxnId, scope: &Scope, mut diff: CommandDiff) {
-        self.drain.highest = self.drain.highest.max(id.hlc());
-        let tracked = self.commands.entry(id).or_default();
-        let is_wider = matches!((tracked.command.scope(), scope), (None, _) | (Some(Scope::Part(_)), Scope::Full(_)));
-        if is_wider {
-            diff.scope = Some(scope.clone());
+    pub(super) fn update(&mut self, turn: &mut Turn<'_>, id: TxnId, scope: &Scope, diff: CommandDiff) {
+        self.change(turn, id, Some(scope), diff, true);
+    }
+
+    /// Raises the durability of those of `ids` that are committed locally, with one journal record for all.
+    pub(super) fn learn_durable(&mut self, turn: &mut Turn<'_>, ids: &[TxnId], durability: Durability) {
+        let rises = |command: &Command| command.durability() < durability && command.status().is_committed();
+        let mut ids = ids.iter().copied().filter(|id| rises(self.known(*id)) && self.known(*id).scope().is_some());
+        let Some(first) = ids.next() else { return };
+        let others: Vec<TxnId> = ids.collect();
+        if !self.hooks.mutant(Mutant::DurabilityNotPersisted) {
+            let also_durable = (!others.is_empty()).then(|| others.clone());
+            turn.out.append(first, CommandDiff { also_durable, ..CommandDiff::durable(durability) });
         }
-        if let Err(why) = tracked.command.allows(&diff)
+        for id in std::iter::once(first).chain(others) {
+            self.change(turn, id, None, CommandDiff::durable(durability), false);
+        }
+    }
+
+    /// Looks the command up once, and derives from it all that the indexes need.
+    fn change(&mut self, turn: &mut Turn<'_>, id: TxnId, scope: Option<&Scope>, mut diff: CommandDiff, appends: bool) {
+        self.drain.highest = self.drain.highest.max(id.hlc());
+        let command = &mut self.commands.entry(id).or_default().command;
+        if matches!((command.scope(), scope), (None, _) | (Some(Scope::Part(_)), Some(Scope::Full(_)))) {
+            diff.scope = scope.cloned();
+        }
+        if let Err(why) = command.allows(&diff)
             && !self.hooks.has_mutant()
         {
             return self.violation(turn, id, &why);
         }
-        tracked.command.fold(&diff);
-        let is_over = tracked.command.status().is_terminal();
-        if let Some(at) = tracked.command.execute_at().filter(|_| diff.status == Some(Status::Applied)) {
+        command.fold(&diff);
+        let (is_over, execute_at) = (command.status().is_terminal(), command.execute_at());
+        let (is_unwatched, is_finished) = (needs_no_progress_check(command), is_done(command));
+        let scope = command.scope().cloned();
+        let known = scope.as_ref().map_or(&[][..], Scope::keys);
+        let own = known.iter().filter(|key| self.config.owns(id, key));
+        let mut entries: SmallVec<[_; 2]> = SmallVec::new();
+        own.for_each(|key| entries.push((key, Entry::project(id, command, key))));
+
+        if let Some(at) = execute_at.filter(|_| diff.status == Some(Status::Applied)) {
             self.latest_write = self.latest_write.max(at.hlc());
         }
         if let Some(promised) = diff.promised {
@@ -44,13 +71,27 @@ impl<H: Hooks> CommandStore<H> {
         if self.hooks.mutant(Mutant::PromiseNotPersisted) {
             (diff.promised, diff.accepted) = (None, None);
         }
-        let is_lost = diff.status.is_none() && diff.durability.is_some();
-        if !is_lost || !self.hooks.mutant(Mutant::DurabilityNotPersisted) {
+        if appends {
             turn.out.append(id, diff);
         }
-        self.index(turn, id);
-        self.update_watch(turn, id);
-        self.answer_waiters(turn, id);
+        for (key, entry) in entries {
+            self.index_entry(turn.now.mono, key, entry, execute_at);
+        }
+        if !self.transitive_keys.is_empty() {
+            self.index_transitive(turn, id, known, is_over);
+        }
+        if is_unwatched {
+            self.progress.done(id);
+            if is_finished {
+                self.finish(id);
+            }
+        } else if let Some(scope) = &scope {
+            let (node, topology) = (self.config.node, &self.config.topology);
+            self.progress.watch(id, scope, turn.now.mono, || index_in_home_shard(scope, node, topology));
+        }
+        if !self.waiters.is_empty() {
+            self.answer_waiters(turn, id);
+        }
         if is_over {
             self.release_ephemeral_reads(turn, id);
         }
@@ -62,16 +103,8 @@ impl<H: Hooks> CommandStore<H> {
         scope.map_or_else(SmallVec::new, |scope| self.own_keys(id, scope.keys()))
     }
 
-    /// Updates the command's entry at each of its keys, and wakes the transactions that it unblocks.
-    fn index(&mut self, turn: &mut Turn<'_>, id: TxnId) {
-        let Some(Tracked { command, .. }) = self.commands.get(&id) else { return };
-        let (scope, is_terminal) = (command.scope().cloned(), command.status().is_terminal());
-        let known = scope.as_ref().map_or(&[][..], Scope::keys);
-        for key in known {
-            if self.owns(id, key) {
-                self.index_at(turn, id, key);
-            }
-        }
+    /// Updates the command's entries at the keys outside `known` at which it is a dependency.
+    fn index_transitive(&mut self, turn: &mut Turn<'_>, id: TxnId, known: &[Key], is_terminal: bool) {
         if let Some(transitive_keys) = self.transitive_keys.get(&id).cloned() {
             for key in transitive_keys.iter().filter(|key| known.binary_search(key).is_err()) {
                 self.index_at(turn, id, key);
@@ -86,17 +119,25 @@ impl<H: Hooks> CommandStore<H> {
     pub(super) fn index_at(&mut self, turn: &mut Turn<'_>, id: TxnId, key: &Key) {
         let Some(tracked) = self.commands.get(&id) else { return };
         let entry = Entry::project(id, &tracked.command, key);
-        let execute_at = tracked.command.execute_at();
-        for unknown in self.enter(key, entry, execute_at) {
-            self.register_dep(unknown, key, turn.now.mono);
-        }
-        self.wake(key, turn.now.mono);
+        self.index_entry(turn.now.mono, key, entry, tracked.command.execute_at());
     }
 
-    /// Stores `entry` at `key` and updates the ledger. Returns the deps that were unknown at that key.
-    pub(super) fn enter(&mut self, key: &Key, entry: Entry, execute_at: Option<Timestamp>) -> Vec<TxnId> {
+    /// Stores `entry` at `key`, and wakes the transactions that it unblocks.
+    fn index_entry(&mut self, now: Micros, key: &Key, entry: Entry, execute_at: Option<Timestamp>) {
+        let (unknown, has_waiting) = self.enter(key, entry, execute_at);
+        for unknown in unknown {
+            self.register_dep(unknown, key, now);
+        }
+        if has_waiting {
+            self.wake(key, now);
+        }
+    }
+
+    /// Stores `entry` at `key` and updates the ledger. Returns the deps that were unknown at that key, and whether a
+    /// transaction is blocked there.
+    pub(super) fn enter(&mut self, key: &Key, entry: Entry, execute_at: Option<Timestamp>) -> (Vec<TxnId>, bool) {
         let (topology, node) = (&*self.config.topology, self.config.node);
-        let Some(shard) = topology.shard_index(key.routing) else { return Vec::new() };
+        let Some(shard) = topology.shard_index(key.routing) else { return (Vec::new(), true) };
         let cfk = match self.keys.get_mut(key) {
             Some(cfk) => cfk,
             None => self.keys.entry(key.clone()).or_default(),
@@ -105,13 +146,14 @@ impl<H: Hooks> CommandStore<H> {
             cfk.raise_max_conflict(at);
         }
         let (id, before) = (entry.id, cfk.get(entry.id).map(Entry::gc_state));
-        let gc_before = self.watermarks.gc_before_at(key);
-        let unknown = cfk.update(entry, |dep| dep.hlc() < gc_before || !topology.votes(node, dep.epoch(), key));
-        let after = cfk.get(id).map(Entry::gc_state);
+        let after = (before.is_some() || entry.status != EntryStatus::Transitive).then(|| entry.gc_state());
+        let is_below_gc = |id| self.watermarks.is_below_gc(id, key);
+        let unknown = cfk.update(entry, |dep| is_below_gc(dep) || !topology.votes(node, dep.epoch(), key));
+        paranoid!(after == cfk.get(id).map(Entry::gc_state), "the ledger would miscount {id}");
         if after.is_some() && topology.is_blocked(&topology.shards()[shard]) {
             super::sync_point::linger(&mut self.lingering, id, key);
         }
-        if id.hlc() >= gc_before {
+        if !is_below_gc(id) {
             self.ledger.change(shard, key, id, before, after);
         } else if after != Some(GcState::Open) {
             // The transaction arrived below the GC watermark and is now final, so no period would collect it.
@@ -120,7 +162,7 @@ impl<H: Hooks> CommandStore<H> {
         for unknown in &unknown {
             self.ledger.change(shard, key, *unknown, None, Some(GcState::Open));
         }
-        unknown
+        (unknown, cfk.has_waiting())
     }
 
     /// Adds and watches a `Transitive` entry for `id` at `key`. Returns false if it has an entry, is below the GC
@@ -155,7 +197,7 @@ impl<H: Hooks> CommandStore<H> {
             // The command is known from other keys, or replay has not indexed it yet. Its state applies to this key
             // too.
             let entry = Entry::project(id, command, key);
-            return self.enter(key, entry, None);
+            return self.enter(key, entry, None).0;
         }
         let scope = Scope::Part(Participants::of_keys(vec![key.clone()]));
         self.progress.watch_blocker(id, &scope, now);
@@ -174,20 +216,6 @@ impl<H: Hooks> CommandStore<H> {
                 let index = scope.map_or(0, |scope| self.index_in_home_shard(scope));
                 self.progress.reset_backoff(id, now, index);
             }
-        }
-    }
-
-    /// Watches an unfinished command, or stops watching a finished one and schedules its eviction.
-    fn update_watch(&mut self, turn: &mut Turn<'_>, id: TxnId) {
-        let Some(Tracked { command, .. }) = self.commands.get(&id) else { return };
-        if needs_no_progress_check(command) {
-            self.progress.done(id);
-            if is_done(command) {
-                self.finish(id);
-            }
-        } else if let Some(scope) = command.scope() {
-            let (node, topology) = (self.config.node, &self.config.topology);
-            self.progress.watch(id, scope, turn.now.mono, || index_in_home_shard(scope, node, topology));
         }
     }
 

@@ -290,3 +290,24 @@ fn a_slow_load_does_not_replace_a_command_that_finished_meanwhile() {
         assert!(replica.store.txn_ids().is_empty(), "the command is evicted after the load");
     }
 }
+
+#[test]
+fn one_record_makes_a_batch_durable_for_loads_and_restarts() {
+    let (mut replica, ids) = (Replica::evicting(), [X, X + 1, X + 2].map(id));
+    for id in ids {
+        replica.vote(id);
+        replica.applied(id, apply(b0(), id.as_timestamp(), deps(&[])));
+    }
+    assert_eq!(replica.inform_all_durable(vec![id(X + 9), ids[0], ids[1]]).len(), 1);
+    assert_eq!(replica.store.txn_ids(), [ids[2]]);
+
+    let loaded = replica.logged(ids[1]);
+    assert_eq!(loaded.durability(), Durability::NotDurable, "the record is under the first id");
+    assert_eq!(replica.effects(ids[1], check()), [Effect::Load { txn_id: ids[1] }]);
+    replica.read_back(ids[1], loaded);
+    assert_eq!(replica.command(ids[1]).durability(), Durability::Majority);
+
+    replica.restart();
+    let expected = [Durability::Majority, Durability::Majority, Durability::NotDurable];
+    assert_eq!(ids.map(|id| replica.command(id).durability()), expected);
+}

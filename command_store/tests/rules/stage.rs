@@ -200,8 +200,11 @@ impl Replica {
 
     /// Tells the store that a quorum has stored the outcome of `id`.
     pub(crate) fn inform_durable(&mut self, id: TxnId) {
-        let inform = InformDurable { durability: Durability::Majority, ids: vec![id] };
-        self.turn(StoreInput::InformDurable(inform));
+        self.inform_all_durable(vec![id]);
+    }
+
+    pub(crate) fn inform_all_durable(&mut self, ids: Vec<TxnId>) -> Vec<Effect> {
+        self.turn(StoreInput::InformDurable(InformDurable { durability: Durability::Majority, ids }))
     }
 
     /// Reports a link change for `peer`, and returns the time until the next progress check.

@@ -6,7 +6,7 @@
 use super::InputReader;
 use crate::{Outcome, Target, measure_memory};
 use auth::Payload;
-use protocol::codec::{DecodeError, decode, decode_diff, encode, encode_diff};
+use protocol::codec::{DecodeError, decode, decode_diff, encode, encode_diff, encode_for};
 use protocol::message::*;
 use protocol::*;
 use std::sync::Arc;
@@ -58,7 +58,7 @@ fn message(bytes: &[u8]) -> Outcome {
     match within_memory(bytes, || decode(bytes)) {
         Ok(message) => {
             let mut again = Vec::new();
-            encode(&message, &mut again);
+            encode_for(if bytes[1] == 1 { ClusterVersion::V1 } else { ClusterVersion::V2 }, &message, &mut again);
             let form = form_of(bytes, &again);
             assert!(decode(&again) == Ok(message), "the message does not round-trip: {}", again.escape_ascii());
             Outcome::of(&format!("message {} {form}", Outcome::letter(1 << (bytes[0] % 26))))
@@ -150,6 +150,11 @@ fn seeds() -> Vec<Vec<u8>> {
     let messages: Vec<Vec<u8>> = samples().iter().map(encoded).collect();
     let led = |kind: u8, bytes: &[u8]| [&[kind][..], bytes].concat();
     let mut seeds: Vec<Vec<u8>> = messages.iter().map(|bytes| led(0, bytes)).collect();
+    for message in samples() {
+        let mut bytes = vec![0];
+        encode_for(ClusterVersion::V2, &message, &mut bytes);
+        seeds.push(bytes);
+    }
     let payload: Vec<u8> =
         messages[..3].iter().flat_map(|bytes| [&(bytes.len() as u32).to_be_bytes()[..], bytes].concat()).collect();
     seeds.push(led(1, &led(3, &payload)));
@@ -195,14 +200,16 @@ fn outcome() -> Arc<protocol::Outcome> {
     Arc::new(protocol::Outcome { writes: vec![(key(1), Bytes::copy_of(b"w"))], result })
 }
 
-fn deltas() -> [CommandDiff; 2] {
+fn deltas() -> [CommandDiff; 4] {
     let full = CommandDiff {
         txn: Some(txn()),
         deps: Some((DepsKnown::Known, deps())),
         outcome: Some(outcome()),
         ..CommandDiff::default()
     };
-    [CommandDiff::default(), full]
+    let partial = CommandDiff { scope: Some(Scope::Part(Participants::of_keys(vec![key(2)]))), ..full.clone() };
+    let durable = CommandDiff { also_durable: Some(vec![id(1)]), ..CommandDiff::durable(Durability::Majority) };
+    [CommandDiff::default(), full, partial, durable]
 }
 
 fn samples() -> Vec<Message> {

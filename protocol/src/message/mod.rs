@@ -114,6 +114,13 @@ macro_rules! verb_enum {
             )+
         }
 
+        $(
+            impl $verb {
+                /// The kind byte.
+                pub const KIND: u8 = $kind;
+            }
+        )+
+
         impl $name {
             /// The kind bytes and names, for tests that go over all of them.
             pub const KINDS: &'static [(u8, &'static str)] = &[$(($kind, stringify!($verb))),+];

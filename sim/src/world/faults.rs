@@ -180,7 +180,7 @@ impl World<'_> {
             return;
         }
         self.counters.add(&FaultClass::Eviction.counter(), 1);
-        let logged = self.node(node).load(store, id);
+        let logged = self.node(node).logged(store, id);
         if known.as_ref() != Some(&logged) {
             self.ghost.violate(
                 "T-JRN",

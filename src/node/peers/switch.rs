@@ -16,11 +16,13 @@ use coordinator::actor::{Output, Statuses};
 use cql_server::PortGroup;
 use protocol::message::{CheckStatusReply, Message, Reply, ReplyVerb, Request, Unavailable, Verb};
 use protocol::{
-    Ballot, Epoch, Inbox, NodeClock, NodeId, NodeSet, ProgressCheck, StoreId, Tell, Topology, TxnId, codec,
+    Ballot, ClusterVersion, Epoch, Inbox, NodeClock, NodeId, NodeSet, ProgressCheck, StoreId, Tell, Topology, TxnId,
+    codec,
 };
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::{Arc, PoisonError};
+use tokio::sync::watch;
 use transport::SendError;
 
 /// The node state that the switch uses.
@@ -49,6 +51,9 @@ pub(crate) struct Switch {
     to_stores: Vec<Inbox<StoreInput>>,
     to_lanes: Vec<ToLane>,
     buffer: Vec<u8>,
+    /// The cluster version when it was last read. It never falls.
+    version: ClusterVersion,
+    versions: watch::Receiver<ClusterVersion>,
 }
 
 /// What one call sends to one worker.
@@ -71,6 +76,8 @@ impl Switch {
             to_stores: (0..slices.count()).map(|_| Vec::new()).collect(),
             to_lanes: lanes.iter().map(|_| ToLane::default()).collect(),
             buffer: Vec::new(),
+            version: ClusterVersion::V1,
+            versions: context.admission.cluster_version(),
             context,
         }
     }
@@ -240,7 +247,10 @@ impl Switch {
 
     fn encode(&mut self, message: &Message) {
         self.buffer.clear();
-        codec::encode(message, &mut self.buffer);
+        if self.version < ClusterVersion::LATEST {
+            self.version = *self.versions.borrow();
+        }
+        codec::encode_for(self.version, message, &mut self.buffer);
     }
 
     /// Queues the encoded message. If the link is full, the message is counted and dropped like a lost packet.
@@ -256,11 +266,11 @@ impl Switch {
         self.replica = None;
         let Workers { stores, lanes, .. } = &*self.context.workers;
         for (inbox, store) in self.to_stores.iter_mut().zip(stores).filter(|(inbox, _)| !inbox.is_empty()) {
-            store.do_send(Tell(std::mem::take(inbox)));
+            store.do_send(Tell(take_batch(inbox)));
         }
         for (ToLane { inputs, statuses, replies }, lane) in self.to_lanes.iter_mut().zip(lanes) {
             if !inputs.is_empty() {
-                lane.coordinator.do_send(Tell(std::mem::take(inputs)));
+                lane.coordinator.do_send(Tell(take_batch(inputs)));
             }
             if !statuses.is_empty() {
                 lane.coordinator.do_send(Tell(std::mem::take(statuses)));
@@ -270,6 +280,12 @@ impl Switch {
             }
         }
     }
+}
+
+/// The next batch is likely to be as long, and would otherwise grow in several steps.
+fn take_batch<T>(batch: &mut Vec<T>) -> Vec<T> {
+    let next = Vec::with_capacity(batch.len().next_power_of_two().clamp(8, 256));
+    std::mem::replace(batch, next)
 }
 
 /// Identifies the coordination if `message` is a request whose coordinator waits for every replica's reply.

@@ -1,0 +1,397 @@
+//! Version 2 of deltas and of the messages that every transaction sends: fixed fields, and each key only once.
+//!
+//! ```text
+//! count      LEB128, at most 5 bytes
+//! bytes      count | content
+//! list       count | items
+//! option     0, or 1 | value
+//! key        0 | group 1 | token 8 | table 4 | bytes, or n for the nth key that was written out, up to 8
+//! ballot     an option that is absent for zero
+//! time       an option that is absent for the id's own time
+//! route      list of keys | index of the home key 2
+//! deps       list of (key | list of (id 20 | unstable 1))
+//! request    id 20 | route | the verb's fields in order
+//! reply      id 20 | ballot | the verb's fields in order
+//! delta      a bit for each field that is set 2 | those fields in order
+//! ```
+//!
+//! Writing fails for a value that has no compact form. It is then written in version 1.
+
+use super::DecodeError;
+use crate::message::{
+    Accept, AcceptKind, AcceptOutcome, AcceptReply, Apply, ApplyOutcome, ApplyReply, Backlog, Commit, CommitOutcome,
+    CommitReply, EphemeralReadDeps, GetEphemeralReadDeps, INFORM_DURABLE, InformDurable, Message, PreAccept,
+    PreAcceptOk, ReadEphemeral, ReadOk, Reply, ReplyVerb, Request, Stable, StableKind, StableReply, Verb,
+};
+use crate::{
+    Ballot, Blob, Bytes, CommandDiff, Dep, DepSet, Deps, DepsKnown, Durability, Key, NodeId, NodeSet, Outcome, Route,
+    Scope, Status, TableId, Timestamp, Token, Txn, TxnId,
+};
+use smallvec::{Array, SmallVec};
+use std::sync::Arc;
+
+/// How many keys a later occurrence can refer to.
+const KNOWN_KEYS_MAX: usize = 8;
+
+/// Version 1 has each id once, however many keys depend on it, so it is shorter for more dependencies than this.
+const DEPS_MAX: usize = 64;
+
+struct Writer<'a> {
+    out: &'a mut Vec<u8>,
+    keys: SmallVec<[&'a Key; KNOWN_KEYS_MAX]>,
+    /// The time that need not be written.
+    own_time: Timestamp,
+}
+
+struct Reader<'a> {
+    rest: &'a [u8],
+    keys: SmallVec<[Key; KNOWN_KEYS_MAX]>,
+    own_time: Timestamp,
+}
+
+trait Field: Sized {
+    /// `None` if the value has no compact form.
+    fn put<'a>(&'a self, to: &mut Writer<'a>) -> Option<()>;
+
+    /// `None` if the bytes are invalid.
+    fn take(from: &mut Reader<'_>) -> Option<Self>;
+}
+
+impl<'a> Writer<'a> {
+    fn new(out: &'a mut Vec<u8>, id: TxnId) -> Self {
+        Self { out, keys: SmallVec::new(), own_time: id.as_timestamp() }
+    }
+
+    #[inline]
+    fn raw<const N: usize>(&mut self, bytes: [u8; N]) -> Option<()> {
+        self.out.extend_from_slice(&bytes);
+        Some(())
+    }
+
+    #[inline]
+    fn count(&mut self, count: usize) -> Option<()> {
+        let mut rest = u32::try_from(count).ok()?;
+        while rest >= 0x80 {
+            self.out.push(rest as u8 | 0x80);
+            rest >>= 7;
+        }
+        self.raw([rest as u8])
+    }
+
+    fn list<T: Field>(&mut self, items: &'a [T]) -> Option<()> {
+        self.count(items.len())?;
+        items.iter().try_for_each(|item| item.put(self))
+    }
+
+    #[inline]
+    fn time_unless(&mut self, usual: Timestamp, time: Timestamp) -> Option<()> {
+        self.raw([u8::from(time != usual)])?;
+        if time == usual { Some(()) } else { self.raw(time.to_bytes()) }
+    }
+}
+
+impl<'a> Reader<'a> {
+    #[inline]
+    fn raw<const N: usize>(&mut self) -> Option<&'a [u8; N]> {
+        let (bytes, rest) = self.rest.split_first_chunk()?;
+        self.rest = rest;
+        Some(bytes)
+    }
+
+    /// Fails unless the rest has that many items of `item_min` bytes, so that a forged count cannot exhaust memory.
+    #[inline]
+    fn count(&mut self, item_min: usize) -> Option<usize> {
+        let mut count = 0u64;
+        for shift in (0..35).step_by(7) {
+            let [byte] = *self.raw()?;
+            count |= u64::from(byte & 0x7f) << shift;
+            if byte < 0x80 {
+                return usize::try_from(count).ok().filter(|count| *count <= self.rest.len() / item_min);
+            }
+        }
+        None
+    }
+
+    fn few<A: Array<Item: Field>>(&mut self, item_min: usize) -> Option<SmallVec<A>> {
+        let count = self.count(item_min)?;
+        let mut items = SmallVec::with_capacity(count);
+        for _ in 0..count {
+            items.push(Field::take(self)?);
+        }
+        Some(items)
+    }
+
+    #[inline]
+    fn time_unless(&mut self, usual: Timestamp) -> Option<Timestamp> {
+        if bool::take(self)? { Timestamp::from_bytes(self.raw()?).ok() } else { Some(usual) }
+    }
+
+    fn id(&mut self) -> Option<TxnId> {
+        let id = TxnId::take(self)?;
+        self.own_time = id.as_timestamp();
+        Some(id)
+    }
+}
+
+/// Implements [`Field`] from the bodies of its two functions.
+macro_rules! field {
+    ($type:ty, |$value:ident, $to:ident| $put:expr, |$from:ident| $take:expr) => {
+        impl Field for $type {
+            #[inline]
+            fn put<'a>(&'a self, $to: &mut Writer<'a>) -> Option<()> {
+                let $value = self;
+                $put
+            }
+
+            #[inline]
+            fn take($from: &mut Reader<'_>) -> Option<Self> {
+                $take
+            }
+        }
+    };
+}
+
+macro_rules! integers {
+    ($($type:ty),+) => {
+        $(field!($type, |value, to| to.raw(value.to_be_bytes()), |from| from.raw().copied().map(Self::from_be_bytes));)+
+    };
+}
+
+macro_rules! numbered {
+    ($($type:ty),+) => {
+        $(field!($type, |value, to| to.raw([*value as u8]), |from| Self::try_from(u8::take(from)?).ok());)+
+    };
+}
+
+macro_rules! structs {
+    ($($type:ident { $($name:ident),+ })+) => {
+        $(field!(
+            $type,
+            |value, to| {
+                $(value.$name.put(to)?;)+
+                Some(())
+            },
+            |from| Some(Self { $($name: Field::take(from)?),+ })
+        );)+
+    };
+}
+
+integers!(u8, u16, u32, u64, i64);
+numbered!(AcceptKind, AcceptOutcome, ApplyOutcome, CommitOutcome, DepsKnown, Durability, StableKind, Status);
+
+field!(bool, |value, to| to.raw([u8::from(*value)]), |from| u8::take(from).filter(|it| *it < 2).map(|it| it == 1));
+field!(NodeId, |node, to| node.0.put(to), |from| u32::take(from).map(Self));
+field!(TxnId, |id, to| to.raw(id.to_bytes()), |from| Self::from_timestamp(Timestamp::from_bytes(from.raw()?).ok()?));
+field!(Timestamp, |time, to| to.time_unless(to.own_time, *time), |from| from.time_unless(from.own_time));
+field!(Ballot, |ballot, to| to.time_unless(Timestamp::NONE, ballot.as_timestamp()), |from| {
+    from.time_unless(Timestamp::NONE).map(Self::from_timestamp)
+});
+field!(Arc<Outcome>, |outcome, to| Outcome::put(outcome, to), |from| Outcome::take(from).map(Self::new));
+field!(NodeSet, |nodes, to| to.list(nodes.as_slice()), |from| from.few::<[NodeId; 4]>(4).map(Self::from_iter));
+field!(DepSet, |set, to| to.list(set.as_slice()), |from| {
+    let deps = from.few::<[Dep; 4]>(21)?;
+    deps.is_sorted_by(|one, next| one.id < next.id).then(|| Self::from_sorted(&deps))
+});
+
+field!(Bytes, |bytes, to| to.count(bytes.len()).map(|()| to.out.extend_from_slice(bytes)), |from| {
+    let length = from.count(1)?;
+    from.rest.split_off(..length).map(Self::copy_of)
+});
+
+field!(
+    Key,
+    |key, to| {
+        if let Some(index) = to.keys.iter().position(|known| *known == key) {
+            return to.raw([index as u8 + 1]);
+        }
+        if to.keys.len() < KNOWN_KEYS_MAX {
+            to.keys.push(key);
+        }
+        to.raw([0, key.routing.group])?;
+        key.routing.token.0.put(to)?;
+        key.table.0.put(to)?;
+        key.partition.put(to)
+    },
+    |from| {
+        if let Some(index) = u8::take(from)?.checked_sub(1) {
+            return from.keys.get(usize::from(index)).cloned();
+        }
+        let routing = crate::RoutingKey { group: u8::take(from)?, token: Token(i64::take(from)?) };
+        let key = Self { routing, table: TableId(u32::take(from)?), partition: Bytes::take(from)? };
+        if from.keys.len() < KNOWN_KEYS_MAX {
+            from.keys.push(key.clone());
+        }
+        Some(key)
+    }
+);
+
+field!(
+    Scope,
+    |scope, to| {
+        let route = scope.route().filter(|route| route.ranges().is_empty())?;
+        to.list(route.keys())?;
+        to.raw(route.home_index().to_be_bytes())
+    },
+    |from| Route::of_sorted(from.few(2)?, u16::take(from)?).map(Self::Full)
+);
+
+field!(Deps, |deps, to| if deps.ids().nth(DEPS_MAX).is_some() { None } else { to.list(deps.sets()) }, |from| {
+    let sets: SmallVec<[(Key, DepSet); 2]> = from.few(2)?;
+    sets.is_sorted_by(|one, next| one.0 < next.0).then(|| Self::from_sorted(sets))
+});
+
+impl<T: Field> Field for Option<T> {
+    fn put<'a>(&'a self, to: &mut Writer<'a>) -> Option<()> {
+        to.raw([u8::from(self.is_some())])?;
+        self.iter().try_for_each(|value| value.put(to))
+    }
+
+    fn take(from: &mut Reader<'_>) -> Option<Self> {
+        if bool::take(from)? { T::take(from).map(Some) } else { Some(None) }
+    }
+}
+
+impl<T: Field> Field for Vec<T> {
+    fn put<'a>(&'a self, to: &mut Writer<'a>) -> Option<()> {
+        to.list(self)
+    }
+
+    fn take(from: &mut Reader<'_>) -> Option<Self> {
+        from.few::<[T; 0]>(2).map(SmallVec::into_vec)
+    }
+}
+
+impl<A: Field, B: Field> Field for (A, B) {
+    fn put<'a>(&'a self, to: &mut Writer<'a>) -> Option<()> {
+        self.0.put(to)?;
+        self.1.put(to)
+    }
+
+    fn take(from: &mut Reader<'_>) -> Option<Self> {
+        Some((A::take(from)?, B::take(from)?))
+    }
+}
+
+structs! {
+    Dep { id, unstable }
+    Blob { kind, version, bytes }
+    Txn { body }
+    Outcome { writes, result }
+    Backlog { count, max_age, sum_age }
+    PreAccept { txn, coordinator_vote, coordinator_deps }
+    Accept { kind, ballot, execute_at, deps }
+    Commit { ballot, execute_at, deps, txn }
+    Stable { kind, ballot, execute_at, deps, txn, readers }
+    Apply { ballot, execute_at, deps, outcome, txn }
+    GetEphemeralReadDeps { txn, reader }
+    ReadEphemeral { txn, deps }
+    PreAcceptOk { witnessed_at, rejected, soft_reject, deps, deps_applied }
+    AcceptReply { outcome, promised, deps, committed_at }
+    CommitReply { outcome, promised }
+    StableReply { outcome, promised }
+    ReadOk { data }
+    ApplyReply { outcome, race }
+    EphemeralReadDeps { deps, data }
+    InformDurable { durability, ids }
+}
+
+/// Defines the functions that write and read the listed verbs.
+macro_rules! verbs {
+    ($type:ident, $put:ident, $take:ident, $($verb:ident),+) => {
+        fn $put<'a>(verb: &'a $type, to: &mut Writer<'a>) -> Option<()> {
+            match verb {
+                $($type::$verb(body) => body.put(to),)+
+                _ => None,
+            }
+        }
+
+        fn $take(kind: u8, from: &mut Reader<'_>) -> Option<$type> {
+            match kind {
+                $($verb::KIND => $verb::take(from).map($type::$verb),)+
+                _ => None,
+            }
+        }
+    };
+}
+
+verbs!(Verb, put_verb, take_verb, PreAccept, Accept, Commit, Stable, Apply, GetEphemeralReadDeps, ReadEphemeral);
+verbs!(
+    ReplyVerb,
+    put_reply,
+    take_reply,
+    PreAcceptOk,
+    AcceptReply,
+    CommitReply,
+    StableReply,
+    ReadOk,
+    ApplyReply,
+    EphemeralReadDeps
+);
+
+/// Appends the body of `message`. After a failure, `out` may have a part of it.
+pub(super) fn put_message(message: &Message, out: &mut Vec<u8>) -> Option<()> {
+    let to = &mut Writer::new(out, message.subject().unwrap_or(TxnId::NONE));
+    match message {
+        Message::Request(Request { txn_id, scope, verb }) => {
+            txn_id.put(to)?;
+            scope.put(to)?;
+            put_verb(verb, to)
+        }
+        Message::Reply(Reply { txn_id, ballot, verb }) => {
+            txn_id.put(to)?;
+            ballot.put(to)?;
+            put_reply(verb, to)
+        }
+        Message::InformDurable(inform) => inform.put(to),
+        Message::InformTraced(_) => None,
+    }
+}
+
+pub(super) fn take_message(kind: u8, body: &[u8]) -> Result<Message, DecodeError> {
+    whole(body, |from| {
+        Some(match kind {
+            INFORM_DURABLE => Message::InformDurable(Field::take(from)?),
+            ..64 => Message::Request(Request {
+                txn_id: from.id()?,
+                scope: Field::take(from)?,
+                verb: take_verb(kind, from)?,
+            }),
+            _ => {
+                Message::Reply(Reply { txn_id: from.id()?, ballot: Field::take(from)?, verb: take_reply(kind, from)? })
+            }
+        })
+    })
+}
+
+macro_rules! delta {
+    ($($bit:literal $name:ident),+) => {
+        /// Appends the body of `diff`. After a failure, `out` may have a part of it.
+        pub(super) fn put_diff(diff: &CommandDiff, out: &mut Vec<u8>) -> Option<()> {
+            let to = &mut Writer::new(out, TxnId::NONE);
+            to.raw((0 $(| u16::from(diff.$name.is_some()) << $bit)+).to_be_bytes())?;
+            $(diff.$name.iter().try_for_each(|value| value.put(to))?;)+
+            Some(())
+        }
+
+        pub(super) fn take_diff(body: &[u8]) -> Result<CommandDiff, DecodeError> {
+            whole(body, |from| {
+                let set = u16::take(from).filter(|set| set & !(0 $(| 1 << $bit)+) == 0)?;
+                Some(CommandDiff { $($name: if set & 1 << $bit == 0 { None } else { Some(Field::take(from)?) }),+ })
+            })
+        }
+    };
+}
+
+delta!(
+    0 status, 1 promised, 2 accepted, 3 scope, 4 txn, 5 execute_at, 6 rejected, 7 privileged_vote, 8 deps, 9 outcome,
+    10 durability, 11 also_durable
+);
+
+fn whole<T>(body: &[u8], take: impl FnOnce(&mut Reader<'_>) -> Option<T>) -> Result<T, DecodeError> {
+    let from = &mut Reader { rest: body, keys: SmallVec::new(), own_time: Timestamp::NONE };
+    match take(from) {
+        Some(value) if from.rest.is_empty() => Ok(value),
+        Some(_) => Err(DecodeError::Trailing),
+        None => Err(DecodeError::Body(format!("invalid or cut off at byte {}", body.len() - from.rest.len()))),
+    }
+}
