@@ -235,7 +235,7 @@ class BackupTest(OperationsTest):
         new.kill(1)
         self.assertEqual(restoring.wait(TIMEOUT_S), 1)
         self.assert_fails(1, "keyspace|table", "cql", *new.start().contacts(), "-e", "SELECT c FROM k.t")
-        self.assert_fails(1, "a restore needs a new cluster", *new.backup("restore", "restarted"))
+        self.assert_fails(1, "unfinished restore of another backup", *new.backup("restore", "restarted"))
         continued = self.box.attempt(*new.backup("restore", "b"))
         self.assertRegex(continued.stderr + continued.stdout, "(?s)continuing the restore after 8 .*is complete")
         self.assert_filled(new, 120)

@@ -96,7 +96,7 @@ impl Binder<'_> {
         let used = &self.tables[table].table;
         let key: Vec<&str> = used.partition_key().iter().map(|column| &*column.name).collect();
         let message = format!(
-            "the restriction on {name} requires filtering; restrict only primary key columns, including the whole partition key ({}), create an index, or add ALLOW FILTERING",
+            "the restriction on {name} requires filtering; restrict only primary key columns, including the whole partition key ({}), create an index (for =, a range or CONTAINS), or add ALLOW FILTERING",
             key.join(", ")
         );
         Error::invalid(relation.column.at, message)

@@ -47,6 +47,9 @@ pub(super) struct NodeStatus {
     /// The members that this node knows.
     #[serde(skip)]
     pub(super) members: Vec<Member>,
+    /// The replication factors of the users' keyspaces. It is empty if the node does not tell them.
+    #[serde(skip)]
+    pub(super) factors: Vec<usize>,
 }
 
 /// A row of `accord.nodes`.
@@ -165,12 +168,13 @@ async fn read_status(target: &mut Target, timeout: Duration) -> Result<NodeStatu
         reason: word(&own, 1)?,
         figures: Some(figures(&rows(&connection, "SELECT name, labels, value FROM accord.metrics").await?)?),
         peers: peers(&rows(&connection, PEERS).await?)?,
-        members: rows(&connection, MEMBERS).await?.iter().filter_map(member).collect(),
+        members: rows(&connection, MEMBERS).await?.iter().filter_map(member).collect(), factors: rows(&connection, KEYSPACES).await.map(|rows| rows.iter().filter_map(factor).collect()).unwrap_or_default(),
     };
     target.link = Link::Open(connection);
     Ok(status)
 }
 
+const KEYSPACES: &str = "SELECT keyspace_name, toJson(replication) FROM system_schema.keyspaces";
 const MEMBERS: &str = r#"SELECT node, client_address, "token" FROM accord.nodes"#;
 const PEERS: &str = "SELECT node, connected, clock_lead_us, queued_bytes, dropped_messages, failure FROM accord.peers";
 
@@ -189,6 +193,12 @@ fn number(row: &Row<'_>, at: usize) -> Result<Option<i64>, String> {
 
 fn member(row: Row<'_>) -> Option<Member> {
     Some(Member { id: row.int(0).ok()??.try_into().ok()?, address: word(&row, 1).ok()??, token: number(&row, 2).ok()? })
+}
+
+fn factor(row: Row<'_>) -> Option<usize> {
+    word(&row, 0).ok()?.filter(|name| !matches!(name.as_str(), "accord" | "system") && !name.starts_with("system_"))?;
+    let options: BTreeMap<String, String> = serde_json::from_str(&word(&row, 1).ok()??).ok()?;
+    Some(options.values().filter_map(|value| value.parse::<u8>().ok()).map(usize::from).sum())
 }
 
 fn peers(rows: &Rows) -> Result<Vec<Peer>, String> {

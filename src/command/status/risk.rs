@@ -6,7 +6,7 @@ use serde::Serialize;
 /// The cluster's remaining fault tolerance.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(super) struct Risk {
-    /// Some keys of the largest replication factor have no quorum now.
+    /// Some keys have no quorum now.
     pub(super) is_stopped: bool,
     /// Nodes whose failure alone would stop writes to some keys.
     pub(super) next: Vec<u32>,
@@ -14,15 +14,14 @@ pub(super) struct Risk {
     pub(super) text: String,
 }
 
-/// Evaluates the largest replication factor. Keyspaces with a smaller one lose their quorum sooner.
-pub(super) fn risk(topology: &Topology, up: &[NodeId]) -> Risk {
+/// Evaluates the keyspaces' replication `factors`, or the largest possible one if there are none.
+pub(super) fn risk(topology: &Topology, factors: &[usize], up: &[NodeId]) -> Risk {
     let all: Vec<NodeId> = topology.nodes().iter().map(|(node, _)| *node).collect();
+    let largest = all.len().min(protocol::GROUP_MAX);
+    let is_used = |factor| factors.iter().any(|used| largest.min(*used) == factor) || (factors.is_empty() && factor == largest);
     let lost = |without: Option<NodeId>| {
-        let shards = topology
-            .shards()
-            .iter()
-            .filter(|shard| usize::from(shard.range.group) == all.len().min(protocol::GROUP_MAX));
-        let is_short = |nodes: &protocol::NodeSet| {
+        let shards = topology.shards().iter().filter(|shard| is_used(usize::from(shard.range.group)));
+let is_short = |nodes: &protocol::NodeSet| {
             let alive = nodes.iter().filter(|node| up.contains(node) && Some(*node) != without).count();
             alive < quorum::slow_quorum(nodes.len())
         };
@@ -58,11 +57,13 @@ mod tests {
     use super::*;
     use protocol::Epoch;
 
-    fn of(count: u32, up: &[u32]) -> Risk {
+    fn of(count: u32, up: &[u32]) -> Risk { with_factors(count, &[], up) }
+
+fn with_factors(count: u32, factors: &[usize], up: &[u32]) -> Risk {
         let tokens = Topology::even_tokens(count as usize);
         let nodes: Vec<_> = (1..=count).map(NodeId).zip(tokens).collect();
         let up: Vec<NodeId> = up.iter().copied().map(NodeId).collect();
-        risk(&Topology::ring(Epoch(1), &nodes).expect("a ring"), &up)
+        risk(&Topology::ring(Epoch(1), &nodes).expect("a ring"), factors, &up)
     }
 
     #[test]
@@ -73,6 +74,13 @@ mod tests {
         assert_eq!(one_down.next, [2, 3]);
         let stopped = of(3, &[2]);
         assert!(stopped.is_stopped && stopped.text.contains("writes are stopped"), "{}", stopped.text);
+    }
+
+    #[test]
+    fn the_factors_of_the_keyspaces_decide() {
+        assert_eq!(with_factors(3, &[3, 1], &[1, 2, 3]).next, [1, 2, 3]);
+        assert!(with_factors(3, &[1], &[1, 2]).is_stopped);
+        assert_eq!(with_factors(6, &[3], &[2, 3, 4, 5, 6]).next, [2, 3, 5, 6]);
     }
 
     #[test]
