@@ -174,6 +174,7 @@ def main() -> None:
         os.environ["ACCORDD_BENCH_RSA_KEY"] = key.name
         results = [result for columns in args.columns for result in sweep(args, variants, columns)]
     print(table(results))
+    args.plot.parent.mkdir(parents=True, exist_ok=True)
     args.plot.write_text(plot(results))
     print(f"wrote {args.plot}")
 
