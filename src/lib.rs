@@ -11,6 +11,7 @@ pub mod entropy;
 mod error;
 mod lock;
 mod logging;
+pub mod memory;
 pub mod node;
 
 pub use error::Error;

@@ -3,11 +3,12 @@
 //! Exit code 0 means success, 1 a failure, and 2 invalid arguments or configuration. Some sub-commands define other
 //! codes in their help.
 
-mod memory;
-
-use accordd::{Error, command};
+use accordd::{Error, command, memory};
 use clap::{CommandFactory, Parser, Subcommand};
 use std::process::ExitCode;
+
+#[global_allocator]
+static ALLOCATOR: memory::Allocator = memory::Allocator;
 
 /// A leaderless, strictly serializable transactional store that speaks CQL.
 #[derive(Debug, Parser)]

@@ -196,7 +196,7 @@ impl Report {
     fn of(cluster: String, topology: &Topology, nodes: Vec<NodeStatus>) -> Self {
         let voters: Vec<NodeId> = nodes.iter().filter(|node| node.votes()).map(|node| NodeId(node.id)).collect();
         let factors = nodes.iter().find(|node| node.ready).map_or(&[][..], |node| &node.factors);
-let (up, writes) = (nodes.iter().filter(|node| node.up).count(), risk(topology, factors, &voters));
+        let (up, writes) = (nodes.iter().filter(|node| node.up).count(), risk(topology, factors, &voters));
         let level = if up == 0 { Level::Unreachable } else { Level::Well };
         let (down, caught_lying) = (nodes.len() - up, Caught::all(&nodes));
         let mut report = Self { cluster, level, up, down, writes, problems: Vec::new(), caught_lying, nodes };

@@ -168,7 +168,11 @@ async fn read_status(target: &mut Target, timeout: Duration) -> Result<NodeStatu
         reason: word(&own, 1)?,
         figures: Some(figures(&rows(&connection, "SELECT name, labels, value FROM accord.metrics").await?)?),
         peers: peers(&rows(&connection, PEERS).await?)?,
-        members: rows(&connection, MEMBERS).await?.iter().filter_map(member).collect(), factors: rows(&connection, KEYSPACES).await.map(|rows| rows.iter().filter_map(factor).collect()).unwrap_or_default(),
+        members: rows(&connection, MEMBERS).await?.iter().filter_map(member).collect(),
+        factors: rows(&connection, KEYSPACES)
+            .await
+            .map(|rows| rows.iter().filter_map(factor).collect())
+            .unwrap_or_default(),
     };
     target.link = Link::Open(connection);
     Ok(status)

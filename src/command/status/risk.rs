@@ -18,10 +18,11 @@ pub(super) struct Risk {
 pub(super) fn risk(topology: &Topology, factors: &[usize], up: &[NodeId]) -> Risk {
     let all: Vec<NodeId> = topology.nodes().iter().map(|(node, _)| *node).collect();
     let largest = all.len().min(protocol::GROUP_MAX);
-    let is_used = |factor| factors.iter().any(|used| largest.min(*used) == factor) || (factors.is_empty() && factor == largest);
+    let is_used =
+        |factor| factors.iter().any(|used| largest.min(*used) == factor) || (factors.is_empty() && factor == largest);
     let lost = |without: Option<NodeId>| {
         let shards = topology.shards().iter().filter(|shard| is_used(usize::from(shard.range.group)));
-let is_short = |nodes: &protocol::NodeSet| {
+        let is_short = |nodes: &protocol::NodeSet| {
             let alive = nodes.iter().filter(|node| up.contains(node) && Some(*node) != without).count();
             alive < quorum::slow_quorum(nodes.len())
         };
@@ -57,9 +58,11 @@ mod tests {
     use super::*;
     use protocol::Epoch;
 
-    fn of(count: u32, up: &[u32]) -> Risk { with_factors(count, &[], up) }
+    fn of(count: u32, up: &[u32]) -> Risk {
+        with_factors(count, &[], up)
+    }
 
-fn with_factors(count: u32, factors: &[usize], up: &[u32]) -> Risk {
+    fn with_factors(count: u32, factors: &[usize], up: &[u32]) -> Risk {
         let tokens = Topology::even_tokens(count as usize);
         let nodes: Vec<_> = (1..=count).map(NodeId).zip(tokens).collect();
         let up: Vec<NodeId> = up.iter().copied().map(NodeId).collect();

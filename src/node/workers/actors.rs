@@ -2,6 +2,7 @@
 
 use super::{Batcher, ToWorker, Worker, Workers};
 use crate::clock::Clock;
+use crate::memory::RecentBlocks;
 use crate::node::clients::{ClusterView, ToPort};
 use crate::node::peers::admission::Admission;
 use crate::node::peers::switch::{SharedSwitch, Switch, SwitchContext};
@@ -110,6 +111,7 @@ impl Parts {
             log: Arc::clone(&self.log),
             admission: Arc::clone(admission),
             time: *time,
+            _recent_blocks: RecentBlocks::keep(),
         };
         (Rc::new(worker), mailboxes.worker, mailboxes.port)
     }

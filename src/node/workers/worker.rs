@@ -2,6 +2,7 @@
 
 use super::{Batcher, Lane, Workers};
 use crate::clock::Clock;
+use crate::memory::RecentBlocks;
 use crate::node::clients::answers::{reason, to_answer, txn_outcome};
 use crate::node::clients::backend::NodeBackend;
 use crate::node::clients::{ClusterView, ToPort};
@@ -54,6 +55,7 @@ pub(crate) struct Worker {
     pub(super) log: Arc<NodeLog>,
     pub(crate) admission: Arc<Admission>,
     pub(crate) time: Clock,
+    pub(super) _recent_blocks: RecentBlocks,
 }
 
 impl Worker {
