@@ -143,7 +143,9 @@ impl Manifest {
 
     /// Reads what [`Self::seal`] has written.
     pub fn open<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
-        let damaged = |error: serde_json::Error| format!("the file is damaged at line {}, or is not from an accordd backup", error.line());
+        let damaged = |error: serde_json::Error| {
+            format!("the file is damaged at line {}, or is not from an accordd backup", error.line())
+        };
         let Sealed { format, .. } = serde_json::from_slice::<Sealed<serde::de::IgnoredAny>>(bytes).map_err(damaged)?;
         if format != FORMAT {
             return Err(format!("the file has format {format}; use the accordd that wrote it, or a later one"));

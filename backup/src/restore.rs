@@ -88,7 +88,9 @@ impl Restore {
                 "this restore was begun with another --replication-factor, or the schema has changed since".to_owned()
             }
             Some(name) if name.starts_with("restoring_") => {
-                format!("{name} is from the unfinished restore of another backup; finish that one, or use a new cluster")
+                format!(
+                    "{name} is from the unfinished restore of another backup; finish that one, or use a new cluster"
+                )
             }
             Some(name) => format!("the cluster has the keyspace {name}; a restore needs a new cluster"),
             None => "the cluster has had tables; a restore needs a new cluster".to_owned(),

@@ -397,11 +397,7 @@ impl Binder<'_> {
         let (at, spec) = self.column_reference(reference, "an assignment")?;
         if !wanted.ty.accepts(&spec.ty) {
             let (from, to) = (spec.ty.cql_name(), wanted.ty.cql_name());
-            let advice = if [&spec.ty, &wanted.ty].into_iter().all(is_number) {
-                "; convert it with CAST"
-            } else {
-                ""
-            };
+            let advice = if [&spec.ty, &wanted.ty].into_iter().all(is_number) { "; convert it with CAST" } else { "" };
             let message = format!(
                 "{} is of type {from} and cannot be assigned to column {} of type {to}{advice}",
                 spec.name, wanted.name
