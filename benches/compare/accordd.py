@@ -5,8 +5,9 @@ import secrets
 import shutil
 import subprocess
 import time
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from dataclasses import replace
+from http.client import HTTPConnection
 from pathlib import Path
 
 from .subject import HOST, ROOT, CqlSubject, Figures, Load, claim, run
@@ -52,7 +53,7 @@ class Accordd(CqlSubject):
             text += f'client_addr = "{contact}"\n'
         (folder / "cluster.toml").write_text(text)
         run(binary, "keygen", "--config=cluster.toml", cwd=folder)
-        self.pids = []
+        self.pids, self.metrics_ports = [], [port + node + METRICS_PORT for node in ids]
         for node in ids:
             command = [str(binary), "serve", "--config=cluster.toml", f"--node={node}"]
             log = stack.enter_context((folder / f"{node}.log").open("w"))
@@ -65,6 +66,15 @@ class Accordd(CqlSubject):
                 raise RuntimeError(f"{self.name} did not start:\n{(folder / '1.log').read_text()[-2000:]}")
             time.sleep(0.2)
         super().__init__(driver, folder, contacts, customers)
+
+    def metrics(self, *prefixes: str) -> tuple[int, ...]:
+        """For each prefix, the sum of the samples of all nodes that start with it."""
+        lines = list[str]()
+        for port in self.metrics_ports:
+            with closing(HTTPConnection(HOST, port)) as connection:
+                connection.request("GET", "/metrics")
+                lines += connection.getresponse().read().decode().splitlines()
+        return tuple(sum(int(line.split()[-1]) for line in lines if line.startswith(it)) for it in prefixes)
 
     def thread_times(self) -> list[dict[str, int]]:
         """For each node, the CPU time of each thread in clock ticks."""
