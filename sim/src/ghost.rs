@@ -116,7 +116,13 @@ impl Ghost {
             Verb::Forget(forget) => {
                 self.gc_watermarks.extend(forget.ranges.iter().map(|range| (*range, forget.bound)));
             }
-            Verb::Stable(stable) => self.on_stable_sent(id, stable.kind, ballot, groups),
+            Verb::Stable(stable) => {
+                // Below a shard's floor, the placement that voted may be retired, and no replica acts on the message.
+                let shard = |key: &Key| self.topologies.get(&node).and_then(|topology| topology.shard_of(key.routing));
+                let is_open = |key: &Key| shard(key).is_none_or(|shard| id.hlc() >= shard.gc_floor);
+                let open = Vec::from_iter(groups.iter().filter(|group| group.keys.iter().any(is_open)).cloned());
+                self.on_stable_sent(id, stable.kind, ballot, &open);
+            }
             Verb::NotAccept(_) => self.on_invalidation_decided(id, groups),
             Verb::Accept(accept) if accept.execute_at < id.as_timestamp() => {
                 self.violate("I18", format!("{id} proposed at {}, before its id", accept.execute_at));
@@ -468,9 +474,10 @@ impl Ghost {
         }
     }
 
-    /// Whether `id` is below the garbage-collection watermark of any range.
+    /// Whether `id` is below the garbage-collection watermark of any range. A new shard starts with one.
     pub(crate) fn is_old(&self, id: TxnId) -> bool {
-        self.gc_watermarks.iter().any(|(_, bound)| id.hlc() < *bound)
+        let floors = self.topologies.values().flat_map(|topology| topology.shards()).map(|shard| shard.gc_floor);
+        self.gc_watermarks.iter().map(|(_, bound)| *bound).chain(floors).any(|bound| id.hlc() < bound)
     }
 
     /// Whether a watermark on `key` separates `earlier` from `later`, so that `later` may omit it as a dependency.
