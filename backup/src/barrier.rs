@@ -3,8 +3,8 @@
 //! The nodes have pinned their row files and record later writes. They are probed in rounds, and each round starts after
 //! the previous one has ended.
 //!
-//! The first round gives the point: just above every execution time that a majority of each shard has seen. That is above
-//! the pinned rows, and above every transaction that was acknowledged earlier.
+//! The first round gives the point: above the nodes' clocks, and every execution time that a majority of each shard has
+//! seen. That is above the pinned rows, and above every transaction that was acknowledged earlier.
 //!
 //! A node is *steady* if it has no unfinished transaction below the point, and has applied none since the previous round.
 //! Take a transaction below the point that was committed before the last round began. A majority of each of its shards
@@ -19,6 +19,10 @@ use std::collections::BTreeMap;
 
 /// How long to wait for all nodes before a majority is enough. Each further node lets the copy survive a failure.
 const LAGGARD_WAIT: Micros = Micros::from_secs(5);
+
+/// How far the point is ahead of every node, in microseconds. The clock of a restarted node is ahead of real time and
+/// only counts. It must not pass the point before the others, or the backup could have a write and lack an earlier one.
+const LEAD: u64 = 250_000;
 
 /// What to do after a round of probes.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -57,7 +61,7 @@ impl Barrier {
         });
         self.coverage.check(&probes.keys().copied().collect())?;
         let Some((point, chosen_at)) = self.point else {
-            let point = Hlc(probes.values().map(|probe| probe.highest.0).max().unwrap_or(0).saturating_add(1));
+            let point = Hlc(probes.values().map(|probe| probe.highest.0).max().unwrap_or(0).saturating_add(LEAD));
             // No node has zero stores, so none is steady in the next round.
             (self.point, self.writes) = (Some((point, now)), probes.keys().map(|node| (*node, Vec::new())).collect());
             return Ok(Step::Probe(point));
@@ -107,7 +111,7 @@ mod tests {
     #[test]
     fn the_point_is_above_every_node_and_needs_two_equal_rounds() {
         let (mut barrier, now) = (barrier(), Micros(0));
-        assert_eq!(barrier.step(now, round(|_| Some((0, 0)))), Ok(Step::Probe(Hlc(6))));
+        assert_eq!(barrier.step(now, round(|_| Some((0, 0)))), Ok(Step::Probe(Hlc(5 + LEAD))));
         assert_eq!(frozen(barrier.step(now, round(|_| Some((0, 0))))), None);
         assert_eq!(frozen(barrier.step(now, round(|id| Some((0, u64::from(id == 2)))))), None);
         assert_eq!(frozen(barrier.step(now, round(|id| Some((0, u64::from(id == 2)))))), Some(vec![1, 2, 3, 4, 5]));

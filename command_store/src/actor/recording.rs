@@ -52,7 +52,7 @@ impl<L: Log> Handler<StartRecording> for CommandStoreActor<L> {
 }
 
 /// Limits a recording to the writes below a point, if one is given. Returns their number with the store's state at the
-/// same instant, or `None` if the recording was abandoned.
+/// same instant, or `None` if the recording was abandoned. The highest time includes the node's clock.
 #[derive(Message)]
 #[rtype(result = "Option<(u64, Cut)>")]
 pub struct ProbeRecording(pub u64, pub Option<Hlc>);
@@ -67,7 +67,9 @@ impl<L: Log> Handler<ProbeRecording> for CommandStoreActor<L> {
                 recording.point = point;
                 recording.writes.retain(|(at, _)| at.hlc() < point);
             }
-            (recording.writes.len() as u64, self.machine.cut(recording.point))
+            let cut = self.machine.cut(recording.point);
+            let highest = cut.highest.max(self.clock.read((self.callbacks.now)()));
+            (recording.writes.len() as u64, Cut { highest, ..cut })
         }))
     }
 }

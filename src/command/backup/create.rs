@@ -183,7 +183,7 @@ impl Creation<'_> {
             }
             match attempt? {
                 Ok(progress) => {
-                    eprintln!("backup {id} holds the transactions before {}", date(progress.manifest.point_us));
+                    eprintln!("backup {id} has its point at {}", date(progress.manifest.point_us));
                     return Ok(progress);
                 }
                 Err(why) if Instant::now() >= deadline => {
