@@ -103,6 +103,28 @@ fn a_failing_expression_writes_nothing_unless_its_branch_is_skipped() {
 }
 
 #[test]
+fn a_single_false_condition_skips_expressions_and_ttls() {
+    let mut world = world();
+    for write in ["UPDATE t SET v = a.v / (b.v - 3) WHERE p = 9;", "UPDATE t USING TTL -a.v SET v = 2 WHERE p = 9;"] {
+        assert_eq!(world.rows_of(&txn(&format!("SELECT a.v + 1; IF b.v != 3 THEN {write} END IF"))), [["11"]]);
+        assert_eq!(world.error(&txn(&format!("IF b.v = 3 THEN {write} END IF"))).class, Class::Invalid);
+    }
+    assert_eq!(written(&mut world, "v"), "");
+}
+
+#[test]
+fn a_list_index_refers_to_the_list_before_a_deletion_of_its_row() {
+    let mut world = world();
+    world.ok("CREATE TABLE lists (p int PRIMARY KEY, l list<int>)");
+    world.ok("INSERT INTO lists (p, l) VALUES (1, [1, 2, 3])");
+    let edit =
+        |index: i32| txn(&format!("DELETE FROM lists WHERE p = 1; UPDATE lists SET l[{index}] = 7 WHERE p = 1;"));
+    assert_eq!(world.error(&edit(3)).class, Class::Invalid);
+    world.ok(&edit(1));
+    assert_eq!(world.rows_of("SELECT toJson(l) FROM lists WHERE p = 1"), [["[7]"]]);
+}
+
+#[test]
 fn a_ttl_is_a_constant_or_comes_from_a_reference() {
     let mut world = world();
     world.ok(&txn("UPDATE t USING TTL 100 SET v = 1 WHERE p = 9; UPDATE t USING TTL a.v SET big = 1 WHERE p = 9;"));

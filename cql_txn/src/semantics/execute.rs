@@ -14,10 +14,11 @@ use std::borrow::Cow;
 /// Executes `plan`. On an error the transaction is rejected and writes nothing.
 pub(super) fn run(plan: &Plan<'_>, at: Timestamp, data: &[(Key, Bytes)]) -> Result<Execution, Error> {
     let slots = Slots::open(plan, data, at)?;
-    let decided = plan.steps.logic.as_ref().map(|logic| Decided::of(plan, logic, &slots)).transpose()?;
+    let is_applied = all_hold(plan, &slots)?;
+    let decided = plan.steps.logic.as_ref().map(|logic| Decided::of(plan, logic, &slots, is_applied)).transpose()?;
     let resolved = decided.as_ref().map(|decided| decided.resolve(plan)).transpose()?;
     let plan = resolved.as_ref().unwrap_or(plan);
-    let is_applied = all_hold(plan, &slots)?;
+
     let (writes, warnings) = if is_applied { writes::build(plan, &slots, at)? } else { Default::default() };
     let writes = writes.into_iter().map(|(key, write)| (data[key].0.clone(), write.into())).collect();
     let computed = decided.as_ref().and_then(|decided| decided.result(&warnings));

@@ -14,12 +14,14 @@ use std::borrow::Cow;
 /// The values that a transaction needs. Those of branches that are not taken are never computed, so they cannot fail.
 pub(super) struct Decided<'p> {
     logic: &'p Logic,
+    /// Whether the plan's own conditions hold. If not, no write applies.
+    is_applied: bool,
     is_taken: Vec<bool>,
     values: Vec<Option<Option<Vec<u8>>>>,
 }
 
 impl<'p> Decided<'p> {
-    pub(super) fn of(plan: &Plan<'_>, logic: &'p Logic, slots: &Slots<'_>) -> Result<Self, Error> {
+    pub(super) fn of(plan: &Plan<'_>, logic: &'p Logic, slots: &Slots<'_>, is_applied: bool) -> Result<Self, Error> {
         let inputs: Vec<Datum<'_>> = logic
             .inputs
             .iter()
@@ -33,14 +35,14 @@ impl<'p> Decided<'p> {
         let (mut evaluator, failed) = (Evaluator::default(), |why| Error::invalid(At::NOWHERE, why));
         let (mut is_taken, mut is_decided) = (Vec::<bool>::new(), vec![false; logic.branches.len()]);
         for branch in &logic.branches {
-            let mut holds = branch.parent.is_none_or(|parent| is_taken[parent]) && !is_decided[branch.block];
+            let mut holds = branch.parent.map_or(is_applied, |parent| is_taken[parent]) && !is_decided[branch.block];
             if let Some(condition) = branch.condition.filter(|_| holds) {
                 holds = evaluator.holds(&logic.values[condition], &inputs).map_err(failed)?;
             }
             is_decided[branch.block] |= holds;
             is_taken.push(holds);
         }
-        let mut decided = Self { logic, is_taken, values: vec![None; logic.values.len()] };
+        let mut decided = Self { logic, is_applied, is_taken, values: vec![None; logic.values.len()] };
         let mut needed = logic.returned.clone();
         for (write, ttl) in decided.applying(&plan.steps.writes) {
             let computed = write
@@ -64,8 +66,10 @@ impl<'p> Decided<'p> {
     /// The writes of the branches that are taken, each with the index of its computed TTL.
     fn applying<'w, W>(&self, writes: &'w [W]) -> impl Iterator<Item = (&'w W, Option<usize>)> {
         let statements = self.logic.statements.iter().flat_map(|of| std::iter::repeat_n(of, of.writes as usize));
-        let applying =
-            writes.iter().zip(statements).filter(|(_, of)| of.branch.is_none_or(|branch| self.is_taken[branch]));
+        let applying = writes
+            .iter()
+            .zip(statements)
+            .filter(|(_, of)| of.branch.map_or(self.is_applied, |branch| self.is_taken[branch]));
         applying.map(|(write, of)| (write, of.ttl))
     }
 

@@ -7,7 +7,7 @@
 use super::candidate::{Candidate, Deleted, Stamp, Time};
 use super::elements::Elements;
 use super::stored::{RowId, Stored};
-use super::tombstones::BEFORE_ASSIGNMENTS;
+
 use super::{Building, invalid};
 use crate::error::Error;
 use crate::plan::{Assigned, ColumnRef, Header, Op, Part, PlanColumn, PlanWrite, WriteKind};
@@ -144,11 +144,8 @@ impl<'p> Building<'p> {
     /// The outcome of the operations on a non-frozen collection or user type.
     fn collection(&self, target: &Target<'p>, stored: &Stored<'p>) -> Result<Vec<CellWrite>, String> {
         let mut elements = Elements::new(&target.column.ty, self.at, target.deleted, stored.deleted(target.row));
-        // BEGIN TRANSACTION deletes before it assigns, so there a list index cannot refer to a deleted element.
-        if target.deleted.own != Some(BEFORE_ASSIGNMENTS) {
-            let until = target.operations.iter().map(|operation| operation.stamp.until).max();
-            elements.load(stored.cells(target.row, target.index), until.unwrap_or_default())?;
-        }
+        let until = target.operations.iter().map(|operation| operation.stamp.until).max();
+        elements.load(stored.cells(target.row, target.index), until.unwrap_or_default())?;
         for statement in target.operations.chunk_by(|one, next| one.write == next.write) {
             elements.begin_statement();
             for Operation { stamp, assigned, .. } in statement {

@@ -9,7 +9,7 @@ use crate::row::{RangeWrite, Retention};
 use std::collections::BTreeMap;
 
 /// The timestamp of a deletion in BEGIN TRANSACTION, which precedes the transaction's assignments.
-pub(super) const BEFORE_ASSIGNMENTS: Time = Time::MIN;
+const BEFORE_ASSIGNMENTS: Time = Time::MIN;
 
 /// The deletions of a plan.
 #[derive(Default)]

@@ -1,12 +1,11 @@
 //! Generates assignments: plain values, arithmetic and collection operations.
 
 use super::Draw;
-use crate::cql::reference::PartitionId;
 use crate::cql::table::{Column, draw_element_key};
 use crate::cql::value::{Given, Type, Value};
 
 impl Draw<'_> {
-    pub(super) fn assignment(&mut self, places: &[PartitionId], column: &Column) {
+    pub(super) fn assignment(&mut self, column: &Column) {
         let (name, ty) = (&column.name, &column.ty);
         if ty.is_number() && self.allows_arithmetic && self.percent(70) {
             let sign = if self.percent(60) { '+' } else { '-' };
@@ -22,7 +21,7 @@ impl Draw<'_> {
             return self.operand(ty, 30);
         }
         if ty.is_collection() && self.percent(75) {
-            return self.collection(places, name, ty);
+            return self.collection(name, ty);
         }
         self.emit(&format!("{name} = "));
         self.new_value(ty);
@@ -36,13 +35,9 @@ impl Draw<'_> {
         }
     }
 
-    fn collection(&mut self, places: &[PartitionId], name: &str, ty: &Type) {
+    fn collection(&mut self, name: &str, ty: &Type) {
         let is_list = matches!(ty, Type::List(_));
-        let may_put = match ty {
-            Type::List(_) => places.iter().all(|place| !self.deleted.contains(place)),
-            Type::Map(_) => true,
-            _ => false,
-        };
+        let may_put = !matches!(ty, Type::Set(_));
         match self.rng.index(8) {
             0 | 1 => {
                 self.emit(&format!("{name} += "));
@@ -67,10 +62,10 @@ impl Draw<'_> {
                 self.drawn_value(&if sign == '+' { ty.clone() } else { ty.subtracted() });
             }
             _ if may_put => {
-                self.element(places, name, ty, 0);
+                self.element(name, ty, 0);
                 if self.percent(30) {
                     self.emit(", ");
-                    self.element(places, name, ty, 1);
+                    self.element(name, ty, 1);
                 }
             }
             _ => {
@@ -81,22 +76,17 @@ impl Draw<'_> {
     }
 
     /// Appends `column[key]`. For a list the index is `nth`, so that the indices of one statement differ.
-    fn element_name(&mut self, places: &[PartitionId], name: &str, ty: &Type, nth: i32) {
+    fn element_name(&mut self, name: &str, ty: &Type, nth: i32) {
         let Some((_, key)) = ty.element() else { return };
-        let key = if let Type::List(_) = ty {
-            self.indexed.extend(places.iter().cloned());
-            Value::Int(nth)
-        } else {
-            draw_element_key(self.rng, ty, key)
-        };
+        let key = if let Type::List(_) = ty { Value::Int(nth) } else { draw_element_key(self.rng, ty, key) };
         self.emit(&format!("{name}["));
         self.value(key);
         self.emit("]");
     }
 
-    fn element(&mut self, places: &[PartitionId], name: &str, ty: &Type, nth: i32) {
+    fn element(&mut self, name: &str, ty: &Type, nth: i32) {
         let Some((of, _)) = ty.element() else { return };
-        self.element_name(places, name, ty, nth);
+        self.element_name(name, ty, nth);
         self.emit(" = ");
         if self.percent(20) {
             return self.term(Given::Null);
@@ -105,16 +95,15 @@ impl Draw<'_> {
     }
 
     /// Appends a DELETE target: the column, or one or two of its elements.
-    pub(super) fn deleted_column(&mut self, place: &PartitionId, column: &Column) {
-        let is_refused = matches!(column.ty, Type::List(_)) && self.deleted.contains(place);
-        if !column.ty.is_collection() || is_refused || self.percent(50) {
+    pub(super) fn deleted_column(&mut self, column: &Column) {
+        if !column.ty.is_collection() || self.percent(50) {
             return self.emit(&column.name);
         }
-        let places = std::slice::from_ref(place);
-        self.element_name(places, &column.name, &column.ty, 0);
+
+        self.element_name(&column.name, &column.ty, 0);
         if self.percent(30) {
             self.emit(", ");
-            self.element_name(places, &column.name, &column.ty, 1);
+            self.element_name(&column.name, &column.ty, 1);
         }
     }
 }

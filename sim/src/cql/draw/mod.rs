@@ -31,9 +31,6 @@ pub(super) struct Draw<'d> {
     lets: Vec<DrawnLet>,
     /// The cells assigned so far. Another statement of a transaction may not assign them again.
     taken: BTreeSet<(PartitionId, Vec<Value>, usize)>,
-    /// Partitions with a row deletion; `indexed` holds those with a list index operation. No partition is in both.
-    deleted: BTreeSet<PartitionId>,
-    indexed: BTreeSet<PartitionId>,
 }
 
 /// A LET, and the columns that may be referred to.
@@ -109,8 +106,6 @@ impl<'d> Draw<'d> {
             allows_arithmetic: false,
             lets: Vec::new(),
             taken: BTreeSet::new(),
-            deleted: BTreeSet::new(),
-            indexed: BTreeSet::new(),
         }
     }
 

@@ -29,7 +29,7 @@ impl Draw<'_> {
     pub(super) fn mutation(&mut self) -> bool {
         for _ in 0..TRIES {
             let (text, binds) = (self.text.len(), self.binds.len());
-            let (taken, deleted, indexed) = (self.taken.clone(), self.deleted.clone(), self.indexed.clone());
+            let taken = self.taken.clone();
             let place = self.place();
             let fits = match self.rng.index(10) {
                 0..3 => self.drawn_insert(&place),
@@ -41,7 +41,7 @@ impl Draw<'_> {
             }
             self.text.truncate(text);
             self.binds.truncate(binds);
-            (self.taken, self.deleted, self.indexed) = (taken, deleted, indexed);
+            self.taken = taken;
         }
         false
     }
@@ -149,7 +149,7 @@ impl Draw<'_> {
         if !places.iter().all(|place| columns.iter().all(|column| self.take(place, &rows, *column))) {
             return false;
         }
-        self.assignments(&places, &columns);
+        self.assignments(place, &columns);
         self.emit(" WHERE ");
         match &places[..] {
             [only] => self.partition(only),
@@ -186,8 +186,8 @@ impl Draw<'_> {
     }
 
     /// `UPDATE … SET …`
-    fn assignments(&mut self, places: &[PartitionId], columns: &[usize]) {
-        let table = self.table(&places[0]);
+    fn assignments(&mut self, place: &PartitionId, columns: &[usize]) {
+        let table = self.table(place);
         self.emit(&format!("UPDATE {}", table.name));
         self.using(" USING TIMESTAMP ");
         self.emit(" SET ");
@@ -195,18 +195,17 @@ impl Draw<'_> {
             if nth > 0 {
                 self.emit(", ");
             }
-            self.assignment(places, &table.columns[*column]);
+            self.assignment(&table.columns[*column]);
         }
     }
 
     fn delete(&mut self, place: &PartitionId) -> bool {
         let table = self.table(place);
-        if self.percent(35) && !self.indexed.contains(place) {
+        if self.percent(35) {
             self.delete_partition_or_row(place);
             return true;
         }
-        if table.has_clustering() && self.percent(40) && !self.indexed.contains(place) {
-            self.deleted.insert(place.clone());
+        if table.has_clustering() && self.percent(40) {
             self.emit(&format!("DELETE FROM {} WHERE ", table.name));
             self.partition(place);
             self.some_rows(place);
@@ -222,7 +221,7 @@ impl Draw<'_> {
             if nth > 0 {
                 self.emit(", ");
             }
-            self.deleted_column(place, &table.columns[*column]);
+            self.deleted_column(&table.columns[*column]);
         }
         self.emit(&format!(" FROM {} WHERE ", table.name));
         self.partition(place);
@@ -232,7 +231,7 @@ impl Draw<'_> {
 
     pub(super) fn delete_partition_or_row(&mut self, place: &PartitionId) {
         let table = self.table(place);
-        self.deleted.insert(place.clone());
+
         self.emit(&format!("DELETE FROM {} WHERE ", table.name));
         self.partition(place);
         if self.percent(70) {
