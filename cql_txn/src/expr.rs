@@ -5,10 +5,12 @@
 
 mod function;
 mod time;
+mod units;
 
 pub(crate) use function::{Builtin, Math};
 pub use time::Moment;
 pub(crate) use time::TimeFunction;
+pub(crate) use units::Quantity;
 
 use crate::error::{At, Error};
 use crate::template::{Source, Value};

@@ -4,7 +4,7 @@ use super::expression::{Scope, Typed, is_untyped, unbracketed};
 use super::{Binder, ColumnSpec};
 use crate::ast::{Function, Name, Term, TermKind};
 use crate::error::Error;
-use crate::expr::{Builtin, Math, TimeFunction};
+use crate::expr::{Builtin, Math, Quantity, TimeFunction};
 use crate::value::{Type, is_number};
 
 /// A function call that is being bound.
@@ -67,6 +67,8 @@ impl Binder<'_> {
                 | "collectionavg",
                 1,
             ) => self.of_collection(&call, &word),
+            ("formatbytes", 1..=3) => self.format(&call, Quantity::Bytes),
+            ("formattime", 1..=3) => self.format(&call, Quantity::Time),
             ("token", _) => self.token(&call),
             (word, count) => {
                 let message = match Function::named(word) {
@@ -165,12 +167,22 @@ impl Binder<'_> {
     fn math(&mut self, call: &Call<'_>, function: Math) -> Result<Typed, Error> {
         let number = self.argument(call, 0, call.wanted.filter(|ty| is_number(ty)))?;
         match number.ty.clone() {
-            ty @ (Type::Decimal | Type::VarInt) if !matches!(function, Math::Abs | Math::Round) => {
-                Err(call.takes("a number of a fixed width, such as CAST(x AS double)", &ty))
-            }
             ty if is_number(&ty) => Ok(Typed::call(Builtin::Math(function, ty.clone()), [number], ty)),
             ty => Err(call.takes("a number", &ty)),
         }
+    }
+
+    fn format(&mut self, call: &Call<'_>, quantity: Quantity) -> Result<Typed, Error> {
+        use Type::{Ascii, BigInt, Int, SmallInt, Text, TinyInt, VarInt};
+        let mut arguments = vec![self.argument(call, 0, None)?];
+        let ty = arguments[0].ty.clone();
+        if !matches!(ty, TinyInt | SmallInt | Int | BigInt | VarInt | Ascii | Text) {
+            return Err(call.takes("an integer or text", &ty));
+        }
+        for position in 1..call.terms.len() {
+            arguments.push(self.argument_of(call, position, &Ascii)?);
+        }
+        Ok(Typed::call(Builtin::Format(quantity, ty), arguments, Text))
     }
 
     fn of_collection(&mut self, call: &Call<'_>, word: &str) -> Result<Typed, Error> {

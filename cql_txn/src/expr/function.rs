@@ -1,9 +1,10 @@
 //! The built-in functions and operators, after their argument types are resolved.
 
 use super::time::{Moment, TimeFunction};
+use super::units::Quantity;
 use crate::ast::{Comparison, Operator};
 use crate::value::arithmetic::{absolute, calculate, common_type, convert, negate, round, through_double};
-use crate::value::{Type, add, average, composite, element, entries, field, zero};
+use crate::value::{Type, add, average, composite, element, entries, field, logarithm, zero};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 
@@ -24,6 +25,8 @@ pub(crate) enum Builtin {
     ToText(Type),
     /// Null gives the text `null`.
     ToJson(Type),
+    /// A number of this type, and up to two units, as text.
+    Format(Quantity, Type),
     /// The number of UTF-16 code units.
     Length,
     OctetLength,
@@ -68,7 +71,10 @@ pub(crate) enum Math {
 impl Builtin {
     /// Whether every node and every later release computes the same bytes, so that a plan may contain the function.
     pub(crate) fn is_replicable(&self) -> bool {
-        !matches!(self, Self::ToJson(_) | Self::ToText(_) | Self::Math(Math::Exp | Math::Log | Math::Log10, _))
+        !matches!(
+            self,
+            Self::ToJson(_) | Self::ToText(_) | Self::Format(..) | Self::Math(Math::Exp | Math::Log | Math::Log10, _)
+        )
     }
 
     /// `nth` distinguishes the UUIDs of one `moment`.
@@ -87,6 +93,9 @@ impl Builtin {
             }
             (Self::Build(ty), parts) => {
                 composite(ty, parts.iter().map(|part| part.map(Cow::Borrowed)).collect()).map(Some)
+            }
+            (Self::Format(quantity, ty), [value, units @ ..]) => {
+                value.map(|value| quantity.format(ty, value, units)).transpose()
             }
             (Self::Slice(ty), [value, low, high]) => Ok(value.and_then(|value| ty.slice(value, *low, *high))),
             (Self::Compare(comparison, ty), [Some(left), Some(right)]) => {
@@ -124,6 +133,10 @@ impl Builtin {
             (Self::Negate(ty), [value]) => negate(ty, value),
             (Self::Math(Math::Abs, ty), [value]) => absolute(ty, value),
             (Self::Math(Math::Round, ty), [value]) => round(ty, value)?,
+            (Self::Math(Math::Exp, ty @ (Type::Decimal | Type::VarInt)), [value]) => logarithm::exp(ty, value)?,
+            (Self::Math(base, ty @ (Type::Decimal | Type::VarInt)), [value]) => {
+                logarithm::log(ty, value, *base == Math::Log10)?
+            }
             (Self::Math(Math::Exp, ty), [value]) => through_double(ty, value, f64::exp)?,
             (Self::Math(Math::Log, ty), [value]) => through_double(ty, value, f64::ln)?,
             (Self::Math(Math::Log10, ty), [value]) => through_double(ty, value, f64::log10)?,

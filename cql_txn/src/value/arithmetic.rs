@@ -88,7 +88,7 @@ fn narrow(ty: &Type, number: &BigInt) -> Vec<u8> {
 }
 
 /// `number` times ten to the power of `places`, rounded towards zero.
-fn shifted(number: BigInt, places: i64) -> Result<BigInt, String> {
+pub(super) fn shifted(number: BigInt, places: i64) -> Result<BigInt, String> {
     match places {
         0..=SHIFT_MAX => Ok(number * BigInt::from(10).pow(places as u32)),
         ..0 if places.unsigned_abs() > number.bits() => Ok(BigInt::ZERO),
@@ -159,7 +159,7 @@ fn decimals(
 }
 
 /// Divides by ten and rounds half away from zero.
-fn round_last_digit(number: BigInt) -> BigInt {
+pub(super) fn round_last_digit(number: BigInt) -> BigInt {
     let half = if number.sign() == Sign::Minus { -5 } else { 5 };
     (number + half) / 10
 }

@@ -8,6 +8,7 @@ mod collection;
 mod duration;
 mod element;
 mod form;
+pub(crate) mod logarithm;
 mod number;
 mod order;
 mod scalar;

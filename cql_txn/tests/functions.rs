@@ -1,0 +1,80 @@
+//! Built-in functions. The expected values are those of Cassandra 6.
+
+mod world;
+
+use cql_txn::Class;
+use world::World;
+
+fn world() -> World {
+    let mut world = World::new();
+    world.ok("INSERT INTO accounts (id, kind, balance) VALUES (1, '2048', 1234567)");
+    world
+}
+
+fn select(expression: &str) -> String {
+    format!("SELECT {expression} FROM accounts WHERE id = 1")
+}
+
+#[test]
+fn exact_numbers_have_powers_and_logarithms_of_32_digits() {
+    let mut world = world();
+    for (expression, expected) in [
+        ("exp((decimal) 1.5)", "4.4816890703380648226020554601193"),
+        ("exp((decimal) -1)", "0.36787944117144232159552377016146"),
+        ("exp((decimal) 0.00)", "1"),
+        ("exp((decimal) -100000)", "3.5629495653093731210711744187487E-43430"),
+        ("exp((decimal) 1.000000000000000000000000000000000000001)", "2.718281828459045235360287471352662497760"),
+        ("exp((varint) 50)", "5184705528587072464087"),
+        ("log((decimal) 1.5)", "0.40546510810816438197801311546435"),
+        ("log((decimal) 1e-50)", "-115.12925464970228420089957273422"),
+        ("log((decimal) 1.0000000000000000001)", "9.9999999999999999995000000000000E-20"),
+        ("log((decimal) 1.00)", "0"),
+        ("log10((decimal) 1.5)", "0.17609125905568124208128900853062"),
+        ("log10((decimal) 0.01)", "-2"),
+        ("log10((varint) 1000)", "3"),
+        ("log10((varint) 999)", "2"),
+    ] {
+        assert_eq!(world.rows_of(&select(&format!("toJson({expression})"))), [[expected]], "{expression}");
+    }
+}
+
+#[test]
+fn sizes_and_times_are_printed_with_a_unit() {
+    let mut world = world();
+    for (expression, expected) in [
+        ("format_bytes(balance)", "1.18 MiB"),
+        ("format_bytes(kind)", "2 KiB"),
+        ("format_bytes(1024)", "1024 B"),
+        ("format_bytes(1152)", "1.13 KiB"),
+        ("format_bytes(balance, 'kib')", "1205.63 KiB"),
+        ("format_bytes(balance, 'GiB', 'B')", "1325606222430208 B"),
+        ("format_bytes((int) null)", "null"),
+        ("format_time(balance)", "20.58 m"),
+        ("format_time(0)", "0 ms"),
+        ("format_time(1000)", "1 s"),
+        ("format_time(1005)", "1 s"),
+        ("format_time(59999)", "60 s"),
+        ("format_time(balance, 'd', 'ns')", "106666588800000000000 ns"),
+    ] {
+        assert_eq!(world.rows_of(&select(expression)), [[expected]], "{expression}");
+    }
+}
+
+#[test]
+fn arguments_outside_the_domain_are_refused() {
+    let mut world = world();
+    for expression in [
+        "log((decimal) 0)",
+        "log10((varint) -1)",
+        "exp((decimal) 1e10)",
+        "exp((varint) 1000000)",
+        &format!("log((varint) {})", "7".repeat(201)),
+        "format_bytes(-1)",
+        "format_bytes('x')",
+        "format_bytes(1.5)",
+        "format_bytes(1, 'TiB')",
+        "format_time(1, null)",
+    ] {
+        assert_eq!(world.error(&select(expression)).class, Class::Invalid, "{expression}");
+    }
+}
