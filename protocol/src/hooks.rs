@@ -105,11 +105,13 @@ pub enum Mutant {
     LastStatementLost,
     /// Language: a request with a repeated request id executes again.
     RequestIdIgnored,
+    /// A new index counts as built without the rows that were stored before it.
+    IndexBuiltWithoutRows,
 }
 
 impl Mutant {
     /// Every mutant.
-    pub const ALL: [Self; 50] = [
+    pub const ALL: [Self; 51] = [
         Self::ApplyBeforeDependencies,
         Self::FastQuorumMinusOne,
         Self::RecoveryIgnoresFastRejects,
@@ -160,6 +162,7 @@ impl Mutant {
         Self::InsertWithoutLiveness,
         Self::LastStatementLost,
         Self::RequestIdIgnored,
+        Self::IndexBuiltWithoutRows,
     ];
 
     /// Whether the bug takes effect only if the topology or the schema changes.

@@ -80,6 +80,7 @@ impl Search {
             | Mutant::InsertWithoutLiveness
             | Mutant::LastStatementLost => (Swarm, None, 200, &["T-REPLAY"]),
             Mutant::RequestIdIgnored => (Swarm, None, 1000, &["T-REPLAY"]),
+            Mutant::IndexBuiltWithoutRows => (Swarm, None, 1000, &["T-INDEX"]),
         };
         Self { generator, layout, limit, checkers }
     }

@@ -1,7 +1,7 @@
 //! The rows of a simulated store: the real write buffer and cache, over files in memory.
 
 use crate::options::Options;
-use protocol::{Bytes, Entry, Hlc, Key, Lsn, MemoryPartition, RowFormat, RowQuery, StoreId, Timestamp};
+use protocol::{Bytes, Entry, Hlc, Key, Lsn, MemoryPartition, Mutant, RowFormat, RowQuery, StoreId, Timestamp};
 use row_store::{Buffer, Checkpoint, MemoryFiles, Rows, RowsConfig, Snapshot, Started, Summary, Sweeper};
 use std::sync::Arc;
 
@@ -29,6 +29,8 @@ pub(crate) struct SimRows {
     phase: Phase,
     sweeper: Sweeper,
     indexes: Vec<row_store::WantedIndex>,
+    /// An injected bug.
+    builds_without_rows: bool,
     /// The horizon of the files when the store started.
     horizon: Hlc,
 }
@@ -52,7 +54,17 @@ impl SimRows {
             crate::options::Language::Cql(cql) => cql.wanted_indexes(),
             _ => Vec::new(),
         };
-        Self { rows, files, format, phase: Phase::Idle, sweeper: Sweeper::default(), indexes, horizon }
+        let builds_without_rows = options.mutant == Some(Mutant::IndexBuiltWithoutRows);
+        Self {
+            rows,
+            files,
+            format,
+            phase: Phase::Idle,
+            sweeper: Sweeper::default(),
+            indexes,
+            builds_without_rows,
+            horizon,
+        }
     }
 
     pub(crate) fn apply(&mut self, at: Timestamp, writes: &[(Key, Bytes)]) {
@@ -91,7 +103,8 @@ impl SimRows {
                 let swept = self.sweeper.step(&*self.format, &self.files, summary, SWEEP_BYTES).expect(KNOWN);
                 self.files.write(swept.unwrap_or_default());
                 let summary = Summary::read(&self.files).expect(KNOWN);
-                let built = row_store::build_indexes(&*self.format, &self.files, summary, &self.indexes, BUILD_BYTES);
+                let source = if self.builds_without_rows { &MemoryFiles::default() } else { &self.files };
+                let built = row_store::build_indexes(&*self.format, source, summary, &self.indexes, BUILD_BYTES);
                 self.files.write(built.expect(KNOWN).unwrap_or_default());
                 Phase::Flushed(checkpoint.horizon)
             }
