@@ -3,16 +3,31 @@
 use crate::id::NodeId;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use smallvec::SmallVec;
+use std::cmp::Ordering;
 use std::fmt;
 
-/// A small sorted set of nodes.
-#[derive(PartialEq, Eq, PartialOrd, Ord, Default)]
-pub struct NodeSet(SmallVec<[NodeId; 4]>);
+/// A small sorted set of nodes. With ids below 64, counting the votes of a quorum takes a few bit operations.
+#[derive(PartialEq, Eq, Default)]
+pub struct NodeSet {
+    /// A bit for each member with an id below 64.
+    low: u64,
+    /// The other members, ascending.
+    high: SmallVec<[NodeId; 4]>,
+}
+
+/// The bit of `node` in [`NodeSet::low`], if it has one.
+fn bit(node: NodeId) -> Option<u64> {
+    1u64.checked_shl(node.0)
+}
 
 impl Clone for NodeSet {
     /// The derived function would copy the members one by one.
+    #[inline]
     fn clone(&self) -> Self {
-        Self(SmallVec::from_slice(&self.0))
+        Self {
+            low: self.low,
+            high: if self.high.is_empty() { SmallVec::new() } else { SmallVec::from_slice(&self.high) },
+        }
     }
 }
 
@@ -23,75 +38,114 @@ impl NodeSet {
     }
 
     /// Adds `node`; returns false if it was already a member.
+    #[inline]
     pub fn insert(&mut self, node: NodeId) -> bool {
-        match self.0.binary_search(&node) {
-            Ok(_) => false,
-            Err(at) => {
-                self.0.insert(at, node);
-                true
-            }
+        let is_new = !self.contains(node);
+        match bit(node) {
+            Some(bit) => self.low |= bit,
+            None if is_new => self.high.insert(self.high.partition_point(|other| *other < node), node),
+            None => {}
         }
+        is_new
     }
 
     /// Removes `node`; returns false if it was not a member.
+    #[inline]
     pub fn remove(&mut self, node: NodeId) -> bool {
-        self.0.binary_search(&node).map(|at| self.0.remove(at)).is_ok()
+        let was_member = self.contains(node);
+        match bit(node) {
+            Some(bit) => self.low &= !bit,
+            None => self.high.retain(|other| *other != node),
+        }
+        was_member
     }
 
     /// Whether `node` is a member.
+    #[inline]
     pub fn contains(&self, node: NodeId) -> bool {
-        self.0.contains(&node)
+        bit(node).map_or_else(|| self.high.contains(&node), |bit| self.low & bit != 0)
     }
 
     /// The members, ascending.
+    #[inline]
     pub fn iter(&self) -> impl Iterator<Item = NodeId> + '_ {
-        self.0.iter().copied()
-    }
-
-    pub(crate) fn as_slice(&self) -> &[NodeId] {
-        &self.0
+        let mut rest = self.low;
+        let low = std::iter::from_fn(move || {
+            let lowest = (rest != 0).then(|| NodeId(rest.trailing_zeros()));
+            rest &= rest.wrapping_sub(1);
+            lowest
+        });
+        low.chain(self.high.iter().copied())
     }
 
     /// The number of members.
+    #[inline]
     pub fn len(&self) -> usize {
-        self.0.len()
+        self.low.count_ones() as usize + self.high.len()
     }
 
     /// Whether the set is empty.
+    #[inline]
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.low == 0 && self.high.is_empty()
     }
 
     /// The size of the intersection with `other`.
+    #[inline]
     pub fn count_in(&self, other: &Self) -> usize {
-        self.0.iter().filter(|node| other.contains(**node)).count()
+        (self.low & other.low).count_ones() as usize + self.high.iter().filter(|node| other.high.contains(node)).count()
     }
 
     /// The union with `other`.
+    #[inline]
     pub fn union(&self, other: &Self) -> Self {
-        if self.is_empty() { other.clone() } else { self.iter().chain(other.iter()).collect() }
+        let mut all = self.clone();
+        all.low |= other.low;
+        other.high.iter().for_each(|node| _ = all.insert(*node));
+        all
     }
 
     /// The members that are not in `other`.
+    #[inline]
     pub fn without(&self, other: &Self) -> Self {
-        self.iter().filter(|node| !other.contains(*node)).collect()
+        let mut rest = self.clone();
+        rest.low &= !other.low;
+        rest.high.retain(|node| !other.high.contains(node));
+        rest
     }
 }
 
 impl FromIterator<NodeId> for NodeSet {
     fn from_iter<I: IntoIterator<Item = NodeId>>(nodes: I) -> Self {
-        let mut nodes: SmallVec<[NodeId; 4]> = nodes.into_iter().collect();
-        if !nodes.is_sorted_by(|one, next| one < next) {
-            nodes.sort_unstable();
-            nodes.dedup();
+        let mut set = Self::new();
+        nodes.into_iter().for_each(|node| match bit(node) {
+            Some(bit) => set.low |= bit,
+            None => set.high.push(node),
+        });
+        if set.high.len() > 1 {
+            set.high.sort_unstable();
+            set.high.dedup();
         }
-        Self(nodes)
+        set
+    }
+}
+
+/// Sets are ordered as the lists of their members.
+impl Ord for NodeSet {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.iter().cmp(other.iter())
+    }
+}
+
+impl PartialOrd for NodeSet {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
     }
 }
 
 impl Serialize for NodeSet {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        self.0.as_slice().serialize(serializer)
+        self.iter().collect::<SmallVec<[NodeId; 8]>>().as_slice().serialize(serializer)
     }
 }
 

@@ -133,3 +133,28 @@ proptest! {
         }
     }
 }
+
+/// Node ids on both sides of the limit of a set's bitmask.
+fn node_ids() -> impl Strategy<Value = Vec<NodeId>> {
+    prop::collection::vec(prop_oneof![0u32..4, 61u32..68, Just(u32::MAX)].prop_map(NodeId), 0..10)
+}
+
+proptest! {
+    #[test]
+    fn node_sets_behave_like_sorted_sets(one in node_ids(), other in node_ids()) {
+        let [mut set, other_set] = [&one, &other].map(|ids| NodeSet::from_iter(ids.clone()));
+        let [mut model, other_model] = [&one, &other].map(|ids| std::collections::BTreeSet::from_iter(ids.clone()));
+        prop_assert_eq!(set.cmp(&other_set), model.cmp(&other_model));
+        prop_assert_eq!(set.count_in(&other_set), model.intersection(&other_model).count());
+        prop_assert!(set.union(&other_set).iter().eq(&model | &other_model));
+        prop_assert!(set.without(&other_set).iter().eq(&model - &other_model));
+        for (nth, node) in other.into_iter().enumerate() {
+            match nth % 3 {
+                0 => prop_assert_eq!(set.remove(node), model.remove(&node)),
+                _ => prop_assert_eq!(set.insert(node), model.insert(node)),
+            }
+            prop_assert!(set.iter().eq(model.iter().copied()));
+            prop_assert_eq!((set.len(), set.is_empty()), (model.len(), model.is_empty()));
+        }
+    }
+}

@@ -38,14 +38,14 @@ pub(super) struct Subject {
 }
 
 impl Subject {
-    /// A transaction of which only the id is known.
-    fn bare(txn_id: TxnId, ballot: Ballot, deadline: Micros) -> Self {
+    /// A transaction without a body or client.
+    fn bare(txn_id: TxnId, ballot: Ballot, scope: Scope, groups: Groups, deadline: Micros) -> Self {
         Self {
             txn_id,
             ballot,
-            scope: Scope::nowhere(),
+            scope,
             txn: None,
-            groups: Groups::default(),
+            groups,
             client: None,
             txn_trace: None,
             deadline,
@@ -68,23 +68,26 @@ impl Subject {
         request: RequestId,
         deadline: Micros,
     ) -> Self {
-        let scope = Scope::Full(route);
-        Self { scope, txn: Some(txn), groups, client: Some(request), ..Self::bare(txn_id, Ballot::ZERO, deadline) }
+        Self {
+            txn: Some(txn),
+            client: Some(request),
+            ..Self::bare(txn_id, Ballot::ZERO, Scope::Full(route), groups, deadline)
+        }
     }
 
     /// An operation on whole shards, such as a key listing or a sync point.
     pub(super) fn range(txn_id: TxnId, groups: Groups, client: Option<RequestId>, deadline: Micros) -> Self {
-        Self { groups, client, ..Self::bare(txn_id, Ballot::ZERO, deadline) }
+        Self { client, ..Self::bare(txn_id, Ballot::ZERO, Scope::nowhere(), groups, deadline) }
     }
 
     /// An existing transaction whose progress is being checked.
     pub(super) fn seeking(txn_id: TxnId, ballot: Ballot, scope: Scope, groups: Groups) -> Self {
-        Self { groups, scope, ..Self::bare(txn_id, ballot, Micros(u64::MAX)) }
+        Self::bare(txn_id, ballot, scope, groups, Micros(u64::MAX))
     }
 
     /// A transaction that a client looks up by id.
     pub(super) fn asked_for(txn_id: TxnId, ballot: Ballot, request: RequestId, deadline: Micros) -> Self {
-        Self { client: Some(request), ..Self::bare(txn_id, ballot, deadline) }
+        Self { client: Some(request), ..Self::bare(txn_id, ballot, Scope::nowhere(), Groups::default(), deadline) }
     }
 
     /// Returns the keys whose admission slots must be released, or `None` if no slots are held.

@@ -110,7 +110,7 @@ impl FastPathTracker {
     /// The nodes that have not replied.
     pub fn silent(&self) -> NodeSet {
         let all = self.groups.iter().fold(NodeSet::new(), |all, group| all.union(&group.nodes));
-        all.iter().filter(|node| !self.succeeded.contains(*node) && !self.failed.contains(*node)).collect()
+        all.without(&self.succeeded).without(&self.failed)
     }
 
     /// The combined result of all groups.

@@ -62,12 +62,12 @@ impl QuorumTracker {
 
     /// The nodes that have not succeeded.
     pub fn missing(&self) -> NodeSet {
-        self.nodes().iter().filter(|node| !self.succeeded.contains(*node)).collect()
+        self.nodes().without(&self.succeeded)
     }
 
     /// The nodes that have not replied.
     pub fn silent(&self) -> NodeSet {
-        self.missing().iter().filter(|node| !self.failed.contains(*node)).collect()
+        self.missing().without(&self.failed)
     }
 
     /// Whether every node has replied.

@@ -187,7 +187,14 @@ field!(Ballot, |ballot, to| to.time_unless(Timestamp::NONE, ballot.as_timestamp(
     from.time_unless(Timestamp::NONE).map(Self::from_timestamp)
 });
 field!(Arc<Outcome>, |outcome, to| Outcome::put(outcome, to), |from| Outcome::take(from).map(Self::new));
-field!(NodeSet, |nodes, to| to.list(nodes.as_slice()), |from| from.few::<[NodeId; 4]>(4).map(Self::from_iter));
+field!(
+    NodeSet,
+    |nodes, to| {
+        to.count(nodes.len())?;
+        nodes.iter().try_for_each(|node| to.raw(node.0.to_be_bytes()))
+    },
+    |from| from.few::<[NodeId; 4]>(4).map(Self::from_iter)
+);
 field!(DepSet, |set, to| to.list(set.as_slice()), |from| {
     let deps = from.few::<[Dep; 4]>(21)?;
     deps.is_sorted_by(|one, next| one.id < next.id).then(|| Self::from_sorted(&deps))

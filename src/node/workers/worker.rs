@@ -84,10 +84,8 @@ impl Worker {
                         submit_quorum(node, txn, self.pending(requester))
                     }
                     (ToWorker::Submit(requester, txn), _) => {
-                        let (pending, is_well) = (
-                            self.pending(requester),
-                            *is_well.get_or_insert_with(|| self.node_refusal(TxnKind::Write).is_none()),
-                        );
+                        let (pending, is_well) =
+                            (self.pending(requester), *is_well.get_or_insert_with(|| self.is_well()));
                         self.begin(txn, is_well, move |answer, txn_trace| pending.send(answer, txn_trace));
                     }
                     (ToWorker::Relay(requester, request, is_operator), Some(node)) => {
@@ -125,6 +123,12 @@ impl Worker {
         None
     }
 
+    /// Whether the node accepts writes and is connected to all replicas.
+    fn is_well(&self) -> bool {
+        let voters = self.view.cluster.load().topology.voters();
+        self.node_refusal(TxnKind::Write).is_none() && voters.iter().all(|node| self.view.is_live(node))
+    }
+
     /// Returns the reason if `txn` has too few connected replicas.
     fn refusal(&self, txn: &NewTxn) -> Option<(Reason, String)> {
         let topology = &self.view.cluster.load().topology;
@@ -145,11 +149,11 @@ impl Worker {
         self.begin(txn, false, answer);
     }
 
-    /// `is_well` says that the node has just been found to accept writes.
+    /// `is_well` is a recent result of [`Self::is_well`].
     fn begin(&self, txn: NewTxn, is_well: bool, answer: impl FnOnce(Answer, Option<Box<TxnTrace>>) + 'static) {
         let began = self.time.now().mono;
-        let refusal = if is_well { None } else { self.node_refusal(txn.kind) };
-        if let Some((reason, text)) = refusal.or_else(|| self.refusal(&txn)) {
+        let refusal = if is_well { None } else { self.node_refusal(txn.kind).or_else(|| self.refusal(&txn)) };
+        if let Some((reason, text)) = refusal {
             self.lane().counters().ends.count(End::REFUSED, began, began);
             self.lane().capacity.release();
             return answer(Answer::NotApplied { reason, text, txn_id: None }, None);
