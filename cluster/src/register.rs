@@ -116,6 +116,10 @@ impl<L: Semantics> Semantics for WithMetadata<L> {
         value[..if key.table == METADATA_TABLE { value.len() } else { value.len().min(HEADER_LEN) }].to_vec()
     }
 
+    fn reader<'a>(&'a self, body: &'a Blob, at: Timestamp) -> protocol::KeyReader<'a> {
+        if is_own(body) { Box::new(move |key, rows| self.read(body, key, rows, at)) } else { self.0.reader(body, at) }
+    }
+
     fn is_blind(&self, body: &Blob) -> bool {
         !is_own(body) && self.0.is_blind(body)
     }

@@ -25,7 +25,9 @@ use crate::plan::Plan;
 use crate::result;
 use crate::roles::{self, ROLES_TABLE};
 use crate::schema::{SCHEMA_TABLE, Schema};
-use protocol::{Blob, Bytes, Execution, Key, PartitionReader, SOLE_ENTRY, Semantics, Timestamp, TxnId, UnknownFormat};
+use protocol::{
+    Blob, Bytes, Execution, Key, KeyReader, PartitionReader, SOLE_ENTRY, Semantics, Timestamp, TxnId, UnknownFormat,
+};
 
 /// Interprets transaction bodies as CQL plans or DDL.
 ///
@@ -58,9 +60,18 @@ impl Semantics for CqlSemantics {
         }
     }
 
+    fn reader<'a>(&'a self, body: &'a Blob, at: Timestamp) -> KeyReader<'a> {
+        let plan = decode_reads(body);
+        Box::new(move |key, rows| match &plan {
+            Some(plan) if !matches!(key.table, SCHEMA_TABLE | ROLES_TABLE | REQUESTS_TABLE) => {
+                collect::collect(plan, key, rows, at)
+            }
+            _ => self.read(body, key, rows, at),
+        })
+    }
+
     fn is_blind(&self, body: &Blob) -> bool {
-        let reads = || decode_reads(body).map(|plan| plan.steps.reads);
-        body.kind == crate::BLOB_PLAN && reads().is_some_and(|reads| reads.is_empty())
+        body.kind == crate::BLOB_PLAN && Plan::count_reads(&body.bytes, body.version) == Some(0)
     }
 
     fn execute(&self, body: &Blob, _id: TxnId, at: Timestamp, data: &[(Key, Bytes)]) -> Execution {

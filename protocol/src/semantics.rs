@@ -30,6 +30,9 @@ pub struct Execution {
     pub result: Blob,
 }
 
+/// Performs [`Semantics::read`] of one body for any of its keys.
+pub type KeyReader<'a> = Box<dyn Fn(&Key, &mut dyn PartitionReader) -> Vec<u8> + 'a>;
+
 /// Interprets transaction bodies, which are opaque to the protocol. [`crate::RowFormat`] interprets their writes.
 ///
 /// Every method is a pure function. Recovery may call it again on another node, which must produce the same bytes.
@@ -44,6 +47,11 @@ pub trait Semantics: Send + Sync + 'static {
     /// The result is empty if the transaction does not read this key. It must not depend on what has been purged, and
     /// the read should stop once it exceeds [`crate::message::ReadOk::BYTES_MAX`].
     fn read(&self, body: &Blob, key: &Key, rows: &mut dyn PartitionReader, at: Timestamp) -> Vec<u8>;
+
+    /// Prepares to read several keys, so that `body` need not be decoded again for each.
+    fn reader<'a>(&'a self, body: &'a Blob, at: Timestamp) -> KeyReader<'a> {
+        Box::new(move |key, rows| self.read(body, key, rows, at))
+    }
 
     /// Whether `body` reads nothing, so that its outcome does not depend on stored data.
     fn is_blind(&self, _body: &Blob) -> bool {

@@ -74,13 +74,13 @@ impl Job {
         let Self { query, config, snapshot, sealed, captured } = self;
         match query {
             RowQuery::Read { id, body, at, .. } => {
-                let mut data = captured.data;
+                let (mut data, read) = (captured.data, config.semantics.reader(&body, at));
                 for Miss { index, cached, deltas, next_change } in captured.misses {
                     let (key, found) = &mut data[index];
                     let buffered = sealed.iter().filter_map(|sealed| sealed.get(key)).chain(&deltas);
                     let layers = Layers::new(&*config.format, &*snapshot, key, buffered);
                     let mut reader = DiskReader::new(&cached, layers, captured.fill_budget)?;
-                    *found = config.semantics.read(&body, key, &mut reader, at).into();
+                    *found = read(key, &mut reader).into();
                     fills.push((key.clone(), next_change, reader.finish()?));
                 }
                 Ok(RowAnswer::Data { id, data })

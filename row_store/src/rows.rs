@@ -178,11 +178,11 @@ impl Rows {
     fn read_cached(&mut self, body: &Blob, at: Timestamp, keys: Vec<Key>) -> Captured {
         let fill_budget = FILL_MAX.min(self.cache.partition_max() / 2);
         let mut captured = Captured { data: Vec::with_capacity(keys.len()), fill_budget, ..Captured::default() };
-        let empty = CachedPartition::default();
+        let (empty, read) = (CachedPartition::default(), self.config.semantics.reader(body, at));
         for (index, key) in keys.into_iter().enumerate() {
             let mut reader =
                 CacheReader { cached: self.cache.read(&key, self.horizon).unwrap_or(&empty), has_missed: false };
-            let data = self.config.semantics.read(body, &key, &mut reader, at);
+            let data = read(&key, &mut reader);
             if reader.has_missed {
                 self.misses += 1;
                 let loading = self.loading.entry(key.clone()).or_default();

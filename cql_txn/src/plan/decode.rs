@@ -33,6 +33,19 @@ impl<'a> Plan<'a> {
         from.end(Self { tables, steps }).filter(|_| conditions_fit)
     }
 
+    /// The number of reads, without decoding them.
+    pub(crate) fn count_reads(bytes: &[u8], version: u8) -> Option<usize> {
+        let from = &mut Reader(bytes);
+        match version {
+            crate::BLOB_VERSION => {}
+            crate::PLAN_VERSION_2 => drop(take_header(from)?),
+            _ => return None,
+        }
+        entries(from, 8, |from| take_table(from).map(drop))?;
+        entries(from, 2, |from| from.count().and_then(|_| from.bytes()).map(drop))?;
+        from.count()
+    }
+
     /// Decodes only the tables, keys and reads, which is all that a replica needs to serve a read.
     pub(crate) fn decode_reads(bytes: &'a [u8], version: u8) -> Option<Self> {
         let Context { header, tables, keys, reads, .. } = Context::take(&mut Reader(bytes), version)?;
@@ -352,6 +365,7 @@ mod tests {
     fn plan_encoding_round_trips() {
         for (body, version) in bodies() {
             let plan = Plan::decode(&body, version).expect("the binder's output decodes");
+            assert_eq!(Plan::count_reads(&body, version), Some(plan.steps.reads.len()));
             let mut tables = Vec::new();
             put_count(&mut tables, plan.tables.len());
             plan.tables.iter().for_each(|table| table.put(&mut tables));
