@@ -411,6 +411,16 @@ fn every_message_kind_and_delta_status_keeps_its_released_bytes() {
 }
 
 #[test]
+fn an_index_lookup_follows_the_released_fields_of_a_listing() {
+    let [definition, start] = [&[1, 2][..], &[3]].map(Bytes::copy_of);
+    let index = Some(IndexLookup { id: TableId(5), definition, start, end: None });
+    let verb = Verb::ListKeys(ListKeys { range: range(), table: TableId(4), after: None, most: 100, index });
+    let message = Message::Request(Request { txn_id: id(20), scope: Scope::nowhere(), verb });
+    assert!(hex(&compact(&message)).ends_with("04c0649405c4020102c40103c0"), "{}", hex(&compact(&message)));
+    assert_eq!(decode(&compact(&message)).ok(), Some(message));
+}
+
+#[test]
 fn golden_bytes() {
     let request = Request {
         txn_id: id(1),
