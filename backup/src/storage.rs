@@ -24,6 +24,7 @@ pub struct Storage {
     store: Box<dyn ObjectStore>,
     prefix: Path,
     location: String,
+    is_directory: bool,
 }
 
 impl Storage {
@@ -35,7 +36,8 @@ impl Storage {
             None => open_directory(location, options).map(|store| (store, Path::default())),
         };
         let (store, prefix) = opened.map_err(|why| format!("{location}: {why}"))?;
-        Ok(Self { store, prefix, location: location.trim_end_matches('/').to_owned() })
+        let is_directory = !location.contains("://");
+        Ok(Self { store, prefix, location: location.trim_end_matches('/').to_owned(), is_directory })
     }
 
     /// The full name of a file, for messages.
@@ -66,7 +68,13 @@ impl Storage {
 
     /// Creates or replaces a file.
     pub async fn put(&self, file: &str, bytes: Vec<u8>) -> Result<(), String> {
-        self.store.put(&self.path(file), bytes.into()).await.map(drop).map_err(self.failed(file))
+        self.store.put(&self.path(file), bytes.into()).await.map_err(self.failed(file))?;
+        // An interrupted write to a directory leaves its staging file, `FILE#N` with the first free number.
+        let mut number = 1;
+        while self.is_directory && std::fs::remove_file(format!("{}#{number}", self.name(file))).is_ok() {
+            number += 1;
+        }
+        Ok(())
     }
 
     /// Removes a file, if it exists.

@@ -1,7 +1,7 @@
 //! `accordd backup verify`: reads every file of a backup and checks it against the manifest.
 
 use super::create::PROGRESS_FILE;
-use super::{Reporter, date, mebibytes, plain};
+use super::{Reporter, counted, date, mebibytes, plain};
 use crate::Error;
 use crate::command::say;
 use backup::part::PartId;
@@ -20,7 +20,7 @@ pub(super) async fn run(storage: &Storage) -> Result<(), Error> {
     let mut text = summary(&manifest);
     for (keyspace, table) in Schema::decode(&manifest.schema).iter().flat_map(Schema::tables) {
         let count = rows.get(&table.id).copied().unwrap_or(0);
-        text += &format!("  {}: {count} rows\n", plain(format!("{}.{}", keyspace.name, table.name)));
+        text += &format!("  {}: {}\n", plain(format!("{}.{}", keyspace.name, table.name)), counted(count, "row"));
     }
     say(&(text + "the backup is intact\n"));
     Ok(())
@@ -90,9 +90,10 @@ pub(super) fn summary(manifest: &Manifest) -> String {
     let Manifest { id, cluster_name, cluster_id, .. } = manifest;
     let roles = Catalog::decode(&manifest.roles).map_or(0, |catalog| catalog.roles().len());
     let mut text = format!("backup {id} of cluster {}\n", plain(format!("{cluster_name} ({cluster_id})")));
-    text += &format!("begun at {}, with {roles} roles\n", date(manifest.started_at_us));
+    text += &format!("begun at {}, with {}\n", date(manifest.started_at_us), counted(roles as u64, "role"));
     for (stage, Section { parts, entries, bytes, .. }) in &manifest.sections {
-        text += &format!("{} tables: {entries} rows, {} in {parts} parts\n", stage.name(), mebibytes(*bytes));
+        let (rows, parts) = (counted(*entries, "row"), counted(*parts, "part"));
+        text += &format!("{} tables: {rows}, {} in {parts}\n", stage.name(), mebibytes(*bytes));
     }
     text
 }
