@@ -5,6 +5,8 @@
 //! replicas, with 1, 8 and 40 completed transactions per key and then for larger clusters. A replica of the first key
 //! coordinates, as with a token-aware driver.
 //!
+//! Each message is a batch of its own, which costs 26 allocations per Transfer that a loaded node shares among many.
+//!
 //! `-- slices` times 400 equal batches and compares the median with the fastest, which reveals a shared CPU core.
 //! To count instructions, run `valgrind --tool=callgrind <bench binary> --bench once transfer 8`.
 
@@ -59,6 +61,10 @@ struct Cluster {
     wire: VecDeque<(NodeId, NodeId, Vec<u8>)>,
     local: VecDeque<(NodeId, Message)>,
     diff: Vec<u8>,
+    /// Buffers for reuse, as a node's actors and links have them.
+    spare_frames: Vec<Vec<u8>>,
+    spare_effects: Vec<Effects>,
+    spread: Vec<(StoreId, StoreInput)>,
     answered: u64,
     messages: u64,
     journal_bytes: u64,
@@ -76,6 +82,9 @@ impl Cluster {
             wire: VecDeque::new(),
             local: VecDeque::new(),
             diff: Vec::new(),
+            spare_frames: Vec::new(),
+            spare_effects: Vec::new(),
+            spread: Vec::new(),
             answered: 0,
             messages: 0,
             journal_bytes: 0,
@@ -104,6 +113,7 @@ impl Cluster {
                 self.take(node, node, message);
             } else if let Some((from, to, bytes)) = self.wire.pop_front() {
                 let message = decode(&bytes).expect("an encoded message decodes");
+                self.spare_frames.push(bytes);
                 self.take(from, to, message);
             } else {
                 // Advance time so that the coordinators flush their batched InformDurable messages.
@@ -130,13 +140,14 @@ impl Cluster {
             }
             Message::InformTraced(_) => {}
             Message::Request(request) => {
-                let mut inputs = Vec::new();
+                let mut inputs = std::mem::take(&mut self.spread);
                 let topology = Arc::clone(&self.topology);
                 let owns = |key: &Key| topology.replicates(to, key);
                 self.nodes[at].fan_in.spread(from, request, owns, |store, input| inputs.push((store, input)));
-                for (store, input) in inputs {
+                for (store, input) in inputs.drain(..) {
                     self.turn(at, usize::from(store.0), vec![input]);
                 }
+                self.spread = inputs;
             }
         }
     }
@@ -145,7 +156,8 @@ impl Cluster {
         let now = self.now();
         let node = &mut self.nodes[at];
         let (machine, _) = &mut node.stores[store];
-        let mut effects = Effects::after(machine.appended());
+        let mut effects = self.spare_effects.pop().unwrap_or_default();
+        effects.restart(machine.appended());
         machine.turn(now, &node.clock, inbox, &mut effects);
         for effect in effects.drain() {
             match effect {
@@ -173,6 +185,7 @@ impl Cluster {
                 _ => {}
             }
         }
+        self.spare_effects.push(effects);
     }
 
     fn reply(&mut self, at: usize, to: NodeId, reply: Reply) {
@@ -180,21 +193,32 @@ impl Cluster {
     }
 
     fn send(&mut self, from: NodeId, to: NodeSet, message: Message) {
-        let mut bytes = Vec::new();
-        encode_for(ClusterVersion::LATEST, &message, &mut bytes);
-        for node in to.iter().filter(|node| *node != from) {
-            self.messages += 1;
-            self.wire.push_back((from, node, bytes.clone()));
+        let mut bytes = self.frame();
+        if to.iter().any(|node| node != from) {
+            encode_for(ClusterVersion::LATEST, &message, &mut bytes);
         }
+        for node in to.iter().filter(|node| *node != from) {
+            let mut frame = self.frame();
+            frame.extend_from_slice(&bytes);
+            self.messages += 1;
+            self.wire.push_back((from, node, frame));
+        }
+        self.spare_frames.push(bytes);
         if to.contains(from) {
             self.local.push_back((from, message));
         }
     }
 
+    fn frame(&mut self) -> Vec<u8> {
+        let mut frame = self.spare_frames.pop().unwrap_or_default();
+        frame.clear();
+        frame
+    }
+
     fn coordinate(&mut self, at: usize, inbox: Vec<CoordinatorInput>) {
         let now = self.now();
         let node = &mut self.nodes[at];
-        let mut effects = Effects::default();
+        let mut effects = self.spare_effects.pop().unwrap_or_default();
         node.coordinator.turn(now, &node.clock, inbox, &mut effects);
         for effect in effects.drain() {
             match effect {
@@ -206,6 +230,7 @@ impl Cluster {
                 _ => {}
             }
         }
+        self.spare_effects.push(effects);
     }
 }
 
@@ -225,7 +250,7 @@ fn prepared_cluster(schema: &Schema, case: Case) -> (Cluster, Vec<cql_txn::Bound
     let mut cluster = Cluster::new(node_count);
     let customers = (count / 4).max(8) as i64;
     for id in 0..customers {
-        cluster.run(id as usize, &bind(schema, INSERT, &[id]));
+        cluster.run(id as usize, &bind(schema, INSERT, &[id; 2]));
     }
     let txn = |nth: usize| {
         let id = nth as i64 % customers;

@@ -27,7 +27,7 @@ const LOCAL: World = World { nodes: 3, delay: 250, skew: 0, reorder_window: 0 };
 /// Returns the tally of the transactions, and the real time that each took to simulate in microseconds.
 fn run(world: World, text: &str) -> (Tally, f64) {
     let (schema, mut network, mut rng) = (schema(), Network::new(world), Rng::from_seed(1));
-    network.run((0..CUSTOMERS).map(|id| (100, id, bind(&schema, INSERT, &[id as i64]))));
+    network.run((0..CUSTOMERS).map(|id| (100, id, bind(&schema, INSERT, &[id as i64; 2]))));
     let mut draw = || {
         let from = rng.index(CUSTOMERS);
         let to = if text == TRANSFER { from } else { (from + 1 + rng.index(CUSTOMERS - 1)) % CUSTOMERS };

@@ -77,7 +77,8 @@ pub(crate) const TRANSFER: &str = "BEGIN TRANSACTION UPDATE accounts SET balance
                         UPDATE accounts SET balance += 1 WHERE id=? AND kind='SAVINGS'; COMMIT TRANSACTION";
 pub(crate) const PAYMENT: &str = "BEGIN TRANSACTION UPDATE accounts SET balance -= 1 WHERE id=? AND kind='CHECKING'; \
                        UPDATE accounts SET balance += 1 WHERE id=? AND kind='CHECKING'; COMMIT TRANSACTION";
-pub(crate) const INSERT: &str = "INSERT INTO accounts (id, kind, balance) VALUES (?, 'CHECKING', 1000)";
+pub(crate) const INSERT: &str = "BEGIN BATCH INSERT INTO accounts (id, kind, balance) VALUES (?, 'CHECKING', 1000) \
+     INSERT INTO accounts (id, kind, balance) VALUES (?, 'SAVINGS', 1000) APPLY BATCH";
 
 /// A ring of `count` evenly spaced nodes.
 pub(crate) fn ring(count: usize) -> Arc<Topology> {
