@@ -39,6 +39,8 @@ pub(crate) struct Form {
     pub(crate) partition_count: usize,
     /// The values by which rows of several partitions are sorted, and whether each descends.
     pub(crate) order: Vec<(Expr, Type, bool)>,
+    /// Whether that order is against the clustering order, which puts a partition with only static values last.
+    pub(crate) is_reversed: bool,
     /// Whether a row that equals an earlier one is left out.
     pub(crate) is_distinct: bool,
 }
@@ -114,7 +116,8 @@ impl Form {
 
     fn compare(&self, left: &Row, right: &Row) -> Ordering {
         let each = self.order.iter().zip(left.iter().zip(right)).map(|((_, ty, descends), (left, right))| {
-            if *descends { compare(ty, right, left) } else { compare(ty, left, right) }
+            let descends = if left.is_none() || right.is_none() { self.is_reversed } else { *descends };
+            if descends { compare(ty, right, left) } else { compare(ty, left, right) }
         });
         each.fold(Ordering::Equal, Ordering::then)
     }

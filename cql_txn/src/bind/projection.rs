@@ -46,6 +46,9 @@ impl Binder<'_> {
         for (name, descends) in select.clauses.order_by.iter().filter(|_| is_sorted) {
             let Typed { expr, ty } = self.row_value(table, &column_term(&name.text, name.at))?;
             self.form().order.push((expr, ty, *descends));
+            let mut clustering = self.tables[table].table.clustering().iter();
+            let is_reversed = clustering.any(|column| column.name == name.text && column.descending) != *descends;
+            self.form().is_reversed = is_reversed;
         }
         // A result has at least one column.
         if self.items.is_empty() {

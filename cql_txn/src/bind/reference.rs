@@ -151,7 +151,7 @@ impl<'a> Binder<'a> {
             Expr::Call(..) => {
                 return Err(Error::invalid(
                     at,
-                    "toJson(), CAST to text, exp() and logarithms cannot be applied to a reference",
+                    "toJson(), CAST to text, the format_ functions, exp() and logarithms cannot take a reference",
                 ));
             }
             _ => {}
