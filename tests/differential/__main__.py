@@ -36,6 +36,7 @@ def parse_arguments() -> argparse.Namespace:
     add("--statements", type=positive, default=10_000, help="minimum number to run (default: %(default)s)")
     add("--workers", type=positive, default=8, help="tables tested concurrently (default: %(default)s)")
     add("--profile", action="append", choices=[it.name for it in PROFILES], help="may be repeated (default: all)")
+    add("--tables", type=int, nargs="+", default=[], metavar="N", help="repeat only these tables of a run")
     add("--mode", choices=("full", "off"), default="full", help="accordd's transactional_mode (default: %(default)s)")
     add("--shrink", type=int, default=1, help="cases to write per kind of difference (default: %(default)s)")
     add("--out", type=Path, default=Path("target/differences.toml"), help="file for the cases (default: %(default)s)")
@@ -61,6 +62,7 @@ def main() -> int:
             profiles,
             args.shrink,
             args.mode == "full",
+            args.tables,
         )
         runner = Runner(options, stack.enter_context(args.out.open("w", encoding="utf-8")))
         try:
@@ -69,6 +71,7 @@ def main() -> int:
             print(runner.report)
     if runner.report.unlisted:
         print(f"Conformance cases for seed {args.seed} are in {args.out}")
+        print("To repeat their tables, add --tables", *sorted(runner.report.differing_tables))
         return 1
     if runner.report.not_comparable.total() > NOT_COMPARABLE_MAX * runner.report.kinds.total():
         print("Cassandra failed on too many statements; check its log", file=sys.stderr)

@@ -1,7 +1,7 @@
 """Compares the outcomes of one statement on the two servers."""
 
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
 
 from .draw.tables import Table
 from .outcome import Outcome, Spec
@@ -61,6 +61,13 @@ def compare(ours: Outcome, theirs: Outcome) -> str | None:
     )
 
 
+def split(outcome: Outcome) -> Iterator[Outcome]:
+    for at, column in enumerate(outcome.columns):
+        yield replace(outcome, columns=(column,), rows=tuple((row[at],) for row in outcome.rows), markers=())
+    for marker in outcome.markers:
+        yield replace(outcome, columns=(), rows=(), markers=(marker,))
+
+
 @dataclass(frozen=True, slots=True)
 class Step:
     """A statement with the outcomes on accordd (`ours`) and on Cassandra (`theirs`)."""
@@ -68,6 +75,8 @@ class Step:
     statement: Statement
     ours: Outcome
     theirs: Outcome
+    # If the outcomes of a read differ: Cassandra's outcome without paging and indexes.
+    plain: Outcome | None = None
 
     @property
     def comparable(self) -> bool:
@@ -96,3 +105,18 @@ class Difference:
         """The last statement or, if that only checks the table's contents, the write before it."""
         is_check = self.steps[-1].statement.kind == "check" and len(self.steps) > 1
         return self.steps[-2 if is_check else -1].statement
+
+    def against(self, theirs: Outcome, ours: Outcome | None = None) -> "Difference | None":
+        """The same steps with other last outcomes; `None` if those are equal."""
+        last = Step(self.steps[-1].statement, ours or self.ours, theirs)
+        aspect = compare(last.ours, last.theirs)
+        return Difference(self.table, [*self.steps[:-1], last], aspect) if aspect else None
+
+    def parts(self) -> Iterator["Difference"]:
+        """The difference in each single column and marker, if the two results have the same shape."""
+        shapes = {(it.kind, len(it.rows), len(it.columns), len(it.markers)) for it in (self.ours, self.theirs)}
+        if len(shapes) > 1 or self.aspect == "page sizes":
+            return
+        for ours, theirs in zip(split(self.ours), split(self.theirs), strict=True):
+            if part := self.against(theirs, ours):
+                yield part

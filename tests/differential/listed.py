@@ -56,6 +56,7 @@ def tagged(name: str) -> Callable[[Difference], bool]:
 
 def only_statics(difference: Difference) -> bool:
     statics = {column.name for column in difference.table.cells if column.static}
+    statics |= {f"{function}({name})" for name in statics for function in ("ttl", "writetime")}
     return all(spec.name in statics for spec, _, _ in different_cells(difference.ours, difference.theirs))
 
 
@@ -164,7 +165,7 @@ def is_rounding(spec: Spec, ours: bytes | None, theirs: bytes | None) -> bool:
         return False
     if spec.type == "decimal":
         # Cassandra rounds a running average to the scale of the values that it has seen so far.
-        return "avg" in spec.name
+        return "avg" in spec.name or spec.name == "e"
     if spec.type not in ("float", "double"):
         return False
     left, right = struct.unpack(">2f" if spec.type == "float" else ">2d", ours + theirs)
@@ -230,17 +231,13 @@ def has_index(difference: Difference) -> bool:
     return any(step.statement.text().startswith("CREATE INDEX") for step in difference.steps)
 
 
-def ranges_over_index(difference: Difference) -> bool:
-    """The table has an index, and the statement has a bound on an address or a composite value."""
-    columns = (it for it in difference.table.columns if it.type.name == "inet" or it.type.parts)
-    return has_index(difference) and any(mentions(difference.cause.text(), it, " ([<>]|BETWEEN)") for it in columns)
-
-
-def misses_rows_after_removal(difference: Difference) -> bool:
-    """Cassandra's paged result is a part of accordd's, and an earlier statement removed an element."""
-    *earlier, last = difference.steps
-    has_removal = any(re.search(r" -= | - |\] = |DELETE .*\[", step.statement.text()) for step in earlier)
-    return has_removal and bool(last.statement.page_size) and Counter(last.theirs.rows) < Counter(last.ours.rows)
+def agrees_when_read_plainly(difference: Difference) -> bool:
+    """Without paging and indexes, Cassandra gives accordd's result, or one that differs as another rule allows."""
+    plain = difference.steps[-1].plain
+    if plain is None or plain.kind == "failure":
+        return False
+    rest = difference.against(plain)
+    return rest is None or listed_as(rest) is not None
 
 
 def only_added_fields(difference: Difference) -> bool:
@@ -251,41 +248,51 @@ def only_added_fields(difference: Difference) -> bool:
     )
 
 
-def contains_in_indexed_list(difference: Difference) -> bool:
-    """The statement searches a list with a classic index, and accordd returns at least as many rows."""
-    created = [step.statement.text() for step in difference.steps]
-    lists = (it for it in difference.table.cells if f"CREATE INDEX ON t (values({it.name}))" in created)
-    is_searched = any(it.type.name == "list" and mentions(difference.cause.text(), it, " CONTAINS") for it in lists)
-    return is_searched and len(difference.ours.rows) >= len(difference.theirs.rows)
-
-
-def excludes_from_static(difference: Difference) -> bool:
-    """The statement has NOT CONTAINS on a static collection, and accordd returns no more rows."""
-    statics = (it for it in difference.table.cells if it.static and not it.type.frozen)
-    is_filtered = any(mentions(difference.cause.text(), it, " NOT CONTAINS") for it in statics)
+def filters_static_collection(difference: Difference) -> bool:
+    """The statement filters by a non-frozen static collection, and accordd returns no more rows."""
+    statics = (it for it in difference.table.cells if it.static and it.type.is_multi_cell)
+    is_filtered = any(mentions(difference.cause.text(), it, r"( NOT| CONTAINS|\[[^=]*\] !?=)") for it in statics)
     return is_filtered and len(difference.ours.rows) <= len(difference.theirs.rows)
 
 
-def only_close_decimals(difference: Difference) -> bool:
-    def number(data: bytes) -> Decimal:
-        return Decimal(int.from_bytes(data[4:], signed=True)).scaleb(-int.from_bytes(data[:4], signed=True))
+def decimal_of(data: bytes) -> Decimal:
+    return Decimal(f"{int.from_bytes(data[4:], signed=True)}e{-int.from_bytes(data[:4], signed=True)}")
 
+
+def only_close_decimals(difference: Difference) -> bool:
     return all(
-        spec.type == "decimal" and ours and theirs and math.isclose(number(ours), number(theirs), rel_tol=1e-15)
+        spec.type == "decimal" and ours and theirs and math.isclose(decimal_of(ours), decimal_of(theirs), rel_tol=1e-15)
         for spec, ours, theirs in different_cells(difference.ours, difference.theirs)
     )
 
 
-def is_saturated(difference: Difference) -> bool:
+def only_decimal_scales(difference: Difference) -> bool:
+    return all(
+        spec.type == "decimal" and ours and theirs and decimal_of(ours) == decimal_of(theirs)
+        for spec, ours, theirs in different_cells(difference.ours, difference.theirs)
+    )
+
+
+def is_cut_to_bigint(difference: Difference) -> bool:
     ty, ours, theirs = first_cell(difference)
-    return ty == "varint" and len(ours) > 8 and theirs in (varint(2**63 - 1), varint(-(2**63)))
+    cut = (2**63 - 1, -(2**63), int.from_bytes(ours[-8:], signed=True))
+    return ty == "varint" and len(ours) > 8 and theirs in map(varint, cut)
 
 
-def has_reversed_bounds(difference: Difference) -> bool:
-    """With an index, accordd finds nothing BETWEEN two numbers of which the first is greater."""
-    pairs = re.findall(r"BETWEEN (-?\d[\d.e-]*) AND (-?\d[\d.e-]*)(?: |$)", difference.cause.text())
-    is_reversed = any(re.fullmatch(r"-?[\d.]+(e-?\d+)?", low) and float(low) > float(high) for low, high in pairs)
-    return is_reversed and has_index(difference) and not difference.ours.rows
+def only_digits_of_one_double(difference: Difference) -> bool:
+    def quantity(cell: bytes | None) -> tuple[float, bytes] | None:
+        found = re.fullmatch(rb"(\d{17,}) (\w+)", cell or b"")
+        return (float(found[1]), found[2]) if found else None
+
+    cells = different_cells(difference.ours, difference.theirs)
+    return all(quantity(ours) and quantity(ours) == quantity(theirs) for _, ours, theirs in cells)
+
+
+def is_julian(difference: Difference) -> bool:
+    """The first value that differs is a date or timestamp before 1582."""
+    ty, ours, _ = first_cell(difference)
+    days = int.from_bytes(ours) - 2**31 if ty == "date" else int.from_bytes(ours, signed=True) // 86_400_000
+    return ty in ("date", "timestamp") and days < -141_000
 
 
 def only_early_years(difference: Difference) -> bool:
@@ -301,7 +308,10 @@ BAD_VALUE = (
 )
 RANGE = "(<.*>|>.*<|BETWEEN)"
 NO_ELEMENT = "list which is null|List index .* out of bound"
-WRONG_TYPE = r"requires a .*argument|non-(collection|map) column|Invalid (tuple literal|\w+ selection)|system.cast_as"
+WRONG_TYPE = r"requires a .*argument|non-(collection|map) column|Invalid (tuple literal|\w+ selection)|cast_as|be cast"
+# Errors that depend on the rows that a statement finds.
+SELECTOR_FAILED = "In call to function|must be non-negative|unable to convert string"
+OUR_SELECTOR_FAILED = "must be a non-negative|must have . bytes?|division by zero"
 CONDITIONAL = "^(?!BEGIN TRANSACTION).* IF "
 
 STATEMENTS = (
@@ -332,7 +342,7 @@ STATEMENTS = (
     Rule("untested-row", DATA, cql=CONDITIONAL, when=tagged("untested-read")),
     Rule("untested-row", ACCEPTED, cql=CONDITIONAL, theirs=f"{NO_ELEMENT}|non counter", when=tagged("untested-read")),
     Rule("aggregate-rounding", "values", cql=r"(sum|avg)\(", when=only_rounding),
-    Rule("computed-nan", "values", cql=r"[+-]=| [-+*/%] |log(10)?\(", when=only_nan_signs),
+    Rule("computed-nan", "values", cql=r"[+-]=| [-+*/%] |log(10)?\(|[ (]-[a-z\"]", when=only_nan_signs),
     Rule("static-list-with-in", "values", cql=r"UPDATE .*\b[cde] IN ", when=only_static_lists),
     Rule("literal-in-name", "marker names", cql=r" (IF|WHERE) .*\[[({]", when=only_specs(r"\[\?\]")),
     Rule(
@@ -349,7 +359,7 @@ STATEMENTS = (
         "no-rows",
         "invalid instead of rows",
         cql=RANGE,
-        ours="may not be (empty|null|unset)",
+        ours="may not be (empty|null|unset)|compared with null",
         when=found_no_rows,
     ),
     Rule("no-rows", "rows instead of invalid", cql=RANGE, theirs=BAD_VALUE, when=found_no_rows),
@@ -379,8 +389,9 @@ STATEMENTS = (
         theirs=WRONG_TYPE,
         when=has_descending_column,
     ),
+    Rule("descending-column", "column names", when=lambda it: has_descending_column(it) and only_specs(r"^cast\(")(it)),
     Rule("null-in-collection", REFUSED, cql="^SELECT", ours="null cannot be an element"),
-    Rule("exact-logarithm", REFUSED, ours="takes a number of a fixed width"),
+    Rule("exact-logarithm", "values", cql=r"log(10)?\(", when=only_decimal_scales),
     Rule(
         "more-restrictions",
         ACCEPTED,
@@ -392,22 +403,29 @@ STATEMENTS = (
         theirs="data filtering|non-alphanumeric|preceding column|Select on indexed columns",
         when=has_index,
     ),
-    Rule("index-order", DATA, when=ranges_over_index),
     Rule("year-before-1", "values", when=only_early_years),
     Rule("time-overflow", REFUSED, cql=r"AS date\)| [+-] ", ours="argument is out of range"),
-    Rule("removed-element", "row count", cql=" CONTAINS ", when=misses_rows_after_removal),
     Rule("added-field", "values", when=only_added_fields),
     Rule("counter-minimum", ACCEPTED, theirs="overflows supported counter precision"),
     Rule("infinite-integer", REFUSED, cql=r"CAST\(", ours="cannot be converted to an exact number"),
     Rule("time-before-1970", "values", cql=r"^SELECT .*(to_?[DdTtUu]|AS (date|timestamp))", when=is_rounded_down),
-    Rule("indexed-list", DATA, when=contains_in_indexed_list),
     Rule("integer-as-decimal", "values", when=lambda it: "arithmetic" in it.cause.tags and only_close_decimals(it)),
-    Rule("infinite-integer", "values", cql="AS varint", when=is_saturated),
+    Rule("infinite-integer", "values", cql="AS varint", when=is_cut_to_bigint),
     Rule("literal-in-name", "column names", when=only_specs(r" [+-] PT?\d+[HM] ")),
-    Rule("minimum-token", ACCEPTED, theirs="In call to function", when=tagged("minimum-token")),
+    Rule("minimum-token", REFUSED, ours=OUR_SELECTOR_FAILED, when=tagged("minimum-token")),
+    Rule("minimum-token", ACCEPTED, theirs=SELECTOR_FAILED, when=tagged("minimum-token")),
     Rule("unset-value", REFUSED, cql=r"DELETE .*\[\?\]", ours="may not be null or unset", when=tagged("unset")),
-    Rule("index-order", "row count", when=has_reversed_bounds),
-    Rule("deleted-static-collection", DATA, cql=r"\bp (=|IN) ", when=excludes_from_static),
+    Rule("index-or-paging", DATA, when=agrees_when_read_plainly),
+    Rule("index-or-paging", ACCEPTED, theirs=SELECTOR_FAILED, when=agrees_when_read_plainly),
+    Rule("index-or-paging", REFUSED, ours=OUR_SELECTOR_FAILED, when=agrees_when_read_plainly),
+    Rule("json-order", "values", cql=r"^SELECT JSON \* .* IN .* ORDER BY ", when=may_differ_by_order),
+    Rule("literal-in-name", "marker names", when=only_specs(r"^[^[]*\[\{.*\}\] ")),
+    Rule("unset-value", REFUSED, cql=r"\.\.", ours="value may not be unset", when=tagged("slice")),
+    Rule("formatted-digits", "values", cql="format_", when=only_digits_of_one_double),
+    Rule("julian-calendar", "values", cql=r" [+-] ", when=is_julian),
+    Rule("mistyped-cast", REFUSED, ours="type (timestamp .* to varint|bigint .* to date|int .* to timestamp)$"),
+    Rule("key-entry-filter", DATA, cql=r" WHERE .*\b[pq]\[.*\] !?= "),
+    Rule("deleted-static-collection", DATA, cql=r"\bp (=|IN) ", when=filters_static_collection),
 )
 
 TXN = "^BEGIN TRANSACTION.*"
@@ -440,6 +458,8 @@ TRANSACTIONS = (
     Rule("static-increment", "values", cql=TXN + r"\b(s2? [+-]=|s2? = s2? [+-]|s2?\[)", when=only_statics),
     Rule("static-increment", ACCEPTED, cql=TXN, theirs="list which is null", when=edits_stored_static_list),
     Rule("ttl-in-transaction", ACCEPTED, cql=TXN, theirs="may not specify custom ttls"),
+    Rule("in-in-transaction", DATA, cql=TXN + r"LET [^;]*\b[cde] IN [^;]*LIMIT", when=tagged("empty-in")),
+    Rule("element-delete", DATA, cql=TXN + r"DELETE ([^;,]+\[[^;,]+\](, )?)+ FROM", when=tagged("list-element")),
     Rule("null-operand", REFUSED, ours="null cannot be added"),
 )
 
@@ -455,4 +475,12 @@ QUORUM_RULES = tuple(rule for rule in VALUES + STATEMENTS if rule.name not in CO
 
 def listed_as(difference: Difference) -> str | None:
     rules = RULES if difference.table.transactional else QUORUM_RULES
-    return next((rule.name for rule in rules if rule.matches(difference)), None)
+
+    def name_of(it: Difference) -> str | None:
+        return next((rule.name for rule in rules if rule.matches(it)), None)
+
+    if name := name_of(difference):
+        return name
+    # The columns and markers of one statement may differ for different reasons.
+    names = [name_of(part) for part in difference.parts()]
+    return names[0] if names and all(names) else None

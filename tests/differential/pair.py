@@ -2,12 +2,14 @@
 
 import asyncio
 from collections.abc import Sequence
+from dataclasses import replace
 from itertools import count
 
 from .compare import Difference, Step, compare
 from .draw.scenarios import Profile
 from .draw.tables import Table, names
 from .listed import listed_as
+from .outcome import Outcome
 from .statement import Statement
 from .wire import Connection, ServerError
 
@@ -74,7 +76,22 @@ class TablePair:
         return await self.send(statement)
 
     async def send(self, statement: Statement) -> Step:
-        return Step(statement, await self.ours.run(statement, self.name), await self.theirs.run(statement, self.name))
+        ours, theirs = await self.ours.run(statement, self.name), await self.theirs.run(statement, self.name)
+        differs = statement.is_read and ours.kind in ("rows", "invalid") and compare(ours, theirs)
+        return Step(statement, ours, theirs, await self.read_plainly(statement) if differs else None)
+
+    async def read_plainly(self, statement: Statement) -> Outcome | None:
+        """Repeats a read in Cassandra without paging and indexes, if it could have used either."""
+        keyspace, table = self.name.split(".")
+        where = f"keyspace_name = '{keyspace}' AND table_name = '{table}'"
+        indexes = await self.theirs.query(f"SELECT index_name FROM system_schema.indexes WHERE {where}")
+        tail = ""
+        if excluded := ", ".join(f'"{name.decode()}"' for (name,) in indexes.rows if name):
+            tail = " ALLOW FILTERING" * ("ALLOW FILTERING" not in statement.template)
+            tail += f" WITH excluded_indexes = {{{excluded}}}"
+        elif not statement.page_size:
+            return None
+        return await self.theirs.run(replace(statement, tree=(statement.tree, tail), page_size=0), self.name)
 
     async def replay(self, statements: Sequence[Statement]) -> Difference | None:
         """Runs statements on an empty table up to the first difference, and returns that unless it is listed."""

@@ -27,6 +27,8 @@ class Report:
     not_comparable: Counter[str] = field(default_factory=Counter)
     listed: Counter[str] = field(default_factory=Counter)
     unlisted: Counter[str] = field(default_factory=Counter)
+    # The numbers of the tables with unlisted differences.
+    differing_tables: set[int] = field(default_factory=set)
 
     def count(self, step: Step, *, equal: bool) -> None:
         if step.statement.kind == "check":

@@ -3,10 +3,10 @@
 import asyncio
 import secrets
 import sys
-from collections.abc import AsyncIterator, Iterable, Sequence
+from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
 from contextlib import asynccontextmanager, closing
 from dataclasses import dataclass, replace
-from itertools import cycle
+from itertools import cycle, islice
 from random import Random
 from typing import TextIO
 
@@ -38,6 +38,8 @@ class Options:
     profiles: Sequence[Profile]
     cases_per_signature: int
     transactional: bool
+    # The numbers of the tables to run; all if empty.
+    only_tables: Sequence[int]
 
 
 class Runner:
@@ -49,7 +51,11 @@ class Runner:
         self.user_types = draw_user_types(Random(options.seed))
         # Profiles are interleaved, so that a short run has a table of each.
         turns = [(turn / profile.weight, profile) for profile in options.profiles for turn in range(profile.weight)]
-        self.jobs = enumerate(cycle(profile for _, profile in sorted(turns, key=lambda turn: turn[0])))
+        profiles = cycle(profile for _, profile in sorted(turns, key=lambda turn: turn[0]))
+        self.jobs: Iterator[tuple[int, Profile]] = enumerate(profiles)
+        if options.only_tables:
+            jobs = islice(self.jobs, max(options.only_tables) + 1)
+            self.jobs = (job for job in jobs if job[0] in options.only_tables)
         self.drawn = 0
 
     @asynccontextmanager
@@ -89,8 +95,8 @@ class Runner:
 
     async def work(self) -> None:
         async with self.connect() as (ours, theirs):
-            while self.drawn < self.options.statements:
-                number, profile = next(self.jobs)
+            while (self.options.only_tables or self.drawn < self.options.statements) and (job := next(self.jobs, None)):
+                number, profile = job
                 rng = Random(f"{self.options.seed}/{number}")
                 table = replace(profile.table(rng, self.user_types), transactional=self.options.transactional)
                 scenarios = [list(profile.scenario(Context(rng, table))) for _ in range(profile.scenarios_per_table)]
@@ -101,6 +107,7 @@ class Runner:
         differences = [found for scenario in scenarios async for found in self.run_scenario(pair, scenario)]
         for index, difference in enumerate(differences):
             self.report.unlisted[key := signature(difference)] += 1
+            self.report.differing_tables.add(number)
             if self.report.unlisted[key] <= self.options.cases_per_signature:
                 slow = not pair.profile.reuses_table or difference.steps[-1].statement.delay_ms
                 shrunk = await Shrinker(difference, pair.replay, SLOW_REPLAYS_MAX if slow else REPLAYS_MAX).shrink()

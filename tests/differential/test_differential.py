@@ -78,6 +78,20 @@ class ListedTest(unittest.TestCase):
         self.assertEqual(listed_as(difference("SELECT", rows(1), theirs)), "java-name")
         self.assertIsNone(listed_as(difference("SELECT", rows(2), theirs)))
 
+    def test_each_differing_column_needs_a_rule(self) -> None:
+        def two(first: str, second: str, value: int) -> Outcome:
+            return Outcome("rows", (Spec(first, "int"), Spec(second, "int")), ((b"1", bytes([value])),))
+
+        ours = two("system.tojson(v)", "m[1e1]", 1)
+        self.assertIsNotNone(listed_as(difference("SELECT", ours, two("system.to_json(v)", "m[10.0]", 1))))
+        self.assertIsNone(listed_as(difference("SELECT", ours, two("system.to_json(v)", "other", 1))))
+        self.assertIsNone(listed_as(difference("SELECT", ours, two("system.to_json(v)", "m[10.0]", 2))))
+
+    def test_a_missing_row_is_listed_only_if_cassandra_contradicts_itself(self) -> None:
+        for plain, name in [(rows(1, 2), "index-or-paging"), (rows(1), None), (Outcome("failure"), None), (None, None)]:
+            step = Step(Statement("indexed", "SELECT"), rows(1, 2), rows(1), plain)
+            self.assertEqual(listed_as(Difference(TABLE, [step], "row count")), name)
+
     def test_a_wrong_compare_and_set_is_not_listed(self) -> None:
         applied, refused = (Outcome("rows", (Spec("[applied]", "boolean"),), ((flag,),)) for flag in (b"\1", b"\0"))
         for text in ("UPDATE t SET s = 9 WHERE p = 1 IF s = null", "INSERT INTO t (p, s) VALUES (1, 1) IF NOT EXISTS"):

@@ -7,6 +7,7 @@ from .tables import Column
 
 CONSTANTS = ("0", "1", "2", "-3", "100", "3000000000", "1.5", "-0.25", "(smallint) 7", "(decimal) 1.10", "(float) 0.5")
 CAST_TARGETS = (*NUMBERS, "text", "ascii")
+UNITS = {"format_bytes": ("B", "KiB", "MiB", "GiB"), "format_time": ("ns", "us", "ms", "s", "m", "h", "d")}
 TIME_FUNCTIONS = {
     "timeuuid": ("toDate({})", "to_timestamp({})", "toUnixTimestamp({})", "CAST({} AS date)", "CAST({} AS timestamp)"),
     "timestamp": ("toDate({})", "to_unix_timestamp({})", "CAST({} AS date)"),
@@ -26,7 +27,16 @@ def arithmetic(cx: Context, left: Node, depth: int) -> Node:
     return Tag("arithmetic"), left, f" {cx.rng.choice('++--**/%')} ", number(cx, depth)
 
 
+def formatted(cx: Context, column: Column) -> Node:
+    function, units = cx.rng.choice(tuple(UNITS.items()))
+    # Cassandra stops at the greatest bigint when it converts bytes to a smaller unit.
+    count = cx.rng.randrange(3 if column.type.name in ("tinyint", "smallint", "int") else 2)
+    return f"{function}({column.name}", *(f", '{cx.rng.choice(units)}'" for _ in range(count)), ")"
+
+
 def of_number(cx: Context, column: Column) -> Node:
+    if cx.chance(0.08):
+        return formatted(cx, column)
     match cx.rng.randrange(6):
         case 0:
             return f"-{column.name}"
