@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from decimal import Decimal
+from itertools import takewhile
 
 from .compare import Difference, different_cells
 from .draw.scalars import varint
@@ -255,6 +256,26 @@ def filters_static_collection(difference: Difference) -> bool:
     return is_filtered and len(difference.ours.rows) <= len(difference.theirs.rows)
 
 
+def excludes_removed_static_element(difference: Difference) -> bool:
+    """The statement has NOT CONTAINS on a static collection from which an earlier one removed an element."""
+    earlier = " ".join(step.statement.text() for step in difference.steps[:-1] if not step.statement.is_read)
+    statics = (it for it in difference.table.cells if it.static and mentions(earlier, it, r"( -=? |\[)"))
+    return any(mentions(difference.cause.text(), it, " NOT CONTAINS") for it in statics)
+
+
+def follows_unchecked_in(difference: Difference) -> bool:
+    """Only static lists differ, and an UPDATE since the previous check has IN on a clustering column."""
+    unchecked = takewhile(lambda step: step.statement.kind != "check", reversed(difference.steps[:-1]))
+    has_in = any(re.search(r"UPDATE .*\b[cde] IN ", step.statement.text()) for step in unchecked)
+    return has_in and difference.steps[-1].statement.kind == "check" and only_static_lists(difference)
+
+
+def only_decimal_keys_of_quorum_table(difference: Difference) -> bool:
+    keys = {column.name for column in difference.table.clustering}
+    cells = different_cells(difference.ours, difference.theirs)
+    return not difference.table.transactional and all(it.name in keys and "decimal" in it.type for it, _, _ in cells)
+
+
 def decimal_of(data: bytes) -> Decimal:
     return Decimal(f"{int.from_bytes(data[4:], signed=True)}e{-int.from_bytes(data[:4], signed=True)}")
 
@@ -263,6 +284,18 @@ def only_close_decimals(difference: Difference) -> bool:
     return all(
         spec.type == "decimal" and ours and theirs and math.isclose(decimal_of(ours), decimal_of(theirs), rel_tol=1e-15)
         for spec, ours, theirs in different_cells(difference.ours, difference.theirs)
+    )
+
+
+def only_remainders_of_wide_integers(difference: Difference) -> bool:
+    """Each differing cell is a decimal remainder of a column that a double may not hold exactly."""
+    wide = [column for column in difference.table.columns if column.type.name in ("bigint", "counter", "varint")]
+    texts = (
+        (spec.type, difference.cause.text() if spec.name == "e" else spec.name)
+        for spec, _, _ in different_cells(difference.ours, difference.theirs)
+    )
+    return all(
+        ty == "decimal" and " % " in text and any(it.name.strip('"') in text for it in wide) for ty, text in texts
     )
 
 
@@ -311,7 +344,7 @@ NO_ELEMENT = "list which is null|List index .* out of bound"
 WRONG_TYPE = r"requires a .*argument|non-(collection|map) column|Invalid (tuple literal|\w+ selection)|cast_as|be cast"
 # Errors that depend on the rows that a statement finds.
 SELECTOR_FAILED = "In call to function|must be non-negative|unable to convert string"
-OUR_SELECTOR_FAILED = "must be a non-negative|must have . bytes?|division by zero"
+OUR_SELECTOR_FAILED = "must be a non-negative|must have . bytes?|division by zero|of whole days"
 CONDITIONAL = "^(?!BEGIN TRANSACTION).* IF "
 
 STATEMENTS = (
@@ -359,7 +392,7 @@ STATEMENTS = (
         "no-rows",
         "invalid instead of rows",
         cql=RANGE,
-        ours="may not be (empty|null|unset)|compared with null",
+        ours="may not be (empty|null|unset)|compared with null|not null or unset",
         when=found_no_rows,
     ),
     Rule("no-rows", "rows instead of invalid", cql=RANGE, theirs=BAD_VALUE, when=found_no_rows),
@@ -422,6 +455,27 @@ STATEMENTS = (
     Rule("literal-in-name", "marker names", when=only_specs(r"^[^[]*\[\{.*\}\] ")),
     Rule("unset-value", REFUSED, cql=r"\.\.", ours="value may not be unset", when=tagged("slice")),
     Rule("formatted-digits", "values", cql="format_", when=only_digits_of_one_double),
+    Rule("index-combination", ACCEPTED, cql="^CREATE INDEX", theirs="Unsupported type: blob"),
+    Rule("integer-as-decimal", "values", when=only_remainders_of_wide_integers),
+    Rule(
+        "index-combination",
+        REFUSED,
+        cql=r" (\S+) CONTAINS .* \1(\[| CONTAINS KEY)",
+        ours="requires filtering",
+        when=has_index,
+    ),
+    Rule(
+        "condition-order",
+        "rows instead of invalid",
+        cql=" IF .* AND ",
+        theirs="negative list index",
+        when=lambda it: it.ours.rows[0][0] == b"\0",
+    ),
+    Rule("deleted-static-collection", DATA, when=excludes_removed_static_element),
+    Rule("deleted-static-collection", REFUSED, ours=OUR_SELECTOR_FAILED, when=excludes_removed_static_element),
+    Rule("null-slice", ACCEPTED, theirs="Invalid null value for slice"),
+    Rule("static-list-with-in", "values", when=follows_unchecked_in),
+    Rule("decimal-key-scale", "values", cql="DELETE.*USING TIMESTAMP", when=only_decimal_keys_of_quorum_table),
     Rule("julian-calendar", "values", cql=r" [+-] ", when=is_julian),
     Rule("mistyped-cast", REFUSED, ours="type (timestamp .* to varint|bigint .* to date|int .* to timestamp)$"),
     Rule("key-entry-filter", DATA, cql=r" WHERE .*\b[pq]\[.*\] !?= "),
@@ -468,7 +522,7 @@ RULES = VALUES + STATEMENTS + TRANSACTIONS
 # Quorum tables have no conditions, arithmetic or transactions, so the rules about those must excuse nothing there.
 CONDITION_RULES = {
     "untested-row", "repeated-increment", "static-in-failed-insert", "frozen-map-condition",
-    "in-in-conditional-batch",
+    "in-in-conditional-batch", "condition-order",
 }  # fmt: skip
 QUORUM_RULES = tuple(rule for rule in VALUES + STATEMENTS if rule.name not in CONDITION_RULES)
 
