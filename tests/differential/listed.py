@@ -132,6 +132,15 @@ def may_differ_by_order(difference: Difference) -> bool:
     return bool(depends_on_order) or Counter(difference.ours.rows) == Counter(difference.theirs.rows)
 
 
+def json_may_differ_by_order(difference: Difference) -> bool:
+    """Like `may_differ_by_order`, but allows for `year-before-1`."""
+    ours, theirs = (
+        Counter(re.sub(rb"[+-]\d{7,}(?=-\d\d-)", b"", row[0] or b"") for row in outcome.rows)
+        for outcome in (difference.ours, difference.theirs)
+    )
+    return ours == theirs or may_differ_by_order(difference)
+
+
 def binds_bytes(length: int) -> Callable[[Difference], bool]:
     return lambda it: [len(value) for value in it.cause.values if isinstance(value, bytes)] == [length]
 
@@ -451,7 +460,7 @@ STATEMENTS = (
     Rule("index-or-paging", DATA, when=agrees_when_read_plainly),
     Rule("index-or-paging", ACCEPTED, theirs=SELECTOR_FAILED, when=agrees_when_read_plainly),
     Rule("index-or-paging", REFUSED, ours=OUR_SELECTOR_FAILED, when=agrees_when_read_plainly),
-    Rule("json-order", "values", cql=r"^SELECT JSON \* .* IN .* ORDER BY ", when=may_differ_by_order),
+    Rule("json-order", "values", cql=r"^SELECT JSON \* .* IN .* ORDER BY ", when=json_may_differ_by_order),
     Rule("literal-in-name", "marker names", when=only_specs(r"^[^[]*\[\{.*\}\] ")),
     Rule("unset-value", REFUSED, cql=r"\.\.", ours="value may not be unset", when=tagged("slice")),
     Rule("formatted-digits", "values", cql="format_", when=only_digits_of_one_double),
