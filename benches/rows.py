@@ -6,6 +6,7 @@ Run it from the repository's root: python3 -m benches.rows --help
 import argparse
 import asyncio
 import http.client
+import itertools
 import json
 import os
 import random
@@ -136,10 +137,10 @@ class Table:
         """Returns the number of rows."""
         return len((await self.connection.fetch(EXECUTE, await self.prepare(text), values, 5000)).rows)
 
-    async def load(self, keys: list[tuple[int, int]]) -> None:
+    async def load(self, keys: list[tuple[int, int]], value: bytes | None = None) -> None:
         head = b"\1" + await self.prepare(self.insert) + b"\0\3"
         for start in range(0, len(keys), BATCH_ROWS):
-            rows = [(integer(p), integer(c), os.urandom(100)) for p, c in keys[start : start + BATCH_ROWS]]
+            rows = [(integer(p), integer(c), value or os.urandom(100)) for p, c in keys[start : start + BATCH_ROWS]]
             entries = b"".join(head + b"".join(map(sized, row)) for row in rows)
             await self.connection.request(BATCH, struct.pack(">BH", 0, len(rows)) + entries + parameters((), 0, None))
 
@@ -217,6 +218,34 @@ async def scan(stack: ExitStack, args: argparse.Namespace) -> None:
     print_ratio("scan", "ms", *times.values())
 
 
+async def index(stack: ExitStack, args: argparse.Namespace) -> None:
+    """An indexed value that 100,000 and 1,000,000 rows share: inserts with and without the index, and paged reads."""
+    cluster = Cluster(stack, args.binary, args.port, args.memory_max)
+    shared, clients, inserts = b"shared", 32, 100
+    small, big, plain = [await Table.create(cluster, f"k.{name}") for name in ("small", "big", "plain")]
+    for table, count in ((small, 100_000), (big, 1_000_000)):
+        await table.connection.query(f"CREATE INDEX ON {table.name} (v)")
+        await table.load([divmod(row, args.width) for row in range(count)], shared)
+        began = time.perf_counter()
+        assert await table.execute(f"SELECT p, c FROM {table.name} WHERE v = ?", shared) == count
+        print(f"{count:,} rows in pages of 5,000: {time.perf_counter() - began:.1f} s", flush=True)
+    connections = [await Connection.open(cluster.contact()) for _ in range(clients)]
+    partitions = itertools.count(-1, -1)
+
+    async def insert(table: Table) -> None:
+        for _ in range(inserts):
+            await table.execute(table.insert, integer(next(partitions)), integer(0), shared)
+
+    rates: dict[str, list[float]] = defaultdict(list)
+    for _ in range(args.rounds):
+        for table in (plain, big):
+            began = time.perf_counter()
+            await asyncio.gather(*(insert(Table(connection, table.name)) for connection in connections))
+            rates[table.name].append(clients * inserts / (time.perf_counter() - began))
+    print_ratio(f"{clients} clients without and with the index", "inserts/s", *rates.values())
+    print("peak memory in MiB:", cluster.peak_memory())
+
+
 async def large(stack: ExitStack, args: argparse.Namespace) -> None:
     """Loads YCSB records of 1 kB, runs workloads A and C, and restarts a node after SIGKILL and after SIGTERM."""
     cluster = Cluster(stack, args.binary, args.port, args.memory_max)
@@ -254,7 +283,7 @@ async def bank(stack: ExitStack, args: argparse.Namespace) -> None:
 
 
 def main() -> None:
-    experiments = {run.__name__: run for run in (wide, queue, scan, large, bank)}
+    experiments = {run.__name__: run for run in (wide, queue, scan, index, large, bank)}
     listing = "\n".join(f"{name}: {run.__doc__}" for name, run in experiments.items())
     parser = argparse.ArgumentParser(description=listing, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binary", type=Path)
@@ -262,6 +291,7 @@ def main() -> None:
     parser.add_argument("--baseline", type=Path, help="the build to compare with, for `bank`")
     parser.add_argument("--memory-max", default="2GiB", help="[rows] memory_max")
     parser.add_argument("--records", type=int, default=5_000_000, help="for `large`")
+    parser.add_argument("--width", type=int, default=1, help="rows per partition, for `index`")
     parser.add_argument("--rounds", type=int, default=7)
     parser.add_argument("--port", type=int, default=13700, help="the first port")
     args = parser.parse_args()
