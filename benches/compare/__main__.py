@@ -10,7 +10,7 @@ from pathlib import Path
 from .accordd import Accordd, build
 from .cassandra import Cassandra
 from .postgres import Postgres
-from .report import Results, plot, table
+from .report import Results, cell, plot, table
 from .subject import SHARES, Load, Subject
 
 LOADS = ("mix", "balance", "transfer", "payment", "payment:1", "balance:1")
@@ -68,7 +68,7 @@ def main() -> None:
             for number in range(args.rounds):
                 for subject, rounds in list(zip(subjects, each, strict=True))[:: -1 if number % 2 else 1]:
                     rounds.append(subject.measure(load, args.seconds))
-                    print(f"{load}: {subject.name}: {rounds[-1].per_second:,.0f}/s", flush=True)
+                    print(f"{load}: {subject.name}: {cell(rounds[-1:])}", flush=True)
         for subject in subjects:
             subject.check()
     print(f"all balances are right\n\n{table(subjects, results)}")

@@ -12,11 +12,11 @@ Results = dict[Load, list[list[Figures]]]
 COLOURS = ("#2b6cb0", "#dd8452", "#55a868", "#8172b3", "#937860")
 
 
-def cell(rounds: list[Figures], first: list[Figures]) -> str:
+def cell(rounds: list[Figures], first: list[Figures] | None = None) -> str:
     text = f"{median(it.per_second for it in rounds):,.0f}/s, p99 {median(it.p99_ms for it in rounds):.1f} ms"
     if failed := round(max(it.failed_percent for it in rounds), 2):
         text += f", up to {failed} % failed"
-    if rounds is not first:
+    if first and rounds is not first:
         ratios = [ours.per_second / max(theirs.per_second, 1) for ours, theirs in zip(first, rounds, strict=True)]
         text += f"; **{median(ratios):.2f}** ({min(ratios):.2f} to {max(ratios):.2f})"
     return text
