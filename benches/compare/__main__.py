@@ -1,5 +1,6 @@
 """Runs SimpleBank in turns on accordd, Apache Cassandra and PostgreSQL, checks the balances, and writes a table and a
-plot. It starts all servers on this machine, and needs Linux, Java 17, Maven and PostgreSQL 15 or later.
+plot. It starts all servers on this machine, and needs Linux and PostgreSQL 15 or later, and for Cassandra Java 17 and
+Maven.
 """
 
 import argparse
@@ -9,6 +10,7 @@ from pathlib import Path
 
 from .accordd import Accordd, build
 from .cassandra import Cassandra
+from .cli import CUSTOMERS_MIN, PORT_MAX, build_spec, integer, report_errors
 from .postgres import Postgres
 from .report import Results, cell, plot, table
 from .subject import SHARES, Load, Subject
@@ -22,21 +24,45 @@ def load(text: str) -> Load:
     kind, _, clients = text.partition(":")
     if kind not in ("mix", *SHARES):
         raise argparse.ArgumentTypeError(f"choose mix or one of {', '.join(SHARES)}")
-    return Load(kind, int(clients or 128))
+    return Load(kind, integer(1)(clients or "128"))
 
 
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python3 -m benches.compare", description=__doc__)
     add = parser.add_argument
-    add("builds", nargs="*", default=["HEAD"], metavar="BUILD[,workers=N]", help="a binary or a commit (default: HEAD)")
+    add(
+        "builds",
+        nargs="*",
+        type=build_spec,
+        default=["HEAD"],
+        metavar="BUILD[,workers=N]",
+        help="a binary or a commit (default: HEAD)",
+    )
     add("--others", nargs="*", choices=OTHERS, default=OTHERS, help="the other databases (default: both)")
-    add("--loads", nargs="+", type=load, default=list(map(load, LOADS)), metavar="TYPE[:CLIENTS]")
-    add("--nodes", type=int, choices=(1, 3), default=3)
-    add("--customers", type=int, default=100_000)
-    add("--rounds", type=int, default=3)
-    add("--seconds", type=int, default=8, help="of each run (default: %(default)s)")
-    add("--warm-minutes", type=int, default=40, help="the most that Cassandra gets to warm up (default: %(default)s)")
-    add("--port", type=int, default=27_400, help="uses 10 ports for each database, and accordd 10 more from 1000 above")
+    add(
+        "--loads",
+        nargs="+",
+        type=load,
+        default=list(map(load, LOADS)),
+        metavar="TYPE[:CLIENTS]",
+        help=f"mix, {', '.join(SHARES)}; 128 clients unless given (default: {' '.join(LOADS)})",
+    )
+    add("--nodes", type=int, choices=(1, 3), default=3, help="of each database (default: %(default)s)")
+    add("--customers", type=integer(CUSTOMERS_MIN), default=100_000, help="(default: %(default)s)")
+    add("--rounds", type=integer(1), default=3, help="of each load on each database (default: %(default)s)")
+    add("--seconds", type=integer(1), default=8, help="of each run (default: %(default)s)")
+    add(
+        "--warm-minutes",
+        type=integer(0),
+        default=40,
+        help="the most that Cassandra gets to warm up (default: %(default)s)",
+    )
+    add(
+        "--port",
+        type=integer(1, PORT_MAX),
+        default=27_400,
+        help="uses 10 ports for each database, and accordd 10 more from 1000 above",
+    )
     add("--out", type=Path, default=Path("target/compare"), help="writes OUT.md and OUT.svg (default: %(default)s)")
     return parser.parse_args()
 
@@ -77,4 +103,4 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    report_errors(main)

@@ -21,7 +21,10 @@ def build(source: str) -> Path:
     """The file `source`, or else a release build of that commit, which is cached."""
     if Path(source).is_file():
         return Path(source).resolve()
-    commit = run("git", "rev-parse", "--verify", "--end-of-options", f"{source}^{{commit}}", cwd=ROOT).strip()
+    try:
+        commit = run("git", "rev-parse", "--verify", "--end-of-options", f"{source}^{{commit}}", cwd=ROOT).strip()
+    except RuntimeError:
+        raise RuntimeError(f"'{source}' is neither a file nor a commit") from None
     cache = Path(os.environ.get("XDG_CACHE_HOME", Path.home() / ".cache")) / "accordd" / "builds" / commit
     if not (cache / "accordd").exists():
         print(f"building {source}", flush=True)
@@ -36,14 +39,15 @@ def build(source: str) -> Path:
 
 
 class Accordd(CqlSubject):
-    conditions = "syncs the journal of a quorum before it answers; peer frames carry a MAC"
-
     def __init__(
         self, stack: ExitStack, spec: str, driver: Path, folder: Path, port: int, nodes: int, customers: int
     ) -> None:
         source, _, workers = spec.partition(",workers=")
         binary, ids = build(source), range(1, nodes + 1)
         self.name = f"accordd {Path(spec).name}".replace("accordd accordd", "accordd").replace(",", ", ")
+        self.conditions = "syncs its journal before it answers"
+        if nodes > 1:
+            self.conditions = "syncs the journal of a quorum before it answers; peer frames carry a MAC"
         text = f"[node]\nworkers = {int(workers)}\n" if workers else ""
         text += f'[cluster]\nid = "{secrets.token_hex(16)}"\n'
         contacts = [f"{HOST}:{claim(port + node + CLIENT_PORT)}" for node in ids]

@@ -1,5 +1,5 @@
-"""Checks whether a cluster slows down with age. It runs Transfers without a pause, and then for the last five minutes
-in turns with a fresh cluster. Needs Linux.
+"""Checks whether a cluster slows down with age. It runs Transfers without a pause, and then in turns with a fresh
+cluster. Needs Linux.
 """
 
 import argparse
@@ -12,11 +12,14 @@ from pathlib import Path
 from statistics import median
 
 from .accordd import Accordd, build
+from .cli import CUSTOMERS_MIN, PORT_MAX, integer, report_errors
 from .subject import Load
 
 TRANSFER = Load("transfer", 128)
 APPLIED = 'accordd_transactions_total{outcome="applied"'
 TURN_S, WINDOW_S = 10, 5
+# The first and the last window are left out.
+SECONDS_MIN = 4 * WINDOW_S
 
 
 def age(cluster: Accordd, seconds: int) -> None:
@@ -49,10 +52,14 @@ def cpu_per_transaction(cluster: Accordd) -> float:
 def main() -> None:
     parser = argparse.ArgumentParser(prog="python3 -m benches.compare.aging", description=__doc__)
     parser.add_argument("build", help="a binary or a commit")
-    parser.add_argument("--seconds", type=int, default=1500, help="of load before the turns (default: %(default)s)")
-    parser.add_argument("--turns", type=int, default=30, help="of 10 s for each cluster (default: %(default)s)")
-    parser.add_argument("--customers", type=int, default=1_000_000)
-    parser.add_argument("--port", type=int, default=27_400, help="uses 20 ports, and 20 from 1000 above")
+    parser.add_argument(
+        "--seconds", type=integer(SECONDS_MIN), default=1500, help="of load before the turns (default: %(default)s)"
+    )
+    parser.add_argument("--turns", type=integer(1), default=30, help="of 10 s for each cluster (default: %(default)s)")
+    parser.add_argument("--customers", type=integer(CUSTOMERS_MIN), default=1_000_000, help="(default: %(default)s)")
+    parser.add_argument(
+        "--port", type=integer(1, PORT_MAX), default=27_400, help="uses 20 ports, and 20 from 1000 above"
+    )
     args = parser.parse_args()
     with ExitStack() as stack:
 
@@ -72,4 +79,4 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    report_errors(main)

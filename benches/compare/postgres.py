@@ -4,7 +4,6 @@ import os
 import re
 import shutil
 from contextlib import ExitStack
-from functools import partial
 from pathlib import Path
 
 from .subject import HOST, INITIAL_BALANCE, SHARES, WARMUP_S, Figures, Load, Subject, claim, run
@@ -58,8 +57,8 @@ class Postgres(Subject):
                 self.run(
                     "pg_basebackup", *self.server, f"--pgdata={node}", "--write-recovery-conf", "--checkpoint=fast"
                 )
+            stack.callback(self.stop, node)
             self.run("pg_ctl", "start", f"--pgdata={node}", f"--log={node}.log", f"--options=-p {claim(port + node)}")
-            stack.callback(partial(self.run, "pg_ctl", "stop", f"--pgdata={node}", "--mode=immediate"))
         self.sql(
             f"ALTER SYSTEM SET synchronous_standby_names = '{'ANY 1 (*)' * (nodes > 1)}'",
             "SELECT pg_reload_conf()",
@@ -79,6 +78,10 @@ class Postgres(Subject):
     def run(self, program: str, *args: str) -> str:
         return run(self.programs / program, *args, cwd=self.folder, user=self.user)
 
+    def stop(self, node: int) -> None:
+        if (self.folder / f"{node}/postmaster.pid").exists():
+            self.run("pg_ctl", "stop", f"--pgdata={node}", "--mode=immediate")
+
     def sql(self, *statements: str) -> str:
         commands = (f"--command={statement}" for statement in statements)
         return self.run("psql", *self.server, "--dbname=postgres", "-AtX", "--set=ON_ERROR_STOP=1", *commands)
@@ -94,6 +97,8 @@ class Postgres(Subject):
         times = (line.split()[2] for line in log.read_text().splitlines())
         latencies = sorted(int(time) for time in times if time.isdigit())
         log.unlink()
+        if not latencies:
+            raise RuntimeError(f"pgbench logged no transaction in {seconds} s; raise --seconds:\n{report}")
         rate, failed = (float(re.findall(it, report)[0]) for it in (r"tps = ([\d.]+)", r"failed.*: \d+ \(([\d.]+)%"))
         return Figures(rate, latencies[len(latencies) * 99 // 100] / 1000, failed)
 

@@ -41,7 +41,9 @@ def table(subjects: Sequence[Subject], results: Results) -> str:
 def plot(subjects: Sequence[Subject], results: Results) -> str:
     """One group of bars for each load, scaled to its longest."""
     left, length, bar, y = 200, 400, 18, 26
-    shapes = ['<text x="8" y="18" font-weight="bold">SimpleBank transactions per second</text>']
+    shapes = [
+        '<text x="8" y="18" font-weight="bold">SimpleBank transactions per second; each load has its own scale</text>'
+    ]
     for load, each in results.items():
         shapes.append(f'<text x="{left}" y="{y + 18}" font-weight="bold">{load}</text>')
         rates, y = [median(it.per_second for it in rounds) for rounds in each], y + 24
