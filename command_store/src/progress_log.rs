@@ -4,9 +4,8 @@
 //! other coordinator is active. Each transaction has its own timer and backoff, so a chain of abandoned transactions is
 //! recovered concurrently.
 
-use protocol::{Micros, Scope, TxnId, invariant};
+use protocol::{Micros, Scope, TimerWheel, TxnId, invariant};
 use rustc_hash::FxHashMap;
-use std::collections::BTreeSet;
 
 /// The timing of progress checks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -44,12 +43,12 @@ struct Watch {
 pub(crate) struct ProgressLog {
     config: ProgressConfig,
     watches: FxHashMap<TxnId, Watch>,
-    due: BTreeSet<(Micros, TxnId)>,
+    due: TimerWheel<TxnId>,
 }
 
 impl ProgressLog {
     pub(crate) fn new(config: ProgressConfig) -> Self {
-        Self { config, watches: FxHashMap::default(), due: BTreeSet::new() }
+        Self { config, watches: FxHashMap::default(), due: TimerWheel::default() }
     }
 
     /// Starts watching `id`. `index` returns this replica's position in the transaction's home shard.
@@ -76,7 +75,7 @@ impl ProgressLog {
             None => {
                 let due = due();
                 self.watches.insert(id, Watch { due, attempt: 0, scope: scope.clone() });
-                self.due.insert((due, id));
+                self.due.set(due, id);
             }
         }
     }
@@ -84,10 +83,10 @@ impl ProgressLog {
     /// Postpones the first check of `id` by twice the base delay, because another replica is checking it.
     pub(crate) fn leave_to_other(&mut self, id: TxnId, now: Micros) {
         if let Some(watch) = self.watches.get_mut(&id).filter(|watch| watch.attempt == 0) {
-            self.due.remove(&(watch.due, id));
+            self.due.cancel(watch.due, id);
             watch.attempt = 1;
             watch.due = watch.due.max(now + self.config.delay + self.config.delay);
-            self.due.insert((watch.due, id));
+            self.due.set(watch.due, id);
         }
     }
 
@@ -113,9 +112,9 @@ impl ProgressLog {
         let wait = Micros(self.config.stagger.0 * index as u64 + jitter(id, watch.attempt, self.config.stagger));
         let is_sooner = now + wait < watch.due;
         if is_sooner {
-            self.due.remove(&(watch.due, id));
+            self.due.cancel(watch.due, id);
             watch.due = now + wait;
-            self.due.insert((watch.due, id));
+            self.due.set(watch.due, id);
         }
         is_sooner
     }
@@ -128,29 +127,32 @@ impl ProgressLog {
     /// Stops watching `id`.
     pub(crate) fn done(&mut self, id: TxnId) {
         if let Some(watch) = self.watches.remove(&id) {
-            self.due.remove(&(watch.due, id));
+            self.due.cancel(watch.due, id);
         }
     }
 
     /// Returns up to `most` due checks as (id, scope, earlier attempts), and reschedules each with a longer delay.
     pub(crate) fn fire(&mut self, now: Micros, most: usize) -> Vec<(TxnId, Scope, u32)> {
-        invariant!(self.due.len() == self.watches.len(), "each watched transaction must have exactly one timer");
+        invariant!(self.due.count() == self.watches.len(), "each watched transaction must have exactly one timer");
         let mut checks = Vec::new();
-        while let Some((due, id)) = self.due.first().copied().filter(|(due, _)| *due <= now && checks.len() < most) {
-            self.due.remove(&(due, id));
+        while checks.len() < most
+            && let Some((due, id)) =
+                self.due.first_due(now, |due, id| self.watches.get(&id).is_some_and(|watch| watch.due == due))
+        {
+            self.due.cancel(due, id);
             let Some(watch) = self.watches.get_mut(&id) else { continue };
             let attempt = watch.attempt;
             watch.attempt += 1;
             let wait = (self.config.delay.0 * u64::from(1 + watch.attempt)).min(self.config.delay_max.0);
             watch.due = now + Micros(wait / 2 + jitter(id, watch.attempt, Micros(wait)));
-            self.due.insert((watch.due, id));
+            self.due.set(watch.due, id);
             checks.push((id, watch.scope.clone(), attempt));
         }
         checks
     }
 
     pub(crate) fn next_due(&self) -> Option<Micros> {
-        self.due.first().map(|(due, _)| *due)
+        self.due.next_due()
     }
 
     /// The `most` lowest watched ids, in ascending order.

@@ -16,6 +16,7 @@ mod list;
 mod locate;
 mod outcomes;
 mod persist;
+mod pool;
 mod pre_accept;
 mod privileged;
 mod progress_checks;
@@ -40,6 +41,7 @@ use list::Listing;
 use locate::{Locating, Lookup};
 use outcomes::RetainedOutcomes;
 use persist::{DurableNotices, Persisting};
+use pool::Pool;
 use pre_accept::PreAccepting;
 use progress_checks::ProgressChecks;
 use propose::Proposing;
@@ -57,13 +59,10 @@ pub use snapshot::{ActiveCoordination, CoordinatorSnapshot};
 use protocol::message::{CheckStatusReply, ListKeys, Message, Reply, ReplyVerb};
 use protocol::{
     Ballot, Blob, Cardinality, Domain, Effect, Effects, Hlc, Hooks, Inbox, Key, Machine, Micros, NodeClock, NodeId,
-    NodeSet, NotApplied, Note, Now, ProgressCheck, Range, RequestId, Route, Scope, Semantics, Status, TxnId, TxnKind,
+    NodeSet, NotApplied, Note, Now, ProgressCheck, Range, RequestId, Route, Scope, Semantics, Status, TimerWheel, TxnId, TxnKind,
     TxnShape, TxnTrace, invariant, paranoid,
 };
-use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
-use std::collections::BTreeSet;
-use std::collections::hash_map::Entry;
 use std::sync::Arc;
 
 /// An input to the coordinator.
@@ -224,8 +223,8 @@ pub struct Coordinator<H> {
     semantics: Arc<dyn Semantics>,
     hooks: H,
     /// A node runs at most one coordination per transaction.
-    coordinations: FxHashMap<TxnId, Box<Coordination>>,
-    due: BTreeSet<(Micros, CoordinationId)>,
+    coordinations: Pool<Coordination>,
+    due: TimerWheel<TxnId>,
     /// Number of coordinations whose client has not been answered.
     live_count: usize,
     arrivals: Arrivals,
@@ -249,8 +248,8 @@ impl<H: Hooks> Coordinator<H> {
             config,
             semantics,
             hooks,
-            coordinations: FxHashMap::default(),
-            due: BTreeSet::new(),
+            coordinations: Pool::new(),
+            due: TimerWheel::default(),
             live_count: 0,
             arrivals: Arrivals::default(),
             progress_checks: ProgressChecks::default(),
@@ -342,11 +341,10 @@ impl<H: Hooks> Coordinator<H> {
         };
         let phase = start(&mut subject, &mut env);
         subject.enter(&phase, now.mono);
-        let id = (subject.txn_id, subject.ballot);
         let due = phase.due().min(subject.client_timeout());
         self.progress_checks.enter(&phase);
-        self.due.insert((due, id));
-        self.coordinations.insert(id.0, Box::new(Coordination { subject, phase, due }));
+        self.due.set(due, subject.txn_id);
+        self.coordinations.insert(subject.txn_id, Coordination { subject, phase, due });
     }
 
     /// Advances a coordination by calling `with`, unless it has ended or changed its ballot.
@@ -358,7 +356,7 @@ impl<H: Hooks> Coordinator<H> {
         with: impl FnOnce(&mut Phase, &mut Subject, &mut Env<'_, H>) -> Step,
     ) {
         let found = self.coordinations.get_mut(&id.0).filter(|coordination| coordination.subject.ballot == id.1);
-        let Some(Coordination { subject, phase, due }) = found.map(|boxed| &mut **boxed) else { return };
+        let Some(Coordination { subject, phase, due }) = found else { return };
         let mut env = Env {
             now,
             hlc,
@@ -389,7 +387,7 @@ impl<H: Hooks> Coordinator<H> {
             subject.take_slots().into_iter().for_each(|keys| self.queues.leave(keys));
         }
         if is_over {
-            self.due.remove(&(*due, id));
+            self.due.cancel(*due, id.0);
             self.coordinations.remove(&id.0);
             return;
         }
@@ -397,23 +395,27 @@ impl<H: Hooks> Coordinator<H> {
         let next = phase.due().min(subject.client_timeout());
         // A timer is not moved later until it fires, because most coordinations end before then.
         if next < *due || *due <= now.mono || subject.ballot != id.1 {
-            self.due.remove(&(*due, id));
-            self.due.insert((next, (id.0, subject.ballot)));
+            self.due.cancel(*due, id.0);
+            self.due.set(next, id.0);
             *due = next;
         }
     }
 
     fn remove(&mut self, id: CoordinationId) -> Option<RequestId> {
-        let Entry::Occupied(found) = self.coordinations.entry(id.0) else { return None };
-        if found.get().subject.ballot != id.1 {
-            return None;
-        }
-        let mut coordination = found.remove();
-        self.due.remove(&(coordination.due, id));
+        let coordination = self.coordinations.get_mut(&id.0).filter(|found| found.subject.ballot == id.1)?;
+        self.due.cancel(coordination.due, id.0);
         self.live_count -= usize::from(coordination.subject.client.is_some());
         coordination.subject.take_slots().into_iter().for_each(|keys| self.queues.leave(keys));
         self.progress_checks.leave(&coordination.phase);
-        coordination.subject.client
+        let client = coordination.subject.client;
+        self.coordinations.remove(&id.0);
+        client
+    }
+
+    /// The coordination whose timer is due first, if one is due at `now`.
+    fn first_due(&mut self, now: Micros) -> Option<CoordinationId> {
+        let (_, id) = self.due.first_due(now, |due, id| self.coordinations.get(&id).is_some_and(|one| one.due == due))?;
+        Some((id, self.coordinations.get(&id)?.subject.ballot))
     }
 }
 
@@ -547,7 +549,7 @@ impl<H: Hooks> Machine for Coordinator<H> {
                 CoordinatorInput::Topology(topology) => self.adopt((now, hlc), out, topology),
             }
         }
-        while let Some((_, id)) = self.due.first().copied().filter(|(due, _)| *due <= now.mono) {
+        while let Some(id) = self.first_due(now.mono) {
             self.step((now, hlc), out, id, |phase, subject, env| {
                 subject.time_out_client(env);
                 if phase.due() <= now.mono { phase.on_timer(subject, env) } else { Step::Stay }
@@ -563,7 +565,7 @@ impl<H: Hooks> Machine for Coordinator<H> {
         }
         self.start_queued_checks((now, hlc), out);
         self.durable.flush_due(now.mono, out);
-        invariant!(self.due.len() == self.coordinations.len(), "each coordination must have exactly one timer");
+        invariant!(self.due.count() == self.coordinations.len(), "each coordination must have exactly one timer");
         paranoid!(
             self.live_count == self.coordinations.values().filter(|one| one.subject.client.is_some()).count(),
             "the count of waiting clients is wrong"
@@ -571,7 +573,7 @@ impl<H: Hooks> Machine for Coordinator<H> {
     }
 
     fn next_wakeup(&self) -> Option<Micros> {
-        let timer = self.due.first().map(|(due, _)| *due);
+        let timer = self.due.next_due();
         let lookup = self.lookups.iter().map(|lookup| lookup.deadline).min();
         let others = [self.arrivals.due(), self.queue_due(), self.durable.due(), self.outcomes.due()];
         others.into_iter().chain([timer, lookup]).flatten().min()

@@ -1,0 +1,86 @@
+//! A map from transaction ids to large values, which stay in place and whose memory is reused.
+
+use protocol::TxnId;
+use rustc_hash::FxHashMap;
+
+/// The most free places that an empty pool keeps.
+const SPARE_MAX: usize = 1024;
+
+pub(super) struct Pool<T> {
+    indices: FxHashMap<TxnId, usize>,
+    places: Vec<Option<T>>,
+    /// The place that was freed last is used first, because it is still in the CPU's cache.
+    free: Vec<usize>,
+}
+
+impl<T> Pool<T> {
+    pub(super) fn new() -> Self {
+        Self { indices: FxHashMap::default(), places: Vec::new(), free: Vec::new() }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.indices.len()
+    }
+
+    pub(super) fn contains_key(&self, id: &TxnId) -> bool {
+        self.indices.contains_key(id)
+    }
+
+    pub(super) fn get(&self, id: &TxnId) -> Option<&T> {
+        self.places[*self.indices.get(id)?].as_ref()
+    }
+
+    pub(super) fn get_mut(&mut self, id: &TxnId) -> Option<&mut T> {
+        self.places[*self.indices.get(id)?].as_mut()
+    }
+
+    pub(super) fn insert(&mut self, id: TxnId, value: T) {
+        let index = *self.indices.entry(id).or_insert_with(|| {
+            self.free.pop().unwrap_or_else(|| {
+                self.places.push(None);
+                self.places.len() - 1
+            })
+        });
+        self.places[index] = Some(value);
+    }
+
+    pub(super) fn remove(&mut self, id: &TxnId) {
+        let Some(index) = self.indices.remove(id) else { return };
+        self.places[index] = None;
+        self.free.push(index);
+        if self.indices.is_empty() && self.free.len() > SPARE_MAX {
+            *self = Self::new();
+        }
+    }
+
+    /// The entries, unordered.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&TxnId, &T)> {
+        self.indices.iter().filter_map(|(id, index)| Some((id, self.places[*index].as_ref()?)))
+    }
+
+    pub(super) fn values(&self) -> impl Iterator<Item = &T> {
+        self.iter().map(|(_, value)| value)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use protocol::{Epoch, Hlc, NodeId, TxnShape};
+
+    fn id(nth: usize) -> TxnId {
+        TxnId::new(Epoch(1), Hlc(nth as u64), NodeId(1), TxnShape::default())
+    }
+
+    #[test]
+    fn places_are_reused_and_released_after_a_burst() {
+        let mut pool = Pool::new();
+        (0..2 * SPARE_MAX).for_each(|nth| pool.insert(id(nth), nth));
+        pool.remove(&id(5));
+        pool.insert(id(9999), 9999);
+        assert_eq!([5, 6, 9999].map(|nth| pool.get(&id(nth))), [None, Some(&6), Some(&9999)]);
+        assert_eq!((pool.values().count(), pool.places.len()), (2 * SPARE_MAX, 2 * SPARE_MAX));
+        (0..10_000).for_each(|nth| pool.remove(&id(nth)));
+        assert_eq!((pool.len(), pool.places.capacity()), (0, 0));
+    }
+}
