@@ -5,7 +5,8 @@
 //! replicas, with 1, 8 and 40 completed transactions per key and then for larger clusters. A replica of the first key
 //! coordinates, as with a token-aware driver.
 //!
-//! Each message is a batch of its own, which costs 26 allocations per Transfer that a loaded node shares among many.
+//! Each message is a batch of its own, so the coordinator's inboxes cost 7 allocations per Transfer that a loaded node
+//! shares among many.
 //!
 //! `-- slices` times 400 equal batches and compares the median with the fastest, which reveals a shared CPU core.
 //! To count instructions, run `valgrind --tool=callgrind <bench binary> --bench once transfer 8`.
@@ -65,6 +66,7 @@ struct Cluster {
     spare_frames: Vec<Vec<u8>>,
     spare_effects: Vec<Effects>,
     spread: Vec<(StoreId, StoreInput)>,
+    inbox: Vec<StoreInput>,
     answered: u64,
     messages: u64,
     journal_bytes: u64,
@@ -85,6 +87,7 @@ impl Cluster {
             spare_frames: Vec::new(),
             spare_effects: Vec::new(),
             spread: Vec::new(),
+            inbox: Vec::new(),
             answered: 0,
             messages: 0,
             journal_bytes: 0,
@@ -135,7 +138,7 @@ impl Cluster {
             Message::Reply(reply) => self.coordinate(at, vec![CoordinatorInput::Reply { from, reply }]),
             Message::InformDurable(inform) => {
                 for store in 0..usize::from(STORES) {
-                    self.turn(at, store, vec![StoreInput::InformDurable(inform.clone())]);
+                    self.turn(at, store, StoreInput::InformDurable(inform.clone()));
                 }
             }
             Message::InformTraced(_) => {}
@@ -145,20 +148,21 @@ impl Cluster {
                 let owns = |key: &Key| topology.replicates(to, key);
                 self.nodes[at].fan_in.spread(from, request, owns, |store, input| inputs.push((store, input)));
                 for (store, input) in inputs.drain(..) {
-                    self.turn(at, usize::from(store.0), vec![input]);
+                    self.turn(at, usize::from(store.0), input);
                 }
                 self.spread = inputs;
             }
         }
     }
 
-    fn turn(&mut self, at: usize, store: usize, inbox: Vec<StoreInput>) {
+    fn turn(&mut self, at: usize, store: usize, input: StoreInput) {
         let now = self.now();
         let node = &mut self.nodes[at];
         let (machine, _) = &mut node.stores[store];
         let mut effects = self.spare_effects.pop().unwrap_or_default();
         effects.restart(machine.appended());
-        machine.turn(now, &node.clock, inbox, &mut effects);
+        self.inbox.push(input);
+        machine.drain_inbox(now, &node.clock, &mut self.inbox, &mut effects);
         for effect in effects.drain() {
             match effect {
                 Effect::Append { diff, .. } => {
@@ -177,7 +181,7 @@ impl Cluster {
                         Started::Answered(answer) => answer,
                         Started::Job(job) => rows.finish(job.run()).expect("a known format"),
                     };
-                    self.turn(at, store, vec![StoreInput::Rows(answer)]);
+                    self.turn(at, store, StoreInput::Rows(answer));
                 }
                 Effect::WriteRows { at: time, writes } => {
                     self.nodes[at].stores[store].1.apply(time, &writes).expect("a known format");

@@ -8,8 +8,8 @@
 
 use crate::{Metadata, install};
 use protocol::{
-    Blob, Bytes, Entry, Execution, Hlc, IsVoid, Key, PartitionReader, Purge, RowFormat, SOLE_ENTRY, Semantics, Span,
-    TableId, Timestamp, Token, TxnId, UnknownFormat,
+    Blob, Bytes, Entry, EntryList, Execution, Hlc, IsVoid, Key, PartitionReader, Purge, RowFormat, SOLE_ENTRY,
+    Semantics, Span, TableId, Timestamp, Token, TxnId, UnknownFormat,
 };
 use serde::{Deserialize, Serialize};
 
@@ -143,6 +143,19 @@ impl<L: RowFormat> RowFormat for WithMetadata<L> {
             METADATA_TABLE if open(write).is_none() => Err(UnknownFormat("the cluster metadata".to_owned())),
             METADATA_TABLE => Ok(vec![(Bytes::copy_of(SOLE_ENTRY), Bytes::copy_of(write))]),
             _ => self.0.entries(table, at, write),
+        }
+    }
+
+    fn list_entries(
+        &self,
+        table: TableId,
+        at: Timestamp,
+        write: &[u8],
+        list: &mut EntryList,
+    ) -> Result<(), UnknownFormat> {
+        match table {
+            METADATA_TABLE => self.entries(table, at, write).map(|entries| *list = entries.into()),
+            _ => self.0.list_entries(table, at, write, list),
         }
     }
 

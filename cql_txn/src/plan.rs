@@ -37,9 +37,11 @@
 mod decode;
 mod encode;
 mod filter;
+mod list;
 mod logic;
 
 pub(crate) use filter::{Filter, FilterKind};
+pub(crate) use list::List;
 pub(crate) use logic::{Branch, Logic, StatementLogic};
 
 use crate::ast::{Comparison, Function};
@@ -52,7 +54,7 @@ use std::fmt;
 /// A decoded transaction body. All indices in it have been checked.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Plan<'a> {
-    pub(crate) tables: Vec<PlanTable<'a>>,
+    pub(crate) tables: List<PlanTable<'a>>,
     pub(crate) steps: Steps<'a>,
 }
 
@@ -61,7 +63,7 @@ pub(crate) struct Plan<'a> {
 pub(crate) struct Steps<'a> {
     /// Present in version 2 only.
     pub(crate) header: Option<Cow<'a, Header>>,
-    pub(crate) keys: Vec<PlanKey<'a>>,
+    pub(crate) keys: List<PlanKey<'a>>,
     pub(crate) reads: Vec<Read<'a>>,
     pub(crate) conditions: Vec<(ColumnRef<'a>, Test<'a>)>,
     pub(crate) returning: Returning<'a>,
@@ -152,7 +154,7 @@ pub(crate) enum ReadMode {
     Retained = 5,
 }
 
-pub(crate) type Slices<'a> = Vec<Slice<'a>>;
+pub(crate) type Slices<'a> = List<Slice<'a>>;
 
 /// A range of clustering keys.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]

@@ -58,8 +58,12 @@ pub(crate) fn begin(warnings: &[String]) -> Vec<u8> {
 
 pub(crate) fn void(warnings: &[String]) -> Blob {
     let mut out = begin(warnings);
-    out.push(VOID);
+    put_void(&mut out);
     blob(out)
+}
+
+pub(crate) fn put_void(out: &mut Vec<u8>) {
+    out.push(VOID);
 }
 
 /// Writes the header of a row set. The caller appends the values row by row with [`put_value`].

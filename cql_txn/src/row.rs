@@ -43,7 +43,7 @@ pub(crate) use merge::{merge, merge_rows};
 pub(crate) use purge::{is_void, purge, purge_due};
 pub(crate) use released::split;
 pub(crate) use view::Row;
-pub(crate) use write::{CellWrite, RangeWrite, RowWrite, Write, entries};
+pub(crate) use write::{CellWrite, RangeWrite, RowWrite, Write, entries, list_entries};
 
 use crate::encoding::{Reader, put_bytes, put_some};
 use deletions::Deletions;

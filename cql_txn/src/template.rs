@@ -25,7 +25,7 @@ use crate::ast::{Comparison, Function};
 use crate::encoding::put_count;
 use crate::error::{At, Error};
 use crate::plan::{
-    ColumnRef, Columns, Header, Item, Op, Part, PlanKey, PlanTable, PlanWrite, Read, ReadMode, Returning, Steps,
+    ColumnRef, Columns, Header, Item, Op, Part, PlanKey, PlanTable, PlanWrite, Read, ReadMode, Returning, Slices, Steps,
 };
 use crate::projection::Shape;
 use crate::value::Type;
@@ -346,7 +346,7 @@ impl ReadUse {
         let slices = self.rows.slices(filling.values)?;
         for key in &filling.key_indices[self.partition] {
             if self.by_row {
-                out.extend(slices.iter().map(|slice| read(*key, vec![slice.clone()])));
+                out.extend(slices.iter().map(|slice| read(*key, Slices::One(slice.clone()))));
             } else {
                 out.push(read(*key, slices.clone()));
             }

@@ -15,6 +15,7 @@ use crate::time::Micros;
 use crate::timestamp::{Hlc, Timestamp, TxnId};
 use crate::txn::Txn;
 use crate::txn_trace::TxnTrace;
+use smallvec::SmallVec;
 
 /// Log sequence number: the count of journal batches that one store has appended.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
@@ -91,7 +92,7 @@ pub enum Effect {
         /// The version of every cell written.
         at: Timestamp,
         /// One opaque write per key.
-        writes: Vec<(Key, Bytes)>,
+        writes: SmallVec<[(Key, Bytes); 2]>,
     },
     /// Start a progress check: query the transaction's status and complete it if necessary.
     ProgressCheck(ProgressCheck),

@@ -54,7 +54,9 @@ pub use node_set::NodeSet;
 pub use outcome::{ClientOutcome, NotApplied, Path, Shed};
 pub use route::{Participants, Route, Scope};
 pub use row_query::{ReadId, Requester, RowAnswer, RowQuery};
-pub use rows::{Entry, HEADER, Indexer, IsVoid, MemoryPartition, PartitionReader, Purge, RowFormat, SOLE_ENTRY, Span};
+pub use rows::{
+    Entry, EntryList, HEADER, Indexer, IsVoid, MemoryPartition, PartitionReader, Purge, RowFormat, SOLE_ENTRY, Span,
+};
 pub use semantics::{Execution, KeyReader, Semantics, UnknownFormat};
 pub use shard::{Placement, Replicas, Shard, VotingGroup};
 pub use status::{DepsKnown, Durability, Phase, Status};

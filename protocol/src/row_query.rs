@@ -6,6 +6,7 @@ use crate::id::NodeId;
 use crate::key::Key;
 use crate::message::{FetchEntries, KeysListed, ListKeys, ReplyVerb};
 use crate::timestamp::{Hlc, Timestamp, TxnId};
+use smallvec::SmallVec;
 
 /// Identifies one read of a transaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -39,7 +40,7 @@ pub enum RowQuery {
         /// The execution time.
         at: Timestamp,
         /// The partitions to read.
-        keys: Vec<Key>,
+        keys: SmallVec<[Key; 2]>,
     },
     /// Find the partitions that hold rows.
     List {

@@ -21,6 +21,46 @@ pub const SOLE_ENTRY: &[u8] = &[1];
 /// The name and value of an entry.
 pub type Entry = (Bytes, Bytes);
 
+/// A list of entries whose memory is reused for the next write.
+#[derive(Clone, Debug, Default)]
+pub struct EntryList {
+    /// Those from `len` on are left over from earlier writes.
+    entries: Vec<Entry>,
+    len: usize,
+    scratch: Vec<u8>,
+}
+
+impl EntryList {
+    /// Empties the list and keeps its memory.
+    pub fn clear(&mut self) {
+        self.len = 0;
+    }
+
+    /// Adds an entry whose value `encode` appends to an empty vector. Adds none if that fails.
+    pub fn push(&mut self, name: &[u8], encode: impl FnOnce(&mut Vec<u8>) -> Option<()>) -> Option<()> {
+        self.scratch.clear();
+        encode(&mut self.scratch)?;
+        if self.len == self.entries.len() {
+            self.entries.push(Entry::default());
+        }
+        self.entries[self.len].0.overwrite(name);
+        self.entries[self.len].1.overwrite(&self.scratch);
+        self.len += 1;
+        Some(())
+    }
+
+    /// The entries.
+    pub fn as_slice(&self) -> &[Entry] {
+        &self.entries[..self.len]
+    }
+}
+
+impl From<Vec<Entry>> for EntryList {
+    fn from(entries: Vec<Entry>) -> Self {
+        Self { len: entries.len(), entries, scratch: Vec::new() }
+    }
+}
+
 /// A range of entry names.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Span {
@@ -67,6 +107,17 @@ pub trait PartitionReader {
 pub trait RowFormat: Send + Sync + 'static {
     /// The entries that `write`, executed at `at`, merges into its partition.
     fn entries(&self, table: TableId, at: Timestamp, write: &[u8]) -> Result<Vec<Entry>, UnknownFormat>;
+
+    /// Like [`Self::entries`], but replaces the contents of `list`. It need not allocate.
+    fn list_entries(
+        &self,
+        table: TableId,
+        at: Timestamp,
+        write: &[u8],
+        list: &mut EntryList,
+    ) -> Result<(), UnknownFormat> {
+        self.entries(table, at, write).map(|entries| *list = entries.into())
+    }
 
     /// Splits a partition that the first release stored as one value.
     fn split(&self, table: TableId, partition: &[u8]) -> Result<Vec<Entry>, UnknownFormat>;

@@ -214,7 +214,7 @@ fn samples() -> Vec<Message> {
     let requests = requests.map(|(verb, scope)| Message::Request(Request { txn_id: id(20), scope, verb }));
     let replies =
         reply_verbs().into_iter().map(|verb| Message::Reply(Reply { txn_id: id(20), ballot: ballot(), verb }));
-    let inform = InformDurable { durability: Durability::Majority, ids: vec![id(1), id(2)] };
+    let inform = InformDurable { durability: Durability::Majority, ids: [id(1), id(2)].into() };
     requests.chain(replies).chain([Message::InformDurable(inform), Message::InformTraced(traced())]).collect()
 }
 

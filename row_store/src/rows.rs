@@ -8,8 +8,8 @@ use crate::reader::CacheReader;
 use crate::{Buffer, Error, Job, JobResult, Snapshot, fetch, key, list};
 use protocol::message::{EntriesFetched, FetchEntries};
 use protocol::{
-    Blob, Bytes, Entry, Hlc, Key, MemoryPartition, RowAnswer, RowFormat, RowQuery, Semantics, Span, Timestamp, Token,
-    UnknownFormat,
+    Blob, Bytes, Entry, EntryList, Hlc, Key, MemoryPartition, RowAnswer, RowFormat, RowQuery, Semantics, Span,
+    Timestamp, Token, UnknownFormat,
 };
 use rustc_hash::FxHashMap;
 use std::collections::VecDeque;
@@ -21,6 +21,9 @@ const CHANGES_MAX: usize = 4096;
 
 /// The most cache memory that one read of a partition fills, in bytes.
 const FILL_MAX: usize = 1 << 20;
+
+/// The largest write whose entries' memory is kept for the next, in bytes.
+const SPARE_WRITE_MAX: usize = 4096;
 
 /// The settings of [`Rows`].
 pub struct RowsConfig {
@@ -95,6 +98,7 @@ pub struct Rows {
     /// The horizon of the last checkpoint.
     horizon: Hlc,
     loading: FxHashMap<Key, Loading>,
+    spare: EntryList,
     hits: u64,
     misses: u64,
 }
@@ -103,14 +107,19 @@ impl Rows {
     /// Creates an empty buffer and cache.
     pub fn new(config: RowsConfig) -> Self {
         let (cache, config) = (Cache::new(config.cache_bytes), Arc::new(config));
-        let (active, loading) = Default::default();
-        Self { config, active, sealed: None, cache, horizon: Hlc(0), loading, hits: 0, misses: 0 }
+        let (active, loading, spare) = Default::default();
+        Self { config, active, sealed: None, cache, horizon: Hlc(0), loading, spare, hits: 0, misses: 0 }
     }
 
     /// Applies the writes of a transaction that executes at `at`. After an error the node must stop.
     pub fn apply(&mut self, at: Timestamp, writes: &[(Key, Bytes)]) -> Result<(), UnknownFormat> {
         for (key, write) in writes {
-            self.merge(key, &self.config.format.entries(key.table, at, write)?)?;
+            let mut list = std::mem::take(&mut self.spare);
+            self.config.format.list_entries(key.table, at, write, &mut list)?;
+            self.merge(key, list.as_slice())?;
+            if write.len() <= SPARE_WRITE_MAX {
+                self.spare = list;
+            }
         }
         Ok(())
     }
@@ -155,7 +164,7 @@ impl Rows {
         let mut captured = Captured::default();
         match &mut query {
             RowQuery::Read { id, body, at, keys } => {
-                captured = self.read_cached(body, *at, std::mem::take(keys));
+                captured = self.read_cached(body, *at, std::mem::take(keys).into_iter());
                 if captured.misses.is_empty() {
                     return Started::Answered(RowAnswer::Data { id: *id, data: captured.data });
                 }
@@ -175,11 +184,11 @@ impl Rows {
         self.sealed.as_ref().filter(|(number, _)| *number > snapshot.checkpoint()).map(|(_, sealed)| sealed)
     }
 
-    fn read_cached(&mut self, body: &Blob, at: Timestamp, keys: Vec<Key>) -> Captured {
+    fn read_cached(&mut self, body: &Blob, at: Timestamp, keys: impl ExactSizeIterator<Item = Key>) -> Captured {
         let fill_budget = FILL_MAX.min(self.cache.partition_max() / 2);
         let mut captured = Captured { data: Vec::with_capacity(keys.len()), fill_budget, ..Captured::default() };
         let (empty, read) = (CachedPartition::default(), self.config.semantics.reader(body, at));
-        for (index, key) in keys.into_iter().enumerate() {
+        for (index, key) in keys.enumerate() {
             let mut reader =
                 CacheReader { cached: self.cache.read(&key, self.horizon).unwrap_or(&empty), has_missed: false };
             let data = read(&key, &mut reader);

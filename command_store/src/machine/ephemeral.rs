@@ -34,7 +34,7 @@ struct EphemeralRead {
 impl EphemeralRead {
     fn query(&self) -> Effect {
         let (txn_id, serial) = (self.reply_to.txn_id, self.serial);
-        let (body, keys) = (self.txn.body.clone(), self.keys.to_vec());
+        let (body, keys) = (self.txn.body.clone(), self.keys[..].into());
         Effect::QueryRows(RowQuery::Read { id: ReadId { txn_id, serial }, body, at: txn_id.as_timestamp(), keys })
     }
 }

@@ -91,7 +91,7 @@ impl<H: Hooks> CommandStore<H> {
 
     /// The outcome's writes to the keys that this store owns. A store also owns the transactions of a retired placement,
     /// but has received their writes as streamed rows; it has no `deps` for those keys.
-    pub(super) fn own_writes(&self, id: TxnId, outcome: &Outcome, deps: &Deps) -> Vec<(Key, Bytes)> {
+    pub(super) fn own_writes(&self, id: TxnId, outcome: &Outcome, deps: &Deps) -> SmallVec<[(Key, Bytes); 2]> {
         outcome.writes.iter().filter(|(key, _)| self.owns(id, key) && deps.at(key).is_some()).cloned().collect()
     }
 
@@ -125,7 +125,7 @@ impl<H: Hooks> CommandStore<H> {
         if !tracked.readers.is_empty() && !tracked.rows_asked && turn.out.require_format(&*self.semantics, txn) {
             tracked.rows_asked = true;
             let (id, body) = (ReadId { txn_id: id, serial: 0 }, txn.body.clone());
-            turn.out.push(Effect::QueryRows(RowQuery::Read { id, body, at, keys: keys.into_vec() }));
+            turn.out.push(Effect::QueryRows(RowQuery::Read { id, body, at, keys }));
         }
     }
 
@@ -138,8 +138,9 @@ impl<H: Hooks> CommandStore<H> {
         let read = ReadOk::of(data);
         // A privileged coordinator treats the data as proof that the decision is durable in its own journal.
         let is_decided_here = id.node() == self.config.node && id.shape().fast_path.is_privileged();
-        for reader in std::mem::take(&mut tracked.readers) {
-            let verb = ReplyVerb::ReadOk(read.clone());
+        let reads = std::iter::repeat_n(read, tracked.readers.len());
+        for (reader, read) in std::mem::take(&mut tracked.readers).into_iter().zip(reads) {
+            let verb = ReplyVerb::ReadOk(read);
             let reply = Reply { txn_id: id, ballot: reader.ballot, verb };
             if is_decided_here {
                 turn.out.reply_durable(reader.from, reader.ticket, reply);

@@ -133,7 +133,7 @@ pub(crate) struct Tracked {
     /// Whether the deps are stable and `waiting_on` has been computed.
     is_scheduled: bool,
     /// The coordinators waiting for read data.
-    readers: Vec<Reader>,
+    readers: SmallVec<[Reader; 1]>,
     /// Whether a row read is in flight.
     rows_asked: bool,
 }
@@ -381,12 +381,11 @@ impl<H: Hooks> CommandStore<H> {
     }
 }
 
-impl<H: Hooks> Machine for CommandStore<H> {
-    type Input = StoreInput;
-
-    fn turn(&mut self, now: Now, hlc: &NodeClock, inbox: Inbox<StoreInput>, out: &mut Effects) {
+impl<H: Hooks> CommandStore<H> {
+    /// Like [`Machine::turn`], but empties `inbox`, so that the caller can reuse its memory.
+    pub fn drain_inbox(&mut self, now: Now, hlc: &NodeClock, inbox: &mut Inbox<StoreInput>, out: &mut Effects) {
         let mut turn = Turn { now, hlc, out };
-        for input in inbox {
+        for input in inbox.drain(..) {
             match input {
                 StoreInput::Request { from, ticket, request } => self.on_arrival(&mut turn, from, ticket, request),
                 input => self.take(&mut turn, input),
@@ -400,6 +399,14 @@ impl<H: Hooks> Machine for CommandStore<H> {
         self.collect_queued_keys(GC_KEYS_MAX);
         self.start_progress_checks(&mut turn);
         self.appended = turn.out.appended();
+    }
+}
+
+impl<H: Hooks> Machine for CommandStore<H> {
+    type Input = StoreInput;
+
+    fn turn(&mut self, now: Now, hlc: &NodeClock, mut inbox: Inbox<StoreInput>, out: &mut Effects) {
+        self.drain_inbox(now, hlc, &mut inbox, out);
     }
 
     fn next_wakeup(&self) -> Option<Micros> {

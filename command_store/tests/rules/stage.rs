@@ -204,7 +204,7 @@ impl Replica {
     }
 
     pub(crate) fn inform_all_durable(&mut self, ids: Vec<TxnId>) -> Vec<Effect> {
-        self.turn(StoreInput::InformDurable(InformDurable { durability: Durability::Majority, ids }))
+        self.turn(StoreInput::InformDurable(InformDurable { durability: Durability::Majority, ids: ids.into() }))
     }
 
     /// Reports a link change for `peer`, and returns the time until the next progress check.

@@ -59,8 +59,8 @@ pub use snapshot::{ActiveCoordination, CoordinatorSnapshot};
 use protocol::message::{CheckStatusReply, ListKeys, Message, Reply, ReplyVerb};
 use protocol::{
     Ballot, Blob, Cardinality, Domain, Effect, Effects, Hlc, Hooks, Inbox, Key, Machine, Micros, NodeClock, NodeId,
-    NodeSet, NotApplied, Note, Now, ProgressCheck, Range, RequestId, Route, Scope, Semantics, Status, TimerWheel, TxnId, TxnKind,
-    TxnShape, TxnTrace, invariant, paranoid,
+    NodeSet, NotApplied, Note, Now, ProgressCheck, Range, RequestId, Route, Scope, Semantics, Status, TimerWheel,
+    TxnId, TxnKind, TxnShape, TxnTrace, invariant, paranoid,
 };
 use smallvec::SmallVec;
 use std::sync::Arc;
@@ -414,7 +414,8 @@ impl<H: Hooks> Coordinator<H> {
 
     /// The coordination whose timer is due first, if one is due at `now`.
     fn first_due(&mut self, now: Micros) -> Option<CoordinationId> {
-        let (_, id) = self.due.first_due(now, |due, id| self.coordinations.get(&id).is_some_and(|one| one.due == due))?;
+        let (_, id) =
+            self.due.first_due(now, |due, id| self.coordinations.get(&id).is_some_and(|one| one.due == due))?;
         Some((id, self.coordinations.get(&id)?.subject.ballot))
     }
 }

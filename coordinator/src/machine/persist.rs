@@ -4,6 +4,7 @@ use super::subject::{Round, Subject};
 use super::{Env, Phase, Step};
 use protocol::message::{Apply, ApplyOutcome, ApplyReply, InformDurable, Message, Verb};
 use protocol::{Deps, Durability, Effect, Effects, Hooks, Micros, NodeId, NodeSet, Outcome, Path, Timestamp, TxnId};
+use smallvec::{SmallVec, smallvec};
 use std::sync::Arc;
 
 /// The phase that waits for replicas to store the outcome. The client has already been answered.
@@ -82,7 +83,7 @@ const NOTICE_IDS_MAX: usize = 256;
 /// Pending `InformDurable` messages, batched by recipient set.
 #[derive(Debug, Default)]
 pub(super) struct DurableNotices {
-    batches: Vec<(NodeSet, Vec<TxnId>)>,
+    batches: Vec<(NodeSet, SmallVec<[TxnId; 16]>)>,
     due: Option<Micros>,
 }
 
@@ -96,7 +97,7 @@ impl DurableNotices {
                     self.flush(out);
                 }
             }
-            None => self.batches.push((to, vec![id])),
+            None => self.batches.push((to, smallvec![id])),
         }
     }
 
@@ -113,7 +114,8 @@ impl DurableNotices {
     fn flush(&mut self, out: &mut Effects) {
         self.due = None;
         for (to, ids) in self.batches.drain(..) {
-            let message = Message::InformDurable(InformDurable { durability: Durability::Majority, ids });
+            let message =
+                Message::InformDurable(InformDurable { durability: Durability::Majority, ids: ids[..].into() });
             out.push(Effect::Send { to, message });
         }
     }

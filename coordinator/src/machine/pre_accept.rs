@@ -11,13 +11,14 @@ use crate::machine::execute::{Executing, Plan};
 use crate::tracker::{FastPathTracker, Reached};
 use protocol::message::{AcceptKind, PreAccept, PreAcceptOk, ReplyVerb, StableKind, Verb};
 use protocol::{Deps, FastPathKind, Hooks, Micros, Mutant, NodeId, NotApplied, Note, Path, Shed, Timestamp, invariant};
+use smallvec::SmallVec;
 
 /// The phase that collects PreAccept votes.
 #[derive(Debug)]
 pub(super) struct PreAccepting {
     tracker: FastPathTracker,
     own: OwnVote,
-    oks: Vec<(NodeId, PreAcceptOk)>,
+    oks: SmallVec<[(NodeId, PreAcceptOk); 3]>,
     attempt: u32,
     pub(super) due: Micros,
 }
@@ -31,13 +32,7 @@ impl PreAccepting {
         tracker.delay(env.laggards.nodes());
         let own = OwnVote::first(kind, env.hooks.mutant(Mutant::PrivilegedTellsFirst));
         let due = env.now.mono + env.laggards.late_threshold(env.config.slow_pre_accept);
-        let phase = Self {
-            tracker,
-            own,
-            oks: Vec::with_capacity(subject.groups.first().map_or(0, |group| group.nodes.len())),
-            attempt: 0,
-            due,
-        };
+        let phase = Self { tracker, own, oks: SmallVec::new(), attempt: 0, due };
         phase.send(subject, env);
         phase
     }

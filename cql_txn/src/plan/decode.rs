@@ -2,8 +2,8 @@
 
 use super::{
     ANY_VALUE, Assigned, COMPARISONS, CONTAINS, CONTAINS_KEY, ColumnRef, Columns, FIRST_COMPARISON, FUNCTIONS, Filter,
-    FilterKind, HAS_BUDGET, HAS_LOGIC, Header, IN, IS_TRANSACTION, Item, Logic, Name, Op, PAGED, PageLimit, Part, Plan,
-    PlanColumn, PlanKey, PlanTable, PlanWrite, Read, ReadMode, Returning, Slice, Slices, Steps, Test, Value, WriteKind,
+    FilterKind, HAS_BUDGET, HAS_LOGIC, Header, IN, IS_TRANSACTION, Item, List, Logic, Name, Op, PAGED, PageLimit, Part,
+    Plan, PlanColumn, PlanKey, PlanTable, PlanWrite, Read, ReadMode, Returning, Slice, Steps, Test, Value, WriteKind,
     fetched_of,
 };
 use crate::ast::Comparison;
@@ -83,6 +83,15 @@ fn entries<'a, T>(
         entries.push(entry(from)?);
     }
     Some(entries)
+}
+
+/// Like [`entries`], for those of which a plan usually has one.
+fn list<'a, T>(
+    from: &mut Reader<'a>,
+    size: usize,
+    mut entry: impl FnMut(&mut Reader<'a>) -> Option<T>,
+) -> Option<List<T>> {
+    (0..from.count_of(size)?).map(|_| entry(from)).collect()
 }
 
 fn comparison(code: u8) -> Option<&'static Comparison> {
@@ -166,8 +175,8 @@ fn take_test<'a>(from: &mut Reader<'a>, is_v2: bool) -> Option<Test<'a>> {
 struct Context<'a> {
     header: Option<Header>,
     has_logic: bool,
-    tables: Vec<PlanTable<'a>>,
-    keys: Vec<PlanKey<'a>>,
+    tables: List<PlanTable<'a>>,
+    keys: List<PlanKey<'a>>,
     reads: Vec<Read<'a>>,
 }
 
@@ -180,8 +189,8 @@ impl<'a> Context<'a> {
         };
         let (header, has_logic) = header.map_or((None, false), |(header, has_logic)| (Some(header), has_logic));
         let mut context =
-            Self { header, has_logic, tables: entries(from, 8, take_table)?, keys: Vec::new(), reads: Vec::new() };
-        context.keys = entries(from, 2, |from| context.take_key(from))?;
+            Self { header, has_logic, tables: list(from, 8, take_table)?, keys: List::new(), reads: Vec::new() };
+        context.keys = list(from, 2, |from| context.take_key(from))?;
         context.reads = entries(from, 5, |from| context.take_read(from))?;
         context.header.as_ref().is_none_or(|header| header.dropped.len() == context.tables.len()).then_some(context)
     }
@@ -202,8 +211,7 @@ impl<'a> Context<'a> {
 
     fn take_read(&self, from: &mut Reader<'a>) -> Option<Read<'a>> {
         let key = from.count()?;
-        let count = from.count_of(2)?;
-        let slices = (0..count).map(|_| take_slice(from)).collect::<Option<Slices<'a>>>()?;
+        let slices = list(from, 2, take_slice)?;
         let (limit, flags) = (take_limit(from)?, from.u8()?);
         let budget = if flags & HAS_BUDGET != 0 { Some(from.count().filter(|_| self.is_v2())? as u32) } else { None };
         let mode = match (flags & !HAS_BUDGET) >> 1 {

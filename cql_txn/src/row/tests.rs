@@ -40,8 +40,15 @@ fn a_row() -> impl Strategy<Value = RowWrite> {
                 let (path, value) = (PATHS[path].map(<[u8]>::to_vec), value.map(|value| vec![value]));
                 CellWrite { column, path, value, shown, expiry }
             });
-            let cells = cells.collect();
-            RowWrite { clustering: Vec::new(), delete, retention, live, live_expiry, live_shown, cells }
+            RowWrite {
+                clustering: Vec::new().into(),
+                delete,
+                retention,
+                live,
+                live_expiry,
+                live_shown,
+                cells: cells.collect(),
+            }
         },
     )
 }
@@ -52,7 +59,7 @@ fn writes() -> impl Strategy<Value = Vec<Timed>> {
     });
     let ranges = prop_oneof![2 => Just(Vec::new()), 1 => prop::collection::vec(range, 1..3)];
     let rows = prop::collection::btree_map(0..4usize, a_row(), 0..4).prop_map(|rows| {
-        rows.into_iter().map(|(key, row)| RowWrite { clustering: KEYS[key].to_vec(), ..row }).collect()
+        rows.into_iter().map(|(key, row)| RowWrite { clustering: KEYS[key].to_vec().into(), ..row }).collect()
     });
     let write =
         (prop::bool::weighted(0.08), ranges, rows).prop_map(|(delete, ranges, rows)| Write { delete, ranges, rows });
@@ -97,7 +104,7 @@ fn naive(writes: &[Timed], now: u64) -> Seen {
         let mut cells: BTreeMap<_, CellWrite> = BTreeMap::new();
         let mut retained = None;
         for (second, write) in writes {
-            let row = write.rows.iter().find(|row| row.clustering == key).cloned().unwrap_or_default();
+            let row = write.rows.iter().find(|row| *row.clustering == *key).cloned().unwrap_or_default();
             let covers = |of: &&RangeWrite| *of.start <= *key && of.end.as_deref().is_none_or(|end| key < end);
             let ranges = write.ranges.iter().filter(covers).map(|range| range.retention);
             for deletion in ranges.chain((write.delete || row.delete).then_some(None)).chain(row.retention.map(Some)) {
@@ -219,7 +226,7 @@ proptest! {
 }
 
 fn insert(key: u8) -> Write {
-    let row = RowWrite { clustering: vec![key], live: true, ..RowWrite::default() };
+    let row = RowWrite { clustering: vec![key].into(), live: true, ..RowWrite::default() };
     Write { rows: vec![row], ..Write::default() }
 }
 
@@ -240,7 +247,7 @@ fn a_queue_is_purged_although_its_range_tombstone_stays_above_the_horizon() {
 
 #[test]
 fn deleted_rows_are_void() {
-    let row = RowWrite { clustering: vec![2], delete: true, ..RowWrite::default() };
+    let row = RowWrite { clustering: vec![2].into(), delete: true, ..RowWrite::default() };
     let delete_row = Write { rows: vec![row], ..Write::default() };
     let writes = [(1, insert(1)), (2, insert(2)), (3, insert(3)), (4, delete_below(2)), (5, delete_row)];
     let partition = apply(MemoryPartition::default(), &writes);
@@ -254,7 +261,7 @@ fn expiring_elements_are_due_once_a_quarter_has_expired() {
         let expiry = Some(100 + u64::from(path));
         CellWrite { column: 1, path: Some(vec![path]), value: Some(vec![0]), shown: None, expiry }
     };
-    let row = RowWrite { clustering: vec![1], cells: (0..200).map(element).collect(), ..RowWrite::default() };
+    let row = RowWrite { clustering: vec![1].into(), cells: (0..200).map(element).collect(), ..RowWrite::default() };
     let (name, value) =
         entries(&Write { rows: vec![row], ..Write::default() }.encode(2), &at(1).to_bytes()).unwrap().remove(0);
     let due = purge_due(&name, &value).unwrap() / MICROS_PER_SECOND;

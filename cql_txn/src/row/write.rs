@@ -12,7 +12,8 @@
 use super::deletions::{Deletions, Record, Retained, Retention};
 use super::{Cell, EXPIRES, Header, StoredRow, Version, flag, name_of};
 use crate::encoding::{Reader, put_bytes, put_count, put_nullable, put_some};
-use protocol::{Bytes, Entry};
+use protocol::{Bytes, Entry, EntryList, HEADER};
+use smallvec::SmallVec;
 
 /// The partition, range or row has a plain tombstone.
 pub(super) const DELETED: u8 = 1;
@@ -51,7 +52,7 @@ pub(crate) struct RangeWrite {
 /// One transaction's changes to one row.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct RowWrite {
-    pub(crate) clustering: Vec<u8>,
+    pub(crate) clustering: Bytes,
     /// Deletes all older data in the row.
     pub(crate) delete: bool,
     /// Deletes the older data in the row up to a write time.
@@ -63,7 +64,7 @@ pub(crate) struct RowWrite {
     /// The write time of the liveness marker, if it is not the executeAt.
     pub(crate) live_shown: Option<i64>,
     /// Sorted by column id and path, without duplicates.
-    pub(crate) cells: Vec<CellWrite>,
+    pub(crate) cells: SmallVec<[CellWrite; 1]>,
 }
 
 /// One transaction's change to one cell.
@@ -126,6 +127,12 @@ impl RowWrite {
 
 /// The entries of an encoded write that executes at `at`, in order; `None` if it cannot be decoded.
 pub(crate) fn entries(write: &[u8], at: &Version) -> Option<Vec<Entry>> {
+    let mut list = EntryList::default();
+    list_entries(write, at, &mut list).map(|()| list.as_slice().to_vec())
+}
+
+/// Like [`entries`], but replaces the contents of `list`.
+pub(crate) fn list_entries(write: &[u8], at: &Version, list: &mut EntryList) -> Option<()> {
     let mut from = Reader(write);
     let (1 | 2, flags @ 0..=3) = (from.u8()?, from.u8()?) else { return None };
     let mut headers = Vec::new();
@@ -139,18 +146,14 @@ pub(crate) fn entries(write: &[u8], at: &Version) -> Option<Vec<Entry>> {
         let deletions = Deletions { plain: (flags == DELETED).then_some(at), records: record.as_slice() };
         headers.push(Header::of_range(start, end, deletions));
     }
-    let mut entries = Vec::with_capacity(4);
+    list.clear();
     if !headers.is_empty() {
-        entries.push((Bytes::default(), merge_headers(&headers)?.into()));
+        list.push(HEADER, |out| merge_headers(&headers).map(|header| *out = header))?;
     }
-    let mut out = Vec::with_capacity(write.len() + 96);
     while !from.is_empty() {
-        let name = name_of(from.bytes()?);
-        out.clear();
-        put_row(&mut from, at, &mut out)?;
-        entries.push((Bytes::copy_of(&name), Bytes::copy_of(&out)));
+        list.push(&name_of(from.bytes()?), |out| put_row(&mut from, at, out))?;
     }
-    Some(entries)
+    Some(())
 }
 
 /// Merges by halves, so that many ranges do not take quadratic time.
@@ -159,7 +162,7 @@ pub(super) fn merge_headers(headers: &[Vec<u8>]) -> Option<Vec<u8>> {
         return headers.first().cloned();
     }
     let (left, right) = headers.split_at(headers.len() / 2);
-    super::merge(protocol::HEADER, &merge_headers(left)?, &merge_headers(right)?)
+    super::merge(HEADER, &merge_headers(left)?, &merge_headers(right)?)
 }
 
 /// Reads a retained tombstone if `flags` announce one. The outer `None` means that the input is truncated.

@@ -7,7 +7,8 @@ use crate::roles::ROLES_TABLE;
 use crate::row::{self, Header};
 use crate::schema::{SCHEMA_TABLE, stored_version};
 use protocol::{
-    Bytes, Entry, HEADER, Hlc, Indexer, IsVoid, Purge, RowFormat, SOLE_ENTRY, Span, TableId, Timestamp, UnknownFormat,
+    Bytes, Entry, EntryList, HEADER, Hlc, Indexer, IsVoid, Purge, RowFormat, SOLE_ENTRY, Span, TableId, Timestamp,
+    UnknownFormat,
 };
 
 impl RowFormat for CqlSemantics {
@@ -18,6 +19,20 @@ impl RowFormat for CqlSemantics {
             _ => row::entries(write, &at.to_bytes()),
         };
         entries.ok_or_else(|| UnknownFormat(format!("the write at {at} to table {}", table.0)))
+    }
+
+    fn list_entries(
+        &self,
+        table: TableId,
+        at: Timestamp,
+        write: &[u8],
+        list: &mut EntryList,
+    ) -> Result<(), UnknownFormat> {
+        let is_rows = !matches!(table, SCHEMA_TABLE | ROLES_TABLE | REQUESTS_TABLE);
+        if !is_rows || row::list_entries(write, &at.to_bytes(), list).is_none() {
+            *list = self.entries(table, at, write)?.into();
+        }
+        Ok(())
     }
 
     fn split(&self, table: TableId, partition: &[u8]) -> Result<Vec<Entry>, UnknownFormat> {

@@ -18,7 +18,7 @@ use std::ops::Range;
 pub(super) fn result(plan: &Plan<'_>, slots: &Slots<'_>, is_applied: bool, warnings: &[String]) -> Result<Blob, Error> {
     let mut out = result::begin(warnings);
     match &plan.steps.returning {
-        Returning::Nothing => return Ok(result::void(warnings)),
+        Returning::Nothing => result::put_void(&mut out),
         Returning::Rows { first, reads, limit, per_partition, items, filters, page } => {
             let [limit, per_partition] = [limit, per_partition].map(|of| of.map_or(usize::MAX, |limit| limit as usize));
             let selected = Selected { slots, reads: *first..first + reads, limit, per_partition, items, filters };

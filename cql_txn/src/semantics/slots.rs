@@ -10,6 +10,7 @@ use crate::plan::{ColumnRef, Part, Plan, PlanTable, Read};
 use crate::row::seconds_of;
 use crate::value::{Type, element, field, partition_component, parts};
 use protocol::{Bytes, Key, Timestamp};
+use smallvec::{SmallVec, smallvec};
 use std::borrow::Cow;
 
 /// The results of all reads of a plan.
@@ -63,9 +64,9 @@ impl<'p> Slots<'p> {
         if keys.len() != data.len() || !data.iter().map(|(key, _)| key).zip(keys).all(is_same) {
             return Err(Error::server("the data read does not belong to the keys of this transaction"));
         }
-        let mut rest: Vec<Reader<'p>> = data.iter().map(|(_, bytes)| Reader(bytes)).collect();
+        let mut rest: SmallVec<[Reader<'p>; 4]> = data.iter().map(|(_, bytes)| Reader(bytes)).collect();
         let mut slots = Vec::with_capacity(plan.steps.reads.len());
-        let mut begun = vec![false; keys.len()];
+        let mut begun: SmallVec<[bool; 4]> = smallvec![false; keys.len()];
         for read in &plan.steps.reads {
             let from = &mut rest[read.key];
             if !std::mem::replace(&mut begun[read.key], true) && from.u8() != Some(READ) {

@@ -15,16 +15,16 @@ use crate::error::{At, Error};
 use crate::plan::{Assigned, ColumnRef, Op, Part, Plan, PlanColumn, PlanTable, PlanWrite, Value, WriteKind};
 use crate::row::{CellWrite, RowWrite, Write};
 use crate::value::{Type, add};
-use protocol::Timestamp;
+use protocol::{Bytes, Timestamp};
 use smallvec::SmallVec;
 use std::borrow::Cow;
 use std::cmp::Reverse;
 
 /// The encoded writes, sorted by key index, and the warnings for the client.
-pub(super) type Built = (Vec<(usize, Vec<u8>)>, Vec<String>);
+pub(super) type Built = (SmallVec<[(usize, Vec<u8>); 2]>, Vec<String>);
 
 pub(super) fn build(plan: &Plan<'_>, slots: &Slots<'_>, at: Timestamp) -> Result<Built, Error> {
-    let mut building = Building { plan, slots, at, writes: Vec::new(), warnings: Vec::new() };
+    let mut building = Building { plan, slots, at, writes: SmallVec::new(), warnings: Vec::new() };
     match &plan.steps.header {
         None => {
             plan.steps.writes.iter().for_each(|write| building.deletion(write));
@@ -47,7 +47,7 @@ struct Building<'p> {
     slots: &'p Slots<'p>,
     at: Timestamp,
     /// The write for each key index, in order of first use.
-    writes: Vec<(usize, Write)>,
+    writes: SmallVec<[(usize, Write); 2]>,
     warnings: Vec<String>,
 }
 
@@ -129,7 +129,7 @@ impl<'p> Building<'p> {
     fn row(&mut self, key: usize, clustering: &[u8]) -> &mut RowWrite {
         let rows = &mut self.partition(key).rows;
         let at = rows.binary_search_by(|row| (*row.clustering).cmp(clustering)).unwrap_or_else(|at| {
-            rows.insert(at, RowWrite { clustering: clustering.to_vec(), ..RowWrite::default() });
+            rows.insert(at, RowWrite { clustering: Bytes::copy_of(clustering), ..RowWrite::default() });
             at
         });
         &mut rows[at]

@@ -39,7 +39,7 @@ pub(super) fn add_reads<'t>(
             let edit = assigned.read.filter(|_| is_open(assigned));
             if let Some(read) = edit {
                 // Only a version 1 plan edits the whole old value.
-                (reads[read].slices, reads[read].columns) = (Vec::new(), Columns::of(&[]));
+                (reads[read].slices, reads[read].columns) = (Slices::new(), Columns::of(&[]));
             } else if !is_timed {
                 continue;
             }
@@ -56,9 +56,9 @@ pub(super) fn add_reads<'t>(
     for ((key, clustering), columns) in wanted {
         let is_needed = |column: &u16| column & CELLS != 0 || !columns.contains(&(column | CELLS));
         let columns: Vec<u16> = columns.iter().copied().filter(is_needed).collect();
-        reads.push(read(key, vec![Slice::Prefix(Cow::Owned(clustering.to_vec()))], ReadMode::Stored, &columns));
+        reads.push(read(key, Slices::One(Slice::Prefix(Cow::Owned(clustering.to_vec()))), ReadMode::Stored, &columns));
     }
-    reads.extend(counted.into_iter().map(|key| read(key, Vec::new(), ReadMode::Retained, &[ROW_TIMES])));
+    reads.extend(counted.into_iter().map(|key| read(key, Slices::new(), ReadMode::Retained, &[ROW_TIMES])));
 }
 
 fn read<'v>(key: usize, slices: Slices<'v>, mode: ReadMode, columns: &[u16]) -> Read<'v> {

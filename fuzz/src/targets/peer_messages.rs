@@ -239,7 +239,7 @@ fn samples() -> Vec<Message> {
     let requests = verbs.into_iter().zip(scopes.into_iter().cycle());
     let requests = requests.map(|(verb, scope)| Message::Request(Request { txn_id: id(20), scope, verb }));
     let replies = replies(at).into_iter().map(|verb| Message::Reply(Reply { txn_id: id(20), ballot: ballot(), verb }));
-    let inform = InformDurable { durability: Durability::Majority, ids: vec![id(1), id(2)] };
+    let inform = InformDurable { durability: Durability::Majority, ids: [id(1), id(2)].into() };
     requests.chain(replies).chain([Message::InformDurable(inform), Message::InformTraced(traced())]).collect()
 }
 

@@ -186,6 +186,7 @@ field!(Timestamp, |time, to| to.time_unless(to.own_time, *time), |from| from.tim
 field!(Ballot, |ballot, to| to.time_unless(Timestamp::NONE, ballot.as_timestamp()), |from| {
     from.time_unless(Timestamp::NONE).map(Self::from_timestamp)
 });
+field!(Arc<[TxnId]>, |ids, to| to.list(ids), |from| from.few::<[TxnId; 16]>(2).map(|ids| ids[..].into()));
 field!(Arc<Outcome>, |outcome, to| Outcome::put(outcome, to), |from| Outcome::take(from).map(Self::new));
 field!(
     NodeSet,

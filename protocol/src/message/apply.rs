@@ -53,6 +53,6 @@ pub struct ApplyReply {
 pub struct InformDurable {
     /// The durability level that the outcomes have reached.
     pub durability: Durability,
-    /// The transactions.
-    pub ids: Vec<TxnId>,
+    /// The transactions. Every store of a node gets them.
+    pub ids: Arc<[TxnId]>,
 }

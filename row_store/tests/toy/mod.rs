@@ -52,7 +52,7 @@ pub(crate) fn select(start: u32, end: u32, backwards: bool, limit: u32) -> Blob 
 }
 
 pub(crate) fn query(body: Blob, key: &Key, time: u64) -> RowQuery {
-    RowQuery::Read { id: ReadId { txn_id: TxnId::NONE, serial: 0 }, body, at: at(time), keys: vec![key.clone()] }
+    RowQuery::Read { id: ReadId { txn_id: TxnId::NONE, serial: 0 }, body, at: at(time), keys: vec![key.clone()].into() }
 }
 
 fn number(bytes: &[u8], offset: usize) -> u64 {

@@ -202,7 +202,7 @@ impl Store {
             (ReadId { txn_id: TxnId::NONE, serial: ticket }, Timestamp::new(Epoch(0), Hlc(now.wall.0), 0, NodeId(0)));
         self.start(
             (ticket, turn),
-            RowQuery::Read { id, body: Blob { bytes: query, ..Blob::default() }, at, keys: vec![key] },
+            RowQuery::Read { id, body: Blob { bytes: query, ..Blob::default() }, at, keys: vec![key].into() },
             out,
         );
     }
