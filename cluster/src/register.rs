@@ -8,7 +8,7 @@
 
 use crate::{Metadata, install};
 use protocol::{
-    Blob, Bytes, Entry, EntryList, Execution, Hlc, IsVoid, Key, PartitionReader, Purge, RowFormat, SOLE_ENTRY,
+    Blob, Bytes, Entry, EntryList, Execution, Hlc, Indexer, IsVoid, Key, PartitionReader, Purge, RowFormat, SOLE_ENTRY,
     Semantics, Span, TableId, Timestamp, Token, TxnId, UnknownFormat,
 };
 use serde::{Deserialize, Serialize};
@@ -103,6 +103,7 @@ fn is_own(body: &Blob) -> bool {
 #[derive(Clone, Copy, Debug)]
 pub struct WithMetadata<L>(pub L);
 
+#[deny(clippy::missing_trait_methods, reason = "a default method would hide that of the language")]
 impl<L: Semantics> Semantics for WithMetadata<L> {
     fn check_format(&self, body: &Blob) -> Result<(), UnknownFormat> {
         if is_own(body) && body.version == BODY_VERSION { Ok(()) } else { self.0.check_format(body) }
@@ -137,6 +138,7 @@ impl<L: Semantics> Semantics for WithMetadata<L> {
     }
 }
 
+#[deny(clippy::missing_trait_methods, reason = "a default method would hide that of the language")]
 impl<L: RowFormat> RowFormat for WithMetadata<L> {
     fn entries(&self, table: TableId, at: Timestamp, write: &[u8]) -> Result<Vec<Entry>, UnknownFormat> {
         match table {
@@ -201,5 +203,9 @@ impl<L: RowFormat> RowFormat for WithMetadata<L> {
 
     fn purge_due(&self, table: TableId, name: &[u8], value: &[u8], purged: Hlc) -> Option<Hlc> {
         if table == METADATA_TABLE { None } else { self.0.purge_due(table, name, value, purged) }
+    }
+
+    fn indexer(&self, definition: &[u8]) -> Option<Indexer> {
+        self.0.indexer(definition)
     }
 }

@@ -184,3 +184,53 @@ async fn node_with_a_full_disk_resumes_its_checkpoint_and_catch_up() {
     insert(&connection, "t", 400..401, "").await;
     assert_eq!(stored(&connection, "t", 0..401).await, Vec::from_iter(0..401));
 }
+
+/// The sorted partition keys of the rows with `v = value`, and the number of partitions that the replicas read for them.
+async fn look_up(processes: &Processes, value: i32) -> (Vec<i32>, u64) {
+    let reads = async || {
+        let mut sum = 0;
+        for index in 0..3 {
+            sum += metric(processes, index, r#"accordd_table_reads_total{keyspace="k",table="t"}"#).await;
+        }
+        sum
+    };
+    let (connection, before) = (processes.connect(0).await, reads().await);
+    let response = connection.query("SELECT p FROM k.t WHERE v = ?", &[int(value)], &RequestOptions::default()).await;
+    let response = response.expect("the read succeeds");
+    let rows = response.rows().expect("the result has rows");
+    let mut keys = Vec::from_iter((0..).map_while(|at| rows.row(at)?.int(0).expect("an int")));
+    keys.sort_unstable();
+    (keys, reads().await - before)
+}
+
+#[tokio::test]
+async fn an_index_is_stored_and_spares_the_reads_of_other_partitions() {
+    const ROWS: i32 = 1000;
+    let mut processes = Processes::prepare("rows-index");
+    let connection = start(&mut processes, &[], |_| {}).await;
+    ok(&connection, "CREATE TABLE k.t (p int PRIMARY KEY, v int)").await;
+    for p in 0..ROWS {
+        ok(&connection, &format!("INSERT INTO k.t (p, v) VALUES ({p}, {})", p % 500)).await;
+    }
+    wait_checkpointed(&processes, 0).await;
+    let plain = metric(&processes, 0, "accordd_row_stored_bytes").await;
+    ok(&connection, "CREATE INDEX ON k.t (v)").await;
+    wait_for_metric(&processes, 0, "accordd_row_stored_bytes", |bytes| bytes > plain + 20 * ROWS as u64).await;
+    ok(&connection, "UPDATE k.t SET v = 7 WHERE p = 1").await;
+    ok(&connection, "DELETE FROM k.t WHERE p = 507").await;
+
+    // A key is also a candidate while a replica has not applied a write to it.
+    let deadline = Instant::now() + WAIT_TIMEOUT;
+    loop {
+        let (keys, reads) = look_up(&processes, 7).await;
+        assert_eq!(keys, [1, 7]);
+        if reads < 20 {
+            break;
+        }
+        assert!(Instant::now() < deadline, "the query read {reads} partitions");
+        sleep(Duration::from_millis(500)).await;
+    }
+    (0..3).for_each(|index| processes.kill(index));
+    processes.start_all().await;
+    assert_eq!([look_up(&processes, 7).await.0, look_up(&processes, 1).await.0], [vec![1, 7], vec![501]]);
+}
