@@ -7,12 +7,14 @@
 //! 2. A query captures the rows before any later write effect. Otherwise a read could see a later transaction.
 //! 3. Rows are checkpointed only after their journal records are durable; see [`Seal`].
 
+mod direct;
 mod moves;
 mod recording;
 mod rewrite;
 mod rows;
 mod snapshot;
 
+pub use direct::{DirectStore, QueuedBatches};
 pub use moves::{EvictErased, GetReport, Ingest};
 pub use recording::{ProbeRecording, Recorded, StartRecording, TakeRecording};
 pub use rewrite::{RewritesLeft, Survivors};
@@ -20,13 +22,14 @@ pub use rows::{DropTables, Release, Seal, StoreRows};
 pub use snapshot::{ActorSnapshot, GetHotKeys, GetSnapshot};
 
 use crate::{CommandStore, StoreInput};
-use actix::{Actor, AsyncContext, Context, Handler, SpawnHandle};
+use actix::{Actor, Addr, AsyncContext, Context, Handler, SpawnHandle};
 use protocol::message::{Reply, ReplyVerb};
 use protocol::{
     Bytes, Command, CommandDiff, Effect, Effects, Inbox, Key, Lsn, Machine, Micros, NoHooks, NodeClock, NodeId, Note,
     Now, ProgressCheck, StoreId, Tell, Ticket, TxnId, paranoid,
 };
 use row_store::RowsUsage;
+use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -112,7 +115,10 @@ struct Held {
 }
 
 /// The actor that runs one command store.
-pub struct CommandStoreActor<L> {
+pub struct CommandStoreActor<L>(Rc<RefCell<Runner<L>>>);
+
+/// The actor's state, which a [`DirectStore`] shares.
+struct Runner<L> {
     store: StoreId,
     machine: CommandStore<NoHooks>,
     rows: StoreRows,
@@ -120,6 +126,8 @@ pub struct CommandStoreActor<L> {
     clock: Arc<NodeClock>,
     callbacks: StoreCallbacks,
     effects: Effects,
+    /// The answers of the row cache, for the next turn.
+    answers: Inbox<StoreInput>,
     /// Replies waiting for fsync. Requesters wait for them, so the cluster's in-flight transactions bound their number.
     held: VecDeque<Held>,
     /// The journal end position of each batch that is not yet durable.
@@ -143,7 +151,7 @@ impl<L: Log> CommandStoreActor<L> {
         clock: Arc<NodeClock>,
         callbacks: StoreCallbacks,
     ) -> Self {
-        Self {
+        Self(Rc::new(RefCell::new(Runner {
             store,
             durable: machine.appended(),
             machine,
@@ -152,6 +160,7 @@ impl<L: Log> CommandStoreActor<L> {
             clock,
             callbacks,
             effects: Effects::default(),
+            answers: Vec::new(),
             held: VecDeque::new(),
             batches: VecDeque::new(),
             free: Vec::new(),
@@ -160,20 +169,33 @@ impl<L: Log> CommandStoreActor<L> {
             armed: None,
             recordings: recording::Recordings::default(),
             has_failed: false,
-        }
+        })))
     }
 
+    fn process(&self, mut inbox: Inbox<StoreInput>, ctx: &mut Context<Self>) {
+        let runner = &mut *self.0.borrow_mut();
+        runner.process(&mut inbox, || ctx.address());
+        if !runner.has_failed {
+            runner.ask_loads(ctx);
+            if runner.answers.is_empty() { runner.arm(ctx) } else { ctx.notify(Tell(inbox)) }
+        }
+    }
+}
+
+type Address<L> = Addr<CommandStoreActor<L>>;
+
+impl<L: Log> Runner<L> {
     /// Steps the state machine up to `TURNS_MAX` times, appends one journal batch, and sends the replies that are not
-    /// waiting for fsync.
-    fn process(&mut self, inbox: Inbox<StoreInput>, ctx: &mut Context<Self>) {
+    /// waiting for fsync. Leaves `inbox` empty.
+    fn process(&mut self, inbox: &mut Inbox<StoreInput>, address: impl Fn() -> Address<L>) {
         if self.has_failed {
-            return;
+            return inbox.clear();
         }
         let before = self.machine.appended();
-        let mut inbox = inbox;
         for _ in 0..TURNS_MAX {
-            inbox = self.turn(inbox);
-            if self.has_failed || (inbox.is_empty() && self.machine.next_wakeup() != Some(Micros(0))) {
+            inbox.append(&mut self.answers);
+            self.turn(inbox);
+            if self.has_failed || (self.answers.is_empty() && self.machine.next_wakeup() != Some(Micros(0))) {
                 break;
             }
         }
@@ -184,26 +206,21 @@ impl<L: Log> CommandStoreActor<L> {
         if self.has_failed {
             return;
         }
-        self.ask_loads(ctx);
-        self.flush_rows(ctx);
+        self.flush_rows(address);
         self.flush();
-        if inbox.is_empty() { self.arm(ctx) } else { ctx.notify(Tell(inbox)) }
     }
 
-    /// Runs one turn. Returns the answers that the row cache had, as input for the next turn.
-    fn turn(&mut self, inbox: Inbox<StoreInput>) -> Inbox<StoreInput> {
+    fn turn(&mut self, inbox: &mut Inbox<StoreInput>) {
         let mut effects = std::mem::take(&mut self.effects);
         effects.restart(self.machine.appended());
-        self.machine.turn((self.callbacks.now)(), &self.clock, inbox, &mut effects);
-        let mut next = Vec::new();
+        self.machine.drain_inbox((self.callbacks.now)(), &self.clock, inbox, &mut effects);
         for effect in effects.drain() {
-            self.perform(effect, &mut next);
+            self.perform(effect);
         }
         self.effects = effects;
-        next
     }
 
-    fn perform(&mut self, effect: Effect, next: &mut Inbox<StoreInput>) {
+    fn perform(&mut self, effect: Effect) {
         match effect {
             Effect::Append { txn_id, diff } => {
                 let pushed = self.log.push(self.store, txn_id, &diff);
@@ -213,7 +230,7 @@ impl<L: Log> CommandStoreActor<L> {
                 let reply = StoreReply { to, ticket, reply };
                 if after <= self.durable { self.free.push(reply) } else { self.held.push_back(Held { after, reply }) }
             }
-            Effect::QueryRows(query) => next.extend(self.rows.query(query).map(StoreInput::Rows)),
+            Effect::QueryRows(query) => self.answers.extend(self.rows.query(query).map(StoreInput::Rows)),
             Effect::WriteRows { at, writes } => self.write(at, &writes),
             Effect::Load { txn_id } => self.loads.push(txn_id),
             Effect::ProgressCheck(progress_check) => self.progress_checks.push(progress_check),
@@ -271,7 +288,7 @@ impl<L: Log> CommandStoreActor<L> {
         }
     }
 
-    fn ask_loads(&mut self, ctx: &mut Context<Self>) {
+    fn ask_loads(&mut self, ctx: &mut Context<CommandStoreActor<L>>) {
         while let Some(txn_id) = self.loads.pop() {
             let to = ctx.address();
             let answer = Box::new(move |found| to.do_send(Tell(LoadAnswer { txn_id, found })));
@@ -280,7 +297,7 @@ impl<L: Log> CommandStoreActor<L> {
                 Ok(true) => {}
                 Ok(false) => {
                     self.loads.push(txn_id);
-                    ctx.run_later(LOAD_PAUSE, Self::ask_loads);
+                    ctx.run_later(LOAD_PAUSE, |store, ctx| store.0.borrow_mut().ask_loads(ctx));
                     return;
                 }
                 Err(why) => return self.check(Err(why)),
@@ -288,18 +305,20 @@ impl<L: Log> CommandStoreActor<L> {
         }
     }
 
+    /// The next wake-up, unless the timer fires by then.
+    fn unarmed_wakeup(&self) -> Option<Micros> {
+        self.machine.next_wakeup().filter(|due| self.armed.is_none_or(|(armed, _)| *due < armed))
+    }
+
     /// Sets the single timer to the earliest wake-up. A timer that fires early only costs an empty turn.
-    fn arm(&mut self, ctx: &mut Context<Self>) {
-        let Some(due) = self.machine.next_wakeup() else { return };
-        if self.armed.is_some_and(|(armed, _)| armed <= due) {
-            return;
-        }
+    fn arm(&mut self, ctx: &mut Context<CommandStoreActor<L>>) {
+        let Some(due) = self.unarmed_wakeup() else { return };
         if let Some((_, handle)) = self.armed.take() {
             ctx.cancel_future(handle);
         }
         let wait = due - (self.callbacks.now)().mono;
         let handle = ctx.run_later(Duration::from_micros(wait.0), |store, ctx| {
-            store.armed = None;
+            store.0.borrow_mut().armed = None;
             store.process(Vec::new(), ctx);
         });
         self.armed = Some((due, handle));
@@ -322,9 +341,10 @@ impl<L: Log> Handler<Tell<Durable>> for CommandStoreActor<L> {
     type Result = ();
 
     fn handle(&mut self, Tell(Durable(upto)): Tell<Durable>, _: &mut Context<Self>) {
-        if !self.has_failed {
-            self.on_durable(upto);
-            self.flush();
+        let runner = &mut *self.0.borrow_mut();
+        if !runner.has_failed {
+            runner.on_durable(upto);
+            runner.flush();
         }
     }
 }
@@ -341,7 +361,7 @@ impl<L: Log> Handler<Tell<LoadAnswer>> for CommandStoreActor<L> {
     fn handle(&mut self, Tell(LoadAnswer { txn_id, found }): Tell<LoadAnswer>, ctx: &mut Context<Self>) {
         match found {
             Ok(command) => self.process(vec![StoreInput::Loaded { txn_id, command: Box::new(command) }], ctx),
-            Err(why) => self.check(Err(why)),
+            Err(why) => self.0.borrow_mut().check(Err(why)),
         }
     }
 }

@@ -1,20 +1,22 @@
 //! The store actor sends replies only after the journal is durable.
 
-use actix::{Actor, Addr, System};
+use actix::{Context, System};
 use command_store::actor::{
-    CommandStoreActor, Durable, Loaded, Log, Position, StoreCallbacks, StoreReplies, StoreRows,
+    CommandStoreActor, DirectStore, Durable, Loaded, Log, Position, QueuedBatches, StoreCallbacks, StoreReplies,
+    StoreRows,
 };
 use command_store::{BacklogLimits, CommandStore, ProgressConfig, Slices, StoreConfig, StoreInput};
 use protocol::message::{PreAccept, Request, Verb};
 use protocol::{
     Blob, Bytes, Command, CommandDiff, Entry, Epoch, Execution, Hlc, Inbox, Key, Micros, NoHooks, NodeClock, NodeId,
-    Now, PartitionReader, Route, RowFormat, Scope, Semantics, StoreId, TableId, Tell, Ticket, Timestamp, Token,
-    Topology, Txn, TxnId, TxnKind, TxnShape, UnknownFormat,
+    Now, PartitionReader, ProgressCheck, Route, RowFormat, Scope, Semantics, StoreId, TableId, Tell, Ticket, Timestamp,
+    Token, Topology, Txn, TxnId, TxnKind, TxnShape, UnknownFormat,
 };
 use row_store::{Job, JobResult, JobRunner, MemoryFiles, Rows, RowsConfig, Snapshot};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
+use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 /// An in-memory journal that can be made to fail.
 #[derive(Default)]
@@ -81,10 +83,12 @@ impl JobRunner for Nothing {
 }
 
 struct Stage {
-    store: Addr<CommandStoreActor<SharedLog>>,
+    store: DirectStore<SharedLog>,
     heard: Rc<RefCell<StoreReplies>>,
     log: Rc<RefCell<FakeLog>>,
     failures: Rc<RefCell<Vec<String>>>,
+    checks: UnboundedReceiver<Vec<ProgressCheck>>,
+    mono: Rc<Cell<Micros>>,
 }
 
 const WALL: u64 = 1_000_000_000;
@@ -110,12 +114,14 @@ fn stage(log: FakeLog) -> Stage {
     let log = Rc::new(RefCell::new(log));
     let failures: Rc<RefCell<Vec<String>>> = Rc::default();
     let told = Rc::clone(&failures);
+    let ((checked, checks), mono) = (unbounded_channel(), Rc::new(Cell::new(Micros(5))));
+    let time = Rc::clone(&mono);
     let callbacks = StoreCallbacks {
         replies: Box::new(move |replies| sink.borrow_mut().extend(replies)),
-        progress_checks: Box::new(drop),
+        progress_checks: Box::new(move |batch| drop(checked.send(batch))),
         watched: Vec::new(),
         buffered: Box::new(|_| ()),
-        now: Rc::new(|| Now { mono: Micros(5), wall: Micros(WALL) }),
+        now: Rc::new(move || Now { mono: time.get(), wall: Micros(WALL) }),
         note: Rc::new(|_| ()),
         fatal: Rc::new(move |why| told.borrow_mut().push(why)),
     };
@@ -125,7 +131,7 @@ fn stage(log: FakeLog) -> Stage {
     let (format, semantics, tokens) = (Arc::new(Nothing), Arc::new(Nothing), Slices::new(1).tokens_of(store));
     let rows = StoreRows::new(Rows::new(RowsConfig { format, semantics, tokens, cache_bytes: 0 }), Arc::new(Nothing));
     let actor = CommandStoreActor::new(store, machine, rows, SharedLog(Rc::clone(&log)), clock, callbacks);
-    Stage { store: actor.start(), heard, log, failures }
+    Stage { store: actor.run_direct(Context::new()), heard, log, failures, checks, mono }
 }
 
 fn pre_accept(hlc: u64) -> StoreInput {
@@ -143,12 +149,12 @@ fn pre_accept(hlc: u64) -> StoreInput {
 
 impl Stage {
     async fn tell(&self, inputs: Inbox<StoreInput>) -> usize {
-        self.store.send(Tell(inputs)).await.expect("the store is running");
+        self.store.address().send(Tell(inputs)).await.expect("the store is running");
         self.heard.borrow().len()
     }
 
     async fn durable(&self, upto: u64) -> usize {
-        self.store.send(Tell(Durable(Position(upto)))).await.expect("the store is running");
+        self.store.address().send(Tell(Durable(Position(upto)))).await.expect("the store is running");
         self.heard.borrow().len()
     }
 }
@@ -165,6 +171,37 @@ fn vote_is_sent_only_after_its_batch_is_durable() {
         // A repeated vote appends nothing, but waits for all earlier appends.
         assert_eq!(stage.tell(vec![pre_accept(1)]).await, 1);
         assert_eq!(stage.durable(200).await, 4);
+    });
+}
+
+#[test]
+fn direct_call_appends_at_once_and_holds_the_vote_until_it_is_durable() {
+    System::new().block_on(async {
+        let (stage, mut inbox) = (stage(FakeLog::default()), vec![pre_accept(1), pre_accept(2)]);
+        stage.store.call(&mut inbox);
+        assert_eq!((inbox.len(), stage.log.borrow().committed, stage.heard.borrow().len()), (0, 1, 0));
+        assert_eq!(stage.durable(100).await, 2);
+    });
+}
+
+#[test]
+fn direct_call_sets_the_timer_of_the_progress_log() {
+    System::new().block_on(async {
+        let mut stage = stage(FakeLog::default());
+        stage.store.call(&mut vec![pre_accept(1)]);
+        stage.mono.set(Micros::from_secs(60));
+        assert_eq!(stage.checks.recv().await.expect("the store is running")[0].txn_id.hlc(), Hlc(WALL + 1));
+    });
+}
+
+#[test]
+fn batch_counts_as_queued_until_the_store_has_processed_it() {
+    System::new().block_on(async {
+        let (stage, queued) = (stage(FakeLog::default()), QueuedBatches::default());
+        queued.send(stage.store.address(), vec![pre_accept(1)]);
+        assert_eq!((queued.is_empty(), stage.log.borrow().committed), (false, 0));
+        stage.durable(0).await;
+        assert_eq!((queued.is_empty(), stage.log.borrow().committed), (true, 1));
     });
 }
 

@@ -1,7 +1,7 @@
 //! The messages with which a node moves rows into and out of a store.
 
 use super::{CommandStoreActor, Log};
-use actix::{Context, Handler, Message, MessageResult};
+use actix::{AsyncContext, Context, Handler, Message, MessageResult};
 use protocol::{Entry, Key, StoreReport};
 use row_store::Eraser;
 
@@ -14,7 +14,7 @@ impl<L: Log> Handler<GetReport> for CommandStoreActor<L> {
     type Result = MessageResult<GetReport>;
 
     fn handle(&mut self, _: GetReport, _: &mut Context<Self>) -> Self::Result {
-        MessageResult(self.machine.report())
+        MessageResult(self.0.borrow().machine.report())
     }
 }
 
@@ -27,10 +27,11 @@ impl<L: Log> Handler<Ingest> for CommandStoreActor<L> {
     type Result = ();
 
     fn handle(&mut self, Ingest(entries): Ingest, ctx: &mut Context<Self>) {
-        let merged = entries.into_iter().try_for_each(|(key, entry)| self.rows.rows.merge(&key, &[entry]));
-        self.check(merged.map_err(|error| error.to_string()));
-        self.rows.has_written = true;
-        self.flush_rows(ctx);
+        let runner = &mut *self.0.borrow_mut();
+        let merged = entries.into_iter().try_for_each(|(key, entry)| runner.rows.rows.merge(&key, &[entry]));
+        runner.check(merged.map_err(|error| error.to_string()));
+        runner.rows.has_written = true;
+        runner.flush_rows(|| ctx.address());
     }
 }
 
@@ -43,6 +44,6 @@ impl<L: Log> Handler<EvictErased> for CommandStoreActor<L> {
     type Result = ();
 
     fn handle(&mut self, EvictErased(eraser): EvictErased, _: &mut Context<Self>) {
-        self.rows.rows.evict_erased(&eraser);
+        self.0.borrow_mut().rows.rows.evict_erased(&eraser);
     }
 }

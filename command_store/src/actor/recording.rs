@@ -47,7 +47,11 @@ impl<L: Log> Handler<StartRecording> for CommandStoreActor<L> {
     type Result = ();
 
     fn handle(&mut self, StartRecording(number): StartRecording, _: &mut Context<Self>) {
-        self.recordings.0.insert(number, Recording { point: Hlc(u64::MAX), writes: Vec::new(), bytes: 0 });
+        self.0
+            .borrow_mut()
+            .recordings
+            .0
+            .insert(number, Recording { point: Hlc(u64::MAX), writes: Vec::new(), bytes: 0 });
     }
 }
 
@@ -61,14 +65,15 @@ impl<L: Log> Handler<ProbeRecording> for CommandStoreActor<L> {
     type Result = MessageResult<ProbeRecording>;
 
     fn handle(&mut self, ProbeRecording(number, point): ProbeRecording, _: &mut Context<Self>) -> Self::Result {
-        let recording = self.recordings.0.get_mut(&number).filter(|_| !self.has_failed);
+        let runner = &mut *self.0.borrow_mut();
+        let recording = runner.recordings.0.get_mut(&number).filter(|_| !runner.has_failed);
         MessageResult(recording.map(|recording| {
             if let Some(point) = point.filter(|point| *point < recording.point) {
                 recording.point = point;
                 recording.writes.retain(|(at, _)| at.hlc() < point);
             }
-            let cut = self.machine.cut(recording.point);
-            let highest = cut.highest.max(self.clock.read((self.callbacks.now)()));
+            let cut = runner.machine.cut(recording.point);
+            let highest = cut.highest.max(runner.clock.read((runner.callbacks.now)()));
             (recording.writes.len() as u64, Cut { highest, ..cut })
         }))
     }
@@ -83,6 +88,6 @@ impl<L: Log> Handler<TakeRecording> for CommandStoreActor<L> {
     type Result = MessageResult<TakeRecording>;
 
     fn handle(&mut self, TakeRecording(number): TakeRecording, _: &mut Context<Self>) -> Self::Result {
-        MessageResult(self.recordings.0.remove(&number).map(|recording| recording.writes))
+        MessageResult(self.0.borrow_mut().recordings.0.remove(&number).map(|recording| recording.writes))
     }
 }

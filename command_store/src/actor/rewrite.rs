@@ -24,7 +24,7 @@ impl<L: Log> Handler<Survivors> for CommandStoreActor<L> {
     type Result = MessageResult<Survivors>;
 
     fn handle(&mut self, Survivors(ids): Survivors, _: &mut Context<Self>) -> Self::Result {
-        MessageResult(self.machine.survivors(ids.into_iter()))
+        MessageResult(self.0.borrow().machine.survivors(ids.into_iter()))
     }
 }
 
@@ -32,6 +32,6 @@ impl<L: Log> Handler<RewritesLeft> for CommandStoreActor<L> {
     type Result = MessageResult<RewritesLeft>;
 
     fn handle(&mut self, _: RewritesLeft, _: &mut Context<Self>) -> Self::Result {
-        MessageResult(self.machine.rewrites_left())
+        MessageResult(self.0.borrow().machine.rewrites_left())
     }
 }

@@ -1,8 +1,8 @@
 //! Performs a store's row effects, and hands its write buffer to checkpoints.
 
-use super::{CommandStoreActor, Log};
+use super::{Address, CommandStoreActor, Log, Runner};
 use crate::StoreInput;
-use actix::{AsyncContext, Context, Handler, Message, MessageResult};
+use actix::{Context, Handler, Message, MessageResult};
 use protocol::{Bytes, Hlc, Key, RowAnswer, RowQuery, TableId, Tell, Timestamp, TxnKind};
 use row_store::{Buffer, Job, JobResult, JobRunner, Rows, Started};
 use std::collections::BTreeMap;
@@ -52,7 +52,7 @@ impl StoreRows {
     }
 }
 
-impl<L: Log> CommandStoreActor<L> {
+impl<L: Log> Runner<L> {
     pub(super) fn write(&mut self, at: Timestamp, writes: &[(Key, Bytes)]) {
         if let Err(error) = self.rows.rows.apply(at, writes) {
             return self.check(Err(error.to_string()));
@@ -65,10 +65,10 @@ impl<L: Log> CommandStoreActor<L> {
     }
 
     /// Starts the new jobs and reports the size of the write buffer.
-    pub(super) fn flush_rows(&mut self, ctx: &mut Context<Self>) {
+    pub(super) fn flush_rows(&mut self, address: impl Fn() -> Address<L>) {
         let mut jobs = self.rows.new_jobs.drain(..).peekable();
         while jobs.peek().is_some() {
-            let store = ctx.address();
+            let store = address();
             self.rows
                 .runner
                 .run(jobs.by_ref().take(BATCH_MAX).collect(), Box::new(move |results| store.do_send(Tell(results))));
@@ -83,11 +83,11 @@ impl<L: Log> Handler<Tell<Vec<JobResult>>> for CommandStoreActor<L> {
     type Result = ();
 
     fn handle(&mut self, Tell(results): Tell<Vec<JobResult>>, ctx: &mut Context<Self>) {
-        self.rows.unfinished -= results.len();
-        let answers = results.into_iter().map(|result| self.rows.rows.finish(result).map(StoreInput::Rows));
-        match answers.collect() {
+        self.0.borrow_mut().rows.unfinished -= results.len();
+        let finish = |result| self.0.borrow_mut().rows.rows.finish(result).map(StoreInput::Rows);
+        match results.into_iter().map(finish).collect() {
             Ok(inbox) => self.process(inbox, ctx),
-            Err(error) => self.check(Err(error.fatal_message())),
+            Err(error) => self.0.borrow_mut().check(Err(error.fatal_message())),
         }
     }
 }
@@ -108,8 +108,9 @@ impl<L: Log> Handler<Seal> for CommandStoreActor<L> {
     type Result = MessageResult<Seal>;
 
     fn handle(&mut self, Seal(number): Seal, _: &mut Context<Self>) -> Self::Result {
-        let sealed = (!self.has_failed).then(|| (self.rows.rows.seal(number), self.machine.horizon()));
-        (self.callbacks.buffered)(self.rows.rows.usage());
+        let runner = &mut *self.0.borrow_mut();
+        let sealed = (!runner.has_failed).then(|| (runner.rows.rows.seal(number), runner.machine.horizon()));
+        (runner.callbacks.buffered)(runner.rows.rows.usage());
         MessageResult(sealed)
     }
 }
@@ -126,8 +127,9 @@ impl<L: Log> Handler<Release> for CommandStoreActor<L> {
     type Result = ();
 
     fn handle(&mut self, Release(horizon): Release, _: &mut Context<Self>) {
-        self.rows.rows.release(horizon);
-        (self.callbacks.buffered)(self.rows.rows.usage());
+        let runner = &mut *self.0.borrow_mut();
+        runner.rows.rows.release(horizon);
+        (runner.callbacks.buffered)(runner.rows.rows.usage());
     }
 }
 
@@ -149,7 +151,8 @@ impl<L: Log> Handler<DropTables> for CommandStoreActor<L> {
     type Result = bool;
 
     fn handle(&mut self, DropTables { since, is_gone }: DropTables, _: &mut Context<Self>) -> bool {
-        self.rows.reads.retain(|table, _| !is_gone(*table));
-        self.machine.min_gc_before() >= since
+        let runner = &mut *self.0.borrow_mut();
+        runner.rows.reads.retain(|table, _| !is_gone(*table));
+        runner.machine.min_gc_before() >= since
     }
 }

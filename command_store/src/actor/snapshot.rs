@@ -35,11 +35,12 @@ impl<L: Log> Handler<GetSnapshot> for CommandStoreActor<L> {
     type Result = MessageResult<GetSnapshot>;
 
     fn handle(&mut self, GetSnapshot { most }: GetSnapshot, _: &mut Context<Self>) -> Self::Result {
+        let runner = &*self.0.borrow();
         MessageResult(ActorSnapshot {
-            machine: self.machine.snapshot(most),
-            rows: self.rows.rows.usage(),
-            held_count: self.held.len(),
-            reads: self.rows.reads.clone(),
+            machine: runner.machine.snapshot(most),
+            rows: runner.rows.rows.usage(),
+            held_count: runner.held.len(),
+            reads: runner.rows.reads.clone(),
         })
     }
 }
@@ -53,6 +54,6 @@ impl<L: Log> Handler<GetHotKeys> for CommandStoreActor<L> {
     type Result = MessageResult<GetHotKeys>;
 
     fn handle(&mut self, GetHotKeys(since, most): GetHotKeys, _: &mut Context<Self>) -> Self::Result {
-        MessageResult(self.machine.hot_keys(since, most))
+        MessageResult(self.0.borrow().machine.hot_keys(since, most))
     }
 }

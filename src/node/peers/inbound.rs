@@ -1,5 +1,6 @@
 //! Decodes the peers' verified frames, and passes their messages to a worker's switch or to the node's services.
 
+use super::switch::route_and_run;
 use crate::node::clients::backend::NodeBackend;
 use crate::node::workers::{ToWorker, Worker};
 use auth::{Party, Verified};
@@ -120,7 +121,8 @@ impl Inbound for InboundHandler {
         }
         if !messages.is_empty() {
             self.note_lead(from, &messages);
-            let has_passed = self.worker.switch.borrow_mut().take_frame(from, (epoch, size), messages);
+            let has_passed =
+                route_and_run(&self.worker.switch, |switch| switch.take_frame(from, (epoch, size), messages));
             if !has_passed {
                 self.on_node(move |node| node.topology.give(Input::Ahead(from)));
             }

@@ -7,4 +7,5 @@ pub(super) mod links;
 mod membership;
 pub(super) mod metadata;
 mod placement;
+mod store_inboxes;
 pub(super) mod switch;

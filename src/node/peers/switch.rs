@@ -6,10 +6,12 @@
 
 use super::admission::{Admission, ReplicaState};
 use super::links::Links;
+use super::store_inboxes::{StoreInboxes, take_batch};
 use crate::lock::lock;
 use crate::node::schema::applies::SchemaApplies;
+use crate::node::storage::log::StoreLog;
 use crate::node::workers::{ToWorker, Workers};
-use command_store::actor::{StoreReplies, StoreReply};
+use command_store::actor::{DirectStore, StoreReplies, StoreReply};
 use command_store::{FanIn, StoreInput};
 use coordinator::CoordinatorInput;
 use coordinator::actor::{Output, Statuses};
@@ -37,8 +39,17 @@ pub(crate) struct SwitchContext {
     pub(crate) port: Arc<PortGroup>,
 }
 
-/// The switch only fills mailboxes and never calls back, so borrows cannot nest.
+/// The switch never calls back, so borrows cannot nest.
 pub(crate) type SharedSwitch = Rc<RefCell<Switch>>;
+
+/// Runs `route`, which makes one call to the switch, and then this worker's stores on what it routed to them. No store
+/// may be running.
+pub(crate) fn route_and_run<T>(switch: &SharedSwitch, route: impl FnOnce(&mut Switch) -> T) -> T {
+    switch.borrow_mut().to_stores.may_call = true;
+    let result = route(&mut switch.borrow_mut());
+    std::iter::from_fn(|| switch.borrow_mut().to_stores.calls.pop()).for_each(|store| store.call());
+    result
+}
 
 /// A worker's message router.
 pub(crate) struct Switch {
@@ -48,7 +59,7 @@ pub(crate) struct Switch {
     /// Read at the first request of each call.
     replica: Option<ReplicaState>,
     fan_in: FanIn,
-    to_stores: Vec<Inbox<StoreInput>>,
+    to_stores: StoreInboxes,
     to_lanes: Vec<ToLane>,
     buffer: Vec<u8>,
     /// The cluster version when it was last read. It never falls.
@@ -73,13 +84,18 @@ impl Switch {
             topology,
             replica: None,
             fan_in: FanIn::in_lane(*slices, context.lane, lanes.len()),
-            to_stores: (0..slices.count()).map(|_| Vec::new()).collect(),
+            to_stores: StoreInboxes::new(slices.count().into()),
             to_lanes: lanes.iter().map(|_| ToLane::default()).collect(),
             buffer: Vec::new(),
             version: ClusterVersion::V1,
             versions: context.admission.cluster_version(),
             context,
         }
+    }
+
+    /// Lets [`route_and_run`] call a store of this worker.
+    pub(crate) fn add_local(&mut self, id: StoreId, store: DirectStore<StoreLog>) {
+        self.to_stores.add_local(id, store);
     }
 
     /// Runs `route` and fills the mailboxes, while no switch adopts a topology.
@@ -110,7 +126,7 @@ impl Switch {
     pub(crate) fn adopt(&mut self, topology: Arc<Topology>) {
         let workers = Arc::clone(&self.context.workers);
         let mut shared = workers.topology.write().unwrap_or_else(PoisonError::into_inner);
-        self.to_stores.iter_mut().for_each(|store| store.push(StoreInput::Topology(Arc::clone(&topology))));
+        self.to_stores.push_to_all(|| StoreInput::Topology(Arc::clone(&topology)));
         self.to_lanes.iter_mut().for_each(|lane| lane.inputs.push(CoordinatorInput::Topology(Arc::clone(&topology))));
         (*shared, self.topology) = (Arc::clone(&topology), topology);
         for (from, messages) in lock(&workers.gate).open(self.topology.epoch()) {
@@ -121,14 +137,12 @@ impl Switch {
 
     /// Makes the stores refuse transactions on dropped tables.
     pub(crate) fn refuse_tables(&mut self, dropped: &protocol::DroppedTables) {
-        self.batch(|switch| {
-            switch.to_stores.iter_mut().for_each(|store| store.push(StoreInput::Dropped(dropped.clone())))
-        });
+        self.batch(|switch| switch.to_stores.push_to_all(|| StoreInput::Dropped(dropped.clone())));
     }
 
     /// Notifies the stores that the link to `peer` went down or came up.
     pub(crate) fn peer_changed(&mut self, peer: NodeId) {
-        self.batch(|switch| switch.to_stores.iter_mut().for_each(|store| store.push(StoreInput::PeerChanged(peer))));
+        self.batch(|switch| switch.to_stores.push_to_all(|| StoreInput::PeerChanged(peer)));
     }
 
     /// Routes a store's requests for progress checks.
@@ -156,7 +170,7 @@ impl Switch {
         self.batch(|switch| {
             sends.into_iter().for_each(|(to, message)| switch.send(&to, message));
             for propagate in propagates {
-                switch.to_stores.iter_mut().for_each(|store| store.push(StoreInput::Propagate(propagate.clone())));
+                switch.to_stores.push_to_all(|| StoreInput::Propagate(propagate.clone()));
             }
             statuses.into_iter().for_each(|(to, reply)| switch.send_reply(to, reply));
         });
@@ -175,9 +189,7 @@ impl Switch {
                 self.tell_coordinator(CoordinatorInput::Reply { from, reply });
             }
             Message::InformDurable(inform) => {
-                for store in &mut self.to_stores {
-                    store.push(StoreInput::InformDurable(inform.clone()));
-                }
+                self.to_stores.push_to_all(|| StoreInput::InformDurable(inform.clone()));
             }
             Message::InformTraced(session) => self.context.port.add_remote_trace(session),
         }
@@ -192,7 +204,7 @@ impl Switch {
         }
         let asks_coordinator = matches!(request.verb, Verb::CheckStatus(_));
         let (node, topology) = (self.context.node, &self.topology);
-        let to_stores = &mut self.to_stores;
+        let to_stores = &mut self.to_stores.inputs;
         let mut is_taken = false;
         let deliver = |store: StoreId, input| {
             is_taken = true;
@@ -264,11 +276,8 @@ impl Switch {
 
     fn flush(&mut self) {
         self.replica = None;
-        let Workers { stores, lanes, .. } = &*self.context.workers;
-        for (inbox, store) in self.to_stores.iter_mut().zip(stores).filter(|(inbox, _)| !inbox.is_empty()) {
-            store.do_send(Tell(take_batch(inbox)));
-        }
-        for (ToLane { inputs, statuses, replies }, lane) in self.to_lanes.iter_mut().zip(lanes) {
+        self.to_stores.flush(&self.context.workers);
+        for (ToLane { inputs, statuses, replies }, lane) in self.to_lanes.iter_mut().zip(&self.context.workers.lanes) {
             if !inputs.is_empty() {
                 lane.coordinator.do_send(Tell(take_batch(inputs)));
             }
@@ -280,12 +289,6 @@ impl Switch {
             }
         }
     }
-}
-
-/// The next batch is likely to be as long, and would otherwise grow in several steps.
-fn take_batch<T>(batch: &mut Vec<T>) -> Vec<T> {
-    let next = Vec::with_capacity(batch.len().next_power_of_two().clamp(8, 256));
-    std::mem::replace(batch, next)
 }
 
 /// Identifies the coordination if `message` is a request whose coordinator waits for every replica's reply.

@@ -5,7 +5,7 @@ use crate::clock::Clock;
 use crate::memory::RecentBlocks;
 use crate::node::clients::{ClusterView, ToPort};
 use crate::node::peers::admission::Admission;
-use crate::node::peers::switch::{SharedSwitch, Switch, SwitchContext};
+use crate::node::peers::switch::{SharedSwitch, Switch, SwitchContext, route_and_run};
 use crate::node::schema::applies::SchemaApplies;
 use crate::node::startup::failpoint;
 use crate::node::storage::buffers::{Buffers, Fill};
@@ -88,14 +88,11 @@ impl Parts {
                 StoreRows::new(rows, Arc::clone(&self.rows) as _),
                 StoreLog::new(&self.log, self.layout.tags_of(store)),
             );
-            Context::with_receiver(mailbox).run(Store::new(
-                store,
-                machine,
-                rows,
-                log,
-                Arc::clone(&self.clocks[lane]),
-                callbacks,
-            ))
+            let actor = Store::new(store, machine, rows, log, Arc::clone(&self.clocks[lane]), callbacks);
+            let direct = actor.run_direct(Context::with_receiver(mailbox));
+            let address = direct.address().clone();
+            switch.borrow_mut().add_local(store, direct);
+            address
         };
         let stores = Vec::from_iter(mailboxes.stores.into_iter().zip(stores).map(start));
         // An empty batch makes a store resume the work that the replay left pending.
@@ -127,7 +124,7 @@ impl Parts {
         let config = view.config.coordinator_config(view.node, Arc::clone(&view.cluster.load().topology));
         let (switch, workers) = (Rc::clone(switch), Arc::clone(&self.workers));
         let callbacks = CoordinatorCallbacks {
-            output: Box::new(move |output| switch.borrow_mut().take_output(output)),
+            output: Box::new(move |output| route_and_run(&switch, |switch| switch.take_output(output))),
             // Only the coordinator calls this, once per turn, so the failpoint counts its turns.
             now: Rc::new(move || {
                 failpoint::hit("coordinator");

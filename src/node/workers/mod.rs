@@ -23,7 +23,7 @@ use actix::dev::channel::channel;
 use capacity::Capacity;
 use cluster::Gate;
 use command_store::Slices;
-use command_store::actor::CommandStoreActor;
+use command_store::actor::{CommandStoreActor, QueuedBatches};
 use coordinator::actor::CoordinatorActor;
 use protocol::message::Message;
 use protocol::{Key, NodeId, RoutingKey, StoreId, Token, Topology};
@@ -38,6 +38,8 @@ const MAILBOX_SIZE: usize = 16;
 pub(crate) struct Workers {
     pub(crate) lanes: Vec<Lane>,
     pub(crate) stores: Vec<Addr<CommandStoreActor<StoreLog>>>,
+    /// The switches' batches in each store's mailbox.
+    pub(crate) queued: Vec<QueuedBatches>,
     pub(crate) slices: Slices,
     /// The topology that is in the mailbox of every store and coordinator.
     pub(crate) topology: RwLock<Arc<Topology>>,
@@ -78,11 +80,19 @@ impl Workers {
         };
         let (lanes, mut mailboxes): (_, Vec<_>) = (0..count).map(lane).unzip();
         let (gate, is_stopping) = (Mutex::new(Gate::new(topology.epoch())), AtomicBool::new(false));
-        let mut workers =
-            Self { lanes, stores: Vec::new(), slices, topology: RwLock::new(topology), gate, is_stopping };
+        let mut workers = Self {
+            lanes,
+            stores: Vec::new(),
+            queued: Vec::new(),
+            slices,
+            topology: RwLock::new(topology),
+            gate,
+            is_stopping,
+        };
         for store in (0..slices.count()).map(StoreId) {
             let (sender, receiver) = channel(MAILBOX_SIZE);
             workers.stores.push(Addr::new(sender));
+            workers.queued.push(QueuedBatches::default());
             mailboxes[workers.lane_of(store)].stores.push((store, receiver));
         }
         (Arc::new(workers), mailboxes)
