@@ -30,6 +30,7 @@ pub struct Flush<'a> {
     update: Update<'a>,
     /// The partitions that remain, the next one last.
     partitions: Vec<(&'a Key, &'a Deltas)>,
+    partition_count: usize,
     /// The last name that was merged in the next partition.
     after: Option<&'a Bytes>,
     ready: Box<dyn Iterator<Item = Change> + 'a>,
@@ -50,7 +51,13 @@ impl<'a> Flush<'a> {
         summary.horizon = summary.horizon.max(checkpoint.horizon);
         let position = (Bytes::copy_of(key::POSITION), Some(Bytes::copy_of(&checkpoint.position.to_be_bytes())));
         let ready = Box::new(std::iter::once(position));
-        Self { update: Update::new(format, snapshot, summary), partitions, after: None, ready, is_finished: false }
+        let (update, partition_count) = (Update::new(format, snapshot, summary), partitions.len());
+        Self { update, partitions, partition_count, after: None, ready, is_finished: false }
+    }
+
+    /// The share of the partitions that have been merged, from 0 to 1.
+    pub fn progress(&self) -> f64 {
+        1.0 - self.partitions.len() as f64 / self.partition_count.max(1) as f64
     }
 
     /// Merges the next entries of one partition.

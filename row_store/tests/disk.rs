@@ -451,3 +451,32 @@ fn reading_a_missing_directory_does_not_create_it() {
     assert_eq!(dir.tables().expect("an empty snapshot").scan(&Span::default(), false).count(), 0);
     assert!(!dir.0.rows_dir().exists());
 }
+
+#[test]
+fn checkpoint_waits_for_its_pace_until_the_store_stops() {
+    let dir = TempDir::new();
+    let mut node = Node::open(&dir);
+    let keys = Vec::from_iter((0..3000u32).map(|nth| Key::new(1, TableId(64), &nth.to_be_bytes())));
+    for (number, stops) in [(1, false), (2, true)] {
+        // The writer does not pause before it has found that there is no other work.
+        node.store.stop_erasing();
+        keys.iter().for_each(|key| node.write(key, put(1, NEVER, &[number as u8])));
+        let buffers = vec![node.rows.seal(number)];
+        let checkpoint = Checkpoint { number, buffers, position: node.time, horizon: Hlc(0) };
+        let ((asked, questions), (sender, done)) = (mpsc::channel(), mpsc::channel());
+        let percent = Arc::new(AtomicU64::new(0));
+        let allowed = Arc::clone(&percent);
+        let pace = move || asked.send(()).map_or(1.0, |()| allowed.load(Ordering::Relaxed) as f64 / 100.0);
+        node.store.checkpoint_at_pace(checkpoint, Box::new(pace), move |result| sender.send(result).unwrap());
+        assert_eq!(questions.iter().take(10).count(), 10, "the checkpoint did not wait");
+        assert_eq!(node.store.snapshot().checkpoint(), number - 1);
+        if stops {
+            node.store.stop_background_work()
+        } else {
+            percent.store(100, Ordering::Relaxed)
+        }
+        done.recv().unwrap().unwrap();
+        assert_eq!(node.store.snapshot().checkpoint(), number);
+        node.rows.release(Hlc(0));
+    }
+}

@@ -5,6 +5,7 @@
 mod compactor;
 mod long_key;
 mod manifest;
+mod pace;
 mod quarantine;
 mod readers;
 mod scrub;
@@ -13,6 +14,7 @@ mod tables;
 mod tree;
 mod writer;
 
+pub use pace::Pace;
 pub use quarantine::set_aside;
 pub use store::{RowOptions, RowStore, StoreStats, space_for_rows};
 pub use tables::{Tables, Verify};

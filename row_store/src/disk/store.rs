@@ -1,6 +1,7 @@
 //! The handle of an open row store and its threads.
 
 use super::compactor::{Compactor, merge_all, merge_levels};
+use super::pace::Pace;
 use super::readers::{self, Batch};
 use super::tree::{Tree, Version};
 use super::writer::{Request, Writer};
@@ -193,7 +194,17 @@ impl RowStore {
     /// Flushes a checkpoint, writes the marker, and calls `done` on another thread. The journal must be durable up to
     /// the last write in its buffers. After a [full disk](Error::is_disk_full) the same checkpoint can be retried.
     pub fn checkpoint(&self, checkpoint: Checkpoint, done: impl FnOnce(Result<(), Error>) + Send + 'static) {
-        self.send(Request::Checkpoint(checkpoint, Box::new(done)));
+        self.checkpoint_at_pace(checkpoint, Box::new(|| 1.0), done);
+    }
+
+    /// Like [`Self::checkpoint`], but pauses while it is ahead of `pace`, unless other background work waits.
+    pub fn checkpoint_at_pace(
+        &self,
+        checkpoint: Checkpoint,
+        pace: Pace,
+        done: impl FnOnce(Result<(), Error>) + Send + 'static,
+    ) {
+        self.send(Request::Checkpoint(checkpoint, pace, Box::new(done)));
     }
 
     /// Runs `eraser` in the background and then calls `done`, which is dropped instead if it fails or is stopped.

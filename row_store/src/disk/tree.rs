@@ -2,6 +2,7 @@
 
 use super::long_key::{shorten, sort_groups};
 use super::manifest::{live_tables, table_dir_entries};
+use super::pace::{MergePace, STRIDE};
 use super::quarantine::move_stray_files;
 use super::tables::{SUSPECT, Tables};
 use crate::{Change, Error, Summary, key};
@@ -19,6 +20,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, Weak};
+use std::time::Instant;
 
 /// Limit on level-0 runs while they cannot be merged. lsm-tree stores their count in one byte.
 const RUNS_MAX: usize = 200;
@@ -40,6 +42,7 @@ pub(crate) struct Version {
 struct MergeControl {
     dropped: Mutex<BTreeSet<TableId>>,
     is_stopping: Arc<AtomicBool>,
+    pace: Arc<MergePace>,
 }
 
 pub(crate) struct Tree {
@@ -232,6 +235,10 @@ impl Tree {
         self.control.is_stopping.store(true, Ordering::Relaxed);
     }
 
+    pub(crate) fn slow_merges(&self, is_slow: bool) {
+        self.control.pace.set_slow(is_slow);
+    }
+
     pub(crate) fn is_stopping(&self) -> bool {
         self.control.is_stopping.load(Ordering::Relaxed)
     }
@@ -243,14 +250,23 @@ impl Factory for MergeControl {
     }
 
     fn make_filter(&self, _: &Context) -> Box<dyn CompactionFilter> {
-        Box::new(MergeFilter { dropped: lock(&self.dropped).clone(), is_stopping: Arc::clone(&self.is_stopping) })
+        Box::new(MergeFilter {
+            dropped: lock(&self.dropped).clone(),
+            is_stopping: Arc::clone(&self.is_stopping),
+            pace: Arc::clone(&self.pace),
+            count: 0,
+            resumed: Instant::now(),
+        })
     }
 }
 
-/// Leaves the entries of dropped tables out of a merge, and aborts the merge at shutdown.
+/// Leaves the entries of dropped tables out of a merge, paces the merge, and aborts it at shutdown.
 struct MergeFilter {
     dropped: BTreeSet<TableId>,
     is_stopping: Arc<AtomicBool>,
+    pace: Arc<MergePace>,
+    count: u64,
+    resumed: Instant,
 }
 
 impl CompactionFilter for MergeFilter {
@@ -258,6 +274,10 @@ impl CompactionFilter for MergeFilter {
         // lsm-tree's own stop signal would install the partial output of the merge.
         if self.is_stopping.load(Ordering::Relaxed) {
             return Err(lsm_tree::Error::Unrecoverable);
+        }
+        self.count += 1;
+        if self.count.is_multiple_of(STRIDE) {
+            self.pace.pause(&mut self.resumed);
         }
         let is_dropped = key::table_of(item.key()).is_some_and(|table| self.dropped.contains(&table));
         Ok(if is_dropped { Verdict::Destroy } else { Verdict::Keep })

@@ -1,6 +1,7 @@
 //! The thread that changes entries: it flushes checkpoints, marks dropped tables, runs the sweeper and builds indexes.
 //! With one such thread, nothing changes an entry between its read and its write.
 
+use super::pace::{PAUSE, Pace, STRIDE};
 use super::store::Shared;
 use super::tree::{Version, lock};
 use crate::{Checkpoint, Error, Flush, Summary, Sweeper, WantedIndex, build_indexes};
@@ -21,6 +22,9 @@ const SWEEP_BYTES: usize = 8 << 20;
 const RUNS_STALL: usize = 24;
 const STALL_PAUSE: Duration = Duration::from_millis(10);
 
+/// With this many level-0 runs, merges run at full speed. The sweeper stops at one more.
+const RUNS_SLOW: usize = RUNS_STALL / 2 - 1;
+
 /// Tells whether a table has been dropped and no transaction can read it any more.
 pub(crate) type IsGone = Arc<dyn Fn(TableId) -> bool + Send + Sync>;
 
@@ -28,7 +32,7 @@ pub(crate) type IsGone = Arc<dyn Fn(TableId) -> bool + Send + Sync>;
 pub(crate) type Erasure = (crate::Eraser, Box<dyn FnOnce() + Send>);
 
 pub(crate) enum Request {
-    Checkpoint(Checkpoint, Box<dyn FnOnce(Result<(), Error>) + Send>),
+    Checkpoint(Checkpoint, Pace, Box<dyn FnOnce(Result<(), Error>) + Send>),
     Erase(Option<Erasure>),
     DropTables(IsGone),
     WantIndexes(Vec<WantedIndex>),
@@ -52,7 +56,10 @@ impl Writer {
         loop {
             match inbox.recv_timeout(if has_work { Duration::ZERO } else { IDLE }) {
                 Ok(Request::Erase(erasure)) => self.erasure = erasure,
-                Ok(Request::Checkpoint(checkpoint, done)) => done(self.checkpoint(&checkpoint)),
+                // A pause would also hold up the other work of this thread.
+                Ok(Request::Checkpoint(checkpoint, pace, done)) => {
+                    done(self.checkpoint(&checkpoint, (!has_work).then_some(&pace)))
+                }
                 Ok(Request::DropTables(is_gone)) => self.is_gone = Some(is_gone),
                 Ok(Request::WantIndexes(wanted)) => self.wanted = wanted,
                 Err(RecvTimeoutError::Timeout) => {}
@@ -68,8 +75,9 @@ impl Writer {
     }
 
     /// Flushes the buffers, then writes the marker.
-    fn checkpoint(&self, checkpoint: &Checkpoint) -> Result<(), Error> {
+    fn checkpoint(&self, checkpoint: &Checkpoint, pace: Option<&Pace>) -> Result<(), Error> {
         let Shared { tree, format, options, disk, .. } = &*self.shared;
+        tree.slow_merges(false);
         while tree.new_runs() >= RUNS_STALL
             && self.shared.is_merging_runs.load(Ordering::Relaxed)
             && !tree.is_stopping()
@@ -77,9 +85,25 @@ impl Writer {
             std::thread::sleep(STALL_PAUSE);
         }
         let Version { tables, summary } = tree.current();
-        tree.write(Flush::new(&**format, &*tables, Summary::clone(&summary), checkpoint), Some(checkpoint.number))?;
+        let (mut flush, mut count) = (Flush::new(&**format, &*tables, Summary::clone(&summary), checkpoint), 0u64);
+        let changes = std::iter::from_fn(|| {
+            count += 1;
+            if let Some(pace) = pace.filter(|_| count.is_multiple_of(STRIDE)) {
+                self.pause_while_ahead(flush.progress(), pace);
+            }
+            flush.next()
+        });
+        tree.write(changes, Some(checkpoint.number))?;
         let written = options.marker().write(&**disk, BytePosition(checkpoint.position)).map_err(Error::from);
         written.inspect_err(|error| self.shared.note_failure(error))
+    }
+
+    fn pause_while_ahead(&self, progress: f64, pace: &Pace) {
+        let tree = &self.shared.tree;
+        while progress > pace() && !tree.is_stopping() && tree.check().is_ok() {
+            tree.slow_merges(tree.new_runs() < RUNS_SLOW);
+            std::thread::sleep(PAUSE);
+        }
     }
 
     /// Performs one step of background work. Returns false if there was none.

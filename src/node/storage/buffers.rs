@@ -67,6 +67,13 @@ impl Buffers {
         self.active.load(Relaxed) >= self.flush_at
     }
 
+    /// How close the active buffers are to the next checkpoint or to [`Fill::Full`], whichever is first. Both are at 1.
+    pub(crate) fn active_share(&self) -> f64 {
+        let active = self.active.load(Relaxed);
+        let free = (2 * self.flush_at).saturating_sub(self.total.load(Relaxed));
+        (active + 1) as f64 / (self.flush_at.min(active + free) + 1) as f64
+    }
+
     pub(crate) fn fill(&self) -> Fill {
         self.fill_at(self.total.load(Relaxed))
     }
@@ -100,6 +107,17 @@ impl Buffers {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn active_share_reaches_one_before_writes_are_slowed() {
+        let buffers = Buffers::new(1, 1000);
+        let percent = |(active_bytes, sealed_bytes)| {
+            buffers.update(0, RowsUsage { active_bytes, sealed_bytes, ..RowsUsage::default() });
+            (buffers.active_share() * 100.0).round()
+        };
+        let sizes = [(0, 1000), (500, 10), (500, 1000), (250, 1500), (500, 1500), (0, 2000)];
+        assert_eq!(sizes.map(percent), [0.0, 50.0, 50.0, 50.0, 100.0, 100.0]);
+    }
 
     #[test]
     fn full_buffers_slow_writes_and_refuse_them_only_if_waiting_cannot_help() {

@@ -10,11 +10,12 @@ use command_store::actor::{CommandStoreActor, Position, Release, Seal};
 use journal::{BytePosition, Journal};
 use protocol::Hlc;
 use row_store::Checkpoint;
-use row_store::disk::RowStore;
+use row_store::disk::{Pace, RowStore};
 use std::cell::Cell;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::task::spawn_blocking;
@@ -27,6 +28,13 @@ const POLL: Duration = Duration::from_secs(1);
 
 /// How long a stopping node waits for a journal that may be stalled on a full disk.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A checkpoint aims to end when this share of the time or memory until the next one is used.
+const SPREAD_SHARE: f64 = 0.8;
+
+/// The longest time over which a checkpoint is spread, and the time that is kept for its final sync.
+const SPREAD_MAX: Duration = Duration::from_secs(30);
+const SYNC_TIME: Duration = Duration::from_secs(1);
 
 /// Takes the node's row checkpoints.
 pub(crate) struct Checkpointer {
@@ -89,11 +97,13 @@ impl Checkpointer {
 
     async fn take_all(&self, period: Duration) -> Result<(), row_store::Error> {
         let mut due_at = Instant::now() + period.min(POLL);
+        let mut began = Instant::now();
         loop {
+            let mut is_wanted = false;
             tokio::select! {
                 biased;
                 () = self.end.notified() => return Ok(()),
-                () = self.wanted.notified() => due_at = Instant::now(),
+                () = self.wanted.notified() => (due_at, is_wanted) = (Instant::now(), true),
                 () = self.buffers.wanted.notified() => {}
                 () = sleep(period.min(POLL)) => {}
             }
@@ -106,10 +116,12 @@ impl Checkpointer {
                     return Ok(());
                 }
             } else if is_tight || self.buffers.is_due() || Instant::now() >= due_at {
-                if !self.take_one().await? {
+                let interval = std::mem::replace(&mut began, Instant::now()).elapsed();
+                let spread = interval.mul_f64(SPREAD_SHARE).saturating_sub(SYNC_TIME).min(SPREAD_MAX);
+                if !self.take_one(if is_tight || is_wanted { Duration::ZERO } else { spread }).await? {
                     return Ok(());
                 }
-                due_at = Instant::now() + period;
+                due_at = began + period;
             }
         }
     }
@@ -123,14 +135,14 @@ impl Checkpointer {
         has_space
     }
 
-    /// Takes one checkpoint, retrying while the disk is full. Returns false if the node stopped first.
-    async fn take_one(&self) -> Result<bool, row_store::Error> {
+    /// Takes one checkpoint in about `spread`, retrying while the disk is full. Returns false if the node stopped first.
+    async fn take_one(&self, mut spread: Duration) -> Result<bool, row_store::Error> {
         let Some(checkpoint) = self.seal().await else { return Ok(false) };
         let upto = self.log.appended();
         if !self.wait_durable(upto).await {
             return Ok(false);
         }
-        while let Err(error) = flush(&self.rows, checkpoint.clone()).await {
+        while let Err(error) = self.flush_over(std::mem::take(&mut spread), checkpoint.clone()).await {
             if !error.is_disk_full() {
                 return Err(error);
             }
@@ -151,6 +163,24 @@ impl Checkpointer {
         // Freeing the buffers would hold up the node's thread.
         spawn_blocking(move || drop(checkpoint));
         Ok(true)
+    }
+
+    /// Spreads a flush over `spread`. It speeds up if the next buffers fill sooner, or if another task waits for it.
+    async fn flush_over(&self, spread: Duration, checkpoint: Checkpoint) -> Result<(), row_store::Error> {
+        let is_urgent = Arc::new(AtomicBool::new(spread.is_zero()));
+        let (urgent, buffers, began) = (Arc::clone(&is_urgent), Arc::clone(&self.buffers), Instant::now());
+        let pace = move || match urgent.load(Relaxed) {
+            true => 1.0,
+            false => began.elapsed().div_duration_f64(spread).max(buffers.active_share() / SPREAD_SHARE),
+        };
+        let mut flushing = pin!(flush_at_pace(&self.rows, checkpoint, Box::new(pace)));
+        tokio::select! {
+            flushed = &mut flushing => return flushed,
+            () = self.wanted.notified() => self.wanted.notify_one(),
+            () = self.end.notified() => self.end.notify_one(),
+        }
+        is_urgent.store(true, Relaxed);
+        flushing.await
     }
 
     /// Seals the buffers of all stores. Returns `None` if one has stopped.
@@ -210,8 +240,12 @@ impl Checkpointer {
 
 /// Makes a checkpoint durable. If the disk was merely full, a later call may succeed.
 pub(crate) async fn flush(rows: &RowStore, checkpoint: Checkpoint) -> Result<(), row_store::Error> {
+    flush_at_pace(rows, checkpoint, Box::new(|| 1.0)).await
+}
+
+async fn flush_at_pace(rows: &RowStore, checkpoint: Checkpoint, pace: Pace) -> Result<(), row_store::Error> {
     let (done, waiting) = oneshot::channel();
     // The waiting task may have been cancelled.
-    rows.checkpoint(checkpoint, move |result| drop(done.send(result)));
+    rows.checkpoint_at_pace(checkpoint, pace, move |result| drop(done.send(result)));
     waiting.await.unwrap_or_else(|_| Err(row_store::Error::Stopped("the row store is closed".to_owned())))
 }
