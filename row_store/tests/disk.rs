@@ -453,11 +453,11 @@ fn reading_a_missing_directory_does_not_create_it() {
 }
 
 #[test]
-fn checkpoint_waits_for_its_pace_until_the_store_stops() {
+fn checkpoint_waits_for_its_pace_until_other_work_arrives_or_the_store_stops() {
     let dir = TempDir::new();
     let mut node = Node::open(&dir);
     let keys = Vec::from_iter((0..3000u32).map(|nth| Key::new(1, TableId(64), &nth.to_be_bytes())));
-    for (number, stops) in [(1, false), (2, true)] {
+    for number in 1..=3 {
         // The writer does not pause before it has found that there is no other work.
         node.store.stop_erasing();
         keys.iter().for_each(|key| node.write(key, put(1, NEVER, &[number as u8])));
@@ -470,10 +470,10 @@ fn checkpoint_waits_for_its_pace_until_the_store_stops() {
         node.store.checkpoint_at_pace(checkpoint, Box::new(pace), move |result| sender.send(result).unwrap());
         assert_eq!(questions.iter().take(10).count(), 10, "the checkpoint did not wait");
         assert_eq!(node.store.snapshot().checkpoint(), number - 1);
-        if stops {
-            node.store.stop_background_work()
-        } else {
-            percent.store(100, Ordering::Relaxed)
+        match number {
+            1 => percent.store(100, Ordering::Relaxed),
+            2 => node.store.want_indexes(Vec::new()),
+            _ => node.store.stop_background_work(),
         }
         done.recv().unwrap().unwrap();
         assert_eq!(node.store.snapshot().checkpoint(), number);

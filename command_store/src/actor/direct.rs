@@ -56,7 +56,7 @@ impl<L: Log> DirectStore<L> {
         &self.address
     }
 
-    /// Processes and empties `inbox`. The store's callbacks run before this returns, and must not call it.
+    /// Processes and empties `inbox`. The store's callbacks run before this returns, and must not call the store.
     pub fn call(&self, inbox: &mut Inbox<StoreInput>) {
         let Some(runner) = self.runner.upgrade() else { return inbox.clear() };
         let runner = &mut *runner.borrow_mut();

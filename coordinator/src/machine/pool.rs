@@ -3,19 +3,19 @@
 use protocol::TxnId;
 use rustc_hash::FxHashMap;
 
-/// The most free places that an empty pool keeps.
+/// The most free slots that an empty pool keeps.
 const SPARE_MAX: usize = 1024;
 
 pub(super) struct Pool<T> {
     indices: FxHashMap<TxnId, usize>,
-    places: Vec<Option<T>>,
-    /// The place that was freed last is used first, because it is still in the CPU's cache.
+    slots: Vec<Option<T>>,
+    /// The slot that was freed last is used first, because it is still in the CPU's cache.
     free: Vec<usize>,
 }
 
 impl<T> Pool<T> {
     pub(super) fn new() -> Self {
-        Self { indices: FxHashMap::default(), places: Vec::new(), free: Vec::new() }
+        Self { indices: FxHashMap::default(), slots: Vec::new(), free: Vec::new() }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -27,26 +27,26 @@ impl<T> Pool<T> {
     }
 
     pub(super) fn get(&self, id: &TxnId) -> Option<&T> {
-        self.places[*self.indices.get(id)?].as_ref()
+        self.slots[*self.indices.get(id)?].as_ref()
     }
 
     pub(super) fn get_mut(&mut self, id: &TxnId) -> Option<&mut T> {
-        self.places[*self.indices.get(id)?].as_mut()
+        self.slots[*self.indices.get(id)?].as_mut()
     }
 
     pub(super) fn insert(&mut self, id: TxnId, value: T) {
         let index = *self.indices.entry(id).or_insert_with(|| {
             self.free.pop().unwrap_or_else(|| {
-                self.places.push(None);
-                self.places.len() - 1
+                self.slots.push(None);
+                self.slots.len() - 1
             })
         });
-        self.places[index] = Some(value);
+        self.slots[index] = Some(value);
     }
 
     pub(super) fn remove(&mut self, id: &TxnId) {
         let Some(index) = self.indices.remove(id) else { return };
-        self.places[index] = None;
+        self.slots[index] = None;
         self.free.push(index);
         if self.indices.is_empty() && self.free.len() > SPARE_MAX {
             *self = Self::new();
@@ -55,7 +55,7 @@ impl<T> Pool<T> {
 
     /// The entries, unordered.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&TxnId, &T)> {
-        self.indices.iter().filter_map(|(id, index)| Some((id, self.places[*index].as_ref()?)))
+        self.indices.iter().filter_map(|(id, index)| Some((id, self.slots[*index].as_ref()?)))
     }
 
     pub(super) fn values(&self) -> impl Iterator<Item = &T> {
@@ -73,14 +73,14 @@ mod tests {
     }
 
     #[test]
-    fn places_are_reused_and_released_after_a_burst() {
+    fn slots_are_reused_and_released_after_a_burst() {
         let mut pool = Pool::new();
         (0..2 * SPARE_MAX).for_each(|nth| pool.insert(id(nth), nth));
         pool.remove(&id(5));
         pool.insert(id(9999), 9999);
         assert_eq!([5, 6, 9999].map(|nth| pool.get(&id(nth))), [None, Some(&6), Some(&9999)]);
-        assert_eq!((pool.values().count(), pool.places.len()), (2 * SPARE_MAX, 2 * SPARE_MAX));
+        assert_eq!((pool.values().count(), pool.slots.len()), (2 * SPARE_MAX, 2 * SPARE_MAX));
         (0..10_000).for_each(|nth| pool.remove(&id(nth)));
-        assert_eq!((pool.len(), pool.places.capacity()), (0, 0));
+        assert_eq!((pool.len(), pool.slots.capacity()), (0, 0));
     }
 }

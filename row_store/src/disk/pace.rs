@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 /// The share of a checkpoint that should be written by now. From 1 on, the checkpoint runs at full speed.
 pub type Pace = Box<dyn Fn() -> f64 + Send>;
 
-/// Entries between two chances to pause. Smaller checkpoints and merges never pause.
+/// Entries between two checks of the pace. Smaller checkpoints and merges never pause.
 pub(crate) const STRIDE: u64 = 1024;
 
 /// Interval at which a checkpoint that is ahead reads its pace again.

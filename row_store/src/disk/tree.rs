@@ -165,6 +165,9 @@ impl Tree {
         run: impl FnOnce(&AnyTree) -> lsm_tree::Result<()>,
     ) -> Result<bool, Error> {
         self.guard(is_exclusive, || {
+            if is_exclusive {
+                self.slow_merges(false);
+            }
             let before = self.lsm.current_version().id();
             let done = run(&self.lsm).map_err(Error::tree(&self.dir));
             if self.is_stopping() {

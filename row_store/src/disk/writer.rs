@@ -52,13 +52,18 @@ impl Writer {
     }
 
     pub(crate) fn run(mut self, inbox: &Receiver<Request>) {
-        let mut has_work = true;
+        let (mut has_work, mut next) = (true, None);
         loop {
-            match inbox.recv_timeout(if has_work { Duration::ZERO } else { IDLE }) {
+            match next.take().map_or_else(|| inbox.recv_timeout(if has_work { Duration::ZERO } else { IDLE }), Ok) {
                 Ok(Request::Erase(erasure)) => self.erasure = erasure,
-                // A pause would also hold up the other work of this thread.
                 Ok(Request::Checkpoint(checkpoint, pace, done)) => {
-                    done(self.checkpoint(&checkpoint, (!has_work).then_some(&pace)))
+                    // A pause would also hold up the other work of this thread.
+                    let mut may_pause = !has_work && self.shared.tree.new_runs() < RUNS_STALL / 2;
+                    done(self.checkpoint(&checkpoint, |progress| {
+                        while may_pause && progress > pace() {
+                            may_pause = self.pause(inbox, &mut next);
+                        }
+                    }));
                 }
                 Ok(Request::DropTables(is_gone)) => self.is_gone = Some(is_gone),
                 Ok(Request::WantIndexes(wanted)) => self.wanted = wanted,
@@ -70,12 +75,15 @@ impl Writer {
                 self.shared.note_failure(&error);
                 false
             });
+            if has_work || self.shared.tree.new_runs() >= RUNS_SLOW {
+                self.shared.tree.slow_merges(false);
+            }
             self.shared.wake_compactor();
         }
     }
 
-    /// Flushes the buffers, then writes the marker.
-    fn checkpoint(&self, checkpoint: &Checkpoint, pace: Option<&Pace>) -> Result<(), Error> {
+    /// Flushes the buffers, then writes the marker. Calls `wait` with its progress at intervals.
+    fn checkpoint(&self, checkpoint: &Checkpoint, mut wait: impl FnMut(f64)) -> Result<(), Error> {
         let Shared { tree, format, options, disk, .. } = &*self.shared;
         tree.slow_merges(false);
         while tree.new_runs() >= RUNS_STALL
@@ -88,8 +96,8 @@ impl Writer {
         let (mut flush, mut count) = (Flush::new(&**format, &*tables, Summary::clone(&summary), checkpoint), 0u64);
         let changes = std::iter::from_fn(|| {
             count += 1;
-            if let Some(pace) = pace.filter(|_| count.is_multiple_of(STRIDE)) {
-                self.pause_while_ahead(flush.progress(), pace);
+            if count.is_multiple_of(STRIDE) {
+                wait(flush.progress());
             }
             flush.next()
         });
@@ -98,12 +106,12 @@ impl Writer {
         written.inspect_err(|error| self.shared.note_failure(error))
     }
 
-    fn pause_while_ahead(&self, progress: f64, pace: &Pace) {
+    /// Pauses a checkpoint. Returns false if it must not pause again, for example because the `next` request waits.
+    fn pause(&self, inbox: &Receiver<Request>, next: &mut Option<Request>) -> bool {
         let tree = &self.shared.tree;
-        while progress > pace() && !tree.is_stopping() && tree.check().is_ok() {
-            tree.slow_merges(tree.new_runs() < RUNS_SLOW);
-            std::thread::sleep(PAUSE);
-        }
+        tree.slow_merges(tree.new_runs() < RUNS_SLOW);
+        let received = inbox.recv_timeout(PAUSE).map(|request| *next = Some(request));
+        received == Err(RecvTimeoutError::Timeout) && !tree.is_stopping() && tree.check().is_ok()
     }
 
     /// Performs one step of background work. Returns false if there was none.

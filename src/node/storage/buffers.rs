@@ -67,7 +67,7 @@ impl Buffers {
         self.active.load(Relaxed) >= self.flush_at
     }
 
-    /// How close the active buffers are to the next checkpoint or to [`Fill::Full`], whichever is first. Both are at 1.
+    /// How full the active buffers are. It reaches 1 when a checkpoint is due or writes are slowed.
     pub(crate) fn active_share(&self) -> f64 {
         let active = self.active.load(Relaxed);
         let free = (2 * self.flush_at).saturating_sub(self.total.load(Relaxed));

@@ -97,9 +97,8 @@ impl Checkpointer {
 
     async fn take_all(&self, period: Duration) -> Result<(), row_store::Error> {
         let mut due_at = Instant::now() + period.min(POLL);
-        let mut began = Instant::now();
+        let (mut began, mut is_wanted) = (Instant::now(), false);
         loop {
-            let mut is_wanted = false;
             tokio::select! {
                 biased;
                 () = self.end.notified() => return Ok(()),
@@ -109,8 +108,7 @@ impl Checkpointer {
             }
             self.rows.check()?;
             let has_space = self.reserve_space();
-            // Flush while the changes still fit.
-            let is_tight = !self.rows.has_space(2 * self.buffers.unwritten());
+            let is_tight = self.is_tight();
             if !has_space {
                 if self.pause().await {
                     return Ok(());
@@ -121,9 +119,14 @@ impl Checkpointer {
                 if !self.take_one(if is_tight || is_wanted { Duration::ZERO } else { spread }).await? {
                     return Ok(());
                 }
-                due_at = began + period;
+                (due_at, is_wanted) = (began + period, false);
             }
         }
+    }
+
+    /// Whether to flush at once, while the changes still fit on the disk.
+    fn is_tight(&self) -> bool {
+        !self.rows.has_space(2 * self.buffers.unwritten())
     }
 
     /// Makes the journal leave disk space for the buffered changes, unless they no longer fit. Returns whether they do.
@@ -165,7 +168,7 @@ impl Checkpointer {
         Ok(true)
     }
 
-    /// Spreads a flush over `spread`. It speeds up if the next buffers fill sooner, or if another task waits for it.
+    /// Spreads a flush over `spread`. It speeds up if the next buffers or the disk fill, or another task waits for it.
     async fn flush_over(&self, spread: Duration, checkpoint: Checkpoint) -> Result<(), row_store::Error> {
         let is_urgent = Arc::new(AtomicBool::new(spread.is_zero()));
         let (urgent, buffers, began) = (Arc::clone(&is_urgent), Arc::clone(&self.buffers), Instant::now());
@@ -174,7 +177,14 @@ impl Checkpointer {
             false => began.elapsed().div_duration_f64(spread).max(buffers.active_share() / SPREAD_SHARE),
         };
         let mut flushing = pin!(flush_at_pace(&self.rows, checkpoint, Box::new(pace)));
+        let tight = async {
+            while !self.is_tight() {
+                self.reserve_space();
+                sleep(POLL).await;
+            }
+        };
         tokio::select! {
+            () = tight => {}
             flushed = &mut flushing => return flushed,
             () = self.wanted.notified() => self.wanted.notify_one(),
             () = self.end.notified() => self.end.notify_one(),
