@@ -73,7 +73,7 @@ def main() -> None:
         ratios = [old / new for old, new in turns]
         old, new = map(median, zip(*turns, strict=True))
         print(f"CPU per transaction: aged {old:.1f} µs, fresh {new:.1f} µs")
-        print(f"ratio {median(ratios):.2f}, from {min(ratios):.2f} to {max(ratios):.2f}", flush=True)
+        print(f"ratio {median(ratios):.3f}, from {min(ratios):.2f} to {max(ratios):.2f}", flush=True)
         aged.check()
     print("all balances are right")
 
