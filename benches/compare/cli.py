@@ -1,6 +1,7 @@
 """The argument types and the error reporting that the commands share."""
 
 import argparse
+import signal
 import sys
 from collections.abc import Callable
 
@@ -30,6 +31,8 @@ def build_spec(text: str) -> str:
 
 def report_errors(main: Callable[[], None]) -> None:
     """Runs `main`, and exits without a traceback if a program, a port or a file fails, or after Ctrl-C."""
+    # The default action would leave the servers running.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
         main()
     except (RuntimeError, OSError) as error:
