@@ -23,7 +23,7 @@ SECONDS_MIN = 4 * WINDOW_S
 
 
 def age(cluster: Accordd, seconds: int) -> None:
-    """Prints the throughput of all windows of 5 s, and of those that are near the start or the end of a checkpoint."""
+    """Prints the throughput of all windows of 5 s, and of those that are near the end of a checkpoint."""
     samples = list[tuple[float, int, int]]()
     with ThreadPoolExecutor() as pool:
         running = pool.submit(cluster.measure, TRANSFER, seconds)
