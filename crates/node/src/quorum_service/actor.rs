@@ -254,6 +254,12 @@ impl QuorumActor {
             changes.push(Input::Schema(schema));
             self.drop_tables();
         }
+        // Version 2 is activated only when no member can go back to a build without it.
+        let has_version_1_peer = || self.links.all().iter().any(|(_, link)| link.supported_version() == Some(1));
+        if self.service.is_version_1.get() && has_version_1_peer() {
+            self.service.is_version_1.set(false);
+            changes.push(Input::NeverWritten);
+        }
         changes
     }
 

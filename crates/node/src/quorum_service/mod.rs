@@ -138,6 +138,8 @@ pub(crate) struct QuorumService {
     oldest_epoch: Cell<protocol::Epoch>,
     /// The move for which this node has the rows of all quorum tables, and the version of the schema that lists them.
     streamed: Cell<Option<(protocol::Epoch, u64)>>,
+    /// Whether cluster version 1 was active when a quorum last confirmed the schema.
+    is_version_1: Cell<bool>,
     /// What the node's refill, and its part in a move, wait for.
     refill_wait: RefCell<Option<String>>,
     move_wait: RefCell<Option<String>>,
@@ -168,6 +170,7 @@ impl QuorumService {
             policy_members: RefCell::default(),
             oldest_epoch: Cell::default(),
             streamed: Cell::default(),
+            is_version_1: Cell::new(false),
             refill_wait: RefCell::default(),
             move_wait: RefCell::default(),
             evidence: RefCell::default(),
@@ -215,7 +218,8 @@ impl QuorumService {
     }
 
     /// Call it once a quorum has confirmed that the node's schema is current.
-    pub(crate) fn on_schema_confirmed(&self) {
+    pub(crate) fn on_schema_confirmed(&self, active: protocol::ClusterVersion) {
+        self.is_version_1.set(active == protocol::ClusterVersion::V1);
         self.push(Input::SchemaConfirmed);
     }
 

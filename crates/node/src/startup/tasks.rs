@@ -171,7 +171,7 @@ pub(crate) async fn keep_schema_current(backend: Rc<NodeBackend>) {
         let is_refreshed = is_known && timeout(REFRESH_TIMEOUT, refresh_schema(&backend)).await == Ok(true);
         if is_refreshed {
             backend.health.set_has_schema();
-            backend.quorum.on_schema_confirmed();
+            backend.quorum.on_schema_confirmed(*backend.view.cluster_version.borrow());
             backend.view.staleness.resolve(staleness);
         }
         let has_time = since.is_some_and(|since| since.elapsed() < PEER_WAIT) && !backend.is_stopping();

@@ -137,6 +137,8 @@ pub enum Input {
     Schema(Arc<Schema>),
     /// The last `Schema` is as new as one that a quorum had after this node started.
     SchemaConfirmed,
+    /// The cluster has never left cluster version 1, in which quorum tables take no writes.
+    NeverWritten,
     /// The placement of quorum tables, and the first epoch of the move in progress or zero.
     Topology(Arc<Topology>, protocol::Epoch),
     /// The connected peers.

@@ -149,6 +149,7 @@ impl Node {
             Input::Hints(to, hints) => coordinator.deliver_hints(context, to, hints),
             Input::Schema(schema) => context.set_schema(schema),
             Input::SchemaConfirmed => context.confirm_tables(false),
+            Input::NeverWritten => context.skip_quorum_refill(),
             Input::Topology(topology, moving) => context.set_topology(topology, moving),
             Input::Live(live) => {
                 let connected = live.without(&context.live);

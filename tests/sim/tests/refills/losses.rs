@@ -57,6 +57,20 @@ fn a_refill_ends_without_a_node_that_the_operator_has_given_up() {
 }
 
 #[test]
+fn a_cluster_at_version_1_has_nothing_to_refill() {
+    let mut script = Script::new(&[0, 1, 2], None);
+    script.stop(0);
+    script.stop(2);
+    script.empty(1);
+    script.wait();
+    assert!(script.node(1).refill_wait().is_some());
+    script.give(1, Input::NeverWritten);
+    assert_eq!(script.node(1).refill_wait(), None);
+    assert!(!script.hosts[1].is_incomplete[0]);
+    assert!(script.hosts[1].doubtful.is_empty());
+}
+
+#[test]
 fn two_emptied_replicas_do_not_wait_for_each_other() {
     let mut script = Script::new(&[0, 1, 2], None);
     assert!(script.write(0, 1));
