@@ -58,16 +58,12 @@ fn a_refill_ends_without_a_node_that_the_operator_has_given_up() {
 
 #[test]
 fn a_cluster_at_version_1_has_nothing_to_refill() {
-    let mut script = Script::new(&[0, 1, 2], None);
-    script.stop(0);
-    script.stop(2);
-    script.empty(1);
-    script.wait();
-    assert!(script.node(1).refill_wait().is_some());
+    let mut script = with_one_copy_left(None);
+    assert!(script.hosts[1].is_incomplete[0]);
     script.give(1, Input::NeverWritten);
-    assert_eq!(script.node(1).refill_wait(), None);
     assert!(!script.hosts[1].is_incomplete[0]);
     assert!(script.hosts[1].doubtful.is_empty());
+    assert!(script.node(1).refill_wait().is_none_or(|wait| !wait.contains("q.t")));
 }
 
 #[test]
@@ -169,4 +165,22 @@ fn a_node_without_a_policy_is_ready_once_a_majority_has_none() {
     script.empty(2);
     assert!((0..3).all(|node| script.node(node).refill_wait().is_none()));
     assert!(script.hosts[..3].iter().all(|host| host.is_incomplete == [false; 2]));
+}
+
+#[test]
+fn new_nodes_that_get_a_policy_before_they_have_met_say_that_they_refill_and_soon_serve() {
+    let mut script = Script::new(&[0], None);
+    for node in 0..4 {
+        script.stop(node);
+        script.hosts[node as usize].is_incomplete = [false, true];
+    }
+    for node in 0..4 {
+        script.start(node);
+    }
+    let wait = script.node(0).refill_wait().unwrap();
+    assert!(wait.starts_with("the node is refilling h.t and serves no reads of it; it waits for"), "{wait}");
+    assert!(script.write_hardened(1));
+    script.wait();
+    assert!((0..4).all(|node| script.node(node).refill_wait().is_none()));
+    assert_eq!(script.read_hardened(1), Some(true));
 }
