@@ -48,6 +48,7 @@ python_suites! { unittest, "needs tests/drivers/install python":
     backup_faults = "tests.operations.test_backup_faults",
     commands = "tests.operations.test_commands",
     console = "tests.operations.test_console",
+    failures = "tests.operations.test_failures",
     health = "tests.operations.test_health",
     monitoring = "tests.operations.test_monitoring",
     package = "tests.operations.test_package",
