@@ -5,13 +5,12 @@ use crate::torture::bank::Bank;
 use crate::torture::links::Links;
 use crate::torture::setting;
 use crate::torture::statistics::{Crash, Wait, blocked, lost, percentile};
-use settings::{Address, Config};
+use settings::Config;
 use sim::checker::Rng;
-use std::net::SocketAddr;
 use std::process::Command;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
-use workload::list_append::{Load, Options};
+use workload::list_append::{History, Load, Options};
 
 pub(crate) const NODES: usize = 3;
 
@@ -47,7 +46,11 @@ impl Harness {
         println!("{name}: TORTURE_SEED={seed}");
         let mut processes = Processes::prepare(name);
         processes.dir.keep_if_failed();
-        let links = behind_proxies(&mut processes, change);
+        let links = Links::open();
+        for node in 0..NODES {
+            links.add(&mut processes, node);
+            processes.configure(node, &change);
+        }
         prepare(&mut processes);
         processes.start_all().await;
         let bank = Bank::open(processes.contacts.clone(), seed).await;
@@ -114,9 +117,7 @@ impl Harness {
             Ok(history) => history,
             Err(error) => return Verdict { lost: 0, faults: vec![error.to_string()], processes },
         };
-        let file = processes.dir.path().join("history.json");
-        history.save(&file).expect("the write succeeds");
-        let checked = Command::new(PROGRAM).args(["sim", "check"]).arg(&file).output().expect("the command runs");
+        let (report, is_serializable) = check_history(&processes, &history);
         let stuck = wait_drained(&processes).await;
         let (lost, appends) = lost(&history);
         let mut waits = blocked(&history, &crashes);
@@ -125,9 +126,8 @@ impl Harness {
             times.sort_unstable();
             [50, 99, 100].map(|percent| percentile(&times, percent))
         };
-        let output_text = String::from_utf8_lossy(&checked.stdout);
         println!(
-            "{name}: {output_text}{name}: {appends} acknowledged appends, {lost} lost; bank: {bank:?}; {stuck} \
+            "{name}: {report}{name}: {appends} acknowledged appends, {lost} lost; bank: {bank:?}; {stuck} \
              transactions stuck"
         );
         let (own, last) = (since(|wait, _| wait.since_crash()), since(Wait::since_last_death));
@@ -138,7 +138,7 @@ impl Harness {
         let mut faults = stop_in_order(&mut processes);
         faults.extend(bank.as_ref().err().cloned());
         let wrong = [
-            (!checked.status.success(), "the history is not strictly serializable"),
+            (!is_serializable, "the history is not strictly serializable"),
             (lost > 0, "acknowledged writes are lost"),
             (stuck > 0, "transactions are stuck"),
             (appends == 0 || bank == Ok(0), "nothing was acknowledged"),
@@ -175,24 +175,13 @@ pub(crate) fn stop_in_order(processes: &mut Processes) -> Vec<String> {
     bad.map(|(node, ended, log)| format!("node {}: {ended}\n{log}", node + 1)).collect()
 }
 
-fn address(listed: &Address) -> SocketAddr {
-    listed.to_string().parse().expect("a numeric socket address")
-}
-
-/// Gives each node a configuration in which its peers are the proxies.
-fn behind_proxies(processes: &mut Processes, change: impl Fn(&mut Config)) -> Links {
-    let common = Config::read(&processes.file).expect("the common configuration");
-    let peers: Vec<SocketAddr> = common.cluster.nodes.iter().map(|entry| address(&entry.peer_addr)).collect();
-    let links = Links::open(&peers);
-    for node in 0..peers.len() {
-        processes.configure(node, |config| {
-            for (entry, proxy) in config.cluster.nodes.iter_mut().zip(links.peers_of(node)) {
-                entry.peer_addr = (*proxy).into();
-            }
-            change(config);
-        });
-    }
-    links
+/// Saves `history` among the nodes' files and runs `accordd sim check` on it. Returns its report, and whether the history
+/// is strictly serializable.
+pub(crate) fn check_history(processes: &Processes, history: &History) -> (String, bool) {
+    let file = processes.dir.path().join("history.json");
+    history.save(&file).expect("the write succeeds");
+    let checked = Command::new(PROGRAM).args(["sim", "check"]).arg(&file).output().expect("the command runs");
+    (String::from_utf8_lossy(&checked.stdout).into_owned(), checked.status.success())
 }
 
 /// Waits until no node has unfinished transactions. Returns the number left at the timeout.

@@ -14,6 +14,8 @@ mod disks;
 mod harness;
 mod kills;
 mod links;
+mod mixed;
+mod namespace;
 mod partitions;
 mod power;
 mod quorum;

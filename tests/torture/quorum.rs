@@ -17,16 +17,15 @@ use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 const WRITERS: usize = 9;
-const ROWS_PER_PARTITION: i64 = 50;
+pub(crate) const ROWS_PER_PARTITION: i64 = 50;
 
-const SCHEMA: [&str; 2] = [
-    "CREATE KEYSPACE torture WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 3}",
-    "CREATE TABLE torture.t (writer int, p bigint, n bigint, v text, PRIMARY KEY ((writer, p), n)) \
-     WITH transactional_mode = 'off'",
-];
+const KEYSPACE: &str =
+    "CREATE KEYSPACE torture WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 3}";
+pub(crate) const TABLE: &str = "CREATE TABLE IF NOT EXISTS torture.t (writer int, p bigint, n bigint, v text, \
+                                PRIMARY KEY ((writer, p), n)) WITH transactional_mode = 'off'";
 
 /// For each row, whether its last statement was an INSERT, if that statement was acknowledged.
-type Ledger = BTreeMap<i64, bool>;
+pub(crate) type Ledger = BTreeMap<i64, bool>;
 
 #[derive(Default)]
 struct Shared {
@@ -46,11 +45,34 @@ fn at(consistency: Consistency) -> RequestOptions {
     RequestOptions { consistency, ..RequestOptions::default() }
 }
 
-fn value_of(n: i64) -> String {
+pub(crate) fn value_of(n: i64) -> String {
     format!("{n:0200}")
 }
 
-/// Inserts rows at QUORUM through one node. Every fifth statement deletes an earlier row.
+/// A statement that inserts or deletes row `n` of a writer.
+pub(crate) struct Write {
+    pub(crate) n: i64,
+    pub(crate) is_insert: bool,
+    pub(crate) text: String,
+}
+
+impl Write {
+    /// Every fifth step deletes an earlier row. The timestamps are fixed, so no clock orders the statements.
+    pub(crate) fn at(writer: usize, step: i64) -> Self {
+        let is_insert = step % 5 != 0;
+        let n = if is_insert { step } else { step / 5 };
+        let p = n / ROWS_PER_PARTITION;
+        let text = if is_insert {
+            let v = value_of(n);
+            format!("INSERT INTO torture.t (writer, p, n, v) VALUES ({writer}, {p}, {n}, '{v}') USING TIMESTAMP 1")
+        } else {
+            format!("DELETE FROM torture.t USING TIMESTAMP 2 WHERE writer = {writer} AND p = {p} AND n = {n}")
+        };
+        Self { n, is_insert, text }
+    }
+}
+
+/// Writes at QUORUM through one node.
 async fn write(contact: String, writer: usize, shared: Arc<Shared>) -> Ledger {
     let (mut ledger, mut step) = (Ledger::new(), 0);
     while !shared.is_over.load(Relaxed) {
@@ -59,17 +81,7 @@ async fn write(contact: String, writer: usize, shared: Arc<Shared>) -> Ledger {
             && !shared.is_over.load(Relaxed)
         {
             step += 1;
-            let is_insert = step % 5 != 0;
-            let n = if is_insert { step } else { step / 5 };
-            let (p, v) = (n / ROWS_PER_PARTITION, value_of(n));
-            let text = match is_insert {
-                true => format!(
-                    "INSERT INTO torture.t (writer, p, n, v) VALUES ({writer}, {p}, {n}, '{v}') USING TIMESTAMP 1"
-                ),
-                false => {
-                    format!("DELETE FROM torture.t USING TIMESTAMP 2 WHERE writer = {writer} AND p = {p} AND n = {n}")
-                }
-            };
+            let Write { n, is_insert, text } = Write::at(writer, step);
             ledger.remove(&n);
             if connection.query(&text, &[], &at(Consistency::Quorum)).await.is_err() {
                 break;
@@ -98,7 +110,7 @@ impl Run {
         let disks = (0..NODES).filter(|_| cuts_power).map(|node| Disk::watch(&mut processes, node)).collect();
         processes.start_all().await;
         let connection = processes.connect(0).await;
-        for text in SCHEMA {
+        for text in [KEYSPACE, TABLE] {
             connection.query(text, &[], &RequestOptions::default()).await.expect("the schema is created");
         }
         let shared = Arc::<Shared>::default();

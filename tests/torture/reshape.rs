@@ -1,12 +1,11 @@
 //! The cluster grows from three nodes to six, shrinks to four and replaces a dead node, while nodes are killed.
 
-use crate::e2e::cluster::processes::{PROGRAM, Processes};
+use crate::e2e::cluster::processes::Processes;
 use crate::torture::bank::Bank;
-use crate::torture::harness::ROW_MEMORY_MIN;
+use crate::torture::harness::{ROW_MEMORY_MIN, check_history};
 use crate::torture::setting;
 use crate::torture::statistics::lost;
 use sim::checker::Rng;
-use std::process::Command;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 use workload::list_append::{Load, Options};
@@ -83,14 +82,9 @@ async fn growing_shrinking_and_replacing_lose_no_acknowledged_write() {
     reach(&mut processes, rng, &["normal", "normal", "left", "left", "left", "normal", "normal"]).await;
 
     let (bank, history) = (bank.close().await, load.finish().await.expect("a history"));
-    let file = processes.dir.path().join("history.json");
-    history.save(&file).expect("the write succeeds");
-    let checked = Command::new(PROGRAM).args(["sim", "check"]).arg(&file).output().expect("the command runs");
+    let (report, is_serializable) = check_history(&processes, &history);
     let (lost, appends) = lost(&history);
-    println!(
-        "reshape: {}{appends} acknowledged appends, {lost} lost; bank: {bank:?}",
-        String::from_utf8_lossy(&checked.stdout)
-    );
-    assert!(checked.status.success() && lost == 0 && appends > 0 && bank.is_ok_and(|count| count > 0));
+    println!("reshape: {report}{appends} acknowledged appends, {lost} lost; bank: {bank:?}");
+    assert!(is_serializable && lost == 0 && appends > 0 && bank.is_ok_and(|count| count > 0));
     assert!(!processes.logs().contains("ERROR"));
 }

@@ -6,7 +6,7 @@ use settings::{Config, NodeEntry};
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::PathBuf;
-use std::process::{Child, Command, ExitStatus, Output};
+use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
@@ -142,6 +142,22 @@ impl Processes {
         fs::write(&self.files[index], config.to_text()).expect("written");
     }
 
+    /// A node's addresses, as its own file has them.
+    pub(crate) fn entry(&self, index: usize) -> NodeEntry {
+        let config = Config::read(&self.files[index]).expect("a configuration");
+        config.cluster.nodes.into_iter().find(|entry| entry.id as usize == index + 1).expect("its own entry")
+    }
+
+    /// Makes a node listen for its peers on another port, which frees its peer address for a proxy. Returns that
+    /// address and the new one.
+    pub(crate) fn move_peer_port(&mut self, index: usize) -> (SocketAddr, SocketAddr) {
+        let listed: SocketAddr = self.entry(index).peer_addr.to_string().parse().expect("a numeric address");
+        // The block reserves this port too, and only a client port has a metrics port.
+        let moved = local(listed.port() + METRICS);
+        self.configure(index, |config| config.peer_port.listen = Some(moved));
+        (listed, moved)
+    }
+
     /// The data directory of a node.
     pub(crate) fn data_dir(&self, index: usize) -> PathBuf {
         self.dir.path().join(format!("data/node-{}", index + 1))
@@ -155,27 +171,39 @@ impl Processes {
     pub(crate) fn start_with(&mut self, index: usize, environment: &[(&str, &str)]) {
         let mut node = Command::new(std::env::var_os(OTHER_PROGRAM).unwrap_or(PROGRAM.into()));
         node.envs(environment.iter().copied());
-        self.spawn(index, node, &[]);
+        self.spawn(index, node, "serve", &[]);
     }
 
     /// Starts a node with extra flags of `serve`.
     pub(crate) fn start_with_flags(&mut self, index: usize, flags: &[&str]) {
-        self.spawn(index, Command::new(PROGRAM), flags);
+        self.spawn(index, Command::new(PROGRAM), "serve", flags);
     }
 
     /// Starts a node with a limit of `files_max` open files.
     pub(crate) fn start_with_files(&mut self, index: usize, files_max: u32) {
         let mut shell = Command::new("sh");
         shell.args(["-c", "ulimit -n \"$0\" && exec \"$@\"", &files_max.to_string(), PROGRAM]);
-        self.spawn(index, shell, &[]);
+        self.spawn(index, shell, "serve", &[]);
     }
 
-    fn spawn(&mut self, index: usize, mut node: Command, flags: &[&str]) {
-        let log = self.dir.path().join(format!("node-{}.log", index + 1));
-        let log = File::options().create(true).append(true).open(log).expect("a log file");
+    /// Starts `accordd rebuild` in the place of a node, with its configuration, environment and log.
+    pub(crate) fn start_rebuild(&mut self, index: usize) {
+        let mut rebuild = Command::new(PROGRAM);
+        rebuild.stdout(Stdio::null());
+        self.spawn(index, rebuild, "rebuild", &[]);
+    }
+
+    fn spawn(&mut self, index: usize, mut node: Command, action: &str, flags: &[&str]) {
+        let log = self.open_log(index);
         node.envs(self.environments[index].iter().map(|(name, value)| (name, value)));
-        node.args(["serve", "--node", &(index + 1).to_string(), "--config"]).arg(&self.files[index]).stderr(log);
+        node.args([action, "--node", &(index + 1).to_string(), "--config"]).arg(&self.files[index]).stderr(log);
         self.nodes[index] = Some(node.args(flags).spawn().expect("starts"));
+    }
+
+    /// Opens a node's log for appending.
+    pub(crate) fn open_log(&self, index: usize) -> File {
+        let log = self.dir.path().join(format!("node-{}.log", index + 1));
+        File::options().create(true).append(true).open(log).expect("a log file")
     }
 
     /// The current and peak resident memory of a node, in bytes. Linux only.

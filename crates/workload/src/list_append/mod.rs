@@ -55,6 +55,7 @@ pub struct Load {
 #[derive(Debug)]
 struct Shared {
     options: Options,
+    contacts: Mutex<Arc<[String]>>,
     lists: Lists,
     next_id: AtomicU32,
     applied: AtomicU64,
@@ -73,6 +74,7 @@ impl Load {
         create_schema(&session, &options.keyspace, 3, &statement::create_table(&options.keyspace)).await?;
         let shared = Arc::new(Shared {
             lists: Lists::new(options.lists, options.appends_max),
+            contacts: Mutex::new(options.contacts.as_slice().into()),
             options,
             next_id: AtomicU32::new(0),
             applied: AtomicU64::new(0),
@@ -96,11 +98,17 @@ impl Load {
         self.shared.applied.load(Ordering::Relaxed)
     }
 
+    /// Replaces the contacts, after the cluster's members have changed. There must be at least one.
+    pub fn set_contacts(&self, contacts: &[String]) {
+        assert!(!contacts.is_empty(), "the clients need a contact");
+        *self.shared.contacts.lock().unwrap_or_else(PoisonError::into_inner) = contacts.into();
+    }
+
     /// Runs one additional transaction on `node` and returns its outcome.
     ///
     /// *Errors*: [`Error::Connect`] if the node cannot be reached.
     pub async fn run_one(&self, node: usize) -> Result<Outcome, Error> {
-        let connection = rotation::connect(&self.shared.options.contacts[node]).await.map_err(Error::Connect)?;
+        let connection = rotation::connect(&self.shared.contacts()[node]).await.map_err(Error::Connect)?;
         let id = self.shared.take_id();
         let plan = self.shared.lists.plan(self.shared.options.seed, id);
         Ok(self.shared.issue(self.shared.options.clients, node, &connection, id, plan).await)
@@ -118,7 +126,7 @@ impl Load {
             ended.map_err(|error| Error::Worker(error.to_string()))?;
         }
         let mut finals = BTreeMap::new();
-        for node in 0..self.shared.options.contacts.len() {
+        for node in 0..self.shared.contacts().len() {
             for keys in self.shared.lists.all().chunks(FINAL_READ_KEYS) {
                 finals.extend(self.shared.read_at(node, keys).await?);
             }
@@ -134,7 +142,7 @@ impl Load {
 async fn run_client(shared: Arc<Shared>, client: u32) {
     let mut rotating = RotatingConnection::new(client);
     while !shared.is_over.load(Ordering::Relaxed) {
-        let Some((node, connection)) = rotating.take(&shared.options.contacts).await else { continue };
+        let Some((node, connection)) = rotating.take(&shared.contacts()).await else { continue };
         let id = shared.take_id();
         let plan = shared.lists.plan(shared.options.seed, id);
         shared.issue(client, node, &connection, id, plan).await;
@@ -145,6 +153,10 @@ async fn run_client(shared: Arc<Shared>, client: u32) {
 impl Shared {
     fn now(&self) -> u64 {
         self.started.elapsed().as_nanos() as u64
+    }
+
+    fn contacts(&self) -> Arc<[String]> {
+        self.contacts.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     fn take_id(&self) -> u32 {
@@ -181,7 +193,7 @@ impl Shared {
     async fn read_at(&self, node: usize, keys: &[u32]) -> Result<Vec<(u32, Vec<u32>)>, Error> {
         let began = Instant::now();
         while began.elapsed() < FINAL_READ_TIMEOUT {
-            if let Ok(connection) = rotation::connect(&self.options.contacts[node]).await {
+            if let Ok(connection) = rotation::connect(&self.contacts()[node]).await {
                 let plan = Plan { reads: keys.to_vec(), appends: Vec::new() };
                 let outcome = self.issue(self.options.clients, node, &connection, self.take_id(), plan).await;
                 let ops = self.ops.lock().unwrap_or_else(PoisonError::into_inner);
@@ -191,6 +203,6 @@ impl Shared {
             }
             tokio::time::sleep(FINAL_READ_BACKOFF).await;
         }
-        Err(Error::Closing { node: self.options.contacts[node].clone(), waited: FINAL_READ_TIMEOUT })
+        Err(Error::Closing { node: self.contacts()[node].clone(), waited: FINAL_READ_TIMEOUT })
     }
 }
