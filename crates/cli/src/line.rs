@@ -24,7 +24,7 @@ enum Command {
     /// Write a folder with the configuration and keys for each machine of a new cluster, with logins and TLS on.
     Init(crate::init::Args),
     /// Restore a node's lost data from the other nodes. The node must be stopped and all others running.
-    /// Exit code 3: some rows had no other replica.
+    /// Exit code 3: some rows had no other replica, or only a fenced one.
     Rebuild(crate::rebuild::Args),
     /// Run a bank workload on an in-process cluster and verify the balances. Exit code 3: an invariant is violated.
     Demo(crate::demo::Args),

@@ -1,13 +1,15 @@
 //! `accordd rebuild`: restores a node's lost data from the other replicas.
 
 use super::OK;
+use super::confirm::Confirm;
+use cluster::Doubt;
 use node::Error;
 use node::{self, NodeSetup, RebuildReport, abort_on_panic};
 use settings::Config;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Exit code for a node that was rebuilt without the rows that only it had.
+/// Exit code for a node that was rebuilt without the rows that only it, or only it and a fenced node, had.
 const ROWS_LOST: u8 = 3;
 
 /// Options of `rebuild`.
@@ -19,6 +21,8 @@ pub(crate) struct Args {
     /// Id of the node to rebuild, if the file does not set it.
     #[arg(long, value_name = "ID", env = "ACCORDD_NODE")]
     pub node: Option<u32>,
+    #[command(flatten)]
+    pub confirm: Confirm,
 }
 
 /// Fills the node's empty data directory from the other replicas, which must all be running.
@@ -31,7 +35,12 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     let id = config.choose_node(args.node)?;
     abort_on_panic();
     let setup = NodeSetup::from_files(Arc::new(config), id)?;
-    let RebuildReport { partitions, loss } = actix::System::new().block_on(node::rebuild(setup))?;
+    let confirm = args.confirm;
+    let ask = Box::new(move |doubt: &Doubt| confirm.require(&consequence(doubt)));
+    let RebuildReport { partitions, loss, doubt } = actix::System::new().block_on(node::rebuild(setup, ask))?;
+    if let Some(doubt) = &doubt {
+        super::say(&format!("WRITES MAY BE LOST: {doubt}\n"));
+    }
     match &loss {
         None => {
             super::say(&format!("rebuilt node {} with {partitions} partitions; start it with `accordd serve`\n", id.0))
@@ -43,5 +52,13 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
         )),
     }
     super::say("it then refills its quorum and hardened tables, and is not ready until it has\n");
-    Ok(if loss.is_some() { ROWS_LOST } else { OK })
+    Ok(if loss.is_some() || doubt.is_some() { ROWS_LOST } else { OK })
+}
+
+fn consequence(doubt: &Doubt) -> String {
+    format!(
+        "The rebuild loses {doubt}, if there are any.\n\
+         To keep them, do not start a fenced node. Stop the others, and run `accordd backup salvage` on all data \
+         directories that remain."
+    )
 }

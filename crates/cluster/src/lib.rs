@@ -29,7 +29,7 @@ pub use listing::{Listing, NodeRow, Request};
 pub use message::{Message, PREFIX, Pressure, Status};
 pub use metadata::{Cluster, MEMBERS_MAX, Member, Metadata, Move, Site, State, TOKENS_MAX};
 pub use pressure::{JournalSpace, JournalUsage};
-pub use rebuild::{Loss, NodeRebuild};
+pub use rebuild::{Doubt, Loss, NodeRebuild};
 pub use register::{METADATA_TABLE, Proposal, Register, WithMetadata};
 pub use steps::MovePhase;
 pub use tokens::ownership;

@@ -3,8 +3,10 @@
 //! [`Rebuild`] runs the protocol: it needs the other nodes, and is complete once it has copied all shards of this one.
 //! This module adds the handling of epochs and peers' versions, and names the keyspaces whose rows cannot be restored.
 
+mod doubt;
 mod loss;
 
+pub use doubt::Doubt;
 pub use loss::Loss;
 
 use coordinator::{CoordinatorConfig, Copied, Rebuild, Rebuilt, Waiting};

@@ -10,7 +10,7 @@
 //! placement is retired before the cut-over, by which time the learners have applied all its transactions. The cut-over
 //! therefore finds what it would find if the placement had been joint from the start.
 
-mod fencing;
+pub(crate) mod fencing;
 
 pub(crate) use fencing::{Obstacle, Urgency};
 
@@ -100,7 +100,7 @@ pub(crate) struct Planner<'a, H> {
     pub(crate) urgency: Urgency,
     /// Whether every node can read a learning placement.
     pub(crate) allows_learners: bool,
-    /// The GC watermark for new shards. It must not be below any node's purge horizon.
+    /// The GC watermark for new shards.
     pub(crate) floor: Hlc,
     pub(crate) hooks: &'a H,
 }

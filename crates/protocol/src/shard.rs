@@ -157,6 +157,15 @@ impl Shard {
         self.placements.iter().fold(self.nodes().clone(), |all, placement| all.union(&placement.voters()))
     }
 
+    /// The fenced replicas, as long as they may have acknowledged a write that some voter lacks.
+    ///
+    /// Fencing adds a placement, and the earlier one is retired once the voters have applied all its transactions. A
+    /// cancelled move or a change of the electorate looks the same for a while.
+    pub fn recently_fenced(&self) -> NodeSet {
+        let is_no_move = |pair: &[Placement]| pair.iter().all(|placement| placement.pending.is_none());
+        if self.placements.windows(2).any(is_no_move) { self.latest().current.fenced.clone() } else { NodeSet::new() }
+    }
+
     /// The new replicas that no quorum needs yet.
     pub fn learners(&self) -> NodeSet {
         self.latest().learners()

@@ -150,13 +150,14 @@ fn choose(survivors: &BTreeMap<NodeId, Survivor>, shard: &Shard) -> ShardSources
     let holders = || survivors.iter().filter(|(_, survivor)| survivor.covers(range));
     let is_outdated = |survivor: &Survivor| holders().any(|(_, other)| survivor.is_outdated_by(other, range));
     let usable: NodeSet = holders().filter(|(_, survivor)| !is_outdated(survivor)).map(|(node, _)| *node).collect();
-    let current: NodeSet = usable.iter().filter(|node| shard.has_reader(*node)).collect();
+    // A fenced replica is in no quorum from then on, but the voters may still lack a write from before.
+    let voters = shard.latest().current.voters().union(&shard.recently_fenced());
+    let current: NodeSet = usable.iter().filter(|node| voters.contains(*node)).collect();
     let replicas = shard.nodes().len();
-    // A fenced replica is in no quorum.
-    let absent_voters = shard.latest().current.voters().len() - current.len();
+    let absent_voters = voters.len() - current.len();
     let (nodes, remains) = if usable.is_empty() {
         (usable, Remains::Fragments)
-    } else if current.is_empty() {
+    } else if !current.iter().any(|node| shard.has_reader(node)) {
         (usable, Remains::OutdatedCopy)
     } else if absent_voters >= quorum::slow_quorum(replicas) {
         (current, Remains::Minority)
@@ -169,7 +170,7 @@ fn choose(survivors: &BTreeMap<NodeId, Survivor>, shard: &Shard) -> ShardSources
 #[cfg(test)]
 mod tests {
     use super::*;
-    use protocol::{Epoch, Replicas, StoreId};
+    use protocol::{Epoch, Placement, Replicas, StoreId};
 
     const RANGE: Range = Range::whole(1);
 
@@ -211,5 +212,15 @@ mod tests {
         assert_eq!(chosen([(1, survivor(Some(9), true)), (3, unaware())]), (nodes(&[1]), Remains::EveryQuorum));
         assert_eq!(chosen([(4, survivor(None, true)), (3, unaware())]), (nodes(&[3]), Remains::OutdatedCopy));
         assert_eq!(chosen([(3, survivor(None, true))]), (nodes(&[]), Remains::Fragments));
+    }
+
+    #[test]
+    fn a_fenced_replica_counts_until_the_others_have_applied_what_it_acknowledged() {
+        let mut first = survivor(Some(9), true);
+        let mut shard = first.topology.shards()[0].clone();
+        shard.placements.push(Placement { since: Epoch(2), ..shard.latest().clone() });
+        first.topology = Arc::new(Topology::of_shards(Epoch(2), vec![shard]).unwrap());
+        assert_eq!(chosen([(1, first.clone())]), (nodes(&[1]), Remains::Minority));
+        assert_eq!(chosen([(1, first), (3, survivor(Some(9), false))]), (nodes(&[1, 3]), Remains::EveryQuorum));
     }
 }

@@ -47,7 +47,7 @@ pub(crate) struct Urgency {
 }
 
 /// Makes `node` count as failed in every shard that has a quorum without it.
-fn fence(metadata: &mut Metadata, node: NodeId) {
+pub(crate) fn fence(metadata: &mut Metadata, node: NodeId) {
     invariant!(!metadata.map.fenced.contains(node), "only a node that the others wait for is fenced");
     // The move may wait for this node, as a source or as a receiver. It begins again once the cluster is stable.
     cancel_move(metadata);
@@ -56,6 +56,7 @@ fn fence(metadata: &mut Metadata, node: NodeId) {
     metadata.map.reshaped = since;
     let can_fence = |shard: &Shard| shard.placements.iter().flat_map(Placement::sets).all(|set| set.can_fence(node));
     for shard in metadata.map.shards.iter_mut().filter(|shard| shard.has_voter(node) && can_fence(shard)) {
+        let is_current = shard.has_reader(node);
         // Earlier placements are marked too, because their transactions must finish without the node. The node stays
         // in `nodes`, so the quorum sizes do not change, and old and new quorums still intersect.
         for placement in &mut shard.placements {
@@ -66,7 +67,8 @@ fn fence(metadata: &mut Metadata, node: NodeId) {
         }
         // A smaller electorate keeps the fast path open.
         let mut current = shard.latest().current.clone();
-        if current.electorate.remove(node) {
+        // The placement is added even if it is unchanged; see `Shard::recently_fenced`.
+        if current.electorate.remove(node) || is_current {
             let spare = current.voters().without(&current.electorate);
             let lacking = quorum::slow_quorum(current.nodes.len()).saturating_sub(current.electorate.len());
             current.electorate = current.electorate.union(&spare.iter().take(lacking).collect());

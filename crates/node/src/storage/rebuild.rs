@@ -18,12 +18,12 @@ use crate::topology::newest;
 use crate::{NodeSetup, stop_process};
 use auth::Verified;
 use cluster::admission::{provisional_journal_id, rebuilt_journal_id};
-use cluster::{Loss, NodeRebuild, Register};
+use cluster::{Doubt, Loss, NodeRebuild, Register};
 use command_store::actor::Log;
 use coordinator::Rebuilt;
 use journal::{DirLock, Journal};
 use protocol::message::{Message, Request, Verb};
-use protocol::{Effect, Effects, Epoch, NoHooks, NodeId, StoreId, codec};
+use protocol::{Effect, Effects, Epoch, NoHooks, NodeId, StoreId, Topology, codec};
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -59,30 +59,55 @@ pub struct RebuildReport {
     pub partitions: u64,
     /// The rows that no other node had.
     pub loss: Option<Loss>,
+    /// The writes that may be lost with the operator's consent.
+    pub doubt: Option<Doubt>,
+}
+
+/// Fails unless the operator agrees to what may be lost.
+type Ask = Box<dyn Fn(&Doubt) -> Result<(), Error>>;
+
+/// The operator's consent to a possible loss.
+struct Consent {
+    ask: Ask,
+    given: Option<Doubt>,
+}
+
+impl Consent {
+    /// Call it before the rebuild takes a step in `topology`.
+    fn obtain(&mut self, topology: &Topology, node: NodeId) -> Result<(), Error> {
+        if let Some(doubt) = Doubt::of(topology, node).filter(|doubt| self.given.as_ref() != Some(doubt)) {
+            (self.ask)(&doubt)?;
+            warn!("the rebuild cannot restore {doubt}, if there are any");
+            self.given = Some(doubt);
+        }
+        Ok(())
+    }
 }
 
 /// Fills an empty data directory from the other replicas.
 ///
 /// Waits while any of them is unreachable. An interrupted rebuild starts over. Must be called inside an actix system.
+/// `ask` is called before the first step that may drop acknowledged writes which a fenced node still has.
 ///
 /// # Errors
-/// The directory is not empty or cannot be written, or a peer refuses the rebuild.
-pub fn rebuild(setup: NodeSetup) -> Boxed<'static, Result<RebuildReport, Error>> {
-    Box::pin(refill(setup))
+/// The directory is not empty or cannot be written, a peer refuses the rebuild, or `ask` fails.
+pub fn rebuild(setup: NodeSetup, ask: Ask) -> Boxed<'static, Result<RebuildReport, Error>> {
+    Box::pin(refill(setup, Consent { ask, given: None }))
 }
 
-async fn refill(setup: NodeSetup) -> Result<RebuildReport, Error> {
+async fn refill(setup: NodeSetup, mut consent: Consent) -> Result<RebuildReport, Error> {
     let dir = setup.data_dir.clone();
     clear(&setup)?;
     let fatal = Rc::new(|why: String| stop_process(&why));
     let (base, unclaimed) = NodeBase::open(&setup, &[Port::Peer], Rc::new(Health::default()), fatal).await?;
+    consent.obtain(&base.cluster.topology, base.id)?;
     let skew = base.config.max_clock_skew();
     base.admission.mark_rebuilt(provisional_journal_id(base.time.now().wall, skew)).map_err(Error::Failed)?;
     let Peers { listener, dialler, .. } = base.peers(&setup, Vec::new()).await?;
     let (messages, inbox) = channel(MESSAGES_MAX);
     let listening = spawn_local(listener.run(Handler { messages, admission: Arc::clone(&base.admission) }));
     let mut import = Import::new(Arc::clone(&base.rows), base.config.rows.memory().flush_at);
-    let (rebuilt, loss) = fetch_state(&setup, &base, &mut import, &dialler, inbox).await?;
+    let (rebuilt, loss) = fetch_state(&setup, &base, &mut import, &dialler, inbox, &mut consent).await?;
     listening.abort();
     for task in dialler.close() {
         task.abort();
@@ -90,7 +115,7 @@ async fn refill(setup: NodeSetup) -> Result<RebuildReport, Error> {
     base.admission.mark_rebuilt(rebuilt_journal_id(rebuilt.reserved, skew)).map_err(Error::Failed)?;
     begin_log(&base, unclaimed, &mut import, &rebuilt).await?;
     std::fs::remove_file(dir.join(UNFINISHED)).and_then(|()| sync(&dir)).map_err(|error| unusable(&dir, &error))?;
-    Ok(RebuildReport { partitions: import.partitions, loss })
+    Ok(RebuildReport { partitions: import.partitions, loss, doubt: consent.given })
 }
 
 /// Fails if the directory holds an incomplete rebuild.
@@ -141,6 +166,7 @@ async fn fetch_state(
     import: &mut Import,
     dialler: &Dialler,
     mut inbox: Receiver<Received>,
+    consent: &mut Consent,
 ) -> Result<(Rebuilt, Option<Loss>), Error> {
     let config = base.config.coordinator_config(base.id, Arc::clone(&base.cluster.topology));
     let schema = Register::Schema.key(base.cluster.metadata.group);
@@ -157,6 +183,7 @@ async fn fetch_state(
             && let Some(cluster) = newest(setup).await
             && cluster.epoch() > rebuild.epoch()
         {
+            consent.obtain(&cluster.topology, base.id)?;
             store_cluster(&setup.data_dir, &cluster)?;
             base.admission.adopt(&cluster).map_err(Error::Failed)?;
             dialler.follow(&cluster, &protocol::NodeSet::new());
