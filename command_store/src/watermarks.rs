@@ -43,6 +43,12 @@ pub(crate) struct Watermarks {
     cells: Vec<(Range, Marks)>,
     /// The maximum over all ranges, so that recent transactions need no lookup.
     max: Marks,
+    /// An admission watermark of all keys: the highest of any range when the store adopted its topology.
+    ///
+    /// A node purges all its rows at one horizon, which a shard that it gains later has not held back. No transaction
+    /// below that horizon may commit in such a shard. Before the node could reach it, the other nodes had closed it in
+    /// some shard and in an earlier epoch (see `cluster::Agent::purge_limit`), so they all reject those transactions.
+    inherited: Hlc,
 }
 
 impl Watermarks {
@@ -51,7 +57,8 @@ impl Watermarks {
         if id.hlc() >= self.max.reject_before {
             return None;
         }
-        keys.iter().map(|key| self.at(key).reject_before).max().filter(|bound| id.hlc() < *bound)
+        let highest = keys.iter().map(|key| self.at(key).reject_before).fold(self.inherited, Hlc::max);
+        (id.hlc() < highest).then_some(highest)
     }
 
     /// Whether `id` is below the GC watermark of `key`.
@@ -158,6 +165,10 @@ impl Watermarks {
 
     /// Applies the floors of a new topology, and merges neighbouring cells that have become equal.
     pub(crate) fn adopt(&mut self, topology: &Topology) {
+        // No node has gained a shard in the first epoch.
+        if topology.epoch() > Epoch(1) {
+            self.inherited = self.max.reject_before;
+        }
         for shard in topology.shards() {
             self.raise_gc_before(&[shard.range], shard.gc_floor);
         }

@@ -129,6 +129,35 @@ async fn a_rebuilt_replica_serves_no_read_until_it_has_refilled_itself() {
 }
 
 #[tokio::test]
+async fn an_old_copy_of_the_quorum_directory_is_refilled_before_it_serves() {
+    let mut processes = three_replicas("old-copy").await;
+    let store = processes.data_dir(1).join("quorum");
+    let copy = processes.dir.path().join("copy");
+    let first = processes.connect(0).await;
+    attempt(&first, Consistency::All, "INSERT INTO k.t (id) VALUES (0)").await.unwrap();
+    processes.kill_together(&[1, 2]);
+    assert!(Command::new("cp").arg("-r").args([&store, &copy]).status().expect("runs").success());
+    processes.start(1);
+    for index in [0, 1] {
+        wait_ready(&processes, index).await;
+    }
+    insert(&processes.connect(1).await, 1..20).await;
+    processes.terminate();
+    std::fs::remove_dir_all(&store).expect("removed");
+    std::fs::rename(&copy, &store).expect("renamed");
+
+    // Node 1 has the only copy of the later rows.
+    processes.start(1);
+    processes.start(2);
+    wait_stalled(&processes, 1, 0).await;
+    assert!(processes.log(1).contains("like an old copy"), "{}", processes.log(1));
+    processes.start(0);
+    processes.wait_healthy().await;
+    processes.kill(0);
+    assert_eq!(run(&processes.connect(1).await, "SELECT id FROM k.t").await, 20);
+}
+
+#[tokio::test]
 async fn a_replica_that_has_never_stored_a_row_needs_no_refill() {
     let mut processes = three_replicas("no-refill").await;
     processes.kill_together(&[1, 2]);

@@ -6,6 +6,8 @@ from typing import Any
 
 from .support import Nodes, OperationsTest, get, replication, wait_until
 
+QUORUM_MODE = "WITH transactional_mode = 'off'"
+
 
 class HealthTest(OperationsTest):
     def start(self, count: int, settings: str = "") -> Nodes:
@@ -89,6 +91,29 @@ class HealthTest(OperationsTest):
         self.box.run("node", nodes.config, "list", "--wait")
         self.await_all_well()
         wait_until("no move is left", lambda: nodes.metric(1, "accordd_move_idle_microseconds") == 0)
+
+    def test_the_pages_of_a_quorum_table_are_progress_of_a_move(self) -> None:
+        self.nodes = nodes = Nodes(self.box, "cluster", 2, '[timeouts]\nclient_deadline = "1s"')
+        for file in (self.box.dir / "cluster").glob("*.toml"):
+            file.write_text(file.read_text().replace("[cluster]\n", '[cluster]\nstream_rate = "256KiB"\n'))
+        self.await_all_well()
+        self.succeed(f"CREATE KEYSPACE IF NOT EXISTS k {replication(1)}")
+        self.succeed("CREATE TABLE IF NOT EXISTS k.t (p int, c int, v text, PRIMARY KEY (p, c)) " + QUORUM_MODE)
+        # Node 1 has this partition, so it learns only from the statuses of node 2 that the move advances.
+        for row in range(100):
+            self.succeed(f"INSERT INTO k.t (p, c, v) VALUES (5, {row}, '{'v' * 100_000}')")
+        self.succeed(f"ALTER KEYSPACE k {replication(2)}")
+        waiting = self.box.spawn("wait.log", "node", nodes.config, "list", "--wait")
+        self.box.await_output(waiting, "wait.log", "; it waits for node 2 to compare its quorum tables")
+        listing = self.box.run("node", nodes.config, "list", "--json")
+
+        def idle() -> float:
+            return nodes.metric(1, "accordd_move_idle_microseconds")
+
+        for _ in range(2):
+            wait_until("the move pauses for its rate", lambda: idle() > 1.5e6)
+            wait_until("the next page is progress", lambda: idle() < 1.5e6)
+        self.assertEqual(self.box.run("node", nodes.config, "list", "--json"), listing, "nothing else has changed")
 
     def test_writes_that_keep_failing_are_reported_until_one_succeeds(self) -> None:
         nodes = self.start(3)

@@ -143,7 +143,7 @@ impl<L: Log> Handler<Release> for CommandStoreActor<L> {
 /// Asks whether the rows of dropped tables may be removed, and discards their read counters.
 #[derive(Clone)]
 pub struct DropTables {
-    /// A time at or after the drop. Earlier transactions may still read the tables.
+    /// Only transactions with a lower id may still read the tables.
     pub since: Hlc,
     /// Whether a table has been dropped.
     pub is_gone: Arc<dyn Fn(TableId) -> bool + Send + Sync>,

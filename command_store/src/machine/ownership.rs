@@ -124,7 +124,7 @@ impl<H: Hooks> CommandStore<H> {
 
     /// How far the store has finished the transactions of earlier topologies and schemas.
     pub fn report(&self) -> StoreReport {
-        let Drain { highest_before, unsupported, dropped, dropped_keys, .. } = &self.drain;
+        let Drain { highest, highest_before, unsupported, dropped, dropped_keys, .. } = &self.drain;
         let undecided = unsupported.iter().rev().find(|id| self.may_commit(**id));
         let is_drained = !dropped_keys.iter().any(|key| self.has_unfinished(key));
         StoreReport {
@@ -132,6 +132,7 @@ impl<H: Hooks> CommandStore<H> {
             highest: undecided.map_or(Hlc(0), |id| id.hlc()).max(*highest_before),
             gc_before: self.live_gc_before(),
             schema_drained: if is_drained { dropped.version } else { 0 },
+            supported: Some(*highest),
         }
     }
 

@@ -54,6 +54,34 @@ fn admission_watermark_rejects_new_transactions_and_keeps_earlier_votes() {
 }
 
 #[test]
+fn new_shard_rejects_what_another_has_closed_whatever_its_floor() {
+    let keys = vec![Key::with_token(4, Token(1), TableId(2), &[1])];
+    let is_rejected = |replica: &mut Replica, hlc| {
+        let id = TxnId::new(Epoch(2), Hlc(hlc), NodeId(2), id(X).shape());
+        match replica.effects_over(id, Scope::Full(Route::of_keys(keys.clone(), &keys[0])), pre_accept()).pop() {
+            Some(Effect::Reply { reply: Reply { verb: ReplyVerb::PreAcceptOk(vote), .. }, .. }) => vote.rejected,
+            other => panic!("expected PreAcceptOk, got {other:?}"),
+        }
+    };
+    let mut replica = Replica::new();
+    close(&mut replica);
+    replica.gain_group(4);
+    assert!(is_rejected(&mut replica, X));
+    replica.restart();
+    assert!(is_rejected(&mut replica, X + 1));
+    assert!(!is_rejected(&mut replica, NOW));
+}
+
+#[test]
+fn report_bounds_an_id_that_is_ahead_of_the_clock() {
+    let mut replica = Replica::new();
+    replica.ask(id(3 * NOW), accept(Ballot::ZERO, id(3 * NOW).as_timestamp(), deps(&[])));
+    assert_eq!(replica.store.report().supported, Some(Hlc(3 * NOW)));
+    replica.restart();
+    assert_eq!(replica.store.report().supported, Some(Hlc(3 * NOW)));
+}
+
+#[test]
 fn period_is_open_until_its_transactions_are_applied_and_durable() {
     let mut replica = Replica::new();
     replica.vote(id(X));

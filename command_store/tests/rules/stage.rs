@@ -100,12 +100,14 @@ pub(crate) struct Replica {
     pub(crate) store: CommandStore<NoHooks>,
     hlc: NodeClock,
     log: Vec<(TxnId, CommandDiff)>,
+    topology: Arc<Topology>,
 }
 
 impl Replica {
     pub(crate) fn new() -> Self {
         let hlc = NodeClock::new(NodeId(1), Epoch(1), Hlc(0));
-        Self { store: CommandStore::new(Self::config(), Arc::new(Plain), NoHooks), hlc, log: Vec::new() }
+        let store = CommandStore::new(Self::config(), Arc::new(Plain), NoHooks);
+        Self { store, hlc, log: Vec::new(), topology: Self::config().topology }
     }
 
     /// A replica that evicts finished commands.
@@ -136,7 +138,16 @@ impl Replica {
 
     /// Restarts the store by replaying its journal.
     pub(crate) fn restart(&mut self) {
-        self.store = self.replay(Self::config()).finish(Micros(WALL));
+        let config = StoreConfig { topology: Arc::clone(&self.topology), ..Self::config() };
+        self.store = self.replay(config).finish(Micros(WALL));
+    }
+
+    /// Adopts epoch 2, in which the same nodes also replicate `group`.
+    pub(crate) fn gain_group(&mut self, group: u8) {
+        let mut shards = self.topology.shards().to_vec();
+        shards.push(Shard { range: Range::whole(group), ..shards[0].clone() });
+        self.topology = Arc::new(Topology::of_shards(Epoch(2), shards).expect("the topology is valid"));
+        self.turn(StoreInput::Topology(Arc::clone(&self.topology)));
     }
 
     /// The stores of the negative and the other tokens, restarted from this store's journal, if that is allowed.

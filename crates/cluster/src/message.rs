@@ -40,9 +40,17 @@ pub struct Status {
     pub streamed: Epoch,
     /// Of the move in progress: the shards that it has received, their total, and the bytes since its start.
     pub streaming: (u32, u32, u64),
+    /// Rises while it merges quorum tables or erases rows, on which a move may wait. It is sent from cluster version 3 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub work: Option<u64>,
 }
 
 impl Status {
+    /// The status without the fields that need cluster version 3.
+    pub(crate) fn at_version_2(self) -> Self {
+        Self { stores: StoreReport { supported: None, ..self.stores }, work: None, ..self }
+    }
+
     pub(crate) fn version(&self, register: Register) -> u64 {
         match register {
             Register::Metadata => self.epoch.0,
@@ -71,5 +79,26 @@ impl Message {
     /// Decodes a message with its [`PREFIX`].
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         crate::decode(bytes.strip_prefix(&PREFIX)?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use protocol::Hlc;
+
+    #[test]
+    fn the_status_is_pinned_at_both_cluster_versions() {
+        let stores = StoreReport { supported: Some(Hlc(5)), ..StoreReport::default() };
+        let newer = Status { stores, work: Some(6), ..Status::default() };
+        let pins = [
+            (newer.at_version_2(), r"\x99\x00\x00\x94\x00\x00\xc0\x00\xc2\xc2\xc2\xa3Low\x00\x93\x00\x00\x00"),
+            (newer, r"\x9a\x00\x00\x95\x00\x00\xc0\x00\x05\xc2\xc2\xc2\xa3Low\x00\x93\x00\x00\x00\x06"),
+        ];
+        for (status, pinned) in pins {
+            let bytes = Message::Status(status).encode();
+            assert_eq!(bytes.escape_ascii().to_string(), format!(r"\xd1\x01\x81\xa6Status{pinned}"));
+            assert_eq!(Message::decode(&bytes), Some(Message::Status(status)));
+        }
     }
 }

@@ -34,6 +34,9 @@ pub struct StoreReport {
     pub gc_before: Option<Hlc>,
     /// No transaction is unfinished, or can start, on a table that this version of the schema has dropped.
     pub schema_drained: u64,
+    /// No id that the store has voted for, accepted or seen decided is above this. It is sent from cluster version 3 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub supported: Option<Hlc>,
 }
 
 impl StoreReport {
@@ -44,6 +47,7 @@ impl StoreReport {
             highest: self.highest.max(other.highest),
             gc_before: self.gc_before.into_iter().chain(other.gc_before).min(),
             schema_drained: self.schema_drained.min(other.schema_drained),
+            supported: self.supported.max(other.supported),
         }
     }
 }

@@ -31,7 +31,7 @@ pub struct Local {
     pub stores: StoreReport,
     /// Whether every node knows the metadata's formats. Until then the agent is silent.
     pub is_enabled: bool,
-    /// Whether every node can read a learning placement, which needs cluster version 3.
+    /// Whether every node can read a learning placement and all fields of a status, which need cluster version 3.
     pub allows_learners: bool,
     /// The journal's number of syncs, if records are waiting for the next one.
     pub awaited_sync: Option<u64>,
@@ -78,6 +78,8 @@ pub struct Job(pub(super) u64);
 pub enum Input {
     /// The state of this node. It must come several times per heartbeat, and soon after each `Adopt` and `Drop`.
     Local(Local),
+    /// See [`crate::Status::work`].
+    Worked(u64),
     /// A message from a peer's agent.
     Message(NodeId, Message),
     /// The gate holds a message of this peer.

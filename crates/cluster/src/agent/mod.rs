@@ -6,6 +6,7 @@ mod interface;
 mod liveness;
 mod peers;
 mod proposer;
+mod purging;
 mod stream;
 mod transition;
 mod watch;
@@ -20,7 +21,7 @@ use interface::Outbox;
 use liveness::Liveness;
 use peers::Peers;
 use proposer::Proposer;
-use protocol::{Bytes, Epoch, Hooks, Micros, Mutant, NodeClock, NodeId, NodeSet, Now, invariant};
+use protocol::{Bytes, Epoch, Hooks, Micros, Mutant, NodeClock, NodeId, NodeSet, Now, StoreReport, invariant};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use stream::Stream;
@@ -53,6 +54,8 @@ pub struct Agent<H> {
     /// By [`Register`].
     copies: [LocalCopy; 2],
     local: Local,
+    /// See [`Status::work`].
+    work: Option<u64>,
     liveness: Liveness,
     erasure: Erasure,
     /// The last status that was sent.
@@ -91,6 +94,7 @@ impl<H: Hooks> Agent<H> {
             cluster,
             schema,
             local: Local::default(),
+            work: None,
             liveness: Liveness::default(),
             announced: Status::default(),
             announce_at: Micros(0),
@@ -145,6 +149,7 @@ impl<H: Hooks> Agent<H> {
             is_able: is_able && !self.liveness.is_stalled(now.mono, self.peers.timeout()),
             is_behind,
             pressure,
+            work: self.work,
         }
     }
 
@@ -185,10 +190,13 @@ impl<H: Hooks> Agent<H> {
             self.agreement.answer(now.mono, (&self.cluster, self.published), &up, awaits_drops, &mut self.out);
         }
         let status = self.status(now);
+        let status = if self.local.allows_learners { status } else { status.at_version_2() };
         let last = self.announced;
         // What changes all the time waits for the next heartbeat.
-        let stores = protocol::StoreReport { gc_before: last.stores.gc_before, ..status.stores };
-        if now.mono >= self.announce_at || last != (Status { stores, streaming: last.streaming, ..status }) {
+        let StoreReport { gc_before, supported, .. } = last.stores;
+        let stores = StoreReport { gc_before, supported, ..status.stores };
+        let steady = Status { stores, streaming: last.streaming, work: last.work, ..status };
+        if now.mono >= self.announce_at || last != steady {
             self.announced = status;
             self.announce_at = now.mono + self.config.heartbeat;
             let peers = self.cluster.metadata.nodes().map(|(node, _)| node).filter(|node| *node != self.config.node);
@@ -202,6 +210,7 @@ impl<H: Hooks> Agent<H> {
                 self.liveness.on_report(local.awaited_sync, now.mono);
                 self.local = local;
             }
+            Input::Worked(work) => self.work = Some(work),
             Input::Message(from, Message::Status(status)) => {
                 self.peers.on_status(from, status, now.mono);
                 for register in Register::ALL {

@@ -150,7 +150,8 @@ impl<H: Hooks> Agent<H> {
         self.proposer.planned_at = now.mono;
         let (lag, period) = self.config.sync_point;
         let reported = statuses.values().filter_map(|status| status.stores.gc_before).max().unwrap_or_default();
-        // A new shard starts with a GC watermark that no node's purge horizon has passed.
+        // A low floor would pass for stalled garbage collection until the shard's first sync point. Any value is safe: the
+        // shard has no transaction yet, and its replicas reject those below a node's purge horizon (see `purging.rs`).
         let floor = Hlc(now.wall.0.saturating_sub(lag.0 / 2) / period.0.max(1) * period.0).max(reported);
         let planner = Planner {
             cluster: &self.cluster,

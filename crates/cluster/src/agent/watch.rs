@@ -15,7 +15,7 @@ pub(super) struct Watch {
     is_misplaced: bool,
     /// Whether the cluster has a step to take, now or once a node has started.
     is_busy: bool,
-    /// The epoch, the bytes streamed and whether data has to move, and when one of them last changed.
+    /// The epoch, the sum of the nodes' work and whether data has to move, and when one of them last changed.
     progress: (Epoch, u64, bool),
     progressed_at: Micros,
 }
@@ -64,7 +64,8 @@ impl<H: Hooks> Agent<H> {
         let new: NodeSet = new.map(|(node, _)| node).collect();
         watch.is_busy = watch.is_misplaced || !new.is_empty() || cluster.phase() != MovePhase::Stable;
         let must_move = watch.is_misplaced || new.iter().any(|node| !watch.obstacles.contains_key(&node));
-        let progress = (cluster.epoch(), statuses.values().map(|status| status.streaming.2).sum(), must_move);
+        let done = statuses.values().flat_map(|status| [status.streaming.2, status.work.unwrap_or(0)]);
+        let progress = (cluster.epoch(), done.fold(0, u64::wrapping_add), must_move);
         if watch.progress != progress {
             watch.progress = progress;
             watch.progressed_at = now.mono;

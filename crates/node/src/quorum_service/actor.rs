@@ -10,7 +10,7 @@ use actix::{Actor, Addr, AsyncContext, Context, Handler, Message};
 use arc_swap::ArcSwap;
 use cql_txn::{Schema, Storage};
 use journal::Durable;
-use protocol::{Budget, ClusterVersion, Micros, NodeSet, Now, TableId, Tell};
+use protocol::{Budget, ClusterVersion, Micros, NodeSet, Now, TableId, Tell, Topology};
 use quorum::hardened::Policy;
 use quorum::{Done, Effect, Evidence, Input, Node};
 use row_store::JobResult;
@@ -72,6 +72,8 @@ pub(super) struct QuorumActor {
     pub(super) is_incomplete: [bool; 2],
     /// The journal position after a store's refill, until the store is marked as complete.
     refilled_at: [Option<u64>; 2],
+    /// The journal positions that are recorded beside the stores.
+    recorded: [u64; 2],
     open_after: Micros,
     side: SideStore,
     address: Addr<Self>,
@@ -84,25 +86,30 @@ pub(super) struct QuorumActor {
     pub(super) is_stopped: bool,
 }
 
+/// The state machine, with the stored policy if that is valid.
+fn new_machine(setup: &QuorumSetup, topology: &Arc<Topology>, is_incomplete: [bool; 2]) -> Result<Node, Error> {
+    let config = setup.machine_config(Arc::clone(topology), is_incomplete)?;
+    let path = policy_file::path(&setup.data_dir);
+    let stored =
+        policy_file::read(&setup.data_dir).map_err(|error| Error::Failed(format!("{}: {error}", path.display())))?;
+    let machine = Node::new(config.clone(), stored.as_deref()).or_else(|why| {
+        warn!("{}: {why}; this node serves no hardened table until it has a valid policy", path.display());
+        Node::new(config, None)
+    });
+    machine.map_err(|why| Error::Failed(why.to_owned()))
+}
+
 impl QuorumActor {
     pub(super) fn new(
         setup: QuorumSetup,
         service: Rc<QuorumService>,
-        (links, schema, topology): (Links, Option<Arc<ArcSwap<Schema>>>, Arc<protocol::Topology>),
+        (links, schema, topology): (Links, Option<Arc<ArcSwap<Schema>>>, Arc<Topology>),
         address: Addr<Self>,
         fatal: Fatal,
     ) -> Result<Self, Error> {
         let is_incomplete = DIRS.map(|name| completeness::is_incomplete(&setup.data_dir.join(name)));
-        let config = setup.machine_config(topology, is_incomplete)?;
-        let path = policy_file::path(&setup.data_dir);
-        let stored = policy_file::read(&setup.data_dir)
-            .map_err(|error| Error::Failed(format!("{}: {error}", path.display())))?;
-        let machine = Node::new(config.clone(), stored.as_deref()).or_else(|why| {
-            warn!("{}: {why}; this node serves no hardened table until it has a valid policy", path.display());
-            Node::new(config, None)
-        });
         let mut actor = Self {
-            machine: machine.map_err(|why| Error::Failed(why.to_owned()))?,
+            machine: new_machine(&setup, &topology, is_incomplete)?,
             side: SideStore::new(&setup, address.clone()),
             setup,
             service,
@@ -113,6 +120,7 @@ impl QuorumActor {
             stores: [None, None],
             is_incomplete,
             refilled_at: [None, None],
+            recorded: [0, 0],
             open_after: Micros(0),
             address,
             fatal,
@@ -130,6 +138,10 @@ impl QuorumActor {
                 actor.open(index).map_err(|why| Error::Failed(format!("{}: {why}; {advice}", dir.display())))?;
             }
         }
+        // Only an open store shows that it is an old copy.
+        if actor.is_incomplete != is_incomplete {
+            actor.machine = new_machine(&actor.setup, &topology, actor.is_incomplete)?;
+        }
         if let Some(policy) = actor.machine.policy() {
             actor.publish(policy);
         }
@@ -139,10 +151,16 @@ impl QuorumActor {
 
     fn open(&mut self, index: usize) -> Result<(), String> {
         let dir = self.setup.data_dir.join(DIRS[index]);
+        let is_stored = completeness::has_store(&dir);
         if self.is_incomplete[index] {
             completeness::mark_refilling(&dir).map_err(|error| error.to_string())?;
         }
         let store = Store::open(&self.setup, &dir, index, self.address.clone())?;
+        if is_stored && completeness::is_old_copy(&dir, store.journal_ends().0) {
+            warn!("{} lacks writes that this node has stored, like an old copy; the node refills it", dir.display());
+            completeness::mark_refilling(&dir).map_err(|error| error.to_string())?;
+            self.is_incomplete[index] = true;
+        }
         completeness::mark_used(&dir).map_err(|error| error.to_string())?;
         self.stores[index] = Some(store);
         self.drop_tables();
@@ -223,6 +241,16 @@ impl QuorumActor {
                 if let Err(error) = completeness::mark_complete(&dir) {
                     warn!("{}: {error}; the node will refill these tables at its next start", dir.display());
                 }
+            }
+        }
+    }
+
+    /// Records how far the stores' journals have come. A failed attempt is repeated by the next call.
+    fn record_positions(&mut self) {
+        for ((store, recorded), name) in self.stores.iter().zip(&mut self.recorded).zip(DIRS) {
+            let durable = store.as_ref().map_or(0, |store| store.journal_ends().1);
+            if durable > *recorded && completeness::record_position(&self.setup.data_dir.join(name), durable).is_ok() {
+                *recorded = durable;
             }
         }
     }
@@ -407,10 +435,12 @@ impl QuorumActor {
         self.inputs.extend(changed);
         self.inputs.push(Input::Tick);
         self.turn(ctx);
+        self.record_positions();
         self.service.streamed.set(self.machine.streamed());
         let mut status = self.service.status.borrow_mut();
         status.epoch = self.machine.policy().map_or(0, |policy| policy.epoch());
         status.repair = self.machine.repair_progress();
+        status.merged_pages = self.machine.merged_pages();
         status.shortage = self.stores.iter().flatten().find_map(Store::shortage);
         status.hint_bytes = self.side.hint_bytes();
         status.file_bytes = self.stores.iter().flatten().map(|store| store.files().stats().file_bytes).sum();
@@ -464,6 +494,7 @@ impl Handler<Close> for QuorumActor {
     fn handle(&mut self, _: Close, _: &mut Context<Self>) -> Self::Result {
         self.is_stopped = true;
         self.side.close();
+        self.record_positions();
         for store in self.stores.iter_mut().filter_map(Option::take) {
             store.close()?;
         }

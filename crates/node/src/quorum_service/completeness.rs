@@ -6,10 +6,14 @@
 //! | any     | `refilling` | incomplete; the file precedes the store's first write |
 //! | missing | `unused`    | complete, because the node has never stored a write   |
 //! | missing | none        | incomplete: the node is new, or has lost the store    |
+//!
+//! An old copy of the directory would bring its own files along. So a file beside the directory has a position, in eight
+//! bytes, that the store's journal has reached. It trails the journal by up to a second and is not synced: a value that is
+//! too low only lets a very recent copy pass, and one that is too high only causes a refill.
 
 use std::fs::{self, File};
-use std::io::{self, ErrorKind};
-use std::path::Path;
+use std::io::{self, ErrorKind, Write};
+use std::path::{Path, PathBuf};
 
 const REFILLING: &str = "refilling";
 const UNUSED: &str = "unused";
@@ -20,25 +24,45 @@ pub(super) fn has_store(dir: &Path) -> bool {
 
 /// Whether the store in `dir` may lack writes that the node has acknowledged.
 pub(crate) fn is_incomplete(dir: &Path) -> bool {
-    dir.join(REFILLING).exists() || !(has_store(dir) || dir.join(UNUSED).exists())
+    let is_unused = || dir.join(UNUSED).exists() && !is_old_copy(dir, 0);
+    dir.join(REFILLING).exists() || !(has_store(dir) || is_unused())
 }
 
-/// Call it before an incomplete store is created.
+fn position_file(dir: &Path) -> PathBuf {
+    dir.with_extension("position")
+}
+
+/// Whether the store in `dir` has had a journal that was longer than `end`.
+pub(super) fn is_old_copy(dir: &Path, end: u64) -> bool {
+    let recorded = fs::read(position_file(dir)).ok().and_then(|bytes| bytes.try_into().ok());
+    recorded.is_some_and(|bytes| u64::from_be_bytes(bytes) > end)
+}
+
+/// Records that the store has acknowledged the writes of its journal up to `position`.
+pub(super) fn record_position(dir: &Path, position: u64) -> io::Result<()> {
+    // Truncating would leave an empty file after a crash.
+    let mut file = File::options().create(true).write(true).truncate(false).open(position_file(dir))?;
+    file.write_all(&position.to_be_bytes())
+}
+
+/// Call it before an incomplete store is created or written.
 pub(super) fn mark_refilling(dir: &Path) -> io::Result<()> {
-    create(dir, REFILLING)
+    create(dir, REFILLING)?;
+    remove(&position_file(dir))
 }
 
 /// Call it once the store exists, and before it acknowledges a write.
 pub(super) fn mark_used(dir: &Path) -> io::Result<()> {
-    remove(dir, UNUSED)
+    remove(&dir.join(UNUSED))
 }
 
 /// Call it once the refilled rows are durable.
 pub(super) fn mark_complete(dir: &Path) -> io::Result<()> {
     if !has_store(dir) {
         create(dir, UNUSED)?;
+        remove(&position_file(dir))?;
     }
-    remove(dir, REFILLING)
+    remove(&dir.join(REFILLING))
 }
 
 /// Does not create the parent of `dir`, because a data directory that was removed must not come back in part.
@@ -54,10 +78,10 @@ fn create(dir: &Path, name: &str) -> io::Result<()> {
     Ok(())
 }
 
-fn remove(dir: &Path, name: &str) -> io::Result<()> {
-    match fs::remove_file(dir.join(name)) {
+fn remove(file: &Path) -> io::Result<()> {
+    match fs::remove_file(file) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        removed => removed.and_then(|()| File::open(dir)?.sync_all()),
+        removed => removed.and_then(|()| File::open(file.with_file_name("."))?.sync_all()),
     }
 }
 
@@ -86,6 +110,14 @@ mod tests {
         fs::create_dir(&journal).unwrap();
         mark_used(&dir).unwrap();
         assert!(is_incomplete(&dir));
+        mark_complete(&dir).unwrap();
+        assert!(!is_incomplete(&dir));
+
+        record_position(&dir, 9).unwrap();
+        assert_eq!([8, 9].map(|end| is_old_copy(&dir, end)), [true, false]);
+        fs::remove_dir(&journal).unwrap();
+        create(&dir, UNUSED).unwrap();
+        assert!(is_incomplete(&dir), "the directory is a copy from before the first write");
         mark_complete(&dir).unwrap();
         assert!(!is_incomplete(&dir));
         fs::remove_dir_all(&parent).unwrap();

@@ -97,6 +97,7 @@ pub(crate) struct QuorumStatus {
     pub(crate) counts: Counts,
     pub(crate) epoch: u64,
     pub(crate) repair: quorum::message::RepairProgress,
+    merged_pages: u64,
     pub(crate) hint_bytes: u64,
     pub(crate) file_bytes: u64,
     pub(crate) policy: Option<Arc<quorum::hardened::Policy>>,
@@ -231,6 +232,11 @@ impl QuorumService {
     /// What this node waits for before it has its rows of quorum or hardened tables for a move.
     pub(crate) fn move_wait(&self) -> Option<String> {
         self.move_wait.borrow().clone()
+    }
+
+    /// See [`quorum::Node::merged_pages`].
+    pub(crate) fn merged_pages(&self) -> u64 {
+        self.status.borrow().merged_pages
     }
 
     /// Whether requests on quorum tables that were sent in `epoch` must be dropped.

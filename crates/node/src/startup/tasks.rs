@@ -134,7 +134,7 @@ pub(crate) async fn drop_tables(
         let schema = backend.schema.current();
         if swept != Some(schema.version) {
             swept = Some(schema.version);
-            let since = Hlc(backend.time.now().wall.0 + backend.view.config.max_clock_skew().0);
+            let since = backend.topology.drop_bound(&backend.view, schema.version).await;
             let is_gone = Arc::new(move |table| schema.has_dropped(table));
             for store in &stores {
                 while !matches!(store.send(DropTables { since, is_gone: is_gone.clone() }).await, Ok(true)) {

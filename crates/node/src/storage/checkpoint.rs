@@ -55,6 +55,8 @@ pub(crate) struct Checkpointer {
     is_sealed: Cell<bool>,
     /// The journal position that the last checkpoint covers.
     pub(crate) reached: Cell<BytePosition>,
+    /// See [`cluster::Agent::purge_limit`].
+    pub(crate) purge_limit: Cell<Hlc>,
 }
 
 impl Checkpointer {
@@ -78,6 +80,7 @@ impl Checkpointer {
             is_sealed,
             finished: watch::Sender::new(0),
             reached: Cell::new(BytePosition::ZERO),
+            purge_limit: Cell::new(Hlc(0)),
         }
     }
 
@@ -209,7 +212,7 @@ impl Checkpointer {
         self.is_sealed.set(true);
         let number = self.count.get();
         let position = self.log.appended().0;
-        let mut checkpoint = Checkpoint { number, buffers: Vec::new(), position, horizon: Hlc(u64::MAX) };
+        let mut checkpoint = Checkpoint { number, buffers: Vec::new(), position, horizon: self.purge_limit.get() };
         for store in &self.stores {
             let (buffer, gc_before) = store.send(Seal(number)).await.ok()??;
             checkpoint.buffers.push(buffer);

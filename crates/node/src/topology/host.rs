@@ -48,9 +48,15 @@ impl Host {
     pub(crate) async fn run(self: Rc<Self>) {
         let mut hardened = None;
         let mut awaited = None;
+        let mut reported_work = 0;
         let mut asked_at = Instant::now();
         while let Some(stores) = self.rows.report().await {
             self.backend.topology.give(Input::Local(self.local(stores)));
+            let work = self.rows.rows.erased_steps() + self.backend.quorum.merged_pages();
+            if std::mem::replace(&mut reported_work, work) != work {
+                self.backend.topology.give(Input::Worked(work));
+            }
+            self.rows.checkpointer.purge_limit.set(self.backend.topology.purge_limit());
             let members = self.backend.quorum.policy_members();
             if hardened.as_ref() != Some(&members) {
                 self.dialler.follow(&self.backend.view.cluster.load(), &members);

@@ -10,17 +10,23 @@ pub(crate) use files::Files;
 pub(crate) use host::Host;
 pub(crate) use rows::RowMover;
 
+use crate::clients::ClusterView;
 use crate::clock::Clock;
 use arc_swap::ArcSwap;
 use cluster::{Agent, Cluster, Input, Listing, Request, Status, Stored};
-use protocol::{ClusterVersion, NoHooks, NodeClock, NodeId};
+use protocol::{ClusterVersion, Hlc, NoHooks, NodeClock, NodeId};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
 
 /// The most callbacks that wait. The oldest is dropped first; its client has timed out by then.
 const WAITING_MAX: usize = 4096;
+
+/// Interval between checks whether all nodes refuse a dropped table.
+const DROP_POLL: Duration = Duration::from_millis(500);
 
 type Waiter = Box<dyn FnOnce(Result<(), String>)>;
 
@@ -36,7 +42,7 @@ pub(crate) struct TopologyService {
     waiting: RefCell<BTreeMap<u64, Waiter>>,
     last_ticket: Cell<u64>,
     time: Clock,
-    clock: Arc<NodeClock>,
+    pub(crate) clock: Arc<NodeClock>,
 }
 
 fn is_version_1(host: &Host) -> bool {
@@ -117,6 +123,28 @@ impl TopologyService {
     /// Calls `agreed` once the nodes that are up have this version of the schema, and none can serve what it dropped.
     pub(crate) fn when_agreed(&self, version: u64, agreed: impl FnOnce() + 'static) {
         self.give(Input::AwaitSchema(self.wait(Box::new(|_| agreed())), version));
+    }
+
+    /// Waits for the GC watermark from which nothing reads a table that this `version` of the schema has dropped.
+    pub(crate) async fn drop_bound(&self, view: &ClusterView, version: u64) -> Hlc {
+        if *view.cluster_version.borrow() < ClusterVersion::V3 {
+            // Earlier releases do not report the ids that they have supported.
+            return Hlc((self.time.now().wall + view.config.max_clock_skew()).0);
+        }
+        loop {
+            let bound = self.agent.borrow().drop_bound(self.time.now(), version);
+            if let Some(bound) = bound {
+                // No watermark covers an ephemeral read that has passed its first round, but its client's deadline does.
+                sleep(view.config.timeouts.client_deadline).await;
+                return bound;
+            }
+            sleep(DROP_POLL).await;
+        }
+    }
+
+    /// See [`Agent::purge_limit`].
+    pub(crate) fn purge_limit(&self) -> Hlc {
+        self.agent.borrow().purge_limit(self.time.now())
     }
 
     /// Serves a request of `accordd node`, which starts with the agent's prefix.

@@ -104,6 +104,11 @@ impl Node {
         self.context.move_wait.as_deref()
     }
 
+    /// The pages that the node has merged for moves and refills since its start.
+    pub fn merged_pages(&self) -> u64 {
+        self.context.merges.pages
+    }
+
     /// Whether requests are in flight. [`Input::Tick`] is then due every 10 ms, and otherwise every second.
     pub fn is_busy(&self) -> bool {
         self.coordinator.is_busy() || self.repair.is_busy()

@@ -462,6 +462,9 @@ impl Repair {
         if session.useless > USELESS_MAX && Storage::is_hardened(from.key.table) {
             return self.note_failure(context, &session, "the node sends short pages without new entries");
         }
+        if session.fill.is_some() {
+            context.merges.on_advanced(session.peer, &from);
+        }
         session.interval.from = from;
         session.writes.clear();
         if session.fill.is_some() && self.free_at > context.now.mono {

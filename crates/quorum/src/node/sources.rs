@@ -6,6 +6,7 @@
 use super::context::Context;
 use crate::message::Source;
 use cql_txn::Storage;
+use protocol::message::EntryPosition;
 use protocol::{Key, Micros, NodeId, NodeSet, Range, Shard, TableId, Token};
 use std::collections::BTreeMap;
 
@@ -22,6 +23,8 @@ pub(super) struct Sources {
     /// Those of them that were merged in full nevertheless.
     pub(super) exhausted: NodeSet,
     retry_at: BTreeMap<NodeId, Micros>,
+    /// The furthest that any attempt with a peer has come.
+    reached: BTreeMap<NodeId, EntryPosition>,
     /// Why the last attempt with a peer failed.
     failures: BTreeMap<NodeId, &'static str>,
 }
@@ -32,6 +35,8 @@ pub(super) struct Merges {
     /// For quorum and for hardened tables: how often the progress was discarded.
     rounds: [u64; 2],
     tables: BTreeMap<TableId, Sources>,
+    /// The pages merged since the start. A comparison that keeps failing and starting again does not add to them.
+    pub(super) pages: u64,
 }
 
 /// The terms of a comparison for a move or a refill.
@@ -95,6 +100,15 @@ impl Merges {
         }
     }
 
+    /// Records that a comparison has merged the entries before `next`.
+    pub(super) fn on_advanced(&mut self, peer: NodeId, next: &EntryPosition) {
+        let reached = &mut self.tables.entry(next.key.table).or_default().reached;
+        if reached.get(&peer) < Some(next) {
+            reached.insert(peer, next.clone());
+            self.pages += 1;
+        }
+    }
+
     pub(super) fn on_failed(&mut self, table: TableId, peer: NodeId, why: &'static str) {
         self.tables.entry(table).or_default().failures.insert(peer, why);
     }
@@ -104,7 +118,7 @@ impl Merges {
         if self.is_current(table, fill) {
             let sources = self.tables.entry(table).or_default();
             let merged = if fill.is_partial { &mut sources.exhausted } else { &mut sources.complete };
-            merged.insert(peer);
+            self.pages += u64::from(merged.insert(peer));
         }
     }
 }

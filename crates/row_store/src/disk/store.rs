@@ -100,6 +100,8 @@ pub(crate) struct Shared {
     /// Dropped tables that a full merge has removed from all files.
     pub(crate) erased: Mutex<BTreeSet<TableId>>,
     pub(crate) scrubbed_bytes: AtomicU64,
+    /// See [`RowStore::erased_steps`].
+    pub(crate) erased_steps: AtomicU64,
     compactor: SyncSender<()>,
 }
 
@@ -157,6 +159,7 @@ impl RowStore {
             is_reclaiming: AtomicBool::new(false),
             erased: Mutex::default(),
             scrubbed_bytes: AtomicU64::new(0),
+            erased_steps: AtomicU64::new(0),
             compactor,
         });
         shared.migrate()?;
@@ -199,6 +202,11 @@ impl RowStore {
     /// Runs `eraser` in the background and then calls `done`, which is dropped instead if it fails or is stopped.
     pub fn erase(&self, eraser: crate::Eraser, done: impl FnOnce() + Send + 'static) {
         self.send(WriterRequest::Erase(Some((eraser, Box::new(done)))));
+    }
+
+    /// The steps in which erasers have removed rows since the store was opened.
+    pub fn erased_steps(&self) -> u64 {
+        self.shared.erased_steps.load(Ordering::Relaxed)
     }
 
     /// Stops the running eraser before any later checkpoint is flushed.

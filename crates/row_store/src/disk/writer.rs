@@ -154,7 +154,9 @@ impl Writer {
                 return Ok(true);
             };
             self.erasure = Some((eraser, done));
-            return tree.write(changes.into_iter().map(Ok), None).map(|()| true);
+            tree.write(changes.into_iter().map(Ok), None)?;
+            self.shared.erased_steps.fetch_add(1, Ordering::Relaxed);
+            return Ok(true);
         }
         if tree.new_runs() >= RUNS_BACKGROUND || !self.shared.has_space(0) {
             return Ok(false);

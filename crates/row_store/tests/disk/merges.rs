@@ -106,6 +106,7 @@ fn erased_and_dropped_rows_are_freed_in_merges_that_are_small_against_the_tree()
             let (done, erased) = mpsc::channel();
             node.store.erase(Eraser::new(Vec::new()), move || done.send(()).expect("the receiver is alive"));
             erased.recv().expect("the eraser finishes");
+            assert!(node.store.erased_steps() > 0);
         } else {
             node.store.drop_tables(Arc::new(|table| table == TableId(1)));
         }

@@ -3,10 +3,10 @@
 use protocol::{Epoch, Micros, NodeId};
 use std::collections::BTreeMap;
 
-/// See [`cluster::Status::streaming`].
-type Streamed = (u32, u32, u64);
+/// See [`cluster::Status::streaming`] and [`cluster::Status::work`].
+type Streamed = ((u32, u32, u64), Option<u64>);
 
-/// The last progress of the move in progress. A new epoch is progress, and so are further rows at any node.
+/// The last progress of the move in progress. A new epoch is progress, and so are rows that any node gains or erases.
 #[derive(Debug, Default)]
 pub(super) struct MoveProgress {
     /// The epoch and the time of that progress. `None` while no data has to move.
@@ -48,8 +48,9 @@ mod tests {
     #[test]
     fn epochs_and_rows_are_progress_but_a_reconnection_is_not() {
         let mut progress = MoveProgress::default();
-        let mut idle_at = |now, epoch, streamed: Option<Streamed>| {
-            progress.observe(Epoch(epoch), streamed.map(|streamed| (NodeId(4), streamed)).into_iter(), Micros(now));
+        let mut idle_at = |now, epoch, streamed: Option<(u32, u32, u64)>| {
+            let members = streamed.map(|streamed| (NodeId(4), (streamed, None)));
+            progress.observe(Epoch(epoch), members.into_iter(), Micros(now));
             progress.idle(Micros(now)).0
         };
         assert_eq!(idle_at(10, 2, None), 0);
@@ -60,6 +61,8 @@ mod tests {
         assert_eq!(idle_at(60, 3, Some((0, 0, 0))), 20);
         assert_eq!(idle_at(70, 3, Some((0, 2, 100))), 30);
         assert_eq!(idle_at(80, 3, Some((0, 2, 200))), 0);
+        progress.observe(Epoch(3), [(NodeId(4), ((0, 2, 200), Some(1)))].into_iter(), Micros(85));
+        assert_eq!(progress.idle(Micros(90)), Micros(5));
         progress.end();
         assert_eq!(progress.idle(Micros(90)), Micros(0));
     }

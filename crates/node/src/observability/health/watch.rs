@@ -50,7 +50,8 @@ impl Watch {
         }
         let mut progress = backend.health.move_progress.borrow_mut();
         if self.has_work == Some((versions, true)) {
-            let members = backend.topology.statuses().into_iter().map(|(node, status)| (node, status.streaming));
+            let statuses = backend.topology.statuses();
+            let members = statuses.into_iter().map(|(node, status)| (node, (status.streaming, status.work)));
             progress.observe(cluster.epoch(), members, now);
         } else {
             progress.end();

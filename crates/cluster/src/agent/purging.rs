@@ -1,0 +1,106 @@
+//! Decides from the nodes' reports, and from no clock, what this node may remove from its rows.
+//!
+//! **Dropped tables.** A transaction commits only if some replica voted for it in its PreAccept round, and a replica that
+//! knows of the drop refuses that round. So once all participants know of it, the highest id that they have supported
+//! bounds every transaction on the table. A replica whose GC watermark has passed that id reads the table for none.
+//!
+//! **The purge horizon.** A node's horizon must not pass a transaction that a shard of a later epoch can commit. On
+//! adopting an epoch, a store rejects everything below its highest admission watermark, whatever the shard. So a horizon
+//! is safe once every participant has closed it in some shard, in an epoch that is not later than this node's.
+
+use super::Agent;
+use crate::{Cluster, Status, layout};
+use protocol::{Hlc, Hooks, NodeId, Now};
+use std::collections::BTreeMap;
+
+/// The limit of a horizon that the node's own GC watermarks bound.
+const UNLIMITED: Hlc = Hlc(u64::MAX);
+
+impl<H: Hooks> Agent<H> {
+    /// The GC watermark from which no transaction reads a table that this `version` of the schema has dropped. `None`
+    /// until all participants have reported, which they do from cluster version 3 on.
+    pub fn drop_bound(&self, now: Now, version: u64) -> Option<Hlc> {
+        drop_bound(&self.cluster, &self.statuses(now), version)
+    }
+
+    /// The highest horizon at which this node may purge rows.
+    pub fn purge_limit(&self, now: Now) -> Hlc {
+        // At cluster version 1 no node reports anything, and none gains a shard.
+        if self.local.is_enabled { purge_limit(&self.cluster, &self.statuses(now)) } else { UNLIMITED }
+    }
+}
+
+fn drop_bound(cluster: &Cluster, statuses: &BTreeMap<NodeId, Status>, version: u64) -> Option<Hlc> {
+    let mut highest = Hlc(0);
+    for node in cluster.participants().iter() {
+        let stores = statuses.get(&node)?.stores;
+        if stores.schema_drained < version || stores.epoch < cluster.epoch() {
+            return None;
+        }
+        highest = highest.max(stores.supported?);
+    }
+    Some(Hlc(highest.0.saturating_add(1)))
+}
+
+fn purge_limit(cluster: &Cluster, statuses: &BTreeMap<NodeId, Status>) -> Hlc {
+    let participants = cluster.participants();
+    // The horizon is below the GC watermark of the metadata's shard, which all its replicas have closed. This node
+    // receives no message of a later epoch.
+    if participants.without(&layout::current_metadata_nodes(&cluster.metadata)).is_empty() {
+        return UNLIMITED;
+    }
+    let limit_of = |node| match statuses.get(&node).map(|status| status.stores) {
+        Some(stores) if stores.epoch == cluster.epoch() => stores.gc_before.unwrap_or(UNLIMITED),
+        _ => Hlc(0),
+    };
+    participants.iter().map(limit_of).min().unwrap_or(UNLIMITED)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Member, Metadata};
+    use protocol::{Epoch, StoreReport, Topology};
+
+    /// Node `n` has drained version 7 of the schema, has supported the id `100 * n`, and has the GC watermark `10 * n`.
+    fn reporting(count: u32) -> (Cluster, BTreeMap<NodeId, Status>) {
+        let nodes = || (1..=count).map(NodeId);
+        let ring = Vec::from_iter(nodes().zip(Topology::even_tokens(count as usize)));
+        let metadata = Metadata::first(nodes().map(|node| (node, Member::default())).collect(), &ring).unwrap();
+        let status = |node: NodeId| {
+            let stores = StoreReport {
+                epoch: Epoch(1),
+                gc_before: Some(Hlc(10 * u64::from(node.0))),
+                schema_drained: 7,
+                supported: Some(Hlc(100 * u64::from(node.0))),
+                ..StoreReport::default()
+            };
+            (node, Status { stores, ..Status::default() })
+        };
+        (Cluster::new(metadata).unwrap(), nodes().map(status).collect())
+    }
+
+    #[test]
+    fn dropped_rows_outlast_the_highest_id_that_any_participant_has_supported() {
+        let (mut cluster, mut statuses) = reporting(3);
+        assert_eq!(drop_bound(&cluster, &statuses, 7), Some(Hlc(301)));
+        assert_eq!(drop_bound(&cluster, &statuses, 8), None);
+        statuses.entry(NodeId(3)).and_modify(|status| status.stores.schema_drained = 6);
+        assert_eq!(drop_bound(&cluster, &statuses, 7), None, "node 3 may still vote on the table");
+        statuses.remove(&NodeId(3));
+        assert_eq!(drop_bound(&cluster, &statuses, 7), None);
+        cluster.metadata.map.fenced.insert(NodeId(3));
+        assert_eq!(drop_bound(&cluster, &statuses, 7), Some(Hlc(201)));
+    }
+
+    #[test]
+    fn nodes_that_share_no_shard_purge_only_what_all_have_closed() {
+        assert_eq!(purge_limit(&reporting(9).0, &BTreeMap::new()), UNLIMITED);
+        let (cluster, mut statuses) = reporting(10);
+        assert_eq!(purge_limit(&cluster, &statuses), Hlc(10));
+        statuses.entry(NodeId(4)).and_modify(|status| status.stores.epoch = Epoch(2));
+        assert_eq!(purge_limit(&cluster, &statuses), Hlc(0), "node 4 may have closed it after it gained a shard");
+        statuses.remove(&NodeId(4));
+        assert_eq!(purge_limit(&cluster, &statuses), Hlc(0));
+    }
+}
