@@ -1,5 +1,6 @@
 """A cluster of version 2 upgrades one node at a time, under load on all three kinds of table."""
 
+import shutil
 import unittest
 from contextlib import ExitStack, contextmanager, suppress
 from signal import SIGKILL, SIGTERM
@@ -7,6 +8,7 @@ from signal import SIGKILL, SIGTERM
 from cassandra import ConsistencyLevel, DriverException, RequestExecutionException
 from cassandra.cluster import NoHostAvailable
 from cassandra.connection import ConnectionException
+from cassandra.protocol import ConfigurationException
 
 from . import dataset_v2, vault
 from .cluster import HOST, driver, released_cluster, wait_until
@@ -118,3 +120,59 @@ class RollingUpgrade(unittest.TestCase):
         vault.verify(cluster, NEW, 2)
         vault.save_proof(cluster, NEW, "new.proof")
         vault.verify_proof(cluster, OLD, "new.proof")
+
+
+@only_if(RELEASED_VERSION >= 2)
+class Rollback(unittest.TestCase):
+    def test_a_node_goes_back_and_forward_with_its_data_until_the_last_is_upgraded(self):
+        with released_cluster(settings={"quorum.timeout": "5s", "quorum.hint_window": "0s"}) as cluster:
+            generations = []
+
+            def switch(node, signal, program):
+                """Restarts a node, checks all earlier writes through it, and adds some."""
+                cluster.stop(signal, node)
+                cluster.start(program, node)
+                with cluster.session(node) as session:
+                    generations.append(len(generations) + 1)
+                    dataset_v2.write(session, generations[-1])
+                    for g in generations:
+                        dataset_v2.verify(session, g)
+
+            # The first start of the current build finds no store of quorum tables, and the release then creates one.
+            cluster.shut_down(1)
+            cluster.start(NEW, 1)
+            wait_until("the node has marked it", (cluster.data(1) / "quorum/unused").exists)
+            with cluster.session(1) as session:
+                dataset_v2.create(session, factor=3)
+                lower = "ALTER KEYSPACE two WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1}"
+                with self.assertRaisesRegex(ConfigurationException, "needs cluster version 3.* two.quorum"):
+                    session.execute(lower)
+            for signal, program in [(SIGTERM, OLD), (SIGTERM, NEW), (SIGKILL, OLD), (SIGKILL, NEW)]:
+                switch(1, signal, program)
+
+            # The release opens a directory that the current build has rebuilt and begun to refill.
+            cluster.stop(SIGKILL, 2)
+            shutil.rmtree(cluster.data(2))
+            cluster.output(NEW, "rebuild", "--config", cluster.config, "--node=2")
+            cluster.shut_down(3)
+            cluster.launch(NEW, 2)
+            refilling = cluster.data(2) / "quorum/refilling"
+            wait_until("node 2 refills", refilling.exists)
+            cluster.shut_down(2)
+            cluster.launch(OLD, 2, 3)
+            switch(2, SIGTERM, OLD)
+            self.assertTrue(refilling.exists())
+            switch(2, SIGKILL, NEW)
+            wait_until("the refill has ended", lambda: not refilling.exists())
+
+            # Nodes 1 and 2 have run the current build together.
+            switch(1, SIGTERM, OLD)
+            switch(2, SIGTERM, OLD)
+            self.assertEqual([cluster.metric(node, "accordd_cluster_version") for node in cluster.nodes], [2, 2, 2])
+            for node in cluster.nodes:
+                switch(node, SIGTERM, NEW)
+            cluster.wait_for_version(3)
+            with cluster.session(1) as session:
+                session.execute(lower)
+            for node in cluster.nodes:
+                self.assertNotIn("ERROR", cluster.log(node).read_text())

@@ -2,9 +2,8 @@
 
 use crate::backend::NodeInfo;
 use crate::error::Error;
-use cql_txn::Schema;
-use cql_txn::{Action, Ddl, Prepared};
-use protocol::TxnId;
+use cql_txn::{Action, Ddl, Prepared, Schema, Storage};
+use protocol::{ClusterVersion, TxnId};
 use std::collections::BTreeMap;
 
 /// Checks that the cluster has the data centres and the nodes for the replication that a statement sets. Returns the
@@ -12,6 +11,7 @@ use std::collections::BTreeMap;
 pub(crate) fn fit_replication(
     prepared: &Prepared,
     schema: &Schema,
+    version: impl FnOnce() -> ClusterVersion,
     nodes: impl FnOnce() -> Vec<NodeInfo>,
 ) -> Result<Option<Prepared>, Error> {
     let (name, electorate, mut ddl) = match prepared.action() {
@@ -50,7 +50,26 @@ pub(crate) fn fit_replication(
         check(factor, size_of(named)?, if sizes.len() > 1 { format!(" in {named}") } else { String::new() })?;
     }
     check(replication.factor, sizes.values().sum(), String::new())?;
+    if let Some(table) = thinned_table(schema, name, replication.factor)
+        && version() < ClusterVersion::V3
+    {
+        return Err(Error::Config(format!(
+            "keyspace {name}: a lower replication factor needs cluster version 3, because nodes of earlier releases could \
+             lose acknowledged writes to {table}; upgrade and start every node first"
+        )));
+    }
     Ok(Some(prepared.with_ddl(ddl)))
+}
+
+/// A quorum table that may lose replicas if the keyspace `name` gets this `factor`. Keyspaces of a group share their shards.
+fn thinned_table(schema: &Schema, name: &str, factor: u8) -> Option<String> {
+    let old = &schema.keyspaces.get(name)?.replication;
+    if factor >= old.factor {
+        return None;
+    }
+    let mut tables = schema.tables().filter(|(_, table)| table.storage() == Storage::Quorum);
+    let (keyspace, table) = tables.find(|(keyspace, _)| keyspace.replication.group() == old.group())?;
+    Some(format!("{}.{}", keyspace.name, table.name))
 }
 
 /// Checks that the coordinator named in a transaction id is a member of this cluster.

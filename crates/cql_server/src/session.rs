@@ -289,7 +289,8 @@ impl Session {
                 Err(if self.renewed.is_some() { Error::Overloaded(text) } else { Error::Missing(text) })
             }
             Plan::Language(prepared) => {
-                let fitted = fit_replication(prepared, schema, || self.server.backend().nodes())?;
+                let version = || self.server.backend().cluster_version();
+                let fitted = fit_replication(prepared, schema, version, || self.server.backend().nodes())?;
                 let prepared = fitted.as_ref().unwrap_or(prepared);
                 let quorum = self.quorum_options(prepared, parameters, manner.asked)?;
                 let begin = |kind| {
