@@ -27,11 +27,12 @@ def fingerprint(directory: Path) -> dict[Path, tuple[int, bytes]]:
 
 
 class ClockTest(OperationsTest):
-    def test_a_backup_is_a_prefix_of_a_sequence_while_the_clocks_differ(self) -> None:
+    def start_shifted(self, *shifts: float) -> Nodes:
+        """A cluster with a node for each of these errors of a clock, in seconds."""
         library = self.box.dir / "shifted_clock.so"
         subprocess.run(["cc", "-shared", "-fPIC", "-O2", "-o", library, SHIFTED_CLOCK], check=True)
-        nodes, plain = Nodes(self.box, "old", 3), self.box.env
-        for node, seconds in zip(nodes.ids, (-0.2, 0, 0.2), strict=True):
+        nodes, plain = Nodes(self.box, "old", len(shifts)), self.box.env
+        for node, seconds in zip(nodes.ids, shifts, strict=True):
             shift = self.box.dir / f"clock-{node}"
             shift.write_bytes(struct.pack("q", int(seconds * 1e9)))
             self.box.env = plain | {"LD_PRELOAD": str(library), "CLOCK_SHIFT_FILE": str(shift)}
@@ -39,7 +40,25 @@ class ClockTest(OperationsTest):
                 f"old/{node}.log", "serve", f"--config=old/{node}.toml", f"--node={node}"
             )
         self.box.env = plain
-        nodes.start().cql(f"CREATE KEYSPACE bank {replication(3)}; CREATE TABLE bank.sequence (n int PRIMARY KEY)")
+        return nodes.start()
+
+    def test_a_backup_from_the_future_is_restored_and_later_writes_replace_its_rows(self) -> None:
+        old = self.start_shifted(86_400)
+        old.cql(f"CREATE KEYSPACE k {replication(1)}; CREATE TABLE k.t (p int PRIMARY KEY, v int)")
+        old.cql("INSERT INTO k.t (p, v) VALUES (1, 0); INSERT INTO k.t (p, v) VALUES (2, 0)")
+        self.box.run(*old.backup("create", "b"))
+        old.kill(1)
+        new = Nodes(self.box, "new", 3).start()
+        restored = self.box.attempt(*new.backup("restore", "b", "--replication-factor=3"))
+        self.assertEqual(restored.returncode, 0, restored.stderr)
+        self.assertIn("the cluster time steps forward to the backup's", restored.stderr)
+        self.assertEqual(new.cql("UPDATE k.t SET v = 1 WHERE p = 1; SELECT v FROM k.t WHERE p = 1"), ["1"])
+        new.kill(*new.ids)
+        self.assertEqual(new.start().cql("UPDATE k.t SET v = 2 WHERE p = 2; SELECT v FROM k.t WHERE p = 2"), ["2"])
+
+    def test_a_backup_is_a_prefix_of_a_sequence_while_the_clocks_differ(self) -> None:
+        nodes = self.start_shifted(-0.2, 0, 0.2)
+        nodes.cql(f"CREATE KEYSPACE bank {replication(3)}; CREATE TABLE bank.sequence (n int PRIMARY KEY)")
         sequence = Sequence(nodes, 1)
         sequence.start()
         self.addCleanup(sequence.stop)
@@ -211,6 +230,45 @@ class SalvageTest(OperationsTest):
         rebuilding = self.box.spawn("rebuild.log", "rebuild", "--config=old/2.toml", "--node=2")
         self.assert_fails(1, advice, "node", "remove", "3", nodes.config)
         self.box.await_output(rebuilding, "rebuild.log", advice)
+        self.assert_fails(1, advice, *nodes.backup("create", "backups/b"))
+        self.assertFalse((self.box.dir / "backups").exists())
+
+    def test_a_rebuild_asks_before_it_drops_writes_that_the_salvage_gets_from_a_fenced_node(self) -> None:
+        old = Nodes(self.box, "old", 5, '[timeouts]\nclient_deadline = "2s"')
+        for file in (self.box.dir / "old").glob("*.toml"):
+            file.write_text(file.read_text().replace("[cluster]\n", '[cluster]\nfence_after = "3s"\n'))
+
+        def succeed(statement: str) -> None:
+            wait_until(statement, lambda: self.box.attempt("cql", *old.contacts(), "-e", statement).returncode == 0)
+
+        def start(*nodes: int) -> None:
+            for node in nodes:
+                arguments = ("serve", f"--config=old/{node}.toml", f"--node={node}")
+                old.running[node] = self.box.spawn(f"old/{node}.log", *arguments)
+
+        old.start()
+        for keyspace in ("k", "moved"):
+            succeed(f"CREATE KEYSPACE IF NOT EXISTS {keyspace} {replication(3)}")
+        succeed("CREATE TABLE IF NOT EXISTS k.t (p int PRIMARY KEY)")
+        # Of the partitions on nodes 1 to 3, only node 2 keeps the rows.
+        old.kill(1)
+        succeed("".join(f"INSERT INTO k.t (p) VALUES ({p});" for p in range(40)))
+        old.kill(2, 3)
+        shutil.rmtree(self.box.dir / "old/data/node-3")
+        start(1)
+        # A move that waits for a node fences it.
+        succeed(f"ALTER KEYSPACE moved {replication(4)}")
+        wait_until("node 2 is fenced", lambda: "node 2 is fenced" in self.box.read("old/1.log"))
+        rebuild = ("rebuild", "--config=old/3.toml", "--node=3")
+        self.assert_fails(2, r"(?s)only the lost disk and the fenced node 2 had.*`accordd backup salvage`", *rebuild)
+
+        old.kill(1, 4, 5)
+        self.box.run(*self.salvage(old, 1, 2, 4, 5), "--yes")
+        self.assertIn("k.t: 40 rows", self.box.run("backup", "verify", "b"))
+        start(1, 4, 5)
+        wait_until("node 1 runs", lambda: old.metric(1, "accordd_link_connected") == 2)
+        rebuilt = self.box.attempt(*rebuild, "--yes")
+        self.assertEqual((rebuilt.returncode, "WRITES MAY BE LOST" in rebuilt.stdout), (3, True), rebuilt.stderr)
 
     def test_a_node_that_was_killed_under_load_gives_whole_transactions(self) -> None:
         old = Nodes(self.box, "old", 3).start()

@@ -46,6 +46,9 @@ pub enum Request {
     Pause(BackupId),
     /// End the pause and vote above this point from now on, then probe. Fails if the pause has lapsed.
     Resume(BackupId, Hlc),
+    /// Raise the logical clock to the point of the backup that is being restored. The cluster time follows once two
+    /// nodes have. It needs cluster version 3.
+    Advance(BackupId, Hlc),
 }
 
 impl Request {
@@ -128,5 +131,6 @@ mod tests {
         assert_eq!(text(Request::Version), r"\xd2\x01\xa7Version");
         assert_eq!(text(Request::Pause(BackupId(7))), r"\xd2\x01\x81\xa5Pause\xb00000000000000007");
         assert_eq!(text(Request::Resume(BackupId(7), Hlc(3))), r"\xd2\x01\x81\xa6Resume\x92\xb00000000000000007\x03");
+        assert_eq!(text(Request::Advance(BackupId(7), Hlc(3))), r"\xd2\x01\x81\xa7Advance\x92\xb00000000000000007\x03");
     }
 }

@@ -77,6 +77,10 @@ pub(super) async fn run(args: &Args) -> Result<(), Error> {
     let nodes = Nodes::connect(&args.target).await?;
     // It fails now, and not after the other tables, if the administrator's key is missing.
     policy(&nodes, &args.target).await?;
+    // The lock creates the directory. One that exists may hold an unfinished backup, which needs no new point.
+    if args.location.is_missing_directory() {
+        point::check_quorums(&nodes)?;
+    }
     let writer = Writer::lock(&args.location).await?;
     let manifest = writer.write(Creation { args, writer: &writer, nodes }.copy_all()).await?;
     say(&format!("{}the backup is complete\n", summary(&manifest)));

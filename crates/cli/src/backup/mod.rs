@@ -15,7 +15,7 @@ use super::OK;
 use backup::storage::{Options, Storage};
 use client_args::SecurityArgs;
 use node::Error;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 /// Interval between progress lines.
@@ -91,6 +91,10 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
 }
 
 impl Location {
+    fn is_missing_directory(&self) -> bool {
+        !self.location.contains("://") && !Path::new(&self.location).exists()
+    }
+
     fn open(&self, creates: bool) -> Result<Storage, Error> {
         Storage::open(&self.location, Options { creates, instance_credentials: self.instance_credentials })
             .map_err(Error::Config)

@@ -56,6 +56,12 @@ pub(super) async fn find(nodes: &mut Nodes) -> Result<Point, Error> {
     }
 }
 
+/// Fails if too few nodes are up for any attempt to succeed.
+pub(super) fn check_quorums(nodes: &Nodes) -> Result<(), Error> {
+    let Ok(coverage) = Coverage::of_transactions(&nodes.cluster, &nodes.schema) else { return Ok(()) };
+    coverage.check(&nodes.available()).map_err(|why| refusal(nodes, &why))
+}
+
 fn refusal(nodes: &Nodes, why: &str) -> Error {
     nodes.error(&format!("no backup was taken: {why}; {SALVAGE_ADVICE}"))
 }

@@ -83,6 +83,7 @@ pub(super) async fn run(args: &Args) -> Result<(), Error> {
         let requests = nodes.to_all(&mark);
         require(&mut nodes, requests).await?;
     }
+    advance_time(&mut nodes, &manifest).await?;
     if let Some(staged) = staged {
         install(&mut nodes, &staged, Bytes::default()).await?;
     }
@@ -98,13 +99,17 @@ pub(super) async fn run(args: &Args) -> Result<(), Error> {
     Ok(())
 }
 
-/// Fails unless every member is up, has a plausible clock, and has nothing that is not from this backup.
+/// Fails unless every member is up, can reach the backup's time, and has nothing that is not from this backup.
 async fn check_nodes(nodes: &Nodes, manifest: &Manifest) -> Result<(), String> {
+    let can_advance = nodes.version().await >= protocol::ClusterVersion::V3;
     let has_policy = nodes.policies().await.into_values().any(|signed| signed.is_some());
     for (node, _) in nodes.cluster.metadata.nodes() {
         let (id, found) = (node.0, nodes.descriptions.get(&node).ok_or("a restore needs every node")?);
-        if found.now.0.saturating_add(CLOCK_WAIT_MAX.0) <= manifest.point_us {
-            return Err(format!("the clock of node {id} is behind the backup's time, {}", date(manifest.point_us)));
+        if !can_advance && is_far_behind(found.now.0, manifest) {
+            let point = date(manifest.point_us);
+            return Err(format!(
+                "the clock of node {id} is behind the backup's time, {point}; correct it, or upgrade all nodes"
+            ));
         }
         if let Some(mark) = found.mark.filter(|mark| mark.backup != manifest.id) {
             return Err(format!("node {id} has data of backup {}; a restore needs a new cluster", mark.backup));
@@ -114,6 +119,32 @@ async fn check_nodes(nodes: &Nodes, manifest: &Manifest) -> Result<(), String> {
         return Err("the cluster has hardened tables; a restore needs a new cluster".to_owned());
     }
     Ok(())
+}
+
+fn is_far_behind(now_us: u64, manifest: &Manifest) -> bool {
+    now_us.saturating_add(CLOCK_WAIT_MAX.0) <= manifest.point_us
+}
+
+/// Raises the cluster time to the backup's point, unless it is about to get there by itself. The transaction that ends the
+/// restore has a later id, so the journals of a majority keep that time through a restart.
+async fn advance_time(nodes: &mut Nodes, manifest: &Manifest) -> Result<(), Error> {
+    if !nodes.descriptions.values().any(|of| is_far_behind(of.now.0, manifest)) {
+        return Ok(());
+    }
+    let point = date(manifest.point_us);
+    eprintln!(
+        "warning: the cluster time steps forward to the backup's, {point}, so that new writes replace restored ones; \
+         it then runs 5 % slow until the clocks have caught up"
+    );
+    let requests = nodes.to_all(&Request::Advance(manifest.id, protocol::Hlc(manifest.point_us)));
+    require(nodes, requests).await?;
+    let mut reporter = Reporter::new();
+    loop {
+        nodes.describe().await?;
+        let Some(late) = nodes.descriptions.values().find(|of| of.now.0 < manifest.point_us) else { return Ok(()) };
+        reporter.report(|| format!("waiting for the time of node {} to pass {point}", late.node.0));
+        sleep(POLL_PERIOD).await;
+    }
 }
 
 /// A node that was lost before a salvage may return with writes that the backup lacks. Another cluster id keeps it out.

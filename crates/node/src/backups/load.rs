@@ -9,17 +9,39 @@ use cluster::Proposal;
 use cql_server::{Answer, NewTxn};
 use cql_txn::roles::Catalog;
 use cql_txn::{REQUESTS_TABLE, Schema};
-use protocol::{Entry, Key, RowFormat, TxnKind};
+use protocol::{ClusterVersion, Entry, Hlc, Key, RowFormat, TxnKind};
 use quorum::hardened::Auditor;
 use std::collections::BTreeSet;
 use tokio::sync::oneshot;
 use tracing::info;
+
+/// The end of the year 9999. A later point would leave too little room for arithmetic on timestamps.
+const POINT_MAX: Hlc = Hlc(253_402_300_799_999_999);
 
 pub(super) async fn mark(host: &Host, mark: Mark) -> Result<(), String> {
     host.rows.checkpointer.flush_all().await.ok_or(STOPPING)?;
     let files = host.files.clone();
     off_thread(move || files.write_restore_mark(&mark).map_err(|error| format!("cannot store the progress: {error}")))
         .await
+}
+
+/// The cluster time never steps back, so only the restore that has marked this node may raise it.
+pub(super) async fn advance(host: &Host, id: BackupId, point: Hlc) -> Result<(), String> {
+    let files = host.files.clone();
+    let mark = off_thread(move || files.restore_mark().map_err(|error| error.to_string())).await?;
+    let clock = &host.backend.topology.clock;
+    if mark.is_none_or(|mark| mark.backup != id) {
+        return Err(format!("the node is not restoring backup {id}"));
+    }
+    if *host.backend.view.cluster_version.borrow() < ClusterVersion::V3 || clock.is_held() {
+        return Err("the node does not keep the cluster time yet".to_owned());
+    }
+    if point > POINT_MAX {
+        return Err("the backup's time is after the year 9999".to_owned());
+    }
+    clock.advance_to(point);
+    info!(point = point.0, "a restore has raised the logical clock to its backup's point");
+    Ok(())
 }
 
 /// The entries bypass consensus, so they are accepted only for tables that no client uses yet, or with signatures.

@@ -76,6 +76,7 @@ async fn serve(host: &Rc<Host>, request: Request) -> Result<Reply, String> {
             off_thread(move || pager().map(Reply::Page).map_err(|error| error.to_string())).await
         }
         Request::Mark(mark) => load::mark(host, mark).await.map(done),
+        Request::Advance(id, point) => load::advance(host, id, point).await.map(done),
         Request::Load(id, placement, stage, entries) => {
             load::load(host, (id, placement), stage, entries).await.map(done)
         }
