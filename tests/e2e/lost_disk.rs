@@ -182,7 +182,12 @@ async fn a_keyspace_with_two_replicas_survives_a_disk_that_is_lost_under_load() 
         });
     }
     processes.wait_until(|| acknowledged.lock().expect("not poisoned").len() >= 300).await;
+    let fourth = processes.prepare_joiner();
+    let replace = |processes: &Processes| processes.node_command(fourth, &["replace", "3", "4", "--no-wait"]);
     lose_disk(&mut processes, 2);
+    processes.wait_until(|| processes.listing().is_some_and(|listing| !listing.nodes[2].up)).await;
+    let refusal = replace(&processes).unwrap_err();
+    assert!(refusal.contains("run `accordd rebuild --node 3`"), "{refusal}");
     let output = Rebuild::start(&processes, 2, Vec::new()).ends_with(&processes, 0).await;
     assert!(output.contains("rebuilt node 3"), "{output}");
     writers.shutdown().await;
@@ -197,6 +202,7 @@ async fn a_keyspace_with_two_replicas_survives_a_disk_that_is_lost_under_load() 
     for id in 1_000_000..1_000_020 {
         run(&connection, &insert("k", id)).await;
     }
+    replace(&processes).unwrap();
 }
 
 #[tokio::test]

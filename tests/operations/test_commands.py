@@ -59,6 +59,14 @@ class CommandTest(OperationsTest):
         self.assert_fails(1, "node 1 already has the address .*; nothing was changed", *add, "2", "3")
         self.assertEqual(self.states(nodes), ["normal"])
 
+    def test_an_addition_says_what_it_waits_for(self) -> None:
+        nodes = Nodes(self.box, "cluster", 1).start()
+        entry = f'id = 2\npeer_addr = "{nodes.contact(8)}"\nclient_addr = "{nodes.contact(2)}"\n'
+        (self.box.dir / "cluster/new.toml").write_text(f'[cluster]\nid = "{nodes.id}"\n[[cluster.nodes]]\n{entry}')
+        self.box.run("keygen", "--config=cluster/new.toml", "--add=2")
+        adding = self.box.spawn("add.log", "node", "--config=cluster/new.toml", *nodes.contacts(), "add", "2")
+        self.box.await_output(adding, "add.log", "; it waits for node 2, which is down or unreachable")
+
     def test_a_removal_is_confirmed_on_a_terminal_after_its_checks(self) -> None:
         nodes = Nodes(self.box, "cluster", 5).start()
         remove = ("node", nodes.config, "remove", "--no-wait")

@@ -149,7 +149,7 @@ fn joining(config: Option<&Config>, node: NodeId, state: State) -> Result<Member
     let path = config.paths_of(node).identity_file;
     let identity = match config.security.mac {
         Mac::Off => Bytes::default(),
-        _ if !path.exists() => {
+        _ if path.try_exists().is_ok_and(|exists| !exists) => {
             return Err(Error::Config(format!(
                 "{} is missing; create it with `accordd keygen --config FILE --add {}`",
                 path.display(),

@@ -180,7 +180,9 @@ fn check_quorums(
             && 2 * up <= set.nodes.len()
         {
             return Err(format!(
-                "node {} is down, and part of keyspace {} has {up} of {} replicas up without it; start or rebuild the nodes that are down, or drop the keyspace; if a majority is lost for good, see `accordd backup salvage --help`",
+                "node {0} is down, and part of keyspace {1} has {up} of {2} replicas up without it; start the nodes that \
+                 are down, or drop the keyspace; if the disk of node {0} is lost, run `accordd rebuild --node {0}` for it, \
+                 start it, and try again; if a majority is lost for good, see `accordd backup salvage --help`",
                 gone.0,
                 keyspace.name,
                 set.nodes.len()

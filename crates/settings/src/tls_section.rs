@@ -114,7 +114,9 @@ impl Config {
         let loaded = self.tls.is_on().then(|| NodeTls::load(settings.clone())).transpose();
         loaded.map_err(|error| {
             let remedy = "; create it with `accordd keygen --config FILE --tls` or correct the path";
-            Error(format!("[tls] {error}{}", if settings.cert_file.exists() { "" } else { remedy }))
+            // A file in a directory that this user may not enter is not known to be missing.
+            let is_missing = settings.cert_file.try_exists().is_ok_and(|exists| !exists);
+            Error(format!("[tls] {error}{}", if is_missing { remedy } else { "" }))
         })
     }
 }

@@ -9,6 +9,7 @@ use protocol::NodeId;
 use quorum::Interceptor;
 use settings::{Config, Mac};
 use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -106,15 +107,20 @@ fn ring_from_files(config: &Config, id: NodeId, records: &mut BTreeMap<NodeId, B
 }
 
 fn read_text(path: &Path) -> Result<String, Error> {
-    settings::read_text(path).map_err(|error| {
-        if error.kind() == std::io::ErrorKind::InvalidData {
-            return Error::Config(format!("{}: {error}", path.display()));
+    settings::read_text(path).map_err(|error| unreadable(path, &error))
+}
+
+/// Only a missing file calls for new keys. The other nodes would not know a replacement of one that exists.
+fn unreadable(path: &Path, error: &io::Error) -> Error {
+    let remedy = match error.kind() {
+        ErrorKind::InvalidData => return Error::Config(format!("{}: {error}", path.display())),
+        ErrorKind::NotFound => "create the key files with `accordd keygen` or correct the path in [security]",
+        ErrorKind::PermissionDenied => {
+            "correct the owner or mode of the file and its directories, so that this user can read it"
         }
-        Error::Config(format!(
-            "{}: cannot be read: {error}; create the key files with `accordd keygen` or correct the path in [security]",
-            path.display()
-        ))
-    })
+        _ => "check the path in [security]",
+    };
+    Error::Config(format!("{}: cannot be read: {error}; {remedy}", path.display()))
 }
 
 /// Reads a secret key file and warns if other users can access it.
@@ -135,4 +141,19 @@ pub fn read_key<T>(path: &Path, parse: impl FnOnce(&str) -> Result<T, auth::Erro
 
 fn broken(path: &Path, error: &auth::Error) -> Error {
     Error::Config(format!("{}: {error}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_missing_key_file_calls_for_keygen() {
+        let said = |kind: ErrorKind| unreadable(Path::new("node-1.secret"), &kind.into()).to_string();
+        assert!(said(ErrorKind::NotFound).contains("keygen"));
+        assert!(said(ErrorKind::PermissionDenied).contains("owner or mode"));
+        for kind in [ErrorKind::PermissionDenied, ErrorKind::IsADirectory] {
+            assert!(!said(kind).contains("keygen"), "{kind:?}");
+        }
+    }
 }

@@ -178,7 +178,7 @@ fn new_nodes_that_get_a_policy_before_they_have_met_say_that_they_refill_and_soo
         script.start(node);
     }
     let wait = script.node(0).refill_wait().unwrap();
-    assert!(wait.starts_with("the node is refilling h.t and serves no reads of it; it waits for"), "{wait}");
+    assert!(wait.ends_with("serves no reads of it; it waits for the rows of node 1, node 2, node 3"), "{wait}");
     assert!(script.write_hardened(1));
     script.wait();
     assert!((0..4).all(|node| script.node(node).refill_wait().is_none()));
