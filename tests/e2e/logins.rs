@@ -1,9 +1,10 @@
 //! Logins on three processes: revocation, partitions, restarts, recovery and the audit log.
 
-use crate::e2e::cluster::processes::{Processes, WAIT_TIMEOUT};
+use crate::e2e::cluster::processes::{PROGRAM, Processes, WAIT_TIMEOUT};
 use client::{ConnectOptions, Connection, Consistency, Credentials, Error, ErrorCode, RequestOptions, Response};
 use settings::UnconfirmedRoles;
 use std::fs;
+use std::process::Command;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
@@ -122,6 +123,11 @@ async fn a_node_without_a_quorum_stops_trusting_its_roles_and_recovers() {
     (0..2).for_each(|index| processes.signal(index, "STOP"));
     await_error(&processes, &alice, local, Some(ErrorCode::Unavailable)).await;
     assert!(refusal(&processes, 2, ALICE).await.contains("cannot confirm that its roles are current"));
+    let status = || {
+        let arguments = ["status", "--user", ADMIN.0, "--password", ADMIN.1, "--config"];
+        String::from_utf8(Command::new(PROGRAM).args(arguments).arg(&processes.file).output().unwrap().stdout).unwrap()
+    };
+    processes.wait_until(|| status().contains("node 3 is refusing access")).await;
     (0..2).for_each(|index| processes.signal(index, "CONT"));
     await_error(&processes, &alice, WRITE, None).await;
 

@@ -87,7 +87,7 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
                 nodes = query(&mut targets);
             }
         }
-        if let Some(NodeStatus { id, reason: Some(reason), .. }) = nodes.iter().find(|node| node.refused)
+        if let Some(NodeStatus { id, reason: Some(reason), .. }) = nodes.iter().find(|node| node.refuses_role())
             && nodes.iter().all(|node| !node.up)
         {
             return Err(Error::Config(format!("status: node {id} refused access: {reason}")));

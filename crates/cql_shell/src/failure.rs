@@ -17,7 +17,8 @@ pub(crate) fn describe(statement: &Statement, source: Option<&str>, error: &Erro
         }
         None => format!("error: {}\n", clean(&error.to_string())),
     };
-    if error.class() == Class::Unknown {
+    let is_read = error.server().is_some_and(|server| server.code == ErrorCode::ReadTimeout);
+    if error.class() == Class::Unknown && !is_read {
         out.push_str("The outcome is unknown: the statement may have been applied, or may be applied later.\n");
         if let Some(id) = error.server().and_then(|server| server.payload.text(TXN_ID_KEY)) {
             let id = quoted(&clean(id));
@@ -55,6 +56,12 @@ mod tests {
         let text = describe(&statement(), None, &server(ErrorCode::WriteTimeout, "late", payload));
         assert!(text.starts_with("WriteTimeout (0x1100): late\nThe outcome is unknown"), "{text}");
         assert!(text.ends_with("WHERE txn_id = '[1,2,3]';\n"), "{text}");
+    }
+
+    #[test]
+    fn read_timeout_has_applied_nothing() {
+        let text = describe(&statement(), None, &server(ErrorCode::ReadTimeout, "late", Payload::default()));
+        assert_eq!(text, "ReadTimeout (0x1200): late\n");
     }
 
     #[test]

@@ -33,6 +33,12 @@ type Sample = (String, String, i64);
 /// What every release that lacks `accordd_build_info` in `accord.metrics` calls itself.
 const VERSION_WITHOUT_BUILD_INFO: &str = "0.1.0";
 
+/// The words with which every release refuses a login while no quorum confirms its roles.
+const ROLES_UNCONFIRMED: &str = "cannot confirm that its roles are current";
+
+/// Such a node holds a login for 3 s, which is the default timeout, before it says so.
+const LOGIN_SLACK: Duration = Duration::from_secs(1);
+
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 /// The status of one node.
@@ -81,6 +87,11 @@ impl NodeStatus {
     /// Whether the node counts towards quorums. A fenced node does not, until it has streamed its rows again.
     pub(super) fn votes(&self) -> bool {
         self.up && ["fenced", "rejoining"].iter().all(|state| self.reason != Some(not_normal(state)))
+    }
+
+    /// Whether the node has refused this command's role, which asking again cannot change.
+    pub(super) fn refuses_role(&self) -> bool {
+        self.refused && !self.reason.as_ref().is_some_and(|reason| reason.contains(ROLES_UNCONFIRMED))
     }
 
     /// Whether the node is short of space.
@@ -140,7 +151,7 @@ pub(super) async fn query(target: &mut Target, timeout: Duration) -> NodeStatus 
                 Some(client::Error::Server(error)) if error.code == ErrorCode::Unauthorized => {
                     (true, "; the role needs GRANT SELECT ON KEYSPACE accord")
                 }
-                _ => (false, ""),
+                _ => (error.to_string().contains(ROLES_UNCONFIRMED), ""),
             };
             NodeStatus { refused, reason: Some(format!("{error}{advice}")), ..nothing }
         }
@@ -151,8 +162,9 @@ pub(super) async fn query(target: &mut Target, timeout: Duration) -> NodeStatus 
 /// Takes the target's connection, or opens one.
 async fn connect(target: &mut Target, timeout: Duration) -> Result<Connection, client::Error> {
     let Security { credentials, tls } = target.security.clone();
+    let connect_timeout = if credentials.is_some() { timeout + LOGIN_SLACK } else { timeout };
     let options =
-        ConnectOptions { credentials, connect_timeout: timeout, request_timeout: timeout, ..ConnectOptions::default() };
+        ConnectOptions { credentials, connect_timeout, request_timeout: timeout, ..ConnectOptions::default() };
     let connected = match std::mem::take(&mut target.link) {
         Link::Open(connection) if connection.is_live() => Ok(connection),
         Link::Refused(error) => Err(error),

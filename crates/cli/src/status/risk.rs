@@ -19,13 +19,18 @@ pub(super) struct Risk {
 /// Combines an estimate from the ring with what the ready nodes report. Only those know the actual replicas, moves and
 /// hardened tables, but a released node reports nothing, and any node notices a failure later than this command.
 pub(super) fn risk(topology: &Topology, nodes: &[NodeStatus]) -> Risk {
-    let ids =
-        |has: fn(&NodeStatus) -> bool| nodes.iter().filter(|node| has(node)).map(|node| NodeId(node.id)).collect();
+    let ids = |has: fn(&NodeStatus) -> bool| -> NodeSet {
+        nodes.iter().filter(|node| has(node)).map(|node| NodeId(node.id)).collect()
+    };
     let voters: NodeSet = ids(NodeStatus::votes);
     let refusing: NodeSet = ids(NodeStatus::refuses_writes);
     let informed = nodes.iter().filter(|node| node.up).min_by_key(|node| !node.ready);
     let factors = informed.map_or(&[][..], |node| &node.factors);
-    let Tolerance { mut is_stopped, mut critical } = estimate(topology, factors, &voters.without(&refusing));
+    let able = voters.without(&refusing);
+    let Tolerance { mut is_stopped, mut critical } = estimate(topology, factors, &able);
+    // A keyspace whose move has not begun lacks the replicas that its factor suggests.
+    let unable = ids(|_| true).without(&able);
+    is_stopped &= !nodes.iter().any(|node| node.ready && has_noticed(node, &unable));
     for node in nodes.iter().filter(|node| node.ready) {
         is_stopped |= node.problems.iter().any(|problem| problem.is(Condition::PartitionsUnavailable));
         critical = critical.union(&node.critical.iter().copied().map(NodeId).collect());
@@ -50,6 +55,14 @@ pub(super) fn risk(topology: &Topology, nodes: &[NodeStatus]) -> Risk {
     Risk { is_stopped, next, text }
 }
 
+/// Whether the verdict of `node` takes the failure of all `unable` nodes into account. A released node's never does.
+fn has_noticed(node: &NodeStatus, unable: &NodeSet) -> bool {
+    let conditions = [Condition::NodeDown, Condition::NodeFenced, Condition::NodeRefusing];
+    let failures = node.problems.iter().filter(|problem| conditions.iter().any(|condition| problem.is(*condition)));
+    let noticed: NodeSet = failures.filter_map(|problem| problem.node.map(NodeId)).collect();
+    !unable.is_empty() && unable.without(&noticed).is_empty()
+}
+
 /// Evaluates the keyspaces' replication `factors`, or the largest possible one if there are none.
 fn estimate(topology: &Topology, factors: &[usize], able: &NodeSet) -> Tolerance {
     let largest = topology.nodes().len().min(protocol::GROUP_MAX);
@@ -72,6 +85,7 @@ fn either(nodes: &[u32]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::status::problems::Problem;
     use protocol::Epoch;
 
     fn of(count: u32, up: &[u32]) -> Risk {
@@ -109,6 +123,28 @@ mod tests {
     #[test]
     fn the_nodes_add_what_the_ring_does_not_show() {
         assert_eq!(after(5, |node| node.critical = vec![2, 1]).text, "losing node 1 or 2 stops writes");
+    }
+
+    #[test]
+    fn a_node_that_has_noticed_the_failure_knows_better_than_the_factors() {
+        let is_stopped = |conditions: &[Condition]| {
+            let problem = |condition: &Condition| Problem {
+                condition: condition.name().to_owned(),
+                level: condition.level().name().to_owned(),
+                node: Some(3),
+                detail: String::new(),
+            };
+            let risk = after(3, |node| {
+                node.up = node.id != 3;
+                node.ready = node.up;
+                node.factors = vec![2];
+                node.problems = conditions.iter().map(problem).collect();
+            });
+            risk.is_stopped
+        };
+        assert!(is_stopped(&[]));
+        assert!(!is_stopped(&[Condition::NodeDown]));
+        assert!(is_stopped(&[Condition::NodeDown, Condition::PartitionsUnavailable]));
     }
 
     #[test]

@@ -58,7 +58,8 @@ impl ClusterView {
     /// Whether a schema refresh can succeed. Just after startup this is assumed, because peers may be about to connect.
     pub(crate) fn may_find_out(&self) -> bool {
         let is_known = || self.has_quorum() && !self.is_unadmitted.load(Ordering::Relaxed);
-        self.began.elapsed() < PEER_WAIT || is_known()
+        // A node whose journal is ahead of the cluster time runs no transaction, and tells its clients that instead.
+        self.time.refusal().is_none() && (self.began.elapsed() < PEER_WAIT || is_known())
     }
 
     fn has_quorum(&self) -> bool {

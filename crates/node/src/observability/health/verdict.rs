@@ -230,6 +230,10 @@ impl Verdict {
         if is_gc_stalled {
             let awaited = facts.down.union(&facts.behind).union(&facts.refusing).without(&facts.fenced);
             let cause = match awaited.is_empty() {
+                true if !facts.fenced.is_empty() => format!(
+                    "it has waited for {}, and should resume shortly after the fencing; if not, query accord.transactions",
+                    names(&facts.fenced)
+                ),
                 true => "compare the clocks, and query accord.transactions for an old transaction".to_owned(),
                 false => format!("it waits for {}", names(&awaited)),
             };
@@ -376,6 +380,8 @@ mod tests {
         assert_eq!((verdict.level(), verdict.problems.len()), (Level::Degraded, 4));
         assert!(verdict.problems[1].detail.ends_with("600 s behind, so journals grow: it waits for node 3"));
         assert!(verdict.problems[2].detail.ends_with("garbage collection must resume"));
+        let verdict = Verdict::of(&Facts { fenced: third(), ..facts });
+        assert!(verdict.problems[2].detail.contains("it has waited for node 3"), "{verdict:?}");
     }
 
     #[test]
