@@ -25,7 +25,8 @@ pub use waiting::Waiting;
 use crate::CoordinatorConfig;
 use protocol::message::Message;
 use protocol::{
-    ClusterVersion, Effects, Hlc, Hooks, Micros, Mutant, NodeId, NodeSet, Now, Range, Semantics, Shard, Topology,
+    ClusterVersion, Effects, Hlc, Hooks, Micros, Mutant, NodeClock, NodeId, NodeSet, Now, Range, Semantics, Shard,
+    Topology,
 };
 use refill::Refill;
 use std::collections::BTreeMap;
@@ -51,7 +52,7 @@ pub struct Restored {
 pub struct Rebuilt {
     /// The initial watermarks.
     pub restored: Vec<Restored>,
-    /// The first clock reservation. It covers the ids of the lost journal, and the ballots of the rebuild.
+    /// The first clock reservation. It covers the ids of the lost journal, and those of the rebuild's requests.
     pub reserved: Hlc,
     /// The admission watermark of all restored shards. The rebuild may have invalidated a transaction below it.
     pub reject_before: Hlc,
@@ -65,12 +66,14 @@ pub struct Rebuild<H> {
     semantics: Arc<dyn Semantics>,
     hooks: H,
     nonce: u32,
+    /// Issues the ballots of all attempts.
+    ballots: NodeClock,
     /// The newest version that each connected peer supports.
     peers: BTreeMap<NodeId, ClusterVersion>,
     survey: Survey,
     /// Present once the bound is known.
     refill: Option<Refill<H>>,
-    /// The highest timestamp that an earlier attempt has used.
+    /// The highest request id that an earlier attempt has used.
     issued: Hlc,
     /// The admission watermark that the refills with earlier bounds need.
     reject_before: Hlc,
@@ -78,10 +81,12 @@ pub struct Rebuild<H> {
 }
 
 impl<H: Hooks> Rebuild<H> {
-    /// Starts a rebuild. `nonce` is a random number, which keeps its requests apart from those of earlier processes.
+    /// Starts a rebuild. `nonce` is a random number, which keeps its requests and ballots apart from those of earlier
+    /// processes.
     pub fn new(config: CoordinatorConfig, semantics: Arc<dyn Semantics>, hooks: H, nonce: u32) -> Self {
         let survey = Survey::new(config.clone(), nonce);
         Self {
+            ballots: NodeClock::for_rebuild(config.node, nonce),
             config,
             semantics,
             hooks,
@@ -142,7 +147,7 @@ impl<H: Hooks> Rebuild<H> {
         if is_syncing {
             refill.sync(now.mono, self.survey.slowest().1);
         }
-        refill.turn(now.mono, &self.peers, out);
+        refill.turn(now.mono, &self.ballots, &self.peers, out);
     }
 
     /// Whether the other nodes have done their part. The copy may take hours, in which their counts keep growing.

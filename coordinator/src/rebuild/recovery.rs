@@ -5,8 +5,9 @@
 //! contains them too. In the transaction's other shards the lost node counts as failed, which the protocol tolerates.
 //! This module runs the ordinary recovery on a topology that says so.
 //!
-//! A ballot of the lost process, or of an earlier attempt, has a proposal only if a quorum promised it. The status check
-//! that precedes a recovery finds that promise, so the ballots need no durable reservation.
+//! Its ballots come from [`NodeClock::for_rebuild`], so neither the node nor another rebuild issues them. Should two
+//! rebuilds draw the same number, a ballot of the first has a proposal only if a quorum promised it. The status check that
+//! precedes a recovery finds that promise, and the second rebuild outbids it.
 //!
 //! A transaction above the bound never had the node's vote, so its fast path is ruled out and it is invalidated. That
 //! counts as the node's vote against it, so the rebuilt node must reject these ids: see [`Recovery::reject_before`].

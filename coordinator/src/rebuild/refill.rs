@@ -21,7 +21,7 @@ pub(super) struct Refill<H> {
     /// See [`CoordinatorConfig::sync_point_lag`].
     lag: Micros,
     max_clock_skew: Micros,
-    /// It needs no durable reservation: see `recovery.rs` for the ballots, and ids only identify requests.
+    /// It needs no durable reservation, because its ids only identify requests.
     clock: NodeClock,
     /// Runs the sync points.
     coordinator: Coordinator<H>,
@@ -127,11 +127,17 @@ impl<H: Hooks> Refill<H> {
     }
 
     /// Sends the next requests.
-    pub(super) fn turn(&mut self, now: Micros, peers: &BTreeMap<NodeId, ClusterVersion>, out: &mut Effects) {
+    pub(super) fn turn(
+        &mut self,
+        now: Micros,
+        ballots: &NodeClock,
+        peers: &BTreeMap<NodeId, ClusterVersion>,
+        out: &mut Effects,
+    ) {
         let now = without_wall(now);
         let mut effects = Effects::default();
         self.coordinator.turn(now, &self.clock, std::mem::take(&mut self.inbox), &mut effects);
-        self.recovery.turn(now, &self.clock, &mut effects);
+        self.recovery.turn(now, ballots, &mut effects);
         for effect in effects.drain() {
             match effect {
                 Effect::Send { mut to, message } => {
@@ -152,14 +158,14 @@ impl<H: Hooks> Refill<H> {
         self.bound
     }
 
-    /// Skips the ballots of earlier attempts, unless they are so far ahead that the node could not start above them.
+    /// Skips the request ids of earlier attempts, unless they are too far ahead for this attempt to reach them.
     pub(super) fn resume_above(&self, issued: Hlc) {
         if issued.0 <= self.bound.0 + self.max_clock_skew.0 {
             self.clock.hear(issued);
         }
     }
 
-    /// The highest timestamp that the rebuild has used.
+    /// The highest id that the rebuild has used.
     pub(super) fn reserved(&self) -> Hlc {
         let reserved = self.clock.last();
         invariant!(reserved >= self.bound, "a rebuilt node never issues an id of its lost journal again");

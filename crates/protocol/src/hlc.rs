@@ -26,6 +26,9 @@ const WORKER_LEAD_MAX: u64 = 10_000;
 /// The flags of the timestamps that a clock with several workers witnesses. No transaction id has them.
 const WITNESSED: u8 = 0x0e;
 
+/// The flags of the ballots of a rebuild. Those of a running node have none.
+const REBUILDING: u8 = 1;
+
 /// The clock of one node, shared by its stores and coordinators and handed to each turn. It is thread-safe.
 ///
 /// Every value it issues is unique on the node, and with the node id unique in the cluster. Ids and ballots leave the node without
@@ -37,6 +40,8 @@ pub struct NodeClock {
     epoch: Epoch,
     shared: Arc<ClockState>,
     worker: Option<WorkerSequence>,
+    /// Identifies the process if it rebuilds the node; see [`Self::for_rebuild`].
+    rebuild: Option<u32>,
 }
 
 #[derive(Debug)]
@@ -45,6 +50,8 @@ struct ClockState {
     reserved: AtomicU64,
     wanted: AtomicU64,
     is_held: AtomicBool,
+    /// The monotonic time of the last [`NodeClock::keep_pace`].
+    paced_at: AtomicU64,
 }
 
 /// Issues the ids and ballots that equal `index` modulo `count`. They do not advance the other workers, because each
@@ -54,6 +61,8 @@ struct WorkerSequence {
     index: u64,
     count: u64,
     last: AtomicU64,
+    /// The highest wall time at which this worker has issued a value.
+    wall: AtomicU64,
 }
 
 impl NodeClock {
@@ -66,16 +75,27 @@ impl NodeClock {
             reserved: AtomicU64::new(0),
             wanted: AtomicU64::new(0),
             is_held: AtomicBool::new(false),
+            paced_at: AtomicU64::new(0),
         };
-        Self { node, epoch, shared: Arc::new(shared), worker: None }
+        Self { node, epoch, shared: Arc::new(shared), worker: None, rebuild: None }
+    }
+
+    /// A clock that issues only ballots, for a process that rebuilds `node` and so has no journal to reserve them in.
+    ///
+    /// Such a ballot is no time. Its epoch counts the ballots of the process, its clock value is the random `process`,
+    /// and its flags set it apart from every ballot that the node has issued or will issue.
+    pub fn for_rebuild(node: NodeId, process: u32) -> Self {
+        Self { rebuild: Some(process), ..Self::new(node, Epoch(1), Hlc(0)) }
     }
 
     /// Divides the clock among `count` workers, so that an id tells which of them issued it.
     pub fn per_worker(self, count: usize) -> Vec<Self> {
-        let Self { node, epoch, shared, .. } = self;
+        let Self { node, epoch, shared, rebuild, .. } = self;
         let count = count as u64;
-        let worker = |index| (count > 1).then(|| WorkerSequence { index, count, last: AtomicU64::new(0) });
-        (0..count).map(|index| Self { node, epoch, shared: Arc::clone(&shared), worker: worker(index) }).collect()
+        let sequence = |index| WorkerSequence { index, count, last: AtomicU64::new(0), wall: AtomicU64::new(0) };
+        let worker = |index| (count > 1).then(|| sequence(index));
+        let clock = |index| Self { node, epoch, shared: Arc::clone(&shared), worker: worker(index), rebuild };
+        (0..count).map(clock).collect()
     }
 
     /// The one of `count` workers that issued `id`, if this node did.
@@ -157,12 +177,38 @@ impl NodeClock {
     /// Whether the reservation has enough values left for all ids and ballots of one turn.
     pub fn can_issue(&self, now: Now) -> bool {
         let reserved = self.shared.reserved.load(Ordering::Relaxed);
-        let limit = (reserved + SLACK / 2).min(self.read(now).0 + WORKER_LEAD_MAX);
-        self.next(now, self.issued().load(Ordering::Relaxed)).is_some_and(|next| next <= limit)
+        let next = self.next(now, self.issued().load(Ordering::Relaxed));
+        let Some(next) = next.filter(|next| *next <= reserved + SLACK / 2) else { return false };
+        let is_in_reach = || next <= self.read(now).0 + WORKER_LEAD_MAX;
+        if !is_in_reach() {
+            self.keep_pace(now);
+        }
+        is_in_reach()
+    }
+
+    /// Advances the node's clock for a worker that has used up its lead, if the wall clock does not.
+    ///
+    /// After a restart, a peer's timestamp or a step back of the wall clock, the node's clock is ahead and stands still.
+    /// It then advances at half speed, so that the workers go on and the wall clock still catches up.
+    #[cold]
+    fn keep_pace(&self, now: Now) {
+        let Some(worker) = &self.worker else { return };
+        self.shared.last.fetch_max(worker.wall.load(Ordering::Relaxed), Ordering::Relaxed);
+        let last = self.last().0;
+        if last > now.wall.0 {
+            let elapsed = now.mono.0.saturating_sub(self.shared.paced_at.fetch_max(now.mono.0, Ordering::Relaxed));
+            let paced = (last + elapsed / 2).min(worker.last.load(Ordering::Relaxed));
+            self.shared.last.fetch_max(paced, Ordering::Relaxed);
+        }
     }
 
     fn issue(&self, now: Now) -> Option<Hlc> {
         let hlc = advance(self.issued(), |issued| self.next(now, issued))?;
+        if let Some(worker) = &self.worker {
+            // Only the worker's own thread writes it.
+            let wall = worker.wall.load(Ordering::Relaxed).max(now.wall.0.min(hlc.0));
+            worker.wall.store(wall, Ordering::Relaxed);
+        }
         paranoid!(
             self.worker.as_ref().is_none_or(|worker| hlc.0 % worker.count == worker.index),
             "replies are routed by the id, so it must identify its worker"
@@ -183,6 +229,12 @@ impl NodeClock {
         let rival = above.as_timestamp();
         if rival.epoch() == Timestamp::MAX.epoch() {
             return None;
+        }
+        if let Some(process) = self.rebuild {
+            let next = |last: u64| Some(last.max(rival.epoch().0) + 1).filter(|next| *next < Timestamp::MAX.epoch().0);
+            let Hlc(count) = advance(&self.shared.last, next)?;
+            let timestamp = Timestamp::new(Epoch(count), Hlc(process.into()), REBUILDING, self.node);
+            return Some(Ballot::from_timestamp(timestamp));
         }
         if rival.hlc().0 <= self.shared.reserved.load(Ordering::Relaxed) {
             self.hear(rival.hlc());

@@ -364,7 +364,8 @@ impl Ballot {
         Self(Timestamp::new(epoch, hlc, 0, node))
     }
 
-    pub(crate) const fn from_timestamp(timestamp: Timestamp) -> Self {
+    /// The inverse of [`Self::as_timestamp`].
+    pub const fn from_timestamp(timestamp: Timestamp) -> Self {
         Self(timestamp)
     }
 

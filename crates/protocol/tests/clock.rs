@@ -109,3 +109,40 @@ fn a_worker_waits_instead_of_running_ahead_of_the_node() {
     assert!(last.hlc().0 <= wall + 10_000, "{last}");
     assert!(workers[6].can_issue(now(wall)) && workers[5].can_issue(now(wall + 100)));
 }
+
+#[test]
+fn the_ballots_of_a_rebuild_differ_from_those_of_its_node_and_of_other_rebuilds() {
+    let now = Now::default();
+    let node = NodeClock::new(NodeId(1), Epoch(1), Hlc(6));
+    node.reserved(Hlc(1_000_000));
+    let clocks = [node, NodeClock::for_rebuild(NodeId(1), 7), NodeClock::for_rebuild(NodeId(1), 8)];
+    let mut issued = std::collections::BTreeSet::new();
+    for rival in [Ballot::ZERO, Ballot::ZERO, Ballot::new(Epoch(9), Hlc(1 << 60), NodeId(2)), Ballot::ZERO] {
+        for clock in &clocks {
+            let ballot = clock.ballot(now, rival).expect("a ballot");
+            assert!(ballot > rival && issued.insert(ballot), "{ballot:?} after {issued:?}");
+        }
+    }
+    assert_eq!(clocks[1].ballot(now, Ballot::MAX), None);
+}
+
+#[test]
+fn a_worker_goes_on_at_half_speed_while_the_wall_clock_is_behind() {
+    let start = 10_000_000;
+    for has_restarted in [false, true] {
+        let resume_at = Hlc(if has_restarted { start } else { 0 });
+        let workers = NodeClock::new(NodeId(1), Epoch(1), resume_at).per_worker(64);
+        workers[0].reserved(workers[0].reservation_due(now(start)).expect("due at once"));
+        let last_id_at = |now: Now| {
+            let issue = || workers[5].can_issue(now).then(|| workers[5].txn_id(now, TxnShape::default())).flatten();
+            std::iter::from_fn(issue).last().expect("the worker issues ids").hlc().0
+        };
+        if !has_restarted {
+            last_id_at(Now { mono: Micros(0), wall: Micros(start) });
+        }
+        for elapsed in (1..=200).map(|millis| millis * 1000) {
+            let last = last_id_at(Now { mono: Micros(elapsed), wall: Micros(start - 2_000_000 + elapsed) });
+            assert!(last <= start + 10_000 + elapsed / 2, "{last} after {elapsed}");
+        }
+    }
+}
