@@ -152,6 +152,20 @@ impl<H: Hooks> CommandStore<H> {
         }
     }
 
+    /// Restores the entries of an invalidation, through which garbage collection finds it. A move does not wait for
+    /// an id that was only invalidated, so its record can outlast the loss and the return of its keys.
+    fn index_invalidation(&mut self, turn: &mut Turn<'_>, id: TxnId) {
+        if self.known(id).status() != Status::Invalidated {
+            return;
+        }
+        let keys = self.keys_of(id);
+        if !keys.iter().any(|key| self.keys.get(key).is_some_and(|cfk| cfk.get(id).is_some())) {
+            for key in keys {
+                self.index_at(turn, id, &key);
+            }
+        }
+    }
+
     pub(super) fn on_loaded(&mut self, turn: &mut Turn<'_>, id: TxnId, mut command: Command) {
         self.restore_durability(id, &mut command);
         let held = self.loading.held.remove(&id).unwrap_or_default();
@@ -167,6 +181,9 @@ impl<H: Hooks> CommandStore<H> {
         // A command created during the load is newer than the loaded one, and is evicted only once it is finished.
         let is_reloaded = !self.commands.contains_key(&id);
         self.commands.entry(id).or_insert_with(|| Tracked { command, is_scheduled: true, ..Tracked::default() });
+        if is_reloaded {
+            self.index_invalidation(turn, id);
+        }
         for input in held {
             self.take(turn, input);
         }
