@@ -41,6 +41,25 @@ impl Slices {
         stores.dedup();
         stores
     }
+
+    /// The one of `workers` that runs `store`. The first has token 0, which is that of the schema, the roles and the
+    /// metadata.
+    pub fn worker_of(&self, store: StoreId, workers: usize) -> usize {
+        let first = self.store_of(RoutingKey { group: 0, token: Token(0) });
+        usize::from((store.0 + self.count - first.0) % self.count) % workers
+    }
+
+    /// The one of `workers` that coordinates a transaction on `keys`: that of its first key, so that the transactions
+    /// of a busy key meet in one admission queue.
+    pub fn home_of(&self, keys: &[Key], workers: usize) -> usize {
+        let Some(key) = keys.first() else { return 0 };
+        if usize::from(self.count) < workers {
+            // Some workers have no store, and should still coordinate their share.
+            key.routing.token.0.cast_unsigned() as usize % workers
+        } else {
+            self.worker_of(self.store_of(key.routing), workers)
+        }
+    }
 }
 
 #[cfg(test)]

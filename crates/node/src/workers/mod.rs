@@ -26,7 +26,7 @@ use command_store::Slices;
 use command_store::actor::{CommandStoreActor, QueuedBatches};
 use coordinator::actor::CoordinatorActor;
 use protocol::message::Message;
-use protocol::{Key, NodeId, RoutingKey, StoreId, Token, Topology};
+use protocol::{Key, NodeId, StoreId, Topology};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, RwLock};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
@@ -107,23 +107,14 @@ impl Workers {
         (Arc::new(workers), mailboxes)
     }
 
-    /// The worker that runs `store`. The first has token 0, which is that of the schema, the roles and the metadata.
+    /// The worker that runs `store`.
     pub(crate) fn worker_of(&self, store: StoreId) -> usize {
-        let first = self.slices.store_of(RoutingKey { group: 0, token: Token(0) });
-        let count = self.slices.count();
-        usize::from((store.0 + count - first.0) % count) % self.handles.len()
+        self.slices.worker_of(store, self.handles.len())
     }
 
-    /// The worker that coordinates a transaction on `keys`: that of its first key, so that the transactions of a busy
-    /// key meet in one admission queue.
+    /// The worker that coordinates a transaction on `keys`.
     pub(crate) fn home_of(&self, keys: &[Key]) -> usize {
-        let Some(key) = keys.first() else { return 0 };
-        if usize::from(self.slices.count()) < self.handles.len() {
-            // Some workers have no store, and should still coordinate their share.
-            key.routing.token.0.cast_unsigned() as usize % self.handles.len()
-        } else {
-            self.worker_of(self.slices.store_of(key.routing))
-        }
+        self.slices.home_of(keys, self.handles.len())
     }
 
     /// The sum of the workers' counters.
