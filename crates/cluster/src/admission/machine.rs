@@ -76,6 +76,8 @@ pub enum Input<'a> {
     Adopted(Epoch, &'a NodeSet),
     /// The journal is being rebuilt, and has this id from now on; see `journal_id.rs`.
     Rebuilding(Hlc),
+    /// The journal takes its timestamps from the cluster time from now on.
+    Steered,
 }
 
 /// The result of one step.
@@ -149,6 +151,7 @@ impl NodeAdmission {
             }
             Input::Verdicts { links, waited } => self.join(links, waited),
             Input::Adopted(epoch, members) => self.adopt(epoch, members),
+            Input::Steered => self.metadata.is_steered |= self.metadata.active >= ClusterVersion::V3,
             Input::Rebuilding(Hlc(journal)) => {
                 self.metadata.own = Some(Introduction { journal, is_admitted: true, is_rebuilt: true, clock: 0 });
             }

@@ -28,6 +28,8 @@ pub struct NodeMetadata {
     pub watermarks: BTreeMap<NodeId, RunPosition>,
     /// The epoch under which the journal was last written, or 1. The stored metadata must not be older.
     pub epoch: u64,
+    /// Whether the journal takes its timestamps from the cluster time; see [`crate::time::Timekeeper::steers`].
+    pub is_steered: bool,
 }
 
 impl Default for NodeMetadata {
@@ -43,6 +45,7 @@ impl Default for NodeMetadata {
             runs: Vec::new(),
             watermarks: BTreeMap::new(),
             epoch: 1,
+            is_steered: false,
         }
     }
 }

@@ -112,6 +112,8 @@ pub struct Timekeeper<H> {
     hooks: H,
     state: State,
     offsets: Offsets,
+    /// Until the time is set: the offset that it had reached according to the journal, if that was steered.
+    reached: Option<i64>,
     /// At most one for each node that has been a peer in this run.
     samples: BTreeMap<NodeId, Sample>,
     ticked_at: Micros,
@@ -125,14 +127,17 @@ pub struct Timekeeper<H> {
 }
 
 impl<H: Hooks> Timekeeper<H> {
-    /// Starts from the replayed `clock`, and holds it until the time is known.
-    pub fn new(config: Config, hooks: H, system: Now, clock: &NodeClock) -> Self {
+    /// Starts from the replayed `clock`, and holds it until the time is known. `is_steered` tells whether the journal has
+    /// recorded [`Self::steers`].
+    pub fn new(config: Config, hooks: H, system: Now, clock: &NodeClock, is_steered: bool) -> Self {
         clock.hold();
+        let journal = offset_of(floor_of(clock), system.mono);
         Self {
             config,
             hooks,
             state: State::Waiting,
-            offsets: Offsets { time: Some(offset_of(floor_of(clock), system.mono)), calendar: None },
+            offsets: Offsets { time: Some(journal), calendar: None },
+            reached: is_steered.then_some(journal),
             samples: BTreeMap::new(),
             ticked_at: system.mono,
             first_probe_at: None,
@@ -156,6 +161,12 @@ impl<H: Hooks> Timekeeper<H> {
     /// Whether a majority's system clocks have confirmed the time.
     pub fn is_confirmed(&self) -> bool {
         self.state == State::Confirmed
+    }
+
+    /// Whether the cluster time has passed all that `clock` was given earlier, so that only it moves the clock from here
+    /// on. The host records that in the journal before the next reservation.
+    pub fn steers(&self, system: Now, clock: &NodeClock) -> bool {
+        self.is_set() && floor_of(clock) <= self.offsets.now(system).wall.0
     }
 
     /// Steers the time, and returns a probe to send to all peers if one is due. Call it several times per interval, once
@@ -306,7 +317,8 @@ impl<H: Hooks> Timekeeper<H> {
         } else if self.offsets.time >= Some(offset) {
             return;
         }
-        self.offsets.time = Some(offset);
+        self.offsets.time = self.reached.max(Some(offset));
+        self.reached = None;
         // Otherwise ids would continue from the old time until the next reservation is durable.
         clock.advance_to(Hlc(self.offsets.now(system).wall.0));
     }

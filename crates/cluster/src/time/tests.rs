@@ -15,17 +15,18 @@ struct Node {
     error: i64,
     /// The reservation in its journal.
     reserved: Hlc,
+    is_steered: bool,
     started_at: i64,
     is_up: bool,
 }
 
 impl Node {
-    fn start(index: usize, elapsed: i64, error: i64, reserved: Hlc) -> Self {
+    fn start(index: usize, elapsed: i64, error: i64, reserved: Hlc, is_steered: bool) -> Self {
         let node = NodeId(index as u32 + 1);
         let config = Config { node, max_clock_skew: Micros::from_secs(10), interval: Micros::from_millis(500) };
         let clock = NodeClock::new(node, Epoch(1), reserved);
-        let keeper = Timekeeper::new(config, NoHooks, Now::default(), &clock);
-        Self { keeper, clock, error, reserved, started_at: elapsed, is_up: true }
+        let keeper = Timekeeper::new(config, NoHooks, Now::default(), &clock, is_steered);
+        Self { keeper, clock, error, reserved, is_steered, started_at: elapsed, is_up: true }
     }
 
     fn system(&self, elapsed: i64) -> Now {
@@ -43,7 +44,7 @@ impl Nodes {
     /// For each node, the error of its system clock and the lead of its journal.
     fn new(leads: &[(i64, i64)]) -> Self {
         let node = |(index, (error, journal)): (usize, &(i64, i64))| {
-            Node::start(index, 0, *error, Hlc((START + journal) as u64))
+            Node::start(index, 0, *error, Hlc((START + journal) as u64), false)
         };
         Self { nodes: leads.iter().enumerate().map(node).collect(), elapsed: 0, version: ClusterVersion::V3 }
     }
@@ -56,7 +57,7 @@ impl Nodes {
 
     fn restart(&mut self, index: usize) {
         let old = &self.nodes[index];
-        self.nodes[index] = Node::start(index, self.elapsed, old.error, old.reserved);
+        self.nodes[index] = Node::start(index, self.elapsed, old.error, old.reserved, old.is_steered);
     }
 
     fn shift_all(&mut self, error: i64) {
@@ -84,6 +85,7 @@ impl Nodes {
         let system = node.system(self.elapsed);
         let probe = node.keeper.tick(system, &node.clock, self.version, &voters);
         if let Some(upto) = node.clock.reservation_due(node.keeper.offsets().now(system)) {
+            node.is_steered |= node.keeper.steers(system, &node.clock);
             node.reserved = upto;
             node.clock.reserved(upto);
         }
@@ -223,6 +225,24 @@ fn one_journal_in_the_future_raises_no_time_even_if_its_node_starts_first() {
     }
     assert_eq!((nodes.times(), nodes.ready()), (vec![0; 3], vec![false, true, true]));
     assert!(nodes.nodes[0].keeper.status().refusal().is_some_and(|why| why.contains("accordd rebuild")));
+    nodes.restart(0);
+    nodes.run(5);
+    assert_eq!(nodes.times(), [0; 3], "running beside the cluster time does not make the journal steered");
+}
+
+#[test]
+fn the_only_journal_that_has_reserved_the_cluster_time_raises_it_after_a_jump_back() {
+    let mut nodes = Nodes::running(3);
+    for node in &mut nodes.nodes[1..] {
+        node.reserved = Hlc(0);
+    }
+    nodes.shift_all(-DAY);
+    for index in 0..3 {
+        nodes.restart(index);
+    }
+    nodes.run(2);
+    assert_eq!((nodes.ready(), nodes.calendars()), (vec![true; 3], vec![-86_400; 3]));
+    assert!(nodes.times().iter().all(|lead| (-3..=0).contains(lead)), "{:?}", nodes.times());
 }
 
 #[test]

@@ -67,13 +67,19 @@ impl Steering {
 
 impl Clock {
     /// Holds the node's replayed logical `clock`. If this clock is steered, [`keep_time`] releases it.
-    pub(crate) fn steer(&self, clock: &Arc<NodeClock>, max_clock_skew: Micros) {
+    pub(crate) fn steer(&self, clock: &Arc<NodeClock>, max_clock_skew: Micros, is_steered: bool) {
         let config = Config { node: clock.node(), max_clock_skew, interval: PROBE_INTERVAL };
-        let keeper = Timekeeper::new(config, NoHooks, self.system(), clock);
+        let keeper = Timekeeper::new(config, NoHooks, self.system(), clock, is_steered);
         if let Some(steering) = self.steering {
             steering.publish(&keeper);
             *lock(&steering.keeper) = Some((keeper, Arc::clone(clock)));
         }
+    }
+
+    /// See [`Timekeeper::steers`].
+    pub(crate) fn steers(&self) -> bool {
+        let Some(steering) = self.steering else { return false };
+        lock(&steering.keeper).as_ref().is_some_and(|(keeper, clock)| keeper.steers(self.system(), clock))
     }
 
     /// Takes a peer's clock message on any thread, and returns the reply.

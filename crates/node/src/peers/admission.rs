@@ -120,6 +120,11 @@ impl Admission {
         self.give(Input::Adopted(cluster.epoch(), &members))
     }
 
+    /// Records that the journal takes its timestamps from the cluster time. Fails if the journal has failed.
+    pub(crate) fn mark_steered(&self) -> Result<(), String> {
+        self.give(Input::Steered)
+    }
+
     /// The states of the links to the peers that have tokens.
     fn witness_links(&self) -> Vec<LinkState> {
         let Some(network) = self.network.get() else { return Vec::new() };

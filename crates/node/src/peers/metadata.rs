@@ -13,9 +13,11 @@
 //! 6, 19 zeros           | this node's runs: id u64, start position u64 per run
 //! 7, 19 zeros           | watermarks: node u32, run u64, position u64 per peer
 //! 8, 19 zeros           | the epoch of the cluster's metadata: u64
+//! 9, 19 zeros           | nothing; the journal takes its timestamps from the cluster time
 //! ```
 //!
-//! Types 5 to 8 are written only once cluster version 2 is required, because older builds refuse unknown types.
+//! Types 5 to 8 are written only once cluster version 2 is required, and type 9 once version 3 is active, because
+//! older builds refuse unknown types.
 
 use cluster::admission::NodeMetadata;
 use journal::{Batch, Error, Kind, RecordId, Replayed};
@@ -32,6 +34,7 @@ const CLUSTER_VERSION: u8 = 5;
 const RUNS: u8 = 6;
 const WATERMARKS: u8 = 7;
 const EPOCH: u8 = 8;
+const STEERED: u8 = 9;
 
 /// Applies a replayed `NODE_META` record. Fails if its version, type or contents are unknown to this build.
 pub(crate) fn replay(metadata: &mut NodeMetadata, record: &Replayed) -> Result<(), String> {
@@ -64,6 +67,7 @@ fn decode(metadata: &mut NodeMetadata, [kind, .., a, b, c, d]: RecordId, payload
             metadata.active = cluster_version(active)?;
         }
         EPOCH => metadata.epoch = u64::from_be_bytes(payload.try_into().ok()?),
+        STEERED if payload.is_empty() => metadata.is_steered = true,
         RUNS => metadata.runs = entries(payload)?.map(RunPosition::decode).collect(),
         WATERMARKS => metadata.watermarks = entries(payload)?.map(watermark_entry).collect(),
         _ => return None,
@@ -86,6 +90,9 @@ pub(crate) fn append(metadata: &NodeMetadata, batch: &mut Batch) -> Result<(), E
     }
     if metadata.epoch > 1 {
         push(id(EPOCH, 0), &metadata.epoch.to_be_bytes())?;
+    }
+    if metadata.is_steered {
+        push(id(STEERED, 0), &[])?;
     }
     if let Some(stores) = metadata.stores {
         push(id(STORES, 0), &stores.to_be_bytes())?;
@@ -190,6 +197,12 @@ mod tests {
             let error = replay(&mut NodeMetadata::default(), &record(id(kind, 0), version, payload)).unwrap_err();
             assert!(error.contains(&format!("(type {kind}, version {version}, ")), "{error}");
         }
+    }
+
+    #[test]
+    fn records_of_cluster_version_3_are_pinned() {
+        let seen = records(&NodeMetadata { is_steered: true, ..NodeMetadata::default() });
+        assert_eq!(seen, [(9, 0, vec![]), (3, 0, vec![0; 8])]);
     }
 
     #[test]

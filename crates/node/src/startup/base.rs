@@ -120,13 +120,14 @@ impl NodeBase {
         let Recovered { lock, journal, durable_rx, rows, stores, layout, metadata } = replayed.open().await?;
         let log = Arc::new(NodeLog::new(journal));
         let buffers = Arc::new(Buffers::new(layout.slices().count(), config.rows.memory().flush_at));
+        let is_steered = metadata.is_steered;
         let admission = Admission::new(setup, Arc::clone(&log), Arc::clone(&buffers), durable_rx.clone(), metadata)?;
         admission.adopt(&cluster).map_err(Error::Failed)?;
         let clocks = Vec::from_iter(
             NodeClock::new(id, Epoch(1), resume_at).per_worker(workers.into()).into_iter().map(Arc::new),
         );
         let clock = &clocks[0];
-        time.steer(clock, config.max_clock_skew());
+        time.steer(clock, config.max_clock_skew(), is_steered);
         let stored = Stored { cluster: Arc::new(cluster), schema, progress: progress.unwrap_or_default() };
         let base = Self {
             id,

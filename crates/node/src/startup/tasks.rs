@@ -5,7 +5,7 @@ use super::start::Fatal;
 use crate::clients::PEER_WAIT;
 use crate::clients::backend::NodeBackend;
 use crate::clock::Clock;
-use crate::peers::admission::Alarm;
+use crate::peers::admission::{Admission, Alarm};
 use crate::schema::board::RefreshCallback;
 use crate::storage::durability::Durability;
 use crate::storage::log::{NodeLog, StoreLog};
@@ -59,10 +59,13 @@ impl Reservations {
         Self { log, clock, time, pending: Rc::default() }
     }
 
-    fn renew(&self) -> Result<(), String> {
+    fn renew(&self, admission: &Admission) -> Result<(), String> {
         if self.pending.get().is_none()
             && let Some(upto) = self.clock.reservation_due(self.time.now())
         {
+            if self.time.steers() {
+                admission.mark_steered()?;
+            }
             let position = self.log.reserve(upto.0)?;
             self.pending.set(Some((position, upto)));
         }
@@ -99,7 +102,7 @@ pub(crate) async fn tick(reservations: Reservations, backend: Rc<NodeBackend>, f
     let mut alarm = Alarm::default();
     loop {
         ticks.tick().await;
-        if let Err(why) = reservations.renew() {
+        if let Err(why) = reservations.renew(&backend.admission) {
             return fatal(why);
         }
         if let Some(why) = backend.admission.fatal_refusal().or_else(|| backend.admission.data_dir_moved()) {
