@@ -81,6 +81,8 @@ pub enum Mutant {
     BackupTrustsClocks,
     /// A salvage does not complete the transactions that only some of the surviving rows have.
     SalvageTakesOnlyRows,
+    /// An interrupted restore continues after the parts that any node has made durable, instead of all nodes.
+    RestoreResumesAtHighestMark,
     /// A rebuilt node votes on transactions that it may have voted on before it lost its disk.
     RebuiltAtOnce,
     /// A rebuild takes its bound from its own machine's clock.
@@ -139,7 +141,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// Every mutant.
-    pub const ALL: [Self; 65] = [
+    pub const ALL: [Self; 66] = [
         Self::ApplyBeforeDependencies,
         Self::FastQuorumMinusOne,
         Self::RecoveryIgnoresFastRejects,
@@ -178,6 +180,7 @@ impl Mutant {
         Self::NoBackOff,
         Self::BackupTrustsClocks,
         Self::SalvageTakesOnlyRows,
+        Self::RestoreResumesAtHighestMark,
         Self::RebuiltAtOnce,
         Self::RebuildTrustsOwnClock,
         Self::RebuildAwaitsLostVotes,

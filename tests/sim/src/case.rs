@@ -47,8 +47,12 @@ mod signed {
 }
 
 impl Case {
-    /// Runs `seed` and records its decisions. Returns `None` if no checker fails.
+    /// Runs `seed` and records its decisions. Returns `None` if no checker fails, or if the seed runs quorum tables,
+    /// whose simulator records nothing.
     pub fn record(seed: u64, overrides: &Overrides) -> Option<Self> {
+        if overrides.quorum_options(seed).is_some() {
+            return None;
+        }
         let world = match overrides.variation {
             Some(number) => variation::world(seed, number, overrides, None),
             None => World::with_tape(seed, Options::of_seed(seed, overrides), Tape::recording(), None),
@@ -122,7 +126,7 @@ mod tests {
 
     #[test]
     fn recording_changes_nothing() {
-        for seed in 1..=30 {
+        for seed in (1..=30).filter(|seed| Overrides::default().quorum_options(*seed).is_none()) {
             let options = Options::of_seed(seed, &Overrides::default());
             let (_, recorded) = World::with_tape(seed, options, Tape::recording(), None).finish(seed);
             assert_eq!(recorded, crate::run_seed(seed, &Overrides::default(), None), "seed {seed}");

@@ -4,12 +4,14 @@
 //! The checker codes are defined in `docs/correctness.md`. Quorum sizes are computed independently of the code under
 //! test.
 
+mod votes;
+
 use crate::report::Violation;
 use command_store::Slices;
 use protocol::message::{AcceptOutcome, CommitOutcome, Reply, ReplyVerb, Request, StableKind, Verb};
 use protocol::{
     Ballot, ClientOutcome, CommandDiff, Deps, FastPathKind, Hlc, Key, NodeId, NodeSet, Outcome, Path, Range, Route,
-    Status, StoreId, Timestamp, Topology, TxnId, TxnTrace, VotingGroup,
+    Shard, Status, StoreId, Timestamp, Topology, TxnId, TxnTrace, VotingGroup,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -49,11 +51,14 @@ pub(crate) struct Ghost {
     promised: BTreeMap<(At, TxnId), Ballot>,
     /// Stores that have replied with a fast-path vote for the transaction.
     fast_voters: BTreeSet<(At, TxnId)>,
-    /// The PreAccept vote that each node has sent.
-    votes: BTreeMap<(NodeId, TxnId), (Timestamp, bool)>,
+    pub(crate) votes: votes::Votes,
     /// Ids and ballots seen, with the request they were issued for.
     issued: BTreeMap<Timestamp, Issue>,
     applied: BTreeMap<At, BTreeSet<TxnId>>,
+    /// The committed transactions, in the order of their decisions.
+    commits: Vec<(TxnId, Timestamp)>,
+    /// For each store, how many of `commits` it has been compared with, and those that it may still have to apply.
+    unapplied: BTreeMap<At, (usize, Vec<(TxnId, Timestamp)>)>,
     last_write: BTreeMap<(At, Key), Timestamp>,
     /// Execution times each store has recorded, witnessed or decided.
     times: BTreeMap<At, BTreeMap<TxnId, Timestamp>>,
@@ -221,6 +226,11 @@ impl Ghost {
     /// Checks a store's reply against its earlier promises, and records new promises.
     pub(crate) fn on_store_reply(&mut self, at: At, reply: &Reply) {
         let id = reply.txn_id;
+        if let ReplyVerb::PreAcceptOk(ok) = &reply.verb
+            && let Err(verdict) = self.votes.on_store_vote(at, id, (ok.witnessed_at, ok.rejected))
+        {
+            self.violate("I6", verdict);
+        }
         match &reply.verb {
             ReplyVerb::PreAcceptOk(ok) if ok.witnessed_at == id.as_timestamp() => {
                 let promised = self.promise(at, id);
@@ -286,7 +296,7 @@ impl Ghost {
     /// Records a privileged coordinator's fast-path decision once its own node has persisted it.
     fn on_local_decision(&mut self, node: NodeId, id: TxnId, ballot: Ballot) {
         if node == id.node() && ballot.is_zero() && id.shape().fast_path.is_privileged() {
-            let decided = *self.txn(id).decided.get_or_insert(Decision::Commit(id.as_timestamp()));
+            let decided = self.first_decision(id, Decision::Commit(id.as_timestamp()));
             self.txn(id).is_decided_at_id |= decided == Decision::Commit(id.as_timestamp());
         }
     }
@@ -295,10 +305,8 @@ impl Ghost {
         if witnessed_at == id.as_timestamp() {
             self.txn(id).voted.insert(node);
         }
-        let before = *self.votes.entry((node, id)).or_insert((witnessed_at, rejected));
-        if before != (witnessed_at, rejected) {
-            let now = (witnessed_at, rejected);
-            self.violate("I6", format!("{node} voted {before:?} for {id} before, and {now:?} now"));
+        if let Err(verdict) = self.votes.on_node_vote(node, id, (witnessed_at, rejected)) {
+            self.violate("I6", verdict);
         }
     }
 
@@ -347,8 +355,17 @@ impl Ghost {
         }
     }
 
+    /// Records `decision` unless `id` has one. Returns the one that it then has.
+    fn first_decision(&mut self, id: TxnId, decision: Decision) -> Decision {
+        let decided = &mut self.txns.entry(id).or_default().decided;
+        if let (None, Decision::Commit(time)) = (*decided, decision) {
+            self.commits.push((id, time));
+        }
+        *decided.get_or_insert(decision)
+    }
+
     fn decide(&mut self, id: TxnId, decision: Decision, at: At) {
-        let before = *self.txn(id).decided.get_or_insert(decision);
+        let before = self.first_decision(id, decision);
         if before != decision {
             self.violate(
                 "I1",
@@ -375,10 +392,13 @@ impl Ghost {
 
     /// Whether the store takes part in `id` at `key`. It gets the writes of other transactions with the streamed rows.
     fn is_at(&self, at: At, id: TxnId, key: &Key) -> bool {
-        let Some((slices, first)) = &self.place else { return false };
-        let shard = self.store_topologies.get(&at).unwrap_or(first).shard_of(key.routing);
-        slices.store_of(key.routing) == at.1
-            && shard.is_some_and(|shard| shard.placement(id.epoch()).has_voter(at.0) && id.hlc() >= shard.gc_floor)
+        let is_local = self.place.as_ref().is_some_and(|(slices, _)| slices.store_of(key.routing) == at.1);
+        let shard = self.topology_of(at).and_then(|topology| topology.shard_of(key.routing));
+        is_local && shard.is_some_and(|shard| takes_part(shard, at.0, id))
+    }
+
+    fn topology_of(&self, at: At) -> Option<&Arc<Topology>> {
+        self.store_topologies.get(&at).or(self.place.as_ref().map(|(_, first)| first))
     }
 
     fn record_time(&mut self, at: At, id: TxnId, diff: &CommandDiff) {
@@ -419,19 +439,24 @@ impl Ghost {
     fn on_applied(&mut self, at: At, id: TxnId) {
         let Some(Decision::Commit(time)) = self.txn(id).decided else { return };
         let own: Vec<Key> = self.own_keys(at, id);
-        let mut applied = self.applied.remove(&at).unwrap_or_default();
-        let is_missing = |(other, ghost): &(&TxnId, &TxnGhost)| {
-            let earlier = matches!(ghost.decided, Some(Decision::Commit(other_time)) if other_time < time);
-            let shares = || {
-                ghost.route.as_ref().is_some_and(|route| {
-                    own.iter().any(|key| route.keys().contains(key) && self.is_at(at, **other, key))
-                })
-            };
-            **other != id && earlier && !applied.contains(other) && shares() && conflict(id, **other)
-        };
-        let missing = self.txns.iter().find(is_missing).map(|(other, _)| *other);
+        let (seen, mut unapplied) = self.unapplied.remove(&at).unwrap_or_default();
+        let applied = self.applied.entry(at).or_default();
         applied.insert(id);
-        self.applied.insert(at, applied);
+        let is_local = |key: &Key| self.place.as_ref().is_some_and(|(slices, _)| slices.store_of(key.routing) == at.1);
+        let may_be_local = |id| self.txns[id].route.as_ref().is_none_or(|route| route.keys().iter().any(is_local));
+        unapplied.retain(|(other, _)| *other != id);
+        unapplied.extend(self.commits[seen..].iter().filter(|(new, _)| !applied.contains(new) && may_be_local(new)));
+        let local = own.iter().filter(|key| is_local(key));
+        let shards = local.filter_map(|key| Some((key, self.topology_of(at)?.shard_of(key.routing)?)));
+        let mut missing = None;
+        for (key, shard) in shards {
+            let has_key = |other| self.txns[&other].route.as_ref().is_some_and(|route| route.keys().contains(key));
+            let is_missing = |(other, other_time): &&(TxnId, Timestamp)| {
+                *other_time < time && takes_part(shard, at.0, *other) && conflict(id, *other) && has_key(*other)
+            };
+            missing = missing.or(unapplied.iter().find(is_missing).map(|(other, _)| *other));
+        }
+        self.unapplied.insert(at, (self.commits.len(), unapplied));
         if let Some(missing) = missing {
             self.violate("I4", format!("{} {} applies {id} before {missing}, which executes earlier", at.0, at.1));
         }
@@ -462,6 +487,7 @@ impl Ghost {
         deltas: impl Iterator<Item = (StoreId, TxnId, &'a CommandDiff)>,
     ) {
         self.times.retain(|at, _| at.0 != node);
+        self.unapplied.retain(|at, _| at.0 != node);
         deltas.for_each(|(store, id, diff)| self.record_time((node, store), id, diff));
         self.last_write.retain(|((of, _), _), _| *of != node);
         for (store, mut ids) in applied {
@@ -478,6 +504,7 @@ impl Ghost {
     pub(crate) fn on_rebuilt(&mut self, node: NodeId, store_count: u16) {
         let elsewhere = self.applied.iter().filter(|(at, _)| at.0 != node).flat_map(|(_, ids)| ids.iter().copied());
         let applied: BTreeSet<TxnId> = elsewhere.collect();
+        self.unapplied.retain(|at, _| at.0 != node);
         for store in 0..store_count {
             self.applied.insert((node, StoreId(store)), applied.clone());
         }
@@ -493,14 +520,6 @@ impl Ghost {
         let mut watermarks =
             self.gc_watermarks.iter().copied().chain(shards.map(|shard| (shard.range, shard.gc_floor)));
         watermarks.any(|(range, bound)| id.hlc() < bound && is_own(&range))
-    }
-
-    /// Whether a watermark on `key` separates `earlier` from `later`, so that `later` may omit it as a dependency.
-    pub(crate) fn has_watermark_between(&self, key: &Key, earlier: (TxnId, Timestamp), later: TxnId) -> bool {
-        let latest = earlier.0.hlc().max(earlier.1.hlc());
-        self.gc_watermarks
-            .iter()
-            .any(|(range, bound)| range.contains(key.routing) && latest < *bound && *bound <= later.hlc())
     }
 
     /// Checks that the trace returned to a client is consistent with the outcome and total duration.
@@ -527,6 +546,10 @@ impl Ghost {
             self.violate("I16", format!("{id} was reported as not applied but is committed"));
         }
     }
+}
+
+fn takes_part(shard: &Shard, node: NodeId, id: TxnId) -> bool {
+    id.hlc() >= shard.gc_floor && shard.placement(id.epoch()).has_voter(node)
 }
 
 /// Whether the order of two transactions matters where they share a key.

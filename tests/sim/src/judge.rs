@@ -1,5 +1,7 @@
 //! The checks that run at the end of a simulation, after faults have stopped and the cluster is quiescent.
 
+mod dependencies;
+
 use crate::checker::{Op, check_per_key, check_serializable};
 use crate::cql::{Cql, oracle};
 use crate::ghost::{Decision, Ghost, conflict};
@@ -28,7 +30,7 @@ pub(crate) struct End<'e> {
 pub(crate) fn judge(end: &End<'_>, ghost: &mut Ghost, counters: &mut Counters) {
     let End { options, nodes, workload, .. } = end;
     check_finished(nodes, ghost);
-    check_dependencies(options, ghost);
+    dependencies::check(options, ghost);
     if let Language::Cql(cql) = &options.language {
         check_restart_equivalence(options, nodes, ghost);
         return judge_cql(end, cql, ghost, counters);
@@ -68,8 +70,8 @@ fn judge_cql(end: &End<'_>, cql: &Cql, ghost: &mut Ghost, counters: &mut Counter
 /// L1: on every live node, all transactions are applied or invalidated and no coordination or progress check remains.
 fn check_finished(nodes: &[SimNode], ghost: &mut Ghost) {
     for node in nodes.iter().filter(|node| node.is_up) {
-        if !node.coordinator.is_empty() {
-            ghost.violate("L1", format!("{} still coordinates {} transactions", node.id, node.coordinator.len()));
+        if node.coordination_count() > 0 {
+            ghost.violate("L1", format!("{} still coordinates {} transactions", node.id, node.coordination_count()));
         }
         for store in &node.stores {
             let is_open =
@@ -86,71 +88,6 @@ fn check_finished(nodes: &[SimNode], ghost: &mut Ghost) {
             }
         }
     }
-}
-
-/// I2: a transaction depends, directly or transitively, on each conflicting transaction that executes before it.
-fn check_dependencies(options: &Options, ghost: &mut Ghost) {
-    let decided: BTreeMap<TxnId, Timestamp> = ghost
-        .txns
-        .iter()
-        .filter_map(|(id, txn)| match txn.decided {
-            Some(Decision::Commit(at)) => Some((*id, at)),
-            _ => None,
-        })
-        .collect();
-    let mut missing = None;
-    for (id, txn) in ghost.txns.iter().filter(|(id, _)| decided.contains_key(id)) {
-        // Replicas usually store the same set for a key, and it needs only one check.
-        let mut checked = Vec::new();
-        for deps in txn.stable.values() {
-            for (key, set) in deps.sets() {
-                if checked.contains(&(key, set)) {
-                    continue;
-                }
-                checked.push((key, set));
-                // Without dependency elision, every dependency must be direct.
-                let through = if options.is_elided { &decided } else { &BTreeMap::new() };
-                let reached = reachable(ghost, through, *id, key, deps);
-                let gap = decided.iter().find(|(other, at)| {
-                    let shares = ghost.txns[other].route.as_ref().is_some_and(|route| route.keys().contains(key));
-                    **other != *id
-                        && **at < decided[id]
-                        && shares
-                        && id.witnesses(**other)
-                        && !reached.contains(other)
-                        && !ghost.has_watermark_between(key, (**other, **at), *id)
-                });
-                missing = missing.or(gap.map(|(other, _)| (*id, *other, key.clone())));
-            }
-        }
-    }
-    if let Some((id, other, key)) = missing {
-        ghost.violate("I2", format!("{other} executes before {id} on key {key:?} and is not among its dependencies"));
-    }
-}
-
-/// The dependencies of `id` at `key`, and those reached through committed ones that execute before it.
-fn reachable(
-    ghost: &Ghost,
-    decided: &BTreeMap<TxnId, Timestamp>,
-    id: TxnId,
-    key: &Key,
-    deps: &protocol::Deps,
-) -> BTreeSet<TxnId> {
-    let at = |deps: &protocol::Deps| deps.at(key).map(|set| set.iter().map(|dep| dep.id).collect::<Vec<_>>());
-    let mut found: BTreeSet<TxnId> = at(deps).unwrap_or_default().into_iter().collect();
-    let mut open: Vec<TxnId> = found.iter().copied().collect();
-    while let Some(through) = open.pop() {
-        if decided.get(&through).is_none_or(|time| decided.get(&id).is_none_or(|own| time >= own)) {
-            continue;
-        }
-        for further in ghost.txns[&through].stable.values().filter_map(at).flatten() {
-            if found.insert(further) {
-                open.push(further);
-            }
-        }
-    }
-    found
 }
 
 /// I19: every read saw exactly the committed writes with a lower execution time.

@@ -7,6 +7,8 @@
 mod case;
 pub mod checker;
 mod cql;
+#[cfg(all(test, feature = "mutants"))]
+mod default_mix;
 pub mod exhaustive;
 mod expiry;
 mod faults;
@@ -23,6 +25,7 @@ pub mod mutants;
 mod network;
 mod node;
 mod options;
+mod quorum_seeds;
 mod report;
 mod reshape;
 mod rows;
@@ -30,6 +33,7 @@ mod script;
 mod shrink;
 mod tape;
 mod variation;
+mod worker;
 mod workload;
 mod world;
 

@@ -55,21 +55,3 @@ impl Options {
         }
     }
 }
-
-#[cfg(all(test, feature = "mutants"))]
-mod tests {
-    use super::*;
-    use crate::run_seed;
-
-    #[test]
-    fn default_seeds_detect_the_bugs_of_a_rebuild() {
-        let default = Overrides::default();
-        for mutant in [Mutant::RebuildTrustsOwnClock, Mutant::RebuildAwaitsLostVotes, Mutant::RebuildAbortsUndecided] {
-            let overrides = Overrides { mutant: Some(mutant), ..default };
-            let mut seeds = (1..=5000).filter(|seed| default.with_lost_disk(*seed).generator.is_some());
-            let seed = seeds.find(|seed| run_seed(*seed, &overrides, None).violation.is_some());
-            let seed = seed.unwrap_or_else(|| panic!("no seed detects {mutant:?}"));
-            assert_eq!(run_seed(seed, &default, None).violation, None, "seed {seed} without {mutant:?}");
-        }
-    }
-}

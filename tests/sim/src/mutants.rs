@@ -9,8 +9,37 @@ use Generator::{Duel, Island, Lagging, LostDisk, Orphan, Relapse, Reshape, Storm
 use protocol::Mutant;
 
 /// The checkers that use only client-visible behaviour: serializability, CQL results and liveness.
-pub const BLACK_BOX: &[&str] =
-    &["T-DSG", "T-REPLAY", "T-OUTCOME", "T-RANGE", "T-INDEX", "T-BACKUP", "T-SALVAGE", "T-LIVE", "L1", "L2"];
+pub const BLACK_BOX: &[&str] = &[
+    "T-DSG",
+    "T-REPLAY",
+    "T-OUTCOME",
+    "T-RANGE",
+    "T-INDEX",
+    "T-BACKUP",
+    "T-SALVAGE",
+    "T-RESTORE",
+    "T-LIVE",
+    "L1",
+    "L2",
+];
+
+/// The bugs that the crate's unit tests find with the default seeds, so that no test need use their own generators.
+pub const OF_DEFAULT_SEEDS: [Mutant; 14] = [
+    Mutant::RebuildTrustsOwnClock,
+    Mutant::RebuildAwaitsLostVotes,
+    Mutant::RebuildAbortsUndecided,
+    Mutant::HorizonNeverFalls,
+    Mutant::TimeFollowsJumps,
+    Mutant::BallotBoundByClock,
+    Mutant::InvalidatedIdsAwaited,
+    Mutant::FencedNodeErasesAtOnce,
+    Mutant::ProposesWithoutQuorum,
+    Mutant::JoinerVotesAtOnce,
+    Mutant::OnlySilenceFences,
+    Mutant::BackupTrustsClocks,
+    Mutant::SalvageTakesOnlyRows,
+    Mutant::RestoreResumesAtHighestMark,
+];
 
 /// The safety checkers. Lost replica state may trigger any of them first.
 const LOST: &[&str] = &["I1", "I2", "I3", "I4", "I5", "I6", "I16", "I19", "T-DSG", "T-CONV", "T-JRN"];
@@ -60,6 +89,7 @@ impl Search {
             Mutant::NoBackOff => (Storm, None, 500, &["T-LIVE"]),
             Mutant::BackupTrustsClocks => (Swarm, None, 5000, &["T-BACKUP"]),
             Mutant::SalvageTakesOnlyRows => (Swarm, None, 2000, &["T-SALVAGE"]),
+            Mutant::RestoreResumesAtHighestMark => (Swarm, None, 2000, &["T-RESTORE"]),
             Mutant::RebuiltAtOnce => (Swarm, None, 1000, LOST),
             Mutant::RebuildTrustsOwnClock => (LostDisk, None, 500, LOST),
             Mutant::RebuildAwaitsLostVotes => (LostDisk, None, 100, &["L6"]),
@@ -123,13 +153,17 @@ impl Search {
             generator: Some(self.generator),
             layout: self.layout,
             work,
-            // The limits of the other bugs were calibrated without privileged coordinators.
+            // The limits of the other bugs were calibrated without privileged coordinators, workers, counters and holds.
             is_privileged: Some(matches!(
                 mutant,
                 Mutant::PrivilegedTellsFirst | Mutant::AbsentCoordinatorRejects | Mutant::LaterCoordinatorsUnheeded
             )),
             counts_deps: Some(mutant == Mutant::LaterCoordinatorsUnheeded),
             sheds: Some(mutant == Mutant::ShedUnsettled),
+            workers: Some(1),
+            has_counters: Some(false),
+            has_holds: Some(false),
+            quorum_mutant: None,
             mutant: Some(mutant),
             variation: None,
             judges: Some(self.checkers),

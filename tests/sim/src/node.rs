@@ -4,13 +4,13 @@ use crate::faults::{ClockError, Tail};
 use crate::hooks::SimHooks;
 use crate::options::{Language, Options};
 use crate::rows::{SimRows, files_of};
+use crate::worker::{Switch, Worker};
 use cluster::time::Timekeeper;
-use command_store::{CommandStore, FanIn, Replay, StoreInput};
-use coordinator::{Coordinator, CoordinatorInput};
+use command_store::{CommandStore, Replay, StoreInput};
 use protocol::Topology;
 use protocol::message::Reply;
 use protocol::{
-    BatchNumber, Command, CommandDiff, Epoch, Hlc, Hooks, Key, Micros, Mutant, NodeClock, NodeId, Now, Status, StoreId,
+    BatchNumber, Command, CommandDiff, Hlc, Hooks, Key, Micros, Mutant, NodeClock, NodeId, Now, Status, StoreId,
     Ticket, TxnId,
 };
 use row_store::MemoryFiles;
@@ -24,6 +24,8 @@ pub(crate) enum Record {
     Delta(StoreId, BatchNumber, TxnId, Box<CommandDiff>),
     /// A reservation of the node's clock.
     Reserved(Hlc),
+    /// The later reservations come from the cluster time.
+    Steered,
 }
 
 /// A reply that is waiting for a journal sync.
@@ -59,7 +61,8 @@ pub(crate) struct SimNode {
     pub(crate) is_up: bool,
     pub(crate) is_lost: bool,
     pub(crate) incarnation: u32,
-    pub(crate) clock: NodeClock,
+    /// The clock of the first worker.
+    pub(crate) clock: Arc<NodeClock>,
     pub(crate) clock_error: ClockError,
     /// `None` in a run without the cluster time.
     pub(crate) keeper: Option<Timekeeper<SimHooks>>,
@@ -71,11 +74,8 @@ pub(crate) struct SimNode {
     /// Index of the first record that is not durable despite a completed sync. Only set by a mutant.
     pub(crate) not_durable_from: Option<usize>,
     pub(crate) stores: Vec<SimStore>,
-    pub(crate) coordinator: Coordinator<SimHooks>,
-    pub(crate) coordinator_inbox: Vec<CoordinatorInput>,
-    pub(crate) coordinator_wake_at: Option<Micros>,
-    pub(crate) is_coordinator_turn_queued: bool,
-    pub(crate) fan_in: FanIn,
+    pub(crate) workers: Vec<Worker>,
+    pub(crate) switch: Switch,
     pub(crate) log: Vec<Record>,
     pub(crate) synced: usize,
     pub(crate) is_syncing: bool,
@@ -93,23 +93,21 @@ impl SimNode {
         let stores: Vec<SimStore> =
             (0..options.store_count).map(|store| empty_store(options, id, StoreId(store))).collect();
         let wall_start = if options.storm.keeps_time { LEAP_MARGIN + WALL_START } else { WALL_START };
+        let workers = Worker::start_all(options, id, 0, Hlc(wall_start - WALL_START));
         let node = Self {
             id,
             is_up: true,
             is_lost: false,
             incarnation: 0,
-            clock: NodeClock::new(id, Epoch(1), Hlc(wall_start - WALL_START)),
+            clock: Arc::clone(&workers[0].clock),
             clock_error,
             keeper: None,
             wall_start,
             stall: Stall::default(),
             next_sync_fails: None,
             not_durable_from: None,
-            coordinator: coordinator(options, id),
-            coordinator_inbox: Vec::new(),
-            coordinator_wake_at: None,
-            is_coordinator_turn_queued: false,
-            fan_in: FanIn::new(options.slices()),
+            workers,
+            switch: Switch::default(),
             log: Vec::new(),
             synced: 0,
             is_syncing: false,
@@ -120,10 +118,10 @@ impl SimNode {
             stores,
         };
         // The first clock reservation must be durable before the node serves requests.
-        node.with_keeper(options, 0).reserve_at_start(Vec::new())
+        node.with_keeper(options, 0, false).reserve_at_start(Vec::new())
     }
 
-    fn with_keeper(mut self, options: &Options, time: u64) -> Self {
+    fn with_keeper(mut self, options: &Options, time: u64, is_steered: bool) -> Self {
         if options.storm.keeps_time {
             let config = cluster::time::Config {
                 node: self.id,
@@ -131,7 +129,7 @@ impl SimNode {
                 interval: PROBE_INTERVAL,
             };
             let hooks = SimHooks::with_mutant(options.mutant);
-            self.keeper = Some(Timekeeper::new(config, hooks, self.system(time), &self.clock));
+            self.keeper = Some(Timekeeper::new(config, hooks, self.system(time), &self.clock, is_steered));
         }
         self
     }
@@ -153,6 +151,11 @@ impl SimNode {
         offsets.unwrap_or_default().now(self.system(time))
     }
 
+    /// Whether the journal has recorded that it takes its timestamps from the cluster time.
+    pub(crate) fn is_steered(&self) -> bool {
+        self.log.iter().any(|record| matches!(record, Record::Steered))
+    }
+
     /// What a correct clock shows at virtual time `time`.
     pub(crate) fn true_time(&self, time: u64) -> u64 {
         self.wall_start + time
@@ -165,14 +168,21 @@ impl SimNode {
         Now { mono: Micros(time), wall: Micros(self.true_time(time).saturating_add_signed(error)) }
     }
 
-    /// Removes and returns the held replies whose journal records are now durable.
-    pub(crate) fn release(&mut self) -> Vec<Held> {
+    /// The active and queued coordinations of all workers.
+    pub(crate) fn coordination_count(&self) -> usize {
+        self.workers.iter().map(|worker| worker.coordinator.len()).sum()
+    }
+
+    /// The worker that coordinates, recovers and reports on `id`.
+    pub(crate) fn worker_for(&mut self, id: TxnId) -> &mut Worker {
+        let index = NodeClock::worker_of(id, self.workers.len());
+        &mut self.workers[index]
+    }
+
+    /// Moves the held replies whose journal records are durable to `free`.
+    pub(crate) fn release(&mut self, free: &mut Vec<Held>) {
         let stores = &self.stores;
-        let (free, held) = std::mem::take(&mut self.held)
-            .into_iter()
-            .partition(|held| held.after <= stores[usize::from(held.store.0)].durable);
-        self.held = held;
-        free
+        free.extend(self.held.extract_if(.., |held| held.after <= stores[usize::from(held.store.0)].durable));
     }
 
     /// Marks the first `upto` journal records as durable.
@@ -181,6 +191,7 @@ impl SimNode {
             match record {
                 Record::Delta(store, lsn, ..) => self.stores[usize::from(store.0)].durable = *lsn,
                 Record::Reserved(upto) => self.clock.reserved(*upto),
+                Record::Steered => {}
             }
         }
         self.synced = upto;
@@ -239,9 +250,9 @@ impl SimNode {
         began.into_iter().map(survivors).collect()
     }
 
-    /// Deletes the first `end` records, except clock reservations, which a real node also preserves.
+    /// Deletes the first `end` records, except those of the clock, which a real node also preserves.
     pub(crate) fn delete_prefix(&mut self, end: usize) {
-        let kept: Vec<Record> = self.log.drain(..end).filter(|it| matches!(it, Record::Reserved(_))).collect();
+        let kept: Vec<Record> = self.log.drain(..end).filter(|it| !matches!(it, Record::Delta(..))).collect();
         self.synced -= end - kept.len();
         self.log.splice(..0, kept);
         self.is_compacting = false;
@@ -259,7 +270,9 @@ impl SimNode {
         self.log.truncate(self.synced + kept);
         self.is_syncing = false;
         self.held.clear();
-        self.coordinator_inbox.clear();
+        for worker in &mut self.workers {
+            worker.inbox.clear();
+        }
         for store in &mut self.stores {
             store.inbox.clear();
         }
@@ -271,18 +284,21 @@ impl SimNode {
         let (now, options) = (self.now(time), &Options { topology: Arc::clone(&self.topology), ..options.clone() });
         let reserved = self.log.iter().map(|record| match record {
             Record::Reserved(upto) => *upto,
+            Record::Steered => Hlc(0),
             Record::Delta(_, _, _, diff) => own_reading(self.id, diff),
         });
         let resume_at = reserved.max().unwrap_or_default();
         let from_wall = SimHooks::with_mutant(options.mutant).mutant(Mutant::ClockFromWall);
         let resume_at = if from_wall { Hlc(0) } else { resume_at };
+        let workers = Worker::start_all(options, self.id, self.incarnation, resume_at);
         let node = Self {
             incarnation: self.incarnation,
-            clock: NodeClock::new(self.id, Epoch(1), resume_at),
+            clock: Arc::clone(&workers[0].clock),
+            workers,
             stores: replay(self, options, now.mono),
             ..Self::new(self.id, options, self.clock_error)
         };
-        node.with_keeper(options, time).reserve_at_start(self.log.clone())
+        node.with_keeper(options, time, self.is_steered()).reserve_at_start(self.log.clone())
     }
 }
 
@@ -299,14 +315,6 @@ const PROBE_INTERVAL: Micros = Micros::from_millis(150);
 fn own_reading(node: NodeId, diff: &CommandDiff) -> Hlc {
     let times = [diff.execute_at, diff.promised.map(|ballot| ballot.as_timestamp())];
     times.into_iter().flatten().filter(|time| time.node() == node).map(|time| time.hlc()).max().unwrap_or_default()
-}
-
-fn coordinator(options: &Options, id: NodeId) -> Coordinator<SimHooks> {
-    Coordinator::new(
-        options.coordinator_config(id),
-        options.language.semantics(),
-        SimHooks::with_mutant(options.mutant),
-    )
 }
 
 fn empty_store(options: &Options, id: NodeId, store: StoreId) -> SimStore {

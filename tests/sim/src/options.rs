@@ -1,5 +1,8 @@
 //! The parameters of a run, generated from its seed.
 
+mod machines;
+mod mix;
+
 use crate::checker::Rng;
 use crate::cql::Cql;
 use crate::faults::{Fault, FaultClass, Planned, Storm};
@@ -7,9 +10,8 @@ use crate::layout::Layout;
 use crate::list_append::ListAppend;
 use crate::reshape::{Founding, ListsAndSchema};
 use crate::world::stream;
-use command_store::{BacklogLimits, ProgressConfig, Slices, StoreConfig};
-use coordinator::{CoordinatorConfig, Privileged};
-use protocol::{Micros, Mutant, NodeId, NodeSet, RowFormat, Semantics, StoreId, Token, Topology};
+use command_store::Slices;
+use protocol::{Micros, Mutant, NodeId, NodeSet, RowFormat, Semantics, Token, Topology};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -40,6 +42,8 @@ pub enum Generator {
     Lagging,
     /// Like `Storm`, while nodes join, leave and are fenced, and the schema changes.
     Reshape,
+    /// Quorum and hardened tables instead of transactions; see [`crate::hardened`].
+    Quorum,
 }
 
 impl Generator {
@@ -103,12 +107,20 @@ pub struct Overrides {
     pub counts_deps: Option<bool>,
     /// Whether backlog limits are low enough to trigger load shedding.
     pub sheds: Option<bool>,
+    /// The most workers of a node.
+    pub workers: Option<u16>,
+    /// Whether a CQL run also has a table of counters.
+    pub has_counters: Option<bool>,
+    /// Whether the faults are held for a check of progress whenever the set of healthy nodes changes.
+    pub has_holds: Option<bool>,
     /// Runs this numbered variation of the seed's schedule.
     pub variation: Option<u32>,
     /// The window of the reorder buffer, in ticks.
     pub reorder: u64,
     /// A deliberately injected bug.
     pub mutant: Option<Mutant>,
+    /// A deliberately injected bug of quorum and hardened tables.
+    pub quorum_mutant: Option<quorum::hardened::Mutant>,
     /// Codes of the enabled checkers; `None` enables all.
     pub judges: Option<&'static [&'static str]>,
 }
@@ -128,6 +140,13 @@ pub struct Options {
     #[serde(skip)]
     pub(crate) judges: Option<&'static [&'static str]>,
     pub(crate) store_count: u16,
+    /// The most workers of a node. Below 2, all its messages pass through mailboxes and the network.
+    #[serde(default)]
+    pub(crate) workers: u16,
+    #[serde(default)]
+    pub(crate) has_counters: bool,
+    #[serde(default)]
+    pub(crate) has_holds: bool,
     pub(crate) is_batched: bool,
     pub(crate) txn_count: u32,
     pub(crate) client_count: u32,
@@ -211,7 +230,8 @@ impl Options {
     /// Generates all parameters for `seed`.
     pub(crate) fn of_seed(seed: u64, overrides: &Overrides) -> Self {
         let overrides = &overrides.with_lost_disk(seed);
-        let options = Self::draw(&mut stream(seed, 1), overrides).with_language(&mut stream(seed, 7), overrides);
+        let options = Self::draw(&mut stream(seed, 1), overrides).with_mix(seed, overrides);
+        let options = options.with_language(&mut stream(seed, 7), overrides);
         if options.yields_to_changes(seed, overrides) {
             return Self::of_seed(seed, &Overrides { generator: Some(Generator::Reshape), ..*overrides });
         }
@@ -275,7 +295,7 @@ impl Options {
             Generator::Orphan => options.make_orphan(rng),
             Generator::Storm => options.make_storm(rng, 4000),
             Generator::Lagging => options.make_lagging(rng),
-            Generator::Swarm | Generator::Island | Generator::Calm | Generator::Reshape => {}
+            Generator::Swarm | Generator::Island | Generator::Calm | Generator::Reshape | Generator::Quorum => {}
         }
         options
     }
@@ -345,6 +365,9 @@ impl Options {
             mutant: None,
             judges: None,
             store_count: [1, 2, 4][rng.index(3)],
+            workers: 1,
+            has_counters: false,
+            has_holds: false,
             is_batched: rng.percent(67),
             txn_count: if is_long { 60 + rng.below(140) as u32 } else { 2 + rng.below(span) as u32 },
             client_count: if is_long { 4 + rng.below(12) as u32 } else { 1 + rng.below(4) as u32 },
@@ -515,63 +538,5 @@ impl Options {
 
     pub(crate) fn slices(&self) -> Slices {
         Slices::new(self.store_count)
-    }
-
-    pub(crate) fn store_config(&self, node: NodeId, store: StoreId) -> StoreConfig {
-        let ticks = |ticks: u64| Micros(ticks * TICK);
-        StoreConfig {
-            node,
-            store,
-            slices: self.slices(),
-            topology: Arc::clone(&self.topology),
-            pre_accept_timeout: ticks(self.expire),
-            max_clock_skew: self.max_clock_skew(),
-            reorder_window: ticks(self.reorder),
-            elide: self.is_elided,
-            backlog: match self.sheds {
-                true => BacklogLimits { count_min: 1, count_max: 3, age_max: ticks(40), age_sum_max: ticks(60) },
-                false => BacklogLimits::default(),
-            },
-            evict: self.is_evicted,
-            period: ticks(self.period),
-            progress: ProgressConfig {
-                delay: ticks(self.progress),
-                blocked_delay: ticks(self.progress / 2),
-                stagger: ticks(self.progress / 3),
-                delay_max: ticks(self.progress * 12),
-            },
-        }
-    }
-
-    pub(crate) fn coordinator_config(&self, node: NodeId) -> CoordinatorConfig {
-        let ticks = |ticks: u64| Micros(ticks * TICK);
-        CoordinatorConfig {
-            slow_pre_accept: ticks(self.timeout),
-            slow_read: ticks(self.timeout),
-            rpc_timeout: ticks(self.timeout * 3 / 2),
-            client_deadline: ticks(self.deadline),
-            sync_point_lag: ticks(self.lag),
-            period: ticks(self.period),
-            fast_path: self.is_fast,
-            medium_path: self.is_medium,
-            thrifty_stable: self.is_thrifty,
-            ephemeral_reads: self.is_ephemeral,
-            privileged: match (self.is_privileged, self.spares_laggards) {
-                (false, _) => Privileged::Never,
-                (true, false) => Privileged::Always,
-                (true, true) => Privileged::AsNeeded,
-            },
-            privileged_with_deps: self.counts_deps,
-            spares_laggards: self.spares_laggards,
-            eager_recovery: self.is_eager,
-            inform_delay: ticks(2),
-            max_clock_skew: self.max_clock_skew(),
-            unheard_after: ticks(self.expire + self.skew),
-            inquiries_max: self.inquiries_max,
-            key_in_flight_max: if self.key_in_flight_max == 0 { usize::MAX } else { self.key_in_flight_max },
-            active_max: if self.under_way_max == 0 { usize::MAX } else { self.under_way_max },
-            key_waiting_max: if self.sheds { 2 } else { usize::MAX },
-            ..CoordinatorConfig::new(node, Arc::clone(&self.topology))
-        }
     }
 }

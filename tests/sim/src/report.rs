@@ -44,18 +44,20 @@ impl Counters {
     }
 
     /// Returns the coverage counters that are still zero: paths, recovery branches, fault classes, blind writes, range
-    /// reads, load shedding and CQL oracle events.
+    /// reads, load shedding, workers, holds, restores, the kinds of table and CQL oracle events.
     pub fn missing(&self) -> Vec<String> {
         let paths = [Path::Ephemeral, Path::Fast, Path::Medium, Path::Slow].map(|path| format!("path {}", path.name()));
         let branches = RecoveryBranch::ALL.map(|branch| format!("recovery {branch:?}"));
-        let reads = ["BlindWrite", "keys listed", "range reads", "Shed"].map(str::to_owned);
+        let reads = ["BlindWrite", "keys listed", "range reads", "Shed"];
+        let mixed = ["store called directly", "progress checked beside faulty nodes", "restore continued"];
+        let others = reads.into_iter().chain(mixed).chain(["quorum seeds", "hardened seeds"]).map(str::to_owned);
         let faults = FaultClass::ALL.map(FaultClass::counter);
         let replay = crate::cql::COUNTED.map(str::to_owned);
         paths
             .into_iter()
             .chain(branches)
             .chain(faults)
-            .chain(reads)
+            .chain(others)
             .chain(replay)
             .filter(|name| self.get(name) == 0)
             .collect()

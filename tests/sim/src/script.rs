@@ -58,6 +58,8 @@ pub struct Setting {
     pub layout: Layout,
     /// Stores per node.
     pub store_count: u16,
+    /// The most workers of a node. With several, a node's messages to itself bypass the script's rule.
+    pub workers: u16,
     /// Omits durable transactions from deps.
     pub is_elided: bool,
     /// Evicts finished commands from memory.
@@ -87,6 +89,7 @@ impl Default for Setting {
         Self {
             layout: Layout::Three,
             store_count: 2,
+            workers: 1,
             is_elided: true,
             is_evicted: true,
             is_thrifty: true,
@@ -119,6 +122,7 @@ impl Setting {
         };
         Options {
             store_count: self.store_count,
+            workers: self.workers,
             is_batched: false,
             txn_count: 0,
             client_count: 0,
@@ -219,7 +223,7 @@ impl Script {
 
     /// The catch-up status that `node` reports.
     pub fn catch_up_status(&self, node: u32) -> CatchUpStatus {
-        self.world.nodes[node as usize - 1].coordinator.catch_up_status()
+        self.world.nodes[node as usize - 1].workers[0].coordinator.catch_up_status()
     }
 
     /// Number of transactions in the progress logs of `node`.

@@ -141,7 +141,7 @@ fn disrupted(is_hardened: bool) -> impl Iterator<Item = Options> {
 #[test]
 fn drawn_seeds_lose_disks_and_move_tables_without_losing_a_write() {
     for (is_hardened, count, paths) in [
-        (false, 40, &["refills", "moves of quorum tables", "factors lowered"][..]),
+        (false, 40, &["refills", "moves of quorum tables", "factors lowered", "moves by agents", "nodes fenced"][..]),
         (true, 8, &["refills", "moves of hardened tables"]),
     ] {
         let report = passing(disrupted(is_hardened).take(count));

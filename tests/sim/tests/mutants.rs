@@ -5,7 +5,7 @@
 //! such a file, and `accordd sim replay FILE --trace` shows its run.
 #![cfg(feature = "mutants")]
 
-use sim::mutants::Search;
+use sim::mutants::{OF_DEFAULT_SEEDS, Search};
 use sim::{Case, Mutant, Script, Setting};
 
 const SCHEDULES: [(Mutant, &str); 5] = [
@@ -26,7 +26,7 @@ fn assert_found_by_random_schedules(is_selected: impl Fn(Mutant) -> bool) {
 
 #[test]
 fn random_schedules_detect_protocol_bugs() {
-    assert_found_by_random_schedules(|mutant| !mutant.is_of_language());
+    assert_found_by_random_schedules(|mutant| !mutant.is_of_language() && !OF_DEFAULT_SEEDS.contains(&mutant));
 }
 
 #[test]

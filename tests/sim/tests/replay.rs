@@ -45,7 +45,7 @@ fn forcing_list_append_does_not_change_list_append_runs() {
         let drawn = run_seed(seed, &Overrides::default(), None);
         if drawn.counters.get("cql seeds") > 0 {
             cql += 1;
-        } else {
+        } else if Overrides::default().quorum_options(seed).is_none() {
             assert_eq!(drawn, run_seed(seed, &lists, None), "seed {seed}");
         }
     }

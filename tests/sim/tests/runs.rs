@@ -47,6 +47,9 @@ fn sim_storm_is_clean_and_complete() {
     for counted in ["log torn", "unsynced log kept", "unsynced log lost", "healed Dead", "healed Mute", "healed Deaf"] {
         assert!(summary.counters.get(counted) > 0, "{counted}");
     }
+    for counted in ["progress checked beside faulty nodes", "store called directly", "restore continued"] {
+        assert!(summary.counters.get(counted) > 0, "{counted}");
+    }
     assert!(summary.counters.get("clock outvoted") > 0, "the timekeepers compare their clocks");
     assert!(summary.rests().is_some_and(|[_, _, most]| most > 0));
 }

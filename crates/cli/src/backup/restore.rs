@@ -6,24 +6,16 @@ use super::{Location, Reporter, Target, date};
 use crate::hardened::Takeover;
 use crate::say;
 use auth::IdentityRecord;
-use backup::part;
 use backup::storage::Storage;
 use backup::wire::{Mark, Request};
-use backup::{Manifest, Restore, Stage};
+use backup::{Load, Manifest, Restore, Stage};
 use cluster::{Cluster, Member};
 use cql_txn::Schema;
 use node::Error;
-use protocol::{Bytes, Entry, Key, Micros, NodeId, Topology};
-use std::collections::BTreeMap;
+use protocol::{Bytes, Micros, NoHooks, NodeId, Topology};
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::sleep;
-
-/// The size of the entries in one request, apart from its last.
-const BATCH_BYTES: usize = 512 << 10;
-
-/// The nodes make their progress durable after this many parts.
-const PARTS_PER_MARK: u64 = 8;
 
 /// New writes would lose against restored ones until the clocks have passed the backup's point. That may be a few seconds
 /// ahead of the clocks of its own cluster.
@@ -216,39 +208,23 @@ async fn load(
     hardened: Option<&Topology>,
 ) -> Result<(), Error> {
     let placement = await_placement(nodes).await?;
-    let (backup, topology) = (manifest.id, nodes.cluster.topology.clone());
-    let marked = nodes.descriptions.values().map(|of| of.mark.map_or(0, |mark| mark.parts));
-    let wanted = || parts_of(manifest).filter(|id| id.stage != Stage::Hardened || hardened.is_some()).zip(1u64..);
-    let (first, total, mut reporter) = (marked.min().unwrap_or(0), wanted().count() as u64, Reporter::new());
-    if first > 0 {
-        eprintln!("continuing the restore after {first} of {total} parts");
+    let topology = nodes.cluster.topology.clone();
+    let marks = nodes.descriptions.iter().map(|(node, of)| (*node, of.mark)).collect();
+    let wanted = || parts_of(manifest).filter(|id| id.stage != Stage::Hardened || hardened.is_some());
+    let total = wanted().count() as u64;
+    let mut load = Load::new(manifest.id, placement, total, &marks, &NoHooks);
+    let mut reporter = Reporter::new();
+    if load.loaded() > 0 {
+        eprintln!("continuing the restore after {} of {total} parts", load.loaded());
     }
-    for (id, parts) in wanted().filter(|(_, parts)| *parts > first) {
+    for id in wanted().skip(load.loaded() as usize) {
         let topology = hardened.filter(|_| id.stage == Stage::Hardened).unwrap_or(&topology);
-        let mut batches = BTreeMap::<NodeId, (usize, Vec<(Key, Entry)>)>::new();
-        let mut entries = read_part(storage, id).await?.1.into_iter().peekable();
-        while let Some(entry) = entries.next() {
-            let unplaced = || Error::Failed(format!("{}: an entry is in no keyspace", storage.name(&id.file())));
-            let mut is_full = false;
-            for node in topology.shard_of(entry.0.routing).ok_or_else(unplaced)?.nodes().iter() {
-                let (bytes, batch) = batches.entry(node).or_default();
-                *bytes += part::weight(&entry);
-                is_full |= *bytes >= BATCH_BYTES;
-                batch.push(entry.clone());
-            }
-            if is_full || entries.peek().is_none() {
-                let full = std::mem::take(&mut batches).into_iter();
-                require(
-                    nodes,
-                    full.map(|(node, (_, batch))| (node, Request::Load(backup, placement, id.stage, batch))).collect(),
-                )
-                .await?;
-            }
+        let entries = read_part(storage, id).await?.1;
+        let unplaced = || Error::Failed(format!("{}: an entry is in no keyspace", storage.name(&id.file())));
+        for round in load.rounds(id, entries, topology).ok_or_else(unplaced)? {
+            require(nodes, round).await?;
         }
-        if parts % PARTS_PER_MARK == 0 || parts == total {
-            require(nodes, nodes.to_all(&Request::Mark(Mark { backup, parts }))).await?;
-        }
-        reporter.report(|| format!("restored {parts} of {total} parts"));
+        reporter.report(|| format!("restored {} of {total} parts", load.loaded()));
     }
     let version = nodes.schema.version;
     nodes.describe().await?;

@@ -33,12 +33,16 @@ pub(super) struct Args {
 /// Shrinks a failing seed and writes the result to a case file.
 ///
 /// # Errors
-/// The file cannot be written.
+/// The seed runs quorum tables, or the file cannot be written.
 pub(super) fn cut(args: &Args) -> Result<u8, Error> {
     crash::running(args.seed, &args.choice);
     let overrides = args.choice.overrides();
     #[cfg(feature = "mutants")]
     let overrides = sim::Overrides { mutant: args.mutant, ..overrides };
+    if overrides.quorum_options(args.seed).is_some() {
+        let seed = args.seed;
+        return Err(Error::Config(format!("seed {seed} runs quorum or hardened tables, whose runs cannot be shrunk")));
+    }
     let Some(case) = Case::record(args.seed, &overrides) else {
         say(&format!("seed {}: no failure found\n", args.seed));
         return Ok(OK);

@@ -4,6 +4,8 @@ use clap::ValueEnum;
 use sim::{Generator, Layout, Overrides, Work};
 use std::fmt;
 
+pub(super) const WORKERS_MAX: u16 = 16;
+
 /// Flags that affect a seed's run. A replay needs the same flags.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::Args)]
 pub(super) struct Choice {
@@ -22,6 +24,15 @@ pub(super) struct Choice {
     /// Shed load at a small backlog limit. Chosen by the seed by default.
     #[arg(long)]
     pub(super) shedding: Option<bool>,
+    /// The most workers of a node. Chosen by the seed by default.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=i64::from(WORKERS_MAX)))]
+    pub(super) workers: Option<u16>,
+    /// Give a CQL run a table of counters. Chosen by the seed by default.
+    #[arg(long)]
+    pub(super) counters: Option<bool>,
+    /// Hold the faults to check the progress of each healthy majority. Chosen by the seed by default.
+    #[arg(long)]
+    pub(super) holds: Option<bool>,
     /// Run this variation of the seed, which omits some of its random decisions.
     #[arg(long, value_name = "N")]
     pub(super) variation: Option<u32>,
@@ -49,6 +60,8 @@ pub(super) enum GeneratorName {
     Lagging,
     /// Storms while nodes join, leave and are fenced, and the schema changes
     Reshape,
+    /// Quorum and hardened tables instead of transactions, as `sim hardened` runs them. Other choices do not apply.
+    Quorum,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -78,6 +91,9 @@ impl Choice {
             work: self.work.map(Into::into),
             is_privileged: self.privileged,
             sheds: self.shedding,
+            workers: self.workers,
+            has_counters: self.counters,
+            has_holds: self.holds,
             variation: self.variation,
             ..Overrides::default()
         }
@@ -95,6 +111,9 @@ impl fmt::Display for Choice {
         work.map_or(Ok(()), |value| write!(f, " --work {}", value.get_name()))?;
         self.privileged.map_or(Ok(()), |value| write!(f, " --privileged {value}"))?;
         self.shedding.map_or(Ok(()), |value| write!(f, " --shedding {value}"))?;
+        self.workers.map_or(Ok(()), |value| write!(f, " --workers {value}"))?;
+        self.counters.map_or(Ok(()), |value| write!(f, " --counters {value}"))?;
+        self.holds.map_or(Ok(()), |value| write!(f, " --holds {value}"))?;
         self.variation.map_or(Ok(()), |value| write!(f, " --variation {value}"))
     }
 }
@@ -112,6 +131,7 @@ impl From<GeneratorName> for Generator {
             GeneratorName::Calm => Self::Calm,
             GeneratorName::Lagging => Self::Lagging,
             GeneratorName::Reshape => Self::Reshape,
+            GeneratorName::Quorum => Self::Quorum,
         }
     }
 }

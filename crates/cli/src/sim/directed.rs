@@ -49,7 +49,9 @@ fn choice(layout: LayoutName, variation: Option<u32>) -> Choice {
         work: Some(WorkName::ListAppend),
         privileged: Some(false),
         shedding: Some(false),
+        workers: Some(1),
         variation,
+        ..Choice::default()
     }
 }
 

@@ -1,6 +1,6 @@
 //! Selects and parses simulation seeds.
 
-use super::choice::{Choice, GeneratorName, LayoutName, WorkName};
+use super::choice::{Choice, GeneratorName, LayoutName, WORKERS_MAX, WorkName};
 use clap::ValueEnum;
 use node::Error;
 use node::clock::Clock;
@@ -51,8 +51,8 @@ pub(super) fn read_file(path: &Path) -> Result<Vec<(u64, Choice)>, Error> {
 
 fn invalid_flag(word: &str) -> String {
     format!(
-        "`{word}`: write generator=NAME, layout=NAME, work=NAME, privileged=BOOL, shedding=BOOL or variation=N, \
-         where BOOL is true or false"
+        "`{word}`: write generator=NAME, layout=NAME, work=NAME, privileged=BOOL, shedding=BOOL, workers=N, \
+         counters=BOOL, holds=BOOL or variation=N, where BOOL is true or false"
     )
 }
 
@@ -67,6 +67,12 @@ fn parse_line(line: &str) -> Result<(u64, Choice), String> {
             Some(("work", name)) => choice.work = Some(WorkName::from_str(name, false)?),
             Some(("privileged", value)) => choice.privileged = Some(value.parse().map_err(|_| invalid_flag(word))?),
             Some(("shedding", value)) => choice.shedding = Some(value.parse().map_err(|_| invalid_flag(word))?),
+            Some(("workers", value)) => {
+                let count = value.parse().ok().filter(|count| (1..=WORKERS_MAX).contains(count));
+                choice.workers = Some(count.ok_or_else(|| format!("`{word}`: write 1 to {WORKERS_MAX} workers"))?);
+            }
+            Some(("counters", value)) => choice.counters = Some(value.parse().map_err(|_| invalid_flag(word))?),
+            Some(("holds", value)) => choice.holds = Some(value.parse().map_err(|_| invalid_flag(word))?),
             Some(("variation", value)) => choice.variation = Some(value.parse().map_err(|_| invalid_flag(word))?),
             _ => return Err(invalid_flag(word)),
         }
@@ -100,6 +106,9 @@ mod tests {
             " --generator island --layout three-two-shards --work cql --privileged false --shedding true --variation 3";
         assert_eq!((seed, choice.to_string()), (7, flags.to_owned()));
         assert_eq!(parse_line("7").expect("valid").1, Choice::default());
+        let mixed = parse_line("7 workers=2 counters=true holds=false").expect("valid").1;
+        assert_eq!(mixed.to_string(), " --workers 2 --counters true --holds false");
+        assert!(parse_line("7 workers=0").is_err());
         assert!(parse_line("7 island").is_err() && parse_line("7 layout=eight").is_err());
     }
 

@@ -30,13 +30,13 @@ pub(crate) struct Lookup {
     pub(crate) answer: Option<(u64, KeysListed)>,
 }
 
-/// `schema` with an index on each column outside the partition key.
+/// `schema` with an index on each column outside the partition key. A table of counters can have none.
 pub(super) fn indexed(schema: &Schema, tables: &[Table]) -> Schema {
     let of_table = |table: &Table| -> Vec<String> {
         let columns = table.columns.iter().filter(|column| column.role != Role::Partition);
         columns.map(|column| format!("CREATE INDEX ON {KEYSPACE}.{} ({})", table.name, column.name)).collect()
     };
-    with_ddl(schema.clone(), tables.iter().flat_map(of_table))
+    with_ddl(schema.clone(), tables.iter().filter(|table| !table.has_counters).flat_map(of_table))
 }
 
 impl Cql {
@@ -45,8 +45,9 @@ impl Cql {
     }
 
     pub(crate) fn draw_lookup(&self, rng: &mut Rng, invoke: u64) -> Lookup {
-        let table = self.places[rng.index(self.places.len())].0;
-        let Table { name: table_name, columns } = &self.tables[table];
+        let indexed = Vec::from_iter(self.places.iter().filter(|place| !self.tables[place.0].has_counters));
+        let table = indexed[rng.index(indexed.len())].0;
+        let Table { name: table_name, columns, .. } = &self.tables[table];
         let first = self.tables[table].of_role(Role::Partition).count();
         let column = first + rng.index(columns.len() - first);
         let Column { name, ty, role, .. } = &columns[column];

@@ -27,12 +27,13 @@ use value::Given;
 const GROUP: u8 = 1;
 
 /// Counters that must be non-zero after a run of many seeds.
-pub(crate) const COUNTED: [&str; 13] = [
+pub(crate) const COUNTED: [&str; 14] = [
     "cql seeds",
     "cql transactions replayed",
     "cql condition true",
     "cql condition false",
     "cql increment of null",
+    "cql counters written",
     "cql refused by the grammar",
     "cql refused by its meaning",
     "cql refused by its values",
@@ -105,10 +106,18 @@ fn apply(partitions: &mut BTreeMap<Key, MemoryPartition>, at: Timestamp, writes:
 impl Cql {
     /// Generates the schema, partitions and initial rows for a run.
     pub(crate) fn draw(rng: &mut Rng, options: &Options) -> Self {
-        let tables = Table::draw_all(rng);
+        let mut tables = Table::draw_all(rng);
+        let mut places = draw_places(rng, options, &tables);
+        if options.has_counters {
+            let table = Table::draw_counters(rng);
+            for slot in (0..8).filter(|slot| options.keys >> slot & 1 == 1).take(2) {
+                places.push((tables.len(), draw_partition(rng, options, slot, &table)));
+            }
+            tables.push(table);
+        }
         let schema = schema(&tables);
         let mut cql = Self {
-            places: draw_places(rng, options, &tables),
+            places,
             indexed: indexes::indexed(&schema, &tables),
             tables,
             schema,
@@ -122,7 +131,7 @@ impl Cql {
         cql.keys = cql.places.iter().map(|place| cql.key(place)).collect();
         for text in draw::first_rows(rng, &cql) {
             let time = 1 + cql.initial.len() as i64;
-            let (statement, bound) = cql.compile(&text).expect("first rows are plain INSERTs");
+            let (statement, bound) = cql.compile(&text).expect("first rows are plain writes");
             cql.keep(&bound, time);
             cql.initial.push(Sent { text, statement, keys: bound.keys, time, once: None });
         }
@@ -141,6 +150,11 @@ impl Cql {
     /// The partitions that exist at the start of the run.
     pub(crate) fn initial_rows(&self) -> &BTreeMap<Key, MemoryPartition> {
         &self.initial_rows
+    }
+
+    /// Whether `key` is a partition of counters.
+    fn has_counters(&self, key: &Key) -> bool {
+        self.places.iter().zip(&self.keys).any(|(place, known)| known == key && self.tables[place.0].has_counters)
     }
 
     fn key(&self, place: &PartitionId) -> Key {

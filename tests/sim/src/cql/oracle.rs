@@ -102,6 +102,7 @@ fn replay(case: &Case<'_>, ghost: &Ghost, counters: &mut Counters) -> Verdict<()
             read.compare(case, &mut replayer, &written)?;
         }
         counters.add("cql transactions replayed", 1);
+        counters.add("cql counters written", outcome.writes.iter().any(|(key, _)| case.cql.has_counters(key)).into());
         let mut received = vec![&outcome.result];
         if let Some(ClientOutcome::Applied { result, .. }) = case.answers.get(number) {
             received.push(result);

@@ -28,6 +28,8 @@ pub(crate) struct Column {
 pub(crate) struct Table {
     pub(crate) name: String,
     pub(crate) columns: Vec<Column>,
+    /// Whether the columns outside the key are counters. Their values are those of `bigint`.
+    pub(crate) has_counters: bool,
 }
 
 impl Table {
@@ -61,7 +63,16 @@ impl Table {
         for nth in 1..1 + rng.index(4) {
             add(format!("v{nth}"), value_type(rng), Role::Regular, false);
         }
-        Self { name, columns }
+        Self { name, columns, has_counters: false }
+    }
+
+    /// Generates a table of counters.
+    pub(crate) fn draw_counters(rng: &mut Rng) -> Self {
+        let mut table = Self { has_counters: true, ..Self::draw(rng, "counts".to_owned()) };
+        for column in table.columns.iter_mut().filter(|column| column.role >= Role::Static) {
+            column.ty = Type::BigInt;
+        }
+        table
     }
 
     /// The index of the column called `name`.
@@ -83,7 +94,9 @@ impl Table {
         let of_role = |role| self.of_role(role).map(|at| self.columns[at].name.as_str()).collect::<Vec<_>>().join(", ");
         let column = |column: &Column| {
             let role = if column.role == Role::Static { " static" } else { "" };
-            format!("{} {}{role}, ", column.name, column.ty.name())
+            let is_counter = self.has_counters && column.role >= Role::Static;
+            let ty = if is_counter { "counter".to_owned() } else { column.ty.name() };
+            format!("{} {ty}{role}, ", column.name)
         };
         let columns: String = self.columns.iter().map(column).collect();
         let (mut behind, mut order) = (String::new(), String::new());
@@ -94,8 +107,10 @@ impl Table {
             order = format!("CLUSTERING ORDER BY ({}) AND ", turned.collect::<Vec<_>>().join(", "));
         }
         let key = of_role(Role::Partition);
+        // Counters are transactional in either mode.
+        let mode = if self.has_counters { "off" } else { "full" };
         format!(
-            "CREATE TABLE {KEYSPACE}.{} ({columns}PRIMARY KEY (({key}){behind})) WITH {order}transactional_mode = 'full'",
+            "CREATE TABLE {KEYSPACE}.{} ({columns}PRIMARY KEY (({key}){behind})) WITH {order}transactional_mode = '{mode}'",
             self.name
         )
     }

@@ -41,6 +41,9 @@ pub(super) fn draw(rng: &mut Rng, cql: &Cql) -> (Stage, Text) {
         row,
         other,
     };
+    if table.has_counters {
+        return on_counters(&parts, rng);
+    }
     let forms = [syntax, meaning, value];
     forms[rng.index(forms.len())](&parts, rng)
 }
@@ -94,6 +97,22 @@ fn meaning(of: &Parts<'_>, rng: &mut Rng) -> (Stage, Text) {
         13 => transaction(&format!("{select} AND {column} = 1;")),
         14 => transaction(&format!("LET a = ({select} LIMIT 1); IF a IS NULL THEN END IF")),
         _ => transaction(&format!("SELECT * FROM {name} LIMIT 1;")),
+    };
+    (Stage::Prepare, Text { text, binds: Vec::new() })
+}
+
+/// A statement that the binder must refuse because its table has counters.
+fn on_counters(of: &Parts<'_>, rng: &mut Rng) -> (Stage, Text) {
+    let Parts { table, row, column, names, values, .. } = of;
+    let name = &table.name;
+    let increment = format!("SET {column} = {column} + 1 WHERE {row}");
+    let text = match rng.index(6) {
+        0 => format!("INSERT INTO {name} ({names}, {column}) VALUES ({values}, 1)"),
+        1 => transaction(&format!("UPDATE {name} SET {column} = 1 WHERE {row};")),
+        2 => format!("UPDATE {name} USING TIMESTAMP 5 {increment}"),
+        3 => format!("UPDATE {name} USING TTL 5 {increment}"),
+        4 => format!("UPDATE {name} {increment} IF EXISTS"),
+        _ => format!("BEGIN BATCH UPDATE {name} {increment}; APPLY BATCH"),
     };
     (Stage::Prepare, Text { text, binds: Vec::new() })
 }

@@ -12,7 +12,7 @@ impl World {
     }
 
     /// The delays after which a message arrives: none if it is lost, two if it is duplicated.
-    fn deliveries(&mut self) -> impl Iterator<Item = u64> + use<> {
+    pub(super) fn deliveries(&mut self) -> impl Iterator<Item = u64> + use<> {
         let is_lost = self.rng.percent(self.loss);
         let is_duplicated = self.rng.percent(self.loss / 2);
         self.report.add("messages lost", u64::from(is_lost));
@@ -32,13 +32,14 @@ impl World {
         if self.isolated.is_some_and(|node| node == from || node == to) {
             return;
         }
+        let epoch = self.host(from).metadata.topology.epoch();
         for mut delay in self.deliveries() {
             if self.loss == 0 {
                 let last = self.links.entry((from, to)).or_default();
                 *last = (*last).max(self.time + delay);
                 delay = *last - self.time;
             }
-            self.schedule(delay, Event::Message(from, to, bytes.to_vec()));
+            self.schedule(delay, Event::Message(from, to, epoch, bytes.to_vec()));
         }
     }
 

@@ -20,7 +20,7 @@ const HINTS_PER_LOAD: usize = 16;
 pub(super) struct Host {
     /// `None` while it is down.
     pub(super) node: Option<Node>,
-    incarnation: u64,
+    pub(super) incarnation: u64,
     pub(super) store: Store,
     /// By target and number.
     pub(super) hints: BTreeMap<(NodeId, u64), Bytes>,
@@ -85,6 +85,7 @@ impl World {
         let mut machine = Node::new(config, policy).expect("the stored policy is valid");
         machine.set_mutant(self.options.mutant);
         self.host_mut(node).node = Some(machine);
+        self.start_agent(node);
         self.step(node, Input::Topology(topology, moving));
         self.step(node, Input::Schema(Arc::clone(&self.setup.schema)));
         self.step(node, Input::SchemaConfirmed);
@@ -115,12 +116,16 @@ impl World {
             if is_periodic || self.host(node).node.as_ref().is_some_and(Node::is_busy) {
                 self.step(node, Input::Tick);
             }
+            if self.time.is_multiple_of(super::agents::STEP) {
+                self.step_agent(node, None);
+            }
         }
         self.schedule(10 * MILLISECOND, Event::Tick);
     }
 
-    pub(super) fn on_message(&mut self, from: NodeId, to: NodeId, bytes: &[u8]) {
+    pub(super) fn on_message(&mut self, from: NodeId, to: NodeId, epoch: Epoch, bytes: &[u8]) {
         let message = Message::decode(bytes).filter(|_| self.host(to).node.is_some());
+        let message = message.filter(|message| !(message.depends_on_topology() && self.is_outdated(to, epoch)));
         let message = if self.is_liar(to) { message.and_then(|of| self.lie_on_message(from, to, of)) } else { message };
         if let Some(message) = message {
             self.step(to, Input::Message(from, message));

@@ -163,7 +163,8 @@ impl World {
                         Delay => (TIMEOUT.0 / 2 + self.rng.below(4 * TIMEOUT.0), bytes.clone()),
                         _ => (self.latency(), self.damaged(&bytes).to_vec()),
                     };
-                    self.schedule(delay, Event::Message(node, to, bytes));
+                    let epoch = self.host(node).metadata.topology.epoch();
+                    self.schedule(delay, Event::Message(node, to, epoch, bytes));
                 }
                 self.acted(lie);
                 return false;

@@ -1,9 +1,10 @@
 //! Changes of the members and of the replication factor.
 //!
-//! For a quorum table, the world takes the steps of the cluster's agents, on their conditions. Each node learns of an
-//! epoch at a time of its own. For a hardened table, it takes those of `accordd hardened move`.
+//! For a quorum table without [`super::agents`], the world takes their steps, on their conditions. Each node learns of
+//! an epoch at a time of its own. For a hardened table, it takes those of `accordd hardened move`.
 
 use super::Check;
+use super::agents::Agents;
 use super::setup::KEYS;
 use super::world::{Event, MILLISECOND, SECOND, World};
 use protocol::{Epoch, NodeId, NodeSet, Placement, Replicas, Shard, Topology};
@@ -84,12 +85,27 @@ impl World {
         if self.options.table.is_some() {
             self.spread_policy();
             self.advance_policy(may_begin);
+        } else if self.agents.is_some() {
+            self.prompt_agents(may_begin);
         } else {
             self.spread_metadata();
             self.advance_metadata(may_begin);
         }
         let pause = self.rng.below(100 * MILLISECOND);
         self.schedule(pause, Event::Disrupt);
+    }
+
+    fn prompt_agents(&mut self, may_begin: bool) {
+        for node in self.nodes() {
+            if self.is_reachable(node) && self.rng.percent(20) {
+                self.apply_registers(node);
+            }
+        }
+        // Some changes arrive in the midst of a move.
+        if may_begin && (self.agents.as_ref().is_some_and(Agents::is_stable) || self.rng.percent(20)) {
+            self.moves.begun += 1;
+            self.request_change();
+        }
     }
 
     fn is_reachable(&self, node: NodeId) -> bool {
@@ -246,6 +262,7 @@ impl World {
         let is_current = |node| self.has_newest_epoch(node) && self.has_newest_policy(node);
         self.nodes().all(|node| is_current(node) && self.host(node).is_incomplete == [false; 2])
             && self.moves.newest.moving == Epoch(0)
+            && self.agents.as_ref().is_none_or(Agents::is_stable)
             && self.workload_shards().all(|shard| shard.placements.len() == 1)
     }
 
@@ -255,6 +272,9 @@ impl World {
             let nodes = self.hosts.iter().filter_map(|host| host.node.as_ref());
             let waits = Vec::from_iter(nodes.map(|node| node.refill_wait().or(node.move_wait())));
             self.fail(Check::Liveness, format!("a move or a refill does not end: {waits:?}"));
+        }
+        if let Some(agents) = &mut self.agents {
+            agents.is_over = true;
         }
         self.check_acknowledged("all moves and refills");
     }

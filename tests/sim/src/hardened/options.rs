@@ -34,6 +34,8 @@ pub struct Options {
     pub disk_losses: usize,
     /// The most changes of the members or the replication factor, if there are faults.
     pub moves: usize,
+    /// Whether the cluster's agents move a quorum table. Otherwise the world takes their steps, to arbitrary replicas.
+    pub has_agents: bool,
     /// A deliberate bug of all nodes.
     pub mutant: Option<Mutant>,
     /// How the replicas converge.
@@ -83,6 +85,7 @@ impl Options {
             has_faults,
             disk_losses: 0,
             moves: 0,
+            has_agents: false,
             mutant: None,
             convergence,
             operations,
@@ -99,12 +102,18 @@ impl Options {
         let (disk_losses, moves) = [(3, 0), (0, 4), (3, 4), (3, 4)][rng.index(4)];
         // These two take any change of the policy for a revocation, or any other node for an outsider for good.
         self.misbehaviours.retain(|lie| !matches!(lie, Misbehaviour::Revoked | Misbehaviour::OutsiderAck));
-        Self { disk_losses, moves, has_faults: true, convergence: Convergence::Repair, ..self }
+        // The statuses of eight nodes would take most of a run's time.
+        let has_agents = self.replicas == 4 && rng.percent(70);
+        Self { disk_losses, moves, has_agents, has_faults: true, convergence: Convergence::Repair, ..self }
     }
 
     /// Whether disks are lost or tables move.
     pub fn is_disrupted(&self) -> bool {
         self.disk_losses + self.moves > 0
+    }
+
+    pub(super) fn runs_agents(&self) -> bool {
+        self.has_agents && self.table.is_none() && self.moves > 0
     }
 
     pub(super) fn has(&self, misbehaviour: Misbehaviour) -> bool {

@@ -1,6 +1,7 @@
 //! The state of a run, and its event loop.
 
 use super::acknowledged::Acknowledged;
+use super::agents::{AgentEvent, Agents};
 use super::clients::{Client, Session};
 use super::history::History;
 use super::host::Host;
@@ -11,7 +12,7 @@ use super::setup::{CLUSTER, KEYS, LYING_CLIENT};
 use super::statement::Planner;
 use super::{Check, Convergence, Misbehaviour, Options, Report, Setup, Store, Violation};
 use crate::checker::Rng;
-use protocol::{Bytes, Entry, Key, Micros, NodeId, NodeSet, Now, TableId};
+use protocol::{Bytes, Entry, Epoch, Key, Micros, NodeId, NodeSet, Now, TableId};
 use quorum::hardened::{Crypto, Policy, envelope};
 use quorum::message::{Response, Write};
 use quorum::{Effect, Outcome, Submission};
@@ -34,8 +35,9 @@ pub(super) const PARTITIONS: i32 = 6;
 pub(super) const POISONED: i32 = -1;
 
 pub(super) enum Event {
-    /// An encoded message arrives, from the first node at the second.
-    Message(NodeId, NodeId, Vec<u8>),
+    /// An encoded message arrives, from the first node at the second, with the sender's epoch.
+    Message(NodeId, NodeId, Epoch, Vec<u8>),
+    Agent(NodeId, AgentEvent),
     /// A request with its ticket arrives at a node.
     Request(NodeId, u64, Submission),
     /// The outcome of a request, or its timeout, arrives at the client.
@@ -98,6 +100,7 @@ pub(super) struct World {
     pub(super) has_faults: bool,
     pub(super) hint_window: Micros,
     pub(super) moves: Moves,
+    pub(super) agents: Option<Agents>,
     pub(super) losses: Losses,
     /// The lying client comes last, and has no sessions.
     pub(super) clients: Vec<Client>,
@@ -149,6 +152,7 @@ impl World {
             signed_policies: vec![setup.policy.signed().clone()],
             hint_window: Micros(hint_window),
             moves: Moves::new(Arc::clone(&setup.topology)),
+            agents: None,
             losses: Losses::default(),
             acknowledged: Vec::new(),
             table: schema.table(keyspace, "t").expect("the table of the workload").id,
@@ -178,7 +182,9 @@ impl World {
     fn start(&mut self) {
         self.choose_liars();
         if self.options.is_disrupted() {
-            if self.options.table.is_none() {
+            if self.options.runs_agents() {
+                self.found_cluster();
+            } else if self.options.table.is_none() {
                 self.draw_first_placement();
             }
             self.schedule(0, Event::Disrupt);
@@ -261,7 +267,8 @@ impl World {
 
     fn handle(&mut self, event: Event) {
         match event {
-            Event::Message(from, to, bytes) => self.on_message(from, to, &bytes),
+            Event::Message(from, to, epoch, bytes) => self.on_message(from, to, epoch, &bytes),
+            Event::Agent(node, event) => self.on_agent_event(node, event),
             Event::Request(node, ticket, submission) => self.on_request(node, ticket, submission),
             Event::Outcome(ticket, outcome) => self.on_outcome(ticket, outcome),
             Event::Disk(node, incarnation, effect) => self.on_disk(node, incarnation, effect),

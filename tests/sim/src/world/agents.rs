@@ -3,6 +3,7 @@
 mod adoption;
 mod checks;
 mod disk;
+mod maintenance;
 
 use super::{Event, World};
 use crate::hooks::SimHooks;
@@ -14,7 +15,7 @@ use command_store::StoreInput;
 use coordinator::CatchUpStatus;
 use cql_txn::Schema;
 use protocol::message::Message;
-use protocol::{Bytes, Epoch, Key, Micros, NodeId, StoreId, StoreReport, Topology};
+use protocol::{Bytes, Epoch, Key, Micros, NodeId, StoreId, StoreReport};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -39,12 +40,11 @@ pub(super) struct Host {
     /// While set, the node cannot store the metadata or the schema.
     pub(super) cannot_persist: bool,
     erasing: Option<Job>,
+    maintenance: maintenance::Maintenance,
     /// When the agent last got a status of each peer, or else when it started.
     heard_at: BTreeMap<NodeId, u64>,
-    /// The topology that the coordinator has taken from its inbox.
-    coordinator_topology: Arc<Topology>,
-    /// Until when each store, and under `None` the coordinator, leaves a new topology in its inbox.
-    adopts_at: BTreeMap<Option<StoreId>, u64>,
+    /// Until when each store leaves a new topology in its inbox.
+    adopts_at: BTreeMap<StoreId, u64>,
 }
 
 pub(super) enum AgentEvent {
@@ -90,7 +90,6 @@ impl World<'_> {
         let (gate, published) = (Gate::new(stored.cluster.epoch()), Arc::clone(&stored.schema));
         Host {
             agent: Agent::new(config.clone(), stored.clone(), SimHooks::with_mutant(self.options.mutant)),
-            coordinator_topology: Arc::clone(&stored.cluster.topology),
             stored,
             config,
             gate,
@@ -98,6 +97,7 @@ impl World<'_> {
             pressure: Pressure::Low,
             cannot_persist: false,
             erasing: None,
+            maintenance: maintenance::Maintenance::default(),
             heard_at: self.options.node_ids().into_iter().map(|peer| (peer, self.time)).collect(),
             adopts_at: BTreeMap::new(),
         }
@@ -122,7 +122,7 @@ impl World<'_> {
             AgentEvent::Step(incarnation) if self.is_alive(node, incarnation) && !self.changes.is_over => {
                 self.step_agent(node, None);
                 if (self.time / TICK / STEP).is_multiple_of(SETTLE_STEPS) {
-                    self.settle(node);
+                    self.maintain(node);
                     self.measure_pressure(node);
                 }
                 self.after(STEP, Event::Agent(node, AgentEvent::Step(incarnation)));
@@ -139,21 +139,28 @@ impl World<'_> {
         }
         let allows_learners = self.founding().allows_learners;
         let host = &mut self.hosts[index];
-        if let Some(Input::Message(from, cluster::Message::Status(_))) = &input {
-            host.heard_at.insert(*from, self.time);
-        }
-        let stores = state.stores.iter().map(|store| store.machine.report()).reduce(StoreReport::join);
-        let local = Local {
-            stores: stores.unwrap_or_default(),
-            is_enabled: true,
-            allows_learners,
-            awaited_sync: state.is_syncing.then_some(state.synced as u64),
-            is_able: true,
-            is_behind: matches!(state.coordinator.catch_up_status(), CatchUpStatus::Behind { .. }),
-            pressure: host.pressure,
-            others_streamed: host.agent.cluster().move_stage(),
+        let report = || {
+            let stores = state.stores.iter().map(|store| store.machine.report()).reduce(StoreReport::join);
+            Local {
+                stores: stores.unwrap_or_default(),
+                is_enabled: true,
+                allows_learners,
+                awaited_sync: state.is_syncing.then_some(state.synced as u64),
+                is_able: true,
+                is_behind: matches!(state.workers[0].coordinator.catch_up_status(), CatchUpStatus::Behind { .. }),
+                pressure: host.pressure,
+                others_streamed: host.agent.cluster().move_stage(),
+            }
         };
-        let inputs = std::iter::once(Input::Local(local)).chain(input);
+        // As in a real node, a peer's status meets the last report of the stores and not a fresh one.
+        let local = match &input {
+            Some(Input::Message(from, cluster::Message::Status(_))) => {
+                host.heard_at.insert(*from, self.time);
+                None
+            }
+            _ => Some(Input::Local(report())),
+        };
+        let inputs = local.into_iter().chain(input);
         for effect in host.agent.step(state.now(self.time), &state.clock, inputs) {
             if self.node(node).is_up {
                 self.perform_agent(node, effect);
@@ -186,7 +193,7 @@ impl World<'_> {
     }
 
     fn gossip(&mut self, from: NodeId, to: NodeId, message: &cluster::Message) {
-        let is_faulty = self.is_faulty();
+        let is_faulty = self.is_faulty_between(from, to);
         let deliveries = match self.link_fault(from, to) {
             Some(LinkFault::Cut) => Vec::new(),
             Some(LinkFault::Held { release, copies }) => vec![release + 1 - self.time / TICK; copies as usize],

@@ -53,6 +53,7 @@ pub(super) enum BackupEvent {
 /// The state of the command.
 pub(super) struct Backups {
     pub(super) rng: Rng,
+    pub(super) restore_rng: Rng,
     /// The nodes that the command reaches, if a script has chosen them.
     reachable: Option<NodeSet>,
     attempts: u64,
@@ -60,9 +61,16 @@ pub(super) struct Backups {
     pub(super) salvaging: Salvaging,
 }
 
-impl Default for Backups {
-    fn default() -> Self {
-        Self { rng: Rng::from_seed(0), reachable: None, attempts: 0, attempt: None, salvaging: Salvaging::default() }
+impl Backups {
+    pub(super) fn new(seed: u64) -> Self {
+        Self {
+            rng: Rng::from_seed(0),
+            restore_rng: stream(seed, 93),
+            reachable: None,
+            attempts: 0,
+            attempt: None,
+            salvaging: Salvaging::default(),
+        }
     }
 }
 
@@ -91,9 +99,12 @@ struct Pin {
 impl World<'_> {
     /// Schedules the backup and the salvage of a random run.
     pub(super) fn plan_backups(&mut self, seed: u64) {
-        // The limits of the other mutants are calibrated without backups.
-        let is_own = |mutant| matches!(mutant, Mutant::BackupTrustsClocks | Mutant::SalvageTakesOnlyRows);
-        if self.options.txn_count == 0 || !self.options.mutant.is_none_or(is_own) {
+        // The searches for the other mutants, which select their checkers, are calibrated without backups.
+        let is_own = |mutant| {
+            use Mutant::{BackupTrustsClocks, RestoreResumesAtHighestMark, SalvageTakesOnlyRows};
+            matches!(mutant, BackupTrustsClocks | SalvageTakesOnlyRows | RestoreResumesAtHighestMark)
+        };
+        if self.options.txn_count == 0 || (self.options.judges.is_some() && !self.options.mutant.is_none_or(is_own)) {
             return;
         }
         let mut rng = stream(seed, 70);
@@ -115,6 +126,14 @@ impl World<'_> {
         if let [delay, seed] = self.tape.decide(|| "salvage".to_owned(), &[], || draw(SALVAGE_PERCENT))[..] {
             self.plan_salvage(delay, Rng::from_seed(seed));
         }
+    }
+
+    /// Whether a run that has not started will take a backup, and whether it will salvage one.
+    #[cfg(all(test, feature = "mutants"))]
+    pub(crate) fn planned_backups(&self) -> (bool, bool) {
+        let events = || self.queue.iter().map(|queued| &queued.0.event);
+        let has_backup = events().any(|event| matches!(event, Event::Backup(BackupEvent::Begin)));
+        (has_backup, events().any(|event| matches!(event, Event::Backup(BackupEvent::Stop(_)))))
     }
 
     /// Starts a backup that reaches only `nodes`, and each of them after one tick.
@@ -312,6 +331,7 @@ impl World<'_> {
         let format = self.options.language.format();
         let assigned = attempt.coverage.assign(&counts.keys().copied().collect(), true).expect("the nodes suffice");
         let mut found = read_merged(&*format, &sources, &assigned);
+        self.restore(&found);
         attempt.committed.retain(|_, at| at.hlc() < point);
         let mut expected = BTreeMap::<Key, MemoryPartition>::new();
         if let Language::Cql(cql) = &self.options.language {

@@ -30,9 +30,11 @@ impl World<'_> {
                     found = Some(format!("{} has too many {}: {count}, limit {most}", node.id, what));
                 }
             };
-            check("coordinations", node.coordinator.len(), txns);
+            check("coordinations", node.coordination_count(), txns);
             check("held replies", node.held.len(), WAITING_MAX);
-            check("queued coordinator inputs", node.coordinator_inbox.len(), WAITING_MAX);
+            for worker in &node.workers {
+                check("queued coordinator inputs", worker.inbox.len(), WAITING_MAX);
+            }
             for store in &node.stores {
                 check("commands in one store", store.machine.command_count(), txns);
                 check("progress log entries in one store", store.machine.watched_count(), txns);

@@ -38,6 +38,8 @@ pub(super) struct Changes {
     /// A tape records no decision of the agents, so they draw from no stream that a replay leaves out.
     pub(super) rng: Rng,
     pub(super) network: Network,
+    /// A node that has caught up compares itself with its peers in one of this many rounds of sync points.
+    pub(super) survey_rounds: u64,
     /// When the operator rebuilds the node that has lost its disk.
     rebuild_at: u64,
     purposes: Vec<Purpose>,
@@ -53,12 +55,18 @@ impl Changes {
         Self {
             rng: stream(seed, 41),
             network: Network::new(stream(seed, 43), options),
+            survey_rounds: [1, 3, 3, 6, 6, 6, 12, 12][stream(seed, 80).index(8)],
             rebuild_at: u64::MAX,
             purposes: Vec::new(),
             epochs: BTreeMap::new(),
             acknowledged: None,
             is_over: false,
         }
+    }
+
+    /// The number of epochs that nodes have adopted.
+    pub(super) fn epoch_count(&self) -> u64 {
+        self.epochs.len() as u64
     }
 
     /// The number of transactions started.

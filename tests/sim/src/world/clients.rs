@@ -80,7 +80,7 @@ impl World<'_> {
 
     /// Kills a coordination. Its client is no longer expected to get a response.
     pub(crate) fn kill_coordination(&mut self, node: NodeId, id: TxnId, ballot: Ballot) {
-        if let Some(request) = self.node(node).coordinator.kill(id, ballot) {
+        if let Some(request) = self.node(node).worker_for(id).coordinator.kill(id, ballot) {
             self.waiting.remove(&(request.0 as u32));
         }
     }

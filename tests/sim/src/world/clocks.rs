@@ -32,7 +32,7 @@ const GONE: NodeId = NodeId(99);
 
 pub(super) enum ClockEvent {
     Tick,
-    Deliver { from: NodeId, to: NodeId, message: ClockMessage },
+    Deliver { from: NodeId, to: NodeId, message: Box<ClockMessage> },
 }
 
 pub(super) struct Clocks {
@@ -97,7 +97,7 @@ impl World<'_> {
                 let node = self.node(to);
                 let system = node.system(time);
                 let Some(keeper) = node.keeper.as_mut().filter(|_| node.is_up) else { return };
-                if let Some(reply) = keeper.on_message(system, &node.clock, from, message) {
+                if let Some(reply) = keeper.on_message(system, &node.clock, from, *message) {
                     self.send_clock(to, from, reply);
                 }
             }
@@ -156,7 +156,7 @@ impl World<'_> {
     }
 
     fn send_clock(&mut self, from: NodeId, to: NodeId, message: ClockMessage) {
-        let is_faulty = self.is_faulty();
+        let is_faulty = self.is_faulty_between(from, to);
         let delay = match self.link_fault(from, to) {
             Some(LinkFault::Cut) => return,
             Some(LinkFault::Held { release, .. }) => release + 1 - self.time / TICK,
@@ -166,7 +166,7 @@ impl World<'_> {
             }
             None => 1 + self.clocks.rng.below(self.options.base),
         };
-        self.after(delay, Event::Clock(ClockEvent::Deliver { from, to, message }));
+        self.after(delay, Event::Clock(ClockEvent::Deliver { from, to, message: Box::new(message) }));
     }
 
     /// Injects what a clock that was `lead` microseconds ahead has left behind.

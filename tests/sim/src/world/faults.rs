@@ -131,7 +131,8 @@ impl World<'_> {
         match event {
             Event::Deliver { to, .. } | Event::Agent(to, _) | Event::Clock(ClockEvent::Deliver { to, .. }) => Some(*to),
             Event::StoreTurn(node, ..)
-            | Event::CoordinatorTurn(node, _)
+            | Event::CoordinatorTurn(node, ..)
+            | Event::Reduce(node, ..)
             | Event::Synced(node, ..)
             | Event::Loaded(node, ..) => Some(*node),
             _ => None,
@@ -161,10 +162,15 @@ impl World<'_> {
 
     /// Returns the fault currently active on the link, if any.
     pub(super) fn link_fault(&mut self, from: NodeId, to: NodeId) -> Option<LinkFault> {
-        let tick = self.time / TICK;
+        let tick = self.fault_time() / TICK;
         let period = self.options.storm.links.iter().find(|period| period.holds(tick, from, to))?;
         self.counters.add(&period.class.counter(), 1);
-        Some(period.fault)
+        Some(match period.fault {
+            LinkFault::Cut => LinkFault::Cut,
+            LinkFault::Held { release, copies } => {
+                LinkFault::Held { release: release + self.time / TICK - tick, copies }
+            }
+        })
     }
 
     /// Randomly evicts a completed command, and checks that the journal reproduces its in-memory state.

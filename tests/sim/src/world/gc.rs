@@ -53,9 +53,16 @@ impl World<'_> {
     }
 
     pub(super) fn settle(&mut self, node: NodeId) {
+        self.tick_maintenance(node, true);
+    }
+
+    /// Starts the sync points of `node`, and may start a compaction.
+    pub(super) fn tick_maintenance(&mut self, node: NodeId, catches_up: bool) {
         if self.node(node).is_up {
             self.give_coordinator(node, CoordinatorInput::SyncPoint);
-            self.give_coordinator(node, CoordinatorInput::CatchUp);
+            if catches_up {
+                self.give_coordinator(node, CoordinatorInput::CatchUp);
+            }
         }
         let percent = self.options.compact_percent;
         let compacts = self.tape.number(|| format!("compact {node}"), 0, || self.schedule.percent(percent).into()) == 1;

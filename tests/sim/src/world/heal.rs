@@ -5,7 +5,6 @@
 use super::{CLOSING_MAX, Event, World};
 use crate::faults::{FaultClass, Tail};
 use crate::links::{LinkFault, LinkPeriod};
-use crate::node::Stall;
 use crate::options::TICK;
 use protocol::message::{Message, Verb};
 use protocol::{Ballot, NodeId, NodeSet, TxnId};
@@ -53,14 +52,14 @@ pub(crate) struct Healing {
 impl World<'_> {
     /// Heals the core, checks its liveness, then heals the other nodes. Returns the ticks until the core was quiescent.
     pub(super) fn heal(&mut self) -> u64 {
-        let start = self.options.fault_end;
+        let start = self.fault_end() / TICK;
         self.time = self.time.max(start * TICK);
         let core = self.draw_core();
         self.counters.add(&format!("healed {:?}", self.options.storm.away), 1);
         self.trace.say(self.time, || format!("++ {core:?} heal, the others are {:?}", self.options.storm.away));
         let away = self.options.node_ids().into_iter().filter(|node| !core.contains(*node)).collect();
         for node in core.iter() {
-            self.node(node).stall = Stall::default();
+            self.end_stall(node);
             self.start_node(node);
         }
         self.healing = Some(Healing { core, away, effort: BTreeMap::new() });
@@ -85,6 +84,13 @@ impl World<'_> {
         core
     }
 
+    /// The checkers still need to know that the node has been paused until now.
+    fn end_stall(&mut self, node: NodeId) {
+        let time = self.time;
+        let stall = &mut self.node(node).stall;
+        stall.until = stall.until.min(time);
+    }
+
     fn start_node(&mut self, node: NodeId) {
         if !self.node(node).is_up && !self.node(node).is_lost {
             self.restart(node);
@@ -100,7 +106,7 @@ impl World<'_> {
             Away::Deaf => pairs.map(|(out, within)| (within, out)).collect(),
             Away::Dead | Away::Flapping => BTreeSet::new(),
         };
-        let (from, class) = (self.time / TICK, FaultClass::Partition);
+        let (from, class) = (self.fault_time() / TICK, FaultClass::Partition);
         self.options.storm.links.push(LinkPeriod { from, until: u64::MAX, fault: LinkFault::Cut, links, class });
         for node in away {
             match self.options.storm.away {
@@ -161,8 +167,8 @@ impl World<'_> {
         let core = &self.healing.as_ref()?.core;
         let mut nodes = self.nodes.iter().filter(|node| core.contains(node.id));
         nodes.find_map(|node| {
-            if !node.coordinator.is_empty() {
-                return Some(format!("{} coordinates {} transactions", node.id, node.coordinator.len()));
+            if node.coordination_count() > 0 {
+                return Some(format!("{} coordinates {} transactions", node.id, node.coordination_count()));
             }
             let watched: usize = node.stores.iter().map(|store| store.machine.watched_count()).sum();
             (watched > 0).then(|| format!("{} has {watched} transactions in its progress log", node.id))
@@ -203,7 +209,7 @@ impl World<'_> {
     fn heal_remaining(&mut self) {
         self.options.storm.links.pop();
         for node in self.healing.take().map(|healing| healing.away).unwrap_or_default() {
-            self.node(node).stall = Stall::default();
+            self.end_stall(node);
             self.start_node(node);
         }
     }

@@ -19,6 +19,10 @@ impl World<'_> {
         if let Some(upto) = state.clock.reservation_due(state.now(time))
             && !state.log[state.synced..].iter().any(|record| matches!(record, Record::Reserved(_)))
         {
+            let steers = state.keeper.as_ref().is_some_and(|keeper| keeper.steers(state.system(time), &state.clock));
+            if steers && !state.is_steered() {
+                state.log.push(Record::Steered);
+            }
             state.log.push(Record::Reserved(upto));
         }
         if state.synced < state.log.len() && !state.is_syncing {
@@ -78,6 +82,8 @@ impl World<'_> {
         for store in 0..self.options.store_count {
             self.store_turn(node, StoreId(store));
         }
-        self.coordinator_turn(node);
+        for worker in 0..self.node(node).workers.len() {
+            self.coordinator_turn(node, worker);
+        }
     }
 }

@@ -2,7 +2,6 @@
 
 use super::{Event, World, name_of, shown};
 use crate::links::LinkFault;
-use crate::node::Held;
 use crate::options::TICK;
 use crate::script::Sent;
 use command_store::StoreInput;
@@ -16,7 +15,10 @@ impl World<'_> {
             sent.push(Sent { at: self.time / TICK, from, to, message: message.clone() });
         }
         self.count_effort(message);
-        let is_faulty = self.is_faulty();
+        if from == to && self.options.has_workers() && self.node(from).is_up {
+            return self.deliver(from, to, message.clone());
+        }
+        let is_faulty = self.is_faulty_between(from, to);
         let tick = self.time / TICK;
         let deliveries = match self.link_fault(from, to) {
             Some(LinkFault::Cut) => Vec::new(),
@@ -68,9 +70,16 @@ impl World<'_> {
         let mut inputs: Vec<(StoreId, StoreInput)> = Vec::new();
         let topology = std::sync::Arc::clone(&self.node(to).topology);
         let asks_coordinator = matches!(request.verb, Verb::CheckStatus(_));
+        let asks_for_vote = matches!(request.verb, Verb::PreAccept(_));
         let (id, ballot) = (request.txn_id, request.verb.ballot());
         let owns = |key: &Key| topology.votes(to, id.epoch(), key);
-        self.node(to).fan_in.spread(from, request, owns, |store, input| inputs.push((store, input)));
+        let state = self.node(to);
+        state.workers[state.switch.worker]
+            .fan_in
+            .spread(from, request, owns, |store, input| inputs.push((store, input)));
+        if asks_for_vote {
+            self.ghost.votes.on_request(to, id, inputs.iter().map(|(store, _)| *store));
+        }
         if inputs.is_empty() && asks_coordinator {
             let verb = ReplyVerb::CheckStatusReply(CheckStatusReply { is_coordinating: false, slices: Vec::new() });
             return self.answer(to, from, Reply { txn_id: id, ballot, verb });
@@ -83,7 +92,7 @@ impl World<'_> {
     /// Sends a node's reply and records it in the ghost state.
     pub(super) fn answer(&mut self, node: NodeId, to: NodeId, mut reply: Reply) {
         if let ReplyVerb::CheckStatusReply(status) = &mut reply.verb {
-            self.node(node).coordinator.complete_status(reply.txn_id, to, status);
+            self.node(node).worker_for(reply.txn_id).coordinator.complete_status(reply.txn_id, to, status);
         }
         if self.outlives_until_sent(node, &reply) {
             self.ghost.on_reply(node, &reply);
@@ -92,14 +101,15 @@ impl World<'_> {
     }
 
     pub(super) fn release(&mut self, node: NodeId) {
-        for Held { store, to, ticket, reply, .. } in self.node(node).release() {
+        let mut free = std::mem::take(&mut self.released);
+        self.node(node).release(&mut free);
+        for held in free.drain(..) {
             if !self.node(node).is_up {
-                return;
+                break;
             }
-            self.ghost.on_store_reply((node, store), &reply);
-            if let Some(reply) = self.node(node).fan_in.reduce(ticket, reply) {
-                self.answer(node, to, reply);
-            }
+            self.ghost.on_store_reply((node, held.store), &held.reply);
+            self.pass_reply(node, held);
         }
+        self.released = free;
     }
 }

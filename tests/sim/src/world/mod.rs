@@ -14,13 +14,16 @@ mod listing;
 mod log;
 mod messages;
 mod outcomes;
+mod progress;
 mod rebuild;
+mod restore;
 mod row_io;
 mod salvage;
 mod scripts;
 mod traps;
 mod turns;
 mod unnamed;
+mod workers;
 
 pub(crate) use heal::Away;
 pub(crate) use rebuild::RebuildProcess;
@@ -48,6 +51,11 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 const EVENTS_MAX: u64 = 200_000;
 const EVENTS_PER_TXN_MAX: u64 = 2000;
 
+/// Each epoch adds to that limit, because its step may wait many seconds for a slow clock while statuses and sync points
+/// go on. Epochs that never end are a livelock too.
+const EVENTS_PER_EPOCH_MAX: u64 = 20_000;
+const EPOCHS_MAX: u64 = 200;
+
 /// Attempts at the final read of a key before a liveness violation is reported.
 const CLOSING_MAX: u32 = 20;
 
@@ -64,7 +72,9 @@ enum Event {
     /// An operator or a client changes the cluster or the schema.
     Change,
     StoreTurn(NodeId, u32, StoreId),
-    CoordinatorTurn(NodeId, u32),
+    CoordinatorTurn(NodeId, u32, usize),
+    /// A store's reply reaches the worker that merges it.
+    Reduce(NodeId, u32, usize, Box<crate::node::Held>),
     Synced(NodeId, u32, usize),
     Loaded(NodeId, u32, StoreId, TxnId),
     RowsRead(NodeId, u32, StoreId, Box<row_store::Job>),
@@ -174,13 +184,19 @@ pub(crate) struct World<'a> {
     /// Number of transactions that each client has started.
     begun: BTreeMap<u32, u32>,
     healing: Option<heal::Healing>,
+    progress: progress::Progress,
     pub(crate) traps: traps::Traps,
     trace: Trace<'a>,
+    /// Buffers that are empty between events.
     effects: Effects,
+    released: Vec<crate::node::Held>,
 }
 
 /// Runs one seed to completion. `print`, if given, receives each trace line.
 pub fn run_seed(seed: u64, overrides: &Overrides, print: Option<&mut dyn FnMut(&str)>) -> SeedReport {
+    if let Some(options) = overrides.quorum_options(seed) {
+        return crate::quorum_seeds::run(&options, print);
+    }
     match overrides.variation {
         Some(number) => variation::world(seed, number, overrides, print).finish(seed).1,
         None => World::new(seed, Options::of_seed(seed, overrides), print).finish(seed).1,
@@ -230,7 +246,7 @@ impl<'a> World<'a> {
             hosts: Vec::new(),
             changes: changes::Changes::new(seed, &options),
             clocks: clocks::Clocks::new(seed),
-            backups: backup::Backups::default(),
+            backups: backup::Backups::new(seed),
             listings: listing::Listings::new(seed, &options),
             outcome_queries: outcomes::OutcomeQueries::new(stream(seed, 8)),
             ghost: Ghost::new(options.judges, options.slices(), std::sync::Arc::clone(&options.topology)),
@@ -243,9 +259,11 @@ impl<'a> World<'a> {
             tape,
             begun: BTreeMap::new(),
             healing: None,
+            progress: progress::Progress::default(),
             traps: traps::Traps::default(),
             trace: Trace { hash: seed, shape: 0, print },
             effects: Effects::default(),
+            released: Vec::new(),
             options,
         };
         world.plan(&mut stream(seed, 6));
@@ -286,7 +304,7 @@ impl<'a> World<'a> {
     }
 
     fn is_faulty(&self) -> bool {
-        self.time < self.options.fault_end * TICK
+        self.fault_time() < self.options.fault_end * TICK
     }
 
     fn after(&mut self, ticks: u64, event: Event) {
@@ -303,7 +321,7 @@ impl<'a> World<'a> {
         self.trace.say(0, || format!("{:?}", self.options));
         let mut rest = None;
         if self.options.generator == Generator::Storm {
-            self.run_until(self.options.fault_end * TICK);
+            self.run_storm();
             rest = Some(self.heal());
         } else if self.options.generator == Generator::Reshape {
             self.run_changes();
@@ -337,7 +355,7 @@ impl<'a> World<'a> {
             if self.events.is_multiple_of(bounds::PERIOD) {
                 self.check_bounds();
             }
-            if self.events - self.clocks.events > EVENTS_MAX + EVENTS_PER_TXN_MAX * self.workload.ops.len() as u64 {
+            if self.events - self.clocks.events > self.events_max() {
                 self.ghost.report_livelock(format!("the cluster is not quiescent after {} events", self.events));
             }
             if self.ghost.violation.is_some() {
@@ -351,9 +369,14 @@ impl<'a> World<'a> {
         }
     }
 
+    fn events_max(&self) -> u64 {
+        let epochs = self.changes.epoch_count().min(EPOCHS_MAX);
+        EVENTS_MAX + EVENTS_PER_TXN_MAX * self.workload.ops.len() as u64 + EVENTS_PER_EPOCH_MAX * epochs
+    }
+
     /// Reads every key, which makes lagging replicas catch up, and then runs the final checks.
     pub(crate) fn close(&mut self) {
-        self.time = self.time.max(self.options.fault_end * TICK);
+        self.time = self.time.max(self.fault_end());
         self.rebuild_lost();
         for key in self.options.key_numbers() {
             let mut tries = 0;
@@ -418,6 +441,7 @@ impl<'a> World<'a> {
     }
 
     fn take(&mut self, event: Event) {
+        let Some(event) = self.unless_postponed(event) else { return };
         if let Some(until) = self.held_until(&event) {
             return self.at(until, event);
         }
@@ -431,7 +455,7 @@ impl<'a> World<'a> {
                 if !self.is_taken_by_rebuild(from, to, epoch, &message)
                     && let Some(message) = self.pass_gate(from, to, epoch, *message)
                 {
-                    self.deliver(from, to, message);
+                    self.route_and_run(to, self.reader_of(to, from), |world| world.deliver(from, to, message));
                 }
             }
             Event::Agent(node, event) => self.on_agent_event(node, event),
@@ -443,10 +467,15 @@ impl<'a> World<'a> {
                     self.store_turn(node, store);
                 }
             }
-            Event::CoordinatorTurn(node, incarnation) => {
+            Event::CoordinatorTurn(node, incarnation, worker) => {
                 if self.is_alive(node, incarnation) {
-                    self.node(node).is_coordinator_turn_queued = false;
-                    self.coordinator_turn(node);
+                    self.node(node).workers[worker].is_turn_queued = false;
+                    self.coordinator_turn(node, worker);
+                }
+            }
+            Event::Reduce(node, incarnation, worker, held) => {
+                if self.is_alive(node, incarnation) {
+                    self.reduce(node, worker, *held);
                 }
             }
             Event::Synced(node, incarnation, upto) => {

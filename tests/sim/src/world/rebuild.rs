@@ -74,6 +74,7 @@ impl World<'_> {
         }
         self.lose_disk(node);
         self.run_until(starts_at * TICK);
+        self.check_progress();
         if !self.only_on(node).is_empty() {
             // A request on a lost key that outlasted the rebuild would find it empty.
             self.run_until(self.time + (2 * self.options.fault_end + self.options.deadline) * TICK);
@@ -215,7 +216,9 @@ impl World<'_> {
         };
         if let Message::Request(request) = &message {
             let groups = self.node(node).topology.voting_groups(request.txn_id.epoch(), request.scope.keys());
-            self.ghost.on_request((node, u32::MAX), &to, request, &groups);
+            // Each rebuild is a process of its own.
+            let incarnation = u32::MAX - self.counters.get("disk rebuilt") as u32;
+            self.ghost.on_request((node, incarnation), &to, request, &groups);
         }
         for peer in to.iter() {
             self.send(node, peer, &message);

@@ -137,6 +137,7 @@ impl World<'_> {
         if let Err(verdict) = self.check_salvage(&salvaged, &partitions, first_stop.unwrap_or(0)) {
             self.ghost.violate("T-SALVAGE", verdict);
         }
+        self.restore(&partitions);
         (salvaged, partitions)
     }
 

@@ -10,8 +10,11 @@ use protocol::{BatchNumber, ClientOutcome, Effect, Machine, Micros, NodeId, Node
 
 impl World<'_> {
     pub(super) fn give_store(&mut self, node: NodeId, store: StoreId, input: StoreInput) {
+        if self.plans_call(node, store) {
+            return self.node(node).stores[usize::from(store.0)].inbox.push(input);
+        }
         let incarnation = self.node(node).incarnation;
-        let delay = self.turn_delay(node);
+        let delay = self.wake_delay(node, self.worker_of(node, store));
         let state = &mut self.node(node).stores[usize::from(store.0)];
         state.inbox.push(input);
         if !std::mem::replace(&mut state.is_turn_queued, true) {
@@ -19,25 +22,20 @@ impl World<'_> {
         }
     }
 
-    pub(super) fn give_coordinator(&mut self, node: NodeId, input: CoordinatorInput) {
-        let incarnation = self.node(node).incarnation;
-        let delay = self.turn_delay(node);
-        let state = self.node(node);
-        state.coordinator_inbox.push(input);
-        if !std::mem::replace(&mut state.is_coordinator_turn_queued, true) {
-            self.after(delay, Event::CoordinatorTurn(node, incarnation));
-        }
-    }
-
     pub(super) fn store_turn(&mut self, node: NodeId, store: StoreId) {
         let time = self.time;
         let mut effects = std::mem::take(&mut self.effects);
-        let inbox = self.take_store_inputs(node, store);
+        let mut inbox = self.take_store_inputs(node, store);
+        let worker = self.worker_of(node, store);
         let state = self.node(node);
         let now = state.now(time);
         let target = &mut state.stores[usize::from(store.0)];
         effects.restart(target.machine.appended());
-        target.machine.turn(now, &state.clock, inbox, &mut effects);
+        target.machine.drain_inbox(now, &state.workers[worker].clock, &mut inbox, &mut effects);
+        if target.inbox.is_empty() {
+            // The next inputs reuse the memory.
+            target.inbox = inbox;
+        }
         let before = BatchNumber(effects.appended().0 - u64::from(effects.has_batch()));
         let mut appended = before;
         for effect in effects.drain() {
@@ -109,23 +107,25 @@ impl World<'_> {
         }
     }
 
-    pub(super) fn coordinator_turn(&mut self, node: NodeId) {
+    pub(super) fn coordinator_turn(&mut self, node: NodeId, worker: usize) {
         let time = self.time;
         let mut effects = std::mem::take(&mut self.effects);
         effects.restart(BatchNumber::default());
-        let inbox = self.take_coordinator_inputs(node);
-        let state = self.node(node);
-        let now = state.now(time);
+        let inbox = self.take_coordinator_inputs(node, worker);
+        let now = self.node(node).now(time);
+        let state = &mut self.node(node).workers[worker];
         state.coordinator.turn(now, &state.clock, inbox, &mut effects);
-        for effect in effects.drain() {
-            // The previous effect may have crashed the node.
-            if self.node(node).is_up {
-                self.perform_coordinator(node, effect);
+        self.route_and_run(node, worker, |world| {
+            for effect in effects.drain() {
+                // The previous effect may have crashed the node.
+                if world.node(node).is_up {
+                    world.perform_coordinator(node, effect);
+                }
             }
-        }
-        self.effects = effects;
+            world.effects = effects;
+        });
         self.sync_soon(node);
-        self.arm_coordinator(node);
+        self.arm_coordinator(node, worker);
     }
 
     pub(super) fn perform_coordinator(&mut self, node: NodeId, effect: Effect) {
@@ -185,7 +185,9 @@ impl World<'_> {
                 self.unnamed.claim(node, request.txn_id, &get.txn.body);
             }
             let incarnation = self.node(node).incarnation;
-            let groups = self.coordinator_topology(node).voting_groups(request.txn_id.epoch(), request.scope.keys());
+            let state = self.node(node);
+            let topology = &state.workers[state.switch.worker].topology;
+            let groups = topology.voting_groups(request.txn_id.epoch(), request.scope.keys());
             self.ghost.on_request((node, incarnation), to, request, &groups);
         }
         if let Some(reached) = self.reached_before_death(node, message) {
@@ -194,7 +196,7 @@ impl World<'_> {
         }
         let mut order: Vec<NodeId> = to.iter().collect();
         let usual = [0, order.len() as u64, 0];
-        let drawn = if self.tape.is_playing() { usual } else { self.draw_sending(message, order.len()) };
+        let drawn = if self.tape.is_playing() { usual } else { self.draw_sending(node, message, order.len()) };
         let decided = self.tape.decide(name_of(&self.ids, node, None, message), &usual, || drawn.to_vec());
         let [turn, reached, is_killed] = <[u64; 3]>::try_from(decided).unwrap_or(usual);
         let first = turn as usize % order.len().max(1);
@@ -208,9 +210,9 @@ impl World<'_> {
     }
 
     /// Chooses the first recipient, the number of recipients reached, and whether the coordination is then killed.
-    fn draw_sending(&mut self, message: &Message, count: usize) -> [u64; 3] {
+    fn draw_sending(&mut self, node: NodeId, message: &Message, count: usize) -> [u64; 3] {
         let turn = self.schedule.index(count) as u64;
-        let is_faulty = self.is_faulty();
+        let is_faulty = self.is_faulty_between(node, node);
         let doomed = self.network.islands.is_doomed(&self.options, &mut self.schedule, message).filter(|_| is_faulty);
         let reached = if doomed.is_some() { self.schedule.index(count + 1) } else { count };
         for sent in 0..reached {
@@ -245,13 +247,13 @@ impl World<'_> {
         }
     }
 
-    pub(super) fn arm_coordinator(&mut self, node: NodeId) {
+    fn arm_coordinator(&mut self, node: NodeId, worker: usize) {
         let (time, incarnation) = (self.time, self.node(node).incarnation);
-        let state = self.node(node);
+        let state = &mut self.node(node).workers[worker];
         let due = state.coordinator.next_wakeup().map(|due| due.0.max(time));
-        if due.is_some_and(|due| state.coordinator_wake_at.is_none_or(|armed| armed.0 > due || armed.0 <= time)) {
-            state.coordinator_wake_at = due.map(Micros);
-            self.at(due.unwrap_or(time), Event::CoordinatorTurn(node, incarnation));
+        if due.is_some_and(|due| state.wake_at.is_none_or(|armed| armed.0 > due || armed.0 <= time)) {
+            state.wake_at = due.map(Micros);
+            self.at(due.unwrap_or(time), Event::CoordinatorTurn(node, incarnation, worker));
         }
     }
 }

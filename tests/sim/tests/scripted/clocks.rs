@@ -194,3 +194,24 @@ pub(crate) fn journals_from_tomorrow_stop_neither_writes_nor_garbage_collection(
     }
     script.finish();
 }
+
+/// All nodes restart a day ahead and take that for the time. Only node 1 syncs a reservation before the power fails.
+#[test]
+fn the_only_journal_that_has_reserved_the_cluster_time_is_followed() {
+    let mut script = Script::keeping_time(setting());
+    for jump in [DAY, -DAY] {
+        for node in 1..=3 {
+            script.kill(node);
+            script.shift_clock(node, jump);
+        }
+        for node in 1..=3 {
+            script.start(node);
+            script.stall_syncs(node, node != 1 && jump > 0);
+        }
+        script.run_for(500);
+    }
+    for node in 1..=3 {
+        write_through(&mut script, node);
+    }
+    script.finish();
+}

@@ -1,7 +1,8 @@
 //! A node loses its disk and is rebuilt.
 
-use crate::scripted::kit::{drop_if, hold_if, id_of, quiet, replies, rule, setting};
-use protocol::message::ReplyVerb;
+use crate::scripted::kit::{drop_if, hold_if, id_of, pre_accept_of, quiet, replies, rule, setting};
+use protocol::message::{BeginInvalidation, Message, ReplyVerb, Request, Verb};
+use protocol::{Ballot, Epoch, Hlc, NodeId};
 use sim::{Layout, Script, Setting};
 
 /// Ticks that suffice for a rebuild that nothing holds up.
@@ -119,5 +120,28 @@ fn a_rebuilt_node_does_not_vote_for_what_its_rebuild_has_invalidated() {
     votes.retain(|verb| matches!(verb, ReplyVerb::PreAcceptOk(_)));
     assert!(!votes.is_empty());
     assert!(votes.iter().all(|verb| matches!(verb, ReplyVerb::PreAcceptOk(ok) if ok.rejected)), "{votes:?}");
+    script.finish();
+}
+
+/// Node 2 has promised a ballot from tomorrow. A rebuild outbids it and is interrupted before node 2 hears of that.
+#[test]
+fn a_second_rebuild_uses_other_ballots_and_neither_takes_its_time_from_a_promise() {
+    let mut script = Script::new(Setting { layout: Layout::Pairs, progress: 100, ..setting() });
+    script.lose_disk(1);
+    let append = script.begin(3, 0, 0b1);
+    script.run_for(10);
+    let (request, _) = pre_accept_of(&script, id_of(&script, append));
+    let ballot = Ballot::new(Epoch(1), Hlc(request.txn_id.hlc().0 + 86_400_000_000), NodeId(3));
+    let verb = Verb::BeginInvalidation(BeginInvalidation { ballot });
+    script.deliver(3, 2, Message::Request(Request { verb, ..request }));
+
+    rule(&mut script, |seen| drop_if(seen.from == 1 && seen.is(&["BeginRecovery"])));
+    script.start_rebuild(1, 0);
+    assert!(script.run_rebuild(5000).is_err());
+    assert!(script.sent().iter().any(|sent| sent.from.0 == 1 && sent.message.name() == "BeginRecovery"));
+    script.release();
+    script.start_rebuild(1, 0);
+    assert_eq!(script.run_rebuild(REBUILD_TICKS), Ok(0));
+    assert!(script.clock_lead(1) < 10_000);
     script.finish();
 }

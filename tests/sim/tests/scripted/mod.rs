@@ -13,6 +13,7 @@ mod progress;
 mod reads;
 mod recovery;
 mod votes;
+mod workers;
 
 use sim::{Script, Setting};
 

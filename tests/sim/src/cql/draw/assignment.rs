@@ -27,6 +27,23 @@ impl Draw<'_> {
         self.new_value(ty);
     }
 
+    /// Adds to a counter or subtracts from it, sometimes twice.
+    pub(super) fn increment(&mut self, column: &Column) {
+        let name = &column.name;
+        let sign = if self.percent(70) { '+' } else { '-' };
+        if self.percent(50) {
+            self.emit(&format!("{name} = {name} {sign} "));
+            self.drawn_value(&column.ty);
+        } else {
+            self.emit(&format!("{name} {sign}= "));
+            self.operand(&column.ty, 30);
+        }
+        if self.percent(10) {
+            self.emit(", ");
+            self.increment(column);
+        }
+    }
+
     /// A reference, or a constant that is not null.
     fn operand(&mut self, ty: &Type, percent: u32) {
         match self.reference_to(ty).filter(|_| self.rng.percent(percent)) {

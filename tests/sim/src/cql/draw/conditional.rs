@@ -97,11 +97,17 @@ impl Draw<'_> {
         self.emit("APPLY BATCH");
     }
 
-    /// A batch of up to four statements without conditions.
+    /// A batch of up to four statements without conditions. It writes either counters or other tables.
     pub(super) fn batch(&mut self) {
-        let head = if self.percent(50) { "BEGIN BATCH " } else { "BEGIN UNLOGGED BATCH " };
+        let tables = self.tables;
+        let has_counters = tables[self.places[0].0].has_counters;
+        self.places.retain(|place| tables[place.0].has_counters == has_counters);
+        let logged = if has_counters { "BEGIN COUNTER BATCH " } else { "BEGIN BATCH " };
+        let head = if self.percent(50) { logged } else { "BEGIN UNLOGGED BATCH " };
         self.emit(head);
-        self.using("USING TIMESTAMP ");
+        if !has_counters {
+            self.using("USING TIMESTAMP ");
+        }
         self.emit(" ");
         for _ in 0..1 + self.rng.index(4) {
             // Statements of a batch may write the same cell.

@@ -42,7 +42,7 @@ struct DrawnLet {
     prefix: &'static str,
 }
 
-/// The INSERTs for the rows that every replica starts with.
+/// The writes of the rows that every replica starts with.
 pub(super) fn first_rows(rng: &mut Rng, cql: &Cql) -> Vec<Text> {
     let mut texts = Vec::new();
     for place in &cql.places {
@@ -70,11 +70,15 @@ pub(super) fn statement(rng: &mut Rng, cql: &Cql, options: &Options) -> Text {
     }
     let is_read = rng.percent(options.read_percent);
     let is_one = places.len() == 1;
+    let has_counters = cql.tables[places[0].0].has_counters;
     let form = rng.index(100);
     let mut draw = Draw::new(rng, cql, places);
     match (is_read, form) {
         (true, 0..25) if is_one => draw.plain_select(),
         (false, 0..8) if is_one => draw.plain_mutation(),
+        // A write to counters takes no IF.
+        (false, 8..20) if has_counters => draw.plain_mutation(),
+        (false, 27..31) if has_counters => draw.batch(),
         (false, 8..20) if is_one => draw.conditional(),
         (false, 20..27) => draw.batch(),
         (false, 27..31) => draw.conditional_batch(),

@@ -9,9 +9,16 @@ use crate::cql::value::{Given, Type, Value};
 const TRIES: usize = 4;
 
 impl Draw<'_> {
-    /// An INSERT of an initial row with a random subset of the columns.
+    /// An INSERT of an initial row with a random subset of the columns, or an increment.
     pub(super) fn first_row(&mut self, place: &PartitionId) {
         let row = self.row(self.table(place));
+        if self.table(place).has_counters {
+            let columns: Vec<usize> = self.table(place).of_role(Role::Regular).take(1).collect();
+            self.assignments(place, &columns);
+            self.emit(" WHERE ");
+            self.partition(place);
+            return self.clustering(place, &row);
+        }
         let columns: Vec<usize> = self.table(place).of_role(Role::Static).collect();
         let columns = if self.percent(60) { columns } else { Vec::new() };
         let regular: Vec<usize> = self.table(place).of_role(Role::Regular).filter(|_| self.rng.percent(70)).collect();
@@ -32,8 +39,8 @@ impl Draw<'_> {
             let taken = self.taken.clone();
             let place = self.place();
             let fits = match self.rng.index(10) {
-                0..3 => self.drawn_insert(&place),
-                3..8 => self.update(&place),
+                0..3 if !self.table(&place).has_counters => self.drawn_insert(&place),
+                0..8 => self.update(&place),
                 _ => self.delete(&place),
             };
             if fits {
@@ -48,6 +55,10 @@ impl Draw<'_> {
 
     /// Records that `column` of `rows` is assigned; `false` if another statement already assigns it.
     fn take(&mut self, place: &PartitionId, rows: &[Vec<Value>], column: usize) -> bool {
+        // Increments add up in any order.
+        if self.table(place).has_counters {
+            return true;
+        }
         let is_static = self.table(place).columns[column].role == Role::Static;
         let of_statics = [Vec::new()];
         let rows = if is_static { &of_statics[..] } else { rows };
@@ -189,13 +200,16 @@ impl Draw<'_> {
     fn assignments(&mut self, place: &PartitionId, columns: &[usize]) {
         let table = self.table(place);
         self.emit(&format!("UPDATE {}", table.name));
-        self.using(" USING TIMESTAMP ");
+        if !table.has_counters {
+            self.using(" USING TIMESTAMP ");
+        }
         self.emit(" SET ");
         for (nth, column) in columns.iter().enumerate() {
             if nth > 0 {
                 self.emit(", ");
             }
-            self.assignment(&table.columns[*column]);
+            let column = &table.columns[*column];
+            if table.has_counters { self.increment(column) } else { self.assignment(column) }
         }
     }
 

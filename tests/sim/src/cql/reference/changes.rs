@@ -109,6 +109,12 @@ impl ColumnChanges {
         self.write(Value::Int(0), value);
     }
 
+    /// Takes back the value that the request has assigned so far, so that its next increment of a counter adds to it.
+    pub(super) fn take_value(&mut self) -> Option<Value> {
+        let at = self.writes.iter().position(|write| write.element.value.is_some())?;
+        self.writes.remove(at).element.value
+    }
+
     /// Deletes a collection.
     pub(super) fn delete(&mut self) {
         self.clear(self.stamp, self.stamp.is_explicit);

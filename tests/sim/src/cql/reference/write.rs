@@ -35,7 +35,9 @@ impl Run<'_> {
                 }
                 for (column, operation) in &operations {
                     let is_static = self.tables[table].columns[*column].role == Role::Static;
-                    let rows = if is_static { vec![Vec::new()] } else { rows.clone().unwrap_or_default() };
+                    // As in Cassandra, a static counter is incremented once for each row that the statement names.
+                    let times = rows.as_ref().filter(|_| self.tables[table].has_counters).map_or(1, Vec::len);
+                    let rows = if is_static { vec![Vec::new(); times] } else { rows.clone().unwrap_or_default() };
                     for row in rows {
                         let cell = CellId { partition: partition.clone(), row, column: *column };
                         let column = changes.columns.entry(cell.clone()).or_insert_with(|| self.changes_of(&cell));
@@ -162,6 +164,10 @@ impl Run<'_> {
             Operation::Whole(AssignmentOp::Subtract, Given::Value(value)) if is_collection => changes.remove(value),
             Operation::Whole(op, Given::Value(value)) if is_collection => {
                 changes.add(value, *op == AssignmentOp::Prepend)
+            }
+            Operation::Whole(op, operand) if self.tables[cell.partition.0].has_counters => {
+                let old = changes.take_value().or_else(|| self.old(cell).cloned()).unwrap_or(Value::Integer(0));
+                changes.assign(Some(arithmetic(&old, *op, operand)?));
             }
             Operation::Whole(op, operand) => match self.old(cell) {
                 Some(old) => changes.assign(Some(arithmetic(old, *op, operand)?)),

@@ -6,7 +6,7 @@ use crate::options::TICK;
 use cluster::Cluster;
 use command_store::StoreInput;
 use coordinator::CoordinatorInput;
-use protocol::{NodeId, StoreId, Topology};
+use protocol::{NodeId, StoreId};
 use std::sync::Arc;
 
 /// The most ticks for which a machine leaves a topology in its inbox.
@@ -28,12 +28,15 @@ impl World<'_> {
         self.node(node).topology = Arc::clone(topology);
         self.ghost.topologies.insert(node, Arc::clone(topology));
         let most = LAG_TICKS[self.changes.rng.index(LAG_TICKS.len())];
-        for machine in (0..self.options.store_count).map(|store| Some(StoreId(store))).chain([None]) {
+        for store in (0..self.options.store_count).map(StoreId) {
             let time = self.time + self.changes.rng.below(most + 1) * TICK;
-            self.host(node).adopts_at.insert(machine, time);
+            self.host(node).adopts_at.insert(store, time);
         }
         self.give_stores(node, || StoreInput::Topology(Arc::clone(topology)));
-        self.give_coordinator(node, CoordinatorInput::Topology(Arc::clone(topology)));
+        for worker in 0..self.node(node).workers.len() {
+            self.node(node).workers[worker].adopts_at = self.time + self.changes.rng.below(most + 1) * TICK;
+            self.give_worker(node, worker, CoordinatorInput::Topology(Arc::clone(topology)));
+        }
         for (from, message) in self.host(node).gate.open(cluster.epoch()) {
             self.deliver(from, node, message);
         }
@@ -48,20 +51,10 @@ impl World<'_> {
         self.ghost.topologies.insert(node, topology);
     }
 
-    /// The topology with which the coordinator of `node` works.
-    pub(in crate::world) fn coordinator_topology(&self, node: NodeId) -> &Topology {
-        let index = node.0 as usize - 1;
-        self.hosts.get(index).map_or(&self.nodes[index].topology, |host| &host.coordinator_topology)
-    }
-
-    fn adopts_at(&self, node: NodeId, machine: Option<StoreId>) -> u64 {
-        let host = self.hosts.get(node.0 as usize - 1);
-        host.and_then(|host| host.adopts_at.get(&machine)).copied().unwrap_or_default()
-    }
-
     /// Takes the inputs of a store's next turn.
     pub(in crate::world) fn take_store_inputs(&mut self, node: NodeId, store: StoreId) -> Vec<StoreInput> {
-        let adopts_at = self.adopts_at(node, Some(store));
+        let host = self.hosts.get(node.0 as usize - 1);
+        let adopts_at = host.and_then(|host| host.adopts_at.get(&store)).copied().unwrap_or_default();
         let may_adopt = self.time >= adopts_at;
         let incarnation = self.node(node).incarnation;
         let state = &mut self.node(node).stores[usize::from(store.0)];
@@ -76,20 +69,19 @@ impl World<'_> {
         inputs
     }
 
-    /// Takes the inputs of the coordinator's next turn.
-    pub(in crate::world) fn take_coordinator_inputs(&mut self, node: NodeId) -> Vec<CoordinatorInput> {
-        let adopts_at = self.adopts_at(node, None);
-        let may_adopt = self.time >= adopts_at;
-        let state = self.node(node);
-        let incarnation = state.incarnation;
-        let is_topology = |input: &CoordinatorInput| matches!(input, CoordinatorInput::Topology(_));
-        let rest = split(&mut state.coordinator_inbox, may_adopt, is_topology);
-        let inputs = std::mem::replace(&mut state.coordinator_inbox, rest);
-        if !state.coordinator_inbox.is_empty() && !std::mem::replace(&mut state.is_coordinator_turn_queued, true) {
-            self.at(adopts_at, Event::CoordinatorTurn(node, incarnation));
-        }
+    /// Takes the inputs of a coordinator's next turn.
+    pub(in crate::world) fn take_coordinator_inputs(&mut self, node: NodeId, worker: usize) -> Vec<CoordinatorInput> {
+        let time = self.time;
+        let incarnation = self.node(node).incarnation;
+        let state = &mut self.node(node).workers[worker];
+        let adopts_at = state.adopts_at;
+        let rest = split(&mut state.inbox, time >= adopts_at, |input| matches!(input, CoordinatorInput::Topology(_)));
+        let inputs = std::mem::replace(&mut state.inbox, rest);
         if let Some(CoordinatorInput::Topology(topology)) = inputs.first() {
-            self.host(node).coordinator_topology = Arc::clone(topology);
+            state.topology = Arc::clone(topology);
+        }
+        if !state.inbox.is_empty() && !std::mem::replace(&mut state.is_turn_queued, true) {
+            self.at(adopts_at, Event::CoordinatorTurn(node, incarnation, worker));
         }
         inputs
     }

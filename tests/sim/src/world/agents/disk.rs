@@ -3,7 +3,7 @@
 use super::super::{Event, World};
 use super::AgentEvent;
 use crate::node::Record;
-use cluster::{Cluster, Effect, Input, JournalSpace, JournalUsage, Register};
+use cluster::{Cluster, Effect, Input, JournalSpace, JournalUsage, Pressure, Register};
 use cql_txn::Schema;
 use protocol::{NodeId, StoreReport};
 use std::sync::Arc;
@@ -19,11 +19,16 @@ impl World<'_> {
             Record::Delta(_, _, id, _) => !id.kind().is_sync_point() && gc_before.is_some_and(|gc| id.hlc() >= gc),
             _ => false,
         };
-        let live_bytes = state.log.iter().filter(is_needed).count() as u64;
-        let space = if live_bytes < max_bytes { JournalSpace::Ample } else { JournalSpace::Scarce };
-        let wall = state.now(self.time).wall;
-        let host = self.host(node);
-        host.pressure = JournalUsage { space, live_bytes, max_bytes, gc_before }.pressure(&host.config, wall);
+        let config = &self.hosts[node.0 as usize - 1].config;
+        let pressure_at = |live_bytes| {
+            let space = if live_bytes < max_bytes { JournalSpace::Ample } else { JournalSpace::Scarce };
+            JournalUsage { space, live_bytes, max_bytes, gc_before }.pressure(config, state.now(self.time).wall)
+        };
+        // Counting is slow, and needless if all records together would be no pressure.
+        self.host(node).pressure = match pressure_at(state.log.len() as u64) {
+            Pressure::Low => Pressure::Low,
+            _ => pressure_at(state.log.iter().filter(is_needed).count() as u64),
+        };
     }
 
     pub(super) fn start_job(&mut self, node: NodeId, effect: Effect) {

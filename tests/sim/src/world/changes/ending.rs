@@ -45,7 +45,8 @@ impl World<'_> {
     /// Runs the faults and the changes, waits until the cluster is stable, and stops the agents.
     pub(in crate::world) fn run_changes(&mut self) {
         while self.is_faulty() && self.ghost.violation.is_none() {
-            self.run_until((self.time + POLL_TICKS * TICK).min(self.options.fault_end * TICK));
+            self.run_until((self.time + POLL_TICKS * TICK).min(self.fault_end()));
+            self.watch_progress();
             if self.time >= self.changes.rebuild_at {
                 self.rebuild_lost_disk();
             }
@@ -61,6 +62,7 @@ impl World<'_> {
             self.begin_outage(node, outage);
             self.alter_factor_beside(node);
             self.await_moves_without(node);
+            self.check_progress();
             self.end_outage(node);
         }
         self.finish_changes();

@@ -2,11 +2,12 @@
 
 use super::super::World;
 use super::ending::Outage;
+use crate::faults::Leftover;
 use crate::options::{Generator, Options, TICK};
 use crate::reshape::{Founding, member, simple};
-use crate::script::Setting;
+use crate::script::{Ruling, Setting};
 use cluster::{Change, Cluster, Input, Member, MovePhase, State};
-use protocol::{ClientOutcome, Mutant, NodeId};
+use protocol::{Ballot, ClientOutcome, Mutant, NodeId};
 
 /// Ticks within which a script's next event must happen. A move waits 4,000 for a node.
 const WAIT_TICKS: u64 = 10_000;
@@ -43,8 +44,12 @@ impl Scene {
     }
 
     fn until(&mut self, what: &str, is_reached: impl Fn(&Cluster) -> bool) -> Outcome {
+        self.until_world(what, |world| is_reached(&world.newest_cluster()))
+    }
+
+    fn until_world(&mut self, what: &str, is_reached: impl Fn(&World<'_>) -> bool) -> Outcome {
         for _ in 0..WAIT_TICKS / POLL_TICKS {
-            if is_reached(&self.world.newest_cluster()) {
+            if is_reached(&self.world) {
                 return Ok(());
             }
             self.run_for(POLL_TICKS)?;
@@ -97,9 +102,7 @@ impl Scene {
     }
 
     fn has_rows(&self, node: u32) -> bool {
-        let key = crate::list_append::key_of(0, &self.world.options);
-        let store = self.world.options.slices().store_of(key.routing);
-        !self.world.nodes[node as usize - 1].stores[usize::from(store.0)].rows.partition(&key).0.is_empty()
+        has_rows(&self.world, node)
     }
 
     fn waits_for(&self, node: u32) -> String {
@@ -115,6 +118,12 @@ impl Scene {
         self.world.close();
         self.checked()
     }
+}
+
+fn has_rows(world: &World<'_>, node: u32) -> bool {
+    let key = crate::list_append::key_of(0, &world.options);
+    let store = world.options.slices().store_of(key.routing);
+    !world.nodes[node as usize - 1].stores[usize::from(store.0)].rows.partition(&key).0.is_empty()
 }
 
 fn with_small_journals(count: u32) -> Founding {
@@ -259,6 +268,94 @@ fn every_change_of_the_factor_keeps_the_writes_that_a_replica_has_missed() {
             scene.write(1)?;
             scene.settle()?;
         }
+        scene.finish()
+    };
+    check(script, &[]);
+}
+
+/// The ids of node 2 are below the point, so the replicas vote for later times. Those must not outrank the next ids.
+#[test]
+fn a_vote_at_the_point_of_a_backup_is_not_ordered_by_the_epoch_of_the_topology() {
+    let script = |mutant| {
+        let mut scene = Scene::new(Founding::new(3, 3), mutant);
+        scene.world.shift_clock(NodeId(1), 100 * TICK as i64);
+        scene.world.begin_scripted_backup((1..=3).map(NodeId).collect());
+        scene.until_world("the point", |world| world.counters.get("backup point chosen") == 1)?;
+        scene.write(2)?;
+        assert_eq!(scene.world.counters.get("backup taken"), 0, "the write is voted on during the backup");
+        scene.until_world("the backup", |world| world.counters.get("backup taken") == 1)?;
+        scene.run_for(200)?;
+        scene.write(1)?;
+        scene.finish()
+    };
+    check(script, &[]);
+}
+
+/// A store has only a record of the invalidation left when its keys return, and a compaction then loads that.
+#[test]
+fn an_invalidation_from_the_future_is_collected_after_its_keys_have_left_and_returned() {
+    let script = |mutant| {
+        let mut scene = Scene::new(Founding::new(3, 3), mutant);
+        scene.world.options.compact_percent = 0;
+        scene.write(1)?;
+        scene.world.leave_over(Leftover::Invalidation, 3_600_000 * TICK);
+        for factor in [1, 3] {
+            scene.alter(1, factor);
+            scene.until("the move", |cluster| cluster.metadata.moving.is_some())?;
+            scene.settle()?;
+        }
+        scene.world.options.compact_percent = 100;
+        scene.finish()
+    };
+    check(script, &[]);
+}
+
+/// The learner first hears of an append as a dependency, after the voters have invalidated and collected it.
+#[test]
+fn a_learner_gets_past_a_dependency_that_the_voters_have_collected() {
+    let script = |mutant| {
+        let mut scene = Scene::new(Founding::new(2, 2), mutant);
+        let set_rule = |scene: &mut Scene, rule: fn(NodeId, &str) -> Ruling| {
+            scene.world.network.rule = Some(Box::new(move |_, to, message| match message.name() {
+                // Without rows, node 3 stays a learner.
+                "FetchEntries" => Ruling::Drop,
+                name => rule(to, name),
+            }));
+        };
+        set_rule(&mut scene, |_, _| Ruling::Pass);
+        scene.change(1, Change::Add(NodeId(3), Member { state: State::Replacing(NodeId(2)), ..member(NodeId(3)) }));
+        scene.until("the learner", |cluster| cluster.is_learning() && cluster.phase() == MovePhase::Streaming)?;
+        scene.run_for(200)?;
+
+        set_rule(&mut scene, |to, name| if to.0 != 1 && name == "PreAccept" { Ruling::Drop } else { Ruling::Pass });
+        let abandoned = scene.world.begin_scripted(NodeId(1), 0, 1);
+        scene.run_for(POLL_TICKS)?;
+        let abandoned = scene.world.ids[&abandoned];
+        scene.world.kill_coordination(NodeId(1), abandoned, Ballot::ZERO);
+        scene.run_for(50)?;
+        set_rule(&mut scene, |to, name| match (to.0, name) {
+            (3, "Apply") => Ruling::Hold,
+            (3, "Forget" | "CommitInvalidate" | "Missed" | "CheckStatusReply" | "Stable") => Ruling::Drop,
+            _ => Ruling::Pass,
+        });
+        scene.world.begin_scripted(NodeId(1), 0, 1);
+        scene.until_world("the collection", |world| {
+            let mut stores = world.nodes[..2].iter().flat_map(|node| &node.stores);
+            stores.all(|store| store.machine.min_gc_before() > abandoned.hlc())
+        })?;
+        scene.run_for(200)?;
+        assert!(!scene.has_rows(3));
+        // The node that recovered the append would otherwise still retain its outcome.
+        for node in [1, 2].map(NodeId) {
+            scene.world.begin_outage(node, Outage::Dead);
+            scene.world.end_outage(node);
+        }
+
+        scene.world.release_held(|_, _, _| true);
+        scene.run_for(POLL_TICKS)?;
+        set_rule(&mut scene, |_, _| Ruling::Pass);
+        scene.until_world("the learner's write", |world| has_rows(world, 3))?;
+        scene.world.network.rule = None;
         scene.finish()
     };
     check(script, &[]);

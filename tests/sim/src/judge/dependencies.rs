@@ -1,0 +1,79 @@
+//! I2: a transaction depends, directly or transitively, on each conflicting transaction that executes before it.
+
+use crate::ghost::{Decision, Ghost};
+use crate::options::Options;
+use protocol::{DepSet, Hlc, Key, Timestamp, TxnId};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+
+/// What the run has done at one key.
+#[derive(Default)]
+struct AtKey<'g> {
+    /// The committed transactions whose route has the key, with their execution times.
+    committed: Vec<(TxnId, Timestamp)>,
+    /// For each committed transaction, its execution time and the distinct sets that stores have recorded as stable.
+    stable: BTreeMap<TxnId, (Timestamp, Vec<&'g DepSet>)>,
+}
+
+pub(super) fn check(options: &Options, ghost: &mut Ghost) {
+    let mut keys: BTreeMap<&Key, AtKey<'_>> = BTreeMap::new();
+    for (id, txn) in &ghost.txns {
+        let Some(Decision::Commit(at)) = txn.decided else { continue };
+        for key in txn.route.iter().flat_map(|route| route.keys()) {
+            keys.entry(key).or_default().committed.push((*id, at));
+        }
+        for (key, set) in txn.stable.values().flat_map(|deps| deps.sets()) {
+            let (_, sets) = keys.entry(key).or_default().stable.entry(*id).or_insert((at, Vec::new()));
+            if !sets.contains(&set) {
+                sets.push(set);
+            }
+        }
+    }
+    let verdict = keys.iter().find_map(|(key, at_key)| {
+        let watermarks = ghost.gc_watermarks.iter().filter(|(range, _)| range.contains(key.routing));
+        let (id, other) = at_key.first_gap(&watermarks.map(|(_, bound)| *bound).collect(), options.is_elided)?;
+        Some(format!("{other} executes before {id} on key {key:?} and is not among its dependencies"))
+    });
+    if let Some(verdict) = verdict {
+        ghost.violate("I2", verdict);
+    }
+}
+
+impl AtKey<'_> {
+    /// A transaction and one that it must depend on, but does not. Without elision every dependency must be direct.
+    fn first_gap(&self, watermarks: &BTreeSet<Hlc>, is_elided: bool) -> Option<(TxnId, TxnId)> {
+        for (id, (at, sets)) in &self.stable {
+            // A transaction may omit those that a GC watermark separates from it.
+            let watermark = watermarks.range(..=id.hlc()).next_back().copied().unwrap_or_default();
+            let is_needed = |(other, time): &&(TxnId, Timestamp)| {
+                time < at && other.hlc().max(time.hlc()) >= watermark && id.witnesses(*other)
+            };
+            for set in sets {
+                let needed = self.committed.iter().filter(is_needed).map(|(other, _)| *other);
+                let mut missing: BTreeSet<TxnId> = needed.filter(|other| !set.contains(*other)).collect();
+                if is_elided && !missing.is_empty() {
+                    self.remove_reachable(set, *at, &mut missing);
+                }
+                if let Some(other) = missing.first() {
+                    return Some((*id, *other));
+                }
+            }
+        }
+        None
+    }
+
+    /// Removes from `missing` what `set` reaches through committed transactions that execute before `at`.
+    fn remove_reachable(&self, set: &DepSet, at: Timestamp, missing: &mut BTreeSet<TxnId>) {
+        let mut found: BTreeSet<TxnId> = set.iter().map(|dep| dep.id).collect();
+        // The newest come first, because the missing ones are recent.
+        let mut open: BinaryHeap<TxnId> = found.iter().copied().collect();
+        while let Some(through) = open.pop().filter(|_| !missing.is_empty()) {
+            let Some((_, sets)) = self.stable.get(&through).filter(|(time, _)| *time < at) else { continue };
+            for further in sets.iter().flat_map(|set| set.iter()).map(|dep| dep.id) {
+                if found.insert(further) {
+                    missing.remove(&further);
+                    open.push(further);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! The configurations of a run's state machines.
+
+use super::{Options, TICK};
+use command_store::{BacklogLimits, ProgressConfig, StoreConfig};
+use coordinator::{CoordinatorConfig, Privileged};
+use protocol::{Micros, NodeId, StoreId};
+use std::sync::Arc;
+
+impl Options {
+    pub(crate) fn store_config(&self, node: NodeId, store: StoreId) -> StoreConfig {
+        let ticks = |ticks: u64| Micros(ticks * TICK);
+        StoreConfig {
+            node,
+            store,
+            slices: self.slices(),
+            topology: Arc::clone(&self.topology),
+            pre_accept_timeout: ticks(self.expire),
+            max_clock_skew: self.max_clock_skew(),
+            reorder_window: ticks(self.reorder),
+            elide: self.is_elided,
+            backlog: match self.sheds {
+                true => BacklogLimits { count_min: 1, count_max: 3, age_max: ticks(40), age_sum_max: ticks(60) },
+                false => BacklogLimits::default(),
+            },
+            evict: self.is_evicted,
+            period: ticks(self.period),
+            progress: ProgressConfig {
+                delay: ticks(self.progress),
+                blocked_delay: ticks(self.progress / 2),
+                stagger: ticks(self.progress / 3),
+                delay_max: ticks(self.progress * 12),
+            },
+        }
+    }
+
+    pub(crate) fn coordinator_config(&self, node: NodeId) -> CoordinatorConfig {
+        let ticks = |ticks: u64| Micros(ticks * TICK);
+        CoordinatorConfig {
+            slow_pre_accept: ticks(self.timeout),
+            slow_read: ticks(self.timeout),
+            rpc_timeout: ticks(self.timeout * 3 / 2),
+            client_deadline: ticks(self.deadline),
+            sync_point_lag: ticks(self.lag),
+            period: ticks(self.period),
+            fast_path: self.is_fast,
+            medium_path: self.is_medium,
+            thrifty_stable: self.is_thrifty,
+            ephemeral_reads: self.is_ephemeral,
+            privileged: match (self.is_privileged, self.spares_laggards) {
+                (false, _) => Privileged::Never,
+                (true, false) => Privileged::Always,
+                (true, true) => Privileged::AsNeeded,
+            },
+            privileged_with_deps: self.counts_deps,
+            spares_laggards: self.spares_laggards,
+            eager_recovery: self.is_eager,
+            inform_delay: ticks(2),
+            max_clock_skew: self.max_clock_skew(),
+            unheard_after: ticks(self.expire + self.skew),
+            inquiries_max: self.inquiries_max,
+            key_in_flight_max: if self.key_in_flight_max == 0 { usize::MAX } else { self.key_in_flight_max },
+            active_max: if self.under_way_max == 0 { usize::MAX } else { self.under_way_max },
+            key_waiting_max: if self.sheds { 2 } else { usize::MAX },
+            ..CoordinatorConfig::new(node, Arc::clone(&self.topology))
+        }
+    }
+}
