@@ -7,6 +7,10 @@
 //! 3. The node copies the rows (`refill.rs`) and starts its journal with that watermark, which makes it equivalent to a
 //!    replica that garbage-collected the same history.
 //!
+//! The bound may fall before rows have been copied, but never below a sync point that the rebuild has started. The other
+//! replicas may have collected everything below that without the node, whose rows then include it too. A node with a lower
+//! watermark would report such a transaction as unknown, and a recovery would conclude that it never committed.
+//!
 //! No step reads this node's wall clock. A peer's wrong clock can delay the rebuild, but cannot lower the bound.
 //!
 //! A shard that had no other replica starts empty. Its watermark tells other shards that the transactions below it are
@@ -75,6 +79,8 @@ pub struct Rebuild<H> {
     refill: Option<Refill<H>>,
     /// The highest request id that an earlier attempt has used.
     issued: Hlc,
+    /// The highest bound of the sync points so far. It trails the peers' clocks.
+    synced: Hlc,
     /// The admission watermark that the refills with earlier bounds need.
     reject_before: Hlc,
     copied: Vec<Copied>,
@@ -95,6 +101,7 @@ impl<H: Hooks> Rebuild<H> {
             survey,
             refill: None,
             issued: Hlc(0),
+            synced: Hlc(0),
             reject_before: Hlc(0),
             copied: Vec::new(),
         }
@@ -145,7 +152,7 @@ impl<H: Hooks> Rebuild<H> {
         }
         let Some(refill) = &mut self.refill else { return };
         if is_syncing {
-            refill.sync(now.mono, self.survey.slowest().1);
+            self.synced = self.synced.max(refill.sync(now.mono, self.survey.slowest().1).unwrap_or_default());
         }
         refill.turn(now.mono, &self.ballots, &self.peers, out);
     }
@@ -157,23 +164,23 @@ impl<H: Hooks> Rebuild<H> {
     }
 
     /// Starts again whenever the bound changes, until rows have been copied under it. It falls, for example, when the
-    /// replicas invalidate a transaction that the node began with a fast clock.
+    /// replicas invalidate a transaction that the node began with a fast clock, or when a peer leaves the cluster.
     fn follow_bound(&mut self, now: Now) {
         let bound = if self.hooks.mutant(Mutant::RebuiltAtOnce) {
             Some(Hlc(0))
         } else if self.hooks.mutant(Mutant::RebuildTrustsOwnClock) {
             self.refill.as_ref().map(Refill::bound).or(Some(Hlc(now.wall.0 + protocol::RESERVATION.0)))
         } else {
-            self.survey.bound().map(|(_, bound)| bound)
+            self.survey.bound().map(|(_, bound)| bound.max(self.synced))
         };
         let bound = bound.map(|bound| Hlc(bound.0.next_multiple_of(self.config.period.0)));
         if self.refill.as_ref().is_some_and(|refill| refill.has_rows() || Some(refill.bound()) == bound) {
             return;
         }
-        if let Some(old) = self.refill.as_ref().filter(|old| old.reject_before() > old.bound()) {
+        if let Some(old) = &self.refill {
             self.reject_before = self.reject_before.max(old.reject_before());
+            self.issued = self.issued.max(old.reserved());
         }
-        self.issued = self.issued.max(self.refill.as_ref().map(Refill::reserved).unwrap_or_default());
         self.refill = bound.map(|bound| Refill::new(&self.config, &self.semantics, &self.hooks, bound, self.nonce));
         if let Some(refill) = &self.refill {
             refill.resume_above(self.issued);
@@ -199,7 +206,7 @@ impl<H: Hooks> Rebuild<H> {
         if !lost.is_empty() && !self.survey.watermarks_below(refill.bound()).is_empty() {
             return None;
         }
-        let reject_before = self.reject_before.max(refill.reject_before());
+        let reject_before = self.reject_before.max(refill.reject_before()).max(refill.bound());
         Some(Rebuilt { restored, reserved: refill.reserved(), reject_before, lost })
     }
 

@@ -33,7 +33,7 @@ pub(super) struct Recovery<H> {
     node: NodeId,
     /// The node has voted on no id from here on.
     bound: Hlc,
-    /// Ids from here on are too far ahead of the replicas' clocks, and are left until later.
+    /// Ids from here on are too far ahead of the replicas' clocks. Those above the bound are left until later.
     limit: Hlc,
     reject_before: Hlc,
     topology: Arc<Topology>,
@@ -56,8 +56,8 @@ impl<H: Hooks> Recovery<H> {
         Self {
             node: config.node,
             bound,
-            limit: bound,
-            reject_before: bound,
+            limit: Hlc(0),
+            reject_before: Hlc(0),
             topology: Arc::clone(&config.topology),
             coordinator: Coordinator::new(without_node, Arc::clone(&semantics), hooks.clone()),
             semantics,
@@ -76,8 +76,9 @@ impl<H: Hooks> Recovery<H> {
         self.limit = self.limit.max(limit);
     }
 
-    /// A time above every transaction that has been recovered. A coordinator may still be collecting the votes for one,
-    /// and a vote of the rebuilt node would complete its fast quorum.
+    /// A time above the transactions that have been recovered, also those below the bound, which may yet fall. A
+    /// coordinator may still be collecting the votes for one, and a vote of the rebuilt node would complete its fast
+    /// quorum.
     pub(super) fn reject_before(&self) -> Hlc {
         self.reject_before
     }
@@ -88,12 +89,18 @@ impl<H: Hooks> Recovery<H> {
         let groups = self.topology.voting_groups(txn_id.epoch(), scope.keys());
         let needs_node = |group: &VotingGroup| group.nodes.contains(self.node) && group.max_failures() == 0;
         let has_others = |group: &VotingGroup| group.nodes.iter().any(|node| node != self.node);
-        if txn_id.hlc() >= self.limit || !groups.iter().any(needs_node) || !groups.iter().any(has_others) {
+        if txn_id.hlc() >= self.limit.max(self.bound)
+            || !groups.iter().any(needs_node)
+            || !groups.iter().any(has_others)
+        {
             return;
         }
         let is_full = self.coordinator.len() + self.inbox.len() >= RECOVERIES_MAX;
         if !is_full && !self.hooks.mutant(Mutant::RebuildAwaitsLostVotes) {
-            self.reject_before = self.reject_before.max(Hlc(txn_id.hlc().0 + 1));
+            // A replica refuses an id that is so far ahead, and rejecting up to it would stop all transactions.
+            if txn_id.hlc() < self.limit {
+                self.reject_before = self.reject_before.max(Hlc(txn_id.hlc().0 + 1));
+            }
             self.inbox.push(CoordinatorInput::ProgressCheck(ProgressCheck { txn_id, scope, txn: None, attempt: 0 }));
         }
     }

@@ -113,10 +113,10 @@ impl<H: Hooks> Refill<H> {
         self.has_rows = true;
     }
 
-    /// Starts sync points if they are due. `time` is the reading of the slowest peer's clock.
-    pub(super) fn sync(&mut self, now: Micros, time: Hlc) {
+    /// Starts sync points if they are due, and returns their bound. `time` is the reading of the slowest peer's clock.
+    pub(super) fn sync(&mut self, now: Micros, time: Hlc) -> Option<Hlc> {
         if now < self.next_sync_point {
-            return;
+            return None;
         }
         self.next_sync_point = now + PAUSE;
         self.recovery.raise_limit(Hlc(time.0.saturating_add((self.max_clock_skew + LEAD).0)));
@@ -124,6 +124,7 @@ impl<H: Hooks> Refill<H> {
         let bound = self.bound.min(Hlc(time.0.saturating_sub(self.lag.0)));
         let ranges = self.transfers.iter().flat_map(|transfer| transfer.ranges()).copied().collect();
         self.inbox.push(CoordinatorInput::SyncPointWithout { bound, ranges });
+        Some(bound)
     }
 
     /// Sends the next requests.

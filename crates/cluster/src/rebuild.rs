@@ -100,8 +100,10 @@ impl<H: Hooks> NodeRebuild<H> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use protocol::message::{Closed, EntriesFetched, EntryPosition, Piece, Reply, ReplyVerb, Request, Settled, Verb};
-    use protocol::{Ballot, Bytes, Effect, Hlc, NoHooks, NodeSet, SOLE_ENTRY};
+    use protocol::message::{
+        CheckStatus, Closed, EntriesFetched, EntryPosition, Piece, Reply, ReplyVerb, Request, Settled, Verb,
+    };
+    use protocol::{Ballot, Bytes, Effect, Hlc, NoHooks, NodeSet, Participants, SOLE_ENTRY, Scope, TableId, TxnId};
 
     const RESERVED: Hlc = Hlc(1_000_000_000);
 
@@ -116,7 +118,11 @@ mod tests {
         schema: cql_txn::Schema,
         /// The peers that answer.
         up: NodeSet,
+        /// The clock reservations of nodes 2 and 3.
+        reserved: [Hlc; 2],
         gc_before: Hlc,
+        /// The highest watermark that the rebuild has announced.
+        forgotten: Hlc,
         now: Now,
     }
 
@@ -135,13 +141,20 @@ mod tests {
             for peer in up.iter() {
                 rebuild.on_admitted(peer, ClusterVersion::LATEST as u8);
             }
-            Self { rebuild, schema, up, gc_before: Hlc(0), now: Now { mono: Micros(0), wall } }
+            let now = Now { mono: Micros(0), wall };
+            Self { rebuild, schema, up, reserved: [RESERVED; 2], gc_before: Hlc(0), forgotten: Hlc(0), now }
         }
 
-        fn answer(&self, request: &Request) -> Option<ReplyVerb> {
+        fn answer(&mut self, peer: NodeId, request: &Request) -> Option<ReplyVerb> {
             let gc_before = self.gc_before;
             match &request.verb {
-                Verb::Close(close) => Some(ReplyVerb::Closed(Closed { bound: close.bound.min(RESERVED) })),
+                Verb::Close(close) => {
+                    Some(ReplyVerb::Closed(Closed { bound: close.bound.min(self.reserved[peer.0 as usize - 2]) }))
+                }
+                Verb::Forget(forget) => {
+                    self.forgotten = self.forgotten.max(forget.bound);
+                    None
+                }
                 Verb::Settle(_) => Some(ReplyVerb::Settled(Settled { gc_before, ..Settled::default() })),
                 Verb::FetchEntries(fetch) => {
                     let key = cql_txn::schema_key(3);
@@ -165,12 +178,34 @@ mod tests {
                 self.rebuild.step(self.now, std::mem::take(&mut replies), &mut effects);
                 for effect in effects.drain() {
                     let Effect::Send { to, message: Message::Request(request) } = effect else { continue };
-                    let Some(verb) = self.answer(&request) else { continue };
-                    let reply = Message::Reply(Reply { txn_id: request.txn_id, ballot: Ballot::ZERO, verb });
-                    let up = to.iter().filter(|peer| self.up.contains(*peer));
-                    replies.extend(up.map(|peer| (Epoch(1), peer, reply.clone())));
+                    for peer in to.iter() {
+                        let Some(verb) = self.answer(peer, &request).filter(|_| self.up.contains(peer)) else {
+                            continue;
+                        };
+                        let reply = Message::Reply(Reply { txn_id: request.txn_id, ballot: Ballot::ZERO, verb });
+                        replies.push((Epoch(1), peer, reply));
+                    }
                 }
             }
+        }
+
+        /// Starts a rebuild whose bound is that of node 3, five seconds above the reservation of node 2.
+        fn with_a_peer_ahead() -> Self {
+            let mut stage = Self::new(&[], Micros(0));
+            stage.reserved[1] = Hlc(RESERVED.0 + 5_000_000);
+            stage.run();
+            stage
+        }
+
+        fn finish_without_node_3(mut self) -> Rebuilt {
+            let nodes: Vec<_> = (1..=2).map(NodeId).zip(Topology::even_tokens(2)).collect();
+            let mut map = Topology::ring(Epoch(2), &nodes).unwrap().map().clone();
+            let both = protocol::Replicas::of([1, 2].map(NodeId).into_iter().collect());
+            map.shards = [2, 3].map(|group| protocol::Shard::new(protocol::Range::whole(group), both.clone())).into();
+            self.rebuild.adopt(Arc::new(Topology::new(map).unwrap()));
+            self.gc_before = self.forgotten.max(RESERVED);
+            self.run();
+            self.rebuild.result().unwrap()
         }
 
         fn waiting(&self) -> String {
@@ -192,6 +227,31 @@ mod tests {
             assert!((RESERVED.0..RESERVED.0 + 1_000_000).contains(&rebuilt.reserved.0));
             assert_eq!(stage.rebuild.loss(), None, "no keyspace uses the shards with one replica");
         }
+    }
+
+    #[test]
+    fn the_bound_does_not_fall_below_what_the_others_have_collected_without_the_node() {
+        let mut stage = Stage::with_a_peer_ahead();
+        stage.reserved = [Hlc(RESERVED.0 + 60_000_000); 2];
+        stage.run();
+        let forgotten = stage.forgotten;
+        assert!(forgotten > RESERVED);
+        let rebuilt = stage.finish_without_node_3();
+        assert!(rebuilt.restored.iter().all(|part| part.gc_before >= forgotten), "{rebuilt:?}");
+    }
+
+    #[test]
+    fn a_transaction_that_was_recovered_below_the_bound_is_rejected_after_the_bound_has_fallen() {
+        let mut stage = Stage::with_a_peer_ahead();
+        let txn_id = TxnId::new(Epoch(1), Hlc(RESERVED.0 + 3_000_000), NodeId(2), Default::default());
+        let keys = (0..=u8::MAX).map(|byte| Key::new(2, TableId(64), &[byte]));
+        let own = keys.filter(|key| ring(1).replicates(NodeId(1), key)).take(1).collect();
+        let verb = Verb::CheckStatus(CheckStatus { ballot: Ballot::ZERO });
+        let request = Message::Request(Request { txn_id, scope: Scope::Part(Participants::of_keys(own)), verb });
+        stage.rebuild.step(stage.now, [(Epoch(1), NodeId(2), request)], &mut Effects::default());
+        let rebuilt = stage.finish_without_node_3();
+        assert!(rebuilt.restored.iter().all(|part| part.gc_before == RESERVED), "{rebuilt:?}");
+        assert!(rebuilt.reject_before > txn_id.hlc(), "{rebuilt:?}");
     }
 
     #[test]
