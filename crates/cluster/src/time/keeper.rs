@@ -44,7 +44,7 @@ pub struct Config {
 enum State {
     /// The node has just started. Its logical clock is held, and its time continues from its journal.
     Waiting,
-    /// No majority has answered since the start. The time still continues from the journal, which is never too late.
+    /// No majority has answered since the start. The time continues from the latest journal of the nodes that have.
     Alone,
     /// The node uses its system clock, like the older builds that may be among its peers.
     Unsteered,
@@ -112,7 +112,7 @@ pub struct Timekeeper<H> {
     hooks: H,
     state: State,
     offsets: Offsets,
-    /// Until the time is set: the offset that it had reached according to the journal, if that was steered.
+    /// Until the time is set: the offset that it had reached according to the steered journals, also the peers'.
     reached: Option<i64>,
     /// At most one for each node that has been a peer in this run.
     samples: BTreeMap<NodeId, Sample>,
@@ -166,7 +166,8 @@ impl<H: Hooks> Timekeeper<H> {
     /// Whether the cluster time has passed all that `clock` was given earlier, so that only it moves the clock from here
     /// on. The host records that in the journal before the next reservation.
     pub fn steers(&self, system: Now, clock: &NodeClock) -> bool {
-        self.is_set() && floor_of(clock) <= self.offsets.now(system).wall.0
+        let is_cluster_time = self.is_set() || (self.state == State::Alone && self.reached.is_some());
+        is_cluster_time && floor_of(clock) <= self.offsets.now(system).wall.0
     }
 
     /// Steers the time, and returns a probe to send to all peers if one is due. Call it several times per interval, once
@@ -220,6 +221,7 @@ impl<H: Hooks> Timekeeper<H> {
                     time: self.is_set().then(|| self.offsets.now(system).wall.0),
                     calendar: self.is_confirmed().then(|| self.offsets.calendar(system).wall.0),
                     floor: floor_of(clock),
+                    reached: self.reached.map(|offset| system.mono.0.saturating_add_signed(offset)),
                 };
                 Some(Message::Reply(sent_at, reading))
             }
@@ -239,7 +241,7 @@ impl<H: Hooks> Timekeeper<H> {
             return;
         }
         self.samples.insert(from, sample);
-        let Some(time) = sample.reading.time else { return };
+        let Some(time) = sample.reading.time else { return self.follow_journal(system, clock, sample.reading) };
         // The reply has aged on its way, so the peer's time is at least this. Following it overshoots no node.
         let time = offset_of(time, system.mono);
         if !self.is_set() || self.offsets.time < Some(time - STEP_MIN) {
@@ -247,6 +249,23 @@ impl<H: Hooks> Timekeeper<H> {
         }
         if let Some(calendar) = sample.reading.calendar.filter(|_| !self.is_confirmed()) {
             self.confirm(offset_of(calendar, system.mono));
+        }
+    }
+
+    /// Continues from a peer's journal if it is later. Nodes that are no majority of the cluster may be one of a shard,
+    /// and would refuse each other's transactions if their journals ended at different times.
+    fn follow_journal(&mut self, system: Now, clock: &NodeClock, reading: Reading) {
+        if !matches!(self.state, State::Waiting | State::Alone) {
+            return;
+        }
+        self.reached = self.reached.max(reading.reached.map(|time| offset_of(time, system.mono)));
+        self.offsets.time = self.offsets.time.max(self.reached);
+        if self.state == State::Alone {
+            // A journal that is not steered may come from a fast clock, unless this node's clock has passed it too.
+            if reading.floor <= system.wall.0 {
+                self.offsets.time = self.offsets.time.max(Some(offset_of(reading.floor, system.mono)));
+            }
+            clock.advance_to(Hlc(self.offsets.now(system).wall.0));
         }
     }
 

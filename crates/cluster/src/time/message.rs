@@ -19,11 +19,14 @@ pub struct Reading {
     pub calendar: Option<u64>,
     /// The lowest cluster time at which the node's logical clock is not too far ahead.
     pub floor: u64,
+    /// While the node has agreed on no time: how far the cluster time must have come, according to a steered journal.
+    pub reached: Option<u64>,
 }
 
 impl Reading {
     pub(super) fn is_in_range(&self) -> bool {
-        [Some(self.system), self.time, self.calendar, Some(self.floor)].iter().flatten().all(|time| *time <= TIME_MAX)
+        let times = [Some(self.system), self.time, self.calendar, Some(self.floor), self.reached];
+        times.iter().flatten().all(|time| *time <= TIME_MAX)
     }
 }
 

@@ -9,7 +9,8 @@
 //! | step forward to that time | at a start, if no peer has confirmed a time; or after ten minutes without a jump |
 //! | step forward to a peer's time | whenever that is ahead |
 //! | step forward to the logical clocks | if two are ahead, or one that every majority needs |
-//! | step forward to the node's own journal | at a start, if the journal took its timestamps from the cluster time |
+//! | step forward to a journal | at a start, if the journal took its timestamps from the cluster time |
+//! | step forward to a peer's journal | without a majority, if the system clock has passed it |
 //!
 //! It never steps back, because replicas refuse ids from below the timestamps in their journals. So nodes that can talk
 //! to each other agree within a round trip, whatever their system clocks show, and one wrong system clock moves nothing.

@@ -246,6 +246,22 @@ fn the_only_journal_that_has_reserved_the_cluster_time_raises_it_after_a_jump_ba
 }
 
 #[test]
+fn a_minority_continues_from_its_latest_journal_unless_that_may_be_from_a_fast_clock() {
+    for (is_steered, error, is_followed) in [(true, -DAY, true), (false, 0, true), (false, -DAY, false)] {
+        let mut nodes = Nodes::new(&[(error, 0), (error, -2 * DAY), (0, 0), (0, 0), (0, 0)]);
+        nodes.nodes[0].is_steered = is_steered;
+        nodes.restart(0);
+        for node in &mut nodes.nodes[2..] {
+            node.is_up = false;
+        }
+        nodes.run(5);
+        let times = nodes.times();
+        assert_eq!(times[0].abs_diff(times[1]) <= 2, is_followed, "{times:?}");
+        assert_eq!(nodes.nodes[1].is_steered, is_steered);
+    }
+}
+
+#[test]
 fn two_clocks_that_disagree_run_on_the_lower_until_a_third_decides() {
     for error in [DAY, -DAY] {
         let mut nodes = Nodes::new(&[(error, 0), (0, 0), (0, 0)]);
@@ -294,7 +310,7 @@ fn below_cluster_version_3_a_node_uses_its_system_clock_and_sends_nothing() {
 #[test]
 fn a_reply_out_of_range_or_to_no_probe_is_ignored() {
     let mut nodes = Nodes::running(3);
-    let reading = |time| Reading { system: time, time: Some(time), calendar: Some(time), floor: time };
+    let reading = |time| Reading { system: time, time: Some(time), calendar: Some(time), floor: time, reached: None };
     let now = nodes.elapsed as u64;
     nodes.deliver(1, 0, Message::Reply(now, reading(u64::MAX)));
     nodes.deliver(1, 0, Message::Reply(now + 1, reading((START + DAY) as u64)));
@@ -304,10 +320,10 @@ fn a_reply_out_of_range_or_to_no_probe_is_ignored() {
 
 #[test]
 fn the_bytes_of_the_messages_are_pinned() {
-    let reading = Reading { system: 2, time: Some(3), calendar: None, floor: 4 };
+    let reading = Reading { system: 2, time: Some(3), calendar: None, floor: 4, reached: Some(5) };
     let pinned: [(Message, &[u8]); 2] = [
         (Message::Probe(1), b"\xd3\x01\x81\xa5Probe\x01"),
-        (Message::Reply(1, reading), b"\xd3\x01\x81\xa5Reply\x92\x01\x94\x02\x03\xc0\x04"),
+        (Message::Reply(1, reading), b"\xd3\x01\x81\xa5Reply\x92\x01\x95\x02\x03\xc0\x04\x05"),
     ];
     for (message, bytes) in pinned {
         assert_eq!(message.encode(), bytes);
