@@ -190,8 +190,8 @@ pub struct Audited {
     pub(crate) valid: Vec<(EntryPosition, Bytes)>,
     /// The first entry with a forged write, and the client that the write names.
     pub(crate) forged: Option<(EntryPosition, Bytes, u32)>,
-    /// Whether a write was left out because its timestamp is ahead of the clock.
-    pub(crate) has_future: bool,
+    /// The highest timestamp of the writes that were left out because they are ahead of the clock.
+    pub(crate) future: Option<u64>,
     pub(crate) verifications: u64,
 }
 
@@ -202,7 +202,7 @@ impl Audit {
         let mut crypto = Crypto::new(self.policy.cluster(), None);
         let mut valid = Vec::new();
         let mut forged = None;
-        let mut has_future = false;
+        let mut future = None;
         for (at, value) in &self.entries {
             let Some(rules) = policy.rules_of(&at.key) else { continue };
             let is_valid = |of: &Envelope<'_>| {
@@ -213,13 +213,15 @@ impl Audit {
                 if verdict == Verdict::Forged {
                     forged.get_or_insert_with(|| (at.clone(), value.clone(), of.open().map_or(0, |body| body.client)));
                 }
-                has_future |= verdict == Verdict::Future;
+                if verdict == Verdict::Future {
+                    future = future.max(of.open().map(|body| body.timestamp));
+                }
                 verdict == Verdict::Valid
             };
             let kept: Vec<Envelope<'_>> = envelopes(value).filter(is_valid).collect();
             valid.extend(envelope::entry(kept.into_iter()).map(|value| (at.clone(), value)));
         }
-        Audited { valid, forged, has_future, verifications: crypto.verifications }
+        Audited { valid, forged, future, verifications: crypto.verifications }
     }
 }
 

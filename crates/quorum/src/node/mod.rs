@@ -6,6 +6,7 @@ mod handover;
 mod hints;
 mod interface;
 mod merkle;
+mod peer_times;
 mod policy;
 mod quorums;
 mod read;

@@ -5,10 +5,11 @@
 
 use super::context::{Budgets, Context, Origin};
 use super::merkle::{LEAVES, Page, PageEntry};
+use super::peer_times::PeerTimes;
 use super::sources::{Comparison, Fill};
 use super::{Culprit, Done, Effect, is_in_scope};
 use crate::format::Format;
-use crate::hardened::{Audit, Audited, Mode, Policy};
+use crate::hardened::{Audit, Audited, Mode, Policy, faults_tolerated};
 use crate::message::{Digest, Interval, Message, RepairProgress, Source};
 use cql_txn::Storage;
 use protocol::message::{EntryPosition, FetchEntries};
@@ -100,6 +101,7 @@ pub(super) struct Repair {
     free_at: Micros,
     /// The number of comparisons started for moves and refills.
     turn: usize,
+    peer_times: PeerTimes,
 }
 
 /// The scan of the ranges that this node shares with `peer`; `None` if there are none or the table is not served.
@@ -131,6 +133,7 @@ impl Repair {
             paused: None,
             free_at: Micros(0),
             turn: 0,
+            peer_times: PeerTimes::default(),
         }
     }
 
@@ -322,7 +325,8 @@ impl Repair {
                 self.note_failure(context, &session, "the node sent a forged write");
             }
             // Such a write may have completed, if it is this node's clock that is wrong.
-            Done::Audited(Audited { has_future: true, verifications, .. }) if session.fill.is_some() => {
+            Done::Audited(Audited { future: Some(timestamp), verifications, .. }) if session.fill.is_some() => {
+                self.peer_times.record(session.peer, timestamp, context.now);
                 context.counts.verifications += verifications;
                 self.note_failure(context, &session, "the node has writes that are ahead of this node's clock");
             }
@@ -404,8 +408,14 @@ impl Repair {
             let entries: Vec<PageEntry> = entries.into_iter().filter_map(|entry| session.page.news(entry)).collect();
             match context.policy.clone() {
                 Some(policy) if Storage::is_hardened(start.key.table) && !entries.is_empty() => {
+                    let wall = match policy.rules(start.key.table).filter(|_| session.fill.is_some()) {
+                        Some(rules) => {
+                            let skew = Micros::from_millis(rules.options.skew_ms.into());
+                            self.peer_times.wall(context.now, faults_tolerated(policy.members().len()), skew)
+                        }
+                        None => context.now.wall,
+                    };
                     let ticket = self.wait(context, session);
-                    let wall = context.now.wall;
                     context.out.push(Effect::Audit(ticket, Audit { policy, wall, entries, stops_at_forgery: true }));
                 }
                 _ => self.store(context, session, entries),

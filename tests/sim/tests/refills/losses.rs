@@ -137,14 +137,13 @@ fn an_emptied_hardened_replica_takes_writes_but_needs_all_three_others_for_reads
 }
 
 #[test]
-fn a_slow_clock_delays_a_hardened_refill_but_drops_no_write() {
+fn a_hardened_refill_ends_despite_a_slow_clock_and_drops_no_write() {
     let mut script = Script::new(&[0], None);
     assert!(script.write_hardened(1));
     script.empty(1);
     script.hosts[1].lag = Micros::from_secs(3600);
     script.wait();
-    let wait = script.node(1).refill_wait().unwrap();
-    assert!(wait.contains("ahead of this node's clock"), "{wait}");
+    assert_eq!(script.node(1).refill_wait(), None);
     script.hosts[1].lag = Micros(0);
     script.wait();
     script.stop(0);
