@@ -36,12 +36,9 @@ fn code_of(check: Check) -> &'static str {
     }
 }
 
-/// Runs one seed. That simulator has no trace, so `print` gets only the options, and the report stands for the trace.
+/// Runs one seed. That simulator does not hash its events, so the hash of its report stands for them.
 pub(crate) fn run(options: &hardened::Options, print: Option<&mut dyn FnMut(&str)>) -> SeedReport {
-    if let Some(print) = print {
-        print(&format!("{options:?}"));
-    }
-    let report = hardened::run(options);
+    let report = hardened::run_traced(options, print);
     let mut counters = Counters::default();
     counters.add(if options.table.is_some() { "hardened seeds" } else { "quorum seeds" }, 1);
     counters.add("quorum: statements", report.operations);

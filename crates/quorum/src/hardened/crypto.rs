@@ -38,6 +38,8 @@ pub enum Mutant {
     StayingReplicaSkipsMerge,
     /// During a move, a write to a quorum table needs only the replicas that its coordinator reads.
     WriteIgnoresMove,
+    /// A write counts the acknowledgements from before a change of its shard's replicas.
+    StaleAcknowledgementCounts,
     /// A replica that has lost its rows takes itself for complete.
     RefillSkipped,
     /// A replica serves reads while it refills.

@@ -4,6 +4,7 @@ use super::context::Context;
 use super::coordinator::{Coordinator, Operation, fail, is_misstated, reply};
 use super::quorums::{Quorums, Shortfall};
 use super::{Effect, Failure, Outcome};
+use crate::hardened::Mutant;
 use crate::message::{Message, Reply, Response, Status, Write};
 use protocol::{NodeId, NodeSet, invariant, paranoid};
 
@@ -78,11 +79,14 @@ impl Coordinator {
     }
 
     /// Answers a client. A move relies on the write having the quorums of the shard as it is at this moment.
+    ///
+    /// After a change of the shards the write starts again. A replica that acknowledged it before may have left the
+    /// shard, erased its rows and returned, in epochs that this node has skipped.
     fn answer(&mut self, context: &mut Context, writing: &Writing, (ticket, outcome): (u64, Outcome), is_late: bool) {
         let renewed = writing.quorums.renewed(context, &writing.write.key);
-        let Some(Shortfall { required, found }) =
-            renewed.as_ref().unwrap_or(&writing.quorums).shortfall(&writing.stored)
-        else {
+        let is_current = renewed.is_none() || context.crypto.has(Mutant::StaleAcknowledgementCounts);
+        let stored = if is_current { &writing.stored } else { &NodeSet::new() };
+        let Some(Shortfall { required, found }) = renewed.as_ref().unwrap_or(&writing.quorums).shortfall(stored) else {
             return context.out.push(Effect::Answer(ticket, outcome));
         };
         match renewed {

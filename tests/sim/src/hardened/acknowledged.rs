@@ -17,6 +17,11 @@ pub(super) struct Acknowledged {
 
 impl World {
     pub(super) fn acknowledge(&mut self, write: Acknowledged) {
+        self.say(|world| {
+            let has = |node: &NodeId| world.host(*node).store.includes(&write.key, &write.entries, world.now(0).wall);
+            let holders = Vec::from_iter(world.nodes().filter(has));
+            format!("** {:?} at {:?} is acknowledged, and on {holders:?}", write.statement, write.key.routing.token)
+        });
         if let Some(what) = self.shortage(&write) {
             self.fail(Check::Durability, what);
         }

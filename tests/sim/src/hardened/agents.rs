@@ -233,6 +233,7 @@ impl World {
         self.agents().value = value;
         let old = std::mem::replace(&mut self.agents().cluster, Arc::clone(&new));
         self.moves.newest = metadata_of(&new);
+        self.say(|_| format!("== committed: {:?}", new.metadata));
         self.report.add("nodes fenced", new.metadata.map.fenced.without(&old.metadata.map.fenced).len() as u64);
         if old.metadata.moving.is_some() && new.metadata.moving.is_none() {
             self.report.add("moves by agents", 1);

@@ -182,6 +182,7 @@ impl World {
             (proxy, Submission::Relay { request: attempt.request, is_operator: false })
         };
         let ticket = self.unique();
+        self.say(|_| format!("** request {ticket} at {node}: {:?} with {:?}", task.statement, task.entries));
         self.report.add("requests", 1);
         self.waiting.insert(ticket, session);
         self.sessions[session].task = Some(task);

@@ -72,6 +72,7 @@ impl World {
             7 if self.options.convergence == Convergence::Repair => self.begin_repair(node),
             _ => self.isolated = None,
         }
+        self.say(|world| format!("!! {} % of the messages are lost; cut off: {:?}", world.loss, world.isolated));
         let pause = self.rng.below(600 * MILLISECOND);
         self.schedule(pause, Event::Fault);
     }

@@ -71,6 +71,7 @@ impl World {
         if self.host(node).node.is_some() {
             return;
         }
+        self.say(|_| format!("^^ {node} starts"));
         let first_id = self.rng.next_u64() >> 1;
         let host = self.host(node);
         let Metadata { topology, moving } = host.metadata.clone();
@@ -96,6 +97,7 @@ impl World {
         let host = self.host_mut(node);
         host.incarnation += 1;
         let Some(counts) = host.node.take().map(|node| node.counts()) else { return };
+        self.say(|_| format!("!! {node} stops"));
         for (name, count) in [
             ("full reads", counts.full_reads),
             ("read repairs", counts.read_repairs),
@@ -142,6 +144,9 @@ impl World {
 
     pub(super) fn step(&mut self, node: NodeId, mut input: Input) {
         let (now, is_liar) = (self.now(self.host(node).clock_error), self.is_liar(node));
+        if let Input::Topology(topology, stage) = &input {
+            self.say(|_| format!("== {node} has {:?}, in the move of {stage:?}", topology.epoch()));
+        }
         let is_forger = is_liar && self.adversary.intensity > 0 && self.options.has(Misbehaviour::Forger);
         let is_write_back = matches!(&input, Input::Message(_, Message::Write { write, .. }) if write.is_relayed);
         let Host { node: Some(machine), forger, .. } = self.host_mut(node) else { return };
@@ -175,7 +180,10 @@ impl World {
                 to.iter().for_each(|to| self.send_bytes(node, to, &bytes));
             }
             Effect::Answer(OPERATOR, outcome) => self.host_mut(node).told = Some(outcome),
-            Effect::Answer(ticket, outcome) => self.send_outcome(ticket, outcome),
+            Effect::Answer(ticket, outcome) => {
+                self.say(|_| format!("   {node} answers request {ticket}: {outcome:?}"));
+                self.send_outcome(ticket, outcome);
+            }
             Effect::SavePolicy(policy) => {
                 if !self.signed_policies.contains(policy.signed()) {
                     self.fail(Check::Authenticity, format!("node {} installed a forged policy", node.0));
@@ -208,6 +216,7 @@ impl World {
                 if self.options.table.is_some() && !self.is_liar(node) && !self.is_permitted(&key, &entries) {
                     self.fail(Check::Authenticity, format!("node {} stored {entries:?} in {key:?}", node.0));
                 }
+                self.say(|_| format!("   {node} stores {entries:?} at {:?}", key.routing.token));
                 self.host_mut(node).store.write(&key, &entries);
                 Input::Done(ticket, Done::Stored)
             }

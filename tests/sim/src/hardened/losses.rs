@@ -36,6 +36,7 @@ impl World {
             return;
         }
         let node = self.any_correct_node();
+        self.say(|_| format!("!! {node} loses its disk"));
         self.report.add("disks lost", 1);
         self.losses.times.push(self.time);
         self.stop(node);
@@ -52,6 +53,7 @@ impl World {
     pub(super) fn on_refilled(&mut self, node: NodeId, is_hardened: bool) {
         self.host_mut(node).is_incomplete[usize::from(is_hardened)] = false;
         if is_hardened == self.options.table.is_some() {
+            self.say(|_| format!("++ {node} is refilled"));
             self.report.add("refills", 1);
             self.losses.refilled_at = self.time;
             self.check_acknowledged(&format!("the refill of node {}", node.0));

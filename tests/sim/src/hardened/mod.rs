@@ -33,3 +33,4 @@ pub use report::{Check, Report, Violation};
 pub use setup::Setup;
 pub use store::Store;
 pub use world::run;
+pub(crate) use world::run_traced;

@@ -114,16 +114,29 @@ pub(super) struct World {
     /// The hashes of the signed writes that a correct replica may store.
     permitted: BTreeSet<i64>,
     pub(super) report: Report,
+    /// The lines of the trace, if one is wanted.
+    trace: Option<Vec<String>>,
 }
 
 /// Simulates one cluster until its clients have finished and its replicas have converged, or until a check fails.
 pub fn run(options: &Options) -> Report {
+    run_traced(options, None)
+}
+
+/// Like [`run`]. `print` gets a line for each fault, change of the replicas, refill, request and write.
+pub(crate) fn run_traced(options: &Options, print: Option<&mut dyn FnMut(&str)>) -> Report {
     let mut world = World::new(options.clone());
+    world.trace = print.is_some().then(|| vec![format!("{options:?}")]);
     world.start();
     world.run_until(FAULTS_END, |world| 4 * world.begun >= 3 * world.options.operations);
     world.heal();
     world.finish_statements();
     world.converge();
+    if let Some(print) = print {
+        for line in world.trace.iter().flatten() {
+            print(line);
+        }
+    }
     world.finish()
 }
 
@@ -173,6 +186,7 @@ impl World {
             history: History::default(),
             permitted: BTreeSet::new(),
             report: Report { seeds: 1, ..Report::default() },
+            trace: None,
             options,
             setup,
             rng,
@@ -304,8 +318,16 @@ impl World {
         hashes(key, entries).iter().all(|hash| self.permitted.contains(hash))
     }
 
+    pub(super) fn say(&mut self, text: impl FnOnce(&Self) -> String) {
+        if let Some(mut trace) = self.trace.take() {
+            trace.push(format!("{:>10.3} {}", self.time as f64 / 1000.0, text(self)));
+            self.trace = Some(trace);
+        }
+    }
+
     pub(super) fn fail(&mut self, check: Check, what: String) {
         if self.report.violations.is_empty() {
+            self.say(|_| format!("VIOLATION {check:?}: {what}"));
             let what = format!("at {} ms: {what}", self.time / MILLISECOND);
             self.report.violations.push(Violation { seed: self.options.seed, check, what });
         }

@@ -2,7 +2,7 @@
 
 use super::script::{Script, assert_only_the_mutant_fails, nodes};
 use quorum::hardened::Mutant;
-use quorum::{Consistency, Outcome};
+use quorum::{Consistency, Input, Outcome};
 
 const QUORUM: Consistency = Consistency::QUORUM;
 
@@ -98,6 +98,29 @@ fn a_write_from_before_a_move_is_acknowledged_only_with_the_new_replicas() {
     }
     assert_eq!(script.outcome, Some(Outcome::Written));
     assert!(script.stores(3, 1));
+}
+
+#[test]
+fn a_new_replica_erases_a_write_that_it_has_acknowledged_in_a_cancelled_move() {
+    assert_only_the_mutant_fails(Mutant::StaleAcknowledgementCounts, |mutant| {
+        let mut script = Script::new(&[0], mutant);
+        script.begin_move(&[3]);
+        script.retire(&[]);
+        script.slow = nodes(&[0]);
+        assert!(!script.write(1, 1));
+        let held = script.take_held();
+        script.cancel_move();
+        script.begin_move(&[3]);
+        script.retire(&[]);
+        script.give(3, Input::Tick);
+        assert!(script.has_merged(3) && !script.stores(3, 1));
+        for (node, input) in held {
+            script.give(node.0, input);
+        }
+        assert_eq!(script.outcome, Some(Outcome::Written));
+        script.end_move();
+        script.read(1, 1, QUORUM) != Some(true)
+    });
 }
 
 #[test]

@@ -253,6 +253,15 @@ impl Script {
         self.publish(&[]);
     }
 
+    /// The new replicas erase their rows.
+    pub(super) fn cancel_move(&mut self) {
+        for placement in &mut self.shard.placements {
+            placement.pending = None;
+        }
+        self.moving = Epoch(0);
+        self.publish(&[]);
+    }
+
     pub(super) fn has_merged(&self, id: u32) -> bool {
         self.node(id).streamed().is_some_and(|(moving, _)| moving == self.moving)
     }
