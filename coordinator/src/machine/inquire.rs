@@ -7,8 +7,8 @@ use super::{Env, Phase, Transition};
 use crate::tracker::QuorumTracker;
 use protocol::message::{Apply, CheckStatus, CheckStatusReply, SliceReport, Stable, StableKind, Verb};
 use protocol::{
-    Ballot, ClientOutcome, Deps, DepsKnown, Durability, Effect, Hooks, Learned, Micros, NodeId, NodeSet, NotApplied,
-    Path, Propagate, Status, Txn,
+    Ballot, ClientOutcome, Deps, DepsKnown, Durability, Effect, Hooks, Key, Learned, Micros, NodeId, NodeSet,
+    NotApplied, Path, Propagate, Status, Txn,
 };
 
 /// The phase that collects `CheckStatus` replies.
@@ -23,8 +23,8 @@ pub(super) struct Inquiring {
     is_coordinated: bool,
     /// Whether the request covered the full route. If not, it is repeated once the route is known.
     is_full: bool,
-    /// Whether a replica had reported the transaction as truncated before this round started.
-    is_after_truncation: bool,
+    /// The keys at which a replica had reported the transaction as truncated before this round started.
+    truncated_before: Option<Vec<Key>>,
     attempt: u32,
     pub(super) due: Micros,
 }
@@ -194,20 +194,27 @@ impl Inquiring {
     /// Truncation means that the transaction can never commit, or that all replicas of one shard applied it and a
     /// quorum of every other shard stored its outcome. A quorum that is asked after the truncation and has no outcome
     /// therefore proves that it never commits. Earlier replies prove nothing, so all replicas are asked again.
+    /// The same holds for a truncation at a further key, because that replica may have had the outcome.
     fn resolve_truncated<H: Hooks>(&self, subject: &mut Subject, env: &mut Env<'_, H>, truncated: usize) -> Transition {
         if truncated == self.slices.len() {
             // The outcome is no longer retained, and no transaction is waiting for it.
             subject.answer(env, ClientOutcome::Unknown);
             return Transition::End;
         }
-        if self.is_after_truncation && self.tracker.is_reached() {
+        let mut keys = self.truncated_before.clone().unwrap_or_default();
+        for slice in self.slices.iter().filter(|slice| slice.status == Status::Truncated) {
+            keys.extend_from_slice(slice.keys.keys());
+        }
+        keys.sort_unstable();
+        keys.dedup();
+        if self.truncated_before.as_ref() == Some(&keys) && self.tracker.is_reached() {
             return commit_invalidate(subject, env, NotApplied::Invalidated);
         }
         let Some(ballot) = env.ballot_above(subject.ballot.max(subject.highest_promise)) else {
             return self.wait_for_other(subject, env);
         };
         subject.ballot = ballot;
-        Transition::Enter(Phase::Inquire(Self { is_after_truncation: true, ..Self::start(subject, env) }))
+        Transition::Enter(Phase::Inquire(Self { truncated_before: Some(keys), ..Self::start(subject, env) }))
     }
 
     /// Backs off because another coordinator is active or too few replicas replied. Polling continues until the
@@ -230,7 +237,7 @@ impl Inquiring {
             slices: Vec::new(),
             is_coordinated: false,
             is_full: subject.scope.route().is_some(),
-            is_after_truncation: false,
+            truncated_before: None,
             attempt: 0,
             due: Micros(0),
         }

@@ -119,6 +119,13 @@ impl Locating {
             return Transition::End;
         }
         if let Some(route) = reply.slices.iter().find_map(|slice| slice.route.as_ref()) {
+            // Replies to the lookup must not count in the inquiry: they name no keys, and a store that has never had the
+            // transaction may report it as truncated.
+            let Some(ballot) = env.hlc.ballot(env.now, subject.ballot) else {
+                subject.answer(env, ClientOutcome::Unknown);
+                return Transition::End;
+            };
+            subject.ballot = ballot;
             env.learn_route(subject, route);
             return Transition::Enter(Phase::Inquire(Inquiring::start(subject, env)));
         }

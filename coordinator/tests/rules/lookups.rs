@@ -149,3 +149,37 @@ fn recovering_node_retains_the_outcome() {
     assert!(stage.reply(2, ReplyVerb::RecoverOk(invalidated)).sends("CommitInvalidate"));
     assert_eq!(word(&stage), Some(Status::Invalidated));
 }
+
+fn at_key(number: u8, status: Status) -> SliceReport {
+    SliceReport { keys: Participants::of_keys(vec![key(number)]), ..slice(status) }
+}
+
+/// Node 3 has never had the transaction, and reports it as truncated because it has collected other keys that far.
+#[test]
+fn a_late_reply_to_a_lookup_does_not_count_once_the_route_is_known() {
+    let mut stage = asked();
+    let route = Some(Route::of_keys(vec![key(1)], &key(1)));
+    let inquiry = report_status(&mut stage, 1, SliceReport { route, ..slice(Status::PreAccepted) }).verb().ballot();
+    assert!(report_status(&mut stage, 3, slice(Status::Truncated)).nothing());
+    stage.ballot = inquiry;
+    assert!(report_status(&mut stage, 1, at_key(1, Status::NotDefined)).nothing());
+    assert!(report_status(&mut stage, 2, at_key(1, Status::NotDefined)).nothing());
+    let done = report_status(&mut stage, 3, at_key(1, Status::NotDefined));
+    assert_eq!(done.verb().name(), "BeginInvalidation", "no replica has truncated it");
+}
+
+/// Node 3 may have had the outcome at the second key until just now, and node 1 may have applied it since its reply.
+#[test]
+fn a_truncation_at_a_further_key_proves_nothing_until_the_replicas_are_asked_again() {
+    let mut stage = Stage::named(id(5), vec![key(1), key(2)]);
+    let mut round = |third: Status| {
+        report_status(&mut stage, 2, at_key(1, Status::Truncated));
+        report_status(&mut stage, 1, at_key(2, Status::NotDefined));
+        let done = report_status(&mut stage, 3, at_key(2, third));
+        stage.ballot = done.verb().ballot();
+        done.verb().name()
+    };
+    assert_eq!(round(Status::NotDefined), "CheckStatus");
+    assert_eq!(round(Status::Truncated), "CheckStatus");
+    assert_eq!(round(Status::Truncated), "CommitInvalidate");
+}
