@@ -15,7 +15,7 @@ use command_store::StoreInput;
 use coordinator::CatchUpStatus;
 use cql_txn::Schema;
 use protocol::message::Message;
-use protocol::{Bytes, Epoch, Key, Micros, NodeId, StoreId, StoreReport};
+use protocol::{Bytes, Epoch, Key, Micros, NodeId, SOLE_ENTRY, StoreId, StoreReport};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -106,10 +106,22 @@ impl World<'_> {
     /// Starts the agent of a node that has just replayed its journal.
     pub(super) fn start_agent(&mut self, node: NodeId) {
         let Some(stored) = self.hosts.get(node.0 as usize - 1).map(|host| host.stored.clone()) else { return };
-        *self.host(node) = self.new_host(node, stored);
+        // As in a real node, the replayed rows may have a newer schema than the file, and no write will announce it again.
+        let replayed = self.replayed_schema(node).filter(|schema| schema.version > stored.schema.version);
+        let schema = replayed.map_or_else(|| Arc::clone(&stored.schema), Arc::new);
+        let host = self.new_host(node, Stored { schema, ..stored.clone() });
+        *self.host(node) = Host { stored, ..host };
         self.reset_topologies(node);
         let incarnation = self.node(node).incarnation;
         self.on_agent_event(node, AgentEvent::Step(incarnation));
+    }
+
+    fn replayed_schema(&self, node: NodeId) -> Option<Schema> {
+        let index = node.0 as usize - 1;
+        let key = Register::Schema.key(self.hosts[index].stored.cluster.metadata.group);
+        let store = self.options.slices().store_of(key.routing);
+        let value = self.nodes[index].stores[usize::from(store.0)].rows.partition(&key).0.remove(SOLE_ENTRY)?;
+        Some(Schema::decode(&value).expect("a valid schema"))
     }
 
     pub(super) fn on_agent_event(&mut self, node: NodeId, event: AgentEvent) {
