@@ -22,8 +22,9 @@ pub(super) const REMOVED: &str = "was removed from the cluster";
 /// Timeout of every wait. Each step of a move waits for garbage collection, which each fault delays.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// The longest time in which a load may have nothing acknowledged. It is several times the longest outage of a majority.
-const STALL_MAX: Duration = Duration::from_secs(90);
+/// The longest time in which a load may have nothing acknowledged. With fewer than three replicas, a node that stays away
+/// blocks all lists for up to 70 s, and another outage may follow.
+const STALL_MAX: Duration = Duration::from_secs(120);
 
 const POLL_PERIOD: Duration = Duration::from_millis(250);
 
