@@ -103,6 +103,14 @@ class LocationTest(OperationsTest):
         self.assertTrue(arrived.wait(TIMEOUT_S), self.box.read("first.log"))
         return creating, released
 
+    def test_a_data_directory_is_refused_as_the_location(self) -> None:
+        (journal,) = self.box.dir.rglob("journal")
+        shutil.copytree(journal.parent, self.box.dir / "copy", ignore=shutil.ignore_patterns("rows", "journal"))
+        for location in (journal.parent, self.box.dir / "copy"):
+            self.assert_fails(1, "belongs to a node's data directory", *self.create(str(location)))
+            self.assertTrue((location / "LOCK").exists())
+            self.assertFalse((location / "progress.json").exists())
+
     def test_of_several_backups_to_one_directory_exactly_one_succeeds(self) -> None:
         for location in ("a", "b", "c", "d"):
             rivals = [self.box.spawn(f"{number}.log", *self.create(location)) for number in range(3)]

@@ -40,6 +40,18 @@ pub(super) async fn check_unused(storage: &Storage) -> Result<(), Error> {
     if storage.get(Manifest::FILE).await.map_err(Error::Failed)?.is_some() { Err(exists(storage)) } else { Ok(()) }
 }
 
+/// A finished backup deletes its lock file, which is empty. That of a node holds a process id.
+fn check_lock_is_ours(dir: &Path) -> Result<(), Error> {
+    let file = dir.join(lease::FILE);
+    if file.metadata().is_ok_and(|metadata| metadata.len() > 0) {
+        let file = file.display();
+        return Err(Error::Failed(format!(
+            "{file} belongs to a node's data directory or to another program; choose another location"
+        )));
+    }
+    Ok(())
+}
+
 impl Writer {
     /// Creates and locks the location. Fails if it has a finished backup, or if another command writes to it.
     pub(super) async fn lock(location: &Location) -> Result<Self, Error> {
@@ -52,6 +64,7 @@ impl Writer {
         let mut lock = None;
         let mut committed = None;
         if storage.is_directory() {
+            check_lock_is_ours(Path::new(name))?;
             match DirLock::acquire(Path::new(name)) {
                 Ok(acquired) => lock = Some(acquired),
                 Err(journal::Error::Locked { .. }) => return Err(busy()),
