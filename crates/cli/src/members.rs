@@ -206,7 +206,16 @@ fn consequence(listing: &Listing, changes: &[Change]) -> Option<String> {
             text += &format!("Node {} ({address}, {health}) leaves the cluster for good.\n", node.id);
         }
     }
-    (!text.is_empty()).then(|| text + "A node that has left cannot return, and its id cannot be used again.")
+    if text.is_empty() {
+        return None;
+    }
+    // The operator may have meant one of these.
+    for node in listing.nodes.iter().filter(|node| !node.up && !leavers.contains(&node.id)) {
+        if !matches!(&*node.state, "leaving" | "left") {
+            text += &format!("Node {} is down, and stays a member.\n", node.id);
+        }
+    }
+    Some(text + "A node that has left cannot return, and its id cannot be used again.")
 }
 
 fn refusal(why: &str) -> Error {
@@ -430,6 +439,16 @@ mod tests {
         let add = [4, 3].map(|id| Change::Add(NodeId(id), Member::default()));
         assert!(check_listed(&listing, &add).is_err_and(|why| why.contains("node 3 was removed")));
         assert_eq!(check_listed(&listing, &remove(&[2, 3])), Ok(()));
+    }
+
+    #[test]
+    fn the_question_names_the_dead_nodes_that_stay() {
+        let mut listing = listing(&["normal", "normal", "left"]);
+        listing.nodes[1].up = false;
+        listing.nodes[2].up = false;
+        let text = |id| consequence(&listing, &remove(&[id])).expect("a question");
+        assert!(text(1).contains("for good.\nNode 2 is down, and stays a member.\nA node"), "{}", text(1));
+        assert!(!text(2).contains("stays a member"), "{}", text(2));
     }
 
     #[test]
