@@ -295,12 +295,12 @@ impl Admission {
         let remedy = match refusal.kind {
             RefusalKind::Duplicate => "Check --node and [node] id, or stop the other process first".to_owned(),
             _ if lock(&self.machine).is_new() => format!(
-                "{dir} has no data. Restore the node's latest data directory there or, if that is lost, run \
-                 `accordd rebuild`"
+                "{dir} has no data. If the node's directory is only elsewhere or not mounted, put it there, but never \
+                 a copy. If it is lost, run `accordd rebuild`"
             ),
             _ => format!(
-                "Restore the node's latest data directory at {dir}. If that is lost, move this directory away and run \
-                 `accordd rebuild`"
+                "Put the directory with which the node last ran at {dir}, but never a copy. If that is lost, move this \
+                 directory away and run `accordd rebuild`"
             ),
         };
         Some(format!("refused by node {}: {refusal}. {remedy}", peer.0))
