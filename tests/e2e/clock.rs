@@ -254,11 +254,16 @@ async fn a_cluster_whose_journals_are_a_day_ahead_starts_and_moves() {
 #[tokio::test]
 async fn a_node_whose_journal_is_a_day_ahead_starts_and_is_ready_after_a_rebuild() {
     let mut processes = Processes::prepare_with("clock-journal", 3, brief_sync_points);
-    processes.start_all().await;
-    create_tables(&processes).await;
+    // Alone, the node gets no cluster time. Like a release's journal, its own therefore does not record being steered.
+    processes.start(2);
+    processes.wait_serving(2).await;
     processes.kill(2);
     reserve_ahead(&processes, 2, DAY);
-    processes.start(2);
+    for index in 0..3 {
+        processes.start(index);
+    }
+    wait_ready(&processes, &[0, 1]).await;
+    create_tables(&processes).await;
     wait_not_ready(&processes, 2, "accordd rebuild").await;
     assert_eq!(write_lead(&processes, 0, 1).await, 0);
 
