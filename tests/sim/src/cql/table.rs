@@ -3,6 +3,9 @@
 use super::value::{Type, Value};
 use crate::checker::Rng;
 
+/// A year. The reference retains deletions for ever, and a run with leaps of the clocks starts ten days after its first rows.
+const GC_GRACE_SECONDS: u32 = 365 * 86_400;
+
 /// The keyspace of every generated table.
 pub(crate) const KEYSPACE: &str = "k";
 
@@ -110,7 +113,8 @@ impl Table {
         // Counters are transactional in either mode.
         let mode = if self.has_counters { "off" } else { "full" };
         format!(
-            "CREATE TABLE {KEYSPACE}.{} ({columns}PRIMARY KEY (({key}){behind})) WITH {order}transactional_mode = '{mode}'",
+            "CREATE TABLE {KEYSPACE}.{} ({columns}PRIMARY KEY (({key}){behind})) WITH {order}transactional_mode = '{mode}' \
+             AND gc_grace_seconds = {GC_GRACE_SECONDS}",
             self.name
         )
     }
