@@ -341,7 +341,7 @@ impl Stage {
         for node in nodes.iter().copied() {
             let mut key = 0;
             let is_back = async || {
-                // Some shards may have no quorum for a long time, so each attempt reads another list that nobody uses.
+                // Some shards may have no quorum for a long time, so each attempt reads another unused list.
                 key -= 1;
                 self.state(node) == State::Gone
                     || self.query(node, &format!("SELECT id FROM torture.lists WHERE id = {key}")).await.is_ok()

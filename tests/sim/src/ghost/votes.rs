@@ -59,7 +59,8 @@ mod tests {
 
     #[test]
     fn only_other_stores_may_change_the_vote_of_a_node_and_nothing_that_of_a_store() {
-        let (node, id) = (NodeId(1), TxnId::NONE);
+        let node = NodeId(1);
+        let id = TxnId::NONE;
         let [first, second] = [1, 2].map(|hlc| (Timestamp::new(Epoch(1), Hlc(hlc), 0, node), true));
         let mut votes = Votes::default();
         for vote in [first, second] {

@@ -106,7 +106,8 @@ impl World<'_> {
             Away::Deaf => pairs.map(|(out, within)| (within, out)).collect(),
             Away::Dead | Away::Flapping => BTreeSet::new(),
         };
-        let (from, class) = (self.fault_time() / TICK, FaultClass::Partition);
+        let from = self.fault_time() / TICK;
+        let class = FaultClass::Partition;
         self.options.storm.links.push(LinkPeriod { from, until: u64::MAX, fault: LinkFault::Cut, links, class });
         for node in away {
             match self.options.storm.away {
