@@ -12,8 +12,10 @@ from contextlib import suppress
 from hashlib import sha256
 from pathlib import Path
 
-from cassandra import DriverException, RequestExecutionException
+from cassandra import DriverException
 from cassandra.cluster import Cluster, NoHostAvailable
+from cassandra.connection import ConnectionException
+from cassandra.protocol import OverloadedErrorMessage
 
 from .support import HOST, TIMEOUT_S, Nodes, OperationsTest, replication, wait_until
 
@@ -66,7 +68,7 @@ class Sequence(threading.Thread):
 
     def run(self) -> None:
         while not self.is_over:
-            with suppress(DriverException, RequestExecutionException, NoHostAvailable):
+            with suppress(DriverException, OverloadedErrorMessage, NoHostAvailable, ConnectionException):
                 self.session.execute(f"INSERT INTO bank.sequence (n) VALUES ({self.acknowledged})")
                 self.acknowledged += 1
 

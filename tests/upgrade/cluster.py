@@ -9,6 +9,7 @@ import ssl
 import subprocess
 import tempfile
 import time
+import traceback
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
@@ -265,6 +266,8 @@ def released_cluster(count: int = 3, is_secure: bool = False, settings: Settings
                 cluster.wait_for_version(RELEASED_VERSION)
             yield cluster
         except Exception:
+            # The cause comes first, because a reader of a shortened output may see only its start.
+            print(traceback.format_exc())
             for log in sorted(cluster.directory.glob("node-*.log")):
                 print(f"{log.name}:\n{log.read_text()[-3000:]}")
             raise

@@ -5,10 +5,10 @@ import unittest
 from contextlib import ExitStack, contextmanager, suppress
 from signal import SIGKILL, SIGTERM
 
-from cassandra import ConsistencyLevel, DriverException, RequestExecutionException
+from cassandra import ConsistencyLevel, DriverException
 from cassandra.cluster import NoHostAvailable
 from cassandra.connection import ConnectionException
-from cassandra.protocol import ConfigurationException
+from cassandra.protocol import ConfigurationException, OverloadedErrorMessage
 
 from . import dataset_v2, vault
 from .cluster import HOST, driver, released_cluster, wait_until
@@ -30,7 +30,8 @@ class Writer:
     def __call__(self, number):
         session = self.sessions[number % len(self.sessions)]
         text = f"INSERT INTO {self.table} (g, c, v) VALUES ({1000 + number % 8}, {number}, 'n{number}')"
-        with suppress(DriverException, RequestExecutionException, NoHostAvailable, ConnectionException):
+        # A stopping node answers Overloaded, which the driver does not raise as a DriverException.
+        with suppress(DriverException, OverloadedErrorMessage, NoHostAvailable, ConnectionException):
             dataset_v2.execute(session, text, ConsistencyLevel.QUORUM)
             self.acknowledged.append(number)
 
