@@ -93,7 +93,10 @@ impl SimNode {
         let stores: Vec<SimStore> =
             (0..options.store_count).map(|store| empty_store(options, id, StoreId(store))).collect();
         let wall_start = if options.storm.keeps_time { LEAP_MARGIN + WALL_START } else { WALL_START };
-        let workers = Worker::start_all(options, id, 0, Hlc(wall_start - WALL_START));
+        let resume_at = Hlc(wall_start - WALL_START);
+        let workers = Worker::start_all(options, id, 0, resume_at);
+        // A node that resumes from an earlier run has that reservation in its journal, also after a crash.
+        let log = if options.storm.keeps_time { vec![Record::Reserved(resume_at)] } else { Vec::new() };
         let node = Self {
             id,
             is_up: true,
@@ -118,7 +121,7 @@ impl SimNode {
             stores,
         };
         // The first clock reservation must be durable before the node serves requests.
-        node.with_keeper(options, 0, false).reserve_at_start(Vec::new())
+        node.with_keeper(options, 0, false).reserve_at_start(log)
     }
 
     fn with_keeper(mut self, options: &Options, time: u64, is_steered: bool) -> Self {
