@@ -72,7 +72,12 @@ impl<H: Hooks> Agent<H> {
     /// Fails with the reason if the adopted metadata does not allow `change`.
     pub fn check(&self, now: Now, change: &Change) -> Result<(), String> {
         let statuses = self.statuses(now);
-        change.apply(&self.cluster().metadata, self.schema(), &|node| statuses.contains_key(&node)).map(drop)
+        let applied = change.apply(&self.cluster().metadata, self.schema(), &|node| statuses.contains_key(&node));
+        // Most refusals advise another change, which needs a quorum too.
+        applied.map(drop).map_err(|why| match self.lost_quorum(now, &statuses) {
+            Some(quorum) if !why.contains("salvage") => format!("{why}; but no change is possible without {quorum}"),
+            _ => why,
+        })
     }
 
     /// The state of the cluster.

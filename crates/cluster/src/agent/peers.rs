@@ -38,6 +38,11 @@ impl Peers {
         self.listening.map(|(since, _)| since).unwrap_or_default()
     }
 
+    /// Whether this node has listened for long enough to call a silent peer down.
+    pub(super) fn has_listened(&self, now: Micros) -> bool {
+        self.listening.is_some_and(|(since, last)| now >= since + self.timeout && now < last + self.timeout)
+    }
+
     /// The silence after which a peer is down.
     pub(super) fn timeout(&self) -> Micros {
         self.timeout

@@ -1,8 +1,9 @@
 //! Watches what holds the cluster up: the nodes that keep garbage collection back, and a move without progress.
 
 use super::Agent;
+use crate::steps::fencing::{RETURN_FACTOR, is_unwanted};
 use crate::steps::{Obstacle, Urgency};
-use crate::{MovePhase, Register, State, Status};
+use crate::{MovePhase, Pressure, Register, State, Status};
 use protocol::{Epoch, Hooks, Micros, NodeId, NodeSet, Now};
 use std::collections::BTreeMap;
 
@@ -33,6 +34,10 @@ fn obstacle_of(status: Option<&Status>, epoch: Epoch) -> Option<Obstacle> {
 fn named(nodes: &NodeSet) -> String {
     let ids: Vec<String> = nodes.iter().map(|node| node.0.to_string()).collect();
     format!("{} {}", if ids.len() == 1 { "node" } else { "nodes" }, ids.join(", "))
+}
+
+fn about(time: Micros) -> String {
+    format!("about {} s", time.0.div_ceil(1_000_000).max(1))
 }
 
 impl<H: Hooks> Agent<H> {
@@ -80,19 +85,36 @@ impl<H: Hooks> Agent<H> {
 
     pub(super) fn urgency(&self, now: Now) -> Urgency {
         let (_, _, must_move) = self.watch.progress;
+        let is_move_stalled = must_move && now.mono >= self.stalls_at();
+        Urgency { fence_after: self.config.fence_after, down_after: self.peers.timeout(), is_move_stalled }
+    }
+
+    /// When a move counts as stalled, unless it makes progress.
+    fn stalls_at(&self) -> Micros {
         let (sync_point_lag, _) = self.config.sync_point;
-        let fence_after = self.config.fence_after;
-        let is_move_stalled = must_move && now.mono >= self.watch.progressed_at + sync_point_lag + fence_after;
-        Urgency { fence_after, down_after: self.peers.timeout(), is_move_stalled }
+        self.watch.progressed_at + sync_point_lag + self.config.fence_after
     }
 
     /// The replicas of the metadata that cannot vote, if the others are no quorum.
     pub(super) fn missing_from_quorum(&self, statuses: &BTreeMap<NodeId, Status>) -> Option<NodeSet> {
+        self.lacking(&statuses.iter().filter(|(_, status)| status.is_able).map(|(node, _)| *node).collect())
+    }
+
+    /// The replicas of the metadata that are not `present`, if the others are no quorum.
+    fn lacking(&self, present: &NodeSet) -> Option<NodeSet> {
         let cluster = &self.cluster;
-        let able: NodeSet = statuses.iter().filter(|(_, status)| status.is_able).map(|(node, _)| *node).collect();
         let groups = cluster.topology.voting_groups(cluster.epoch(), &[Register::Metadata.key(cluster.metadata.group)]);
-        let short = groups.iter().find(|group| able.count_in(&group.nodes) < group.slow_quorum())?;
-        Some(short.nodes.without(&able))
+        let short = groups.iter().find(|group| present.count_in(&group.nodes) < group.slow_quorum())?;
+        Some(short.nodes.without(present))
+    }
+
+    /// Names the quorum that the metadata lacks because nodes are down, and the way out.
+    pub(crate) fn lost_quorum(&self, now: Now, statuses: &BTreeMap<NodeId, Status>) -> Option<String> {
+        let down = self.lacking(&statuses.keys().copied().collect()).filter(|_| self.peers.has_listened(now.mono))?;
+        Some(format!(
+            "a quorum of the metadata's replicas, which needs {}; if a majority is lost for good, see `accordd backup salvage --help`",
+            named(&down)
+        ))
     }
 
     /// Completes "the move waits for ...". `None` if the cluster is stable and no data has to move.
@@ -101,27 +123,57 @@ impl<H: Hooks> Agent<H> {
     }
 
     fn reason(&self, now: Now, statuses: &BTreeMap<NodeId, Status>) -> String {
-        if let Some(missing) = self.missing_from_quorum(statuses) {
-            return format!(
-                "a quorum of the metadata's replicas, which needs {}; if a majority is lost for good, see `accordd backup salvage --help`",
-                named(&missing)
-            );
-        }
-        if let Some(reason) = self.first_obstacle(now, &self.cluster.participants()) {
+        if let Some(reason) = self.lost_quorum(now, statuses) {
             return reason;
         }
+        if let Some(missing) = self.missing_from_quorum(statuses) {
+            // After a pause, the statuses of the peers and the last report of the own stores are all outdated.
+            if !self.peers.has_listened(now.mono) {
+                return format!("node {}, which has just started or resumed, to hear its peers", self.config.node.0);
+            }
+            return format!("a quorum of the metadata's replicas, which needs {} to vote again", named(&missing));
+        }
+        if let Some((node, obstacle, lasted)) = self.first_obstacle(now, &self.cluster.participants()) {
+            let reason = format!("node {}, which {}", node.0, obstacle.describe());
+            return match self.time_to_fence(now, statuses, node, lasted) {
+                Some(time) if obstacle != Obstacle::CatchingUp => {
+                    format!("{reason}; unless it recovers, the others stop waiting and fence it in {}", about(time))
+                }
+                _ => reason,
+            };
+        }
         match self.cluster.phase() {
-            MovePhase::Draining => "garbage collection to pass the transactions of the earlier replicas".to_owned(),
+            MovePhase::Draining => format!(
+                "garbage collection to pass the transactions of the earlier replicas, which normally takes {}",
+                about(self.config.sync_point.0)
+            ),
             MovePhase::Streaming => self.streaming_reason(statuses),
             MovePhase::Stable => self.starting_reason(now, statuses),
         }
     }
 
-    fn first_obstacle(&self, now: Now, nodes: &NodeSet) -> Option<String> {
+    /// The first of `nodes` with a lasting obstacle, and for how long it has had it.
+    fn first_obstacle(&self, now: Now, nodes: &NodeSet) -> Option<(NodeId, Obstacle, Micros)> {
         // Every node has the old epoch for a moment after each step.
         let mut lasting = self.obstacles(now).into_iter().filter(|(_, (_, lasted))| *lasted >= self.peers.timeout());
-        let (node, (obstacle, _)) = lasting.find(|(node, _)| nodes.contains(*node))?;
-        Some(format!("node {}, which {}", node.0, obstacle.describe()))
+        let (node, (obstacle, lasted)) = lasting.find(|(node, _)| nodes.contains(*node))?;
+        Some((node, obstacle, lasted))
+    }
+
+    /// Forecasts when the planner fences a participant that has failed for `lasted`. `None` if nothing presses yet.
+    fn time_to_fence(
+        &self,
+        now: Now,
+        statuses: &BTreeMap<NodeId, Status>,
+        node: NodeId,
+        lasted: Micros,
+    ) -> Option<Micros> {
+        let fence_after = self.config.fence_after;
+        if is_unwanted(&self.cluster.metadata, node) || statuses.values().any(|of| of.pressure >= Pressure::High) {
+            return Some(fence_after - lasted);
+        }
+        let (_, _, must_move) = self.watch.progress;
+        must_move.then(|| (Micros(RETURN_FACTOR * fence_after.0) - lasted).max(self.stalls_at() - now.mono))
     }
 
     fn streaming_reason(&self, statuses: &BTreeMap<NodeId, Status>) -> String {
@@ -143,12 +195,93 @@ impl<H: Hooks> Agent<H> {
         let metadata = &self.cluster.metadata;
         let wanted = metadata.nodes().filter(|(_, member)| member.state != State::Leaving);
         let wanted: NodeSet = wanted.map(|(node, _)| node).collect();
-        if let Some(reason) = self.first_obstacle(now, &wanted.union(&metadata.map.fenced)) {
-            return reason;
+        // The data of a fenced node that leaves comes from the other replicas, unless a shard is blocked without it.
+        let votes = |node: NodeId| self.cluster.topology.shards().iter().any(|shard| shard.has_voter(node));
+        let members = wanted.union(&metadata.map.fenced);
+        let needed: NodeSet = members.iter().filter(|node| !is_unwanted(metadata, *node) || votes(*node)).collect();
+        if let Some((node, obstacle, _)) = self.first_obstacle(now, &needed) {
+            return format!("node {}, which {}; a move that needs it has no time limit", node.0, obstacle.describe());
         }
         match statuses.iter().find(|(node, status)| wanted.contains(**node) && !status.is_clean) {
             Some((node, _)) => format!("node {} to erase the rows that it does not replicate", node.0),
             None => "the next step".to_owned(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Change, Cluster, Config, Input, Local, Member, Message, Metadata, Stored};
+    use protocol::{Hlc, NoHooks, NodeClock, StoreReport, Topology};
+    use std::sync::Arc;
+
+    /// The agent of node 1 in a cluster of three, to which node 4 was added.
+    struct Stage {
+        agent: Agent<NoHooks>,
+        now: Now,
+    }
+
+    impl Stage {
+        fn new() -> Self {
+            let ring = Vec::from_iter((1..=3).map(NodeId).zip(Topology::even_tokens(3)));
+            let members = ring.iter().map(|(node, _)| (*node, Member::default())).collect();
+            let mut metadata = Metadata::first(members, &ring).unwrap();
+            metadata.members.insert(NodeId(4), Member { state: State::Joining(4), ..Member::default() });
+            let config = Config {
+                node: NodeId(1),
+                heartbeat: Micros::from_millis(500),
+                fence_after: Micros::from_secs(20),
+                stream_rate: 1,
+                stream_flush: 1,
+                sync_point: (Micros::from_secs(12), Micros::from_secs(1)),
+            };
+            let stored = Stored {
+                cluster: Arc::new(Cluster::new(metadata).unwrap()),
+                schema: Arc::new(cql_txn::Schema::new(3)),
+                progress: Default::default(),
+            };
+            Self { agent: Agent::new(config, stored, NoHooks), now: Now { mono: Micros(0), wall: Micros(0) } }
+        }
+
+        /// Takes a step each second, in which it hears the `peers`.
+        fn run(&mut self, seconds: u64, is_able: bool, peers: &[u32]) -> String {
+            let clock = NodeClock::new(NodeId(1), Epoch(1), Hlc(0));
+            let stores = StoreReport { epoch: Epoch(1), ..StoreReport::default() };
+            let status = Status { epoch: Epoch(1), stores, is_able: true, ..Status::default() };
+            for _ in 0..seconds {
+                self.now.mono = self.now.mono + Micros::from_secs(1);
+                let local = Input::Local(Local { stores, is_enabled: true, is_able, ..Local::default() });
+                let heard = peers.iter().map(|peer| Input::Message(NodeId(*peer), Message::Status(status)));
+                self.agent.step(self.now, &clock, heard.chain([local]));
+            }
+            self.agent.waits_for(self.now).unwrap()
+        }
+    }
+
+    #[test]
+    fn a_node_that_resumes_advises_a_salvage_only_once_its_peers_stay_silent() {
+        let mut stage = Stage::new();
+        let joiner = "node 4, which is down or unreachable; a move that needs it has no time limit";
+        assert_eq!(stage.run(5, true, &[2, 3]), joiner);
+        stage.now.mono = stage.now.mono + Micros::from_secs(60);
+        for seconds in [0, 1] {
+            assert_eq!(stage.run(seconds, true, &[]), "node 1, which has just started or resumed, to hear its peers");
+        }
+        let lost = stage.run(5, false, &[]);
+        assert!(lost.contains("which needs nodes 2, 3; if a majority is lost for good"), "{lost}");
+        let unable = stage.run(5, false, &[2]);
+        assert!(unable.ends_with("which needs nodes 1, 3 to vote again"), "{unable}");
+    }
+
+    #[test]
+    fn a_refusal_without_a_majority_says_that_no_other_change_would_work() {
+        let mut stage = Stage::new();
+        let mut refusal = |peers: &[u32]| {
+            stage.run(5, true, peers);
+            stage.agent.check(stage.now, &Change::Remove(NodeId(9))).unwrap_err()
+        };
+        assert_eq!(refusal(&[2]), "node 9 is not a member");
+        assert!(refusal(&[]).contains("no change is possible without a quorum"));
     }
 }

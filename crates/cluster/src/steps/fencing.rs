@@ -8,7 +8,7 @@ use crate::{Metadata, Pressure, State};
 use protocol::{Hooks, Micros, Mutant, NodeId, NodeSet, Placement, Replicas, Shard, invariant, quorum};
 
 /// A move waits this many times `fence_after` for a node, which may only be restarting.
-const RETURN_FACTOR: u64 = 10;
+pub(crate) const RETURN_FACTOR: u64 = 10;
 
 /// Why a node holds garbage collection back.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -44,6 +44,15 @@ pub(crate) struct Urgency {
     pub(crate) down_after: Micros,
     /// Whether data has to move, and no step or streamed page has been seen for longer than a step takes.
     pub(crate) is_move_stalled: bool,
+}
+
+/// Whether the operator has removed or replaced `node`.
+pub(crate) fn is_unwanted(metadata: &Metadata, node: NodeId) -> bool {
+    metadata.nodes().any(|(other, member)| match member.state {
+        State::Leaving => other == node,
+        State::Replacing(old) => old == node,
+        _ => false,
+    })
 }
 
 /// Makes `node` count as failed in every shard that has a quorum without it.
@@ -82,22 +91,12 @@ impl<H: Hooks> Planner<'_, H> {
         self.statuses.values().map(|status| status.pressure).max().unwrap_or_default()
     }
 
-    /// Whether the operator has removed or replaced `node`.
-    fn is_unwanted(&self, node: NodeId) -> bool {
-        let mut members = self.metadata().nodes();
-        members.any(|(other, member)| match member.state {
-            State::Leaving => other == node,
-            State::Replacing(old) => old == node,
-            _ => false,
-        })
-    }
-
     fn is_overdue(&self, node: NodeId) -> bool {
         let Some(&(obstacle, lasted)) = self.obstacles.get(&node) else { return false };
         let Urgency { fence_after, is_move_stalled, .. } = self.urgency;
         let pressure = self.pressure();
         let is_gone = is_move_stalled && lasted.0 >= RETURN_FACTOR * fence_after.0;
-        let is_pressing = pressure >= Pressure::High || self.is_unwanted(node);
+        let is_pressing = pressure >= Pressure::High || is_unwanted(self.metadata(), node);
         match obstacle {
             Obstacle::CatchingUp => pressure == Pressure::Critical || is_gone,
             Obstacle::Unable | Obstacle::OldEpoch if self.hooks.mutant(Mutant::OnlySilenceFences) => false,

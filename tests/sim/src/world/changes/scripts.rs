@@ -250,6 +250,38 @@ fn a_move_names_the_node_that_it_waits_for_and_ends_without_it() {
 }
 
 #[test]
+fn a_move_says_when_it_stops_waiting_for_a_dead_node() {
+    const SECOND: u64 = 1_000_000;
+    for is_removed in [false, true] {
+        let script = |mutant| {
+            let mut scene = Scene::new(Founding::new(4, 3), mutant);
+            scene.world.begin_outage(NodeId(4), Outage::Dead);
+            if is_removed {
+                scene.change(1, Change::Remove(NodeId(4)));
+            } else {
+                scene.add(5);
+            }
+            let forecast = |scene: &Scene| {
+                let reason = scene.waits_for(1);
+                reason.split_once("fence it in about ")?.1.strip_suffix(" s")?.parse::<u64>().ok()
+            };
+            let began = scene.world.time;
+            let mut promised = Vec::new();
+            while !scene.world.newest_cluster().metadata.map.fenced.contains(NodeId(4)) {
+                assert!(scene.world.time < began + WAIT_TICKS * TICK, "{}", scene.waits_for(1));
+                promised.extend(forecast(&scene).map(|seconds| scene.world.time + seconds * SECOND));
+                scene.run_for(POLL_TICKS)?;
+            }
+            let fenced_at = scene.world.time;
+            assert!(!promised.is_empty() && promised.iter().all(|at| at.abs_diff(fenced_at) <= SECOND), "{promised:?}");
+            scene.world.end_outage(NodeId(4));
+            scene.finish()
+        };
+        check(script, &[]);
+    }
+}
+
+#[test]
 fn every_change_of_the_factor_keeps_the_writes_that_a_replica_has_missed() {
     let script = |mutant| {
         let mut scene = Scene::new(Founding::new(3, 3), mutant);
