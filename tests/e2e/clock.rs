@@ -266,6 +266,8 @@ async fn a_node_whose_journal_is_a_day_ahead_starts_and_is_ready_after_a_rebuild
     create_tables(&processes).await;
     wait_not_ready(&processes, 2, "accordd rebuild").await;
     assert_eq!(write_lead(&processes, 0, 1).await, 0);
+    let shown = String::from_utf8_lossy(&processes.status(&[]).stdout).into_owned();
+    assert!(shown.contains("journal has timestamps") && !shown.contains("the clock of node"), "{shown}");
 
     processes.kill(2);
     std::fs::remove_dir_all(processes.data_dir(2)).expect("removed");

@@ -62,6 +62,17 @@ class HealthTest(OperationsTest):
     def assert_listed_once(self, report: Any, pattern: str) -> None:
         self.assertEqual(len([line for line in report["problems"] if re.search(pattern, line)]), 1, report["problems"])
 
+    def test_writes_are_stopped_until_the_founders_are_admitted(self) -> None:
+        self.nodes = nodes = Nodes(self.box, "cluster", 3)
+        for node in (1, 3):
+            arguments = ("serve", f"--config=cluster/{node}.toml", f"--node={node}")
+            nodes.running[node] = self.box.spawn(f"cluster/{node}.log", *arguments)
+        wait_until("both nodes answer", lambda: self.status()[1]["up"] == 2)
+        report = self.status()[1]
+        self.assertRegex(report["writes"]["text"], "^1 of 3 nodes down and 2 not voting: writes are stopped")
+        self.assertNotIn("salvage", " ".join(report["problems"]))
+        self.assertFalse(self.attempt(f"CREATE KEYSPACE k {replication(3)}"))
+
     def test_a_dead_node_and_the_garbage_collection_that_waits_for_it(self) -> None:
         nodes = self.start(3)
         nodes.kill(3)

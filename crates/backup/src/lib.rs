@@ -26,4 +26,4 @@ pub use coverage::Coverage;
 pub use load::{Load, LoadRound};
 pub use manifest::{BackupId, Manifest, SalvageRecord, Section, Stage};
 pub use merge::{Merge, Rules};
-pub use restore::{Restore, placement, staging_prefix};
+pub use restore::{Restore, placement, staging_prefix, unfinished_restore};

@@ -13,6 +13,16 @@ pub fn staging_prefix(backup: BackupId) -> String {
     format!("restoring_{backup}_")
 }
 
+/// The backup whose restore has staged the keyspaces of `schema`, and has not given them their names.
+pub fn unfinished_restore(schema: &Schema) -> Option<BackupId> {
+    schema.keyspaces.keys().find_map(|name| staged_by(name))
+}
+
+fn staged_by(keyspace: &str) -> Option<BackupId> {
+    let backup = BackupId(u64::from_str_radix(keyspace.split('_').nth(1)?, 16).ok()?);
+    keyspace.starts_with(&staging_prefix(backup)).then_some(backup)
+}
+
 /// A digest of the replicas of all keyspaces. `None` while one lacks its shards, moves or has a fenced replica, because
 /// rows that are loaded then could miss a replica.
 pub fn placement(cluster: &Cluster, schema: &Schema) -> Option<i64> {
@@ -105,5 +115,18 @@ impl Restore {
         let mut schema = Schema::clone(&self.schema);
         schema.version = current.version + 1;
         schema
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_name_with_a_whole_backup_id_is_staged() {
+        assert_eq!(staged_by(&(staging_prefix(BackupId(0xab)) + "my_shop")), Some(BackupId(0xab)));
+        for name in ["shop", "restoring_", "restoring_old_cars", "restoring_ab_shop", "other_00000000000000ab_shop"] {
+            assert_eq!(staged_by(name), None, "{name}");
+        }
     }
 }

@@ -13,6 +13,7 @@ use super::say;
 use caught::Caught;
 use client_args::SecurityArgs;
 use node::Error;
+use node::verdict::Condition;
 use protocol::{Epoch, NodeId, Token, Topology};
 use query::{Link, Member, NodeStatus, Peer, Target, query};
 use risk::{Risk, risk};
@@ -226,7 +227,9 @@ impl Report {
         }
         problems.extend(problems::merge(&self.nodes));
         problems.extend(self.caught_lying.iter().map(Caught::describe));
-        if self.writes.is_stopped && self.down > 0 {
+        // A majority that is only waiting for its admission is not lost.
+        let is_starting = self.up > self.down && self.nodes.iter().any(|node| node.has(Condition::NotAdmitted));
+        if self.writes.is_stopped && self.down > 0 && !is_starting {
             let advice = "start or rebuild the nodes that are down; if a majority is lost for good, see `accordd backup salvage --help`";
             problems.push(advice.to_owned());
         }
@@ -240,15 +243,24 @@ impl Report {
 
     /// How far the clock of `id` is ahead of the first live node's. Each node sees the other's clock delayed by the
     /// network latency, so half the difference of the two readings cancels a symmetric latency. `None` unless both
-    /// nodes have seen recent transactions.
+    /// nodes have seen recent transactions, whose ids tell the time.
     fn clock_offset_us(&self, id: u32) -> Option<i64> {
-        let first = self.nodes.iter().find(|node| node.up)?;
+        // The ids of a node whose journal is ahead say nothing about its clock, and its verdict has the true lead.
+        let mut comparable = self.nodes.iter().filter(|node| node.up && !node.has(Condition::ClockRefused));
+        let first = comparable.next()?;
         if first.id == id {
             return Some(0);
         }
+        let node = comparable.find(|node| node.id == id)?;
         let seen = |by: &NodeStatus, of: u32| by.peers.iter().find(|peer| peer.id == of).and_then(lead);
-        let node = self.nodes.iter().find(|node| node.id == id && node.up)?;
-        Some((seen(first, id)? - seen(node, first.id)?) / 2)
+        let ahead = seen(first, id)?;
+        let behind = seen(node, first.id)?;
+        // Readings of two clocks cancel out. A peer remembers ids for a minute, also those from before a rebuild.
+        // Without a cluster time, a fast clock drags the other node's ids along and leaves a remainder too.
+        if first.has_cluster_time && ahead.saturating_add(behind) > CLOCK_US {
+            return None;
+        }
+        Some(ahead.saturating_sub(behind) / 2)
     }
 }
 
@@ -287,6 +299,45 @@ mod tests {
         Report::of("c".into(), &Topology::ring(Epoch(1), &ring).expect("a ring"), nodes)
     }
 
+    fn not_ready(id: u32, condition: Condition) -> NodeStatus {
+        let problem = problems::Problem {
+            condition: condition.name().to_owned(),
+            level: condition.level().name().to_owned(),
+            node: Some(id),
+            detail: "why".to_owned(),
+        };
+        NodeStatus { ready: false, reason: Some("why".to_owned()), problems: vec![problem], ..node(id) }
+    }
+
+    #[test]
+    fn nodes_that_are_not_admitted_take_no_writes_and_need_no_salvage() {
+        let waiting = |id| not_ready(id, Condition::NotAdmitted);
+        let down = |id| NodeStatus { id, ..NodeStatus::default() };
+        let advises_salvage = |report: &Report| report.problems.iter().any(|line| line.contains("salvage"));
+        let two = report(vec![waiting(1), down(2), waiting(3)]);
+        assert_eq!(two.writes.text, "1 of 3 nodes down and 2 not voting: writes are stopped until a node comes back");
+        assert!(two.writes.is_stopped && two.writes.next.is_empty() && !advises_salvage(&two), "{two:?}");
+        let all = report(vec![waiting(1), waiting(2), waiting(3)]);
+        assert_eq!(all.writes.text, "3 of 3 nodes not voting: writes are stopped until enough nodes vote");
+        assert!(advises_salvage(&report(vec![waiting(1), down(2), down(3)])));
+    }
+
+    #[test]
+    fn ids_from_a_journal_that_is_ahead_are_no_reading_of_a_clock() {
+        let with_first = |first: NodeStatus, has_cluster_time| {
+            let mut nodes = vec![NodeStatus { has_cluster_time, ..first }, node(2), node(3)];
+            for node in &mut nodes[1..] {
+                node.peers[0].clock_lead_us = Some(3_600_000_000);
+            }
+            report(nodes)
+        };
+        let ahead = with_first(not_ready(1, Condition::ClockRefused), true);
+        assert_eq!([1, 2, 3].map(|id| ahead.clock_offset_us(id)), [None, Some(0), Some(0)]);
+        assert_eq!(ahead.problems, ["node 1 is not ready: why"]);
+        assert_eq!(with_first(node(1), true).level, Level::Well, "after its rebuild");
+        assert_eq!(with_first(node(1), false).level, Level::Degraded, "only this command notices a fast clock");
+    }
+
     #[test]
     fn exit_code_is_zero_if_healthy_one_if_degraded_and_two_if_unreachable() {
         let well = report(vec![node(1), node(2), node(3)]);
@@ -306,6 +357,7 @@ mod tests {
     fn a_rejoining_node_is_up_but_no_voter() {
         let rejoining = NodeStatus { ready: false, reason: Some(node::verdict::not_normal("rejoining")), ..node(3) };
         let report = report(vec![node(1), node(2), rejoining]);
+        assert_eq!(report.writes.text, "1 of 3 nodes not voting: losing node 1 or 2 stops writes");
         assert_eq!((report.up, report.writes.next), (3, vec![1, 2]));
     }
 

@@ -4,6 +4,7 @@ use super::problems::{self, Problem};
 use client::{ConnectOptions, Connection, ErrorCode, RequestOptions, Row, Rows};
 use client_args::Security;
 use node::verdict::{Condition, Level, TAKES_NO_WRITES, not_normal};
+use protocol::ClusterVersion;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -72,6 +73,9 @@ pub(super) struct NodeStatus {
     /// The nodes that it needs for a quorum. A released node does not tell them.
     #[serde(skip)]
     pub(super) critical: Vec<u32>,
+    /// Whether it takes its timestamps from the cluster time.
+    #[serde(skip)]
+    pub(super) has_cluster_time: bool,
 }
 
 /// A row of `accord.nodes`.
@@ -86,7 +90,13 @@ pub(super) struct Member {
 impl NodeStatus {
     /// Whether the node counts towards quorums. A fenced node does not, until it has streamed its rows again.
     pub(super) fn votes(&self) -> bool {
-        self.up && ["fenced", "rejoining"].iter().all(|state| self.reason != Some(not_normal(state)))
+        let is_fenced = ["fenced", "rejoining"].iter().any(|state| self.reason == Some(not_normal(state)));
+        self.up && !is_fenced && !self.has(Condition::NotAdmitted)
+    }
+
+    /// Whether the node reports `condition`.
+    pub(super) fn has(&self, condition: Condition) -> bool {
+        self.problems.iter().any(|problem| problem.is(condition))
     }
 
     /// Whether the node has refused this command's role, which asking again cannot change.
@@ -209,6 +219,9 @@ async fn read_status(target: &mut Target, timeout: Duration) -> Result<NodeStatu
         figures: Some(figures),
         problems,
         critical: critical_nodes(&samples),
+        has_cluster_time: samples
+            .iter()
+            .any(|(name, _, version)| name == "accordd_cluster_version" && *version >= ClusterVersion::V3 as i64),
         peers: peers(&rows(&connection, PEERS).await?)?,
         members: rows(&connection, MEMBERS).await?.iter().filter_map(member).collect(),
         factors: rows(&connection, KEYSPACES)

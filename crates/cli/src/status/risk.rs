@@ -32,27 +32,36 @@ pub(super) fn risk(topology: &Topology, nodes: &[NodeStatus]) -> Risk {
     let unable = ids(|_| true).without(&able);
     is_stopped &= !nodes.iter().any(|node| node.ready && has_noticed(node, &unable));
     for node in nodes.iter().filter(|node| node.ready) {
-        is_stopped |= node.problems.iter().any(|problem| problem.is(Condition::PartitionsUnavailable));
+        is_stopped |= node.has(Condition::PartitionsUnavailable);
         critical = critical.union(&node.critical.iter().copied().map(NodeId).collect());
     }
     let next = Vec::from_iter(critical.iter().filter(|node| !is_stopped && voters.contains(*node)).map(|node| node.0));
 
-    let all = topology.nodes().len();
-    let down = topology.nodes().iter().filter(|(node, _)| !voters.contains(*node)).count();
-    let before = match (down, refusing.len()) {
-        (0, 0) => String::new(),
-        (0, full) => format!("{full} of {all} nodes out of space: "),
-        (down, 0) => format!("{down} of {all} nodes down: "),
-        (down, full) => format!("{down} of {all} nodes down and {full} out of space: "),
-    };
+    // A joining node is not in the ring yet, but the report counts and lists it.
+    let down = ids(|node| !node.up).len();
+    let idle = ids(|node| node.up && !node.votes()).len();
+    let before = counts(nodes.len(), [(down, "down"), (idle, "not voting"), (refusing.len(), "out of space")]);
     let text = match (is_stopped, &next[..]) {
         (true, _) if !refusing.is_empty() => format!("{before}writes are stopped until a node takes them again"),
         (true, _) if down > 0 => format!("{before}writes are stopped until a node comes back"),
+        (true, _) if idle > 0 => format!("{before}writes are stopped until enough nodes vote"),
         (true, _) => "writes to some partitions are stopped".to_owned(),
         (false, []) => format!("{before}no single failure stops writes"),
         (false, next) => format!("{before}losing node {} stops writes", either(next)),
     };
     Risk { is_stopped, next, text }
+}
+
+/// Formats the numbers of nodes in each state as `1 of 4 nodes down and 2 out of space: `, or as nothing if all are zero.
+fn counts(all: usize, states: [(usize, &str); 3]) -> String {
+    let mut text = String::new();
+    for (count, state) in states.into_iter().filter(|(count, _)| *count > 0) {
+        text += &match text.is_empty() {
+            true => format!("{count} of {all} nodes {state}"),
+            false => format!(" and {count} {state}"),
+        };
+    }
+    if text.is_empty() { text } else { text + ": " }
 }
 
 /// Whether the verdict of `node` takes the failure of all `unable` nodes into account. A released node's never does.
@@ -118,6 +127,18 @@ mod tests {
         };
         assert_eq!(with_full(1), "1 of 3 nodes out of space: losing node 2 or 3 stops writes");
         assert_eq!(with_full(3), "3 of 3 nodes out of space: writes are stopped until a node takes them again");
+    }
+
+    #[test]
+    fn a_joining_node_is_counted() {
+        let ring = Vec::from_iter((1..=3).map(NodeId).zip(Topology::even_tokens(3)));
+        let topology = Topology::ring(Epoch(1), &ring).expect("a ring");
+        let without = |down| {
+            let node = |id| NodeStatus { id, up: id != down, ready: id != down && id != 4, ..NodeStatus::default() };
+            risk(&topology, &[1, 2, 3, 4].map(node)).text
+        };
+        assert_eq!(without(1), "1 of 4 nodes down: losing node 2 or 3 stops writes");
+        assert_eq!(without(4), "1 of 4 nodes down: no single failure stops writes");
     }
 
     #[test]

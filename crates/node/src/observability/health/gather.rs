@@ -31,6 +31,7 @@ pub(crate) fn facts(backend: &NodeBackend) -> Facts {
         is_disk_full: backend.observer.get().is_some_and(|observer| !observer.rows.has_space(0)),
         journal_bytes: backend.log.stats().map_or(0, |stats| stats.live_bytes),
         journal_max_bytes: view.config.journal.max_bytes,
+        unfinished_restore: backup::unfinished_restore(&backend.schema.current()),
         ..Facts::default()
     };
     match admission.objection() {

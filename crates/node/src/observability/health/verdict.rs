@@ -7,6 +7,7 @@
 pub use super::condition::{Condition, Level};
 pub use super::tolerance::Tolerance;
 
+use backup::BackupId;
 use protocol::{Micros, NodeId, NodeSet};
 
 /// A transaction that has waited longer for a dependency is a problem.
@@ -90,6 +91,8 @@ pub struct Facts {
     pub move_waits_for: String,
     /// The policy epoch that began an unfinished move of hardened tables.
     pub hardened_move: Option<u64>,
+    /// The backup whose restore has begun and has not ended.
+    pub unfinished_restore: Option<BackupId>,
     /// The number of nodes and clients against which this node has evidence.
     pub caught_lying: usize,
 }
@@ -282,6 +285,13 @@ impl Verdict {
             );
             self.report(Condition::HardenedMove, None, detail);
         }
+        if let Some(backup) = facts.unfinished_restore {
+            let detail = format!(
+                "the restore of backup {backup} has not ended, so clients do not find its keyspaces: \
+                 unless it still runs, run `accordd backup restore` again"
+            );
+            self.report(Condition::RestoreUnfinished, None, detail);
+        }
     }
 }
 
@@ -355,6 +365,7 @@ mod tests {
             Condition::TransactionBlocked => facts.oldest_blocked = Micros::from_secs(11),
             Condition::MoveStalled => facts.move_idle = Micros::from_secs(45),
             Condition::HardenedMove => facts.hardened_move = Some(7),
+            Condition::RestoreUnfinished => facts.unfinished_restore = Some(BackupId(7)),
             Condition::CaughtLying => facts.caught_lying = 1,
         }
         facts
