@@ -14,7 +14,7 @@ use crate::peers::links::Links;
 use crate::startup::base::store_cluster;
 use crate::startup::base::{NodeBase, Unclaimed};
 use crate::startup::ports::{Peers, Port};
-use crate::topology::newest;
+use crate::topology::{newest, wait_for_cluster};
 use crate::{NodeSetup, stop_process};
 use auth::Verified;
 use cluster::admission::{provisional_journal_id, rebuilt_journal_id};
@@ -97,7 +97,12 @@ pub fn rebuild(setup: NodeSetup, ask: Ask) -> Boxed<'static, Result<RebuildRepor
 
 async fn refill(setup: NodeSetup, mut consent: Consent) -> Result<RebuildReport, Error> {
     let dir = setup.data_dir.clone();
-    clear(&setup)?;
+    let lock = lock_unused(&setup)?;
+    // A node that is no member has nothing to rebuild, and the marker would keep it from joining with `serve`.
+    wait_for_cluster(&setup).await?;
+    clear(&dir)?;
+    // Startup acquires the lock again.
+    drop(lock);
     let fatal = Rc::new(|why: String| stop_process(&why));
     let (base, unclaimed) = NodeBase::open(&setup, &[Port::Peer], Rc::new(Health::default()), fatal).await?;
     consent.obtain(&base.cluster.topology, base.id)?;
@@ -127,14 +132,11 @@ pub(crate) fn is_whole(dir: &Path) -> Result<(), Error> {
     Err(Error::Failed(format!("{dir}: the rebuild of this node is incomplete; run `accordd rebuild` again")))
 }
 
-/// Marks the directory as being rebuilt. Deletes the files of an interrupted rebuild or a refused start, and fails if
-/// there is any other data.
-fn clear(setup: &NodeSetup) -> Result<(), Error> {
+/// Locks the directory. Fails if it has more than the files of an interrupted rebuild or a refused start.
+fn lock_unused(setup: &NodeSetup) -> Result<DirLock, Error> {
     let dir = &setup.data_dir;
-    let bad = |error: std::io::Error| unusable(dir, &error);
-    std::fs::create_dir_all(dir).map_err(bad)?;
-    // Released on return. Startup acquires the lock again.
-    let _lock = DirLock::acquire(dir).map_err(|error| Error::Failed(error.to_string()))?;
+    std::fs::create_dir_all(dir).map_err(|error| unusable(dir, &error))?;
+    let lock = DirLock::acquire(dir).map_err(|error| Error::Failed(error.to_string()))?;
     if !dir.join(UNFINISHED).exists() && has_data(setup) {
         return Err(Error::Failed(format!(
             "{}: this node still has data, and a rebuild needs an empty data directory; start the node with \
@@ -142,6 +144,12 @@ fn clear(setup: &NodeSetup) -> Result<(), Error> {
             dir.display()
         )));
     }
+    Ok(lock)
+}
+
+/// Marks the locked directory as being rebuilt, and deletes its files.
+fn clear(dir: &Path) -> Result<(), Error> {
+    let bad = |error: std::io::Error| unusable(dir, &error);
     // The marker comes first, because the rest of an interrupted deletion could look like data.
     let marker = std::fs::File::create(dir.join(UNFINISHED));
     marker.and_then(|file| file.sync_all()).and_then(|()| sync(dir)).map_err(bad)?;

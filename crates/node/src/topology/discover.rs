@@ -28,7 +28,7 @@ pub(crate) async fn discover(setup: &NodeSetup) -> Result<(Cluster, bool), Error
     let (cluster, is_fetched) = match Files::new(&setup.data_dir).cluster()? {
         Some(stored) => (stored, false),
         None if setup.data_dir.join("journal").exists() => (founding()?, false),
-        None => match wait_for_cluster(setup).await {
+        None => match wait_for_cluster(setup).await? {
             Some(fetched) => (fetched, true),
             None => (founding()?, false),
         },
@@ -71,8 +71,8 @@ pub(super) async fn was_removed(
     false
 }
 
-/// `None` if this node is a founder of a cluster that has stored no metadata yet.
-async fn wait_for_cluster(setup: &NodeSetup) -> Option<Cluster> {
+/// `None` if this node is a founder of a cluster that has stored no metadata yet. Fails if its id was removed.
+pub(crate) async fn wait_for_cluster(setup: &NodeSetup) -> Result<Option<Cluster>, Error> {
     let seeds = &setup.config.cluster.seeds;
     let own = setup.config.entry(setup.id).map(|entry| &entry.peer_addr);
     let may_found = seeds.is_empty() || seeds.iter().any(|seed| Some(seed) == own);
@@ -80,19 +80,23 @@ async fn wait_for_cluster(setup: &NodeSetup) -> Option<Cluster> {
     loop {
         let mut is_founder = false;
         let mut is_unknown = false;
+        let mut is_removed = false;
+        let mut removals = 0;
         let mut reasons = Vec::new();
         let mut asked = ask_all(setup);
         while let Some(Ok((address, answer))) = asked.join_next().await {
             let why = match answer.and_then(|answer| {
                 if let Directory::Found(signed) = &answer { verified(setup, signed).map(Ok) } else { Ok(Err(answer)) }
             }) {
-                Ok(Ok(cluster)) => return Some(cluster),
+                Ok(Ok(cluster)) => return Ok(Some(cluster)),
                 Ok(Err(Directory::Founding(is_member))) => {
                     is_founder |= is_member;
                     "it is still founding or upgrading its cluster".to_owned()
                 }
-                Ok(Err(Directory::Removed(_))) => {
+                Ok(Err(Directory::Removed(signed))) => {
                     is_unknown = true;
+                    is_removed |= is_from_listed_node(setup, &signed);
+                    removals += 1;
                     format!("node {} was removed; give this node another id", setup.id.0)
                 }
                 Ok(Err(_)) => {
@@ -103,8 +107,15 @@ async fn wait_for_cluster(setup: &NodeSetup) -> Option<Cluster> {
             };
             reasons.push(format!("{address}: {why}"));
         }
+        // A node whose file lists only itself cannot verify a seed's answer, and needs the word of them all.
+        if is_removed || (removals > 0 && removals == reasons.len()) {
+            return Err(Error::Failed(format!(
+                "node {} was removed from the cluster, and its id cannot be used again; give this node another id",
+                setup.id.0
+            )));
+        }
         if !is_unknown && (is_founder || may_found) {
-            return None;
+            return Ok(None);
         }
         reasons.sort_unstable();
         if logged != reasons.join("; ") {
@@ -113,6 +124,12 @@ async fn wait_for_cluster(setup: &NodeSetup) -> Option<Cluster> {
         }
         sleep(RETRY_PAUSE).await;
     }
+}
+
+/// Whether a node of the configuration has signed the answer, unless MACs are off.
+fn is_from_listed_node(setup: &NodeSetup, signed: &Signed) -> bool {
+    let identity = setup.endpoint.ring().identity(signed.member);
+    setup.admin.is_none() || identity.is_some_and(|identity| signed.is_signed_by(&identity))
 }
 
 /// The newest metadata that the seeds and the nodes of the configuration have.

@@ -5,7 +5,7 @@ mod files;
 mod host;
 mod rows;
 
-pub(crate) use discover::{discover, newest};
+pub(crate) use discover::{discover, newest, wait_for_cluster};
 pub(crate) use files::Files;
 pub(crate) use host::Host;
 pub(crate) use rows::RowMover;
