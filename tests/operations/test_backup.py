@@ -158,7 +158,7 @@ class BackupTest(OperationsTest):
         self.assert_fails(1, "only a superuser", "backup", "create", "b", old.config, *reader)
         self.box.run(*old.backup("create", "b"))
         self.assert_fails(1, "never overwritten", *old.backup("create", "b"))
-        self.assertRegex(self.box.run("backup", "verify", "b"), r"(?s)with 2 roles.*  k\.t: 3 rows\n")
+        self.assertRegex(self.box.run("backup", "verify", "b"), r"(?s)with 2 roles.*  k\.t: 3 entries\n")
         self.assert_fails(1, "has the keyspace k", *old.start().backup("restore", "b"))
         expected = old.cql(f"CONSISTENCY QUORUM; {QUERIES} DESCRIBE KEYSPACE k")
 
@@ -239,10 +239,15 @@ class BackupTest(OperationsTest):
         new.kill(1)
         self.assertEqual(restoring.wait(TIMEOUT_S), 1)
         self.assert_fails(1, "keyspace|table", "cql", *new.start().contacts(), "-e", "SELECT c FROM k.t")
+        self.assertIn("if this is interrupted, the restore stops", self.box.read("restore.log"))
+        status = self.box.attempt("status", new.config)
+        self.assertEqual(status.returncode, 1, status.stdout)
+        self.assertRegex(status.stdout, "the restore of backup .* has not ended.* run `accordd backup restore` again")
         self.assert_fails(1, "unfinished restore of another backup", *new.backup("restore", "restarted"))
         continued = self.box.attempt(*new.backup("restore", "b"))
         self.assertRegex(continued.stderr + continued.stdout, "(?s)continuing the restore after 8 .*is complete")
         self.assert_filled(new, 120)
+        wait_until("all is well", lambda: self.box.attempt("status", new.config).returncode == 0)
 
     def test_a_damaged_or_incomplete_backup_is_refused_before_anything_changes(self) -> None:
         old, new = self.filled("old", 10), Nodes(self.box, "new", 1).start()
@@ -321,7 +326,7 @@ class BackupTest(OperationsTest):
         self.assert_fails(1, "403", *old.backup("create", location))
         self.box.env["AWS_SECRET_ACCESS_KEY"] = "secret"
         self.box.run(*old.backup("create", location, "--pace=100"))
-        self.assertIn("k.t: 20 rows", self.box.run("backup", "verify", location))
+        self.assertIn("k.t: 20 entries", self.box.run("backup", "verify", location))
         self.assert_fails(1, "there is no backup", "backup", "verify", "s3://backups/bank/tuesday")
         self.box.run(*new.backup("restore", location))
         self.assert_filled(new, 10)

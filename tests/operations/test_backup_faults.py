@@ -118,7 +118,7 @@ class LocationTest(OperationsTest):
             for number, rival in enumerate(rivals):
                 expected = "another backup is being written|never overwritten" if rival.returncode else "is complete"
                 self.assertRegex(self.box.read(f"{number}.log"), expected)
-            self.assertIn("k.t: 1 row", self.box.run("backup", "verify", location))
+            self.assertIn("k.t: 1 entry", self.box.run("backup", "verify", location))
             names = {path.name for path in (self.box.dir / location).iterdir()}
             self.assertEqual(names, {"manifest.json", "transactional"})
 
@@ -128,7 +128,7 @@ class LocationTest(OperationsTest):
         self.assert_fails(1, "another backup is being written", *self.create(PLACE))
         released.set()
         self.assertEqual(creating.wait(TIMEOUT_S), 0, self.box.read("first.log"))
-        self.assertIn("k.t: 1 row", self.box.run("backup", "verify", PLACE))
+        self.assertIn("k.t: 1 entry", self.box.run("backup", "verify", PLACE))
         self.assertEqual(set(bucket.files), {"b/manifest.json", FIRST_PART})
 
     def test_a_frozen_backup_to_a_bucket_is_replaced_and_its_late_write_is_refused(self) -> None:
@@ -145,7 +145,7 @@ class LocationTest(OperationsTest):
         self.assertEqual(creating.wait(TIMEOUT_S), 1)
         self.assertIn("another command has taken over", self.box.read("first.log"))
         self.assertEqual(bucket.files, complete)
-        self.assertIn("k.t: 2 rows", self.box.run("backup", "verify", PLACE))
+        self.assertIn("k.t: 2 entries", self.box.run("backup", "verify", PLACE))
 
     def test_a_failed_backup_frees_the_bucket_and_is_continued(self) -> None:
         bucket = Bucket(self.box)
@@ -202,7 +202,7 @@ class SalvageTest(OperationsTest):
         shutil.rmtree(self.box.dir / "old/data/node-3")
         before = fingerprint(self.box.dir / "old/data")
 
-        self.assert_fails(2, "not a data directory", *self.salvage(old, 1, 3), "--yes")
+        self.assert_fails(2, "not a data directory: it does not exist", *self.salvage(old, 1, 3), "--yes")
         self.assert_fails(2, "two data directories are of node 1", *self.salvage(old, 1, 1), "--yes")
         self.assert_fails(2, "inside the data directory", *self.salvage(old, 1, location="old/data/node-1/b"), "--yes")
         asked = self.box.attempt(*self.salvage(old, 1))
@@ -214,7 +214,7 @@ class SalvageTest(OperationsTest):
         self.box.run(*self.salvage(old, 1), "--yes")
         self.assertEqual(fingerprint(self.box.dir / "old/data"), before)
         self.assert_fails(1, "never overwritten", *self.salvage(old, 1), "--yes")
-        self.assertRegex(self.box.run("backup", "verify", "b"), r"(?s)with 2 roles.*was salvaged.*  k\.t: 3 rows\n")
+        self.assertRegex(self.box.run("backup", "verify", "b"), r"(?s)with 2 roles.*was salvaged.*  k\.t: 3 entries\n")
 
         same = Nodes(self.box, "same", 1, like=old).start()
         self.assert_fails(
@@ -272,7 +272,7 @@ class SalvageTest(OperationsTest):
 
         old.kill(1, 4, 5)
         self.box.run(*self.salvage(old, 1, 2, 4, 5), "--yes")
-        self.assertIn("k.t: 40 rows", self.box.run("backup", "verify", "b"))
+        self.assertIn("k.t: 40 entries", self.box.run("backup", "verify", "b"))
         start(1, 4, 5)
         wait_until("node 1 runs", lambda: old.metric(1, "accordd_link_connected") == 2)
         rebuilt = self.box.attempt(*rebuild, "--yes")
@@ -305,7 +305,7 @@ class SalvageTest(OperationsTest):
         self.assertIn("NO REPLICA of 50 % of the partitions REMAINS", self.box.run(*self.salvage(old, 1), "--yes"))
         self.assertRegex(self.box.read("b/losses.txt"), r"(?m)^partial\t.*\tk\.t \(p = 7\)")
         self.box.run(*self.salvage(old, 1, 2, location="whole"), "--yes")
-        self.assertIn("k.t: 20 rows", self.box.run("backup", "verify", "whole"))
+        self.assertIn("k.t: 20 entries", self.box.run("backup", "verify", "whole"))
 
     def test_hardened_tables_are_salvaged_for_nodes_with_new_keys(self) -> None:
         old = Nodes(self.box, "old", 4).start()

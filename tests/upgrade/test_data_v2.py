@@ -236,7 +236,8 @@ class StoredData(unittest.TestCase):
             cluster.output(OLD, "backup", "create", "backup", "--config", cluster.config, "--pace=100")
             cluster.stop(SIGKILL, *NODES)
             report = cluster.output(NEW, "backup", "verify", "backup")
-            for line in ("with 3 roles", "  up.cells: 10 rows", "quorum tables: 8 rows", "hardened tables: 16 rows"):
+            counts = ("  up.cells: 10 entries", "quorum tables: 8 entries", "hardened tables: 16 entries")
+            for line in ("with 3 roles", *counts):
                 self.assertIn(line, report)
 
             # Hardened tables need the same cluster id and administrator. Nothing else of the policy remains.

@@ -18,7 +18,9 @@ pub enum Error {
         "identity record of {role} {id}: signature does not match the admin key; issue the record with this cluster's admin key"
     )]
     AdminSignature { role: &'static str, id: u32 },
-    #[error("identity record of {role} {id} belongs to cluster {found}, this is cluster {expected}")]
+    #[error(
+        "identity record of {role} {id} belongs to cluster {found}, this is cluster {expected}; a new cluster id needs new keys"
+    )]
     WrongCluster { role: &'static str, id: u32, found: String, expected: String },
     #[error(
         "identity record of {role} {id} is valid from {not_before} to {not_after} (Unix seconds), now is {now}; issue a new one"

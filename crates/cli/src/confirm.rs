@@ -8,10 +8,12 @@ use std::io::{self, BufRead, IsTerminal, Write};
 /// The most bytes that are read of an answer.
 const ANSWER_MAX: u64 = 256;
 
+const FINAL_QUESTION: &str = "This cannot be undone. Continue?";
+
 /// The option of a command that asks.
 #[derive(Debug, Clone, Copy, Default, clap::Args)]
 pub(crate) struct Confirm {
-    /// Do not ask before a step that cannot be undone.
+    /// Do not ask for confirmation.
     #[arg(long, short = 'y')]
     pub yes: bool,
 }
@@ -32,13 +34,18 @@ impl Confirm {
     /// # Errors
     /// [`Error::Config`] with neither a terminal nor `--yes`, [`Error::Failed`] unless the operator agrees.
     pub(crate) fn require(self, consequence: &str) -> Result<(), Error> {
+        self.require_answer(consequence, FINAL_QUESTION)
+    }
+
+    /// Like [`Self::require`], for a step that destroys nothing and so has a `question` of its own.
+    pub(crate) fn require_answer(self, consequence: &str, question: &str) -> Result<(), Error> {
         if self.yes {
             return Ok(());
         }
         if !has_terminal() {
             return Err(Error::Config(format!("{consequence}\nNothing was changed. Pass --yes to go ahead.")));
         }
-        prompt(consequence, io::stdin().lock(), io::stderr().lock())
+        prompt(consequence, question, io::stdin().lock(), io::stderr().lock())
     }
 }
 
@@ -47,9 +54,9 @@ fn has_terminal() -> bool {
     io::stdin().is_terminal() && io::stderr().is_terminal()
 }
 
-fn prompt(consequence: &str, input: impl BufRead, mut output: impl Write) -> Result<(), Error> {
+fn prompt(consequence: &str, question: &str, input: impl BufRead, mut output: impl Write) -> Result<(), Error> {
     let mut answer = String::new();
-    let answered = write!(output, "{consequence}\nThis cannot be undone. Continue? [y/N] ")
+    let answered = write!(output, "{consequence}\n{question} [y/N] ")
         .and_then(|()| output.flush())
         .and_then(|()| input.take(ANSWER_MAX).read_line(&mut answer));
     if answered.is_ok() && matches!(answer.trim().to_lowercase().as_str(), "y" | "yes") {
@@ -64,7 +71,7 @@ mod tests {
 
     #[test]
     fn only_yes_confirms() {
-        let confirms = |answer: &[u8]| prompt("Node 4 leaves.", answer, io::sink()).is_ok();
+        let confirms = |answer: &[u8]| prompt("Node 4 leaves.", FINAL_QUESTION, answer, io::sink()).is_ok();
         for answer in ["y\n", "yes\n", " YES\r\n"] {
             assert!(confirms(answer.as_bytes()), "{answer:?}");
         }
@@ -77,7 +84,7 @@ mod tests {
     #[test]
     fn the_question_follows_the_consequence() {
         let mut shown = Vec::new();
-        prompt("Node 4 leaves.", &b"y\n"[..], &mut shown).expect("confirmed");
+        prompt("Node 4 leaves.", FINAL_QUESTION, &b"y\n"[..], &mut shown).expect("confirmed");
         assert_eq!(shown, b"Node 4 leaves.\nThis cannot be undone. Continue? [y/N] ");
     }
 }

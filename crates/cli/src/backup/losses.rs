@@ -4,7 +4,7 @@ use super::salvage::Remnant;
 use super::{counted, date, plain};
 use backup::Stage;
 use backup::salvage::{Loss, LossKind, Remains};
-use cluster::METADATA_TABLE;
+use cluster::{METADATA_TABLE, State};
 use cql_txn::roles::ROLES_TABLE;
 use cql_txn::{REQUESTS_TABLE, SCHEMA_TABLE};
 use protocol::{Key, NodeId, Range, TableId};
@@ -25,7 +25,9 @@ pub(super) fn statements(remnant: &Remnant) -> Vec<String> {
     let mut lines = Vec::new();
     for (id, node) in &remnant.nodes {
         let last = node.last_write.map(|at| format!("; the last write in its journal is from {}", date(at.0)));
-        lines.push(format!("node {} was read{}", id.0, last.unwrap_or_default()));
+        let has_left = remnant.cluster.metadata.members.get(id).is_some_and(|member| member.state == State::Left);
+        let removed = if has_left { ", although it was removed from the cluster" } else { "" };
+        lines.push(format!("node {} was read{removed}{}", id.0, last.unwrap_or_default()));
     }
     let members = remnant.cluster.metadata.nodes().map(|(node, _)| node);
     for NodeId(id) in members.filter(|node| !remnant.nodes.contains_key(node)) {
@@ -94,7 +96,7 @@ fn transactional(remnant: &Remnant, is_wanted: impl Fn(Range) -> bool, has_parti
              are incomplete"
         ),
         Remains::OutdatedCopy => format!("only an OUTDATED COPY{part} remains; all later writes are lost"),
-        Remains::Minority => format!("{count}; acknowledged writes that only the missing nodes had are LOST"),
+        Remains::Minority => format!("{count}; if only the missing nodes had an acknowledged write, it is LOST"),
         Remains::EveryQuorum => format!("{count}; every acknowledged transaction is in the backup or is listed"),
     }
 }
@@ -107,7 +109,11 @@ fn eventual(counts: Vec<(Range, usize, usize)>) -> String {
         Some((_, 0, _)) => format!("NO REPLICA of {} REMAINS; the backup has only what is left of them", share(lost)),
         Some((_, remaining, total)) => {
             let count = format!("{remaining} of {}", counted(*total as u64, "replica"));
-            if remaining == total { count } else { format!("{count}; writes that only the missing nodes had are LOST") }
+            if remaining == total {
+                count
+            } else {
+                format!("{count}; if only the missing nodes had a write, it is LOST")
+            }
         }
     }
 }

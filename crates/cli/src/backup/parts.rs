@@ -1,7 +1,7 @@
 //! Turns the merged entries of one stage into parts, whether they come from running or from stopped nodes.
 
 use super::location::Writer;
-use super::{Reporter, mebibytes, plain};
+use super::{Reporter, counted_entries, mebibytes, plain};
 use backup::part::{self, PartId};
 use backup::{Manifest, Merge, Rules, Stage};
 use cql_txn::{REQUESTS_TABLE, Schema};
@@ -139,7 +139,8 @@ impl<'a> Parts<'a> {
             let percent = (last.routing.token.0 as f64 / u64::MAX as f64 + 0.5) * 100.0;
             let name = &self.names[&(last.table, last.routing.group)];
             let size = mebibytes(section.bytes);
-            format!("{} tables: {} rows, {size}; {percent:.0} % of {name}", self.stage.name(), section.entries)
+            let entries = counted_entries(section.entries);
+            format!("{} tables: {entries}, {size}; {percent:.0} % of {name}", self.stage.name())
         });
         self.entries.clear();
         self.bytes = 0;

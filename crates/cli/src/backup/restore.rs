@@ -70,6 +70,11 @@ pub(super) async fn run(args: &Args) -> Result<(), Error> {
 
     nodes.describe().await?;
     let staged = restore.staged(&nodes.schema).map_err(refused)?;
+    eprintln!(
+        "restoring backup {}; if this is interrupted, the restore stops, and clients do not find its keyspaces until \
+         you run the same command again",
+        manifest.id
+    );
     if nodes.descriptions.values().any(|of| of.mark.is_none()) {
         let mark = Request::Mark(Mark { backup: manifest.id, parts: 0 });
         let requests = nodes.to_all(&mark);

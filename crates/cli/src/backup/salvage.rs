@@ -58,7 +58,8 @@ pub(super) async fn run(args: &Args) -> Result<(), Error> {
     let remnant = Remnant::read(&config, args).await?;
     let statements = losses::statements(&remnant);
     say(&format!("{}\n{}", statements.join("\n"), losses::preview(&remnant)));
-    args.confirm.require("The backup may lack acknowledged writes, as described above.")?;
+    let caveat = "The backup may lack acknowledged writes, as described above. The data directories stay as they are.";
+    args.confirm.require_answer(caveat, "Write the backup?")?;
 
     let mut manifest = Manifest {
         id: BackupId(node::entropy::number()?),

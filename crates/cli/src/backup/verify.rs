@@ -1,7 +1,7 @@
 //! `accordd backup verify`: reads every file of a backup and checks it against the manifest.
 
 use super::create::PROGRESS_FILE;
-use super::{Reporter, counted, date, mebibytes, plain};
+use super::{Reporter, counted, counted_entries, date, mebibytes, plain};
 use crate::say;
 use backup::part::PartId;
 use backup::storage::Storage;
@@ -16,11 +16,11 @@ use std::collections::BTreeMap;
 
 pub(super) async fn run(storage: &Storage) -> Result<(), Error> {
     let manifest = read_manifest(storage).await?;
-    let rows = check(storage, &manifest).await?;
+    let entries = check(storage, &manifest).await?;
     let mut text = summary(&manifest);
     for (keyspace, table) in Schema::decode(&manifest.schema).iter().flat_map(Schema::tables) {
-        let count = rows.get(&table.id).copied().unwrap_or(0);
-        text += &format!("  {}: {}\n", plain(format!("{}.{}", keyspace.name, table.name)), counted(count, "row"));
+        let count = entries.get(&table.id).copied().unwrap_or(0);
+        text += &format!("  {}: {}\n", plain(format!("{}.{}", keyspace.name, table.name)), counted_entries(count));
     }
     say(&(text + "the backup is intact\n"));
     Ok(())
@@ -92,8 +92,12 @@ pub(super) fn summary(manifest: &Manifest) -> String {
     let mut text = format!("backup {id} of cluster {}\n", plain(format!("{cluster_name} ({cluster_id})")));
     text += &format!("begun at {}, with {}\n", date(manifest.started_at_us), counted(roles as u64, "role"));
     for (stage, Section { parts, entries, bytes, .. }) in &manifest.sections {
-        let (rows, parts) = (counted(*entries, "row"), counted(*parts, "part"));
-        text += &format!("{} tables: {rows}, {} in {parts}\n", stage.name(), mebibytes(*bytes));
+        let entries = counted_entries(*entries);
+        let parts = counted(*parts, "part");
+        text += &format!("{} tables: {entries}, {} in {parts}\n", stage.name(), mebibytes(*bytes));
+    }
+    if !manifest.sections.is_empty() {
+        text += "entries include deletions and static columns, so there may be fewer rows\n";
     }
     if let Some(salvage) = &manifest.salvage {
         text += "it was salvaged from stopped nodes, and may lack acknowledged writes:\n";

@@ -78,7 +78,9 @@ impl StoppedNode {
     /// The node runs, or the directory is damaged, incomplete or of another cluster than `config`.
     pub fn open(config: &Config, dir: &Path, with_hardened: bool) -> Result<Self, Error> {
         if !dir.join("journal").is_dir() {
-            return Err(Error::Config(format!("{} is not a data directory: it has no journal", dir.display())));
+            let is_missing = dir.try_exists().is_ok_and(|exists| !exists);
+            let why = if is_missing { "it does not exist" } else { "it has no journal" };
+            return Err(Error::Config(format!("{} is not a data directory: {why}", dir.display())));
         }
         Self::read(config, dir, with_hardened).map_err(unusable(dir))
     }
