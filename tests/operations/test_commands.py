@@ -3,10 +3,11 @@
 import fcntl
 import json
 import os
+import signal
 import subprocess
 from contextlib import suppress
 
-from .support import TIMEOUT_S, Nodes, OperationsTest, replication
+from .support import TIMEOUT_S, Nodes, OperationsTest, replication, wait_until
 
 QUESTION = "This cannot be undone. Continue? [y/N]"
 
@@ -66,6 +67,61 @@ class CommandTest(OperationsTest):
         self.box.run("keygen", "--config=cluster/new.toml", "--add=2")
         adding = self.box.spawn("add.log", "node", "--config=cluster/new.toml", *nodes.contacts(), "add", "2")
         self.box.await_output(adding, "add.log", "; it waits for node 2, which is down or unreachable")
+
+    def test_a_node_that_was_never_added_can_join_after_a_mistaken_rebuild(self) -> None:
+        nodes = Nodes(self.box, "cluster", 1).start()
+        entry = f'id = 2\npeer_addr = "{nodes.contact(8)}"\nclient_addr = "{nodes.contact(2)}"\n'
+        text = f"{self.box.read('cluster/cluster.toml')}[[cluster.nodes]]\n{entry}[metrics]\n"
+        (self.box.dir / "cluster/2.toml").write_text(f"{text}port = {nodes.metrics_port(2)}\n")
+        self.box.run("keygen", "--config=cluster/2.toml", "--add=2")
+        rebuilding = self.box.spawn("rebuild.log", "rebuild", "--config=cluster/2.toml", "--node=2")
+        self.box.await_output(rebuilding, "rebuild.log", "run `accordd node add 2`")
+        rebuilding.kill()
+        rebuilding.wait()
+        serving = self.box.spawn("serve.log", "serve", "--config=cluster/2.toml", "--node=2")
+        self.box.await_output(serving, "serve.log", "run `accordd node add 2`")
+        self.box.run("node", "--config=cluster/2.toml", "add", "2", "--no-wait")
+        self.box.await_output(serving, "serve.log", "node 2 is ready")
+
+    def test_the_removal_of_a_dead_node_outlasts_its_command_and_retires_the_id(self) -> None:
+        nodes = Nodes(self.box, "cluster", 3, '[timeouts]\nclient_deadline = "1s"')
+        for file in (self.box.dir / "cluster").glob("*.toml"):
+            file.write_text(file.read_text().replace("[cluster]\n", '[cluster]\nfence_after = "12s"\n'))
+        nodes.start().kill(3)
+        (self.box.dir / "cluster/data/node-3").rename(self.box.dir / "old-3")
+        removing = self.box.spawn("remove.log", "node", nodes.config, "remove", "3", "--yes")
+        self.box.await_output(removing, "remove.log", "interrupting this command does not cancel it")
+        self.assert_fails(1, "node 3 is leaving, and a removal cannot be cancelled", "node", nodes.config, "add", "3")
+        self.box.await_output(removing, "remove.log", "the others stop waiting and fence it in about")
+        removing.send_signal(signal.SIGTERM)
+        wait_until("node 3 has left", lambda: '"left"' in self.box.run("node", nodes.config, "list", "--json"))
+
+        self.assert_fails(1, "node 3 was removed; give", "node", nodes.config, "add", "3")
+        # With this file the node knows no key of the member that answers.
+        entry = f'id = 3\npeer_addr = "{nodes.contact(9)}"\nclient_addr = "{nodes.contact(3)}"\n'
+        text = f'[cluster]\nid = "{nodes.id}"\nseeds = ["{nodes.contact(7)}"]\n[[cluster.nodes]]\n{entry}'
+        (self.box.dir / "cluster/alone.toml").write_text(text)
+        self.box.run("node", nodes.config, "list", "--wait")
+        nodes.kill(2)
+        for command in ("rebuild", "serve"):
+            for file in ("3", "alone"):
+                refused = self.box.spawn("refused.log", command, f"--config=cluster/{file}.toml", "--node=3")
+                self.assertEqual(refused.wait(TIMEOUT_S), 1)
+                self.assertIn("its id cannot be used again", self.box.read("refused.log"))
+
+        directories = ("--data-dir=cluster/data/node-2", "--data-dir=old-3")
+        report = self.box.run("backup", "salvage", "b", nodes.config, *directories, "--yes")
+        self.assertIn("node 3 was read, although it was removed from the cluster", report)
+
+    def test_a_salvage_asks_without_calling_itself_final(self) -> None:
+        nodes = Nodes(self.box, "cluster", 1).start()
+        nodes.cql(f"CREATE KEYSPACE k {replication(1)}")
+        nodes.kill(1)
+        salvage = ("backup", "salvage", "b", nodes.config, "--data-dir=cluster/data/node-1")
+        for answer, expected in (("n\n", 1), ("y\n", 0)):
+            code, shown = self.on_terminal(answer, *salvage)
+            self.assertEqual((code, "Write the backup? [y/N]" in shown, "undone" in shown), (expected, True, False))
+            self.assertEqual((self.box.dir / "b").exists(), expected == 0)
 
     def test_a_removal_is_confirmed_on_a_terminal_after_its_checks(self) -> None:
         nodes = Nodes(self.box, "cluster", 5).start()

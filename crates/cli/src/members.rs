@@ -127,6 +127,13 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
         let mut listing = contacts.ask(&Request::List).await?;
         if !changes.is_empty() {
             listing = contacts.commit(&listing, changes, args.confirm).await?;
+            if waits {
+                // Said beforehand, because a handler of SIGINT would let a shell's loop go on to the next node.
+                eprintln!(
+                    "the change is committed, and interrupting this command does not cancel it; \
+                     `accordd node list --wait` follows it too"
+                );
+            }
         }
         if waits {
             listing = contacts.follow(listing, &goals).await?;
@@ -179,7 +186,13 @@ fn check_listed(listing: &Listing, changes: &[Change]) -> Result<(), String> {
             return Err(format!("node {id} is not a member"));
         }
         match change {
-            Change::Add(NodeId(id), _) if matches!(state_of(*id), Some("leaving" | "left")) => {
+            Change::Add(NodeId(id), _) if state_of(*id) == Some("leaving") => {
+                return Err(format!(
+                    "node {id} is leaving, and a removal cannot be cancelled; once it has left, its machine can join \
+                     with another id and an empty data directory"
+                ));
+            }
+            Change::Add(NodeId(id), _) if state_of(*id) == Some("left") => {
                 return Err(format!("node {id} was removed; give the new node another id"));
             }
             Change::Remove(NodeId(id)) => removed.push(*id),
@@ -439,6 +452,12 @@ mod tests {
         let add = [4, 3].map(|id| Change::Add(NodeId(id), Member::default()));
         assert!(check_listed(&listing, &add).is_err_and(|why| why.contains("node 3 was removed")));
         assert_eq!(check_listed(&listing, &remove(&[2, 3])), Ok(()));
+    }
+
+    #[test]
+    fn a_leaving_node_is_not_called_removed() {
+        let refusal = check_listed(&listing(&["normal", "leaving"]), &[Change::Add(NodeId(2), Member::default())]);
+        assert!(refusal.is_err_and(|why| why.starts_with("node 2 is leaving, and a removal cannot be cancelled")));
     }
 
     #[test]

@@ -93,7 +93,12 @@ fn add(metadata: &mut Metadata, node: NodeId, member: &Member) -> Result<(), Str
     }
     if let Some(known) = metadata.members.get_mut(&node) {
         return match known.state {
-            State::Leaving | State::Left => Err(format!("node {} was removed; give the new node another id", node.0)),
+            State::Leaving => Err(format!(
+                "node {} is leaving, and a removal cannot be cancelled; once it has left, its machine can join with \
+                 another id and an empty data directory",
+                node.0
+            )),
+            State::Left => Err(format!("node {} was removed; give the new node another id", node.0)),
             _ if known.site != *site => {
                 Err(format!("node {} is in another data centre or rack, and cannot move", node.0))
             }
