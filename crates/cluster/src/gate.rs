@@ -5,8 +5,12 @@
 use protocol::{Epoch, invariant, paranoid};
 use std::collections::VecDeque;
 
-/// The most bytes that are held. Further messages are dropped, like lost packets.
+/// The most encoded bytes that are held. Further messages are dropped, like lost packets.
 const BYTES_MAX: usize = 32 << 20;
+
+/// Each message counts as at least this many bytes. A small one takes far more memory once it is decoded, and the state
+/// machines get all held messages in one turn.
+const MESSAGE_BYTES_MIN: usize = 2 << 10;
 
 /// The held messages, in arrival order.
 #[derive(Debug)]
@@ -22,8 +26,12 @@ impl<T> Gate<T> {
         Self { epoch, held: VecDeque::new(), bytes: 0 }
     }
 
-    /// Returns `item`, which has `bytes` and was sent in `epoch`, unless it must wait.
-    pub fn pass(&mut self, epoch: Epoch, bytes: usize, item: T) -> Option<T> {
+    /// Returns `item`, which has `count` messages of `bytes` in all and was sent in `epoch`, unless it must wait.
+    pub fn pass(&mut self, epoch: Epoch, count: usize, bytes: usize, item: T) -> Option<T> {
+        self.hold(epoch, bytes.max(count.saturating_mul(MESSAGE_BYTES_MIN)), item)
+    }
+
+    fn hold(&mut self, epoch: Epoch, bytes: usize, item: T) -> Option<T> {
         if epoch <= self.epoch {
             return Some(item);
         }
@@ -44,7 +52,7 @@ impl<T> Gate<T> {
         self.epoch = epoch;
         self.bytes = 0;
         let held = std::mem::take(&mut self.held);
-        held.into_iter().filter_map(|(epoch, bytes, item)| self.pass(epoch, bytes, item)).collect()
+        held.into_iter().filter_map(|(epoch, bytes, item)| self.hold(epoch, bytes, item)).collect()
     }
 }
 
@@ -57,10 +65,19 @@ mod tests {
         let mut gate = Gate::new(Epoch(2));
         let passed = [(2, 1, 'a'), (4, 1, 'b'), (3, 1, 'c'), (3, BYTES_MAX, 'd'), (3, 1, 'e')];
         assert_eq!(
-            passed.map(|(epoch, bytes, item)| gate.pass(Epoch(epoch), bytes, item)),
+            passed.map(|(epoch, bytes, item)| gate.pass(Epoch(epoch), 1, bytes, item)),
             [Some('a'), None, None, None, None]
         );
         assert_eq!(gate.open(Epoch(3)), ['c', 'e']);
         assert_eq!(gate.open(Epoch(5)), ['b']);
+    }
+
+    #[test]
+    fn small_messages_are_limited_by_their_number() {
+        let mut gate = Gate::new(Epoch(1));
+        for frame in 0..1000 {
+            gate.pass(Epoch(2), 1024, 30_000, frame);
+        }
+        assert_eq!(gate.open(Epoch(2)), Vec::from_iter(0..16));
     }
 }

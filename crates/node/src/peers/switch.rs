@@ -121,7 +121,7 @@ impl Switch {
             let passed = if epoch <= switch.topology.epoch() {
                 Some((from, messages))
             } else {
-                lock(&switch.context.workers.gate).pass(epoch, bytes, (from, messages))
+                lock(&switch.context.workers.gate).pass(epoch, messages.len(), bytes, (from, messages))
             };
             let Some((_, messages)) = passed else { return false };
             for message in messages {

@@ -225,7 +225,7 @@ impl World<'_> {
         if self.hosts.is_empty() {
             return Some(message);
         }
-        let passed = self.host(to).gate.pass(epoch, 1, (from, message));
+        let passed = self.host(to).gate.pass(epoch, 1, 0, (from, message));
         if passed.is_none() {
             self.counters.add("message held for its epoch", 1);
             self.step_agent(to, Some(Input::Ahead(from)));
