@@ -104,8 +104,8 @@ class CommandTest(OperationsTest):
         self.box.run("node", nodes.config, "list", "--wait")
         nodes.kill(2)
         for command in ("rebuild", "serve"):
-            for file in ("3", "alone"):
-                refused = self.box.spawn("refused.log", command, f"--config=cluster/{file}.toml", "--node=3")
+            for name in ("3", "alone"):
+                refused = self.box.spawn("refused.log", command, f"--config=cluster/{name}.toml", "--node=3")
                 self.assertEqual(refused.wait(TIMEOUT_S), 1)
                 self.assertIn("its id cannot be used again", self.box.read("refused.log"))
 
