@@ -128,6 +128,24 @@ async fn a_returning_node_keeps_its_rows_until_the_lost_disk_beside_it_is_rebuil
 }
 
 #[tokio::test]
+async fn writes_survive_the_fencing_of_one_of_their_replicas_and_the_loss_of_the_other() {
+    let (mut processes, first) = filled("fence-then-loss", 3, 3, hurry).await;
+    run(&first, &format!("CREATE KEYSPACE moved {}", simple(3))).await;
+    processes.kill(2);
+    insert(&first, "k.t", ROWS..2 * ROWS).await;
+    processes.kill(0);
+    processes.start(2);
+    insist(&processes.connect(1).await, &format!("ALTER KEYSPACE moved {}", simple(2))).await;
+    processes.wait_until(|| processes.log(2).contains("node 1 is fenced")).await;
+
+    // The rebuild would exit with code 2 if it had to ask.
+    lose_disk(&mut processes, 1);
+    succeed(&processes, &["rebuild", "--node", "2"].map(OsStr::new));
+    processes.start(1);
+    assert_eq!(count(&processes.connect(1).await, "k.t").await, 2 * ROWS);
+}
+
+#[tokio::test]
 async fn a_move_ends_although_a_running_node_cannot_store_the_metadata() {
     let (processes, first) = filled("stale-epoch", 4, 3, hurry).await;
     // A node writes the metadata to this path before it renames the file.

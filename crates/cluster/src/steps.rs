@@ -10,6 +10,7 @@
 //! placement is retired before the cut-over, by which time the learners have applied all its transactions. The cut-over
 //! therefore finds what it would find if the placement had been joint from the start.
 
+pub(crate) mod bypass;
 pub(crate) mod fencing;
 
 pub(crate) use fencing::{Obstacle, Urgency};
@@ -20,7 +21,7 @@ use crate::{Cluster, Metadata, Move, State, Status};
 use cql_txn::Schema;
 use protocol::{Epoch, Hlc, Hooks, Micros, Mutant, NodeId, NodeSet, Placement, Range, Replicas, Shard, Token, quorum};
 use protocol::{invariant, paranoid};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// What the cluster is doing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -98,6 +99,8 @@ pub(crate) struct Planner<'a, H> {
     /// The nodes that would hold garbage collection back, and for how long each has been like that.
     pub(crate) obstacles: BTreeMap<NodeId, (Obstacle, Micros)>,
     pub(crate) urgency: Urgency,
+    /// The shards in which the replicas that are not bypassed have applied all transactions of earlier placements.
+    pub(crate) matching: Option<&'a BTreeSet<Range>>,
     /// Whether every node can read a learning placement.
     pub(crate) allows_learners: bool,
     /// The GC watermark for new shards.
@@ -130,12 +133,13 @@ impl<H: Hooks> Planner<'_, H> {
     /// The metadata after the next step, still with the current epoch. Unless `may_begin`, no move is considered.
     pub(crate) fn next(&self, may_begin: bool) -> Option<Metadata> {
         // Fencing comes before the steps of a move, because those wait for every participant.
-        if let Some(next) = self.place().or_else(|| self.fence()).or_else(|| self.abandon()).or_else(|| self.unfence())
-        {
+        let fencing = || self.fence().or_else(|| self.bypass()).or_else(|| self.abandon()).or_else(|| self.unfence());
+        if let Some(next) = self.place().or_else(fencing) {
             return Some(next);
         }
         let next = match self.cluster.phase() {
             MovePhase::Draining => self.retire(),
+            MovePhase::Streaming if !self.cluster.bypassed().is_empty() => None,
             MovePhase::Streaming if self.cluster.is_learning() => self.promote(),
             MovePhase::Streaming => self.cut_over(),
             MovePhase::Stable if may_begin => self.depart().or_else(|| self.begin()),

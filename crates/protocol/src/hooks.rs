@@ -117,6 +117,8 @@ pub enum Mutant {
     ProposesWithoutQuorum,
     /// A node that holds garbage collection back is not fenced as long as it sends statuses.
     OnlySilenceFences,
+    /// A node is fenced before the other replicas have applied the transactions that it has voted on.
+    FencedBeforeOthersApply,
     /// DROP and TRUNCATE are acknowledged before the replicas know of them.
     DropNotAwaited,
     /// Language: an increment of null counts from zero.
@@ -141,7 +143,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// Every mutant.
-    pub const ALL: [Self; 66] = [
+    pub const ALL: [Self; 67] = [
         Self::ApplyBeforeDependencies,
         Self::FastQuorumMinusOne,
         Self::RecoveryIgnoresFastRejects,
@@ -198,6 +200,7 @@ impl Mutant {
         Self::StaleRowsKept,
         Self::ProposesWithoutQuorum,
         Self::OnlySilenceFences,
+        Self::FencedBeforeOthersApply,
         Self::DropNotAwaited,
         Self::NullCountsAsZero,
         Self::ConditionDropped,

@@ -86,6 +86,12 @@ impl Placement {
         }
     }
 
+    /// The current voters that are fenced among the pending replicas, so that every round has a quorum without them.
+    pub fn bypassed(&self) -> NodeSet {
+        let fenced = self.pending.iter().flat_map(|pending| pending.fenced.iter());
+        fenced.filter(|node| self.current.has_voter(*node)).collect()
+    }
+
     /// The current replicas, then the pending ones.
     pub fn sets(&self) -> impl Iterator<Item = &Replicas> {
         std::iter::once(&self.current).chain(&self.pending)
@@ -157,13 +163,25 @@ impl Shard {
         self.placements.iter().fold(self.nodes().clone(), |all, placement| all.union(&placement.voters()))
     }
 
+    /// The placements from the last bypass that has ended in a fencing, or else all. Every voter has applied the
+    /// transactions of the earlier ones, except those that never commit.
+    pub fn placements_since_fencing(&self) -> &[Placement] {
+        let is_finished_bypass = |placement: &Placement| {
+            let Replicas { nodes, fenced, .. } = &placement.current;
+            placement.pending.as_ref().is_some_and(|pending| pending.nodes == *nodes && pending.fenced == *fenced)
+        };
+        &self.placements[self.placements.iter().rposition(is_finished_bypass).unwrap_or(0)..]
+    }
+
     /// The fenced replicas, as long as they may have acknowledged a write that some voter lacks.
     ///
-    /// Fencing adds a placement, and the earlier one is retired once the voters have applied all its transactions. A
-    /// cancelled move or a change of the electorate looks the same for a while.
+    /// A node of an earlier release fences without a bypass. That adds a placement, and the earlier one is retired once
+    /// the voters have applied all its transactions. A cancelled move or a change of the electorate looks the same for a
+    /// while.
     pub fn recently_fenced(&self) -> NodeSet {
         let is_no_move = |pair: &[Placement]| pair.iter().all(|placement| placement.pending.is_none());
-        if self.placements.windows(2).any(is_no_move) { self.latest().current.fenced.clone() } else { NodeSet::new() }
+        let is_recent = self.placements_since_fencing().windows(2).any(is_no_move);
+        if is_recent { self.latest().current.fenced.clone() } else { NodeSet::new() }
     }
 
     /// The new replicas that no quorum needs yet.

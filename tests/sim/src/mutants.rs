@@ -113,6 +113,7 @@ impl Search {
             | Mutant::ReadBeforeStreamed => (Reshape, None, 300, LOST),
             Mutant::JoinerVotesAtOnce | Mutant::OnlySilenceFences => (Reshape, None, 300, &["T-MOVE"]),
             Mutant::FencedNodeErasesAtOnce => (Reshape, None, 100, &["T-KEEP"]),
+            Mutant::FencedBeforeOthersApply => (Reshape, None, 10_000, LOST),
             Mutant::StaleRowsKept => (Reshape, None, 300, &["T-CONV"]),
             Mutant::ProposesWithoutQuorum => (Reshape, None, 100, &["T-ADMIT"]),
             Mutant::DropNotAwaited => (Reshape, None, 100, &["T-DROP"]),

@@ -1,6 +1,7 @@
 //! One node's part in the cluster's metadata: it keeps its copies current, reports its progress, and takes steps.
 
 mod agreement;
+mod comparison;
 mod erasure;
 mod interface;
 mod liveness;
@@ -15,6 +16,7 @@ pub use interface::{Config, Effect, Input, Job, Local, Progress, Stored};
 
 use crate::{Cluster, Message, Register, Status};
 use agreement::Agreement;
+use comparison::Comparison;
 use cql_txn::Schema;
 use erasure::Erasure;
 use interface::Outbox;
@@ -66,6 +68,7 @@ pub struct Agent<H> {
     watch: Watch,
     stream: Stream,
     proposer: Proposer,
+    comparison: Comparison,
     agreement: Agreement,
     out: Outbox,
 }
@@ -101,6 +104,7 @@ impl<H: Hooks> Agent<H> {
             watch: Watch::default(),
             stream,
             proposer: Proposer::default(),
+            comparison: Comparison::default(),
             agreement: Agreement::default(),
             out,
         }
@@ -184,7 +188,7 @@ impl<H: Hooks> Agent<H> {
         self.stream.advance((now, clock), &self.config, &self.cluster, &mut self.out);
         let up = self.statuses(now);
         self.watch(now, &up);
-        self.propose(now, &up);
+        self.propose(now, clock, &up);
         if self.agreement.is_waiting() {
             let awaits_drops = !self.hooks.mutant(Mutant::DropNotAwaited);
             self.agreement.answer(now.mono, (&self.cluster, self.published), &up, awaits_drops, &mut self.out);
@@ -231,6 +235,10 @@ impl<H: Hooks> Agent<H> {
             Input::Link(peer, is_open) => {
                 self.peers.on_link(peer, is_open, now.mono);
                 self.announce_at = now.mono;
+            }
+            Input::Reply(from, reply) if Input::is_comparison(&reply) => {
+                let (_, period) = self.config.sync_point;
+                self.comparison.on_reply(from, reply, period);
             }
             Input::Reply(from, reply) => self.stream.on_reply(now, &self.config, (from, reply), &mut self.out),
             Input::Done(job, has_succeeded) => self.on_done(now, job, has_succeeded),
@@ -315,7 +323,14 @@ impl<H: Hooks> Agent<H> {
 
     fn adopt(&mut self, now: Now, cluster: Arc<Cluster>) {
         invariant!(cluster.epoch() > self.cluster.epoch(), "a node adopts epochs in ascending order");
-        self.erasure.on_adopt(cluster.topology.reshaped() != self.cluster.topology.reshaped());
+        let is_reshaped = cluster.topology.reshaped() != self.cluster.topology.reshaped();
+        self.erasure.on_adopt(is_reshaped);
+        if is_reshaped {
+            self.comparison = Comparison::default();
+        }
+        if !self.cluster.metadata.members.contains_key(&self.config.node) {
+            self.peers.restart(now.mono);
+        }
         self.proposer.planned_at = now.mono;
         self.stream.adopt(&cluster);
         // The host closes the link to a node that has left, so this is its last message.

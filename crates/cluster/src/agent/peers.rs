@@ -33,6 +33,11 @@ impl Peers {
         self.listening = Some((since, now));
     }
 
+    /// Disregards the silence so far. Peers send no status to a node that is not a member.
+    pub(super) fn restart(&mut self, now: Micros) {
+        self.listening = Some((now, now));
+    }
+
     /// Since when this node has listened without a pause.
     pub(super) fn listening_since(&self) -> Micros {
         self.listening.map(|(since, _)| since).unwrap_or_default()

@@ -5,7 +5,7 @@ use super::{Agent, transition};
 use crate::metadata::BYTES_MAX;
 use crate::steps::Planner;
 use crate::{Change, Cluster, Metadata, MovePhase, Proposal, Register, Status};
-use protocol::{Blob, Bytes, Epoch, Hlc, Hooks, Micros, Mutant, NodeId, NodeSet, Now, invariant};
+use protocol::{Blob, Bytes, Epoch, Hlc, Hooks, Micros, Mutant, NodeClock, NodeId, NodeSet, Now, invariant};
 use std::collections::{BTreeMap, VecDeque};
 
 /// The most requests that wait.
@@ -72,7 +72,7 @@ impl<H: Hooks> Agent<H> {
         }
     }
 
-    pub(super) fn propose(&mut self, now: Now, statuses: &BTreeMap<NodeId, Status>) {
+    pub(super) fn propose(&mut self, now: Now, clock: &NodeClock, statuses: &BTreeMap<NodeId, Status>) {
         let expired = self.proposer.requests.partition_point(|(.., deadline)| *deadline <= now.mono);
         for (ticket, ..) in self.proposer.requests.drain(..expired) {
             let why = "no quorum of the metadata's replicas has answered; the change may still take effect. \
@@ -95,7 +95,7 @@ impl<H: Hooks> Agent<H> {
         if self.missing_from_quorum(statuses).is_some() && !self.hooks.mutant(Mutant::ProposesWithoutQuorum) {
             return;
         }
-        let Some(mut next) = requested.or_else(|| self.next_step(now, statuses)) else { return };
+        let Some(mut next) = requested.or_else(|| self.next_step(now, clock, statuses)) else { return };
         invariant!(next.epoch() == self.cluster.epoch(), "a proposal builds on the adopted epoch");
         next.map.epoch = Epoch(next.epoch().0 + 1);
         let value = next.encode();
@@ -137,7 +137,7 @@ impl<H: Hooks> Agent<H> {
         None
     }
 
-    fn next_step(&mut self, now: Now, statuses: &BTreeMap<NodeId, Status>) -> Option<Metadata> {
+    fn next_step(&mut self, now: Now, clock: &NodeClock, statuses: &BTreeMap<NodeId, Status>) -> Option<Metadata> {
         let metadata = &self.cluster.metadata;
         // Any node may take the step. They take turns by id, so that their proposals rarely conflict.
         let is_before = |(node, status): &(&NodeId, &Status)| **node < self.config.node && status.is_able;
@@ -148,6 +148,9 @@ impl<H: Hooks> Agent<H> {
             return None;
         }
         self.proposer.planned_at = now.mono;
+        if metadata.moving.is_some() {
+            self.comparison.ask((now, clock), &self.cluster, self.config.heartbeat, &mut self.out);
+        }
         let (lag, period) = self.config.sync_point;
         let reported = statuses.values().filter_map(|status| status.stores.gc_before).max().unwrap_or_default();
         // A low floor would pass for stalled garbage collection until the shard's first sync point. Any value is safe: the
@@ -159,6 +162,7 @@ impl<H: Hooks> Agent<H> {
             statuses,
             obstacles: self.obstacles(now),
             urgency: self.urgency(now),
+            matching: self.comparison.matching(),
             allows_learners: self.local.allows_learners,
             floor,
             hooks: &self.hooks,

@@ -133,7 +133,9 @@ impl<H: Hooks> Agent<H> {
             }
             return format!("a quorum of the metadata's replicas, which needs {} to vote again", named(&missing));
         }
-        if let Some((node, obstacle, lasted)) = self.first_obstacle(now, &self.cluster.participants()) {
+        let bypassed = self.cluster.bypassed();
+        let awaited = self.cluster.participants().without(&bypassed);
+        if let Some((node, obstacle, lasted)) = self.first_obstacle(now, &awaited) {
             let reason = format!("node {}, which {}", node.0, obstacle.describe());
             return match self.time_to_fence(now, statuses, node, lasted) {
                 Some(time) if obstacle != Obstacle::CatchingUp => {
@@ -141,6 +143,9 @@ impl<H: Hooks> Agent<H> {
                 }
                 _ => reason,
             };
+        }
+        if !bypassed.is_empty() {
+            return format!("the other replicas to apply the transactions of {} before the fencing", named(&bypassed));
         }
         match self.cluster.phase() {
             MovePhase::Draining => format!(

@@ -1,14 +1,18 @@
 //! Decides which nodes the cluster stops waiting for, and when it takes them back.
 //!
-//! Fencing a node and cancelling a move are safe at any time, so a wrong guess here costs only the streaming of rows.
+//! Bypassing a node and cancelling a move are safe at any time, so a wrong guess here costs only the streaming of rows.
 //! A fenced node must stream all its rows again, and the cluster therefore waits for it as long as it can afford to.
 
-use super::{Planner, cancel_move, following};
+use super::{Planner, bypass, cancel_move, following};
 use crate::{Metadata, Pressure, State};
-use protocol::{Hooks, Micros, Mutant, NodeId, NodeSet, Placement, Replicas, Shard, invariant, quorum};
+use protocol::{Hooks, Micros, Mutant, NodeId, NodeSet, Placement, Replicas, Shard, quorum};
 
 /// A move waits this many times `fence_after` for a node, which may only be restarting.
 pub(crate) const RETURN_FACTOR: u64 = 10;
+
+/// The obstacles of a node that does not vote, and those of a node that makes no progress.
+const DOWN: [Obstacle; 2] = [Obstacle::Silent, Obstacle::Unable];
+const FAILED: [Obstacle; 3] = [Obstacle::Silent, Obstacle::Unable, Obstacle::OldEpoch];
 
 /// Why a node holds garbage collection back.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -55,37 +59,6 @@ pub(crate) fn is_unwanted(metadata: &Metadata, node: NodeId) -> bool {
     })
 }
 
-/// Makes `node` count as failed in every shard that has a quorum without it.
-pub(crate) fn fence(metadata: &mut Metadata, node: NodeId) {
-    invariant!(!metadata.map.fenced.contains(node), "only a node that the others wait for is fenced");
-    // The move may wait for this node, as a source or as a receiver. It begins again once the cluster is stable.
-    cancel_move(metadata);
-    let since = following(metadata);
-    metadata.map.fenced.insert(node);
-    metadata.map.reshaped = since;
-    let can_fence = |shard: &Shard| shard.placements.iter().flat_map(Placement::sets).all(|set| set.can_fence(node));
-    for shard in metadata.map.shards.iter_mut().filter(|shard| shard.has_voter(node) && can_fence(shard)) {
-        let is_current = shard.has_reader(node);
-        // Earlier placements are marked too, because their transactions must finish without the node. The node stays
-        // in `nodes`, so the quorum sizes do not change, and old and new quorums still intersect.
-        for placement in &mut shard.placements {
-            let sets = std::iter::once(&mut placement.current).chain(&mut placement.pending);
-            for set in sets.filter(|set| set.nodes.contains(node)) {
-                set.fenced.insert(node);
-            }
-        }
-        // A smaller electorate keeps the fast path open.
-        let mut current = shard.latest().current.clone();
-        // The placement is added even if it is unchanged; see `Shard::recently_fenced`.
-        if current.electorate.remove(node) || is_current {
-            let spare = current.voters().without(&current.electorate);
-            let lacking = quorum::slow_quorum(current.nodes.len()).saturating_sub(current.electorate.len());
-            current.electorate = current.electorate.union(&spare.iter().take(lacking).collect());
-            shard.placements.push(Placement::new(since, current));
-        }
-    }
-}
-
 impl<H: Hooks> Planner<'_, H> {
     fn pressure(&self) -> Pressure {
         self.statuses.values().map(|status| status.pressure).max().unwrap_or_default()
@@ -104,11 +77,56 @@ impl<H: Hooks> Planner<'_, H> {
         }
     }
 
-    /// Fences a node that holds garbage collection back, once a journal or a move can wait no longer.
-    pub(super) fn fence(&self) -> Option<Metadata> {
-        let node = self.cluster.participants().iter().find(|node| self.is_overdue(*node))?;
+    /// The nodes that have had one of these `kinds` of obstacle for at least `time`.
+    fn having(&self, kinds: &[Obstacle], time: Micros) -> NodeSet {
+        let found = self.obstacles.iter().filter(|(_, (obstacle, lasted))| kinds.contains(obstacle) && *lasted >= time);
+        found.map(|(node, _)| *node).collect()
+    }
+
+    /// Begins to fence the nodes that hold garbage collection back, once a journal or a move can wait no longer.
+    pub(super) fn bypass(&self) -> Option<Metadata> {
+        let bypassed = self.cluster.bypassed();
+        let awaited = self.cluster.participants().without(&bypassed);
+        let overdue: NodeSet = awaited.iter().filter(|node| self.is_overdue(*node)).collect();
+        // A node that may still vote is spared while another is down. Their shards may have no quorum without it, and
+        // would still wait for the other.
+        let is_any_down = self.having(&DOWN, Micros(0)).count_in(&awaited) > 0;
+        let kinds: &[Obstacle] = if is_any_down { &DOWN } else { &FAILED };
+        let failed = self.having(kinds, Micros(0));
+        let mut due: NodeSet = overdue.iter().filter(|node| failed.contains(*node)).collect();
+        if due.is_empty() && !is_any_down && bypassed.is_empty() {
+            // These are catching up.
+            due = overdue.iter().take(1).collect();
+        }
+        let fenced = &self.metadata().map.fenced;
+        let away: NodeSet =
+            self.having(kinds, self.urgency.down_after).iter().filter(|of| fenced.contains(*of)).collect();
+        // A shard keeps a fenced node while it needs it, or another that was fenced with it.
+        let is_held_up = |shard: &Shard| match shard.latest().bypassed() {
+            own if own.is_empty() => bypassed.is_empty() && bypass::can_bypass(shard, &away),
+            own => away.without(&own).iter().any(|node| shard.has_voter(node)),
+        };
+        if due.is_empty() && (away.is_empty() || !self.cluster.topology.shards().iter().any(is_held_up)) {
+            return None;
+        }
         let mut next = self.metadata().clone();
-        fence(&mut next, node);
+        bypass::begin(&mut next, &bypassed.union(&due).union(&away));
+        Some(next)
+    }
+
+    /// Fences the bypassed nodes wherever the other replicas have all their transactions.
+    pub(super) fn fence(&self) -> Option<Metadata> {
+        let have_applied = |shard: &Shard| {
+            shard.placements.len() == 1
+                || self.matching.is_some_and(|matching| matching.contains(&shard.range))
+                || self.hooks.mutant(Mutant::FencedBeforeOthersApply)
+        };
+        let mut shards = self.cluster.topology.shards().iter();
+        if !shards.any(|shard| !shard.latest().bypassed().is_empty() && have_applied(shard)) {
+            return None;
+        }
+        let mut next = self.metadata().clone();
+        bypass::finish(&mut next, have_applied);
         Some(next)
     }
 
@@ -118,11 +136,7 @@ impl<H: Hooks> Planner<'_, H> {
         if !self.allows_learners || self.metadata().moving.is_none() || self.cluster.is_learning() {
             return None;
         }
-        let is_down = |obstacle: Obstacle, lasted: Micros| {
-            matches!(obstacle, Obstacle::Silent | Obstacle::Unable) && lasted >= self.urgency.down_after
-        };
-        let down = self.obstacles.iter().filter(|(_, (obstacle, lasted))| is_down(*obstacle, *lasted));
-        let down: NodeSet = down.map(|(node, _)| *node).collect();
+        let down = self.having(&DOWN, self.urgency.down_after);
         let has_quorum = |set: &Replicas| set.voters().without(&down).len() >= quorum::slow_quorum(set.nodes.len());
         let is_held_up = |placement: &Placement| {
             has_quorum(&placement.current) && placement.pending.as_ref().is_some_and(|pending| !has_quorum(pending))
@@ -151,5 +165,42 @@ impl<H: Hooks> Planner<'_, H> {
         }
         next.map.reshaped = following(&next);
         Some(next)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Cluster, Member, Status};
+    use protocol::{Hlc, NoHooks, Topology};
+
+    /// The nodes of three that are bypassed first when a journal is nearly full. Each obstacle has lasted some seconds.
+    fn bypassed_first(obstacles: &[(u32, Obstacle, u64)]) -> Vec<u32> {
+        let ring = Vec::from_iter((1..=3).map(NodeId).zip(Topology::even_tokens(3)));
+        let members = ring.iter().map(|(node, _)| (*node, Member::default())).collect();
+        let obstacles = obstacles.iter().map(|(node, kind, time)| (NodeId(*node), (*kind, Micros::from_secs(*time))));
+        let fence_after = Micros::from_secs(20);
+        let planner = Planner {
+            cluster: &Cluster::new(Metadata::first(members, &ring).unwrap()).unwrap(),
+            schema: &cql_txn::Schema::new(3),
+            statuses: &[(NodeId(2), Status { pressure: Pressure::Critical, ..Status::default() })].into(),
+            obstacles: obstacles.collect(),
+            urgency: Urgency { fence_after, down_after: Micros::from_secs(3), is_move_stalled: false },
+            matching: None,
+            allows_learners: true,
+            floor: Hlc(0),
+            hooks: &NoHooks,
+        };
+        let next = planner.bypass().map(|next| Cluster::new(next).unwrap().bypassed());
+        next.unwrap_or_default().iter().map(|node| node.0).collect()
+    }
+
+    #[test]
+    fn a_node_that_votes_is_spared_while_another_is_down() {
+        for voting in [Obstacle::CatchingUp, Obstacle::OldEpoch] {
+            assert_eq!(bypassed_first(&[(1, voting, 30)]), [1]);
+            assert_eq!(bypassed_first(&[(1, voting, 30), (3, Obstacle::Silent, 30)]), [3]);
+            assert_eq!(bypassed_first(&[(1, voting, 30), (3, Obstacle::Silent, 5)]), [0; 0]);
+        }
     }
 }

@@ -209,6 +209,10 @@ impl Switch {
     fn deliver(&mut self, from: NodeId, message: Message) {
         match message {
             Message::Request(request) => self.spread(from, request),
+            Message::Reply(reply) if cluster::Input::is_comparison(&reply) => {
+                let input = cluster::Input::Reply(from, reply);
+                self.context.workers.handles[0].send(ToWorker::Node(Box::new(|node| node.topology.give(input))));
+            }
             Message::Reply(reply) => {
                 self.context.schema.on_reply(from, &reply);
                 self.tell_coordinator(CoordinatorInput::Reply { from, reply });

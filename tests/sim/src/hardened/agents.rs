@@ -11,7 +11,7 @@ use crate::hooks::SimHooks;
 use crate::reshape::{member, simple};
 use cluster::{Agent, Change, Cluster, Effect, Input, Job, Local, Member, Proposal, Register, State, Stored};
 use cql_txn::{CqlSemantics, Schema};
-use protocol::message::{EntriesFetched, Message, Reply, ReplyVerb};
+use protocol::message::{EntriesFetched, Message, Reply, ReplyVerb, Settled, Verb};
 use protocol::{
     Ballot, Bytes, Epoch, Hlc, Micros, NodeClock, NodeId, Semantics, StoreReport, Timestamp, Topology, TxnId,
 };
@@ -150,11 +150,15 @@ impl World {
                     self.send_agent((node, to), &Input::Message(node, message.clone()));
                 }
             }
-            // A source has no transactional rows to send.
+            // A replica has no transactions and no transactional rows.
             Effect::Request(to, message) => {
                 let Message::Request(request) = message else { return };
-                let verb =
-                    ReplyVerb::EntriesFetched(EntriesFetched { gc_before: GC_BEFORE, ..EntriesFetched::default() });
+                let verb = match request.verb {
+                    Verb::Settle(_) => ReplyVerb::Settled(Settled::default()),
+                    _ => {
+                        ReplyVerb::EntriesFetched(EntriesFetched { gc_before: GC_BEFORE, ..EntriesFetched::default() })
+                    }
+                };
                 let reply = Reply { txn_id: request.txn_id, ballot: Ballot::ZERO, verb };
                 for from in to.iter() {
                     if self.host(from).node.is_some() {

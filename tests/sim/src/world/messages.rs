@@ -55,6 +55,9 @@ impl World<'_> {
             Message::Reply(reply @ Reply { verb: ReplyVerb::EntriesFetched(_), .. }) if !self.hosts.is_empty() => {
                 self.step_agent(to, Some(cluster::Input::Reply(from, reply)));
             }
+            Message::Reply(reply) if cluster::Input::is_comparison(&reply) => {
+                self.step_agent(to, Some(cluster::Input::Reply(from, reply)));
+            }
             Message::Reply(reply) => self.give_coordinator(to, CoordinatorInput::Reply { from, reply }),
             Message::InformDurable(inform) => {
                 for store in 0..self.options.store_count {

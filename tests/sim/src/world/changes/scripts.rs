@@ -1,5 +1,7 @@
 //! Scripted faults during changes of the cluster. Each script passes, and fails with the bugs that it is about.
 
+mod fencing;
+
 use super::super::World;
 use super::ending::Outage;
 use crate::faults::Leftover;
@@ -267,7 +269,7 @@ fn a_move_says_when_it_stops_waiting_for_a_dead_node() {
             };
             let began = scene.world.time;
             let mut promised = Vec::new();
-            while !scene.world.newest_cluster().metadata.map.fenced.contains(NodeId(4)) {
+            while !scene.world.newest_cluster().bypassed().contains(NodeId(4)) {
                 assert!(scene.world.time < began + WAIT_TICKS * TICK, "{}", scene.waits_for(1));
                 promised.extend(forecast(&scene).map(|seconds| scene.world.time + seconds * SECOND));
                 scene.run_for(POLL_TICKS)?;

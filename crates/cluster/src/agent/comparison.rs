@@ -1,0 +1,177 @@
+//! Finds the shards in which a bypassed node can be fenced, because the other replicas have all its transactions.
+//!
+//! A replica that has adopted the bypass supports no new id of an earlier placement. Every quorum has a replica that is
+//! not bypassed, so that one counts each such transaction that can commit. If none of them has an unfinished one and their
+//! checksums match, all have applied them. Each reply holds by itself, so they need not be of the same moment.
+//!
+//! This is a sync point's comparison without its garbage collection, after which the bypassed node could not take part
+//! in a rebuild. Replicas that differ converge by catching up.
+
+use super::interface::{Effect, Input, Outbox};
+use crate::Cluster;
+use protocol::message::{Forget, Message, Reply, ReplyVerb, Request, Settle, Settled, Verb};
+use protocol::{Cardinality, Domain, Epoch, Hlc, Micros, NodeClock, NodeId, NodeSet, Now, Range, ReplicaSet, Scope};
+use protocol::{TxnId, TxnKind, TxnShape};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A time above every id.
+const END: Hlc = Hlc(u64::MAX / 4);
+
+/// No other `Settle` has an id of this kind.
+const REQUEST_KIND: TxnKind = TxnKind::Read;
+
+/// The shards that match wait this many rounds for the others, which saves epochs.
+const ROUNDS_MAX: u32 = 4;
+
+impl Input {
+    /// Whether `reply` answers the agent's comparison of replicas, and no request of the coordinator.
+    pub fn is_comparison(reply: &Reply) -> bool {
+        matches!(reply.verb, ReplyVerb::Settled(_)) && reply.txn_id.kind() == REQUEST_KIND
+    }
+}
+
+/// Shards with the same replicas, and the latest counts of those that are not bypassed.
+struct ComparedSet {
+    replicas: ReplicaSet,
+    others: NodeSet,
+    /// The first epoch of the bypass.
+    since: Epoch,
+    counts: BTreeMap<NodeId, Settled>,
+}
+
+impl ComparedSet {
+    fn matches(&self, period: Micros) -> bool {
+        if self.counts.len() < self.others.len() {
+            return false;
+        }
+        // Any replica's watermark was agreed by all.
+        let first = self.counts.values().map(|counts| counts.gc_before.0 / period.0).max().unwrap_or_default();
+        let periods = self.counts.values().flat_map(|counts| &counts.periods);
+        periods.filter(|of| of.number >= first && of.generation < self.since).all(|of| {
+            let mut voters = self.counts.iter().filter(|(node, _)| self.replicas.has_voter(of.generation, **node));
+            of.open == 0 && (of.applied == 0 || voters.all(|(_, counts)| counts.at(of.key()) == *of))
+        })
+    }
+
+    /// The watermarks of the shards that are ahead of the set. Replicas that have missed one count more transactions.
+    fn ahead(&self) -> BTreeMap<Hlc, BTreeSet<Range>> {
+        let mut ahead: BTreeMap<Hlc, BTreeSet<Range>> = BTreeMap::new();
+        for (range, bound) in self.counts.values().flat_map(|counts| &counts.ahead) {
+            ahead.entry(*bound).or_default().insert(*range);
+        }
+        ahead
+    }
+}
+
+/// The comparison of one topology's bypassing shards.
+#[derive(Default)]
+pub(super) struct Comparison {
+    /// The sets that do not match yet, by the id of their requests.
+    sets: BTreeMap<TxnId, ComparedSet>,
+    matching: BTreeSet<Range>,
+    rounds: u32,
+    next_round: Micros,
+}
+
+impl Comparison {
+    /// Asks the replicas of the sets that do not match yet, at most once in each `interval`.
+    pub(super) fn ask(&mut self, turn: (Now, &NodeClock), cluster: &Cluster, interval: Micros, out: &mut Outbox) {
+        let (now, _) = turn;
+        if now.mono < self.next_round {
+            return;
+        }
+        if self.rounds == 0 {
+            let Some(sets) = compared_sets(turn, cluster) else { return };
+            self.sets = sets;
+        }
+        self.rounds = self.rounds.saturating_add(1);
+        self.next_round = now.mono + interval;
+        for (id, set) in &self.sets {
+            let mut send = |txn_id, verb| {
+                let request = Request { txn_id, scope: Scope::nowhere(), verb };
+                out.push(Effect::Request(set.others.clone(), Message::Request(request)));
+            };
+            for (bound, ranges) in set.ahead() {
+                if let Some(id) = request_id(turn, cluster, TxnKind::ExclusiveSyncPoint) {
+                    send(id, Verb::Forget(Forget { ranges: Vec::from_iter(ranges), bound }));
+                }
+            }
+            send(*id, Verb::Settle(Settle { ranges: set.replicas.ranges.clone(), bound: END }));
+        }
+    }
+
+    /// `period` is the length of the periods of sync points.
+    pub(super) fn on_reply(&mut self, from: NodeId, reply: Reply, period: Micros) {
+        let ReplyVerb::Settled(counts) = reply.verb else { return };
+        let Some(set) = self.sets.get_mut(&reply.txn_id).filter(|set| set.others.contains(from)) else { return };
+        set.counts.insert(from, counts);
+        if set.matches(period) {
+            self.matching.extend(&set.replicas.ranges);
+            self.sets.remove(&reply.txn_id);
+        }
+    }
+
+    /// The shards whose replicas match, once it is not worth waiting for more.
+    pub(super) fn matching(&self) -> Option<&BTreeSet<Range>> {
+        (self.sets.is_empty() || self.rounds > ROUNDS_MAX).then_some(&self.matching)
+    }
+}
+
+/// `None` while the clock waits for a reservation.
+fn request_id((now, clock): (Now, &NodeClock), cluster: &Cluster, kind: TxnKind) -> Option<TxnId> {
+    let shape = TxnShape { domain: Domain::Range, kind, cardinality: Cardinality::Any, ..TxnShape::default() };
+    Some(clock.txn_id(now, shape)?.in_epoch(cluster.epoch()))
+}
+
+fn compared_sets(turn: (Now, &NodeClock), cluster: &Cluster) -> Option<BTreeMap<TxnId, ComparedSet>> {
+    let mut sets = BTreeMap::new();
+    for replicas in cluster.topology.replica_sets() {
+        // Shards with the same voters in each placement bypass the same nodes.
+        let Some((_, shard)) = cluster.topology.shards_in(replicas.ranges[0]).next() else { continue };
+        let bypassed = shard.latest().bypassed();
+        if !bypassed.is_empty() {
+            let others = replicas.nodes.without(&bypassed);
+            let since = shard.generation(shard.latest().since);
+            let set = ComparedSet { replicas: replicas.clone(), others, since, counts: BTreeMap::new() };
+            sets.insert(request_id(turn, cluster, REQUEST_KIND)?, set);
+        }
+    }
+    Some(sets)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use protocol::message::Period;
+
+    /// Whether nodes 1 and 2 match. Each has a watermark and its periods, and the bypass began in epoch 5.
+    fn matches(replies: &[(u64, &[Period])]) -> bool {
+        let nodes: NodeSet = (1..=3).map(NodeId).collect();
+        let generations = vec![(Epoch(0), nodes.clone()), (Epoch(5), nodes.clone())];
+        let counts = replies.iter().map(|(gc_before, periods)| Settled {
+            gc_before: Hlc(*gc_before),
+            periods: periods.to_vec(),
+            ahead: Vec::new(),
+        });
+        let set = ComparedSet {
+            replicas: ReplicaSet { nodes, generations, ranges: Vec::new() },
+            others: (1..=2).map(NodeId).collect(),
+            since: Epoch(5),
+            counts: (1..).map(NodeId).zip(counts).collect(),
+        };
+        set.matches(Micros(10))
+    }
+
+    #[test]
+    fn replicas_match_once_all_have_applied_the_same_transactions_of_earlier_placements() {
+        let applied = Period { number: 7, applied: 1, sum: 42, ..Period::default() };
+        assert!(matches(&[(0, &[applied]), (0, &[applied])]));
+        assert!(!matches(&[(0, &[applied])]));
+        assert!(!matches(&[(0, &[applied]), (70, &[])]));
+        assert!(!matches(&[(0, &[applied]), (0, &[Period { sum: 43, ..applied }])]));
+        let open = Period { open: 1, ..applied };
+        assert!(!matches(&[(0, &[open]), (0, &[open])]));
+        assert!(matches(&[(0, &[open]), (80, &[])]), "it is below an agreed watermark");
+        assert!(matches(&[(0, &[Period { generation: Epoch(5), ..open }]), (0, &[])]), "it bypasses node 3");
+    }
+}
