@@ -5,6 +5,7 @@ use super::setup::LYING_CLIENT;
 use super::world::{Event, MILLISECOND, World};
 use super::{Check, Forger, Misbehaviour, Setup, Store};
 use crate::checker::Rng;
+use cql_txn::Storage;
 use protocol::{Bytes, Epoch, NodeId};
 use quorum::message::Message;
 use quorum::{Config, Culprit, Done, Effect, Evidence, Input, Interceptor, Node, Outcome, Submission};
@@ -213,7 +214,8 @@ impl World {
                 Input::Done(ticket, Done::Refused)
             }
             Effect::Write(ticket, key, entries) => {
-                if self.options.table.is_some() && !self.is_liar(node) && !self.is_permitted(&key, &entries) {
+                // A liar's damage may turn the table's id into that of a quorum table, whose replicas trust their peers.
+                if Storage::is_hardened(key.table) && !self.is_liar(node) && !self.is_permitted(&key, &entries) {
                     self.fail(Check::Authenticity, format!("node {} stored {entries:?} in {key:?}", node.0));
                 }
                 self.say(|_| format!("   {node} stores {entries:?} at {:?}", key.routing.token));
