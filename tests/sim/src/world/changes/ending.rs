@@ -9,7 +9,7 @@ use crate::options::TICK;
 use crate::reshape::simple;
 use cluster::{Cluster, MovePhase, Pressure, Register, State};
 use cql_txn::Schema;
-use protocol::{NodeId, Replicas};
+use protocol::{NodeId, NodeSet, Replicas};
 use std::sync::Arc;
 
 /// Ticks within which the cluster must take its next step after the faults have ended, and between checks.
@@ -44,9 +44,11 @@ fn depends_on(cluster: &Cluster, node: NodeId) -> bool {
 impl World<'_> {
     /// Runs the faults and the changes, waits until the cluster is stable, and stops the agents.
     pub(in crate::world) fn run_changes(&mut self) {
+        let mut fenced = NodeSet::new();
         while self.is_faulty() && self.ghost.violation.is_none() {
             self.run_until((self.time + POLL_TICKS * TICK).min(self.fault_end()));
             self.watch_progress();
+            self.lose_disk_beside_fencing(&mut fenced);
             if self.time >= self.changes.rebuild_at {
                 self.rebuild_lost_disk();
             }

@@ -4,7 +4,7 @@ use super::super::World;
 use crate::faults::{FaultClass, Tail};
 use crate::options::TICK;
 use cluster::{Cluster, MovePhase, Progress, Stored};
-use protocol::{NodeId, Replicas};
+use protocol::{NodeId, NodeSet, Replicas};
 use std::sync::Arc;
 
 /// Whether `node` has the only copy of some rows, or will have it after a cut-over that may be committed already.
@@ -33,11 +33,28 @@ impl World<'_> {
         }
     }
 
+    /// Follows half of the fencings with the loss of a disk, which rarely happens by chance. `known` has the nodes that
+    /// were bypassed or fenced at the last call.
+    pub(super) fn lose_disk_beside_fencing(&mut self, known: &mut NodeSet) {
+        let cluster = self.newest_cluster();
+        let before = std::mem::replace(known, cluster.bypassed().union(&cluster.metadata.map.fenced));
+        if known.without(&before).is_empty() || !self.is_faulty() || self.changes.rng.percent(50) {
+            return;
+        }
+        let others = cluster.participants().without(known);
+        let nth = self.changes.rng.index(others.len().max(1));
+        let Some(node) = others.iter().nth(nth) else { return };
+        if self.node(node).is_up && self.may_lose_disk(node) {
+            self.wipe(node);
+        }
+    }
+
     pub(super) fn wipe(&mut self, node: NodeId) {
         self.trace.say(self.time, || format!("!! {node} loses its disk"));
         let cluster = self.newest_cluster();
         self.counters.add("disk lost during a move", cluster.metadata.moving.is_some().into());
         self.counters.add("disk lost beside a fenced node", (!cluster.metadata.map.fenced.is_empty()).into());
+        self.counters.add("disk lost beside a bypassed node", (!cluster.bypassed().is_empty()).into());
         self.unnamed.forget_node(node);
         self.node(node).crash(Tail::Torn(0));
         self.node(node).is_lost = true;
