@@ -174,7 +174,10 @@ impl<H: Hooks> Agent<H> {
         lasted: Micros,
     ) -> Option<Micros> {
         let fence_after = self.config.fence_after;
-        if is_unwanted(&self.cluster.metadata, node) || statuses.values().any(|of| of.pressure >= Pressure::High) {
+        let metadata = &self.cluster.metadata;
+        let is_out = |peer: &NodeId| metadata.map.fenced.contains(*peer) && self.watch.obstacles.contains_key(peer);
+        let is_pressed = statuses.iter().any(|(peer, status)| status.pressure >= Pressure::High && !is_out(peer));
+        if is_unwanted(metadata, node) || is_pressed {
             return Some(fence_after - lasted);
         }
         let (_, _, must_move) = self.watch.progress;

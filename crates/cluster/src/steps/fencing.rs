@@ -60,8 +60,12 @@ pub(crate) fn is_unwanted(metadata: &Metadata, node: NodeId) -> bool {
 }
 
 impl<H: Hooks> Planner<'_, H> {
+    /// The highest pressure. A fenced node that has not recovered collects no garbage whatever the others do, so its
+    /// pressure would get them fenced, and keep them so, to no purpose.
     fn pressure(&self) -> Pressure {
-        self.statuses.values().map(|status| status.pressure).max().unwrap_or_default()
+        let is_out = |node: &NodeId| self.metadata().map.fenced.contains(*node) && self.obstacles.contains_key(node);
+        let others = self.statuses.iter().filter(|(node, _)| !is_out(node));
+        others.map(|(_, status)| status.pressure).max().unwrap_or_default()
     }
 
     fn is_overdue(&self, node: NodeId) -> bool {
@@ -172,7 +176,7 @@ impl<H: Hooks> Planner<'_, H> {
 mod tests {
     use super::*;
     use crate::{Cluster, Member, Status};
-    use protocol::{Hlc, NoHooks, Topology};
+    use protocol::{Hlc, NoHooks, StoreReport, Topology};
 
     /// The nodes of three that are bypassed first when a journal is nearly full. Each obstacle has lasted some seconds.
     fn bypassed_first(obstacles: &[(u32, Obstacle, u64)]) -> Vec<u32> {
@@ -193,6 +197,34 @@ mod tests {
         };
         let next = planner.bypass().map(|next| Cluster::new(next).unwrap().bypassed());
         next.unwrap_or_default().iter().map(|node| node.0).collect()
+    }
+
+    #[test]
+    fn a_fenced_node_that_has_not_recovered_keeps_no_other_fenced_with_its_pressure() {
+        let ring = Vec::from_iter((1..=3).map(NodeId).zip(Topology::even_tokens(3)));
+        let members = ring.iter().map(|(node, _)| (*node, Member::default())).collect();
+        let mut metadata = Metadata::first(members, &ring).unwrap();
+        metadata.map.fenced = [2, 3].map(NodeId).into_iter().collect();
+        let cluster = Cluster::new(metadata).unwrap();
+        let epoch = cluster.epoch();
+        let well = Status { epoch, stores: StoreReport { epoch, ..StoreReport::default() }, ..Status::default() };
+        let still_fenced = |pressed: u32| {
+            let mut statuses: std::collections::BTreeMap<_, _> = (1..=3).map(|node| (NodeId(node), well)).collect();
+            statuses.insert(NodeId(pressed), Status { pressure: Pressure::High, ..well });
+            let planner = Planner {
+                cluster: &cluster,
+                schema: &cql_txn::Schema::new(3),
+                statuses: &statuses,
+                obstacles: [(NodeId(3), (Obstacle::OldEpoch, Micros(0)))].into(),
+                urgency: Urgency { fence_after: Micros(1), down_after: Micros(1), is_move_stalled: false },
+                matching: None,
+                allows_learners: true,
+                floor: Hlc(0),
+                hooks: &NoHooks,
+            };
+            planner.unfence().map(|next| Vec::from_iter(next.map.fenced.iter()))
+        };
+        assert_eq!([1, 2, 3].map(still_fenced), [None, None, Some(vec![NodeId(3)])]);
     }
 
     #[test]
