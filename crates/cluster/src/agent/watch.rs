@@ -1,7 +1,7 @@
 //! Watches what holds the cluster up: the nodes that keep garbage collection back, and a move without progress.
 
 use super::Agent;
-use crate::steps::fencing::{RETURN_FACTOR, is_unwanted};
+use crate::steps::fencing::{RETURN_FACTOR, is_unwanted, pressure};
 use crate::steps::{Obstacle, Urgency};
 use crate::{MovePhase, Pressure, Register, State, Status};
 use protocol::{Epoch, Hooks, Micros, NodeId, NodeSet, Now};
@@ -174,10 +174,8 @@ impl<H: Hooks> Agent<H> {
         lasted: Micros,
     ) -> Option<Micros> {
         let fence_after = self.config.fence_after;
-        let metadata = &self.cluster.metadata;
-        let is_out = |peer: &NodeId| metadata.map.fenced.contains(*peer) && self.watch.obstacles.contains_key(peer);
-        let is_pressed = statuses.iter().any(|(peer, status)| status.pressure >= Pressure::High && !is_out(peer));
-        if is_unwanted(metadata, node) || is_pressed {
+        let pressure = pressure(&self.cluster, statuses, |peer| self.watch.obstacles.contains_key(&peer));
+        if is_unwanted(&self.cluster.metadata, node) || pressure >= Pressure::High {
             return Some(fence_after - lasted);
         }
         let (_, _, must_move) = self.watch.progress;

@@ -4,8 +4,9 @@
 //! A fenced node must stream all its rows again, and the cluster therefore waits for it as long as it can afford to.
 
 use super::{Planner, bypass, cancel_move, following};
-use crate::{Metadata, Pressure, State};
+use crate::{Cluster, Metadata, Pressure, State, Status};
 use protocol::{Hooks, Micros, Mutant, NodeId, NodeSet, Placement, Replicas, Shard, quorum};
+use std::collections::BTreeMap;
 
 /// A move waits this many times `fence_after` for a node, which may only be restarting.
 pub(crate) const RETURN_FACTOR: u64 = 10;
@@ -59,13 +60,22 @@ pub(crate) fn is_unwanted(metadata: &Metadata, node: NodeId) -> bool {
     })
 }
 
+/// The highest pressure that a fencing could relieve. A node that has an obstacle and that no step waits for, because it
+/// is fenced or has yet to join, collects no garbage whatever the others do. Its pressure would get them fenced, and keep
+/// them so, to no purpose.
+pub(crate) fn pressure(
+    cluster: &Cluster,
+    statuses: &BTreeMap<NodeId, Status>,
+    has_obstacle: impl Fn(NodeId) -> bool,
+) -> Pressure {
+    let pressed = statuses.iter().filter(|(_, status)| status.pressure != Pressure::Low);
+    let relievable = pressed.filter(|(node, _)| !has_obstacle(**node) || cluster.participants().contains(**node));
+    relievable.map(|(_, status)| status.pressure).max().unwrap_or_default()
+}
+
 impl<H: Hooks> Planner<'_, H> {
-    /// The highest pressure. A fenced node that has not recovered collects no garbage whatever the others do, so its
-    /// pressure would get them fenced, and keep them so, to no purpose.
     fn pressure(&self) -> Pressure {
-        let is_out = |node: &NodeId| self.metadata().map.fenced.contains(*node) && self.obstacles.contains_key(node);
-        let others = self.statuses.iter().filter(|(node, _)| !is_out(node));
-        others.map(|(_, status)| status.pressure).max().unwrap_or_default()
+        pressure(self.cluster, self.statuses, |node| self.obstacles.contains_key(&node))
     }
 
     fn is_overdue(&self, node: NodeId) -> bool {
@@ -175,7 +185,7 @@ impl<H: Hooks> Planner<'_, H> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Cluster, Member, Status};
+    use crate::Member;
     use protocol::{Hlc, NoHooks, StoreReport, Topology};
 
     /// The nodes of three that are bypassed first when a journal is nearly full. Each obstacle has lasted some seconds.
@@ -200,22 +210,23 @@ mod tests {
     }
 
     #[test]
-    fn a_fenced_node_that_has_not_recovered_keeps_no_other_fenced_with_its_pressure() {
+    fn a_failing_node_that_is_fenced_or_joining_keeps_no_other_fenced_with_its_pressure() {
         let ring = Vec::from_iter((1..=3).map(NodeId).zip(Topology::even_tokens(3)));
         let members = ring.iter().map(|(node, _)| (*node, Member::default())).collect();
         let mut metadata = Metadata::first(members, &ring).unwrap();
         metadata.map.fenced = [2, 3].map(NodeId).into_iter().collect();
+        metadata.members.insert(NodeId(4), Member { state: State::Joining(1), ..Member::default() });
         let cluster = Cluster::new(metadata).unwrap();
         let epoch = cluster.epoch();
         let well = Status { epoch, stores: StoreReport { epoch, ..StoreReport::default() }, ..Status::default() };
         let still_fenced = |pressed: u32| {
-            let mut statuses: std::collections::BTreeMap<_, _> = (1..=3).map(|node| (NodeId(node), well)).collect();
+            let mut statuses: BTreeMap<_, _> = (1..=4).map(|node| (NodeId(node), well)).collect();
             statuses.insert(NodeId(pressed), Status { pressure: Pressure::High, ..well });
             let planner = Planner {
                 cluster: &cluster,
                 schema: &cql_txn::Schema::new(3),
                 statuses: &statuses,
-                obstacles: [(NodeId(3), (Obstacle::OldEpoch, Micros(0)))].into(),
+                obstacles: [3, 4].map(|node| (NodeId(node), (Obstacle::OldEpoch, Micros(0)))).into(),
                 urgency: Urgency { fence_after: Micros(1), down_after: Micros(1), is_move_stalled: false },
                 matching: None,
                 allows_learners: true,
@@ -224,7 +235,8 @@ mod tests {
             };
             planner.unfence().map(|next| Vec::from_iter(next.map.fenced.iter()))
         };
-        assert_eq!([1, 2, 3].map(still_fenced), [None, None, Some(vec![NodeId(3)])]);
+        assert_eq!([1, 2].map(still_fenced), [None, None]);
+        assert_eq!([3, 4].map(still_fenced), [Some(vec![NodeId(3)]), Some(vec![NodeId(3)])]);
     }
 
     #[test]
