@@ -511,9 +511,11 @@ impl Ghost {
     }
 
     /// Whether a lookup may fail to find the outcome of `id`. A decided transaction must be below the GC watermark of one
-    /// of its own keys. An undecided one may have no record that names its keys, so any watermark will do.
-    pub(crate) fn may_be_forgotten(&self, id: TxnId) -> bool {
-        let route = self.txns.get(&id).filter(|txn| txn.decided.is_some()).and_then(|txn| txn.route.as_ref());
+    /// of its own keys. One that was undecided when the lookup began may have had no record that names its keys, so any
+    /// watermark will do.
+    pub(crate) fn may_be_forgotten(&self, id: TxnId, was_undecided: bool) -> bool {
+        let decided = self.txns.get(&id).filter(|txn| txn.decided.is_some() && !was_undecided);
+        let route = decided.and_then(|txn| txn.route.as_ref());
         let is_own =
             |range: &Range| route.is_none_or(|route| route.keys().iter().any(|key| range.contains(key.routing)));
         let shards = self.topologies.values().flat_map(|topology| topology.shards());

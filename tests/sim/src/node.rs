@@ -69,6 +69,8 @@ pub(crate) struct SimNode {
     /// The true time at the start of the run.
     wall_start: u64,
     pub(crate) stall: Stall,
+    /// When the last pause ends that a slowness has replaced. The events that it has delayed still wait until then.
+    pub(crate) paused_until: u64,
     /// If set, the next sync fails. Holds the effect on unsynced records and the ticks until restart.
     pub(crate) next_sync_fails: Option<(Tail, u64)>,
     /// Index of the first record that is not durable despite a completed sync. Only set by a mutant.
@@ -107,6 +109,7 @@ impl SimNode {
             keeper: None,
             wall_start,
             stall: Stall::default(),
+            paused_until: 0,
             next_sync_fails: None,
             not_durable_from: None,
             workers,
@@ -146,6 +149,11 @@ impl SimNode {
         self.synced = log.len();
         self.log = log;
         self
+    }
+
+    /// When the node's last pause ends. Zero if it has had none.
+    pub(crate) fn pause_end(&self) -> u64 {
+        if self.stall.step.is_none() { self.stall.until.max(self.paused_until) } else { self.paused_until }
     }
 
     /// What the state machines of this node get at virtual time `time`.

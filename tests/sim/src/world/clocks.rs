@@ -224,7 +224,8 @@ impl World<'_> {
 
     /// Advances the time until the slowest clock has passed every id. Nodes that keep the cluster time must not need it.
     pub(super) fn outwait_clocks(&mut self) {
-        let latest = self.nodes.iter().map(|node| node.clock.last().0).max().unwrap_or_default();
+        let workers = self.nodes.iter().flat_map(|node| &node.workers);
+        let latest = workers.map(|worker| worker.clock.last().0).max().unwrap_or_default();
         let slowest = self.slowest_clock();
         if self.options.storm.keeps_time && latest > slowest + LEAD_MAX {
             let seconds = (latest - slowest) / 1_000_000;

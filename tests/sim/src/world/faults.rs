@@ -37,7 +37,11 @@ impl World<'_> {
             Fault::Crash { tail, down } => return self.end_node(node, tail, down, class),
             Fault::FailSync { tail, down } => self.node(node).next_sync_fails = Some((tail, down)),
             Fault::Pause(ticks) => self.node(node).stall = Stall { until: until(ticks), step: None },
-            Fault::Slow { step, ticks } => self.node(node).stall = Stall { until: until(ticks), step: Some(step) },
+            Fault::Slow { step, ticks } => {
+                let state = self.node(node);
+                state.paused_until = state.pause_end();
+                state.stall = Stall { until: until(ticks), step: Some(step) };
+            }
             Fault::ClockJump(micros) => self.node(node).clock_error.offset += micros,
             Fault::Leftover(leftover, lead) => self.leave_over(leftover, lead),
             Fault::Rot(place) => return self.rot(node, place as usize),

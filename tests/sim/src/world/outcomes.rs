@@ -10,6 +10,8 @@ use protocol::{ClientOutcome, NodeId, RequestId, TxnId};
 
 /// Request id flag for outcome queries. The low 32 bits hold the operation number.
 const ASKS: u64 = 1 << 32;
+/// Request id flag for a query that began before the decision, and so may rest on replies from before it.
+const EARLY: u64 = 1 << 35;
 
 /// Limits on final outcome queries for a decided and an undecided transaction. An undecided one may stay unknown,
 /// because only a lost node may have seen it.
@@ -44,7 +46,8 @@ impl World<'_> {
         let node = up[self.outcome_queries.rng.index(up.len())];
         self.counters.add("outcome asked", 1);
         self.trace.say(self.time, || format!("** outcome query for {txn_id} at {node}"));
-        let request = RequestId(ASKS | u64::from(number));
+        let early = if self.ghost.is_decided(txn_id) { 0 } else { EARLY };
+        let request = RequestId(ASKS | early | u64::from(number));
         self.give_coordinator(node, CoordinatorInput::Ask { request, txn_id });
     }
 
@@ -62,7 +65,8 @@ impl World<'_> {
             ClientOutcome::Unknown => self.counters.add("outcome unknown yet", 1),
             ClientOutcome::Forgotten => {
                 self.counters.add("outcome forgotten", 1);
-                if !id.is_some_and(|id| self.ghost.may_be_forgotten(id)) {
+                let is_early = request.0 & EARLY != 0;
+                if !id.is_some_and(|id| self.ghost.may_be_forgotten(id, is_early)) {
                     self.ghost.violate(
                         "T-OUTCOME",
                         format!("the outcome of op {number} was discarded above the GC watermark"),
@@ -103,7 +107,8 @@ impl World<'_> {
                 queries += 1;
                 let is_decided = self.ghost.is_decided(self.ids[&number]);
                 // Outcomes below the garbage-collection watermark need not be retained.
-                let is_open = !self.has_definite_outcome(number) && !self.ghost.may_be_forgotten(self.ids[&number]);
+                let is_open =
+                    !self.has_definite_outcome(number) && !self.ghost.may_be_forgotten(self.ids[&number], false);
                 if is_decided && queries >= QUERIES_MAX && is_open {
                     self.ghost.violate("T-OUTCOME", format!("op {number} is decided, but no node reports its outcome"));
                 }

@@ -2,7 +2,7 @@
 
 use super::{Event, TICK, World, effects_position, name_of, shown_diff};
 use crate::faults::FaultClass;
-use crate::node::{Held, Record, Stall};
+use crate::node::{Held, Record};
 use command_store::StoreInput;
 use coordinator::CoordinatorInput;
 use protocol::message::{Message, Verb};
@@ -138,9 +138,9 @@ impl World<'_> {
                 }
                 // Simulated load is far below the admission limit, so only a stalled disk or a recent pause justifies
                 // Overloaded.
-                let (is_stalled, Stall { until, step }) = (self.node(node).is_stalled, self.node(node).stall);
-                let was_paused = step.is_none() && until > 0 && until + self.options.deadline * TICK > time;
-                let is_excused = is_stalled || was_paused;
+                let pause_end = self.node(node).pause_end();
+                let was_paused = pause_end > 0 && pause_end + self.options.deadline * TICK > time;
+                let is_excused = self.node(node).is_stalled || was_paused;
                 if outcome == ClientOutcome::NotApplied(NotApplied::Overloaded) && !is_excused {
                     self.ghost
                         .violate("T-LIVE", format!("{node} rejected op {} as overloaded under light load", request.0));
