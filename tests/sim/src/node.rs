@@ -69,8 +69,8 @@ pub(crate) struct SimNode {
     /// The true time at the start of the run.
     wall_start: u64,
     pub(crate) stall: Stall,
-    /// When the last pause ends that a slowness has replaced. The events that it has delayed still wait until then.
-    pub(crate) paused_until: u64,
+    /// The end of the last stall of the journal, or of the last pause that a slowness has replaced.
+    pub(crate) delayed_until: u64,
     /// If set, the next sync fails. Holds the effect on unsynced records and the ticks until restart.
     pub(crate) next_sync_fails: Option<(Tail, u64)>,
     /// Index of the first record that is not durable despite a completed sync. Only set by a mutant.
@@ -109,7 +109,7 @@ impl SimNode {
             keeper: None,
             wall_start,
             stall: Stall::default(),
-            paused_until: 0,
+            delayed_until: 0,
             next_sync_fails: None,
             not_durable_from: None,
             workers,
@@ -151,9 +151,9 @@ impl SimNode {
         self
     }
 
-    /// When the node's last pause ends. Zero if it has had none.
-    pub(crate) fn pause_end(&self) -> u64 {
-        if self.stall.step.is_none() { self.stall.until.max(self.paused_until) } else { self.paused_until }
+    /// When the last pause or stall of the journal ends, which keeps requests in their queues. Zero if there was none.
+    pub(crate) fn delay_end(&self) -> u64 {
+        if self.stall.step.is_none() { self.stall.until.max(self.delayed_until) } else { self.delayed_until }
     }
 
     /// What the state machines of this node get at virtual time `time`.

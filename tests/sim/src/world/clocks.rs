@@ -224,15 +224,18 @@ impl World<'_> {
 
     /// Advances the time until the slowest clock has passed every id. Nodes that keep the cluster time must not need it.
     pub(super) fn outwait_clocks(&mut self) {
-        let workers = self.nodes.iter().flat_map(|node| &node.workers);
-        let latest = workers.map(|worker| worker.clock.last().0).max().unwrap_or_default();
+        let latest = self.nodes.iter().map(|node| node.clock.last().0).max().unwrap_or_default();
         let slowest = self.slowest_clock();
         if self.options.storm.keeps_time && latest > slowest + LEAD_MAX {
             let seconds = (latest - slowest) / 1_000_000;
             self.ghost.violate("T-CLOCK", format!("garbage collection waits {seconds} s for a clock"));
         }
         // A replica keeps an invalidation until its id is in the past, because the id could be proposed until then.
-        let latest = latest.max(self.clocks.latest_leftover.0);
+        let mut latest = latest.max(self.clocks.latest_leftover.0);
+        if !self.options.storm.keeps_time {
+            // A clock's last value omits the ids of its workers.
+            latest = self.ids.values().map(|id| id.hlc().0).fold(latest, u64::max);
+        }
         // A clock that drifts has not got there after one step.
         while self.slowest_clock() < latest {
             self.time += latest - self.slowest_clock();

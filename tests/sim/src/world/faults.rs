@@ -39,7 +39,7 @@ impl World<'_> {
             Fault::Pause(ticks) => self.node(node).stall = Stall { until: until(ticks), step: None },
             Fault::Slow { step, ticks } => {
                 let state = self.node(node);
-                state.paused_until = state.pause_end();
+                state.delayed_until = state.delay_end();
                 state.stall = Stall { until: until(ticks), step: Some(step) };
             }
             Fault::ClockJump(micros) => self.node(node).clock_error.offset += micros,

@@ -46,6 +46,7 @@ impl World<'_> {
     pub(crate) fn stall_syncs(&mut self, node: NodeId, is_stalled: bool) {
         self.node(node).is_stalled = is_stalled;
         if !is_stalled {
+            self.node(node).delayed_until = self.time.max(self.node(node).delayed_until);
             self.node(node).is_syncing = false;
             self.sync_soon(node);
         }

@@ -136,11 +136,11 @@ impl World<'_> {
                 if let Some(txn_trace) = txn_trace {
                     self.ghost.on_trace(&outcome, &txn_trace);
                 }
-                // Simulated load is far below the admission limit, so only a stalled disk or a recent pause justifies
-                // Overloaded.
-                let pause_end = self.node(node).pause_end();
-                let was_paused = pause_end > 0 && pause_end + self.options.deadline * TICK > time;
-                let is_excused = self.node(node).is_stalled || was_paused;
+                // Simulated load is far below the admission limit, so only a recent pause or stall of the disk
+                // justifies Overloaded.
+                let delay_end = self.node(node).delay_end();
+                let was_delayed = delay_end > 0 && delay_end + self.options.deadline * TICK > time;
+                let is_excused = self.node(node).is_stalled || was_delayed;
                 if outcome == ClientOutcome::NotApplied(NotApplied::Overloaded) && !is_excused {
                     self.ghost
                         .violate("T-LIVE", format!("{node} rejected op {} as overloaded under light load", request.0));
