@@ -69,7 +69,9 @@ class Sandbox:
 
     def attempt(self, *args: str) -> subprocess.CompletedProcess[str]:
         command = [self.binary, *args]
-        return subprocess.run(command, capture_output=True, text=True, cwd=self.dir, env=self.env, check=False)
+        return subprocess.run(
+            command, capture_output=True, text=True, cwd=self.dir, env=self.env, timeout=TIMEOUT_S, check=False
+        )
 
     def run(self, *args: str) -> str:
         result = self.attempt(*args)

@@ -241,7 +241,7 @@ class SalvageTest(OperationsTest):
         self.assert_fails(1, advice, *nodes.backup("create", "backups/b"))
         self.assertFalse((self.box.dir / "backups").exists())
 
-    def test_a_rebuild_asks_before_it_drops_writes_that_the_salvage_gets_from_a_fenced_node(self) -> None:
+    def test_a_rebuild_waits_for_the_node_with_the_last_copy_which_the_salvage_reads_too(self) -> None:
         old = Nodes(self.box, "old", 5, '[timeouts]\nclient_deadline = "2s"')
         for file in (self.box.dir / "old").glob("*.toml"):
             file.write_text(file.read_text().replace("[cluster]\n", '[cluster]\nfence_after = "3s"\n'))
@@ -264,19 +264,20 @@ class SalvageTest(OperationsTest):
         old.kill(2, 3)
         shutil.rmtree(self.box.dir / "old/data/node-3")
         start(1)
-        # A move that waits for a node fences it.
+        # A move that waits for a node fences it, but only in the shards whose other replicas have its writes.
         succeed(f"ALTER KEYSPACE moved {replication(4)}")
         wait_until("node 2 is fenced", lambda: "node 2 is fenced" in self.box.read("old/1.log"))
-        rebuild = ("rebuild", "--config=old/3.toml", "--node=3")
-        self.assert_fails(2, r"(?s)only the lost disk and the fenced node 2 had.*`accordd backup salvage`", *rebuild)
 
         old.kill(1, 4, 5)
         self.box.run(*self.salvage(old, 1, 2, 4, 5), "--yes")
         self.assertIn("k.t: 40 entries", self.box.run("backup", "verify", "b"))
+
         start(1, 4, 5)
-        wait_until("node 1 runs", lambda: old.metric(1, "accordd_link_connected") == 2)
-        rebuilt = self.box.attempt(*rebuild, "--yes")
-        self.assertEqual((rebuilt.returncode, "WRITES MAY BE LOST" in rebuilt.stdout), (3, True), rebuilt.stderr)
+        rebuilding = self.box.spawn("rebuild.log", "rebuild", "--config=old/3.toml", "--node=3")
+        self.box.await_output(rebuilding, "rebuild.log", "waiting for node 2 to answer")
+        start(2)
+        self.assertEqual(rebuilding.wait(TIMEOUT_S), 0, self.box.read("rebuild.log"))
+        self.assertEqual(old.start().cql("SELECT count(*) FROM k.t"), ["40"])
 
     def test_a_node_that_was_killed_under_load_gives_whole_transactions(self) -> None:
         old = Nodes(self.box, "old", 3).start()

@@ -1,5 +1,6 @@
 """The current build rebuilds a node among peers that run the release."""
 
+import re
 import shutil
 import unittest
 from concurrent.futures import ThreadPoolExecutor
@@ -9,9 +10,9 @@ from cassandra import DriverException
 from cassandra.cluster import NoHostAvailable, Session
 from cassandra.protocol import ErrorMessage
 
-from .cluster import released_cluster
+from .cluster import released_cluster, wait_until
 from .dataset import FULL
-from .release import NEW
+from .release import NEW, OLD, RELEASED_VERSION, only_if
 
 KEYS = 30
 
@@ -57,3 +58,37 @@ class Rebuild(unittest.TestCase):
                 self.assertEqual(count(session, "two", written + acknowledged), KEYS + len(acknowledged))
                 self.assertIn(count(session, "one", written), range(1, KEYS))
                 self.assertTrue(all(try_insert(session, key) for key in late))
+
+    @only_if(RELEASED_VERSION >= 2)
+    def test_a_rebuild_asks_before_it_drops_the_writes_of_a_node_that_the_release_has_fenced(self) -> None:
+        with released_cluster(5, settings={"timeouts.client_deadline": "2s", "cluster.fence_after": "3s"}) as cluster:
+
+            def succeed(statement: str) -> None:
+                arguments = ("cql", *cluster.contacts(), "-e", statement)
+                wait_until(statement, lambda: cluster.run(NEW, *arguments).returncode == 0)
+
+            replication = "{'class': 'SimpleStrategy', 'replication_factor': 3}"
+            succeed(f"CREATE KEYSPACE IF NOT EXISTS k WITH replication = {replication}")
+            succeed(f"CREATE TABLE IF NOT EXISTS k.t (id int PRIMARY KEY) WITH {FULL}")
+            # The shards that a new cluster closes have fewer replicas, and would keep node 2.
+            wait_until("the first shards are gone", lambda: "phase=Stable" in cluster.log(1).read_text())
+            # Of the partitions on nodes 1 to 3, only node 2 keeps the rows.
+            cluster.stop(SIGKILL, 1)
+            succeed("".join(f"INSERT INTO k.t (id) VALUES ({key});" for key in range(KEYS)))
+            # The release fences a dead node that is being removed. The removal itself waits for node 1.
+            cluster.output(OLD, "node", "remove", "2", "--no-wait", "--config", cluster.config)
+            cluster.stop(SIGKILL, 2, 3)
+            shutil.rmtree(cluster.data(3))
+            cluster.launch(OLD, 1)
+            # The log shows the fencing of a leaving node only as the next epoch.
+            fenced = re.compile(r"(?s)node 2 is leaving(.*new cluster metadata){2}")
+            wait_until("node 2 is fenced", lambda: all(fenced.search(cluster.log(n).read_text()) for n in (1, 4, 5)))
+
+            rebuild = ("rebuild", "--config", cluster.config, "--node=3")
+            asked = cluster.run(NEW, *rebuild)
+            self.assertEqual(asked.returncode, 2, asked.stderr)
+            self.assertRegex(
+                asked.stderr, r"(?s)only the lost disk and the fenced node 2 had.*`accordd backup salvage`"
+            )
+            rebuilt = cluster.run(NEW, *rebuild, "--yes")
+            self.assertEqual((rebuilt.returncode, "WRITES MAY BE LOST" in rebuilt.stdout), (3, True), rebuilt.stderr)
