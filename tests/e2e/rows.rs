@@ -170,6 +170,8 @@ async fn node_with_a_full_disk_resumes_its_checkpoint_and_catch_up() {
     let mut processes = Processes::prepare("rows-full");
     let disk = SmallDisk::mount(&processes.data_dir(2), "256m");
     let connection = start(&mut processes, &["t"], |_| {}).await;
+    // A node that cannot store the last epoch of the keyspace's move does not begin to catch up.
+    processes.wait_stable(&["normal"; 3]).await;
     processes.signal(2, "STOP");
     insert(&connection, "t", 0..400, "").await;
     disk.fill();

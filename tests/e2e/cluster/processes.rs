@@ -260,10 +260,16 @@ impl Processes {
         }
     }
 
-    /// A connection to a node.
+    /// A connection to a node. It waits for one that has only just been started.
     pub(crate) async fn connect(&self, index: usize) -> Connection {
-        let connected = Connection::connect(&self.contacts[index], &ConnectOptions::default()).await;
-        connected.unwrap_or_else(|error| panic!("node {}: {error}\n{}", index + 1, self.log(index)))
+        let deadline = Instant::now() + WAIT_TIMEOUT;
+        loop {
+            match Connection::connect(&self.contacts[index], &ConnectOptions::default()).await {
+                Ok(connection) => return connection,
+                Err(error) => assert!(Instant::now() < deadline, "node {}: {error}\n{}", index + 1, self.log(index)),
+            }
+            sleep(Duration::from_millis(20)).await;
+        }
     }
 
     pub(crate) fn logs(&self) -> String {
@@ -271,11 +277,7 @@ impl Processes {
     }
 
     pub(crate) async fn wait_serving(&self, index: usize) {
-        let deadline = Instant::now() + WAIT_TIMEOUT;
-        while let Err(error) = Connection::connect(&self.contacts[index], &ConnectOptions::default()).await {
-            assert!(Instant::now() < deadline, "node {}: {error}\n{}", index + 1, self.log(index));
-            sleep(Duration::from_millis(20)).await;
-        }
+        self.connect(index).await;
     }
 
     pub(crate) fn log(&self, index: usize) -> String {
