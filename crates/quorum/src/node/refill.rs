@@ -20,7 +20,7 @@ use super::interface::Effect;
 use super::sources::{Comparison, Sources, Target, kind_of};
 use crate::hardened::{Mutant, faults_tolerated};
 use cql_txn::Storage;
-use protocol::{Micros, NodeId, NodeSet, TableId};
+use protocol::{Micros, NodeId, NodeSet, Shard, TableId};
 use std::collections::BTreeSet;
 
 /// The most tables that [`Effect::Refilled`] names.
@@ -127,11 +127,12 @@ impl Context {
         Some(format!("the node has no rows of hardened tables, and waits for the policy of nodes {missing:?}"))
     }
 
-    /// Whether the operator has given up the rows of `node`.
-    fn is_abandoned(&self, table: TableId, node: NodeId) -> bool {
+    /// Whether the operator has given up the rows that `node` has of `shard`.
+    fn is_abandoned(&self, table: TableId, shard: &Shard, node: NodeId) -> bool {
         match &self.policy {
             Some(policy) if Storage::is_hardened(table) => policy.is_revoked(node),
-            _ => self.abandoned.contains(node) && !self.is_live(node),
+            // A shard that could not fence the node still counts on its copy, which may be the last.
+            _ => self.abandoned.contains(node) && !self.is_live(node) && !shard.latest().current.has_voter(node),
         }
     }
 
@@ -157,7 +158,8 @@ impl Context {
                 let complete = others.count_in(&sources.complete);
                 if complete < enough {
                     let unmerged = others.without(&sources.complete).without(&sources.exhausted);
-                    let left: NodeSet = unmerged.iter().filter(|node| !self.is_abandoned(table.id, *node)).collect();
+                    let left: NodeSet =
+                        unmerged.iter().filter(|node| !self.is_abandoned(table.id, shard, *node)).collect();
                     need.is_doubtful |= left.is_empty() && complete < safe;
                     need.peers = need.peers.union(&left);
                 }

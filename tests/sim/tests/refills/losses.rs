@@ -52,6 +52,10 @@ fn a_replica_takes_writes_and_says_what_it_waits_for_until_it_is_refilled() {
 fn a_refill_ends_without_a_node_that_the_operator_has_given_up() {
     let mut script = with_one_copy_left(None);
     script.give(1, Input::Abandoned(nodes(&[0])));
+    script.wait();
+    assert!(script.hosts[1].is_incomplete[0], "the shard still counts on node 0");
+    script.fence(0);
+    script.wait();
     assert!(!script.hosts[1].is_incomplete[0]);
     assert_eq!(script.hosts[1].doubtful, ["q.t"]);
 }
