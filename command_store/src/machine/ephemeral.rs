@@ -6,8 +6,8 @@
 use super::{CommandStore, ReplyTo, Turn};
 use protocol::message::{EphemeralReadDeps, GetEphemeralReadDeps, ReadEphemeral, ReadOk, ReadSuperseded, ReplyVerb};
 use protocol::{
-    Bytes, Deps, Effect, Effects, Hooks, Key, Micros, Mutant, Participants, ReadId, RowQuery, Scope, Timestamp, Txn,
-    TxnId, invariant, paranoid,
+    Bytes, Effect, Effects, Hooks, Key, Micros, Mutant, Participants, ReadId, RowQuery, Scope, Timestamp, Txn, TxnId,
+    invariant, paranoid,
 };
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
@@ -23,8 +23,8 @@ struct EphemeralRead {
     reply_to: ReplyTo,
     txn: Txn,
     keys: SmallVec<[Key; 2]>,
-    /// The deps to return with the data. Set only in the first round.
-    deps: Option<Deps>,
+    /// The reply that the data completes. Set only in the first round.
+    named: Option<EphemeralReadDeps>,
     /// The deps that are not yet applied locally.
     waits_for: SmallVec<[TxnId; 4]>,
     /// Identifies this request's query of the rows. An earlier request's answer may lack the writes of later deps.
@@ -122,6 +122,8 @@ impl<H: Hooks> CommandStore<H> {
         let keys = self.own_keys(reply_to.txn_id, scope.keys());
         // A write with a higher id may have been acknowledged before the read began, because clocks differ.
         let (deps, backlog) = self.conflicts(reply_to.txn_id, &keys, Timestamp::MAX);
+        let gc_before = keys.iter().map(|key| self.watermarks.gc_before_at(key)).max();
+        let named = EphemeralReadDeps { deps, data: None, gc_before };
         let can_read = get.reader == self.config.node
             && backlog.is_none()
             && keys.iter().all(|key| self.can_read(key))
@@ -129,10 +131,10 @@ impl<H: Hooks> CommandStore<H> {
         if can_read {
             let waits_for = SmallVec::new();
             let serial = self.ephemeral_reads.next_serial();
-            let read = EphemeralRead { reply_to, txn: get.txn, keys, deps: Some(deps), waits_for, serial };
+            let read = EphemeralRead { reply_to, txn: get.txn, keys, named: Some(named), waits_for, serial };
             return self.read_ephemeral(turn, read);
         }
-        self.answer(turn, reply_to, ReplyVerb::EphemeralReadDeps(EphemeralReadDeps { deps, data: None }), false);
+        self.answer(turn, reply_to, ReplyVerb::EphemeralReadDeps(named), false);
     }
 
     pub(super) fn on_read_ephemeral(
@@ -163,7 +165,7 @@ impl<H: Hooks> CommandStore<H> {
             }
         }
         let serial = self.ephemeral_reads.next_serial();
-        self.read_ephemeral(turn, EphemeralRead { reply_to, txn: read.txn, keys, deps: None, waits_for, serial });
+        self.read_ephemeral(turn, EphemeralRead { reply_to, txn: read.txn, keys, named: None, waits_for, serial });
     }
 
     /// Whether `id` is applied, invalidated or garbage-collected at `key`.
@@ -185,7 +187,7 @@ impl<H: Hooks> CommandStore<H> {
         }
         if let Some(earlier) = self.ephemeral_reads.reads.get_mut(&read.reply_to.txn_id)
             && earlier.waits_for.is_empty()
-            && earlier.deps.is_some() == read.deps.is_some()
+            && earlier.named.is_some() == read.named.is_some()
         {
             // A resent request joins the running query. Otherwise a read slower than the timeout would never finish.
             earlier.reply_to = read.reply_to;
@@ -209,8 +211,8 @@ impl<H: Hooks> CommandStore<H> {
         let Some(read) = self.ephemeral_reads.take(id.txn_id) else { return };
         paranoid!(read.waits_for.is_empty(), "a blocked read does not take the data of an earlier request");
         let found = ReadOk::of(data);
-        let verb = match read.deps {
-            Some(deps) => ReplyVerb::EphemeralReadDeps(EphemeralReadDeps { deps, data: Some(found.data) }),
+        let verb = match read.named {
+            Some(named) => ReplyVerb::EphemeralReadDeps(EphemeralReadDeps { data: Some(found.data), ..named }),
             None => ReplyVerb::ReadOk(found),
         };
         self.answer(turn, read.reply_to, verb, false);

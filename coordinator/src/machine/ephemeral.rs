@@ -2,7 +2,7 @@
 //! replica reads.
 //!
 //! One round usually suffices. Only a minimal quorum is asked, and its first member reads immediately. That data is the
-//! result unless another member reports a write that the reader had not applied.
+//! result unless another member reports a write that the reader had not applied, or may have garbage-collected one.
 
 use super::execute::outcome_of;
 use super::subject::Subject;
@@ -10,11 +10,20 @@ use super::{Env, Transition};
 use crate::tracker::QuorumTracker;
 use protocol::message::{EphemeralReadDeps, GetEphemeralReadDeps, ReadEphemeral, ReplyVerb, Verb};
 use protocol::{
-    Bytes, ClientOutcome, Deps, Hooks, Key, Micros, NodeId, NodeSet, NotApplied, Note, Path, Txn, VotingGroup,
-    invariant, paranoid,
+    Bytes, ClientOutcome, Deps, Hlc, Hooks, Key, Micros, Mutant, NodeId, NodeSet, NotApplied, Note, Path, Txn,
+    VotingGroup, invariant, paranoid,
 };
 
 type Data = Vec<(Key, Bytes)>;
+
+/// The reader's reply in the first round.
+#[derive(Debug)]
+struct Early {
+    data: Data,
+    /// When it read, the reader had applied these deps and every write below its GC watermark.
+    applied: Deps,
+    gc_before: Hlc,
+}
 
 /// The phase that collects deps and then data.
 #[derive(Debug)]
@@ -25,8 +34,9 @@ pub(super) struct Reading {
     /// The replica that reads in the first round.
     reader: NodeId,
     deps: Deps,
-    /// The first-round data, with the deps that the reader had applied.
-    early: Option<(Deps, Data)>,
+    /// The highest GC watermark of the other members that have replied. `deps` may omit the writes below it.
+    omitted_before: Hlc,
+    early: Option<Early>,
     /// The replicas asked for data in the second round.
     readers: NodeSet,
     attempt: u32,
@@ -44,6 +54,7 @@ impl Reading {
             asked: subject.groups.iter().flat_map(quorum).collect(),
             reader: reader.unwrap_or(env.config.node),
             deps: Deps::NONE,
+            omitted_before: Hlc(0),
             early: None,
             readers: NodeSet::new(),
             attempt: 0,
@@ -98,15 +109,21 @@ impl Reading {
     ) -> Transition {
         self.tracker.succeed(from);
         self.deps = std::mem::take(&mut self.deps).union(&named.deps);
+        // A collected write is applied at the reader by now, but the reader may have read before it applied the write.
+        if from != self.reader && !env.hooks.mutant(Mutant::EarlyReadMissesCollected) {
+            self.omitted_before = self.omitted_before.max(named.gc_before.unwrap_or(Hlc(u64::MAX)));
+        }
         if let Some(data) = named.data {
-            self.early = Some((named.deps, data));
+            self.early = Some(Early { data, applied: named.deps, gc_before: named.gc_before.unwrap_or_default() });
         }
         if !self.tracker.is_reached() {
             return Transition::Stay;
         }
         match self.early.take() {
-            // The quorum knows every acknowledged write, and the reader had applied all that the quorum reported.
-            Some((applied, data)) if applied == self.deps => finish(subject, env, data),
+            // The quorum has reported or collected every acknowledged write, and the reader had applied them all.
+            Some(early) if early.applied == self.deps && early.gc_before >= self.omitted_before => {
+                finish(subject, env, early.data)
+            }
             _ => {
                 self.attempt = 0;
                 self.due = env.now.mono + env.config.slow_read;

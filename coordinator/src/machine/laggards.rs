@@ -81,7 +81,8 @@ mod tests {
                 let now = Now { mono: Micros(round * 1_000_000), wall: Micros(round * 1_000_000) };
                 let began = Hlc(now.wall.0 - took * 1000);
                 let txn_id = TxnId::new(Epoch(1), began, NodeId(1), TxnShape::default());
-                let verb = ReplyVerb::EphemeralReadDeps(EphemeralReadDeps { deps: Deps::NONE, data: None });
+                let verb =
+                    ReplyVerb::EphemeralReadDeps(EphemeralReadDeps { deps: Deps::NONE, data: None, gc_before: None });
                 laggards.heard((now, &hlc), NodeId(node), &Reply { txn_id, ballot: Ballot::ZERO, verb }, LEAST);
             }
         }

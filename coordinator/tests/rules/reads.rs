@@ -6,7 +6,7 @@ use protocol::*;
 
 fn names(stage: &mut Stage, from: u32, deps: Deps, data: Option<&[u8]>) -> Done {
     let data = data.map(|data| vec![(key(1), Bytes::copy_of(data))]);
-    stage.reply(from, ReplyVerb::EphemeralReadDeps(EphemeralReadDeps { deps, data }))
+    stage.reply(from, ReplyVerb::EphemeralReadDeps(EphemeralReadDeps { deps, data, gc_before: Some(Hlc(0)) }))
 }
 
 fn question(request: &Request) -> &GetEphemeralReadDeps {
@@ -42,6 +42,28 @@ fn reader_waits_for_deps_reported_by_another_replica() {
     let Verb::ReadEphemeral(read) = done.verb() else { panic!("expected ReadEphemeral, got {done:?}") };
     assert_eq!((&read.deps, done.sent()[0].0), (&deps(&[id(7), id(8)]), &nodes(1..=1)));
     assert!(was_read(&stage.data(1, &[key(1)])));
+}
+
+#[test]
+fn early_data_is_returned_only_if_no_replica_has_collected_more_than_the_reader() {
+    let cases = [
+        (Some(5), Some(5), true),
+        (Some(6), Some(5), true),
+        (Some(5), Some(6), false),
+        // Before cluster version 3, peers do not send their watermarks.
+        (Some(5), None, false),
+        (None, None, false),
+    ];
+    for (of_reader, of_other, is_one_round) in cases {
+        let (mut stage, _) = Stage::read(3);
+        let reply = |data, bound: Option<u64>| {
+            ReplyVerb::EphemeralReadDeps(EphemeralReadDeps { deps: Deps::NONE, data, gc_before: bound.map(Hlc) })
+        };
+        stage.reply(1, reply(Some(vec![(key(1), Bytes::default())]), of_reader));
+        let done = stage.reply(2, reply(None, of_other));
+        assert_eq!(was_read(&done), is_one_round, "{of_reader:?} and {of_other:?}");
+        assert_eq!(done.sends("ReadEphemeral"), !is_one_round, "{of_reader:?} and {of_other:?}");
+    }
 }
 
 #[test]

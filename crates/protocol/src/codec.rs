@@ -7,7 +7,8 @@ mod compact;
 
 use crate::command::CommandDiff;
 use crate::message::{
-    INFORM_DURABLE, INFORM_TRACED, InformDurable, Message, Reply, ReplyVerb, Request, TraceSession, Verb,
+    EphemeralReadDeps, INFORM_DURABLE, INFORM_TRACED, InformDurable, Message, Reply, ReplyVerb, Request, TraceSession,
+    Verb,
 };
 use crate::route::{Participants, Route, Scope};
 use crate::timestamp::{Ballot, TxnId};
@@ -72,6 +73,13 @@ impl From<rmp_serde::decode::Error> for DecodeError {
 
 /// Appends the bytes of `message` to `out`, in the newest form that all nodes of a cluster at `version` can read.
 pub fn encode_for(version: ClusterVersion, message: &Message, out: &mut Vec<u8>) {
+    if version < ClusterVersion::V3
+        && let Message::Reply(reply @ Reply { verb: ReplyVerb::EphemeralReadDeps(named), .. }) = message
+        && named.gc_before.is_some()
+    {
+        let verb = ReplyVerb::EphemeralReadDeps(EphemeralReadDeps { gc_before: None, ..named.clone() });
+        return encode_for(version, &Message::Reply(Reply { verb, ..*reply }), out);
+    }
     let start = out.len();
     out.extend_from_slice(&[message.kind(), COMPACT]);
     if version < ClusterVersion::V2 || compact::put_message(message, out).is_none() {

@@ -49,6 +49,8 @@ pub enum Mutant {
     ListsOneReplica,
     /// An ephemeral read does not wait for its dependencies.
     EphemeralReadSkipsWait,
+    /// An ephemeral read returns its first-round data although another replica has collected a later write.
+    EarlyReadMissesCollected,
     /// A write that reads nothing is acknowledged while its dependencies are unapplied.
     BlindWriteSkipsWait,
     /// A privileged coordinator announces its vote before the vote is durable.
@@ -143,7 +145,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// Every mutant.
-    pub const ALL: [Self; 67] = [
+    pub const ALL: [Self; 68] = [
         Self::ApplyBeforeDependencies,
         Self::FastQuorumMinusOne,
         Self::RecoveryIgnoresFastRejects,
@@ -166,6 +168,7 @@ impl Mutant {
         Self::UnstableCounts,
         Self::ListsOneReplica,
         Self::EphemeralReadSkipsWait,
+        Self::EarlyReadMissesCollected,
         Self::BlindWriteSkipsWait,
         Self::PrivilegedTellsFirst,
         Self::AbsentCoordinatorRejects,

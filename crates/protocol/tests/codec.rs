@@ -170,6 +170,7 @@ fn reply_verbs() -> Vec<ReplyVerb> {
         ReplyVerb::EphemeralReadDeps(EphemeralReadDeps {
             deps: deps(),
             data: Some(vec![(key(1), Bytes::copy_of(b"row"))]),
+            gc_before: None,
         }),
         ReplyVerb::KeysListed(KeysListed { keys: vec![key(1), key(2)], is_all: false }),
         ReplyVerb::Closed(Closed { bound: Hlc(6) }),
@@ -257,6 +258,26 @@ fn compact_messages_come_back_equal_and_wait_for_cluster_version_2() {
         assert_eq!(decode(&bytes), Ok(message));
         bytes.push(0);
         assert_eq!(decode(&bytes), Err(DecodeError::Trailing));
+    }
+}
+
+#[test]
+fn watermark_of_an_ephemeral_read_waits_for_cluster_version_3() {
+    for data in [None, Some(vec![(key(1), Bytes::copy_of(b"row"))])] {
+        let reply = |gc_before| {
+            let verb = ReplyVerb::EphemeralReadDeps(EphemeralReadDeps { deps: deps(), data: data.clone(), gc_before });
+            Message::Reply(Reply { txn_id: id(20), ballot: Ballot::ZERO, verb })
+        };
+        let sent = |version| {
+            let mut bytes = Vec::new();
+            encode_for(version, &reply(Some(Hlc(9))), &mut bytes);
+            bytes
+        };
+        assert_eq!(sent(ClusterVersion::V1), encoded(&reply(None)));
+        assert_eq!(sent(ClusterVersion::V2), compact(&reply(None)));
+        assert_eq!(sent(ClusterVersion::V3)[1], 2, "the reply has a compact form");
+        assert_eq!(decode(&sent(ClusterVersion::V3)), Ok(reply(Some(Hlc(9)))));
+        assert_eq!(decode(&encoded(&reply(Some(Hlc(9))))), Ok(reply(Some(Hlc(9)))));
     }
 }
 

@@ -100,6 +100,7 @@ impl Search {
             Mutant::RejectedLostOnReack => (Swarm, None, 1000, &["I4", "I6"]),
             Mutant::UnstableCounts | Mutant::ProposalAddsLocal => (Island, five, 300_000, &["I1", "I2", "I7"]),
             Mutant::EphemeralReadSkipsWait => (Swarm, None, 300, &["T-DSG"]),
+            Mutant::EarlyReadMissesCollected => (Storm, None, 1_000_000, &["T-DSG"]),
             Mutant::BlindWriteSkipsWait => (Swarm, None, 5000, &["T-DSG"]),
             Mutant::PrivilegedTellsFirst => (Swarm, None, 1000, &["I6", "I2"]),
             Mutant::AbsentCoordinatorRejects => (Island, None, 2000, &["I7", "T-DSG"]),

@@ -24,8 +24,8 @@ use crate::message::{
     PreAcceptOk, ReadEphemeral, ReadOk, Reply, ReplyVerb, Request, Stable, StableKind, StableReply, Verb,
 };
 use crate::{
-    Ballot, Blob, Bytes, CommandDiff, Dep, DepSet, Deps, DepsKnown, Durability, Key, NodeId, NodeSet, Outcome, Route,
-    Scope, Status, TableId, Timestamp, Token, Txn, TxnId,
+    Ballot, Blob, Bytes, CommandDiff, Dep, DepSet, Deps, DepsKnown, Durability, Hlc, Key, NodeId, NodeSet, Outcome,
+    Route, Scope, Status, TableId, Timestamp, Token, Txn, TxnId,
 };
 use smallvec::{Array, SmallVec};
 use std::sync::Arc;
@@ -299,9 +299,26 @@ structs! {
     StableReply { outcome, promised }
     ReadOk { data }
     ApplyReply { outcome, race }
-    EphemeralReadDeps { deps, data }
     InformDurable { durability, ids }
 }
+
+// One byte has the bits for both options, so a reply without a watermark has the bytes of cluster version 2.
+field!(
+    EphemeralReadDeps,
+    |reply, to| {
+        reply.deps.put(to)?;
+        to.raw([u8::from(reply.data.is_some()) | u8::from(reply.gc_before.is_some()) << 1])?;
+        reply.data.iter().try_for_each(|data| data.put(to))?;
+        reply.gc_before.iter().try_for_each(|bound| bound.0.put(to))
+    },
+    |from| {
+        let deps = Deps::take(from)?;
+        let set = u8::take(from).filter(|set| *set < 4)?;
+        let data = if set & 1 == 0 { None } else { Some(Field::take(from)?) };
+        let gc_before = if set & 2 == 0 { None } else { Some(Hlc(u64::take(from)?)) };
+        Some(Self { deps, data, gc_before })
+    }
+);
 
 /// Defines the functions that write and read the listed verbs.
 macro_rules! verbs {

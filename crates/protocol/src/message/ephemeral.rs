@@ -4,6 +4,7 @@ use crate::bytes::Bytes;
 use crate::deps::Deps;
 use crate::id::NodeId;
 use crate::key::Key;
+use crate::timestamp::Hlc;
 use crate::txn::Txn;
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +24,10 @@ pub struct EphemeralReadDeps {
     pub deps: Deps,
     /// The reader's data, read after all of `deps` were applied there.
     pub data: Option<Vec<(Key, Bytes)>>,
+    /// The replica's GC watermark when it listed `deps`, which may omit the writes below it. Peers receive it from
+    /// cluster version 3 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gc_before: Option<Hlc>,
 }
 
 /// Asks a replica to read once it has applied `deps`. The reply is a `ReadOk`.

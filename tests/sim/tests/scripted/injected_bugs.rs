@@ -1,12 +1,13 @@
 //! Runs the scenarios with injected bugs, to verify that they can fail.
 
 use crate::scripted::kit::INJECTED;
-use crate::scripted::{clocks::*, load::*, lost_disk::*, recovery::*, votes::*};
+use crate::scripted::{clocks::*, load::*, lost_disk::*, reads::*, recovery::*, votes::*};
 use sim::Mutant;
 use std::panic::catch_unwind;
 
 /// Each scenario with a bug that it must detect.
-const CAUGHT: [(fn(), Mutant); 29] = [
+const CAUGHT: [(fn(), Mutant); 30] = [
+    (ephemeral_read_sees_a_write_that_is_collected_meanwhile, Mutant::EarlyReadMissesCollected),
     (promise_to_a_fast_clock_is_outbid, Mutant::BallotBoundByClock),
     (invalidated_id_from_tomorrow_is_no_barrier_to_a_move, Mutant::InvalidatedIdsAwaited),
     (jump_of_all_clocks_enters_no_journal, Mutant::TimeFollowsJumps),

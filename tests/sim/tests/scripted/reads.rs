@@ -30,3 +30,36 @@ fn write_and_read(rounds: usize) {
     assert_eq!(script.counters().get("path ephemeral"), 2 * rounds as u64);
     script.finish();
 }
+
+/// The reader reads before it hears of an acknowledged write. The other replicas collect that write before they reply.
+#[test]
+pub(crate) fn ephemeral_read_sees_a_write_that_is_collected_meanwhile() {
+    let mut script = Script::new(quiet());
+    rule(&mut script, |m| hold_if(m.to == 3 && m.from != 3));
+    let write = script.begin(1, 0, 0b1);
+    run_until(&mut script, 1000, |script| script.is_applied(write)).expect("the writer is answered");
+    // The GC watermark will lie between the write's id and the read's.
+    script.run_for(250);
+    rule(&mut script, |m| hold_if(m.to != 3 && m.name == "GetEphemeralReadDeps"));
+    let read = script.read(3, 0);
+    script.run_for(20);
+    assert!(script.list(3, 0).is_empty(), "the reader has read without the write");
+    release(&mut script, |m| m.to == 3);
+    let is_collected = |script: &Script| (1..=2).all(|node| script.commands(node, write).is_empty());
+    for _ in 0..4 {
+        script.sync_point(1);
+        script.run_for(30);
+    }
+    assert!(is_collected(&script) && script.answer(read).is_none());
+    script.release();
+    run_until(&mut script, 1000, |script| script.is_applied(read)).expect("the reader is answered");
+    assert_eq!(script.reads(read), Some(vec![(0, vec![write])]));
+
+    // Equal watermarks allow one round again.
+    let second_rounds = |script: &Script| script.sent().iter().filter(|m| m.message.name() == "ReadEphemeral").count();
+    let before = second_rounds(&script);
+    let read = script.read(3, 0);
+    run_until(&mut script, 1000, |script| script.is_applied(read)).expect("the reader is answered");
+    assert_eq!(second_rounds(&script), before);
+    script.finish();
+}
