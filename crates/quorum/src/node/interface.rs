@@ -145,7 +145,8 @@ pub enum Input {
     Live(NodeSet),
     /// The connected peers whose builds do not support cluster version 3.
     Older(NodeSet),
-    /// The fenced nodes that the operator removes or replaces. No refill waits for their rows of quorum tables.
+    /// The fenced nodes that the operator removes or replaces. A refill of a quorum table waits for them only in
+    /// shards where they still vote.
     Abandoned(NodeSet),
     /// Time has passed.
     Tick,

@@ -127,7 +127,7 @@ impl Context {
         Some(format!("the node has no rows of hardened tables, and waits for the policy of nodes {missing:?}"))
     }
 
-    /// Whether the operator has given up the rows that `node` has of `shard`.
+    /// Whether the refill of `shard` skips `node`, because the operator has revoked it or is removing it.
     fn is_abandoned(&self, table: TableId, shard: &Shard, node: NodeId) -> bool {
         match &self.policy {
             Some(policy) if Storage::is_hardened(table) => policy.is_revoked(node),
@@ -215,7 +215,7 @@ impl Context {
         let advice = match Storage::is_hardened(table.id) {
             _ if peers.iter().all(|peer| self.is_live(peer)) => "",
             true => "; start the nodes that are down, or give them up with `accordd hardened revoke-node`",
-            false => "; start the nodes that are down, or give them up with `accordd node remove` or `replace`",
+            false => "; start the nodes that are down, or if they are lost, use `accordd rebuild` or `node remove`",
         };
         format!("{start} the rows of {}{advice}", self.describe(table.id, peers))
     }
