@@ -1,18 +1,20 @@
 //! Decides when a DDL statement may be acknowledged.
 //!
 //! Every node that is up must have the schema. After a DROP or TRUNCATE, so must enough replicas of each shard of the
-//! table that no quorum can form without one of them, and their transactions on the table must have finished.
+//! table that no quorum can form without one of them, and their transactions on the table must have finished. The drop
+//! is then *enforced*. Later statements wait for that too, because their success also tells a client that the table is
+//! gone: it may have repeated the DROP with IF EXISTS, or created a table of the same name.
 
 use super::interface::{Effect, Outbox};
 use crate::{Cluster, Status};
 use cql_txn::Schema;
-use protocol::{Micros, NodeId, Replicas, Shard, quorum};
+use protocol::{Micros, NodeId, Replicas, Shard, TableId, quorum};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The client has been answered by then.
 const WAIT_MAX: Micros = Micros::from_secs(120);
 
-/// The most waiting statements and remembered drops. The oldest is dropped first.
+/// The most waiting statements, and the most pending drops.
 const KEPT_MAX: usize = 4096;
 
 struct Waiter {
@@ -21,21 +23,35 @@ struct Waiter {
     until: Micros,
 }
 
-#[derive(Default)]
+/// Drops that this node has not yet seen enforced.
+struct PendingDrop {
+    /// The versions above `after` and up to `version` have made them.
+    after: u64,
+    version: u64,
+    /// The replication groups of the tables, if this node knows them.
+    groups: Option<BTreeSet<u8>>,
+}
+
 pub(super) struct Agreement {
     waiters: VecDeque<Waiter>,
-    /// The versions above the first and up to the second have dropped tables of these groups; `None` is unknown groups.
-    drops: VecDeque<(u64, u64, Option<BTreeSet<u8>>)>,
+    /// In the order of their versions.
+    drops: VecDeque<PendingDrop>,
 }
 
 impl Agreement {
+    /// A node that starts does not know which drops of its stored `schema` are enforced.
+    pub(super) fn new(schema: &Schema) -> Self {
+        let dropped = schema.dropped_tables();
+        let mut drops = VecDeque::new();
+        if dropped.assigned.clone().any(|id| dropped.contains(TableId(id))) {
+            drops.push_back(PendingDrop { after: 0, version: schema.version, groups: None });
+        }
+        Self { waiters: VecDeque::new(), drops }
+    }
+
     pub(super) fn wait(&mut self, ticket: u64, version: u64, now: Micros) {
         self.waiters.drain(..self.waiters.len().saturating_sub(KEPT_MAX));
         self.waiters.push_back(Waiter { ticket, version, until: now + WAIT_MAX });
-    }
-
-    pub(super) fn is_waiting(&self) -> bool {
-        !self.waiters.is_empty()
     }
 
     pub(super) fn on_schema(&mut self, old: &Schema, new: &Schema) {
@@ -43,11 +59,18 @@ impl Agreement {
         let after = new.dropped_tables();
         let gone = old.tables().filter(|(_, table)| after.contains(table.id));
         let groups: BTreeSet<u8> = gone.map(|(keyspace, _)| keyspace.replication.group()).collect();
-        let has_unseen = (before.assigned.end..after.assigned.end).any(|id| after.contains(protocol::TableId(id)));
-        if has_unseen || !groups.is_empty() {
-            self.drops.drain(..self.drops.len().saturating_sub(KEPT_MAX));
-            self.drops.push_back((old.version, new.version, (!has_unseen).then_some(groups)));
+        let has_unseen = (before.assigned.end..after.assigned.end).any(|id| after.contains(TableId(id)));
+        if !has_unseen && groups.is_empty() {
+            return;
         }
+        let is_full = self.drops.len() >= KEPT_MAX;
+        if let Some(last) = self.drops.back_mut().filter(|_| is_full) {
+            last.version = new.version;
+            last.groups = None;
+            return;
+        }
+        let groups = (!has_unseen).then_some(groups);
+        self.drops.push_back(PendingDrop { after: old.version, version: new.version, groups });
     }
 
     /// `up` has the statuses of the nodes that are up. `published` is the version that this node's clients use.
@@ -59,23 +82,18 @@ impl Agreement {
         awaits_drops: bool,
         out: &mut Outbox,
     ) {
-        let is_agreed = |version: u64| {
-            let has_drained =
-                |node: &NodeId| up.get(node).is_some_and(|status| status.stores.schema_drained >= version);
-            let is_barred = |set: &Replicas| {
-                set.voters().iter().filter(|node| !has_drained(node)).count() < quorum::slow_quorum(set.nodes.len())
-            };
-            let drop = self.drops.iter().rfind(|(old, new, _)| *old < version && version <= *new);
-            let is_concerned = |shard: &&Shard| {
-                drop.is_some_and(|(.., groups)| {
-                    groups.as_ref().is_none_or(|groups| groups.contains(&shard.range.group))
-                })
-            };
-            let mut placements =
-                cluster.topology.shards().iter().filter(is_concerned).flat_map(|shard| &shard.placements);
-            let is_known = up.values().all(|status| status.schema >= version && status.epoch >= cluster.epoch());
+        let is_known = |version: u64| {
             published >= version
-                && (!awaits_drops || is_known && placements.all(|placement| is_barred(&placement.current)))
+                && up.values().all(|status| status.schema >= version && status.epoch >= cluster.epoch())
+        };
+        // This also runs while no statement waits, so that a later outage does not delay statements for an old drop.
+        while self.drops.front().is_some_and(|drop| is_known(drop.version) && drop.is_enforced(cluster, up)) {
+            self.drops.pop_front();
+        }
+        let enforced_through = self.drops.front().map_or(u64::MAX, |drop| drop.after);
+        let is_agreed = |version: u64| match awaits_drops {
+            true => is_known(version) && version <= enforced_through,
+            false => published >= version,
         };
         self.waiters.retain(|waiter| {
             if is_agreed(waiter.version) {
@@ -84,5 +102,19 @@ impl Agreement {
             }
             now < waiter.until
         });
+    }
+}
+
+impl PendingDrop {
+    fn is_enforced(&self, cluster: &Cluster, up: &BTreeMap<NodeId, Status>) -> bool {
+        let has_drained =
+            |node: &NodeId| up.get(node).is_some_and(|status| status.stores.schema_drained >= self.version);
+        let is_barred = |set: &Replicas| {
+            set.voters().iter().filter(|node| !has_drained(node)).count() < quorum::slow_quorum(set.nodes.len())
+        };
+        let is_concerned =
+            |shard: &&Shard| self.groups.as_ref().is_none_or(|groups| groups.contains(&shard.range.group));
+        let shards = cluster.topology.shards().iter().filter(is_concerned);
+        shards.flat_map(|shard| &shard.placements).all(|placement| is_barred(&placement.current))
     }
 }

@@ -91,6 +91,7 @@ impl<H: Hooks> Agent<H> {
             copies: [copy(cluster.metadata.encode(), cluster.epoch().0), copy(schema.encode(), schema.version)],
             erasure: Erasure::new(cluster.epoch() == Epoch(1)),
             published: schema.version,
+            agreement: Agreement::new(&schema),
             peers: Peers::new(config.heartbeat),
             config,
             hooks,
@@ -105,7 +106,6 @@ impl<H: Hooks> Agent<H> {
             stream,
             proposer: Proposer::default(),
             comparison: Comparison::default(),
-            agreement: Agreement::default(),
             out,
         }
     }
@@ -189,10 +189,8 @@ impl<H: Hooks> Agent<H> {
         let up = self.statuses(now);
         self.watch(now, &up);
         self.propose(now, clock, &up);
-        if self.agreement.is_waiting() {
-            let awaits_drops = !self.hooks.mutant(Mutant::DropNotAwaited);
-            self.agreement.answer(now.mono, (&self.cluster, self.published), &up, awaits_drops, &mut self.out);
-        }
+        let awaits_drops = !self.hooks.mutant(Mutant::DropNotAwaited);
+        self.agreement.answer(now.mono, (&self.cluster, self.published), &up, awaits_drops, &mut self.out);
         let status = self.status(now);
         let status = if self.local.allows_learners { status } else { status.at_version_2() };
         let last = self.announced;

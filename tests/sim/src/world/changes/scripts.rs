@@ -1,5 +1,6 @@
 //! Scripted faults during changes of the cluster. Each script passes, and fails with the bugs that it is about.
 
+mod drops;
 mod fencing;
 
 use super::super::World;
