@@ -163,12 +163,13 @@ pub(crate) fn read(body: &Blob, rows: &mut dyn PartitionReader, at: Timestamp) -
     if out[0] == FREE && live >= BUCKET_MAX { vec![FULL] } else { out }
 }
 
-/// Executes the plan with `run` unless the id is already taken. `data` includes the request-id partition.
+/// Executes the plan with `run` unless the id is already taken. `data` includes the request-id partition. If `run`
+/// fails, the id stays free.
 pub(crate) fn execute(
     (once, plan): (Once, &[u8]),
     at: Timestamp,
     data: &[(Key, Bytes)],
-    run: impl FnOnce(&[u8], &[(Key, Bytes)]) -> Execution,
+    run: impl FnOnce(&[u8], &[(Key, Bytes)]) -> Result<Execution, Error>,
 ) -> Result<Execution, Error> {
     let refused = |why: &str| Err(Error::invalid(At::NOWHERE, why));
     let Some(place) = data.iter().position(|(key, _)| key.table == REQUESTS_TABLE) else {
@@ -190,7 +191,7 @@ pub(crate) fn execute(
     }
     let mut others = data.to_vec();
     let (key, _) = others.remove(place);
-    let mut execution = run(plan, &others);
+    let mut execution = run(plan, &others)?;
     if execution.result.bytes.len() > RESULT_MAX {
         return refused("with a request id, a transaction may return 64 KiB: select less, or send none");
     }

@@ -11,6 +11,7 @@ mod logic;
 #[cfg(feature = "mutants")]
 mod mutants;
 mod returned;
+mod size;
 mod slots;
 mod times;
 mod writes;
@@ -28,6 +29,7 @@ use crate::schema::{SCHEMA_TABLE, Schema};
 use protocol::{
     Blob, Bytes, Execution, Key, KeyReader, PartitionReader, SOLE_ENTRY, Semantics, Timestamp, TxnId, UnknownFormat,
 };
+use size::Failure;
 
 /// Interprets transaction bodies as CQL plans or DDL.
 ///
@@ -82,16 +84,18 @@ impl Semantics for CqlSemantics {
             return roles::command::execute(body, data).unwrap_or_else(|error| reject(&error));
         }
         let run = |plan: &[u8], data: &[(Key, Bytes)]| {
-            let execution = match Plan::decode(plan, body.version) {
-                Some(plan) => execute::run(&plan, at, data),
-                None => Err(unreadable(body)),
-            };
-            execution.unwrap_or_else(|error| reject(&error))
+            let Some(plan) = Plan::decode(plan, body.version) else { return Ok(reject(&unreadable(body))) };
+            match execute::run(&plan, at, data) {
+                Ok(execution) => Ok(execution),
+                Err(Failure::Rejected(error)) => Ok(reject(&error)),
+                Err(too_large @ Failure::TooLarge) => Err(too_large.into()),
+            }
         };
-        if let Some(once) = once::open(body) {
-            return once::execute(once, at, data, run).unwrap_or_else(|error| reject(&error));
-        }
-        plan_bytes(body).map_or_else(|| reject(&unreadable(body)), |plan| run(plan, data))
+        let execution = match once::open(body) {
+            Some(once) => once::execute(once, at, data, run),
+            None => plan_bytes(body).ok_or_else(|| unreadable(body)).and_then(|plan| run(plan, data)),
+        };
+        execution.unwrap_or_else(|error| reject(&error))
     }
 
     fn refuse(&self, why: &str) -> Execution {

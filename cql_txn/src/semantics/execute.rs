@@ -2,6 +2,7 @@
 //! the writes.
 
 use super::logic::Decided;
+use super::size::Failure;
 use super::slots::Slots;
 use super::{returned, writes};
 use crate::ast::Comparison;
@@ -12,7 +13,7 @@ use protocol::{Bytes, Execution, Key, Timestamp};
 use std::borrow::Cow;
 
 /// Executes `plan`. On an error the transaction is rejected and writes nothing.
-pub(super) fn run(plan: &Plan<'_>, at: Timestamp, data: &[(Key, Bytes)]) -> Result<Execution, Error> {
+pub(super) fn run(plan: &Plan<'_>, at: Timestamp, data: &[(Key, Bytes)]) -> Result<Execution, Failure> {
     let slots = Slots::open(plan, data, at)?;
     let is_applied = all_hold(plan, &slots)?;
     let decided = plan.steps.logic.as_ref().map(|logic| Decided::of(plan, logic, &slots, is_applied)).transpose()?;
@@ -22,7 +23,7 @@ pub(super) fn run(plan: &Plan<'_>, at: Timestamp, data: &[(Key, Bytes)]) -> Resu
     let (writes, warnings) = if is_applied { writes::build(plan, &slots, at)? } else { Default::default() };
     let writes = writes.into_iter().map(|(key, write)| (data[key].0.clone(), write.into())).collect();
     let computed = decided.as_ref().and_then(|decided| decided.result(&warnings));
-    let result = computed.map_or_else(|| returned::result(plan, &slots, is_applied, &warnings), Ok)?;
+    let result = computed.unwrap_or_else(|| returned::result(plan, &slots, is_applied, &warnings))?;
     Ok(Execution { writes, result })
 }
 

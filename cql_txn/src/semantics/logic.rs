@@ -1,6 +1,7 @@
 //! Evaluates the branches and expressions of a transaction, which leaves a plan with plain writes.
 
 use super::returned;
+use super::size::{self, Failure};
 use super::slots::Slots;
 use crate::error::{At, Error};
 use crate::expr::{Datum, Evaluator};
@@ -98,11 +99,11 @@ impl<'p> Decided<'p> {
     }
 
     /// The result, if the transaction selects computed values.
-    pub(super) fn result(&self, warnings: &[String]) -> Option<Blob> {
+    pub(super) fn result(&self, warnings: &[String]) -> Option<Result<Blob, Failure>> {
         let returned = Some(&self.logic.returned).filter(|returned| !returned.is_empty())?;
         let mut out = result::begin(warnings);
         result::put_rows_head(&mut out, returned.len(), 1);
-        returned.iter().for_each(|index| result::put_value(&mut out, self.value(*index)));
-        Some(result::blob(out))
+        let put = returned.iter().try_for_each(|index| size::put_value(&mut out, self.value(*index)));
+        Some(put.map(|()| result::blob(out)))
     }
 }

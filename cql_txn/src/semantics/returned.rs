@@ -2,6 +2,7 @@
 
 mod page;
 
+use super::size::{self, Failure};
 use super::slots::{Found, Slots, part_of};
 use crate::ast::Function;
 use crate::error::{At, Error};
@@ -11,11 +12,15 @@ use crate::value::{Type, add, average, zero};
 use page::Fit;
 use protocol::Blob;
 use std::borrow::Cow;
-use std::cmp::Ordering;
 use std::ops::Range;
 
-/// Encodes the result. Fails if a sum or average cannot be represented.
-pub(super) fn result(plan: &Plan<'_>, slots: &Slots<'_>, is_applied: bool, warnings: &[String]) -> Result<Blob, Error> {
+/// Encodes the result. Fails if it is too large, or if a sum or average cannot be represented.
+pub(super) fn result(
+    plan: &Plan<'_>,
+    slots: &Slots<'_>,
+    is_applied: bool,
+    warnings: &[String],
+) -> Result<Blob, Failure> {
     let mut out = result::begin(warnings);
     match &plan.steps.returning {
         Returning::Nothing => result::put_void(&mut out),
@@ -28,14 +33,16 @@ pub(super) fn result(plan: &Plan<'_>, slots: &Slots<'_>, is_applied: bool, warni
         }
         Returning::References(references) => {
             result::put_rows_head(&mut out, references.len(), 1);
-            references.iter().for_each(|at| result::put_value(&mut out, slots.value(at).as_deref()));
+            for at in references {
+                size::put_value(&mut out, slots.value(at).as_deref())?;
+            }
         }
         Returning::Applied { read, columns } => {
             let row = read.and_then(|read| slots.rows(read).next().map(|row| (read, row)));
-            put_applied(slots, is_applied, row.into_iter(), columns, &mut out);
+            put_applied(slots, is_applied, row.into_iter(), columns, &mut out)?;
         }
         Returning::Conditional { read, columns } => {
-            put_applied(slots, is_applied, slots.rows(*read).map(|row| (*read, row)), columns, &mut out);
+            put_applied(slots, is_applied, slots.rows(*read).map(|row| (*read, row)), columns, &mut out)?;
         }
     }
     Ok(result::blob(out))
@@ -67,18 +74,18 @@ impl<'p> Selected<'_, 'p> {
     }
 
     /// Appends the row set, or returns the result that replaces it because it is not the whole answer.
-    fn put(&self, plan: &Plan<'_>, page: Option<PageLimit>, out: &mut Vec<u8>) -> Result<Option<Partial>, Error> {
+    fn put(&self, plan: &Plan<'_>, page: Option<PageLimit>, out: &mut Vec<u8>) -> Result<Option<Partial>, Failure> {
         if let Some(page) = page {
             let fit = match (page.may_complete, self.is_aggregate()) {
                 (false, _) => Fit::Exceeded,
-                (true, false) => self.put_if_whole(page, out),
+                (true, false) => self.put_if_whole(page, out)?,
                 (true, true) if self.reads.clone().any(|read| self.is_open(read)) => Fit::Unknown,
                 (true, true) => return self.put(plan, None, out),
             };
             return Ok(match fit {
                 Fit::Whole => None,
-                Fit::Unknown => Some(self.retry(plan).unwrap_or_else(|| self.partial(page))),
-                Fit::Exceeded => Some(self.partial(page)),
+                Fit::Unknown => Some(self.retry(plan).map_or_else(|| self.partial(page), Ok)?),
+                Fit::Exceeded => Some(self.partial(page)?),
             });
         }
         if self.is_aggregate() {
@@ -86,7 +93,7 @@ impl<'p> Selected<'_, 'p> {
             let table = self.reads.clone().next().map(|read| self.slots.table_of(read)).or(plan.tables.first());
             put_aggregates(plan, self.slots, table, self.rows().collect(), self.items, out)?;
         } else {
-            put_rows(self.slots, self.rows().take(self.limit).collect(), self.items, out);
+            put_rows(self.slots, self.rows().take(self.limit).collect(), self.items, out)?;
         }
         Ok(None)
     }
@@ -99,17 +106,20 @@ fn put_applied<'p>(
     rows: impl ExactSizeIterator<Item = (usize, Found<'p>)>,
     columns: &Columns<'_>,
     out: &mut Vec<u8>,
-) {
+) -> Result<(), Failure> {
     let applied = [u8::from(is_applied)];
     if is_applied || rows.len() == 0 {
         result::put_rows_head(out, 1, 1);
-        return result::put_value(out, Some(&applied));
+        return size::put_value(out, Some(&applied));
     }
     result::put_rows_head(out, 1 + columns.len(), rows.len());
     for (read, row) in rows {
         result::put_value(out, Some(&applied));
-        columns.iter().for_each(|column| result::put_value(out, slots.value_in(read, column, row).as_deref()));
+        for column in columns.iter() {
+            size::put_value(out, slots.value_in(read, column, row).as_deref())?;
+        }
     }
+    Ok(())
 }
 
 fn passes(slots: &Slots<'_>, read: usize, row: Found<'_>, filter: &Filter<'_>) -> bool {
@@ -118,11 +128,14 @@ fn passes(slots: &Slots<'_>, read: usize, row: Found<'_>, filter: &Filter<'_>) -
 
 type Rows<'p> = Vec<(usize, Found<'p>)>;
 
-fn put_rows(slots: &Slots<'_>, rows: Rows<'_>, items: &[Item<'_>], out: &mut Vec<u8>) {
+fn put_rows(slots: &Slots<'_>, rows: Rows<'_>, items: &[Item<'_>], out: &mut Vec<u8>) -> Result<(), Failure> {
     result::put_rows_head(out, items.len(), rows.len());
     for (read, row) in rows {
-        items.iter().for_each(|item| result::put_value(out, value(slots, read, row, item).as_deref()));
+        for item in items {
+            size::put_value(out, value(slots, read, row, item).as_deref())?;
+        }
     }
+    Ok(())
 }
 
 pub(super) fn value<'p>(slots: &Slots<'p>, read: usize, row: Found<'p>, item: &Item<'_>) -> Option<Cow<'p, [u8]>> {
@@ -153,7 +166,7 @@ fn put_aggregates(
     rows: Rows<'_>,
     items: &[Item<'_>],
     out: &mut Vec<u8>,
-) -> Result<(), Error> {
+) -> Result<(), Failure> {
     result::put_rows_head(out, items.len(), 1);
     for item in items {
         let values = rows.iter().filter_map(|(read, row)| value(slots, *read, *row, item));
@@ -163,18 +176,17 @@ fn put_aggregates(
             let name = column.map_or_else(Name::default, |column| column.name.clone());
             Error::invalid(At::NOWHERE, format!("the numbers of {name} cannot be added up: {why}"))
         };
-        let better = |wanted: Ordering| {
-            move |best: Cow<'_, [u8]>, next: Cow<'_, [u8]>| {
-                if ty.compare(&next, &best) == wanted { next.into_owned().into() } else { best.into_owned().into() }
-            }
-        };
         let shown: Option<Cow<'_, [u8]>> = match item.function {
             Some(Function::Count) => {
                 let count = if item.column.is_some() { values.count() } else { rows.len() };
                 Some(Cow::Owned((count as i64).to_be_bytes().to_vec()))
             }
-            Some(Function::Min) => values.reduce(better(Ordering::Less)),
-            Some(Function::Max) => values.reduce(better(Ordering::Greater)),
+            Some(Function::Min) => {
+                values.reduce(|best, next| if ty.compare(&next, &best).is_lt() { next } else { best })
+            }
+            Some(Function::Max) => {
+                values.reduce(|best, next| if ty.compare(&next, &best).is_gt() { next } else { best })
+            }
             Some(Function::Sum) => {
                 let sum = sum(ty, values).map_err(sum_error)?;
                 // Version 2 adds zero, as Cassandra does, which turns 1E+2 into 100 and -0.0 into 0.0.
@@ -186,7 +198,7 @@ fn put_aggregates(
                 rows.first().and_then(|(read, row)| value(slots, *read, *row, item))
             }
         };
-        result::put_value(out, shown.as_deref());
+        size::put_value(out, shown.as_deref())?;
     }
     Ok(())
 }

@@ -5,26 +5,30 @@
 //! nodes of different releases execute the same plan. A version 2 plan resolves competing writes in [`reconcile`].
 
 mod candidate;
+mod draft;
 mod elements;
 mod reconcile;
 mod stored;
 mod tombstones;
 
+use super::size::{self, Failure};
 use super::slots::Slots;
 use crate::error::{At, Error};
 use crate::plan::{Assigned, ColumnRef, Op, Part, Plan, PlanColumn, PlanTable, PlanWrite, Value, WriteKind};
 use crate::row::{CellWrite, RowWrite, Write};
 use crate::value::{Type, add};
-use protocol::{Bytes, Timestamp};
-use smallvec::SmallVec;
+use draft::Draft;
+use protocol::Timestamp;
+use smallvec::{SmallVec, smallvec};
 use std::borrow::Cow;
 use std::cmp::Reverse;
 
 /// The encoded writes, sorted by key index, and the warnings for the client.
 pub(super) type Built = (SmallVec<[(usize, Vec<u8>); 2]>, Vec<String>);
 
-pub(super) fn build(plan: &Plan<'_>, slots: &Slots<'_>, at: Timestamp) -> Result<Built, Error> {
-    let mut building = Building { plan, slots, at, writes: SmallVec::new(), warnings: Vec::new() };
+pub(super) fn build(plan: &Plan<'_>, slots: &Slots<'_>, at: Timestamp) -> Result<Built, Failure> {
+    let drafts = smallvec![None; plan.steps.keys.len()];
+    let mut building = Building { plan, slots, at, drafts, bytes: 0, warnings: Vec::new() };
     match &plan.steps.header {
         None => {
             plan.steps.writes.iter().for_each(|write| building.deletion(write));
@@ -32,22 +36,24 @@ pub(super) fn build(plan: &Plan<'_>, slots: &Slots<'_>, at: Timestamp) -> Result
         }
         Some(header) => building.reconcile(header)?,
     }
-    let Building { mut writes, warnings, .. } = building;
-    writes.sort_by_key(|(key, _)| *key);
-    Ok((writes.into_iter().map(|(key, write)| (key, encode_sorted(write, plan.steps.version()))).collect(), warnings))
+    let Building { drafts, warnings, .. } = building;
+    let encode = |(key, draft): (usize, Option<Draft>)| Some((key, draft?.encode(plan.steps.version())));
+    Ok((drafts.into_iter().enumerate().filter_map(encode).collect(), warnings))
 }
 
-fn encode_sorted(mut write: Write, format: u8) -> Vec<u8> {
-    write.rows.iter_mut().for_each(|row| row.cells.sort_by_key(|cell| cell.column));
-    write.encode(format)
+/// A lower bound of a cell's size in an encoded write.
+fn size_of_cell(cell: &CellWrite) -> usize {
+    size_of_val(&cell.column) + cell.path.as_ref().map_or(0, Vec::len) + cell.value.as_ref().map_or(0, Vec::len)
 }
 
 struct Building<'p> {
     plan: &'p Plan<'p>,
     slots: &'p Slots<'p>,
     at: Timestamp,
-    /// The write for each key index, in order of first use.
-    writes: SmallVec<[(usize, Write); 2]>,
+    /// The write for each key index.
+    drafts: SmallVec<[Option<Draft>; 2]>,
+    /// The size of their cells.
+    bytes: usize,
     warnings: Vec<String>,
 }
 
@@ -68,7 +74,7 @@ impl<'p> Building<'p> {
         }
     }
 
-    fn assignments(&mut self, write: &PlanWrite<'p>) -> Result<(), Error> {
+    fn assignments(&mut self, write: &PlanWrite<'p>) -> Result<(), Failure> {
         let expiry = write.ttl.map(|ttl| self.slots.now + u64::from(ttl));
         if write.kind == WriteKind::Insert {
             let row = self.row(write.key, &write.clustering);
@@ -85,11 +91,16 @@ impl<'p> Building<'p> {
             let value = value.filter(|value| !column.ty.is_multi_cell_collection() || **value != *EMPTY);
             let (expiry, value) = (expiry.filter(|_| value.is_some()), value.map(Cow::into_owned));
             let cell = CellWrite { column: column.id, path: None, value, shown: write.shown, expiry };
+            self.bytes += size_of_cell(&cell);
             let cells = &mut self.row(write.key, clustering).cells;
             match cells.iter_mut().find(|known| known.column == column.id) {
-                Some(known) => *known = cell,
+                Some(known) => {
+                    let replaced = std::mem::replace(known, cell);
+                    self.bytes -= size_of_cell(&replaced);
+                }
                 None => cells.push(cell),
             }
+            size::check(self.bytes)?;
         }
         Ok(())
     }
@@ -119,34 +130,22 @@ impl<'p> Building<'p> {
     }
 
     fn partition(&mut self, key: usize) -> &mut Write {
-        let at = self.writes.iter().position(|(known, _)| *known == key).unwrap_or_else(|| {
-            self.writes.push((key, Write::default()));
-            self.writes.len() - 1
-        });
-        &mut self.writes[at].1
+        &mut self.drafts[key].get_or_insert_default().write
     }
 
     fn row(&mut self, key: usize, clustering: &[u8]) -> &mut RowWrite {
-        let rows = &mut self.partition(key).rows;
-        let at = rows.binary_search_by(|row| (*row.clustering).cmp(clustering)).unwrap_or_else(|at| {
-            rows.insert(at, RowWrite { clustering: Bytes::copy_of(clustering), ..RowWrite::default() });
-            at
-        });
-        &mut rows[at]
+        self.drafts[key].get_or_insert_default().row(clustering)
     }
 
     /// The collection to change: the plan's own earlier write, else null if the plan deletes the row, else the stored
     /// value.
     fn old_part(&self, key: usize, clustering: &[u8], column: &PlanColumn<'p>, at: &ColumnRef<'p>) -> NewValue<'p> {
-        let written = self.writes.iter().find(|(known, _)| *known == key).map(|(_, write)| write);
-        let row = written.and_then(|write| {
-            let at = write.rows.binary_search_by(|row| (*row.clustering).cmp(clustering)).ok()?;
-            write.rows.get(at)
-        });
+        let draft = self.drafts[key].as_ref();
+        let row = draft.and_then(|draft| draft.get(clustering));
         if let Some(cell) = row.and_then(|row| row.cells.iter().find(|cell| cell.column == column.id)) {
             return cell.value.clone().map(Cow::Owned);
         }
-        let is_deleted = written.is_some_and(|write| write.delete) || row.is_some_and(|row| row.delete);
+        let is_deleted = draft.is_some_and(|draft| draft.write.delete) || row.is_some_and(|row| row.delete);
         if is_deleted { None } else { self.slots.value(at) }
     }
 

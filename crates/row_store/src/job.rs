@@ -5,7 +5,7 @@ use crate::cached_partition::{CachedPartition, Fill};
 use crate::layers::Layers;
 use crate::reader::DiskReader;
 use crate::{Buffer, Error, RowsConfig, Snapshot, fetch, list};
-use protocol::message::ReplyVerb;
+use protocol::message::{ReadOk, ReplyVerb};
 use protocol::{Bytes, Key, RowAnswer, RowQuery, invariant};
 use std::sync::Arc;
 
@@ -33,6 +33,8 @@ pub struct Job {
 pub(crate) struct Captured {
     /// For a read: the data of each key, which is empty where the cache missed.
     pub(crate) data: Vec<(Key, Bytes)>,
+    /// The size of `data`. No further partition is read once it exceeds [`ReadOk::BYTES_MAX`].
+    pub(crate) bytes: usize,
     pub(crate) misses: Vec<Miss>,
     /// Bytes of cache memory that the fills of one partition may take.
     pub(crate) fill_budget: usize,
@@ -75,14 +77,20 @@ impl Job {
         match query {
             RowQuery::Read { id, body, at, .. } => {
                 let mut data = captured.data;
+                let mut bytes = captured.bytes;
                 let read = config.semantics.reader(&body, at);
                 for Miss { index, cached, deltas, next_change } in captured.misses {
                     let (key, found) = &mut data[index];
                     invariant!(found.is_empty(), "the disk serves only the keys that the cache has not");
+                    if bytes > ReadOk::BYTES_MAX {
+                        fills.push((key.clone(), next_change, Vec::new()));
+                        continue;
+                    }
                     let buffered = sealed.iter().filter_map(|sealed| sealed.get(key)).chain(&deltas);
                     let layers = Layers::new(&*config.format, &*snapshot, key, buffered);
                     let mut reader = DiskReader::new(&cached, layers, captured.fill_budget)?;
                     *found = read(key, &mut reader).into();
+                    bytes += found.len();
                     fills.push((key.clone(), next_change, reader.finish()?));
                 }
                 Ok(RowAnswer::Data { id, data })

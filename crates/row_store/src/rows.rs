@@ -6,7 +6,7 @@ use crate::job::{Captured, Miss};
 use crate::layers::Layers;
 use crate::reader::CacheReader;
 use crate::{Buffer, Error, Job, JobResult, Snapshot, fetch, list, version1};
-use protocol::message::{EntriesFetched, FetchEntries};
+use protocol::message::{EntriesFetched, FetchEntries, ReadOk};
 use protocol::{
     Blob, Bytes, Entry, EntryList, Hlc, Key, MemoryPartition, RowAnswer, RowFormat, RowQuery, Semantics, Span,
     Timestamp, Token, UnknownFormat, invariant,
@@ -203,6 +203,11 @@ impl Rows {
         let empty = CachedPartition::default();
         let read = self.config.semantics.reader(body, at);
         for (index, key) in keys.enumerate() {
+            // The coordinator refuses the transaction whatever the other partitions hold.
+            if captured.bytes > ReadOk::BYTES_MAX {
+                captured.data.push((key, Bytes::default()));
+                continue;
+            }
             let mut reader =
                 CacheReader { cached: self.cache.read(&key, self.horizon).unwrap_or(&empty), has_missed: false };
             let data = read(&key, &mut reader);
@@ -217,6 +222,7 @@ impl Rows {
                 captured.data.push((key, Bytes::default()));
             } else {
                 self.hits += 1;
+                captured.bytes += data.len();
                 captured.data.push((key, data.into()));
             }
         }

@@ -5,6 +5,7 @@ use crate::encoding::put_bytes;
 use crate::plan::{PageLimit, Plan};
 use crate::result::{self, Partial, Portion, response_size};
 use crate::scan::WHOLE_READ_BYTES;
+use crate::semantics::size::{Failure, put_value};
 
 /// A transaction that has read this many bytes is not repeated with a larger budget.
 const RETRY_BELOW_BYTES: usize = 8 << 20;
@@ -26,10 +27,10 @@ impl Selected<'_, '_> {
     }
 
     /// Appends the rows as an ordinary row set. The output is usable only for [`Fit::Whole`].
-    pub(super) fn put_if_whole(&self, page: PageLimit, out: &mut Vec<u8>) -> Fit {
+    pub(super) fn put_if_whole(&self, page: PageLimit, out: &mut Vec<u8>) -> Result<Fit, Failure> {
         let rows: Vec<_> = self.rows().take(self.limit.min((page.rows as usize).saturating_add(1))).collect();
         if rows.len() > page.rows as usize {
-            return Fit::Exceeded;
+            return Ok(Fit::Exceeded);
         }
         let last = rows.last().filter(|_| rows.len() == self.limit);
         let is_open = (self.reads.start..last.map_or(self.reads.end, |(read, _)| *read)).any(|read| self.is_open(read));
@@ -39,15 +40,17 @@ impl Selected<'_, '_> {
             for item in self.items {
                 let value = value(self.slots, *read, *row, item);
                 size += response_size(value.as_deref());
-                result::put_value(out, value.as_deref());
-            }
-            if size > page.bytes as usize && rows.len() > 1 {
-                // Under a LIMIT, the missing rows of one partition may displace larger rows of a later one.
-                let may_shrink = is_open && self.limit < usize::MAX && self.reads.len() > 1;
-                return if may_shrink { Fit::Unknown } else { Fit::Exceeded };
+                if size > page.bytes as usize && rows.len() > 1 {
+                    // Under a LIMIT, the missing rows of one partition may displace larger rows of a later one.
+                    let may_shrink = is_open && self.limit < usize::MAX && self.reads.len() > 1;
+                    return Ok(if may_shrink { Fit::Unknown } else { Fit::Exceeded });
+                }
+                if !is_open {
+                    put_value(out, value.as_deref())?;
+                }
             }
         }
-        if is_open { Fit::Unknown } else { Fit::Whole }
+        Ok(if is_open { Fit::Unknown } else { Fit::Whole })
     }
 
     /// Asks for another attempt, in which the reads that were cut share the bytes that this one left unused. `None` if
@@ -61,7 +64,7 @@ impl Selected<'_, '_> {
     }
 
     /// The rows up to the end of the page or of the first read that was cut.
-    pub(super) fn partial(&self, page: PageLimit) -> Partial {
+    pub(super) fn partial(&self, page: PageLimit) -> Result<Partial, Failure> {
         let is_aggregate = self.is_aggregate();
         let rows_max = if is_aggregate { usize::MAX } else { self.limit.min(page.rows as usize) };
         let (mut portions, mut count, mut size) = (Vec::new(), 0, 0);
@@ -72,12 +75,16 @@ impl Selected<'_, '_> {
                 let clustering = if is_aggregate { &[][..] } else { row.clustering() };
                 put_bytes(&mut rows, clustering);
                 size += rows.len() - start;
+                let exceeds_page = |size: usize| count == rows_max || count > 0 && size > page.bytes as usize;
                 for item in self.items {
                     let value = value(self.slots, read, row, item);
                     size += response_size(value.as_deref());
-                    result::put_value(&mut rows, value.as_deref());
+                    if exceeds_page(size) {
+                        break;
+                    }
+                    put_value(&mut rows, value.as_deref())?;
                 }
-                is_full = count == rows_max || count > 0 && size > page.bytes as usize;
+                is_full = exceeds_page(size);
                 if is_full {
                     rows.truncate(start);
                     break;
@@ -96,6 +103,6 @@ impl Selected<'_, '_> {
                 break;
             }
         }
-        Partial { retry_budget: None, portions }
+        Ok(Partial { retry_budget: None, portions })
     }
 }

@@ -12,6 +12,7 @@ use super::{Building, invalid};
 use crate::error::Error;
 use crate::plan::{Assigned, ColumnRef, Header, Op, Part, PlanColumn, PlanWrite, WriteKind};
 use crate::row::CellWrite;
+use crate::semantics::size::{self, Failure};
 use crate::value::{Type, integer};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -37,7 +38,7 @@ struct Target<'p> {
 
 impl<'p> Building<'p> {
     /// Adds the tombstones, and the liveness markers and cells that win.
-    pub(super) fn reconcile(&mut self, header: &Header) -> Result<(), Error> {
+    pub(super) fn reconcile(&mut self, header: &Header) -> Result<(), Failure> {
         let stored = Stored::of(self.plan, self.slots);
         let deletions = self.tombstones(header, &stored)?;
         let mut inserts: BTreeMap<RowId<'p>, Option<Candidate>> = BTreeMap::new();
@@ -65,6 +66,9 @@ impl<'p> Building<'p> {
             let target = Target { row, index, column, operations, deleted: deletions.covering(row, column.is_static) };
             if column.ty.is_open() {
                 let table = &self.plan.tables[self.plan.steps.keys[row.0].table];
+                // Every operand is copied before the elements that win are known.
+                let operands = target.operations.iter().filter_map(|operation| self.operand(operation.assigned));
+                size::check(operands.map(|operand| operand.len()).sum())?;
                 let cells = self.collection(&target, &stored);
                 self.add(row, cells.map_err(|why| invalid(format!("{}.{}: {why}", table.name, column.name)))?);
             } else {
@@ -72,14 +76,15 @@ impl<'p> Building<'p> {
                     if column.ty == Type::Counter { self.counter(&target)? } else { self.cell(&target, &stored)? };
                 self.add(row, cell);
             }
+            size::check(self.bytes)?;
         }
         Ok(())
     }
 
     fn add(&mut self, (key, clustering): RowId<'_>, cells: impl IntoIterator<Item = CellWrite>) {
-        let mut cells = cells.into_iter().peekable();
-        if cells.peek().is_some() {
-            self.row(key, clustering).cells.extend(cells);
+        for cell in cells {
+            self.bytes += super::size_of_cell(&cell);
+            self.row(key, clustering).cells.push(cell);
         }
     }
 

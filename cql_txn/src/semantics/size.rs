@@ -1,0 +1,54 @@
+//! Stops an execution whose result or writes grow far beyond what an outcome may hold.
+//!
+//! A plan can name one stored value thousands of times, so its outcome can be gigabytes although the plan and its data
+//! are small. The coordinator refuses every outcome above [`Outcome::BYTES_MAX`], but only once it is built.
+
+use crate::error::{At, Error};
+use crate::result;
+use protocol::Outcome;
+
+/// The most bytes of result, or of writes, that an execution builds. An outcome that is only a little too large is
+/// still built, so that the coordinator can report its size.
+const BUILT_MAX: usize = 2 * Outcome::BYTES_MAX;
+
+/// Why an execution has no writes.
+#[derive(Debug)]
+pub(super) enum Failure {
+    /// An error that a request id retains as the result of its transaction.
+    Rejected(Error),
+    /// Like the coordinator's refusal of a large outcome, this leaves a request id unused.
+    TooLarge,
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        Self::Rejected(error)
+    }
+}
+
+impl From<Failure> for Error {
+    fn from(failure: Failure) -> Self {
+        let (built, most) = (BUILT_MAX, Outcome::BYTES_MAX);
+        match failure {
+            Failure::Rejected(error) => error,
+            Failure::TooLarge => Self::invalid(
+                At::NOWHERE,
+                format!(
+                    "its result and writes come to over {built} bytes, more than the {most} one transaction may have; \
+                     read or write less"
+                ),
+            ),
+        }
+    }
+}
+
+pub(super) fn check(bytes: usize) -> Result<(), Failure> {
+    if bytes > BUILT_MAX { Err(Failure::TooLarge) } else { Ok(()) }
+}
+
+/// Appends a value to a result, unless that would make it too large.
+pub(super) fn put_value(out: &mut Vec<u8>, value: Option<&[u8]>) -> Result<(), Failure> {
+    check(out.len() + value.map_or(0, <[u8]>::len))?;
+    result::put_value(out, value);
+    Ok(())
+}
