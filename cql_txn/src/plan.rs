@@ -372,6 +372,14 @@ impl Slice<'_> {
         }
     }
 
+    /// A lower bound of the encoded size.
+    pub(crate) fn size(&self) -> usize {
+        match self {
+            Self::Prefix(start) | Self::Between(start, None) => 2 + start.len(),
+            Self::Between(start, Some(end)) => 3 + start.len() + end.len(),
+        }
+    }
+
     /// The exclusive end; `None` is unbounded.
     pub(crate) fn end(&self) -> Option<Cow<'_, [u8]>> {
         match self {

@@ -20,7 +20,7 @@ use crate::plan::PageLimit;
 use crate::projection::{Projection, size_of};
 use crate::result::{Outcome, Partial, Portion, response_size};
 use crate::schema::Schema;
-use crate::template::{PageRead, Value};
+use crate::template::{PLAN_BYTES_MAX, PageRead, Value};
 use combine::Combined;
 use pace::{LISTED_MAX, Pace};
 use page::{Inside, PagingState, Position};
@@ -74,6 +74,8 @@ pub struct Scan {
     is_named: bool,
     /// While the result may still come from one transaction, the byte budget of each of its reads.
     whole_budget: Option<u32>,
+    /// The most bytes of that transaction's body.
+    attempt_bytes_max: usize,
     /// The token range to list; `None` if no keys are left in it.
     range: Option<Range>,
     /// The key after which the next listing starts.
@@ -130,6 +132,12 @@ impl HeldValues {
 }
 
 impl Scan {
+    /// Limits the body of a [`ScanStep::Attempt`] as [`Prepared::bind_within`] does.
+    #[must_use]
+    pub fn within(self, bytes_max: usize) -> Self {
+        Self { attempt_bytes_max: bytes_max, ..self }
+    }
+
     /// Whether the next step is [`ScanStep::Attempt`].
     pub fn is_attempting(&self) -> bool {
         self.whole_budget.is_some()
@@ -180,7 +188,8 @@ impl Scan {
         };
         let left = self.left.filter(|_| !self.gathers());
         let keys = self.keys.make_contiguous();
-        let read = PageRead { keys, after: None, left, partition_left: self.per_partition, budget, page };
+        let bytes_max = self.attempt_bytes_max;
+        let read = PageRead { keys, after: None, left, partition_left: self.per_partition, budget, page, bytes_max };
         let mut bound = prepared.bind_page(&self.values.get(), &read)?;
         bound.projection = self.projection.clone().map(Box::new);
         Ok(bound)
@@ -190,7 +199,7 @@ impl Scan {
     fn reads(&self, prepared: &Prepared) -> Result<Vec<Bound>, Error> {
         let (values, keys) = (self.values.get(), self.asked.iter().map(std::slice::from_ref));
         if self.version < ClusterVersion::V2 {
-            return keys.map(|keys| prepared.bind_found(&values, keys, self.version)).collect();
+            return keys.map(|keys| prepared.bind_found(&values, keys, self.version, PLAN_BYTES_MAX)).collect();
         }
         let budget = match self.combined.is_some() || self.gathers() || prepared.template().has_filters() {
             true => self.pace.search_budget(self.wanted(), keys.len()),
@@ -204,7 +213,15 @@ impl Scan {
         };
         let (after, partition_left) = (self.inside().map(|inside| &*inside.clustering), self.partition_left());
         let left = self.left.filter(|_| !self.gathers());
-        let read = |keys| PageRead { keys, after, left, partition_left, budget: budget as u32, page };
+        let read = |keys| PageRead {
+            keys,
+            after,
+            left,
+            partition_left,
+            budget: budget as u32,
+            page,
+            bytes_max: PLAN_BYTES_MAX,
+        };
         keys.map(|keys| prepared.bind_page(&values, &read(keys))).collect()
     }
 

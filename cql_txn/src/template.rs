@@ -6,6 +6,7 @@ mod local;
 mod logic;
 mod page;
 mod scan;
+mod size;
 mod slices;
 mod source;
 mod stored;
@@ -16,6 +17,7 @@ pub(crate) use condition::{AppliedUse, ConditionUse, Expectation, TestUse, compa
 pub(crate) use logic::LogicUse;
 pub(crate) use page::PageRead;
 pub(crate) use scan::{FilterUse, IndexUse, ScanUse, TokenUse};
+pub(crate) use size::PLAN_BYTES_MAX;
 pub use source::Value;
 pub(crate) use source::{Choices, KeyPart, Source};
 pub(crate) use version::Versions;
@@ -30,6 +32,7 @@ use crate::plan::{
 use crate::projection::Shape;
 use crate::value::Type;
 use protocol::{Blob, ClusterVersion, Key, TableId};
+use size::PlanSize;
 use source::Filled;
 use std::borrow::Cow;
 
@@ -183,6 +186,7 @@ struct Filling<'f> {
     key_indices: Vec<expand::KeyIndices>,
     /// For each [`ReadUse`], the index of its first read in the plan.
     first_reads: Vec<usize>,
+    size: PlanSize,
 }
 
 impl Template {
@@ -193,18 +197,20 @@ impl Template {
     }
 
     /// Binds `values` and encodes the plan in a format that `version` allows. `found` holds the partitions of a scan.
+    /// Fails once the plan is known to exceed `bytes_max`.
     pub(crate) fn fill(
         &self,
         values: &[Value<'_>],
         found: &[Key],
         version: ClusterVersion,
+        bytes_max: usize,
     ) -> Result<FilledPlan, Error> {
         if self.writes_nothing(values)? {
             if version >= ClusterVersion::V2 {
                 // A null or empty partition key is an error even if no row is selected.
                 expand::keys(&self.partitions, &self.tables, values, found)?;
             }
-            return self.without_writes().fill(values, found, version);
+            return self.without_writes().fill(values, found, version, bytes_max);
         }
         let (keys, key_indices) = expand::keys(&self.partitions, &self.tables, values, found)?;
         if keys.len() > 1 && matches!(self.returning, ReturningUse::Applied(_)) {
@@ -219,6 +225,7 @@ impl Template {
             is_v2: header.is_some(),
             key_indices,
             first_reads: Vec::with_capacity(self.reads.len()),
+            size: PlanSize::new(bytes_max),
         };
         let mut reads: Vec<Read<'_>> = Vec::with_capacity(self.reads.len());
         for read in &self.reads {
@@ -346,9 +353,15 @@ impl ReadUse {
         let slices = self.rows.slices(filling.values)?;
         for key in &filling.key_indices[self.partition] {
             if self.by_row {
-                out.extend(slices.iter().map(|slice| read(*key, Slices::One(slice.clone()))));
+                for slice in &slices {
+                    // A version 2 plan may drop the slice and columns again. The write counts the clustering key.
+                    filling.size.add(size::ENTRY_BYTES)?;
+                    out.push(read(*key, Slices::One(slice.clone())));
+                }
             } else {
-                out.push(read(*key, slices.clone()));
+                let read = read(*key, slices.clone());
+                filling.size.add_read(&read)?;
+                out.push(read);
             }
         }
         Ok(())

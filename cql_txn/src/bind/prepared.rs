@@ -9,7 +9,7 @@ use crate::once::Once;
 use crate::projection::Projection;
 use crate::schema::{Schema, Storage, schema_key};
 use crate::semantics::CqlSemantics;
-use crate::template::{FilledPlan, KeyPart, PageRead, Template, Value};
+use crate::template::{FilledPlan, KeyPart, PLAN_BYTES_MAX, PageRead, Template, Value};
 use crate::value::Type;
 use protocol::{Blob, ClusterVersion, Key, Semantics, Timestamp, TxnId, TxnKind};
 use std::cell::OnceCell;
@@ -233,6 +233,18 @@ impl Prepared {
         schema: &Schema,
         version: ClusterVersion,
     ) -> Result<Bound, Error> {
+        self.bind_within(values, moment, schema, version, PLAN_BYTES_MAX)
+    }
+
+    /// Like [`Self::bind_at`], but fails as soon as the body is known to exceed `bytes_max`. It may still exceed it.
+    pub fn bind_within(
+        &self,
+        values: &[Value<'_>],
+        moment: Option<&Moment>,
+        schema: &Schema,
+        version: ClusterVersion,
+        bytes_max: usize,
+    ) -> Result<Bound, Error> {
         if self.template.scan.is_some() {
             return Err(Error::server("internal error: a SELECT without a partition key must be run as a scan"));
         }
@@ -243,12 +255,12 @@ impl Prepared {
                 Ok(self.bound(vec![schema_key(schema.largest_group)], ddl.encode(schema, version)?, TxnKind::Write))
             }
             Action::Txn if self.extras.is_empty() && self.template.shape.is_none() => {
-                self.bind_found(values, &[], version)
+                self.bind_found(values, &[], version, bytes_max)
             }
             Action::Txn => {
                 let computed = self.computed();
                 let values = self.all_values(values, &computed, moment, schema)?;
-                let mut bound = self.bind_found(&values, &[], version)?;
+                let mut bound = self.bind_found(&values, &[], version, bytes_max)?;
                 if let Some(shape) = &self.template.shape {
                     let mut projection = shape.bind(&values, moment)?;
                     projection.writes = bound.kind == TxnKind::Write;
@@ -306,8 +318,9 @@ impl Prepared {
         values: &[Value<'_>],
         found: &[Key],
         version: ClusterVersion,
+        bytes_max: usize,
     ) -> Result<Bound, Error> {
-        let FilledPlan { keys, body, is_read_only } = self.template.fill(values, found, version)?;
+        let FilledPlan { keys, body, is_read_only } = self.template.fill(values, found, version, bytes_max)?;
         Ok(self.bound(keys, body, if is_read_only { TxnKind::Read } else { TxnKind::Write }))
     }
 

@@ -8,7 +8,7 @@ use crate::bind::Prepared;
 use crate::error::Error;
 use crate::expr::Moment;
 use crate::schema::Schema;
-use crate::template::Value;
+use crate::template::{PLAN_BYTES_MAX, Value};
 use protocol::{ClusterVersion, Key};
 use std::collections::VecDeque;
 
@@ -45,7 +45,7 @@ impl Prepared {
         };
         if !is_named && is_v2 {
             // The values of filters and limits must be valid even if the scan finds no partition to bind them for.
-            self.bind_found(&values, &[Key::new(table.group, table.id, &[0])], version)?;
+            self.bind_found(&values, &[Key::new(table.group, table.id, &[0])], version, PLAN_BYTES_MAX)?;
         }
         match &state {
             None if is_named && keys.is_empty() => return Ok(None),
@@ -99,6 +99,7 @@ impl Prepared {
             version,
             is_named,
             whole_budget,
+            attempt_bytes_max: PLAN_BYTES_MAX,
             range,
             listed_after: state.as_ref().map(|state| state.position.key.clone()),
             keys,

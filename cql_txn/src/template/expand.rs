@@ -16,6 +16,12 @@ pub(super) type KeyIndices = SmallVec<[usize; 1]>;
 /// The most rows or partitions that one WHERE clause may name.
 const COMBINATIONS_MAX: usize = 10_000;
 
+/// The most bytes of the keys that one WHERE clause may name. IN repeats the values of the other key columns.
+const COMBINED_BYTES_MAX: usize = 16 << 20;
+
+/// The most memory that the partition keys of all statements of a batch may take, before duplicates are removed.
+const NAMED_BYTES_MAX: usize = 64 << 20;
+
 /// Returns the sorted, unique keys of all `uses`, and for each use the indices of its keys in value order. `listed`
 /// holds the keys that a scan found.
 pub(super) fn keys(
@@ -26,13 +32,23 @@ pub(super) fn keys(
 ) -> Result<(Vec<Key>, Vec<KeyIndices>), Error> {
     let mut found: Vec<Key> = Vec::with_capacity(uses.len());
     let mut ends = Vec::with_capacity(uses.len());
+    let mut bytes = 0;
     for of in uses {
+        let start = found.len();
         if of.parts.is_empty() {
             found.extend_from_slice(listed);
         } else {
             of.keys(&tables[of.table], values, &mut found)?;
         }
         ends.push(found.len());
+        bytes += found[start..].iter().map(|key| size_of::<Key>() + key.partition.len()).sum::<usize>();
+        if bytes > NAMED_BYTES_MAX {
+            let count = found.len();
+            let message = format!(
+                "the statements name at least {count} partition keys, which take more than {NAMED_BYTES_MAX} bytes; split them"
+            );
+            return Err(Error::invalid(At::NOWHERE, message));
+        }
     }
     let mut keys = found.clone();
     keys.sort_unstable();
@@ -119,14 +135,20 @@ type Chosen<'v> = SmallVec<[Known<'v>; 2]>;
 fn combinations<'k>(parts: &[KeyPart], known: &'k [Known<'_>]) -> Result<Vec<Vec<&'k [u8]>>, Error> {
     let mut choices: Vec<Vec<&[u8]>> = vec![Vec::new()];
     for (part, values) in parts.iter().zip(known) {
-        if choices.len() * values.len() > COMBINATIONS_MAX {
-            return Err(Error::invalid(
-                part.at,
-                format!("IN selects more than {COMBINATIONS_MAX} rows; split the statement"),
-            ));
+        let count = choices.len() * values.len();
+        if count > COMBINATIONS_MAX {
+            let message =
+                format!("IN selects more than {COMBINATIONS_MAX} rows (at least {count}); split the statement");
+            return Err(Error::invalid(part.at, message));
         }
         let with = |choice: &Vec<&'k [u8]>, value: &'k Cow<'_, [u8]>| [&choice[..], &[&**value]].concat();
         choices = choices.iter().flat_map(|choice| values.iter().map(move |value| with(choice, value))).collect();
+    }
+    let bytes: usize = choices.iter().flatten().map(|value| value.len()).sum();
+    if bytes > COMBINED_BYTES_MAX {
+        let message =
+            format!("the keys that IN selects have {bytes} bytes, more than {COMBINED_BYTES_MAX}; split the statement");
+        return Err(Error::invalid(parts.first().map_or(At::NOWHERE, |part| part.at), message));
     }
     Ok(choices)
 }
@@ -196,8 +218,18 @@ impl RowsUse {
         if self.bounds.is_empty() {
             return Ok(prefixes.into_iter().map(|prefix| Slice::Prefix(Cow::Owned(prefix))).collect());
         }
+        // Each slice repeats the bounds.
+        let mut bytes = 0;
+        let mut counted = |slice: Slice<'v>| {
+            bytes += slice.size();
+            if bytes <= COMBINED_BYTES_MAX {
+                return Ok(slice);
+            }
+            let message = format!("the ranges of rows have more than {COMBINED_BYTES_MAX} bytes; split the statement");
+            Err(Error::invalid(self.bounds[0].1.at, message))
+        };
         if self.bounds.iter().all(|(comparison, part)| *comparison != Comparison::Ne && part.tuple.is_empty()) {
-            return prefixes.into_iter().map(|prefix| self.slice(prefix, values)).collect();
+            return prefixes.into_iter().map(|prefix| counted(self.slice(prefix, values)?)).collect();
         }
         let ranges = slices::ranges(&self.bounds, values)?;
         if prefixes.len() * ranges.len() > COMBINATIONS_MAX {
@@ -206,7 +238,7 @@ impl RowsUse {
             return Err(Error::invalid(self.bounds[0].1.at, message));
         }
         let all = prefixes.iter().flat_map(|prefix| ranges.iter().map(|range| slices::after(prefix, range)));
-        Ok(all.map(|(start, end)| Slice::Between(start.into(), end.map(Cow::Owned))).collect())
+        all.map(|(start, end)| counted(Slice::Between(start.into(), end.map(Cow::Owned)))).collect()
     }
 
     /// The slice of rows that start with `prefix` and satisfy all bounds.

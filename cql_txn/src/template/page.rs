@@ -1,6 +1,7 @@
 //! Fills the template of a SELECT with the reads of one page.
 
 use super::expand::{self, successor};
+use super::size::PlanSize;
 use super::{FilledPlan, Filling, ItemUse, KeyPart, LimitUse, ReturningUse, Template, Value};
 use crate::error::Error;
 use crate::plan::{Header, PageLimit, Returning, Slice, Slices, Steps};
@@ -23,6 +24,8 @@ pub(crate) struct PageRead<'r> {
     /// The byte budget of each read.
     pub(crate) budget: u32,
     pub(crate) page: PageLimit,
+    /// The most bytes of the plan.
+    pub(crate) bytes_max: usize,
 }
 
 impl Template {
@@ -67,7 +70,8 @@ impl Template {
         let mut keys = wanted.keys.to_vec();
         keys.sort_unstable();
         let key_indices = vec![wanted.keys.iter().map(|key| keys.binary_search(key).unwrap_or_default()).collect()];
-        let filling = Filling { values, is_strict: true, is_v2: true, key_indices, first_reads: vec![0] };
+        let size = PlanSize::new(wanted.bytes_max);
+        let filling = Filling { values, is_strict: true, is_v2: true, key_indices, first_reads: vec![0], size };
         let mut reads = Vec::with_capacity(keys.len());
         self.reads.iter().try_for_each(|read| read.fill(&filling, &mut reads))?;
         let mut returning = self.returning.fill(&filling, &mut reads, &self.reads)?;

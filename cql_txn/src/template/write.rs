@@ -1,5 +1,6 @@
 //! Binds values to an INSERT, UPDATE or DELETE, giving one write per partition and row.
 
+use super::size::ENTRY_BYTES;
 use super::source::Filled;
 use super::{Filling, PartUse, PartitionUse, ReferenceUse, RowsUse, Source, Value};
 use crate::error::{At, Error};
@@ -78,8 +79,16 @@ impl WriteUse {
                 // All rows of a partition share one static cell, so it is assigned once. A counter counts each row.
                 for assignment in self.assignments.iter().filter(|of| row == 0 || !of.is_static || self.counts) {
                     let read_offset = if assignment.is_static { partition } else { partition * rows.len() + row };
-                    assignments.extend(assignment.fill(filling, read_offset, as_written)?);
+                    if let Some(assigned) = assignment.fill(filling, read_offset, as_written)? {
+                        filling.size.add_assignment(&assigned)?;
+                        assignments.push(assigned);
+                    }
                 }
+                // Unset values leave capacity that the size of the plan does not count.
+                if 2 * assignments.len() < assignments.capacity() {
+                    assignments.shrink_to_fit();
+                }
+                filling.size.add(ENTRY_BYTES + clustering.len())?;
                 let kind = match self.kind {
                     WriteKind::DeleteFound(read) => WriteKind::DeleteFound(filling.first_reads[read] + partition),
                     kind => kind,

@@ -13,7 +13,7 @@ use crate::security::Security;
 use crate::security::lease::Renewals;
 use crate::statements::Statements;
 use crate::traces::{Traced, Traces};
-use cql_txn::{Bound, Schema};
+use cql_txn::{Bound, Schema, Value};
 use protocol::message::TraceSession;
 use std::cell::{Cell, RefCell, RefMut};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -145,6 +145,19 @@ impl Server {
         if bytes > bytes_max {
             return Err(Error::Invalid(format!(
                 "the transaction has {bytes} bytes; the limit here is {bytes_max} (txn_max): split it"
+            )));
+        }
+        Ok(())
+    }
+
+    /// A name may stand for many markers. Its value must not thereby exceed what a request without names could hold.
+    pub(crate) fn check_named_values(&self, values: &[Value<'_>]) -> Result<(), Error> {
+        let size = |value: &Value<'_>| if let Value::Bytes(bytes) = value { bytes.len() } else { 0 };
+        let bytes: usize = values.iter().map(size).sum();
+        let bytes_max = self.group.config.envelope_max_bytes;
+        if bytes > bytes_max {
+            return Err(Error::Invalid(format!(
+                "the named values come to {bytes} bytes in all their markers; the limit here is {bytes_max} (envelope_max)"
             )));
         }
         Ok(())

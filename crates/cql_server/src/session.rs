@@ -272,6 +272,7 @@ impl Session {
         let values = match &parameters.names {
             Some(names) => {
                 reordered = statement.in_marker_order(names, &parameters.values)?;
+                self.server.check_named_values(&reordered)?;
                 &reordered
             }
             None => &parameters.values,
@@ -320,7 +321,8 @@ impl Session {
                 if !takes_long_way && let Some((reason, text)) = self.server.backend().refuses_all() {
                     return Err(not_applied(reason, text));
                 }
-                if let Some(mut scan) = scan
+                let txn_max = self.server.config().txn_max_bytes;
+                if let Some(mut scan) = scan.map(|scan| scan.within(txn_max))
                     && let ScanStep::Attempt(bound) = scan.step(prepared, schema)?
                 {
                     self.server.check_size(&bound)?;
@@ -328,7 +330,7 @@ impl Session {
                     scan::attempt(&self.server, Arc::clone(&statement), reply, scan, bound);
                     return Ok(());
                 }
-                let mut bound = prepared.bind_at(values, moment.as_ref(), schema, version)?;
+                let mut bound = prepared.bind_within(values, moment.as_ref(), schema, version, txn_max)?;
                 if let Some(request_id) = manner.asked.request_id {
                     let retention = self.server.config().outcome_retention.as_secs().try_into().unwrap_or(u32::MAX);
                     bound = bound.once(&Once {
