@@ -3,6 +3,7 @@
 //! Terms are evaluated when values are bound, and selectors by the coordinator after it has read the rows. Only the
 //! expressions on the references of a transaction are part of its plan.
 
+pub(crate) mod cost;
 mod function;
 mod time;
 mod units;
@@ -21,6 +22,12 @@ use std::borrow::Cow;
 /// The most bytes that the functions of one row, or of one statement's terms, may produce in all.
 const PRODUCED_MAX: usize = 32 << 20;
 
+/// The most [work](cost) of the functions of one row, or of one statement's terms.
+const ROW_WORK_MAX: u64 = 250_000_000;
+
+/// The most work of the functions on the rows of one read. No driver waits that long by default.
+const READ_WORK_MAX: u64 = 20_000_000_000;
+
 /// The names of the variants are part of the plan format.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Expr {
@@ -38,12 +45,20 @@ pub(crate) enum Expr {
 pub(crate) type Datum<'v> = Option<Cow<'v, [u8]>>;
 
 /// The state of an evaluation.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Evaluator {
     moment: Option<Moment>,
     /// Counts the calls of time functions, which keeps their UUIDs distinct.
     calls: u64,
     produced: usize,
+    row_work: Work,
+    read_work: Work,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct Work {
+    done: u64,
+    most: u64,
 }
 
 impl From<Source> for Expr {
@@ -87,12 +102,43 @@ impl Expr {
 impl Evaluator {
     /// `moment` determines the results of functions such as `now()`.
     pub(crate) fn new(moment: Option<&Moment>) -> Self {
-        Self { moment: moment.copied(), ..Self::default() }
+        let [row_work, read_work] = [ROW_WORK_MAX, READ_WORK_MAX].map(|most| Work { done: 0, most });
+        Self { moment: moment.copied(), calls: 0, produced: 0, row_work, read_work }
     }
 
-    /// Starts a row, which gets its own allowance of bytes.
+    /// For the expressions of a plan, which may do `work_max` of work.
+    pub(crate) fn of_plan(work_max: u64) -> Self {
+        let [row_work, read_work] = [work_max, u64::MAX].map(|most| Work { done: 0, most });
+        Self { row_work, read_work, ..Self::new(None) }
+    }
+
+    /// Starts a row, which gets its own allowances of bytes and work.
     pub(crate) fn next_row(&mut self) {
         self.produced = 0;
+        self.row_work.done = 0;
+    }
+
+    /// Starts on the rows of another read.
+    pub(crate) fn next_read(&mut self) {
+        self.read_work.done = 0;
+    }
+
+    /// Counts work before it is done.
+    pub(crate) fn spend(&mut self, work: u64) -> Result<(), String> {
+        self.row_work.done = self.row_work.done.saturating_add(work);
+        self.read_work.done = self.read_work.done.saturating_add(work);
+        let Work { done, most } = self.row_work;
+        if done > most {
+            return Err(format!(
+                "the expressions of one row or statement need at least {done} units of work, more than {most}; \
+                 use fewer functions or shorter values"
+            ));
+        }
+        let Work { done, most } = self.read_work;
+        if done > most {
+            return Err(format!("the expressions need more than {most} units of work for one page; use smaller pages"));
+        }
+        Ok(())
     }
 
     /// Evaluates a bound expression.
@@ -117,6 +163,7 @@ impl Evaluator {
             self.charge(values.iter().flatten().map(|value| value.len()).sum())?;
         }
         let values: Vec<Option<&[u8]>> = values.iter().map(Option::as_deref).collect();
+        self.spend(function.cost(values.iter().flatten().map(|value| value.len() as u64).sum()))?;
         self.calls += u64::from(matches!(function, Builtin::Time(_)));
         let value = function.apply(&values, self.moment.as_ref(), self.calls)?;
         self.charge(value.as_ref().map_or(0, Vec::len))?;

@@ -83,3 +83,6 @@ pub const BLOB_VERSION: u8 = 1;
 
 /// Version of a plan, with or without a request id, that needs [`protocol::ClusterVersion::V2`].
 pub const PLAN_VERSION_2: u8 = 2;
+
+/// Flag in the version of a plan whose work is limited. It needs [`protocol::ClusterVersion::V3`].
+pub const PLAN_METERED: u8 = 0x80;

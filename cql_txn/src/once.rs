@@ -15,6 +15,7 @@
 
 use crate::encoding::{Reader, put_bytes};
 use crate::error::{At, Error};
+use crate::plan::layout_of;
 use crate::result;
 use protocol::{Blob, Bytes, Entry, Execution, Key, PartitionReader, Span, TableId, Timestamp, TxnKind};
 
@@ -79,7 +80,8 @@ impl Once {
 
 /// Splits a body with a request id into its header and its plan.
 pub(crate) fn open(body: &Blob) -> Option<(Once, &[u8])> {
-    if body.kind != crate::BLOB_ONCE || !matches!(body.version, crate::BLOB_VERSION | crate::PLAN_VERSION_2) {
+    if body.kind != crate::BLOB_ONCE || !matches!(layout_of(body.version), crate::BLOB_VERSION | crate::PLAN_VERSION_2)
+    {
         return None;
     }
     let mut from = Reader(&body.bytes);

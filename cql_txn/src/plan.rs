@@ -39,6 +39,7 @@ mod encode;
 mod filter;
 mod list;
 mod logic;
+mod metering;
 
 pub(crate) use filter::{Filter, FilterKind};
 pub(crate) use list::List;
@@ -177,6 +178,11 @@ pub(crate) const CELLS: u16 = WRITE_TIME | TIME_TO_LIVE;
 /// A column of a [`ReadMode::Stored`] read that stands for the row. Its cells are the liveness marker, and a tombstone
 /// with the newest timestamp of the retained tombstones that cover the row.
 pub(crate) const ROW_TIMES: u16 = CELLS;
+
+/// The version of a plan's layout, which [`crate::PLAN_METERED`] does not change.
+pub(crate) fn layout_of(version: u8) -> u8 {
+    version & !crate::PLAN_METERED
+}
 
 /// A range DELETE that finds at most this many rows writes a tombstone for each (version 2).
 pub(crate) const FEW_ROWS: u32 = 64;

@@ -5,7 +5,7 @@
 use crate::Row;
 use crate::ast::Function;
 use crate::error::{At, Error};
-use crate::expr::{Evaluator, Expr, Moment};
+use crate::expr::{Evaluator, Expr, Moment, cost};
 use crate::result::{Outcome, TxnResult, response_size};
 use crate::scan::Running;
 use crate::template::{LimitUse, Value};
@@ -16,6 +16,9 @@ use std::collections::BTreeSet;
 
 /// The most bytes of computed rows that one result may hold, whatever the node's own limit.
 const RESULT_BYTES_MAX: usize = 256 << 20;
+
+/// The [work](cost) above which a projection should not run on a thread that serves other clients.
+const COSTLY: u64 = 5_000_000;
 
 /// A projection whose expressions and limits may have markers.
 #[derive(Clone, PartialEq, Debug, Default)]
@@ -163,6 +166,27 @@ fn borrowed(row: &Row) -> Vec<Option<&[u8]>> {
 }
 
 impl Projection {
+    /// Whether [`Self::apply`] may take more than a few milliseconds.
+    pub fn is_costly(&self, result: &TxnResult) -> bool {
+        matches!(&result.outcome, Outcome::Rows(rows) if self.is_costly_for(rows.iter().map(size_of)))
+    }
+
+    /// The estimate assumes that every function gets the largest of the rows, which have these sizes.
+    pub(crate) fn is_costly_for(&self, sizes: impl Iterator<Item = usize>) -> bool {
+        let (count, largest) = sizes.fold((0, 0), |(count, largest), size| (count + 1, largest.max(size as u64)));
+        let Form { inputs, outputs, json, group_key, .. } = &self.form;
+        let arguments = inputs.iter().flatten().map(|aggregate| &aggregate.argument);
+        let exprs = arguments.chain(outputs).chain(group_key.iter().map(|(expr, _)| expr));
+        let printing = json.iter().flatten().map(|(_, ty)| cost::of_text(ty, largest));
+        let row_work = exprs.map(|expr| expr.cost(largest)).chain(printing).fold(largest, u64::saturating_add);
+        row_work.saturating_mul(count) > COSTLY
+    }
+
+    /// Starts on the rows of another read, which get their own allowance of work.
+    pub(crate) fn next_read(&mut self) {
+        self.evaluator.next_read();
+    }
+
     /// Projects the rows of `result`, if it has any.
     pub fn apply(self, mut result: TxnResult) -> TxnResult {
         let (Outcome::Rows(rows), writes) = (&result.outcome, self.writes) else { return result };
@@ -216,6 +240,9 @@ impl Projection {
         let key = evaluate(&mut self.evaluator, self.form.order.iter().map(|(expr, ..)| expr), &inputs)?;
         let row = evaluate(&mut self.evaluator, self.form.outputs.iter(), &inputs)?;
         let Some(columns) = &self.form.json else { return Ok((key, row)) };
+        let work =
+            columns.iter().zip(&row).map(|((_, ty), value)| cost::of_text(ty, response_size(value.as_deref()) as u64));
+        self.evaluator.spend(work.sum()).map_err(|why| Error::invalid(At::NOWHERE, why))?;
         let mut text = String::new();
         put_json_object(&mut text, columns.iter().zip(&row).map(|((name, ty), value)| (&**name, ty, value.as_deref())));
         Ok((key, vec![Some(text.into_bytes())]))

@@ -189,7 +189,16 @@ impl Scan {
         let left = self.left.filter(|_| !self.gathers());
         let keys = self.keys.make_contiguous();
         let bytes_max = self.attempt_bytes_max;
-        let read = PageRead { keys, after: None, left, partition_left: self.per_partition, budget, page, bytes_max };
+        let read = PageRead {
+            keys,
+            after: None,
+            left,
+            partition_left: self.per_partition,
+            budget,
+            page,
+            bytes_max,
+            version: self.version,
+        };
         let mut bound = prepared.bind_page(&self.values.get(), &read)?;
         bound.projection = self.projection.clone().map(Box::new);
         Ok(bound)
@@ -221,8 +230,17 @@ impl Scan {
             budget: budget as u32,
             page,
             bytes_max: PLAN_BYTES_MAX,
+            version: self.version,
         };
         keys.map(|keys| prepared.bind_page(&values, &read(keys))).collect()
+    }
+
+    /// Whether accepting `outcome` may take more than a few milliseconds, because of the functions in the select list.
+    pub fn is_costly(&self, outcome: &Outcome) -> bool {
+        let (Some(projection), Outcome::Partial(partial)) = (&self.projection, outcome) else { return false };
+        let portions = partial.portions.iter().chain(self.ready.iter().map(|(_, portion)| portion));
+        let sizes = portions.flat_map(Portion::rows).map(|row| row.values().map(response_size).sum());
+        projection.is_costly_for(sizes)
     }
 
     /// Accepts the outcome of [`ScanStep::Attempt`]. Fails if a sum cannot be represented.
@@ -257,6 +275,9 @@ impl Scan {
     /// Accepts the outcome of one read. Fails if the read was rejected or a sum cannot be represented.
     pub fn read(&mut self, outcome: Outcome) -> Result<(), Error> {
         let key = self.asked.pop_front().ok_or_else(unexpected)?;
+        if let Some(projection) = &mut self.projection {
+            projection.next_read();
+        }
         match outcome {
             Outcome::Rows(rows) => self.take_partition(key, rows),
             Outcome::Partial(Partial { mut portions, .. }) => {

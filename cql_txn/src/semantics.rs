@@ -8,6 +8,7 @@ mod collect;
 mod execute;
 mod format;
 mod logic;
+mod meter;
 #[cfg(feature = "mutants")]
 mod mutants;
 mod returned;
@@ -22,10 +23,11 @@ pub use mutants::MutantSemantics;
 use crate::ddl::{ChangeKind, DDL_V1, DDL_V2, apply_body};
 use crate::error::{At, Error};
 use crate::once::{self, REQUESTS_TABLE};
-use crate::plan::Plan;
+use crate::plan::{Plan, layout_of};
 use crate::result;
 use crate::roles::{self, ROLES_TABLE};
 use crate::schema::{SCHEMA_TABLE, Schema};
+use meter::Meter;
 use protocol::{
     Blob, Bytes, Execution, Key, KeyReader, PartitionReader, SOLE_ENTRY, Semantics, Timestamp, TxnId, UnknownFormat,
 };
@@ -39,8 +41,9 @@ pub struct CqlSemantics;
 
 impl Semantics for CqlSemantics {
     fn check_format(&self, body: &Blob) -> Result<(), UnknownFormat> {
+        let is_known_plan = matches!(layout_of(body.version), crate::BLOB_VERSION | crate::PLAN_VERSION_2);
         match (body.kind, body.version) {
-            (crate::BLOB_PLAN | crate::BLOB_ONCE, crate::BLOB_VERSION | crate::PLAN_VERSION_2) => Ok(()),
+            (crate::BLOB_PLAN | crate::BLOB_ONCE, _) if is_known_plan => Ok(()),
             (crate::BLOB_DDL, DDL_V1 | DDL_V2) | (crate::BLOB_ROLES, crate::BLOB_VERSION) => Ok(()),
             (kind, version) => Err(UnknownFormat(format!("a transaction of kind {kind}, format version {version}"))),
         }
@@ -85,7 +88,7 @@ impl Semantics for CqlSemantics {
         }
         let run = |plan: &[u8], data: &[(Key, Bytes)]| {
             let Some(plan) = Plan::decode(plan, body.version) else { return Ok(reject(&unreadable(body))) };
-            match execute::run(&plan, at, data) {
+            match execute::run(&plan, Meter::new(body.version & crate::PLAN_METERED != 0), at, data) {
                 Ok(execution) => Ok(execution),
                 Err(Failure::Rejected(error)) => Ok(reject(&error)),
                 Err(too_large @ Failure::TooLarge) => Err(too_large.into()),

@@ -255,9 +255,16 @@ impl Template {
             writes,
         };
         let bytes = steps.encode(&self.encoded_tables).into();
-        let body = Blob { kind: crate::BLOB_PLAN, version: steps.version(), bytes };
+        let body = Blob { kind: crate::BLOB_PLAN, version: self.body_version(&steps, version), bytes };
         drop(steps);
         Ok(FilledPlan { keys, body, is_read_only: self.writes.is_empty() })
+    }
+
+    /// Only Accord executes a plan on several nodes, or again after a restart.
+    fn body_version(&self, steps: &Steps<'_>, cluster: ClusterVersion) -> u8 {
+        let is_replicated = self.tables.iter().all(|table| table.storage == crate::Storage::Accord);
+        let is_metered = cluster >= ClusterVersion::V3 && is_replicated && steps.needs_metering();
+        steps.version() | if is_metered { crate::PLAN_METERED } else { 0 }
     }
 
     /// Whether the statement has writes but none of them selects a row.

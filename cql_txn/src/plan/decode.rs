@@ -4,7 +4,7 @@ use super::{
     ANY_VALUE, Assigned, COMPARISONS, CONTAINS, CONTAINS_KEY, ColumnRef, Columns, FIRST_COMPARISON, FUNCTIONS, Filter,
     FilterKind, HAS_BUDGET, HAS_LOGIC, Header, IN, IS_TRANSACTION, Item, List, Logic, Name, Op, PAGED, PageLimit, Part,
     Plan, PlanColumn, PlanKey, PlanTable, PlanWrite, Read, ReadMode, Returning, Slice, Steps, Test, Value, WriteKind,
-    fetched_of,
+    fetched_of, layout_of,
 };
 use crate::ast::Comparison;
 use crate::encoding::Reader;
@@ -36,7 +36,7 @@ impl<'a> Plan<'a> {
     /// The number of reads, without decoding them.
     pub(crate) fn count_reads(bytes: &[u8], version: u8) -> Option<usize> {
         let from = &mut Reader(bytes);
-        match version {
+        match layout_of(version) {
             crate::BLOB_VERSION => {}
             crate::PLAN_VERSION_2 => drop(take_header(from)?),
             _ => return None,
@@ -182,7 +182,7 @@ struct Context<'a> {
 
 impl<'a> Context<'a> {
     fn take(from: &mut Reader<'a>, version: u8) -> Option<Self> {
-        let header = match version {
+        let header = match layout_of(version) {
             crate::BLOB_VERSION => None,
             crate::PLAN_VERSION_2 => Some(take_header(from)?),
             _ => return None,

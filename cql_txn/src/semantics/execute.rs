@@ -2,6 +2,7 @@
 //! the writes.
 
 use super::logic::Decided;
+use super::meter::Meter;
 use super::size::Failure;
 use super::slots::Slots;
 use super::{returned, writes};
@@ -13,17 +14,25 @@ use protocol::{Bytes, Execution, Key, Timestamp};
 use std::borrow::Cow;
 
 /// Executes `plan`. On an error the transaction is rejected and writes nothing.
-pub(super) fn run(plan: &Plan<'_>, at: Timestamp, data: &[(Key, Bytes)]) -> Result<Execution, Failure> {
-    let slots = Slots::open(plan, data, at)?;
-    let is_applied = all_hold(plan, &slots)?;
-    let decided = plan.steps.logic.as_ref().map(|logic| Decided::of(plan, logic, &slots, is_applied)).transpose()?;
+pub(super) fn run(plan: &Plan<'_>, meter: Meter, at: Timestamp, data: &[(Key, Bytes)]) -> Result<Execution, Failure> {
+    let mut slots = Slots::open(plan, data, at)?;
+    slots.meter = meter;
+    let execution = run_on(plan, &slots, at, data);
+    // Values were missing from then on, so neither an outcome nor another error counts.
+    slots.meter.check()?;
+    execution
+}
+
+fn run_on(plan: &Plan<'_>, slots: &Slots<'_>, at: Timestamp, data: &[(Key, Bytes)]) -> Result<Execution, Failure> {
+    let is_applied = all_hold(plan, slots)?;
+    let decided = plan.steps.logic.as_ref().map(|logic| Decided::of(plan, logic, slots, is_applied)).transpose()?;
     let resolved = decided.as_ref().map(|decided| decided.resolve(plan)).transpose()?;
     let plan = resolved.as_ref().unwrap_or(plan);
 
-    let (writes, warnings) = if is_applied { writes::build(plan, &slots, at)? } else { Default::default() };
+    let (writes, warnings) = if is_applied { writes::build(plan, slots, at)? } else { Default::default() };
     let writes = writes.into_iter().map(|(key, write)| (data[key].0.clone(), write.into())).collect();
     let computed = decided.as_ref().and_then(|decided| decided.result(&warnings));
-    let result = computed.unwrap_or_else(|| returned::result(plan, &slots, is_applied, &warnings))?;
+    let result = computed.unwrap_or_else(|| returned::result(plan, slots, is_applied, &warnings))?;
     Ok(Execution { writes, result })
 }
 

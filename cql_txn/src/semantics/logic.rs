@@ -33,7 +33,8 @@ impl<'p> Decided<'p> {
             })
             .collect();
         let inputs: Vec<Option<&[u8]>> = inputs.iter().map(Option::as_deref).collect();
-        let (mut evaluator, failed) = (Evaluator::default(), |why| Error::invalid(At::NOWHERE, why));
+        let mut evaluator = Evaluator::of_plan(slots.meter.left());
+        let failed = |why| Error::invalid(At::NOWHERE, why);
         let (mut is_taken, mut is_decided) = (Vec::<bool>::new(), vec![false; logic.branches.len()]);
         for branch in &logic.branches {
             let mut holds = branch.parent.map_or(is_applied, |parent| is_taken[parent]) && !is_decided[branch.block];

@@ -123,7 +123,8 @@ fn put_applied<'p>(
 }
 
 fn passes(slots: &Slots<'_>, read: usize, row: Found<'_>, filter: &Filter<'_>) -> bool {
-    filter.passes(|column| (slots.type_of(read, column), slots.value_in(read, column, row)))
+    slots.meter.spend(filter.values.len())
+        && filter.passes(|column| (slots.type_of(read, column), slots.value_in(read, column, row)))
 }
 
 type Rows<'p> = Vec<(usize, Found<'p>)>;
@@ -169,6 +170,7 @@ fn put_aggregates(
 ) -> Result<(), Failure> {
     result::put_rows_head(out, items.len(), 1);
     for item in items {
+        slots.meter.check()?;
         let values = rows.iter().filter_map(|(read, row)| value(slots, *read, *row, item));
         let column = table.zip(item.column).and_then(|(table, column)| table.columns.get(column));
         let ty = column.map_or(&Type::BigInt, |column| &column.ty);

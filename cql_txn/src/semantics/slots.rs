@@ -4,6 +4,7 @@
 //! key, in plan order, follow a row count and each row's clustering key and fetched values. A read with a byte
 //! budget ends with one more byte: 1 if the budget kept it from returning a further row, otherwise 0.
 
+use super::meter::{LOOKUP, Meter};
 use crate::encoding::Reader;
 use crate::error::Error;
 use crate::plan::{ColumnRef, Part, Plan, PlanTable, Read};
@@ -19,6 +20,8 @@ pub(super) struct Slots<'p> {
     slots: Vec<Slot<'p>>,
     /// The executeAt, in seconds since 1970.
     pub(super) now: u64,
+    /// Counts each use of a value. Once it refuses one, all values are null and the execution must fail.
+    pub(super) meter: Meter,
 }
 
 impl<'p> Found<'p> {
@@ -74,7 +77,7 @@ impl<'p> Slots<'p> {
             }
             slots.push(take_slot(from, read).ok_or_else(|| Error::server("the data read is damaged"))?);
         }
-        Ok(Self { plan, slots, now: seconds_of(at) })
+        Ok(Self { plan, slots, now: seconds_of(at), meter: Meter::new(false) })
     }
 
     /// The rows of a read, in the order in which it returned them.
@@ -104,6 +107,14 @@ impl<'p> Slots<'p> {
 
     /// The value of `column` in a row that `read` returned.
     pub(super) fn value_in(&self, read: usize, column: usize, row: Found<'p>) -> Option<Cow<'p, [u8]>> {
+        // The value is found by stepping through those before it.
+        if !self.meter.spend(LOOKUP + self.plan.steps.reads[read].columns.len() / 4) {
+            return None;
+        }
+        self.find(read, column, row).filter(|value| self.meter.spend(value.len()))
+    }
+
+    fn find(&self, read: usize, column: usize, row: Found<'p>) -> Option<Cow<'p, [u8]>> {
         let read = &self.plan.steps.reads[read];
         let key = &self.plan.steps.keys[read.key];
         let table = &self.plan.tables[key.table];

@@ -163,6 +163,8 @@ impl<'p> Building<'p> {
         let at = ColumnRef { read, column: Some(assigned.column), part: Part::Whole };
         if column.ty.is_open() {
             let old = self.old_part(key, clustering, column, &at);
+            self.slots.meter.spend(old.as_ref().map_or(0, |old| old.len()));
+            self.slots.meter.check()?;
             return changed(table, column, assigned, old, value);
         }
         let place = || format!("{}.{}", table.name, column.name);

@@ -5,7 +5,7 @@ use super::size::PlanSize;
 use super::{FilledPlan, Filling, ItemUse, KeyPart, LimitUse, ReturningUse, Template, Value};
 use crate::error::Error;
 use crate::plan::{Header, PageLimit, Returning, Slice, Slices, Steps};
-use protocol::{Blob, Key};
+use protocol::{Blob, ClusterVersion, Key};
 use std::borrow::Cow;
 
 /// About the most bytes that slices derived from filters add to a plan.
@@ -26,6 +26,7 @@ pub(crate) struct PageRead<'r> {
     pub(crate) page: PageLimit,
     /// The most bytes of the plan.
     pub(crate) bytes_max: usize,
+    pub(crate) version: ClusterVersion,
 }
 
 impl Template {
@@ -106,7 +107,7 @@ impl Template {
             logic: None,
         };
         let bytes = steps.encode(&self.encoded_tables).into();
-        let body = Blob { kind: crate::BLOB_PLAN, version: steps.version(), bytes };
+        let body = Blob { kind: crate::BLOB_PLAN, version: self.body_version(&steps, wanted.version), bytes };
         drop(steps);
         Ok(FilledPlan { keys, body, is_read_only: true })
     }

@@ -98,6 +98,12 @@ impl<'t> Elements<'t> {
         (self.statement, self.statement_deleted) = (self.own.len(), None);
     }
 
+    /// How many elements an operation goes through besides those of its operand.
+    pub(super) fn searched_by(&self, op: Op) -> usize {
+        let searches = matches!(self.ty, Type::List(_)) && matches!(op, Op::Put | Op::Subtract);
+        if searches { self.stored.len() + self.own.len() - self.statement } else { 0 }
+    }
+
     /// Applies one operation of the current statement. Fails if a list index is out of range.
     pub(super) fn apply(
         &mut self,

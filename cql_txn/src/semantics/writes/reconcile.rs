@@ -12,6 +12,7 @@ use super::{Building, invalid};
 use crate::error::Error;
 use crate::plan::{Assigned, ColumnRef, Header, Op, Part, PlanColumn, PlanWrite, WriteKind};
 use crate::row::CellWrite;
+use crate::semantics::meter::LOOKUP;
 use crate::semantics::size::{self, Failure};
 use crate::value::{Type, integer};
 use std::borrow::Cow;
@@ -154,6 +155,9 @@ impl<'p> Building<'p> {
         for statement in target.operations.chunk_by(|one, next| one.write == next.write) {
             elements.begin_statement();
             for Operation { stamp, assigned, .. } in statement {
+                if !self.slots.meter.spend(LOOKUP * elements.searched_by(assigned.op)) {
+                    return Ok(Vec::new());
+                }
                 elements.apply(assigned.op, &assigned.part, self.operand(assigned).as_deref(), *stamp)?;
             }
         }

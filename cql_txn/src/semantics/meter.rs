@@ -1,0 +1,42 @@
+//! Counts the work of one execution. The counts decide the outcome of a metered plan, so they are part of its format.
+
+use crate::error::{At, Error};
+use std::cell::Cell;
+
+/// The most work of a metered plan. A unit is about a nanosecond, or one byte of a value that is searched or compared.
+const WORK_MAX: u64 = 1_000_000_000;
+
+/// The work of finding one value or element.
+pub(super) const LOOKUP: usize = 64;
+
+pub(super) struct Meter {
+    /// `None` once the work is exceeded.
+    left: Cell<Option<u64>>,
+}
+
+impl Meter {
+    pub(super) fn new(is_metered: bool) -> Self {
+        Self { left: Cell::new(Some(if is_metered { WORK_MAX } else { u64::MAX })) }
+    }
+
+    /// Returns whether the work may be done. After one refusal, all further work is refused.
+    pub(super) fn spend(&self, work: usize) -> bool {
+        self.left.set(self.left.get().and_then(|left| left.checked_sub(work as u64)));
+        self.left.get().is_some()
+    }
+
+    pub(super) fn left(&self) -> u64 {
+        self.left.get().unwrap_or_default()
+    }
+
+    /// Fails if any work was refused.
+    pub(super) fn check(&self) -> Result<(), Error> {
+        if self.left.get().is_some() {
+            return Ok(());
+        }
+        let message = format!(
+            "the transaction needs more than {WORK_MAX} units of work; name large values and collections less often"
+        );
+        Err(Error::invalid(At::NOWHERE, message))
+    }
+}
