@@ -5,6 +5,7 @@ mod index;
 mod keyspace;
 mod user_type;
 mod v2;
+mod v3;
 mod validate;
 #[cfg(test)]
 mod version_tests;
@@ -27,6 +28,9 @@ pub(crate) const DDL_V1: u8 = 1;
 
 /// Body version of a statement that executes by [`apply_ddl`]. The layout is that of version 1.
 pub(crate) const DDL_V2: u8 = 2;
+
+/// Like [`DDL_V2`], with deeper types. Only statements that may need it use it.
+pub(crate) const DDL_V3: u8 = 3;
 
 /// The maximum number of tables in all keyspaces.
 const TABLES_MAX: usize = 4096;
@@ -199,7 +203,8 @@ impl ChangeKind {
 pub(crate) fn apply_body(schema: &Schema, body: &Blob) -> Result<(Schema, Change), Error> {
     match (body.version, Ddl::decode(&body.bytes)) {
         (DDL_V1, Some(ddl)) if version1::ddl::can_encode(&ddl) => apply_common(schema, &ddl),
-        (DDL_V2, Some(ddl)) => apply_ddl(schema, &ddl),
+        (DDL_V2, Some(ddl)) => v3::apply_at_v2(schema, &ddl),
+        (DDL_V3, Some(ddl)) => apply_ddl(schema, &ddl),
         _ => Err(Error::server("this DDL statement cannot be read by this build")),
     }
 }
@@ -258,10 +263,12 @@ impl Ddl {
         let version = match self {
             // Both versions execute these alike.
             Self::DropKeyspace { .. } | Self::DropTable { .. } | Self::Truncate { .. } => DDL_V1,
+            _ if cluster >= ClusterVersion::V3 && (self.has_deep_type() || self.may_deepen()) => DDL_V3,
+            _ if self.has_deep_type() => return Err(v3::needs_version_3()),
             _ if cluster == ClusterVersion::V1 => DDL_V1,
             _ => DDL_V2,
         };
-        let ddl = if version == DDL_V2 { &self.with_v2_order().with_layout() } else { self };
+        let ddl = if version >= DDL_V2 { &self.with_v2_order().with_layout() } else { self };
         let bytes = rmp_serde::to_vec(ddl).expect("encoding a DDL statement into a vector cannot fail");
         Ok(Blob { kind: crate::BLOB_DDL, version, bytes: bytes.into() })
     }
@@ -269,7 +276,15 @@ impl Ddl {
     /// Gives new timeuuid columns and fields Cassandra's sort order.
     fn with_v2_order(&self) -> Self {
         let mut ddl = self.clone();
-        let types = match &mut ddl {
+        for ty in ddl.types_mut() {
+            *ty = ty.clone().with_v2_order();
+        }
+        ddl
+    }
+
+    /// The types of the columns or fields that the statement adds.
+    fn types_mut(&mut self) -> Vec<&mut crate::Type> {
+        match self {
             Self::CreateTable { table: Table { columns, .. }, .. }
             | Self::AlterTable { change: TableChange::Add { columns, .. }, .. } => {
                 columns.iter_mut().map(|column| &mut column.ty).collect()
@@ -277,11 +292,7 @@ impl Ddl {
             Self::CreateType { ty, .. } => ty.fields.iter_mut().map(|(_, field)| field).collect(),
             Self::AlterType { change: TypeChange::Add { ty, .. }, .. } => vec![ty],
             _ => Vec::new(),
-        };
-        for ty in types {
-            *ty = ty.clone().with_v2_order();
         }
-        ddl
     }
 
     fn decode(bytes: &[u8]) -> Option<Self> {

@@ -35,7 +35,7 @@ pub(crate) enum Expr {
     Constant(#[serde(with = "serde_bytes")] Option<Vec<u8>>),
     /// A bound value, which [`Self::bind`] replaces.
     #[serde(skip)]
-    Marker(u16, Type),
+    Marker(usize, Type),
     /// The value with this index among those that the caller supplies.
     Input(usize),
     Call(Builtin, Vec<Self>),

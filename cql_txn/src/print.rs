@@ -190,15 +190,13 @@ impl Printer<'_, '_> {
             TermKind::CountRows => self.text("count(*)"),
             TermKind::Text(text) => self.string(text),
             TermKind::Boolean(value) => write!(self.f, "{value}"),
-            TermKind::Marker(index) => {
-                match self.markers.get(usize::from(*index)).and_then(|marker| marker.name.clone()) {
-                    Some(text) => {
-                        self.text(":")?;
-                        self.name(&Name { text, at: term.at })
-                    }
-                    None => self.text("?"),
+            TermKind::Marker(index) => match self.markers.get(*index).and_then(|marker| marker.name.clone()) {
+                Some(text) => {
+                    self.text(":")?;
+                    self.name(&Name { text, at: term.at })
                 }
-            }
+                None => self.text("?"),
+            },
         }
     }
 

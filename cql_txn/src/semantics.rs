@@ -20,13 +20,14 @@ mod writes;
 #[cfg(feature = "mutants")]
 pub use mutants::MutantSemantics;
 
-use crate::ddl::{ChangeKind, DDL_V1, DDL_V2, apply_body};
+use crate::ddl::{ChangeKind, DDL_V1, DDL_V2, DDL_V3, apply_body};
 use crate::error::{At, Error};
 use crate::once::{self, REQUESTS_TABLE};
 use crate::plan::{Plan, layout_of};
 use crate::result;
 use crate::roles::{self, ROLES_TABLE};
 use crate::schema::{SCHEMA_TABLE, Schema};
+use collect::Reads;
 use meter::Meter;
 use protocol::{
     Blob, Bytes, Execution, Key, KeyReader, PartitionReader, SOLE_ENTRY, Semantics, Timestamp, TxnId, UnknownFormat,
@@ -44,7 +45,7 @@ impl Semantics for CqlSemantics {
         let is_known_plan = matches!(layout_of(body.version), crate::BLOB_VERSION | crate::PLAN_VERSION_2);
         match (body.kind, body.version) {
             (crate::BLOB_PLAN | crate::BLOB_ONCE, _) if is_known_plan => Ok(()),
-            (crate::BLOB_DDL, DDL_V1 | DDL_V2) | (crate::BLOB_ROLES, crate::BLOB_VERSION) => Ok(()),
+            (crate::BLOB_DDL, DDL_V1 | DDL_V2 | DDL_V3) | (crate::BLOB_ROLES, crate::BLOB_VERSION) => Ok(()),
             (kind, version) => Err(UnknownFormat(format!("a transaction of kind {kind}, format version {version}"))),
         }
     }
@@ -59,17 +60,17 @@ impl Semantics for CqlSemantics {
         if key.table == REQUESTS_TABLE {
             return once::read(body, rows, at);
         }
-        match decode_reads(body) {
-            Some(plan) => collect::collect(&plan, key, rows, at),
+        match decode_reads(body).map(Reads::of) {
+            Some(reads) => reads.collect(key, rows, at),
             None => Vec::new(),
         }
     }
 
     fn reader<'a>(&'a self, body: &'a Blob, at: Timestamp) -> KeyReader<'a> {
-        let plan = decode_reads(body);
-        Box::new(move |key, rows| match &plan {
-            Some(plan) if !matches!(key.table, SCHEMA_TABLE | ROLES_TABLE | REQUESTS_TABLE) => {
-                collect::collect(plan, key, rows, at)
+        let reads = decode_reads(body).map(Reads::of);
+        Box::new(move |key, rows| match &reads {
+            Some(reads) if !matches!(key.table, SCHEMA_TABLE | ROLES_TABLE | REQUESTS_TABLE) => {
+                reads.collect(key, rows, at)
             }
             _ => self.read(body, key, rows, at),
         })

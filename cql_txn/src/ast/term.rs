@@ -42,7 +42,7 @@ pub enum TermKind {
     /// `true` or `false`
     Boolean(bool),
     /// A bind marker, as an index into [`Statement::markers`].
-    Marker(u16),
+    Marker(usize),
     /// `function(terms)`
     Call(Name, Vec<Term>),
     /// `(type) term`

@@ -4,7 +4,7 @@
 //! usual one for its spelling.
 
 use super::label::label;
-use super::literal::{constant, part_name, part_types};
+use super::literal::{KEPT, constant, part_name, part_types};
 use super::prepared::Extra;
 use super::{Binder, ColumnSpec};
 use crate::ast::{Name, Operator, Term, TermKind, TypeName};
@@ -15,7 +15,7 @@ use crate::value::arithmetic::common_type;
 use crate::value::{Type, from_text, is_number};
 
 /// Maximum number of values that expressions and JSON may produce in one statement.
-const HIDDEN_MAX: usize = 16_384;
+const HIDDEN_MAX: usize = crate::parser::NODES_MAX;
 
 /// What the names in an expression stand for.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -128,7 +128,7 @@ impl Binder<'_> {
 
     /// Reserves `count` hidden markers after the client's, for the values that `extra` computes. Returns the first
     /// index.
-    pub(super) fn hide(&mut self, count: usize, extra: Extra, at: At) -> Result<u16, Error> {
+    pub(super) fn hide(&mut self, count: usize, extra: Extra, at: At) -> Result<usize, Error> {
         let first = self.hidden;
         self.hidden += count;
         if self.hidden > HIDDEN_MAX {
@@ -136,7 +136,7 @@ impl Binder<'_> {
             return Err(Error::invalid(at, message));
         }
         self.extras.push(extra);
-        Ok((self.markers.len() + first) as u16)
+        Ok(self.markers.len() + first)
     }
 
     pub(super) fn in_scope<T>(&mut self, scope: Scope, bind: impl FnOnce(&mut Self) -> T) -> T {
@@ -168,7 +168,8 @@ impl Binder<'_> {
             {
                 let mut parts = Vec::new();
                 for (position, (ty, part)) in part_types(&spec.ty, &term.kind).map_err(wrong)?.into_iter().enumerate() {
-                    let spec = spec.with(part_name(spec, position), &ty);
+                    let spec = spec.with(part_name(spec, position), ty);
+                    self.count_type(ty, KEPT, term.at)?;
                     parts.push(part.map_or(Ok(Expr::Constant(None)), |part| self.expression_for(&spec, part))?);
                 }
                 Ok(Expr::Call(Builtin::Build(spec.ty.clone()), parts))

@@ -2,20 +2,38 @@
 
 use super::{Binder, ColumnSpec};
 use crate::ast::{Term, TermKind};
-use crate::error::Error;
+use crate::error::{At, Error};
 use crate::template::Source;
 use crate::value::{ScalarText, Type, composite, from_text};
 use std::borrow::Cow;
 
+/// The most bytes of types that the values of one statement may copy. A user type can expand to megabytes.
+const TYPE_BYTES_MAX: usize = 256 << 20;
+
+/// How many times a copy counts if the prepared statement keeps it.
+pub(super) const KEPT: usize = 16;
+
 impl Binder<'_> {
+    pub(super) fn count_type(&mut self, ty: &Type, copies: usize, at: At) -> Result<(), Error> {
+        self.type_bytes += copies * ty.size();
+        if self.type_bytes <= TYPE_BYTES_MAX {
+            return Ok(());
+        }
+        let message =
+            format!("the types of the statement's values expand to more than {TYPE_BYTES_MAX} bytes; split it");
+        Err(Error::invalid(at, message))
+    }
+
     /// Binds `term` as a value with the name and type in `spec`.
     pub(super) fn source_of(&mut self, mut spec: ColumnSpec, term: &Term) -> Result<Source, Error> {
+        let is_kept = matches!(term.kind, TermKind::Marker(_) | TermKind::Call(..));
+        self.count_type(&spec.ty, if is_kept { KEPT } else { 1 }, term.at)?;
         if let TermKind::Marker(index) = &term.kind {
-            let (ty, place) = (spec.ty.clone(), usize::from(*index));
-            if let Some(name) = self.markers.get(place).and_then(|marker| marker.name.clone()) {
+            let ty = spec.ty.clone();
+            if let Some(name) = self.markers.get(*index).and_then(|marker| marker.name.clone()) {
                 spec.name = name;
             }
-            if let Some(variable) = self.variables.get_mut(place) {
+            if let Some(variable) = self.variables.get_mut(*index) {
                 *variable = Some(spec);
             }
             return Ok(Source::Marker { index: *index, ty });
@@ -45,15 +63,13 @@ impl Binder<'_> {
     fn composite_of(
         &mut self,
         spec: &ColumnSpec,
-        terms: Vec<(Type, Option<&Term>)>,
+        terms: Vec<(&Type, Option<&Term>)>,
         term: &Term,
     ) -> Result<Source, Error> {
         let mut parts = Vec::with_capacity(terms.len());
         for (position, (ty, part)) in terms.into_iter().enumerate() {
             parts.push(match part {
-                Some(part) => {
-                    self.source_of(ColumnSpec { ty, name: part_name(spec, position), ..spec.clone() }, part)?
-                }
+                Some(part) => self.source_of(spec.with(part_name(spec, position), ty), part)?,
                 None => Source::Null,
             });
         }
@@ -72,24 +88,24 @@ impl Binder<'_> {
 }
 
 /// Pairs the terms of a collection, tuple or user type literal with their types, in serialization order.
-pub(super) fn part_types<'t>(ty: &Type, kind: &'t TermKind) -> Result<Vec<(Type, Option<&'t Term>)>, String> {
+pub(super) fn part_types<'t>(ty: &'t Type, kind: &'t TermKind) -> Result<Vec<(&'t Type, Option<&'t Term>)>, String> {
     Ok(match (ty.unfrozen(), kind) {
         (Type::List(of), TermKind::List(terms)) | (Type::Set(of), TermKind::Set(terms)) => {
-            terms.iter().map(|term| ((**of).clone(), Some(term))).collect()
+            terms.iter().map(|term| (&**of, Some(term))).collect()
         }
         (Type::Vector(of, dimension), TermKind::List(terms)) if terms.len() == usize::from(*dimension) => {
-            terms.iter().map(|term| ((**of).clone(), Some(term))).collect()
+            terms.iter().map(|term| (&**of, Some(term))).collect()
         }
         (Type::Map(of), TermKind::Map(entries)) => {
-            let entry = |(key, value)| [(of.0.clone(), Some(key)), (of.1.clone(), Some(value))];
+            let entry = |(key, value)| [(&of.0, Some(key)), (&of.1, Some(value))];
             entries.iter().map(|(key, value)| (key, value)).flat_map(entry).collect()
         }
         (Type::Map(_), TermKind::Set(terms)) if terms.is_empty() => Vec::new(),
         (Type::Tuple(of), TermKind::Tuple(terms)) if terms.len() <= of.len() => {
-            of.iter().enumerate().map(|(at, ty)| (ty.clone(), terms.get(at))).collect()
+            of.iter().enumerate().map(|(at, ty)| (ty, terms.get(at))).collect()
         }
         (Type::User(of), TermKind::Set(terms)) if terms.is_empty() => {
-            of.fields.iter().map(|(_, ty)| (ty.clone(), None)).collect()
+            of.fields.iter().map(|(_, ty)| (ty, None)).collect()
         }
         (Type::User(of), TermKind::Fields(fields)) => {
             let unknown = fields.iter().find(|(name, _)| of.fields.iter().all(|(known, _)| *known != name.text));
@@ -97,7 +113,7 @@ pub(super) fn part_types<'t>(ty: &Type, kind: &'t TermKind) -> Result<Vec<(Type,
                 return Err(format!("type {} has no field {}", of.name, name.text));
             }
             let term = |wanted: &str| fields.iter().rfind(|(name, _)| name.text == wanted).map(|(_, term)| term);
-            of.fields.iter().map(|(name, ty)| (ty.clone(), term(name))).collect()
+            of.fields.iter().map(|(name, ty)| (ty, term(name))).collect()
         }
         (ty, _) => {
             return Err(format!("the collection, tuple or user type literal does not match type {}", ty.cql_name()));

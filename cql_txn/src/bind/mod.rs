@@ -124,6 +124,8 @@ struct Binder<'a> {
     extras: Vec<Extra>,
     /// The number of values that `extras` produce.
     hidden: usize,
+    /// The size of the types that values have copied so far.
+    type_bytes: usize,
     in_transaction: bool,
     /// Whether the caller holds the table's rows.
     is_local: bool,
@@ -156,6 +158,7 @@ impl<'a> Binder<'a> {
             template: Template::default(),
             extras: Vec::new(),
             hidden: 0,
+            type_bytes: 0,
             in_transaction: false,
             is_local: false,
             scope: Scope::Constants,

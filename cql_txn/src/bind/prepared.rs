@@ -137,10 +137,11 @@ impl Prepared {
         accesses: Vec<TableAccess>,
         schema_version: u64,
     ) -> Self {
+        let marker = |part: &KeyPart| u16::try_from(part.only_marker()?).ok();
         let key_markers = template
             .partitions
             .iter()
-            .find_map(|partition| partition.parts.iter().map(KeyPart::only_marker).collect::<Option<Vec<u16>>>());
+            .find_map(|partition| partition.parts.iter().map(marker).collect::<Option<Vec<u16>>>());
         // A driver cannot route by a value that the server computes.
         let are_values = |markers: &Vec<u16>| markers.iter().all(|index| usize::from(*index) < variables.len());
         let key_markers = key_markers.filter(are_values).unwrap_or_default();

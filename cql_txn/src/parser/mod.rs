@@ -22,11 +22,18 @@ use crate::lexer::{Kind, Lexer, Symbol, Token};
 /// The maximum length of a statement, in bytes.
 pub const TEXT_MAX: usize = 16 << 20;
 
-/// The maximum length of any list in a statement: columns, conditions, statements or markers.
+/// The maximum length of a list of columns, conditions, arguments or options.
 const LIST_MAX: usize = 4096;
 
+/// The maximum length of a list that grows with a client's data: a collection literal, the values of IN, or the
+/// statements of a batch or transaction. The native protocol allows a batch as many.
+const ITEMS_MAX: usize = 65_535;
+
+/// The most values, and the most names, in one statement. Each takes about 100 bytes in the tree.
+pub(crate) const NODES_MAX: usize = 1 << 20;
+
 /// The maximum nesting depth of values and types.
-const DEPTH_MAX: usize = 16;
+const DEPTH_MAX: usize = 32;
 
 /// Parses one statement with optional trailing semicolons. Role statements have their own [`crate::roles::parse`].
 ///
@@ -74,6 +81,9 @@ struct Parser<'a> {
     names: Names,
     /// The number of statements in the blocks of a transaction so far.
     steps: usize,
+    /// The numbers of values and of names so far.
+    value_count: usize,
+    name_count: usize,
     /// The current nesting depth.
     depth: usize,
     /// Set where a password may follow, so that errors do not quote the text.
@@ -91,6 +101,8 @@ impl<'a> Parser<'a> {
             in_transaction: false,
             names: Names::None,
             steps: 0,
+            value_count: 0,
+            name_count: 0,
             depth: 0,
             hides_text: false,
         })
@@ -257,6 +269,8 @@ impl<'a> Parser<'a> {
 
     /// Parses an identifier. `what` describes the expected name in an error.
     fn name(&mut self, what: &str) -> Result<Name, Error> {
+        self.name_count += 1;
+        self.check_node_limit(self.name_count, "names")?;
         let text = match self.token.kind {
             Kind::Word if !keyword::is_reserved(self.slice()) => self.slice().to_ascii_lowercase(),
             Kind::Word => {
@@ -283,19 +297,42 @@ impl<'a> Parser<'a> {
 
     /// One or more of `item`, separated by commas.
     fn list<T>(&mut self, item: impl Fn(&mut Self) -> Result<T, Error>) -> Result<Vec<T>, Error> {
+        self.list_of(LIST_MAX, item)
+    }
+
+    /// Like [`Self::list`], for the values of a collection or of IN.
+    fn items<T>(&mut self, item: impl Fn(&mut Self) -> Result<T, Error>) -> Result<Vec<T>, Error> {
+        self.list_of(ITEMS_MAX, item)
+    }
+
+    fn list_of<T>(&mut self, most: usize, item: impl Fn(&mut Self) -> Result<T, Error>) -> Result<Vec<T>, Error> {
         let mut items = vec![item(self)?];
         while self.accept(Symbol::Comma)? {
-            self.check_list_limit(items.len())?;
+            self.check_length(items.len(), most)?;
             items.push(item(self)?);
         }
         Ok(items)
     }
 
     fn check_list_limit(&self, count: usize) -> Result<(), Error> {
-        if count < LIST_MAX {
+        self.check_length(count, LIST_MAX)
+    }
+
+    /// Fails unless a list of `count` entries may take another.
+    fn check_length(&self, count: usize, most: usize) -> Result<(), Error> {
+        if count < most {
             return Ok(());
         }
-        Err(Error::invalid(self.token.at, format!("a list has more than {LIST_MAX} entries; split the statement")))
+        Err(Error::invalid(self.token.at, format!("a list has more than {most} entries; split the statement")))
+    }
+
+    fn check_node_limit(&self, count: usize, what: &str) -> Result<(), Error> {
+        if count <= NODES_MAX {
+            return Ok(());
+        }
+        let message =
+            format!("the statement has more than {NODES_MAX} {what}; split it, or bind a collection as one value");
+        Err(Error::invalid(self.token.at, message))
     }
 }
 

@@ -103,7 +103,7 @@ impl Parser<'_> {
     /// Parses `(term, …)`, which may be empty.
     pub(super) fn listed_terms(&mut self) -> Result<Vec<Term>, Error> {
         self.expect(Symbol::Open)?;
-        let terms = if self.is(Symbol::Close) { Vec::new() } else { self.list(Self::term)? };
+        let terms = if self.is(Symbol::Close) { Vec::new() } else { self.items(Self::term)? };
         self.expect(Symbol::Close)?;
         Ok(terms)
     }

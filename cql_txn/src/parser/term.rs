@@ -1,6 +1,6 @@
 //! Constants, markers, literals in brackets, and comparisons.
 
-use super::{LIST_MAX, Names, Parser, unquote};
+use super::{ITEMS_MAX, Names, Parser, unquote};
 use crate::ast::{Comparison, Marker, Name, Part, Term, TermKind, TypeName};
 use crate::encoding::unhex;
 use crate::error::Error;
@@ -12,6 +12,8 @@ impl Parser<'_> {
     /// Parses a term without operators.
     pub(super) fn primary(&mut self) -> Result<Term, Error> {
         let at = self.token.at;
+        self.value_count += 1;
+        self.check_node_limit(self.value_count, "values")?;
         let kind = match self.token.kind {
             Kind::Symbol(Symbol::Question | Symbol::Colon) => return self.marker(),
             Kind::Integer => TermKind::Integer(self.slice().to_owned()),
@@ -86,7 +88,7 @@ impl Parser<'_> {
     /// Parses a list, set, map, tuple or user type literal, or a type hint.
     fn composite(&mut self) -> Result<TermKind, Error> {
         if self.accept(Symbol::OpenSquare)? {
-            let items = if self.is(Symbol::CloseSquare) { Vec::new() } else { self.list(Self::expression)? };
+            let items = if self.is(Symbol::CloseSquare) { Vec::new() } else { self.items(Self::expression)? };
             self.expect(Symbol::CloseSquare)?;
             return Ok(TermKind::List(items));
         }
@@ -126,14 +128,14 @@ impl Parser<'_> {
         if !self.accept(Symbol::Colon)? {
             let mut items = vec![first];
             while self.accept(Symbol::Comma)? {
-                self.check_list_limit(items.len())?;
+                self.check_length(items.len(), ITEMS_MAX)?;
                 items.push(self.expression()?);
             }
             return Ok(TermKind::Set(items));
         }
         let mut entries = vec![(first, self.expression()?)];
         while self.accept(Symbol::Comma)? {
-            self.check_list_limit(entries.len())?;
+            self.check_length(entries.len(), ITEMS_MAX)?;
             let key = self.expression()?;
             self.expect(Symbol::Colon)?;
             entries.push((key, self.expression()?));
@@ -166,10 +168,7 @@ impl Parser<'_> {
             self.expect(Symbol::Colon)?;
             Some(self.name("a bind marker")?.text)
         };
-        let index = u16::try_from(self.markers.len()).ok().filter(|index| usize::from(*index) < LIST_MAX);
-        let Some(index) = index else {
-            return Err(Error::invalid(at, format!("a statement takes at most {LIST_MAX} bind markers")));
-        };
+        let index = self.markers.len();
         self.markers.push(Marker { name, at });
         Ok(Term { kind: TermKind::Marker(index), at })
     }

@@ -28,7 +28,7 @@ impl Parser<'_> {
         let using = self.using()?;
         let mut mutations = Vec::new();
         while self.at_mutation() {
-            self.check_list_limit(mutations.len())?;
+            self.check_length(mutations.len(), super::ITEMS_MAX)?;
             mutations.push(self.mutation()?);
             self.accept(Symbol::Semicolon)?;
         }
@@ -66,7 +66,7 @@ impl Parser<'_> {
                 steps.push(BodyStatement::If(self.nested("IF blocks", Self::branches)?));
                 self.accept(Symbol::Semicolon)?;
             } else {
-                self.check_list_limit(self.steps)?;
+                self.check_length(self.steps, super::ITEMS_MAX)?;
                 self.steps += 1;
                 steps.push(BodyStatement::Mutation(Box::new(self.mutation()?)));
                 self.expect(Symbol::Semicolon)?;
@@ -162,7 +162,7 @@ impl Parser<'_> {
         let is_negated = self.accept_word("not")?;
         let test = if self.accept_word("in")? {
             self.expect(Symbol::Open)?;
-            let terms = if self.is(Symbol::Close) { Vec::new() } else { self.list(Self::expression)? };
+            let terms = if self.is(Symbol::Close) { Vec::new() } else { self.items(Self::expression)? };
             self.expect(Symbol::Close)?;
             ConditionTest::In(terms)
         } else if self.accept_word("contains")? {

@@ -5,32 +5,52 @@ use crate::encoding::{Reader, put_bytes, put_count, put_nullable};
 use crate::plan::{Fetched, Plan, PlanTable, RETAINED_MAX, ROW_TIMES, Read, ReadMode, Slice, fetched_of};
 use crate::row::{Cell, Header, Row, clustering_of, name_of, seconds_of, span_of};
 use protocol::message::ReadOk;
-use protocol::{HEADER, Key, PartitionReader, SOLE_ENTRY, Timestamp};
+use protocol::{HEADER, Key, PartitionReader, SOLE_ENTRY, TableId, Timestamp};
+use smallvec::SmallVec;
 use std::borrow::Cow;
 
-/// Performs the plan's reads of `key` as of `at`. The result is empty if the plan does not read that key.
-pub(super) fn collect(plan: &Plan<'_>, key: &Key, rows: &mut dyn PartitionReader, at: Timestamp) -> Vec<u8> {
-    let is_it = |of: &Read<'_>| {
-        let known = &plan.steps.keys[of.key];
-        plan.tables[known.table].id == key.table && *known.partition == *key.partition
-    };
-    let mut reads = plan.steps.reads.iter().filter(|read| is_it(read)).peekable();
-    if reads.peek().is_none() {
-        return Vec::new();
+/// The reads of a plan, grouped by partition so that a plan with many keys is not searched again for each.
+pub(super) struct Reads<'a> {
+    plan: Plan<'a>,
+    /// The indices of the reads, sorted by table and partition, and otherwise in plan order.
+    sorted: SmallVec<[usize; 4]>,
+}
+
+fn partition_of<'p>(plan: &'p Plan<'_>, read: usize) -> (TableId, &'p [u8]) {
+    let key = &plan.steps.keys[plan.steps.reads[read].key];
+    (plan.tables[key.table].id, &key.partition)
+}
+
+impl<'a> Reads<'a> {
+    pub(super) fn of(plan: Plan<'a>) -> Self {
+        let mut sorted: SmallVec<[usize; 4]> = (0..plan.steps.reads.len()).collect();
+        sorted.sort_by_key(|read| partition_of(&plan, *read));
+        Self { plan, sorted }
     }
-    let header = rows.get(HEADER);
-    let Some(header) = Header::open(header.as_deref()) else { return vec![UNREADABLE] };
-    let mut out = Vec::with_capacity(64);
-    out.push(READ);
-    for read in reads {
-        let index = plan.steps.keys[read.key].table;
-        let dropped = plan.steps.header.as_ref().map_or(&[][..], |header| &header.dropped[index]);
-        let reading = Reading { read, table: &plan.tables[index], dropped, header, now: seconds_of(at) };
-        if out.len() <= ReadOk::BYTES_MAX && reading.put_slot(rows, &mut out).is_none() {
-            return vec![UNREADABLE];
+
+    /// Performs the reads of `key` as of `at`. The result is empty if the plan does not read that key.
+    pub(super) fn collect(&self, key: &Key, rows: &mut dyn PartitionReader, at: Timestamp) -> Vec<u8> {
+        let Self { plan, sorted } = self;
+        let wanted = (key.table, &*key.partition);
+        let start = sorted.partition_point(|read| partition_of(plan, *read) < wanted);
+        let end = sorted.partition_point(|read| partition_of(plan, *read) <= wanted);
+        if start == end {
+            return Vec::new();
         }
+        let header = rows.get(HEADER);
+        let Some(header) = Header::open(header.as_deref()) else { return vec![UNREADABLE] };
+        let mut out = Vec::with_capacity(64);
+        out.push(READ);
+        for read in sorted[start..end].iter().map(|read| &plan.steps.reads[*read]) {
+            let index = plan.steps.keys[read.key].table;
+            let dropped = plan.steps.header.as_ref().map_or(&[][..], |header| &header.dropped[index]);
+            let reading = Reading { read, table: &plan.tables[index], dropped, header, now: seconds_of(at) };
+            if out.len() <= ReadOk::BYTES_MAX && reading.put_slot(rows, &mut out).is_none() {
+                return vec![UNREADABLE];
+            }
+        }
+        out
     }
-    out
 }
 
 /// One read of one partition. Its methods return `None` if an entry cannot be decoded.

@@ -23,7 +23,7 @@ pub(crate) enum Source {
     Null,
     Bytes(Vec<u8>),
     Marker {
-        index: u16,
+        index: usize,
         ty: Type,
     },
     /// A collection, tuple or user type with markers in it.
@@ -88,7 +88,7 @@ impl Source {
     ) -> Result<Vec<Option<Cow<'v, [u8]>>>, Error> {
         let malformed = || Error::invalid(at, "the list bound to IN is malformed");
         let Self::Marker { index, ty: Type::List(ty) } = self else { return Err(malformed()) };
-        let Some(Value::Bytes(list)) = values.get(usize::from(*index)) else {
+        let Some(Value::Bytes(list)) = values.get(*index) else {
             return Err(Error::invalid(at, "IN requires a list, got null or an unset value"));
         };
         let (mut from, mut items) = (Reader(list), Vec::new());
@@ -105,11 +105,11 @@ impl Source {
         match self {
             Self::Null => Ok(Filled::Null),
             Self::Bytes(bytes) => Ok(Filled::Bytes(Cow::Borrowed(bytes))),
-            Self::Marker { index, ty } => match values.get(usize::from(*index)).copied().unwrap_or(Value::NotSet) {
+            Self::Marker { index, ty } => match values.get(*index).copied().unwrap_or(Value::NotSet) {
                 Value::Null => Ok(Filled::Null),
                 Value::NotSet => Ok(Filled::NotSet),
                 Value::Bytes(bytes) => {
-                    let place = usize::from(*index) + 1;
+                    let place = *index + 1;
                     let value = ty.canonical(bytes);
                     value.map(Filled::Bytes).map_err(|why| Error::invalid(at, format!("bound value {place}: {why}")))
                 }
@@ -169,7 +169,7 @@ impl KeyPart {
     }
 
     /// The marker's index, if the column's value is a single marker.
-    pub(crate) fn only_marker(&self) -> Option<u16> {
+    pub(crate) fn only_marker(&self) -> Option<usize> {
         match &self.choices {
             Choices::One(Source::Marker { index, .. }) => Some(*index),
             Choices::Each(sources) => match &sources[..] {

@@ -105,4 +105,4 @@ const VECTOR: u8 = 0x40;
 const SIGNED_TIMEUUID: u8 = 0x4f;
 
 /// Maximum nesting depth of a type.
-pub(crate) const DEPTH_MAX: usize = 8;
+pub(crate) const DEPTH_MAX: usize = 16;

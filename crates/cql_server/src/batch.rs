@@ -9,6 +9,9 @@ use std::sync::Arc;
 /// The opening words for each batch type code: logged, unlogged, counter.
 const OPENINGS: [&str; 3] = ["BEGIN BATCH", "BEGIN UNLOGGED BATCH", "BEGIN COUNTER BATCH"];
 
+/// The joined text may have this many times `txn_max`, because it repeats the names that a plan has once.
+pub(crate) const TEXT_FACTOR: usize = 4;
+
 /// A decoded BATCH request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Batch<'a> {
@@ -81,7 +84,9 @@ impl<'a> Batch<'a> {
             }
             let own = statement.text().trim_end_matches(|end: char| end == ';' || end.is_whitespace());
             if text.len() + own.len() > most {
-                return wrong(format!("makes it longer than {most} bytes (txn_max): split it"));
+                return wrong(format!(
+                    "makes it longer than {most} bytes of text ({TEXT_FACTOR} times txn_max): split it"
+                ));
             }
             // The newline ends any trailing comment before the semicolon.
             text.extend(["\n", own, "\n;"]);

@@ -63,7 +63,7 @@ impl Default for PortConfig {
             scan_reads_max: 64,
             connections_max: 4_096,
             connections_per_address_max: 2_048,
-            txn_keys_max: 1_024,
+            txn_keys_max: 16_384,
             txn_max_bytes: 2 << 20,
             result_max_bytes: 16 << 20,
             envelope_max_bytes: 16 << 20,

@@ -4,7 +4,7 @@ mod handshake;
 mod quorum;
 
 use crate::backend::{NewTxn, VirtualTable};
-use crate::batch::{Batch, Sent};
+use crate::batch::{Batch, Sent, TEXT_FACTOR};
 use crate::client_metadata::ClientMetadata;
 use crate::envelope::{Header, Prefix, opcode};
 use crate::error::Error;
@@ -234,13 +234,14 @@ impl Session {
     fn batch(&mut self, stream: i16, batch: &Batch<'_>, asked: RequestOptions) -> Result<(), Error> {
         let schema = self.schema();
         let keyspace = batch.parameters.keyspace.or(self.keyspace.as_deref());
-        let (text, keyspace) = batch.join(self.server.config().txn_max_bytes, |sent| match sent {
-            Sent::Text(text) => self.server.statements().text(text, keyspace, self.target(&schema)),
-            Sent::Prepared(id) => {
-                let statement = self.server.statements().prepared(id, self.target(&schema))?;
-                self.metadata.check(&statement).map(|()| statement)
-            }
-        })?;
+        let (text, keyspace) =
+            batch.join(self.server.config().txn_max_bytes.saturating_mul(TEXT_FACTOR), |sent| match sent {
+                Sent::Text(text) => self.server.statements().text(text, keyspace, self.target(&schema)),
+                Sent::Prepared(id) => {
+                    let statement = self.server.statements().prepared(id, self.target(&schema))?;
+                    self.metadata.check(&statement).map(|()| statement)
+                }
+            })?;
         let statement = self.server.statements().text(&text, keyspace.as_deref(), self.target(&schema))?;
         self.run(statement, &schema, &batch.parameters, ReplyOptions { stream, metadata: Metadata::Full, asked })
     }

@@ -81,6 +81,12 @@ impl Statements {
         target: Target<'_>,
     ) -> Result<Arc<Statement>, Error> {
         let statement = Statement::of(text, keyspace, target, self.default_mode)?;
+        // EXECUTE counts its values in two bytes.
+        if statement.marker_count() > usize::from(u16::MAX) {
+            let count = statement.marker_count();
+            let most = u16::MAX;
+            return Err(Error::Invalid(format!("the statement has {count} bind markers; the protocol allows {most}")));
+        }
         let mut prepared = self.prepared.lock();
         let statement = match prepared.get(&statement.id()) {
             Some(known) if known.generation() == target.generation() => return Ok(self.note(Arc::clone(known))),

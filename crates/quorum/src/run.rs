@@ -140,10 +140,11 @@ impl Run {
     pub fn step(&mut self) -> Result<RunStep, Error> {
         let mut queries = Vec::new();
         let mut wanted = None;
+        let reader = CqlSemantics.reader(&self.body, self.at);
         for (index, mut known) in std::mem::take(&mut self.open) {
             let (key, data) = &mut self.data[index];
             let mut recorder = MissRecorder { known: &known, missed: Spans::default(), backwards: None };
-            let read = CqlSemantics.read(&self.body, key, &mut recorder, self.at);
+            let read = reader(key, &mut recorder);
             let MissRecorder { missed, backwards, .. } = recorder;
             if missed.0.is_empty() {
                 *data = read.into();

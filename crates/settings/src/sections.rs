@@ -386,7 +386,7 @@ impl Default for LimitsSection {
             under_way_max: 256,
             in_flight_max: 16_384,
             attempts_max: 4,
-            txn_keys_max: 1_024,
+            txn_keys_max: 16_384,
             txn_max: 2 << 20,
             result_max: 16 << 20,
             evict_finished: true,
