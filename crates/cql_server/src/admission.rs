@@ -1,6 +1,8 @@
 //! Admission control for connections and requests. Work is refused before it starts, never midway.
 
+use crate::load::Weight;
 use crate::outbox::Outbox;
+use protocol::invariant;
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -105,39 +107,50 @@ impl Drop for ConnectionSlot {
     }
 }
 
-/// The count that all threads share. Permits clone a thread's `Rc` of it, which needs no atomic operation.
-#[derive(Debug)]
-struct InFlight(Arc<AtomicUsize>);
+/// A smaller transaction is not counted in bytes for the node. `in_flight_max` bounds their total.
+const COUNTED_BYTES_MIN: usize = 4 << 10;
+
+/// The counts that all threads share.
+#[derive(Debug, Default)]
+pub(crate) struct InFlight {
+    requests: AtomicUsize,
+    bytes: AtomicUsize,
+}
+
+/// Permits clone a thread's `Rc` of the counts, which needs no atomic operation.
+type Shared = Rc<Arc<InFlight>>;
 
 /// Counts the requests in flight on all connections.
 #[derive(Debug)]
 pub(crate) struct Admission {
-    in_flight: Rc<InFlight>,
+    in_flight: Shared,
     in_flight_max: usize,
 }
 
 /// One admitted request. Dropping the permit ends its count against the in-flight limits.
 #[derive(Debug)]
 pub(crate) struct Permit {
-    in_flight: Rc<InFlight>,
+    in_flight: Shared,
     outbox: Rc<Outbox>,
+    /// What the request counts for besides itself.
+    weight: Weight,
 }
 
 impl Admission {
-    pub(crate) fn new(in_flight_max: usize, in_flight: Arc<AtomicUsize>) -> Self {
-        Self { in_flight: Rc::new(InFlight(in_flight)), in_flight_max }
+    pub(crate) fn new(in_flight_max: usize, in_flight: Arc<InFlight>) -> Self {
+        Self { in_flight: Rc::new(in_flight), in_flight_max }
     }
 
     /// Admits a request of the connection that owns `outbox`; returns `None` if the port is at its limit.
     pub(crate) fn enter(&self, outbox: &Rc<Outbox>) -> Option<Permit> {
         let enter = |count| (count < self.in_flight_max).then_some(count + 1);
-        self.in_flight.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, enter).ok()?;
+        self.in_flight.requests.fetch_update(Ordering::Relaxed, Ordering::Relaxed, enter).ok()?;
         outbox.enter();
-        Some(Permit { in_flight: Rc::clone(&self.in_flight), outbox: Rc::clone(outbox) })
+        Some(Permit { in_flight: Rc::clone(&self.in_flight), outbox: Rc::clone(outbox), weight: Weight::default() })
     }
 
     pub(crate) fn in_flight(&self) -> usize {
-        self.in_flight.0.load(Ordering::Relaxed)
+        self.in_flight.requests.load(Ordering::Relaxed)
     }
 }
 
@@ -145,11 +158,29 @@ impl Permit {
     pub(crate) fn outbox(&self) -> &Rc<Outbox> {
         &self.outbox
     }
+
+    /// Counts the request's bytes. Returns false if they would bring those of the node above `bytes_max`.
+    pub(crate) fn weigh(&mut self, weight: Weight, bytes_max: usize) -> bool {
+        invariant!(self.weight == Weight::default(), "a request is weighed once");
+        // The first request is admitted whatever its size, or it could never run.
+        let add = |held: usize| (held == 0 || held + weight.bytes <= bytes_max).then_some(held + weight.bytes);
+        let is_counted = weight.bytes >= COUNTED_BYTES_MIN;
+        if is_counted && self.in_flight.bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_err() {
+            return false;
+        }
+        self.weight = weight;
+        self.outbox.load().add(weight);
+        true
+    }
 }
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        self.in_flight.0.fetch_sub(1, Ordering::Relaxed);
+        self.in_flight.requests.fetch_sub(1, Ordering::Relaxed);
+        if self.weight.bytes >= COUNTED_BYTES_MIN {
+            self.in_flight.bytes.fetch_sub(self.weight.bytes, Ordering::Relaxed);
+        }
+        self.outbox.load().remove(self.weight);
         self.outbox.leave();
     }
 }

@@ -11,6 +11,12 @@ pub struct PortConfig {
     /// Maximum requests in flight on one connection. At the limit the socket is not read, or requests get Overloaded if
     /// the client set THROW_ON_OVERLOAD.
     pub connection_in_flight_max: usize,
+    /// Maximum size of the transactions in flight on all connections. A further large one gets Overloaded.
+    pub in_flight_max_bytes: usize,
+    /// Size of a connection's transactions in flight, and of the rows expected for them, at which its socket is not read.
+    pub connection_in_flight_max_bytes: usize,
+    /// Maximum size of the large transactions that run at once. Further ones wait.
+    pub large_in_flight_max_bytes: usize,
     /// Maximum concurrent partition reads of all scans. Further reads wait.
     pub scan_reads_max: usize,
     /// Maximum open connections; further ones are closed at once. The open-file limit may lower it.
@@ -60,6 +66,9 @@ impl Default for PortConfig {
         Self {
             in_flight_max: 16_384,
             connection_in_flight_max: 2_048,
+            in_flight_max_bytes: 256 << 20,
+            connection_in_flight_max_bytes: 32 << 20,
+            large_in_flight_max_bytes: 2 << 20,
             scan_reads_max: 64,
             connections_max: 4_096,
             connections_per_address_max: 2_048,

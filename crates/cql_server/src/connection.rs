@@ -162,6 +162,7 @@ impl Connection {
             Poll::Pending => Ok(Turn::Wait),
             Poll::Ready(len) => {
                 if len? == 0 {
+                    self.outbox.end_input();
                     self.phase = Phase::TxnOutcome;
                 }
                 Ok(Turn::Again)
@@ -169,12 +170,16 @@ impl Connection {
         }
     }
 
-    /// Back-pressure: requests stay in the socket while too many are in flight or too much output is unsent.
+    /// Back-pressure: requests stay in the socket while too many or too large ones are in flight, or too much output is unsent.
     fn may_serve(&self) -> bool {
         let config = self.server.config();
         let is_below_limit =
             self.outbox.in_flight() < config.connection_in_flight_max || self.session.throws_on_overload();
-        is_below_limit && self.outbox.pending() <= config.output_pause_bytes && !self.session.is_logging_in()
+        let is_light = self.outbox.load().bytes() < config.connection_in_flight_max_bytes;
+        is_below_limit
+            && is_light
+            && self.outbox.pending() <= config.output_pause_bytes
+            && !self.session.is_logging_in()
     }
 
     /// Handles buffered requests; returns `false` if it stopped before the input was exhausted.

@@ -1,8 +1,9 @@
 //! The state that the threads of one client port share: its limits, prepared statements, traces and lease.
 
-use crate::admission::{ConnectionSlot, ConnectionSlots};
+use crate::admission::{ConnectionSlot, ConnectionSlots, InFlight};
 use crate::config::PortConfig;
 use crate::files::{connections_within, files_max};
+use crate::heavy::Turns;
 use crate::outbox::UnsentBytes;
 use crate::security::lease::Renewals;
 use crate::statements::PreparedStatements;
@@ -20,13 +21,14 @@ pub(crate) type Handover = (std::net::TcpStream, ConnectionSlot);
 pub struct PortGroup {
     pub(crate) config: PortConfig,
     pub(crate) slots: Arc<ConnectionSlots>,
-    pub(crate) in_flight: Arc<AtomicUsize>,
+    pub(crate) in_flight: Arc<InFlight>,
     /// Unsent response bytes of all connections.
     pub(crate) unsent: Arc<UnsentBytes>,
     /// Bytes of requests that have not arrived in full, over all connections.
     pub(crate) held_input: AtomicUsize,
     /// Limits the concurrent partition reads of scans, so that they cannot use all of the node's admission capacity.
     pub(crate) scan_reads: Arc<Semaphore>,
+    pub(crate) turns: Turns,
     pub(crate) prepared: Arc<PreparedStatements>,
     pub(crate) traces: Traces,
     pub(crate) renewals: Renewals,
@@ -52,6 +54,7 @@ impl PortGroup {
             unsent: Arc::new(UnsentBytes::new(config.output_total_max_bytes)),
             held_input: AtomicUsize::new(0),
             scan_reads: Arc::new(Semaphore::new(config.scan_reads_max)),
+            turns: Turns::new(&config, count),
             prepared: Arc::new(PreparedStatements::new(&config)),
             traces: Traces::default(),
             renewals: Renewals::default(),

@@ -23,6 +23,8 @@ mod files;
 #[doc(hidden)]
 pub mod fuzzing;
 mod group;
+mod heavy;
+mod load;
 mod members;
 mod negotiate;
 mod outbox;

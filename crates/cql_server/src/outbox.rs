@@ -4,6 +4,7 @@ use crate::admission::Permit;
 use crate::codec::Output;
 use crate::envelope::{Header, Prefix, opcode};
 use crate::error::Error;
+use crate::load::Load;
 use cql_txn::roles::Actor;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
@@ -22,6 +23,9 @@ pub(crate) struct Outbox {
     output: RefCell<Output>,
     waker: RefCell<Option<Waker>>,
     in_flight: Cell<usize>,
+    load: Load,
+    /// Set once the client has closed its side of the connection.
+    has_input_ended: Cell<bool>,
     /// Once set, responses are discarded.
     closed: Cell<bool>,
     overflowed: Cell<bool>,
@@ -76,6 +80,8 @@ impl Outbox {
             output: RefCell::default(),
             waker: RefCell::default(),
             in_flight: Cell::new(0),
+            load: Load::new(),
+            has_input_ended: Cell::new(false),
             closed: Cell::new(false),
             overflowed: Cell::new(false),
             output_max,
@@ -190,6 +196,19 @@ impl Outbox {
 
     pub(crate) fn in_flight(&self) -> usize {
         self.in_flight.get()
+    }
+
+    pub(crate) fn load(&self) -> &Load {
+        &self.load
+    }
+
+    pub(crate) fn end_input(&self) {
+        self.has_input_ended.set(true);
+    }
+
+    /// Whether the client has closed its side. It has usually left, but a script may still read the responses.
+    pub(crate) fn has_input_ended(&self) -> bool {
+        self.has_input_ended.get()
     }
 
     pub(crate) fn enter(&self) {

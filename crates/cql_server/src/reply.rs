@@ -4,6 +4,7 @@ use crate::admission::Permit;
 use crate::backend::{Answer, NewTxn, QuorumOptions, Reason};
 use crate::envelope::{Prefix, opcode};
 use crate::error::Error;
+use crate::heavy;
 use crate::payload::{RequestOptions, Trace};
 use crate::response::{Metadata, SchemaChange, put_page, put_rows, put_schema_change, put_void};
 use crate::server::Server;
@@ -122,10 +123,23 @@ impl Reply {
         }
     }
 
-    pub(crate) fn deliver_result(mut self, mut result: TxnResult) {
-        if let Some(projection) = self.projection.take() {
-            result = projection.apply(result);
+    pub(crate) fn deliver_result(mut self, result: TxnResult) {
+        match self.projection.take() {
+            None => self.deliver_projected(result),
+            Some(projection) if projection.is_costly(&result) => drop(spawn_local(async move {
+                let is_abandoned = || self.is_client_gone();
+                match heavy::compute(&self.server, is_abandoned, move || projection.apply(result)).await {
+                    Ok(result) => self.deliver_projected(result),
+                    // A transaction that writes has committed, so its client must not be told to retry it.
+                    Err(_) if self.kind == TxnKind::Write => self.fail(&dropped(TxnKind::Write)),
+                    Err(error) => self.fail(&error),
+                }
+            })),
+            Some(projection) => self.deliver_projected(projection.apply(result)),
         }
+    }
+
+    fn deliver_projected(mut self, mut result: TxnResult) {
         self.warnings.append(&mut result.warnings);
         self.deliver_outcome(result.outcome);
     }
@@ -195,6 +209,11 @@ impl Reply {
         self.permit.outbox().is_closed()
     }
 
+    /// Whether the client has closed its side of the connection.
+    pub(crate) fn has_input_ended(&self) -> bool {
+        self.permit.outbox().has_input_ended()
+    }
+
     /// Sends `error` as the response.
     pub(crate) fn deliver_error(mut self, error: &Error) {
         self.fail(error);
@@ -239,7 +258,15 @@ impl Reply {
     fn send(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
         self.answered(None);
         let entries = self.trace.entries();
-        self.permit.outbox().send(self.stream, opcode::RESULT, self.prefix(&entries), write);
+        let outbox = self.permit.outbox();
+        let measured = |body: &mut Vec<u8>| {
+            let start = body.len();
+            write(body);
+            if self.statement.columns().is_some() {
+                outbox.load().record_result(body.len() - start);
+            }
+        };
+        outbox.send(self.stream, opcode::RESULT, self.prefix(&entries), measured);
     }
 
     /// Marks the request as answered. A trace is stored first, so that it exists when the client queries it.

@@ -2,12 +2,13 @@
 
 use crate::backend::{Answer, Backend, NewTxn, QuorumOptions};
 use crate::error::Error;
+use crate::heavy;
 use crate::reply::{Reply, dropped, not_applied, unknown};
 use crate::server::Server;
 use crate::statement::{Plan, Statement};
-use cql_txn::{Bound, Outcome, Prepared, Scan, ScanStep, TxnResult, decode_result};
+use cql_txn::{Bound, Outcome, Prepared, Scan, ScanStep, Scanned, TxnResult, decode_result};
+use protocol::TxnKind;
 use protocol::message::{KeysListed, ListKeys};
-use protocol::{TxnKind, TxnTrace};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,51 +20,55 @@ use tokio::time::timeout;
 /// ones.
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The steps that a scan may still take after its client has closed its side of the connection. A script that does so
+/// after its last request still gets the rows of a small table.
+const STEPS_AFTER_INPUT_MAX: usize = 16;
+
 /// Runs `scan` and answers its client when it is done.
-pub(crate) fn begin(server: Rc<Server>, statement: Arc<Statement>, mut reply: Reply, mut scan: Scan) {
+pub(crate) fn begin(server: Rc<Server>, statement: Arc<Statement>, reply: Reply, scan: Scan) {
+    resume(server, statement, reply, scan, None);
+}
+
+/// Like [`begin`], with the outcome of an attempt that was not the whole answer.
+fn resume(server: Rc<Server>, statement: Arc<Statement>, mut reply: Reply, scan: Scan, attempted: Option<Outcome>) {
     drop(spawn_local(async move {
-        match run(&server, &statement, &mut reply, &mut scan).await {
-            Ok(Some(result)) => reply.deliver_result(result),
-            Ok(None) => match prepared(&statement) {
-                Ok(prepared) => reply.deliver_page(scan.finish(prepared, statement.text())),
-                Err(error) => reply.deliver_error(&error),
-            },
+        match run(&server, &statement, &mut reply, scan, attempted).await {
+            Ok(Found::Whole(result)) => reply.deliver_result(result),
+            Ok(Found::Page(page)) => reply.deliver_page(page),
             Err(error) => reply.deliver_error(&error),
         }
     }));
 }
 
-/// Submits `bound`, the first [`ScanStep::Attempt`] of `scan`. Starts a task only if its result is not the whole answer.
-pub(crate) fn attempt(
-    server: &Rc<Server>,
-    statement: Arc<Statement>,
-    mut reply: Reply,
-    mut scan: Scan,
-    mut bound: Bound,
-) {
-    reply.projection = bound.projection.take();
-    let (txn, owner) = (reply.txn(bound), Rc::clone(server));
-    let deliver = move |answer, txn_trace| match attempted(&mut reply, &mut scan, answer, txn_trace) {
-        Ok(Some(result)) => reply.deliver_result(result),
-        Ok(None) => begin(owner, statement, reply, scan),
-        Err(error) => reply.deliver_error(&error),
-    };
-    server.backend().submit(txn, Box::new(deliver));
+enum Found {
+    /// One transaction has answered the whole statement.
+    Whole(TxnResult),
+    Page(Scanned),
 }
 
-/// Returns the result of an attempt if it is the whole answer, and otherwise passes it to `scan`.
-fn attempted(
-    reply: &mut Reply,
-    scan: &mut Scan,
-    answer: Answer,
-    txn_trace: Option<Box<TxnTrace>>,
-) -> Result<Option<TxnResult>, Error> {
-    let result = reply.record(answer, txn_trace)?;
-    if matches!(result.outcome, Outcome::Rows(_)) {
-        return Ok(Some(result));
-    }
-    scan.attempted(result.outcome)?;
-    Ok(None)
+/// Submits `bound`, the first [`ScanStep::Attempt`] of `scan`. Starts a task only if its result is not the whole answer.
+pub(crate) fn attempt(server: &Rc<Server>, statement: Arc<Statement>, mut reply: Reply, scan: Scan, mut bound: Bound) {
+    reply.projection = bound.projection.take();
+    let (txn, owner) = (reply.txn(bound), Rc::clone(server));
+    let deliver = move |answer, txn_trace| match reply.record(answer, txn_trace) {
+        Ok(result @ TxnResult { outcome: Outcome::Rows(_), .. }) => reply.deliver_result(result),
+        Ok(result) => resume(owner, statement, reply, scan, Some(result.outcome)),
+        Err(error) => reply.deliver_error(&error),
+    };
+    heavy::submit(server, txn, Box::new(deliver));
+}
+
+/// Passes `outcome` to `scan` with `accept`, on another thread if that is costly.
+async fn pass(
+    server: &Server,
+    reply: &Reply,
+    mut scan: Scan,
+    accept: fn(&mut Scan, Outcome) -> Result<(), cql_txn::Error>,
+    outcome: Outcome,
+) -> Result<Scan, Error> {
+    let is_costly = scan.is_costly(&outcome);
+    let work = move || accept(&mut scan, outcome).map(|()| scan);
+    Ok(if is_costly { heavy::compute(server, || reply.is_client_gone(), work).await?? } else { work()? })
 }
 
 fn prepared(statement: &Statement) -> Result<&Prepared, Error> {
@@ -73,13 +78,14 @@ fn prepared(statement: &Statement) -> Result<&Prepared, Error> {
     }
 }
 
-/// Performs the steps of `scan`. Returns a result if one transaction has answered the whole statement.
+/// Performs the steps of `scan`.
 async fn run(
-    server: &Server,
+    server: &Rc<Server>,
     statement: &Statement,
     reply: &mut Reply,
-    scan: &mut Scan,
-) -> Result<Option<TxnResult>, Error> {
+    mut scan: Scan,
+    mut attempted: Option<Outcome>,
+) -> Result<Found, Error> {
     let prepared = prepared(statement)?;
     let max = server.config().result_max_bytes;
     let check_size = |scan: &Scan| match scan.size() > max {
@@ -88,9 +94,14 @@ async fn run(
         ))),
         false => Ok(()),
     };
+    let mut steps_after_input = 0;
     loop {
-        check_size(scan)?;
-        if reply.is_client_gone() {
+        if let Some(outcome) = attempted.take() {
+            scan = pass(server, reply, scan, Scan::attempted, outcome).await?;
+        }
+        check_size(&scan)?;
+        steps_after_input += usize::from(reply.has_input_ended());
+        if reply.is_client_gone() || steps_after_input > STEPS_AFTER_INPUT_MAX {
             return Err(Error::Server("the client disconnected during the scan".into()));
         }
         match scan.step(prepared, &server.backend().schema())? {
@@ -98,11 +109,13 @@ async fn run(
                 reply.projection = bound.projection.take();
                 let (sender, receiver) = oneshot::channel();
                 let answer = move |answer, txn_trace| drop(sender.send((answer, txn_trace)));
-                server.backend().submit(reply.txn(bound), Box::new(answer));
+                heavy::submit(server, reply.txn(bound), Box::new(answer));
                 let (answer, txn_trace) = receiver.await.map_err(|_| dropped(TxnKind::Read))?;
-                if let Some(result) = attempted(reply, scan, answer, txn_trace)? {
-                    return Ok(Some(result));
+                let result = reply.record(answer, txn_trace)?;
+                if matches!(result.outcome, Outcome::Rows(_)) {
+                    return Ok(Found::Whole(result));
                 }
+                attempted = Some(result.outcome);
             }
             ScanStep::List(list) => scan.listed(listed(server.backend(), list, reply.quorum).await?)?,
             ScanStep::Read(reads) => {
@@ -113,11 +126,11 @@ async fn run(
                     answers.push(submit(server, NewTxn { wants_trace: false, ..reply.txn(bound) }).await?);
                 }
                 for answer in answers {
-                    scan.read(outcome(answer).await?)?;
-                    check_size(scan)?;
+                    scan = pass(server, reply, scan, Scan::read, outcome(answer).await?).await?;
+                    check_size(&scan)?;
                 }
             }
-            ScanStep::Done => return Ok(None),
+            ScanStep::Done => return Ok(Found::Page(scan.finish(prepared, statement.text()))),
         }
     }
 }

@@ -6,6 +6,7 @@ use crate::config::PortConfig;
 use crate::envelope::{Prefix, opcode};
 use crate::error::Error;
 use crate::group::PortGroup;
+use crate::load::Weight;
 use crate::outbox::{Outbox, Subscriptions, replace_share};
 use crate::response::{put_node_event, put_schema_event};
 use crate::schema_events::changes;
@@ -25,6 +26,10 @@ use tokio::sync::{Notify, Semaphore};
 const SCRATCH_BYTES: usize = 64 << 10;
 /// The stream id of server-initiated EVENT messages.
 const EVENT_STREAM: i16 = -1;
+
+pub(crate) fn size_of_values(values: &[Value<'_>]) -> usize {
+    values.iter().map(|value| if let Value::Bytes(bytes) = value { bytes.len() } else { 0 }).sum()
+}
 
 pub(crate) struct Server {
     backend: Rc<dyn Backend>,
@@ -129,6 +134,20 @@ impl Server {
         })
     }
 
+    /// Like [`Self::admit`], for a request whose bytes count too.
+    pub(crate) fn admit_weighing(&self, outbox: &Rc<Outbox>, weight: Weight) -> Result<Permit, Error> {
+        let mut permit = self.admit(outbox)?;
+        let max = self.group.config.in_flight_max_bytes;
+        if permit.weigh(weight, max) {
+            return Ok(permit);
+        }
+        let bytes = weight.bytes;
+        Err(Error::Overloaded(format!(
+            "a further request of {bytes} bytes would exceed the {max} in flight at this node (in_flight_memory_max): \
+             try later or another node"
+        )))
+    }
+
     pub(crate) fn in_flight(&self) -> usize {
         self.admission.in_flight()
     }
@@ -152,8 +171,7 @@ impl Server {
 
     /// A name may stand for many markers. Its value must not thereby exceed what a request without names could hold.
     pub(crate) fn check_named_values(&self, values: &[Value<'_>]) -> Result<(), Error> {
-        let size = |value: &Value<'_>| if let Value::Bytes(bytes) = value { bytes.len() } else { 0 };
-        let bytes: usize = values.iter().map(size).sum();
+        let bytes = size_of_values(values);
         let bytes_max = self.group.config.envelope_max_bytes;
         if bytes > bytes_max {
             return Err(Error::Invalid(format!(

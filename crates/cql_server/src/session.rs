@@ -8,6 +8,8 @@ use crate::batch::{Batch, Sent, TEXT_FACTOR};
 use crate::client_metadata::ClientMetadata;
 use crate::envelope::{Header, Prefix, opcode};
 use crate::error::Error;
+use crate::heavy;
+use crate::load::Weight;
 use crate::members::{check_origin, fit_replication};
 use crate::outbox::{Outbox, Retry, Subscriptions};
 use crate::payload::RequestOptions;
@@ -16,7 +18,7 @@ use crate::request::{Parameters, Request};
 use crate::response::{Metadata, put_prepared, put_rows, put_set_keyspace};
 use crate::scan;
 use crate::security::{login, logins_are_off, role_statement};
-use crate::server::Server;
+use crate::server::{Server, size_of_values};
 use crate::statement::{Plan, Statement, Target};
 use crate::system::{
     Describe, Filter, Source, SystemSelect, View, VirtualRead, estimates, is_system_keyspace, outcomes,
@@ -122,7 +124,7 @@ impl Session {
 
     /// Starts a schema refresh, after which the request is retried.
     fn refresh_schema(&self, header: &Header, body: &[u8]) -> Result<Step, Error> {
-        let permit = self.server.admit(&self.outbox)?;
+        let permit = self.server.admit_weighing(&self.outbox, Weight { bytes: body.len(), returns_rows: false })?;
         let keyspace = self.keyspace.clone();
         let (outbox, header, body) = (Rc::clone(&self.outbox), *header, body.to_vec());
         let retry =
@@ -295,8 +297,8 @@ impl Session {
                 let fitted = fit_replication(prepared, schema, version, || self.server.backend().nodes())?;
                 let prepared = fitted.as_ref().unwrap_or(prepared);
                 let quorum = self.quorum_options(prepared, parameters, manner.asked)?;
-                let begin = |kind| {
-                    let mut reply = self.reply(&statement, manner, kind)?;
+                let begin = |kind, bytes| {
+                    let mut reply = self.reply(&statement, manner, kind, bytes)?;
                     if parameters.sets_now {
                         reply.warn(NOW_IS_IGNORED.to_owned());
                     }
@@ -308,7 +310,7 @@ impl Session {
                 let paging = Paging { page: parameters.page, text: statement.text(), bytes_max };
                 let scan = match prepared.scan(values, moment.as_ref(), schema, paging, version)? {
                     Some(scan) if !scan.is_attempting() => {
-                        let reply = begin(TxnKind::Read)?;
+                        let reply = begin(TxnKind::Read, size_of_values(values))?;
                         scan::begin(Rc::clone(&self.server), Arc::clone(&statement), reply, scan);
                         return Ok(());
                     }
@@ -327,7 +329,7 @@ impl Session {
                     && let ScanStep::Attempt(bound) = scan.step(prepared, schema)?
                 {
                     self.server.check_size(&bound)?;
-                    let reply = begin(bound.kind)?;
+                    let reply = begin(bound.kind, bound.body.bytes.len())?;
                     scan::attempt(&self.server, Arc::clone(&statement), reply, scan, bound);
                     return Ok(());
                 }
@@ -346,7 +348,7 @@ impl Session {
                 if ddl.is_some_and(Ddl::changes_grants) {
                     bound = Command::Ddl(self.outbox.actor().cloned(), bound.body).bind(schema.largest_group);
                 }
-                let mut reply = begin(bound.kind)?;
+                let mut reply = begin(bound.kind, bound.body.bytes.len())?;
                 reply.projection = bound.projection.take();
                 if let Some(result) = &bound.immediate_result {
                     reply.deliver_admitted(result);
@@ -355,15 +357,22 @@ impl Session {
                 let leaves_quorum = ddl.and_then(|ddl| ddl.leaves_quorum(schema));
                 let txn = NewTxn { leaves_quorum, ..reply.txn(bound) };
                 let deliver = move |answer, txn_trace| reply.deliver(answer, txn_trace);
-                self.server.backend().submit(txn, Box::new(deliver));
+                heavy::submit(&self.server, txn, Box::new(deliver));
                 Ok(())
             }
         }
     }
 
-    /// Admits a request and creates its pending response.
-    fn reply(&self, statement: &Arc<Statement>, manner: ReplyOptions, kind: TxnKind) -> Result<Reply, Error> {
-        let permit = self.server.admit(&self.outbox)?;
+    /// Admits a request that holds `bytes`, and creates its pending response.
+    fn reply(
+        &self,
+        statement: &Arc<Statement>,
+        manner: ReplyOptions,
+        kind: TxnKind,
+        bytes: usize,
+    ) -> Result<Reply, Error> {
+        let weight = Weight { bytes, returns_rows: statement.columns().is_some() };
+        let permit = self.server.admit_weighing(&self.outbox, weight)?;
         Ok(Reply::new((Rc::clone(&self.server), permit), Arc::clone(statement), manner, kind))
     }
 
@@ -378,7 +387,7 @@ impl Session {
         if !values.is_empty() || kind == TxnKind::Write && manner.asked.request_id.is_some() {
             return Err(Error::Invalid("a role statement takes neither bound values nor a request id".into()));
         }
-        let reply = self.reply(statement, manner, kind)?;
+        let reply = self.reply(statement, manner, kind, 0)?;
         tokio::task::spawn_local(role_statement::run(
             Rc::clone(&self.server),
             self.user.clone(),

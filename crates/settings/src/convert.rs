@@ -88,6 +88,10 @@ impl Config {
             in_flight_max: port.in_flight_max,
             scan_reads_max: (self.limits.under_way_max / SCAN_SHARE).max(1),
             connection_in_flight_max: port.connection_in_flight_max,
+            in_flight_max_bytes: bytes(port.in_flight_memory_max),
+            connection_in_flight_max_bytes: bytes(port.connection_memory_max),
+            // A write is in the queue to each replica twice: as its body, and as its outcome.
+            large_in_flight_max_bytes: bytes(self.peer_port.queue_max / 2),
             connections_max: port.connections_max,
             connections_per_address_max: port.connections_per_address_max,
             txn_keys_max: self.limits.txn_keys_max,

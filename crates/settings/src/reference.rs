@@ -91,6 +91,16 @@ const KEYS: &[Key] = &[
     ),
     key(
         "client_port",
+        "in_flight_memory_max",
+        "Maximum size of the requests of 4KiB or more in flight over all connections; further ones get an Overloaded error",
+    ),
+    key(
+        "client_port",
+        "connection_memory_max",
+        "Size of a connection's requests in flight and their expected results at which the node stops reading the socket",
+    ),
+    key(
+        "client_port",
         "connections_max",
         "Maximum client connections, reduced to fit the open file limit; further ones are closed",
     ),

@@ -97,6 +97,10 @@ pub struct ClientPortSection {
     pub listen: Option<SocketAddr>,
     pub in_flight_max: usize,
     pub connection_in_flight_max: usize,
+    #[serde(with = "size")]
+    pub in_flight_memory_max: u64,
+    #[serde(with = "size")]
+    pub connection_memory_max: u64,
     pub connections_max: usize,
     pub connections_per_address_max: usize,
     #[serde(with = "size")]
@@ -135,6 +139,8 @@ impl Default for ClientPortSection {
             envelope_max: 16 << 20,
             greeting_max: 64 << 10,
             input_max: 512 << 20,
+            in_flight_memory_max: 256 << 20,
+            connection_memory_max: 32 << 20,
             output_pause: 1 << 20,
             output_max: 256 << 20,
             output_total_max: 1 << 30,

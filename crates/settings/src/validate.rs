@@ -225,6 +225,13 @@ impl Config {
                 "cannot hold one request; choose envelope_max or more",
             ));
         }
+        for (key, bytes) in
+            [("in_flight_memory_max", port.in_flight_memory_max), ("connection_memory_max", port.connection_memory_max)]
+        {
+            if bytes < 1 << 20 {
+                return Err(Problem::new("client_port", key, "choose 1MiB or more"));
+            }
+        }
         if port.output_pause == 0 || port.output_max <= port.output_pause {
             return Err(Problem::new("client_port", "output_max", "must exceed output_pause, which must exceed 0B"));
         }

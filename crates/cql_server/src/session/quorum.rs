@@ -4,6 +4,7 @@ use super::{Session, Stage};
 use crate::backend::QuorumOptions;
 use crate::envelope::{Prefix, opcode};
 use crate::error::Error;
+use crate::load::Weight;
 use crate::payload::RequestOptions;
 use crate::reply::Reply;
 use crate::request::Parameters;
@@ -20,7 +21,7 @@ impl Session {
             Some(user) => user.rights().is_superuser(),
             None => !matches!(self.stage, Stage::Keyed),
         };
-        let permit = self.server.admit(&self.outbox)?;
+        let permit = self.server.admit_weighing(&self.outbox, Weight { bytes: request.len(), returns_rows: false })?;
         let answer = move |reply: Vec<u8>| {
             permit.outbox().send(stream, opcode::EXTENSION, Prefix::NONE, |body| body.extend_from_slice(&reply));
         };
