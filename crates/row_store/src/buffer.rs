@@ -1,8 +1,11 @@
 //! The write buffer: the changes to each entry since the last flush, not yet merged with the stored value.
 
+use crate::buffer_index::BufferIndex;
 use crate::entry_map::EntryMap;
+use protocol::message::{KeysListed, ListKeys};
 use protocol::{Bytes, Entry, Key, RowFormat, UnknownFormat};
 use rustc_hash::FxHashMap;
+use std::ops::Bound;
 
 /// Estimated memory per partition and per entry besides their bytes, including unused capacity.
 pub(crate) const PARTITION_OVERHEAD: usize = 192;
@@ -18,6 +21,10 @@ pub struct Buffer {
     /// The size of the partition keys, names and values.
     data_bytes: usize,
     scratch: Vec<u8>,
+    /// Sorted by table.
+    indexes: Vec<BufferIndex>,
+    /// Their memory.
+    index_bytes: usize,
 }
 
 impl Buffer {
@@ -40,7 +47,44 @@ impl Buffer {
             self.data_bytes += name.len() + delta.len();
             deltas.insert(name.clone(), delta.clone());
         }
+        let first = self.indexes.partition_point(|index| index.table < key.table);
+        for index in self.indexes[first..].iter_mut().take_while(|index| index.table == key.table) {
+            self.index_bytes -= index.memory;
+            index.add(key, name, delta);
+            self.index_bytes += index.memory;
+        }
         Ok(())
+    }
+
+    /// An empty buffer that keeps the same indexes.
+    pub(crate) fn successor(&self) -> Self {
+        Self { indexes: self.indexes.iter().filter_map(BufferIndex::successor).collect(), ..Self::default() }
+    }
+
+    /// Keeps the index in which `list` looks up, from now on. The first call for an index goes through the buffer.
+    pub(crate) fn keep_index(&mut self, format: &dyn RowFormat, list: &ListKeys) {
+        let Some(lookup) = &list.index else { return };
+        if let Some(index) = self.indexes.iter_mut().find(|index| index.serves(list.table, lookup)) {
+            index.idle_buffers = 0;
+            return;
+        }
+        let Some(indexer) = format.indexer(&lookup.definition) else { return };
+        let mut index = BufferIndex::new(list.table, lookup, indexer);
+        for (key, deltas) in self.partitions.iter().filter(|(key, _)| key.table == list.table) {
+            for (name, delta) in deltas.range((Bound::Unbounded, Bound::Unbounded), false) {
+                index.add(key, name, delta);
+            }
+        }
+        self.index_bytes += index.memory;
+        let position = self.indexes.partition_point(|other| other.table < list.table);
+        self.indexes.insert(position, index);
+    }
+
+    /// Answers `list` if the buffer keeps its index.
+    pub(crate) fn look_up(&self, list: &ListKeys) -> Option<KeysListed> {
+        let lookup = list.index.as_ref()?;
+        let index = self.indexes.iter().find(|index| index.serves(list.table, lookup))?;
+        Some(index.list(list, lookup, |key| self.get(key)))
     }
 
     /// A buffer for merging one entry. It is freed with the write buffer.
@@ -50,7 +94,7 @@ impl Buffer {
 
     /// Estimated memory in bytes.
     pub fn memory(&self) -> usize {
-        self.data_bytes + self.partitions.len() * PARTITION_OVERHEAD + self.entries * ENTRY_OVERHEAD
+        self.data_bytes + self.index_bytes + self.partitions.len() * PARTITION_OVERHEAD + self.entries * ENTRY_OVERHEAD
     }
 
     /// Estimated size in bytes of the changes on disk, before compression.

@@ -9,6 +9,7 @@
 #![deny(missing_docs)]
 
 mod buffer;
+mod buffer_index;
 mod cache;
 mod cached_partition;
 #[cfg(feature = "disk")]

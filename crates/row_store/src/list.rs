@@ -27,6 +27,9 @@ fn with_test<T>(format: &dyn RowFormat, lookup: Option<&IndexLookup>, list: impl
 }
 
 pub(crate) fn buffered(format: &dyn RowFormat, buffer: &Buffer, list: &ListKeys) -> KeysListed {
+    if let Some(listed) = buffer.look_up(list) {
+        return listed;
+    }
     with_test(format, list.index.as_ref(), |test| {
         let all = (std::ops::Bound::Unbounded, std::ops::Bound::Unbounded);
         let found = buffer.iter().filter(|(key, deltas)| {

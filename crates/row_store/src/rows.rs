@@ -183,6 +183,7 @@ impl Rows {
                 }
             }
             RowQuery::List { list, known, .. } => {
+                self.active.keep_index(&*self.config.format, list);
                 *known = std::mem::take(known).join(list::buffered(&*self.config.format, &self.active, list))
             }
             RowQuery::Fetch { fetch, .. } => captured.buffered = fetch::Buffered::of(&self.active, fetch),
@@ -264,7 +265,8 @@ impl Rows {
     pub fn seal(&mut self, number: u64) -> Arc<Buffer> {
         invariant!(self.sealed.is_none(), "a buffer is sealed only after the previous one was flushed");
         invariant!(number > 0, "checkpoints count from 1, or reads would take the buffer for flushed");
-        let sealed = Arc::new(std::mem::take(&mut self.active));
+        let next = self.active.successor();
+        let sealed = Arc::new(std::mem::replace(&mut self.active, next));
         self.sealed = Some((number, Arc::clone(&sealed)));
         sealed
     }

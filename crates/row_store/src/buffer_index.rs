@@ -1,0 +1,108 @@
+//! The terms of one secondary index in a write buffer, so that a lookup does not go through the whole buffer.
+//!
+//! A store keeps them only for the indexes in which clients look up. Terms are only added. A lookup tests each entry
+//! that it finds, because a later change may have replaced the value that had the term.
+
+use crate::buffer::Deltas;
+use crate::entry_map::EntryMap;
+use crate::key;
+use protocol::message::{IndexLookup, KeysListed, ListKeys};
+use protocol::{Bytes, Indexer, Key, Span, TableId};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::ops::Bound;
+use std::sync::Arc;
+
+/// Estimated memory of one term of one entry besides its bytes.
+const TERM_OVERHEAD: usize = 192;
+
+/// The buffers that keep an index after its last lookup. A dropped index thus stops costing anything.
+const IDLE_BUFFERS_MAX: u32 = 64;
+
+#[derive(Clone)]
+pub(crate) struct BufferIndex {
+    id: TableId,
+    pub(crate) table: TableId,
+    definition: Bytes,
+    indexer: Arc<Indexer>,
+    /// The names of the entries, by term and partition. The partition is `None` only in the bound of a range.
+    names: BTreeMap<(Bytes, Option<Key>), EntryMap<(), 1>>,
+    pub(crate) memory: usize,
+    /// The buffers that were sealed since the last lookup.
+    pub(crate) idle_buffers: u32,
+}
+
+impl fmt::Debug for BufferIndex {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "index {:?} with {} terms", self.id, self.names.len())
+    }
+}
+
+impl BufferIndex {
+    pub(crate) fn new(table: TableId, lookup: &IndexLookup, indexer: Indexer) -> Self {
+        Self {
+            id: lookup.id,
+            table,
+            definition: lookup.definition.clone(),
+            indexer: Arc::new(indexer),
+            names: BTreeMap::new(),
+            memory: 0,
+            idle_buffers: 0,
+        }
+    }
+
+    /// The index for the next buffer, unless it has been idle for too long.
+    pub(crate) fn successor(&self) -> Option<Self> {
+        (self.idle_buffers < IDLE_BUFFERS_MAX).then(|| Self {
+            id: self.id,
+            table: self.table,
+            definition: self.definition.clone(),
+            indexer: Arc::clone(&self.indexer),
+            names: BTreeMap::new(),
+            memory: 0,
+            idle_buffers: self.idle_buffers + 1,
+        })
+    }
+
+    pub(crate) fn serves(&self, table: TableId, lookup: &IndexLookup) -> bool {
+        (self.id, self.table, &self.definition) == (lookup.id, table, &lookup.definition)
+    }
+
+    /// Adds the terms of one change. Each term of a merged entry is a term of one of its changes.
+    pub(crate) fn add(&mut self, key: &Key, name: &Bytes, delta: &[u8]) {
+        for term in (self.indexer)(key, name, delta) {
+            let bytes = TERM_OVERHEAD + term.len() + name.len();
+            if self.names.entry((term.into(), Some(key.clone()))).or_default().insert(name.clone(), ()).is_none() {
+                self.memory += bytes;
+            }
+        }
+    }
+
+    /// The first page of the partitions that have one of the terms. `deltas_of` returns a partition of the buffer.
+    pub(crate) fn list<'b>(
+        &self,
+        list: &ListKeys,
+        lookup: &IndexLookup,
+        deltas_of: impl Fn(&Key) -> Option<&'b Deltas>,
+    ) -> KeysListed {
+        let terms = Span { start: lookup.start.clone(), end: lookup.end.clone() };
+        // The partitions of one term are in the order of the listing, so a page need not visit the others.
+        let is_one_term = lookup.end.as_ref().is_some_and(|end| *end == key::successor(&lookup.start));
+        let start = (lookup.start.clone(), list.after.clone().filter(|_| is_one_term));
+        let mut keys = BTreeSet::new();
+        for ((term, key), names) in self.names.range(start..) {
+            if !terms.contains(term) || is_one_term && keys.len() > list.most.max(1) as usize {
+                break;
+            }
+            let Some(key) = key.as_ref().filter(|key| list.takes(key) && !keys.contains(key)) else { continue };
+            let still_matches = |name: &Bytes| {
+                let value = deltas_of(key).and_then(|deltas| deltas.get(name));
+                value.is_some_and(|value| (self.indexer)(key, name, value).iter().any(|term| terms.contains(term)))
+            };
+            if names.range((Bound::Unbounded, Bound::Unbounded), false).any(|(name, ())| still_matches(name)) {
+                keys.insert(key);
+            }
+        }
+        KeysListed::of(keys.into_iter(), list)
+    }
+}
