@@ -15,6 +15,7 @@ mod data_dir;
 mod disk;
 mod drivers;
 mod garbage_collection;
+mod heavy;
 mod limits;
 mod logins;
 mod lost_disk;

@@ -279,3 +279,4 @@ mod logins;
 mod pages;
 mod schema;
 mod statements;
+mod weights;

@@ -222,7 +222,7 @@ fn malformed_messages_get_an_error() {
 /// Covers deep nesting, too many statements, a huge IN list and too many keys.
 #[test]
 fn oversized_statements_are_refused() {
-    with_port(PortConfig::default(), async |port| {
+    with_port(PortConfig { txn_keys_max: 1_024, ..PortConfig::default() }, async |port| {
         let mut client = Client::with_table(&port, 5).await;
         let list = (0..100_000).map(|key| key.to_string()).collect::<Vec<_>>().join(", ");
         let many = "UPDATE k.t SET b = 'x' WHERE a = 1; ".repeat(300_000);
@@ -232,7 +232,7 @@ fn oversized_statements_are_refused() {
         };
         for (text, words) in [
             (format!("SELECT * FROM k.t WHERE a = {}", "(".repeat(100_000)), ""),
-            (format!("BEGIN TRANSACTION {many}COMMIT TRANSACTION"), "more than 4096"),
+            (format!("BEGIN TRANSACTION {many}COMMIT TRANSACTION"), "more than 65535"),
             (format!("SELECT * FROM k.t WHERE a IN ({list})"), ""),
             (writes(1_025), "1025 keys"),
         ] {

@@ -143,7 +143,7 @@ pub(crate) fn given(term: &Term, ty: &Type, binds: &[Given]) -> Given {
     let items =
         |terms: &[Term], of: &Type| terms.iter().filter_map(|term| value_of(term, of, binds)).collect::<Vec<_>>();
     Given::Value(match (&term.kind, ty) {
-        (TermKind::Marker(index), _) => return binds.get(usize::from(*index)).cloned().unwrap_or(Given::NotSet),
+        (TermKind::Marker(index), _) => return binds.get(*index).cloned().unwrap_or(Given::NotSet),
         (TermKind::Integer(digits), Type::Int) => Value::Int(digits.parse().unwrap_or_default()),
         (TermKind::Integer(digits), _) => Value::Integer(digits.parse().unwrap_or_default()),
         (TermKind::Text(text), _) => Value::Text(text.clone()),

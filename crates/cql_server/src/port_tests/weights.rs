@@ -1,0 +1,137 @@
+//! Admission by bytes, the turns of large transactions, and scans whose client has left.
+
+use super::*;
+
+async fn until(condition: impl Fn() -> bool) {
+    while !condition() {
+        yield_now().await;
+    }
+}
+
+fn insert(key: i16, size: usize) -> String {
+    format!("INSERT INTO k.t (a, b) VALUES ({key}, '{}')", "x".repeat(size))
+}
+
+async fn send_query(client: &mut Client, stream: i16, text: &str) {
+    let body = client.query_body(text);
+    client.send(stream, opcode::QUERY, &body).await;
+}
+
+#[test]
+fn a_connection_with_large_results_gets_few_reads_admitted() {
+    let config = PortConfig { connection_in_flight_max_bytes: 1 << 20, ..PortConfig::default() };
+    with_port(config, async |port| {
+        let mut client = Client::with_table(&port, 4).await;
+        assert_eq!(client.query(&insert(1, 300_000)).await.kind(), 1);
+        assert_eq!(client.query(&insert(2, 1)).await.kind(), 1);
+        for (key, admitted) in [(2, 100), (1, 4)] {
+            let text = format!("SELECT b FROM k.t WHERE a = {key}");
+            for _ in 0..60 {
+                assert_eq!(client.query(&text).await.kind(), 2);
+            }
+            port.node.hold();
+            let body = client.query_body(&text);
+            let all: Vec<u8> = (0..100).flat_map(|stream| client.envelope(stream, 0, opcode::QUERY, &body)).collect();
+            client.send_envelopes(&all).await;
+            // The requests arrive together, and the connection admits all that it may in one turn.
+            until(|| port.node.held() >= admitted).await;
+            assert_eq!(port.node.held(), admitted);
+            port.node.release();
+            for _ in 0..100 {
+                assert_eq!(client.receive().await.kind(), 2);
+            }
+        }
+    });
+}
+
+#[test]
+fn large_transactions_take_turns_and_small_ones_pass_them() {
+    let config = PortConfig { large_in_flight_max_bytes: 250_000, ..PortConfig::default() };
+    with_port(config, async |port| {
+        let mut client = Client::with_table(&port, 4).await;
+        port.node.hold();
+        for stream in 0..5 {
+            send_query(&mut client, stream, &insert(stream, 100_000)).await;
+        }
+        send_query(&mut client, 5, &insert(5, 1)).await;
+        until(|| port.handle.in_flight() == 6 && port.node.held() >= 3).await;
+        assert_eq!(port.node.held(), 3);
+        port.node.release();
+        for _ in 0..6 {
+            assert_eq!(client.receive().await.kind(), 1);
+        }
+    });
+}
+
+#[test]
+fn a_large_transaction_that_gets_no_turn_is_overloaded_and_has_no_effect() {
+    let config = PortConfig { large_in_flight_max_bytes: 50_000, ..PortConfig::default() };
+    with_port(config, async |port| {
+        let mut client = Client::with_table(&port, 4).await;
+        port.node.hold();
+        send_query(&mut client, 1, &insert(1, 100_000)).await;
+        let (code, text) = client.query(&insert(2, 100_000)).await.error();
+        assert!(code == 0x1001 && text.contains("queue_max"), "{text}");
+        assert_eq!(port.node.held(), 1);
+        port.node.release();
+        assert_eq!(client.receive().await.kind(), 1);
+    });
+}
+
+#[test]
+fn the_bytes_in_flight_are_limited_over_all_connections() {
+    let config = PortConfig { in_flight_max_bytes: 25_000, ..PortConfig::default() };
+    with_port(config, async |port| {
+        let mut first = Client::with_table(&port, 4).await;
+        let mut second = Client::started(&port, 4).await;
+        port.node.hold();
+        send_query(&mut first, 1, &insert(1, 20_000)).await;
+        until(|| port.node.held() == 1).await;
+        let (code, text) = second.query(&insert(2, 20_000)).await.error();
+        assert!(code == 0x1001 && text.contains("in_flight_memory_max"), "{text}");
+        send_query(&mut second, 1, &insert(3, 1)).await;
+        until(|| port.node.held() == 2).await;
+        port.node.release();
+        assert_eq!((first.receive().await.kind(), second.receive().await.kind()), (1, 1));
+        assert_eq!(second.query(&insert(2, 30_000)).await.kind(), 1, "a request alone may exceed the limit");
+    });
+}
+
+#[test]
+fn a_scan_stops_soon_after_its_client_has_closed_its_side() {
+    with_port(PortConfig::default(), async |port| {
+        Client::with_table(&port, 4).await;
+        for (rows, is_served) in [(20, true), (5000, false)] {
+            let mut client = Client::started(&port, 4).await;
+            let keys: Vec<String> = (0..rows).map(|key: i32| key.to_string()).collect();
+            assert_eq!(client.query(&format!("UPDATE k.t SET c = 1 WHERE a IN ({})", keys.join(","))).await.kind(), 1);
+            port.node.hold();
+            send_query(&mut client, 1, "SELECT count(*) FROM k.t").await;
+            client.stream.shutdown().await.expect("shut down");
+            until(|| port.node.held() > 0).await;
+            // The port polls its sockets for this answer, and so sees the end of the other client's input.
+            Client::started(&port, 4).await;
+            port.node.release();
+            let answer = client.receive().await;
+            assert!(if is_served { answer.kind() == 2 } else { answer.error().1.contains("disconnected") });
+        }
+    });
+}
+
+#[test]
+fn a_named_value_counts_once_for_each_of_its_markers() {
+    let config = PortConfig { envelope_max_bytes: 100_000, ..PortConfig::default() };
+    with_port(config, async |port| {
+        let mut client = Client::with_table(&port, 4).await;
+        let mut body = Vec::new();
+        body.put_bytes(Some(b"UPDATE k.t SET b = 'x' WHERE a = 1 IF b IN (:v, :v, :v)"));
+        // The consistency, and the flags for values with names.
+        body.extend([0, 1, 0x41]);
+        body.put_u16(1);
+        body.put_string("v");
+        body.put_bytes(Some(&[b'x'; 40_000]));
+        client.send(1, opcode::QUERY, &body).await;
+        let (code, text) = client.receive().await.error();
+        assert!(code == 0x2200 && text.contains("120000 bytes") && text.contains("envelope_max"), "{text}");
+    });
+}

@@ -1,0 +1,167 @@
+//! Requests that are large or multiply their parts: each is served or refused, and no node's memory follows it.
+
+use crate::e2e::cluster::processes::Processes;
+use crate::e2e::cluster::raw::{self, Raw};
+use client::{Connection, Error, ErrorCode, RequestOptions, Response, Value, bytes};
+use std::io::Write;
+use std::sync::Arc;
+
+/// The most resident memory that any node may reach, in bytes.
+const MEMORY_MAX: u64 = 600 << 20;
+
+const BATCH: u8 = 0x0d;
+
+struct Cluster {
+    processes: Processes,
+    connection: Arc<Connection>,
+}
+
+impl Cluster {
+    /// Three nodes with the default limits, and the table `k.t`.
+    async fn start(name: &str) -> Self {
+        let mut processes = Processes::prepare(name);
+        processes.start_all().await;
+        let connection = Arc::new(processes.connect(0).await);
+        let cluster = Self { processes, connection };
+        cluster.ok("CREATE KEYSPACE k WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 3}").await;
+        cluster.ok("CREATE TABLE k.t (id int PRIMARY KEY, s text, v int, d decimal, n set<int>)").await;
+        cluster
+    }
+
+    async fn run(&self, text: &str, values: &[Value]) -> Result<Response, Error> {
+        self.connection.query(text, values, &RequestOptions::default()).await
+    }
+
+    async fn ok(&self, text: &str) -> Response {
+        self.run(text, &[]).await.unwrap_or_else(|error| panic!("{text:.100}: {error}"))
+    }
+
+    async fn write_text(&self, id: i32, size: usize) {
+        let text = format!("UPDATE k.t SET s = ?, v = 0 WHERE id = {id}");
+        self.run(&text, &[bytes(&vec![b'x'; size])]).await.expect("written");
+    }
+
+    async fn refuses(&self, text: &str, values: &[Value], words: &str) {
+        let Err(error) = self.run(text, values).await else { panic!("{text:.100} was served") };
+        let is_invalid = error.server().is_some_and(|error| error.code == ErrorCode::Invalid);
+        assert!(is_invalid && error.to_string().contains(words), "{text:.100}: {error}");
+    }
+
+    async fn int(&self, text: &str) -> Option<i32> {
+        self.ok(text).await.rows()?.row(0)?.int(0).expect("an int")
+    }
+
+    async fn finish(self) {
+        self.processes.wait_healthy().await;
+        for index in 0..3 {
+            let (_, peak) = self.processes.memory(index);
+            println!("node {index}: {} MiB at most", peak >> 20);
+            assert!(peak < MEMORY_MAX, "node {index} reached {peak} bytes");
+        }
+    }
+}
+
+fn numbers(count: usize) -> String {
+    (0..count).map(|number| number.to_string()).collect::<Vec<_>>().join(", ")
+}
+
+fn repeated(piece: &str, count: usize) -> String {
+    vec![piece; count].join(", ")
+}
+
+#[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+async fn statements_that_multiply_a_large_value_are_refused() {
+    let cluster = Cluster::start("multiply").await;
+    cluster.write_text(7, 1_500_000).await;
+    cluster.ok(&format!("UPDATE k.t SET d = {} WHERE id = 8", "7".repeat(199))).await;
+    let transaction =
+        |body: String| format!("BEGIN TRANSACTION LET a = (SELECT s FROM k.t WHERE id = 7); {body} COMMIT TRANSACTION");
+
+    let selects = transaction(format!("SELECT {}; UPDATE k.t SET v = 1 WHERE id = 7;", repeated("a.s", 4000)));
+    cluster.refuses(&selects, &[], "one transaction may have").await;
+    let copies = transaction(format!("UPDATE k.t SET s = a.s, v = 1 WHERE id IN ({});", numbers(1000)));
+    cluster.refuses(&copies, &[], "one transaction may have").await;
+    let bound = format!("UPDATE k.t SET s = ?, v = 1 WHERE id IN ({})", numbers(1000));
+    cluster.refuses(&bound, &[bytes(&vec![b'x'; 1_900_000])], "txn_max").await;
+    let lists = repeated(&format!("[{}]", vec!["1"; 4000].join(",")), 1800);
+    cluster.refuses(&format!("UPDATE k.t SET v = [{lists}] WHERE id = 7"), &[], "more than 1048576 values").await;
+    for rows in ["WHERE id = 8", "WHERE id IN (8, 9)", ""] {
+        cluster.refuses(&format!("SELECT {} FROM k.t {rows}", repeated("log(d)", 1000)), &[], "units of work").await;
+        let logarithms = cluster.ok(&format!("SELECT log(d), log(d) FROM k.t {rows}")).await;
+        assert_eq!(logarithms.rows().map(client::Rows::len), Some(if rows.is_empty() { 2 } else { 1 }));
+    }
+    assert_eq!(cluster.int("SELECT v FROM k.t WHERE id = 7").await, Some(0));
+    cluster.finish().await;
+}
+
+#[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+async fn many_large_writes_and_unread_large_reads_leave_the_node_serving() {
+    let cluster = Cluster::start("large").await;
+    let write = |id: i32| {
+        let connection = Arc::clone(&cluster.connection);
+        tokio::spawn(async move {
+            let text = format!("UPDATE k.t SET s = ?, v = 1 WHERE id = {id}");
+            connection.query(&text, &[bytes(&vec![b'x'; 1_000_000])], &RequestOptions::default()).await
+        })
+    };
+    let writes: Vec<_> = (0..64).map(write).collect();
+    let mut applied = 0;
+    for write in writes {
+        match write.await.expect("no panic") {
+            Ok(_) => applied += 1,
+            Err(error) => assert_eq!(error.server().map(|error| error.code), Some(ErrorCode::Overloaded), "{error}"),
+        }
+    }
+    println!("{applied} of 64 were applied");
+    assert_eq!(cluster.int("SELECT sum(v) FROM k.t").await, Some(applied));
+
+    cluster.write_text(100, 1_000_000).await;
+    let mut reader = Raw::open(&cluster.processes.contacts[0]);
+    let read = raw::envelope(raw::QUERY, &raw::query(b"SELECT s FROM k.t WHERE id = 100"));
+    reader.0.write_all(&read.repeat(2000)).expect("taken");
+    for _ in 0..50 {
+        assert_eq!(cluster.int("SELECT v FROM k.t WHERE id = 100").await, Some(0));
+    }
+    // The node has paused the connection instead of closing it.
+    for _ in 0..300 {
+        assert!(reader.read().expect("answered").body.len() > 1_000_000);
+    }
+    drop(reader);
+    cluster.finish().await;
+}
+
+/// A BATCH request of `count` executions of one prepared INSERT.
+fn batch_of_inserts(raw: &mut Raw, count: u16) -> Vec<u8> {
+    let text = b"INSERT INTO k.t (id, v, s) VALUES (?, ?, ?)";
+    let prepared = raw.ask(raw::PREPARE, &[&(text.len() as u32).to_be_bytes()[..], text].concat());
+    let id_length = usize::from(u16::from_be_bytes([prepared.body[4], prepared.body[5]]));
+    let mut body = [&[1][..], &count.to_be_bytes()].concat();
+    for id in 0..i32::from(count) {
+        body.extend([&[1][..], &prepared.body[4..6 + id_length], &[0, 3]].concat());
+        for value in [id.to_be_bytes(), 1i32.to_be_bytes(), *b"text"] {
+            body.extend([4i32.to_be_bytes(), value].concat());
+        }
+    }
+    body.extend([0, 1, 0]);
+    body
+}
+
+#[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+async fn large_batches_key_lists_and_literals_are_served() {
+    let cluster = Cluster::start("wide").await;
+    let mut raw = Raw::open(&cluster.processes.contacts[0]);
+    let batch = batch_of_inserts(&mut raw, 5000);
+    assert_eq!(raw.ask(BATCH, &batch).error(), None);
+    let keys = numbers(10_000);
+    assert_eq!(cluster.int(&format!("SELECT sum(v) FROM k.t WHERE id IN ({keys})")).await, Some(5000));
+    cluster.ok(&format!("UPDATE k.t SET v = 2 WHERE id IN ({keys})")).await;
+    let rows = cluster.ok(&format!("SELECT v FROM k.t WHERE id IN ({keys})")).await;
+    let values: Vec<_> = rows.rows().expect("rows").iter().map(|row| row.int(0).expect("an int")).collect();
+    assert_eq!(values, [Some(2); 10_000]);
+    cluster.ok(&format!("UPDATE k.t SET n = {{{}}} WHERE id = 1", numbers(65_535))).await;
+    assert_eq!(cluster.int("SELECT collection_count(n) FROM k.t WHERE id = 1").await, Some(65_535));
+    cluster.finish().await;
+}

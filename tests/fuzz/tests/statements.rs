@@ -1,0 +1,200 @@
+//! Legal statements that multiply their parts: repeated selectors and references, IN, functions and large values.
+//!
+//! Each must be served or refused within a fixed amount of memory. The bytes that it allocates in all stand for its work.
+
+use cql_txn::{CqlSemantics, Moment, Outcome, Schema, Value, decode_result, schema_key};
+use fuzz::{CountingAllocator, measure_memory};
+use proptest::prelude::*;
+use proptest::sample::select;
+use protocol::message::ReadOk;
+use protocol::{
+    Bytes, ClusterVersion, Epoch, Hlc, Key, MemoryPartition, NodeId, SOLE_ENTRY, Semantics, Timestamp, TxnId,
+};
+use std::collections::BTreeMap;
+
+#[global_allocator]
+static ALLOCATOR: CountingAllocator = CountingAllocator;
+
+/// The default of `[limits] txn_max`.
+const TXN_MAX: usize = 2 << 20;
+
+/// The most that one statement may hold at once, and allocate in all.
+const PEAK_MAX: usize = 320 << 20;
+const TOTAL_MAX: usize = 8 << 30;
+
+const LARGE: usize = 1_500_000;
+
+/// One replica without consensus.
+#[derive(Default)]
+struct Replica {
+    rows: BTreeMap<Key, MemoryPartition>,
+    clock: u64,
+}
+
+impl Replica {
+    /// Row (7, 0) has large values of each kind, and partition 8 has many small rows.
+    fn filled() -> Self {
+        let mut replica = Self::default();
+        let entries: Vec<String> = (0..20_000).map(|key| format!("{key}: 'value'")).collect();
+        for text in [
+            "CREATE KEYSPACE k WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 3}".to_owned(),
+            "CREATE TABLE t (p int, c int, s text, v int, d decimal, l list<int>, m map<int, text>, PRIMARY KEY (p, c))"
+                .to_owned(),
+            "UPDATE t SET s = ?, v = 1 WHERE p = 7 AND c = 0".to_owned(),
+            format!("UPDATE t SET d = {}, l = [{}] WHERE p = 7 AND c = 0", "7".repeat(199), numbers(20_000)),
+            format!("UPDATE t SET m = {{{}}} WHERE p = 7 AND c = 0", entries.join(", ")),
+            format!("UPDATE t SET v = 1 WHERE p = 8 AND c IN ({})", numbers(2000)),
+        ] {
+            for (key, write) in replica.run(&text).unwrap_or_else(|why| panic!("{text:.80}: {why}")) {
+                let at = replica.now();
+                replica.rows.entry(key.clone()).or_default().apply(&CqlSemantics, key.table, at, &write).unwrap();
+            }
+        }
+        replica
+    }
+
+    fn now(&self) -> Timestamp {
+        Timestamp::new(Epoch(1), Hlc(self.clock), 0, NodeId(1))
+    }
+
+    /// Takes a statement from its text to its rows, with a large text for each marker. Returns its writes.
+    fn run(&mut self, text: &str) -> Result<Vec<(Key, Bytes)>, cql_txn::Error> {
+        self.clock += 1;
+        let stored = self.rows.get(&schema_key(3));
+        let schema = stored.map_or_else(|| Schema::new(3), |rows| Schema::decode(&rows.0[SOLE_ENTRY]).unwrap());
+        let prepared = cql_txn::prepare(&cql_txn::parse(text)?, &schema, Some("k"))?;
+        let large = vec![b'x'; LARGE];
+        let values = vec![Value::Bytes(&large); prepared.variables().len()];
+        let moment = Moment { micros: 1, random: [0; 16] };
+        let bound = prepared.bind_within(&values, Some(&moment), &schema, ClusterVersion::LATEST, TXN_MAX)?;
+
+        let read = CqlSemantics.reader(&bound.body, self.now());
+        let empty = MemoryPartition::default();
+        let data: Vec<(Key, Bytes)> = bound
+            .keys
+            .iter()
+            .map(|key| (key.clone(), read(key, &mut self.rows.get(key).unwrap_or(&empty)).into()))
+            .collect();
+        if data.iter().map(|(_, bytes)| bytes.len()).sum::<usize>() > ReadOk::BYTES_MAX {
+            return Ok(Vec::new());
+        }
+        let execution = CqlSemantics.execute(&bound.body, TxnId::NONE, self.now(), &data);
+        if execution.result.bytes.len() > protocol::Outcome::BYTES_MAX {
+            return Ok(Vec::new());
+        }
+        let mut result = decode_result(&execution.result)?;
+        if let Some(projection) = bound.projection.clone() {
+            result = projection.apply(result);
+        }
+        match result.outcome {
+            Outcome::Rejected(error) => Err(error),
+            _ => Ok(execution.writes),
+        }
+    }
+}
+
+fn numbers(count: usize) -> String {
+    (0..count).map(|number| number.to_string()).collect::<Vec<_>>().join(", ")
+}
+
+/// `count` copies of `piece`, in which `#` stands for the number of the copy.
+fn repeated(piece: &str, count: usize, separator: &str) -> String {
+    (0..count).map(|number| piece.replace('#', &number.to_string())).collect::<Vec<_>>().join(separator)
+}
+
+fn a_count() -> impl Strategy<Value = usize> {
+    select(&[1, 5, 60, 1000, 4000][..])
+}
+
+/// The restrictions of one row, of many rows, of many partitions, or of their product.
+fn some_rows() -> impl Strategy<Value = String> {
+    select(&[(1, 1), (1, 10_000), (10_000, 1), (100, 100), (10_000, 10_000)][..])
+        .prop_map(|(partitions, rows)| format!("p IN ({}) AND c IN ({})", numbers(partitions), numbers(rows)))
+}
+
+fn in_transaction(body: &str) -> String {
+    format!("BEGIN TRANSACTION LET a = (SELECT * FROM t WHERE p = 7 AND c = 0); {body} COMMIT TRANSACTION")
+}
+
+fn a_select() -> impl Strategy<Value = String> {
+    let selectors = ["s", "v", "l", "m[#]", "max(s)", "sum(v)", "writetime(m)", "log(d)", "toJson(l)", "s + s"];
+    let rows = prop_oneof![Just("p = 7".to_owned()), Just("p = 8".to_owned()), some_rows()];
+    (select(selectors.to_vec()), a_count(), select(&["", "JSON"][..]), rows).prop_map(
+        |(selector, count, json, rows)| {
+            // JSON needs a name for each column.
+            format!("SELECT {json} {} FROM t WHERE {rows}", repeated(&format!("{selector} AS c#"), count, ", "))
+        },
+    )
+}
+
+fn a_selecting_transaction() -> impl Strategy<Value = String> {
+    let selectors = ["a.s", "a.l", "a.m[#]", "a.s + a.s", "a.d * a.d", "[a.s, a.s]", "collection_max(a.l)"];
+    (select(selectors.to_vec()), a_count()).prop_map(|(selector, count)| {
+        in_transaction(&format!(
+            "SELECT {}; UPDATE t SET v = 2 WHERE p = 7 AND c = 0;",
+            repeated(selector, count, ", ")
+        ))
+    })
+}
+
+fn a_condition() -> impl Strategy<Value = String> {
+    let tests = ["a.s != 'y'", "a.s = a.s", "a.l CONTAINS 19999", "a.m[19999] = 'value'", "a.s + 'y' != a.s"];
+    (select(tests.to_vec()), a_count()).prop_map(|(test, count)| {
+        let condition = repeated(test, count, " AND ");
+        in_transaction(&format!("IF {condition} THEN UPDATE t SET v = 2 WHERE p = 7 AND c = 0; END IF"))
+    })
+}
+
+fn an_update() -> impl Strategy<Value = String> {
+    let once = ["s = a.s", "s = ?", "l = a.l", "m = a.m", "s = a.s + a.s", "m += {1: ?}"].map(|piece| (piece, 1));
+    let often = ["m[#] = a.s", "l += a.l", "m += a.m", "l[#] = 1", "l -= [#]"];
+    let assignments = prop_oneof![select(once.to_vec()), (select(often.to_vec()), a_count())];
+    let rows = prop_oneof![Just("p = 7 AND c = 0".to_owned()), some_rows()];
+    (assignments, rows).prop_map(|((piece, count), rows)| {
+        in_transaction(&format!("UPDATE t SET {} WHERE {rows};", repeated(piece, count, ", ")))
+    })
+}
+
+fn a_batch() -> impl Strategy<Value = String> {
+    let statements = [
+        "UPDATE t SET v = 1 WHERE @",
+        "UPDATE t USING TIMESTAMP 5 SET m[1] = 'x' WHERE @",
+        "DELETE FROM t WHERE @",
+        "UPDATE t SET l += [1] WHERE @",
+    ];
+    (select(statements.to_vec()), select(&[1, 5, 60][..]), some_rows()).prop_map(|(statement, count, rows)| {
+        format!("BEGIN BATCH {} APPLY BATCH", repeated(&statement.replace('@', &rows), count, "; "))
+    })
+}
+
+/// Fails if the statement is refused for another reason than a limit, so that the generator cannot decay unnoticed.
+fn check(text: &str) -> Result<(), TestCaseError> {
+    let mut replica = Replica::filled();
+    let (outcome, memory) = measure_memory(|| replica.run(text).map(drop));
+    prop_assert!(memory.peak <= PEAK_MAX && memory.total <= TOTAL_MAX, "{memory:?} for {text:.300}");
+    if let Err(error) = outcome {
+        let is_expected =
+            ["more than", "the limit here", "out of range"].iter().any(|words| error.message.contains(words));
+        prop_assert!(is_expected, "{error} for {text:.300}");
+    }
+    Ok(())
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 64, max_shrink_iters: 0, failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn selects_stay_within_the_budgets(text in a_select()) {
+        check(&text)?;
+    }
+
+    #[test]
+    fn transactions_stay_within_the_budgets(text in prop_oneof![a_selecting_transaction(), a_condition()]) {
+        check(&text)?;
+    }
+
+    #[test]
+    fn writes_stay_within_the_budgets(text in prop_oneof![3 => an_update(), 1 => a_batch()]) {
+        check(&text)?;
+    }
+}
