@@ -35,6 +35,7 @@ use protocol::{Blob, ClusterVersion, Key, TableId};
 use size::PlanSize;
 use source::Filled;
 use std::borrow::Cow;
+use std::sync::Arc;
 
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(crate) struct Template {
@@ -111,7 +112,8 @@ pub(crate) struct RowsUse {
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct ReadUse {
     pub(crate) partition: usize,
-    pub(crate) rows: RowsUse,
+    /// Shared with the write and the other reads of the statement, which has one for each edit of an old value.
+    pub(crate) rows: Arc<RowsUse>,
     /// Makes one read per row instead of one per partition. Used to read the old values for a write.
     pub(crate) by_row: bool,
     pub(crate) limit: Option<LimitUse>,
@@ -340,13 +342,13 @@ impl Fetch {
 
 impl ReadUse {
     /// A forward read of `rows` without a limit.
-    pub(crate) fn of_rows(partition: usize, rows: RowsUse, columns: Fetch) -> Self {
+    pub(crate) fn of_rows(partition: usize, rows: Arc<RowsUse>, columns: Fetch) -> Self {
         Self { partition, rows, by_row: false, limit: None, per_partition: None, backwards: false, columns }
     }
 
     /// A read of static columns. Every row carries them, so the partition's first row is enough.
     pub(crate) fn of_statics(partition: usize, columns: Fetch) -> Self {
-        Self { limit: Some(LimitUse::one()), ..Self::of_rows(partition, RowsUse::default(), columns) }
+        Self { limit: Some(LimitUse::one()), ..Self::of_rows(partition, Arc::default(), columns) }
     }
 
     fn fill<'v>(&'v self, filling: &Filling<'v>, out: &mut Vec<Read<'v>>) -> Result<(), Error> {

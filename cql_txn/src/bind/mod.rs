@@ -30,12 +30,13 @@ use crate::ast::{Marker, Select, Statement, StatementKind, Term};
 use crate::error::{At, Error};
 use crate::plan::{Header, Name, PlanColumn, PlanTable};
 use crate::schema::{Column, ColumnKind, Keyspace, Schema, Table};
-use crate::template::{ItemUse, TableUse, Template};
+use crate::template::{ItemUse, Source, TableUse, Template};
 use crate::value::{Type, parts};
 use expression::Scope;
 use prepared::Extra;
 use protocol::ClusterVersion;
 use std::borrow::Cow;
+use std::rc::Rc;
 
 /// Prepares `statement` against `schema`, for a cluster at the latest version. Unqualified table names refer to
 /// `keyspace`.
@@ -142,7 +143,9 @@ struct Binder<'a> {
     /// Whether a version 2 plan can give a different result than a version 1 plan.
     prefers_v2: bool,
     /// USING TIMESTAMP of a batch.
-    batch_time: Option<Term>,
+    batch_time: Option<Rc<Term>>,
+    /// Its value, which is bound once for all statements unless it is a marker.
+    batch_time_source: Option<Source>,
 }
 
 impl<'a> Binder<'a> {
@@ -168,6 +171,7 @@ impl<'a> Binder<'a> {
             tested: single::Tested::default(),
             prefers_v2: false,
             batch_time: None,
+            batch_time_source: None,
         }
     }
 

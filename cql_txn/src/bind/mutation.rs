@@ -419,7 +419,7 @@ impl Binder<'_> {
             let message = "a statement inside a transaction cannot have its own IF; use IF … THEN … END IF";
             return Err(Error::invalid(condition.at, message));
         }
-        if let Some(at) = using.timestamp.as_ref().or(self.batch_time.as_ref()).map(|term| term.at) {
+        if let Some(at) = using.timestamp.as_ref().or(self.batch_time.as_deref()).map(|term| term.at) {
             self.refuse_from_v2(Error::invalid(at, "USING TIMESTAMP cannot be combined with IF; remove the timestamp"));
         }
         self.row_condition(table, restricted, condition)
@@ -438,7 +438,7 @@ impl Binder<'_> {
         let key = self.tables[table].spec(self.column_at(table, 0));
         let spec = |name: &str, ty| ColumnSpec { name: name.to_owned(), ty, ..key.clone() };
         let batch_time = self.batch_time.clone();
-        let timestamp = using.timestamp.as_ref().or(batch_time.as_ref());
+        let timestamp = using.timestamp.as_ref().or(batch_time.as_deref());
         if let Some(term) = timestamp.filter(|_| self.in_transaction) {
             return Err(Error::invalid(term.at, "USING TIMESTAMP is not allowed inside a transaction; remove it"));
         }
@@ -462,7 +462,14 @@ impl Binder<'_> {
             times.ttl(&[], term.at)?;
         }
         let Some(timestamp) = timestamp else { return Ok(times) };
-        times.timestamp = Some(self.using_value(spec("[timestamp]", Type::BigInt), timestamp)?);
+        let is_shared = using.timestamp.is_none() && !matches!(timestamp.kind, TermKind::Marker(_));
+        times.timestamp = Some(match self.batch_time_source.clone().filter(|_| is_shared) {
+            Some(source) => source,
+            None => self.using_value(spec("[timestamp]", Type::BigInt), timestamp)?,
+        });
+        if is_shared {
+            self.batch_time_source.clone_from(&times.timestamp);
+        }
         Ok(times)
     }
 

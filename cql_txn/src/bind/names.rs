@@ -6,13 +6,14 @@ use crate::error::{At, Error};
 use crate::schema::{Column, ColumnKind};
 use crate::template::{Choices, KeyPart, PartitionUse, RowsUse, Source};
 use crate::value::Type;
+use std::sync::Arc;
 
 /// What a WHERE clause selects.
 pub(super) struct Restricted {
     /// Index into the template's partitions.
     pub(super) partition: usize,
     /// The rows within each partition.
-    pub(super) rows: RowsUse,
+    pub(super) rows: Arc<RowsUse>,
     /// Whether every clustering column is given by `=` or IN.
     pub(super) is_every_row: bool,
     /// Whether the clause selects at most one row.
@@ -263,6 +264,6 @@ impl<'a> Binder<'a> {
         let is_one_partition = parts.iter().all(KeyPart::is_one);
         self.template.partitions.push(PartitionUse { table, parts });
         let partition = self.template.partitions.len() - 1;
-        Ok(Restricted { partition, rows, is_every_row, is_one_row, is_one_partition })
+        Ok(Restricted { partition, rows: Arc::new(rows), is_every_row, is_one_row, is_one_partition })
     }
 }

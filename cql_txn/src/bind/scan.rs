@@ -4,8 +4,9 @@ use super::names::{Given, GivenValues, Restricted};
 use super::{Binder, ColumnSpec};
 use crate::ast::{Comparison, Relation, RelationTest, Select, TermKind, TokenBound, TokenTest};
 use crate::error::Error;
-use crate::template::{FilterUse, PartitionUse, RowsUse, TokenUse};
+use crate::template::{FilterUse, PartitionUse, TokenUse};
 use crate::value::Type;
+use std::sync::Arc;
 
 /// A WHERE clause split into key restrictions and filters.
 pub(super) struct Split {
@@ -107,7 +108,7 @@ impl Binder<'_> {
         self.template.partitions.push(PartitionUse { table, parts: Vec::new() });
         Restricted {
             partition: self.template.partitions.len() - 1,
-            rows: RowsUse::default(),
+            rows: Arc::default(),
             is_every_row: false,
             is_one_row: false,
             is_one_partition: false,

@@ -11,6 +11,7 @@ use crate::template::{
     compared_with_null,
 };
 use crate::value::Type;
+use std::rc::Rc;
 
 /// What the IF clauses of a statement or batch test.
 #[derive(Default)]
@@ -29,7 +30,7 @@ impl Binder<'_> {
             return Err(Error::invalid(ttl.at, "USING TTL is not allowed on a batch; set it on each statement"));
         }
         if let Some(timestamp) = timestamp {
-            self.batch_time = Some(timestamp.clone());
+            self.batch_time = Some(Rc::new(timestamp.clone()));
         }
         if let Some(timestamp) = timestamp.as_ref().filter(|_| of.mutations.is_empty()) {
             let spec = ColumnSpec { name: "[timestamp]".to_owned(), ty: Type::BigInt, ..ColumnSpec::default() };

@@ -1,4 +1,4 @@
-//! Estimates the work of functions. A unit is about a nanosecond.
+//! Estimates the work of functions. A unit is about one byte that is copied, compared or searched.
 //!
 //! The estimates of replicable functions decide the outcome of a metered plan, so they are part of the plan format.
 

@@ -3,7 +3,7 @@
 use crate::error::{At, Error};
 use std::cell::Cell;
 
-/// The most work of a metered plan. A unit is about a nanosecond, or one byte of a value that is searched or compared.
+/// The most work of a metered plan. A unit is about one byte that is copied, compared or searched.
 const WORK_MAX: u64 = 1_000_000_000;
 
 /// The work of finding one value or element.

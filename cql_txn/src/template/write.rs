@@ -7,6 +7,7 @@ use crate::error::{At, Error};
 use crate::plan::{Assigned, Op, PlanWrite, Value as PlanValue, WriteKind};
 use crate::value::integer;
 use std::borrow::Cow;
+use std::sync::Arc;
 
 /// The longest TTL in seconds: twenty years.
 const TTL_MAX: i64 = 630_720_000;
@@ -15,7 +16,7 @@ const TTL_MAX: i64 = 630_720_000;
 pub(crate) struct WriteUse {
     pub(crate) partition: usize,
     pub(crate) kind: WriteKind,
-    pub(crate) rows: RowsUse,
+    pub(crate) rows: Arc<RowsUse>,
     pub(crate) times: Times,
     /// Whether the table has counters.
     pub(crate) counts: bool,

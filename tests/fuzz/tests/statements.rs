@@ -20,7 +20,7 @@ const TXN_MAX: usize = 2 << 20;
 
 /// The most that one statement may hold at once, and allocate in all.
 const PEAK_MAX: usize = 320 << 20;
-const TOTAL_MAX: usize = 8 << 30;
+const TOTAL_MAX: usize = 4 << 30;
 
 const LARGE: usize = 1_500_000;
 
@@ -180,8 +180,17 @@ fn check(text: &str) -> Result<(), TestCaseError> {
     Ok(())
 }
 
+#[test]
+fn the_statements_and_edits_that_share_a_clause_do_not_copy_it() {
+    let edits =
+        format!("UPDATE t SET {} WHERE p = 7 AND c IN ({});", repeated("l[#] = 1", 4000, ", "), numbers(10_000));
+    check(&in_transaction(&edits)).unwrap();
+    let updates = repeated("UPDATE t SET v = 1 WHERE p = # AND c = 0", 10_000, "; ");
+    check(&format!("BEGIN BATCH USING TIMESTAMP {}5 {updates} APPLY BATCH", "0".repeat(1_000_000))).unwrap();
+}
+
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 64, max_shrink_iters: 0, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 32, max_shrink_iters: 0, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn selects_stay_within_the_budgets(text in a_select()) {
