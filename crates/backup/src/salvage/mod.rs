@@ -82,7 +82,7 @@ struct Known {
     /// The execution time, if it is decided.
     at: Option<Timestamp>,
     outcome: Option<Arc<Outcome>>,
-    /// The final dependencies.
+    /// The final dependencies at each key, as a source of that key has stored them.
     deps: BTreeMap<Key, DepSet>,
     /// The keys at which the backup has the transaction and everything before it.
     applied: BTreeSet<Key>,
@@ -142,7 +142,11 @@ impl Salvage {
             known.outcome = Some(Arc::clone(outcome));
         }
         for (key, deps) in command.deps().sets().iter().filter(|_| status >= Status::Stable) {
-            known.deps.entry(key.clone()).or_insert_with(|| deps.clone());
+            // Dependencies leave out what garbage collection has removed. A source had applied that when it stored them,
+            // but another node, such as a new replica, may have got them long after the sources had stopped.
+            if self.sources.of(key.routing).any(|(source, _)| source == node) {
+                known.deps.entry(key.clone()).or_insert_with(|| deps.clone());
+            }
             let is_source = self.sources.of(key.routing).any(|(source, held)| (source, held.store) == (node, store));
             if status == Status::Applied && is_source {
                 known.applied.insert(key.clone());
@@ -214,5 +218,49 @@ impl Salvage {
             || dep.hlc() < self.sources.gc_before(key.routing)
             || self.finished.contains(&dep)
             || self.known.get(&dep).is_some_and(is_met)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use command_store::HeldRange;
+    use protocol::{Blob, Deps, DepsKnown, Epoch, NoHooks, Range, Replicas, Route, Shard, TableId, Topology, TxnShape};
+
+    const SOURCE: NodeId = NodeId(1);
+    const JOINER: NodeId = NodeId(2);
+
+    /// Salvages a write without dependencies that only `node` has journalled, and that no rows have.
+    fn salvage_journalled_at(node: NodeId) -> Salvaged {
+        let range = Range::whole(1);
+        let shard = Shard::new(range, Replicas::of([SOURCE].into_iter().collect()));
+        let topology = Arc::new(Topology::of_shards(Epoch(1), vec![shard]).unwrap());
+        let survivor = |held| Survivor { topology: Arc::clone(&topology), held, has_whole_journal: true };
+        let held =
+            HeldRange { range, store: StoreId(0), reject_before: Hlc(0), gc_before: Hlc(0), unlogged_through: Hlc(0) };
+        let mut salvage = Salvage::new([(SOURCE, survivor(vec![held])), (JOINER, survivor(Vec::new()))].into());
+
+        let key = Key::new(1, TableId(64), b"k");
+        let id = TxnId::new(Epoch(1), Hlc(9), SOURCE, TxnShape { kind: TxnKind::Write, ..TxnShape::default() });
+        let outcome = Outcome { writes: vec![(key.clone(), Bytes::copy_of(b"w"))], result: Blob::default() };
+        let diff = CommandDiff {
+            status: Some(Status::PreApplied),
+            scope: Some(Scope::Full(Route::of_keys(vec![key.clone()], &key))),
+            execute_at: Some(id.as_timestamp()),
+            deps: Some((DepsKnown::Known, Deps::from_sets([(key, DepSet::default())]))),
+            outcome: Some(Arc::new(outcome)),
+            ..CommandDiff::default()
+        };
+        salvage.read(node, StoreId(0), id, &diff);
+        salvage.decide(&NoHooks)
+    }
+
+    #[test]
+    fn only_the_dependencies_that_a_source_has_stored_show_that_nothing_is_missing() {
+        let summary = |salvaged: Salvaged| {
+            (salvaged.completions.len(), salvaged.losses.iter().map(|loss| loss.kind).collect::<Vec<_>>())
+        };
+        assert_eq!(summary(salvage_journalled_at(SOURCE)), (1, Vec::new()));
+        assert_eq!(summary(salvage_journalled_at(JOINER)), (0, vec![LossKind::Omitted]));
     }
 }
