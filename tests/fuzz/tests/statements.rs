@@ -3,7 +3,7 @@
 //! Each must be served or refused within a fixed amount of memory. The bytes that it allocates in all stand for its work.
 
 use cql_txn::{CqlSemantics, Moment, Outcome, Schema, Value, decode_result, schema_key};
-use fuzz::{CountingAllocator, measure_memory};
+use fuzz::measure_memory;
 use proptest::prelude::*;
 use proptest::sample::select;
 use protocol::message::ReadOk;
@@ -11,9 +11,6 @@ use protocol::{
     Bytes, ClusterVersion, Epoch, Hlc, Key, MemoryPartition, NodeId, SOLE_ENTRY, Semantics, Timestamp, TxnId,
 };
 use std::collections::BTreeMap;
-
-#[global_allocator]
-static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 /// The default of `[limits] txn_max`.
 const TXN_MAX: usize = 2 << 20;

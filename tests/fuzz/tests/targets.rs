@@ -1,11 +1,8 @@
 //! Replays each target's seeds and corpus, and a fixed number of their variants.
 
-use fuzz::{CountingAllocator, Target, directory, measure_memory, replay, targets};
+use fuzz::{Target, directory, measure_memory, replay, targets};
 use std::collections::BTreeSet;
 use std::fs;
-
-#[global_allocator]
-static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 /// Each `variant_count` keeps its test to a few seconds in a debug build.
 fn check(target: &Target, variant_count: usize) {
