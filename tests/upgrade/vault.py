@@ -11,6 +11,7 @@ VARIANTS = {
     "cells": "{'mode': 'half_sym', 'sign': 'column', 'resolve': 'client'}",
     "pk": "{'mode': 'pk', 'proxy': 'verify'}",
 }
+ATTEMPTS_MAX = 4
 PROVEN = "SELECT c, v FROM vault.pk WHERE g = 1"
 
 
@@ -53,7 +54,12 @@ def write(cluster: Cluster, program: str, g: int) -> None:
             DELETE FROM {table} USING TIMESTAMP 12 WHERE g = {g} AND c = 2;
             INSERT INTO {table} (g, c, v) VALUES ({g}, 3, 'expires') USING TIMESTAMP 13 AND TTL {DAY};
             APPLY BATCH;"""
-    cql(cluster, program, text)
+    # On a busy host that can outlast the client's fixed timeout. The timestamps make it safe to send a batch again.
+    for _ in range(ATTEMPTS_MAX):
+        done = shell(cluster, program, text)
+        if "outcome unknown" not in done.stderr:
+            break
+    output_of(done)
 
 
 def verify(cluster: Cluster, program: str, *generations: int) -> None:
