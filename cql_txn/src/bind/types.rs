@@ -25,7 +25,10 @@ impl<'a> Resolver<'a> {
     pub(super) fn resolve(&mut self, name: &TypeName) -> Result<Type, Error> {
         let ty = self.expand(name)?;
         if ty.depth() > DEPTH_MAX {
-            return Err(Error::invalid(name.name.at, format!("the type nests deeper than {DEPTH_MAX} levels")));
+            let message = format!(
+                "the type nests deeper than {DEPTH_MAX} levels, of which each collection, tuple and user type is one; flatten it"
+            );
+            return Err(Error::invalid(name.name.at, message));
         }
         if let Some(inner) = ty.components().into_iter().find(|inner| ty.is_open() && inner.is_open()) {
             let (outer, inner) = (ty.cql_name(), inner.cql_name());

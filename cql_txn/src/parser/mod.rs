@@ -323,7 +323,10 @@ impl<'a> Parser<'a> {
         if count < most {
             return Ok(());
         }
-        Err(Error::invalid(self.token.at, format!("a list has more than {most} entries; split the statement")))
+        Err(Error::invalid(
+            self.token.at,
+            format!("a list or collection has more than {most} entries; split the statement"),
+        ))
     }
 
     fn check_node_limit(&self, count: usize, what: &str) -> Result<(), Error> {

@@ -34,8 +34,8 @@ impl From<Failure> for Error {
             Failure::TooLarge => Self::invalid(
                 At::NOWHERE,
                 format!(
-                    "its result and writes come to over {built} bytes, more than the {most} one transaction may have; \
-                     read or write less"
+                    "the result and writes come to more than the {most} bytes that one transaction may have \
+                     (it was stopped at {built}); select or write less"
                 ),
             ),
         }

@@ -137,8 +137,9 @@ fn combinations<'k>(parts: &[KeyPart], known: &'k [Known<'_>]) -> Result<Vec<Vec
     for (part, values) in parts.iter().zip(known) {
         let count = choices.len() * values.len();
         if count > COMBINATIONS_MAX {
-            let message =
-                format!("IN selects more than {COMBINATIONS_MAX} rows (at least {count}); split the statement");
+            let message = format!(
+                "IN names more than {COMBINATIONS_MAX} key combinations (at least {count}); split the statement"
+            );
             return Err(Error::invalid(part.at, message));
         }
         let with = |choice: &Vec<&'k [u8]>, value: &'k Cow<'_, [u8]>| [&choice[..], &[&**value]].concat();
