@@ -28,14 +28,14 @@ impl From<Error> for Failure {
 
 impl From<Failure> for Error {
     fn from(failure: Failure) -> Self {
-        let (built, most) = (BUILT_MAX, Outcome::BYTES_MAX);
+        let most = Outcome::BYTES_MAX;
         match failure {
             Failure::Rejected(error) => error,
             Failure::TooLarge => Self::invalid(
                 At::NOWHERE,
                 format!(
                     "the result and writes come to more than the {most} bytes that one transaction may have \
-                     (it was stopped at {built}); select or write less"
+                     (it was stopped at {BUILT_MAX}); select or write less"
                 ),
             ),
         }

@@ -24,7 +24,8 @@ impl PlanSize {
     }
 
     pub(super) fn add(&self, bytes: usize) -> Result<(), Error> {
-        let (total, most) = (self.bytes.get() + bytes, self.bytes_max);
+        let total = self.bytes.get() + bytes;
+        let most = self.bytes_max;
         self.bytes.set(total);
         if total <= most {
             return Ok(());
