@@ -11,7 +11,7 @@ VARIANTS = {
     "cells": "{'mode': 'half_sym', 'sign': 'column', 'resolve': 'client'}",
     "pk": "{'mode': 'pk', 'proxy': 'verify'}",
 }
-ATTEMPTS_MAX = 4
+OLD_ATTEMPTS_MAX = 4
 PROVEN = "SELECT c, v FROM vault.pk WHERE g = 1"
 
 
@@ -54,8 +54,8 @@ def write(cluster: Cluster, program: str, g: int) -> None:
             DELETE FROM {table} USING TIMESTAMP 12 WHERE g = {g} AND c = 2;
             INSERT INTO {table} (g, c, v) VALUES ({g}, 3, 'expires') USING TIMESTAMP 13 AND TTL {DAY};
             APPLY BATCH;"""
-    # On a busy host that can outlast the client's fixed timeout. The timestamps make it safe to send a batch again.
-    for _ in range(ATTEMPTS_MAX):
+    # On a busy host the release's client can time out. The timestamps make it safe to send a batch again.
+    for _ in range(OLD_ATTEMPTS_MAX if program == OLD else 1):
         done = shell(cluster, program, text)
         if "outcome unknown" not in done.stderr:
             break
