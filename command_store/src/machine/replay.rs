@@ -22,7 +22,7 @@ impl<H: Hooks> Replay<H> {
     }
 
     /// Replays one delta. Deltas must arrive in append order. Passes the execution time and the writes of an applied
-    /// transaction to `apply`, also if the rows hold them already.
+    /// transaction to `apply`, also if the rows hold them already, unless the delta is a copy made by compaction.
     pub fn fold(&mut self, id: TxnId, diff: &CommandDiff, apply: Reapply<'_>) -> Result<(), UnknownFormat> {
         if let (Some(durability), Some(others)) = (diff.durability, &diff.also_durable) {
             let diff = CommandDiff::durable(durability);
@@ -48,7 +48,10 @@ impl<H: Hooks> Replay<H> {
         tracked.command.fold(diff);
         tracked.is_scheduled = tracked.command.status().is_terminal();
         if diff.status == Some(Status::Applied) {
-            store.reapply(id, apply)?;
+            // Only a copy has both this status and a durability. Its writes are in the checkpoint or in an earlier
+            // record, and the node may since have erased their rows and received them again without a tombstone.
+            let is_copy = diff.durability.is_some();
+            store.reapply(id, is_copy, apply)?;
         }
         store.raise(id, diff);
         let command = &store.commands[&id].command;
@@ -97,12 +100,11 @@ impl<H: Hooks> CommandStore<H> {
         !self.commands.contains_key(&id) && scope.is_none_or(is_foreign)
     }
 
-    fn reapply(&mut self, id: TxnId, apply: Reapply<'_>) -> Result<(), UnknownFormat> {
+    fn reapply(&mut self, id: TxnId, is_copy: bool, apply: Reapply<'_>) -> Result<(), UnknownFormat> {
         let command = &self.commands[&id].command;
         let (Some(at), Some(outcome)) = (command.execute_at(), command.outcome()) else { return Ok(()) };
-        let own = self.own_writes(id, outcome, command.deps());
         self.latest_write = self.latest_write.max(at.hlc());
-        apply(at, &own)
+        if is_copy { Ok(()) } else { apply(at, &self.own_writes(id, outcome, command.deps())) }
     }
 
     /// Restores `max_conflict`. Later votes must exceed every time that was ever voted, proposed or decided.

@@ -65,6 +65,7 @@ impl<H: Hooks> CommandStore<H> {
             !matches!(diff.status, Some(Status::PreApplied | Status::Applied)) || command.outcome().is_some(),
             "{id} is applied only with its outcome"
         );
+        invariant!(diff.status.is_none() || diff.durability.is_none(), "replay takes a delta with both for a copy");
         let is_over = command.status().is_terminal();
         let execute_at = command.execute_at();
         let is_unwatched = needs_no_progress_check(command);

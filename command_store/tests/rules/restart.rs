@@ -50,3 +50,13 @@ fn a_store_is_not_split_while_a_promise_has_only_some_of_its_keys() {
     replica.effects(id(X), recover(ballot(X + 6)));
     assert_eq!(replica.split().unwrap()[1].store.command(id(X)).unwrap().promised(), ballot(X + 6));
 }
+
+#[test]
+fn copy_of_a_durable_command_does_not_write_rows_that_may_have_been_erased() {
+    let mut replica = Replica::new();
+    replica.ask(id(X), apply(Ballot::ZERO, time(X), deps(&[])));
+    replica.inform_durable(id(X));
+    assert!(matches!(replica.rewrite(id(X))[..], [Effect::Append { .. }]));
+    assert_eq!(replica.replayed_writes(0), [time(X)], "the original record has the write");
+    assert_eq!(replica.replayed_writes(2), []);
+}

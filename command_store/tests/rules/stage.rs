@@ -142,6 +142,30 @@ impl Replica {
         self.store = self.replay(config).finish(Micros(WALL));
     }
 
+    /// Restarts with a replay that evicts finished commands as it reads them.
+    pub(crate) fn restart_evicting(&mut self) {
+        self.store = self.replay(StoreConfig { evict: true, ..Self::config() }).finish(Micros(WALL));
+    }
+
+    /// Copies `id` forward, as compaction does.
+    pub(crate) fn rewrite(&mut self, id: TxnId) -> Vec<Effect> {
+        self.turn(StoreInput::Rewrite { txn_id: id })
+    }
+
+    /// The execution times of the writes that a replay applies after a checkpoint of the first `records`.
+    pub(crate) fn replayed_writes(&self, records: usize) -> Vec<Timestamp> {
+        let mut replay = Replay::new(Self::config(), Arc::new(Plain), NoHooks);
+        let mut times = Vec::new();
+        for (position, (id, diff)) in self.log.iter().enumerate() {
+            let mut apply = |at, _: &[_]| {
+                times.extend((position >= records).then_some(at));
+                Ok(())
+            };
+            replay.fold(*id, diff, &mut apply).expect("a known format");
+        }
+        times
+    }
+
     /// Adopts epoch 2, in which the same nodes also replicate `group`.
     pub(crate) fn gain_group(&mut self, group: u8) {
         let mut shards = self.topology.shards().to_vec();

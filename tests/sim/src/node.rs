@@ -80,6 +80,8 @@ pub(crate) struct SimNode {
     pub(crate) switch: Switch,
     pub(crate) log: Vec<Record>,
     pub(crate) synced: usize,
+    /// The number of records in the checkpoint that preceded the last erasure.
+    pub(crate) erased_after: usize,
     pub(crate) is_syncing: bool,
     /// While set, syncs never complete.
     pub(crate) is_stalled: bool,
@@ -116,6 +118,7 @@ impl SimNode {
             switch: Switch::default(),
             log: Vec::new(),
             synced: 0,
+            erased_after: 0,
             is_syncing: false,
             is_stalled: false,
             held: Vec::new(),
@@ -265,6 +268,7 @@ impl SimNode {
     pub(crate) fn delete_prefix(&mut self, end: usize) {
         let kept: Vec<Record> = self.log.drain(..end).filter(|it| !matches!(it, Record::Delta(..))).collect();
         self.synced -= end - kept.len();
+        self.erased_after = self.erased_after.saturating_sub(end - kept.len());
         self.log.splice(..0, kept);
         self.is_compacting = false;
     }
@@ -304,6 +308,7 @@ impl SimNode {
         let workers = Worker::start_all(options, self.id, self.incarnation, resume_at);
         let node = Self {
             incarnation: self.incarnation,
+            erased_after: self.erased_after.min(self.log.len()),
             clock: Arc::clone(&workers[0].clock),
             workers,
             stores: replay(self, options, now.mono),
@@ -368,11 +373,14 @@ pub(crate) fn replay(node: &SimNode, options: &Options, now: Micros) -> Vec<SimS
             command_store::StoreConfig { topology: Arc::clone(&node.topology), ..options.store_config(node.id, store) };
         let mut replay = Replay::new(config, options.language.semantics(), hooks);
         let mut rows = SimRows::open(options, store, node.stores[usize::from(store.0)].rows.files.clone());
-        let mut apply = |at, writes: &[_]| {
-            rows.replay(at, writes);
-            Ok(())
-        };
-        for record in &node.log {
+        for (position, record) in node.log.iter().enumerate() {
+            // A node skips all writes up to its checkpoint. Repeating them must be harmless, unless rows were erased.
+            let mut apply = |at, writes: &[_]| {
+                if position >= node.erased_after {
+                    rows.replay(at, writes);
+                }
+                Ok(())
+            };
             match record {
                 Record::Delta(at, _, of, diff) if *at == store => {
                     replay.fold(*of, diff, &mut apply).expect("a known format")

@@ -86,8 +86,10 @@ impl World<'_> {
             }
             Effect::Flush(job) => (job, self.node(node).write_rows()),
             Effect::Erase(job, kept) => {
-                self.node(node).write_rows();
-                for store in &mut self.node(node).stores {
+                let state = self.node(node);
+                state.write_rows();
+                state.erased_after = state.log.len();
+                for store in &mut state.stores {
                     store.rows.erase(kept.clone());
                 }
                 (job, true)
