@@ -114,6 +114,11 @@ impl Watermarks {
         })
     }
 
+    /// Whether all parts of `range` have the same GC watermark.
+    pub(crate) fn is_even(&self, range: Range) -> bool {
+        self.gc_above(range, self.gc_before(&range)).next().is_none()
+    }
+
     /// Makes a cell of `group` end at `token`.
     fn split(&mut self, group: u8, token: Token) {
         let at = self.cells.partition_point(|(cell, _)| cell.last() < RoutingKey { group, token });

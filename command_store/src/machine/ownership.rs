@@ -164,10 +164,8 @@ impl<H: Hooks> CommandStore<H> {
         // A shard keeps its counts only if its range and its GC watermark are still those that they were counted for.
         let new_index = |index: usize| {
             let was = &old.shards()[index];
-            let watermarks = &self.watermarks;
             let (index, shard) = topology.shards_in(was.range).next()?;
-            let is_even = watermarks.gc_above(was.range, watermarks.gc_before(&was.range)).next().is_none();
-            (shard.range == was.range && shard.has_voter(node) && is_even).then_some(index)
+            (shard.range == was.range && shard.has_voter(node) && self.watermarks.is_even(was.range)).then_some(index)
         };
         let recounted = self.ledger.renumber(new_index);
         if topology.reshaped() != old.reshaped() {

@@ -83,17 +83,21 @@ impl<H: Hooks> CommandStore<H> {
     pub(super) fn on_forget(&mut self, turn: &mut Turn<'_>, id: TxnId, forget: &Forget) {
         if self.watermarks.raise_gc_before(&forget.ranges, forget.bound) {
             turn.out.append(id, watermarks::diff(&forget.ranges, forget.bound, watermarks::GC_RECORD));
-            let shards: Vec<_> = self.shards_in(&forget.ranges).map(|(index, shard)| (index, shard.range)).collect();
-            for (index, range) in shards {
-                if self.watermarks.gc_before(&range) < forget.bound {
-                    // Only a part of the shard has advanced.
-                    let keys = self.ledger.take_below(index, Hlc(u64::MAX));
-                    self.recount(keys);
-                }
-                self.queue_gc(index);
+            let shards: Vec<usize> = self.shards_in(&forget.ranges).map(|(index, _)| index).collect();
+            for shard in shards {
+                self.follow_watermarks(shard);
             }
             self.collect_partial_invalidations();
         }
+    }
+
+    /// Removes from the counts of a shard what is below the GC watermark of its key, and queues those keys.
+    fn follow_watermarks(&mut self, shard: usize) {
+        if !self.watermarks.is_even(self.config.topology.shards()[shard].range) {
+            let keys = self.ledger.take_below(shard, Hlc(u64::MAX));
+            self.recount(keys);
+        }
+        self.queue_gc(shard);
     }
 
     /// Queues the keys of a shard that have state below its GC watermark.
@@ -180,7 +184,7 @@ impl<H: Hooks> CommandStore<H> {
     pub(super) fn collect_all_keys(&mut self) {
         let queued = self.gc_queue.len();
         for shard in 0..self.config.topology.shards().len() {
-            self.queue_gc(shard);
+            self.follow_watermarks(shard);
         }
         for key in self.gc_queue.split_off(queued) {
             self.collect_key(key);

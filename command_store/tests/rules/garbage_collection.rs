@@ -96,6 +96,17 @@ fn period_is_open_until_its_transactions_are_applied_and_durable() {
 }
 
 #[test]
+fn part_of_a_shard_that_is_ahead_is_not_counted_after_a_restart() {
+    let mut replica = applied(id(X));
+    let part = Range { end: Token(5), ..ranges()[0] };
+    replica.effects(sync_point(), Verb::Forget(Forget { ranges: vec![part], bound: BOUND }));
+    assert_eq!(period(&mut replica).applied, 0);
+    replica.restart_evicting();
+    assert_eq!(period(&mut replica).applied, 0);
+    assert_eq!(replica.store.entry_count(), 0);
+}
+
+#[test]
 fn invalidated_transaction_is_not_counted() {
     let mut replica = Replica::new();
     replica.vote(id(X));
