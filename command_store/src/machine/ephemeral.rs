@@ -10,7 +10,7 @@ use protocol::{
     invariant, paranoid,
 };
 use smallvec::SmallVec;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum pending reads. Beyond it the oldest is dropped, like a lost message.
 const READS_MAX: usize = 4096;
@@ -26,7 +26,7 @@ struct EphemeralRead {
     /// The reply that the data completes. Set only in the first round.
     named: Option<EphemeralReadDeps>,
     /// The deps that are not yet applied locally.
-    waits_for: SmallVec<[TxnId; 4]>,
+    waits_for: BTreeSet<TxnId>,
     /// Identifies this request's query of the rows. An earlier request's answer may lack the writes of later deps.
     serial: u64,
 }
@@ -103,7 +103,7 @@ impl EphemeralReads {
     fn release(&mut self, id: TxnId, out: &mut Effects) {
         for waiting in self.waiting.remove(&id).unwrap_or_default() {
             let Some(read) = self.reads.get_mut(&waiting) else { continue };
-            read.waits_for.retain(|other| *other != id);
+            read.waits_for.remove(&id);
             if read.waits_for.is_empty() {
                 out.push(read.query());
             }
@@ -129,7 +129,7 @@ impl<H: Hooks> CommandStore<H> {
             && keys.iter().all(|key| self.can_read(key))
             && !self.watermarks.is_unreadable(reply_to.txn_id.as_timestamp(), &keys);
         if can_read {
-            let waits_for = SmallVec::new();
+            let waits_for = BTreeSet::new();
             let serial = self.ephemeral_reads.next_serial();
             let read = EphemeralRead { reply_to, txn: get.txn, keys, named: Some(named), waits_for, serial };
             return self.read_ephemeral(turn, read);
@@ -150,18 +150,14 @@ impl<H: Hooks> CommandStore<H> {
         {
             return self.answer(turn, reply_to, ReplyVerb::ReadSuperseded(ReadSuperseded {}), false);
         }
-        let mut waits_for = SmallVec::new();
+        let mut waits_for = BTreeSet::new();
         let skips_wait = self.hooks.mutant(Mutant::EphemeralReadSkipsWait);
-        for (key, set) in read.deps.sets().iter().filter(|(key, _)| !skips_wait && keys.contains(key)) {
-            for dep in set.iter().filter(|dep| !self.is_done_at(dep.id, key)) {
-                waits_for.push(dep.id);
-            }
-        }
-        waits_for.sort_unstable();
-        waits_for.dedup();
-        for key in &keys {
-            for awaited in &waits_for {
-                self.watch_read_blocker(*awaited, key, turn.now.mono);
+        for (key, set) in read.deps.sets().iter().filter(|(key, _)| !skips_wait && keys.binary_search(key).is_ok()) {
+            for dep in set.iter() {
+                if !self.is_done_at(dep.id, key) {
+                    waits_for.insert(dep.id);
+                    self.watch_read_blocker(dep.id, key, turn.now.mono);
+                }
             }
         }
         let serial = self.ephemeral_reads.next_serial();

@@ -7,6 +7,7 @@ use protocol::{
     Scope, Status, Timestamp, TxnId, invariant,
 };
 use smallvec::SmallVec;
+use std::collections::BTreeSet;
 
 impl<H: Hooks> CommandStore<H> {
     /// Determines the local keys at which the stable transaction `id` is blocked, and queues it to run if there are
@@ -20,7 +21,7 @@ impl<H: Hooks> CommandStore<H> {
         let Some(at) = tracked.command.execute_at() else { return };
         invariant!(tracked.command.status() >= Status::Stable, "{id} waits for its deps only once they are final");
         tracked.is_scheduled = true;
-        let mut waiting_on: SmallVec<[Key; 2]> = SmallVec::new();
+        let mut waiting_on = BTreeSet::new();
         for key in own {
             let deps = tracked.command.deps().at(&key).cloned().unwrap_or_default();
             let Some(cfk) = self.keys.get_mut(&key) else { continue };
@@ -32,7 +33,7 @@ impl<H: Hooks> CommandStore<H> {
             for blocker in cfk.undecided_before(id, at, &deps) {
                 self.progress.watch_blocker(blocker, &scope, now);
             }
-            waiting_on.push(key);
+            waiting_on.insert(key);
         }
         if waiting_on.is_empty() {
             self.runnable.push_back(id);

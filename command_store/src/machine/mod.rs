@@ -57,7 +57,7 @@ use protocol::{
 };
 use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use wait::Waiter;
 
@@ -135,7 +135,7 @@ pub enum StoreInput {
 pub(crate) struct Tracked {
     command: Command,
     /// The local keys at which the command is blocked. Valid once `is_scheduled` is set.
-    waiting_on: SmallVec<[Key; 2]>,
+    waiting_on: BTreeSet<Key>,
     /// Whether the deps are stable and `waiting_on` has been computed.
     is_scheduled: bool,
     /// The coordinators waiting for read data.
@@ -196,7 +196,7 @@ pub struct CommandStore<H> {
     /// Keys queued for garbage collection.
     gc_queue: VecDeque<Key>,
     /// Transactions that have entries below the GC watermark or in a blocked shard, and the keys of those entries.
-    lingering: FxHashMap<TxnId, SmallVec<[Key; 1]>>,
+    lingering: FxHashMap<TxnId, BTreeSet<Key>>,
     appended: BatchNumber,
 }
 

@@ -225,7 +225,7 @@ impl<H: Hooks> CommandStore<H> {
         let is_blocked = |key: &Key| topology.shard_of(key.routing).is_some_and(|shard| topology.is_blocked(shard));
         for (key, cfk) in self.keys.iter().filter(|(key, _)| is_blocked(key)) {
             for entry in cfk.entries() {
-                super::sync_point::linger(&mut self.lingering, entry.id, key);
+                self.lingering.entry(entry.id).or_default().insert(key.clone());
             }
         }
     }

@@ -13,8 +13,6 @@ use protocol::message::{
 };
 use protocol::{Ballot, Command, Deps, DepsKnown, Durability, Hooks, Key, Mutant, Participants, Scope, Status, TxnId};
 use protocol::{Range, Shard};
-use rustc_hash::FxHashMap;
-use smallvec::SmallVec;
 
 impl<H: Hooks> CommandStore<H> {
     /// Raises the admission watermark, but not beyond the local clock, because the sender's clock may be ahead.
@@ -141,11 +139,11 @@ impl<H: Hooks> CommandStore<H> {
         let collected = cfk.collect_below(bound);
         let latest = cfk.latest(bound);
         for id in cfk.entries().iter().map(|entry| entry.id).take_while(|id| id.hlc() < bound) {
-            linger(&mut self.lingering, id, &key);
+            self.lingering.entry(id).or_default().insert(key.clone());
         }
         for id in &collected {
             if let Some(keys) = self.lingering.get_mut(id) {
-                keys.retain(|other| *other != key);
+                keys.remove(&key);
                 if keys.is_empty() {
                     self.lingering.remove(id);
                 }
@@ -153,18 +151,25 @@ impl<H: Hooks> CommandStore<H> {
         }
         if !cfk.entries().is_empty() || cfk.has_waiting() || latest >= bound {
             // Some state at this key is not below the watermark yet, so collect the key again later.
-            self.ledger.schedule_gc(shard, key, latest.max(bound));
+            self.ledger.schedule_gc(shard, key.clone(), latest.max(bound));
         } else {
             self.keys.remove(&key);
         }
         for id in collected {
-            let is_on_record = |key: &Key| self.keys.get(key).is_some_and(|cfk| cfk.get(id).is_some());
-            let is_whole = self.commands.get(&id).is_some_and(|tracked| is_reloadable(&tracked.command));
             // A command's shards may have different watermarks, so it stays until its last entry is gone.
-            if is_whole && !self.keys_of(id).iter().any(is_on_record) {
+            if self.command(id).is_some_and(|command| is_reloadable(command) && !self.has_entry(id, command, &key)) {
                 self.commands.remove(&id);
             }
         }
+    }
+
+    /// Whether a local key of `command` still has its entry. Keys are collected in order, so the search begins after
+    /// `collected` and usually ends at once.
+    fn has_entry(&self, id: TxnId, command: &Command, collected: &Key) -> bool {
+        let keys = command.scope().map_or(&[][..], Scope::keys);
+        let (before, after) = keys.split_at(keys.partition_point(|key| key <= collected));
+        let is_on_record = |key: &Key| self.keys.get(key).is_some_and(|cfk| cfk.get(id).is_some());
+        after.iter().chain(before).any(|key| is_on_record(key) && self.owns(id, key))
     }
 
     /// After replay, drops the commands below the GC watermark that the journal still contained.
@@ -240,13 +245,6 @@ impl<H: Hooks> CommandStore<H> {
     pub(super) fn report_truncated(&self, turn: &mut Turn<'_>, reply_to: ReplyTo, keys: Participants) {
         let reply = CheckStatusReply { is_coordinating: false, slices: vec![truncated(keys)] };
         self.answer(turn, reply_to, ReplyVerb::CheckStatusReply(reply), true);
-    }
-}
-
-pub(super) fn linger(lingering: &mut FxHashMap<TxnId, SmallVec<[Key; 1]>>, id: TxnId, key: &Key) {
-    let keys = lingering.entry(id).or_default();
-    if !keys.contains(key) {
-        keys.push(key.clone());
     }
 }
 

@@ -171,7 +171,7 @@ impl<H: Hooks> CommandStore<H> {
         let unknown = cfk.update(entry, |dep| is_below_gc(dep) || !topology.votes(node, dep.epoch(), key));
         paranoid!(after == cfk.get(id).map(Entry::gc_state), "the ledger would miscount {id}");
         if after.is_some() && topology.is_blocked(&topology.shards()[shard]) {
-            super::sync_point::linger(&mut self.lingering, id, key);
+            self.lingering.entry(id).or_default().insert(key.clone());
         }
         if !is_below_gc(id) {
             self.ledger.change(shard, key, id, before, after);
@@ -231,7 +231,7 @@ impl<H: Hooks> CommandStore<H> {
         let Some(cfk) = self.keys.get_mut(key).filter(|cfk| cfk.has_waiting()) else { return };
         for id in cfk.wake() {
             let Some(tracked) = self.commands.get_mut(&id) else { continue };
-            tracked.waiting_on.retain(|waited| waited != key);
+            tracked.waiting_on.remove(key);
             if tracked.waiting_on.is_empty() {
                 self.runnable.push_back(id);
                 let scope = self.commands.get(&id).and_then(|tracked| tracked.command.scope());

@@ -84,7 +84,7 @@ impl Awaiting {
             }
         }
         for wait in self.waits.iter_mut().filter(|wait| wait.id == reply.awaited) {
-            wait.uncovered.retain(|key| !reply.covering.keys().contains(key));
+            wait.uncovered.retain(|key| reply.covering.keys().binary_search(key).is_err());
         }
         self.waits.retain(|wait| !wait.uncovered.is_empty());
         if !self.waits.is_empty() {

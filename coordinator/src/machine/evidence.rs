@@ -4,7 +4,7 @@ use super::await_conflicts::AwaitedConflict;
 use super::subject::Subject;
 use protocol::message::{AwaitUntil, RecoverOk};
 use protocol::{Deps, Key, LatestDeps, NodeId, StatusPhase, TxnId, VotingGroup, invariant};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The recovery replies, one per replica.
 #[derive(Debug, Default)]
@@ -76,6 +76,7 @@ impl RecoveryReplies {
         let is_decided = |id: &TxnId| self.iter().any(|ok| ok.no_wait.contains(id));
         let wait = self.iter().fold(Deps::NONE, |all, ok| all.union(&ok.wait));
         let met = by_id(&wait).into_iter().filter(|(id, _)| !is_decided(id));
+        let keys: BTreeSet<&Key> = keys.iter().collect();
         let met = met.map(|(id, at)| (id, at.into_iter().filter(|key| keys.contains(key)).collect::<Vec<_>>()));
         met.filter(|(_, at)| !at.is_empty()).map(|(id, at)| AwaitedConflict::new(id, until, at)).collect()
     }
