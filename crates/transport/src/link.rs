@@ -20,7 +20,8 @@ pub enum SendError {
 /// The handle for sending to one peer. Closing or dropping it ends its [`LinkTask`].
 ///
 /// Sending copies the message into a queue and never blocks. Messages queued in one turn of the event loop are written
-/// as one frame. While the peer is unreachable, messages are dropped and counted.
+/// as one frame. While the peer is unreachable, messages are dropped and counted. A large message that is still in
+/// the queue is not queued again.
 #[derive(Debug)]
 pub struct Link {
     peer: u32,

@@ -1,3 +1,4 @@
+use std::hash::{BuildHasher, RandomState};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use auth::frame::{HEADER_LEN, MAC_LEN};
@@ -8,6 +9,10 @@ use crate::link::SendError;
 /// A buffer that has grown beyond this size is shrunk after its frame is written.
 const KEEP_MAX: usize = 1 << 20;
 
+/// A message of this size is not queued while an identical one is. A sender repeats a request when its reply is late,
+/// and a long queue would otherwise make itself longer.
+const LARGE_BYTES: usize = 32 << 10;
+
 /// The messages queued for one peer, already laid out as a frame payload. One buffer is filled while another is
 /// written.
 #[derive(Debug)]
@@ -15,6 +20,7 @@ pub(crate) struct Queue {
     state: Mutex<State>,
     queue_max: usize,
     payload_max: usize,
+    hasher: RandomState,
 }
 
 #[derive(Debug)]
@@ -26,6 +32,9 @@ struct State {
     spare: Vec<u8>,
     /// Payload bytes being written.
     in_flight: usize,
+    /// The hashes of the large messages being written, and then of those that wait. A collision is like a lost message.
+    large: Vec<u64>,
+    large_in_flight: usize,
     closed: bool,
 }
 
@@ -47,9 +56,16 @@ pub(crate) enum Priority {
 
 impl Queue {
     pub(crate) fn new(queue_max: usize, payload_max: usize) -> Self {
-        let state =
-            State { waiting: vec![0; HEADER_LEN], count: 0, spare: vec![0; HEADER_LEN], in_flight: 0, closed: false };
-        Self { state: Mutex::new(state), queue_max, payload_max }
+        let state = State {
+            waiting: vec![0; HEADER_LEN],
+            count: 0,
+            spare: vec![0; HEADER_LEN],
+            in_flight: 0,
+            large: Vec::new(),
+            large_in_flight: 0,
+            closed: false,
+        };
+        Self { state: Mutex::new(state), queue_max, payload_max, hasher: RandomState::new() }
     }
 
     /// Appends a message. Returns true if the queue was empty, in which case the caller must wake the writer.
@@ -59,9 +75,13 @@ impl Queue {
             Ok(len) if needed <= self.payload_max => len,
             _ => return Err(SendError::TooLong { len: message.len(), max: self.payload_max - PREFIX }),
         };
+        let hash = (message.len() >= LARGE_BYTES).then(|| self.hasher.hash_one(message));
         let mut state = self.lock();
         if state.closed {
             return Err(SendError::Closed);
+        }
+        if hash.is_some_and(|hash| state.large.contains(&hash)) {
+            return Ok(false);
         }
         let payload = state.waiting.len() - HEADER_LEN;
         let fits = match priority {
@@ -73,6 +93,7 @@ impl Queue {
         }
         state.waiting.extend_from_slice(&len.to_be_bytes());
         state.waiting.extend_from_slice(message);
+        state.large.extend(hash);
         state.count += 1;
         Ok(state.count == 1)
     }
@@ -87,6 +108,7 @@ impl Queue {
         let next = std::mem::take(&mut state.spare);
         let frame = std::mem::replace(&mut state.waiting, if next.is_empty() { vec![0; HEADER_LEN] } else { next });
         state.in_flight = frame.len() - HEADER_LEN;
+        state.large_in_flight = state.large.len();
         Some(Taken { frame, count: std::mem::take(&mut state.count) })
     }
 
@@ -98,6 +120,8 @@ impl Queue {
         }
         let mut state = self.lock();
         state.in_flight = 0;
+        let written = std::mem::take(&mut state.large_in_flight);
+        state.large.drain(..written);
         state.spare = frame;
     }
 
@@ -162,6 +186,24 @@ mod tests {
         assert_eq!(queue.push(&[0; 3], Priority::InFlight), Err(SendError::Full));
         assert_eq!(queue.push(&[0; 2], Priority::InFlight), Ok(false));
         assert_eq!(queue.push(&[0; 27], Priority::InFlight), Err(SendError::TooLong { len: 27, max: 26 }));
+    }
+
+    #[test]
+    fn large_message_is_not_repeated_until_it_has_been_written() {
+        let queue = Queue::new(1 << 20, 1 << 20);
+        let [first, second] = [1, 2].map(|last| [vec![0; LARGE_BYTES], vec![last]].concat());
+        let push_all = |all: &[&[u8]]| {
+            for message in all {
+                queue.push(message, Priority::InFlight).unwrap();
+            }
+        };
+        push_all(&[&first, b"small", &first, b"small"]);
+        let taken = queue.take().unwrap();
+        assert!(messages(&taken) == [&first[..], b"small", b"small"]);
+        push_all(&[&first, &second]);
+        queue.written(taken.frame);
+        push_all(&[&first, &second]);
+        assert!(messages(&queue.take().unwrap()) == [second, first]);
     }
 
     /// Offers 10 MB of messages without draining the queue and returns its size.
