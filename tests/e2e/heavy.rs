@@ -17,9 +17,9 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Three nodes with the default limits, and the table `k.t`.
+    /// Three nodes with 1 GiB each, and the table `k.t`.
     async fn start(name: &str) -> Self {
-        let mut processes = Processes::prepare(name);
+        let mut processes = Processes::prepare_with(name, 3, |config| config.node.memory_max = Some(1 << 30));
         processes.start_all().await;
         let connection = Arc::new(processes.connect(0).await);
         let cluster = Self { processes, connection };
@@ -129,6 +129,25 @@ async fn many_large_writes_and_unread_large_reads_leave_the_node_serving() {
         assert!(reader.read().expect("answered").body.len() > 1_000_000);
     }
     drop(reader);
+    cluster.finish().await;
+}
+
+#[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+async fn the_memory_table_shows_the_shares_of_the_limit() {
+    let cluster = Cluster::start("shares").await;
+    cluster.write_text(1, 1_000_000).await;
+    assert_eq!(cluster.int("SELECT v FROM k.t WHERE id = 1").await, Some(0));
+    let part = async |name: &str| {
+        let response = cluster.ok(&format!("SELECT bytes, max_bytes FROM accord.memory WHERE name = '{name}'")).await;
+        let row = response.rows().and_then(|rows| rows.row(0)).expect("a row");
+        [0, 1].map(|column| row.bigint(column).expect("a bigint").expect("a value"))
+    };
+    let [rows, rows_max] = part("rows").await;
+    let [total, total_max] = part("total").await;
+    assert_eq!((rows_max, total_max), (256 << 20, 1 << 30));
+    assert!(0 < rows && rows < total, "{rows} of {total}");
+    assert_eq!(part("requests in flight").await, [0, 32 << 20]);
     cluster.finish().await;
 }
 

@@ -14,13 +14,14 @@ use workload::simplebank;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-const TABLES: [&str; 13] = [
+const TABLES: [&str; 14] = [
     "auth_caches",
     "blocked_by",
     "caches",
     "evidence",
     "health",
     "journal",
+    "memory",
     "metrics",
     "nodes",
     "peers",

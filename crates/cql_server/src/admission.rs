@@ -117,6 +117,12 @@ pub(crate) struct InFlight {
     bytes: AtomicUsize,
 }
 
+impl InFlight {
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes.load(Ordering::Relaxed)
+    }
+}
+
 /// Permits clone a thread's `Rc` of the counts, which needs no atomic operation.
 type Shared = Rc<Arc<InFlight>>;
 

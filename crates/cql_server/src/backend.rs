@@ -173,6 +173,8 @@ pub enum VirtualTable {
     Journal,
     /// The memory use of caches.
     Caches,
+    /// The memory of each part of the node, and its bound.
+    Memory,
     /// The links to the other nodes.
     Peers,
     /// The effective configuration.

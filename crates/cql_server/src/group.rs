@@ -9,7 +9,7 @@ use crate::security::lease::Renewals;
 use crate::statements::PreparedStatements;
 use crate::traces::Traces;
 use protocol::message::TraceSession;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::Semaphore;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -34,6 +34,17 @@ pub struct PortGroup {
     pub(crate) renewals: Renewals,
     pub(crate) members: Vec<UnboundedSender<Handover>>,
     inboxes: Mutex<Vec<Option<UnboundedReceiver<Handover>>>>,
+}
+
+/// The memory that all connections of a port hold.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct PortMemory {
+    /// Requests that have not arrived in full.
+    pub input_bytes: usize,
+    /// Admitted requests, except small ones.
+    pub in_flight_bytes: usize,
+    /// Responses that have not been sent.
+    pub output_bytes: usize,
 }
 
 impl PortGroup {
@@ -62,6 +73,15 @@ impl PortGroup {
             inboxes: Mutex::new(inboxes),
             config: PortConfig { connections_max, ..config },
         })
+    }
+
+    /// The memory that the connections hold now.
+    pub fn memory(&self) -> PortMemory {
+        PortMemory {
+            input_bytes: self.held_input.load(Ordering::Relaxed),
+            in_flight_bytes: self.in_flight.bytes(),
+            output_bytes: self.unsent.bytes(),
+        }
     }
 
     /// Stores a trace received from another node, so that clients can read it here too.

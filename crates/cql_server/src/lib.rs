@@ -59,6 +59,6 @@ pub use backend::{
 };
 pub use config::PortConfig;
 pub use error::{Error, Shortfall};
-pub use group::PortGroup;
+pub use group::{PortGroup, PortMemory};
 pub use port::{ClientPort, PortHandle};
 pub use security::Security;

@@ -6,6 +6,7 @@ mod address;
 mod auth;
 mod convert;
 mod members;
+mod memory;
 mod problem;
 mod quorum_section;
 mod reference;

@@ -59,14 +59,18 @@ impl Config {
         Site { data_centre, rack: entry.rack.as_ref().unwrap_or(&self.cluster.rack).clone() }
     }
 
-    /// The number of worker threads of `node`.
-    pub fn workers(&self, node: NodeId) -> u16 {
+    /// The number of nodes on the host of `node`, which counts too.
+    pub(crate) fn nodes_on_host(&self, node: NodeId) -> usize {
         let is_loopback = |address: &Address| matches!(address, Address::Ip(address) if address.ip().is_loopback());
         let own = self.entry(node).map(|entry| &entry.peer_addr);
         let is_beside =
             |other: &Address| own.is_some_and(|own| own.has_same_host(other) || is_loopback(own) && is_loopback(other));
-        let sharing = self.cluster.nodes.iter().filter(|entry| is_beside(&entry.peer_addr)).count();
-        let cores = std::thread::available_parallelism().map_or(1, usize::from) / sharing.max(1);
+        self.cluster.nodes.iter().filter(|entry| is_beside(&entry.peer_addr)).count().max(1)
+    }
+
+    /// The number of worker threads of `node`.
+    pub fn workers(&self, node: NodeId) -> u16 {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from) / self.nodes_on_host(node);
         self.node.workers.unwrap_or_else(|| (cores.min(WORKERS_MAX.into()) as u16).max(self.node.arbiters))
     }
 

@@ -41,6 +41,12 @@ const KEYS: &[Key] = &[
         "stores",
         "Command stores at the first start, 1 to 256, which cannot change; they are split to give each worker one",
     ),
+    optional(
+        "node",
+        "memory_max",
+        "\"8GiB\"",
+        "Memory that the node divides among its caches and queues; by default that of the host or cgroup, per node on it",
+    ),
     key("cluster", "name", "Cluster name reported to drivers"),
     optional(
         "cluster",

@@ -1,7 +1,7 @@
 //! The sections of the configuration file and their defaults. `reference.rs` describes each key.
 
 use super::Address;
-use super::units::{duration, ratio, size};
+use super::units::{duration, optional_size, ratio, size};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -20,11 +20,13 @@ pub struct NodeSection {
     pub workers: Option<u16>,
     pub arbiters: u16,
     pub stores: u16,
+    #[serde(with = "optional_size", skip_serializing_if = "Option::is_none")]
+    pub memory_max: Option<u64>,
 }
 
 impl Default for NodeSection {
     fn default() -> Self {
-        Self { id: None, data_dir: "data/node-{id}".into(), workers: None, arbiters: 1, stores: 1 }
+        Self { id: None, data_dir: "data/node-{id}".into(), workers: None, arbiters: 1, stores: 1, memory_max: None }
     }
 }
 

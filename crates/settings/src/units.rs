@@ -68,6 +68,19 @@ pub(crate) mod size {
     }
 }
 
+/// Serde form of a size that has no default.
+pub(crate) mod optional_size {
+    use serde::{Deserializer, Serialize, Serializer};
+
+    pub(crate) fn serialize<S: Serializer>(value: &Option<u64>, to: S) -> Result<S::Ok, S::Error> {
+        value.map(super::size::print).serialize(to)
+    }
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
+        super::size::deserialize(from).map(Some)
+    }
+}
+
 /// Serde form of a ratio from 0 to 1, stored in thousandths.
 pub(crate) mod ratio {
     use serde::de::Error;

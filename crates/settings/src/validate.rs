@@ -151,6 +151,9 @@ impl Config {
         if !(1..=STORES_MAX).contains(&stores) {
             return Err(Problem::new("node", "stores", format!("{stores}; choose 1 to {STORES_MAX}")));
         }
+        if self.node.memory_max.is_some_and(|bytes| bytes < super::memory::MEMORY_MIN) {
+            return Err(Problem::new("node", "memory_max", "choose 256MiB or more"));
+        }
         let shared = !self.node.data_dir.to_string_lossy().contains("{id}");
         if shared && self.node.id.is_none() && self.cluster.nodes.len() > 1 {
             let text = "every node would use the same directory; put {id} into the path, or set [node] id";

@@ -28,6 +28,7 @@ pub(super) static TABLES: &[SystemTable] = &[
     table("evidence", VirtualTable::Evidence, "nodes and clients that this node caught lying", EVIDENCE),
     table("health", VirtualTable::Health, "the problems that this node knows of; empty if all is well", HEALTH),
     table("journal", VirtualTable::Journal, "the state of this node's journal", JOURNAL),
+    table("memory", VirtualTable::Memory, "the memory of each part of this node, and its bound", MEMORY),
     table("metrics", VirtualTable::Metrics, "this node's metrics, as served at /metrics", METRICS),
     table("nodes", VirtualTable::Nodes, "all nodes, as this one sees them", NODES),
     SystemTable {
@@ -110,6 +111,9 @@ const JOURNAL: &[SystemColumn] = &[
 
 const CACHES: &[SystemColumn] =
     &[partition("name", T), regular("bytes", L), regular("entries", L), regular("max_bytes", L)];
+
+const MEMORY: &[SystemColumn] =
+    &[partition("name", T), regular("bytes", L), regular("max_bytes", L), regular("setting", T)];
 
 const AUTH_CACHES: &[SystemColumn] =
     &[partition("name", T), regular("entries", L), regular("hits", L), regular("misses", L)];

@@ -3,6 +3,7 @@
 //! The kernel provides 2 MiB huge pages where it can. By default mimalloc returns free memory after one second in small
 //! pieces, which splits those pages permanently and causes page faults and TLB misses when the memory is reused.
 
+pub(crate) mod host;
 mod recent;
 
 pub(crate) use recent::RecentBlocks;

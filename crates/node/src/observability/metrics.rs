@@ -72,16 +72,9 @@ pub(super) fn add_process(list: &mut List) {
         let worked = Duration::from(worked).as_micros();
         list.add(Kind::Counter, "accordd_cpu_microseconds_total", &[], worked, "CPU time used by all threads");
     }
-    if let Some(bytes) = std::fs::read_to_string("/proc/self/status").ok().as_deref().and_then(resident_bytes) {
+    if let Some(bytes) = crate::memory::host::resident() {
         list.gauge("accordd_memory_bytes", bytes, "resident memory of the process");
     }
-}
-
-/// Parses the resident set size from the contents of `/proc/self/status`.
-fn resident_bytes(status: &str) -> Option<u64> {
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
-    let kibibytes: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
-    Some(kibibytes << 10)
 }
 
 fn add_transactions(list: &mut List, snapshot: &Snapshot) {
@@ -320,9 +313,7 @@ mod tests {
     use crate::observability::latency::Histogram;
 
     #[test]
-    fn resident_memory_is_reported_in_bytes() {
-        assert_eq!(resident_bytes("VmSize:\t 9000 kB\nVmRSS:\t    2048 kB\n"), Some(2 << 20));
-        assert_eq!(resident_bytes("VmSize:\t 9000 kB\n"), None);
+    fn the_process_reports_its_time_and_memory() {
         let mut list = List::new();
         add_process(&mut list);
         let text = list.encode();

@@ -7,6 +7,7 @@ mod exposition;
 pub(super) mod health;
 pub(super) mod http;
 pub(super) mod latency;
+mod memory;
 mod metrics;
 pub(super) mod observer;
 pub(super) mod quorum;

@@ -18,6 +18,7 @@ pub(crate) fn rows(snapshot: &Snapshot, table: VirtualTable) -> Vec<VirtualRow> 
         VirtualTable::BlockedBy => blocked_by(snapshot),
         VirtualTable::Journal => vec![journal(snapshot)],
         VirtualTable::Caches => caches(snapshot),
+        VirtualTable::Memory => super::memory::rows(snapshot),
         VirtualTable::AuthCaches => super::access::cache_rows(snapshot),
         VirtualTable::TableReads => super::access::table_read_rows(snapshot),
         VirtualTable::Evidence => super::quorum::evidence_rows(&snapshot.backend.quorum),
@@ -47,7 +48,7 @@ fn small(value: usize) -> Field {
 }
 
 /// Builds a row, omitting null columns.
-fn row<const N: usize>(columns: [(&'static str, Option<Field>); N]) -> VirtualRow {
+pub(super) fn row<const N: usize>(columns: [(&'static str, Option<Field>); N]) -> VirtualRow {
     columns.into_iter().filter_map(|(name, field)| Some((name, field?))).collect()
 }
 

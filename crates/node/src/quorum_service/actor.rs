@@ -443,6 +443,7 @@ impl QuorumActor {
         status.merged_pages = self.machine.merged_pages();
         status.shortage = self.stores.iter().flatten().find_map(Store::shortage);
         status.hint_bytes = self.side.hint_bytes();
+        status.row_bytes = self.stores.iter().flatten().map(|store| store.memory() as u64).sum();
         status.file_bytes = self.stores.iter().flatten().map(|store| store.files().stats().file_bytes).sum();
     }
 }

@@ -100,6 +100,8 @@ pub(crate) struct QuorumStatus {
     merged_pages: u64,
     pub(crate) hint_bytes: u64,
     pub(crate) file_bytes: u64,
+    /// The memory of the row caches and write buffers.
+    pub(crate) row_bytes: u64,
     pub(crate) policy: Option<Arc<quorum::hardened::Policy>>,
     /// Why a store takes no writes.
     pub(crate) shortage: Option<String>,

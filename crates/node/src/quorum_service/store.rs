@@ -139,6 +139,10 @@ impl Store {
         })
     }
 
+    pub(super) fn memory(&self) -> usize {
+        self.rows.usage().memory()
+    }
+
     pub(super) fn files(&self) -> &RowStore {
         &self.files
     }

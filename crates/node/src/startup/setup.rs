@@ -43,8 +43,9 @@ pub struct NodeSetup {
 
 impl NodeSetup {
     /// Loads the key files named in `config`. The error names any file that is missing, malformed, expired or from
-    /// another cluster.
-    pub fn from_files(config: Arc<Config>, id: NodeId) -> Result<Self, Error> {
+    /// another cluster. The setup's configuration is fitted to the node's memory.
+    pub fn from_files(mut config: Arc<Config>, id: NodeId) -> Result<Self, Error> {
+        fit_memory(Arc::make_mut(&mut config), id);
         let mut records = BTreeMap::new();
         let ring = ring_from_files(&config, id, &mut records)?;
         let tls = config.load_tls(id)?.map(Arc::new);
@@ -62,6 +63,19 @@ impl NodeSetup {
 
     pub(crate) fn dialler(&self) -> Dialler {
         Dialler::new(Arc::clone(&self.endpoint), Arc::clone(&self.config), self.admin)
+    }
+}
+
+fn fit_memory(config: &mut Config, id: NodeId) {
+    config.fit_memory(id, crate::memory::host::available());
+    let shares = config.memory_shares();
+    if let Some(limit) = config.node.memory_max.filter(|limit| shares > *limit) {
+        warn!(
+            "the caches and queues may grow to {} MiB, but the node has {} MiB ([node] memory_max); lower the settings \
+             that the table accord.memory lists, or remove them from the configuration",
+            shares >> 20,
+            limit >> 20
+        );
     }
 }
 

@@ -108,6 +108,7 @@ impl Parts {
             to_ports: Batcher::start(workers.handles.iter().map(|worker| worker.to_port.clone())),
             log: Arc::clone(&self.log),
             admission: Arc::clone(admission),
+            port: Arc::clone(&self.port),
             time: *time,
             _recent_blocks: RecentBlocks::keep(),
         };

@@ -54,6 +54,7 @@ pub(crate) struct Worker {
     pub(crate) to_ports: Rc<Batcher<ToPort>>,
     pub(super) log: Arc<NodeLog>,
     pub(crate) admission: Arc<Admission>,
+    pub(crate) port: Arc<cql_server::PortGroup>,
     pub(crate) time: Clock,
     pub(super) _recent_blocks: RecentBlocks,
 }
