@@ -37,11 +37,12 @@ KEYSPACE = "CREATE KEYSPACE k WITH replication = {'class': 'SimpleStrategy', 're
 
 
 class Cluster:
-    def __init__(self, stack: ExitStack, binary: Path, port: int, memory_max: str) -> None:
+    def __init__(self, stack: ExitStack, binary: Path, port: int, memory_max: str, section: str = "rows") -> None:
+        """`memory_max` is set in `section` of the configuration."""
         self.binary, self.port = str(binary.resolve()), port
         self.dir = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="accordd-rows-")))
         self.nodes: dict[int, subprocess.Popen[bytes]] = {}
-        text = f'[rows]\nmemory_max = "{memory_max}"\n[cluster]\nid = "{secrets.token_hex(16)}"\n'
+        text = f'[{section}]\nmemory_max = "{memory_max}"\n[cluster]\nid = "{secrets.token_hex(16)}"\n'
         for node in NODES:
             # Fail if a port is taken, so that no load reaches another program.
             for offset in (0, CLIENT_PORT, METRICS_PORT):

@@ -1,0 +1,237 @@
+"""Measures how three nodes of 1 GiB each cope with large and abusive requests. Needs Linux.
+
+Run it from the repository's root: python3 -m benches.abuse --help
+"""
+
+import argparse
+import asyncio
+import json
+import multiprocessing
+import re
+import statistics
+import time
+from collections import Counter
+from collections.abc import Awaitable, Callable
+from contextlib import ExitStack, suppress
+from functools import partial
+from pathlib import Path
+
+from benches.rows import KEYSPACE, NODES, Cluster, Table, integer, median_latency, print_ratio
+from tests.differential.wire import HEADER, QUERY, Connection, ServerError, parameters, sized
+
+MEGABYTE = b"x" * 1_000_000
+# The partitions of k.t that `start` fills. No abuser touches the light client's.
+LARGE, DECIMAL, LIGHT = -7, -8, -9
+
+Request = Callable[[Connection, int], Awaitable[object]]
+
+
+def repeated(piece: str, count: int) -> str:
+    return ", ".join([piece] * count)
+
+
+def numbers(count: int) -> str:
+    return ", ".join(map(str, range(count)))
+
+
+def statement(text: str, *values: bytes) -> Request:
+    return lambda connection, _client: connection.query(text, values)
+
+
+async def small_write(connection: Connection, client: int) -> None:
+    await connection.query("UPDATE k.t SET v = 1 WHERE id = ?", [integer(client)])
+
+
+async def large_write(connection: Connection, client: int) -> None:
+    await connection.query("UPDATE k.t SET s = ? WHERE id = ?", [MEGABYTE, integer(client)])
+
+
+async def unread_reads(connection: Connection, _client: int) -> None:
+    body = sized(f"SELECT s FROM k.t WHERE id = {LARGE}".encode()) + parameters((), 0, None)
+    for stream in range(2000):
+        connection.writer.write(HEADER.pack(4, 0, stream, QUERY, len(body)) + body)
+    await asyncio.Event().wait()
+
+
+def loads() -> dict[str, tuple[int, Request]]:
+    """The number of connections of each load, and what each of them repeats. The first load is the ordinary one."""
+    selects = f"LET a = (SELECT s FROM k.t WHERE id = {LARGE}); SELECT {repeated('a.s', 4000)};"
+    update = f"UPDATE k.t SET v = 1 WHERE id = {LARGE};"
+    lists = repeated(f"[{','.join('1' * 4000)}]", 1800)
+    return {
+        "small writes": (64, small_write),
+        "a value selected 4,000 times": (1, statement(f"BEGIN TRANSACTION {selects} {update} COMMIT TRANSACTION")),
+        "1 MB bound for 1,000 keys": (1, statement(f"UPDATE k.t SET s = ? WHERE id IN ({numbers(1000)})", MEGABYTE)),
+        "a 15 MB literal": (1, statement(f"UPDATE k.t SET v = [{lists}] WHERE id = 0")),
+        "writes of 1 MB": (64, large_write),
+        "2,000 unread results": (1, unread_reads),
+        "1,000 logarithms": (1, statement(f"SELECT {repeated('log(d)', 1000)} FROM k.t WHERE id = {DECIMAL}")),
+        "writes to 10,000 keys": (1, statement(f"UPDATE k.t SET v = 1 WHERE id IN ({numbers(10_000)})")),
+        "a set of 65,535 items": (1, statement(f"UPDATE k.t SET n = {{{numbers(65_535)}}} WHERE id = 0")),
+    }
+
+
+async def start(stack: ExitStack, args: argparse.Namespace) -> tuple[Cluster, Connection]:
+    cluster = Cluster(stack, args.binary, args.port, "1GiB", section="node")
+    connection = await Connection.open(cluster.contact())
+    await connection.query(KEYSPACE)
+    await connection.query("CREATE TABLE k.t (id int PRIMARY KEY, s text, v int, d decimal, n set<int>)")
+    await connection.query(f"UPDATE k.t SET s = ? WHERE id = {LARGE}", [b"x" * 1_500_000])
+    await connection.query(f"UPDATE k.t SET d = {'7' * 199} WHERE id = {DECIMAL}")
+    return cluster, connection
+
+
+async def repeat_for(contact: str, name: str, seconds: float) -> tuple[Counter[str], float]:
+    """Runs a load. Returns how its requests ended, and the seconds that the slowest answer took."""
+    clients, request = loads()[name]
+    ends: Counter[str] = Counter()
+    times = [0.0]
+
+    async def repeat(client: int) -> None:
+        connection = await Connection.open(contact)
+        while True:
+            began = time.perf_counter()
+            try:
+                await request(connection, client)
+                ends["served"] += 1
+            except ServerError as error:
+                ends[f"error {error.code:#06x}"] += 1
+            times.append(time.perf_counter() - began)
+
+    with suppress(TimeoutError):
+        await asyncio.wait_for(asyncio.gather(*map(repeat, range(clients))), seconds)
+    return ends, max(times)
+
+
+def run_load(contact: str, name: str, seconds: float) -> tuple[Counter[str], float]:
+    return asyncio.run(repeat_for(contact, name, seconds))
+
+
+async def light_p99(connection: Connection, seconds: float) -> tuple[float, int]:
+    """Writes a small row every 5 ms. Returns the p99 in ms and the failures.
+
+    Latency counts from the time at which a write was due, so a stall weighs as much as it lasts.
+    """
+    times, failures = [], 0
+    began = time.perf_counter()
+    for step in range(int(seconds / 0.005)):
+        due = began + step * 0.005
+        await asyncio.sleep(due - time.perf_counter())
+        try:
+            await small_write(connection, LIGHT)
+        except ServerError:
+            failures += 1
+        times.append(time.perf_counter() - due)
+        if time.perf_counter() > began + seconds:
+            break
+    return statistics.quantiles(times, n=100, method="inclusive")[98] * 1e3, failures
+
+
+async def neighbour(stack: ExitStack, args: argparse.Namespace) -> None:
+    """A light client beside each abusive load, and beside an ordinary heavy load just before. All use one node."""
+    ordinary, *abusive = loads()
+    # The loads run in another process, so that they do not delay the light client's event loop.
+    pool = stack.enter_context(multiprocessing.get_context("spawn").Pool(1))
+    print("| load | its answers | slowest | light p99 | ratio | light failures | peak memory |")
+    for name in abusive:
+        with ExitStack() as own:
+            cluster, connection = await start(own, args)
+            p99s = []
+            for load in (ordinary, name):
+                running = pool.apply_async(run_load, (cluster.contact(), load, args.seconds + 1))
+                await asyncio.sleep(0.5)
+                p99, failures = await light_p99(connection, args.seconds)
+                ends, slowest = running.get()
+                p99s.append(p99)
+            cells = f"{slowest:.2f} s | {p99:.0f} ms | {p99s[1] / p99s[0]:.1f} | {failures}"
+            print(f"| {name} | {dict(ends)} | {cells} | {max(cluster.peak_memory())} MiB |", flush=True)
+
+
+def peer_bytes(cluster: Cluster) -> int:
+    texts = (cluster.get(node, "/metrics") for node in NODES)
+    return sum(int(sent) for text in texts for sent in re.findall(r"accordd_link_sent_bytes_total{.*} (\d+)", text))
+
+
+async def traffic(stack: ExitStack, args: argparse.Namespace) -> None:
+    """Peer traffic per applied write of 1 MB: one at a time, and 64 at once."""
+    cluster, _connection = await start(stack, args)
+    connections = [await Connection.open(cluster.contact()) for _ in range(64)]
+
+    async def write(client: int) -> int:
+        with suppress(ServerError):
+            await large_write(connections[client], client)
+            return 1
+        return 0
+
+    async def per_write(*, at_once: bool) -> float:
+        before = peer_bytes(cluster)
+        clients = range(len(connections))
+        applied = await asyncio.gather(*map(write, clients)) if at_once else [await write(one) for one in clients]
+        # The last outcomes reach the replicas after the clients have their answers.
+        await asyncio.sleep(1)
+        return (peer_bytes(cluster) - before) / sum(applied) / 1e6
+
+    rounds = [(await per_write(at_once=False), await per_write(at_once=True)) for _ in range(args.rounds)]
+    print_ratio("peer traffic per write", "MB", [one for one, _ in rounds], [many for _, many in rounds])
+
+
+async def tables(stack: ExitStack, args: argparse.Namespace) -> None:
+    """The CPU time and peer traffic of creating 100 and 1,000 tables."""
+    costs = []
+    for count in (100, 1000):
+        with ExitStack() as own:
+            cluster, connection = await start(own, args)
+            cpu, sent = sum(cluster.metric("accordd_cpu_microseconds_total")), peer_bytes(cluster)
+            for number in range(count):
+                await connection.query(f"CREATE TABLE k.t{number} (id int PRIMARY KEY, a text, b int, c blob)")
+            costs.append((sum(cluster.metric("accordd_cpu_microseconds_total")) - cpu, peer_bytes(cluster) - sent))
+    (few_cpu, few_sent), (many_cpu, many_sent) = costs
+    print_ratio("CPU", "s", [few_cpu / 1e6], [many_cpu / 1e6])
+    print_ratio("peer traffic", "MB", [few_sent / 1e6], [many_sent / 1e6])
+
+
+async def lookup(stack: ExitStack, args: argparse.Namespace) -> None:
+    """An index lookup of one row, with an empty write buffer and with 100,000 rows in it."""
+    clusters = [Cluster(stack, args.binary, args.port + 10 * nth, "8GiB", section="node") for nth in range(2)]
+    lookups = []
+    for cluster, rows in zip(clusters, (0, 100_000), strict=True):
+        table = await Table.create(cluster, "k.indexed")
+        await table.connection.query("CREATE INDEX ON k.indexed (v)")
+        await table.load([(p, 0) for p in range(rows)])
+        await table.load([(-1, 0)], b"wanted")
+        lookups.append(partial(table.execute, "SELECT p FROM k.indexed WHERE v = ?", b"wanted"))
+        assert await lookups[-1]() == 1
+    rounds = [[await median_latency(200, one) for one in lookups] for _ in range(args.rounds)]
+    print_ratio("lookup", "µs", [empty for empty, _ in rounds], [full for _, full in rounds])
+    print("bytes in the rows' memory:", [cluster.metric("accordd_row_bytes") for cluster in clusters])
+
+
+async def overload(stack: ExitStack, args: argparse.Namespace) -> None:
+    """Payments with Zipf 1, at their peak rate and offered at five times that rate."""
+    cluster = Cluster(stack, args.binary, args.port, "1GiB", section="node")
+    cluster.workload("simplebank", "init", "--customers=10000")
+    run = ("simplebank", "run", "--customers=10000", "--type=payment", "--theta=1", f"--duration={args.seconds}s")
+    peak = json.loads(cluster.workload(*run, "--warmup=1s", "--clients=128"))["totals"]["tps"]
+    for _ in range(args.rounds):
+        report = cluster.workload(*run, "--warmup=0s", "--clients=8192", f"--rate={5 * peak:.0f}")
+        goodput = json.loads(report)["totals"]["tps"]
+        memory = [size >> 20 for size in cluster.metric("accordd_memory_bytes")]
+        print(f"{goodput:,.0f}/s, {goodput / peak:.2f} of the peak; memory in MiB: {memory}", flush=True)
+
+
+def main() -> None:
+    experiments = {run.__name__: run for run in (neighbour, traffic, tables, lookup, overload)}
+    listing = "\n".join(f"{name}: {run.__doc__}" for name, run in experiments.items())
+    parser = argparse.ArgumentParser(description=listing, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("binary", type=Path)
+    parser.add_argument("experiment", choices=experiments)
+    parser.add_argument("--seconds", type=int, default=5, help="the length of each load")
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--port", type=int, default=13700, help="the first port")
+    args = parser.parse_args()
+    with ExitStack() as stack:
+        asyncio.run(experiments[args.experiment](stack, args))
+
+
+if __name__ == "__main__":
+    main()
