@@ -20,8 +20,9 @@ from benches.rows import KEYSPACE, NODES, Cluster, Table, integer, median_latenc
 from tests.differential.wire import HEADER, QUERY, Connection, ServerError, parameters, sized
 
 MEGABYTE = b"x" * 1_000_000
-# The partitions of k.t that `start` fills. No abuser touches the light client's.
+# The partitions of k.t that `start` fills, and the highest of the light client, which no other load touches.
 LARGE, DECIMAL, LIGHT = -7, -8, -9
+LIGHT_CONNECTIONS, LIGHT_PAUSE_S = 100, 0.005
 
 Request = Callable[[Connection, int], Awaitable[object]]
 
@@ -107,24 +108,25 @@ def run_load(contact: str, name: str, seconds: float) -> tuple[Counter[str], flo
     return asyncio.run(repeat_for(contact, name, seconds))
 
 
-async def light_p99(connection: Connection, seconds: float) -> tuple[float, int]:
-    """Writes a small row every 5 ms. Returns the p99 in ms and the failures.
-
-    Latency counts from the time at which a write was due, so a stall weighs as much as it lasts.
-    """
-    times, failures = [], 0
+async def light_p99(contact: str, seconds: float) -> tuple[float, int]:
+    """Writes a small row every 5 ms, whether or not earlier writes have ended. Returns the p99 in ms and the failures."""
+    connections = [await Connection.open(contact) for _ in range(LIGHT_CONNECTIONS)]
     began = time.perf_counter()
-    for step in range(int(seconds / 0.005)):
-        due = began + step * 0.005
-        await asyncio.sleep(due - time.perf_counter())
-        try:
-            await small_write(connection, LIGHT)
-        except ServerError:
-            failures += 1
-        times.append(time.perf_counter() - due)
-        if time.perf_counter() > began + seconds:
-            break
-    return statistics.quantiles(times, n=100, method="inclusive")[98] * 1e3, failures
+    times: list[float] = []
+    failures: list[ServerError] = []
+
+    async def write(client: int) -> None:
+        for step in range(client, int(seconds / LIGHT_PAUSE_S), LIGHT_CONNECTIONS):
+            due = began + step * LIGHT_PAUSE_S
+            await asyncio.sleep(due - time.perf_counter())
+            try:
+                await small_write(connections[client], LIGHT - client)
+            except ServerError as error:
+                failures.append(error)
+            times.append(time.perf_counter() - due)
+
+    await asyncio.gather(*map(write, range(LIGHT_CONNECTIONS)))
+    return statistics.quantiles(times, n=100, method="inclusive")[98] * 1e3, len(failures)
 
 
 async def neighbour(stack: ExitStack, args: argparse.Namespace) -> None:
@@ -135,12 +137,12 @@ async def neighbour(stack: ExitStack, args: argparse.Namespace) -> None:
     print("| load | its answers | slowest | light p99 | ratio | light failures | peak memory |")
     for name in abusive:
         with ExitStack() as own:
-            cluster, connection = await start(own, args)
+            cluster, _connection = await start(own, args)
             p99s = []
             for load in (ordinary, name):
                 running = pool.apply_async(run_load, (cluster.contact(), load, args.seconds + 1))
                 await asyncio.sleep(0.5)
-                p99, failures = await light_p99(connection, args.seconds)
+                p99, failures = await light_p99(cluster.contact(), args.seconds)
                 ends, slowest = running.get()
                 p99s.append(p99)
             cells = f"{slowest:.2f} s | {p99:.0f} ms | {p99s[1] / p99s[0]:.1f} | {failures}"
@@ -191,19 +193,21 @@ async def tables(stack: ExitStack, args: argparse.Namespace) -> None:
 
 
 async def lookup(stack: ExitStack, args: argparse.Namespace) -> None:
-    """An index lookup of one row, with an empty write buffer and with 100,000 rows in it."""
+    """An index lookup of one row, with an empty write buffer and with 50,000 rows in it."""
     clusters = [Cluster(stack, args.binary, args.port + 10 * nth, "8GiB", section="node") for nth in range(2)]
     lookups = []
-    for cluster, rows in zip(clusters, (0, 100_000), strict=True):
+    for cluster, rows in zip(clusters, (0, 50_000), strict=True):
         table = await Table.create(cluster, "k.indexed")
         await table.connection.query("CREATE INDEX ON k.indexed (v)")
+        # Building the index begins with a checkpoint, which would empty the buffer.
+        await asyncio.sleep(5)
         await table.load([(p, 0) for p in range(rows)])
         await table.load([(-1, 0)], b"wanted")
         lookups.append(partial(table.execute, "SELECT p FROM k.indexed WHERE v = ?", b"wanted"))
         assert await lookups[-1]() == 1
     rounds = [[await median_latency(200, one) for one in lookups] for _ in range(args.rounds)]
     print_ratio("lookup", "µs", [empty for empty, _ in rounds], [full for _, full in rounds])
-    print("bytes in the rows' memory:", [cluster.metric("accordd_row_bytes") for cluster in clusters])
+    assert min(clusters[1].metric("accordd_row_bytes")) > 10_000_000, "a checkpoint has emptied the buffer"
 
 
 async def overload(stack: ExitStack, args: argparse.Namespace) -> None:
