@@ -4,7 +4,8 @@ use super::{CommandStore, ReplyTo, Turn};
 use crate::cfk::Entry;
 use protocol::Hlc;
 use protocol::message::{FetchEntries, KeysListed, ListKeys};
-use protocol::{Effect, Hooks, Requester, RowQuery, TxnKind};
+use protocol::{Effect, Hooks, Key, Requester, RowQuery, Scope, TxnId, TxnKind, paranoid};
+use std::collections::BTreeSet;
 
 impl ReplyTo {
     fn requester(self) -> Requester {
@@ -16,11 +17,35 @@ impl<H: Hooks> CommandStore<H> {
     /// Lists the keys that have rows or entries. An unapplied write has only an entry, and a garbage-collected one only
     /// rows, so both must be taken at the same instant.
     pub(super) fn on_list_keys(&self, turn: &mut Turn<'_>, reply_to: ReplyTo, list: ListKeys) {
-        // An index lists the applied writes that match, so only the others must be added.
-        let is_pending = |of: &Entry| of.id.kind() == TxnKind::Write && !of.status.is_done();
-        let known = self.keys.iter().filter(|(_, of)| list.index.is_none() || of.entries().iter().any(is_pending));
-        let known = KeysListed::of(known.map(|(key, _)| key), &list);
+        let known = match list.index {
+            // An index lists the applied writes that match, so only the others must be added.
+            Some(_) => KeysListed::of(self.keys_with_pending_writes(&list).into_iter(), &list),
+            None => KeysListed::of(self.keys.keys(), &list),
+        };
         turn.out.push(Effect::QueryRows(RowQuery::List { requester: reply_to.requester(), list, known }));
+    }
+
+    /// Those keys of `list` at which a write is neither applied nor invalidated. They are found through the unfinished
+    /// transactions, which are far fewer than the keys that wait for garbage collection.
+    fn keys_with_pending_writes(&self, list: &ListKeys) -> BTreeSet<&Key> {
+        let is_write = |id: &TxnId| id.kind() == TxnKind::Write;
+        let is_pending = |entry: &Entry| is_write(&entry.id) && !entry.status.is_done();
+        let unfinished = self.commands.iter().filter(|(_, tracked)| !tracked.command.status().is_terminal());
+        let in_scope = unfinished.map(|(id, tracked)| (id, tracked.command.scope().map_or(&[][..], Scope::keys)));
+        let named = self.transitive_keys.iter().map(|(id, keys)| (id, &keys[..]));
+        let mut pending = BTreeSet::new();
+        for (id, keys) in in_scope.chain(named).filter(|(id, _)| is_write(id)) {
+            let has_entry = |key: &Key| self.keys.get(key).and_then(|cfk| cfk.get(*id)).is_some_and(is_pending);
+            pending.extend(keys.iter().filter(|key| list.takes(key) && has_entry(key)));
+        }
+        paranoid!(
+            self.hooks.has_mutant()
+                || self.keys.iter().all(|(key, cfk)| {
+                    pending.contains(key) == (list.takes(key) && cfk.entries().iter().any(is_pending))
+                }),
+            "a pending write has a command, or is known as a dependency"
+        );
+        pending
     }
 
     /// Fetches a page of entries, with the GC watermark and the time of the latest write that the page may contain.
