@@ -129,7 +129,7 @@ impl Connection {
         Ok(Turn::Again)
     }
 
-    /// Retries the requests that waited for a schema refresh.
+    /// Retries the requests that waited for a schema refresh or a compilation.
     fn serve_retries(&mut self) {
         while let Some(retry) = self.outbox.take_retry() {
             self.outbox.set_version(retry.header.version);

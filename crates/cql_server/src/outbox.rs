@@ -41,16 +41,22 @@ pub(crate) struct Outbox {
     retry: RefCell<VecDeque<Retry>>,
 }
 
-/// A request that named an unknown object, kept while the node refreshes its schema from its peers.
-#[derive(Debug)]
+/// A request that is kept while the node refreshes its schema from its peers, or compiles its text.
 pub(crate) struct Retry {
     pub(crate) permit: Permit,
     pub(crate) header: Header,
     pub(crate) body: Vec<u8>,
     /// The connection's keyspace when the request arrived.
     pub(crate) keyspace: Option<Rc<str>>,
-    /// Whether the node now has every schema change that was committed before the request arrived.
-    pub(crate) is_schema_current: bool,
+    /// After a refresh, whether the node has every schema change that was committed before the request arrived.
+    pub(crate) renewed: Option<bool>,
+    pub(crate) compiled: Option<Result<crate::statement::Statement, Error>>,
+}
+
+impl std::fmt::Debug for Retry {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Retry").field("header", &self.header).finish_non_exhaustive()
+    }
 }
 
 /// Counts the unsent response bytes of all connections.

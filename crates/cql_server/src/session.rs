@@ -2,6 +2,7 @@
 
 mod handshake;
 mod quorum;
+mod retry;
 
 use crate::backend::{NewTxn, VirtualTable};
 use crate::batch::{Batch, Sent, TEXT_FACTOR};
@@ -11,7 +12,7 @@ use crate::error::Error;
 use crate::heavy;
 use crate::load::Weight;
 use crate::members::{check_origin, fit_replication};
-use crate::outbox::{Outbox, Retry, Subscriptions};
+use crate::outbox::{Outbox, Subscriptions};
 use crate::payload::RequestOptions;
 use crate::reply::{Reply, ReplyOptions, not_applied};
 use crate::request::{Parameters, Request};
@@ -59,6 +60,8 @@ pub(crate) struct Session {
     keyspace: Option<Rc<str>>,
     /// Set while a request is retried after a schema refresh: whether the refresh succeeded.
     renewed: Option<bool>,
+    /// Set while a request is retried after its text was compiled on another thread.
+    compiled: Option<Result<Statement, Error>>,
     /// Whether the schema used for the current request is known to be up to date.
     is_schema_current: bool,
     metadata: ClientMetadata,
@@ -81,6 +84,7 @@ impl Session {
             compression: None,
             keyspace: None,
             renewed: None,
+            compiled: None,
             is_schema_current: false,
             metadata: ClientMetadata::new(),
         }
@@ -101,36 +105,10 @@ impl Session {
     /// a DDL statement.
     pub(crate) fn handle(&mut self, header: &Header, body: &[u8]) -> Step {
         let attempted = match self.attempt(header, body) {
-            Err(Error::Missing(_)) => self.refresh_schema(header, body),
+            Err(Error::Missing(_)) if self.renewed.is_none() => self.refresh_schema(header, body),
             attempted => attempted,
         };
         self.conclude(header.stream, attempted)
-    }
-
-    /// Retries a request after a schema refresh. This attempt is final.
-    pub(crate) fn handle_retry(&mut self, retry: Retry) -> Step {
-        let Retry { permit, header, body, keyspace, is_schema_current } = retry;
-        drop(permit);
-        // Resolve names in the keyspace that was in use when the request arrived.
-        let current = std::mem::replace(&mut self.keyspace, keyspace.clone());
-        self.renewed = Some(is_schema_current);
-        let attempted = self.attempt(&header, &body);
-        self.renewed = None;
-        if self.keyspace == keyspace {
-            self.keyspace = current;
-        }
-        self.conclude(header.stream, attempted)
-    }
-
-    /// Starts a schema refresh, after which the request is retried.
-    fn refresh_schema(&self, header: &Header, body: &[u8]) -> Result<Step, Error> {
-        let permit = self.server.admit_weighing(&self.outbox, Weight { bytes: body.len(), returns_rows: false })?;
-        let keyspace = self.keyspace.clone();
-        let (outbox, header, body) = (Rc::clone(&self.outbox), *header, body.to_vec());
-        let retry =
-            move |is_schema_current| outbox.queue_retry(Retry { permit, header, body, keyspace, is_schema_current });
-        self.server.backend().refresh_schema(Box::new(retry));
-        Ok(Step::Continue)
     }
 
     /// Returns the node's schema and records whether it is current. The flag is read first, because a refresh that
@@ -146,7 +124,12 @@ impl Session {
 
     fn attempt(&mut self, header: &Header, body: &[u8]) -> Result<Step, Error> {
         let (request, asked) = Request::decode(header, body)?;
-        self.perform(header.stream, request, asked)
+        match retry::long_text(&request) {
+            Some(long) if matches!(self.stage, Stage::Open) && self.compiled.is_none() => {
+                self.compile_aside(header, body, long)
+            }
+            _ => self.perform(header.stream, request, asked),
+        }
     }
 
     fn conclude(&mut self, stream: i16, attempted: Result<Step, Error>) -> Step {
@@ -227,8 +210,11 @@ impl Session {
         asked: RequestOptions,
     ) -> Result<(), Error> {
         let schema = self.schema();
-        let keyspace = parameters.keyspace.or(self.keyspace.as_deref());
-        let statement = self.server.statements().text(text, keyspace, self.target(&schema))?;
+        let target = self.target(&schema);
+        let statement = match self.take_compiled(target)? {
+            Some(compiled) => Arc::new(compiled),
+            None => self.server.statements().text(text, parameters.keyspace.or(self.keyspace.as_deref()), target)?,
+        };
         let metadata = if parameters.skip_metadata { Metadata::Skipped } else { Metadata::Full };
         self.run(statement, &schema, parameters, ReplyOptions { stream, metadata, asked })
     }
@@ -251,8 +237,11 @@ impl Session {
     fn prepare(&mut self, stream: i16, text: &str, keyspace: Option<&str>) -> Result<(), Error> {
         self.revalidate()?;
         let schema = self.server.backend().schema();
-        let keyspace = keyspace.or(self.keyspace.as_deref());
-        let statement = self.server.statements().prepare(text, keyspace, self.target(&schema))?;
+        let target = self.target(&schema);
+        let statement = match self.take_compiled(target)? {
+            Some(compiled) => self.server.statements().keep(compiled)?,
+            None => self.server.statements().prepare(text, keyspace.or(self.keyspace.as_deref()), target)?,
+        };
         if let Plan::Language(prepared) = statement.plan() {
             prepared.check_version(self.server.backend().cluster_version())?;
         }

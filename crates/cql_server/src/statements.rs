@@ -80,7 +80,11 @@ impl Statements {
         keyspace: Option<&str>,
         target: Target<'_>,
     ) -> Result<Arc<Statement>, Error> {
-        let statement = Statement::of(text, keyspace, target, self.default_mode)?;
+        self.keep(Statement::of(text, keyspace, target, self.default_mode)?)
+    }
+
+    /// Caches `statement` under its id.
+    pub(crate) fn keep(&self, statement: Statement) -> Result<Arc<Statement>, Error> {
         // EXECUTE counts its values in two bytes.
         if statement.marker_count() > usize::from(u16::MAX) {
             let count = statement.marker_count();
@@ -89,7 +93,7 @@ impl Statements {
         }
         let mut prepared = self.prepared.lock();
         let statement = match prepared.get(&statement.id()) {
-            Some(known) if known.generation() == target.generation() => return Ok(self.note(Arc::clone(known))),
+            Some(known) if known.generation() == statement.generation() => return Ok(self.note(Arc::clone(known))),
             Some(known) => Arc::new(statement.replacing(known)),
             None => Arc::new(statement),
         };

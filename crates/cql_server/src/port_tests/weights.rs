@@ -98,6 +98,31 @@ fn the_bytes_in_flight_are_limited_over_all_connections() {
 }
 
 #[test]
+fn a_long_text_is_compiled_aside_in_the_keyspace_of_its_arrival() {
+    with_port(PortConfig::default(), async |port| {
+        let mut client = Client::with_table(&port, 4).await;
+        let long = |text: &str| format!("{text}{}", " ".repeat(33_000));
+        assert_eq!(client.query("USE k").await.kind(), 3);
+        let texts = [long("INSERT INTO t (a, b) VALUES (1, 'x')"), "USE system".to_owned()];
+        let bodies = texts.map(|text| client.query_body(&text));
+        let both = [0, 1].map(|stream| client.envelope(stream, 0, opcode::QUERY, &bodies[stream as usize])).concat();
+        // The second request is complete as soon as the first is, so the worker takes both in one turn.
+        let (start, end) = both.split_at(32_000);
+        client.send_envelopes(start).await;
+        Client::started(&port, 4).await;
+        client.send_envelopes(end).await;
+        assert_eq!([client.receive().await.kind(), client.receive().await.kind()], [3, 1], "the USE passes it");
+
+        let prepared = client.prepare(&long("SELECT b FROM k.t WHERE a = 1")).await.expect("prepared");
+        assert_eq!(client.execute(&prepared, &[]).await.kind(), 2);
+        assert_eq!(client.query(&long("SELECT b FROM")).await.error().0, 0x2000);
+        let (code, text) = client.query(&long("SELECT a FROM k.absent")).await.error();
+        assert!(code == 0x2200 && text.contains("absent"), "{text}");
+        assert_eq!(port.handle.in_flight(), 0);
+    });
+}
+
+#[test]
 fn a_scan_stops_soon_after_its_client_has_closed_its_side() {
     with_port(PortConfig::default(), async |port| {
         Client::with_table(&port, 4).await;

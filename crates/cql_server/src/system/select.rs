@@ -43,6 +43,10 @@ pub(crate) struct Filter {
 impl SystemSelect {
     /// Parses a SELECT on a system table that names a column like a reserved word without quotes.
     pub(crate) fn reparse(text: &str, keyspace: Option<&str>) -> Option<Statement> {
+        // Any other text would be read twice more, only to fail again.
+        if !super::scanner::Scanner::of(text).word("select") {
+            return None;
+        }
         cql_txn::parse_with_names(text, &["entries", "token"])
             .ok()
             .filter(|parsed| Self::of(parsed, keyspace).is_some())
