@@ -109,7 +109,7 @@ def run_load(contact: str, name: str, seconds: float) -> tuple[Counter[str], flo
 
 
 async def light_p99(contact: str, seconds: float) -> tuple[float, int]:
-    """Writes a small row every 5 ms, whether or not earlier writes have ended. Returns the p99 in ms and the failures."""
+    """Writes a small row every 5 ms, even if earlier writes are late. Returns the p99 in ms and the failures."""
     connections = [await Connection.open(contact) for _ in range(LIGHT_CONNECTIONS)]
     began = time.perf_counter()
     times: list[float] = []
