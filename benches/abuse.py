@@ -14,9 +14,8 @@ from collections import Counter
 from collections.abc import Awaitable, Callable
 from contextlib import ExitStack, suppress
 from functools import partial
-from pathlib import Path
 
-from benches.rows import KEYSPACE, NODES, Cluster, Table, integer, median_latency, print_ratio
+from benches.rows import KEYSPACE, NODES, Cluster, Table, integer, median_latency, print_ratio, run_experiment
 from tests.differential.wire import HEADER, QUERY, Connection, ServerError, parameters, sized
 
 MEGABYTE = b"x" * 1_000_000
@@ -224,17 +223,10 @@ async def overload(stack: ExitStack, args: argparse.Namespace) -> None:
 
 
 def main() -> None:
-    experiments = {run.__name__: run for run in (neighbour, traffic, tables, lookup, overload)}
-    listing = "\n".join(f"{name}: {run.__doc__}" for name, run in experiments.items())
-    parser = argparse.ArgumentParser(description=listing, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("binary", type=Path)
-    parser.add_argument("experiment", choices=experiments)
+    parser = argparse.ArgumentParser(formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--seconds", type=int, default=5, help="the length of each load")
     parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--port", type=int, default=13700, help="the first port")
-    args = parser.parse_args()
-    with ExitStack() as stack:
-        asyncio.run(experiments[args.experiment](stack, args))
+    run_experiment(parser, neighbour, traffic, tables, lookup, overload)
 
 
 if __name__ == "__main__":

@@ -20,7 +20,7 @@ import subprocess
 import tempfile
 import time
 from collections import defaultdict
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
@@ -283,21 +283,29 @@ async def bank(stack: ExitStack, args: argparse.Namespace) -> None:
     print_ratio("mix", "transactions/s", *rates)
 
 
-def main() -> None:
-    experiments = {run.__name__: run for run in (wide, queue, scan, index, large, bank)}
-    listing = "\n".join(f"{name}: {run.__doc__}" for name, run in experiments.items())
-    parser = argparse.ArgumentParser(description=listing, formatter_class=argparse.RawDescriptionHelpFormatter)
+Experiment = Callable[[ExitStack, argparse.Namespace], Coroutine[None, None, None]]
+
+
+def run_experiment(parser: argparse.ArgumentParser, *choices: Experiment) -> None:
+    """Adds the common arguments to `parser`, and runs the experiment that the command line names."""
+    experiments = {run.__name__: run for run in choices}
+    parser.description = "\n".join(f"{name}: {run.__doc__}" for name, run in experiments.items())
     parser.add_argument("binary", type=Path)
     parser.add_argument("experiment", choices=experiments)
+    parser.add_argument("--port", type=int, default=13700, help="the first port")
+    args = parser.parse_args()
+    with ExitStack() as stack:
+        asyncio.run(experiments[args.experiment](stack, args))
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--baseline", type=Path, help="the build to compare with, for `bank`")
     parser.add_argument("--memory-max", default="2GiB", help="[rows] memory_max")
     parser.add_argument("--records", type=int, default=5_000_000, help="for `large`")
     parser.add_argument("--width", type=int, default=1, help="rows per partition, for `index`")
     parser.add_argument("--rounds", type=int, default=7)
-    parser.add_argument("--port", type=int, default=13700, help="the first port")
-    args = parser.parse_args()
-    with ExitStack() as stack:
-        asyncio.run(experiments[args.experiment](stack, args))
+    run_experiment(parser, wide, queue, scan, index, large, bank)
 
 
 if __name__ == "__main__":
