@@ -2,7 +2,8 @@
 //!
 //! Each command's full state is appended within one turn, after all its deltas. The rows must then be checkpointed
 //! before the segment is deleted, for two reasons. Garbage-collected transactions are not copied, so only the rows keep
-//! their writes. Copied transactions are replayed after later ones, and those that are durable without their writes.
+//! their writes. Copied transactions are replayed after later ones, which is harmless only if the rows already contain
+//! them all; replay does not even repeat the writes of a durable one.
 
 use super::{CommandStore, StoreInput, Turn};
 use protocol::{Cardinality, Domain, Hlc, Hooks, TxnId, TxnKind, TxnShape};
