@@ -168,6 +168,36 @@ class FailureTest(OperationsTest):
         nodes.kill(1)
         self.assertEqual(self.count(3, 2), len(KEYS))
 
+    def block_shards_of_node_3(self) -> None:
+        """Leaves node 3 dead and fenced, and the shards of the keyspace `two` that it replicates blocked."""
+        nodes = self.prepare(3)
+        self.await_all_well()
+        self.create("two", 2)
+        self.succeed(1, f"CREATE KEYSPACE IF NOT EXISTS moved {replication(3)}")
+        nodes.kill(3)
+        self.succeed(1, f"ALTER KEYSPACE moved {replication(2)}")
+        self.await_status("A node was down for long")
+        self.await_error(1, self.writes(0, "two"), "Unavailable")
+
+    def test_the_node_that_blocks_a_shard_is_rebuilt(self) -> None:
+        self.block_shards_of_node_3()
+        shutil.rmtree(self.data(3))
+        self.rebuild(3)
+        self.await_all_well()
+        self.assertEqual(self.count(3, 0, "two"), len(KEYS))
+        self.assert_serves(3, 1, "two")
+
+    def test_a_rebuild_waits_for_the_fenced_node_of_a_blocked_shard(self) -> None:
+        self.block_shards_of_node_3()
+        self.lose_disk(2)
+        rebuild = self.box.spawn("rebuild.log", "rebuild", "--config=cluster/2.toml", "--node=2")
+        self.box.await_output(rebuild, "rebuild.log", "node 3")
+        self.serve(3)
+        self.assertEqual(rebuild.wait(TIMEOUT_S), 0, self.box.read("rebuild.log"))
+        self.await_all_well()
+        self.assertEqual(self.count(2, 0, "two"), len(KEYS))
+        self.assert_serves(2, 1, "two")
+
     def test_a_dead_node_returns_and_is_removed_when_it_dies_again(self) -> None:
         nodes = self.prepare(4)
         self.await_all_well()
