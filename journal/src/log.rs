@@ -189,8 +189,11 @@ impl Log {
         }
         assert!(self.buffer.is_empty(), "a write that has not poisoned the log leaves nothing buffered");
         // All new segments are allocated first, so that a full disk refuses the write whole and poisons nothing.
-        let rolls = self.rolls(batches);
+        let (rolls, oversized) = self.plan_segments(batches);
         self.fill_spares(rolls, 0)?;
+        for (roll, size) in oversized {
+            self.enlarge(roll, size)?;
+        }
         let segments_before = self.segments.len();
         let written = self.write_records(batches);
         let entries = self.poison_on_error(written)?;
@@ -214,18 +217,38 @@ impl Log {
         if let Err(Error::DiskFull { .. }) = filled { filled } else { self.poison_on_error(filled) }
     }
 
-    /// Number of new segments that writing the batches requires.
-    fn rolls(&self, batches: &[Batch]) -> usize {
+    /// Whether a record of `size` bytes needs a new segment if it would start at `offset`. An empty segment takes any.
+    fn needs_roll(&self, offset: usize, size: usize) -> bool {
+        offset + size > self.options.segment_size as usize && offset > SEGMENT_HEADER_SIZE + MARK_SIZE
+    }
+
+    /// Preallocates `size` bytes for the segment that is current after this many rolls.
+    fn enlarge(&mut self, rolls: usize, size: u64) -> Result<(), Error> {
+        let file = match rolls.checked_sub(1) {
+            Some(spare) => self.spares.file(spare),
+            None => &mut *self.file,
+        };
+        let reserved = file.reserve(size);
+        reserved.map_err(|source| Error::DiskFull { dir: self.dir.clone(), needed: size, refusal: source.to_string() })
+    }
+
+    /// The number of new segments that writing the batches requires, and the segments that become oversized, each as
+    /// the rolls before it and its size.
+    fn plan_segments(&self, batches: &[Batch]) -> (usize, Vec<(usize, u64)>) {
         let mut rolls = 0;
+        let mut oversized = Vec::new();
         let mut used = self.current().size as usize + MARK_SIZE;
         for size in batches.iter().flat_map(|batch| Head::sizes(batch.as_bytes())) {
-            if used + size > self.options.segment_size as usize {
+            if self.needs_roll(used, size) {
                 rolls += 1;
                 used = SEGMENT_HEADER_SIZE + MARK_SIZE;
             }
             used += size;
+            if used > self.options.segment_size as usize {
+                oversized.push((rolls, used as u64));
+            }
         }
-        rolls
+        (rolls, oversized)
     }
 
     fn write_records(&mut self, batches: &[Batch]) -> Result<Vec<IndexEntry>, Error> {
@@ -254,7 +277,7 @@ impl Log {
     /// Rolls to a new segment if a record of `size` bytes does not fit. Returns the record's segment and offset.
     fn roll_if_needed(&mut self, size: usize) -> Result<(u64, u32), Error> {
         let mark = if self.buffer.is_empty() { MARK_SIZE } else { 0 };
-        if self.current().size as usize + self.buffer.len() + mark + size > self.options.segment_size as usize {
+        if self.needs_roll(self.current().size as usize + self.buffer.len() + mark, size) {
             self.flush()?;
             self.roll()?;
         }
@@ -263,7 +286,7 @@ impl Log {
         }
         let extent = self.current();
         let offset = extent.size as usize + self.buffer.len();
-        assert!(offset + size <= self.options.segment_size as usize, "a record ends within its segment");
+        assert!(!self.needs_roll(offset, size), "a record ends within its segment, or is the only one there");
         Ok((extent.number, offset as u32))
     }
 

@@ -28,8 +28,10 @@ pub struct Options {
     pub owner: [u8; 32],
     /// A random number, new at each start, that keeps client data from being mistaken for a batch mark.
     pub salt: u64,
-    /// Largest size of a segment file, in bytes; it also bounds a record. 1 KiB to 1 GiB, default 32 MiB.
+    /// Largest size of a segment file, in bytes. 1 KiB to 1 GiB, default 32 MiB.
     pub segment_size: u32,
+    /// A record of up to this many bytes that does not fit a segment gets a larger one for itself. Default 0.
+    pub oversized_max: usize,
     /// Maximum bytes queued for writing, default 1 GiB. The caller should shed load well below it.
     pub pending_max: usize,
     /// Cap on the bytes of all live segments, default 8 GiB.
@@ -52,6 +54,7 @@ impl Options {
             owner,
             salt,
             segment_size: 32 << 20,
+            oversized_max: 0,
             pending_max: 1 << 30,
             max_bytes: 8 << 30,
             left_free: 0,
@@ -63,7 +66,7 @@ impl Options {
 
     /// The largest record, header included, in bytes.
     pub fn record_max(&self) -> usize {
-        (self.segment_size as usize).saturating_sub(SEGMENT_HEADER_SIZE + MARK_SIZE)
+        (self.segment_size as usize).saturating_sub(SEGMENT_HEADER_SIZE + MARK_SIZE).max(self.oversized_max)
     }
 
     pub(crate) fn validate(&self) -> Result<(), Error> {

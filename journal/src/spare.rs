@@ -25,6 +25,11 @@ impl Spares {
         self.0.len()
     }
 
+    /// The file of the spare at `index`, which must exist.
+    pub(crate) fn file(&mut self, index: usize) -> &mut dyn DiskFile {
+        &mut *self.0[index].file
+    }
+
     /// Preallocates files of `size` bytes, numbered from `next`, until there are `count`. Leaves at least `left_free`
     /// bytes of the disk free.
     ///

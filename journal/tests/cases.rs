@@ -136,6 +136,24 @@ fn a_record_over_the_maximum_is_refused_at_write_time() {
 }
 
 #[test]
+fn an_oversized_record_gets_a_segment_of_its_own_or_is_refused_whole() {
+    let size = options().segment_size as usize;
+    let options = Options { oversized_max: 4 * size, ..options() };
+    let disk = FaultDisk::new(5);
+    let mut log = open_log(&disk, &options).expect("a new log opens").log;
+    for (number, size) in [(1, 3 * size), (2, 2 * size), (3, 10), (4, 3 * size)] {
+        write_synced(&mut log, &options, number, size).expect("the write succeeds");
+    }
+    disk.set_free(2 * size as u64);
+    assert!(matches!(write_synced(&mut log, &options, 5, 3 * size), Err(Error::DiskFull { .. })));
+    write_synced(&mut log, &options, 6, 10).expect("the log is still usable");
+    disk.set_free(u64::MAX);
+    disk.cut_power();
+    assert_eq!(numbers(open_log(&disk, &options).expect("the log opens").replay), [1, 2, 3, 4, 6]);
+    assert!(disk.contents(&segment(5)).is_some() && disk.contents(&segment(6)).is_none());
+}
+
+#[test]
 fn zero_padding_is_not_a_record() {
     let disk = FaultDisk::new(3);
     let mut log = open_log(&disk, &options()).expect("a new log opens").log;
