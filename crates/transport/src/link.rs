@@ -65,7 +65,7 @@ pub fn link(endpoint: Arc<Endpoint>, peer: u32, address: String) -> Result<(Link
 pub(crate) fn unchecked_link(endpoint: Arc<Endpoint>, peer: u32, address: String) -> (Link, LinkTask) {
     let settings = &endpoint.settings;
     let shared = Arc::new(Shared {
-        queue: Queue::new(settings.queue_max, settings.payload_max()),
+        queue: Queue::new(settings.queue_max, settings.payload_max(), settings.oversized_max),
         wake: Notify::new(),
         stop: Notify::new(),
         changed: Notify::new(),
@@ -94,6 +94,10 @@ impl Link {
     }
 
     fn push(&self, message: &[u8], priority: Priority) -> Result<(), SendError> {
+        let max = self.shared.queue.standard_max();
+        if message.len() > max && !self.takes_oversized() {
+            return Err(SendError::TooLong { len: message.len(), max });
+        }
         if self.shared.queue.push(message, priority)? {
             self.shared.wake.notify_one();
         }
@@ -119,6 +123,11 @@ impl Link {
     pub fn reaches_quorum_tables(&self) -> bool {
         let connection = self.shared.connection();
         connection.incarnation.is_some() && connection.versions.supported >= 2
+    }
+
+    /// False if the peer runs a build that closes the connection on a frame above its `frame_max`.
+    pub fn takes_oversized(&self) -> bool {
+        self.supported_version().is_none_or(|version| version >= 3)
     }
 
     /// The newest cluster version that the peer's build supports, while it is connected.

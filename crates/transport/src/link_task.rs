@@ -212,10 +212,13 @@ impl LinkTask {
 
     /// Drops the queued messages, which would be stale after a reconnect. Returns their number.
     fn drop_queue(&self) -> u32 {
-        let Some(Taken { frame, count }) = self.shared.queue.take() else { return 0 };
-        self.count_dropped(count, frame.len() - HEADER_LEN);
-        self.shared.queue.written(frame);
-        count
+        let mut dropped = 0;
+        while let Some(Taken { frame, count }) = self.shared.queue.take() {
+            self.count_dropped(count, frame.len() - HEADER_LEN);
+            self.shared.queue.written(frame);
+            dropped += count;
+        }
+        dropped
     }
 
     fn count_dropped(&self, count: u32, payload: usize) {

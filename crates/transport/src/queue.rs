@@ -1,8 +1,10 @@
+use std::collections::VecDeque;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use auth::frame::{HEADER_LEN, MAC_LEN};
 
+use crate::FrameStatus;
 use crate::batch::PREFIX;
 use crate::link::SendError;
 
@@ -13,6 +15,9 @@ const KEEP_MAX: usize = 1 << 20;
 /// and a long queue would otherwise make itself longer.
 const LARGE_BYTES: usize = 32 << 10;
 
+/// A message of this size gets a frame of its own. It then cannot fill the queue for the small ones.
+const BULK_BYTES: usize = 2 << 20;
+
 /// The messages queued for one peer, already laid out as a frame payload. One buffer is filled while another is
 /// written.
 #[derive(Debug)]
@@ -20,6 +25,7 @@ pub(crate) struct Queue {
     state: Mutex<State>,
     queue_max: usize,
     payload_max: usize,
+    oversized_max: usize,
     hasher: RandomState,
 }
 
@@ -32,9 +38,14 @@ struct State {
     spare: Vec<u8>,
     /// Payload bytes being written.
     in_flight: usize,
-    /// The hashes of the large messages being written, and then of those that wait. A collision is like a lost message.
+    /// The frames of the bulk messages, each with its hash, and the size of their payloads.
+    bulk: VecDeque<(Taken, u64)>,
+    bulk_bytes: usize,
+    /// Whether the last frame that was taken had a bulk message.
+    was_bulk: bool,
+    /// The hashes of the large messages in `waiting`, and of those being written. A collision is like a lost message.
     large: Vec<u64>,
-    large_in_flight: usize,
+    large_in_flight: Vec<u64>,
     closed: bool,
 }
 
@@ -54,38 +65,68 @@ pub(crate) enum Priority {
     InFlight,
 }
 
+impl State {
+    /// Whether the large message with this hash waits or is being written.
+    fn holds(&self, hash: u64) -> bool {
+        self.large.contains(&hash)
+            || self.large_in_flight.contains(&hash)
+            || self.bulk.iter().any(|(_, queued)| *queued == hash)
+    }
+}
+
 impl Queue {
-    pub(crate) fn new(queue_max: usize, payload_max: usize) -> Self {
+    pub(crate) fn new(queue_max: usize, payload_max: usize, oversized_max: usize) -> Self {
         let state = State {
             waiting: vec![0; HEADER_LEN],
             count: 0,
             spare: vec![0; HEADER_LEN],
             in_flight: 0,
+            bulk: VecDeque::new(),
+            bulk_bytes: 0,
+            was_bulk: false,
             large: Vec::new(),
-            large_in_flight: 0,
+            large_in_flight: Vec::new(),
             closed: false,
         };
-        Self { state: Mutex::new(state), queue_max, payload_max, hasher: RandomState::new() }
+        Self { state: Mutex::new(state), queue_max, payload_max, oversized_max, hasher: RandomState::new() }
     }
 
-    /// Appends a message. Returns true if the queue was empty, in which case the caller must wake the writer.
+    /// The longest message that fits a frame of the configured size.
+    pub(crate) fn standard_max(&self) -> usize {
+        self.payload_max - PREFIX
+    }
+
+    /// Appends a message. Returns true if the caller must wake the writer.
     pub(crate) fn push(&self, message: &[u8], priority: Priority) -> Result<bool, SendError> {
         let needed = PREFIX + message.len();
+        let max = self.standard_max().max(self.oversized_max);
         let len = match u32::try_from(message.len()) {
-            Ok(len) if needed <= self.payload_max => len,
-            _ => return Err(SendError::TooLong { len: message.len(), max: self.payload_max - PREFIX }),
+            Ok(len) if message.len() <= max => len,
+            _ => return Err(SendError::TooLong { len: message.len(), max }),
         };
         let hash = (message.len() >= LARGE_BYTES).then(|| self.hasher.hash_one(message));
         let mut state = self.lock();
         if state.closed {
             return Err(SendError::Closed);
         }
-        if hash.is_some_and(|hash| state.large.contains(&hash)) {
+        if hash.is_some_and(|hash| state.holds(hash)) {
             return Ok(false);
+        }
+        if let Some(hash) = hash.filter(|_| priority == Priority::InFlight && message.len() >= BULK_BYTES) {
+            if state.bulk_bytes + message.len() > max {
+                return Err(SendError::Full);
+            }
+            let mut frame = Vec::with_capacity(HEADER_LEN + needed + FrameStatus::LEN + MAC_LEN);
+            frame.resize(HEADER_LEN, 0);
+            frame.extend_from_slice(&len.to_be_bytes());
+            frame.extend_from_slice(message);
+            state.bulk.push_back((Taken { frame, count: 1 }, hash));
+            state.bulk_bytes += needed;
+            return Ok(true);
         }
         let payload = state.waiting.len() - HEADER_LEN;
         let fits = match priority {
-            Priority::New => payload + state.in_flight + needed <= self.queue_max,
+            Priority::New => payload + if state.was_bulk { 0 } else { state.in_flight } + needed <= self.queue_max,
             Priority::InFlight => payload + needed <= self.payload_max,
         };
         if !fits || state.count == u32::MAX {
@@ -98,17 +139,27 @@ impl Queue {
         Ok(state.count == 1)
     }
 
-    /// Removes all queued messages, or returns `None` if the queue is empty.
+    /// Removes the messages of the next frame, or returns `None` if the queue is empty. Bulk messages take turns with
+    /// the others, so that neither kind holds the other up for long.
     pub(crate) fn take(&self) -> Option<Taken> {
-        let mut state = self.lock();
+        let state = &mut *self.lock();
+        if (state.count == 0 || !state.was_bulk)
+            && let Some((taken, hash)) = state.bulk.pop_front()
+        {
+            state.in_flight = taken.frame.len() - HEADER_LEN;
+            state.bulk_bytes -= state.in_flight;
+            state.large_in_flight.push(hash);
+            state.was_bulk = true;
+            return Some(taken);
+        }
         if state.count == 0 {
             return None;
         }
-        let state = &mut *state;
+        state.was_bulk = false;
         let next = std::mem::take(&mut state.spare);
         let frame = std::mem::replace(&mut state.waiting, if next.is_empty() { vec![0; HEADER_LEN] } else { next });
         state.in_flight = frame.len() - HEADER_LEN;
-        state.large_in_flight = state.large.len();
+        state.large_in_flight.append(&mut state.large);
         Some(Taken { frame, count: std::mem::take(&mut state.count) })
     }
 
@@ -120,15 +171,14 @@ impl Queue {
         }
         let mut state = self.lock();
         state.in_flight = 0;
-        let written = std::mem::take(&mut state.large_in_flight);
-        state.large.drain(..written);
+        state.large_in_flight.clear();
         state.spare = frame;
     }
 
     /// Payload bytes waiting or being written.
     pub(crate) fn len(&self) -> usize {
         let state = self.lock();
-        state.waiting.len() - HEADER_LEN + state.in_flight
+        state.waiting.len() - HEADER_LEN + state.bulk_bytes + state.in_flight
     }
 
     /// Refuses further messages but keeps the queued ones.
@@ -156,7 +206,7 @@ mod tests {
 
     #[test]
     fn everything_waiting_becomes_one_frame() {
-        let queue = Queue::new(1000, 2000);
+        let queue = Queue::new(1000, 2000, 0);
         assert_eq!(queue.push(b"one", Priority::New), Ok(true));
         assert_eq!(queue.push(b"", Priority::InFlight), Ok(false));
         let taken = queue.take().unwrap();
@@ -168,8 +218,29 @@ mod tests {
     }
 
     #[test]
+    fn bulk_messages_take_turns_with_small_ones_and_leave_them_their_space() {
+        let queue = Queue::new(100, 200, 3 * BULK_BYTES);
+        let bulk = |byte| vec![byte; BULK_BYTES];
+        for message in [bulk(1), bulk(1), bulk(2)] {
+            queue.push(&message, Priority::InFlight).unwrap();
+        }
+        assert_eq!(queue.push(&vec![0; 2 * BULK_BYTES], Priority::InFlight), Err(SendError::Full));
+        assert!(matches!(queue.push(&vec![0; 3 * BULK_BYTES + 1], Priority::InFlight), Err(SendError::TooLong { .. })));
+        let mut frames = Vec::new();
+        while let Some(taken) = queue.take() {
+            if frames.is_empty() {
+                queue.push(b"small", Priority::New).unwrap();
+            }
+            frames.push(messages(&taken));
+            queue.written(taken.frame);
+        }
+        assert!(frames == [[bulk(1)], [b"small".to_vec()], [bulk(2)]]);
+        assert_eq!(queue.len(), 0);
+    }
+
+    #[test]
     fn bytes_being_written_count_against_new_work() {
-        let queue = Queue::new(20, 30);
+        let queue = Queue::new(20, 30, 0);
         queue.push(&[0; 12], Priority::New).unwrap();
         let taken = queue.take().unwrap();
         assert_eq!(queue.push(&[0; 1], Priority::New), Err(SendError::Full));
@@ -181,7 +252,7 @@ mod tests {
 
     #[test]
     fn begun_work_is_bounded_by_one_frame() {
-        let queue = Queue::new(20, 30);
+        let queue = Queue::new(20, 30, 0);
         queue.push(&[0; 20], Priority::InFlight).unwrap();
         assert_eq!(queue.push(&[0; 3], Priority::InFlight), Err(SendError::Full));
         assert_eq!(queue.push(&[0; 2], Priority::InFlight), Ok(false));
@@ -190,7 +261,7 @@ mod tests {
 
     #[test]
     fn large_message_is_not_repeated_until_it_has_been_written() {
-        let queue = Queue::new(1 << 20, 1 << 20);
+        let queue = Queue::new(1 << 20, 1 << 20, 0);
         let [first, second] = [1, 2].map(|last| [vec![0; LARGE_BYTES], vec![last]].concat());
         let push_all = |all: &[&[u8]]| {
             for message in all {
@@ -217,16 +288,16 @@ mod tests {
     #[test]
     fn queue_for_a_stalled_peer_stays_within_its_limit() {
         let bound = 100_000;
-        assert!(size_when_flooded(&Queue::new(bound, bound)) <= bound);
+        assert!(size_when_flooded(&Queue::new(bound, bound, 0)) <= bound);
         assert!(
-            size_when_flooded(&Queue::new(usize::MAX, usize::MAX)) > bound,
+            size_when_flooded(&Queue::new(usize::MAX, usize::MAX, 0)) > bound,
             "an unbounded queue must exceed the limit"
         );
     }
 
     #[test]
     fn closed_queue_refuses_new_messages_and_keeps_queued_ones() {
-        let queue = Queue::new(100, 100);
+        let queue = Queue::new(100, 100, 0);
         queue.push(b"last", Priority::New).unwrap();
         queue.close();
         assert_eq!(queue.push(b"late", Priority::InFlight), Err(SendError::Closed));
@@ -235,7 +306,7 @@ mod tests {
 
     #[test]
     fn memory_of_a_burst_is_released() {
-        let queue = Queue::new(4 << 20, 4 << 20);
+        let queue = Queue::new(4 << 20, 4 << 20, 0);
         queue.push(&vec![0; 2 << 20], Priority::New).unwrap();
         queue.written(queue.take().unwrap().frame);
         assert!(queue.lock().spare.capacity() < KEEP_MAX);

@@ -106,7 +106,7 @@ async fn read_frames(
     registration: &mut Registration,
 ) -> End {
     counters.connections.add(1);
-    let mut cutter = FrameDecoder::new(endpoint.settings.frame_max);
+    let mut cutter = FrameDecoder::new(endpoint.settings.received_max());
     loop {
         let read = tokio::select! {
             biased;

@@ -15,6 +15,8 @@ pub struct Settings {
     pub queue_max: usize,
     /// Size limit of a frame in either direction. It also bounds the queue for transactions in flight.
     pub frame_max: usize,
+    /// A message of up to this size that does not fit a frame gets a larger one for itself.
+    pub oversized_max: usize,
     /// Limit on connections that have not finished the handshake. Further ones are closed immediately.
     pub unauthenticated_max: usize,
     pub connect_timeout: Duration,
@@ -36,6 +38,7 @@ impl Default for Settings {
         Self {
             queue_max: 4 << 20,
             frame_max: 16 << 20,
+            oversized_max: 0,
             unauthenticated_max: 64,
             connect_timeout: Duration::from_secs(2),
             handshake_timeout: Duration::from_secs(5),
@@ -52,6 +55,11 @@ impl Settings {
     /// Longest payload that fits a frame.
     pub(crate) const fn payload_max(&self) -> usize {
         self.frame_max.saturating_sub(HEADER_LEN + FrameStatus::LEN + MAC_LEN)
+    }
+
+    /// Longest frame that a peer may send.
+    pub(crate) fn received_max(&self) -> usize {
+        self.frame_max.max(HEADER_LEN + crate::batch::PREFIX + self.oversized_max + FrameStatus::LEN + MAC_LEN)
     }
 
     pub(crate) fn validate(&self) -> Result<(), Error> {
