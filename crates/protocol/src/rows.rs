@@ -5,6 +5,7 @@
 
 use crate::bytes::Bytes;
 use crate::key::{Key, TableId};
+use crate::message::IndexLookup;
 use crate::semantics::UnknownFormat;
 use crate::timestamp::{Hlc, Timestamp};
 use std::collections::BTreeMap;
@@ -98,6 +99,18 @@ pub trait PartitionReader {
     /// Passes the names and values in `span` to `visit`, in ascending or descending order, until it returns false.
     /// The span must not include the header.
     fn scan(&mut self, span: &Span, backwards: bool, visit: &mut dyn FnMut(&[u8], &Bytes) -> bool);
+
+    /// Like [`Self::scan`], but may leave out the entries that lack the first term of `lookup`. Which of those it
+    /// passes varies between replicas.
+    fn scan_term(
+        &mut self,
+        _lookup: &IndexLookup,
+        span: &Span,
+        backwards: bool,
+        visit: &mut dyn FnMut(&[u8], &Bytes) -> bool,
+    ) {
+        self.scan(span, backwards, visit);
+    }
 }
 
 /// Defines the stored entries of a kind of table, and the order of their versions. Every method is a pure function.

@@ -1,9 +1,10 @@
 //! The write buffer: the changes to each entry since the last flush, not yet merged with the stored value.
 
-use crate::buffer_index::BufferIndex;
+use crate::buffer_index::{BufferIndex, Names};
+use crate::delta::Delta;
 use crate::entry_map::EntryMap;
-use protocol::message::{KeysListed, ListKeys};
-use protocol::{Bytes, Entry, Key, RowFormat, UnknownFormat};
+use protocol::message::{IndexLookup, KeysListed, ListKeys};
+use protocol::{Entry, Key, RowFormat, TableId, UnknownFormat};
 use rustc_hash::FxHashMap;
 use std::ops::Bound;
 
@@ -11,7 +12,7 @@ use std::ops::Bound;
 pub(crate) const PARTITION_OVERHEAD: usize = 192;
 pub(crate) const ENTRY_OVERHEAD: usize = 96;
 
-pub(crate) type Deltas = EntryMap<Bytes, 1>;
+pub(crate) type Deltas = EntryMap<Delta, 1>;
 
 /// Changed entries, by partition.
 #[derive(Clone, Debug, Default)]
@@ -40,12 +41,12 @@ impl Buffer {
         };
         if let Some(known) = deltas.get_mut(name) {
             let before = known.len();
-            format.merge_in_place(key.table, entry, known, &mut self.scratch)?;
+            known.add(format, key.table, entry, &mut self.scratch)?;
             self.data_bytes = self.data_bytes + known.len() - before;
         } else {
             self.entries += 1;
             self.data_bytes += name.len() + delta.len();
-            deltas.insert(name.clone(), delta.clone());
+            deltas.insert(name.clone(), Delta::new(delta.clone()));
         }
         let first = self.indexes.partition_point(|index| index.table < key.table);
         for index in self.indexes[first..].iter_mut().take_while(|index| index.table == key.table) {
@@ -61,22 +62,23 @@ impl Buffer {
         Self { indexes: self.indexes.iter().filter_map(BufferIndex::successor).collect(), ..Self::default() }
     }
 
-    /// Keeps the index in which `list` looks up, from now on. The first call for an index goes through the buffer.
-    pub(crate) fn keep_index(&mut self, format: &dyn RowFormat, list: &ListKeys) {
-        let Some(lookup) = &list.index else { return };
-        if let Some(index) = self.indexes.iter_mut().find(|index| index.serves(list.table, lookup)) {
+    /// Keeps the index of `lookup` from now on. The first call for an index goes through the buffer.
+    pub(crate) fn keep_index(&mut self, format: &dyn RowFormat, table: TableId, lookup: &IndexLookup) {
+        if let Some(index) = self.indexes.iter_mut().find(|index| index.serves(table, lookup)) {
             index.idle_buffers = 0;
             return;
         }
         let Some(indexer) = format.indexer(&lookup.definition) else { return };
-        let mut index = BufferIndex::new(list.table, lookup, indexer);
-        for (key, deltas) in self.partitions.iter().filter(|(key, _)| key.table == list.table) {
+        let mut index = BufferIndex::new(table, lookup, indexer);
+        for (key, deltas) in self.partitions.iter().filter(|(key, _)| key.table == table) {
             for (name, delta) in deltas.range((Bound::Unbounded, Bound::Unbounded), false) {
-                index.add(key, name, delta);
+                for run in delta.runs() {
+                    index.add(key, name, run);
+                }
             }
         }
         self.index_bytes += index.memory;
-        let position = self.indexes.partition_point(|other| other.table < list.table);
+        let position = self.indexes.partition_point(|other| other.table < table);
         self.indexes.insert(position, index);
     }
 
@@ -85,6 +87,12 @@ impl Buffer {
         let lookup = list.index.as_ref()?;
         let index = self.indexes.iter().find(|index| index.serves(list.table, lookup))?;
         Some(index.list(list, lookup, |key| self.get(key)))
+    }
+
+    /// The entries of one partition that may have the first term of `lookup`, if the buffer keeps its index.
+    pub(crate) fn names_with_term(&self, key: &Key, lookup: &IndexLookup) -> Option<Names> {
+        let index = self.indexes.iter().find(|index| index.serves(key.table, lookup))?;
+        Some(index.names_of(&lookup.start, key))
     }
 
     /// A buffer for merging one entry. It is freed with the write buffer.

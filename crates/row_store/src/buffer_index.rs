@@ -4,6 +4,7 @@
 //! that it finds, because a later change may have replaced the value that had the term.
 
 use crate::buffer::Deltas;
+use crate::delta::Delta;
 use crate::entry_map::EntryMap;
 use crate::key;
 use protocol::message::{IndexLookup, KeysListed, ListKeys};
@@ -19,6 +20,9 @@ const TERM_OVERHEAD: usize = 192;
 /// The buffers that keep an index after its last lookup. A dropped index thus stops costing anything.
 const IDLE_BUFFERS_MAX: u32 = 64;
 
+/// The names of some entries of a partition.
+pub(crate) type Names = EntryMap<(), 1>;
+
 #[derive(Clone)]
 pub(crate) struct BufferIndex {
     id: TableId,
@@ -26,7 +30,7 @@ pub(crate) struct BufferIndex {
     definition: Bytes,
     indexer: Arc<Indexer>,
     /// The names of the entries, by term and partition. The partition is `None` only in the bound of a range.
-    names: BTreeMap<(Bytes, Option<Key>), EntryMap<(), 1>>,
+    names: BTreeMap<(Bytes, Option<Key>), Names>,
     pub(crate) memory: usize,
     /// The buffers that were sealed since the last lookup.
     pub(crate) idle_buffers: u32,
@@ -78,6 +82,10 @@ impl BufferIndex {
         }
     }
 
+    pub(crate) fn names_of(&self, term: &Bytes, key: &Key) -> Names {
+        self.names.get(&(term.clone(), Some(key.clone()))).cloned().unwrap_or_default()
+    }
+
     /// The first page of the partitions that have one of the terms. `deltas_of` returns a partition of the buffer.
     pub(crate) fn list<'b>(
         &self,
@@ -96,8 +104,11 @@ impl BufferIndex {
             }
             let Some(key) = key.as_ref().filter(|key| list.takes(key) && !keys.contains(key)) else { continue };
             let still_matches = |name: &Bytes| {
-                let value = deltas_of(key).and_then(|deltas| deltas.get(name));
-                value.is_some_and(|value| (self.indexer)(key, name, value).iter().any(|term| terms.contains(term)))
+                let delta = deltas_of(key).and_then(|deltas| deltas.get(name));
+                delta
+                    .into_iter()
+                    .flat_map(Delta::runs)
+                    .any(|value| (self.indexer)(key, name, value).iter().any(|term| terms.contains(term)))
             };
             if names.range((Bound::Unbounded, Bound::Unbounded), false).any(|(name, ())| still_matches(name)) {
                 keys.insert(key);

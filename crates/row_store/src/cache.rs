@@ -49,6 +49,7 @@ impl Cache {
             self.memory -= std::mem::take(&mut cached.partition).memory();
         }
         cached.was_read = true;
+        cached.partition.unread_edits = 0;
         Some(&cached.partition)
     }
 

@@ -11,6 +11,13 @@ use crate::key::successor;
 use protocol::{Bytes, Entry, HEADER, Hlc, RowFormat, Span, TableId, UnknownFormat, invariant, paranoid};
 use std::ops::Bound;
 
+/// Merging into a row of this size costs far more than a small change.
+const LARGE_BYTES: usize = 8 << 10;
+
+/// After this many small changes to large rows without a read, the partition is dropped. Reading it again costs about
+/// as much as they did.
+const UNREAD_EDITS_MAX: u8 = 16;
+
 /// What the cache knows about one name.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Lookup {
@@ -57,6 +64,8 @@ pub(crate) struct CachedPartition {
     memory: usize,
     /// The lowest horizon at which one of the entries is worth purging.
     due: Option<Hlc>,
+    /// See [`UNREAD_EDITS_MAX`].
+    pub(crate) unread_edits: u8,
 }
 
 impl CachedPartition {
@@ -179,6 +188,13 @@ impl CachedPartition {
             return self.merge(context, entry);
         };
         let before = value.len();
+        if before >= LARGE_BYTES.max(8 * entry.1.len()) {
+            self.unread_edits += 1;
+            if self.unread_edits > UNREAD_EDITS_MAX {
+                *self = Self::default();
+                return Ok(());
+            }
+        }
         let is_gap_known = *is_gap_known;
         format.merge_in_place(table, entry, value, scratch)?;
         self.memory = self.memory + value.len() - before;

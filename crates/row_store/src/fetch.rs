@@ -7,7 +7,7 @@ use crate::buffer::Deltas;
 use crate::layers::{Layers, merge_sorted};
 use crate::{Buffer, Error, RowsConfig, Scan, Snapshot, key};
 use protocol::message::{EntriesFetched, EntryPosition, FetchEntries, Piece};
-use protocol::{Bytes, HEADER, Hlc, Key, RoutingKey, Span, TableId, Token, invariant, paranoid};
+use protocol::{Bytes, HEADER, Hlc, Key, RoutingKey, RowFormat, Span, TableId, Token, invariant, paranoid};
 use std::ops::Bound;
 
 /// A page ends once this many bytes have been read. A larger value is sent in pieces of this size.
@@ -48,7 +48,7 @@ impl Buffered {
     }
 
     /// The stored keys and the deltas within `span`.
-    fn entries(&self, span: Span) -> impl Iterator<Item = (Bytes, Bytes)> {
+    fn entries(&self, format: &dyn RowFormat, span: Span) -> impl Iterator<Item = Result<(Bytes, Bytes), Error>> {
         let Span { start, end } = span;
         let is_before = |key: &Key| key::with_prefix(&key::partition_prefix(key)).end.is_some_and(|end| end <= start);
         let first = self.partitions.partition_point(|(key, _)| is_before(key));
@@ -56,9 +56,10 @@ impl Buffered {
             let prefix = key::partition_prefix(key);
             let from = start.strip_prefix(&prefix[..]).map_or(Bound::Unbounded, Bound::Included);
             let deltas = deltas.range((from, Bound::Unbounded), false);
-            deltas.map(move |(name, delta)| (Bytes::from([&prefix[..], name].concat()), delta.clone()))
+            deltas.map(move |(name, delta)| (Bytes::from([&prefix[..], name].concat()), key.table, name, delta))
         });
-        entries.take_while(move |(key, _)| end.as_ref().is_none_or(|end| key < end))
+        let entries = entries.take_while(move |(key, ..)| end.as_ref().is_none_or(|end| key < end));
+        entries.map(move |(key, table, name, delta)| Ok((key, delta.merged(format, table, name)?)))
     }
 }
 
@@ -132,7 +133,7 @@ pub(crate) fn page(
 
 fn merged<'a>(config: &'a RowsConfig, snapshot: &'a dyn Snapshot, buffers: &'a [Buffered; 2], span: &Span) -> Scan<'a> {
     buffers.iter().fold(snapshot.scan(span, false), |older, buffer| {
-        merge_sorted(older, buffer.entries(span.clone()), false, |stored, old, new| {
+        merge_sorted(older, buffer.entries(&*config.format, span.clone()), false, |stored, old, new| {
             let (key, name) = key::decode_entry(stored)?;
             Ok(config.format.merge(key.table, name, old, new)?)
         })

@@ -3,7 +3,7 @@
 use crate::buffer::Deltas;
 use crate::layers::Layers;
 use crate::update::{Replaced, Update};
-use crate::{Buffer, Change, Error, Snapshot, Summary, key};
+use crate::{Buffer, Change, Error, Run, Snapshot, Spill, Summary, key, spill};
 use protocol::{Bytes, HEADER, Hlc, Key, RowFormat, paranoid};
 use std::ops::Bound;
 use std::sync::Arc;
@@ -33,7 +33,10 @@ pub struct Flush<'a> {
     partition_count: usize,
     /// The last name that was merged in the next partition.
     after: Option<&'a Bytes>,
-    ready: Box<dyn Iterator<Item = Change> + 'a>,
+    ready: Run<'a>,
+    spill: Option<&'a dyn Spill>,
+    /// The index keys that `spill` has taken.
+    spilled: Vec<Run<'a>>,
     is_finished: bool,
 }
 
@@ -55,10 +58,25 @@ impl<'a> Flush<'a> {
             summary.horizon = checkpoint.horizon;
         }
         let position = (Bytes::copy_of(key::POSITION), Some(Bytes::copy_of(&checkpoint.position.to_be_bytes())));
-        let ready = Box::new(std::iter::once(position));
+        let ready = Box::new(std::iter::once(Ok(position)));
         let update = Update::new(format, snapshot, summary);
         let partition_count = partitions.len();
-        Self { update, partitions, partition_count, after: None, ready, is_finished: false }
+        Self {
+            update,
+            partitions,
+            partition_count,
+            after: None,
+            ready,
+            spill: None,
+            spilled: Vec::new(),
+            is_finished: false,
+        }
+    }
+
+    /// Bounds the memory of the changed index keys.
+    #[must_use]
+    pub fn spilling_to(self, spill: &'a dyn Spill) -> Self {
+        Self { spill: Some(spill), ..self }
     }
 
     /// The share of the partitions that have been merged, from 0 to 1.
@@ -81,7 +99,8 @@ impl<'a> Flush<'a> {
         for (name, delta) in deltas.range((from, Bound::Unbounded), false) {
             let stored = Bytes::from([&prefix[..], name].concat());
             let old = snapshot.get(&stored)?;
-            let merged = old.as_ref().map_or(Ok(delta.clone()), |old| format.merge(table, name, old, delta))?;
+            let delta = delta.merged(format, table, name)?;
+            let merged = old.as_ref().map_or(Ok(delta.clone()), |old| format.merge(table, name, old, &delta))?;
             // Only the sweeper purges a header, after the entries that it covers.
             let (new, purged) =
                 if **name == *HEADER { (Some(merged), Hlc(0)) } else { (purge(name, &merged), horizon) };
@@ -92,6 +111,9 @@ impl<'a> Flush<'a> {
                 )?;
                 bytes += stored.len() + new.as_ref().map_or(0, |new| new.len());
                 changes.push((stored, new));
+                if let Some(spill) = self.spill.filter(|spill| self.update.indexes.memory() > spill.memory_max()) {
+                    self.spilled.push(spill.store(self.update.indexes.take())?);
+                }
             }
             if changes.len() >= BATCH_ENTRIES || bytes >= BATCH_BYTES {
                 self.after = Some(name);
@@ -101,6 +123,13 @@ impl<'a> Flush<'a> {
         self.partitions.pop();
         Ok(changes)
     }
+
+    /// The changes that follow all entries.
+    fn finish(&mut self) -> Run<'a> {
+        let mut runs = std::mem::take(&mut self.spilled);
+        runs.push(Box::new(self.update.finish().map(Ok)));
+        Box::new(spill::merge(runs))
+    }
 }
 
 impl Iterator for Flush<'_> {
@@ -109,12 +138,12 @@ impl Iterator for Flush<'_> {
     fn next(&mut self) -> Option<Self::Item> {
         loop {
             if let Some(change) = self.ready.next() {
-                return Some(Ok(change));
+                return Some(change);
             }
             self.ready = match self.partitions.last().copied() {
                 _ if self.is_finished => return None,
                 Some((key, deltas)) => match self.merge_batch(key, deltas) {
-                    Ok(changes) => Box::new(changes.into_iter()),
+                    Ok(changes) => Box::new(changes.into_iter().map(Ok)),
                     Err(error) => {
                         self.is_finished = true;
                         return Some(Err(error));
@@ -122,7 +151,7 @@ impl Iterator for Flush<'_> {
                 },
                 None => {
                     self.is_finished = true;
-                    Box::new(self.update.finish())
+                    self.finish()
                 }
             };
         }

@@ -30,6 +30,8 @@ pub(crate) struct IndexChanges {
     /// By table: the id and indexer of each index. Filled on first use.
     indexers: BTreeMap<TableId, Vec<(TableId, Indexer)>>,
     changes: BTreeMap<Bytes, Option<Bytes>>,
+    /// Estimated memory of the changes that [`Self::replace`] has made, in bytes.
+    memory: usize,
 }
 
 impl IndexChanges {
@@ -52,14 +54,19 @@ impl IndexChanges {
         for (id, indexer) in &self.indexers[&table] {
             // The build indexes the later entries when it reaches them, with the values that they have then.
             if summary.indexes[id].built_below.as_ref().is_none_or(|end| stored < &end[..]) {
-                reindex(&mut self.changes, summary, (*id, indexer), stored, values)?;
+                self.memory += reindex(&mut self.changes, summary, (*id, indexer), stored, values)?;
             }
         }
         Ok(())
     }
 
-    pub(crate) fn take(&mut self) -> impl Iterator<Item = Change> + use<> {
-        std::mem::take(&mut self.changes).into_iter()
+    pub(crate) fn memory(&self) -> usize {
+        self.memory
+    }
+
+    pub(crate) fn take(&mut self) -> BTreeMap<Bytes, Option<Bytes>> {
+        self.memory = 0;
+        std::mem::take(&mut self.changes)
     }
 }
 

@@ -1,11 +1,13 @@
 //! A query that needs the disk. It holds all that it reads, so it can run on any thread at any later time.
 
 use crate::buffer::Deltas;
+use crate::buffer_index::Names;
 use crate::cached_partition::{CachedPartition, Fill};
 use crate::layers::Layers;
+use crate::matching::Matching;
 use crate::reader::DiskReader;
 use crate::{Buffer, Error, RowsConfig, Snapshot, fetch, list};
-use protocol::message::{ReadOk, ReplyVerb};
+use protocol::message::{IndexLookup, ReadOk, ReplyVerb};
 use protocol::{Bytes, Key, RowAnswer, RowQuery, invariant};
 use std::sync::Arc;
 
@@ -48,6 +50,8 @@ pub(crate) struct Miss {
     pub(crate) index: usize,
     pub(crate) cached: CachedPartition,
     pub(crate) deltas: Option<Deltas>,
+    /// If the read scans for a term, the entries among `deltas` that may have it.
+    pub(crate) with_term: Option<(IndexLookup, Names)>,
     /// The number of the partition's next change; see `Loading`.
     pub(crate) next_change: u64,
 }
@@ -79,7 +83,7 @@ impl Job {
                 let mut data = captured.data;
                 let mut bytes = captured.bytes;
                 let read = config.semantics.reader(&body, at);
-                for Miss { index, cached, deltas, next_change } in captured.misses {
+                for Miss { index, cached, deltas, with_term, next_change } in captured.misses {
                     let (key, found) = &mut data[index];
                     invariant!(found.is_empty(), "the disk serves only the keys that the cache has not");
                     if bytes > ReadOk::BYTES_MAX {
@@ -88,7 +92,8 @@ impl Job {
                     }
                     let buffered = sealed.iter().filter_map(|sealed| sealed.get(key)).chain(&deltas);
                     let layers = Layers::new(&*config.format, &*snapshot, key, buffered);
-                    let mut reader = DiskReader::new(&cached, layers, captured.fill_budget)?;
+                    let matching = Matching { key, sealed: sealed.as_deref(), active: with_term.as_ref() };
+                    let mut reader = DiskReader::new(&cached, layers, matching, captured.fill_budget)?;
                     *found = read(key, &mut reader).into();
                     bytes += found.len();
                     fills.push((key.clone(), next_change, reader.finish()?));

@@ -8,7 +8,7 @@ use protocol::{Bytes, Key, RowFormat, Span, TableId, invariant};
 pub(crate) struct Layers<'a> {
     pub(crate) format: &'a dyn RowFormat,
     pub(crate) table: TableId,
-    snapshot: &'a dyn Snapshot,
+    pub(crate) snapshot: &'a dyn Snapshot,
     prefix: Vec<u8>,
     buffered: Vec<&'a Deltas>,
 }
@@ -32,9 +32,10 @@ impl<'a> Layers<'a> {
     pub(crate) fn get(&self, name: &[u8]) -> Result<Option<Bytes>, Error> {
         let mut value = self.snapshot.get(&[&self.prefix, name].concat())?;
         for delta in self.buffered.iter().filter_map(|deltas| deltas.get(name)) {
+            let delta = delta.merged(self.format, self.table, name)?;
             value = Some(match value {
-                Some(value) => self.format.merge(self.table, name, &value, delta)?,
-                None => delta.clone(),
+                Some(value) => self.format.merge(self.table, name, &value, &delta)?,
+                None => delta,
             });
         }
         Ok(value)
@@ -49,7 +50,8 @@ impl<'a> Layers<'a> {
         let stored = self.snapshot.scan(&key::entries_in(&self.prefix, names), backwards);
         let stored = stored.map(move |entry| entry.map(|(key, value)| (Bytes::copy_of(&key[name_start..]), value)));
         self.buffered.iter().fold(Box::new(stored), |older, deltas| {
-            let newer = deltas.range(names.bounds(), backwards).map(|(name, value)| (name.clone(), value.clone()));
+            let newer = deltas.range(names.bounds(), backwards);
+            let newer = newer.map(move |(name, delta)| Ok((name.clone(), delta.merged(format, table, name)?)));
             merge_sorted(older, newer, backwards, move |name, old, new| Ok(format.merge(table, name, old, new)?))
         })
     }
@@ -58,7 +60,7 @@ impl<'a> Layers<'a> {
 /// Merges two sequences that are sorted in the same direction. `merge` combines the values of a key that is in both.
 pub(crate) fn merge_sorted<'a>(
     older: Scan<'a>,
-    newer: impl Iterator<Item = (Bytes, Bytes)> + 'a,
+    newer: impl Iterator<Item = Result<(Bytes, Bytes), Error>> + 'a,
     backwards: bool,
     merge: impl Fn(&[u8], &[u8], &[u8]) -> Result<Bytes, Error> + 'a,
 ) -> Scan<'a> {
@@ -66,15 +68,15 @@ pub(crate) fn merge_sorted<'a>(
     let mut newer = newer.peekable();
     Box::new(std::iter::from_fn(move || {
         let order = match (older.peek(), newer.peek()) {
-            (Some(Ok((old, _))), Some((new, _))) if backwards => new.cmp(old),
-            (Some(Ok((old, _))), Some((new, _))) => old.cmp(new),
+            (Some(Ok((old, _))), Some(Ok((new, _)))) if backwards => new.cmp(old),
+            (Some(Ok((old, _))), Some(Ok((new, _)))) => old.cmp(new),
+            (None, _) | (_, Some(Err(_))) => return newer.next(),
             (Some(_), _) => return older.next(),
-            (None, _) => return newer.next().map(Ok),
         };
         if order.is_ne() {
-            return if order.is_lt() { older.next() } else { newer.next().map(Ok) };
+            return if order.is_lt() { older.next() } else { newer.next() };
         }
-        let (key, new) = newer.next()?;
+        let (key, new) = newer.next()?.ok()?;
         Some(older.next()?.and_then(|(_, old)| merge(&key, &old, &new)).map(|merged| (key, merged)))
     }))
 }

@@ -12,6 +12,7 @@ mod buffer;
 mod buffer_index;
 mod cache;
 mod cached_partition;
+mod delta;
 #[cfg(feature = "disk")]
 pub mod disk;
 mod entry_map;
@@ -24,10 +25,11 @@ mod job;
 mod key;
 mod layers;
 mod list;
-
+mod matching;
 mod reader;
 mod rows;
 mod snapshot;
+mod spill;
 mod summary;
 mod sweep;
 mod update;
@@ -42,6 +44,7 @@ pub use job::{Job, JobResult, JobRunner};
 
 pub use rows::{Rows, RowsConfig, RowsUsage, Started};
 pub use snapshot::{Change, MemoryFiles, Scan, Snapshot};
+pub use spill::{Run, Spill};
 pub use summary::{Summary, TableSize};
 pub use sweep::Sweeper;
 pub use version1::Migration;

@@ -34,7 +34,8 @@ pub(crate) fn buffered(format: &dyn RowFormat, buffer: &Buffer, list: &ListKeys)
         let all = (std::ops::Bound::Unbounded, std::ops::Bound::Unbounded);
         let found = buffer.iter().filter(|(key, deltas)| {
             test.is_none_or(|test| {
-                list.takes(key) && deltas.range(all, false).any(|(name, value)| test(key, name, value))
+                list.takes(key)
+                    && deltas.range(all, false).any(|(name, delta)| delta.runs().any(|run| test(key, name, run)))
             })
         });
         KeysListed::of(found.map(|(key, _)| key), list)

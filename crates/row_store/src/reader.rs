@@ -5,16 +5,44 @@ use crate::buffer::ENTRY_OVERHEAD;
 use crate::cached_partition::{CachedPartition, Fill, Lookup};
 use crate::key::successor;
 use crate::layers::Layers;
+use crate::matching::{Matching, beyond};
+use protocol::message::IndexLookup;
 use protocol::{Bytes, HEADER, PartitionReader, Span, invariant};
 
 /// After a scan has stopped, this many more entries or bytes are read for the cache.
 const AHEAD_ENTRIES: usize = 32;
 const AHEAD_BYTES: usize = 16 << 10;
 
+/// A scan for a term steps through this many entries before it turns to the index. The cache thus serves a narrow
+/// partition alone.
+const STEPS_MAX: usize = 64;
+
+/// Scans up to [`STEPS_MAX`] entries. Returns the rest of `span` if `visit` wants more.
+fn scan_first(
+    reader: &mut dyn PartitionReader,
+    span: &Span,
+    backwards: bool,
+    visit: &mut dyn FnMut(&[u8], &Bytes) -> bool,
+) -> Option<Span> {
+    let mut steps = 0;
+    let mut rest = None;
+    reader.scan(span, backwards, &mut |name, value| {
+        steps += 1;
+        let wants_more = visit(name, value);
+        if wants_more && steps == STEPS_MAX {
+            rest = Some(beyond(span, name, backwards));
+        }
+        wants_more && steps < STEPS_MAX
+    });
+    rest.filter(|rest| !rest.is_empty())
+}
+
 /// Reads on the store's thread, until the first miss.
 pub(crate) struct CacheReader<'a> {
     pub(crate) cached: &'a CachedPartition,
     pub(crate) has_missed: bool,
+    /// The term that the read has scanned for, if any.
+    pub(crate) lookup: Option<IndexLookup>,
 }
 
 impl PartitionReader for CacheReader<'_> {
@@ -32,12 +60,25 @@ impl PartitionReader for CacheReader<'_> {
             self.has_missed = self.cached.scan(span, backwards, visit).is_some();
         }
     }
+
+    fn scan_term(
+        &mut self,
+        lookup: &IndexLookup,
+        span: &Span,
+        backwards: bool,
+        visit: &mut dyn FnMut(&[u8], &Bytes) -> bool,
+    ) {
+        self.lookup = Some(lookup.clone());
+        let has_more = scan_first(self, span, backwards, visit).is_some();
+        self.has_missed |= has_more;
+    }
 }
 
 /// Reads on an I/O thread, and records what the cache should learn.
 pub(crate) struct DiskReader<'a> {
     cached: &'a CachedPartition,
     layers: Layers<'a>,
+    matching: Matching<'a>,
     header: Option<Bytes>,
     fills: Vec<Fill>,
     /// Bytes of cache memory that further fills may take.
@@ -46,7 +87,12 @@ pub(crate) struct DiskReader<'a> {
 }
 
 impl<'a> DiskReader<'a> {
-    pub(crate) fn new(cached: &'a CachedPartition, layers: Layers<'a>, mut fill_budget: usize) -> Result<Self, Error> {
+    pub(crate) fn new(
+        cached: &'a CachedPartition,
+        layers: Layers<'a>,
+        matching: Matching<'a>,
+        mut fill_budget: usize,
+    ) -> Result<Self, Error> {
         let header = match cached.lookup(HEADER) {
             Lookup::Present(header) => Some(header),
             Lookup::Absent => None,
@@ -59,7 +105,7 @@ impl<'a> DiskReader<'a> {
         } else {
             fill_budget = 0;
         }
-        Ok(Self { cached, layers, header, fills, fill_budget, error: None })
+        Ok(Self { cached, layers, matching, header, fills, fill_budget, error: None })
     }
 
     /// Returns the fills, or the error that cut the read short.
@@ -82,6 +128,26 @@ impl<'a> DiskReader<'a> {
             self.fills.push(Fill::Point(Bytes::copy_of(name), value.clone()));
         }
         Ok(value)
+    }
+
+    fn try_scan_term(
+        &mut self,
+        lookup: &IndexLookup,
+        span: &Span,
+        backwards: bool,
+        visit: &mut dyn FnMut(&[u8], &Bytes) -> bool,
+    ) -> Result<(), Error> {
+        let Some(names) = self.matching.names(&self.layers, lookup, span, backwards)? else {
+            self.scan(span, backwards, visit);
+            return Ok(());
+        };
+        for entry in names {
+            let (name, _) = entry?;
+            if self.try_get(&name)?.is_some_and(|value| !visit(&name, &value)) {
+                break;
+            }
+        }
+        Ok(())
     }
 
     fn try_scan(
@@ -158,6 +224,21 @@ impl PartitionReader for DiskReader<'_> {
             && let Some(rest) = self.cached.scan(span, backwards, visit)
         {
             self.error = self.try_scan(rest, backwards, visit).err();
+        }
+    }
+
+    fn scan_term(
+        &mut self,
+        lookup: &IndexLookup,
+        span: &Span,
+        backwards: bool,
+        visit: &mut dyn FnMut(&[u8], &Bytes) -> bool,
+    ) {
+        if let Some(rest) = scan_first(self, span, backwards, visit)
+            && self.error.is_none()
+            && let Err(error) = self.try_scan_term(lookup, &rest, backwards, visit)
+        {
+            self.error = Some(error);
         }
     }
 }

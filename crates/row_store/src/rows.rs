@@ -183,7 +183,9 @@ impl Rows {
                 }
             }
             RowQuery::List { list, known, .. } => {
-                self.active.keep_index(&*self.config.format, list);
+                if let Some(lookup) = &list.index {
+                    self.active.keep_index(&*self.config.format, list.table, lookup);
+                }
                 *known = std::mem::take(known).join(list::buffered(&*self.config.format, &self.active, list))
             }
             RowQuery::Fetch { fetch, .. } => captured.buffered = fetch::Buffered::of(&self.active, fetch),
@@ -209,8 +211,8 @@ impl Rows {
                 captured.data.push((key, Bytes::default()));
                 continue;
             }
-            let mut reader =
-                CacheReader { cached: self.cache.read(&key, self.horizon).unwrap_or(&empty), has_missed: false };
+            let cached = self.cache.read(&key, self.horizon).unwrap_or(&empty);
+            let mut reader = CacheReader { cached, has_missed: false, lookup: None };
             let data = read(&key, &mut reader);
             if reader.has_missed {
                 self.misses += 1;
@@ -219,7 +221,11 @@ impl Rows {
                 let next_change = loading.first + loading.changes.len() as u64;
                 let cached = reader.cached.clone();
                 let deltas = self.active.get(&key).cloned();
-                captured.misses.push(Miss { index, cached, deltas, next_change });
+                let with_term = reader.lookup.and_then(|lookup| {
+                    self.active.keep_index(&*self.config.format, key.table, &lookup);
+                    self.active.names_with_term(&key, &lookup).map(|names| (lookup, names))
+                });
+                captured.misses.push(Miss { index, cached, deltas, with_term, next_change });
                 captured.data.push((key, Bytes::default()));
             } else {
                 self.hits += 1;

@@ -1,16 +1,21 @@
 //! The work and memory of a query, as counts.
 
-use crate::toy::{NEVER, Toy, at, key, put, select};
-use protocol::message::{IndexLookup, KeysListed, ListKeys, ReadOk, ReplyVerb};
+use crate::toy::{NEVER, Toy, at, delete, delete_range, key, lookup, name, put, query, select, select_term};
+use protocol::message::{KeysListed, ListKeys, ReadOk, ReplyVerb};
 use protocol::{
-    Bytes, Entry, Hlc, Indexer, Key, NodeId, Range, ReadId, Requester, RowAnswer, RowFormat, RowQuery, TableId, Ticket,
-    Timestamp, Token, TxnId, UnknownFormat,
+    Bytes, Entry, Hlc, Indexer, Key, NodeId, Range, ReadId, Requester, RowAnswer, RowFormat, RowQuery, Span, TableId,
+    Ticket, Timestamp, Token, TxnId, UnknownFormat,
 };
-use row_store::{MemoryFiles, Rows, RowsConfig, Started};
+use row_store::{
+    Change, Checkpoint, Error, Flush, MemoryFiles, Rows, RowsConfig, Run, Scan, Snapshot, Spill, Started, Summary,
+    build_indexes,
+};
+use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// [`Toy`], counting the entries whose terms are computed.
+/// [`Toy`], counting the entries whose terms are computed, and the bytes of the headers that are merged.
 struct Counting(Arc<AtomicUsize>);
 
 impl RowFormat for Counting {
@@ -32,6 +37,9 @@ impl RowFormat for Counting {
     }
 
     fn merge(&self, table: TableId, name: &[u8], one: &[u8], other: &[u8]) -> Result<Bytes, UnknownFormat> {
+        if name.is_empty() {
+            self.0.fetch_add(one.len() + other.len(), Ordering::Relaxed);
+        }
         Toy.merge(table, name, one, other)
     }
 }
@@ -44,13 +52,7 @@ fn answer(rows: &mut Rows, query: RowQuery) -> RowAnswer {
 }
 
 fn look_up(rows: &mut Rows, term: u8) -> Vec<Key> {
-    let start = Bytes::copy_of(&[term]);
-    let index = IndexLookup {
-        id: TableId(9),
-        definition: Bytes::copy_of(&[200]),
-        start,
-        end: Some(Bytes::copy_of(&[term, 0])),
-    };
+    let index = lookup(term);
     let range = Range { group: 3, start: None, end: Token(i64::MAX) };
     let list = ListKeys { range, table: TableId(0), after: None, most: 10, index: Some(index) };
     let requester = Requester { node: NodeId(2), ticket: Ticket(0), txn_id: TxnId::NONE };
@@ -110,4 +112,117 @@ fn a_read_of_many_large_partitions_ends_once_it_exceeds_the_limit() {
         assert!(data.len() == keys.len() && (1..=SIZE + 4).contains(&(bytes - ReadOk::BYTES_MAX)), "{bytes}");
         assert_eq!(rows.usage().hits > 0, round == 1);
     }
+}
+
+#[test]
+fn small_changes_to_a_large_entry_cost_in_proportion_to_their_number() {
+    let merged_bytes = |count: u32| {
+        let merged = Arc::new(AtomicUsize::new(0));
+        let format = Arc::new(Counting(Arc::clone(&merged)));
+        let tokens = Token(i64::MIN)..=Token(i64::MAX);
+        let mut rows = Rows::new(RowsConfig { format, semantics: Arc::new(Toy), tokens, cache_bytes: 0 });
+        for row in 0..count {
+            rows.apply(at(row.into()), &[(key(0, 1), delete_range(row, row + 1))]).unwrap();
+        }
+        let bytes = merged.load(Ordering::Relaxed);
+        let partition = rows.partition(&MemoryFiles::default(), &key(0, 1)).unwrap();
+        assert_eq!(partition.0[protocol::HEADER].len(), 16 * count as usize);
+        bytes
+    };
+    assert!(merged_bytes(20_000) <= 12 * merged_bytes(2000));
+}
+
+#[test]
+fn a_large_row_leaves_the_cache_only_if_it_is_edited_without_reads() {
+    let mut rows = crate::toy::rows(1 << 20);
+    rows.apply(at(1000), &[(key(0, 1), put(0, NEVER, &[1; 50_000]))]).unwrap();
+    let mut misses_after = |edits: u64| {
+        for time in 0..edits {
+            rows.apply(at(time), &[(key(0, 1), put(0, NEVER, &[2]))]).unwrap();
+        }
+        answer(&mut rows, query(select(0, 1, false, 1), &key(0, 1), 2000));
+        rows.usage().misses
+    };
+    assert_eq!([0, 10, 10, 10, 20].map(&mut misses_after), [1, 1, 1, 1, 2]);
+}
+
+/// Counts the stored keys that are read.
+struct CountedFiles(MemoryFiles, AtomicUsize);
+
+impl Snapshot for CountedFiles {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
+        self.1.fetch_add(1, Ordering::Relaxed);
+        self.0.get(key)
+    }
+
+    fn scan(&self, span: &Span, backwards: bool) -> Scan<'_> {
+        Box::new(self.0.scan(span, backwards).inspect(|_| {
+            self.1.fetch_add(1, Ordering::Relaxed);
+        }))
+    }
+
+    fn checkpoint(&self) -> u64 {
+        self.0.checkpoint()
+    }
+}
+
+/// Files with the index of [`lookup`], and a first checkpoint of `count` rows with the term 0 that is not flushed yet.
+fn indexed(rows: &mut Rows, count: u32) -> (MemoryFiles, Checkpoint) {
+    let mut files = MemoryFiles::default();
+    let wanted = [(lookup(0).id, TableId(0), lookup(0).definition)];
+    files.write(build_indexes(&Toy, &files, Summary::default(), &wanted, usize::MAX).unwrap().unwrap());
+    for row in 0..count {
+        rows.apply(at(1), &[(key(0, 1), put(row, NEVER, &[if row % 2000 == 500 { 7 } else { 0 }]))]).unwrap();
+    }
+    (files, Checkpoint { number: 1, buffers: vec![rows.seal(1)], ..Checkpoint::default() })
+}
+
+#[test]
+fn a_read_by_term_finds_the_rows_of_every_layer_without_going_through_the_partition() {
+    let mut rows = crate::toy::rows(0);
+    let (mut files, checkpoint) = indexed(&mut rows, 10_000);
+    files.flush(&Toy, &checkpoint).unwrap();
+    rows.release(Hlc(0));
+    let write = |rows: &mut Rows, time, write| rows.apply(at(time), &[(key(0, 1), write)]).unwrap();
+    write(&mut rows, 2, put(3000, NEVER, &[7]));
+    write(&mut rows, 2, delete(2500));
+    rows.seal(2);
+    write(&mut rows, 3, put(5000, NEVER, &[7]));
+    write(&mut rows, 3, put(4500, NEVER, &[8]));
+    write(&mut rows, 3, put(6500, NEVER, &[7]));
+
+    let files = Arc::new(CountedFiles(files, AtomicUsize::new(0)));
+    let mut expected = [500, 3000, 5000, 6500, 8500].map(|row| [&name(row)[..], &[7]].concat());
+    for backwards in [false, true] {
+        let read = query(select_term(7, backwards), &key(0, 1), 4);
+        let Started::Job(job) = rows.start(read, || Arc::clone(&files) as _) else { panic!("nothing is cached") };
+        let Ok(RowAnswer::Data { data, .. }) = rows.finish(job.run()) else { panic!("no data") };
+        assert_eq!(*data[0].1, expected.concat());
+        assert!(files.1.swap(0, Ordering::Relaxed) < 150);
+        expected.reverse();
+    }
+}
+
+/// Keeps the runs in memory, and notes the longest.
+struct LongestRun(Cell<usize>);
+
+impl Spill for LongestRun {
+    fn memory_max(&self) -> usize {
+        10_000
+    }
+
+    fn store(&self, changes: BTreeMap<Bytes, Option<Bytes>>) -> Result<Run<'static>, Error> {
+        self.0.set(self.0.get().max(changes.len()));
+        Ok(Box::new(changes.into_iter().map(Ok)))
+    }
+}
+
+#[test]
+fn a_checkpoint_holds_few_index_keys_at_a_time_and_writes_the_same_changes() {
+    let (files, checkpoint) = indexed(&mut crate::toy::rows(0), 10_000);
+    let flush = || Flush::new(&Toy, &files, Summary::read(&files).unwrap(), &checkpoint);
+    let spill = LongestRun(Cell::new(0));
+    let whole: Vec<Change> = flush().map(Result::unwrap).collect();
+    assert!(flush().spilling_to(&spill).map(Result::unwrap).eq(whole));
+    assert!((1..160).contains(&spill.0.get()), "{}", spill.0.get());
 }

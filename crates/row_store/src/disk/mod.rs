@@ -12,6 +12,7 @@ mod quarantine;
 mod readers;
 mod reclaim;
 mod scrub;
+mod spill_file;
 pub(crate) mod store;
 mod tables;
 #[cfg(test)]

@@ -3,6 +3,7 @@
 
 use super::levels::RUNS_URGENT;
 use super::pace::{PAUSE, Pace, STRIDE};
+use super::spill_file::SpillFiles;
 use super::store::Shared;
 use super::tree::{Version, lock};
 use crate::{Checkpoint, Error, Flush, Summary, Sweeper, WantedIndex, build_indexes};
@@ -101,7 +102,8 @@ impl Writer {
             std::thread::sleep(STALL_PAUSE);
         }
         let Version { tables, summary } = tree.current();
-        let mut flush = Flush::new(&**format, &*tables, Summary::clone(&summary), checkpoint);
+        let spill = SpillFiles(&tree.dir);
+        let mut flush = Flush::new(&**format, &*tables, Summary::clone(&summary), checkpoint).spilling_to(&spill);
         let mut count = 0u64;
         let changes = std::iter::from_fn(|| {
             count += 1;

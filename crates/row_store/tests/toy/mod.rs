@@ -51,6 +51,20 @@ pub(crate) fn select(start: u32, end: u32, backwards: bool, limit: u32) -> Blob 
     Blob { kind: 1, version: 1, bytes }
 }
 
+/// The body of a read of the rows whose payload ends with `term`, which is below 200.
+pub(crate) fn select_term(term: u8, backwards: bool) -> Blob {
+    Blob { version: 2, ..select(0, term.into(), backwards, u32::MAX) }
+}
+
+pub(crate) fn lookup(term: u8) -> protocol::message::IndexLookup {
+    protocol::message::IndexLookup {
+        id: TableId(9),
+        definition: Bytes::copy_of(&[200]),
+        start: Bytes::copy_of(&[term]),
+        end: Some(Bytes::copy_of(&[term, 0])),
+    }
+}
+
 pub(crate) fn query(body: Blob, key: &Key, time: u64) -> RowQuery {
     RowQuery::Read { id: ReadId { txn_id: TxnId::NONE, serial: 0 }, body, at: at(time), keys: vec![key.clone()].into() }
 }
@@ -81,7 +95,13 @@ impl Semantics for Toy {
             }
             limit > 0
         };
-        if end == start + 1 {
+        if body.version == 2 {
+            let span = Span { start: name(start), end: None };
+            let lookup = lookup(end as u8);
+            let mut has_term =
+                |name: &[u8], value: &Bytes| value[16..].last() != Some(&(end as u8)) || visit(name, value);
+            rows.scan_term(&lookup, &span, backwards == 1, &mut has_term);
+        } else if end == start + 1 {
             rows.get(&name(start)).map(|value| visit(&name(start), &value));
         } else {
             rows.scan(
