@@ -19,6 +19,7 @@ use crate::error::{At, Class, Error};
 use crate::schema::{IndexTarget, Keyspace, Replication, Schema, Table, decode_exactly};
 use crate::value::UserType;
 use crate::version1;
+use imbl::OrdMap;
 use protocol::{Blob, ClusterVersion, TableId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -31,6 +32,19 @@ pub(crate) const DDL_V2: u8 = 2;
 
 /// Like [`DDL_V2`], with deeper types. Only statements that may need it use it.
 pub(crate) const DDL_V3: u8 = 3;
+
+/// Flag in the version of a body that may write itself in place of the whole schema. It needs cluster version 3.
+const DDL_LOGGED: u8 = 0x80;
+
+/// Whether this build can execute a body of this version.
+pub(crate) fn is_known(version: u8) -> bool {
+    matches!(version & !DDL_LOGGED, DDL_V1 | DDL_V2 | DDL_V3)
+}
+
+/// See [`crate::SchemaLog`].
+pub(crate) fn may_be_logged(body: &Blob) -> bool {
+    body.version & DDL_LOGGED != 0
+}
 
 /// The maximum number of tables in all keyspaces.
 const TABLES_MAX: usize = 4096;
@@ -201,7 +215,7 @@ impl ChangeKind {
 
 /// Decodes a transaction body and applies it to `schema` by the rules of its version.
 pub(crate) fn apply_body(schema: &Schema, body: &Blob) -> Result<(Schema, Change), Error> {
-    match (body.version, Ddl::decode(&body.bytes)) {
+    match (body.version & !DDL_LOGGED, Ddl::decode(&body.bytes)) {
         (DDL_V1, Some(ddl)) if version1::ddl::can_encode(&ddl) => apply_common(schema, &ddl),
         (DDL_V2, Some(ddl)) => v3::apply_at_v2(schema, &ddl),
         (DDL_V3, Some(ddl)) => apply_ddl(schema, &ddl),
@@ -270,6 +284,9 @@ impl Ddl {
         };
         let ddl = if version >= DDL_V2 { &self.with_v2_order().with_layout() } else { self };
         let bytes = rmp_serde::to_vec(ddl).expect("encoding a DDL statement into a vector cannot fail");
+        // A change to a type changes all its uses, so it can grow the schema far more than the log.
+        let is_logged = cluster >= ClusterVersion::V3 && !matches!(self, Self::AlterType { .. });
+        let version = if is_logged { version | DDL_LOGGED } else { version };
         Ok(Blob { kind: crate::BLOB_DDL, version, bytes: bytes.into() })
     }
 
@@ -321,8 +338,8 @@ impl Schema {
             name: name.to_owned(),
             replication,
             durable_writes,
-            tables: BTreeMap::new(),
-            types: BTreeMap::new(),
+            tables: OrdMap::new(),
+            types: OrdMap::new(),
         };
         self.next_keyspace += 1;
         self.keyspaces.insert(name.to_owned(), keyspace);

@@ -2,16 +2,23 @@
 //!
 //! Each replica indexes its own rows, and an index only narrows the listing of a scan. The scan reads and filters the
 //! partitions that are listed, so an index may list too many, such as those of deleted rows, but never too few.
+//!
+//! From cluster version 3, the read of a partition with many rows carries the term too, and returns only the rows that
+//! have it. That result does not depend on whether the replica has used its index.
+//!
+//! ```text
+//! body   index id u32 | definition | term | plan          kind 6, with the version of the plan
+//! ```
 
 use crate::ast::Comparison;
-use crate::encoding::Reader;
+use crate::encoding::{Reader, put_bytes};
 use crate::plan::{Filter, FilterKind};
-use crate::row::{clustering_of, stored_values};
+use crate::row::{Row, clustering_of, name_of, stored_values};
 use crate::schema::{ColumnKind, Index, IndexTarget, Table, decode_exactly};
 use crate::template::IndexUse;
 use crate::value::{Type, partition_component};
 use protocol::message::IndexLookup;
-use protocol::{Bytes, Key};
+use protocol::{Blob, Bytes, Key, TableId};
 use serde::{Deserialize, Serialize};
 
 /// A term is cut off after this many bytes. Longer values with the same start share it.
@@ -76,18 +83,17 @@ impl Definition {
                 let value = skipped.and_then(|()| self.ty.take_ordered(&mut from, *descending));
                 value.map(|value| self.terms_of(&value)).unwrap_or_default()
             }
-            Location::Cell(column) => {
-                let terms = |(is_element, value)| match is_element {
-                    true => self
-                        .ty
-                        .unpack_element(value)
-                        .map(|(key, value)| self.element_term(key, value))
-                        .into_iter()
-                        .collect(),
-                    false => self.terms_of(value),
-                };
-                stored_values(value, *column).flat_map(terms).collect()
-            }
+            Location::Cell(column) => stored_values(value, *column)
+                .flat_map(|(is_element, value)| self.cell_terms(is_element, value))
+                .collect(),
+        }
+    }
+
+    fn cell_terms(&self, is_element: bool, value: &[u8]) -> Vec<Vec<u8>> {
+        if is_element {
+            Vec::from_iter(self.ty.unpack_element(value).map(|(key, value)| self.element_term(key, value)))
+        } else {
+            self.terms_of(value)
         }
     }
 
@@ -111,6 +117,51 @@ impl Definition {
             (IndexTarget::Entries, _) => term([(keys, key), (values, value)]),
             (_, Type::Set(_)) => term([(values, key)]),
             _ => term([(values, value)]),
+        }
+    }
+}
+
+/// The term that every row of a read must have.
+pub(crate) struct RowTerm {
+    pub(crate) lookup: IndexLookup,
+    definition: Definition,
+}
+
+impl RowTerm {
+    /// `plan` with the term of `lookup`, or unchanged if that has several terms.
+    pub(crate) fn attach(lookup: &IndexLookup, plan: Blob) -> Blob {
+        if lookup.end.as_ref().is_none_or(|end| end.strip_suffix(&[0]) != Some(&lookup.start)) {
+            return plan;
+        }
+        let mut bytes = lookup.id.0.to_be_bytes().to_vec();
+        put_bytes(&mut bytes, &lookup.definition);
+        put_bytes(&mut bytes, &lookup.start);
+        bytes.extend_from_slice(&plan.bytes);
+        Blob { kind: crate::BLOB_INDEXED, version: plan.version, bytes: bytes.into() }
+    }
+
+    /// Splits a body of [`Self::attach`] into its term and its plan.
+    pub(crate) fn open(body: &Blob) -> Option<(Self, &[u8])> {
+        if body.kind != crate::BLOB_INDEXED {
+            return None;
+        }
+        let mut from = Reader(&body.bytes);
+        let id = TableId(from.u32()?);
+        let definition = Bytes::copy_of(from.bytes()?);
+        let start = Bytes::copy_of(from.bytes()?);
+        let end = Some([&start[..], &[0]].concat().into());
+        let lookup = IndexLookup { id, definition, start, end };
+        Some((Self { definition: Definition::decode(&lookup.definition)?, lookup }, from.0))
+    }
+
+    /// Whether a row of the partition `key` has the term. Deleted and expired values do not count.
+    pub(crate) fn is_in(&self, key: &Key, row: &Row<'_>) -> bool {
+        let is_wanted = |term: &Vec<u8>| **term == *self.lookup.start;
+        match self.definition.location {
+            Location::Cell(column) => row.values(column).any(|cell| {
+                self.definition.cell_terms(cell.path.is_some(), cell.value.unwrap_or_default()).iter().any(is_wanted)
+            }),
+            _ => self.definition.terms(key, &name_of(row.clustering), &[]).iter().any(is_wanted),
         }
     }
 }

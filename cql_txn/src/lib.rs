@@ -45,8 +45,8 @@ pub use projection::Projection;
 pub use result::{Outcome, Partial, TxnResult, decode_result};
 pub use scan::{PAGE_BYTES, Page, Paging, Row, Scan, ScanStep, Scanned};
 pub use schema::{
-    Column, ColumnKind, Electorate, Index, IndexTarget, Keyspace, Layout, Replication, SCHEMA_TABLE, Schema, Setting,
-    Storage, Table, TransactionalMode, is_system_keyspace, schema_key,
+    Column, ColumnKind, Electorate, Index, IndexTarget, Keyspace, Layout, Replication, SCHEMA_TABLE, Schema, SchemaLog,
+    Setting, Storage, Table, TransactionalMode, is_system_keyspace, schema_key,
 };
 pub use semantics::CqlSemantics;
 #[cfg(feature = "mutants")]
@@ -78,6 +78,10 @@ pub const BLOB_ONCE: u8 = 4;
 /// Blob kind of a [`roles::Command`].
 pub const BLOB_ROLES: u8 = 5;
 
+/// Blob kind of a plan that only reads, with the index lookup that narrows its reads. It needs
+/// [`protocol::ClusterVersion::V3`].
+pub const BLOB_INDEXED: u8 = 6;
+
 /// The first format version of every blob kind.
 pub const BLOB_VERSION: u8 = 1;
 
@@ -86,3 +90,7 @@ pub const PLAN_VERSION_2: u8 = 2;
 
 /// Flag in the version of a plan whose work is limited. It needs [`protocol::ClusterVersion::V3`].
 pub const PLAN_METERED: u8 = 0x80;
+
+/// Flag in the version of a plan to which [`protocol::SizeLimits::LARGE`] applies. It needs
+/// [`protocol::ClusterVersion::V3`].
+pub const PLAN_LARGE: u8 = 0x40;

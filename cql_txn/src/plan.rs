@@ -179,9 +179,9 @@ pub(crate) const CELLS: u16 = WRITE_TIME | TIME_TO_LIVE;
 /// with the newest timestamp of the retained tombstones that cover the row.
 pub(crate) const ROW_TIMES: u16 = CELLS;
 
-/// The version of a plan's layout, which [`crate::PLAN_METERED`] does not change.
+/// The version of a plan's layout, without its flags.
 pub(crate) fn layout_of(version: u8) -> u8 {
-    version & !crate::PLAN_METERED
+    version & !(crate::PLAN_METERED | crate::PLAN_LARGE)
 }
 
 /// A range DELETE that finds at most this many rows writes a tombstone for each (version 2).

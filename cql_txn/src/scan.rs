@@ -24,18 +24,18 @@ use crate::template::{PLAN_BYTES_MAX, PageRead, Value};
 use combine::Combined;
 use pace::{LISTED_MAX, Pace};
 use page::{Inside, PagingState, Position};
-use protocol::message::{IndexLookup, KeysListed, ListKeys, ReadOk};
-use protocol::{ClusterVersion, Key, Range, TableId};
+use protocol::message::{IndexLookup, KeysListed, ListKeys};
+use protocol::{ClusterVersion, Key, Range, SizeLimits, TableId};
 use std::collections::VecDeque;
 
 /// The most bytes that the rows of a page take in a response, unless the page has only one row.
 pub const PAGE_BYTES: usize = 4 << 20;
 
 /// The total of the byte budgets in the transaction over all named partitions. Reads exceed their budgets by a row.
-pub(crate) const WHOLE_READ_BYTES: usize = ReadOk::BYTES_MAX - (1 << 20);
+pub(crate) const WHOLE_READ_BYTES: usize = SizeLimits::STANDARD.read - (1 << 20);
 
 /// The most bytes that this transaction returns to a request without a page size.
-const WHOLE_RESULT_BYTES: usize = protocol::Outcome::BYTES_MAX - (16 << 10);
+const WHOLE_RESULT_BYTES: usize = SizeLimits::STANDARD.outcome - (16 << 10);
 
 /// One value per result column; `None` is null.
 pub type Row = Vec<Option<Vec<u8>>>;

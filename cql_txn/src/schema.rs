@@ -4,17 +4,20 @@
 //! are never reused, so a transaction bound before a table was dropped and recreated cannot touch the new table.
 
 mod index;
+mod log;
 pub(crate) mod options;
 mod replication;
 mod types;
 
 pub use index::{Index, IndexTarget};
+pub use log::SchemaLog;
 pub use options::Setting;
 pub use replication::{Electorate, Layout, Replication};
 
 use crate::error::Error;
 
 use crate::value::{Type, UserType};
+use imbl::OrdMap;
 use protocol::{Key, TableId, Token};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -44,7 +47,7 @@ pub fn is_system_keyspace(keyspace: &str) -> bool {
     keyspace == "accord" || keyspace.strip_prefix("system").is_some_and(|suffix| SUFFIXES.contains(&suffix))
 }
 
-/// All keyspaces at one version.
+/// All keyspaces at one version. A clone shares them with the original, so it takes constant time.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Schema {
     /// The number of DDL statements that have changed the schema.
@@ -52,7 +55,7 @@ pub struct Schema {
     /// The replication group of the schema and the roles: the number of founding nodes, at most nine.
     pub largest_group: u8,
     /// The keyspaces by name.
-    pub keyspaces: BTreeMap<String, Keyspace>,
+    pub keyspaces: OrdMap<String, Keyspace>,
     pub(crate) next_keyspace: u32,
     pub(crate) next_table: u32,
 }
@@ -69,9 +72,9 @@ pub struct Keyspace {
     /// Reported to drivers only; writes are always durable.
     pub durable_writes: bool,
     /// The tables by name.
-    pub tables: BTreeMap<String, Table>,
+    pub tables: OrdMap<String, Table>,
     /// The types by name.
-    pub types: BTreeMap<String, UserType>,
+    pub types: OrdMap<String, UserType>,
 }
 
 impl Keyspace {
@@ -193,7 +196,7 @@ impl Schema {
 
     /// The schema of a new cluster whose largest replication group is `largest_group`.
     pub fn new(largest_group: u8) -> Self {
-        Self { version: 0, largest_group, keyspaces: BTreeMap::new(), next_keyspace: 1, next_table: FIRST_TABLE }
+        Self { version: 0, largest_group, keyspaces: OrdMap::new(), next_keyspace: 1, next_table: FIRST_TABLE }
     }
 
     /// A schema of tables whose rows the caller holds, for [`crate::prepare_local`]. Each has its keyspace, its name and
@@ -206,8 +209,8 @@ impl Schema {
                 name: keyspace.to_owned(),
                 replication: Replication { factor: 1, options: BTreeMap::new(), layout: None },
                 durable_writes: true,
-                tables: BTreeMap::new(),
-                types: BTreeMap::new(),
+                tables: OrdMap::new(),
+                types: OrdMap::new(),
             });
             let (next_column, transactional_mode, name) =
                 (columns.len() as u16, TransactionalMode::Full, name.to_owned());
@@ -254,15 +257,20 @@ impl Schema {
         encode_versioned(self.version, self)
     }
 
-    /// The schema that a transaction has read at `key`. A new cluster stores nothing there.
-    pub(crate) fn of_stored(key: &Key, stored: &[u8]) -> Result<Self, Error> {
-        if stored.is_empty() { Ok(Self::new(key.routing.group)) } else { Self::decode(stored) }
-    }
-
-    /// Reads the stored form.
+    /// Reads the stored form, which may be a [`SchemaLog`] with a snapshot.
     ///
     /// *Errors*: [`crate::Class::Server`] if the bytes are not exactly one schema of a known format.
     pub fn decode(bytes: &[u8]) -> Result<Self, Error> {
+        Self::newest(None, bytes)?.ok_or_else(|| Error::server("the stored schema lacks its snapshot"))
+    }
+
+    /// [`SchemaLog::replay`] for an encoded log.
+    pub fn newest(known: Option<&Self>, stored: &[u8]) -> Result<Option<Self>, Error> {
+        let unreadable = || Error::server(format!("the stored schema of {} bytes cannot be read", stored.len()));
+        SchemaLog::open(stored).ok_or_else(unreadable)?.replay(known)
+    }
+
+    fn decode_snapshot(bytes: &[u8]) -> Result<Self, Error> {
         let schema = || -> Option<Self> {
             let (version, schema): (u64, Self) = decode_versioned(bytes)?;
             let is_well_formed =

@@ -20,8 +20,9 @@ mod writes;
 #[cfg(feature = "mutants")]
 pub use mutants::MutantSemantics;
 
-use crate::ddl::{ChangeKind, DDL_V1, DDL_V2, DDL_V3, apply_body};
+use crate::ddl::{self, ChangeKind, apply_body};
 use crate::error::{At, Error};
+use crate::index::RowTerm;
 use crate::once::{self, REQUESTS_TABLE};
 use crate::plan::{Plan, layout_of};
 use crate::result;
@@ -30,7 +31,8 @@ use crate::schema::{SCHEMA_TABLE, Schema};
 use collect::Reads;
 use meter::Meter;
 use protocol::{
-    Blob, Bytes, Execution, Key, KeyReader, PartitionReader, SOLE_ENTRY, Semantics, Timestamp, TxnId, UnknownFormat,
+    Blob, Bytes, Execution, Key, KeyReader, PartitionReader, SOLE_ENTRY, Semantics, SizeLimits, Timestamp, TxnId,
+    UnknownFormat,
 };
 use size::Failure;
 
@@ -44,8 +46,9 @@ impl Semantics for CqlSemantics {
     fn check_format(&self, body: &Blob) -> Result<(), UnknownFormat> {
         let is_known_plan = matches!(layout_of(body.version), crate::BLOB_VERSION | crate::PLAN_VERSION_2);
         match (body.kind, body.version) {
-            (crate::BLOB_PLAN | crate::BLOB_ONCE, _) if is_known_plan => Ok(()),
-            (crate::BLOB_DDL, DDL_V1 | DDL_V2 | DDL_V3) | (crate::BLOB_ROLES, crate::BLOB_VERSION) => Ok(()),
+            (crate::BLOB_PLAN | crate::BLOB_ONCE | crate::BLOB_INDEXED, _) if is_known_plan => Ok(()),
+            (crate::BLOB_DDL, version) if ddl::is_known(version) => Ok(()),
+            (crate::BLOB_ROLES, crate::BLOB_VERSION) => Ok(()),
             (kind, version) => Err(UnknownFormat(format!("a transaction of kind {kind}, format version {version}"))),
         }
     }
@@ -60,14 +63,14 @@ impl Semantics for CqlSemantics {
         if key.table == REQUESTS_TABLE {
             return once::read(body, rows, at);
         }
-        match decode_reads(body).map(Reads::of) {
+        match reads_of(body) {
             Some(reads) => reads.collect(key, rows, at),
             None => Vec::new(),
         }
     }
 
     fn reader<'a>(&'a self, body: &'a Blob, at: Timestamp) -> KeyReader<'a> {
-        let reads = decode_reads(body).map(Reads::of);
+        let reads = reads_of(body);
         Box::new(move |key, rows| match &reads {
             Some(reads) if !matches!(key.table, SCHEMA_TABLE | ROLES_TABLE | REQUESTS_TABLE) => {
                 reads.collect(key, rows, at)
@@ -78,6 +81,11 @@ impl Semantics for CqlSemantics {
 
     fn is_blind(&self, body: &Blob) -> bool {
         body.kind == crate::BLOB_PLAN && Plan::count_reads(&body.bytes, body.version) == Some(0)
+    }
+
+    fn size_limits(&self, body: &Blob) -> SizeLimits {
+        let is_plan = matches!(body.kind, crate::BLOB_PLAN | crate::BLOB_ONCE | crate::BLOB_INDEXED);
+        if is_plan && body.version & crate::PLAN_LARGE != 0 { SizeLimits::LARGE } else { SizeLimits::STANDARD }
     }
 
     fn execute(&self, body: &Blob, _id: TxnId, at: Timestamp, data: &[(Key, Bytes)]) -> Execution {
@@ -92,7 +100,7 @@ impl Semantics for CqlSemantics {
             match execute::run(&plan, Meter::new(body.version & crate::PLAN_METERED != 0), at, data) {
                 Ok(execution) => Ok(execution),
                 Err(Failure::Rejected(error)) => Ok(reject(&error)),
-                Err(too_large @ Failure::TooLarge) => Err(too_large.into()),
+                Err(too_large @ Failure::TooLarge) => Err(too_large.into_error(self.size_limits(body))),
             }
         };
         let execution = match once::open(body) {
@@ -107,9 +115,17 @@ impl Semantics for CqlSemantics {
     }
 }
 
-/// The encoded plan of a body, without its request id; `None` if the body is of another kind.
+/// The encoded plan of a body, without its request id or term; `None` if the body is of another kind.
 fn plan_bytes(body: &Blob) -> Option<&[u8]> {
-    if body.kind == crate::BLOB_PLAN { Some(&body.bytes) } else { once::open(body).map(|(_, plan)| plan) }
+    match body.kind {
+        crate::BLOB_PLAN => Some(&body.bytes),
+        crate::BLOB_INDEXED => RowTerm::open(body).map(|(_, plan)| plan),
+        _ => once::open(body).map(|(_, plan)| plan),
+    }
+}
+
+fn reads_of(body: &Blob) -> Option<Reads<'_>> {
+    Some(Reads::of(decode_reads(body)?, RowTerm::open(body).map(|(term, _)| term)))
 }
 
 fn decode_reads(body: &Blob) -> Option<Plan<'_>> {
@@ -128,17 +144,17 @@ fn execute_ddl(body: &Blob, data: &[(Key, Bytes)]) -> Execution {
     let run = || {
         let [(key, stored)] = data else { return Err(Error::server("a DDL statement has exactly one key")) };
         let schema = Schema::of_stored(key, stored)?;
-        apply_body(&schema, body).map(|(schema, change)| (key.clone(), schema, change))
+        apply_body(&schema, body).map(|(schema, change)| (key.clone(), stored, schema, change))
     };
     match run() {
         Err(error) => reject(&error),
         // The client is told which schema version the statement was checked against.
-        Ok((_, schema, change)) if change.kind == ChangeKind::Nothing => {
+        Ok((_, _, schema, change)) if change.kind == ChangeKind::Nothing => {
             Execution { writes: Vec::new(), result: result::schema(&change, schema.version) }
         }
-        Ok((key, schema, change)) => {
+        Ok((key, stored, schema, change)) => {
             let result = result::schema(&change, schema.version);
-            Execution { writes: vec![(key, schema.encode().into())], result }
+            Execution { writes: vec![(key, schema.write_after(stored, body))], result }
         }
     }
 }

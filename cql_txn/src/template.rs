@@ -53,6 +53,8 @@ pub(crate) struct Template {
     pub(crate) page_header: Option<Header>,
     /// The rows outside of which no row passes the filters, if the filters restrict the leading clustering columns.
     pub(crate) filtered_rows: Option<RowsUse>,
+    /// The index that finds the rows within a partition.
+    pub(crate) row_index: Option<IndexUse>,
     /// Unlike the statements of a transaction, those of a batch may assign the same cell.
     pub(crate) is_batch: bool,
     /// How many entries of `partitions` and `reads` belong to LET and SELECT. The rest belong to the writes.
@@ -265,8 +267,10 @@ impl Template {
     /// Only Accord executes a plan on several nodes, or again after a restart.
     fn body_version(&self, steps: &Steps<'_>, cluster: ClusterVersion) -> u8 {
         let is_replicated = self.tables.iter().all(|table| table.storage == crate::Storage::Accord);
-        let is_metered = cluster >= ClusterVersion::V3 && is_replicated && steps.needs_metering();
-        steps.version() | if is_metered { crate::PLAN_METERED } else { 0 }
+        if cluster < ClusterVersion::V3 || !is_replicated {
+            return steps.version();
+        }
+        steps.version() | crate::PLAN_LARGE | if steps.needs_metering() { crate::PLAN_METERED } else { 0 }
     }
 
     /// Whether the statement has writes but none of them selects a row.

@@ -46,9 +46,10 @@ fn an_outcome_that_repeats_a_large_value_is_refused_and_writes_nothing() {
     // The plans of the earlier versions are those that a release may have left in a journal.
     for version in [ClusterVersion::V1, ClusterVersion::V2, ClusterVersion::V3] {
         world.version = version;
+        let limit = if version == ClusterVersion::V3 { "more than the 20971520" } else { "more than the 8388608" };
         for text in &texts {
             let message = world.error(text).message;
-            let is_limit = message.contains("more than the 8388608") || message.contains("units of work");
+            let is_limit = message.contains(limit) || message.contains("units of work");
             assert!(is_limit, "{version:?} {text:.200}: {message}");
         }
     }

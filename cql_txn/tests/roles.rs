@@ -2,7 +2,7 @@
 
 use cql_txn::roles::{self, ADMIN, Actor, Catalog, Command, RoleStatement, Secret, roles_key};
 use cql_txn::{Class, CqlSemantics, Outcome, Schema, decode_result, schema_key};
-use protocol::{Key, MemoryPartition, RowFormat, SOLE_ENTRY, Semantics, Timestamp, TxnId};
+use protocol::{ClusterVersion, Key, MemoryPartition, RowFormat, SOLE_ENTRY, Semantics, Timestamp, TxnId};
 use std::collections::BTreeMap;
 
 const KEYSPACE: &str = "CREATE KEYSPACE k WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1}";
@@ -13,11 +13,17 @@ struct Replica {
     rows: BTreeMap<Key, MemoryPartition>,
     /// Every body, result and write so far, in hexadecimal.
     transcript: String,
+    /// Whether DDL is bound for cluster version 2 instead of the latest.
+    is_v2: bool,
 }
 
 impl Replica {
     fn with(statements: &[&str]) -> Self {
-        let mut replica = Self::default();
+        Self::default().after(statements)
+    }
+
+    fn after(self, statements: &[&str]) -> Self {
+        let mut replica = self;
         assert_eq!(replica.execute(&Command::CreateAdmin(Secret("h".into()))), Ok(Outcome::Void));
         for text in statements {
             replica.run(ADMIN, text).expect(text);
@@ -39,7 +45,8 @@ impl Replica {
             .get(&schema_key(1))
             .map_or(Schema::new(1), |stored| Schema::decode(&stored.0[SOLE_ENTRY]).unwrap());
         let prepared = cql_txn::prepare(&cql_txn::parse(text).unwrap(), &schema, None).unwrap();
-        Command::Ddl(actor, prepared.bind(&[], &schema).unwrap().body)
+        let version = if self.is_v2 { ClusterVersion::V2 } else { ClusterVersion::LATEST };
+        Command::Ddl(actor, prepared.bind_at(&[], None, &schema, version).unwrap().body)
     }
 
     fn run(&mut self, role: &str, text: &str) -> Result<Outcome, Class> {
@@ -78,7 +85,7 @@ impl Replica {
 
 #[test]
 fn the_bytes_of_every_command_and_resource_are_pinned() {
-    let mut replica = Replica::with(&[
+    let mut replica = Replica { is_v2: true, ..Replica::default() }.after(&[
         KEYSPACE,
         TABLE,
         "CREATE ROLE IF NOT EXISTS r WITH HASHED PASSWORD = 'x' AND LOGIN = true",

@@ -7,7 +7,7 @@
 use super::persist::Persisting;
 use super::subject::Subject;
 use super::{Env, Phase, Transition};
-use protocol::message::{CommitOutcome, ReadOk, ReplyVerb, Stable, StableKind, StableReply, Verb};
+use protocol::message::{CommitOutcome, ReplyVerb, Stable, StableKind, StableReply, Verb};
 use protocol::{
     Blob, Bytes, Deps, Execution, Hooks, Key, Micros, NodeId, NodeSet, Note, Outcome, Path, Semantics, Timestamp,
     TxnId, VotingGroup, invariant,
@@ -234,13 +234,11 @@ pub(super) fn outcome_of(
     data: &[(Key, Bytes)],
 ) -> Outcome {
     let read: usize = data.iter().map(|(_, bytes)| bytes.len()).sum();
-    if read > ReadOk::BYTES_MAX {
-        return refusal(
-            semantics,
-            &format!("it reads more than {} bytes; read fewer rows at a time", ReadOk::BYTES_MAX),
-        );
+    let limits = semantics.size_limits(body);
+    if read > limits.read {
+        return refusal(semantics, &format!("it reads more than {} bytes; read fewer rows at a time", limits.read));
     }
-    within_bounds(semantics, semantics.execute(body, id, at, data))
+    within_bounds(semantics, semantics.execute(body, id, at, data), limits.outcome)
 }
 
 fn refusal(semantics: &dyn Semantics, why: &str) -> Outcome {
@@ -250,10 +248,9 @@ fn refusal(semantics: &dyn Semantics, why: &str) -> Outcome {
 
 /// Replaces an outcome that is too large for the journal with a rejection. It would otherwise stop every node that
 /// stores it.
-fn within_bounds(semantics: &dyn Semantics, execution: Execution) -> Outcome {
+fn within_bounds(semantics: &dyn Semantics, execution: Execution, most: usize) -> Outcome {
     let outcome = Outcome { writes: execution.writes, result: execution.result };
     let bytes = outcome.len_bytes();
-    let most = Outcome::BYTES_MAX;
     if bytes <= most {
         return outcome;
     }
@@ -266,7 +263,7 @@ fn within_bounds(semantics: &dyn Semantics, execution: Execution) -> Outcome {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use protocol::{PartitionReader, TableId};
+    use protocol::{PartitionReader, SizeLimits, TableId};
 
     /// Test semantics whose rejections have result kind 7.
     struct Rejecting;
@@ -292,8 +289,8 @@ mod tests {
 
     #[test]
     fn outcome_is_rejected_only_above_the_size_limit() {
-        assert_eq!(within_bounds(&Rejecting, of_bytes(Outcome::BYTES_MAX)).len_bytes(), Outcome::BYTES_MAX);
-        let refused = within_bounds(&Rejecting, of_bytes(Outcome::BYTES_MAX + 1));
+        assert_eq!(within_bounds(&Rejecting, of_bytes(5000), 5000).len_bytes(), 5000);
+        let refused = within_bounds(&Rejecting, of_bytes(5001), 5000);
         assert_eq!((refused.result.kind, refused.writes.len()), (7, 0));
         assert!(refused.len_bytes() < 1000);
     }
@@ -304,6 +301,6 @@ mod tests {
             let data = [(Key::new(1, TableId(1), b"k"), vec![0; size].into())];
             outcome_of(&Rejecting, &Blob::default(), TxnId::default(), Timestamp::default(), &data).result.kind
         };
-        assert_eq!((run(ReadOk::BYTES_MAX), run(ReadOk::BYTES_MAX + 1)), (0, 7));
+        assert_eq!((run(SizeLimits::STANDARD.read), run(SizeLimits::STANDARD.read + 1)), (0, 7));
     }
 }

@@ -7,7 +7,7 @@ use crate::ddl::Ddl;
 use crate::error::{Class, Error};
 use crate::index::Definition;
 use crate::plan::FilterKind;
-use crate::schema::{Index, Schema};
+use crate::schema::{ColumnKind, Index, Schema, Storage};
 use crate::template::{Choices, FilterUse, IndexUse};
 
 pub(super) fn create(create: &CreateIndex, current: Option<&str>) -> Result<Ddl, Error> {
@@ -66,6 +66,17 @@ impl<'a> Binder<'a> {
         let column = self.column_at(table, filter.column).id;
         let serves = |index: &&Index| index.column == column && index.target.serves(filter.kind);
         self.tables[table].table.indexes.iter().find(serves).filter(|_| has_one_value && !filter.is_negated)
+    }
+
+    /// The best index, if it tells the rows of a partition apart.
+    pub(super) fn row_index(&self, table: usize, filters: &[FilterUse]) -> Option<IndexUse> {
+        let of = self.tables[table].table;
+        if of.clustering().is_empty() || of.storage() != Storage::Accord {
+            return None;
+        }
+        let index = self.best_index(table, filters)?;
+        let column = self.column_at(table, filters[*index.filters.first()?].column);
+        matches!(column.kind, ColumnKind::Clustering | ColumnKind::Regular).then_some(index)
     }
 
     /// The index of the first equality that has one, or else of the first bound.

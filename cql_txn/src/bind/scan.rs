@@ -70,6 +70,7 @@ impl Binder<'_> {
         if is_scan {
             self.template.scan.get_or_insert_default().index = self.best_index(table, &split.filters);
         }
+        self.template.row_index = self.row_index(table, &split.filters);
         self.template.filtered_rows = self.filtered_rows(table, &split.filters);
         Ok(split)
     }

@@ -65,8 +65,11 @@ impl Schema {
         name: &str,
         if_exists: bool,
     ) -> Result<Change, Error> {
-        let mut tables = self.keyspaces.get_mut(keyspace).into_iter().flat_map(|of| of.tables.values_mut());
-        match tables.find(|table| table.indexes.iter().any(|index| index.name == name)) {
+        let table = self.keyspaces.get_mut(keyspace).and_then(|of| {
+            let table = of.index(name)?.0.name.clone();
+            of.tables.get_mut(&table)
+        });
+        match table {
             Some(table) if expected.is_some_and(|expected| expected != table.name) => {
                 Err(invalid(format!("index {keyspace}.{name} was created again by a concurrent statement")))
             }

@@ -58,14 +58,15 @@ impl Schema {
             replace(ty, &new);
             depth = depth.max(ty.depth());
         };
-        for user in of.types.values_mut() {
-            let mut ty = Type::User(Box::new(user.clone()));
+        for (type_name, user) in of.types.clone() {
+            let mut ty = Type::User(Box::new(user));
             replace_in(&mut ty);
             if let Type::User(changed) = ty {
-                *user = *changed;
+                of.types.insert(type_name, *changed);
             }
         }
-        for table in of.tables.values_mut() {
+        let users = of.tables.values().filter(|table| table.columns.iter().any(|column| uses(&column.ty, name)));
+        for mut table in Vec::from_iter(users.cloned()) {
             let columns = table.columns.iter_mut().filter(|column| uses(&column.ty, name));
             let changed: Vec<u16> = columns
                 .map(|column| {
@@ -75,6 +76,7 @@ impl Schema {
                 .collect();
             let is_added = matches!(change, TypeChange::Add { .. });
             table.renew_indexes(&mut self.next_table, |index| is_added && changed.contains(&index.column));
+            of.tables.insert(table.name.clone(), table);
         }
         if depth > DEPTH_MAX && matches!(change, TypeChange::Add { .. }) {
             return Err(invalid(format!("with the new field, a type would nest deeper than {DEPTH_MAX} levels")));

@@ -96,7 +96,8 @@ pub(crate) fn execute(body: &Blob, data: &[(Key, Bytes)]) -> Result<Execution, E
             let (schema, change) = apply_body(&schema()?, ddl)?;
             new.follow_schema(actor.as_ref(), &change, &schema);
             if change.kind != ChangeKind::Nothing {
-                execution.writes.push((find(SCHEMA_TABLE)?.0.clone(), schema.encode().into()));
+                let (key, stored) = find(SCHEMA_TABLE)?;
+                execution.writes.push((key.clone(), schema.write_after(stored, ddl)));
             }
             execution.result = result::schema(&change, schema.version);
         }

@@ -10,7 +10,7 @@ use crate::plan::{Assigned, Op, Part, Plan, PlanColumn, PlanWrite, ReadMode, Val
 use crate::row::Cell;
 use crate::row::by_timestamp::{CellChange, Grace, LIVENESS, PartitionChange, RangeChange};
 use crate::value::{ListPath, Type, entries};
-use protocol::{Blob, Bytes, Key, Timestamp};
+use protocol::{Blob, Bytes, Key, SizeLimits, Timestamp};
 use std::collections::BTreeMap;
 
 const MALFORMED: &str = "the value does not fit the type of the column";
@@ -31,7 +31,8 @@ pub fn execute(body: &Blob, at: Timestamp, timestamp: i64, data: &[(Key, Bytes)]
     let slots = Slots::open(&plan, data, at)?;
     let mut builder = Builder { plan: &plan, slots: &slots, at, timestamp, added: 0, changes: BTreeMap::new() };
     plan.steps.writes.iter().try_for_each(|write| builder.write(write))?;
-    Ok(Executed { changes: builder.changes, result: returned::result(&plan, &slots, true, &[])? })
+    let result = returned::result(&plan, &slots, true, &[]).map_err(|failure| failure.into_error(SizeLimits::LARGE))?;
+    Ok(Executed { changes: builder.changes, result })
 }
 
 /// The highest row limit of the plan's reads; `None` if one has no limit.

@@ -2,16 +2,18 @@
 
 use super::slots::{READ, UNREADABLE};
 use crate::encoding::{Reader, put_bytes, put_count, put_nullable};
+use crate::index::RowTerm;
 use crate::plan::{Fetched, Plan, PlanTable, RETAINED_MAX, ROW_TIMES, Read, ReadMode, Slice, fetched_of};
 use crate::row::{Cell, Header, Row, clustering_of, name_of, seconds_of, span_of};
 use protocol::message::ReadOk;
-use protocol::{HEADER, Key, PartitionReader, SOLE_ENTRY, TableId, Timestamp};
+use protocol::{Bytes, HEADER, Key, PartitionReader, SOLE_ENTRY, TableId, Timestamp};
 use smallvec::SmallVec;
 use std::borrow::Cow;
 
 /// The reads of a plan, grouped by partition so that a plan with many keys is not searched again for each.
 pub(super) struct Reads<'a> {
     plan: Plan<'a>,
+    term: Option<RowTerm>,
     /// The indices of the reads, sorted by table and partition, and otherwise in plan order.
     sorted: SmallVec<[usize; 4]>,
 }
@@ -22,15 +24,15 @@ fn partition_of<'p>(plan: &'p Plan<'_>, read: usize) -> (TableId, &'p [u8]) {
 }
 
 impl<'a> Reads<'a> {
-    pub(super) fn of(plan: Plan<'a>) -> Self {
+    pub(super) fn of(plan: Plan<'a>, term: Option<RowTerm>) -> Self {
         let mut sorted: SmallVec<[usize; 4]> = (0..plan.steps.reads.len()).collect();
         sorted.sort_by_key(|read| partition_of(&plan, *read));
-        Self { plan, sorted }
+        Self { plan, term, sorted }
     }
 
     /// Performs the reads of `key` as of `at`. The result is empty if the plan does not read that key.
     pub(super) fn collect(&self, key: &Key, rows: &mut dyn PartitionReader, at: Timestamp) -> Vec<u8> {
-        let Self { plan, sorted } = self;
+        let Self { plan, term, sorted } = self;
         let wanted = (key.table, &*key.partition);
         let start = sorted.partition_point(|read| partition_of(plan, *read) < wanted);
         let end = sorted.partition_point(|read| partition_of(plan, *read) <= wanted);
@@ -44,7 +46,15 @@ impl<'a> Reads<'a> {
         for read in sorted[start..end].iter().map(|read| &plan.steps.reads[*read]) {
             let index = plan.steps.keys[read.key].table;
             let dropped = plan.steps.header.as_ref().map_or(&[][..], |header| &header.dropped[index]);
-            let reading = Reading { read, table: &plan.tables[index], dropped, header, now: seconds_of(at) };
+            let reading = Reading {
+                key,
+                term: term.as_ref(),
+                read,
+                table: &plan.tables[index],
+                dropped,
+                header,
+                now: seconds_of(at),
+            };
             if out.len() <= ReadOk::BYTES_MAX && reading.put_slot(rows, &mut out).is_none() {
                 return vec![UNREADABLE];
             }
@@ -55,6 +65,8 @@ impl<'a> Reads<'a> {
 
 /// One read of one partition. Its methods return `None` if an entry cannot be decoded.
 struct Reading<'a> {
+    key: &'a Key,
+    term: Option<&'a RowTerm>,
     read: &'a Read<'a>,
     table: &'a PlanTable<'a>,
     /// The sorted ids of the table's dropped columns.
@@ -158,7 +170,7 @@ impl Reading<'_> {
                 ReadMode::Occupied => row.is_occupied(),
                 _ => row.exists_without(self.dropped),
             };
-            if is_live && !is_static {
+            if is_live && !is_static && self.term.is_none_or(|term| term.is_in(self.key, &row)) {
                 is_cut = count > 0 && read.budget.is_some_and(|budget| out.len() - start >= budget as usize);
                 if is_cut {
                     return Some(false);
@@ -175,10 +187,17 @@ impl Reading<'_> {
                 Slice::Prefix(key) if is_whole_key(table, key) => {
                     goes_on = rows.get(&name_of(key)).map_or(goes_on, |value| visit(key, &value));
                 }
-                _ => rows.scan(&span_of(slice.start(), slice.end().as_deref()), read.backwards, &mut |name, value| {
-                    goes_on = clustering_of(name).and_then(|clustering| visit(clustering, value));
-                    goes_on == Some(true)
-                }),
+                _ => {
+                    let span = span_of(slice.start(), slice.end().as_deref());
+                    let mut visit_entry = |name: &[u8], value: &Bytes| {
+                        goes_on = clustering_of(name).and_then(|clustering| visit(clustering, value));
+                        goes_on == Some(true)
+                    };
+                    match self.term {
+                        Some(term) => rows.scan_term(&term.lookup, &span, read.backwards, &mut visit_entry),
+                        None => rows.scan(&span, read.backwards, &mut visit_entry),
+                    }
+                }
             }
         }
         Some((count, is_cut))

@@ -5,7 +5,7 @@ use crate::index::Definition;
 use crate::once::{self, REQUESTS_TABLE};
 use crate::roles::ROLES_TABLE;
 use crate::row::{self, Header};
-use crate::schema::{SCHEMA_TABLE, stored_version};
+use crate::schema::{SCHEMA_TABLE, SchemaLog, stored_version};
 use crate::version1;
 use protocol::{
     Bytes, Entry, EntryList, HEADER, Hlc, Indexer, IsVoid, Purge, RowFormat, SOLE_ENTRY, Span, TableId, Timestamp,
@@ -15,7 +15,8 @@ use protocol::{
 impl RowFormat for CqlSemantics {
     fn entries(&self, table: TableId, at: Timestamp, write: &[u8]) -> Result<Vec<Entry>, UnknownFormat> {
         let entries = match table {
-            SCHEMA_TABLE | ROLES_TABLE => sole_entry(write),
+            SCHEMA_TABLE => SchemaLog::open(write).map(|_| vec![(Bytes::copy_of(SOLE_ENTRY), Bytes::copy_of(write))]),
+            ROLES_TABLE => sole_entry(write),
             REQUESTS_TABLE => once::entries(write),
             _ => row::entries(write, &at.to_bytes()),
         };
@@ -47,7 +48,8 @@ impl RowFormat for CqlSemantics {
 
     fn merge(&self, table: TableId, name: &[u8], one: &[u8], other: &[u8]) -> Result<Bytes, UnknownFormat> {
         let merged = match table {
-            SCHEMA_TABLE | ROLES_TABLE => greater(one, other, stored_version),
+            SCHEMA_TABLE => SchemaLog::merge(one, other).map(Bytes::from),
+            ROLES_TABLE => greater(one, other, stored_version),
             REQUESTS_TABLE => greater(one, other, once::expiry),
             _ => row::merge(name, one, other).map(Bytes::from),
         };

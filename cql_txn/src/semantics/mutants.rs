@@ -30,6 +30,10 @@ impl Semantics for MutantSemantics {
         CqlSemantics.is_blind(body)
     }
 
+    fn size_limits(&self, body: &Blob) -> protocol::SizeLimits {
+        CqlSemantics.size_limits(body)
+    }
+
     fn execute(&self, body: &Blob, id: TxnId, at: Timestamp, data: &[(Key, Bytes)]) -> Execution {
         let mutated = self.mutated(body, |plan| self.mutate(plan, data, at));
         CqlSemantics.execute(mutated.as_ref().unwrap_or(body), id, at, data)

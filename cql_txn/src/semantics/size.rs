@@ -1,15 +1,15 @@
 //! Stops an execution whose result or writes grow far beyond what an outcome may hold.
 //!
 //! A plan can name one stored value thousands of times, so its outcome can be gigabytes although the plan and its data
-//! are small. The coordinator refuses every outcome above [`Outcome::BYTES_MAX`], but only once it is built.
+//! are small. The coordinator refuses every outcome above its [`SizeLimits`], but only once it is built.
 
 use crate::error::{At, Error};
 use crate::result;
-use protocol::Outcome;
+use protocol::SizeLimits;
 
 /// The most bytes of result, or of writes, that an execution builds. An outcome that is only a little too large is
 /// still built, so that the coordinator can report its size.
-const BUILT_MAX: usize = 2 * Outcome::BYTES_MAX;
+const BUILT_MAX: usize = SizeLimits::LARGE.outcome + (4 << 20);
 
 /// Why an execution has no writes.
 #[derive(Debug)]
@@ -26,12 +26,12 @@ impl From<Error> for Failure {
     }
 }
 
-impl From<Failure> for Error {
-    fn from(failure: Failure) -> Self {
-        let most = Outcome::BYTES_MAX;
-        match failure {
-            Failure::Rejected(error) => error,
-            Failure::TooLarge => Self::invalid(
+impl Failure {
+    pub(super) fn into_error(self, limits: SizeLimits) -> Error {
+        let most = limits.outcome;
+        match self {
+            Self::Rejected(error) => error,
+            Self::TooLarge => Error::invalid(
                 At::NOWHERE,
                 format!(
                     "the result and writes come to more than the {most} bytes that one transaction may have \

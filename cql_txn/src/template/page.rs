@@ -4,6 +4,7 @@ use super::expand::{self, successor};
 use super::size::PlanSize;
 use super::{FilledPlan, Filling, ItemUse, KeyPart, LimitUse, ReturningUse, Template, Value};
 use crate::error::Error;
+use crate::index::RowTerm;
 use crate::plan::{Header, PageLimit, Returning, Slice, Slices, Steps};
 use protocol::{Blob, ClusterVersion, Key};
 use std::borrow::Cow;
@@ -107,8 +108,11 @@ impl Template {
             logic: None,
         };
         let bytes = steps.encode(&self.encoded_tables).into();
-        let body = Blob { kind: crate::BLOB_PLAN, version: self.body_version(&steps, wanted.version), bytes };
+        let mut body = Blob { kind: crate::BLOB_PLAN, version: self.body_version(&steps, wanted.version), bytes };
         drop(steps);
+        if let Some(index) = self.row_index.as_ref().filter(|_| wanted.version >= ClusterVersion::V3) {
+            body = RowTerm::attach(&index.lookup(&self.filters(values)?), body);
+        }
         Ok(FilledPlan { keys, body, is_read_only: true })
     }
 }

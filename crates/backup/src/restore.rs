@@ -6,7 +6,7 @@
 use crate::{BackupId, Manifest};
 use cluster::{Cluster, Metadata, State};
 use cql_txn::{Layout, Replication, Schema};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// What the names of the keyspaces start with while the backup is restored.
 pub fn staging_prefix(backup: BackupId) -> String {
@@ -51,7 +51,8 @@ impl Restore {
             let nodes = metadata.nodes().filter(|(_, member)| member.state == State::Normal);
             nodes.filter(|(_, member)| data_centre.is_none_or(|name| name == member.site.data_centre)).count()
         };
-        for keyspace in schema.keyspaces.values_mut() {
+        for name in Vec::from_iter(schema.keyspaces.keys().cloned()) {
+            let keyspace = &mut schema.keyspaces[&name];
             if let Some(factor) = factor {
                 let options = [("class", "SimpleStrategy".to_owned()), (Replication::FACTOR, factor.to_string())];
                 let options = options.map(|(name, value)| (name.to_owned(), value)).into();
@@ -82,11 +83,11 @@ impl Restore {
     /// the cluster is neither new nor in the middle of this restore.
     pub fn staged(&self, current: &Schema) -> Result<Option<Schema>, String> {
         let mut staged = Schema::clone(&self.schema);
-        let renamed = std::mem::take(&mut staged.keyspaces).into_values().map(|mut keyspace| {
+        let renamed = std::mem::take(&mut staged.keyspaces).into_iter().map(|(_, mut keyspace)| {
             keyspace.name.insert_str(0, &self.prefix);
             (keyspace.name.clone(), keyspace)
         });
-        staged.keyspaces = BTreeMap::from_iter(renamed);
+        staged.keyspaces = renamed.collect();
         staged.version = current.version;
         if staged == *current {
             return Ok(None);

@@ -1,7 +1,7 @@
 //! The metadata as a replicated value, and the transaction that replaces it.
 //!
 //! ```text
-//! value    format=1 | version u64 | MessagePack                 the metadata and the schema; the higher version wins
+//! value    format=1 | version u64 | MessagePack                 the higher version wins; the schema starts alike
 //! body     schema version u64 | value                           kind 16, version 1
 //! result   0 if the value was stored; otherwise 1 | the stored value
 //! ```
@@ -46,7 +46,7 @@ impl Register {
 
     /// The version of a stored value, or zero.
     pub fn version_of(value: &[u8]) -> u64 {
-        open(value).map_or(0, |(version, _)| version)
+        cql_txn::SchemaLog::version_of(value).unwrap_or(0)
     }
 }
 
@@ -122,6 +122,10 @@ impl<L: Semantics> Semantics for WithMetadata<L> {
 
     fn is_blind(&self, body: &Blob) -> bool {
         !is_own(body) && self.0.is_blind(body)
+    }
+
+    fn size_limits(&self, body: &Blob) -> protocol::SizeLimits {
+        self.0.size_limits(body)
     }
 
     fn execute(&self, body: &Blob, id: TxnId, at: Timestamp, data: &[(Key, Bytes)]) -> Execution {

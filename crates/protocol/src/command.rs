@@ -24,12 +24,6 @@ pub struct Outcome {
 }
 
 impl Outcome {
-    /// Maximum size of an outcome. It fits a journal record and a peer frame in every valid configuration.
-    ///
-    /// It is not configurable, because recovery may execute the transaction on another node and must reach the same
-    /// outcome.
-    pub const BYTES_MAX: usize = 8 << 20;
-
     /// Size of the result and the writes in bytes, excluding keys.
     pub fn len_bytes(&self) -> usize {
         self.result.bytes.len() + self.writes.iter().map(|(_, write)| write.len()).sum::<usize>()

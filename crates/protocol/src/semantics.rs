@@ -30,6 +30,26 @@ pub struct Execution {
     pub result: Blob,
 }
 
+/// The most bytes that one transaction may read, and that its result and writes may have.
+///
+/// They follow from its body and not from a configuration, because recovery may execute the transaction on another node
+/// and must reach the same outcome.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct SizeLimits {
+    /// Of the data of all keys.
+    pub read: usize,
+    /// See [`crate::Outcome::len_bytes`].
+    pub outcome: usize,
+}
+
+impl SizeLimits {
+    /// The limits that every release applies.
+    pub const STANDARD: Self = Self { read: 12 << 20, outcome: 8 << 20 };
+
+    /// Enough for the largest value that a request can hold. They need cluster version 3.
+    pub const LARGE: Self = Self { read: 20 << 20, outcome: 20 << 20 };
+}
+
 /// Performs [`Semantics::read`] of one body for any of its keys.
 pub type KeyReader<'a> = Box<dyn Fn(&Key, &mut dyn PartitionReader) -> Vec<u8> + 'a>;
 
@@ -56,6 +76,11 @@ pub trait Semantics: Send + Sync + 'static {
     /// Whether `body` reads nothing, so that its outcome does not depend on stored data.
     fn is_blind(&self, _body: &Blob) -> bool {
         false
+    }
+
+    /// The limits that apply to `body`.
+    fn size_limits(&self, _body: &Blob) -> SizeLimits {
+        SizeLimits::STANDARD
     }
 
     /// Runs the transaction over the data read, sorted by key, one entry for each of its keys.

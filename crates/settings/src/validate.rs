@@ -2,6 +2,7 @@
 
 use super::problem::Problem;
 use super::{Config, NodeEntry, Sync};
+use protocol::SizeLimits;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -15,10 +16,27 @@ pub(super) const WORKERS_MAX: u16 = 64;
 
 type Checked = Result<(), Problem>;
 
-/// Maximum size of a journal record apart from the transaction body: outcome, keys and dependencies.
-const RECORD_BESIDE_BODY: u64 = protocol::Outcome::BYTES_MAX as u64 + (4 << 20);
+/// Maximum size of the keys and dependencies in a message or journal record.
+const KEYS_AND_DEPS: u64 = 4 << 20;
+
+/// Maximum size of a journal record apart from the transaction body, before cluster version 3.
+const RECORD_BESIDE_BODY: u64 = SizeLimits::STANDARD.outcome as u64 + KEYS_AND_DEPS;
+
+/// From cluster version 3 on, every node stores and passes on a transaction of this size, whatever its configuration.
+pub(crate) const TXN_MAX: u64 = 16 << 20;
 
 impl Config {
+    /// Before cluster version 3 a transaction must fit the send queue and a frame.
+    pub(crate) fn txn_max_before_v3(&self) -> u64 {
+        let beside_outcome = self.peer_port.frame_max.saturating_sub(RECORD_BESIDE_BODY).max(1 << 10);
+        self.limits.txn_max.min(self.peer_port.queue_max / 2).min(beside_outcome)
+    }
+
+    /// The largest message or journal record: a body with its outcome, keys and dependencies.
+    pub(crate) fn oversized_max(&self) -> u64 {
+        self.limits.txn_max.max(TXN_MAX) + SizeLimits::LARGE.outcome as u64 + KEYS_AND_DEPS
+    }
+
     pub(crate) fn validate(&self) -> Checked {
         self.check_cluster()?;
         self.check_nodes()?;
@@ -172,7 +190,7 @@ impl Config {
             let text = format!(
                 "cannot hold one transaction; choose at least {one_record} bytes, which covers [client_port] \
                  envelope_max, an outcome of {} bytes, keys and dependencies",
-                protocol::Outcome::BYTES_MAX
+                SizeLimits::STANDARD.outcome
             );
             return Err(Problem::new("journal", "segment_size", text));
         }
@@ -286,12 +304,13 @@ impl Config {
         at_least_one("backlog", "key_in_flight_max", self.backlog.key_in_flight_max)?;
         at_least_one("limits", "attempts_max", limits.attempts_max as usize)?;
         at_least_one("limits", "txn_keys_max", limits.txn_keys_max)?;
-        if limits.txn_max < 1 << 10 || limits.txn_max > self.peer_port.queue_max / 2 {
-            let text = "choose 1KiB to half of [peer_port] queue_max, so that a transaction fits the send queue";
+        if limits.txn_max < 1 << 10 || limits.txn_max > TXN_MAX.max(self.peer_port.queue_max / 2) {
+            let text = "choose 1KiB to 16MiB, or to half of [peer_port] queue_max if that is more";
             return Err(Problem::new("limits", "txn_max", text));
         }
         // The largest message holds a transaction's body and outcome, or all the rows that it read.
-        let one_message = limits.txn_max + RECORD_BESIDE_BODY;
+        let body = if limits.txn_max > TXN_MAX { limits.txn_max } else { self.txn_max_before_v3() };
+        let one_message = body + RECORD_BESIDE_BODY;
         if self.peer_port.frame_max < one_message {
             let text = format!(
                 "cannot hold one transaction; choose {one_message} bytes or more, 12MiB above [limits] txn_max"

@@ -6,7 +6,6 @@ use cql_txn::{CqlSemantics, Moment, Outcome, Schema, Value, decode_result, schem
 use fuzz::measure_memory;
 use proptest::prelude::*;
 use proptest::sample::select;
-use protocol::message::ReadOk;
 use protocol::{
     Bytes, ClusterVersion, Epoch, Hlc, Key, MemoryPartition, NodeId, SOLE_ENTRY, Semantics, Timestamp, TxnId,
 };
@@ -72,11 +71,11 @@ impl Replica {
             .iter()
             .map(|key| (key.clone(), read(key, &mut self.rows.get(key).unwrap_or(&empty)).into()))
             .collect();
-        if data.iter().map(|(_, bytes)| bytes.len()).sum::<usize>() > ReadOk::BYTES_MAX {
+        if data.iter().map(|(_, bytes)| bytes.len()).sum::<usize>() > protocol::SizeLimits::LARGE.read {
             return Ok(Vec::new());
         }
         let execution = CqlSemantics.execute(&bound.body, TxnId::NONE, self.now(), &data);
-        if execution.result.bytes.len() > protocol::Outcome::BYTES_MAX {
+        if execution.result.bytes.len() > protocol::SizeLimits::LARGE.outcome {
             return Ok(Vec::new());
         }
         let mut result = decode_result(&execution.result)?;

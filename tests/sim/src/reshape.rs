@@ -149,6 +149,16 @@ fn language(body: &Blob) -> (&'static dyn Semantics, Cow<'_, Blob>) {
     }
 }
 
+/// The schema in a node's files after its agent has persisted `value`, which must leave no gap.
+pub(crate) fn persisted_schema(before: &Schema, value: &[u8]) -> Arc<Schema> {
+    let schema = Schema::newest(Some(before), value).ok().flatten().expect("a valid schema");
+    assert!(
+        schema.version >= cluster::Register::version_of(value),
+        "the persisted changes follow the persisted schema"
+    );
+    schema.into()
+}
+
 fn format(table: TableId) -> &'static dyn RowFormat {
     if table == SCHEMA_TABLE || table == CELLS { &CqlSemantics } else { &ListAppend }
 }
@@ -162,6 +172,11 @@ impl Semantics for ListsAndSchema {
     fn is_blind(&self, body: &Blob) -> bool {
         let (language, body) = language(body);
         language.is_blind(&body)
+    }
+
+    fn size_limits(&self, body: &Blob) -> protocol::SizeLimits {
+        let (language, body) = language(body);
+        language.size_limits(&body)
     }
 
     fn execute(&self, body: &Blob, id: TxnId, at: Timestamp, data: &[(Key, Bytes)]) -> Execution {

@@ -2,7 +2,7 @@
 
 use super::copy::{Plan, Reader};
 use super::nodes::Nodes;
-use super::parts::{Screen, schema_of};
+use super::parts::Screen;
 use super::{SALVAGE_ADVICE, date};
 use backup::wire::{Reply, Request};
 use backup::{BackupId, Barrier, BarrierStep, Coverage, Manifest, Round, Stage};
@@ -83,6 +83,11 @@ async fn attempt(nodes: &mut Nodes, id: BackupId, deadline: Instant) -> Result<R
     };
     let mut registers = registers(nodes, id, &coverage, &frozen).await?;
     let source = nodes.descriptions.values().next();
+    // A manifest has the schema as one snapshot, which every release can read.
+    let schema = match registers.remove(&SCHEMA_TABLE) {
+        Some(stored) => Schema::decode(&stored).map_err(|error| Error::Failed(error.to_string()))?,
+        None => Schema::new(nodes.cluster.metadata.group),
+    };
     let manifest = Manifest {
         id,
         cluster_id: source.map(|of| of.cluster_id.clone()).unwrap_or_default(),
@@ -90,16 +95,14 @@ async fn attempt(nodes: &mut Nodes, id: BackupId, deadline: Instant) -> Result<R
         started_at_us,
         point_us: point.0,
         sections: BTreeMap::new(),
-        schema: registers
-            .remove(&SCHEMA_TABLE)
-            .unwrap_or_else(|| Schema::new(nodes.cluster.metadata.group).encode().into()),
+        schema: schema.encode().into(),
         roles: registers.remove(&ROLES_TABLE).unwrap_or_default(),
         policy: Bytes::default(),
         salvage: None,
     };
     // The coverage was computed for the keyspaces that the nodes had described.
     let groups = |schema: &Schema| BTreeSet::from_iter(schema.keyspaces.values().map(|of| of.replication.group()));
-    if !groups(&schema_of(&manifest)?).is_subset(&groups(&nodes.schema)) {
+    if !groups(&schema).is_subset(&groups(&nodes.schema)) {
         return Ok(Err("a keyspace is being created".to_owned()));
     }
     if version < ClusterVersion::V3 {

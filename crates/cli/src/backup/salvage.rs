@@ -148,7 +148,9 @@ impl Remnant {
             && at.key.table <= ROLES_TABLE
         {
             if at.key.table == SCHEMA_TABLE {
-                schemas.push(Schema::decode(&value).map_err(|error| Error::Failed(error.to_string()))?);
+                let known = schemas.iter().max_by_key(|schema| schema.version);
+                let newest = Schema::newest(known, &value).map_err(|error| Error::Failed(error.to_string()))?;
+                schemas.extend(newest);
             } else {
                 self.roles = value;
             }

@@ -17,7 +17,7 @@ pub use interface::{Config, Effect, Input, Job, Local, Progress, Stored};
 use crate::{Cluster, Message, Register, Status};
 use agreement::Agreement;
 use comparison::Comparison;
-use cql_txn::Schema;
+use cql_txn::{Schema, SchemaLog};
 use erasure::Erasure;
 use interface::Outbox;
 use liveness::Liveness;
@@ -32,10 +32,14 @@ use watch::Watch;
 /// This node's copy of a register.
 #[derive(Default)]
 struct LocalCopy {
-    /// The persisted value and its version.
+    /// The persisted metadata; of the schema, the log of all that this node has received.
     value: Bytes,
+    /// The persisted version.
     version: u64,
-    /// The highest version that this node has received.
+    /// Whether this agent has persisted a value. Until then the file may be older than `version`, because a node also
+    /// starts from its rows.
+    has_saved: bool,
+    /// The highest version that this node has received in full.
     newest: u64,
     /// A newer value that waits to be persisted, and the one that is being persisted.
     unsaved: Option<Bytes>,
@@ -43,6 +47,14 @@ struct LocalCopy {
     /// When the next fetch, and the next attempt to persist, may start.
     fetch_at: Micros,
     save_at: Micros,
+}
+
+impl LocalCopy {
+    /// What takes a schema of version `above` to the newest.
+    fn schema_above(&self, above: u64) -> Bytes {
+        let changes = SchemaLog::open(&self.value).and_then(|log| log.between(above, self.newest));
+        changes.expect("the agent has replayed its log").into()
+    }
 }
 
 /// The state machine.
@@ -180,6 +192,10 @@ impl<H: Hooks> Agent<H> {
                 && now.mono >= copy.save_at
                 && let Some(value) = copy.unsaved.take()
             {
+                let value = match register {
+                    Register::Metadata => value,
+                    Register::Schema => copy.schema_above(if copy.has_saved { copy.version } else { 0 }),
+                };
                 let job = self.out.start(|job| Effect::Persist(job, register, value.clone()));
                 copy.saving = Some((job, value));
             }
@@ -257,7 +273,11 @@ impl<H: Hooks> Agent<H> {
     fn serve(&mut self, to: NodeId, register: Register, above: u64) {
         let copy = &self.copies[register as usize];
         if copy.version > above {
-            self.out.push(Effect::Send(NodeSet::from_iter([to]), Message::Value(register, copy.value.clone())));
+            let value = match register {
+                Register::Metadata => copy.value.clone(),
+                Register::Schema => copy.schema_above(above),
+            };
+            self.out.push(Effect::Send(NodeSet::from_iter([to]), Message::Value(register, value)));
         }
     }
 
@@ -268,12 +288,14 @@ impl<H: Hooks> Agent<H> {
             return;
         }
         let decoded = match register {
-            Register::Metadata => Cluster::decode(&value).map(drop),
+            Register::Metadata => Cluster::decode(&value).map(|_| version),
             Register::Schema => self.learn_schema(&value),
         };
         let copy = &mut self.copies[register as usize];
         match decoded {
-            Ok(()) => {
+            // An earlier change is missing. The log keeps this one until a peer has sent that.
+            Ok(version) if version == copy.newest => {}
+            Ok(version) => {
                 copy.newest = version;
                 copy.unsaved = Some(value);
                 copy.fetch_at = Micros(0);
@@ -282,14 +304,19 @@ impl<H: Hooks> Agent<H> {
         }
     }
 
-    fn learn_schema(&mut self, value: &[u8]) -> Result<(), String> {
-        let schema = Schema::decode(value).map_err(|error| error.to_string())?;
+    /// Returns the newest version that the node now has in full.
+    fn learn_schema(&mut self, value: &[u8]) -> Result<u64, String> {
+        let copy = &mut self.copies[Register::Schema as usize];
+        let log = SchemaLog::merge(&copy.value, value).ok_or("the changes of the schema cannot be read")?;
+        let newest = Schema::newest(Some(&self.schema), &log).map_err(|error| error.to_string())?;
+        copy.value = log.into();
+        let Some(schema) = newest.filter(|schema| schema.version > copy.newest) else { return Ok(copy.newest) };
         self.agreement.on_schema(&self.schema, &schema);
         // The stores refuse dropped tables at once. That is safe before this node has persisted the schema, because
         // the schema's replicas have committed it.
         self.out.push(Effect::Drop(schema.dropped_tables()));
         self.schema = Arc::new(schema);
-        Ok(())
+        Ok(self.schema.version)
     }
 
     fn on_done(&mut self, now: Now, job: Job, has_succeeded: bool) {
@@ -309,11 +336,12 @@ impl<H: Hooks> Agent<H> {
             invariant!(version > copy.version, "the persisted version of {register:?} only rises");
             invariant!(version <= copy.newest, "a node persists only a {register:?} that it has received");
             copy.version = version;
-            copy.value = value;
+            copy.has_saved = true;
             // The node uses an epoch only once it is durable, so that a restart cannot take back what it has reported.
             if register == Register::Metadata
-                && let Ok(cluster) = Cluster::decode(&copy.value)
+                && let Ok(cluster) = Cluster::decode(&value)
             {
+                copy.value = value;
                 self.adopt(now, Arc::new(cluster));
             }
         }

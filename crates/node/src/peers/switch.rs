@@ -17,16 +17,16 @@ use command_store::{FanIn, StoreInput};
 use coordinator::CoordinatorInput;
 use coordinator::actor::{Output, Statuses};
 use cql_server::PortGroup;
-use protocol::message::{CheckStatusReply, Message, Reply, ReplyVerb, Request, Unavailable, Verb};
+use protocol::message::{CheckStatusReply, Message, ReadOk, Reply, ReplyVerb, Request, Unavailable, Verb};
 use protocol::{
-    Ballot, ClusterVersion, Epoch, Inbox, NodeClock, NodeId, NodeSet, ProgressCheck, StoreId, Tell, Topology, TxnId,
-    codec,
+    Ballot, ClusterVersion, Epoch, Inbox, NodeClock, NodeId, NodeSet, ProgressCheck, SizeLimits, StoreId, Tell,
+    Topology, TxnId, codec,
 };
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::{Arc, PoisonError};
 use tokio::sync::watch;
-use transport::SendError;
+use transport::{Link, SendError};
 
 /// The node state that the switch uses.
 pub(crate) struct SwitchContext {
@@ -269,8 +269,11 @@ impl Switch {
         self.send_encoded(to);
     }
 
-    fn send(&mut self, to: &NodeSet, message: Message) {
+    fn send(&mut self, to: &NodeSet, mut message: Message) {
         let own = self.context.node;
+        if let Message::Reply(Reply { verb: ReplyVerb::ReadOk(read), .. }) = &mut message {
+            self.fit_older_builds(to, read);
+        }
         if let Message::Request(request) = &message {
             self.context.schema.on_request(to, request);
         }
@@ -288,6 +291,15 @@ impl Switch {
         }
         if to.contains(own) {
             self.deliver(own, message);
+        }
+    }
+
+    /// A build before cluster version 3 coordinates only bodies with the standard limits, and takes no larger frame.
+    fn fit_older_builds(&self, to: &NodeSet, read: &mut ReadOk) {
+        let most = SizeLimits::STANDARD.read;
+        let is_older = |peer| self.context.links.with(peer, Link::takes_oversized) == Some(false);
+        if read.data.iter().map(|(_, bytes)| bytes.len()).sum::<usize>() > most && to.iter().any(is_older) {
+            *read = ReadOk::within(std::mem::take(&mut read.data), most);
         }
     }
 

@@ -105,10 +105,11 @@ impl NodeBase {
         if let Some(roles) = &roles {
             security::roles_written(&security, roles);
         }
-        let replicated =
-            replayed.stored(&Register::Schema.key(group))?.map(|stored| Schema::decode(&stored)).transpose();
-        let replicated = replicated.map_err(|error| Error::Failed(format!("{error}; start a newer accordd")))?;
-        let newest = replicated.into_iter().chain(files.schema()?).max_by_key(|schema| schema.version);
+        let mut newest = files.schema()?;
+        if let Some(stored) = replayed.stored(&Register::Schema.key(group))? {
+            let replayed = Schema::newest(newest.as_ref(), &stored);
+            newest = replayed.map_err(|error| Error::Failed(format!("{error}; start a newer accordd")))?;
+        }
         let schema = Arc::new(newest.unwrap_or_else(|| Schema::new(group)));
         for port in ports {
             port.check_available(&config, id).await?;

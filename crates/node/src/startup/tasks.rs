@@ -237,7 +237,8 @@ fn no_op_schema_txn(backend: &NodeBackend) -> Option<NewTxn> {
     let parsed = cql_txn::parse("DROP TABLE IF EXISTS nobody.nothing").ok()?;
     let prepared = cql_txn::prepare(&parsed, &schema, None).ok()?;
     debug_assert!(matches!(prepared.action(), Action::Ddl(_)));
-    let bound = prepared.bind(&[], &schema).ok()?;
+    // Every node can execute a body of the first version.
+    let bound = prepared.bind_at(&[], None, &schema, protocol::ClusterVersion::V1).ok()?;
     Some(NewTxn {
         quorum: None,
         leaves_quorum: None,

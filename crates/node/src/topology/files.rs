@@ -2,18 +2,23 @@
 //!
 //! ```text
 //! metadata/cluster, metadata/schema    value | XXH3-64 of the value, big-endian
+//! metadata/schema-VERSION              the same, with the changes to the schema that end at that version
 //! metadata/progress, metadata/restore  format=1 | MessagePack | XXH3-64
 //! ```
 
 use crate::Error;
 use backup::wire::Mark;
 use cluster::{Cluster, Progress, Register};
-use cql_txn::Schema;
+use cql_txn::{Schema, SchemaLog};
+use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use xxhash_rust::xxh3::xxh3_64;
 
+const REMEDY: &str = "No file was changed. Move the data directory away and run `accordd rebuild`";
+const CHANGES: &str = "schema-";
 const PROGRESS: &str = "progress";
 const RESTORE: &str = "restore";
 const PROGRESS_FORMAT: [u8; 1] = [1];
@@ -41,7 +46,29 @@ impl Files {
     }
 
     pub(crate) fn schema(&self) -> Result<Option<Schema>, Error> {
-        self.read(name_of(Register::Schema), |value| Schema::decode(value).ok())
+        let mut schema = self.read(name_of(Register::Schema), |value| Schema::decode(value).ok())?;
+        let failed = |why: &dyn Display| Error::Failed(format!("{}: {why}", self.dir.display()));
+        for version in self.schema_changes().map_err(|error| failed(&error))? {
+            let advance = |value: &[u8]| Schema::newest(schema.as_ref(), value).ok();
+            schema = self.read(&format!("{CHANGES}{version}"), advance)?.flatten();
+            if schema.as_ref().is_none_or(|schema| schema.version < version) {
+                return Err(failed(&format_args!("a file before {CHANGES}{version} is missing. {REMEDY}")));
+            }
+        }
+        Ok(schema)
+    }
+
+    /// The versions that have a file of changes, in order.
+    fn schema_changes(&self) -> io::Result<BTreeSet<u64>> {
+        let mut versions = BTreeSet::new();
+        if !self.dir.is_dir() {
+            return Ok(versions);
+        }
+        for entry in fs::read_dir(&self.dir)? {
+            let name = entry?.file_name();
+            versions.extend(name.to_str().and_then(|name| name.strip_prefix(CHANGES)?.parse::<u64>().ok()));
+        }
+        Ok(versions)
     }
 
     /// `None` if the node has never received rows.
@@ -68,14 +95,23 @@ impl Files {
             read => read.map_err(|error| failed(&error.to_string()))?,
         };
         let intact = bytes.split_last_chunk().filter(|(value, sum)| xxh3_64(value) == u64::from_be_bytes(**sum));
-        let damaged =
-            "the file is damaged. No file was changed. Move the data directory away and run `accordd rebuild`";
-        let (value, _) = intact.ok_or_else(|| failed(damaged))?;
+        let (value, _) = intact.ok_or_else(|| failed(&format!("the file is damaged. {REMEDY}")))?;
         decode(value).map(Some).ok_or_else(|| failed("this build cannot read the file; start a newer accordd"))
     }
 
     pub(crate) fn write_register(&self, register: Register, value: &[u8]) -> io::Result<()> {
-        self.write(name_of(register), value)
+        if register == Register::Metadata {
+            return self.write(name_of(register), value);
+        }
+        if SchemaLog::open(value).is_some_and(|log| log.snapshot_version().is_none()) {
+            return self.write(&format!("{CHANGES}{}", Register::version_of(value)), value);
+        }
+        self.write(name_of(register), value)?;
+        // A start skips the changes that a crash has left here, because the snapshot covers them.
+        for version in self.schema_changes()?.range(..=Register::version_of(value)) {
+            fs::remove_file(self.dir.join(format!("{CHANGES}{version}")))?;
+        }
+        Ok(())
     }
 
     pub(super) fn write_progress(&self, progress: &Progress) -> io::Result<()> {

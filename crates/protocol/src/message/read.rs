@@ -3,6 +3,7 @@
 use crate::bytes::Bytes;
 use crate::key::Key;
 use crate::paranoid;
+use crate::semantics::SizeLimits;
 use serde::{Deserialize, Serialize};
 
 /// The data of the replica's keys just before the transaction's execution time. Does not wait for fsync.
@@ -13,13 +14,18 @@ pub struct ReadOk {
 }
 
 impl ReadOk {
-    /// Maximum bytes that one transaction may read. The reply must fit a peer frame.
-    pub const BYTES_MAX: usize = 12 << 20;
+    /// The most bytes that any transaction may read. The coordinator applies the limit of the transaction's body.
+    pub const BYTES_MAX: usize = SizeLimits::LARGE.read;
 
     /// Builds a reply that fits a frame. Oversized data is truncated to one byte over [`Self::BYTES_MAX`], so the
     /// coordinator still rejects the transaction.
-    pub fn of(mut data: Vec<(Key, Bytes)>) -> Self {
-        let mut remaining = Self::BYTES_MAX + 1;
+    pub fn of(data: Vec<(Key, Bytes)>) -> Self {
+        Self::within(data, Self::BYTES_MAX)
+    }
+
+    /// Like [`Self::of`], for a coordinator whose limit is `bytes_max`.
+    pub fn within(mut data: Vec<(Key, Bytes)>, bytes_max: usize) -> Self {
+        let mut remaining = bytes_max + 1;
         for (_, bytes) in &mut data {
             if bytes.len() > remaining {
                 *bytes = Bytes::copy_of(&bytes[..remaining]);
@@ -27,7 +33,7 @@ impl ReadOk {
             remaining -= bytes.len();
         }
         paranoid!(
-            data.iter().map(|(_, bytes)| bytes.len()).sum::<usize>() <= Self::BYTES_MAX + 1,
+            data.iter().map(|(_, bytes)| bytes.len()).sum::<usize>() <= bytes_max + 1,
             "the reply to a read fits a peer frame"
         );
         Self { data }

@@ -205,7 +205,7 @@ impl World {
                 job
             }
             Effect::Persist(job, Register::Schema, value) => {
-                stored.schema = Arc::new(Schema::decode(&value).expect("a valid schema"));
+                stored.schema = crate::reshape::persisted_schema(&stored.schema, &value);
                 job
             }
             Effect::SaveProgress(job, progress) => {

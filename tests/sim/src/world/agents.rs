@@ -121,7 +121,7 @@ impl World<'_> {
         let key = Register::Schema.key(self.hosts[index].stored.cluster.metadata.group);
         let store = self.options.slices().store_of(key.routing);
         let value = self.nodes[index].stores[usize::from(store.0)].rows.partition(&key).0.remove(SOLE_ENTRY)?;
-        Some(Schema::decode(&value).expect("a valid schema"))
+        Schema::newest(Some(&self.hosts[index].stored.schema), &value).expect("a valid schema")
     }
 
     pub(super) fn on_agent_event(&mut self, node: NodeId, event: AgentEvent) {

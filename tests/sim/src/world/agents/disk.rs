@@ -4,7 +4,6 @@ use super::super::{Event, World};
 use super::AgentEvent;
 use crate::node::Record;
 use cluster::{Cluster, Effect, Input, JournalSpace, JournalUsage, Pressure, Register};
-use cql_txn::Schema;
 use protocol::{NodeId, StoreReport};
 use std::sync::Arc;
 
@@ -98,7 +97,7 @@ impl World<'_> {
                 let stored = &mut self.host(node).stored;
                 match register {
                     Register::Metadata => stored.cluster = Arc::new(Cluster::decode(&value).expect("valid metadata")),
-                    Register::Schema => stored.schema = Arc::new(Schema::decode(&value).expect("a valid schema")),
+                    Register::Schema => stored.schema = crate::reshape::persisted_schema(&stored.schema, &value),
                 }
                 (job, true)
             }
