@@ -2,9 +2,10 @@
 
 use crate::e2e::cluster::processes::Processes;
 use crate::e2e::cluster::raw::{self, Raw};
-use client::{Connection, Error, ErrorCode, RequestOptions, Response, Value, bytes};
+use client::{Connection, Consistency, Error, ErrorCode, RequestOptions, Response, Value, bytes};
 use std::io::Write;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The most resident memory that any node may reach, in bytes.
 const MEMORY_MAX: u64 = 600 << 20;
@@ -19,7 +20,14 @@ struct Cluster {
 impl Cluster {
     /// Three nodes with 1 GiB each, and the table `k.t`.
     async fn start(name: &str) -> Self {
-        let mut processes = Processes::prepare_with(name, 3, |config| config.node.memory_max = Some(1 << 30));
+        Self::start_with(name, |_| {}).await
+    }
+
+    async fn start_with(name: &str, configure: impl Fn(&mut settings::Config)) -> Self {
+        let mut processes = Processes::prepare_with(name, 3, |config| {
+            config.node.memory_max = Some(1 << 30);
+            configure(config);
+        });
         processes.start_all().await;
         let connection = Arc::new(processes.connect(0).await);
         let cluster = Self { processes, connection };
@@ -183,4 +191,109 @@ async fn large_batches_key_lists_and_literals_are_served() {
     cluster.ok(&format!("UPDATE k.t SET n = {{{}}} WHERE id = 1", numbers(65_535))).await;
     assert_eq!(cluster.int("SELECT collection_count(n) FROM k.t WHERE id = 1").await, Some(65_535));
     cluster.finish().await;
+}
+
+#[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+async fn values_of_16_megabytes_pass_the_smallest_segments_and_frames_and_survive_a_kill() {
+    let mut cluster = Cluster::start_with("values", |config| {
+        config.peer_port.frame_max = 13 << 20;
+        config.journal.segment_size = 28 << 20;
+    })
+    .await;
+    cluster.ok("CREATE TABLE k.q (id int PRIMARY KEY, s text) WITH transactional_mode = 'off'").await;
+    let value: Vec<u8> = (0..16_000_000u32).map(|at| b'a' + (at % 23) as u8).collect();
+    let all = RequestOptions { consistency: Consistency::All, ..RequestOptions::default() };
+    for table in ["t", "q"] {
+        let text = format!("UPDATE k.{table} SET s = ? WHERE id = 1");
+        cluster.connection.query(&text, &[bytes(&value)], &all).await.expect("written");
+    }
+    cluster.processes.kill(2);
+    let copy = "LET a = (SELECT s FROM k.t WHERE id = 1); UPDATE k.t SET s = a.s WHERE id = 2;";
+    cluster.ok(&format!("BEGIN TRANSACTION {copy} COMMIT TRANSACTION")).await;
+    // Catching up passes the body and the outcome of this one in one message.
+    cluster.run("UPDATE k.t SET s = ? WHERE id = 3", &[bytes(&value)]).await.expect("written");
+    cluster.processes.start(2);
+    cluster.processes.wait_healthy().await;
+    cluster.processes.kill(2);
+    cluster.processes.start(2);
+    cluster.processes.wait_healthy().await;
+
+    let connection = cluster.processes.connect(2).await;
+    for rows in ["k.t WHERE id = 1", "k.t WHERE id = 2", "k.t WHERE id IN (3, 4)", "k.q WHERE id = 1", "k.q"] {
+        let response = connection.query(&format!("SELECT s FROM {rows}"), &[], &all).await.expect(rows);
+        let text = response.rows().and_then(|rows| rows.row(0)).expect("a row").text(0).expect("a text");
+        assert!(text.map(str::as_bytes) == Some(&value), "{rows}");
+    }
+    let twice = "BEGIN TRANSACTION SELECT s FROM k.t WHERE id IN (1, 2); COMMIT TRANSACTION";
+    cluster.refuses(twice, &[], "reads more than 20971520 bytes").await;
+    cluster.finish().await;
+}
+
+#[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+async fn schema_changes_are_stored_as_changes_and_reach_a_node_that_missed_them() {
+    let mut cluster = Cluster::start("changes").await;
+    for number in 0..60 {
+        if number == 40 {
+            cluster.processes.kill(2);
+        }
+        cluster.ok(&format!("CREATE TABLE k.t{number} (id int PRIMARY KEY, v int)")).await;
+    }
+    cluster.ok("DROP TABLE k.t7").await;
+    let files = std::fs::read_dir(cluster.processes.data_dir(0).join("metadata")).expect("a directory");
+    let changes = files.flatten().filter(|file| file.file_name().to_string_lossy().starts_with("schema-")).count();
+    assert!((1..30).contains(&changes), "{changes} files of changes");
+
+    cluster.processes.kill(0);
+    for index in [0, 2] {
+        cluster.processes.start(index);
+    }
+    cluster.processes.wait_healthy().await;
+    for index in 0..3 {
+        cluster.connection = Arc::new(cluster.processes.connect(index).await);
+        cluster.ok("SELECT v FROM k.t59 WHERE id = 1").await;
+        let tables = cluster.ok("SELECT table_name FROM system_schema.tables WHERE keyspace_name = 'k'").await;
+        assert_eq!(tables.rows().map(client::Rows::len), Some(60));
+    }
+}
+
+#[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+async fn an_index_finds_the_same_rows_of_a_wide_partition_before_and_after_a_checkpoint() {
+    let cluster = Cluster::start_with("terms", |config| config.rows.checkpoint_period = Duration::from_secs(1)).await;
+    cluster.ok("CREATE TABLE k.w (p int, c int, v int, PRIMARY KEY (p, c))").await;
+    cluster.ok("CREATE INDEX ON k.w (v)").await;
+    cluster.ok(&format!("UPDATE k.w SET v = 0 WHERE p = 1 AND c IN ({})", numbers(3000))).await;
+    let mut expected = Vec::new();
+    for row in (0..3000).rev().step_by(29) {
+        cluster.ok(&format!("UPDATE k.w SET v = 7 WHERE p = 1 AND c IN ({row}, {})", row + 5000)).await;
+        cluster.ok(&format!("DELETE FROM k.w WHERE p = 1 AND c = {}", row + 5000)).await;
+        expected.insert(0, Some(row));
+        for restriction in ["v = 7", "p = 1 AND v = 7"] {
+            let found = cluster.ok(&format!("SELECT c FROM k.w WHERE {restriction}")).await;
+            let found: Vec<_> = found.rows().expect("rows").iter().map(|row| row.int(0).expect("an int")).collect();
+            assert_eq!(found, expected, "{restriction}");
+        }
+    }
+}
+
+#[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+async fn a_node_near_its_memory_limit_says_so_and_goes_on_serving() {
+    let cluster = Cluster::start_with("short", |config| {
+        config.node.memory_max = Some(256 << 20);
+        // The write buffer alone can then take more than the limit.
+        config.rows.memory_max = 4 << 30;
+        config.rows.pending_max = 1 << 30;
+    })
+    .await;
+    let mut id = 0;
+    while !cluster.processes.logs().contains("admits few requests") {
+        id += 1;
+        assert!(id < 100, "the node has not noticed {id} values of 4 MB");
+        cluster.write_text(id, 4_000_000).await;
+    }
+    cluster.write_text(0, 1_000_000).await;
+    assert_eq!(cluster.int("SELECT v FROM k.t WHERE id = 0").await, Some(0));
 }

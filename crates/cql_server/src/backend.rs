@@ -265,6 +265,11 @@ pub trait Backend: 'static {
         let _ = (request, is_operator, answer);
     }
 
+    /// Whether a reply of [`Self::relay`] shows that the request had a valid MAC.
+    fn proves_key(&self, _reply: &[u8]) -> bool {
+        false
+    }
+
     /// Whether the backend has a client key, with which it signs and verifies the statements on hardened tables.
     fn verifies(&self) -> bool {
         false

@@ -27,6 +27,8 @@ pub struct PortConfig {
     pub txn_keys_max: usize,
     /// Maximum size of a transaction, including its values. A larger transaction gets Invalid.
     pub txn_max_bytes: usize,
+    /// Replaces `txn_max_bytes` until cluster version 3.
+    pub txn_max_bytes_before_v3: usize,
     /// Maximum size of the rows that a read returns. A larger read gets Invalid.
     pub result_max_bytes: usize,
     /// Maximum size of a request body. A larger request gets Invalid.
@@ -73,7 +75,8 @@ impl Default for PortConfig {
             connections_max: 4_096,
             connections_per_address_max: 2_048,
             txn_keys_max: 16_384,
-            txn_max_bytes: 2 << 20,
+            txn_max_bytes: 16 << 20,
+            txn_max_bytes_before_v3: 2 << 20,
             result_max_bytes: 16 << 20,
             envelope_max_bytes: 16 << 20,
             handshake_max_bytes: 64 << 10,

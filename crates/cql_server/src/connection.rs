@@ -39,6 +39,8 @@ pub(crate) struct Connection {
     sent: u64,
     /// This connection's share of the server's count of partially received request bytes.
     held_input: usize,
+    /// Its share of the count of those that clients without a proven key have sent.
+    held_unproven: usize,
     slot: Option<ConnectionSlot>,
 }
 
@@ -70,7 +72,20 @@ impl Connection {
         let session = Session::new(Rc::clone(&server), Rc::clone(&outbox));
         let input = Input::new(server.config().handshake_max_bytes);
         let (timeout, phase, slot) = (Timeout::default(), Phase::Open, Some(slot));
-        Self { stream, server, outbox, input, session, timeout, phase, served: 0, sent: 0, held_input: 0, slot }
+        Self {
+            stream,
+            server,
+            outbox,
+            input,
+            session,
+            timeout,
+            phase,
+            served: 0,
+            sent: 0,
+            held_input: 0,
+            held_unproven: 0,
+            slot,
+        }
     }
 
     /// Makes the connection refuse its client for not using TLS.
@@ -175,7 +190,9 @@ impl Connection {
         let config = self.server.config();
         let is_below_limit =
             self.outbox.in_flight() < config.connection_in_flight_max || self.session.throws_on_overload();
-        let is_light = self.outbox.load().bytes() < config.connection_in_flight_max_bytes;
+        let bytes_max =
+            if self.session.is_unproven() { config.handshake_max_bytes } else { self.server.connection_bytes_max() };
+        let is_light = self.outbox.load().bytes() < bytes_max;
         is_below_limit
             && is_light
             && self.outbox.pending() <= config.output_pause_bytes
@@ -196,7 +213,8 @@ impl Connection {
                 Ok(Some(Cut::TooLarge(header))) => {
                     self.outbox.set_version(header.version);
                     let max = self.server.config().envelope_max_bytes;
-                    let text = format!("request of {} bytes; the limit here is {max} bytes", header.body_len);
+                    let len = header.body_len;
+                    let text = format!("request of {len} bytes; the limit here is {max} bytes (envelope_max)");
                     self.outbox.send_error(header.stream, Prefix::NONE, &Error::Invalid(text));
                     Step::Continue
                 }
@@ -234,6 +252,13 @@ impl Connection {
     fn bound_input(&mut self) {
         if !self.server.hold_input(&mut self.held_input, self.input.buffered()) {
             let text = "partially received requests exceed this node's memory limit; retry later or use another node";
+            return self.close_with(&Error::Overloaded(text.into()));
+        }
+        // The MAC of a request can be checked only once all of it has arrived.
+        let unproven = if self.session.is_unproven() { self.input.buffered() + self.outbox.load().bytes() } else { 0 };
+        let unproven = unproven.saturating_sub(self.server.config().handshake_max_bytes);
+        if !self.server.hold_unproven(&mut self.held_unproven, unproven) {
+            let text = "too many large requests come from connections that have not shown a valid key yet; retry later";
             self.close_with(&Error::Overloaded(text.into()));
         }
     }
@@ -284,7 +309,7 @@ impl Connection {
     fn awaited(&self) -> Option<Awaited> {
         match self.phase {
             Phase::Lingering { .. } => Some(Awaited::Linger),
-            _ if !self.session.is_open() => Some(Awaited::Login),
+            _ if !self.session.is_open() || self.session.is_unproven() => Some(Awaited::Login),
             _ if self.outbox.pending() > 0 || self.stream.needs_flush() => Some(Awaited::Reader { sent: self.sent }),
             // The request timeout does not run while back-pressure stops the server from reading.
             Phase::Open if self.may_serve() && self.input.is_within_request() => {
@@ -305,6 +330,11 @@ impl Connection {
                 let time = self.server.config().request_timeout;
                 self.close_with(&Error::Protocol(format!("a request had not arrived in full after {time:?}")));
                 Turn::Again
+            }
+            // A client whose first MAC is being checked still gets its replies.
+            Some(Awaited::Login) if self.outbox.in_flight() > 0 => {
+                self.phase = Phase::TxnOutcome;
+                Turn::Wait
             }
             Some(Awaited::Reader { .. }) => {
                 tracing::info!("closed a client that does not read its answers");
@@ -344,6 +374,7 @@ impl Drop for Connection {
     fn drop(&mut self) {
         self.outbox.close();
         self.server.hold_input(&mut self.held_input, 0);
+        self.server.hold_unproven(&mut self.held_unproven, 0);
         self.slot.take();
     }
 }

@@ -9,7 +9,7 @@ use crate::security::lease::Renewals;
 use crate::statements::PreparedStatements;
 use crate::traces::Traces;
 use protocol::message::TraceSession;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::Semaphore;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -26,6 +26,9 @@ pub struct PortGroup {
     pub(crate) unsent: Arc<UnsentBytes>,
     /// Bytes of requests that have not arrived in full, over all connections.
     pub(crate) held_input: AtomicUsize,
+    /// Bytes above `handshake_max_bytes` that connections without a proven key hold.
+    pub(crate) held_unproven: AtomicUsize,
+    is_short_of_memory: AtomicBool,
     /// Limits the concurrent partition reads of scans, so that they cannot use all of the node's admission capacity.
     pub(crate) scan_reads: Arc<Semaphore>,
     pub(crate) turns: Turns,
@@ -64,6 +67,8 @@ impl PortGroup {
             in_flight: Arc::default(),
             unsent: Arc::new(UnsentBytes::new(config.output_total_max_bytes)),
             held_input: AtomicUsize::new(0),
+            held_unproven: AtomicUsize::new(0),
+            is_short_of_memory: AtomicBool::new(false),
             scan_reads: Arc::new(Semaphore::new(config.scan_reads_max)),
             turns: Turns::new(&config, count),
             prepared: Arc::new(PreparedStatements::new(&config)),
@@ -82,6 +87,15 @@ impl PortGroup {
             in_flight_bytes: self.in_flight.bytes(),
             output_bytes: self.unsent.bytes(),
         }
+    }
+
+    /// While set, the port admits few requests and only one large one at a time.
+    pub fn set_short_of_memory(&self, is_short: bool) {
+        self.is_short_of_memory.store(is_short, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_short_of_memory(&self) -> bool {
+        self.is_short_of_memory.load(Ordering::Relaxed)
     }
 
     /// Stores a trace received from another node, so that clients can read it here too.

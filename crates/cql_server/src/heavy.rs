@@ -2,14 +2,16 @@
 
 use crate::backend::{Answer, Answered, NewTxn, Reason};
 use crate::config::PortConfig;
+use crate::envelope::Prefix;
 use crate::error::Error;
+use crate::outbox::Outbox;
 use crate::server::Server;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::task::{spawn_blocking, spawn_local};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 /// A transaction of this size waits for its turn. Smaller ones are limited by their number alone.
 const LARGE_BYTES: usize = 32 << 10;
@@ -18,7 +20,11 @@ const LARGE_BYTES: usize = 32 << 10;
 const KEY_BYTES: usize = 64;
 
 /// How long a large transaction waits for its turn.
-const WAIT_MAX: Duration = Duration::from_secs(2);
+const WAIT_MAX: Duration = Duration::from_millis(750);
+
+/// The refusal of a large request is delayed by as long as its bytes take at this rate, at most [`REFUSAL_DELAY_MAX`].
+const REFUSED_BYTES_PER_MS: usize = 2_000;
+const REFUSAL_DELAY_MAX: Duration = Duration::from_millis(500);
 
 /// The turns that the threads of one port share. Both are given in the order of arrival.
 pub(crate) struct Turns {
@@ -64,6 +70,23 @@ pub(crate) fn submit(server: &Rc<Server>, txn: NewTxn, answered: Answered) {
         };
         server.backend().submit(txn, Box::new(release));
     }));
+}
+
+/// Sends `error` for a request of `bytes`. Overloaded is delayed for a large request: a client that retries at once
+/// would keep the worker busy with receiving it.
+pub(crate) fn refuse(server: &Server, outbox: &Rc<Outbox>, stream: i16, bytes: usize, error: Error) {
+    if bytes >= LARGE_BYTES
+        && matches!(error, Error::Overloaded(_))
+        && let Ok(permit) = server.admit(outbox)
+    {
+        let delay = Duration::from_millis((bytes / REFUSED_BYTES_PER_MS) as u64).min(REFUSAL_DELAY_MAX);
+        drop(spawn_local(async move {
+            sleep(delay).await;
+            permit.outbox().send_error(stream, Prefix::NONE, &error);
+        }));
+    } else {
+        outbox.send_error(stream, Prefix::NONE, &error);
+    }
 }
 
 /// Runs `work` on another thread, once one is free. Fails without running it if `is_abandoned` by then.

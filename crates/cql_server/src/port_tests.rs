@@ -26,6 +26,7 @@ struct Port {
     address: SocketAddr,
     handle: PortHandle,
     config: PortConfig,
+    group: std::sync::Arc<crate::PortGroup>,
 }
 
 /// Runs `test` against a new port.
@@ -38,12 +39,14 @@ fn with_node<F: Future<Output = ()>>(node: OneNode, config: PortConfig, test: im
     LocalSet::new().block_on(&runtime, async {
         let node = Rc::new(node);
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
-        let port = ClientPort::bind(address, config.clone(), Rc::clone(&node) as _).await.expect("bind");
+        let group = crate::PortGroup::new(config.clone(), 1);
+        let listener = tokio::net::TcpListener::bind(address).await.expect("bind");
+        let port = ClientPort::in_group(group.clone(), 0, Rc::clone(&node) as _).with_listener(listener);
         let (address, handle) = (port.local_addr().expect("address"), port.handle());
         node.set_port(address.port());
         let serving = spawn_local(port.serve());
         let run = async {
-            test(Port { node, address, handle: handle.clone(), config }).await;
+            test(Port { node, address, handle: handle.clone(), config, group }).await;
             handle.stop();
             serving.await.expect("port ends");
         };
@@ -274,6 +277,7 @@ mod errors;
 mod flow;
 mod group;
 mod handshake;
+mod keys;
 mod limits;
 mod logins;
 mod pages;

@@ -2,6 +2,7 @@
 
 use crate::response::SchemaChange;
 use cql_txn::{Change, ChangeKind, Ddl, Keyspace, Schema};
+use imbl::ordmap::{DiffItem, OrdMap};
 
 const CREATED: &str = "CREATED";
 const UPDATED: &str = "UPDATED";
@@ -86,16 +87,19 @@ fn table_changes(
     dropped: &mut Vec<SchemaChange>,
     made: &mut Vec<SchemaChange>,
 ) {
-    for table in before.iter().flat_map(|keyspace| keyspace.tables.values()) {
-        if now.tables.get(&table.name).is_none_or(|after| after.id != table.id) {
-            dropped.push(SchemaChange::of_table(DROPPED, now, &table.name));
-        }
-    }
-    for table in now.tables.values() {
-        match before.and_then(|keyspace| keyspace.tables.get(&table.name)).filter(|old| old.id == table.id) {
-            None => made.push(SchemaChange::of_table(CREATED, now, &table.name)),
-            Some(old) if old != table => made.push(SchemaChange::of_table(UPDATED, now, &table.name)),
-            Some(_) => {}
+    let none = OrdMap::new();
+    // The comparison skips the tables that both versions share.
+    for difference in before.map_or(&none, |keyspace| &keyspace.tables).diff(&now.tables) {
+        match difference {
+            DiffItem::Add(name, _) => made.push(SchemaChange::of_table(CREATED, now, name)),
+            DiffItem::Remove(name, _) => dropped.push(SchemaChange::of_table(DROPPED, now, name)),
+            DiffItem::Update { old: (name, old), new: (_, new) } if old.id == new.id => {
+                made.push(SchemaChange::of_table(UPDATED, now, name));
+            }
+            DiffItem::Update { old: (name, _), .. } => {
+                dropped.push(SchemaChange::of_table(DROPPED, now, name));
+                made.push(SchemaChange::of_table(CREATED, now, name));
+            }
         }
     }
 }
@@ -117,6 +121,20 @@ mod tests {
             None => format!("{} KEYSPACE {}", change.change, change.keyspace),
         };
         changes(old, new).into_iter().map(word).collect()
+    }
+
+    #[test]
+    fn each_change_among_many_tables_is_one_event() {
+        let mut schema = run(&Schema::new(1), "CREATE KEYSPACE k WITH replication = {'class': 'SimpleStrategy'}");
+        let steps =
+            [("CREATE", "(p int PRIMARY KEY)", CREATED), ("ALTER", "ADD v int", UPDATED), ("DROP", "", DROPPED)];
+        for (verb, rest, word) in steps {
+            for number in (0..400).map(|step| step * 7 % 400) {
+                let next = run(&schema, &format!("{verb} TABLE k.t{number} {rest}"));
+                assert_eq!(words(&schema, &next), [format!("{word} TABLE k.t{number}")]);
+                schema = next;
+            }
+        }
     }
 
     #[test]

@@ -15,12 +15,24 @@ use crate::security::lease::Renewals;
 use crate::statements::Statements;
 use crate::traces::{Traced, Traces};
 use cql_txn::{Bound, Schema, Value};
+use protocol::ClusterVersion;
 use protocol::message::TraceSession;
 use std::cell::{Cell, RefCell, RefMut};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use tokio::sync::{Notify, Semaphore};
+
+/// What is in flight on a node that is short of memory: requests in all, and bytes on each connection. It goes on
+/// serving, because its memory may not fall by waiting.
+const SHORT_IN_FLIGHT: usize = 256;
+const SHORT_CONNECTION_BYTES: usize = 1 << 20;
+
+fn short_of_memory() -> Error {
+    Error::Overloaded(
+        "this node is close to its [node] memory_max, and takes few requests: try later or another node".into(),
+    )
+}
 
 /// The most bytes taken from a socket in one read.
 const SCRATCH_BYTES: usize = 64 << 10;
@@ -128,6 +140,9 @@ impl Server {
                 "{max} requests are in flight on this connection: send fewer at once"
             )));
         }
+        if self.group.is_short_of_memory() && self.in_flight() >= SHORT_IN_FLIGHT {
+            return Err(short_of_memory());
+        }
         self.admission.enter(outbox).ok_or_else(|| {
             let max = self.group.config.in_flight_max;
             Error::Overloaded(format!("{max} requests are in flight at this node: try later or another node"))
@@ -137,6 +152,9 @@ impl Server {
     /// Like [`Self::admit`], for a request whose bytes count too.
     pub(crate) fn admit_weighing(&self, outbox: &Rc<Outbox>, weight: Weight) -> Result<Permit, Error> {
         let mut permit = self.admit(outbox)?;
+        if self.group.is_short_of_memory() {
+            return if permit.weigh(weight, 0) { Ok(permit) } else { Err(short_of_memory()) };
+        }
         let max = self.group.config.in_flight_max_bytes;
         if permit.weigh(weight, max) {
             return Ok(permit);
@@ -152,6 +170,15 @@ impl Server {
         self.admission.in_flight()
     }
 
+    /// The most bytes of a transaction at the current cluster version.
+    pub(crate) fn txn_max(&self) -> usize {
+        let config = &self.group.config;
+        match self.backend().cluster_version() {
+            ClusterVersion::V1 | ClusterVersion::V2 => config.txn_max_bytes.min(config.txn_max_bytes_before_v3),
+            ClusterVersion::V3 => config.txn_max_bytes,
+        }
+    }
+
     /// Checks a transaction against the limits on keys and bytes.
     pub(crate) fn check_size(&self, bound: &Bound) -> Result<(), Error> {
         let (keys, keys_max) = (bound.keys.len(), self.group.config.txn_keys_max);
@@ -160,7 +187,8 @@ impl Server {
                 "the transaction touches {keys} keys; the limit here is {keys_max} (txn_keys_max): split it"
             )));
         }
-        let (bytes, bytes_max) = (bound.body.bytes.len(), self.group.config.txn_max_bytes);
+        let bytes = bound.body.bytes.len();
+        let bytes_max = self.txn_max();
         if bytes > bytes_max {
             return Err(Error::Invalid(format!(
                 "the transaction has {bytes} bytes; the limit here is {bytes_max} (txn_max): split it"
@@ -192,6 +220,22 @@ impl Server {
         let grows = now > *held;
         *held = now;
         !grows || total <= self.group.config.input_max_bytes
+    }
+
+    /// Like [`Self::hold_input`], for the connections without a proven key. Together they get two requests.
+    pub(crate) fn hold_unproven(&self, held: &mut usize, now: usize) -> bool {
+        let before = std::mem::replace(held, now);
+        if before == now {
+            return true;
+        }
+        let total = replace_share(&self.group.held_unproven, before, now);
+        now < before || total <= 2 * self.group.config.envelope_max_bytes
+    }
+
+    /// The bytes in flight from which a connection is not read.
+    pub(crate) fn connection_bytes_max(&self) -> usize {
+        let most = self.group.config.connection_in_flight_max_bytes;
+        if self.group.is_short_of_memory() { most.min(SHORT_CONNECTION_BYTES) } else { most }
     }
 
     pub(crate) fn connections(&self) -> usize {

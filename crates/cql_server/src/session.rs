@@ -108,7 +108,7 @@ impl Session {
             Err(Error::Missing(_)) if self.renewed.is_none() => self.refresh_schema(header, body),
             attempted => attempted,
         };
-        self.conclude(header.stream, attempted)
+        self.conclude(header.stream, body.len(), attempted)
     }
 
     /// Returns the node's schema and records whether it is current. The flag is read first, because a refresh that
@@ -132,7 +132,7 @@ impl Session {
         }
     }
 
-    fn conclude(&mut self, stream: i16, attempted: Result<Step, Error>) -> Step {
+    fn conclude(&mut self, stream: i16, bytes: usize, attempted: Result<Step, Error>) -> Step {
         match attempted {
             Ok(step) => step,
             Err(error) => {
@@ -140,7 +140,7 @@ impl Session {
                     self.metadata.record_unprepared();
                 }
                 self.server.security().audit_request(&self.outbox, None, Some(&error));
-                self.outbox.send_error(stream, Prefix::NONE, &error);
+                heavy::refuse(&self.server, &self.outbox, stream, bytes, error);
                 // An error during the handshake closes the connection. Later errors leave the framing intact.
                 let must_close = !self.is_open() || self.is_replaced && self.outbox.in_flight() == 0;
                 if must_close { Step::Close } else { Step::Continue }
@@ -155,7 +155,7 @@ impl Session {
             Request::AuthResponse(token) => self.begin_login(stream, token)?,
             _ if !self.is_open() => return Err(self.too_early()),
             Request::Extension(request) => self.relay(stream, request)?,
-            _ if matches!(self.stage, Stage::Keyed) => {
+            _ if matches!(self.stage, Stage::Keyed(_)) => {
                 return Err(Error::Protocol("this connection has not logged in, and serves only a client key".into()));
             }
             Request::Register(types) => self.register(stream, &types)?,
@@ -222,14 +222,13 @@ impl Session {
     fn batch(&mut self, stream: i16, batch: &Batch<'_>, asked: RequestOptions) -> Result<(), Error> {
         let schema = self.schema();
         let keyspace = batch.parameters.keyspace.or(self.keyspace.as_deref());
-        let (text, keyspace) =
-            batch.join(self.server.config().txn_max_bytes.saturating_mul(TEXT_FACTOR), |sent| match sent {
-                Sent::Text(text) => self.server.statements().text(text, keyspace, self.target(&schema)),
-                Sent::Prepared(id) => {
-                    let statement = self.server.statements().prepared(id, self.target(&schema))?;
-                    self.metadata.check(&statement).map(|()| statement)
-                }
-            })?;
+        let (text, keyspace) = batch.join(self.server.txn_max().saturating_mul(TEXT_FACTOR), |sent| match sent {
+            Sent::Text(text) => self.server.statements().text(text, keyspace, self.target(&schema)),
+            Sent::Prepared(id) => {
+                let statement = self.server.statements().prepared(id, self.target(&schema))?;
+                self.metadata.check(&statement).map(|()| statement)
+            }
+        })?;
         let statement = self.server.statements().text(&text, keyspace.as_deref(), self.target(&schema))?;
         self.run(statement, &schema, &batch.parameters, ReplyOptions { stream, metadata: Metadata::Full, asked })
     }
@@ -313,7 +312,7 @@ impl Session {
                 if !takes_long_way && let Some((reason, text)) = self.server.backend().refuses_all() {
                     return Err(not_applied(reason, text));
                 }
-                let txn_max = self.server.config().txn_max_bytes;
+                let txn_max = self.server.txn_max();
                 if let Some(mut scan) = scan.map(|scan| scan.within(txn_max))
                     && let ScanStep::Attempt(bound) = scan.step(prepared, schema)?
                 {

@@ -14,7 +14,7 @@ const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The client action that a connection waits for. Any change of the value counts as progress and restarts the timeout.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Awaited {
-    /// The client must complete the handshake.
+    /// The client must complete the handshake, or show that it has a key.
     Login,
     /// The client must finish sending a request; `served` requests came before it.
     Request { served: u64 },

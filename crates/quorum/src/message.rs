@@ -242,6 +242,13 @@ pub enum Reply {
     Received(u64),
 }
 
+impl Reply {
+    /// Whether a replica has served the request, which it does only for a client with a key.
+    pub fn was_served(&self) -> bool {
+        matches!(self, Self::Responses(all) if all.iter().any(|response| response.statement.status == Status::Ok))
+    }
+}
+
 /// The state of a node's last repair.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct RepairProgress {

@@ -96,6 +96,7 @@ impl Config {
             connections_per_address_max: port.connections_per_address_max,
             txn_keys_max: self.limits.txn_keys_max,
             txn_max_bytes: bytes(self.limits.txn_max),
+            txn_max_bytes_before_v3: bytes(self.txn_max_before_v3()),
             result_max_bytes: bytes(self.limits.result_max),
             envelope_max_bytes: bytes(port.envelope_max),
             handshake_max_bytes: bytes(port.greeting_max),
@@ -123,6 +124,7 @@ impl Config {
         transport::Settings {
             queue_max: bytes(port.queue_max),
             frame_max: bytes(port.frame_max),
+            oversized_max: bytes(self.oversized_max()),
             unauthenticated_max: port.unauthenticated_max,
             connect_timeout: port.connect_timeout,
             handshake_timeout: port.handshake_timeout,
@@ -138,6 +140,7 @@ impl Config {
         let journal = &self.journal;
         Options {
             segment_size: u32::try_from(journal.segment_size).unwrap_or(u32::MAX),
+            oversized_max: bytes(self.oversized_max()),
             // Transactions that have been admitted cannot be refused later, so the hard limit is higher.
             pending_max: bytes(journal.pending_max).saturating_mul(IN_FLIGHT_FACTOR),
             max_bytes: journal.max_bytes,

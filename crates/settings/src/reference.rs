@@ -153,7 +153,7 @@ const KEYS: &[Key] = &[
     key(
         "peer_port",
         "frame_max",
-        "Maximum frame size: at least [limits] txn_max + 12MiB and queue_max + 1KiB, at most 4095MiB",
+        "Maximum size of a frame of several messages: above 12MiB and queue_max + 1KiB, at most 4095MiB",
     ),
     key("peer_port", "unauthenticated_max", "Maximum inbound connections that have not completed the handshake"),
     key("peer_port", "connect_timeout", "Timeout for opening a TCP connection to a peer"),
@@ -181,11 +181,7 @@ const KEYS: &[Key] = &[
     ),
     key("journal", "sync_window", "Group commit: minimum time between two fsyncs under load, at most 100ms"),
     key("journal", "sync_interval", "Time between fsyncs with sync = \"periodic\""),
-    key(
-        "journal",
-        "segment_size",
-        "Size of a journal segment file, which also limits a record: [client_port] envelope_max + 12MiB to 1GiB",
-    ),
+    key("journal", "segment_size", "Size of a journal segment file: [client_port] envelope_max + 12MiB to 1GiB"),
     key("journal", "max_bytes", "Total size of journal segments above which new writes are refused"),
     key(
         "journal",
@@ -302,7 +298,7 @@ const KEYS: &[Key] = &[
     key(
         "limits",
         "txn_max",
-        "Maximum size of a transaction with its values, up to half of [peer_port] queue_max; exceeding it gives an Invalid error",
+        "Maximum size of a transaction with its values; above 16MiB, at most half of [peer_port] queue_max on every node",
     ),
     key("limits", "result_max", "Maximum size of the rows that one read returns; exceeding it gives an Invalid error"),
     key(

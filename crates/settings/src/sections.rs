@@ -395,7 +395,7 @@ impl Default for LimitsSection {
             in_flight_max: 16_384,
             attempts_max: 4,
             txn_keys_max: 16_384,
-            txn_max: 2 << 20,
+            txn_max: crate::validate::TXN_MAX,
             result_max: 16 << 20,
             evict_finished: true,
         }

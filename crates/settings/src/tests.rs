@@ -136,7 +136,7 @@ fn contradicting_values_are_refused() {
     assert!(with("[timeouts]\nrpc_timeout = \"10ms\"").contains("10ms is shorter than slow_pre_accept = 50ms"));
     assert!(with("[journal]\nmax_bytes = \"32MiB\"").contains("at least two times segment_size"));
     assert!(with("[peer_port]\nqueue_max = \"16MiB\"").contains("less than frame_max"));
-    assert!(with("[peer_port]\nframe_max = \"13MiB\"").contains("cannot hold one transaction"));
+    assert!(with("[peer_port]\nframe_max = \"12MiB\"").contains("cannot hold one transaction"));
     assert!(with("[client_port]\nin_flight_max = 0").contains("choose 1 or more"));
     assert!(with("[peer_port]\nlisten = \"localhost:7402\"").contains("needs an IP address and a port"));
     assert!(refused(&THREE.replace("[node]", "[node]\narbiters = 3")).contains("choose 1, or 2"));
@@ -160,11 +160,12 @@ fn defaults_match_those_of_the_configured_crates() {
     let schema_agreement_timeout = Duration::from_secs(8);
     assert_eq!(config.port_config(), cql_server::PortConfig { schema_agreement_timeout, ..Default::default() });
     let ours = config.transport_settings(None);
-    let theirs = transport::Settings::default();
+    let oversized_max = 40 << 20;
+    let theirs = transport::Settings { oversized_max, ..transport::Settings::default() };
     assert_eq!(format!("{ours:?}"), format!("{theirs:?}"));
     let ours = config.journal_options([1; 32], 2);
     // Unlike a bare journal, a node reserves disk space for its rows.
-    let theirs = journal::Options { left_free: ours.left_free, ..journal::Options::new([1; 32], 2) };
+    let theirs = journal::Options { left_free: ours.left_free, oversized_max, ..journal::Options::new([1; 32], 2) };
     assert_eq!(format!("{ours:?}"), format!("{theirs:?}"));
     assert!(ours.left_free > 0);
     assert_eq!(config.progress_config(), command_store::ProgressConfig::default());

@@ -9,7 +9,7 @@ async fn the_members_of_a_group_share_statements_and_limits_and_each_drains_its_
         let [first, second] = [0, 1].map(|member| ClientPort::in_group(group.clone(), member, Rc::clone(&node) as _));
         let first = first.with_listener(tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("bind"));
         let (address, other) = (first.local_addr().expect("address"), second.handle());
-        let port = Port { node, address, handle: first.handle(), config };
+        let port = Port { node, address, handle: first.handle(), config, group: group.clone() };
         let [first, second] = [first, second].map(|member| spawn_local(member.serve()));
 
         let (mut on_second, mut on_first) = (Client::with_table(&port, 4).await, Client::started(&port, 4).await);

@@ -98,6 +98,26 @@ fn the_bytes_in_flight_are_limited_over_all_connections() {
 }
 
 #[test]
+fn the_refusal_of_a_large_request_comes_after_that_of_a_later_small_one() {
+    let config = PortConfig { in_flight_max_bytes: 25_000, ..PortConfig::default() };
+    with_port(config, async |port| {
+        let mut first = Client::with_table(&port, 4).await;
+        let mut second = Client::started(&port, 4).await;
+        port.node.hold();
+        send_query(&mut first, 1, &insert(1, 20_000)).await;
+        until(|| port.node.held() == 1).await;
+        send_query(&mut second, 1, &insert(2, 1_000_000)).await;
+        send_query(&mut second, 2, &insert(3, 20_000)).await;
+        for stream in [2, 1] {
+            let answer = second.receive().await;
+            assert_eq!((answer.stream, answer.error().0), (stream, 0x1001));
+        }
+        port.node.release();
+        assert_eq!(first.receive().await.kind(), 1);
+    });
+}
+
+#[test]
 fn a_long_text_is_compiled_aside_in_the_keyspace_of_its_arrival() {
     with_port(PortConfig::default(), async |port| {
         let mut client = Client::with_table(&port, 4).await;
@@ -158,5 +178,23 @@ fn a_named_value_counts_once_for_each_of_its_markers() {
         client.send(1, opcode::QUERY, &body).await;
         let (code, text) = client.receive().await.error();
         assert!(code == 0x2200 && text.contains("120000 bytes") && text.contains("envelope_max"), "{text}");
+    });
+}
+
+#[test]
+fn a_node_that_is_short_of_memory_runs_one_large_request_at_a_time() {
+    with_port(PortConfig::default(), async |port| {
+        let mut first = Client::with_table(&port, 4).await;
+        let mut second = Client::started(&port, 4).await;
+        port.group.set_short_of_memory(true);
+        port.node.hold();
+        send_query(&mut first, 1, &insert(1, 20_000)).await;
+        until(|| port.node.held() == 1).await;
+        let (code, text) = second.query(&insert(2, 20_000)).await.error();
+        assert!(code == 0x1001 && text.contains("[node] memory_max"), "{text}");
+        send_query(&mut second, 1, &insert(2, 1)).await;
+        until(|| port.node.held() == 2).await;
+        port.node.release();
+        assert_eq!([first.receive().await.kind(), second.receive().await.kind()], [1, 1]);
     });
 }

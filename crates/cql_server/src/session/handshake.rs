@@ -8,6 +8,7 @@ use crate::system::CQL_VERSION;
 use crate::wire::Put;
 use cql_wire::compression::Compression;
 use cql_wire::envelope::KEYED_OPTION;
+use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -19,14 +20,20 @@ pub(super) enum Stage {
     /// The credentials that arrived on this stream are being checked.
     Checking(i16, PendingLogin),
     Open,
-    /// Open without a login, for the requests of a verifying client only.
-    Keyed,
+    /// Open without a login, for the requests of a verifying client only. The flag is set once a replica has accepted
+    /// one of its MACs, or at once if logins are off.
+    Keyed(Rc<Cell<bool>>),
 }
 
 impl Session {
     /// Whether the handshake is done.
     pub(crate) fn is_open(&self) -> bool {
-        matches!(self.stage, Stage::Open | Stage::Keyed)
+        matches!(self.stage, Stage::Open | Stage::Keyed(_))
+    }
+
+    /// Whether the connection is open only because the client has claimed to have a key.
+    pub(crate) fn is_unproven(&self) -> bool {
+        matches!(&self.stage, Stage::Keyed(is_proven) if !is_proven.get())
     }
 
     /// Whether a password is being checked. Further requests stay in the socket meanwhile.
@@ -63,7 +70,8 @@ impl Session {
             self.stage = Stage::AwaitingCredentials;
             self.outbox.send(stream, opcode::AUTHENTICATE, Prefix::NONE, |body| body.put_string(AUTHENTICATOR));
         } else {
-            self.stage = if is_keyed { Stage::Keyed } else { Stage::Open };
+            let needs_proof = self.server.security().access.is_some() || self.server.config().takes_only_keys;
+            self.stage = if is_keyed { Stage::Keyed(Rc::new(Cell::new(!needs_proof))) } else { Stage::Open };
             self.outbox.send(stream, opcode::READY, Prefix::NONE, |_| {});
         }
         if self.outbox.version() >= 5 {
@@ -94,7 +102,7 @@ impl Session {
             (self.stage, self.user) = (Stage::Open, Some(user));
             Step::Opened
         });
-        self.conclude(stream, opened)
+        self.conclude(stream, 0, opened)
     }
 
     /// The error for a request that arrives before the handshake is done.

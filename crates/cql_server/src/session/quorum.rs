@@ -9,6 +9,7 @@ use crate::payload::RequestOptions;
 use crate::reply::Reply;
 use crate::request::Parameters;
 use cql_txn::{Prepared, Storage};
+use std::rc::Rc;
 
 const UNVERIFIED: &str = "this answer from a hardened table is not verified: the driver trusted its coordinator; \
                           connect through `accordd gateway` to verify it";
@@ -19,10 +20,19 @@ impl Session {
         self.revalidate()?;
         let is_operator = match &self.user {
             Some(user) => user.rights().is_superuser(),
-            None => !matches!(self.stage, Stage::Keyed),
+            None => !matches!(self.stage, Stage::Keyed(_)),
         };
         let permit = self.server.admit_weighing(&self.outbox, Weight { bytes: request.len(), returns_rows: false })?;
+        let unproven = match &self.stage {
+            Stage::Keyed(is_proven) if !is_proven.get() => Some((Rc::clone(is_proven), Rc::clone(&self.server))),
+            _ => None,
+        };
         let answer = move |reply: Vec<u8>| {
+            if let Some((is_proven, server)) = unproven
+                && server.backend().proves_key(&reply)
+            {
+                is_proven.set(true);
+            }
             permit.outbox().send(stream, opcode::EXTENSION, Prefix::NONE, |body| body.extend_from_slice(&reply));
         };
         self.server.backend().relay(request.to_vec(), is_operator, Box::new(answer));

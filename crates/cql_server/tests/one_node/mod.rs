@@ -139,6 +139,14 @@ impl OneNode {
 }
 
 impl Backend for OneNode {
+    fn relay(&self, request: Vec<u8>, _: bool, answer: Box<dyn FnOnce(Vec<u8>)>) {
+        answer(request);
+    }
+
+    fn proves_key(&self, reply: &[u8]) -> bool {
+        reply.starts_with(b"valid")
+    }
+
     fn schema(&self) -> Arc<Schema> {
         Arc::clone(&self.schema.borrow())
     }

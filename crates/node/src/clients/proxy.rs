@@ -219,6 +219,10 @@ impl Backend for NodeProxy {
         self.to_workers.put(0, ToWorker::Relay((self.index, number), request, is_operator));
     }
 
+    fn proves_key(&self, reply: &[u8]) -> bool {
+        quorum::decode(reply).as_ref().is_some_and(quorum::message::Reply::was_served)
+    }
+
     fn knows_schema(&self) -> bool {
         self.view.knows_schema()
     }

@@ -3,12 +3,15 @@
 //! The kernel provides 2 MiB huge pages where it can. By default mimalloc returns free memory after one second in small
 //! pieces, which splits those pages permanently and causes page faults and TLB misses when the memory is reused.
 
+pub(crate) mod guard;
 pub(crate) mod host;
 mod recent;
 
 pub(crate) use recent::RecentBlocks;
 
-use libmimalloc_sys::{_mi_option_last, mi_malloc, mi_option_set_default, mi_option_t, mi_realloc, mi_zalloc};
+use libmimalloc_sys::{
+    _mi_option_last, mi_collect, mi_malloc, mi_option_set_default, mi_option_t, mi_realloc, mi_zalloc,
+};
 use mimalloc::MiMalloc;
 use recent::Class;
 use std::alloc::{GlobalAlloc, Layout};
@@ -95,6 +98,13 @@ pub fn keep_pages_whole() {
         // SAFETY: the call only stores an option value, and no other thread is running yet.
         unsafe { mi_option_set_default(option, value) }
     }
+}
+
+/// Returns the free pages of all threads to the operating system without the usual delay.
+#[expect(unsafe_code, reason = "mimalloc's collection is only available through FFI")]
+fn release_free_memory() {
+    // SAFETY: the call may be made on any thread at any time, and frees no block that is in use.
+    unsafe { mi_collect(true) }
 }
 
 #[cfg(test)]

@@ -181,6 +181,10 @@ impl Backend for PortBackend {
         self.service.relay(request, is_operator, answer);
     }
 
+    fn proves_key(&self, reply: &[u8]) -> bool {
+        quorum::decode(reply).as_ref().is_some_and(quorum::message::Reply::was_served)
+    }
+
     fn when_schema_agreed(&self, _: u64, agreed: Box<dyn FnOnce()>) {
         agreed();
     }

@@ -345,6 +345,10 @@ impl NodeBase {
             spawn_local(watch_journal(durable_rx, reservations.clone(), Rc::clone(&self.fatal))),
             spawn_local(tick(reservations, Rc::clone(backend), Rc::clone(&self.fatal))),
             spawn_local(crate::clock::keep_time(Rc::clone(backend))),
+            spawn_local(crate::memory::guard::run(
+                Arc::clone(&backend.worker.port),
+                backend.view.config.node.memory_max,
+            )),
             spawn_local(keep_schema_current(Rc::clone(backend))),
             spawn_local(build_indexes(Rc::clone(backend), Arc::clone(&self.rows))),
             spawn_local(drop_tables(Rc::clone(backend), backend.worker.workers.stores.clone(), Arc::clone(&self.rows))),
