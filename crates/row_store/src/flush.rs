@@ -1,9 +1,9 @@
 //! Merges sealed buffers with the stored entries, and purges the result.
 
 use crate::buffer::Deltas;
-use crate::layers::Layers;
+use crate::delta::Delta;
 use crate::update::{Replaced, Update};
-use crate::{Buffer, Change, Error, Run, Snapshot, Spill, Summary, key, spill};
+use crate::{Buffer, Change, Cursor, Error, Run, Snapshot, Spill, Summary, key, spill};
 use protocol::{Bytes, HEADER, Hlc, Key, RowFormat, paranoid};
 use std::ops::Bound;
 use std::sync::Arc;
@@ -28,6 +28,9 @@ pub struct Checkpoint {
 /// The changes of one checkpoint in key order. They must be stored atomically.
 pub struct Flush<'a> {
     update: Update<'a>,
+    stored: Cursor<'a>,
+    /// The header of the next partition, once `after` is set.
+    header: Option<Bytes>,
     /// The partitions that remain, the next one last.
     partitions: Vec<(&'a Key, &'a Deltas)>,
     partition_count: usize,
@@ -63,6 +66,8 @@ impl<'a> Flush<'a> {
         let partition_count = partitions.len();
         Self {
             update,
+            stored: snapshot.cursor(),
+            header: None,
             partitions,
             partition_count,
             after: None,
@@ -87,20 +92,30 @@ impl<'a> Flush<'a> {
     /// Merges the next entries of one partition.
     fn merge_batch(&mut self, key: &'a Key, deltas: &'a Deltas) -> Result<Vec<Change>, Error> {
         let format = self.update.format;
-        let snapshot = self.update.snapshot;
         let table = key.table;
         let horizon = self.update.summary.horizon;
-        let header = Layers::new(format, snapshot, key, [deltas]).get(HEADER)?;
+        let mut stored = key::partition_prefix(key);
+        let name_start = stored.len();
+        let merge = |name: &[u8], old: Option<&Bytes>, delta: &Delta| {
+            let delta = delta.merged(format, table, name)?;
+            old.map_or(Ok(delta.clone()), |old| format.merge(table, name, old, &delta))
+        };
+        let mut old_header = None;
+        if self.after.is_none() {
+            old_header = (self.stored)(&stored)?;
+            let merged = deltas.get(HEADER).map(|delta| merge(HEADER, old_header.as_ref(), delta)).transpose()?;
+            self.header = merged.or_else(|| old_header.clone());
+        }
+        let header = self.header.clone();
         let purge = format.purge(table, header.as_deref(), horizon);
         let from = self.after.take().map_or(Bound::Unbounded, |after| Bound::Excluded(&after[..]));
-        let prefix = key::partition_prefix(key);
         let mut changes = Vec::new();
         let mut bytes = 0;
         for (name, delta) in deltas.range((from, Bound::Unbounded), false) {
-            let stored = Bytes::from([&prefix[..], name].concat());
-            let old = snapshot.get(&stored)?;
-            let delta = delta.merged(format, table, name)?;
-            let merged = old.as_ref().map_or(Ok(delta.clone()), |old| format.merge(table, name, old, &delta))?;
+            stored.truncate(name_start);
+            stored.extend_from_slice(name);
+            let old = if **name == *HEADER { old_header.take() } else { (self.stored)(&stored)? };
+            let merged = merge(name, old.as_ref(), delta)?;
             // Only the sweeper purges a header, after the entries that it covers.
             let (new, purged) =
                 if **name == *HEADER { (Some(merged), Hlc(0)) } else { (purge(name, &merged), horizon) };
@@ -110,7 +125,7 @@ impl<'a> Flush<'a> {
                     purged,
                 )?;
                 bytes += stored.len() + new.as_ref().map_or(0, |new| new.len());
-                changes.push((stored, new));
+                changes.push((Bytes::copy_of(&stored), new));
                 if let Some(spill) = self.spill.filter(|spill| self.update.indexes.memory() > spill.memory_max()) {
                     self.spilled.push(spill.store(self.update.indexes.take())?);
                 }

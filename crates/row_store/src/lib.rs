@@ -43,7 +43,7 @@ pub use index::{StoredIndex, WantedIndex, build_indexes};
 pub use job::{Job, JobResult, JobRunner};
 
 pub use rows::{Rows, RowsConfig, RowsUsage, Started};
-pub use snapshot::{Change, MemoryFiles, Scan, Snapshot};
+pub use snapshot::{Change, Cursor, MemoryFiles, Scan, Snapshot};
 pub use spill::{Run, Spill};
 pub use summary::{Summary, TableSize};
 pub use sweep::Sweeper;

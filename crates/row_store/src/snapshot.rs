@@ -10,10 +10,18 @@ pub type Change = (Bytes, Option<Bytes>);
 /// Keys and values in order.
 pub type Scan<'a> = Box<dyn Iterator<Item = Result<(Bytes, Bytes), Error>> + 'a>;
 
+/// Looks up keys, each above the one before.
+pub type Cursor<'a> = Box<dyn FnMut(&[u8]) -> Result<Option<Bytes>, Error> + 'a>;
+
 /// An immutable version of the stored tree. Its calls may block on the disk.
 pub trait Snapshot: Send + Sync {
     /// The value of `key`.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error>;
+
+    /// Like [`Self::get`], for ascending keys. It is cheaper where they lie close together.
+    fn cursor(&self) -> Cursor<'_> {
+        Box::new(|key| self.get(key))
+    }
 
     /// The keys and values in `span`, in ascending or descending order.
     fn scan(&self, span: &Span, backwards: bool) -> Scan<'_>;

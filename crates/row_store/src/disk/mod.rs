@@ -3,6 +3,7 @@
 //! To start, check the directory with [`Tables::read`], which changes nothing, then call [`RowStore::open`].
 
 pub(crate) mod compactor;
+mod cursor;
 pub(crate) mod levels;
 mod long_key;
 mod manifest;

@@ -4,9 +4,10 @@
 //! need none of the tree's locks. It also gives read-only access to a directory, which lsm-tree lacks: opening a tree
 //! creates and deletes files.
 
+use super::cursor::RunCursor;
 use super::long_key::{restore, shorten, sort_groups, widen};
 use super::manifest::{live_tables, unreadable, verify_sections, verify_table};
-use crate::{Error, Scan, Snapshot, key};
+use crate::{Cursor, Error, Scan, Snapshot, key};
 use journal::BytePosition;
 use lsm_tree::merge::Merger;
 use lsm_tree::mvcc_stream::MvccStream;
@@ -111,8 +112,24 @@ impl Tables {
 }
 
 /// The tables of a run from the first that may hold `key` or a later key.
-fn reaching<'a>(run: &'a [Table], key: &[u8]) -> &'a [Table] {
+pub(super) fn reaching<'a>(run: &'a [Table], key: &[u8]) -> &'a [Table] {
     &run[run.partition_point(|table| **table.metadata.key_range.max() < *key)..]
+}
+
+/// The newest entry of the stored `key` in a run.
+pub(super) fn look_up(run: &[Table], key: &[u8]) -> Result<Option<InternalValue>, Error> {
+    let Some(table) = reaching(run, key).first().filter(|table| **table.metadata.key_range.min() <= *key) else {
+        return Ok(None);
+    };
+    table.get(key, SeqNo::MAX, Bloom::get_hash(key)).map_err(Error::tree(&table.path))
+}
+
+/// The value of the first of `entries`, which come from the runs in order.
+fn newest(mut entries: impl Iterator<Item = Result<Option<InternalValue>, Error>>) -> Result<Option<Bytes>, Error> {
+    let entry = entries.find_map(Result::transpose).transpose()?.filter(|entry| !entry.is_tombstone());
+    Ok(entry.map(|entry| {
+        Bytes::copy_of(restore(&entry.key.user_key, &entry.value).map_or(&entry.value, |(_, value)| value))
+    }))
 }
 
 fn unshorten(entry: &InternalValue) -> (Bytes, Bytes) {
@@ -126,14 +143,15 @@ impl Snapshot for Tables {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
         let short = shorten(key);
         let key = short.as_ref().map_or(key, |(short, _)| short);
-        let hash = Bloom::get_hash(key);
-        let candidates = self.runs.iter().filter_map(|run| reaching(run, key).first());
-        for table in candidates.filter(|table| **table.metadata.key_range.min() <= *key) {
-            if let Some(entry) = table.get(key, SeqNo::MAX, hash).map_err(Error::tree(&table.path))? {
-                return Ok((!entry.is_tombstone()).then(|| unshorten(&entry).1));
-            }
-        }
-        Ok(None)
+        newest(self.runs.iter().map(|run| look_up(run, key)))
+    }
+
+    fn cursor(&self) -> Cursor<'_> {
+        let mut runs: Vec<RunCursor<'_>> = self.runs.iter().map(|run| RunCursor::new(run)).collect();
+        Box::new(move |key| {
+            // Shortened keys are stored in another order.
+            if shorten(key).is_some() { self.get(key) } else { newest(runs.iter_mut().map(|run| run.get(key))) }
+        })
     }
 
     fn scan(&self, span: &Span, backwards: bool) -> Scan<'_> {
