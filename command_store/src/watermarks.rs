@@ -78,7 +78,12 @@ impl Watermarks {
 
     /// Whether the rows of `keys` may contain writes that execute after `at`.
     pub(crate) fn is_unreadable(&self, at: Timestamp, keys: &[Key]) -> bool {
-        at.hlc() <= self.max.unreadable_through && keys.iter().any(|key| at.hlc() <= self.at(key).unreadable_through)
+        self.may_be_unreadable(at) && keys.iter().any(|key| at.hlc() <= self.at(key).unreadable_through)
+    }
+
+    /// Like [`Self::is_unreadable`], for any key.
+    pub(crate) fn may_be_unreadable(&self, at: Timestamp) -> bool {
+        at.hlc() <= self.max.unreadable_through
     }
 
     pub(crate) fn gc_before_at(&self, key: &Key) -> Hlc {

@@ -6,7 +6,7 @@
 
 use crate::{CatchUpStatus, Coordinator, CoordinatorInput, CoordinatorSnapshot};
 use actix::{Actor, AsyncContext, Context, Handler, Message, MessageResult, SpawnHandle};
-use protocol::message::{KeysListed, ListKeys, Message as PeerMessage, Reply, ReplyVerb};
+use protocol::message::{ListKeys, Message as PeerMessage, RangeRead, Reply, ReplyVerb};
 use protocol::{
     BatchNumber, Blob, Budget, ClientOutcome, Effect, Effects, Inbox, Key, Machine, Micros, NoHooks, NodeClock, NodeId,
     NodeSet, NotApplied, Note, Now, Propagate, RequestId, Tell, TxnId, TxnKind, TxnTrace,
@@ -35,8 +35,8 @@ pub struct Submission {
 /// The arguments of a [`Completion`].
 type CompletionArgs = (Option<TxnId>, ClientOutcome, Option<Box<TxnTrace>>);
 
-/// Receives the listed keys, or the reason why listing failed. Called once, on the actor's thread.
-pub type Listed = Box<dyn FnOnce(Result<KeysListed, NotApplied>)>;
+/// Receives the listed partitions, or the reason why listing failed. Called once, on the actor's thread.
+pub type Listed = Box<dyn FnOnce(Result<RangeRead, NotApplied>)>;
 
 /// The queue of client requests and their completion callbacks. The client port and the actor share it on one thread.
 ///
@@ -65,11 +65,11 @@ impl RequestQueue {
     }
 
     /// Queues a key listing. The return value is as for [`RequestQueue::submit`].
-    pub fn list(&self, list: ListKeys, listed: Listed) -> bool {
+    pub fn list(&self, list: ListKeys, body: Option<Blob>, listed: Listed) -> bool {
         let mut request_queue = self.inner.borrow_mut();
         let request = request_queue.next();
         request_queue.listings.insert(request, listed);
-        request_queue.begins.push(CoordinatorInput::List { request, list });
+        request_queue.begins.push(CoordinatorInput::List { request, list, body });
         request_queue.begins.len() == 1
     }
 
@@ -175,7 +175,7 @@ pub struct CoordinatorActor {
     effects: Effects,
     output: Output,
     answers: Vec<(RequestId, CompletionArgs)>,
-    listings: Vec<(RequestId, Result<KeysListed, NotApplied>)>,
+    listings: Vec<(RequestId, Result<RangeRead, NotApplied>)>,
     armed: Option<(Micros, SpawnHandle)>,
     budget: Budget,
 }

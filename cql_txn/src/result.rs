@@ -1,6 +1,7 @@
 //! Encodes and decodes the result that a transaction returns to its client.
 
 mod partial;
+pub(crate) mod run;
 
 pub use partial::Partial;
 pub(crate) use partial::Portion;

@@ -2,16 +2,18 @@
 //!
 //! The first page of a SELECT that names its partitions starts with one transaction over all of them, which usually is
 //! the whole answer. Everything else is read with ephemeral reads of one partition each, which are linearizable but do
-//! not form a snapshot. A SELECT that does not name its partitions lists them first.
+//! not form a snapshot. A SELECT that does not name its partitions lists them first, and from cluster version 3 the
+//! replicas read most of them on the way.
 
 mod combine;
 mod gather;
 mod pace;
 mod page;
 mod range;
+mod ranges;
 mod start;
 
-pub(crate) use combine::Running;
+pub(crate) use combine::{Combined, Running};
 pub use page::{Page, Paging};
 
 use crate::bind::{Bound, Prepared};
@@ -19,13 +21,13 @@ use crate::error::Error;
 use crate::plan::PageLimit;
 use crate::projection::{Projection, size_of};
 use crate::result::{Outcome, Partial, Portion, response_size};
-use crate::schema::Schema;
+use crate::schema::{Schema, Storage};
 use crate::template::{PLAN_BYTES_MAX, PageRead, Value};
-use combine::Combined;
 use pace::{LISTED_MAX, Pace};
 use page::{Inside, PagingState, Position};
 use protocol::message::{IndexLookup, KeysListed, ListKeys};
-use protocol::{ClusterVersion, Key, Range, SizeLimits, TableId};
+use protocol::{Blob, ClusterVersion, Key, Range, SizeLimits, TableId};
+use ranges::{Found, Ranges};
 use std::collections::VecDeque;
 
 /// The most bytes that the rows of a page take in a response, unless the page has only one row.
@@ -49,6 +51,15 @@ pub enum ScanStep {
     Attempt(Bound),
     /// List keys, and pass the reply to [`Scan::listed`].
     List(ListKeys),
+    /// List these ranges with this body, possibly concurrently, and pass each result to [`Scan::range_read`] in this order.
+    ReadRanges(Vec<ListKeys>, Blob),
+    /// Call [`Scan::take_found`].
+    Take {
+        /// Its argument.
+        count: usize,
+        /// Whether that may take more than a few milliseconds.
+        is_costly: bool,
+    },
     /// Run these reads, possibly concurrently, and pass the outcome of each to [`Scan::read`] in this order.
     Read(Vec<Bound>),
     /// The page is complete; call [`Scan::finish`].
@@ -88,6 +99,7 @@ pub struct Scan {
     asked: VecDeque<Key>,
     /// The first rows of partitions that were read ahead of `position`.
     ready: VecDeque<(Key, Portion)>,
+    ranges: Ranges,
     /// The end of the rows taken so far.
     position: Option<Position>,
     /// The rows that LIMIT still allows.
@@ -155,9 +167,14 @@ impl Scan {
         }
         if let Some(Position { key, inside: Some(_) }) = &self.position {
             self.asked.push_back(key.clone());
+        } else if let Some(step) = self.next_taking() {
+            return Ok(step);
         } else if let Some(range) = self.range.filter(|_| self.keys.is_empty()) {
             let is_v2 = self.version >= ClusterVersion::V2;
             let most = if is_v2 { self.pace.listing(self.rows.len(), wanted) } else { LISTED_MAX } as u32;
+            if self.version >= ClusterVersion::V3 && prepared.storage() == Storage::Accord {
+                return self.read_ranges(prepared, range, most);
+            }
             return Ok(ScanStep::List(ListKeys {
                 range,
                 table: self.table,
@@ -210,29 +227,39 @@ impl Scan {
         if self.version < ClusterVersion::V2 {
             return keys.map(|keys| prepared.bind_found(&values, keys, self.version, PLAN_BYTES_MAX)).collect();
         }
+        keys.map(|key| prepared.bind_page(&values, &self.page_read(prepared, key, self.asked.len(), usize::MAX)))
+            .collect()
+    }
+
+    /// One of `concurrent` reads of a partition for this page.
+    fn page_read<'r>(
+        &'r self,
+        prepared: &Prepared,
+        keys: &'r [Key],
+        concurrent: usize,
+        budget_max: usize,
+    ) -> PageRead<'r> {
         let budget = match self.combined.is_some() || self.gathers() || prepared.template().has_filters() {
-            true => self.pace.search_budget(self.wanted(), keys.len()),
-            false => Pace::budget(self.page_bytes.map_or(usize::MAX, |max| max.saturating_sub(self.bytes)), keys.len()),
+            true => self.pace.search_budget(self.wanted(), concurrent),
+            false => Pace::budget(self.page_bytes.map_or(usize::MAX, |max| max.saturating_sub(self.bytes)), concurrent),
         };
+        let budget = budget.min(budget_max);
         let page = PageLimit {
             rows: self.page_size.filter(|_| !self.gathers()).map_or(u32::MAX, |size| size - self.rows.len() as u32),
             // A row takes more bytes in a response than in the data that a replica reads.
             bytes: (4 * budget).min(PAGE_BYTES + PAGE_BYTES / 4) as u32,
             may_complete: false,
         };
-        let (after, partition_left) = (self.inside().map(|inside| &*inside.clustering), self.partition_left());
-        let left = self.left.filter(|_| !self.gathers());
-        let read = |keys| PageRead {
+        PageRead {
             keys,
-            after,
-            left,
-            partition_left,
+            after: self.inside().map(|inside| &*inside.clustering),
+            left: self.left.filter(|_| !self.gathers()),
+            partition_left: self.partition_left(),
             budget: budget as u32,
             page,
             bytes_max: PLAN_BYTES_MAX,
             version: self.version,
-        };
-        keys.map(|keys| prepared.bind_page(&values, &read(keys))).collect()
+        }
     }
 
     /// Whether accepting `outcome` may take more than a few milliseconds, because of the functions in the select list.
@@ -285,6 +312,8 @@ impl Scan {
                 self.pace.record_read(portion.rows.len(), portion.rows().count(), portion.resume.is_some());
                 if self.position.as_ref().is_some_and(|position| position.key == key) {
                     self.take(&key, &portion)?;
+                } else if let Some(place) = self.ranges.found.iter_mut().find(|found| **found == Found::Unread) {
+                    *place = Found::Rows(key, portion);
                 } else {
                     self.ready.push_back((key, portion));
                 }
@@ -378,7 +407,11 @@ impl Scan {
 
     /// Whether no rows follow `position`.
     fn is_exhausted(&self) -> bool {
-        self.inside().is_none() && self.ready.is_empty() && self.keys.is_empty() && self.range.is_none()
+        self.inside().is_none()
+            && self.ready.is_empty()
+            && self.ranges.found.is_empty()
+            && self.keys.is_empty()
+            && self.range.is_none()
     }
 
     /// The bytes found so far, as the limit on a result counts them: with length prefixes only for named partitions.

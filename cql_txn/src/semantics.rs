@@ -11,6 +11,7 @@ mod logic;
 mod meter;
 #[cfg(feature = "mutants")]
 mod mutants;
+mod range;
 mod returned;
 mod size;
 mod slots;
@@ -31,7 +32,7 @@ use crate::schema::{SCHEMA_TABLE, Schema};
 use collect::Reads;
 use meter::Meter;
 use protocol::{
-    Blob, Bytes, Execution, Key, KeyReader, PartitionReader, SOLE_ENTRY, Semantics, SizeLimits, Timestamp, TxnId,
+    Blob, Bytes, Execution, Key, KeyReader, PartitionReader, RangeReader, SOLE_ENTRY, Semantics, SizeLimits, Timestamp, TxnId,
     UnknownFormat,
 };
 use size::Failure;
@@ -77,6 +78,11 @@ impl Semantics for CqlSemantics {
             }
             _ => self.read(body, key, rows, at),
         })
+    }
+
+    fn range_reader<'a>(&'a self, body: &'a Blob, at: Timestamp) -> Option<Box<dyn RangeReader + 'a>> {
+        self.check_format(body).ok()?;
+        Some(Box::new(range::PageReader::of(body, at)?))
     }
 
     fn is_blind(&self, body: &Blob) -> bool {

@@ -1,10 +1,10 @@
 //! Drives the paging state machine against a single replica.
 
 use crate::world::World;
-use cql_txn::{Error, Outcome, PAGE_BYTES, Page, Paging, Row, ScanStep, Scanned, Value};
+use cql_txn::{CqlSemantics, Error, Outcome, PAGE_BYTES, Page, Paging, Row, ScanStep, Scanned, Value};
 use proptest::prelude::*;
-use protocol::message::KeysListed;
-use protocol::{ClusterVersion, Key};
+use protocol::message::{KeysListed, ListKeys, RangePart, RangeRead};
+use protocol::{Blob, ClusterVersion, Key, Semantics};
 
 /// The work that pages took.
 #[derive(Default, Debug)]
@@ -12,12 +12,16 @@ struct Cost {
     attempts: usize,
     reads: usize,
     listed: usize,
+    ranges: usize,
+    range_bytes: usize,
 }
 
 struct Pager {
     world: World,
     bytes_max: usize,
     cost: Cost,
+    /// Range reads leave the partitions unread whose tokens have this remainder modulo 4.
+    unread: Option<i64>,
 }
 
 impl Pager {
@@ -27,7 +31,7 @@ impl Pager {
             "CREATE TABLE t (k int, a int, b int, s int STATIC, v int, pad blob, PRIMARY KEY (k, a, b)) \
              WITH CLUSTERING ORDER BY (a {order}, b ASC) AND transactional_mode = 'full'"
         ));
-        Self { world, bytes_max: usize::MAX, cost: Cost::default() }
+        Self { world, bytes_max: usize::MAX, cost: Cost::default(), unread: None }
     }
 
     fn insert(&mut self, [k, a, b, v]: [i32; 4], pad: usize) {
@@ -55,6 +59,12 @@ impl Pager {
                     self.cost.listed += listed.keys.len();
                     scan.listed(listed)?;
                 }
+                ScanStep::ReadRanges(lists, body) => {
+                    for list in lists {
+                        scan.range_read(self.read_range(&list, &body))?;
+                    }
+                }
+                ScanStep::Take { count, .. } => scan.take_found(count)?,
                 ScanStep::Read(reads) => {
                     for bound in reads {
                         assert!(bound.ephemeral_candidate);
@@ -65,6 +75,36 @@ impl Pager {
                 ScanStep::Done => return Ok(scan.finish(&prepared, text)),
             }
         }
+    }
+
+    fn read_range(&mut self, list: &ListKeys, body: &Blob) -> RangeRead {
+        let mut reader = CqlSemantics.range_reader(body, self.world.now()).expect("the plan of a page");
+        let mut found = RangeRead::from(KeysListed::of(self.world.rows.keys(), list));
+        let mut listed = std::mem::take(&mut found.parts).into_iter().peekable();
+        let mut cost = 0;
+        while let Some(part) = listed.next() {
+            let key = part.last.clone();
+            let is_unread = |key: &Key| Some(key.routing.token.0.rem_euclid(4)) == self.unread;
+            cost += part.cost;
+            self.cost.listed += 1;
+            let is_read = !is_unread(&key) && reader.read(&key, &mut &self.world.rows[&key]);
+            if !is_read || reader.is_satisfied() || listed.peek().is_none_or(|next| is_unread(&next.last)) {
+                let data = reader.take();
+                self.cost.range_bytes += data.len();
+                found.parts.push(RangePart {
+                    last: key.clone(),
+                    data: Some(data.into()),
+                    cost: std::mem::take(&mut cost),
+                });
+                found.parts.extend((!is_read).then_some(part));
+            }
+            if reader.is_satisfied() && listed.peek().is_some() {
+                found.through = Some(key);
+                break;
+            }
+        }
+        self.cost.ranges += 1;
+        found
     }
 
     fn pages(&mut self, text: &str, size: Option<u32>) -> Vec<Vec<Row>> {
@@ -153,11 +193,19 @@ fn page_bounds() -> impl Strategy<Value = (Option<u32>, usize)> {
 
 fn check(pager: &mut Pager, text: &str, (size, bytes_max): (Option<u32>, usize), expected: &[Row]) {
     pager.bytes_max = bytes_max;
-    let pages = pager.pages(text, size);
-    assert!(pages.concat() == expected, "{text} in pages of {size:?} and {bytes_max} bytes");
-    match size {
-        Some(size) => check_bounds(&pages, size as usize, bytes_max),
-        None => assert_eq!(pages.len(), 1),
+    let latest = ClusterVersion::LATEST;
+    for (version, unread) in [(ClusterVersion::V2, None), (latest, None), (latest, Some(1)), (latest, Some(2))] {
+        pager.world.version = version;
+        pager.unread = unread;
+        let pages = pager.pages(text, size);
+        assert!(
+            pages.concat() == expected,
+            "{text} in pages of {size:?} and {bytes_max} bytes, {version:?} {unread:?}"
+        );
+        match size {
+            Some(size) => check_bounds(&pages, size as usize, bytes_max),
+            None => assert_eq!(pages.len(), 1),
+        }
     }
 }
 
@@ -268,8 +316,47 @@ fn a_select_of_one_row_and_a_transaction_are_not_paged() {
 fn a_scan_lists_and_reads_each_partition_about_once() {
     let mut pager = Pager::new("ASC");
     (0..1000).for_each(|k| pager.insert([k, 0, 0, 0], 0));
-    assert_eq!(pager.pages("SELECT k FROM t", Some(10)).len(), 100);
-    assert!(pager.cost.listed <= 1100 && pager.cost.reads == 1000, "{:?}", pager.cost);
+    for (version, reads) in [(ClusterVersion::V2, 1000), (ClusterVersion::V3, 0)] {
+        pager.world.version = version;
+        pager.cost = Cost::default();
+        assert_eq!(pager.pages("SELECT k FROM t", Some(10)).len(), 100);
+        assert!(pager.cost.listed <= 1100 && pager.cost.reads == reads, "{:?}", pager.cost);
+    }
+}
+
+#[test]
+fn ranges_return_what_single_reads_return_and_send_only_the_result() {
+    let mut pager = Pager::new("ASC");
+    pager.world.ok("CREATE TABLE u (k int PRIMARY KEY, v int, d double) WITH transactional_mode = 'full'");
+    let insert = pager.world.prepare("INSERT INTO u (k, v, d) VALUES (?, ?, ?)").unwrap();
+    for k in 0..30_000i32 {
+        let values =
+            [&k.to_be_bytes()[..], &(k % 1000 * 2_000_000).to_be_bytes(), &(1.0 / f64::from(k + 1)).to_be_bytes()];
+        pager.world.execute(&insert, &values.map(Value::Bytes)).unwrap();
+    }
+    for (text, ranges_max, listed_max, bytes_max) in [
+        ("SELECT count(*), sum(v), min(d), max(v), k FROM u", 5, 30_000, 500),
+        ("SELECT sum(d), avg(v) FROM u", 5, 30_000, 1_000_000),
+        ("SELECT k FROM u WHERE v = 0 ALLOW FILTERING", 8, 30_000, 1000),
+        ("SELECT k FROM u WHERE v = 0 LIMIT 3 ALLOW FILTERING", 8, 15_000, 200),
+        ("SELECT k, v + 1 FROM u", 20, 33_000, 1_000_000),
+        ("SELECT k FROM u WHERE token(k) > 0 AND token(k) <= 4000000000000000000", 8, 7500, 200_000),
+    ] {
+        pager.world.version = ClusterVersion::V2;
+        let expected = pager.pages(text, Some(5000)).concat();
+        pager.world.version = ClusterVersion::V3;
+        for unread in [Some(0), None] {
+            pager.unread = unread;
+            pager.cost = Cost::default();
+            assert!(pager.pages(text, Some(5000)).concat() == expected, "{text}");
+        }
+        let Cost { reads, ranges, listed, range_bytes, .. } = pager.cost;
+        assert!(
+            reads == 0 && ranges <= ranges_max && listed <= listed_max && range_bytes <= bytes_max,
+            "{text}: {:?}",
+            pager.cost
+        );
+    }
 }
 
 #[test]

@@ -74,10 +74,12 @@ impl<L: Log> Runner<L> {
     pub(super) fn flush_rows(&mut self, address: impl Fn() -> Address<L>) {
         let mut jobs = self.rows.new_jobs.drain(..).peekable();
         while jobs.peek().is_some() {
+            let mut batch = Vec::from_iter(std::iter::from_fn(|| jobs.next_if(|job| !job.is_long())).take(BATCH_MAX));
+            if batch.is_empty() {
+                batch.extend(jobs.next());
+            }
             let store = address();
-            self.rows
-                .runner
-                .run(jobs.by_ref().take(BATCH_MAX).collect(), Box::new(move |results| store.do_send(Tell(results))));
+            self.rows.runner.run(batch, Box::new(move |results| store.do_send(Tell(results))));
         }
         if std::mem::take(&mut self.rows.has_written) {
             (self.callbacks.buffered)(self.rows.rows.usage());

@@ -165,7 +165,7 @@ impl<H: Hooks> CommandStore<H> {
     }
 
     /// Whether `id` is applied, invalidated or garbage-collected at `key`.
-    fn is_done_at(&self, id: TxnId, key: &Key) -> bool {
+    pub(super) fn is_done_at(&self, id: TxnId, key: &Key) -> bool {
         let entry = self.keys.get(key).and_then(|cfk| cfk.get(id));
         entry.map_or_else(|| self.skips(id, key), |entry| entry.status.is_done())
     }

@@ -8,7 +8,7 @@ use protocol::{Effect, Hooks, Key, Requester, RowQuery, Scope, TxnId, TxnKind, p
 use std::collections::BTreeSet;
 
 impl ReplyTo {
-    fn requester(self) -> Requester {
+    pub(super) fn requester(self) -> Requester {
         Requester { node: self.from, ticket: self.ticket, txn_id: self.txn_id }
     }
 }

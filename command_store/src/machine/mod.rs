@@ -21,6 +21,7 @@ mod ownership;
 mod pause;
 mod pre_accept;
 mod progress;
+mod range;
 mod recover;
 mod reorder;
 mod replay;
@@ -353,6 +354,8 @@ impl<H: Hooks> CommandStore<H> {
             Verb::GetEphemeralReadDeps(get) => self.on_get_ephemeral_read_deps(turn, reply_to, &scope, get),
             Verb::ReadEphemeral(read) => self.on_read_ephemeral(turn, reply_to, &scope, read),
             Verb::ListKeys(list) => self.on_list_keys(turn, reply_to, list),
+            Verb::GetRangeDeps(get) => self.on_get_range_deps(turn, reply_to, get),
+            Verb::ReadRange(read) => self.on_read_range(turn, reply_to, read),
             Verb::FetchEntries(fetch) => self.on_fetch_entries(turn, reply_to, fetch),
             Verb::FetchRows(_) => self.refuse(turn, reply_to, version1::FETCH_ROWS_REFUSAL),
             Verb::Close(close) => self.on_close(turn, reply_to, &close),

@@ -81,9 +81,13 @@ impl<H: Hooks> CommandStore<H> {
             {
                 return Some("a table of the transaction has been dropped");
             }
+            Verb::GetRangeDeps(get) if self.drain.dropped.contains(get.list.table) => {
+                return Some("the table has been dropped");
+            }
             Verb::GetEphemeralReadDeps(_) | Verb::ReadEphemeral(_) => topology.is_outdated(epoch, keys),
             Verb::Settle(settle) if settle.ranges.is_empty() => false,
-            Verb::ListKeys(_) | Verb::Close(_) | Verb::Settle(_) => epoch < topology.reshaped(),
+            Verb::ListKeys(_) | Verb::GetRangeDeps(_) | Verb::Close(_) | Verb::Settle(_) => epoch < topology.reshaped(),
+            Verb::ReadRange(read) => epoch < topology.reshaped() || !read.ranges.iter().all(|range| self.serves(*range)),
             Verb::FetchEntries(fetch) => !fetch.ranges.iter().all(|range| self.serves(*range)),
             verb if verb.is_about_shards() || matches!(verb, Verb::RecoverAwait(_)) => false,
             // A request that waited for a load may have outlasted the store's part in its transaction.

@@ -58,6 +58,8 @@ pub struct CoordinatorConfig {
     pub shed_permille: u32,
     /// Enables single-key reads that replicas do not record.
     pub ephemeral_reads: bool,
+    /// If an index lists fewer partitions, each gets an ephemeral read, which takes one round less than a range read.
+    pub range_keys_min: usize,
     /// Sends Stable only to the replicas that serve the read. The others learn the decision from Apply.
     pub thrifty_stable: bool,
     /// Stops waiting for a replica whose last vote was late.
@@ -100,6 +102,7 @@ impl CoordinatorConfig {
             key_in_flight_max: 8,
             key_waiting_max: 1000,
             inquiries_max: 256,
+            range_keys_min: 16,
             fast_path: true,
             privileged: Privileged::AsNeeded,
             privileged_with_deps: false,

@@ -3,26 +3,34 @@
 //! A listing is not a transaction: it is not recorded, has no dependents, and can be retried. It sees every write
 //! acknowledged before it started, because that write's quorum intersects its own.
 
+use super::range::ReadingRange;
 use super::subject::{Round, Subject};
-use super::{Env, Transition};
-use protocol::message::{KeysListed, ListKeys, ReplyVerb, Verb};
-use protocol::{Effect, Hooks, Micros, Mutant, NodeId, NotApplied};
+use super::{Env, Phase, Transition};
+use protocol::message::{KeysListed, ListKeys, RangeRead, ReplyVerb, Verb};
+use protocol::{Blob, Effect, Hooks, Micros, Mutant, NodeId, NotApplied};
 
 /// The phase that collects key lists.
 #[derive(Debug)]
 pub(super) struct ListingKeys {
     pub(super) list: ListKeys,
+    /// What to run on the listed partitions, if they are many.
+    pub(super) body: Option<Blob>,
     round: Round,
     listed: Option<KeysListed>,
 }
 
 impl ListingKeys {
-    pub(super) fn start<H: Hooks>(subject: &Subject, env: &mut Env<'_, H>, list: ListKeys) -> Self {
+    pub(super) fn start<H: Hooks>(
+        subject: &Subject,
+        env: &mut Env<'_, H>,
+        list: ListKeys,
+        body: Option<Blob>,
+    ) -> Phase {
         let mut round = Round::idle(subject.groups.clone(), env);
         if env.hooks.mutant(Mutant::ListsOneReplica) {
             round.tracker = round.tracker.sparing(usize::MAX / 2);
         }
-        Self { round: round.begin(subject, env, Verb::ListKeys(list.clone())), list, listed: None }
+        Phase::List(Self { round: round.begin(subject, env, Verb::ListKeys(list.clone())), list, body, listed: None })
     }
 
     pub(super) fn due(&self) -> Micros {
@@ -55,7 +63,12 @@ impl ListingKeys {
             None => listed,
         };
         if self.round.tracker.is_reached() {
-            return end(subject, env, Ok(listed));
+            return match self.body.take().filter(|_| listed.keys.len() >= env.config.range_keys_min.max(1)) {
+                Some(body) => {
+                    Transition::Enter(ReadingRange::start(subject, env, self.list.clone(), body, Some(listed)))
+                }
+                None => end(subject, env, Ok(listed.into())),
+            };
         }
         self.listed = Some(listed);
         Transition::Stay
@@ -66,7 +79,7 @@ impl ListingKeys {
     }
 }
 
-fn end<H>(subject: &mut Subject, env: &mut Env<'_, H>, listed: Result<KeysListed, NotApplied>) -> Transition {
+pub(super) fn end<H>(subject: &mut Subject, env: &mut Env<'_, H>, listed: Result<RangeRead, NotApplied>) -> Transition {
     if let Some(request) = subject.client.take() {
         env.out.push(Effect::Listed { request, listed });
     }

@@ -23,6 +23,7 @@ mod privileged;
 mod progress_checks;
 mod propose;
 mod queues;
+mod range;
 mod recover;
 mod reshape;
 mod snapshot;
@@ -43,6 +44,7 @@ use pool::Pool;
 use progress_checks::ProgressChecks;
 use protocol::Topology;
 use queues::{Arrival, Queues};
+use range::ReadingRange;
 use subject::Subject;
 
 pub use catch_up::CatchUpStatus;
@@ -81,12 +83,14 @@ pub enum CoordinatorInput {
         /// The transaction to look up.
         txn_id: TxnId,
     },
-    /// Lists the keys in a token range for a client.
+    /// Lists the partitions in a token range for a client.
     List {
         /// Identifies the request in the reply.
         request: RequestId,
         /// The table and range to list.
         list: ListKeys,
+        /// What to run on each partition, where that is possible without waiting. It needs cluster version 3.
+        body: Option<Blob>,
     },
     /// A reply from a replica, which may be the local one.
     Reply {
@@ -279,7 +283,7 @@ impl<H: Hooks> Coordinator<H> {
         self.remove((id, ballot))
     }
 
-    fn list(&mut self, turn: (Now, &NodeClock), out: &mut Effects, request: RequestId, list: ListKeys) {
+    fn list(&mut self, turn: (Now, &NodeClock), out: &mut Effects, request: RequestId, list: ListKeys, body: Option<Blob>) {
         let shape = TxnShape {
             domain: Domain::Range,
             kind: TxnKind::EphemeralRead,
@@ -294,7 +298,10 @@ impl<H: Hooks> Coordinator<H> {
         };
         self.live_count += 1;
         let subject = Subject::range(id, groups.into(), Some(request), turn.0.mono + self.config.client_deadline);
-        self.open(turn, out, subject, |subject, env| Phase::List(ListingKeys::start(subject, env, list)));
+        self.open(turn, out, subject, |subject, env| match body {
+            Some(body) if list.index.is_none() => ReadingRange::start(subject, env, list, body, None),
+            _ => ListingKeys::start(subject, env, list, body),
+        });
     }
 
     fn open(
@@ -444,7 +451,7 @@ impl<H: Hooks> Machine for Coordinator<H> {
                     let deadline = now.mono + Micros(self.config.client_deadline.0 / 2);
                     self.lookups.push(Lookup { request, txn_id, deadline });
                 }
-                CoordinatorInput::List { request, list } => self.list((now, hlc), out, request, list),
+                CoordinatorInput::List { request, list, body } => self.list((now, hlc), out, request, list, body),
                 CoordinatorInput::CatchUp => {
                     self.catch_up.tick(&mut catch_up::CatchUpEnv { now, hlc, config: &self.config, out })
                 }

@@ -11,6 +11,7 @@ use super::locate::Locating;
 use super::persist::Persisting;
 use super::pre_accept::PreAccepting;
 use super::propose::Proposing;
+use super::range::ReadingRange;
 use super::recover::Recovering;
 use super::stabilise::Stabilising;
 use super::subject::Subject;
@@ -33,6 +34,7 @@ pub(super) enum Phase {
     Invalidate(Invalidating),
     Inquire(Inquiring),
     List(ListingKeys),
+    Range(Box<ReadingRange>),
     SyncPoint(SyncPoint),
     Locate(Locating),
 }
@@ -63,6 +65,7 @@ impl Phase {
             Self::Invalidate(phase) => phase.round.due,
             Self::Inquire(phase) => phase.due,
             Self::List(phase) => phase.due(),
+            Self::Range(phase) => phase.due(),
             Self::SyncPoint(phase) => phase.due(),
             Self::Locate(phase) => phase.due,
         }
@@ -87,6 +90,7 @@ impl Phase {
             (Self::Await(phase), ReplyVerb::RecoverAwaitReply(reply)) => phase.on_reply(subject, env, reply),
             (Self::Invalidate(phase), ReplyVerb::InvalidateReply(reply)) => phase.on_reply(subject, env, from, reply),
             (Self::List(phase), verb) => phase.on_reply(subject, env, from, verb),
+            (Self::Range(phase), verb) => phase.on_reply(subject, env, from, verb),
             (Self::SyncPoint(phase), verb) => phase.on_reply(subject, env, from, verb),
             (Self::Inquire(phase), ReplyVerb::CheckStatusReply(reply)) => phase.on_reply(subject, env, from, reply),
             (Self::Inquire(phase), ReplyVerb::Unavailable(_)) => phase.on_unavailable(subject, env, from),
@@ -111,6 +115,7 @@ impl Phase {
             Self::Invalidate(phase) => phase.on_timer(subject, env),
             Self::Inquire(phase) => phase.on_timer(subject, env),
             Self::List(phase) => phase.on_timer(subject, env),
+            Self::Range(phase) => phase.on_timer(subject, env),
             Self::SyncPoint(phase) => phase.on_timer(subject, env),
             Self::Locate(phase) => phase.on_timer(subject, env),
         }

@@ -38,9 +38,11 @@ impl<H: Hooks> Coordinator<H> {
                 Phase::Locate(_) => Transition::Stay,
                 Phase::SyncPoint(_) => Transition::End,
                 Phase::List(listing) => {
-                    if let Some(request) = subject.client.take() {
-                        listings.push((request, listing.list.clone()));
-                    }
+                    listings.extend(subject.client.take().map(|request| (request, listing.list.clone(), listing.body.take())));
+                    Transition::End
+                }
+                Phase::Range(read) => {
+                    listings.extend(subject.client.take().map(|request| (request, read.list.clone(), Some(read.body.clone()))));
                     Transition::End
                 }
                 Phase::Read(_) => {
@@ -52,8 +54,8 @@ impl<H: Hooks> Coordinator<H> {
                 _ => regroup(phase, subject, env, &old),
             });
         }
-        for (request, list) in listings {
-            self.list(turn, out, request, list);
+        for (request, list, body) in listings {
+            self.list(turn, out, request, list, body);
         }
     }
 }

@@ -92,6 +92,7 @@ impl Phase {
             Self::Invalidate(_) => "invalidate",
             Self::Inquire(_) => "ask around",
             Self::List(_) => "list keys",
+            Self::Range(_) => "read range",
             Self::SyncPoint(_) => "settle",
             Self::Locate(_) => "find by id",
         }

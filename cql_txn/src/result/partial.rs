@@ -40,27 +40,32 @@ impl Partial {
         put_count(out, self.portions.first().map_or(0, |portion| portion.columns));
         put_count(out, self.portions.len());
         for portion in &self.portions {
-            put_bytes(out, &portion.rows);
-            put_nullable(out, portion.resume.as_deref());
+            portion.put(out);
         }
     }
 
     pub(super) fn take(from: &mut Reader<'_>) -> Option<Self> {
         let retry_budget = Some(from.count()? as u32).filter(|budget| *budget > 0);
         let (columns, count) = (from.count()?, from.count_of(2)?);
-        let portion = |_| {
-            let rows = from.bytes()?;
-            let mut rest = Reader(rows);
-            while !rest.is_empty() {
-                take_row(&mut rest, columns)?;
-            }
-            Some(Portion { columns, rows: rows.to_vec(), resume: from.nullable()?.map(<[u8]>::to_vec) })
-        };
-        Some(Self { retry_budget, portions: (0..count).map(portion).collect::<Option<_>>()? })
+        Some(Self { retry_budget, portions: (0..count).map(|_| Portion::take(from, columns)).collect::<Option<_>>()? })
     }
 }
 
 impl Portion {
+    pub(super) fn put(&self, out: &mut Vec<u8>) {
+        put_bytes(out, &self.rows);
+        put_nullable(out, self.resume.as_deref());
+    }
+
+    pub(super) fn take(from: &mut Reader<'_>, columns: usize) -> Option<Self> {
+        let rows = from.bytes()?;
+        let mut rest = Reader(rows);
+        while !rest.is_empty() {
+            take_row(&mut rest, columns)?;
+        }
+        Some(Self { columns, rows: rows.to_vec(), resume: from.nullable()?.map(<[u8]>::to_vec) })
+    }
+
     pub(crate) fn rows(&self) -> impl Iterator<Item = PortionRow<'_>> {
         let mut rest = Reader(&self.rows);
         std::iter::from_fn(move || take_row(&mut rest, self.columns))

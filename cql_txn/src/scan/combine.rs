@@ -4,14 +4,15 @@ use super::Row;
 use crate::ast::Function;
 use crate::bind::ColumnSpec;
 use crate::error::{At, Error};
+use crate::plan::{Item, Part, PlanTable};
 use crate::template::{ReturningUse, Template};
-use crate::value::{Average, Type, add, zero};
+use crate::value::{Average, Type, add, integer, zero};
 use crate::version1;
 use std::cmp::Ordering;
 
 /// The running aggregates.
 #[derive(Clone, PartialEq, Debug)]
-pub(super) struct Combined {
+pub(crate) struct Combined {
     columns: Vec<(Running, Type)>,
     has_rows: bool,
 }
@@ -43,8 +44,51 @@ impl Combined {
         template.is_aggregate().then(|| Self { columns: columns.collect(), has_rows: false })
     }
 
+    /// `None` unless `items` are aggregates that give the same result when they are computed for consecutive parts of the
+    /// rows and then merged in order. A sum of floats does not, and one of long numbers may fail at another point.
+    pub(crate) fn in_parts(items: &[Item<'_>], table: &PlanTable<'_>) -> Option<Self> {
+        let column = |item: &Item<'_>| {
+            let ty =
+                item.column.and_then(|column| table.columns.get(column)).map_or(&Type::BigInt, |column| &column.ty);
+            let is_exact = match item.function {
+                Some(Function::Sum) => {
+                    matches!(ty, Type::BigInt | Type::Counter | Type::Int | Type::SmallInt | Type::TinyInt)
+                }
+                Some(Function::Avg) => false,
+                _ => true,
+            };
+            (is_exact && item.part == Part::Whole)
+                .then(|| (Running::of(item.function, ty, item.column.is_none()), ty.clone()))
+        };
+        let is_aggregate = items.iter().any(|item| item.function.is_some_and(Function::is_aggregate));
+        let columns = items.iter().map(column).collect::<Option<_>>().filter(|_| is_aggregate)?;
+        Some(Self { columns, has_rows: false })
+    }
+
+    /// Returns the aggregates of the rows since the last call, if there were any. See [`Self::in_parts`].
+    pub(crate) fn take_part(&mut self) -> Option<Row> {
+        let take = |(running, _): &mut (Running, Type)| match running {
+            Running::Count { count, .. } => Some(std::mem::take(count).to_be_bytes().to_vec()),
+            Running::First(value) | Running::Sum(value) | Running::Extreme(_, value) => value.take(),
+            Running::Average(_) => None,
+        };
+        std::mem::take(&mut self.has_rows).then(|| self.columns.iter_mut().map(take).collect())
+    }
+
+    /// Merges a result of [`Self::take_part`].
+    pub(super) fn add_part(&mut self, part: &Row) -> Result<(), Error> {
+        let is_first = !std::mem::replace(&mut self.has_rows, true);
+        for ((running, ty), value) in self.columns.iter_mut().zip(part) {
+            match running {
+                Running::Count { count, .. } => *count += value.as_deref().map_or(0, integer),
+                _ => running.take(ty, value.as_deref(), is_first)?,
+            }
+        }
+        Ok(())
+    }
+
     /// Adds one row, which holds the argument of each aggregate.
-    pub(super) fn take_row<'v>(&mut self, values: impl Iterator<Item = Option<&'v [u8]>>) -> Result<(), Error> {
+    pub(crate) fn take_row<'v>(&mut self, values: impl Iterator<Item = Option<&'v [u8]>>) -> Result<(), Error> {
         let is_first = !std::mem::replace(&mut self.has_rows, true);
         self.columns.iter_mut().zip(values).try_for_each(|((running, ty), value)| running.take(ty, value, is_first))
     }

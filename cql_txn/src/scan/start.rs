@@ -3,6 +3,7 @@
 use super::combine::Combined;
 use super::pace::Pace;
 use super::page::{self, Paging, PagingState, Position};
+use super::ranges::Ranges;
 use super::{HeldValues, PAGE_BYTES, Scan, WHOLE_READ_BYTES, range};
 use crate::bind::Prepared;
 use crate::error::Error;
@@ -105,6 +106,7 @@ impl Prepared {
             keys,
             asked: VecDeque::new(),
             ready: VecDeque::new(),
+            ranges: Ranges::default(),
             left: left.map(|limit| state.as_ref().map_or(limit, |state| limit.min(state.left))),
             position: state.map(|state| state.position),
             per_partition,

@@ -30,6 +30,17 @@ impl<'a> Reads<'a> {
         Self { plan, term, sorted }
     }
 
+    pub(super) fn plan(&self) -> &Plan<'a> {
+        &self.plan
+    }
+
+    /// Replaces the only partition of the plan.
+    pub(super) fn aim_at(&mut self, key: &Key) {
+        let partition = self.plan.steps.keys[0].partition.to_mut();
+        partition.clear();
+        partition.extend_from_slice(&key.partition);
+    }
+
     /// Performs the reads of `key` as of `at`. The result is empty if the plan does not read that key.
     pub(super) fn collect(&self, key: &Key, rows: &mut dyn PartitionReader, at: Timestamp) -> Vec<u8> {
         let Self { plan, term, sorted } = self;
@@ -252,7 +263,7 @@ fn put_cells<'c>(cells: impl Iterator<Item = Cell<'c>>, out: &mut Vec<u8>) {
 }
 
 /// Whether `prefix` has a value for every clustering column, so that it names one row.
-fn is_whole_key(table: &PlanTable<'_>, prefix: &[u8]) -> bool {
+pub(super) fn is_whole_key(table: &PlanTable<'_>, prefix: &[u8]) -> bool {
     let mut from = Reader(prefix);
     let mut columns = table.columns.iter().skip(table.partition_count).take(table.clustering_count);
     columns.all(|column| column.ty.skip_ordered(&mut from, column.descending).is_some())

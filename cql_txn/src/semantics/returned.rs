@@ -7,7 +7,7 @@ use super::slots::{Found, Slots, part_of};
 use crate::ast::Function;
 use crate::error::{At, Error};
 use crate::plan::{Columns, Filter, Item, Name, PageLimit, Part, Plan, PlanTable, Returning};
-use crate::result::{self, Partial};
+use crate::result::{self, Partial, Portion};
 use crate::value::{Type, add, average, zero};
 use page::Fit;
 use protocol::Blob;
@@ -24,10 +24,10 @@ pub(super) fn result(
     let mut out = result::begin(warnings);
     match &plan.steps.returning {
         Returning::Nothing => result::put_void(&mut out),
-        Returning::Rows { first, reads, limit, per_partition, items, filters, page } => {
-            let [limit, per_partition] = [limit, per_partition].map(|of| of.map_or(usize::MAX, |limit| limit as usize));
-            let selected = Selected { slots, reads: *first..first + reads, limit, per_partition, items, filters };
-            if let Some(partial) = selected.put(plan, *page, &mut out)? {
+        Returning::Rows { page, .. } => {
+            if let Some(selected) = Selected::of(plan, slots)
+                && let Some(partial) = selected.put(plan, *page, &mut out)?
+            {
                 return Ok(result::partial(&partial));
             }
         }
@@ -48,6 +48,12 @@ pub(super) fn result(
     Ok(result::blob(out))
 }
 
+/// The rows that a page takes from the only partition of `plan`; `None` if they cannot be computed.
+pub(super) fn portion(plan: &Plan<'_>, slots: &Slots<'_>) -> Option<Portion> {
+    let Returning::Rows { page: Some(page), .. } = plan.steps.returning else { return None };
+    Selected::of(plan, slots)?.partial(page).ok()?.portions.pop()
+}
+
 /// The rows that a SELECT returns or aggregates.
 struct Selected<'s, 'p> {
     slots: &'s Slots<'p>,
@@ -58,7 +64,15 @@ struct Selected<'s, 'p> {
     filters: &'s [Filter<'s>],
 }
 
-impl<'p> Selected<'_, 'p> {
+impl<'s, 'p> Selected<'s, 'p> {
+    fn of(plan: &'s Plan<'s>, slots: &'s Slots<'p>) -> Option<Self> {
+        let Returning::Rows { first, reads, limit, per_partition, items, filters, .. } = &plan.steps.returning else {
+            return None;
+        };
+        let [limit, per_partition] = [limit, per_partition].map(|of| of.map_or(usize::MAX, |limit| limit as usize));
+        Some(Self { slots, reads: *first..first + reads, limit, per_partition, items, filters })
+    }
+
     fn is_aggregate(&self) -> bool {
         self.items.iter().any(|item| item.function.is_some_and(Function::is_aggregate))
     }

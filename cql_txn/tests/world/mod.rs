@@ -38,6 +38,11 @@ impl World {
         self.clock += seconds * 1_000_000;
     }
 
+    /// A time after all writes so far.
+    pub(crate) fn now(&self) -> Timestamp {
+        Timestamp::new(Epoch(1), Hlc(self.clock + 1), 0, NodeId(1))
+    }
+
     /// Purges all partitions up to the present.
     pub(crate) fn purge(&mut self) {
         self.rows.iter_mut().for_each(|(key, rows)| rows.purge(&CqlSemantics, key.table, Hlc(self.clock + 1)));

@@ -145,7 +145,7 @@ impl Backend for Gateway {
         });
     }
 
-    fn list_keys(&self, _: ListKeys, answer: Box<dyn FnOnce(Listed)>) {
+    fn list_keys(&self, _: ListKeys, _: Option<protocol::Blob>, answer: Box<dyn FnOnce(Listed)>) {
         answer(Err((Reason::Refused, ONLY_HARDENED.into())));
     }
 

@@ -120,6 +120,10 @@ impl<L: Semantics> Semantics for WithMetadata<L> {
         if is_own(body) { Box::new(move |key, rows| self.read(body, key, rows, at)) } else { self.0.reader(body, at) }
     }
 
+    fn range_reader<'a>(&'a self, body: &'a Blob, at: Timestamp) -> Option<Box<dyn protocol::RangeReader + 'a>> {
+        self.0.range_reader(body, at)
+    }
+
     fn is_blind(&self, body: &Blob) -> bool {
         !is_own(body) && self.0.is_blind(body)
     }

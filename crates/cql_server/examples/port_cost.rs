@@ -66,8 +66,8 @@ impl Backend for Frozen {
         self.node.submit(txn, Box::new(keep));
     }
 
-    fn list_keys(&self, list: ListKeys, answer: Box<dyn FnOnce(Listed)>) {
-        self.node.list_keys(list, answer);
+    fn list_keys(&self, list: ListKeys, body: Option<Blob>, answer: Box<dyn FnOnce(Listed)>) {
+        self.node.list_keys(list, body, answer);
     }
 
     fn when_schema_agreed(&self, version: u64, agreed: Box<dyn FnOnce()>) {

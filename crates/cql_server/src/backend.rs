@@ -6,7 +6,7 @@
 use crate::error::Error;
 use crate::security::Security;
 use cql_txn::{Bound, Schema};
-use protocol::message::{KeysListed, ListKeys, TraceSession};
+use protocol::message::{KeysListed, ListKeys, RangeRead, TraceSession};
 use protocol::{Blob, ClusterVersion, Key, NodeId, TableId, TxnId, TxnKind, TxnTrace};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -79,7 +79,7 @@ pub enum Reason {
 }
 
 /// The listed keys, or the reason and message of a refusal.
-pub type Listed = Result<KeysListed, (Reason, String)>;
+pub type Listed = Result<RangeRead, (Reason, String)>;
 
 /// The callback that receives a transaction's outcome, and its trace if one was requested.
 pub type Answered = Box<dyn FnOnce(Answer, Option<Box<TxnTrace>>)>;
@@ -245,8 +245,8 @@ pub trait Backend: 'static {
         answer(TxnOutcome::Unknown);
     }
 
-    /// Lists the partition keys in a token range, and calls `answer` once.
-    fn list_keys(&self, list: ListKeys, answer: Box<dyn FnOnce(Listed)>);
+    /// Lists the partitions in a token range, and calls `answer` once. It may run `body` on any of them.
+    fn list_keys(&self, list: ListKeys, body: Option<Blob>, answer: Box<dyn FnOnce(Listed)>);
 
     /// Like [`Self::list_keys`], for a quorum table.
     fn list_quorum_keys(

@@ -1,24 +1,27 @@
-//! Runs one page of a SELECT by listing keys and submitting reads. `cql_txn::Scan` chooses each step.
+//! Runs one page of a SELECT by reading ranges, listing keys and submitting reads. `cql_txn::Scan` chooses each step.
 
-use crate::backend::{Answer, Backend, NewTxn, QuorumOptions};
+use crate::backend::{Answer, Backend, Listed, NewTxn, QuorumOptions};
 use crate::error::Error;
 use crate::heavy;
 use crate::reply::{Reply, dropped, not_applied, unknown};
 use crate::server::Server;
 use crate::statement::{Plan, Statement};
 use cql_txn::{Bound, Outcome, Prepared, Scan, ScanStep, Scanned, TxnResult, decode_result};
-use protocol::TxnKind;
-use protocol::message::{KeysListed, ListKeys};
+use protocol::message::{KeysListed, ListKeys, RangeRead};
+use protocol::{Blob, TxnKind};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::oneshot;
-use tokio::task::spawn_local;
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::task::{spawn_local, yield_now};
 use tokio::time::timeout;
 
 /// How long a partition read waits for a permit. Without a limit, scans whose clients have timed out would delay newer
 /// ones.
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A range read counts as one partition read for this many partitions.
+const KEYS_PER_PERMIT: usize = 2048;
 
 /// The steps that a scan may still take after its client has closed its side of the connection. A script that does so
 /// after its last request still gets the rows of a small table.
@@ -58,17 +61,28 @@ pub(crate) fn attempt(server: &Rc<Server>, statement: Arc<Statement>, mut reply:
     heavy::submit(server, txn, Box::new(deliver));
 }
 
-/// Passes `outcome` to `scan` with `accept`, on another thread if that is costly.
-async fn pass(
+/// Runs `work` on `scan`, on another thread if it `is_costly`.
+async fn advance(
     server: &Server,
     reply: &Reply,
     mut scan: Scan,
+    is_costly: bool,
+    work: impl FnOnce(&mut Scan) -> Result<(), cql_txn::Error> + Send + 'static,
+) -> Result<Scan, Error> {
+    let work = move || work(&mut scan).map(|()| scan);
+    Ok(if is_costly { heavy::compute(server, || reply.is_client_gone(), work).await?? } else { work()? })
+}
+
+/// Passes `outcome` to `scan` with `accept`.
+async fn pass(
+    server: &Server,
+    reply: &Reply,
+    scan: Scan,
     accept: fn(&mut Scan, Outcome) -> Result<(), cql_txn::Error>,
     outcome: Outcome,
 ) -> Result<Scan, Error> {
     let is_costly = scan.is_costly(&outcome);
-    let work = move || accept(&mut scan, outcome).map(|()| scan);
-    Ok(if is_costly { heavy::compute(server, || reply.is_client_gone(), work).await?? } else { work()? })
+    advance(server, reply, scan, is_costly, move |scan| accept(scan, outcome)).await
 }
 
 fn prepared(statement: &Statement) -> Result<&Prepared, Error> {
@@ -118,6 +132,21 @@ async fn run(
                 attempted = Some(result.outcome);
             }
             ScanStep::List(list) => scan.listed(listed(server.backend(), list, reply.quorum).await?)?,
+            ScanStep::ReadRanges(lists, body) => {
+                reply.record_separate_reads();
+                let mut answers = Vec::with_capacity(lists.len());
+                for list in lists {
+                    answers.push(read_range(server, list, body.clone()).await?);
+                }
+                for answer in answers {
+                    let found = answer.await.map_err(|_| dropped(TxnKind::Read))?;
+                    scan.range_read(found.map_err(|(reason, text)| not_applied(reason, text))?)?;
+                }
+            }
+            ScanStep::Take { count, is_costly } => {
+                scan = advance(server, reply, scan, is_costly, move |scan| scan.take_found(count)).await?;
+                yield_now().await;
+            }
             ScanStep::Read(reads) => {
                 reply.record_separate_reads();
                 // Submit all reads before awaiting any, so that they run concurrently.
@@ -138,22 +167,43 @@ async fn run(
 async fn listed(backend: &dyn Backend, list: ListKeys, quorum: Option<QuorumOptions>) -> Result<KeysListed, Error> {
     let (sender, receiver) = oneshot::channel();
     let answer = move |listed| drop(sender.send(listed));
+    let of_accord = |listed: Listed| {
+        let RangeRead { parts, through } = listed.map_err(|(reason, text)| not_applied(reason, text))?;
+        Ok(KeysListed { keys: parts.into_iter().map(|part| part.last).collect(), is_all: through.is_none() })
+    };
     match quorum {
         Some(options) => backend.list_quorum_keys(list, options, Box::new(answer)),
-        None => backend
-            .list_keys(list, Box::new(|listed| answer(listed.map_err(|(reason, text)| not_applied(reason, text))))),
+        None => backend.list_keys(list, None, Box::new(move |listed| answer(of_accord(listed)))),
     }
     receiver.await.map_err(|_| dropped(TxnKind::Read))?
 }
 
-/// Submits a read once the limit on concurrent scan reads allows it.
+/// Waits until the limit on concurrent scan reads allows `count` more.
 ///
-/// *Errors*: Overloaded if no permit becomes free within [`PERMIT_TIMEOUT`].
-async fn submit(server: &Server, txn: NewTxn) -> Result<oneshot::Receiver<Answer>, Error> {
-    let acquired = timeout(PERMIT_TIMEOUT, Arc::clone(server.scan_reads()).acquire_owned()).await;
-    let permit = acquired.map_err(|_| {
+/// *Errors*: Overloaded if that takes longer than [`PERMIT_TIMEOUT`].
+async fn permits(server: &Server, count: usize) -> Result<OwnedSemaphorePermit, Error> {
+    let count = count.min(server.config().scan_reads_max) as u32;
+    let acquired = timeout(PERMIT_TIMEOUT, Arc::clone(server.scan_reads()).acquire_many_owned(count)).await;
+    acquired.ok().and_then(Result::ok).ok_or_else(|| {
         Error::Overloaded("too many partitions are being read for scans and paged queries; try again later".into())
-    })?;
+    })
+}
+
+/// Starts a range read once the limit on concurrent scan reads allows it.
+async fn read_range(server: &Server, list: ListKeys, body: Blob) -> Result<oneshot::Receiver<Listed>, Error> {
+    let permits = permits(server, list.keys_max().div_ceil(KEYS_PER_PERMIT)).await?;
+    let (sender, receiver) = oneshot::channel();
+    let answer = move |listed| {
+        drop(permits);
+        drop(sender.send(listed));
+    };
+    server.backend().list_keys(list, Some(body), Box::new(answer));
+    Ok(receiver)
+}
+
+/// Submits a read once the limit on concurrent scan reads allows it.
+async fn submit(server: &Server, txn: NewTxn) -> Result<oneshot::Receiver<Answer>, Error> {
+    let permit = permits(server, 1).await?;
     let (sender, receiver) = oneshot::channel();
     let answer = move |answer, _| {
         drop(permit);

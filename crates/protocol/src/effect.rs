@@ -4,7 +4,7 @@ use crate::bytes::{Blob, Bytes};
 use crate::command::CommandDiff;
 use crate::id::{NodeId, RequestId};
 use crate::key::{Key, Range};
-use crate::message::{Apply, KeysListed, Message, Reply, Stable};
+use crate::message::{Apply, Message, RangeRead, Reply, Stable};
 use crate::node_set::NodeSet;
 use crate::outcome::{ClientOutcome, NotApplied, Path};
 use crate::route::Scope;
@@ -74,12 +74,12 @@ pub enum Effect {
         /// The transaction body.
         body: Blob,
     },
-    /// Return the partition keys that a range scan requested.
+    /// Return the partitions that a range scan requested.
     Listed {
         /// The client's request.
         request: RequestId,
-        /// The keys, or the reason why they could not be listed.
-        listed: Result<KeysListed, NotApplied>,
+        /// The partitions, or the reason why they could not be listed.
+        listed: Result<RangeRead, NotApplied>,
     },
     /// Read the record of a transaction back from the log.
     Load {

@@ -47,6 +47,10 @@ pub enum Mutant {
     UnstableCounts,
     /// A range scan lists keys from one replica instead of a quorum.
     ListsOneReplica,
+    /// A range read takes a partition at which its reader has not applied a named write.
+    RangeReadIgnoresDeps,
+    /// A range read goes on beyond the keys for which a quorum has named the writes.
+    RangeReadPassesDeps,
     /// An ephemeral read does not wait for its dependencies.
     EphemeralReadSkipsWait,
     /// An ephemeral read returns its first-round data although another replica has collected a later write.
@@ -145,7 +149,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// Every mutant.
-    pub const ALL: [Self; 68] = [
+    pub const ALL: [Self; 70] = [
         Self::ApplyBeforeDependencies,
         Self::FastQuorumMinusOne,
         Self::RecoveryIgnoresFastRejects,
@@ -167,6 +171,8 @@ impl Mutant {
         Self::ProposalAddsLocal,
         Self::UnstableCounts,
         Self::ListsOneReplica,
+        Self::RangeReadIgnoresDeps,
+        Self::RangeReadPassesDeps,
         Self::EphemeralReadSkipsWait,
         Self::EarlyReadMissesCollected,
         Self::BlindWriteSkipsWait,

@@ -65,7 +65,7 @@ pub use row_query::{ReadId, Requester, RowAnswer, RowQuery};
 pub use rows::{
     Entry, EntryList, HEADER, Indexer, IsVoid, MemoryPartition, PartitionReader, Purge, RowFormat, SOLE_ENTRY, Span,
 };
-pub use semantics::{Execution, KeyReader, Semantics, SizeLimits, UnknownFormat};
+pub use semantics::{Execution, KeyReader, RangeReader, Semantics, SizeLimits, UnknownFormat};
 pub use shard::{Placement, Replicas, Shard, VotingGroup};
 pub use status::{DepsKnown, Durability, Status, StatusPhase};
 pub use store_report::{DroppedTables, StoreReport};

@@ -4,7 +4,7 @@ use crate::bytes::{Blob, Bytes};
 use crate::effect::Ticket;
 use crate::id::NodeId;
 use crate::key::Key;
-use crate::message::{FetchEntries, KeysListed, ListKeys, ReplyVerb};
+use crate::message::{FetchEntries, KeysListed, ListKeys, ReadRange, ReplyVerb};
 use crate::timestamp::{Hlc, Timestamp, TxnId};
 use smallvec::SmallVec;
 
@@ -51,6 +51,15 @@ pub enum RowQuery {
         /// The keys that have transactions in the store, to be joined with the result.
         known: KeysListed,
     },
+    /// Run a body on the partitions of some ranges, without the cache.
+    Range {
+        /// The sender of the request.
+        requester: Requester,
+        /// The ranges and the body.
+        read: Box<ReadRange>,
+        /// The partitions at which the store has not applied a named write, sorted.
+        unread: Vec<Key>,
+    },
     /// Read a page of entries for a replica that is being rebuilt.
     Fetch {
         /// The sender of the request.
@@ -76,7 +85,7 @@ pub enum RowAnswer {
         /// The data of each key.
         data: Vec<(Key, Bytes)>,
     },
-    /// The complete reply to a listing or a fetch.
+    /// The complete reply to a listing, a range read or a fetch.
     Reply {
         /// The sender of the request.
         requester: Requester,

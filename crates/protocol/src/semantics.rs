@@ -53,6 +53,23 @@ impl SizeLimits {
 /// Performs [`Semantics::read`] of one body for any of its keys.
 pub type KeyReader<'a> = Box<dyn Fn(&Key, &mut dyn PartitionReader) -> Vec<u8> + 'a>;
 
+/// Runs one body on many partitions in key order, and collects what it finds.
+pub trait RangeReader {
+    /// Adds a partition. Returns false, and adds nothing, if the partition must be read by a transaction of its own.
+    fn read(&mut self, key: &Key, rows: &mut dyn PartitionReader) -> bool;
+
+    /// The size of what [`Self::take`] would return.
+    fn size(&self) -> usize;
+
+    /// Whether the partitions so far, including those taken, have all the rows that the body asks for.
+    fn is_satisfied(&self) -> bool {
+        false
+    }
+
+    /// Returns the data of the partitions that were added since the last call.
+    fn take(&mut self) -> Vec<u8>;
+}
+
 /// Interprets transaction bodies, which are opaque to the protocol. [`crate::RowFormat`] interprets their writes.
 ///
 /// Every method is a pure function. Recovery may call it again on another node, which must produce the same bytes.
@@ -71,6 +88,12 @@ pub trait Semantics: Send + Sync + 'static {
     /// Prepares to read several keys, so that `body` need not be decoded again for each.
     fn reader<'a>(&'a self, body: &'a Blob, at: Timestamp) -> KeyReader<'a> {
         Box::new(move |key, rows| self.read(body, key, rows, at))
+    }
+
+    /// Prepares to run `body`, which only reads and names one partition, on other partitions instead. With `None`, a
+    /// range read only lists the partitions.
+    fn range_reader<'a>(&'a self, _body: &'a Blob, _at: Timestamp) -> Option<Box<dyn RangeReader + 'a>> {
+        None
     }
 
     /// Whether `body` reads nothing, so that its outcome does not depend on stored data.

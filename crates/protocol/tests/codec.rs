@@ -81,7 +81,19 @@ fn verbs() -> Vec<Verb> {
         Verb::Missed(Missed { applied: vec![(key(1), id(3))] }),
         Verb::FetchRows(FetchRows { ranges: vec![range()], after: Some(key(1)) }),
         Verb::FetchEntries(FetchEntries { ranges: vec![range()], from: Some(entry_position()) }),
+        Verb::GetRangeDeps(GetRangeDeps { list: listing(), keys: vec![key(2)] }),
+        Verb::ReadRange(ReadRange {
+            list: listing(),
+            ranges: vec![range()],
+            keys: vec![key(2)],
+            named: RangeDeps { deps: deps(), through: Some(key(2)) },
+            body: txn().body,
+        }),
     ]
+}
+
+fn listing() -> Box<ListKeys> {
+    Box::new(ListKeys { range: range(), table: TableId(4), after: Some(key(1)), most: 100, index: None })
 }
 
 fn entry_position() -> EntryPosition {
@@ -191,6 +203,14 @@ fn reply_verbs() -> Vec<ReplyVerb> {
             next: Some(entry_position()),
             gc_before: Hlc(3),
             latest: Hlc(9),
+        }),
+        ReplyVerb::RangeDeps(RangeDeps { deps: deps(), through: None }),
+        ReplyVerb::RangeRead(RangeRead {
+            parts: vec![
+                RangePart::unread(key(1)),
+                RangePart { last: key(2), data: Some(Bytes::copy_of(b"rows")), cost: 7 },
+            ],
+            through: Some(key(2)),
         }),
     ]
 }

@@ -16,7 +16,7 @@ pub(crate) const PAGE_BYTES: usize = 1 << 20;
 /// The most partitions of one buffer that a page covers.
 const BUFFERED_MAX: usize = 4096;
 
-/// The first partitions of a buffer that a fetch asks for.
+/// The first partitions of a buffer that a fetch or a range read asks for.
 #[derive(Default)]
 pub(crate) struct Buffered {
     /// Sorted by table and key.
@@ -29,11 +29,16 @@ impl Buffered {
     pub(crate) fn of(buffer: &Buffer, fetch: &FetchEntries) -> Self {
         let from = fetch.from.as_ref().map(|from| (from.key.table, &from.key));
         let is_wanted = |key: &Key| Some((key.table, key)) >= from && fetch.covers(key.routing);
-        let mut found: Vec<(&Key, &Deltas)> = buffer.iter().filter(|(key, _)| is_wanted(key)).collect();
+        Self::first(buffer.iter().filter(|(key, _)| is_wanted(key)), BUFFERED_MAX)
+    }
+
+    /// The first `most` of some unsorted partitions.
+    pub(crate) fn first<'a>(partitions: impl Iterator<Item = (&'a Key, &'a Deltas)>, most: usize) -> Self {
+        let mut found: Vec<(&Key, &Deltas)> = partitions.collect();
         let mut next = None;
-        if found.len() > BUFFERED_MAX {
-            next = Some(found.select_nth_unstable_by_key(BUFFERED_MAX, |(key, _)| (key.table, *key)).1.0.clone());
-            found.truncate(BUFFERED_MAX);
+        if found.len() > most {
+            next = Some(found.select_nth_unstable_by_key(most, |(key, _)| (key.table, *key)).1.0.clone());
+            found.truncate(most);
         }
         found.sort_unstable_by_key(|(key, _)| (key.table, *key));
         if let (Some((last, _)), Some(next)) = (found.last(), &next) {
@@ -42,7 +47,12 @@ impl Buffered {
         Self { partitions: found.into_iter().map(|(key, deltas)| (key.clone(), deltas.clone())).collect(), next }
     }
 
-    fn get(&self, key: &Key) -> Option<&Deltas> {
+    /// The last partition, if others were left out.
+    pub(crate) fn last_if_cut(&self) -> Option<&Key> {
+        self.next.as_ref().and(self.partitions.last()).map(|(key, _)| key)
+    }
+
+    pub(crate) fn get(&self, key: &Key) -> Option<&Deltas> {
         let at = self.partitions.binary_search_by_key(&(key.table, key), |(known, _)| (known.table, known)).ok()?;
         Some(&self.partitions[at].1)
     }
@@ -131,8 +141,14 @@ pub(crate) fn page(
     }
 }
 
-fn merged<'a>(config: &'a RowsConfig, snapshot: &'a dyn Snapshot, buffers: &'a [Buffered; 2], span: &Span) -> Scan<'a> {
-    buffers.iter().fold(snapshot.scan(span, false), |older, buffer| {
+/// The stored keys in `span` and their current values.
+pub(crate) fn merged<'a>(
+    config: &'a RowsConfig,
+    snapshot: &'a dyn Snapshot,
+    buffers: &'a [Buffered; 2],
+    span: &Span,
+) -> Scan<'a> {
+    buffers.iter().filter(|buffer| !buffer.partitions.is_empty()).fold(snapshot.scan(span, false), |older, buffer| {
         merge_sorted(older, buffer.entries(&*config.format, span.clone()), false, |stored, old, new| {
             let (key, name) = key::decode_entry(stored)?;
             Ok(config.format.merge(key.table, name, old, new)?)

@@ -6,7 +6,7 @@ use crate::cached_partition::{CachedPartition, Fill};
 use crate::layers::Layers;
 use crate::matching::Matching;
 use crate::reader::DiskReader;
-use crate::{Buffer, Error, RowsConfig, Snapshot, fetch, list};
+use crate::{Buffer, Error, RowsConfig, Snapshot, fetch, list, range};
 use protocol::message::{IndexLookup, ReadOk, ReplyVerb};
 use protocol::{Bytes, Key, RowAnswer, RowQuery, invariant};
 use std::sync::Arc;
@@ -40,7 +40,7 @@ pub(crate) struct Captured {
     pub(crate) misses: Vec<Miss>,
     /// Bytes of cache memory that the fills of one partition may take.
     pub(crate) fill_budget: usize,
-    /// For a fetch: the first buffered partitions.
+    /// For a fetch or a range read: the first buffered partitions.
     pub(crate) buffered: fetch::Buffered,
 }
 
@@ -70,6 +70,11 @@ impl JobResult {
 }
 
 impl Job {
+    /// Whether the job goes through many partitions, so that no other should queue behind it.
+    pub fn is_long(&self) -> bool {
+        matches!(self.query, RowQuery::Range { .. })
+    }
+
     /// Performs the query. Blocks on the disk.
     pub fn run(self) -> JobResult {
         let mut fills = Vec::new();
@@ -106,6 +111,12 @@ impl Job {
                     .iter()
                     .fold(stored, |listed, sealed| listed.join(list::buffered(&*config.format, sealed, &list)));
                 Ok(RowAnswer::Reply { requester, verb: ReplyVerb::KeysListed(listed) })
+            }
+            RowQuery::Range { requester, read, unread } => {
+                let sealed = sealed.map(|sealed| range::buffered(&sealed, &read)).unwrap_or_default();
+                let at = requester.txn_id.as_timestamp();
+                let found = range::read(&config, &*snapshot, &[sealed, captured.buffered], &read, (at, &unread))?;
+                Ok(RowAnswer::Reply { requester, verb: ReplyVerb::RangeRead(found) })
             }
             RowQuery::Fetch { requester, fetch, gc_before, latest, horizon } => {
                 let sealed = sealed.map(|sealed| fetch::Buffered::of(&sealed, &fetch)).unwrap_or_default();

@@ -12,7 +12,9 @@
 //! A token has its sign bit flipped. In an escaped key, 0x00 is followed by 0xff.
 
 use crate::Error;
-use protocol::{Bytes, Hlc, Key, RoutingKey, Span, TableId, Token};
+use protocol::message::ListKeys;
+use protocol::{Bytes, Hlc, Key, Range, RoutingKey, Span, TableId, Token};
+use std::ops::RangeInclusive;
 
 pub(crate) const POSITION: &[u8] = &[0];
 pub(crate) const SUMMARY: &[u8] = &[0xff];
@@ -63,6 +65,19 @@ pub(crate) fn partition_under(base: Vec<u8>, key: &Key) -> Vec<u8> {
     let mut out = token_prefix(base, key.routing);
     put_escaped(&mut out, &key.partition);
     out
+}
+
+/// The keys under `base` of the partitions that are in both `tokens` and `range`, and follow the position of `list`.
+pub(crate) fn partitions_in(base: &[u8], tokens: &RangeInclusive<Token>, range: Range, list: &ListKeys) -> Span {
+    let prefix = |token: Token| token_prefix(base.to_vec(), RoutingKey { group: range.group, token });
+    let after_partition = |key: &Key| with_prefix(&partition_under(base.to_vec(), key)).end;
+    let starts = [
+        Some(prefix(*tokens.start()).into()),
+        range.start.and_then(|start| with_prefix(&prefix(start)).end),
+        list.after.as_ref().filter(|after| after.table == list.table).and_then(after_partition),
+    ];
+    let start = starts.into_iter().flatten().max().unwrap_or_default();
+    Span { start, end: with_prefix(&prefix(range.end.min(*tokens.end()))).end }
 }
 
 fn put_escaped(out: &mut Vec<u8>, bytes: &[u8]) {

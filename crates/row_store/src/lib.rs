@@ -26,6 +26,7 @@ mod key;
 mod layers;
 mod list;
 mod matching;
+mod range;
 mod reader;
 mod rows;
 mod snapshot;

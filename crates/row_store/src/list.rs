@@ -4,7 +4,7 @@
 
 use crate::{Buffer, Error, RowsConfig, Snapshot, Summary, key};
 use protocol::message::{IndexLookup, KeysListed, ListKeys};
-use protocol::{Key, RoutingKey, RowFormat, Span, Token, paranoid};
+use protocol::{Key, RowFormat, Span, paranoid};
 use std::collections::BTreeSet;
 
 /// After this many entries of one partition, a seek is cheaper than stepping to the next partition.
@@ -100,15 +100,7 @@ fn under(
     base: &[u8],
     test: Option<Test<'_>>,
 ) -> Result<KeysListed, Error> {
-    let prefix = |token: Token| key::token_prefix(base.to_vec(), RoutingKey { group: list.range.group, token });
-    let after_partition = |key: &Key| key::with_prefix(&key::partition_under(base.to_vec(), key)).end;
-    let starts = [
-        Some(prefix(*config.tokens.start()).into()),
-        list.range.start.and_then(|start| key::with_prefix(&prefix(start)).end),
-        list.after.as_ref().filter(|after| after.table == list.table).and_then(after_partition),
-    ];
-    let start = starts.into_iter().flatten().max().unwrap_or_default();
-    let mut span = Span { start, end: key::with_prefix(&prefix(list.range.end.min(*config.tokens.end()))).end };
+    let mut span = key::partitions_in(base, &config.tokens, list.range, list);
     let mut keys = Vec::<Key>::new();
     let mut bytes = 0;
     let mut tested = 0;

@@ -5,7 +5,7 @@ use crate::cached_partition::{CachedPartition, MergeContext};
 use crate::job::{Captured, Miss};
 use crate::layers::Layers;
 use crate::reader::CacheReader;
-use crate::{Buffer, Error, Job, JobResult, Snapshot, fetch, list, version1};
+use crate::{Buffer, Error, Job, JobResult, Snapshot, fetch, list, range, version1};
 use protocol::message::{EntriesFetched, FetchEntries, ReadOk};
 use protocol::{
     Blob, Bytes, Entry, EntryList, Hlc, Key, MemoryPartition, RowAnswer, RowFormat, RowQuery, Semantics, Span,
@@ -188,6 +188,7 @@ impl Rows {
                 }
                 *known = std::mem::take(known).join(list::buffered(&*self.config.format, &self.active, list))
             }
+            RowQuery::Range { read, .. } => captured.buffered = range::buffered(&self.active, read),
             RowQuery::Fetch { fetch, .. } => captured.buffered = fetch::Buffered::of(&self.active, fetch),
         }
         let snapshot = snapshot();

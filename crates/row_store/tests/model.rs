@@ -2,7 +2,9 @@
 
 use crate::toy::{NEVER, Toy, at, delete, delete_range, key, put, query, select};
 use proptest::prelude::*;
-use protocol::message::{EntryPosition, FetchEntries, IndexLookup, KeysListed, ListKeys, ReplyVerb};
+use protocol::message::{
+    EntryPosition, FetchEntries, IndexLookup, KeysListed, ListKeys, RangeDeps, RangeRead, ReadRange, ReplyVerb,
+};
 use protocol::{
     Blob, Bytes, Hlc, Key, MemoryPartition, NodeId, Range, Requester, RowAnswer, RowQuery, Semantics, Span, TableId,
     Ticket, Token, TxnId,
@@ -224,6 +226,50 @@ impl World {
         }
     }
 
+    /// Reads `ranges` of table 0 in pages, and compares the rows with the model. Returns the number of pages.
+    fn check_ranges(&mut self, ranges: &[Range], keys: &[Key], unread: &[Key], most: u32, body: &Blob) -> usize {
+        let txn_id = TxnId::new(protocol::Epoch(1), Hlc(self.time), NodeId(1), protocol::TxnShape::default());
+        let list = Box::new(ListKeys { range: ALL_TOKENS, table: TableId(0), after: None, most, index: None });
+        let named = RangeDeps::default();
+        let mut read = ReadRange { list, ranges: ranges.to_vec(), keys: keys.to_vec(), named, body: body.clone() };
+        let of_model = |world: &Self, key: &Key| {
+            let empty = MemoryPartition::default();
+            let rows = Toy.read(body, key, &mut world.model.get(key).unwrap_or(&empty), at(world.time));
+            if rows.is_empty() { rows } else { [&key.partition[..], &rows].concat() }
+        };
+        let is_wanted = |key: &&Key| read.takes(key) && (keys.is_empty() || keys.contains(key));
+        let expected: Vec<u8> = self.model.keys().filter(is_wanted).flat_map(|key| of_model(self, key)).collect();
+        let due = Vec::from_iter(unread.iter().filter(is_wanted).cloned());
+        let (mut found, mut named) = (Vec::new(), Vec::new());
+        for pages in 1.. {
+            read.keys.retain(|key| read.list.takes(key));
+            if read.keys.is_empty() == keys.is_empty() {
+                let unread = due.iter().filter(|key| read.takes(key)).cloned().collect();
+                let query = RowQuery::Range {
+                    requester: Requester { txn_id, ..REQUESTER },
+                    read: Box::new(read.clone()),
+                    unread,
+                };
+                let ReplyVerb::RangeRead(RangeRead { parts, through }) = self.reply(query) else {
+                    panic!("not a range")
+                };
+                for part in parts {
+                    found.extend(part.data.as_ref().map_or_else(|| of_model(self, &part.last), |data| data.to_vec()));
+                    named.extend(part.data.is_none().then_some(part.last));
+                }
+                assert!(through.is_none() || through > read.list.after);
+                read.list.after = through;
+                if read.list.after.is_some() {
+                    continue;
+                }
+            }
+            assert!(found == expected && due.iter().all(|key| named.contains(key)));
+            assert!(!keys.is_empty() || named == due);
+            return pages;
+        }
+        unreachable!()
+    }
+
     fn live(&self, partitions: &BTreeMap<Key, MemoryPartition>) -> BTreeMap<Key, Vec<u8>> {
         let read = |(key, mut partition): (&Key, &MemoryPartition)| {
             (key.clone(), Toy.read(&everything(), key, &mut partition, at(self.time)))
@@ -301,6 +347,13 @@ proptest! {
         prop_assert_eq!(&world.live(&copy), &live);
         let listed = world.list(0, range, 1);
         prop_assert!(listed.is_sorted() && live.keys().all(|key| listed.contains(key) == (key.table == TableId(0))));
+
+        let apart = [Range { end: Token(0), ..ALL_TOKENS }, Range { start: Some(Token(1)), ..ALL_TOKENS }];
+        for (most, body) in [(1, everything()), (2, select(5, 50, true, 3)), (100, select(7, 8, false, 1))] {
+            world.check_ranges(&[ALL_TOKENS], &[], &[], most, &body);
+            world.check_ranges(&apart, &[], &[key(2), key(4), key(8)], most, &body);
+            world.check_ranges(&[ALL_TOKENS], &[key(0), key(4), key(6)], &[key(6)], most, &body);
+        }
 
         world.time += 100;
         world.flush(0);
@@ -388,6 +441,22 @@ fn listing_skips_over_wide_partitions() {
     world.flush(0);
     assert_eq!(world.list(1, ALL_TOKENS, 100), [0, 1, 2].map(|number| key(1, number)));
     assert!(world.keys_read.load(Ordering::Relaxed) < 300);
+}
+
+#[test]
+fn a_range_read_passes_the_files_once_skips_unwanted_rows_and_caches_nothing() {
+    let mut world = World::new(1 << 20);
+    let key = |number: u32| Key::new(3, TableId(0), &number.to_be_bytes());
+    for number in 0..40_000 {
+        world.write(&key(number), put(0, NEVER, b"x"));
+    }
+    for row in 0..5000 {
+        world.write(&key(7), put(row, NEVER, b"x"));
+    }
+    world.flush(0);
+    assert_eq!(world.check_ranges(&[ALL_TOKENS], &[], &[], u32::MAX, &select(0, u32::MAX, false, 1)), 4);
+    assert!(world.keys_read.load(Ordering::Relaxed) < 40_100);
+    assert_eq!(world.rows.usage().cache_bytes, 0);
 }
 
 #[test]

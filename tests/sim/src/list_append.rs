@@ -3,7 +3,7 @@
 //! A read reveals exactly which writes preceded it, so the history checker can detect every anomaly.
 
 use protocol::{
-    Blob, Bytes, Entry, Execution, Key, MemoryPartition, PartitionReader, RowFormat, Semantics, Span, TableId,
+    Blob, Bytes, Entry, Execution, Key, MemoryPartition, PartitionReader, RangeReader, RowFormat, Semantics, Span, TableId,
     Timestamp, TxnId, UnknownFormat,
 };
 
@@ -90,6 +90,10 @@ impl Semantics for ListAppend {
         list
     }
 
+    fn range_reader<'a>(&'a self, body: &'a Blob, at: Timestamp) -> Option<Box<dyn RangeReader + 'a>> {
+        Some(Box::new(ListReader { body, at, out: Vec::new() }))
+    }
+
     fn is_blind(&self, body: &Blob) -> bool {
         Operation::of_body(body).reads == 0
     }
@@ -110,6 +114,29 @@ impl Semantics for ListAppend {
             }
         }
         Execution { writes, result: Blob { kind: RESULT, version: 1, bytes: Bytes::from(result) } }
+    }
+}
+
+/// Collects the results of reading each list, for [`observations`].
+struct ListReader<'a> {
+    body: &'a Blob,
+    at: Timestamp,
+    out: Vec<u8>,
+}
+
+impl RangeReader for ListReader<'_> {
+    fn read(&mut self, key: &Key, rows: &mut dyn PartitionReader) -> bool {
+        let data = [(key.clone(), ListAppend.read(self.body, key, rows, self.at).into())];
+        self.out.extend_from_slice(&ListAppend.execute(self.body, TxnId::NONE, self.at, &data).result.bytes);
+        true
+    }
+
+    fn size(&self) -> usize {
+        self.out.len()
+    }
+
+    fn take(&mut self) -> Vec<u8> {
+        std::mem::take(&mut self.out)
     }
 }
 

@@ -106,6 +106,7 @@ impl Search {
             Mutant::AbsentCoordinatorRejects => (Island, None, 2000, &["I7", "T-DSG"]),
             Mutant::LaterCoordinatorsUnheeded => (Island, five, 5000, &["I1", "I2", "I3", "I4"]),
             Mutant::ShedUnsettled => (Swarm, None, 500, &["T-OUTCOME", "I16"]),
+            Mutant::RangeReadIgnoresDeps | Mutant::RangeReadPassesDeps => (Swarm, None, 100_000, &["T-RANGE"]),
             Mutant::ListsOneReplica => (Swarm, None, 500, &["T-RANGE"]),
             Mutant::ForgottenIsUnheard | Mutant::SettledByOne => (Swarm, None, 2000, LOST),
             Mutant::BarrierSkipped

@@ -48,7 +48,7 @@ impl Counters {
     pub fn missing(&self) -> Vec<String> {
         let paths = [Path::Ephemeral, Path::Fast, Path::Medium, Path::Slow].map(|path| format!("path {}", path.name()));
         let branches = RecoveryBranch::ALL.map(|branch| format!("recovery {branch:?}"));
-        let reads = ["BlindWrite", "keys listed", "range reads", "Shed"];
+        let reads = ["BlindWrite", "keys listed", "range reads", "partition read in a range", "Shed"];
         let mixed = ["store called directly", "progress checked beside faulty nodes", "restore continued"];
         let others = reads.into_iter().chain(mixed).chain(["quorum seeds", "hardened seeds"]).map(str::to_owned);
         let faults = FaultClass::ALL.map(FaultClass::counter);

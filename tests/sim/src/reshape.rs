@@ -169,6 +169,10 @@ impl Semantics for ListsAndSchema {
         language.read(&body, key, rows, at)
     }
 
+    fn range_reader<'a>(&'a self, body: &'a Blob, at: Timestamp) -> Option<Box<dyn protocol::RangeReader + 'a>> {
+        ListAppend.range_reader(body, at)
+    }
+
     fn is_blind(&self, body: &Blob) -> bool {
         let (language, body) = language(body);
         language.is_blind(&body)

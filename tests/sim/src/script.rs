@@ -190,6 +190,13 @@ impl Script {
         self.world.begin_ephemeral_read(NodeId(node), key)
     }
 
+    /// Starts a range read of the first `most` keys. [`Self::finish`] checks its result.
+    pub fn read_range(&mut self, node: u32, most: u32) {
+        let range = protocol::Range::whole(self.world.options.group());
+        let list = protocol::message::ListKeys { range, table: crate::list_append::table(), after: None, most, index: None };
+        self.world.read_range(NodeId(node), list);
+    }
+
     /// Delivers a message built by the test. The reply goes to `from`.
     pub fn deliver(&mut self, from: u32, to: u32, message: Message) {
         self.world.deliver_soon(NodeId(from), NodeId(to), message);

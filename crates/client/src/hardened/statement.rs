@@ -181,7 +181,7 @@ impl Plan {
                         scan.read(result.outcome).map_err(invalid)?;
                     }
                 }
-                ScanStep::List(_) => {
+                ScanStep::List(_) | ScanStep::ReadRanges(..) | ScanStep::Take { .. } => {
                     return Err(refused(ErrorCode::Invalid, "a hardened table cannot be scanned".into()));
                 }
                 ScanStep::Done => {

@@ -362,7 +362,7 @@ pub(super) mod tests {
 
         fn submit(&self, _: NewTxn, _: Answered) {}
 
-        fn list_keys(&self, _: ListKeys, _: Box<dyn FnOnce(Listed)>) {}
+        fn list_keys(&self, _: ListKeys, _: Option<protocol::Blob>, _: Box<dyn FnOnce(Listed)>) {}
 
         fn when_schema_agreed(&self, _: u64, agreed: Box<dyn FnOnce()>) {
             agreed();

@@ -167,12 +167,12 @@ impl Backend for OneNode {
         }
     }
 
-    fn list_keys(&self, list: ListKeys, answer: Box<dyn FnOnce(Listed)>) {
+    fn list_keys(&self, list: ListKeys, _: Option<protocol::Blob>, answer: Box<dyn FnOnce(Listed)>) {
         let rows = self.rows.borrow();
         let most = list.most as usize;
         let keys: Vec<Key> = rows.keys().filter(|key| list.takes(key)).take(most + 1).cloned().collect();
         let is_all = keys.len() <= most;
-        answer(Ok(KeysListed { keys: keys.into_iter().take(most).collect(), is_all }));
+        answer(Ok(KeysListed { keys: keys.into_iter().take(most).collect(), is_all }.into()));
     }
 
     fn refresh_schema(&self, renewed: Box<dyn FnOnce(bool)>) {

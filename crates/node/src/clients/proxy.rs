@@ -11,7 +11,7 @@ use cql_server::{
 use cql_txn::Schema;
 use protocol::NodeClock;
 use protocol::message::{KeysListed, ListKeys, TraceSession};
-use protocol::{ClusterVersion, NodeId, TxnId, TxnTrace};
+use protocol::{Blob, ClusterVersion, NodeId, TxnId, TxnTrace};
 use rustc_hash::FxHashMap;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -200,8 +200,8 @@ impl Backend for NodeProxy {
         self.ask_worker(index, move |worker, tell| worker.lookup_outcome(txn_id, tell), answer);
     }
 
-    fn list_keys(&self, list: ListKeys, answer: Box<dyn FnOnce(Listed)>) {
-        self.ask_worker(self.index, move |worker, tell| worker.list_keys(list, tell), answer);
+    fn list_keys(&self, list: ListKeys, body: Option<Blob>, answer: Box<dyn FnOnce(Listed)>) {
+        self.ask_worker(self.index, move |worker, tell| worker.list_keys(list, body, tell), answer);
     }
 
     fn list_quorum_keys(

@@ -343,7 +343,8 @@ impl Switch {
 fn waits_for_all(message: &Message) -> Option<(TxnId, Ballot)> {
     match message {
         Message::Request(Request { txn_id, verb, .. }) => {
-            let waits = matches!(verb, Verb::PreAccept(_) | Verb::CheckStatus(_) | Verb::ListKeys(_));
+            let is_scan = matches!(verb, Verb::ListKeys(_) | Verb::GetRangeDeps(_) | Verb::ReadRange(_));
+            let waits = is_scan || matches!(verb, Verb::PreAccept(_) | Verb::CheckStatus(_));
             waits.then(|| (*txn_id, verb.ballot()))
         }
         _ => None,

@@ -173,7 +173,7 @@ impl Backend for PortBackend {
         }
     }
 
-    fn list_keys(&self, _: ListKeys, answer: Box<dyn FnOnce(Listed)>) {
+    fn list_keys(&self, _: ListKeys, _: Option<protocol::Blob>, answer: Box<dyn FnOnce(Listed)>) {
         answer(Err((Reason::Overloaded, ONLY_HARDENED.into())));
     }
 

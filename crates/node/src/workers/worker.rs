@@ -13,7 +13,7 @@ use crate::storage::log::NodeLog;
 use command_store::actor::StoreReplies;
 use coordinator::actor::{RequestQueue, Submission, Submitted};
 use cql_server::{Answer, Listed, NewTxn, Reason, TxnOutcome};
-use protocol::message::{KeysListed, ListKeys};
+use protocol::message::{ListKeys, RangeRead};
 use protocol::{NotApplied, TableId, Tell, TxnId, TxnKind, TxnTrace};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -183,15 +183,15 @@ impl Worker {
         }
     }
 
-    /// Lists the partition keys in a token range and calls `answer` once.
-    pub(crate) fn list_keys(&self, list: ListKeys, answer: Box<dyn FnOnce(Listed)>) {
+    /// See [`cql_server::Backend::list_keys`].
+    pub(crate) fn list_keys(&self, list: ListKeys, body: Option<protocol::Blob>, answer: Box<dyn FnOnce(Listed)>) {
         if self.is_stopping() {
             return answer(Err((Reason::Stopping, "this node is stopping; use another node".to_owned())));
         }
-        let listed = Box::new(move |listed: Result<KeysListed, NotApplied>| {
+        let listed = Box::new(move |listed: Result<RangeRead, NotApplied>| {
             answer(listed.map_err(|why| (reason(&why), why.to_string())));
         });
-        if self.request_queue.list(list, listed) {
+        if self.request_queue.list(list, body, listed) {
             self.handle().coordinator.do_send(Tell(Submitted));
         }
     }

@@ -1,7 +1,6 @@
-//! Listing partition keys, the first round of a range scan.
+//! Listing partition keys: the first round of an index query, and of a scan that cannot use a range read.
 //!
-//! Cassandra's range reads take range dependencies. Here a scan lists the keys and then reads each partition, so
-//! replicas need no range index. The list includes the key of every acknowledged write, because a quorum recorded the
+//! The list includes the key of every acknowledged write, because a quorum recorded the
 //! write and a quorum is asked for the list.
 
 use crate::bytes::Bytes;
@@ -51,7 +50,8 @@ impl ListKeys {
         keys >= self.keys_max() || bytes >= BYTES_MAX
     }
 
-    fn keys_max(&self) -> usize {
+    /// The most keys of one reply.
+    pub fn keys_max(&self) -> usize {
         (self.most as usize).clamp(1, KEYS_MAX)
     }
 }

@@ -9,6 +9,7 @@ mod commit;
 mod ephemeral;
 mod list;
 mod pre_accept;
+mod range;
 mod read;
 mod recount_page;
 mod recover;
@@ -23,6 +24,7 @@ pub use commit::{Commit, CommitOutcome, CommitReply, Stable, StableKind, StableR
 pub use ephemeral::{EphemeralReadDeps, GetEphemeralReadDeps, ReadEphemeral};
 pub use list::{IndexLookup, KeysListed, ListKeys};
 pub use pre_accept::{Backlog, PreAccept, PreAcceptNack, PreAcceptOk};
+pub use range::{GetRangeDeps, RangeDeps, RangePart, RangeRead, ReadRange};
 pub use read::{ReadOk, ReadSuperseded};
 pub use recount_page::RecountPage;
 pub use recover::{
@@ -176,6 +178,8 @@ verb_enum! {
         Missed = 23,
         FetchRows = 24,
         FetchEntries = 26,
+        GetRangeDeps = 27,
+        ReadRange = 28,
     }
 }
 
@@ -203,6 +207,8 @@ verb_enum! {
         Recounted = 87,
         RowsFetched = 88,
         EntriesFetched = 89,
+        RangeDeps = 90,
+        RangeRead = 91,
     }
 }
 
@@ -224,6 +230,8 @@ impl Verb {
         matches!(
             self,
             Self::ListKeys(_)
+                | Self::GetRangeDeps(_)
+                | Self::ReadRange(_)
                 | Self::Close(_)
                 | Self::Settle(_)
                 | Self::Forget(_)
@@ -245,6 +253,8 @@ impl Verb {
             | Self::Missed(_)
             | Self::FetchRows(_)
             | Self::FetchEntries(_)
+            | Self::GetRangeDeps(_)
+            | Self::ReadRange(_)
             | Self::GetEphemeralReadDeps(_)
             | Self::ReadEphemeral(_) => Ballot::ZERO,
             Self::Accept(accept) => accept.ballot,
@@ -282,6 +292,8 @@ impl ReplyVerb {
             | Self::EphemeralReadDeps(_)
             | Self::Unavailable(_)
             | Self::KeysListed(_)
+            | Self::RangeDeps(_)
+            | Self::RangeRead(_)
             | Self::Recounted(_)
             | Self::RowsFetched(_)
             | Self::EntriesFetched(_) => false,

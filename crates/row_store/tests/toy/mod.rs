@@ -5,8 +5,8 @@
 #![allow(dead_code, reason = "each test binary uses a different subset")]
 
 use protocol::{
-    Blob, Bytes, Entry, Epoch, Execution, HEADER, Hlc, IsVoid, Key, NodeId, PartitionReader, Purge, ReadId, RowFormat,
-    RowQuery, Semantics, Span, TableId, Timestamp, Token, TxnId, UnknownFormat,
+    Blob, Bytes, Entry, Epoch, Execution, HEADER, Hlc, IsVoid, Key, NodeId, PartitionReader, Purge, RangeReader,
+    ReadId, RowFormat, RowQuery, Semantics, Span, TableId, Timestamp, Token, TxnId, UnknownFormat,
 };
 use row_store::{Rows, RowsConfig};
 use std::collections::BTreeSet;
@@ -113,8 +113,33 @@ impl Semantics for Toy {
         out
     }
 
+    fn range_reader<'a>(&'a self, body: &'a Blob, at: Timestamp) -> Option<Box<dyn RangeReader + 'a>> {
+        Some(Box::new(Concatenating(body, at, Vec::new())))
+    }
+
     fn execute(&self, _: &Blob, _: TxnId, _: Timestamp, _: &[(Key, Bytes)]) -> Execution {
         Execution::default()
+    }
+}
+
+/// Collects the key and the rows of each partition that has any.
+struct Concatenating<'a>(&'a Blob, Timestamp, Vec<u8>);
+
+impl RangeReader for Concatenating<'_> {
+    fn read(&mut self, key: &Key, rows: &mut dyn PartitionReader) -> bool {
+        let rows = Toy.read(self.0, key, rows, self.1);
+        if !rows.is_empty() {
+            self.2.extend([&key.partition[..], &rows].concat());
+        }
+        true
+    }
+
+    fn size(&self) -> usize {
+        self.2.len()
+    }
+
+    fn take(&mut self) -> Vec<u8> {
+        std::mem::take(&mut self.2)
     }
 }
 

@@ -66,7 +66,8 @@ impl Cql {
         let prepared = prepare(&parse(text).ok()?, &self.indexed, Some(KEYSPACE)).ok()?;
         let paging = Paging { page: Page { size: Some(10), state: None }, text, bytes_max: usize::MAX };
         let mut scan = prepared.scan(&[], None, &self.indexed, paging, ClusterVersion::LATEST).ok()??;
-        if let ScanStep::List(list) = scan.step(&prepared, &self.indexed).ok()? { Some(list) } else { None }
+        let ScanStep::ReadRanges(mut lists, _) = scan.step(&prepared, &self.indexed).ok()? else { return None };
+        lists.pop()
     }
 }
 

@@ -6,7 +6,9 @@ use sim::Mutant;
 use std::panic::catch_unwind;
 
 /// Each scenario with a bug that it must detect.
-const CAUGHT: [(fn(), Mutant); 30] = [
+const CAUGHT: [(fn(), Mutant); 32] = [
+    (range_read_leaves_a_partition_that_its_reader_has_missed, Mutant::RangeReadIgnoresDeps),
+    (range_read_ends_where_the_named_writes_end, Mutant::RangeReadPassesDeps),
     (ephemeral_read_sees_a_write_that_is_collected_meanwhile, Mutant::EarlyReadMissesCollected),
     (promise_to_a_fast_clock_is_outbid, Mutant::BallotBoundByClock),
     (invalidated_id_from_tomorrow_is_no_barrier_to_a_move, Mutant::InvalidatedIdsAwaited),

@@ -63,3 +63,59 @@ pub(crate) fn ephemeral_read_sees_a_write_that_is_collected_meanwhile() {
     assert_eq!(second_rounds(&script), before);
     script.finish();
 }
+
+/// Node 3 misses one append to each of the keys in `missed`. It gets only the messages of range reads.
+fn with_a_lagging_reader(missed: u8) -> Script {
+    let mut script = Script::new(quiet());
+    let append = |script: &mut Script, keys| {
+        let write = script.begin(1, 0, keys);
+        run_until(script, 1000, |script| script.is_applied(write)).expect("the writer is answered");
+        script.run_for(100);
+    };
+    append(&mut script, 0b111);
+    rule(&mut script, |m| hold_if(m.to == 3 && m.from != 3 && !m.is(&["RangeDeps", "KeysListed"])));
+    append(&mut script, missed);
+    script
+}
+
+fn sent(script: &Script, name: &str) -> usize {
+    script.sent().iter().filter(|m| m.message.name() == name).count()
+}
+
+#[test]
+pub(crate) fn range_read_leaves_a_partition_that_its_reader_has_missed() {
+    let mut script = with_a_lagging_reader(0b010);
+    script.read_range(3, 8);
+    script.run_for(100);
+    assert_eq!(script.counters().get("partition read in a range"), 2);
+    assert_eq!(sent(&script, "ListKeys"), 0);
+    script.release();
+    script.finish();
+}
+
+/// The reader has no record of the first key, so it would reach one key further than the others have named.
+#[test]
+pub(crate) fn range_read_ends_where_the_named_writes_end() {
+    for missed in [0b011, 0b101, 0b110, 0b111] {
+        let mut script = Script::new(quiet());
+        rule(&mut script, |m| hold_if(m.to == 3 && m.from != 3 && m.name != "RangeDeps"));
+        let write = script.begin(1, 0, missed);
+        run_until(&mut script, 1000, |script| script.is_applied(write)).expect("the writer is answered");
+        script.read_range(3, 1);
+        script.run_for(100);
+        assert_eq!(script.counters().get("keys listed"), 1);
+        script.release();
+        script.finish();
+    }
+}
+
+#[test]
+fn range_read_lists_the_partitions_if_its_reader_is_silent() {
+    let mut script = with_a_lagging_reader(0b001);
+    rule(&mut script, |m| drop_if(m.name == "ReadRange"));
+    script.read_range(1, 8);
+    run_until(&mut script, 10_000, |script| script.counters().get("keys listed") == 1).expect("the scan is answered");
+    assert!(sent(&script, "ListKeys") > 0 && script.counters().get("partition read in a range") == 0);
+    script.release();
+    script.finish();
+}

@@ -1,0 +1,40 @@
+//! Serves range reads: names the recent writes in a range, and reads the partitions at which they are applied.
+
+use super::{CommandStore, ReplyTo, Turn};
+use protocol::message::{GetRangeDeps, KeysListed, RangeDeps, ReadRange, ReplyVerb};
+use protocol::{DepSet, Deps, Effect, Hooks, Key, Mutant, RowQuery, Timestamp};
+
+impl<H: Hooks> CommandStore<H> {
+    /// A garbage-collected write is left out. Every replica has applied it, and the reader reads after this reply.
+    pub(super) fn on_get_range_deps(&self, turn: &mut Turn<'_>, reply_to: ReplyTo, get: GetRangeDeps) {
+        let recent = if get.keys.is_empty() {
+            KeysListed::of(self.keys.keys(), &get.list)
+        } else {
+            KeysListed { keys: get.keys, is_all: true }
+        };
+        let through = recent.keys.last().filter(|_| !recent.is_all).cloned();
+        let writes_at = |key: Key| {
+            // A write with a higher id may have been acknowledged before the read began, because clocks differ.
+            let deps = self.keys.get(&key)?.conflicts(reply_to.txn_id, Timestamp::MAX, self.config.elide).deps;
+            (!deps.is_empty()).then_some((key, deps))
+        };
+        let deps = Deps::from_sets(recent.keys.into_iter().filter_map(writes_at));
+        self.answer(turn, reply_to, ReplyVerb::RangeDeps(RangeDeps { deps, through }), false);
+    }
+
+    pub(super) fn on_read_range(&self, turn: &mut Turn<'_>, reply_to: ReplyTo, mut read: ReadRange) {
+        if self.watermarks.may_be_unreadable(reply_to.txn_id.as_timestamp()) {
+            return self.refuse(turn, reply_to, "the rows of the rebuilt replica may be newer than the read");
+        }
+        let is_own = |key: &Key| self.config.slices.store_of(key.routing) == self.config.store && read.takes(key);
+        let is_behind = |(key, deps): &&(Key, DepSet)| {
+            is_own(key)
+                && !deps.iter().all(|dep| self.is_done_at(dep.id, key))
+                && !self.hooks.mutant(Mutant::RangeReadIgnoresDeps)
+        };
+        let unread = read.named.deps.sets().iter().filter(is_behind).map(|(key, _)| key.clone()).collect();
+        read.named.deps = Deps::NONE;
+        let query = RowQuery::Range { requester: reply_to.requester(), read: Box::new(read), unread };
+        turn.out.push(Effect::QueryRows(query));
+    }
+}

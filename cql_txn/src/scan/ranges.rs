@@ -1,0 +1,188 @@
+//! Reads the partitions of a scan by token ranges, and takes what the replicas have found in order.
+
+use super::combine::Combined;
+use super::{Row, Scan, ScanStep, unexpected};
+use crate::bind::Prepared;
+use crate::encoding::Reader;
+use crate::error::Error;
+use crate::result::run::{self, RunItem};
+use crate::result::{Portion, response_size};
+use protocol::message::{ListKeys, RangeRead};
+use protocol::{Key, Range, Token};
+use std::collections::VecDeque;
+
+/// The most range reads of one scan that run at once.
+const PARALLEL_MAX: u128 = 3;
+
+/// A range is chosen to have this cost, so that few reads end before their range does.
+const COST_AIMED: u128 = RangeRead::COST_MAX as u128 * 3 / 4;
+
+/// The most bytes that a range read takes from one partition.
+const BUDGET_MAX: usize = 128 << 10;
+
+/// The most partitions that one step takes.
+const TAKEN_MAX: usize = 1024;
+
+/// A partition that a range read has passed, or the aggregates of several.
+#[derive(Clone, PartialEq, Debug)]
+pub(super) enum Found {
+    Rows(Key, Portion),
+    Aggregates(Row),
+    /// It is next in [`Scan::keys`], or is being read.
+    Unread,
+}
+
+/// The range reads of one page.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub(super) struct Ranges {
+    /// What follows [`Scan::position`], in order.
+    pub(super) found: VecDeque<Found>,
+    /// The ranges in flight whose results will follow without a gap.
+    asked: VecDeque<Range>,
+    /// The tokens that all rounds have covered.
+    tokens: u128,
+    /// The tokens and the cost of the last round, and the rows that the page had before it.
+    last_tokens: u128,
+    last_cost: u128,
+    rows_before: usize,
+}
+
+impl Ranges {
+    /// The width of the next ranges and their number, if the page has `rows` and lacks `wanted`. Tokens are hashes, so the
+    /// last ranges predict the next. Returns `None` if they had no partition.
+    fn plan(&self, rows: usize, wanted: usize) -> Option<(u128, u128)> {
+        let full = (self.last_tokens * COST_AIMED).checked_div(self.last_cost)?.max(1);
+        let with_margin = wanted as u128 + wanted as u128 / 8 + 4;
+        let mut needed = self.tokens.saturating_mul(with_margin).checked_div(rows as u128).unwrap_or(0);
+        if rows == self.rows_before {
+            needed = needed.max(4 * self.last_tokens);
+        }
+        if wanted == usize::MAX {
+            needed = u128::MAX;
+        }
+        let count = needed.div_ceil(full).clamp(1, PARALLEL_MAX);
+        Some((full.min(needed / count).max(1), count))
+    }
+}
+
+impl Scan {
+    /// The token after which the unlisted part of `range` begins.
+    fn start_in(&self, range: Range) -> i128 {
+        let start = range.start.map_or(i128::from(i64::MIN) - 1, |start| start.0.into());
+        // Other partitions may share the token of the last one.
+        self.listed_after.as_ref().map_or(start, |after| start.max(i128::from(after.routing.token.0) - 1))
+    }
+
+    /// The next range reads within `range`, which is the rest of the scan. `most` is the size of a plain listing.
+    pub(super) fn read_ranges(&mut self, prepared: &Prepared, range: Range, most: u32) -> Result<ScanStep, Error> {
+        let planned = self.ranges.plan(self.rows.len(), self.wanted()).filter(|_| self.index.is_none());
+        let mut asked = VecDeque::from([range]);
+        if let Some((width, count)) = planned {
+            let start = self.start_in(range);
+            for nth in 1..=count {
+                let end = i64::try_from(start + (width * nth).min(1 << 65) as i128).map(Token);
+                let (Some(rest), Ok(end)) = (asked.back_mut(), end) else { break };
+                if end >= rest.end {
+                    break;
+                }
+                rest.end = end;
+                if nth < count {
+                    asked.push_back(Range { start: Some(end), ..range });
+                }
+            }
+        }
+        let list = |range: &Range| ListKeys {
+            range: *range,
+            table: self.table,
+            after: self.listed_after.clone(),
+            most: if planned.is_some() { u32::MAX } else { most },
+            index: self.index.clone(),
+        };
+        let lists = asked.iter().map(list).collect();
+        self.ranges = Ranges { asked, tokens: self.ranges.tokens, rows_before: self.rows.len(), ..Ranges::default() };
+        self.pace.record_listing(most as usize);
+        let any = [Key::new(range.group, self.table, &[0])];
+        let read = self.page_read(prepared, &any, 1, BUDGET_MAX);
+        Ok(ScanStep::ReadRanges(lists, prepared.bind_page(&self.values.get(), &read)?.body))
+    }
+
+    /// Accepts the result of the next list of [`ScanStep::ReadRanges`].
+    pub fn range_read(&mut self, read: RangeRead) -> Result<(), Error> {
+        let (Some(asked), Some(range)) = (self.ranges.asked.pop_front(), self.range) else { return Ok(()) };
+        let start = self.start_in(asked);
+        let end = read.through.as_ref().map_or(asked.end, |last| last.routing.token);
+        let tokens = (i128::from(end.0) - start).max(1) as u128;
+        self.ranges.tokens += tokens;
+        self.ranges.last_tokens += tokens;
+        if let Some(last) = read.through {
+            if self.listed_after.as_ref().is_some_and(|after| *after >= last) {
+                return Err(unexpected());
+            }
+            self.listed_after = Some(last);
+            // The results of the later ranges would follow a gap.
+            self.ranges.asked.clear();
+        } else {
+            self.range = (asked.end < range.end).then_some(Range { start: Some(asked.end), ..range });
+        }
+        for part in read.parts {
+            self.ranges.last_cost += u128::from(part.cost);
+            let Some(data) = part.data else {
+                self.keys.push_back(part.last);
+                self.ranges.found.push_back(Found::Unread);
+                continue;
+            };
+            let mut from = Reader(&data);
+            while !from.is_empty() {
+                self.ranges.found.push_back(match run::take_item(&mut from).ok_or_else(unexpected)? {
+                    RunItem::Rows(partition, rows) => Found::Rows(Key::new(range.group, self.table, partition), rows),
+                    RunItem::Aggregates(values) => Found::Aggregates(values),
+                });
+            }
+        }
+        Ok(())
+    }
+
+    /// The step that takes the next partitions that were found, if any is ready.
+    pub(super) fn next_taking(&self) -> Option<ScanStep> {
+        let ready = || self.ranges.found.iter().take_while(|found| **found != Found::Unread);
+        let is_costly = |count: usize| {
+            let portions = ready().take(count).filter_map(|found| match found {
+                Found::Rows(_, portion) => Some(portion),
+                _ => None,
+            });
+            let sizes = portions.flat_map(Portion::rows).map(|row| row.values().map(response_size).sum());
+            self.projection.as_ref().is_some_and(|projection| projection.is_costly_for(sizes))
+        };
+        let mut count = ready().take(TAKEN_MAX).count();
+        while count > 1 && is_costly(count) {
+            count /= 2;
+        }
+        (count > 0).then(|| ScanStep::Take { count, is_costly: count == 1 && is_costly(1) })
+    }
+
+    /// Performs [`ScanStep::Take`]. Fails if a selector or a sum cannot be computed.
+    pub fn take_found(&mut self, count: usize) -> Result<(), Error> {
+        for _ in 0..count {
+            if self.inside().is_some() || self.wanted() == 0 {
+                break;
+            }
+            match self.ranges.found.pop_front() {
+                Some(Found::Rows(key, portion)) => {
+                    if let Some(projection) = &mut self.projection {
+                        projection.next_read();
+                    }
+                    self.take(&key, &portion)?;
+                    if self.position.as_ref().is_none_or(|position| position.key != key) {
+                        self.ranges.found.push_front(Found::Rows(key, portion));
+                        break;
+                    }
+                }
+                Some(Found::Aggregates(values)) => {
+                    Combined::add_part(self.combined.as_mut().ok_or_else(unexpected)?, &values)?
+                }
+                Some(Found::Unread) | None => return Err(unexpected()),
+            }
+        }
+        Ok(())
+    }
+}
