@@ -26,6 +26,7 @@
 //! clustering column's id and an expiry of 0, so that the cell never keeps its row alive.
 
 pub(crate) mod by_timestamp;
+mod compose;
 mod deletions;
 mod fetched;
 mod header;
@@ -36,6 +37,7 @@ mod tests;
 mod view;
 mod write;
 
+pub(crate) use compose::{WrittenRow, compose, written_rows};
 pub(crate) use deletions::{Deletions, Retention};
 pub(crate) use header::Header;
 pub(crate) use merge::{merge, merge_rows};

@@ -8,6 +8,7 @@ mod collect;
 mod execute;
 mod format;
 mod logic;
+mod member;
 mod meter;
 #[cfg(feature = "mutants")]
 mod mutants;
@@ -31,9 +32,10 @@ use crate::roles::{self, ROLES_TABLE};
 use crate::schema::{SCHEMA_TABLE, Schema};
 use collect::Reads;
 use meter::Meter;
+use protocol::bundle::{self, Bundle, Bundling};
 use protocol::{
-    Blob, Bytes, Execution, Key, KeyReader, PartitionReader, RangeReader, SOLE_ENTRY, Semantics, SizeLimits, Timestamp, TxnId,
-    UnknownFormat,
+    Blob, Bytes, Execution, Key, KeyReader, PartitionReader, RangeReader, SOLE_ENTRY, Semantics, SizeLimits, Timestamp,
+    TxnId, UnknownFormat,
 };
 use size::Failure;
 
@@ -45,6 +47,9 @@ pub struct CqlSemantics;
 
 impl Semantics for CqlSemantics {
     fn check_format(&self, body: &Blob) -> Result<(), UnknownFormat> {
+        if let Some(bundle) = Bundle::open(body) {
+            return bundle.check_format(self);
+        }
         let is_known_plan = matches!(layout_of(body.version), crate::BLOB_VERSION | crate::PLAN_VERSION_2);
         match (body.kind, body.version) {
             (crate::BLOB_PLAN | crate::BLOB_ONCE | crate::BLOB_INDEXED, _) if is_known_plan => Ok(()),
@@ -55,6 +60,9 @@ impl Semantics for CqlSemantics {
     }
 
     fn read(&self, body: &Blob, key: &Key, rows: &mut dyn PartitionReader, at: Timestamp) -> Vec<u8> {
+        if let Some(bundle) = Bundle::open(body) {
+            return bundle.reader(self, at)(key, rows);
+        }
         if key.table == SCHEMA_TABLE {
             return rows.get(SOLE_ENTRY).unwrap_or_default().to_vec();
         }
@@ -71,6 +79,9 @@ impl Semantics for CqlSemantics {
     }
 
     fn reader<'a>(&'a self, body: &'a Blob, at: Timestamp) -> KeyReader<'a> {
+        if let Some(bundle) = Bundle::open(body) {
+            return bundle.reader(self, at);
+        }
         let reads = reads_of(body);
         Box::new(move |key, rows| match &reads {
             Some(reads) if !matches!(key.table, SCHEMA_TABLE | ROLES_TABLE | REQUESTS_TABLE) => {
@@ -86,15 +97,24 @@ impl Semantics for CqlSemantics {
     }
 
     fn is_blind(&self, body: &Blob) -> bool {
+        if let Some(bundle) = Bundle::open(body) {
+            return bundle.is_blind(self);
+        }
         body.kind == crate::BLOB_PLAN && Plan::count_reads(&body.bytes, body.version) == Some(0)
     }
 
     fn size_limits(&self, body: &Blob) -> SizeLimits {
+        if body.kind == bundle::KIND {
+            return bundle::LIMITS;
+        }
         let is_plan = matches!(body.kind, crate::BLOB_PLAN | crate::BLOB_ONCE | crate::BLOB_INDEXED);
         if is_plan && body.version & crate::PLAN_LARGE != 0 { SizeLimits::LARGE } else { SizeLimits::STANDARD }
     }
 
-    fn execute(&self, body: &Blob, _id: TxnId, at: Timestamp, data: &[(Key, Bytes)]) -> Execution {
+    fn execute(&self, body: &Blob, id: TxnId, at: Timestamp, data: &[(Key, Bytes)]) -> Execution {
+        if let Some(bundle) = Bundle::open(body) {
+            return bundle.execute(self, id, at, data);
+        }
         if body.kind == crate::BLOB_DDL {
             return execute_ddl(body, data);
         }
@@ -114,6 +134,18 @@ impl Semantics for CqlSemantics {
             None => plan_bytes(body).ok_or_else(|| unreadable(body)).and_then(|plan| run(plan, data)),
         };
         execution.unwrap_or_else(|error| reject(&error))
+    }
+
+    fn bundling(&self, body: &Blob) -> Bundling {
+        member::bundling(body)
+    }
+
+    fn read_after(&self, body: &Blob, key: &Key, data: &[u8], write: &[u8]) -> Option<Vec<u8>> {
+        member::read_after(body, key, data, write)
+    }
+
+    fn compose(&self, first: &[u8], second: &[u8]) -> Option<Vec<u8>> {
+        crate::row::compose(first, second)
     }
 
     fn refuse(&self, why: &str) -> Execution {

@@ -40,6 +40,11 @@ impl QuietFrontier {
         self.last_write = self.last_write.filter(is_kept);
     }
 
+    /// See [`protocol::Prefetch::touch`].
+    pub(super) fn touch(&self) -> usize {
+        self.frontier.capacity() ^ usize::from(self.last_write.is_some())
+    }
+
     /// Adds the next quiet entry. Entries must be added in id order.
     pub(super) fn pass(&mut self, entry: &Entry) {
         paranoid!(

@@ -150,6 +150,21 @@ pub struct CommandsForKey {
     waiting: Vec<(Timestamp, TxnId)>,
 }
 
+impl protocol::Prefetch for CommandsForKey {
+    fn touch(&self) -> usize {
+        let times = self.max_conflict.hlc().0 as usize ^ self.quiet_writes.touch();
+        times ^ self.quiet ^ self.waiting.len() ^ self.entries.len()
+    }
+
+    /// A request concerns the last entry or depends on it, and garbage collection begins with the first.
+    fn touch_heap(&self) -> usize {
+        let ends = self.entries.iter().rev().take(2).chain(self.entries.first());
+        ends.fold(0, |sum, entry| {
+            sum ^ entry.id.hlc().0 as usize ^ entry.status as usize ^ usize::from(entry.deps.is_some())
+        })
+    }
+}
+
 impl CommandsForKey {
     /// The highest execution time ever voted, proposed or decided at this key.
     pub fn max_conflict(&self) -> Timestamp {

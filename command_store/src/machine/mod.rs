@@ -52,9 +52,9 @@ use ephemeral::EphemeralReads;
 use load::Loading;
 use protocol::message::{InformDurable, Reply, ReplyVerb, Request, Unavailable, Verb};
 use protocol::{
-    Ballot, BatchNumber, Command, Effect, Effects, Hlc, Hooks, Inbox, Key, Machine, Micros, Mutant, NodeClock, NodeId,
-    Now, Participants, Propagate, Requester, RowAnswer, Scope, Semantics, StoreId, Ticket, Topology, TxnId, TxnKind,
-    paranoid,
+    Ballot, BatchNumber, Command, Effect, Effects, Hlc, Hooks, Inbox, Key, KeyMap, Machine, Micros, Mutant, NodeClock,
+    NodeId, Now, Participants, Propagate, Requester, RowAnswer, Scope, Semantics, StoreId, Ticket, Topology, TxnId,
+    TxnKind, paranoid,
 };
 use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
@@ -176,7 +176,7 @@ pub struct CommandStore<H> {
     commands: FxHashMap<TxnId, Tracked>,
     /// The empty command that stands in for an unknown transaction.
     unknown: Command,
-    keys: FxHashMap<Key, CommandsForKey>,
+    keys: KeyMap<CommandsForKey>,
     /// The keys at which each transaction was first seen as a dependency. They may lie outside its known scope.
     transitive_keys: BTreeMap<TxnId, SmallVec<[Key; 2]>>,
     /// Unblocked transactions that are waiting to be read or applied.
@@ -225,7 +225,7 @@ impl<H: Hooks> CommandStore<H> {
             hooks,
             commands: FxHashMap::default(),
             unknown: Command::default(),
-            keys: FxHashMap::default(),
+            keys: KeyMap::default(),
             transitive_keys: BTreeMap::new(),
             runnable: VecDeque::new(),
             waiters: BTreeMap::new(),
@@ -288,6 +288,16 @@ impl<H: Hooks> CommandStore<H> {
         ids.sort_unstable();
         ids.dedup();
         ids
+    }
+
+    /// The lists of keys whose entries `input` is going to read or change.
+    fn keys_in<'a>(&'a self, input: &'a StoreInput) -> impl Iterator<Item = &'a [Key]> {
+        let (named, ids) = match input {
+            StoreInput::Request { request, .. } => (Some(request.scope.keys()), &[][..]),
+            StoreInput::InformDurable(inform) => (None, &inform.ids[..]),
+            _ => (None, &[][..]),
+        };
+        named.into_iter().chain(ids.iter().filter_map(|id| Some(self.command(*id)?.scope()?.keys())))
     }
 
     fn take(&mut self, turn: &mut Turn<'_>, input: StoreInput) {
@@ -397,6 +407,7 @@ impl<H: Hooks> CommandStore<H> {
     /// Like [`Machine::turn`], but empties `inbox`, so that the caller can reuse its memory.
     pub fn drain_inbox(&mut self, now: Now, hlc: &NodeClock, inbox: &mut Inbox<StoreInput>, out: &mut Effects) {
         let mut turn = Turn { now, hlc, out };
+        protocol::prefetch(&self.keys, inbox.iter().flat_map(|input| self.keys_in(input)).flatten());
         for input in inbox.drain(..) {
             match input {
                 StoreInput::Request { from, ticket, request } => self.on_arrival(&mut turn, from, ticket, request),

@@ -87,7 +87,9 @@ impl<H: Hooks> CommandStore<H> {
             Verb::GetEphemeralReadDeps(_) | Verb::ReadEphemeral(_) => topology.is_outdated(epoch, keys),
             Verb::Settle(settle) if settle.ranges.is_empty() => false,
             Verb::ListKeys(_) | Verb::GetRangeDeps(_) | Verb::Close(_) | Verb::Settle(_) => epoch < topology.reshaped(),
-            Verb::ReadRange(read) => epoch < topology.reshaped() || !read.ranges.iter().all(|range| self.serves(*range)),
+            Verb::ReadRange(read) => {
+                epoch < topology.reshaped() || !read.ranges.iter().all(|range| self.serves(*range))
+            }
             Verb::FetchEntries(fetch) => !fetch.ranges.iter().all(|range| self.serves(*range)),
             verb if verb.is_about_shards() || matches!(verb, Verb::RecoverAwait(_)) => false,
             // A request that waited for a load may have outlasted the store's part in its transaction.

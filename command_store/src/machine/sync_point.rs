@@ -120,6 +120,7 @@ impl<H: Hooks> CommandStore<H> {
 
     /// Garbage-collects up to `most` queued keys.
     pub(super) fn collect_queued_keys(&mut self, most: usize) {
+        protocol::prefetch(&self.keys, self.gc_queue.iter().take(most));
         for _ in 0..most {
             let Some(key) = self.gc_queue.pop_front() else { return };
             self.collect_key(key);
@@ -153,7 +154,7 @@ impl<H: Hooks> CommandStore<H> {
             // Some state at this key is not below the watermark yet, so collect the key again later.
             self.ledger.schedule_gc(shard, key.clone(), latest.max(bound));
         } else {
-            self.keys.remove(&key);
+            self.keys.swap_remove(&key);
         }
         for id in collected {
             // A command's shards may have different watermarks, so it stays until its last entry is gone.

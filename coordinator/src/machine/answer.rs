@@ -1,5 +1,6 @@
 //! Replies to the client, and handles preemption by a higher ballot.
 
+use super::bundles::outcome_of_member;
 use super::inquire::Inquiring;
 use super::outcomes::FinalOutcome;
 use super::queues::Arrival;
@@ -14,14 +15,20 @@ const RESTARTS_MAX: u32 = 3;
 
 impl Subject {
     /// Sends `outcome` to the client, unless the client has already been answered.
-    pub(super) fn answer<H>(&mut self, env: &mut Env<'_, H>, outcome: ClientOutcome) {
-        if let Some(request) = self.client.take() {
-            let mut txn_trace = self.txn_trace.take();
-            if let Some(txn_trace) = &mut txn_trace {
-                txn_trace.end(env.now.mono);
-            }
-            env.out.push(Effect::Answer { request, txn_id: Some(self.txn_id), outcome, txn_trace });
+    pub(super) fn answer<H: Hooks>(&mut self, env: &mut Env<'_, H>, outcome: ClientOutcome) {
+        let Some(request) = self.client.take() else { return };
+        if !self.members.is_empty() {
+            return self.answer_members(env, &outcome);
         }
+        let mut txn_trace = self.txn_trace.take();
+        if let Some(txn_trace) = &mut txn_trace {
+            txn_trace.end(env.now.mono);
+        }
+        let (txn_id, outcome) = match self.asked_member {
+            Some(index) => (protocol::bundle::member_id(self.txn_id, index), outcome_of_member(outcome, index)),
+            None => (self.txn_id, outcome),
+        };
+        env.out.push(Effect::Answer { request, txn_id: Some(txn_id), outcome, txn_trace });
     }
 
     /// Records the start of a phase in the trace, if the client requested one.
@@ -38,7 +45,7 @@ impl Subject {
 
     /// Answers the client if its deadline has passed. The coordination continues, and its outcome is retained for
     /// lookups.
-    pub(super) fn time_out_client<H>(&mut self, env: &mut Env<'_, H>) {
+    pub(super) fn time_out_client<H: Hooks>(&mut self, env: &mut Env<'_, H>) {
         if self.client_timeout() > env.now.mono {
             return;
         }
@@ -52,7 +59,13 @@ impl Subject {
     }
 
     /// Reports that the transaction executed at `at`. If no client is waiting, retains the outcome for a later lookup.
-    pub(super) fn applied<H>(&mut self, env: &mut Env<'_, H>, at: Timestamp, outcome: &Arc<Outcome>, path: Path) {
+    pub(super) fn applied<H: Hooks>(
+        &mut self,
+        env: &mut Env<'_, H>,
+        at: Timestamp,
+        outcome: &Arc<Outcome>,
+        path: Path,
+    ) {
         if self.client.is_some() {
             self.answer(env, ClientOutcome::Applied { result: outcome.result.clone(), path, at });
         } else {
@@ -61,7 +74,7 @@ impl Subject {
     }
 
     /// Reports that the transaction never executes, like [`Subject::applied`], unless it can be retried under a new id.
-    pub(super) fn not_applied<H>(&mut self, env: &mut Env<'_, H>, why: NotApplied) {
+    pub(super) fn not_applied<H: Hooks>(&mut self, env: &mut Env<'_, H>, why: NotApplied) {
         if let Some(arrival) = self.retry(env, &why) {
             env.note(Note::BegunAgain);
             let request = arrival.request;
@@ -90,7 +103,8 @@ impl Subject {
 
     /// Takes the client's request, to begin it under a new id.
     pub(super) fn arrive_again<H>(&mut self, env: &Env<'_, H>) -> Option<Arrival> {
-        if !self.holds_slots {
+        // The members of a bundle run again apart.
+        if !self.holds_slots || !self.members.is_empty() {
             return None;
         }
         let keys = self.scope.route()?.keys().to_vec();
@@ -105,6 +119,7 @@ impl Subject {
             deadline: self.deadline,
             is_retry: true,
             is_ephemeral: false,
+            company: None,
             held: 0,
         })
     }

@@ -5,8 +5,8 @@ use super::queues::{Admission, Arrival, Limits, Queues};
 use super::{Coordinator, CoordinatorConfig, Phase, Reading, Subject, privileged};
 use protocol::message::Backlog;
 use protocol::{
-    Cardinality, ClientOutcome, Domain, Effect, Effects, FastPathKind, Hooks, Key, Micros, NodeClock, NotApplied, Now,
-    RequestId, Route, Shed, Txn, TxnId, TxnKind, TxnShape, invariant,
+    Cardinality, ClientOutcome, Domain, Effect, Effects, FastPathKind, Hooks, Key, Micros, NodeClock, NotApplied, Note,
+    Now, RequestId, Route, Shed, Txn, TxnId, TxnKind, TxnShape, invariant,
 };
 
 use smallvec::SmallVec;
@@ -19,7 +19,7 @@ const WAIT_SHARE: u64 = 8;
 impl<H: Hooks> Coordinator<H> {
     /// Starts, queues or rejects a new client transaction.
     pub(super) fn arrive(&mut self, turn: (Now, &NodeClock), out: &mut Effects, mut arrival: Arrival) {
-        if self.live_count + self.queues.len() >= self.config.in_flight_max {
+        if self.live_count.max(self.queues.active_count()) + self.queues.len() >= self.config.in_flight_max {
             return refuse(out, arrival.request, NotApplied::Overloaded);
         }
         if arrival.keys.is_empty() {
@@ -28,8 +28,9 @@ impl<H: Hooks> Coordinator<H> {
         arrival.keys.sort_unstable();
         arrival.keys.dedup();
         arrival.is_ephemeral = self.is_ephemeral(&arrival);
+        arrival.company = self.company_of(&arrival);
         match self.queues.enter(arrival) {
-            Admission::Now(arrival) => self.begin(turn, out, arrival),
+            Admission::Now(arrival) => self.begin_or_join(turn, out, arrival),
             Admission::Later => {}
             Admission::Never(arrival, backlog) => self.shed(out, arrival.request, backlog),
         }
@@ -43,8 +44,9 @@ impl<H: Hooks> Coordinator<H> {
         while turn.1.can_issue(turn.0)
             && let Some(arrival) = self.queues.next(turn.0.mono)
         {
-            self.begin(turn, out, arrival);
+            self.begin_or_join(turn, out, arrival);
         }
+        self.begin_bundles(turn, out);
         if self.queues.has_freed() {
             self.arrivals.wait_for_clock(turn.0.mono);
         }
@@ -82,6 +84,7 @@ impl<H: Hooks> Coordinator<H> {
     pub(super) fn queues(config: &CoordinatorConfig) -> Queues {
         Queues::new(Limits {
             key_active_max: config.key_in_flight_max,
+            key_shared_max: config.key_in_flight_max.max(config.bundle_max),
             key_waiting_max: config.key_waiting_max,
             active_max: config.active_max,
             wait_max: Micros(config.client_deadline.0 / WAIT_SHARE),
@@ -116,16 +119,36 @@ impl<H: Hooks> Coordinator<H> {
         arrival.kind == TxnKind::EphemeralRead && self.config.ephemeral_reads && arrival.keys.len() == 1
     }
 
-    fn begin(&mut self, turn: (Now, &NodeClock), out: &mut Effects, arrival: Arrival) {
+    /// Refuses a transaction that holds its slots, or the `members` of a bundle.
+    fn refuse_admitted(&mut self, out: &mut Effects, arrival: &Arrival, members: &[Arrival], why: &NotApplied) {
+        for one in if members.is_empty() { std::slice::from_ref(arrival) } else { members } {
+            self.queues.leave(one.counted());
+            refuse(out, one.request, why.clone());
+        }
+    }
+
+    /// Starts `arrival`. If it is a bundle, its `members` hold the slots.
+    pub(super) fn begin(
+        &mut self,
+        turn: (Now, &NodeClock),
+        out: &mut Effects,
+        arrival: Arrival,
+        mut members: Vec<Arrival>,
+    ) {
         invariant!(arrival.held == arrival.counted().len(), "a transaction starts with a slot at each of its keys");
         if !self.has_time_to_retry(&arrival, turn.0) {
-            self.queues.leave(arrival.counted());
-            return refuse(out, arrival.request, NotApplied::Invalidated);
+            return self.refuse_admitted(out, &arrival, &members, &NotApplied::Invalidated);
         }
         let Arrival { request, kind, arrived_at, deadline, is_retry, is_ephemeral, .. } = arrival;
         if !self.is_placed(&arrival.keys) {
-            self.queues.leave(arrival.counted());
-            return refuse(out, request, NotApplied::Misplaced);
+            if members.is_empty() {
+                return self.refuse_admitted(out, &arrival, &[], &NotApplied::Misplaced);
+            }
+            // The keyspace of one member may have been dropped while it was queued.
+            for member in members {
+                self.begin(turn, out, member, Vec::new());
+            }
+            return;
         }
         let groups = super::reshape::groups(&self.config, &self.hooks, self.config.topology.epoch(), &arrival.keys);
         let shape = TxnShape {
@@ -139,8 +162,7 @@ impl<H: Hooks> Coordinator<H> {
             },
         };
         let Some(id) = self.config.new_id(turn, shape) else {
-            self.queues.leave(arrival.counted());
-            return refuse(out, request, NotApplied::Overloaded);
+            return self.refuse_admitted(out, &arrival, &members, &NotApplied::Overloaded);
         };
         let Arrival { keys, body, mut txn_trace, .. } = arrival;
         let home = self.home(id, &keys);
@@ -150,8 +172,18 @@ impl<H: Hooks> Coordinator<H> {
         {
             txn_trace.enter("queue", arrived_at);
         }
+        for member in &mut members {
+            out.push(Effect::Note(Note::Bundled));
+            if let Some(txn_trace) = member.txn_trace.as_mut().filter(|_| member.arrived_at < turn.0.mono) {
+                txn_trace.enter("queue", member.arrived_at);
+            }
+        }
+        if !members.is_empty() {
+            out.push(Effect::Note(Note::Bundle));
+        }
         let mut subject = Subject::live(id, route, Txn { body }, groups, request, deadline);
         subject.txn_trace = txn_trace;
+        subject.members = members;
         subject.holds_slots = true;
         subject.is_retry = is_retry;
         self.live_count += 1;

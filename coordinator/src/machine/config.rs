@@ -41,6 +41,8 @@ pub struct CoordinatorConfig {
     /// Maximum active transactions per key. Further ones are queued, since conflicting transactions execute serially
     /// anyway.
     pub key_in_flight_max: usize,
+    /// Maximum members of a bundle. With 1, every transaction runs alone.
+    pub bundle_max: usize,
     /// Maximum queued transactions per key. Further ones are rejected.
     pub key_waiting_max: usize,
     /// Maximum concurrent progress checks.
@@ -100,6 +102,7 @@ impl CoordinatorConfig {
             active_max: 256,
             in_flight_max: 16_384,
             key_in_flight_max: 8,
+            bundle_max: protocol::bundle::MEMBERS_MAX,
             key_waiting_max: 1000,
             inquiries_max: 256,
             range_keys_min: 16,

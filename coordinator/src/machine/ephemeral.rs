@@ -186,7 +186,7 @@ fn finish<H: Hooks>(subject: &mut Subject, env: &mut Env<'_, H>, data: Data) -> 
 }
 
 /// Fails the read. It has no effects, so the client can safely retry.
-fn refuse<H>(subject: &mut Subject, env: &mut Env<'_, H>) -> Transition {
+fn refuse<H: Hooks>(subject: &mut Subject, env: &mut Env<'_, H>) -> Transition {
     subject.answer(env, ClientOutcome::NotApplied(NotApplied::Unavailable));
     Transition::End
 }

@@ -54,7 +54,7 @@ impl<H: Hooks> Coordinator<H> {
     pub(super) fn start_queued_lookups(&mut self, turn: (Now, &NodeClock), out: &mut Effects) {
         for lookup in std::mem::take(&mut self.lookups) {
             // The existing coordination may be another lookup of the same id.
-            if !self.coordinations.contains_key(&lookup.txn_id) {
+            if !self.coordinations.contains_key(&protocol::bundle::split_id(lookup.txn_id).0) {
                 self.ask(turn, out, lookup);
             } else if turn.0.mono < lookup.deadline {
                 self.lookups.push(lookup);

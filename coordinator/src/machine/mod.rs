@@ -4,6 +4,7 @@ mod answer;
 mod arrivals;
 mod await_conflicts;
 mod begin;
+mod bundles;
 mod catch_up;
 mod config;
 mod ephemeral;
@@ -210,6 +211,8 @@ pub struct Coordinator<H> {
     live_count: usize,
     arrivals: Arrivals,
     queues: Queues,
+    /// The bundles of this turn.
+    forming: Vec<bundles::Forming>,
     progress_checks: ProgressChecks,
     catch_up: CatchUp,
     durable: DurableNotices,
@@ -227,6 +230,7 @@ impl<H: Hooks> Coordinator<H> {
     pub fn new(config: CoordinatorConfig, semantics: Arc<dyn Semantics>, hooks: H) -> Self {
         Self {
             queues: Self::queues(&config),
+            forming: Vec::new(),
             config,
             semantics,
             hooks,
@@ -278,12 +282,19 @@ impl<H: Hooks> Coordinator<H> {
         }
     }
 
-    /// For simulation: drops a coordination as a crash would. Returns the client request that is left unanswered.
-    pub fn kill(&mut self, id: TxnId, ballot: Ballot) -> Option<RequestId> {
-        self.remove((id, ballot))
+    /// For simulation: drops a coordination as a crash would. Returns the client requests that are left unanswered.
+    pub fn kill(&mut self, id: TxnId, ballot: Ballot) -> Vec<RequestId> {
+        self.remove((id, ballot)).unwrap_or_default()
     }
 
-    fn list(&mut self, turn: (Now, &NodeClock), out: &mut Effects, request: RequestId, list: ListKeys, body: Option<Blob>) {
+    fn list(
+        &mut self,
+        turn: (Now, &NodeClock),
+        out: &mut Effects,
+        request: RequestId,
+        list: ListKeys,
+        body: Option<Blob>,
+    ) {
         let shape = TxnShape {
             domain: Domain::Range,
             kind: TxnKind::EphemeralRead,
@@ -378,9 +389,7 @@ impl<H: Hooks> Coordinator<H> {
         let is_waited_for = subject.client.is_some() && !is_over;
         if was_waited_for && !is_waited_for {
             self.live_count -= 1;
-            if let Some(keys) = subject.take_slots() {
-                self.queues.leave(keys);
-            }
+            subject.release_slots(&mut self.queues);
         }
         invariant!(is_waited_for || !subject.holds_slots, "{} holds admission slots only for a waiting client", id.0);
         if is_over {
@@ -398,19 +407,18 @@ impl<H: Hooks> Coordinator<H> {
         }
     }
 
-    fn remove(&mut self, id: CoordinationId) -> Option<RequestId> {
+    fn remove(&mut self, id: CoordinationId) -> Option<Vec<RequestId>> {
         let coordination = self.coordinations.get_mut(&id.0).filter(|found| found.subject.ballot == id.1)?;
         self.due.cancel(coordination.due, id.0);
         if coordination.subject.client.is_some() {
             self.live_count -= 1;
         }
-        if let Some(keys) = coordination.subject.take_slots() {
-            self.queues.leave(keys);
-        }
+        let others = coordination.subject.members.iter().skip(1).map(|member| member.request);
+        let clients = coordination.subject.client.into_iter().chain(others).collect();
+        coordination.subject.release_slots(&mut self.queues);
         self.progress_checks.leave(&coordination.phase);
-        let client = coordination.subject.client;
         self.coordinations.remove(&id.0);
-        client
+        Some(clients)
     }
 
     /// The coordination whose timer is due first, if one is due at `now`.
@@ -442,6 +450,7 @@ impl<H: Hooks> Machine for Coordinator<H> {
                         deadline,
                         is_retry: false,
                         is_ephemeral: false,
+                        company: None,
                         held: 0,
                     };
                     self.arrive((now, hlc), out, arrival);
@@ -510,7 +519,13 @@ impl<H: Hooks> Machine for Coordinator<H> {
             "the count of waiting clients is wrong"
         );
         paranoid!(
-            self.queues.active_count() == self.coordinations.values().filter(|one| one.subject.holds_slots).count(),
+            self.queues.active_count()
+                == self
+                    .coordinations
+                    .values()
+                    .filter(|one| one.subject.holds_slots)
+                    .map(|one| one.subject.client_count())
+                    .sum::<usize>(),
             "each admission slot of the node belongs to one coordination"
         );
         paranoid!(

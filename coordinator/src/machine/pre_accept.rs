@@ -189,7 +189,7 @@ impl PreAccepting {
             matches!(self.own, OwnVote::Plain | OwnVote::Given) || env.hooks.has_mutant(),
             "a privileged fast quorum includes the coordinator's own vote"
         );
-        env.note(Note::PathTaken(Path::Fast));
+        note_path(subject, env, Path::Fast);
         let execute_at = subject.txn_id.as_timestamp();
         let deps = self.voters_deps(subject, false);
         let decision = Decision { kind: StableKind::Fast, execute_at, deps, path: Path::Fast };
@@ -210,14 +210,14 @@ impl PreAccepting {
     }
 
     fn go_medium<H: Hooks>(&self, subject: &mut Subject, env: &mut Env<'_, H>) -> Transition {
-        env.note(Note::PathTaken(Path::Medium));
+        note_path(subject, env, Path::Medium);
         let deps = self.voters_deps(subject, env.hooks.mutant(Mutant::MediumDepsNotMerged));
         let execute_at = subject.txn_id.as_timestamp();
         Proposing::start(subject, env, Proposal::live(subject, AcceptKind::Medium, execute_at, deps))
     }
 
     fn go_slow<H: Hooks>(&self, subject: &mut Subject, env: &mut Env<'_, H>) -> Transition {
-        env.note(Note::PathTaken(Path::Slow));
+        note_path(subject, env, Path::Slow);
         let witnessed = self.oks.iter().map(|(_, ok)| ok.witnessed_at);
         let takes_first = env.hooks.mutant(Mutant::SlowProposesFirst);
         let witnessed = witnessed.take(if takes_first { 1 } else { usize::MAX });
@@ -256,5 +256,12 @@ impl Proposal {
             commit_groups: subject.groups.clone(),
             after: After::Execute,
         }
+    }
+}
+
+/// The metrics count the clients' transactions, so a bundle counts once for each member.
+fn note_path<H>(subject: &Subject, env: &mut Env<'_, H>, path: Path) {
+    for _ in 0..subject.client_count() {
+        env.note(Note::PathTaken(path));
     }
 }

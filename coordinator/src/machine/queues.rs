@@ -3,7 +3,11 @@
 //! Conflicting transactions execute serially, and each active one lists all earlier ones as deps. Once a key is
 //! saturated, more concurrency only raises the cost per transaction and lowers throughput. The coordinator therefore
 //! limits active transactions per key and in total. The rest wait here in arrival order, unknown to any replica.
+//!
+//! Transactions that can run in one bundle follow the first of them into its key beyond that limit, so contention makes
+//! bundles fuller and not queues longer.
 
+use super::bundles::Company;
 use protocol::message::Backlog;
 use protocol::{Blob, Key, Micros, RequestId, TxnKind, TxnTrace, invariant, paranoid};
 use rustc_hash::FxHashMap;
@@ -25,6 +29,8 @@ pub(super) struct Arrival {
     pub(super) is_retry: bool,
     /// An ephemeral read is never a dependency, so it needs no slot at its key.
     pub(super) is_ephemeral: bool,
+    /// `None` if it runs alone.
+    pub(super) company: Option<Company>,
     /// Number of leading keys at which the transaction holds a slot.
     pub(super) held: usize,
 }
@@ -33,6 +39,11 @@ impl Arrival {
     /// The keys at which the transaction needs a slot.
     pub(super) fn counted(&self) -> &[Key] {
         if self.is_ephemeral { &[] } else { &self.keys }
+    }
+
+    /// The class of the transactions with which it can share a key, and the current `round` of bundles.
+    fn sharing(&self, round: u64) -> Option<(u64, u64)> {
+        self.company.filter(|company| company.shares_keys).map(|company| (company.class, round))
     }
 }
 
@@ -58,6 +69,8 @@ pub(super) enum Admission {
 pub(super) struct Limits {
     /// Maximum active transactions per key.
     pub(super) key_active_max: usize,
+    /// Replaces `key_active_max` for a transaction that follows another into its bundle.
+    pub(super) key_shared_max: usize,
     /// Maximum queued transactions per key.
     pub(super) key_waiting_max: usize,
     /// Maximum active transactions in total.
@@ -80,6 +93,8 @@ pub(super) struct Queues {
     /// Keys with a nonempty queue at which a slot was released.
     freed: Vec<Key>,
     arrival_count: u64,
+    /// Counts the calls of [`Self::end_sharing`].
+    round: u64,
 }
 
 #[derive(Debug, Default)]
@@ -92,6 +107,8 @@ struct SlotQueue {
     /// Dequeues since `busy_since`. The count and the interval are halved periodically, so that old samples decay.
     dequeues: u64,
     busy_since: Micros,
+    /// [`Arrival::sharing`] of the last transaction that took a slot.
+    sharing: Option<(u64, u64)>,
 }
 
 impl SlotQueue {
@@ -102,6 +119,11 @@ impl SlotQueue {
     /// Whether the transaction with arrival number `number` may take a slot now.
     fn has_slot_for(&self, number: u64, active_max: usize) -> bool {
         self.active < active_max && self.waiting.first_key_value().is_none_or(|(first, _)| *first >= number)
+    }
+
+    /// The limit of a key's queue for a transaction with this [`Arrival::sharing`].
+    fn active_max(&self, limits: &Limits, sharing: Option<(u64, u64)>) -> usize {
+        if sharing.is_some() && sharing == self.sharing { limits.key_shared_max } else { limits.key_active_max }
     }
 
     fn first(&self) -> Option<u64> {
@@ -168,6 +190,7 @@ impl Queues {
             bytes: 0,
             freed: Vec::new(),
             arrival_count: 0,
+            round: 0,
         }
     }
 
@@ -197,7 +220,7 @@ impl Queues {
 
     /// The backlog of the first full queue that `arrival` would need.
     fn excess(&self, arrival: &Arrival) -> Option<Backlog> {
-        let Limits { key_active_max, key_waiting_max, active_max, wait_max } = self.limits;
+        let Limits { key_active_max, key_waiting_max, active_max, wait_max, .. } = self.limits;
         let needed = arrival.counted().iter().filter_map(|key| self.keys.get(key));
         let needed = needed.map(|queue| (queue, key_active_max, key_waiting_max));
         let busy = needed.chain([(&self.node, active_max, usize::MAX)]);
@@ -251,8 +274,12 @@ impl Queues {
     /// Dequeues the next transaction that can start, and counts it as active.
     pub(super) fn next(&mut self, now: Micros) -> Option<Arrival> {
         while let Some(key) = self.freed.last().cloned() {
-            let queue = self.keys.get(&key).filter(|queue| queue.active < self.limits.key_active_max);
-            let Some(number) = queue.and_then(SlotQueue::first) else {
+            let first = self.keys.get(&key).and_then(|queue| {
+                let number = queue.first()?;
+                let sharing = self.waiting.get(&number)?.sharing(self.round);
+                (queue.active < queue.active_max(&self.limits, sharing)).then_some(number)
+            });
+            let Some(number) = first else {
                 self.freed.pop();
                 self.remove_if_idle(&key);
                 continue;
@@ -275,14 +302,16 @@ impl Queues {
     /// Acquires a slot at each key and then at the node, queueing at the first that is busy. All transactions acquire
     /// slots in the same order, which prevents deadlock and starvation.
     fn advance(&mut self, number: u64, mut arrival: Arrival, now: Micros) -> Option<Arrival> {
+        let sharing = arrival.sharing(self.round);
         while let Some(key) = arrival.counted().get(arrival.held) {
             let queue = self.keys.entry(key.clone()).or_default();
-            if !queue.has_slot_for(number, self.limits.key_active_max) {
+            if !queue.has_slot_for(number, queue.active_max(&self.limits, sharing)) {
                 queue.wait(number, now);
                 self.keep(number, arrival);
                 return None;
             }
             queue.active += 1;
+            queue.sharing = sharing;
             arrival.held += 1;
         }
         if !self.node.has_slot_for(number, self.limits.active_max) {
@@ -315,6 +344,11 @@ impl Queues {
         }
         self.release_keys(&arrival.counted()[..arrival.held]);
         Some((arrival, backlog))
+    }
+
+    /// The admitted transactions have begun, so no other can follow them into a bundle.
+    pub(super) fn end_sharing(&mut self) {
+        self.round += 1;
     }
 
     /// Whether a queued transaction may be able to start.
@@ -358,6 +392,7 @@ mod tests {
             deadline: Micros(0),
             is_retry: false,
             is_ephemeral: false,
+            company: None,
             held: 0,
         }
     }
@@ -369,7 +404,13 @@ mod tests {
 
     fn queues_of(key_max: usize, waiting_max: usize, capacity: usize) -> Queues {
         let wait_max = Micros(100);
-        Queues::new(Limits { key_active_max: key_max, key_waiting_max: waiting_max, active_max: capacity, wait_max })
+        Queues::new(Limits {
+            key_active_max: key_max,
+            key_shared_max: key_max,
+            key_waiting_max: waiting_max,
+            active_max: capacity,
+            wait_max,
+        })
     }
 
     proptest! {

@@ -38,11 +38,15 @@ impl<H: Hooks> Coordinator<H> {
                 Phase::Locate(_) => Transition::Stay,
                 Phase::SyncPoint(_) => Transition::End,
                 Phase::List(listing) => {
-                    listings.extend(subject.client.take().map(|request| (request, listing.list.clone(), listing.body.take())));
+                    listings.extend(
+                        subject.client.take().map(|request| (request, listing.list.clone(), listing.body.take())),
+                    );
                     Transition::End
                 }
                 Phase::Range(read) => {
-                    listings.extend(subject.client.take().map(|request| (request, read.list.clone(), Some(read.body.clone()))));
+                    listings.extend(
+                        subject.client.take().map(|request| (request, read.list.clone(), Some(read.body.clone()))),
+                    );
                     Transition::End
                 }
                 Phase::Read(_) => {

@@ -1,6 +1,7 @@
 //! The state that all phases of a coordination share, and request rounds with retries.
 
 use super::Env;
+use super::queues::{Arrival, Queues};
 use crate::tracker::{Groups, QuorumTracker};
 use protocol::message::{Message, Request, Verb};
 use protocol::{
@@ -9,7 +10,7 @@ use protocol::{
 };
 
 /// The coordinated transaction, its current ballot and its client.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(super) struct Subject {
     pub(super) txn_id: TxnId,
     pub(super) ballot: Ballot,
@@ -19,6 +20,10 @@ pub(super) struct Subject {
     pub(super) groups: Groups,
     /// The client request, until it is answered.
     pub(super) client: Option<RequestId>,
+    /// If this is a bundle, its members. They are answered in place of `client`, and hold the slots.
+    pub(super) members: Vec<Arrival>,
+    /// If `client` has looked up one member of a bundle, its position.
+    pub(super) asked_member: Option<usize>,
     /// The trace, if the client requested one.
     pub(super) txn_trace: Option<Box<TxnTrace>>,
     pub(super) deadline: Micros,
@@ -47,6 +52,8 @@ impl Subject {
             txn: None,
             groups,
             client: None,
+            members: Vec::new(),
+            asked_member: None,
             txn_trace: None,
             deadline,
             known_at: None,
@@ -87,14 +94,30 @@ impl Subject {
 
     /// A transaction that a client looks up by id.
     pub(super) fn asked_for(txn_id: TxnId, ballot: Ballot, request: RequestId, deadline: Micros) -> Self {
-        Self { client: Some(request), ..Self::bare(txn_id, ballot, Scope::nowhere(), Groups::default(), deadline) }
+        let (txn_id, asked_member) = protocol::bundle::split_id(txn_id);
+        Self {
+            client: Some(request),
+            asked_member,
+            ..Self::bare(txn_id, ballot, Scope::nowhere(), Groups::default(), deadline)
+        }
     }
 
-    /// Returns the keys whose admission slots must be released, or `None` if no slots are held.
-    pub(super) fn take_slots(&mut self) -> Option<&[Key]> {
-        let is_read = self.txn_id.kind() == TxnKind::EphemeralRead;
-        let keys = if is_read { &[] } else { self.scope.keys() };
-        std::mem::take(&mut self.holds_slots).then_some(keys)
+    /// Releases the admission slots, if any are held.
+    pub(super) fn release_slots(&mut self, queues: &mut Queues) {
+        if !std::mem::take(&mut self.holds_slots) {
+            return;
+        }
+        if self.members.is_empty() {
+            queues.leave(if self.txn_id.kind() == TxnKind::EphemeralRead { &[] } else { self.scope.keys() });
+        }
+        for member in std::mem::take(&mut self.members) {
+            queues.leave(member.counted());
+        }
+    }
+
+    /// The number of client transactions that this one runs.
+    pub(super) fn client_count(&self) -> usize {
+        self.members.len().max(1)
     }
 
     /// Records that a replica has promised `ballot`.

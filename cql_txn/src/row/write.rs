@@ -22,10 +22,10 @@ pub(crate) const DELETED: u8 = 1;
 pub(crate) const LIVE: u8 = 2;
 
 /// The row's liveness marker has a write time.
-const LIVE_SHOWN: u8 = 8;
+pub(super) const LIVE_SHOWN: u8 = 8;
 
 /// The range or row has a retained tombstone.
-const RETAINED: u8 = 16;
+pub(super) const RETAINED: u8 = 16;
 
 /// The write has range tombstones.
 const RANGES: u8 = 2;

@@ -6,6 +6,7 @@ use super::slots::Slots;
 use crate::ast::Comparison;
 use crate::once::REQUESTS_TABLE;
 use crate::plan::{Op, Part, Plan, PlanTable, Test, Value, WriteKind};
+use protocol::bundle::{Bundle, Bundling};
 use protocol::{Blob, Bytes, Execution, Key, MemoryPartition, Mutant, PartitionReader, Semantics, Timestamp, TxnId};
 
 /// [`CqlSemantics`] with one injected bug.
@@ -14,6 +15,9 @@ pub struct MutantSemantics(pub Mutant);
 
 impl Semantics for MutantSemantics {
     fn read(&self, body: &Blob, key: &Key, rows: &mut dyn PartitionReader, at: Timestamp) -> Vec<u8> {
+        if let Some(bundle) = Bundle::open(body) {
+            return bundle.reader(self, at)(key, rows);
+        }
         if self.0 == Mutant::RequestIdIgnored && key.table == REQUESTS_TABLE {
             return CqlSemantics.read(body, key, &mut &MemoryPartition::default(), at);
         }
@@ -35,8 +39,31 @@ impl Semantics for MutantSemantics {
     }
 
     fn execute(&self, body: &Blob, id: TxnId, at: Timestamp, data: &[(Key, Bytes)]) -> Execution {
+        if let Some(bundle) = Bundle::open(body) {
+            return bundle.execute(self, id, at, data);
+        }
         let mutated = self.mutated(body, |plan| self.mutate(plan, data, at));
         CqlSemantics.execute(mutated.as_ref().unwrap_or(body), id, at, data)
+    }
+
+    fn bundling(&self, body: &Blob) -> Bundling {
+        CqlSemantics.bundling(body)
+    }
+
+    fn read_after(&self, body: &Blob, key: &Key, data: &[u8], write: &[u8]) -> Option<Vec<u8>> {
+        if self.0 == Mutant::MemberMissesWrite {
+            Some(data.to_vec())
+        } else {
+            CqlSemantics.read_after(body, key, data, write)
+        }
+    }
+
+    fn compose(&self, first: &[u8], second: &[u8]) -> Option<Vec<u8>> {
+        if self.0 == Mutant::FirstMemberWins {
+            CqlSemantics.compose(second, first)
+        } else {
+            CqlSemantics.compose(first, second)
+        }
     }
 
     fn refuse(&self, why: &str) -> Execution {

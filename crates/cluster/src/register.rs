@@ -7,6 +7,7 @@
 //! ```
 
 use crate::{Metadata, install};
+use protocol::bundle::Bundling;
 use protocol::{
     Blob, Bytes, Entry, EntryList, Execution, Hlc, Indexer, IsVoid, Key, PartitionReader, Purge, RowFormat, SOLE_ENTRY,
     Semantics, Span, TableId, Timestamp, Token, TxnId, UnknownFormat,
@@ -138,6 +139,18 @@ impl<L: Semantics> Semantics for WithMetadata<L> {
             install::BODY_KIND => install::execute(&body.bytes, data),
             _ => self.0.execute(body, id, at, data),
         }
+    }
+
+    fn bundling(&self, body: &Blob) -> Bundling {
+        if is_own(body) { Bundling::Never } else { self.0.bundling(body) }
+    }
+
+    fn read_after(&self, body: &Blob, key: &Key, data: &[u8], write: &[u8]) -> Option<Vec<u8>> {
+        self.0.read_after(body, key, data, write)
+    }
+
+    fn compose(&self, first: &[u8], second: &[u8]) -> Option<Vec<u8>> {
+        self.0.compose(first, second)
     }
 
     fn refuse(&self, why: &str) -> Execution {

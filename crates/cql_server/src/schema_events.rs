@@ -63,8 +63,9 @@ pub(crate) fn changes(old: &Schema, new: &Schema) -> Vec<SchemaChange> {
             Some(_) => {}
         }
         // A type is created before, and dropped after, the tables and types that use it.
-        let (old_types, new_types) =
-            (before.map(Keyspace::types_in_dependency_order), keyspace.types_in_dependency_order());
+        let has_changed_type = before.is_none_or(|before| before.types != keyspace.types);
+        let old_types = before.filter(|_| has_changed_type).map(Keyspace::types_in_dependency_order);
+        let new_types = if has_changed_type { keyspace.types_in_dependency_order() } else { Vec::new() };
         let differs = |name: &str| before.and_then(|before| before.types.get(name)) != keyspace.types.get(name);
         for ty in new_types.iter().filter(|ty| differs(&ty.name)) {
             let existed = before.is_some_and(|before| before.types.contains_key(&ty.name));

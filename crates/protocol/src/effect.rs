@@ -183,6 +183,12 @@ pub enum Note {
     BlindWrite,
     /// A client's transaction was invalidated and retried under a new id.
     BegunAgain,
+    /// A bundle began.
+    Bundle,
+    /// A client's transaction began in a bundle.
+    Bundled,
+    /// A member of a bundle had no effect, and runs again alone.
+    Unbundled,
     /// A message about a transaction from beyond the clock-skew bound was refused.
     ClockSkew,
     /// All replicas of some shards agreed to advance the GC watermark.

@@ -51,6 +51,8 @@ pub enum Mutant {
     RangeReadIgnoresDeps,
     /// A range read goes on beyond the keys for which a quorum has named the writes.
     RangeReadPassesDeps,
+    /// If one member of a bundle is deferred, all run again.
+    BundleRetriedWhole,
     /// An ephemeral read does not wait for its dependencies.
     EphemeralReadSkipsWait,
     /// An ephemeral read returns its first-round data although another replica has collected a later write.
@@ -143,13 +145,17 @@ pub enum Mutant {
     LastStatementLost,
     /// Language: a request with a repeated request id executes again.
     RequestIdIgnored,
+    /// Language: a member of a bundle does not see the writes of the earlier members.
+    MemberMissesWrite,
+    /// Language: of two members of a bundle that write one cell, the first wins.
+    FirstMemberWins,
     /// A new index counts as built without the rows that were stored before it.
     IndexBuiltWithoutRows,
 }
 
 impl Mutant {
     /// Every mutant.
-    pub const ALL: [Self; 70] = [
+    pub const ALL: [Self; 73] = [
         Self::ApplyBeforeDependencies,
         Self::FastQuorumMinusOne,
         Self::RecoveryIgnoresFastRejects,
@@ -171,6 +177,7 @@ impl Mutant {
         Self::ProposalAddsLocal,
         Self::UnstableCounts,
         Self::ListsOneReplica,
+        Self::BundleRetriedWhole,
         Self::RangeReadIgnoresDeps,
         Self::RangeReadPassesDeps,
         Self::EphemeralReadSkipsWait,
@@ -219,6 +226,8 @@ impl Mutant {
         Self::InsertWithoutLiveness,
         Self::LastStatementLost,
         Self::RequestIdIgnored,
+        Self::MemberMissesWrite,
+        Self::FirstMemberWins,
         Self::IndexBuiltWithoutRows,
     ];
 

@@ -5,6 +5,7 @@
 
 #[cfg(feature = "actor")]
 mod budget;
+pub mod bundle;
 mod bytes;
 pub mod codec;
 mod command;
@@ -17,6 +18,7 @@ mod hooks;
 mod id;
 mod invariant;
 mod key;
+mod key_map;
 mod latest_deps;
 mod machine;
 pub mod message;
@@ -56,6 +58,7 @@ pub use hlc::{NodeClock, RESERVATION};
 pub use hooks::{Hooks, Mutant, NoHooks};
 pub use id::{NodeId, RequestId, StoreId};
 pub use key::{Key, Range, RoutingKey, TableId, Token, murmur3};
+pub use key_map::{KeyMap, Prefetch, prefetch};
 pub use latest_deps::{LatestAt, LatestDeps};
 pub use machine::{Inbox, Machine};
 pub use node_set::NodeSet;

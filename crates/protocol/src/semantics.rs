@@ -1,5 +1,6 @@
 //! The interface between consensus and the query language.
 
+use crate::bundle::Bundling;
 use crate::bytes::{Blob, Bytes};
 use crate::key::Key;
 use crate::rows::PartitionReader;
@@ -108,6 +109,22 @@ pub trait Semantics: Send + Sync + 'static {
 
     /// Runs the transaction over the data read, sorted by key, one entry for each of its keys.
     fn execute(&self, body: &Blob, id: TxnId, at: Timestamp, data: &[(Key, Bytes)]) -> Execution;
+
+    /// Whether `body` may be a member of a [`crate::bundle`].
+    fn bundling(&self, _body: &Blob) -> Bundling {
+        Bundling::Never
+    }
+
+    /// What [`Self::read`] would have returned in place of `data` if `write` had just been applied to `key`. `None` if
+    /// that cannot be derived.
+    fn read_after(&self, _body: &Blob, _key: &Key, _data: &[u8], _write: &[u8]) -> Option<Vec<u8>> {
+        None
+    }
+
+    /// One write with the effect of `first` and then `second`; `None` if they need two execution times.
+    fn compose(&self, _first: &[u8], _second: &[u8]) -> Option<Vec<u8>> {
+        None
+    }
 
     /// An execution without writes whose result is the error `why`. Empty for a language without error results.
     fn refuse(&self, _why: &str) -> Execution {

@@ -52,6 +52,15 @@ impl TxnTrace {
         Self { phases, ..Self::begin(began, key_count) }
     }
 
+    /// Continues the trace of a member with that of its bundle.
+    #[must_use]
+    pub fn within(self, bundle: &Self) -> Self {
+        let Self { began, mut phases, key_count, .. } = self;
+        let waited = bundle.began - began;
+        phases.extend(bundle.phases.iter().map(|(phase, start)| (*phase, waited + *start)));
+        Self { began, phases, key_count, ..bundle.clone() }
+    }
+
     /// Records the start of a phase.
     pub fn enter(&mut self, phase: &'static str, now: Micros) {
         self.phases.push((phase, now - self.began));

@@ -4,8 +4,7 @@ use crate::buffer_index::{BufferIndex, Names};
 use crate::delta::Delta;
 use crate::entry_map::EntryMap;
 use protocol::message::{IndexLookup, KeysListed, ListKeys};
-use protocol::{Entry, Key, RowFormat, TableId, UnknownFormat};
-use rustc_hash::FxHashMap;
+use protocol::{Entry, Key, KeyMap, RowFormat, TableId, UnknownFormat};
 use std::ops::Bound;
 
 /// Estimated memory per partition and per entry besides their bytes, including unused capacity.
@@ -17,7 +16,7 @@ pub(crate) type Deltas = EntryMap<Delta, 1>;
 /// Changed entries, by partition.
 #[derive(Clone, Debug, Default)]
 pub struct Buffer {
-    partitions: FxHashMap<Key, Deltas>,
+    partitions: KeyMap<Deltas>,
     entries: usize,
     /// The size of the partition keys, names and values.
     data_bytes: usize,
@@ -55,6 +54,10 @@ impl Buffer {
             self.index_bytes += index.memory;
         }
         Ok(())
+    }
+
+    pub(crate) fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k Key>) {
+        protocol::prefetch(&self.partitions, keys);
     }
 
     /// An empty buffer that keeps the same indexes.

@@ -2,8 +2,7 @@
 
 use crate::buffer::PARTITION_OVERHEAD;
 use crate::cached_partition::CachedPartition;
-use protocol::{Hlc, Key, invariant, paranoid};
-use rustc_hash::FxHashMap;
+use protocol::{Hlc, Key, KeyMap, Prefetch, invariant, paranoid};
 use std::collections::VecDeque;
 
 /// One partition may use the capacity divided by this. A larger one is emptied.
@@ -15,9 +14,19 @@ struct Cached {
     was_read: bool,
 }
 
+impl Prefetch for Cached {
+    fn touch(&self) -> usize {
+        self.partition.touch() ^ usize::from(self.was_read)
+    }
+
+    fn touch_heap(&self) -> usize {
+        self.partition.touch_heap()
+    }
+}
+
 #[derive(Clone, Debug)]
 pub(crate) struct Cache {
-    partitions: FxHashMap<Key, Cached>,
+    partitions: KeyMap<Cached>,
     /// Every cached key once, the next candidate for eviction first.
     queue: VecDeque<Key>,
     memory: usize,
@@ -26,7 +35,7 @@ pub(crate) struct Cache {
 
 impl Cache {
     pub(crate) fn new(capacity: usize) -> Self {
-        Self { partitions: FxHashMap::default(), queue: VecDeque::new(), memory: 0, capacity }
+        Self { partitions: KeyMap::default(), queue: VecDeque::new(), memory: 0, capacity }
     }
 
     /// Estimated memory in bytes.
@@ -41,6 +50,10 @@ impl Cache {
     /// The most memory that one partition may use, in bytes.
     pub(crate) fn partition_max(&self) -> usize {
         self.capacity / PARTITION_SHARE
+    }
+
+    pub(crate) fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k Key>) {
+        protocol::prefetch(&self.partitions, keys);
     }
 
     pub(crate) fn read(&mut self, key: &Key, horizon: Hlc) -> Option<&CachedPartition> {
@@ -78,7 +91,7 @@ impl Cache {
 
     pub(crate) fn retain(&mut self, keeps: impl Fn(&Key) -> bool) {
         self.queue.retain(&keeps);
-        for (key, cached) in self.partitions.extract_if(|key, _| !keeps(key)) {
+        for (key, cached) in self.partitions.extract_if(.., |key, _| !keeps(key)) {
             self.memory -= overhead(&key) + cached.partition.memory();
         }
         let sizes = self.partitions.iter().map(|(key, cached)| overhead(key) + cached.partition.memory());
@@ -91,7 +104,7 @@ impl Cache {
         {
             if self.partitions.get_mut(&key).is_some_and(|cached| std::mem::take(&mut cached.was_read)) {
                 self.queue.push_back(key);
-            } else if let Some(cached) = self.partitions.remove(&key) {
+            } else if let Some(cached) = self.partitions.swap_remove(&key) {
                 self.memory -= overhead(&key) + cached.partition.memory();
             }
         }

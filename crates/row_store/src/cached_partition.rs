@@ -68,6 +68,26 @@ pub(crate) struct CachedPartition {
     pub(crate) unread_edits: u8,
 }
 
+impl protocol::Prefetch for Slot {
+    fn touch(&self) -> usize {
+        self.is_gap_known.into()
+    }
+
+    fn touch_heap(&self) -> usize {
+        if let Lookup::Present(value) = &self.value { value.touch_heap() } else { 0 }
+    }
+}
+
+impl protocol::Prefetch for CachedPartition {
+    fn touch(&self) -> usize {
+        self.slots.touch() ^ self.memory
+    }
+
+    fn touch_heap(&self) -> usize {
+        self.slots.touch_heap()
+    }
+}
+
 impl CachedPartition {
     /// Estimated memory in bytes.
     pub(crate) fn memory(&self) -> usize {

@@ -16,6 +16,16 @@ pub(crate) struct Delta {
     older: Option<Arc<Self>>,
 }
 
+impl protocol::Prefetch for Delta {
+    fn touch(&self) -> usize {
+        self.newest.touch()
+    }
+
+    fn touch_heap(&self) -> usize {
+        self.newest.touch_heap()
+    }
+}
+
 impl Delta {
     pub(crate) fn new(value: Bytes) -> Self {
         Self { newest: value, older: None }

@@ -1,7 +1,7 @@
 //! An ordered map of one partition's entries that is compact while small, and cheap to clone at any size.
 
 use imbl::OrdMap;
-use protocol::Bytes;
+use protocol::{Bytes, Prefetch};
 use smallvec::SmallVec;
 use std::ops::Bound;
 
@@ -21,6 +21,20 @@ pub(crate) enum EntryMap<V, const INLINE: usize> {
 impl<V, const INLINE: usize> Default for EntryMap<V, INLINE> {
     fn default() -> Self {
         Self::Few(SmallVec::new())
+    }
+}
+
+/// The entries that [`Prefetch::touch_heap`] reads.
+const PREFETCHED_MAX: usize = 4;
+
+impl<V: Prefetch, const INLINE: usize> Prefetch for EntryMap<V, INLINE> {
+    fn touch(&self) -> usize {
+        if let Self::Few(entries) = self { entries.capacity() } else { 0 }
+    }
+
+    fn touch_heap(&self) -> usize {
+        let Self::Few(entries) = self else { return 0 };
+        entries.iter().take(PREFETCHED_MAX).fold(0, |sum, (_, value)| sum ^ value.touch_heap())
     }
 }
 

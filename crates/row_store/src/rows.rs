@@ -123,6 +123,10 @@ impl Rows {
 
     /// Applies the writes of a transaction that executes at `at`. After an error the node must stop.
     pub fn apply(&mut self, at: Timestamp, writes: &[(Key, Bytes)]) -> Result<(), UnknownFormat> {
+        if writes.len() > 1 {
+            self.active.prefetch(writes.iter().map(|(key, _)| key));
+            self.cache.prefetch(writes.iter().map(|(key, _)| key));
+        }
         for (key, write) in writes {
             let mut list = std::mem::take(&mut self.spare);
             self.config.format.list_entries(key.table, at, write, &mut list)?;
@@ -177,6 +181,9 @@ impl Rows {
         let mut captured = Captured::default();
         match &mut query {
             RowQuery::Read { id, body, at, keys } => {
+                if keys.len() > 1 {
+                    self.cache.prefetch(keys.iter());
+                }
                 captured = self.read_cached(body, *at, std::mem::take(keys).into_iter());
                 if captured.misses.is_empty() {
                     return Started::Answered(RowAnswer::Data { id: *id, data: captured.data });

@@ -293,6 +293,11 @@ const KEYS: &[Key] = &[
         "in_flight_max",
         "Maximum active and queued transactions per worker; further ones get an Overloaded error",
     ),
+    key(
+        "limits",
+        "bundle_max",
+        "Maximum waiting transactions that run as one bundle, 1 to 32; with 1, each runs alone",
+    ),
     key("limits", "attempts_max", "Maximum attempts to send each round of protocol messages"),
     key("limits", "txn_keys_max", "Maximum partitions per transaction; exceeding it gives an Invalid error"),
     key(

@@ -376,6 +376,7 @@ pub struct LimitsSection {
     pub outcome_retention: Duration,
     pub under_way_max: usize,
     pub in_flight_max: usize,
+    pub bundle_max: usize,
     pub attempts_max: u32,
     pub txn_keys_max: usize,
     #[serde(with = "size")]
@@ -393,6 +394,7 @@ impl Default for LimitsSection {
             outcome_retention: Duration::from_secs(600),
             under_way_max: 256,
             in_flight_max: 16_384,
+            bundle_max: protocol::bundle::MEMBERS_MAX,
             attempts_max: 4,
             txn_keys_max: 16_384,
             txn_max: crate::validate::TXN_MAX,

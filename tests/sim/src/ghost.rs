@@ -8,6 +8,7 @@ mod votes;
 
 use crate::report::Violation;
 use command_store::Slices;
+use protocol::bundle::{self, split_id};
 use protocol::message::{AcceptOutcome, CommitOutcome, Reply, ReplyVerb, Request, StableKind, Verb};
 use protocol::{
     Ballot, ClientOutcome, CommandDiff, Deps, FastPathKind, Hlc, Key, NodeId, NodeSet, Outcome, Path, Range, Route,
@@ -218,7 +219,7 @@ impl Ghost {
 
     /// Whether any node has committed or invalidated `id`.
     pub(crate) fn is_decided(&self, id: TxnId) -> bool {
-        self.txns.get(&id).is_some_and(|txn| txn.decided.is_some())
+        self.txns.get(&split_id(id).0).is_some_and(|txn| txn.decided.is_some())
     }
 
     // ---- replicas ---------------------------------------------------------------------------------------------------------
@@ -514,7 +515,7 @@ impl Ghost {
     /// of its own keys. One that was undecided when the lookup began may have had no record that names its keys, so any
     /// watermark will do.
     pub(crate) fn may_be_forgotten(&self, id: TxnId, was_undecided: bool) -> bool {
-        let decided = self.txns.get(&id).filter(|txn| txn.decided.is_some() && !was_undecided);
+        let decided = self.txns.get(&split_id(id).0).filter(|txn| txn.decided.is_some() && !was_undecided);
         let route = decided.and_then(|txn| txn.route.as_ref());
         let is_own =
             |range: &Range| route.is_none_or(|route| route.keys().iter().any(|key| range.contains(key.routing)));
@@ -542,9 +543,14 @@ impl Ghost {
 
     /// Checks that a transaction reported as not applied was not committed.
     pub(crate) fn on_failure(&mut self, id: TxnId) {
-        let txn = self.txn(id);
+        let (whole, member) = split_id(id);
+        let txn = self.txn(whole);
+        // A bundle may have been executed before any replica has its outcome. The history then shows the member's writes.
+        let is_deferred = member.is_some_and(|index| {
+            txn.outcome.as_ref().is_none_or(|outcome| bundle::results(&outcome.result).get(index) == Some(&None))
+        });
         let is_possible = txn.is_decided_at_id || matches!(txn.decided, Some(Decision::Commit(_)));
-        if is_possible {
+        if is_possible && !is_deferred {
             self.violate("I16", format!("{id} was reported as not applied but is committed"));
         }
     }

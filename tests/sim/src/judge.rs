@@ -92,24 +92,28 @@ fn check_finished(nodes: &[SimNode], ghost: &mut Ghost) {
 
 /// I19: every read saw exactly the committed writes with a lower execution time.
 fn check_reads(ghost: &mut Ghost) {
-    let mut writers: BTreeMap<u32, Vec<(Timestamp, u32)>> = BTreeMap::new();
-    let mut reads: Vec<(TxnId, Timestamp, u32, Vec<u32>)> = Vec::new();
+    let mut writers: BTreeMap<u32, Vec<(Timestamp, Vec<u32>)>> = BTreeMap::new();
+    let mut reads: Vec<(TxnId, Timestamp, bool, u32, Vec<u32>)> = Vec::new();
     let is_on_lists = |route: &protocol::Route| route.keys().iter().all(|key| key.table == crate::list_append::table());
     for (id, txn) in ghost.txns.iter().filter(|(_, txn)| txn.route.as_ref().is_none_or(is_on_lists)) {
         let (Some(Decision::Commit(at)), Some(outcome)) = (txn.decided, &txn.outcome) else { continue };
         for (key, write) in &outcome.writes {
-            let number = crate::list_append::decode_list(write)[0];
-            writers.entry(number_of(key)).or_default().push((at, number));
+            writers.entry(number_of(key)).or_default().push((at, crate::list_append::decode_list(write)));
         }
         for (key, list) in observations(&outcome.result) {
-            reads.push((*id, at, key, list));
+            reads.push((*id, at, outcome.result.kind == protocol::bundle::KIND, key, list));
         }
     }
     writers.values_mut().for_each(|list| list.sort_unstable());
-    for (id, at, key, seen) in reads {
-        let before = writers.get(&key).into_iter().flatten().filter(|(time, _)| *time < at);
-        let expected: Vec<u32> = before.map(|(_, number)| *number).collect();
-        if expected != seen {
+    for (id, at, is_bundle, key, seen) in reads {
+        let written = |is_wanted: &dyn Fn(Timestamp) -> bool| -> Vec<u32> {
+            let writes = writers.get(&key).into_iter().flatten().filter(|(time, _)| is_wanted(*time));
+            writes.flat_map(|(_, numbers)| numbers).copied().collect()
+        };
+        let expected = written(&|time| time < at);
+        // A member of a bundle also sees the earlier members, whose order T-DSG checks.
+        let own = if is_bundle { written(&|time| time == at) } else { Vec::new() };
+        if !seen.strip_prefix(&expected[..]).is_some_and(|rest| own.starts_with(rest)) {
             ghost.violate("I19", format!("{id} read {seen:?} on key {key}, and {expected:?} execute before it"));
         }
     }

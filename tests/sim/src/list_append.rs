@@ -2,9 +2,10 @@
 //!
 //! A read reveals exactly which writes preceded it, so the history checker can detect every anomaly.
 
+use protocol::bundle::{self, Bundle, Bundling};
 use protocol::{
-    Blob, Bytes, Entry, Execution, Key, MemoryPartition, PartitionReader, RangeReader, RowFormat, Semantics, Span, TableId,
-    Timestamp, TxnId, UnknownFormat,
+    Blob, Bytes, Entry, Execution, Key, MemoryPartition, PartitionReader, RangeReader, RowFormat, Semantics, Span,
+    TableId, Timestamp, TxnId, UnknownFormat,
 };
 
 /// Kind byte of a body.
@@ -62,8 +63,11 @@ pub(crate) fn decode_list(bytes: &[u8]) -> Vec<u32> {
     bytes.chunks_exact(4).map(|four| u32::from_be_bytes([four[0], four[1], four[2], four[3]])).collect()
 }
 
-/// Decodes the read results of a transaction.
+/// Decodes the read results of a transaction, or of all members of a bundle.
 pub(crate) fn observations(result: &Blob) -> Vec<Observation> {
+    if result.kind == bundle::KIND {
+        return bundle::results(result).iter().flatten().flat_map(observations).collect();
+    }
     let mut rest: &[u8] = &result.bytes;
     let mut observed = Vec::new();
     while let [key, l0, l1, tail @ ..] = rest {
@@ -79,7 +83,10 @@ pub(crate) fn observations(result: &Blob) -> Vec<Observation> {
 pub(crate) struct ListAppend;
 
 impl Semantics for ListAppend {
-    fn read(&self, body: &Blob, key: &Key, rows: &mut dyn PartitionReader, _: Timestamp) -> Vec<u8> {
+    fn read(&self, body: &Blob, key: &Key, rows: &mut dyn PartitionReader, at: Timestamp) -> Vec<u8> {
+        if let Some(bundle) = Bundle::open(body) {
+            return bundle.reader(self, at)(key, rows);
+        }
         let mut list = Vec::new();
         if Operation::of_body(body).reads >> number_of(key) & 1 == 1 {
             rows.scan(&Span { start: Bytes::copy_of(&[0]), end: None }, false, &mut |_, number| {
@@ -95,10 +102,27 @@ impl Semantics for ListAppend {
     }
 
     fn is_blind(&self, body: &Blob) -> bool {
-        Operation::of_body(body).reads == 0
+        Bundle::open(body).map_or_else(|| Operation::of_body(body).reads == 0, |bundle| bundle.is_blind(self))
     }
 
-    fn execute(&self, body: &Blob, _: TxnId, _: Timestamp, data: &[(Key, Bytes)]) -> Execution {
+    fn bundling(&self, body: &Blob) -> Bundling {
+        if Operation::of_body(body).number % 8 == 7 { Bundling::Apart } else { Bundling::Shared }
+    }
+
+    fn read_after(&self, body: &Blob, key: &Key, data: &[u8], write: &[u8]) -> Option<Vec<u8>> {
+        let is_read = Operation::of_body(body).reads >> number_of(key) & 1 == 1;
+        Some(if is_read { [data, write].concat() } else { Vec::new() })
+    }
+
+    /// A bundle appends at most two numbers to a list, so that some members are deferred.
+    fn compose(&self, first: &[u8], second: &[u8]) -> Option<Vec<u8>> {
+        (first.len() < 8).then(|| [first, second].concat())
+    }
+
+    fn execute(&self, body: &Blob, id: TxnId, at: Timestamp, data: &[(Key, Bytes)]) -> Execution {
+        if let Some(bundle) = Bundle::open(body) {
+            return bundle.execute(self, id, at, data);
+        }
         let operation = Operation::of_body(body);
         let mut result = Vec::new();
         let mut writes = Vec::new();

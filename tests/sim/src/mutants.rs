@@ -107,6 +107,7 @@ impl Search {
             Mutant::LaterCoordinatorsUnheeded => (Island, five, 5000, &["I1", "I2", "I3", "I4"]),
             Mutant::ShedUnsettled => (Swarm, None, 500, &["T-OUTCOME", "I16"]),
             Mutant::RangeReadIgnoresDeps | Mutant::RangeReadPassesDeps => (Swarm, None, 100_000, &["T-RANGE"]),
+            Mutant::BundleRetriedWhole => (Swarm, None, 500, &["I16", "T-DSG"]),
             Mutant::ListsOneReplica => (Swarm, None, 500, &["T-RANGE"]),
             Mutant::ForgottenIsUnheard | Mutant::SettledByOne => (Swarm, None, 2000, LOST),
             Mutant::BarrierSkipped
@@ -126,6 +127,7 @@ impl Search {
             | Mutant::NullComparesTrue
             | Mutant::InsertWithoutLiveness
             | Mutant::LastStatementLost => (Swarm, None, 200, &["T-REPLAY"]),
+            Mutant::MemberMissesWrite | Mutant::FirstMemberWins => (Swarm, None, 5000, &["T-REPLAY"]),
             Mutant::RequestIdIgnored => (Swarm, None, 1000, &["T-REPLAY"]),
             Mutant::IndexBuiltWithoutRows => (Swarm, None, 1000, &["T-INDEX"]),
         };
@@ -166,6 +168,10 @@ impl Search {
             workers: Some(1),
             has_counters: Some(false),
             has_holds: Some(false),
+            has_bundles: Some(matches!(
+                mutant,
+                Mutant::BundleRetriedWhole | Mutant::MemberMissesWrite | Mutant::FirstMemberWins
+            )),
             quorum_mutant: None,
             mutant: Some(mutant),
             variation: None,

@@ -113,6 +113,8 @@ pub struct Overrides {
     pub has_counters: Option<bool>,
     /// Whether the faults are held for a check of progress whenever the set of healthy nodes changes.
     pub has_holds: Option<bool>,
+    /// Whether coordinators form bundles, for which the run gets more clients.
+    pub has_bundles: Option<bool>,
     /// Runs this numbered variation of the seed's schedule.
     pub variation: Option<u32>,
     /// The window of the reorder buffer, in ticks.
@@ -147,6 +149,8 @@ pub struct Options {
     pub(crate) has_counters: bool,
     #[serde(default)]
     pub(crate) has_holds: bool,
+    #[serde(default)]
+    pub(crate) has_bundles: bool,
     pub(crate) is_batched: bool,
     pub(crate) txn_count: u32,
     pub(crate) client_count: u32,
@@ -249,7 +253,7 @@ impl Options {
         let options = Self { key_in_flight_max, under_way_max, row_cache, reorder: overrides.reorder, ..options };
         let options = Self { is_ephemeral, spares_laggards, is_privileged, counts_deps, sheds, ..options };
         let options = if options.generator == Generator::Reshape { options.with_changes(seed) } else { options };
-        options.with_clock_faults(&mut stream(seed, 60))
+        options.with_clock_faults(&mut stream(seed, 60)).with_bundles(seed, overrides)
     }
 
     /// Whether recovery can starve active transactions, in which case liveness is not checked. Eager recovery, which
@@ -368,6 +372,7 @@ impl Options {
             workers: 1,
             has_counters: false,
             has_holds: false,
+            has_bundles: false,
             is_batched: rng.percent(67),
             txn_count: if is_long { 60 + rng.below(140) as u32 } else { 2 + rng.below(span) as u32 },
             client_count: if is_long { 4 + rng.below(12) as u32 } else { 1 + rng.below(4) as u32 },

@@ -178,6 +178,11 @@ impl Semantics for ListsAndSchema {
         language.is_blind(&body)
     }
 
+    fn bundling(&self, body: &Blob) -> protocol::bundle::Bundling {
+        let is_on_lists = !matches!(body.kind, cql_txn::BLOB_DDL | CELLS_BODY);
+        if is_on_lists { ListAppend.bundling(body) } else { protocol::bundle::Bundling::Never }
+    }
+
     fn size_limits(&self, body: &Blob) -> protocol::SizeLimits {
         let (language, body) = language(body);
         language.size_limits(&body)

@@ -70,6 +70,8 @@ pub struct Setting {
     pub is_fast: bool,
     /// Enables the privileged-coordinator fast path.
     pub is_privileged: bool,
+    /// A coordinator runs one transaction per key at a time, and bundles those that have waited for it.
+    pub has_bundles: bool,
     /// Ticks after which a PreAccept is refused as expired.
     pub expire: u64,
     /// Ticks before a transaction's first progress check.
@@ -95,6 +97,7 @@ impl Default for Setting {
             is_thrifty: true,
             is_fast: true,
             is_privileged: false,
+            has_bundles: false,
             expire: 1 << 40,
             progress: 500,
             timeout: 50,
@@ -144,6 +147,8 @@ impl Setting {
             is_thrifty: self.is_thrifty,
             is_eager: false,
             is_ephemeral: true,
+            has_bundles: self.has_bundles,
+            key_in_flight_max: self.has_bundles.into(),
             ..Options::draw(&mut Rng::from_seed(7), &overrides)
         }
     }
@@ -193,7 +198,8 @@ impl Script {
     /// Starts a range read of the first `most` keys. [`Self::finish`] checks its result.
     pub fn read_range(&mut self, node: u32, most: u32) {
         let range = protocol::Range::whole(self.world.options.group());
-        let list = protocol::message::ListKeys { range, table: crate::list_append::table(), after: None, most, index: None };
+        let list =
+            protocol::message::ListKeys { range, table: crate::list_append::table(), after: None, most, index: None };
         self.world.read_range(NodeId(node), list);
     }
 

@@ -17,7 +17,13 @@ const SCHEDULES: [(Mutant, &str); 5] = [
 ];
 
 fn assert_found_by_random_schedules(is_selected: impl Fn(Mutant) -> bool) {
-    let has_script = [Mutant::HolesReplayed, Mutant::FencedBeforeOthersApply, Mutant::EarlyReadMissesCollected, Mutant::RangeReadIgnoresDeps, Mutant::RangeReadPassesDeps];
+    let has_script = [
+        Mutant::HolesReplayed,
+        Mutant::FencedBeforeOthersApply,
+        Mutant::EarlyReadMissesCollected,
+        Mutant::RangeReadIgnoresDeps,
+        Mutant::RangeReadPassesDeps,
+    ];
     let is_scripted = |mutant| has_script.contains(&mutant) || SCHEDULES.iter().any(|(other, _)| *other == mutant);
     let mutants = Mutant::ALL.into_iter().filter(|mutant| is_selected(*mutant) && !is_scripted(*mutant));
     let survivors: Vec<Mutant> =

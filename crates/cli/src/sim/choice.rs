@@ -33,6 +33,9 @@ pub(super) struct Choice {
     /// Hold the faults to check the progress of each healthy majority. Chosen by the seed by default.
     #[arg(long)]
     pub(super) holds: Option<bool>,
+    /// Let coordinators form bundles, with more clients. Chosen by the seed by default.
+    #[arg(long)]
+    pub(super) bundles: Option<bool>,
     /// Run this variation of the seed, which omits some of its random decisions.
     #[arg(long, value_name = "N")]
     pub(super) variation: Option<u32>,
@@ -94,6 +97,7 @@ impl Choice {
             workers: self.workers,
             has_counters: self.counters,
             has_holds: self.holds,
+            has_bundles: self.bundles,
             variation: self.variation,
             ..Overrides::default()
         }
@@ -114,6 +118,7 @@ impl fmt::Display for Choice {
         self.workers.map_or(Ok(()), |value| write!(f, " --workers {value}"))?;
         self.counters.map_or(Ok(()), |value| write!(f, " --counters {value}"))?;
         self.holds.map_or(Ok(()), |value| write!(f, " --holds {value}"))?;
+        self.bundles.map_or(Ok(()), |value| write!(f, " --bundles {value}"))?;
         self.variation.map_or(Ok(()), |value| write!(f, " --variation {value}"))
     }
 }

@@ -167,7 +167,7 @@ impl Counters {
 
     pub(crate) fn note(&self, note: Note) {
         *self.notes.borrow_mut().entry(note).or_default() += 1;
-        if !matches!(note, Note::PathTaken(_)) {
+        if !matches!(note, Note::PathTaken(_) | Note::Bundle | Note::Bundled) {
             debug!(?note, "coordination");
         }
     }
@@ -227,6 +227,9 @@ impl Counters {
             shed: of(Note::Shed),
             clock_skew: of(Note::ClockSkew),
             another_reader: of(Note::AnotherReader),
+            bundles: of(Note::Bundle),
+            bundled: of(Note::Bundled),
+            unbundled: of(Note::Unbundled),
             bad_messages: self.bad_messages.get(),
             unsent_messages: self.unsent.get(),
         }
@@ -258,6 +261,12 @@ pub struct ProtocolCounts {
     pub clock_skew: u64,
     /// Reads retried on another replica.
     pub another_reader: u64,
+    /// Bundles that began.
+    pub bundles: u64,
+    /// Their members.
+    pub bundled: u64,
+    /// The members that ran again alone.
+    pub unbundled: u64,
     /// Peer messages that could not be decoded.
     pub bad_messages: u64,
     /// Messages that could not be queued on their link.
@@ -280,6 +289,9 @@ impl std::ops::Add for ProtocolCounts {
             shed: self.shed + other.shed,
             clock_skew: self.clock_skew + other.clock_skew,
             another_reader: self.another_reader + other.another_reader,
+            bundles: self.bundles + other.bundles,
+            bundled: self.bundled + other.bundled,
+            unbundled: self.unbundled + other.unbundled,
             bad_messages: self.bad_messages + other.bad_messages,
             unsent_messages: self.unsent_messages + other.unsent_messages,
         }

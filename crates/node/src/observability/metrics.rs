@@ -131,6 +131,9 @@ fn add_coordination(list: &mut List, snapshot: &Snapshot) {
     list.counter("accordd_soft_rejects_total", figures.soft_rejects, "votes that reported an excessive key backlog");
     list.counter("accordd_shed_total", figures.shed, "transactions aborted because of an excessive key backlog");
     list.counter("accordd_another_reader_total", figures.another_reader, "reads retried on another replica");
+    list.counter("accordd_bundles_total", figures.bundles, "bundles of client transactions that began");
+    list.counter("accordd_bundled_total", figures.bundled, "client transactions that began in a bundle");
+    list.counter("accordd_unbundled_total", figures.unbundled, "members of bundles that ran again alone");
     list.counter("accordd_bad_messages_total", figures.bad_messages, "peer messages that could not be decoded");
     list.counter(
         "accordd_unsent_messages_total",

@@ -11,7 +11,7 @@ use crate::node::SimNode;
 use crate::options::Options;
 use crate::report::Counters;
 use cql_txn::{CqlSemantics, Outcome, decode_result};
-use protocol::{Blob, ClientOutcome, Key, MemoryPartition, Path, Semantics, Timestamp, TxnId};
+use protocol::{Blob, ClientOutcome, Key, MemoryPartition, Path, Semantics, Timestamp, TxnId, bundle};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
@@ -28,10 +28,11 @@ pub(crate) struct Case<'c> {
 }
 
 /// A transaction that took effect.
-pub(super) struct Committed<'c> {
+pub(super) struct Committed {
     pub(super) at: Timestamp,
     pub(super) number: u32,
-    outcome: &'c protocol::Outcome,
+    /// A member of a bundle counts as a writer of all its keys that the bundle writes.
+    outcome: protocol::Outcome,
 }
 
 /// Checks a finished run and records any violation in `ghost`.
@@ -122,13 +123,18 @@ fn replay(case: &Case<'_>, ghost: &Ghost, counters: &mut Counters) -> Verdict<()
         return Err((REPLAY, format!("op {number} `{text}` returned {received}, which its key never held")));
     }
     counters.add("cql ephemeral reads", ephemeral_reads.len() as u64);
+    let is_shared = |pair: &&[Committed]| {
+        let writes = |key: &Key| pair[1].outcome.writes.iter().any(|(other, _)| other == key);
+        pair[0].at == pair[1].at && pair[0].outcome.writes.iter().any(|(key, _)| writes(key))
+    };
+    counters.add("cql members share a key", committed.windows(2).filter(is_shared).count() as u64);
     check_acknowledged(case, &committed)?;
     rows_agree(case, &committed, &replayer.reference, counters)?;
     check_serializable(&history(case, &committed, &ephemeral_reads)).map_err(|anomaly| ("T-DSG", anomaly.to_string()))
 }
 
 /// Describes the first transaction after which the stored rows differ from the reference, if any.
-fn first_divergence(case: &Case<'_>, committed: &[Committed<'_>]) -> String {
+fn first_divergence(case: &Case<'_>, committed: &[Committed]) -> String {
     let cql = case.cql;
     let (mut replayer, mut uncounted) = (Replayer::new(&cql.tables), Counters::default());
     let mut rows = cql.initial_rows().clone();
@@ -177,14 +183,27 @@ impl fmt::Display for Formatted<'_> {
     }
 }
 
-/// The committed transactions in executeAt order.
-pub(super) fn in_order<'c>(case: &Case<'c>, ghost: &'c Ghost) -> Verdict<Vec<Committed<'c>>> {
+/// The committed transactions in executeAt order, and the members of a bundle in theirs.
+pub(super) fn in_order(case: &Case<'_>, ghost: &Ghost) -> Verdict<Vec<Committed>> {
     let numbers: BTreeMap<TxnId, u32> = case.ids.iter().map(|(number, id)| (*id, *number)).collect();
     let mut committed = Vec::new();
     for (id, txn) in &ghost.txns {
         let (Some(Decision::Commit(at)), Some(outcome)) = (txn.decided, &txn.outcome) else { continue };
-        let number = *numbers.get(id).ok_or_else(|| (REPLAY, format!("{id} committed, but no client started it")))?;
-        committed.push(Committed { at, number, outcome });
+        let number_of =
+            |id| numbers.get(&id).copied().ok_or_else(|| (REPLAY, format!("{id} committed, but no client started it")));
+        if outcome.result.kind != bundle::KIND {
+            committed.push(Committed { at, number: number_of(*id)?, outcome: (**outcome).clone() });
+        }
+        for (index, result) in bundle::results(&outcome.result).into_iter().enumerate() {
+            let Some(result) = result else { continue };
+            let number = number_of(bundle::member_id(*id, index))?;
+            let own = outcome.writes.iter().filter(|(key, _)| case.sent[number as usize].keys.contains(key));
+            committed.push(Committed {
+                at,
+                number,
+                outcome: protocol::Outcome { writes: own.cloned().collect(), result },
+            });
+        }
     }
     committed.sort_by_key(|committed| committed.at);
     Ok(committed)
@@ -217,11 +236,15 @@ fn answer_of(result: &Blob) -> Verdict<(Answer, usize)> {
     Ok((answer, result.warnings.len()))
 }
 
-fn check_acknowledged(case: &Case<'_>, committed: &[Committed<'_>]) -> Verdict<()> {
+fn check_acknowledged(case: &Case<'_>, committed: &[Committed]) -> Verdict<()> {
     let is_lost = |(number, outcome): &(&u32, &ClientOutcome)| {
         matches!(outcome, ClientOutcome::Applied { path, .. } if *path != Path::Ephemeral)
             && committed.iter().all(|committed| committed.number != **number)
     };
+    let was_refused = |one: &&Committed| matches!(case.answers.get(&one.number), Some(ClientOutcome::NotApplied(_)));
+    if let Some(Committed { number, .. }) = committed.iter().find(was_refused) {
+        return Err((REPLAY, format!("op {number} was reported as not applied but has committed")));
+    }
     match case.answers.iter().find(is_lost) {
         Some((number, _)) => Err((REPLAY, format!("op {number} was acknowledged but never committed"))),
         None => Ok(()),
@@ -231,7 +254,7 @@ fn check_acknowledged(case: &Case<'_>, committed: &[Committed<'_>]) -> Verdict<(
 /// T-CONV: all live replicas hold the same bytes, and `SELECT *` on them matches the reference.
 fn rows_agree(
     case: &Case<'_>,
-    committed: &[Committed<'_>],
+    committed: &[Committed],
     reference: &Reference<'_>,
     counters: &mut Counters,
 ) -> Verdict<()> {
@@ -274,7 +297,7 @@ fn select(cql: &Cql, key: &Key, place: &super::PartitionId, mut rows: &MemoryPar
 /// transaction on that key reads the earlier ones.
 ///
 /// The execution order may differ from real time; only a cycle through real-time and key dependencies is a violation.
-fn history(case: &Case<'_>, committed: &[Committed<'_>], ephemeral_reads: &[EphemeralRead]) -> History {
+fn history(case: &Case<'_>, committed: &[Committed], ephemeral_reads: &[EphemeralRead]) -> History {
     let mut ops = case.ops.to_vec();
     let mut finals: BTreeMap<u32, Vec<u32>> = BTreeMap::new();
     let number_of = |key: &Key| case.cql.keys.iter().position(|known| known == key).map(|at| at as u32);

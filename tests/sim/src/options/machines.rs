@@ -59,6 +59,7 @@ impl Options {
             unheard_after: ticks(self.expire + self.skew),
             inquiries_max: self.inquiries_max,
             range_keys_min: 1,
+            bundle_max: if self.has_bundles { 6 } else { 1 },
             key_in_flight_max: if self.key_in_flight_max == 0 { usize::MAX } else { self.key_in_flight_max },
             active_max: if self.under_way_max == 0 { usize::MAX } else { self.under_way_max },
             key_waiting_max: if self.sheds { 2 } else { usize::MAX },

@@ -365,7 +365,8 @@ impl World<'_> {
     fn check_real_time(&mut self, attempt: &Attempt) {
         let writes = self.ids.iter().filter(|(_, id)| id.kind() == protocol::TxnKind::Write);
         let ops = writes.filter_map(|(number, id)| Some((self.workload.ops.get(*number as usize)?, id)));
-        let (held, lacked): (Vec<_>, Vec<_>) = ops.partition(|(_, id)| attempt.committed.contains_key(id));
+        let (held, lacked): (Vec<_>, Vec<_>) =
+            ops.partition(|(_, id)| attempt.committed.contains_key(&protocol::bundle::split_id(**id).0));
         let last_held = held.iter().map(|(op, _)| (op.invoke, Some(op.id))).max().max(Some((attempt.began, None)));
         let acknowledged = lacked.iter().filter(|(op, _)| op.outcome == Outcome::Ok);
         let first_lacked = acknowledged.filter_map(|(op, _)| Some((op.complete?, op.id))).min();

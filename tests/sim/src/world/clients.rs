@@ -3,6 +3,7 @@
 use super::{Event, TICK, World};
 use crate::workload::Begun;
 use coordinator::CoordinatorInput;
+use protocol::bundle::{Bundle, member_id, split_id};
 use protocol::{Ballot, Blob, ClientOutcome, NodeId, RequestId, TxnId};
 
 /// A transaction that was submitted to a node and is not yet answered.
@@ -80,7 +81,7 @@ impl World<'_> {
 
     /// Kills a coordination. Its client is no longer expected to get a response.
     pub(crate) fn kill_coordination(&mut self, node: NodeId, id: TxnId, ballot: Ballot) {
-        if let Some(request) = self.node(node).worker_for(id).coordinator.kill(id, ballot) {
+        for request in self.node(node).worker_for(id).coordinator.kill(id, ballot) {
             self.waiting.remove(&(request.0 as u32));
         }
     }
@@ -98,7 +99,11 @@ impl World<'_> {
 
     /// Associates a newly assigned transaction id with the operation that has this body.
     pub(super) fn match_id(&mut self, node: NodeId, id: TxnId, body: &Blob) {
-        if let Some(number) = self.unnamed.claim(node, id, body) {
+        if let Some(bundle) = Bundle::open(body) {
+            for (index, body) in bundle.bodies().enumerate() {
+                self.match_id(node, member_id(id, index), body);
+            }
+        } else if let Some(number) = self.unnamed.claim(node, id, body) {
             self.ids.insert(number, id);
         }
     }
@@ -119,7 +124,7 @@ impl World<'_> {
         self.answers.insert(request.0 as u32, outcome.clone());
         self.unnamed.forget(request.0 as u32);
         match (id, outcome) {
-            (Some(id), ClientOutcome::Applied { .. }) => self.ghost.on_success(id),
+            (Some(id), ClientOutcome::Applied { .. }) => self.ghost.on_success(split_id(id).0),
             (Some(id), ClientOutcome::NotApplied(_)) => self.ghost.on_failure(id),
             _ => {}
         }

@@ -67,7 +67,15 @@ impl Listings {
         // Count down from the maximum to avoid the ids of client operations.
         let id = u32::MAX - number as u32;
         let outcome = Outcome::Unknown;
-        self.reads.push(Op { id, client: u32::MAX, invoke, complete: None, outcome, reads: Vec::new(), appends: Vec::new() });
+        self.reads.push(Op {
+            id,
+            client: u32::MAX,
+            invoke,
+            complete: None,
+            outcome,
+            reads: Vec::new(),
+            appends: Vec::new(),
+        });
         &mut self.reads[number]
     }
 
@@ -113,7 +121,8 @@ impl World<'_> {
             1 if self.listings.is_reading => self.read_range(node, list),
             // A replica lists every partition for an index that it does not know.
             2 if self.listings.is_reading => {
-                let index = IndexLookup { id: table(), definition: Bytes::default(), start: Bytes::default(), end: None };
+                let index =
+                    IndexLookup { id: table(), definition: Bytes::default(), start: Bytes::default(), end: None };
                 self.read_range(node, ListKeys { index: Some(index), ..list });
             }
             _ => self.begin_listing(node, list, None),
@@ -147,7 +156,8 @@ impl World<'_> {
             lookup.answer = Some((self.events, KeysListed { keys: unread.clone(), is_all: through.is_none() }));
         }
         let data = parts.into_iter().filter_map(|part| part.data);
-        let found: BTreeMap<u32, Vec<u32>> = data.flat_map(|bytes| observations(&Blob { bytes, ..Blob::default() })).collect();
+        let found: BTreeMap<u32, Vec<u32>> =
+            data.flat_map(|bytes| observations(&Blob { bytes, ..Blob::default() })).collect();
         self.counters.add("partition read in a range", found.len() as u64);
         let keys = Vec::from_iter(unread.iter().cloned().chain(found.keys().map(|key| key_of(*key, &self.options))));
         let list = &pending.list;
@@ -164,7 +174,9 @@ impl World<'_> {
             self.ghost.violate("T-RANGE", format!("the listing {list:?} returned a key twice: {keys:?}"));
         }
         // A range read also claims that the keys which it has left out are empty.
-        for number in (0..8).filter(|number| pending.has_body && self.options.keys >> number & 1 == 1).collect::<Vec<_>>() {
+        for number in
+            (0..8).filter(|number| pending.has_body && self.options.keys >> number & 1 == 1).collect::<Vec<_>>()
+        {
             let key = key_of(number, &self.options);
             if is_covered(&key) && !unread.contains(&key) {
                 let list = Observed::List(found.get(&number).cloned().unwrap_or_default());

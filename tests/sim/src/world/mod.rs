@@ -542,7 +542,8 @@ fn name_of<'n>(
 ) -> impl FnOnce() -> String + 'n {
     move || {
         let to = to.map_or_else(|| "all".to_owned(), |to| to.to_string());
-        let subject = message.subject().and_then(|id| ids.iter().find(|(_, known)| **known == id));
+        let subject =
+            message.subject().and_then(|id| ids.iter().find(|(_, known)| protocol::bundle::split_id(**known).0 == id));
         let subject = subject.map_or_else(|| "?".to_owned(), |(number, _)| number.to_string());
         format!("{from}->{to} {} {subject}", message.name())
     }

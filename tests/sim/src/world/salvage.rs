@@ -41,6 +41,8 @@ struct Append<'a> {
     number: u32,
     keys: &'a [Key],
     written: Vec<&'a Key>,
+    /// The numbers that it appends to each of those; a bundle may have several.
+    numbers: BTreeMap<&'a Key, Vec<u32>>,
 }
 
 impl World<'_> {
@@ -155,9 +157,12 @@ impl World<'_> {
         };
         let lists = partitions.iter().filter(|(key, _)| key.table == table());
         let lists: BTreeMap<&Key, Vec<u32>> = lists.map(|(key, partition)| (key, stored_list(partition))).collect();
-        let has = |append: &Append<'_>, key: &Key| lists.get(key).is_some_and(|list| list.contains(&append.number));
+        let has = |append: &Append<'_>, key: &Key| {
+            lists.get(key).is_some_and(|list| append.numbers[key].iter().all(|number| list.contains(number)))
+        };
         for (key, list) in &lists {
-            let committed = appends.iter().filter(|append| append.written.contains(key) && has(append, key)).count();
+            let held = appends.iter().filter(|append| append.written.contains(key) && has(append, key));
+            let committed: usize = held.map(|append| append.numbers[*key].len()).sum();
             if committed != list.len() {
                 return Err(format!("{key:?} is {list:?}, of which only {committed} are committed"));
             }
@@ -215,7 +220,15 @@ impl World<'_> {
                 outcome.writes.first().filter(|_| route.keys().iter().all(|key| key.table == table()))
             {
                 let written = outcome.writes.iter().map(|(key, _)| key).collect();
-                appends.push(Append { id: *id, at, number: decode_list(write)[0], keys: route.keys(), written });
+                let numbers = outcome.writes.iter().map(|(key, write)| (key, decode_list(write))).collect();
+                appends.push(Append {
+                    id: *id,
+                    at,
+                    number: decode_list(write)[0],
+                    keys: route.keys(),
+                    written,
+                    numbers,
+                });
             }
         }
         appends

@@ -89,7 +89,9 @@ impl World<'_> {
 
     /// Fires a matching `Answering` trigger. Returns whether the coordinator crashed.
     pub(super) fn dies_answering(&mut self, node: NodeId, id: Option<TxnId>) -> bool {
-        let trap = id.and_then(|id| self.trap(id, true)).filter(|trap| trap.point == KillPoint::Answering);
+        let trap = id
+            .and_then(|id| self.trap(protocol::bundle::split_id(id).0, true))
+            .filter(|trap| trap.point == KillPoint::Answering);
         trap.inspect(|trap| self.spring(node, trap.death)).is_some()
     }
 

@@ -1,12 +1,13 @@
 //! Runs the scenarios with injected bugs, to verify that they can fail.
 
 use crate::scripted::kit::INJECTED;
-use crate::scripted::{clocks::*, load::*, lost_disk::*, reads::*, recovery::*, votes::*};
+use crate::scripted::{bundles::*, clocks::*, load::*, lost_disk::*, reads::*, recovery::*, votes::*};
 use sim::Mutant;
 use std::panic::catch_unwind;
 
 /// Each scenario with a bug that it must detect.
-const CAUGHT: [(fn(), Mutant); 32] = [
+const CAUGHT: [(fn(), Mutant); 33] = [
+    (deferred_member_runs_again_and_the_others_do_not, Mutant::BundleRetriedWhole),
     (range_read_leaves_a_partition_that_its_reader_has_missed, Mutant::RangeReadIgnoresDeps),
     (range_read_ends_where_the_named_writes_end, Mutant::RangeReadPassesDeps),
     (ephemeral_read_sees_a_write_that_is_collected_meanwhile, Mutant::EarlyReadMissesCollected),

@@ -2,6 +2,7 @@
 //!
 //! They use the list-append workload, in which a read stands for a condition and an append for a write.
 
+mod bundles;
 mod catch_up;
 mod clocks;
 #[cfg(feature = "mutants")]

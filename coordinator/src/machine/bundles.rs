@@ -1,0 +1,193 @@
+//! Runs the client transactions that one turn has admitted as few bundles, and answers their members.
+//!
+//! No transaction waits for company. A member that is deferred, or whose bundle has no effect, runs again alone.
+
+use super::queues::Arrival;
+use super::subject::Subject;
+use super::{Coordinator, Env};
+use protocol::bundle::{self, Bundling};
+use protocol::{
+    ClientOutcome, Effect, Effects, Hooks, Key, Mutant, NodeClock, NotApplied, Note, Now, TxnKind, TxnTrace,
+};
+use rustc_hash::FxBuildHasher;
+use smallvec::SmallVec;
+use std::hash::BuildHasher;
+
+/// A larger transaction gains little from a bundle.
+const MEMBER_BODY_MAX: usize = 4 << 10;
+const MEMBER_KEYS_MAX: usize = 8;
+
+/// How many of the newest bundles a transaction tries to join.
+const SEARCHED_MAX: usize = 32;
+
+/// Which transactions may be in a bundle with one.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Company {
+    /// A hash of its kind and its replicas. With equal replicas, no member's fate depends on another's nodes.
+    pub(super) class: u64,
+    /// See [`Bundling::Shared`].
+    pub(super) shares_keys: bool,
+}
+
+/// The members of a bundle that has not begun.
+#[derive(Debug)]
+pub(super) struct Forming {
+    class: u64,
+    members: Vec<Arrival>,
+    /// The token of each of their keys, with its member.
+    tokens: Vec<(i64, usize)>,
+}
+
+impl Forming {
+    fn takes(&self, arrival: &Arrival, company: Company, members_max: usize) -> bool {
+        let fits_beside = |key: &Key, other: &Arrival| {
+            let both_share = company.shares_keys && other.company.is_some_and(|other| other.shares_keys);
+            other.keys.iter().all(|known| !bundle::collide(known, key) && (both_share || known != key))
+        };
+        let fits = |key: &Key| {
+            let mut same = self.tokens.iter().filter(|(token, _)| *token == key.routing.token.0);
+            same.all(|(_, member)| fits_beside(key, &self.members[*member]))
+        };
+        self.class == company.class
+            && self.members.len() < members_max
+            && self.tokens.len() + arrival.keys.len() <= bundle::KEYS_MAX
+            && arrival.keys.iter().all(fits)
+    }
+
+    fn add(&mut self, arrival: Arrival) {
+        self.tokens.extend(arrival.keys.iter().map(|key| (key.routing.token.0, self.members.len())));
+        self.members.push(arrival);
+    }
+}
+
+impl<H: Hooks> Coordinator<H> {
+    /// `None` if `arrival` must run alone.
+    pub(super) fn company_of(&self, arrival: &Arrival) -> Option<Company> {
+        let is_small = arrival.body.bytes.len() <= MEMBER_BODY_MAX && arrival.keys.len() <= MEMBER_KEYS_MAX;
+        if self.config.bundle_max < 2 || arrival.is_retry || arrival.kind == TxnKind::EphemeralRead || !is_small {
+            return None;
+        }
+        let mut replicas = SmallVec::<[u64; MEMBER_KEYS_MAX]>::new();
+        for (index, key) in arrival.keys.iter().enumerate() {
+            let shard = self.config.topology.shard_of(key.routing)?;
+            if shard.is_closed
+                || shard.is_moving()
+                || arrival.keys[..index].iter().any(|other| bundle::collide(other, key))
+            {
+                return None;
+            }
+            let nodes: SmallVec<[u32; 8]> = shard.nodes().iter().map(|node| node.0).collect();
+            replicas.push(FxBuildHasher.hash_one((&nodes[..], key.routing.group)));
+        }
+        replicas.sort_unstable();
+        replicas.dedup();
+        let class = FxBuildHasher.hash_one((&replicas[..], arrival.kind == TxnKind::Write));
+        match self.semantics.bundling(&arrival.body) {
+            Bundling::Never => None,
+            bundling => Some(Company { class, shares_keys: bundling == Bundling::Shared }),
+        }
+    }
+
+    /// Starts a transaction that holds its slots, at once or in a bundle at the end of the turn.
+    pub(super) fn begin_or_join(&mut self, turn: (Now, &NodeClock), out: &mut Effects, arrival: Arrival) {
+        let Some(company) = arrival.company else { return self.begin(turn, out, arrival, Vec::new()) };
+        let members_max = self.config.bundle_max.min(bundle::MEMBERS_MAX);
+        match self
+            .forming
+            .iter_mut()
+            .rev()
+            .take(SEARCHED_MAX)
+            .find(|forming| forming.takes(&arrival, company, members_max))
+        {
+            Some(forming) => forming.add(arrival),
+            None => {
+                let mut forming = Forming { class: company.class, members: Vec::new(), tokens: Vec::new() };
+                forming.add(arrival);
+                self.forming.push(forming);
+            }
+        }
+    }
+
+    /// Starts the bundles that have formed.
+    pub(super) fn begin_bundles(&mut self, turn: (Now, &NodeClock), out: &mut Effects) {
+        self.queues.end_sharing();
+        let mut forming = std::mem::take(&mut self.forming);
+        for Forming { members, .. } in forming.drain(..) {
+            let members = match <[Arrival; 1]>::try_from(members) {
+                Ok([alone]) => {
+                    self.begin(turn, out, alone, Vec::new());
+                    continue;
+                }
+                Err(members) => members,
+            };
+            let (keys, body) = bundle::join(members.iter().map(|member| (&member.keys[..], &member.body)));
+            let is_traced = members.iter().any(|member| member.txn_trace.is_some());
+            let whole = Arrival {
+                request: members[0].request,
+                kind: members[0].kind,
+                txn_trace: is_traced.then(|| Box::new(TxnTrace::begin(turn.0.mono, keys.len()))),
+                held: keys.len(),
+                keys,
+                body,
+                arrived_at: turn.0.mono,
+                deadline: members.iter().map(|member| member.deadline).min().unwrap_or_default(),
+                is_retry: false,
+                is_ephemeral: false,
+                company: None,
+            };
+            self.begin(turn, out, whole, members);
+        }
+        self.forming = forming;
+    }
+}
+
+impl Subject {
+    /// Answers each member of this bundle with its part of `outcome`, or runs it again if it had no effect.
+    pub(super) fn answer_members<H: Hooks>(&mut self, env: &mut Env<'_, H>, outcome: &ClientOutcome) {
+        let mut results = match outcome {
+            ClientOutcome::Applied { result, .. } => bundle::results(result),
+            _ => Vec::new(),
+        };
+        if env.hooks.mutant(Mutant::BundleRetriedWhole) && results.contains(&None) {
+            results.clear();
+        }
+        let mut results = results.into_iter();
+        let shared = self.txn_trace.take();
+        for (index, member) in self.members.iter_mut().enumerate() {
+            let txn_id = bundle::member_id(self.txn_id, index);
+            let mut txn_trace =
+                member.txn_trace.take().zip(shared.as_ref()).map(|(own, shared)| Box::new(own.within(shared)));
+            let outcome = match (outcome, results.next().flatten()) {
+                (&ClientOutcome::Applied { path, at, .. }, Some(result)) => ClientOutcome::Applied { result, path, at },
+                (ClientOutcome::Unknown | ClientOutcome::Forgotten, _) => ClientOutcome::Unknown,
+                (ClientOutcome::Applied { .. } | ClientOutcome::NotApplied(_), _) => {
+                    env.note(Note::Unbundled);
+                    env.out.push(Effect::Again { request: member.request, txn_id, body: member.body.clone() });
+                    env.retries.push(Arrival {
+                        keys: member.keys.clone(),
+                        body: member.body.clone(),
+                        txn_trace: txn_trace.map(|txn_trace| Box::new(txn_trace.begin_again())),
+                        arrived_at: env.now.mono,
+                        is_retry: true,
+                        held: 0,
+                        ..*member
+                    });
+                    continue;
+                }
+            };
+            if let Some(txn_trace) = &mut txn_trace {
+                txn_trace.end(env.now.mono);
+            }
+            env.out.push(Effect::Answer { request: member.request, txn_id: Some(txn_id), outcome, txn_trace });
+        }
+    }
+}
+
+/// What a lookup of the member at `index` reports if its bundle has `outcome`.
+pub(super) fn outcome_of_member(outcome: ClientOutcome, index: usize) -> ClientOutcome {
+    let ClientOutcome::Applied { result, path, at } = outcome else { return outcome };
+    match bundle::results(&result).into_iter().nth(index).flatten() {
+        Some(result) => ClientOutcome::Applied { result, path, at },
+        None => ClientOutcome::NotApplied(NotApplied::Invalidated),
+    }
+}

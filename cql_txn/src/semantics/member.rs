@@ -1,0 +1,114 @@
+//! Plans as members of a [`protocol::bundle`]: which may join one, and how they see the writes of earlier members.
+//!
+//! [`read_after`] decides which members are deferred, so its rules are part of the format of a bundle.
+
+use super::collect::is_whole_key;
+use super::slots::READ;
+use crate::encoding::{Reader, put_bytes, put_count, put_nullable};
+use crate::plan::{Fetched, Op, Part, Plan, PlanTable, PlanWrite, Read, ReadMode, Slice, Value, WriteKind, fetched_of};
+use crate::row::{WrittenRow, written_rows};
+use protocol::bundle::Bundling;
+use protocol::{Blob, Key};
+
+/// See [`protocol::Semantics::bundling`].
+pub(super) fn bundling(body: &Blob) -> Bundling {
+    // Only a plan of cluster version 3 is large, and a metered one may take long.
+    if body.version & (crate::PLAN_LARGE | crate::PLAN_METERED) != crate::PLAN_LARGE {
+        return Bundling::Never;
+    }
+    match body.kind {
+        crate::BLOB_PLAN if Plan::decode(&body.bytes, body.version).is_some_and(|plan| can_share(&plan)) => {
+            Bundling::Shared
+        }
+        crate::BLOB_PLAN | crate::BLOB_ONCE => Bundling::Apart,
+        _ => Bundling::Never,
+    }
+}
+
+/// Whether the plan reads and sets only whole values in single rows.
+fn can_share(plan: &Plan<'_>) -> bool {
+    let table_of = |key: usize| &plan.tables[plan.steps.keys[key].table];
+    let is_plain_read = |read: &Read<'_>| {
+        let table = table_of(read.key);
+        let is_value = |(what, column): (Fetched, usize)| what == Fetched::Value && !table.columns[column].is_static;
+        matches!(read.mode, ReadMode::Select | ReadMode::Tested)
+            && read.budget.is_none()
+            && read.slices.iter().all(|slice| matches!(slice, Slice::Prefix(key) if is_whole_key(table, key)))
+            && read.columns.iter().map(fetched_of).all(is_value)
+    };
+    let is_plain_write = |write: &PlanWrite<'_>| {
+        matches!(write.kind, WriteKind::Update | WriteKind::Insert)
+            && write.assignments.iter().all(|assigned| {
+                let column = &table_of(write.key).columns[assigned.column];
+                matches!(assigned.op, Op::Set | Op::Add | Op::Subtract)
+                    && assigned.part == Part::Whole
+                    && assigned.value != Value::Null
+                    && !column.is_static
+                    && !column.ty.is_open()
+            })
+    };
+    plan.steps.reads.iter().all(is_plain_read) && plan.steps.writes.iter().all(is_plain_write)
+}
+
+/// See [`protocol::Semantics::read_after`]. [`super::slots`] describes `data`.
+pub(super) fn read_after(body: &Blob, key: &Key, data: &[u8], write: &[u8]) -> Option<Vec<u8>> {
+    if body.kind != crate::BLOB_PLAN {
+        return None;
+    }
+    if data.is_empty() {
+        return Some(Vec::new());
+    }
+    let plan = Plan::decode_reads(&body.bytes, body.version)?;
+    let written = written_rows(write)?;
+    let mut from = Reader(data.strip_prefix(&[READ])?);
+    let mut out = Vec::with_capacity(data.len() + write.len());
+    out.push(READ);
+    for read in &plan.steps.reads {
+        let known = &plan.steps.keys[read.key];
+        let table = &plan.tables[known.table];
+        if table.id == key.table && *known.partition == *key.partition {
+            update_slot(read, table, &written, &mut from, &mut out)?;
+        }
+    }
+    from.end(out)
+}
+
+/// Copies the rows of one read with the written values. Fails unless the read would find the same rows.
+fn update_slot(
+    read: &Read<'_>,
+    table: &PlanTable<'_>,
+    written: &[WrittenRow<'_>],
+    from: &mut Reader<'_>,
+    out: &mut Vec<u8>,
+) -> Option<()> {
+    let is_static = |row: &WrittenRow<'_>| table.clustering_count > 0 && row.clustering.is_empty();
+    if read.budget.is_some()
+        || !matches!(read.mode, ReadMode::Select | ReadMode::Tested)
+        || written.iter().any(is_static)
+    {
+        return None;
+    }
+    let is_read = |row: &&WrittenRow<'_>| {
+        read.slices.iter().any(|slice| slice.start() <= row.clustering && slice.reaches(row.clustering))
+    };
+    let mut unseen = written.iter().filter(is_read).count();
+    let count = from.count()?;
+    put_count(out, count);
+    for _ in 0..count {
+        let clustering = from.bytes()?;
+        put_bytes(out, clustering);
+        let changed = written.iter().find(|row| row.clustering == clustering);
+        if let Some(row) = changed {
+            unseen = unseen.checked_sub(1).filter(|_| row.only_sets_values())?;
+        }
+        for (what, column) in read.columns.iter().map(fetched_of) {
+            let old = from.nullable()?;
+            let new = changed.and_then(|row| row.value(table.columns[column].id));
+            if new.is_some() && what != Fetched::Value {
+                return None;
+            }
+            put_nullable(out, new.or(old));
+        }
+    }
+    (unseen == 0).then_some(())
+}

@@ -1,0 +1,286 @@
+//! Bundles: several client transactions that run in order as one Accord transaction. They need cluster version 3.
+//!
+//! Each member reads as if it were alone, and its data is then brought up to date with the writes of the earlier members.
+//! If that is not possible, or the member is large, it is *deferred*: it has no effect, and its coordinator runs it again
+//! alone. No member can therefore change what another returns, except as a transaction before it could.
+//!
+//! ```text
+//! body     key count u8 | (token 8 | table 4)* | member count u8 | (key count u8 | key index u8* | blob)*
+//! data     for each member that has the key: 0 if it has read too much, or 1 | length u32 | what it has read
+//! result   member count u8 | (0 if it is deferred, or 1 | blob)*
+//! blob     kind u8 | version u8 | length u32 | bytes
+//! ```
+
+use crate::bytes::{Blob, Bytes};
+use crate::invariant;
+use crate::key::Key;
+use crate::semantics::{Execution, KeyReader, Semantics, SizeLimits, UnknownFormat};
+use crate::timestamp::{Epoch, Timestamp, TxnId};
+use smallvec::SmallVec;
+
+/// The kind of a bundle's body and of its result. No language may use it otherwise.
+pub const KIND: u8 = 32;
+const VERSION: u8 = 1;
+
+/// The most members, and the most keys that they have together, with repeats.
+pub const MEMBERS_MAX: usize = 32;
+/// See [`MEMBERS_MAX`].
+pub const KEYS_MAX: usize = 64;
+
+/// A member is deferred if it reads more at one key, or if its writes and result are larger.
+const MEMBER_BYTES_MAX: usize = 256 << 10;
+
+/// No bundle reaches these limits, so one member's size cannot fail the others.
+pub const LIMITS: SizeLimits = SizeLimits::LARGE;
+const _: () = assert!(KEYS_MAX * (MEMBER_BYTES_MAX + 8) < LIMITS.read);
+const _: () = assert!(MEMBERS_MAX * (MEMBER_BYTES_MAX + 8) < LIMITS.outcome);
+
+/// A member's id is that of its bundle, with this added to the epoch for each position from 1.
+const MEMBER_EPOCHS: u64 = 1_000_000_000_000;
+
+const KEY_BYTES: usize = 12;
+
+/// Whether a body may be a member of a bundle.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Bundling {
+    /// It runs alone.
+    Never,
+    /// Only if no other member has one of its keys.
+    Apart,
+    /// Also after members with the same keys, because it is then rarely deferred.
+    Shared,
+}
+
+/// The id under which the client knows the member at `index` of the bundle `id`.
+pub fn member_id(id: TxnId, index: usize) -> TxnId {
+    invariant!(id.epoch().0 < MEMBER_EPOCHS, "the id of a member names its bundle");
+    id.in_epoch(Epoch(id.epoch().0 + (index as u64 + 1) * MEMBER_EPOCHS))
+}
+
+/// The transaction that the replicas know for a client's `id`, and the position in it if that is a bundle.
+pub fn split_id(id: TxnId) -> (TxnId, Option<usize>) {
+    let position = (id.epoch().0 / MEMBER_EPOCHS) as usize;
+    (id.in_epoch(Epoch(id.epoch().0 % MEMBER_EPOCHS)), position.checked_sub(1))
+}
+
+/// Whether a body could not tell two keys apart, so that they must not be in one bundle.
+pub fn collide(one: &Key, other: &Key) -> bool {
+    (one.routing.token, one.table) == (other.routing.token, other.table) && one != other
+}
+
+fn name_of(key: &Key) -> [u8; KEY_BYTES] {
+    let mut name = [0; KEY_BYTES];
+    name[..8].copy_from_slice(&key.routing.token.0.to_be_bytes());
+    name[8..].copy_from_slice(&key.table.0.to_be_bytes());
+    name
+}
+
+fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
+    out.extend_from_slice(&(bytes.len() as u32).to_be_bytes());
+    out.extend_from_slice(bytes);
+}
+
+fn put_blob(out: &mut Vec<u8>, blob: &Blob) {
+    out.extend_from_slice(&[blob.kind, blob.version]);
+    put_bytes(out, &blob.bytes);
+}
+
+struct Reader<'a>(&'a [u8]);
+
+impl<'a> Reader<'a> {
+    fn take(&mut self, count: usize) -> Option<&'a [u8]> {
+        self.0.split_off(..count)
+    }
+
+    fn byte(&mut self) -> Option<u8> {
+        self.0.split_off_first().copied()
+    }
+
+    fn bytes(&mut self) -> Option<&'a [u8]> {
+        let length = u32::from_be_bytes(self.take(4)?.try_into().ok()?);
+        self.take(length as usize)
+    }
+
+    fn blob(&mut self) -> Option<Blob> {
+        Some(Blob { kind: self.byte()?, version: self.byte()?, bytes: Bytes::copy_of(self.bytes()?) })
+    }
+}
+
+/// Makes a bundle of members, each with its sorted keys. Returns its sorted keys and its body.
+pub fn join<'a>(members: impl ExactSizeIterator<Item = (&'a [Key], &'a Blob)> + Clone) -> (Vec<Key>, Blob) {
+    let mut keys: Vec<Key> = members.clone().flat_map(|(keys, _)| keys).cloned().collect();
+    invariant!(members.len() <= MEMBERS_MAX && keys.len() <= KEYS_MAX, "a bundle stays within its limits");
+    let size: usize = members.clone().map(|(keys, body)| 7 + keys.len() * (1 + KEY_BYTES) + body.bytes.len()).sum();
+    keys.sort_unstable();
+    keys.dedup();
+    let mut out = Vec::with_capacity(2 + size);
+    out.push(keys.len() as u8);
+    out.extend(keys.iter().flat_map(name_of));
+    out.push(members.len() as u8);
+    for (own, body) in members {
+        out.push(own.len() as u8);
+        out.extend(own.iter().map(|key| keys.partition_point(|other| other < key) as u8));
+        put_blob(&mut out, body);
+    }
+    (keys, Blob { kind: KIND, version: VERSION, bytes: out.into() })
+}
+
+/// The results of a bundle's members, each `None` if it was deferred. It is empty if `result` is not that of a bundle.
+pub fn results(result: &Blob) -> Vec<Option<Blob>> {
+    let mut from = Reader(&result.bytes);
+    let count = from.byte().filter(|_| (result.kind, result.version) == (KIND, VERSION)).unwrap_or(0);
+    let results = (0..count).map(|_| if from.byte()? == 0 { Some(None) } else { from.blob().map(Some) });
+    results.collect::<Option<_>>().unwrap_or_default()
+}
+
+/// A decoded body. A [`Semantics`] passes the bodies of [`KIND`] to it.
+pub struct Bundle<'a> {
+    keys: &'a [[u8; KEY_BYTES]],
+    /// The indices of each member's keys, and its body.
+    members: Vec<(&'a [u8], Blob)>,
+}
+
+impl<'a> Bundle<'a> {
+    /// Returns `None` if `body` is no bundle, or is malformed.
+    pub fn open(body: &'a Blob) -> Option<Self> {
+        if (body.kind, body.version) != (KIND, VERSION) {
+            return None;
+        }
+        let mut from = Reader(&body.bytes);
+        let key_count = usize::from(from.byte()?);
+        let keys = from.take(key_count * KEY_BYTES)?.as_chunks().0;
+        let count = from.byte()?;
+        let mut members = Vec::with_capacity(count.into());
+        for _ in 0..count {
+            let own = from.byte()?;
+            let own = from.take(own.into()).filter(|own| own.iter().all(|index| usize::from(*index) < key_count))?;
+            members.push((own, from.blob().filter(|body| body.kind != KIND)?));
+        }
+        from.0.is_empty().then_some(Self { keys, members })
+    }
+
+    /// The bodies of the members, in order.
+    pub fn bodies(&self) -> impl Iterator<Item = &Blob> {
+        self.members.iter().map(|(_, body)| body)
+    }
+
+    /// See [`Semantics::check_format`].
+    pub fn check_format(&self, language: &dyn Semantics) -> Result<(), UnknownFormat> {
+        self.bodies().try_for_each(|body| language.check_format(body))
+    }
+
+    /// See [`Semantics::is_blind`].
+    pub fn is_blind(&self, language: &dyn Semantics) -> bool {
+        self.bodies().all(|body| language.is_blind(body))
+    }
+
+    /// See [`Semantics::reader`].
+    pub fn reader(self, language: &'a dyn Semantics, at: Timestamp) -> KeyReader<'a> {
+        Box::new(move |key, rows| {
+            let mut out = Vec::new();
+            let name = name_of(key);
+            let Some(index) = self.keys.iter().position(|known| *known == name) else { return out };
+            for (_, body) in self.members.iter().filter(|(own, _)| own.contains(&(index as u8))) {
+                let data = language.read(body, key, rows, at);
+                out.reserve(5 + data.len().min(MEMBER_BYTES_MAX));
+                out.push(u8::from(data.len() <= MEMBER_BYTES_MAX));
+                if data.len() <= MEMBER_BYTES_MAX {
+                    put_bytes(&mut out, &data);
+                }
+            }
+            out
+        })
+    }
+
+    /// See [`Semantics::execute`].
+    pub fn execute(&self, language: &dyn Semantics, id: TxnId, at: Timestamp, data: &[(Key, Bytes)]) -> Execution {
+        if data.len() != self.keys.len() {
+            return language.refuse("the data read does not belong to the keys of this bundle");
+        }
+        let mut unread: Vec<Reader<'_>> = data.iter().map(|(_, bytes)| Reader(bytes)).collect();
+        let mut written: Vec<Option<Bytes>> = vec![None; data.len()];
+        let mut out = vec![self.members.len() as u8];
+        for (own, body) in &self.members {
+            let mut inputs = SmallVec::<[(Key, Bytes); 4]>::new();
+            for index in own.iter().map(|index| usize::from(*index)) {
+                let key = &data[index].0;
+                // A blind bundle has no data.
+                let read = if unread[index].byte() == Some(0) {
+                    None
+                } else {
+                    Some(unread[index].bytes().unwrap_or_default())
+                };
+                let read = match &written[index] {
+                    Some(write) => read.and_then(|read| language.read_after(body, key, read, write)).map(Bytes::from),
+                    None => read.map(Bytes::copy_of),
+                };
+                inputs.extend(read.map(|read| (key.clone(), read)));
+            }
+            let execution = (inputs.len() == own.len()).then(|| language.execute(body, id, at, &inputs));
+            match execution.and_then(|execution| add_writes(language, execution, data, &mut written)) {
+                Some(result) => {
+                    out.push(1);
+                    put_blob(&mut out, &result);
+                }
+                None => out.push(0),
+            }
+        }
+        let writes = data.iter().zip(written).filter_map(|((key, _), write)| Some((key.clone(), write?))).collect();
+        Execution { writes, result: Blob { kind: KIND, version: VERSION, bytes: out.into() } }
+    }
+}
+
+/// Adds all of a member's writes to `written` and returns its result, or adds none.
+fn add_writes(
+    language: &dyn Semantics,
+    execution: Execution,
+    data: &[(Key, Bytes)],
+    written: &mut [Option<Bytes>],
+) -> Option<Blob> {
+    let size: usize = execution.writes.iter().map(|(key, write)| key.partition.len() + write.len()).sum();
+    if size + execution.result.bytes.len() > MEMBER_BYTES_MAX {
+        return None;
+    }
+    let mut composed = SmallVec::<[(usize, Bytes); 4]>::new();
+    for (key, write) in execution.writes {
+        let index = data.binary_search_by(|(known, _)| known.cmp(&key)).ok()?;
+        composed.push(match &written[index] {
+            Some(earlier) => (index, language.compose(earlier, &write)?.into()),
+            None => (index, write),
+        });
+    }
+    for (index, write) in composed {
+        written[index] = Some(write);
+    }
+    Some(execution.result)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Hlc, NodeId, TableId, Token, TxnShape};
+
+    #[test]
+    fn a_member_id_survives_printing_and_names_its_bundle() {
+        let id = TxnId::new(Epoch(7), Hlc(99), NodeId(2), TxnShape::default());
+        assert_eq!(split_id(id), (id, None));
+        assert!(member_id(id, 2).to_string().starts_with("[3000000000007,99,"));
+        for index in [0, MEMBERS_MAX - 1] {
+            assert_eq!(split_id(member_id(id, index).to_string().parse().unwrap()), (id, Some(index)));
+        }
+    }
+
+    #[test]
+    fn a_body_is_pinned_and_no_part_of_it_opens() {
+        let keys = [5, 6].map(|token| Key::with_token(3, Token(token), TableId(9), b"k"));
+        let member = Blob { kind: 1, version: 2, bytes: Bytes::copy_of(b"ab") };
+        let (joined, body) = join([(&keys[1..], &member), (&keys[..], &member)].into_iter());
+        let name = |token| [0, 0, 0, 0, 0, 0, 0, token, 0, 0, 0, 9];
+        let blob = b"\x01\x02\0\0\0\x02ab";
+        assert_eq!(*body.bytes, [&[2][..], &name(5), &name(6), &[2, 1, 1], blob, &[2, 0, 1], blob].concat());
+        assert!(joined == keys && Bundle::open(&body).unwrap().bodies().eq([&member, &member]));
+        for length in 0..body.bytes.len() {
+            assert!(Bundle::open(&Blob { bytes: Bytes::copy_of(&body.bytes[..length]), ..body.clone() }).is_none());
+        }
+    }
+}
