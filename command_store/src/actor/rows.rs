@@ -92,6 +92,9 @@ impl<L: Log> Handler<Tell<Vec<JobResult>>> for CommandStoreActor<L> {
 
     fn handle(&mut self, Tell(results): Tell<Vec<JobResult>>, ctx: &mut Context<Self>) {
         self.0.borrow_mut().rows.unfinished -= results.len();
+        for (table, count) in results.iter().filter_map(|result| result.scanned) {
+            *self.0.borrow_mut().rows.reads.entry(table).or_default() += count;
+        }
         let finish = |result| self.0.borrow_mut().rows.rows.finish(result).map(StoreInput::Rows);
         match results.into_iter().map(finish).collect() {
             Ok(inbox) => self.process(inbox, ctx),

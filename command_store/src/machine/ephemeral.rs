@@ -119,13 +119,23 @@ impl<H: Hooks> CommandStore<H> {
         scope: &Scope,
         get: GetEphemeralReadDeps,
     ) {
-        let keys = self.own_keys(reply_to.txn_id, scope.keys());
+        let mut keys = self.own_keys(reply_to.txn_id, scope.keys());
         // A write with a higher id may have been acknowledged before the read began, because clocks differ.
         let (deps, backlog) = self.conflicts(reply_to.txn_id, &keys, Timestamp::MAX);
-        let gc_before = keys.iter().map(|key| self.watermarks.gc_before_at(key)).max();
+        let is_bundle = scope.keys().len() > 1;
+        let watermarks = keys.iter().map(|key| (key, self.watermarks.gc_before_at(key)));
+        let gc_before = if is_bundle {
+            Some(EphemeralReadDeps::checksum(watermarks))
+        } else {
+            watermarks.map(|(_, bound)| bound).max()
+        };
+        let is_reader = get.reader == self.config.node;
+        if is_bundle && is_reader && backlog.is_some() {
+            keys.retain(|key| deps.at(key).is_some_and(|deps| deps.iter().all(|dep| self.is_done_at(dep.id, key))));
+        }
         let named = EphemeralReadDeps { deps, data: None, gc_before };
-        let can_read = get.reader == self.config.node
-            && backlog.is_none()
+        let can_read = is_reader
+            && (backlog.is_none() || is_bundle)
             && keys.iter().all(|key| self.can_read(key))
             && !self.watermarks.is_unreadable(reply_to.txn_id.as_timestamp(), &keys);
         if can_read {

@@ -16,6 +16,13 @@ const QUEUE_SHARE: u64 = 2;
 /// A request is rejected on arrival if its estimated wait in one queue exceeds the client deadline divided by this.
 const WAIT_SHARE: u64 = 8;
 
+impl CoordinatorConfig {
+    /// How long a request may be queued. A retry needs at least this much time before its deadline.
+    pub(super) fn queue_timeout(&self) -> Micros {
+        Micros(self.client_deadline.0 / QUEUE_SHARE)
+    }
+}
+
 impl<H: Hooks> Coordinator<H> {
     /// Starts, queues or rejects a new client transaction.
     pub(super) fn arrive(&mut self, turn: (Now, &NodeClock), out: &mut Effects, mut arrival: Arrival) {
@@ -38,7 +45,7 @@ impl<H: Hooks> Coordinator<H> {
 
     /// Rejects queued transactions that have timed out, and starts those for which there is capacity.
     pub(super) fn begin_waiting(&mut self, turn: (Now, &NodeClock), out: &mut Effects) {
-        while let Some((arrival, backlog)) = self.queues.expire(self.queue_timeout(), turn.0.mono) {
+        while let Some((arrival, backlog)) = self.queues.expire(self.config.queue_timeout(), turn.0.mono) {
             self.shed(out, arrival.request, backlog);
         }
         while turn.1.can_issue(turn.0)
@@ -73,11 +80,7 @@ impl<H: Hooks> Coordinator<H> {
     /// Whether a retry has enough time left. If not, the client gets a definite "not applied" instead of risking a
     /// timeout.
     fn has_time_to_retry(&self, arrival: &Arrival, now: Now) -> bool {
-        !arrival.is_retry || now.mono + self.queue_timeout() < arrival.deadline
-    }
-
-    fn queue_timeout(&self) -> Micros {
-        Micros(self.config.client_deadline.0 / QUEUE_SHARE)
+        !arrival.is_retry || now.mono + self.config.queue_timeout() < arrival.deadline
     }
 
     /// Creates the admission queues for `config`.
@@ -93,7 +96,7 @@ impl<H: Hooks> Coordinator<H> {
 
     /// When the oldest queued transaction times out.
     pub(super) fn queue_due(&self) -> Option<Micros> {
-        self.queues.oldest_arrival().map(|arrived_at| arrived_at + self.queue_timeout())
+        self.queues.oldest_arrival().map(|arrived_at| arrived_at + self.config.queue_timeout())
     }
 
     /// The number of transactions that can be admitted before the next turn, and the error for any beyond that.
@@ -140,17 +143,18 @@ impl<H: Hooks> Coordinator<H> {
             return self.refuse_admitted(out, &arrival, &members, &NotApplied::Invalidated);
         }
         let Arrival { request, kind, arrived_at, deadline, is_retry, is_ephemeral, .. } = arrival;
-        if !self.is_placed(&arrival.keys) {
-            if members.is_empty() {
-                return self.refuse_admitted(out, &arrival, &[], &NotApplied::Misplaced);
-            }
-            // The keyspace of one member may have been dropped while it was queued.
+        let is_placed = self.is_placed(&arrival.keys);
+        if !is_placed && members.is_empty() {
+            return self.refuse_admitted(out, &arrival, &[], &NotApplied::Misplaced);
+        }
+        let groups = super::reshape::groups(&self.config, &self.hooks, self.config.topology.epoch(), &arrival.keys);
+        // While the members were queued, a keyspace may have been dropped or a shard may have begun to move.
+        if !members.is_empty() && (!is_placed || is_ephemeral && groups.len() > 1) {
             for member in members {
                 self.begin(turn, out, member, Vec::new());
             }
             return;
         }
-        let groups = super::reshape::groups(&self.config, &self.hooks, self.config.topology.epoch(), &arrival.keys);
         let shape = TxnShape {
             domain: Domain::Key,
             kind: if kind == TxnKind::EphemeralRead && !is_ephemeral { TxnKind::Read } else { kind },

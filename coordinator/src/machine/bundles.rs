@@ -17,6 +17,9 @@ use std::hash::BuildHasher;
 const MEMBER_BODY_MAX: usize = 4 << 10;
 const MEMBER_KEYS_MAX: usize = 8;
 
+/// One thread reads the uncached partitions of a bundle, one after another.
+const READS_MAX: usize = 16;
+
 /// How many of the newest bundles a transaction tries to join.
 const SEARCHED_MAX: usize = 32;
 
@@ -64,7 +67,11 @@ impl<H: Hooks> Coordinator<H> {
     /// `None` if `arrival` must run alone.
     pub(super) fn company_of(&self, arrival: &Arrival) -> Option<Company> {
         let is_small = arrival.body.bytes.len() <= MEMBER_BODY_MAX && arrival.keys.len() <= MEMBER_KEYS_MAX;
-        if self.config.bundle_max < 2 || arrival.is_retry || arrival.kind == TxnKind::EphemeralRead || !is_small {
+        if self.config.bundle_max < 2
+            || arrival.is_retry
+            || !is_small
+            || (arrival.kind == TxnKind::EphemeralRead && !arrival.is_ephemeral)
+        {
             return None;
         }
         let mut replicas = SmallVec::<[u64; MEMBER_KEYS_MAX]>::new();
@@ -81,9 +88,11 @@ impl<H: Hooks> Coordinator<H> {
         }
         replicas.sort_unstable();
         replicas.dedup();
-        let class = FxBuildHasher.hash_one((&replicas[..], arrival.kind == TxnKind::Write));
+        let class = FxBuildHasher.hash_one((&replicas[..], arrival.kind as u8));
         match self.semantics.bundling(&arrival.body) {
             Bundling::Never => None,
+            // It may read many rows, which would delay the other members.
+            Bundling::Apart if arrival.is_ephemeral => None,
             bundling => Some(Company { class, shares_keys: bundling == Bundling::Shared }),
         }
     }
@@ -91,7 +100,8 @@ impl<H: Hooks> Coordinator<H> {
     /// Starts a transaction that holds its slots, at once or in a bundle at the end of the turn.
     pub(super) fn begin_or_join(&mut self, turn: (Now, &NodeClock), out: &mut Effects, arrival: Arrival) {
         let Some(company) = arrival.company else { return self.begin(turn, out, arrival, Vec::new()) };
-        let members_max = self.config.bundle_max.min(bundle::MEMBERS_MAX);
+        let members_max =
+            self.config.bundle_max.min(if arrival.is_ephemeral { READS_MAX } else { bundle::MEMBERS_MAX });
         match self
             .forming
             .iter_mut()
@@ -126,13 +136,13 @@ impl<H: Hooks> Coordinator<H> {
                 request: members[0].request,
                 kind: members[0].kind,
                 txn_trace: is_traced.then(|| Box::new(TxnTrace::begin(turn.0.mono, keys.len()))),
-                held: keys.len(),
+                held: if members[0].is_ephemeral { 0 } else { keys.len() },
                 keys,
                 body,
                 arrived_at: turn.0.mono,
                 deadline: members.iter().map(|member| member.deadline).min().unwrap_or_default(),
                 is_retry: false,
-                is_ephemeral: false,
+                is_ephemeral: members[0].is_ephemeral,
                 company: None,
             };
             self.begin(turn, out, whole, members);
@@ -157,9 +167,11 @@ impl Subject {
             let txn_id = bundle::member_id(self.txn_id, index);
             let mut txn_trace =
                 member.txn_trace.take().zip(shared.as_ref()).map(|(own, shared)| Box::new(own.within(shared)));
+            let has_time = env.now.mono + env.config.queue_timeout() < member.deadline;
             let outcome = match (outcome, results.next().flatten()) {
                 (&ClientOutcome::Applied { path, at, .. }, Some(result)) => ClientOutcome::Applied { result, path, at },
                 (ClientOutcome::Unknown | ClientOutcome::Forgotten, _) => ClientOutcome::Unknown,
+                (ClientOutcome::NotApplied(_), _) if !has_time => outcome.clone(),
                 (ClientOutcome::Applied { .. } | ClientOutcome::NotApplied(_), _) => {
                     env.note(Note::Unbundled);
                     env.out.push(Effect::Again { request: member.request, txn_id, body: member.body.clone() });

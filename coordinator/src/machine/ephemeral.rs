@@ -3,6 +3,8 @@
 //!
 //! One round usually suffices. Only a minimal quorum is asked, and its first member reads immediately. That data is the
 //! result unless another member reports a write that the reader had not applied, or may have garbage-collected one.
+//!
+//! A bundle of such reads has several keys and no second round. It defers the members whose keys would need one.
 
 use super::execute::outcome_of;
 use super::subject::Subject;
@@ -11,8 +13,9 @@ use crate::tracker::QuorumTracker;
 use protocol::message::{EphemeralReadDeps, GetEphemeralReadDeps, ReadEphemeral, ReplyVerb, Verb};
 use protocol::{
     Bytes, ClientOutcome, Deps, Hlc, Hooks, Key, Micros, Mutant, NodeId, NodeSet, NotApplied, Note, Path, Txn,
-    VotingGroup, invariant, paranoid,
+    VotingGroup, bundle, invariant, paranoid,
 };
+use smallvec::SmallVec;
 
 type Data = Vec<(Key, Bytes)>;
 
@@ -34,8 +37,8 @@ pub(super) struct Reading {
     /// The replica that reads in the first round.
     reader: NodeId,
     deps: Deps,
-    /// The highest GC watermark of the other members that have replied. `deps` may omit the writes below it.
-    omitted_before: Hlc,
+    /// The GC watermarks of the other members that have replied. `deps` may omit the writes below them.
+    omitted_before: SmallVec<[Hlc; 2]>,
     early: Option<Early>,
     /// The replicas asked for data in the second round.
     readers: NodeSet,
@@ -45,7 +48,10 @@ pub(super) struct Reading {
 
 impl Reading {
     pub(super) fn start<H: Hooks>(subject: &Subject, env: &mut Env<'_, H>) -> Self {
-        invariant!(subject.scope.keys().len() == 1, "a read without a record is linearizable only on one key");
+        invariant!(
+            subject.scope.keys().len() == 1 || !subject.members.is_empty(),
+            "a read without a record is linearizable only on one key"
+        );
         let quorum =
             |group: &VotingGroup| env.by_preference(&group.nodes, subject.txn_id).into_iter().take(group.slow_quorum());
         let reader = subject.groups.first().and_then(|group| quorum(group).next());
@@ -54,7 +60,7 @@ impl Reading {
             asked: subject.groups.iter().flat_map(quorum).collect(),
             reader: reader.unwrap_or(env.config.node),
             deps: Deps::NONE,
-            omitted_before: Hlc(0),
+            omitted_before: SmallVec::new(),
             early: None,
             readers: NodeSet::new(),
             attempt: 0,
@@ -111,7 +117,7 @@ impl Reading {
         self.deps = std::mem::take(&mut self.deps).union(&named.deps);
         // A collected write is applied at the reader by now, but the reader may have read before it applied the write.
         if from != self.reader && !env.hooks.mutant(Mutant::EarlyReadMissesCollected) {
-            self.omitted_before = self.omitted_before.max(named.gc_before.unwrap_or(Hlc(u64::MAX)));
+            self.omitted_before.push(named.gc_before.unwrap_or(Hlc(u64::MAX)));
         }
         if let Some(data) = named.data {
             self.early = Some(Early { data, applied: named.deps, gc_before: named.gc_before.unwrap_or_default() });
@@ -119,9 +125,15 @@ impl Reading {
         if !self.tracker.is_reached() {
             return Transition::Stay;
         }
+        if subject.scope.keys().len() > 1 {
+            let data = self.current_data(subject.scope.keys(), env.hooks);
+            return finish(subject, env, data);
+        }
         match self.early.take() {
             // The quorum has reported or collected every acknowledged write, and the reader had applied them all.
-            Some(early) if early.applied == self.deps && early.gc_before >= self.omitted_before => {
+            Some(early)
+                if early.applied == self.deps && self.omitted_before.iter().all(|other| early.gc_before >= *other) =>
+            {
                 finish(subject, env, early.data)
             }
             _ => {
@@ -131,6 +143,20 @@ impl Reading {
                 Transition::Stay
             }
         }
+    }
+
+    /// The data of a bundle. It defers the members at each key where the reader may have missed a write.
+    fn current_data(&mut self, keys: &[Key], hooks: &impl Hooks) -> Data {
+        let early = self.early.take().filter(|early| self.omitted_before.iter().all(|other| early.gc_before == *other));
+        let data_of = |key: &Key| {
+            let early = early.as_ref()?;
+            let is_current = early.applied.at(key) == self.deps.at(key) || hooks.mutant(Mutant::BundledReadIgnoresDeps);
+            let index = early.data.binary_search_by(|(read, _)| read.cmp(key)).ok().filter(|_| is_current)?;
+            Some(early.data[index].1.clone())
+        };
+        keys.iter()
+            .map(|key| (key.clone(), data_of(key).unwrap_or_else(|| Bytes::copy_of(bundle::DEFERRING))))
+            .collect()
     }
 
     fn read_at<H: Hooks>(&mut self, subject: &Subject, env: &mut Env<'_, H>, node: NodeId) {

@@ -8,7 +8,7 @@ use super::inquire::Inquiring;
 use super::subject::Subject;
 use super::{Coordinator, CoordinatorConfig, Env, Phase, Transition};
 use crate::tracker::Groups;
-use protocol::{Effects, Epoch, Hooks, Key, Mutant, NodeClock, NodeSet, Now, Topology};
+use protocol::{ClientOutcome, Effects, Epoch, Hooks, Key, Mutant, NodeClock, NodeSet, NotApplied, Now, Topology};
 use std::sync::Arc;
 
 /// The voting groups of a transaction on `keys` that began in `epoch`.
@@ -53,6 +53,8 @@ impl<H: Hooks> Coordinator<H> {
                     if let Some(retry) = subject.arrive_again(env) {
                         env.retries.push(retry);
                     }
+                    // The members of a bundle begin again apart.
+                    subject.answer(env, ClientOutcome::NotApplied(NotApplied::Unavailable));
                     Transition::End
                 }
                 _ => regroup(phase, subject, env, &old),

@@ -35,6 +35,9 @@ pub const LIMITS: SizeLimits = SizeLimits::LARGE;
 const _: () = assert!(KEYS_MAX * (MEMBER_BYTES_MAX + 8) < LIMITS.read);
 const _: () = assert!(MEMBERS_MAX * (MEMBER_BYTES_MAX + 8) < LIMITS.outcome);
 
+/// Data that defers all members that have its key.
+pub const DEFERRING: &[u8] = &[0; MEMBERS_MAX];
+
 /// A member's id is that of its bundle, with this added to the epoch for each position from 1.
 const MEMBER_EPOCHS: u64 = 1_000_000_000_000;
 

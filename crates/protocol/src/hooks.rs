@@ -53,6 +53,8 @@ pub enum Mutant {
     RangeReadPassesDeps,
     /// If one member of a bundle is deferred, all run again.
     BundleRetriedWhole,
+    /// A bundle of ephemeral reads takes the data of a key at which its reader has missed a write.
+    BundledReadIgnoresDeps,
     /// An ephemeral read does not wait for its dependencies.
     EphemeralReadSkipsWait,
     /// An ephemeral read returns its first-round data although another replica has collected a later write.
@@ -155,7 +157,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// Every mutant.
-    pub const ALL: [Self; 73] = [
+    pub const ALL: [Self; 74] = [
         Self::ApplyBeforeDependencies,
         Self::FastQuorumMinusOne,
         Self::RecoveryIgnoresFastRejects,
@@ -178,6 +180,7 @@ impl Mutant {
         Self::UnstableCounts,
         Self::ListsOneReplica,
         Self::BundleRetriedWhole,
+        Self::BundledReadIgnoresDeps,
         Self::RangeReadIgnoresDeps,
         Self::RangeReadPassesDeps,
         Self::EphemeralReadSkipsWait,

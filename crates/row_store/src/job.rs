@@ -8,7 +8,7 @@ use crate::matching::Matching;
 use crate::reader::DiskReader;
 use crate::{Buffer, Error, RowsConfig, Snapshot, fetch, list, range};
 use protocol::message::{IndexLookup, ReadOk, ReplyVerb};
-use protocol::{Bytes, Key, RowAnswer, RowQuery, invariant};
+use protocol::{Bytes, Key, RowAnswer, RowQuery, TableId, invariant};
 use std::sync::Arc;
 
 /// Runs jobs off the store's thread.
@@ -60,6 +60,8 @@ pub(crate) struct Miss {
 pub struct JobResult {
     pub(crate) answer: Result<RowAnswer, Error>,
     pub(crate) fills: Vec<(Key, u64, Vec<Fill>)>,
+    /// For a range read: its table, and the number of partitions that it has read.
+    pub scanned: Option<(TableId, u64)>,
 }
 
 impl JobResult {
@@ -78,10 +80,15 @@ impl Job {
     /// Performs the query. Blocks on the disk.
     pub fn run(self) -> JobResult {
         let mut fills = Vec::new();
-        JobResult { answer: self.answer(&mut fills), fills }
+        let mut scanned = None;
+        JobResult { answer: self.answer(&mut fills, &mut scanned), fills, scanned }
     }
 
-    fn answer(self, fills: &mut Vec<(Key, u64, Vec<Fill>)>) -> Result<RowAnswer, Error> {
+    fn answer(
+        self,
+        fills: &mut Vec<(Key, u64, Vec<Fill>)>,
+        scanned: &mut Option<(TableId, u64)>,
+    ) -> Result<RowAnswer, Error> {
         let Self { query, config, snapshot, sealed, captured } = self;
         match query {
             RowQuery::Read { id, body, at, .. } => {
@@ -115,7 +122,9 @@ impl Job {
             RowQuery::Range { requester, read, unread } => {
                 let sealed = sealed.map(|sealed| range::buffered(&sealed, &read)).unwrap_or_default();
                 let at = requester.txn_id.as_timestamp();
-                let found = range::read(&config, &*snapshot, &[sealed, captured.buffered], &read, (at, &unread))?;
+                let (found, count) =
+                    range::read(&config, &*snapshot, &[sealed, captured.buffered], &read, (at, &unread))?;
+                *scanned = Some((read.list.table, count));
                 Ok(RowAnswer::Reply { requester, verb: ReplyVerb::RangeRead(found) })
             }
             RowQuery::Fetch { requester, fetch, gc_before, latest, horizon } => {

@@ -18,14 +18,14 @@ pub(crate) fn buffered(buffer: &Buffer, read: &ReadRange) -> Buffered {
     Buffered::first(read.keys.iter().filter_map(|key| Some((key, buffer.get(key)?))), usize::MAX)
 }
 
-/// Performs `read` as of `at`. The partitions in `unread` are only named.
+/// Performs `read` as of `at`. The partitions in `unread` are only named. Also returns how many it has read.
 pub(crate) fn read(
     config: &RowsConfig,
     snapshot: &dyn Snapshot,
     buffers: &[Buffered; 2],
     read: &ReadRange,
     (at, unread): (Timestamp, &[Key]),
-) -> Result<RangeRead, Error> {
+) -> Result<(RangeRead, u64), Error> {
     // Beyond this partition the pass would lack buffered writes.
     let through = buffers.iter().filter_map(Buffered::last_if_cut).min().cloned();
     let mut pass = Pass {
@@ -52,7 +52,8 @@ pub(crate) fn read(
         // Another replica may read the keys before the next range.
         pass.close_part();
     }
-    Ok(pass.found)
+    let unread = pass.found.parts.iter().filter(|part| part.data.is_none()).count();
+    Ok((pass.found, (pass.partitions - unread) as u64))
 }
 
 struct Pass<'a> {

@@ -480,3 +480,30 @@ fn checkpoint_waits_for_its_pace_until_other_work_arrives_or_the_store_stops() {
         node.rows.release(Hlc(0));
     }
 }
+
+#[test]
+fn a_cursor_finds_what_lookups_find_at_any_density() {
+    let dir = TempDir::new();
+    let mut node = Node::open(&dir);
+    for (step, payload) in [(1, &b"first"[..]), (7, b"second"), (300, b"third")] {
+        for row in (0..20_000).step_by(step) {
+            node.write(&key(1, 1), if row % 11 == 3 && step > 1 { delete(row) } else { put(row, NEVER, payload) });
+        }
+        node.checkpoint().expect("the checkpoint succeeds");
+    }
+    let snapshot = node.store.snapshot();
+    let stored = Vec::from_iter(snapshot.scan(&Span::default(), false).map(|entry| entry.expect("an entry").0));
+    let prefix = &stored[1][..stored[1].len() - 4];
+    for gaps in [&[1][..], &[3], &[40], &[1, 1, 1, 900], &[2000]] {
+        let mut cursor = snapshot.cursor();
+        let mut row = 0;
+        for gap in gaps.iter().cycle() {
+            row += gap;
+            if row > 21_000 {
+                break;
+            }
+            let key = [prefix, &name(row)].concat();
+            assert_eq!(cursor(&key).expect("a step"), snapshot.get(&key).expect("a lookup"), "row {row} of {gaps:?}");
+        }
+    }
+}

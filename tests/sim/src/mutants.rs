@@ -108,6 +108,7 @@ impl Search {
             Mutant::ShedUnsettled => (Swarm, None, 500, &["T-OUTCOME", "I16"]),
             Mutant::RangeReadIgnoresDeps | Mutant::RangeReadPassesDeps => (Swarm, None, 100_000, &["T-RANGE"]),
             Mutant::BundleRetriedWhole => (Swarm, None, 500, &["I16", "T-DSG"]),
+            Mutant::BundledReadIgnoresDeps => (Swarm, None, 100_000, &["T-DSG", "T-RANGE"]),
             Mutant::ListsOneReplica => (Swarm, None, 500, &["T-RANGE"]),
             Mutant::ForgottenIsUnheard | Mutant::SettledByOne => (Swarm, None, 2000, LOST),
             Mutant::BarrierSkipped
@@ -170,7 +171,10 @@ impl Search {
             has_holds: Some(false),
             has_bundles: Some(matches!(
                 mutant,
-                Mutant::BundleRetriedWhole | Mutant::MemberMissesWrite | Mutant::FirstMemberWins
+                Mutant::BundleRetriedWhole
+                    | Mutant::BundledReadIgnoresDeps
+                    | Mutant::MemberMissesWrite
+                    | Mutant::FirstMemberWins
             )),
             quorum_mutant: None,
             mutant: Some(mutant),

@@ -25,7 +25,7 @@ const STREAM: u64 = 40;
 pub(crate) const CELLS: TableId = TableId(64);
 
 /// The kind of a CQL plan in these runs, because list-append has its usual one.
-pub(crate) const CELLS_BODY: u8 = 32;
+pub(crate) const CELLS_BODY: u8 = 64;
 
 /// The cluster as it is founded.
 #[derive(Debug)]

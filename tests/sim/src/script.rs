@@ -126,7 +126,7 @@ impl Setting {
         Options {
             store_count: self.store_count,
             workers: self.workers,
-            is_batched: false,
+            is_batched: self.has_bundles,
             txn_count: 0,
             client_count: 0,
             keys: 0b1111,

@@ -5,6 +5,7 @@ use crate::faults::FaultClass;
 use crate::node::{Held, Record};
 use command_store::StoreInput;
 use coordinator::CoordinatorInput;
+use protocol::bundle::{Bundle, member_id};
 use protocol::message::{Message, Verb};
 use protocol::{BatchNumber, ClientOutcome, Effect, Machine, Micros, NodeId, NodeSet, NotApplied, StoreId};
 
@@ -155,7 +156,8 @@ impl World<'_> {
             }
             Effect::Again { request, txn_id, body } => {
                 self.ghost.on_failure(txn_id);
-                if !super::changes::is_change(request) {
+                // Only the requests of the workload have no flag.
+                if u32::try_from(request.0).is_ok() {
                     self.unnamed.add(node, request.0 as u32, txn_id.kind(), body);
                 }
             }
@@ -183,6 +185,10 @@ impl World<'_> {
             }
             if let Verb::GetEphemeralReadDeps(get) = &request.verb {
                 self.unnamed.claim(node, request.txn_id, &get.txn.body);
+                for (index, body) in Bundle::open(&get.txn.body).iter().flat_map(Bundle::bodies).enumerate() {
+                    self.counters.add("ephemeral read in a bundle", 1);
+                    self.unnamed.claim(node, member_id(request.txn_id, index), body);
+                }
             }
             let incarnation = self.node(node).incarnation;
             let state = self.node(node);
