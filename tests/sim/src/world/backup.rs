@@ -344,7 +344,14 @@ impl World<'_> {
                 expected.entry(key.clone()).or_default().apply(&*format, key.table, at, write).expect("a known format");
             }
         }
-        // The first schema of a run with topology changes is no transaction's write.
+        // The first schema of a run with topology changes is no transaction's write. Later ones may be logged on top of it.
+        if let Language::Reshape(founding) = &self.options.language {
+            let key = cql_txn::schema_key(founding.schema.largest_group);
+            if let Some(schema) = expected.get_mut(&key) {
+                let first = founding.schema.encode();
+                schema.apply(&*format, key.table, Timestamp::NONE, &first).expect("a known format");
+            }
+        }
         found.retain(|key, _| key.table != cql_txn::SCHEMA_TABLE || expected.contains_key(key));
         expected.retain(|key, _| attempt.coverage.0.iter().any(|(range, ..)| range.contains(key.routing)));
         for partitions in [&mut found, &mut expected] {
