@@ -178,6 +178,28 @@ class BackupTest(OperationsTest):
         shutil.rmtree(self.box.dir / "new/data/node-1/rows")
         self.assert_fails(1, "accordd rebuild", "serve", "--config=new/1.toml", "--node=1")
 
+    def test_a_row_that_is_larger_than_a_request_is_restored(self) -> None:
+        old = Nodes(self.box, "old", 1).start()
+        old.cql(f"CREATE KEYSPACE k {replication(1)}")
+        values = {"v": os.urandom(9 << 20), "w": os.urandom(9 << 20)}
+        with Cluster([HOST], port=old.port + 1, connect_timeout=TIMEOUT_S) as cluster:
+            session = cluster.connect()
+            for mode in ("full", "off"):
+                columns = "p int PRIMARY KEY, v blob, w blob"
+                old.cql(f"CREATE TABLE k.t_{mode} ({columns}) WITH transactional_mode = '{mode}'")
+                for column, value in values.items():
+                    update = session.prepare(f"UPDATE k.t_{mode} SET {column} = ? WHERE p = 1")
+                    session.execute(update, [value], timeout=TIMEOUT_S)
+        self.box.run(*old.backup("create", "b"))
+
+        new = Nodes(self.box, "new", 1).start()
+        self.box.run(*new.backup("restore", "b"))
+        with Cluster([HOST], port=new.port + 1, connect_timeout=TIMEOUT_S) as cluster:
+            session = cluster.connect()
+            for mode, (column, value) in itertools.product(("full", "off"), values.items()):
+                row = session.execute(f"SELECT {column} FROM k.t_{mode} WHERE p = 1", timeout=TIMEOUT_S).one()
+                self.assertEqual(sha256(row[0]).digest(), sha256(value).digest())
+
     def test_hardened_tables_are_restored_for_the_same_administrator_and_clients(self) -> None:
         old = Nodes(self.box, "old", 4).start()
         table = "CREATE TABLE h.t (p int PRIMARY KEY, v text) WITH hardened = true"

@@ -15,6 +15,7 @@ mod load;
 mod manifest;
 mod merge;
 pub mod part;
+pub mod pieces;
 mod restore;
 pub mod salvage;
 #[cfg(feature = "storage")]

@@ -1,6 +1,7 @@
 //! The requests of `accordd backup` on the client port. Each follows [`PREFIX`], and its answer is a
 //! `Result<Reply, String>`; both are MessagePack.
 
+use crate::pieces::Piece;
 use crate::{BackupId, Round, Stage};
 use protocol::message::{EntriesFetched, FetchEntries};
 use protocol::{Bytes, Entry, Epoch, Hlc, Key, Micros, NodeId};
@@ -49,6 +50,8 @@ pub enum Request {
     /// Raise the logical clock to the point of the backup that is being restored. The cluster time follows once two
     /// nodes have. It needs cluster version 3.
     Advance(BackupId, Hlc),
+    /// A piece of a large request. The last gets that request's answer. It needs cluster version 3.
+    Piece(Piece),
 }
 
 impl Request {

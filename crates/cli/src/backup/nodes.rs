@@ -3,7 +3,7 @@
 use super::{Target, plain};
 use crate::status::with_tls_defaults;
 use backup::wire::{Description, PAUSE_MAX, PREFIX, Reply, Request};
-use backup::{BackupId, Coverage};
+use backup::{BackupId, Coverage, pieces};
 use client::{ConnectOptions, Connection};
 use client_args::Security;
 use cluster::Cluster;
@@ -44,7 +44,24 @@ async fn ask(connection: &Connection, request: &Request) -> Result<Reply, String
         Request::Pause(_) => PAUSE_TIMEOUT,
         _ => TIMEOUT,
     };
-    let reply = connection.relay(&cluster::encode(&PREFIX, request), Some(limit)).await.map_err(plain)?;
+    let encoded = cluster::encode(&PREFIX, request);
+    if !pieces::is_large(&encoded) || !takes_pieces(connection).await {
+        return relay(connection, &encoded, limit).await;
+    }
+    let mut reply = Reply::Done;
+    for piece in pieces::split(&encoded) {
+        reply = relay(connection, &cluster::encode(&PREFIX, &Request::Piece(piece)), limit).await?;
+    }
+    Ok(reply)
+}
+
+async fn takes_pieces(connection: &Connection) -> bool {
+    let reply = relay(connection, &cluster::encode(&PREFIX, &Request::Version), TIMEOUT).await;
+    matches!(reply, Ok(Reply::Version(number)) if number >= ClusterVersion::V3 as u8)
+}
+
+async fn relay(connection: &Connection, request: &[u8], limit: Duration) -> Result<Reply, String> {
+    let reply = connection.relay(request, Some(limit)).await.map_err(plain)?;
     let reply: Result<Reply, String> = cluster::decode(&reply).ok_or("the node does not serve backups")?;
     reply.map_err(plain)
 }

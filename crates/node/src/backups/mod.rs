@@ -19,6 +19,7 @@ use tokio::task::{spawn_blocking, spawn_local};
 const REQUESTS_MAX: usize = 16;
 
 const STOPPING: &str = "the node is stopping";
+const MALFORMED: &str = "the request is malformed, or from another version of accordd";
 
 /// Serves a request that starts with the prefix's kind, and calls `answer` once.
 pub(crate) fn relay(
@@ -50,9 +51,18 @@ async fn admit(host: &Rc<Host>, request: Vec<u8>) -> Result<Reply, String> {
     if *host.backend.view.cluster_version.borrow() < ClusterVersion::V2 {
         return Err("backups need cluster version 2; start or upgrade all nodes first".to_owned());
     }
-    let malformed = || "the request is malformed, or from another version of accordd".to_owned();
-    let request = off_thread(move || request.strip_prefix(&PREFIX).and_then(cluster::decode).ok_or_else(malformed));
-    serve(host, request.await?).await
+    let request = decode(request).await?;
+    let Request::Piece(piece) = &request else { return serve(host, request).await };
+    let whole = host.backend.pins.assembly.borrow_mut().add(piece)?;
+    match whole {
+        Some(whole) => serve(host, decode(whole).await?).await,
+        None => Ok(Reply::Done),
+    }
+}
+
+async fn decode(request: Vec<u8>) -> Result<Request, String> {
+    off_thread(move || request.strip_prefix(&PREFIX).and_then(cluster::decode).ok_or_else(|| MALFORMED.to_owned()))
+        .await
 }
 
 async fn serve(host: &Rc<Host>, request: Request) -> Result<Reply, String> {
@@ -81,6 +91,7 @@ async fn serve(host: &Rc<Host>, request: Request) -> Result<Reply, String> {
             load::load(host, (id, placement), stage, entries).await.map(done)
         }
         Request::Install { schema, roles } => load::install(host, &schema, &roles).await.map(done),
+        Request::Piece(_) => Err(MALFORMED.to_owned()),
     }
 }
 

@@ -46,6 +46,7 @@ pub(crate) struct Pins {
     pins: RefCell<BTreeMap<BackupId, Pin>>,
     /// Each request in progress holds a clone.
     pub(super) serving: Rc<()>,
+    pub(super) assembly: RefCell<backup::pieces::Assembly>,
 }
 
 impl Pins {
