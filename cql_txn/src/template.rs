@@ -186,6 +186,8 @@ struct Filling<'f> {
     is_strict: bool,
     /// Whether a version 2 plan is being built.
     is_v2: bool,
+    /// Whether the cluster is at version 3, where a plan leaves out a read that repeats another.
+    shares_reads: bool,
     /// For each [`PartitionUse`], the indices of its keys, ordered by partition key value.
     key_indices: Vec<expand::KeyIndices>,
     /// For each [`ReadUse`], the index of its first read in the plan.
@@ -227,6 +229,7 @@ impl Template {
             values,
             is_strict,
             is_v2: header.is_some(),
+            shares_reads: version >= ClusterVersion::V3,
             key_indices,
             first_reads: Vec::with_capacity(self.reads.len()),
             size: PlanSize::new(bytes_max),

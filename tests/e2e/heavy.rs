@@ -225,6 +225,8 @@ async fn values_of_16_megabytes_pass_the_smallest_segments_and_frames_and_surviv
         let text = response.rows().and_then(|rows| rows.row(0)).expect("a row").text(0).expect("a text");
         assert!(text.map(str::as_bytes) == Some(&value), "{rows}");
     }
+    cluster.ok("UPDATE k.t SET v = 7 WHERE id = 1 IF s != null").await;
+    assert_eq!(cluster.int("SELECT v FROM k.t WHERE id = 1").await, Some(7));
     let twice = "BEGIN TRANSACTION SELECT s FROM k.t WHERE id IN (1, 2); COMMIT TRANSACTION";
     cluster.refuses(twice, &[], "reads more than 20971520 bytes").await;
     cluster.finish().await;

@@ -102,7 +102,9 @@ impl Binder<'_> {
         if writes_statics || !is_batch && expects(Expectation::NotExists) {
             fetched.extend(used.static_columns());
         }
+        let fetches_statics = fetched.iter().any(|column| used.is_static(*column));
         self.template.returning = ReturningUse::Applied(AppliedUse {
+            fetches_statics,
             tested: reads,
             mode: if writes_rows { ReadMode::Tested } else { ReadMode::TestedStatics },
             fetched: self.fetched(0, &fetched),

@@ -49,6 +49,8 @@ pub(crate) struct AppliedUse {
     pub(crate) tested: Vec<(usize, Expectation, At)>,
     pub(crate) mode: ReadMode,
     pub(crate) fetched: Fetch,
+    /// Without static columns, [`ReadMode::Tested`] finds the same row as the read of a condition.
+    pub(crate) fetches_statics: bool,
     /// The result columns after `[applied]`. A non-key column that is not fetched is returned as null.
     pub(crate) columns: Columns<'static>,
 }
@@ -75,8 +77,7 @@ impl AppliedUse {
             // A version 1 plan cannot return several rows.
             return Ok(Returning::Applied { read: None, columns: Columns::of(&[]) });
         }
-        let (read, columns) = (reads.len(), self.columns.borrowed());
-        reads.push(Read {
+        let returned = Read {
             // A statement with IF has exactly one key.
             key: 0,
             limit: Some(rows.len() as u32),
@@ -85,11 +86,28 @@ impl AppliedUse {
             mode: if filling.is_v2 { self.mode } else { ReadMode::Select },
             budget: None,
             columns: self.fetched.fill(filling),
+        };
+        let read = self.same_read(filling, reads, &returned).unwrap_or_else(|| {
+            reads.push(returned);
+            reads.len() - 1
         });
+        let columns = self.columns.borrowed();
         Ok(match filling.is_v2 {
             true => Returning::Conditional { read, columns },
             false => Returning::Applied { read: Some(read), columns },
         })
+    }
+
+    /// The conditions' read, if it finds what `returned` would. A large value then counts once against the limit on reads.
+    fn same_read(&self, filling: &Filling<'_>, reads: &[Read<'_>], returned: &Read<'_>) -> Option<usize> {
+        let [(tested, Expectation::Values, _)] = self.tested[..] else { return None };
+        let index = filling.first_reads[tested];
+        let is_same = filling.shares_reads
+            && returned.mode == ReadMode::Tested
+            && !self.fetches_statics
+            && reads[index].slices == returned.slices
+            && reads[index].columns.iter().eq(returned.columns.iter());
+        is_same.then_some(index)
     }
 }
 

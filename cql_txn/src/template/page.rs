@@ -73,7 +73,15 @@ impl Template {
         keys.sort_unstable();
         let key_indices = vec![wanted.keys.iter().map(|key| keys.binary_search(key).unwrap_or_default()).collect()];
         let size = PlanSize::new(wanted.bytes_max);
-        let filling = Filling { values, is_strict: true, is_v2: true, key_indices, first_reads: vec![0], size };
+        let filling = Filling {
+            values,
+            is_strict: true,
+            is_v2: true,
+            shares_reads: false,
+            key_indices,
+            first_reads: vec![0],
+            size,
+        };
         let mut reads = Vec::with_capacity(keys.len());
         self.reads.iter().try_for_each(|read| read.fill(&filling, &mut reads))?;
         let mut returning = self.returning.fill(&filling, &mut reads, &self.reads)?;
