@@ -3,12 +3,14 @@
 //! The whole schema is stored under one reserved key, and a DDL statement is a write to that key. Table and column ids
 //! are never reused, so a transaction bound before a table was dropped and recreated cannot touch the new table.
 
+mod difference;
 mod index;
 mod log;
 pub(crate) mod options;
 mod replication;
 mod types;
 
+pub use difference::ChangedTables;
 pub use index::{Index, IndexTarget};
 pub use log::SchemaLog;
 pub use options::Setting;
@@ -238,13 +240,6 @@ impl Schema {
         let mut tables = self.keyspaces.values().flat_map(|keyspace| keyspace.tables.values());
         (FIRST_TABLE..self.next_table).contains(&table.0)
             && !tables.any(|known| known.id == table || known.indexes.iter().any(|index| index.id == table))
-    }
-
-    /// The tables that this version has dropped or truncated.
-    pub fn dropped_tables(&self) -> protocol::DroppedTables {
-        let mut live: Vec<TableId> = self.tables().map(|(_, table)| table.id).collect();
-        live.sort_unstable();
-        protocol::DroppedTables { version: self.version, assigned: FIRST_TABLE..self.next_table, live }
     }
 
     /// How many tables there are in all keyspaces.

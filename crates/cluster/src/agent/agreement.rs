@@ -8,7 +8,7 @@
 use super::interface::{Effect, Outbox};
 use crate::{Cluster, Status};
 use cql_txn::Schema;
-use protocol::{Micros, NodeId, Replicas, Shard, TableId, quorum};
+use protocol::{DroppedTables, Micros, NodeId, Replicas, Shard, TableId, quorum};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The client has been answered by then.
@@ -36,6 +36,7 @@ pub(super) struct Agreement {
     waiters: VecDeque<Waiter>,
     /// In the order of their versions.
     drops: VecDeque<PendingDrop>,
+    dropped: DroppedTables,
 }
 
 impl Agreement {
@@ -46,7 +47,7 @@ impl Agreement {
         if dropped.assigned.clone().any(|id| dropped.contains(TableId(id))) {
             drops.push_back(PendingDrop { after: 0, version: schema.version, groups: None });
         }
-        Self { waiters: VecDeque::new(), drops }
+        Self { waiters: VecDeque::new(), drops, dropped }
     }
 
     pub(super) fn wait(&mut self, ticket: u64, version: u64, now: Micros) {
@@ -54,12 +55,15 @@ impl Agreement {
         self.waiters.push_back(Waiter { ticket, version, until: now + WAIT_MAX });
     }
 
+    /// Those of the newest schema.
+    pub(super) fn dropped(&self) -> &DroppedTables {
+        &self.dropped
+    }
+
     pub(super) fn on_schema(&mut self, old: &Schema, new: &Schema) {
-        let before = old.dropped_tables();
-        let after = new.dropped_tables();
-        let gone = old.tables().filter(|(_, table)| after.contains(table.id));
-        let groups: BTreeSet<u8> = gone.map(|(keyspace, _)| keyspace.replication.group()).collect();
-        let has_unseen = (before.assigned.end..after.assigned.end).any(|id| after.contains(TableId(id)));
+        let first_new = self.dropped.assigned.end;
+        let groups = new.update_dropped(old, &mut self.dropped);
+        let has_unseen = (first_new..self.dropped.assigned.end).any(|id| self.dropped.contains(TableId(id)));
         if !has_unseen && groups.is_empty() {
             return;
         }

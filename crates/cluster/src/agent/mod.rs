@@ -314,7 +314,7 @@ impl<H: Hooks> Agent<H> {
         self.agreement.on_schema(&self.schema, &schema);
         // The stores refuse dropped tables at once. That is safe before this node has persisted the schema, because
         // the schema's replicas have committed it.
-        self.out.push(Effect::Drop(schema.dropped_tables()));
+        self.out.push(Effect::Drop(self.agreement.dropped().clone()));
         self.schema = Arc::new(schema);
         Ok(self.schema.version)
     }

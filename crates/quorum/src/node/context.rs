@@ -103,7 +103,12 @@ impl Context {
             is_quorum: table.storage() == Storage::Quorum,
             gc_grace: Micros::from_secs(table.gc_grace().into()),
         };
-        self.tables = schema.tables().map(|(_, table)| (table.id, plain(table))).collect();
+        let old = self.schema.take().unwrap_or_else(|| Arc::new(Schema::new(schema.largest_group)));
+        let changed = schema.changed_tables(&old);
+        for (_, table) in changed.old {
+            self.tables.remove(&table.id);
+        }
+        self.tables.extend(changed.new.into_iter().map(|table| (table.id, plain(table))));
         self.schema = Some(schema);
     }
 
