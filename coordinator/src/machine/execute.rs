@@ -9,8 +9,8 @@ use super::subject::Subject;
 use super::{Env, Phase, Transition};
 use protocol::message::{CommitOutcome, ReplyVerb, Stable, StableKind, StableReply, Verb};
 use protocol::{
-    Blob, Bytes, Deps, Execution, Hooks, Key, Micros, NodeId, NodeSet, Note, Outcome, Path, Semantics, Timestamp,
-    TxnId, VotingGroup, invariant,
+    Blob, Bytes, Deps, Execution, Hooks, Key, Micros, NodeId, NodeSet, Note, Outcome, Path, Semantics, SizeLimits,
+    Timestamp, TxnId, VotingGroup, invariant,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -236,7 +236,14 @@ pub(super) fn outcome_of(
     let read: usize = data.iter().map(|(_, bytes)| bytes.len()).sum();
     let limits = semantics.size_limits(body);
     if read > limits.read {
-        return refusal(semantics, &format!("it reads more than {} bytes; read fewer rows at a time", limits.read));
+        let most = limits.read;
+        // The text is part of the outcome, so a body that a release can execute keeps that release's.
+        let why = if most == SizeLimits::STANDARD.read {
+            format!("it reads more than {most} bytes; read fewer rows at a time")
+        } else {
+            format!("the transaction reads more than {most} bytes; read fewer rows or columns at a time")
+        };
+        return refusal(semantics, &why);
     }
     within_bounds(semantics, semantics.execute(body, id, at, data), limits.outcome)
 }
@@ -263,7 +270,7 @@ fn within_bounds(semantics: &dyn Semantics, execution: Execution, most: usize) -
 #[cfg(test)]
 mod tests {
     use super::*;
-    use protocol::{PartitionReader, SizeLimits, TableId};
+    use protocol::{PartitionReader, TableId};
 
     /// Test semantics whose rejections have result kind 7.
     struct Rejecting;

@@ -214,7 +214,8 @@ impl Connection {
                     self.outbox.set_version(header.version);
                     let max = self.server.config().envelope_max_bytes;
                     let len = header.body_len;
-                    let text = format!("request of {len} bytes; the limit here is {max} bytes (envelope_max)");
+                    let text =
+                        format!("request of {len} bytes; the limit here is {max} bytes ([client_port] envelope_max)");
                     self.outbox.send_error(header.stream, Prefix::NONE, &Error::Invalid(text));
                     Step::Continue
                 }

@@ -104,7 +104,7 @@ async fn run(
     let max = server.config().result_max_bytes;
     let check_size = |scan: &Scan| match scan.size() > max {
         true => Err(Error::Invalid(format!(
-            "the result has more than {max} bytes (result_max): use LIMIT or smaller pages"
+            "the result has more than {max} bytes (result_max): use LIMIT or smaller pages, or select fewer columns"
         ))),
         false => Ok(()),
     };

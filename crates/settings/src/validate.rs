@@ -188,9 +188,8 @@ impl Config {
         let one_record = self.client_port.envelope_max.saturating_add(RECORD_BESIDE_BODY);
         if journal.segment_size < one_record {
             let text = format!(
-                "cannot hold one transaction; choose at least {one_record} bytes, which covers [client_port] \
-                 envelope_max, an outcome of {} bytes, keys and dependencies",
-                SizeLimits::STANDARD.outcome
+                "cannot hold one transaction; choose at least {one_record} bytes, which is [client_port] envelope_max \
+                 and {RECORD_BESIDE_BODY} more"
             );
             return Err(Problem::new("journal", "segment_size", text));
         }
