@@ -2,6 +2,7 @@
 
 mod branches;
 mod budgets;
+mod bundles;
 mod counters;
 mod expiry;
 mod functions;

@@ -4,6 +4,7 @@
 //! `./test` installs the prerequisites and runs those tests.
 
 mod bank;
+mod bundles;
 mod catch_up;
 mod cli;
 mod clock;

@@ -150,12 +150,12 @@ async fn panic_of_the_journal_thread_ends_the_process() {
     dies_under_load("journal").await;
 }
 
-/// The panic comes after 500 of the journal's several thousand records.
+/// The panic comes after 30 records. The journal has more, however full the bundles were.
 #[tokio::test]
 #[cfg_attr(not(feature = "mutants"), ignore = "needs --features mutants")]
 async fn panic_in_replay_ends_the_process() {
     let mut bank = Bank::without_first_node("replay").await;
-    bank.start_with_failpoint("replay:500");
+    bank.start_with_failpoint("replay:30");
     let ended = bank.wait_end().await;
     bank.assert_died("replay", ended);
     bank.assert_comes_back().await;

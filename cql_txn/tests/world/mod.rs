@@ -86,19 +86,26 @@ impl World {
         if let Some(result) = &bound.immediate_result {
             return cql_txn::decode_result(result);
         }
+        let before = self.writes.len();
+        let result = self.run_body(&bound.keys, &bound.body);
+        assert!(self.writes.len() == before || bound.kind == TxnKind::Write);
+        cql_txn::decode_result(&result)
+    }
+
+    /// Runs a transaction and returns its encoded result.
+    pub(crate) fn run_body(&mut self, keys: &[Key], body: &protocol::Blob) -> protocol::Blob {
         self.clock += 1;
         let at = Timestamp::new(Epoch(1), Hlc(self.clock), 0, NodeId(1));
-        let id = TxnId::new(Epoch(1), Hlc(self.clock), NodeId(1), TxnShape { kind: bound.kind, ..TxnShape::default() });
+        let id = TxnId::new(Epoch(1), Hlc(self.clock), NodeId(1), TxnShape::default());
         let read = |key: &Key| {
-            CqlSemantics.read(&bound.body, key, &mut self.rows.get(key).unwrap_or(&MemoryPartition::default()), at)
+            CqlSemantics.read(body, key, &mut self.rows.get(key).unwrap_or(&MemoryPartition::default()), at)
         };
-        let data: Vec<(Key, Bytes)> = bound.keys.iter().map(|key| (key.clone(), read(key).into())).collect();
-        let execution = CqlSemantics.execute(&bound.body, id, at, &data);
-        assert_eq!(execution, CqlSemantics.execute(&bound.body, id, at, &data));
-        assert!(execution.writes.is_empty() || bound.kind == TxnKind::Write);
+        let data: Vec<(Key, Bytes)> = keys.iter().map(|key| (key.clone(), read(key).into())).collect();
+        let execution = CqlSemantics.execute(body, id, at, &data);
+        assert_eq!(execution, CqlSemantics.execute(body, id, at, &data));
         assert!(execution.writes.is_sorted_by(|(left, _), (right, _)| left < right));
         for (key, write) in &execution.writes {
-            assert!(bound.keys.contains(key));
+            assert!(keys.contains(key));
             let rows = self.rows.entry(key.clone()).or_default();
             rows.apply(&CqlSemantics, key.table, at, write).expect("a known format");
             let once = rows.clone();
@@ -106,7 +113,7 @@ impl World {
             assert_eq!(*rows, once, "applied twice");
         }
         self.writes.extend(execution.writes);
-        cql_txn::decode_result(&execution.result)
+        execution.result
     }
 
     /// The encoded read data and result of a read of one partition.

@@ -7,7 +7,9 @@ use sim::{Script, Setting};
 /// One append to key 0 at node 1, and `count` more that wait for it.
 fn queued(count: usize) -> (Script, Vec<u32>) {
     let mut script = Script::new(Setting { has_bundles: true, ..setting() });
-    let ops = (0..=count).map(|_| script.begin(1, 0b1, 0b1)).collect();
+    let mut ops = vec![script.begin(1, 0b1, 0b1)];
+    run_until(&mut script, 100, |script| script.txn_id(ops[0]).is_some()).expect("the first begins");
+    ops.extend((0..count).map(|_| script.begin(1, 0b1, 0b1)));
     (script, ops)
 }
 
@@ -31,6 +33,7 @@ pub(crate) fn deferred_member_runs_again_and_the_others_do_not() {
     let (mut script, ops) = queued(3);
     all_applied(&mut script, &ops);
     assert_eq!(script.counters().get("Unbundled"), 1);
+    run_until(&mut script, 100, |script| script.list(1, 0).len() >= ops.len()).expect("the replica applies all");
     assert_eq!(script.list(1, 0), ops);
     script.finish();
 }
@@ -46,5 +49,21 @@ fn recovered_bundle_applies_the_same_members() {
     rule(&mut script, |_| sim::Ruling::Pass);
     run_until(&mut script, 20_000, |script| script.list(2, 0).len() == 3).expect("the bundle is recovered");
     assert_eq!(script.list(2, 0), ops[..3]);
+    script.finish();
+}
+
+#[test]
+pub(crate) fn bundle_of_reads_defers_only_the_key_that_its_reader_has_missed() {
+    let mut script = Script::new(Setting { has_bundles: true, ..quiet() });
+    rule(&mut script, |m| hold_if(m.to == 3 && m.from != 3 && m.name != "EphemeralReadDeps"));
+    let write = script.begin(1, 0, 0b1);
+    all_applied(&mut script, &[write]);
+    let reads = [0, 1, 2].map(|key| script.read(3, key));
+    all_applied(&mut script, &reads[1..]);
+    assert!(script.answer(reads[0]).is_none());
+    assert_eq!(["Bundled", "Unbundled"].map(|name| script.counters().get(name)), [3, 1]);
+    script.release();
+    all_applied(&mut script, &reads);
+    assert_eq!(script.reads(reads[0]), Some(vec![(0, vec![write])]));
     script.finish();
 }

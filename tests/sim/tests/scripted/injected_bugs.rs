@@ -6,7 +6,8 @@ use sim::Mutant;
 use std::panic::catch_unwind;
 
 /// Each scenario with a bug that it must detect.
-const CAUGHT: [(fn(), Mutant); 33] = [
+const CAUGHT: [(fn(), Mutant); 34] = [
+    (bundle_of_reads_defers_only_the_key_that_its_reader_has_missed, Mutant::BundledReadIgnoresDeps),
     (deferred_member_runs_again_and_the_others_do_not, Mutant::BundleRetriedWhole),
     (range_read_leaves_a_partition_that_its_reader_has_missed, Mutant::RangeReadIgnoresDeps),
     (range_read_ends_where_the_named_writes_end, Mutant::RangeReadPassesDeps),

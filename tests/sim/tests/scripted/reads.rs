@@ -64,7 +64,8 @@ pub(crate) fn ephemeral_read_sees_a_write_that_is_collected_meanwhile() {
     script.finish();
 }
 
-/// Node 3 misses one append to each of the keys in `missed`. It gets only the messages of range reads.
+/// Node 3 misses one append to each of the keys in `missed`. It gets only node 1's replies to range reads, so it is in
+/// the quorum of its own and becomes their reader.
 fn with_a_lagging_reader(missed: u8) -> Script {
     let mut script = Script::new(quiet());
     let append = |script: &mut Script, keys| {
@@ -73,7 +74,7 @@ fn with_a_lagging_reader(missed: u8) -> Script {
         script.run_for(100);
     };
     append(&mut script, 0b111);
-    rule(&mut script, |m| hold_if(m.to == 3 && m.from != 3 && !m.is(&["RangeDeps", "KeysListed"])));
+    rule(&mut script, |m| hold_if(m.to == 3 && m.from != 3 && !(m.from == 1 && m.name == "RangeDeps")));
     append(&mut script, missed);
     script
 }
@@ -98,7 +99,7 @@ pub(crate) fn range_read_leaves_a_partition_that_its_reader_has_missed() {
 pub(crate) fn range_read_ends_where_the_named_writes_end() {
     for missed in [0b011, 0b101, 0b110, 0b111] {
         let mut script = Script::new(quiet());
-        rule(&mut script, |m| hold_if(m.to == 3 && m.from != 3 && m.name != "RangeDeps"));
+        rule(&mut script, |m| hold_if(m.to == 3 && m.from != 3 && !(m.from == 1 && m.name == "RangeDeps")));
         let write = script.begin(1, 0, missed);
         run_until(&mut script, 1000, |script| script.is_applied(write)).expect("the writer is answered");
         script.read_range(3, 1);

@@ -1,0 +1,114 @@
+//! Bundles and range reads on three processes: they are used, and clients cannot tell.
+
+use crate::e2e::catch_up::metric;
+use crate::e2e::cluster::processes::Processes;
+use client::{Class, Connection, Error, RequestOptions, Response};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+async fn run(connection: &Connection, text: &str) -> Result<Response, Error> {
+    let options = RequestOptions { timeout: Some(Duration::from_secs(90)), ..RequestOptions::default() };
+    connection.query(text, &[], &options).await
+}
+
+async fn start(name: &str) -> (Processes, Connection) {
+    let mut processes = Processes::prepare(name);
+    processes.start_all().await;
+    let connection = processes.connect(0).await;
+    for text in [
+        "CREATE KEYSPACE k WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 3}",
+        "CREATE TABLE k.t (p int PRIMARY KEY, v int, l list<int>)",
+        "INSERT INTO k.t (p, v) VALUES (0, 0)",
+    ] {
+        run(&connection, text).await.expect(text);
+    }
+    (processes, connection)
+}
+
+fn int_of(response: &Response) -> i32 {
+    response.rows().and_then(|rows| rows.row(0)).and_then(|row| row.int(0).expect("an int")).expect("a value")
+}
+
+/// Runs `text(client)` 20 times on each of 64 clients, and returns all results.
+async fn concurrently(connection: &Connection, text: fn(i32) -> String) -> Vec<(i32, Result<Response, Error>)> {
+    let client = |client: i32| {
+        let connection = connection.clone();
+        tokio::spawn(async move {
+            let mut results = Vec::new();
+            for _ in 0..20 {
+                results.push((client, run(&connection, &text(client)).await));
+            }
+            results
+        })
+    };
+    let mut results = Vec::new();
+    for client in (0..64).map(client).collect::<Vec<_>>() {
+        results.extend(client.await.expect("no panic"));
+    }
+    results
+}
+
+#[tokio::test]
+async fn increments_of_one_row_share_bundles_and_each_gets_its_own_result() {
+    let (processes, connection) = start("bundled").await;
+    let text = |client: i32| match client {
+        0..4 => format!("UPDATE k.t SET l[5] = 1 WHERE p = {}", client + 1),
+        _ => "BEGIN TRANSACTION SELECT v FROM k.t WHERE p = 0; UPDATE k.t SET v += 1 WHERE p = 0; COMMIT TRANSACTION"
+            .to_owned(),
+    };
+    let mut seen = BTreeSet::new();
+    for (client, result) in concurrently(&connection, text).await {
+        match result {
+            Ok(response) => assert!(client >= 4 && seen.insert(int_of(&response))),
+            Err(error) => assert!(client < 4 || error.class() == Class::DefiniteNo, "{error}"),
+        }
+    }
+    let total = int_of(&run(&connection, "SELECT v FROM k.t WHERE p = 0").await.expect("read"));
+    assert!(total > 600 && seen.into_iter().eq(0..total));
+    let bundles = metric(&processes, 0, "accordd_bundles_total").await;
+    let members = metric(&processes, 0, "accordd_bundled_total").await;
+    assert!(members > 600 && members > 4 * bundles, "{members} transactions in {bundles} bundles");
+}
+
+#[tokio::test]
+async fn truncating_one_table_fails_no_write_to_another() {
+    let (_processes, connection) = start("bundle-truncate").await;
+    run(&connection, "CREATE TABLE k.u (p int PRIMARY KEY, v int)").await.expect("created");
+    let text = |client: i32| match client {
+        0 => "TRUNCATE k.u".to_owned(),
+        _ => format!("UPDATE k.{} SET v = 1 WHERE p = {client}", if client % 2 == 0 { "t" } else { "u" }),
+    };
+    for (client, result) in concurrently(&connection, text).await {
+        assert!(client % 2 == 1 || result.is_ok(), "{client}: {result:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_scan_reads_ranges_without_the_row_cache_also_beside_a_dead_node() {
+    let (mut processes, connection) = start("ranges").await;
+    run(&connection, "CREATE INDEX ON k.t (v)").await.expect("created");
+    for batch in 0..6 {
+        let keys = Vec::from_iter((1..=5000).map(|key| (batch * 5000 + key).to_string()));
+        run(&connection, &format!("UPDATE k.t SET v = {} WHERE p IN ({})", batch + 1, keys.join(",")))
+            .await
+            .expect("written");
+    }
+    let reads = async |processes: &Processes| {
+        metric(processes, 0, "accordd_row_cache_misses_total").await
+            + metric(processes, 0, "accordd_row_cache_hits_total").await
+    };
+    // The coordinator's replica applies the last writes after the client has its answer.
+    run(&connection, "BEGIN TRANSACTION SELECT v FROM k.t WHERE p IN (29999, 30000); COMMIT TRANSACTION")
+        .await
+        .expect("read");
+    let before = reads(&processes).await;
+    for round in 0..2 {
+        if round == 1 {
+            processes.kill(2);
+        }
+        assert_eq!(int_of(&run(&connection, "SELECT sum(v) FROM k.t").await.expect("scanned")), 105_000);
+        assert_eq!(int_of(&run(&connection, "SELECT sum(v) FROM k.t WHERE v = 2").await.expect("looked up")), 10_000);
+    }
+    let alone = reads(&processes).await - before;
+    assert!(alone < 20_000, "{alone} of 70,000 partitions were read one by one");
+}
