@@ -9,7 +9,8 @@
 //! shares among many.
 //!
 //! `-- slices` times 400 equal batches and compares the median with the fastest, which reveals a shared CPU core.
-//! To count instructions, run `valgrind --tool=callgrind <bench binary> --bench once transfer 8`.
+//! `-- once transfer 8 [BATCH]` runs one case, with BATCH transactions arriving together. `benches/guard.py` counts its
+//! instructions.
 
 mod machines;
 
@@ -98,18 +99,22 @@ impl Cluster {
         Now { mono: Micros(self.time), wall: Micros(self.time) }
     }
 
-    /// Runs transaction `nth` to completion, coordinated by a replica of its first key.
     fn run(&mut self, nth: usize, bound: &cql_txn::Bound) {
-        let shard = self.topology.shard_of(bound.keys[0].routing).expect("the key has a shard");
+        self.run_together(nth, std::slice::from_ref(bound));
+    }
+
+    /// Runs the transactions of batch `nth` to completion, coordinated by a replica of the first key.
+    fn run_together(&mut self, nth: usize, batch: &[cql_txn::Bound]) {
+        let shard = self.topology.shard_of(batch[0].keys[0].routing).expect("the key has a shard");
         let node = shard.nodes().iter().nth(nth % shard.nodes().len()).expect("a replica").0 as usize - 1;
-        let begin = CoordinatorInput::Begin {
+        let begin = |bound: &cql_txn::Bound| CoordinatorInput::Begin {
             request: RequestId(0),
             kind: bound.kind,
             keys: bound.keys.clone(),
             body: bound.body.clone(),
             is_traced: false,
         };
-        self.coordinate(node, vec![begin]);
+        self.coordinate(node, batch.iter().map(begin).collect());
         loop {
             self.time += 1;
             if let Some((node, message)) = self.local.pop_front() {
@@ -246,11 +251,13 @@ struct Case {
     /// Number of completed transactions per key before the measurement.
     depth: usize,
     count: usize,
+    /// Number of transactions that arrive in one turn, and so may form a bundle.
+    batch: usize,
 }
 
 /// A loaded cluster, and the transactions to time.
 fn prepared_cluster(schema: &Schema, case: Case) -> (Cluster, Vec<cql_txn::Bound>) {
-    let Case { is_payment, node_count, depth, count } = case;
+    let Case { is_payment, node_count, depth, count, .. } = case;
     let mut cluster = Cluster::new(node_count);
     let customers = (count / 4).max(8) as i64;
     for id in 0..customers {
@@ -268,21 +275,30 @@ fn prepared_cluster(schema: &Schema, case: Case) -> (Cluster, Vec<cql_txn::Bound
     (cluster, (0..count).map(txn).collect())
 }
 
+/// `benches/guard.py` counts the instructions within this function.
+#[inline(never)]
+fn run_measured(cluster: &mut Cluster, txns: &[cql_txn::Bound], batch: usize) {
+    for (nth, txns) in txns.chunks(batch).enumerate() {
+        cluster.run_together(nth, txns);
+    }
+}
+
 fn time(schema: &Schema, case: Case) {
     let (mut cluster, txns) = prepared_cluster(schema, case);
     let count = case.count;
     let (messages, bytes) = (cluster.messages, cluster.journal_bytes);
     let allocations = ALLOCATIONS.load(Ordering::Relaxed);
+    let answered = cluster.answered;
     let start = Instant::now();
-    for (nth, txn) in txns.iter().enumerate() {
-        cluster.run(nth, txn);
-    }
+    run_measured(&mut cluster, &txns, case.batch);
     let per_txn = start.elapsed().as_nanos() as f64 / count as f64 / 1000.0;
+    assert_eq!(cluster.answered - answered, count as u64);
     println!(
-        "{:<8} {} nodes {:>3} per key  {per_txn:>7.1} us  {:>5.1} messages  {:>6.0} journal bytes  {:>5.0} allocations (all nodes)",
+        "{:<8} {} nodes {:>3} per key {:>2} at once  {per_txn:>7.1} us  {:>5.1} messages  {:>6.0} journal bytes  {:>6.1} allocations (all nodes)",
         if case.is_payment { "payment" } else { "transfer" },
         case.node_count,
         case.depth,
+        case.batch,
         (cluster.messages - messages) as f64 / count as f64,
         (cluster.journal_bytes - bytes) as f64 / count as f64,
         (ALLOCATIONS.load(Ordering::Relaxed) - allocations) as f64 / count as f64,
@@ -294,7 +310,7 @@ const SLICE: usize = 500;
 const SLICES: usize = 400;
 
 fn time_slices(schema: &Schema) {
-    let case = Case { is_payment: false, node_count: 3, depth: 8, count: SLICE * SLICES };
+    let case = Case { is_payment: false, node_count: 3, depth: 8, count: SLICE * SLICES, batch: 1 };
     let (mut cluster, txns) = prepared_cluster(schema, case);
     let slices = txns.chunks(SLICE).map(|txns| {
         let start = Instant::now();
@@ -315,15 +331,16 @@ fn main() {
     if arguments.get(1).is_some_and(|mode| mode == "slices") {
         return time_slices(&schema);
     }
-    if let [_, once, name, depth] = &arguments[..]
+    if let [_, once, name, depth, batch @ ..] = &arguments[..]
         && once == "once"
     {
         let depth = depth.parse().expect("entries per key");
-        return time(&schema, Case { is_payment: name == "payment", node_count: 3, depth, count: 1000 });
+        let batch = batch.first().map_or(1, |batch| batch.parse().expect("transactions that arrive together"));
+        return time(&schema, Case { is_payment: name == "payment", node_count: 3, depth, count: 1000, batch });
     }
-    for (node_count, depth) in [(3, 1), (3, 8), (3, 40), (6, 8), (9, 8)] {
+    for (node_count, depth, batch) in [(3, 1, 1), (3, 8, 1), (3, 8, 8), (3, 8, 32), (3, 40, 1), (6, 8, 1), (9, 8, 1)] {
         for is_payment in [false, true] {
-            time(&schema, Case { is_payment, node_count, depth, count: 20_000 });
+            time(&schema, Case { is_payment, node_count, depth, count: 20_000, batch });
         }
     }
 }

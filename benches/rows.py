@@ -283,6 +283,28 @@ async def bank(stack: ExitStack, args: argparse.Namespace) -> None:
     print_ratio("mix", "transactions/s", *rates)
 
 
+async def customers(stack: ExitStack, args: argparse.Namespace) -> None:
+    """Loading --records SimpleBank customers, their sum and a filtered scan, on --baseline and the binary in turns."""
+    times: dict[str, list[list[float]]] = defaultdict(lambda: [[], []])
+    clusters = []
+    for nth, binary in enumerate((args.baseline or args.binary, args.binary)):
+        clusters.append(Cluster(stack, binary, args.port + 10 * nth, args.memory_max))
+        began = time.perf_counter()
+        clusters[nth].workload("simplebank", "init", f"--customers={args.records}")
+        times["load"][nth].append(time.perf_counter() - began)
+    texts = {
+        "sum": "SELECT sum(balance) FROM bank.accounts",
+        "filter": "SELECT id FROM bank.accounts WHERE balance < 0 ALLOW FILTERING",
+    }
+    for _, (name, text), (nth, cluster) in itertools.product(range(args.rounds), texts.items(), enumerate(clusters)):
+        began = time.perf_counter()
+        cluster.run("cql", f"--contact={cluster.contact()}", "--timeout=600", f"--execute={text}")
+        times[name][nth].append(time.perf_counter() - began)
+    for name, (baseline, ours) in times.items():
+        print_ratio(f"{name}, binary and baseline", "s", ours, baseline)
+    print("peak memory in MiB:", clusters[1].peak_memory())
+
+
 Experiment = Callable[[ExitStack, argparse.Namespace], Coroutine[None, None, None]]
 
 
@@ -300,12 +322,12 @@ def run_experiment(parser: argparse.ArgumentParser, *choices: Experiment) -> Non
 
 def main() -> None:
     parser = argparse.ArgumentParser(formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--baseline", type=Path, help="the build to compare with, for `bank`")
+    parser.add_argument("--baseline", type=Path, help="the build to compare with, for `bank` and `customers`")
     parser.add_argument("--memory-max", default="2GiB", help="[rows] memory_max")
-    parser.add_argument("--records", type=int, default=5_000_000, help="for `large`")
+    parser.add_argument("--records", type=int, default=5_000_000, help="for `large` and `customers`")
     parser.add_argument("--width", type=int, default=1, help="rows per partition, for `index`")
     parser.add_argument("--rounds", type=int, default=7)
-    run_experiment(parser, wide, queue, scan, index, large, bank)
+    run_experiment(parser, wide, queue, scan, index, large, bank, customers)
 
 
 if __name__ == "__main__":

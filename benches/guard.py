@@ -1,0 +1,76 @@
+"""Fails if the instructions or allocations per transaction in the coordination benchmark exceed the recorded counts by
+more than 5 %. Needs valgrind.
+
+It counts in the tests' build, which is quick to make and includes the debug assertions. Instructions depend on the
+compiler and the architecture, so with others only the allocations are compared.
+
+Run it from the repository's root: python3 -m benches.guard [--record]
+"""
+
+import argparse
+import json
+import platform
+import re
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+RECORDED = Path(__file__).with_name("guard.json")
+RISE_MAX = 1.05
+# The benchmark's arguments: the type, the finished transactions per key, and how many arrive together.
+CASES = ("transfer 2 1", "payment 2 1", "payment 2 16")
+TRANSACTIONS = 1000
+
+Counts = dict[str, dict[str, float]]
+
+
+def output(*command: str) -> str:
+    return subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True).stdout
+
+
+def build() -> str:
+    flags = ("--profile=ci", "--locked", "--workspace", "--features=mutants", "--bench=coordination", "--no-run")
+    messages = map(json.loads, output("cargo", "test", *flags, "--message-format=json").splitlines())
+    return str(next(it["executable"] for it in messages if it.get("target", {}).get("name") == "coordination"))
+
+
+def count(benchmark: str, case: str) -> dict[str, float]:
+    with tempfile.NamedTemporaryFile("r") as profile:
+        flags = ("--quiet", "--tool=callgrind", "--toggle-collect=*run_measured*")
+        printed = output("valgrind", *flags, f"--callgrind-out-file={profile.name}", benchmark, "once", *case.split())
+        instructions = int(re.findall(r"^summary: (\d+)", Path(profile.name).read_text(), re.MULTILINE)[0])
+    if instructions == 0:
+        sys.exit("valgrind did not find the function run_measured")
+    allocations = float(re.findall(r"([\d.]+) allocations", printed)[0])
+    return {"instructions": instructions // TRANSACTIONS, "allocations": allocations}
+
+
+def compare(counts: Counts, recorded: Counts, names: tuple[str, ...]) -> bool:
+    ratios = {(case, name): counts[case][name] / recorded[case][name] for case in CASES for name in names}
+    for (case, name), ratio in ratios.items():
+        print(f"{case}: {counts[case][name]:,} {name}, {ratio:.3f} of the recorded count")
+    return max(ratios.values()) <= RISE_MAX
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--record", action="store_true", help=f"write the counts to {RECORDED.name}")
+    args = parser.parse_args()
+    benchmark = build()
+    toolchain = f"{output('rustc', '--version').split()[1]} {platform.machine()}"
+    counts = {case: count(benchmark, case) for case in CASES}
+    if args.record:
+        RECORDED.write_text(json.dumps({"toolchain": toolchain, "counts": counts}, indent=2) + "\n")
+        return
+    recorded = json.loads(RECORDED.read_text())
+    names: tuple[str, ...] = ("instructions", "allocations")
+    if toolchain != recorded["toolchain"]:
+        print(f"SKIPPED: instructions (recorded with Rust {recorded['toolchain']})")
+        names = ("allocations",)
+    if not compare(counts, recorded["counts"], names):
+        sys.exit("a count has risen by more than 5 %; if that is intended, run python3 -m benches.guard --record")
+
+
+if __name__ == "__main__":
+    main()
