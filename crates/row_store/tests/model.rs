@@ -240,7 +240,8 @@ impl World {
         let is_wanted = |key: &&Key| read.takes(key) && (keys.is_empty() || keys.contains(key));
         let expected: Vec<u8> = self.model.keys().filter(is_wanted).flat_map(|key| of_model(self, key)).collect();
         let due = Vec::from_iter(unread.iter().filter(is_wanted).cloned());
-        let (mut found, mut named) = (Vec::new(), Vec::new());
+        let mut found = Vec::new();
+        let mut named = Vec::new();
         for pages in 1.. {
             read.keys.retain(|key| read.list.takes(key));
             if read.keys.is_empty() == keys.is_empty() {
