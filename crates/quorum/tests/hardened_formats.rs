@@ -224,7 +224,7 @@ impl Cluster {
     }
 
     fn first_step(&self, text: &str) -> (Key, RunStep) {
-        let schema = self.verifier.policy().schema();
+        let schema = self.verifier.policy().definitions();
         let prepared = cql_txn::prepare(&cql_txn::parse(text).unwrap(), schema, None).unwrap();
         let bound = prepared.bind(&[], schema).unwrap();
         let at = Timestamp::new(Epoch(0), Hlc(NOW.wall.0), 0, NodeId(0));

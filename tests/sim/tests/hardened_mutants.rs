@@ -35,7 +35,7 @@ impl Script {
         };
         let mut client = setup.verifier(1);
         client.crypto.set_mutant(mutant);
-        let key = Key::new(replicas as u8, setup.policy.schema().table("h", "t").unwrap().id, b"key");
+        let key = Key::new(replicas as u8, setup.policy.definitions().table("h", "t").unwrap().id, b"key");
         let liars = quorum::hardened::faults_tolerated(replicas);
         Self { replicas: (0..replicas as u32).map(replica).collect(), liars, client, key, reads: 0 }
     }

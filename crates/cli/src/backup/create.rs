@@ -203,7 +203,7 @@ impl Creation<'_> {
             }
             let Some(policy) = policy.filter(|_| !is_copied) else { return Ok(()) };
             let groups: BTreeSet<u8> =
-                policy.schema().tables().map(|(keyspace, table)| keyspace.group_of(table)).collect();
+                policy.definitions().tables().map(|(keyspace, table)| keyspace.group_of(table)).collect();
             let shards = policy.topology().shards().iter().filter(|shard| groups.contains(&shard.range.group));
             let now = Clock::start().now().wall;
             let parts = shards.map(|shard| {
@@ -211,7 +211,7 @@ impl Creation<'_> {
                 (shard.range, valid.collect(), quorum_size(shard.nodes().len()))
             });
             let coverage = Coverage(parts.collect());
-            self.copy(progress, &coverage, policy.schema(), Some(&policy)).await?;
+            self.copy(progress, &coverage, policy.definitions(), Some(&policy)).await?;
             is_copied = true;
         }
     }

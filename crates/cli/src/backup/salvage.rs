@@ -175,7 +175,7 @@ impl Remnant {
     /// The schema and the topology of a stage's tables; `None` without hardened tables.
     pub(super) fn tables(&self, stage: Stage) -> Option<(&Schema, &Topology)> {
         match stage {
-            Stage::Hardened => self.policy.as_ref().map(|policy| (&**policy.schema(), policy.topology())),
+            Stage::Hardened => self.policy.as_ref().map(|policy| (&**policy.definitions(), policy.topology())),
             Stage::Transactional | Stage::Quorum => Some((&self.schema, &*self.cluster.topology)),
         }
     }

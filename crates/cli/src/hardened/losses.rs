@@ -5,10 +5,10 @@ use quorum::hardened::Policy;
 /// The steps from `current` to `next` that no later policy can take back, one on each line, or `None` if there are none.
 pub(super) fn between(current: &Policy, next: &Policy) -> Option<String> {
     let mut lines = Vec::new();
-    for (keyspace, table) in current.schema().tables() {
+    for (keyspace, table) in current.definitions().tables() {
         let name = format!("{}.{}", keyspace.name, table.name);
         // TRUNCATE gives the table a new id.
-        let Some((_, kept)) = next.schema().tables().find(|(_, other)| other.id == table.id) else {
+        let Some((_, kept)) = next.definitions().tables().find(|(_, other)| other.id == table.id) else {
             lines.push(format!("All rows of {name} are deleted."));
             continue;
         };

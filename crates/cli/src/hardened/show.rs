@@ -17,7 +17,7 @@ pub(super) fn text(policy: &Policy, now: Micros) -> String {
     for (id, client) in policy.clients() {
         let _ = writeln!(text, "client {id}  {}", client.name);
     }
-    for (keyspace, table) in policy.schema().tables() {
+    for (keyspace, table) in policy.definitions().tables() {
         let Some(rules) = policy.rules(table.id) else { continue };
         let (replicas, quorum) = (rules.replicas, rules.quorum());
         let _ =
@@ -39,6 +39,6 @@ pub(super) fn text(policy: &Policy, now: Micros) -> String {
 pub(super) fn without_quorum(policy: &Policy, now: Micros) -> impl Iterator<Item = String> {
     let invalid = policy.members().values().filter(|member| member.until <= now.0 / 1_000_000).count();
     let lacks = move |rules: &Rules| usize::from(rules.replicas).saturating_sub(invalid) < rules.quorum();
-    let tables = policy.schema().tables().filter(move |(_, table)| policy.rules(table.id).is_some_and(lacks));
+    let tables = policy.definitions().tables().filter(move |(_, table)| policy.rules(table.id).is_some_and(lacks));
     tables.map(|(keyspace, table)| format!("{}.{}", keyspace.name, table.name))
 }

@@ -32,7 +32,7 @@ impl<'c> Takeover<'c> {
         let policy = match admin.fetch().await? {
             // An interrupted restore has published it.
             Some(current)
-                if current.members() == first.members() && current.schema().keyspaces == old.schema().keyspaces =>
+                if current.members() == first.members() && current.definitions().keyspaces == old.definitions().keyspaces =>
             {
                 current
             }

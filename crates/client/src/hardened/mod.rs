@@ -124,7 +124,7 @@ impl Hardened {
         let is_hardened = |policy: &Policy| {
             tables.iter().any(|table| {
                 let keyspace = table.keyspace.as_ref().map(|name| &*name.text).or(keyspace);
-                keyspace.is_some_and(|keyspace| policy.schema().table(keyspace, &table.name.text).is_some())
+                keyspace.is_some_and(|keyspace| policy.definitions().table(keyspace, &table.name.text).is_some())
             })
         };
         if !tables.is_empty() && !is_hardened(&self.policy()) {

@@ -58,7 +58,7 @@ impl Proof {
 
     pub(super) fn check_provable(policy: &Policy, prepared: &cql_txn::Prepared) -> Result<(), &'static str> {
         let [access] = prepared.accesses() else { return Err("only a SELECT has a proof") };
-        let rules = policy.schema().table(&access.keyspace, &access.table).and_then(|table| policy.rules(table.id));
+        let rules = policy.definitions().table(&access.keyspace, &access.table).and_then(|table| policy.rules(table.id));
         if access.is_written {
             Err("only a SELECT has a proof")
         } else if rules.is_none_or(|rules| rules.options.mode != Mode::PublicKey) {
@@ -102,7 +102,7 @@ impl Proof {
     pub async fn verify(&self, admin: &AdminPublic) -> Result<Response, Error> {
         let policy = Policy::open(&self.policy, admin, None).map_err(wrong)?;
         let plan =
-            Plan::new(&self.text, self.keyspace(), policy.schema()).map_err(|error| wrong(&error.to_string()))?;
+            Plan::new(&self.text, self.keyspace(), policy.definitions()).map_err(|error| wrong(&error.to_string()))?;
         Self::check_provable(&policy, plan.prepared()).map_err(wrong)?;
         let verified = |of: &ProvenRead| Ok(((of.read.key.clone(), of.read.query.clone()), of.verify(&policy)?));
         let answers = self.reads.iter().map(verified).collect::<Result<_, _>>().map_err(wrong)?;

@@ -38,7 +38,7 @@ pub(super) struct Plan {
 
 impl HardenedStatement {
     pub(super) fn new(client: Hardened, text: &str, keyspace: Option<&str>) -> Result<Self, Error> {
-        let plan = Plan::new(text, keyspace, client.policy().schema())?;
+        let plan = Plan::new(text, keyspace, client.policy().definitions())?;
         Ok(Self { client, plan: Mutex::new(Arc::new(plan)) })
     }
 
@@ -83,8 +83,8 @@ impl HardenedStatement {
     fn plan(&self) -> Result<Arc<Plan>, Error> {
         let policy = self.client.policy();
         let mut plan = self.plan.lock().unwrap_or_else(PoisonError::into_inner);
-        if plan.schema.version != policy.schema().version {
-            *plan = Arc::new(Plan::new(&plan.text, plan.keyspace.as_deref(), policy.schema())?);
+        if plan.schema.version != policy.definitions().version {
+            *plan = Arc::new(Plan::new(&plan.text, plan.keyspace.as_deref(), policy.definitions())?);
         }
         Ok(Arc::clone(&plan))
     }

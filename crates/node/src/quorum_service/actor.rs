@@ -187,7 +187,7 @@ impl QuorumActor {
     fn drop_tables(&self) {
         let schemas = [
             self.schema.as_ref().map(|(schema, _)| schema.load_full()),
-            self.machine.policy().map(|of| Arc::clone(of.schema())),
+            self.machine.policy().map(|of| Arc::clone(of.definitions())),
         ];
         for (store, schema) in self.stores.iter().zip(schemas).filter_map(|(store, schema)| store.as_ref().zip(schema))
         {
@@ -198,7 +198,7 @@ impl QuorumActor {
 
     fn publish(&self, policy: &Arc<Policy>) {
         self.service.status.borrow_mut().policy = Some(Arc::clone(policy));
-        self.service.hardened.store(Arc::clone(policy.schema()));
+        self.service.hardened.store(Arc::clone(policy.definitions()));
         self.service.policy_members.replace(policy.members().keys().copied().collect());
         if let Some(changed) = self.service.on_new_policy.get() {
             changed();

@@ -38,7 +38,7 @@ impl Draft {
 
     /// The policy that follows `policy`.
     pub fn after(policy: &Policy) -> Self {
-        Self { body: Body { epoch: policy.epoch() + 1, ..policy.body.clone() }, schema: Schema::clone(policy.schema()) }
+        Self { body: Body { epoch: policy.epoch() + 1, ..policy.body.clone() }, schema: Schema::clone(policy.definitions()) }
     }
 
     /// The tables, clients and grants of `policy` on the members of this draft, with an epoch above `epoch`. Fails if there

@@ -4,14 +4,14 @@
 //! signed policy   signature 64 | "AHC1.policy" 1 | MessagePack body         the signature covers all that follows it
 //! ```
 
-use super::Options;
+use super::{Options, PolicySchema};
 use auth::{AdminPublic, ClusterId, PublicKeys, SIGNATURE_LEN};
 use cql_txn::Schema;
 use protocol::{Bytes, Epoch, Key, Micros, NodeId, TableId, Token, Topology};
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 pub(super) const DOMAIN: &[u8] = b"AHC1.policy\x01";
 
@@ -157,6 +157,7 @@ pub struct Policy {
     pub(super) body: Body,
     cluster: ClusterId,
     schema: Arc<Schema>,
+    public_schema: OnceLock<Arc<PolicySchema>>,
     topology: Topology,
     member_keys: BTreeMap<NodeId, PublicKeys>,
     client_keys: BTreeMap<u32, PublicKeys>,
@@ -185,6 +186,7 @@ impl Policy {
             signed: Bytes::copy_of(signed),
             cluster: ClusterId((*body.cluster).try_into().ok()?),
             schema: Arc::new(Schema::decode(&body.schema).ok()?),
+            public_schema: OnceLock::new(),
             topology: body.topology()?,
             member_keys: members.collect::<Option<_>>()?,
             client_keys: clients.collect::<Option<_>>()?,
@@ -208,8 +210,13 @@ impl Policy {
     }
 
     /// The hardened tables, with their keyspaces and types.
-    pub fn schema(&self) -> &Arc<Schema> {
+    pub fn definitions(&self) -> &Arc<Schema> {
         &self.schema
+    }
+
+    /// The [`Self::definitions`] in the standard library's maps. The first call copies them.
+    pub fn schema(&self) -> &Arc<PolicySchema> {
+        self.public_schema.get_or_init(|| Arc::new(PolicySchema::of(&self.schema)))
     }
 
     /// The nodes.

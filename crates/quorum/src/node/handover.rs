@@ -91,7 +91,7 @@ impl Context {
 
     /// The move for which this node has the rows of all hardened tables, or of all quorum tables.
     pub(super) fn received(&self, is_hardened: bool) -> Option<u64> {
-        let schema = if is_hardened { self.policy.as_ref()?.schema() } else { self.schema.as_ref()? };
+        let schema = if is_hardened { self.policy.as_ref()?.definitions() } else { self.schema.as_ref()? };
         let mut tables = schema.tables().filter(|(_, table)| table.storage() != Storage::Accord);
         tables
             .all(|(_, table)| self.handover.complete.contains(&table.id))

@@ -173,7 +173,7 @@ impl Repair {
 
     /// Queues the comparisons of the tables in `scopes`, or of all tables.
     pub(super) fn begin(&mut self, context: &mut Context, scopes: &[String]) -> Result<RepairProgress, String> {
-        let schemas = context.schema.iter().chain(context.policy.as_ref().map(|policy| policy.schema()));
+        let schemas = context.schema.iter().chain(context.policy.as_ref().map(|policy| policy.definitions()));
         let tables: Vec<_> =
             schemas.flat_map(|schema| schema.tables()).filter(|(_, of)| of.storage() != Storage::Accord).collect();
         let names =

@@ -126,7 +126,7 @@ impl Merges {
 impl Context {
     /// The hardened tables, or the quorum tables.
     pub(super) fn targets(&self, is_hardened: bool) -> Vec<Target> {
-        let schema = if is_hardened { self.policy.as_ref().map(|of| of.schema()) } else { self.schema.as_ref() };
+        let schema = if is_hardened { self.policy.as_ref().map(|of| of.definitions()) } else { self.schema.as_ref() };
         let tables = schema.into_iter().flat_map(|schema| schema.tables());
         let targets = tables.filter(|(_, table)| table.storage() != Storage::Accord).map(|(keyspace, table)| Target {
             id: table.id,

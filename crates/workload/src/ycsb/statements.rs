@@ -53,7 +53,7 @@ impl Statements {
         operations: impl Iterator<Item = Operation>,
     ) -> Result<Self, Error> {
         if let Some(hardened) = session.hardened()
-            && hardened.policy().schema().table(&table.keyspace.to_lowercase(), "usertable").is_none()
+            && hardened.policy().definitions().table(&table.keyspace.to_lowercase(), "usertable").is_none()
         {
             let create = create_table(table).replace("transactional_mode = 'full'", "hardened = true");
             return Err(Error::Usage(format!(

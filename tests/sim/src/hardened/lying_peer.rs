@@ -35,7 +35,7 @@ impl World {
     }
 
     pub(super) fn other_table(&self) -> TableId {
-        self.policy.schema().table("h", "other").expect("the second hardened table").id
+        self.policy.definitions().table("h", "other").expect("the second hardened table").id
     }
 
     pub(super) fn remembered_write(&mut self) -> Option<Write> {

@@ -153,7 +153,7 @@ impl World {
         let nodes = options.replicas + usize::from(has_spare);
         let setup = Setup::new(nodes, options.replicas, options.table.unwrap_or_default());
         let (schema, keyspace) =
-            if options.table.is_some() { (setup.policy.schema(), "h") } else { (&setup.schema, "q") };
+            if options.table.is_some() { (setup.policy.definitions(), "h") } else { (&setup.schema, "q") };
         let hint_window = match options.convergence {
             Convergence::Reads => 0,
             // Most crashes and partitions outlast the short windows.

@@ -319,7 +319,7 @@ impl Script {
     }
 
     fn hardened_key(&self, partition: u8) -> Key {
-        Key::new(GROUP, self.setup.policy.schema().table("h", "t").unwrap().id, &[partition])
+        Key::new(GROUP, self.setup.policy.definitions().table("h", "t").unwrap().id, &[partition])
     }
 
     /// Runs an operation of the verifying client until it ends or has tried every proxy.
