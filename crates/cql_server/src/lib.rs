@@ -28,6 +28,7 @@ mod load;
 mod members;
 mod negotiate;
 mod outbox;
+mod pacing;
 mod payload;
 mod port;
 mod reply;
