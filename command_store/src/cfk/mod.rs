@@ -91,6 +91,11 @@ impl Entry {
 
     /// The projection of `command` onto `key`.
     pub fn project(id: TxnId, command: &Command, key: &Key) -> Self {
+        Self::with_deps(id, command, command.deps().at(key))
+    }
+
+    /// The projection of `command` onto a key at which it has `deps`.
+    pub(crate) fn with_deps(id: TxnId, command: &Command, deps: Option<&DepSet>) -> Self {
         let status = match command.status() {
             Status::NotDefined => EntryStatus::Transitive,
             Status::PreAccepted if command.deps_known() == DepsKnown::FromCoordinator => {
@@ -110,7 +115,7 @@ impl Entry {
             status,
             is_durable: command.durability() >= Durability::Majority,
             at: command.execute_at().unwrap_or(id.as_timestamp()),
-            deps: has_deps.then(|| command.deps().at(key).cloned().unwrap_or_default()),
+            deps: has_deps.then(|| deps.cloned().unwrap_or_default()),
             is_soft_rejected: false,
         }
     }
@@ -187,10 +192,11 @@ impl CommandsForKey {
     }
 
     fn index_of(&self, id: TxnId) -> Result<usize, usize> {
-        // A new id is usually the highest.
-        match self.entries.last() {
-            Some(last) if last.id < id => Err(self.entries.len()),
-            Some(last) if last.id == id => Ok(self.entries.len() - 1),
+        // A new id is usually the highest, and its dependency the one before. A search would miss the CPU's cache.
+        match &self.entries[..] {
+            [.., last] if last.id < id => Err(self.entries.len()),
+            [.., last] if last.id == id => Ok(self.entries.len() - 1),
+            [.., before, _] if before.id == id => Ok(self.entries.len() - 2),
             _ => self.entries.binary_search_by_key(&id, |entry| entry.id),
         }
     }

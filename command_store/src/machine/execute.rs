@@ -22,8 +22,11 @@ impl<H: Hooks> CommandStore<H> {
         invariant!(tracked.command.status() >= Status::Stable, "{id} waits for its deps only once they are final");
         tracked.is_scheduled = true;
         let mut waiting_on = BTreeSet::new();
-        for key in own {
-            let deps = tracked.command.deps().at(&key).cloned().unwrap_or_default();
+        let mut deps_at = tracked.command.deps().cursor();
+        let mut own = own.into_iter();
+        while let Some(key) = own.next() {
+            protocol::prefetch_rest(&self.keys, own.as_slice().iter());
+            let deps = deps_at(&key).cloned().unwrap_or_default();
             let Some(cfk) = self.keys.get_mut(&key) else { continue };
             if cfk.is_ready(id, at, &deps) || self.hooks.mutant(Mutant::ApplyBeforeDependencies) {
                 continue;
@@ -97,7 +100,8 @@ impl<H: Hooks> CommandStore<H> {
     /// The outcome's writes to the keys that this store owns. A store also owns the transactions of a retired placement,
     /// but has received their writes as streamed rows; it has no `deps` for those keys.
     pub(super) fn own_writes(&self, id: TxnId, outcome: &Outcome, deps: &Deps) -> SmallVec<[(Key, Bytes); 2]> {
-        outcome.writes.iter().filter(|(key, _)| self.owns(id, key) && deps.at(key).is_some()).cloned().collect()
+        let mut deps_at = deps.cursor();
+        outcome.writes.iter().filter(|(key, _)| self.owns(id, key) && deps_at(key).is_some()).cloned().collect()
     }
 
     pub(super) fn write_rows(&self, turn: &mut Turn<'_>, id: TxnId, at: Timestamp, outcome: &Outcome, deps: &Deps) {

@@ -169,7 +169,8 @@ impl<H: Hooks> CommandStore<H> {
     /// The deps of `id` below `bound` for every key in `own`, and their backlog (`None` if all are applied).
     pub(super) fn conflicts(&self, id: TxnId, own: &[Key], bound: Timestamp) -> (Deps, Option<Backlog>) {
         let mut backlog = None;
-        let set = |key: &Key| {
+        let set = |(index, key): (usize, &Key)| {
+            protocol::prefetch_rest(&self.keys, own[index + 1..].iter());
             let found = self.keys.get(key).map(|cfk| cfk.conflicts(id, bound, self.config.elide)).unwrap_or_default();
             // Report the worst key instead of the sum, so that a transaction on several keys counts once.
             let size = |backlog: Option<Backlog>| backlog.map(|backlog| (backlog.count, backlog.sum_age));
@@ -178,7 +179,7 @@ impl<H: Hooks> CommandStore<H> {
             }
             (key.clone(), found.deps)
         };
-        (Deps::from_sets(own.iter().map(set)), backlog)
+        (Deps::from_sets(own.iter().enumerate().map(set)), backlog)
     }
 
     fn vote_reply(&self, turn: &mut Turn<'_>, vote: Vote, deps: Deps, backlog: Option<Backlog>) -> ReplyVerb {

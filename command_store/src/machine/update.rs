@@ -74,9 +74,11 @@ impl<H: Hooks> CommandStore<H> {
         let known = scope.as_ref().map_or(&[][..], Scope::keys);
         let own = known.iter().filter(|key| self.config.owns(id, key));
         let mut entries: SmallVec<[_; 2]> = SmallVec::new();
+        let mut deps_at = command.deps().cursor();
         for key in own {
-            entries.push((key, Entry::project(id, command, key)));
+            entries.push((key, Entry::with_deps(id, command, deps_at(key))));
         }
+        drop(deps_at);
 
         if diff.status == Some(Status::Applied)
             && let Some(at) = execute_at
@@ -91,7 +93,9 @@ impl<H: Hooks> CommandStore<H> {
         if appends {
             turn.out.append(id, diff);
         }
-        for (key, entry) in entries {
+        let mut entries = entries.into_iter();
+        while let Some((key, entry)) = entries.next() {
+            protocol::prefetch_rest(&self.keys, entries.as_slice().iter().map(|(key, _)| *key));
             self.index_entry(turn.now.mono, key, entry, execute_at);
         }
         if !self.transitive_keys.is_empty() {

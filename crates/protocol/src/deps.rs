@@ -213,7 +213,21 @@ impl Deps {
 
     /// Whether every key of `keys` is covered.
     pub fn covers<'a>(&self, keys: impl IntoIterator<Item = &'a Key>) -> bool {
-        keys.into_iter().all(|key| self.at(key).is_some())
+        let mut at = self.cursor();
+        keys.into_iter().all(|key| at(key).is_some())
+    }
+
+    /// Like [`Self::at`], but in constant time for the key that follows the last one found.
+    pub fn cursor<'d>(&'d self) -> impl FnMut(&Key) -> Option<&'d DepSet> {
+        let sets = self.sets();
+        let mut next = 0;
+        move |key| {
+            if sets.get(next).is_none_or(|(other, _)| other != key) {
+                next = sets.binary_search_by(|(other, _)| other.cmp(key)).ok()?;
+            }
+            next += 1;
+            Some(&sets[next - 1].1)
+        }
     }
 
     /// All ids at all keys, in key order, with repeats.

@@ -17,6 +17,9 @@ const PREFETCHED_LEN_MIN: usize = 1024;
 /// More keys would push the first out of the cache before they are used.
 const PREFETCHED_KEYS_MAX: usize = 512;
 
+/// The keys that [`prefetch_rest`] loads at once.
+const PIECE_KEYS: usize = 128;
+
 /// Its entries lie in one vector, in an order that depends only on the insertions and removals.
 pub type KeyMap<V> = IndexMap<Key, V, FxBuildHasher>;
 
@@ -53,4 +56,12 @@ pub fn prefetch<'k, V: Prefetch>(map: &KeyMap<V>, keys: impl Iterator<Item = &'k
     let entries = || indices.iter().filter_map(|index| map.get_index(*index));
     black_box(entries().fold(0, |sum, (key, value)| sum ^ key.table.0 as usize ^ value.touch()));
     black_box(entries().fold(0, |sum, (_, value)| sum ^ value.touch_heap()));
+}
+
+/// Call it for each key of a loop with the keys that remain. In a long loop, it loads them a piece at a time.
+#[inline]
+pub fn prefetch_rest<'k, V: Prefetch>(map: &KeyMap<V>, rest: impl ExactSizeIterator<Item = &'k Key>) {
+    if rest.len() > 0 && rest.len().is_multiple_of(PIECE_KEYS) {
+        prefetch(map, rest.take(PIECE_KEYS));
+    }
 }

@@ -58,7 +58,7 @@ pub use hlc::{NodeClock, RESERVATION};
 pub use hooks::{Hooks, Mutant, NoHooks};
 pub use id::{NodeId, RequestId, StoreId};
 pub use key::{Key, Range, RoutingKey, TableId, Token, murmur3};
-pub use key_map::{KeyMap, Prefetch, prefetch};
+pub use key_map::{KeyMap, Prefetch, prefetch, prefetch_rest};
 pub use latest_deps::{LatestAt, LatestDeps};
 pub use machine::{Inbox, Machine};
 pub use node_set::NodeSet;
