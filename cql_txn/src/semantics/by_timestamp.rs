@@ -216,6 +216,6 @@ fn nth(mut list: Vec<(Vec<u8>, Vec<u8>)>, index: &[u8]) -> Result<Vec<u8>, Strin
     let index = i32::from_be_bytes(index.try_into().map_err(|_| MALFORMED)?);
     match usize::try_from(index).ok().filter(|index| *index < list.len()) {
         Some(index) => Ok(list.swap_remove(index).0),
-        None => Err(format!("list index {index} is out of range: the list has {} elements", list.len())),
+        None => Err(format!("list index {index} is out of range")),
     }
 }

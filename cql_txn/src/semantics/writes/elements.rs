@@ -219,7 +219,7 @@ impl<'t> Elements<'t> {
                 let list = self.visible();
                 match usize::try_from(index).ok().and_then(|index| list.get(index)) {
                     Some(element) => Ok((element.path.clone(), &[])),
-                    None => Err(format!("list index {index} is out of range: the list has {} elements", list.len())),
+                    None => Err(format!("list index {index} is out of range")),
                 }
             }
             (_, Part::Element(key)) => Ok((self.ty.key_path(key).ok_or(MALFORMED)?, key)),
