@@ -6,8 +6,13 @@ use crate::error::{At, Error};
 use crate::schema::Schema;
 
 impl Catalog {
-    /// Returns a warning if part of the change was already in effect.
-    pub(super) fn apply(&mut self, by: &Actor, change: &RoleChange, schema: &Schema) -> Result<Option<String>, Error> {
+    /// Returns a warning if part of the change was already in effect. Without `schema`, any resource exists.
+    pub(super) fn apply(
+        &mut self,
+        by: &Actor,
+        change: &RoleChange,
+        schema: Option<&Schema>,
+    ) -> Result<Option<String>, Error> {
         match change {
             RoleChange::Create { name, if_not_exists: true, .. } if self.roles.contains_key(name) => {}
             RoleChange::Alter { name, if_exists: true, .. } | RoleChange::Drop { name, if_exists: true }
@@ -24,12 +29,18 @@ impl Catalog {
                 }
             }
             RoleChange::Grant { permissions, resource, role } => {
-                resource.check_exists(self, schema)?;
+                if let Some(schema) = schema {
+                    resource.check_exists(self, schema)?;
+                }
                 let held = *permissions & self.existing_mut(role)?.edit_grant(resource, |old| old | *permissions);
                 return Ok((!held.is_empty()).then(|| format!("role {role} already had {held} on {resource}")));
             }
             RoleChange::Revoke { permissions, resource, role } => {
-                resource.check_exists(self, schema)?;
+                // A grant outlives the hardened table that it is on.
+                let is_held = self.roles.get(role).is_some_and(|role| role.grants.contains_key(resource));
+                if let Some(schema) = schema.filter(|_| !is_held) {
+                    resource.check_exists(self, schema)?;
+                }
                 let absent = *permissions - self.existing_mut(role)?.edit_grant(resource, |old| old - *permissions);
                 return Ok((!absent.is_empty()).then(|| format!("role {role} had no grant of {absent} on {resource}")));
             }
@@ -38,17 +49,18 @@ impl Catalog {
     }
 
     /// Gives a new keyspace or table to its creator, or removes the grants on a dropped one.
-    pub(super) fn follow_schema(&mut self, by: Option<&Actor>, change: &Change, schema: &Schema) {
+    pub(super) fn follow_schema(&mut self, by: Option<&Actor>, change: &Change) {
         let Change { kind, keyspace, table } = change.clone();
         let resource = if table.is_empty() { Resource::Keyspace(keyspace) } else { Resource::Table(keyspace, table) };
         match (kind, by) {
             (ChangeKind::Created, Some(by)) => self.grant_to_creator(by, &resource),
             (ChangeKind::Dropped, _) => {
-                let no_roles = Self::default();
-                let is_gone = |resource: &Resource| {
-                    resource.keyspace() == Some(&change.keyspace) && resource.check_exists(&no_roles, schema).is_err()
+                let is_gone = |other: &Resource| {
+                    *other == resource || (change.table.is_empty() && other.keyspace() == Some(&change.keyspace))
                 };
-                self.roles.values_mut().for_each(|role| role.grants.retain(|resource, _| !is_gone(resource)));
+                for role in self.roles.values_mut() {
+                    role.grants.retain(|other, _| !is_gone(other));
+                }
             }
             _ => {}
         }

@@ -32,6 +32,9 @@ pub enum Command {
     Change(Actor, RoleChange),
     /// Runs a DDL body and updates the grants on its keyspace or table atomically. The actor becomes the owner.
     Ddl(Option<Actor>, Blob),
+    /// Like `Change`, for a grant on hardened tables, which the stored schema lacks. The client port has checked that they
+    /// exist. It requires [`protocol::ClusterVersion::V3`].
+    ChangeHardened(Actor, RoleChange),
 }
 
 impl Ddl {
@@ -48,7 +51,7 @@ impl Command {
     /// The transaction that runs this command.
     pub fn bind(&self, largest_group: u8) -> Bound {
         let is_read = matches!(self, Self::ReadIfNewer(_));
-        let uses_schema = matches!(self, Self::Change(..) | Self::Ddl(..));
+        let uses_schema = matches!(self, Self::Change(..) | Self::Ddl(..) | Self::ChangeHardened(..));
         let bytes = rmp_serde::to_vec(self).expect("encoding a role command into a vector cannot fail");
         Bound {
             kind: if is_read { TxnKind::Read } else { TxnKind::Write },
@@ -88,13 +91,14 @@ pub(crate) fn execute(body: &Blob, data: &[(Key, Bytes)]) -> Result<Execution, E
             return Err(Error::invalid(At::NOWHERE, "the cluster already has roles"));
         }
         Command::CreateAdmin(hash) | Command::ResetAdmin(hash) => new = old.clone().with_admin(hash.clone()),
-        Command::Change(actor, change) => {
+        Command::Change(actor, change) | Command::ChangeHardened(actor, change) => {
             old.rights(actor).ok_or_else(|| actor.revoked())?.check_change(change, &old)?;
-            execution.result = result::void(new.apply(actor, change, &schema()?)?.as_slice());
+            let schema = if matches!(command, Command::Change(..)) { Some(schema()?) } else { None };
+            execution.result = result::void(new.apply(actor, change, schema.as_ref())?.as_slice());
         }
         Command::Ddl(actor, ddl) => {
             let (schema, change) = apply_body(&schema()?, ddl)?;
-            new.follow_schema(actor.as_ref(), &change, &schema);
+            new.follow_schema(actor.as_ref(), &change);
             if change.kind != ChangeKind::Nothing {
                 let (key, stored) = find(SCHEMA_TABLE)?;
                 execution.writes.push((key.clone(), schema.write_after(stored, ddl)));

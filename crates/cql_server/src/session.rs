@@ -259,6 +259,9 @@ impl Session {
         manner: ReplyOptions,
     ) -> Result<(), Error> {
         self.authorize(&statement)?;
+        if let Some((ddl, user)) = statement.ddl().zip(self.user.as_ref()) {
+            crate::security::hardened::check_creation(ddl, schema, user.rights())?;
+        }
         let reordered;
         let values = match &parameters.names {
             Some(names) => {

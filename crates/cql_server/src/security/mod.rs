@@ -1,5 +1,6 @@
 //! Logins, authorisation and auditing at the client port.
 
+pub(crate) mod hardened;
 pub(crate) mod lease;
 pub(crate) mod login;
 pub(crate) mod role_statement;

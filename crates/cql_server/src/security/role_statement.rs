@@ -1,6 +1,6 @@
 //! Runs the statements that change or list roles and permissions.
 
-use super::{lease, login, logins_are_off};
+use super::{hardened, lease, login, logins_are_off};
 use crate::backend::Answer;
 use crate::error::Error;
 use crate::reply::Reply;
@@ -9,6 +9,7 @@ use crate::system::auth;
 use access::{Access, User, password};
 use cql_txn::Outcome;
 use cql_txn::roles::{Command, RoleChange, RoleStatement, Secret};
+use protocol::ClusterVersion;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -36,8 +37,9 @@ pub(crate) async fn run(server: Rc<Server>, user: Option<User>, statement: RoleS
         }
         RoleStatement::Change { change, password } => {
             let wants_trace = reply.wants_trace();
-            let submit =
-                async { lease::submit(&server, &command(access, &user, change, password).await?, wants_trace).await };
+            let submit = async {
+                lease::submit(&server, &command(&server, access, &user, change, password).await?, wants_trace).await
+            };
             match submit.await {
                 Ok((answer, trace)) => {
                     if matches!(answer, Answer::Applied { .. }) && !await_agreement(&server).await {
@@ -59,6 +61,7 @@ pub(crate) async fn run(server: Rc<Server>, user: Option<User>, statement: RoleS
 /// Validates a change and hashes its password. The transaction authorises it again; the check here keeps a client
 /// without permissions from causing hashes and journal writes.
 async fn command(
+    server: &Server,
     access: &Access,
     user: &User,
     mut change: RoleChange,
@@ -67,6 +70,10 @@ async fn command(
     user.rights().check_change(&change, &access.roles.catalog())?;
     if let RoleChange::Grant { resource, .. } | RoleChange::Revoke { resource, .. } = &change {
         auth::check_system_table(resource)?;
+        let backend = server.backend();
+        if backend.cluster_version() >= ClusterVersion::V3 && hardened::is_hardened(resource, &backend.schema()) {
+            return Ok(Command::ChangeHardened(user.rights().actor().clone(), change));
+        }
     }
     if let Some(hash) = change.hash() {
         password::check_imported(&hash.0).map_err(Error::Invalid)?;
