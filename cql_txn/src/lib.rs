@@ -45,8 +45,8 @@ pub use projection::Projection;
 pub use result::{Outcome, Partial, TxnResult, decode_result};
 pub use scan::{PAGE_BYTES, Page, Paging, Row, Scan, ScanStep, Scanned};
 pub use schema::{
-    ChangedTables, Column, ColumnKind, Electorate, Index, IndexTarget, Keyspace, Layout, Replication, SCHEMA_TABLE,
-    Schema, SchemaLog, Setting, Storage, Table, TransactionalMode, is_system_keyspace, schema_key,
+    ChangedTables, Column, ColumnKind, Electorate, HARDENED_OPTIONS, Index, IndexTarget, Keyspace, Layout, Replication,
+    SCHEMA_TABLE, Schema, SchemaLog, Setting, Storage, Table, TransactionalMode, is_system_keyspace, schema_key,
 };
 pub use semantics::CqlSemantics;
 #[cfg(feature = "mutants")]

@@ -27,6 +27,9 @@ use std::collections::BTreeMap;
 /// The table id under which the schema itself is stored.
 pub const SCHEMA_TABLE: TableId = TableId(0);
 
+/// The table option with the variant of a hardened table. Only the schema that a CQL port describes has it.
+pub const HARDENED_OPTIONS: &str = "hardened_options";
+
 /// Lower table ids are reserved for internal tables.
 const FIRST_TABLE: u32 = 64;
 

@@ -1,4 +1,4 @@
-//! The audit log: one JSON object per line for each login, denial, role change and schema change.
+//! The audit log: one JSON object per line for each login, denial, role change, schema change and operation.
 //!
 //! A thread writes the file, so a slow disk never delays a request. Records that exceed a limit are counted, and the
 //! log states their number.
@@ -38,6 +38,8 @@ pub enum Event {
     RoleChange,
     /// A schema statement ran.
     SchemaChange,
+    /// A backup, restore, repair or change of the nodes was requested.
+    Operation,
 }
 
 /// One record. No field may contain a password, a hash or a row's values.
@@ -52,7 +54,7 @@ pub struct Record<'a> {
     /// The keyspace of the statement's unqualified names.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keyspace: Option<&'a str>,
-    /// The role or schema statement.
+    /// The role or schema statement, or the operation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub statement: Option<&'a str>,
     /// The error that the client received.
@@ -108,7 +110,7 @@ impl AuditLog {
         let bucket = match event {
             Event::LoginFailed => &self.failed_logins,
             Event::Denied => &self.denials,
-            Event::Login | Event::RoleChange | Event::SchemaChange => return true,
+            Event::Login | Event::RoleChange | Event::SchemaChange | Event::Operation => return true,
         };
         let (mut bucket, now) = (bucket.lock().unwrap_or_else(PoisonError::into_inner), self.started.elapsed());
         let is_full = bucket.is_full(now, REFUSAL_INTERVAL, REFUSAL_BURST);

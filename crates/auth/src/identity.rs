@@ -200,6 +200,21 @@ impl AdminSecret {
         AdminPublic(*self.0.verifying_key())
     }
 
+    /// The keys with which the administrator acts as a client of `cluster`. They are derived, so they need no file.
+    pub fn client_secrets(&self, cluster: ClusterId) -> crate::NodeSecrets {
+        let prk = crate::hkdf::Prk::extract(&cluster.0, &self.0.to_bytes());
+        let derive = |purpose: u8| {
+            // Hardly any 32 bytes are outside the range of a scalar.
+            let mut candidates = (0..=u8::MAX).filter_map(|attempt| {
+                let mut bytes = [0; 32];
+                prk.expand(&[&b"AHC1.kdf.custodian"[..], &[purpose, attempt]].concat(), &mut bytes).ok()?;
+                SecretKey::from_slice(&bytes).ok()
+            });
+            candidates.next().expect("one of 256 candidates is a scalar")
+        };
+        crate::NodeSecrets { signing: derive(0).into(), agreement: derive(1) }
+    }
+
     /// Signs the claims. Fails if the validity period is empty or both keys are the same.
     pub fn issue(&self, claims: Claims) -> Result<IdentityRecord, Error> {
         claims.check()?;

@@ -124,7 +124,7 @@ fn error_of(error: client::Error, kind: TxnKind, consistency: u16) -> cql_server
 
 impl Backend for Gateway {
     fn schema(&self) -> Arc<Schema> {
-        Arc::clone(self.client.policy().definitions())
+        Arc::clone(self.client.policy().described())
     }
 
     fn verifies(&self) -> bool {

@@ -1,5 +1,6 @@
 //! `accordd repair`: makes nodes compare their quorum and hardened tables with their peers, and fetch what they lack.
 
+use super::hardened::administrator_of;
 use super::status::with_tls_defaults;
 use super::{FAILED, OK, say};
 use client::{ConnectOptions, Connection};
@@ -27,6 +28,9 @@ pub(crate) struct Args {
     /// What to repair; all quorum and hardened tables by default.
     #[arg(value_name = "KEYSPACE[.TABLE]")]
     pub scopes: Vec<String>,
+    /// Sign the requests with the administrator's key instead of logging in, as a `hardened_only` node requires.
+    #[arg(long, value_name = "FILE", requires = "config", conflicts_with = "contacts")]
+    pub admin_secret: Option<PathBuf>,
     #[command(flatten)]
     pub security: SecurityArgs,
 }
@@ -36,6 +40,18 @@ pub(crate) struct Args {
 /// # Errors
 /// The configuration or the login options are invalid.
 pub(crate) fn run(args: &Args) -> Result<u8, Error> {
+    if let Some((config, secret_file)) = args.config.as_deref().zip(args.admin_secret.clone()) {
+        let config = Config::read(config)?;
+        let (admin, _) = administrator_of(&config, Some(secret_file), &args.security)?;
+        let runtime = super::runtime()?;
+        let mut code = OK;
+        for entry in &config.cluster.nodes {
+            let address = entry.client_address().to_string();
+            let order = async |request: &Request| admin.order(NodeId(entry.id), request).await;
+            code = code.max(report(&address, runtime.block_on(follow(&address, &args.scopes, order))));
+        }
+        return Ok(code);
+    }
     let mut nodes: Vec<_> = args.contacts.iter().map(|address| (address.clone(), args.security.clone())).collect();
     if let Some(config) = args.config.as_deref().map(Config::read).transpose()? {
         let security = |id| with_tls_defaults(args.security.clone(), &config, NodeId(id));
@@ -48,20 +64,25 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     let runtime = super::runtime()?;
     let mut code = OK;
     for (address, security) in resolved {
-        let failures = match runtime.block_on(repair(&address, security, &args.scopes)) {
-            Ok(RepairProgress { compared, fetched, failures, .. }) => {
-                say(&format!("{address}: compared {compared} entries, fetched {fetched}\n"));
-                failures
-            }
-            Err(why) => vec![why],
-        };
-        for why in failures {
-            let why = why.strip_prefix(&format!("{address}: ")).unwrap_or(&why);
-            eprintln!("{address}: {}", why.replace(char::is_control, " "));
-            code = FAILED;
-        }
+        code = code.max(report(&address, runtime.block_on(repair(&address, security, &args.scopes))));
     }
     Ok(code)
+}
+
+/// Prints the result of one node, and returns the exit code for it.
+fn report(address: &str, result: Result<RepairProgress, String>) -> u8 {
+    let failures = match result {
+        Ok(RepairProgress { compared, fetched, failures, .. }) => {
+            say(&format!("{address}: compared {compared} entries, fetched {fetched}\n"));
+            failures
+        }
+        Err(why) => vec![why],
+    };
+    for why in &failures {
+        let why = why.strip_prefix(&format!("{address}: ")).unwrap_or(why);
+        eprintln!("{address}: {}", why.replace(char::is_control, " "));
+    }
+    if failures.is_empty() { OK } else { FAILED }
 }
 
 /// Repairs one node, and waits until it has finished.
@@ -73,9 +94,18 @@ pub(super) async fn repair(
     let options = ConnectOptions { credentials, ..ConnectOptions::default() };
     let connection =
         Connection::connect_with_tls(address, &options, tls.as_ref()).await.map_err(|error| error.to_string())?;
-    let (mut request, mut reported) = (Request::Repair(scopes.to_vec()), Instant::now());
+    follow(address, scopes, async |request| ask(&connection, request).await).await
+}
+
+async fn follow(
+    address: &str,
+    scopes: &[String],
+    ask: impl AsyncFn(&Request) -> Result<Reply, String>,
+) -> Result<RepairProgress, String> {
+    let mut request = Request::Repair(scopes.to_vec());
+    let mut reported = Instant::now();
     loop {
-        let progress = match ask(&connection, &request).await? {
+        let progress = match ask(&request).await? {
             Reply::Repair(progress) if progress.remaining == 0 => return Ok(progress),
             Reply::Repair(progress) => progress,
             _ => return Err("the reply is not about a repair".to_owned()),

@@ -259,10 +259,9 @@ pub trait Backend: 'static {
         answer(Err(Error::Invalid("this server has no quorum tables".into())));
     }
 
-    /// Passes a request of the `quorum` crate to the node, and calls `answer` once with the reply. `is_operator` tells
-    /// whether the client is a superuser, or needs no login.
-    fn relay(&self, request: Vec<u8>, is_operator: bool, answer: Box<dyn FnOnce(Vec<u8>)>) {
-        let _ = (request, is_operator, answer);
+    /// Passes a request of the `quorum` crate to the node, and calls `answer` once with the reply.
+    fn relay(&self, request: Vec<u8>, caller: crate::Caller, answer: Box<dyn FnOnce(Vec<u8>)>) {
+        let _ = (request, caller, answer);
     }
 
     /// Whether a reply of [`Self::relay`] shows that the request had a valid MAC.

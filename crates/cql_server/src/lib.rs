@@ -62,4 +62,4 @@ pub use config::PortConfig;
 pub use error::{Error, Shortfall};
 pub use group::{PortGroup, PortMemory};
 pub use port::{ClientPort, PortHandle};
-pub use security::Security;
+pub use security::{Caller, Security};

@@ -33,6 +33,10 @@ use handshake::{Stage, put_supported};
 use protocol::TxnKind;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// The number of sessions that this process has had.
+static SESSIONS: AtomicU64 = AtomicU64::new(0);
 
 /// What the connection does next.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -49,6 +53,8 @@ pub(crate) enum Step {
 pub(crate) struct Session {
     server: Rc<Server>,
     outbox: Rc<Outbox>,
+    /// See [`crate::Caller::connection`].
+    number: u64,
     stage: Stage,
     /// The logged-in role; `None` if logins are off.
     user: Option<User>,
@@ -77,6 +83,7 @@ impl Session {
         Self {
             server,
             outbox,
+            number: SESSIONS.fetch_add(1, Ordering::Relaxed),
             stage: Stage::AwaitingStartup,
             user: None,
             is_replaced: false,

@@ -1,6 +1,6 @@
 //! Connects both kinds of table to the row store.
 
-use crate::hardened::envelope;
+use crate::hardened::{Rules, envelope};
 use crate::query::Query;
 use cql_txn::{Storage, by_timestamp};
 use protocol::{
@@ -24,15 +24,21 @@ impl Format {
         merged.unwrap_or_else(|| Bytes::copy_of(one.max(other)))
     }
 
+    /// Like [`Self::merged`], but follows the revocations in `rules`.
+    pub(crate) fn merged_under(table: TableId, rules: Option<&Rules>, name: &[u8], one: &[u8], other: &[u8]) -> Bytes {
+        let merged = rules.filter(|rules| rules.has_custodian()).and_then(|of| envelope::merge_under(of, one, other));
+        merged.unwrap_or_else(|| Self::merged(table, name, one, other))
+    }
+
     /// Drops the signed writes that others in the same entry supersede. A store merges only into an existing entry, so
     /// a lying node could otherwise make replicas with the same writes differ for good.
-    pub(crate) fn reduced(table: TableId, mut entries: Vec<Entry>) -> Vec<Entry> {
+    pub(crate) fn reduced(table: TableId, rules: Option<&Rules>, mut entries: Vec<Entry>) -> Vec<Entry> {
         if !Storage::is_hardened(table) {
             return entries;
         }
         for (name, value) in &mut entries {
             if envelope::envelopes(value).nth(1).is_some() {
-                *value = Self::merged(table, name, value, &[]);
+                *value = Self::merged_under(table, rules, name, value, &[]);
             }
         }
         entries

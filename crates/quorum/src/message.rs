@@ -1,11 +1,15 @@
 //! Messages between nodes, and between a verifying client and its proxy.
 
+use crate::hardened::{Attestation, Order};
 use protocol::message::{EntryPosition, KeysListed, ListKeys};
 use protocol::{Bytes, Entry, Key, NodeId, NodeSet};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// The kind and version bytes that start a [`Message`] on a peer link. Accord's messages have other kinds.
 pub const PREFIX: [u8; 2] = [0xd0, 1];
+
+/// Why a node refuses a request that it cannot decode, such as one of a later release.
+pub const MALFORMED: &str = "the request is malformed";
 
 /// The most bytes of an answer from a hardened table.
 const DATA_MAX: usize = 6 << 20;
@@ -225,6 +229,13 @@ pub enum Request {
     RepairProgress,
     /// Asks for which move of the hardened tables the node has all rows.
     Received,
+    /// Asks this replica for the partitions in one of its shards of a hardened table. The data of its response is an
+    /// encoded [`KeysListed`].
+    List { list: ListKeys, nonce: Bytes, auth: Auth },
+    /// Offers a policy if there is one, and asks for an [`Attestation`], with the policy if its epoch is `above` this one.
+    Attest { nonce: Bytes, above: u64, offered: Option<Bytes> },
+    /// A request that needs a superuser, from the holder of the administrator's key.
+    Order(Order),
 }
 
 /// The reply to a [`Request`].
@@ -240,6 +251,9 @@ pub enum Reply {
     Refused(String),
     /// The epoch of the policy that began that move, or zero.
     Received(u64),
+    /// The node's state, its signature of that and the nonce, and its signed policy.
+    #[expect(missing_docs, reason = "the variant describes its fields")]
+    Attested { attestation: Attestation, signature: Bytes, policy: Option<Bytes> },
 }
 
 impl Reply {

@@ -97,8 +97,19 @@ impl Query {
     /// The encoded answer of a replica. Data that can be purged at `now` is left out, so that the answer does not
     /// depend on what has been purged.
     pub fn answer(&self, table: TableId, rows: &mut dyn PartitionReader, now: Hlc) -> Vec<u8> {
+        self.answer_in(&Format, table, rows, now)
+    }
+
+    /// Like [`Self::answer`], for entries that `format` purges.
+    pub fn answer_in(
+        &self,
+        format: &dyn RowFormat,
+        table: TableId,
+        rows: &mut dyn PartitionReader,
+        now: Hlc,
+    ) -> Vec<u8> {
         let header = rows.get(HEADER);
-        let purge = Format.purge(table, header.as_deref(), now);
+        let purge = format.purge(table, header.as_deref(), now);
         let mut entries: Vec<Entry> = Vec::new();
         let mut bytes = 0;
         let mut visit = |name: &[u8], value: &Bytes| {

@@ -17,7 +17,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 const GOLDEN: &str = include_str!("hardened_formats.txt");
-const CLUSTER: ClusterId = ClusterId(*b"0123456789abcdef");
+pub(crate) const CLUSTER: ClusterId = ClusterId(*b"0123456789abcdef");
 const NOW: Now = Now { mono: Micros(1), wall: Micros(1_700_000_000_000_000) };
 const YEAR: Micros = Micros::from_secs(365 * 86_400);
 
@@ -53,7 +53,7 @@ impl TryRng for Constant {
 
 impl TryCryptoRng for Constant {}
 
-fn admin() -> AdminSecret {
+pub(crate) fn admin() -> AdminSecret {
     AdminSecret::generate(&mut Constant(0xad))
 }
 
@@ -84,7 +84,7 @@ fn member(id: u8) -> (NodeId, Member) {
     (NodeId(id.into()), member)
 }
 
-fn policy() -> Policy {
+pub(crate) fn policy() -> Policy {
     let mut draft = Draft::new(CLUSTER, (1..=4).map(member).collect());
     draft.ddl("CREATE KEYSPACE k WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 4}").unwrap();
     draft.ddl("CREATE TYPE k.point (x int, y int)").unwrap();
@@ -217,7 +217,7 @@ impl Cluster {
     /// Performs an operation in one round through node 1. Returns the request, the reply and the result.
     fn perform(&mut self, mut operation: Operation) -> (Vec<u8>, Vec<u8>, Progress) {
         let request = self.verifier.attempt(NOW, &mut operation).request;
-        let submission = Submission::Relay { request: request.clone(), is_operator: false };
+        let submission = Submission::Relay { request: request.clone(), is_operator: false, connection: 0 };
         let reply = self.run(Input::Submit(0, submission)).unwrap();
         let progress = self.verifier.on_reply(NOW, &mut operation, Ok(&reply));
         (request, reply, progress)
@@ -381,6 +381,7 @@ fn hints_and_evidence_keep_their_bytes() {
 #[test]
 fn a_released_hint_is_delivered() {
     let mut cluster = Cluster::new();
+    cluster.run(Input::Message(LIVE[1], Message::Epoch(1)));
     cluster.run(Input::Hints(LIVE[1], vec![(0, golden("side/hint").into())]));
     assert_eq!(encoded(&cluster.stored.unwrap()), golden("entry/record/row"));
 }

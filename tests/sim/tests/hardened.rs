@@ -107,11 +107,16 @@ fn the_forger_is_caught_in_every_mode() {
 
 #[test]
 fn a_revocation_loses_no_write_and_lets_none_in() {
-    passing((0..12).map(|seed| Options {
-        misbehaviours: vec![Misbehaviour::Revoked],
+    let report = passing((0..24).map(|seed| Options {
+        misbehaviours: [Misbehaviour::Revoked, Misbehaviour::StaleValue][..1 + seed as usize / 12].to_vec(),
         has_faults: seed % 2 == 0,
         ..quiet(seed, 4, table(Mode::FullSym), 800)
     }));
+    assert_eq!(report.count("revocations"), 24);
+    let paths = ["writes countersigned", "revocations interrupted", "attestations forged", "listings forged"];
+    for path in paths.into_iter().chain(["policies confirmed"]) {
+        assert!(report.count(path) > 0, "{path}: {report}");
+    }
 }
 
 #[test]

@@ -97,6 +97,7 @@ async fn create(cluster: &LocalCluster) -> Result<ClientKey, Failure> {
         config: cluster.config(),
         secret: parse_admin_secret(keys.admin_secret.expose())?,
         tls: BTreeMap::new(),
+        accepts_unsigned: false,
     };
     let identity = |node: NodeId| {
         let text = keys.nodes.iter().find(|files| files.id == node.0).map_or("", |files| &files.identity);
@@ -106,7 +107,7 @@ async fn create(cluster: &LocalCluster) -> Result<ClientKey, Failure> {
     SCHEMA.iter().try_for_each(|text| draft.ddl(text))?;
     let key = admin.add_client(&mut draft, "demo")?;
     draft.grant("demo", "demo", true, (now, now + Micros::from_secs(365 * 86_400)))?;
-    admin.publish(&draft.sign(&admin.secret)?).await?;
+    admin.roll_out(draft.sign(&admin.secret)?.into(), admin.plan()?, |_| Ok(())).await?;
     Ok(key)
 }
 

@@ -1,31 +1,31 @@
 //! Reads the newest policy from the nodes, and sends them the next one.
 
-use crate::repair::ask;
+use super::links::{Answered, Links};
 use auth::rand_core::UnwrapErr;
 use auth::{AdminSecret, ClientKey, ClusterId, IdentityRecord, NodeSecrets, PublicKeys};
-use client::{ConnectOptions, Connection, TlsOptions};
+use client::TlsOptions;
 use node::Error;
 use node::clock::Clock;
 use node::keys::SystemRandom;
-use protocol::NodeId;
-use quorum::hardened::{Draft, Member, Policy, faults_tolerated};
+use protocol::{Bytes, Micros, NodeId, NodeSet};
+use quorum::hardened::{Command, Draft, Member, Order, Plan, Policy, Rollout, Survey, Trust};
 use quorum::message::{Reply, Request};
 use settings::Config;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
-use tokio::task::JoinSet;
+use tokio::time::sleep;
 
-const TIMEOUT: Duration = Duration::from_secs(3);
+const POLL_PERIOD: Duration = Duration::from_millis(50);
 
 /// The holder of the secret key that signs the policy.
 pub(crate) struct Administrator<'c> {
     pub(crate) config: &'c Config,
     pub(crate) secret: AdminSecret,
     pub(crate) tls: BTreeMap<NodeId, TlsOptions>,
+    /// See [`Trust::accepts_unsigned`].
+    pub(crate) accepts_unsigned: bool,
 }
-
-/// The policy of each node, or why it is unknown.
-pub(crate) type Held = BTreeMap<NodeId, Result<Option<Policy>, String>>;
 
 impl Administrator<'_> {
     fn cluster(&self) -> ClusterId {
@@ -72,98 +72,135 @@ impl Administrator<'_> {
         Ok(ClientKey { cluster: self.cluster(), id, admin: self.secret.public(), secrets })
     }
 
-    /// Asks every node for its policy, after offering it `offered`.
-    pub(crate) async fn exchange(&self, offered: Option<&Policy>) -> Held {
-        let request = offered.map_or(Request::GetPolicy(0), |policy| Request::PutPolicy(policy.signed().clone()));
-        let open = |reply: Result<Reply, String>| match reply.map_err(|why| why.replace(char::is_control, " "))? {
-            Reply::Policy(signed) => signed.map(|signed| self.open(&signed)).transpose().map_err(str::to_owned),
-            _ => Err("the reply is not a policy".to_owned()),
-        };
-        let nodes =
-            self.config.cluster.nodes.iter().map(|entry| (NodeId(entry.id), entry.client_address().to_string()));
-        self.ask_each(nodes, &request).await.into_iter().map(|(node, reply)| (node, open(reply))).collect()
+    fn trust(&self) -> Trust {
+        Trust {
+            cluster: self.cluster(),
+            admin: self.secret.public(),
+            accepts_unsigned: self.accepts_unsigned,
+            mutant: None,
+        }
     }
 
-    /// Waits until the members that stay, and are not revoked, have received their rows for the move of `policy`.
-    pub(crate) async fn await_rows(&self, policy: &Policy) {
-        let Some(moving) = policy.moving() else { return };
-        let staying =
-            policy.members().iter().filter(|(node, member)| Some(**node) != moving.leaving && member.until > 0);
-        let address = |node: NodeId| self.config.entry(node).map(|entry| entry.client_address().to_string());
-        let mut waiting: BTreeMap<NodeId, String> =
-            staying.map(|(node, member)| (*node, address(*node).unwrap_or(member.address.clone()))).collect();
-        for round in 0u64.. {
-            let mut failures = String::new();
-            for (node, reply) in self.ask_each(waiting.clone().into_iter(), &Request::Received).await {
-                waiting.retain(|other, _| *other != node || reply != Ok(Reply::Received(moving.since)));
-                if let Err(why) = reply {
-                    failures += &format!("\n  node {} does not answer: {}", node.0, why.replace(char::is_control, " "));
+    /// The nodes of the configuration.
+    fn nodes(&self) -> NodeSet {
+        self.config.cluster.nodes.iter().map(|entry| NodeId(entry.id)).collect()
+    }
+
+    /// Finds the last published policy, or `saved` if that is newer. Without any, the answers are checked against the
+    /// identities in `first`.
+    pub(crate) async fn fetch(
+        &self,
+        saved: Option<Arc<Policy>>,
+        first: impl FnOnce() -> Result<Draft, Error>,
+    ) -> Result<Survey, Error> {
+        let mut links = Links::new(self.config, &self.tls);
+        let mut known = saved;
+        let mut first = Some(first);
+        let mut members = BTreeMap::new();
+        loop {
+            let mut survey = match &known {
+                Some(policy) => Survey::after(self.trust(), random()?, Arc::clone(policy)),
+                None => Survey::first(self.trust(), random()?, members.clone()),
+            };
+            let mut nodes = self.nodes();
+            if let Some(policy) = &known {
+                links.learn(policy);
+                nodes = nodes.union(&policy.members().keys().copied().collect());
+            }
+            for node in nodes.iter() {
+                links.ask(node.0.into(), node, survey.request().to_vec());
+            }
+            while let Some(Answered { id, node, reply }) = links.next().await {
+                if let Some(further) = survey.on_reply(node, reply.as_deref().map_err(String::clone)) {
+                    links.ask(id, node, further);
                 }
             }
-            if waiting.is_empty() {
-                return;
+            let Err(why) = survey.check_current() else { return Ok(survey) };
+            if let Some(newest) =
+                survey.newest().filter(|newest| newest.members().keys().any(|of| !nodes.contains(*of)))
+            {
+                known = Some(Arc::clone(newest));
+            } else if let Some(first) = first.take().filter(|_| survey.newest().is_none()) {
+                // The identities are read only now, because they may be absent where a policy exists.
+                members = first()?.members().clone();
+            } else {
+                return Err(Error::Failed(format!("nothing was changed: {why}")));
             }
-            if round % 20 == 0 {
-                eprintln!(
-                    "waiting for nodes {:?} to fetch and verify their rows{failures}",
-                    Vec::from_iter(waiting.keys().map(|node| node.0))
-                );
-            }
-            tokio::time::sleep(Duration::from_millis(250)).await;
         }
     }
 
-    async fn ask_each(
-        &self,
-        nodes: impl Iterator<Item = (NodeId, String)>,
-        request: &Request,
-    ) -> Vec<(NodeId, Result<Reply, String>)> {
-        let mut asked = JoinSet::new();
-        for (node, address) in nodes {
-            let request = request.clone();
-            let tls = self.tls.get(&node).cloned();
-            let exchange = async move {
-                let options =
-                    ConnectOptions { connect_timeout: TIMEOUT, request_timeout: TIMEOUT, ..ConnectOptions::default() };
-                let connected = Connection::connect_for_keys(&address, &options, tls.as_ref()).await;
-                ask(&connected.map_err(|error| error.to_string())?, &request).await
-            };
-            asked.spawn(async move { (node, exchange.await) });
-        }
-        asked.join_all().await
-    }
-
-    /// The newest policy of the nodes. Fails unless so many answer that one of them has the last published policy.
-    pub(crate) async fn fetch(&self) -> Result<Option<Policy>, Error> {
-        let held = self.exchange(None).await;
-        enough(&held, |policy| policy.as_ref().err().cloned())
-            .map_err(|why| Error::Failed(format!("nothing was changed: {why}")))?;
-        Ok(held.into_values().flatten().flatten().max_by_key(Policy::epoch))
-    }
-
-    /// Sends the policy to all nodes. Returns a line about each one that lacks it.
-    pub(crate) async fn publish(&self, policy: &Policy) -> Result<Vec<String>, String> {
-        enough(&self.exchange(Some(policy)).await, |held| match held {
-            Ok(Some(held)) if held.signed() == policy.signed() => None,
-            Ok(Some(held)) if held.epoch() >= policy.epoch() => {
-                Some(format!("has another policy with epoch {}", held.epoch()))
+    /// Sends `node` a request that needs a superuser. A refusal is an error.
+    pub(crate) async fn order(&self, node: NodeId, request: &Request) -> Result<Reply, String> {
+        let mut links = Links::new(self.config, &self.tls);
+        let mut ask = async |request: Request| {
+            links.ask(0, node, encoded(&request));
+            match quorum::decode(&links.next().await.ok_or("no reply")?.reply?) {
+                Some(Reply::Refused(why)) => Err(why),
+                reply => reply.ok_or_else(|| "the reply is malformed".to_owned()),
             }
-            Ok(_) => Some("has not accepted it".to_owned()),
-            Err(why) => Some(why.clone()),
+        };
+        // The order is dated by the node's clock. A wrong time only gets it refused.
+        let attest = Request::Attest { nonce: Bytes::default(), above: u64::MAX, offered: None };
+        let Reply::Attested { attestation, .. } = ask(attest).await? else {
+            return Err("the reply is malformed".to_owned());
+        };
+        ask(Request::Order(Order::new(
+            &self.secret,
+            (self.cluster(), node),
+            Micros(attestation.wall),
+            &encoded(request),
+        )))
+        .await
+    }
+
+    /// A rollout that only publishes.
+    pub(crate) fn plan(&self) -> Result<Plan, Error> {
+        Ok(Plan {
+            trust: self.trust(),
+            nodes: self.nodes(),
+            ends_revocations: false,
+            ends_move: false,
+            seed: random()?,
         })
+    }
+
+    /// Runs a rollout, and passes its other commands to `perform`. Returns the number of countersigned writes.
+    pub(crate) async fn roll_out(
+        &self,
+        policy: Arc<Policy>,
+        plan: Plan,
+        mut perform: impl FnMut(Command) -> Result<(), Error>,
+    ) -> Result<u64, Error> {
+        let clock = Clock::start();
+        let mut links = Links::new(self.config, &self.tls);
+        links.learn(&policy);
+        let mut rollout = Rollout::new(&self.secret, policy, plan);
+        loop {
+            for command in rollout.poll(clock.now()) {
+                match command {
+                    Command::Ask(id, node, request) => links.ask(id, node, request),
+                    Command::End(result) => return result.map_err(Error::Failed),
+                    other => perform(other)?,
+                }
+            }
+            tokio::select! {
+                Some(Answered { id, reply, .. }) = links.next() => {
+                    rollout.on_reply(clock.now(), id, reply.as_deref().map_err(String::clone));
+                }
+                () = sleep(POLL_PERIOD) => {}
+            }
+        }
     }
 }
 
-/// Lists the troubles, and fails if more nodes have one than may be faulty.
-fn enough(
-    held: &Held,
-    trouble: impl Fn(&Result<Option<Policy>, String>) -> Option<String>,
-) -> Result<Vec<String>, String> {
-    let troubles: Vec<String> =
-        held.iter().filter_map(|(node, held)| Some(format!("node {}: {}", node.0, trouble(held)?))).collect();
-    let needed = held.len() - faults_tolerated(held.len());
-    if held.len() - troubles.len() >= needed {
-        return Ok(troubles);
-    }
-    Err(format!("{needed} of the {} nodes are needed\n  {}", held.len(), troubles.join("\n  ")))
+fn encoded(request: &Request) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    quorum::encode(request, &mut bytes);
+    bytes
+}
+
+fn random() -> Result<[u8; 16], Error> {
+    let mut bytes = [0; 16];
+    node::entropy::fill(&mut bytes).map_err(|error| Error::Failed(error.to_string()))?;
+    Ok(bytes)
 }

@@ -4,6 +4,7 @@
 //! only some nodes could be followed by another one with the same epoch.
 
 mod administrator;
+mod links;
 mod losses;
 mod show;
 mod takeover;
@@ -22,11 +23,12 @@ use node::Error;
 use node::clock::Clock;
 use node::read_key;
 use protocol::{Micros, NodeId};
-use quorum::hardened::{Draft, Member, Policy};
+use quorum::hardened::{Command, Draft, Member, Plan, Policy};
 use settings::{Config, Mac};
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 /// Options of `hardened`.
 #[derive(Debug, Clone, clap::Args)]
@@ -38,6 +40,9 @@ pub(crate) struct Args {
     /// The administrator's secret key; admin.secret beside `[security] admin_public_file` by default.
     #[arg(long, value_name = "FILE", global = true)]
     pub admin_secret: Option<PathBuf>,
+    /// Believe nodes of release 0.2.0, which do not sign their answers, also for a revocation or a move.
+    #[arg(long, global = true)]
+    pub allow_unsigned: bool,
     #[command(flatten)]
     pub security: SecurityArgs,
     #[command(flatten)]
@@ -78,7 +83,7 @@ pub(crate) enum Action {
         #[command(flatten)]
         term: Term,
     },
-    /// Give a client access to existing tables, or renew it.
+    /// Let a client read and write existing tables, or renew that.
     Grant {
         name: String,
         #[arg(value_name = "KEYSPACE[.TABLE]")]
@@ -89,7 +94,7 @@ pub(crate) enum Action {
         #[command(flatten)]
         term: Term,
     },
-    /// End a client's access to some tables, or to all. What it has written stays.
+    /// End a client's access to some tables, or to all. What it has written stays; the command reads the tables to countersign it.
     Revoke {
         name: String,
         #[arg(value_name = "KEYSPACE[.TABLE]")]
@@ -108,10 +113,27 @@ pub(crate) enum Action {
         #[arg(long, value_name = "ID")]
         to: Option<u32>,
     },
-    /// Send the newest policy to the nodes again.
+    /// Send the newest policy to the nodes again, and finish an interrupted revocation.
     Publish,
     /// Print the members, clients, tables and access lists.
     Show,
+}
+
+impl Action {
+    /// Whether a faked success would leave a party with access, or a replica without rows.
+    fn needs_signatures(&self) -> bool {
+        matches!(
+            self,
+            Self::Revoke { .. } | Self::Grant { read_only: true, .. } | Self::RevokeNode { .. } | Self::Move { .. }
+        )
+    }
+}
+
+/// What the members have attested to, as far as a change depends on it.
+#[derive(Clone, Copy)]
+struct Setting {
+    now: Micros,
+    allows_freezing: bool,
 }
 
 /// Runs a sub-command.
@@ -121,7 +143,8 @@ pub(crate) enum Action {
 pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     let config =
         Config::read(args.config.as_deref().ok_or_else(|| Error::Config("hardened needs --config FILE".into()))?)?;
-    let (admin, secret_file) = administrator_of(&config, args.admin_secret.clone(), &args.security)?;
+    let (mut admin, secret_file) = administrator_of(&config, args.admin_secret.clone(), &args.security)?;
+    admin.accepts_unsigned = args.allow_unsigned || !args.action.needs_signatures();
     let _lock = lock(&secret_file).map_err(failed(&secret_file))?;
     super::runtime()?.block_on(administer(&admin, &secret_file.with_extension("policy"), args)).map(|()| OK)
 }
@@ -137,7 +160,7 @@ fn lock(secret_file: &Path) -> io::Result<File> {
 }
 
 /// The administrator, and the file of the secret key.
-fn administrator_of<'c>(
+pub(crate) fn administrator_of<'c>(
     config: &'c Config,
     secret_file: Option<PathBuf>,
     security: &SecurityArgs,
@@ -157,7 +180,7 @@ fn administrator_of<'c>(
     }
     let tls = |node: NodeId| Some((node, with_tls_defaults(security.clone(), config, node).tls_options()?));
     let tls = config.cluster.nodes.iter().filter_map(|entry| tls(NodeId(entry.id))).collect();
-    Ok((Administrator { config, secret, tls }, secret_file))
+    Ok((Administrator { config, secret, tls, accepts_unsigned: true }, secret_file))
 }
 
 fn read_saved(admin: &Administrator<'_>, saved_file: &Path) -> Result<Option<Policy>, Error> {
@@ -176,46 +199,97 @@ fn failed(path: &Path) -> impl Fn(io::Error) -> Error {
 
 async fn administer(admin: &Administrator<'_>, saved_file: &Path, args: &Args) -> Result<(), Error> {
     let action = &args.action;
-    let saved = read_saved(admin, saved_file)?;
-    let newest = saved.into_iter().chain(admin.fetch().await?).max_by_key(Policy::epoch);
+    let first = || admin.first_draft(|node| read_key(&admin.config.paths_of(node).identity_file, parse_identity));
+    let survey = admin.fetch(read_saved(admin, saved_file)?.map(Arc::new), first).await?;
+    let newest = survey.newest().cloned();
     let none = || Error::Config("there is no policy yet; create a table with `accordd hardened ddl`".into());
-    let now = Clock::start().now().wall;
+    let now = survey.time().unwrap_or_else(|| Clock::start().now().wall);
     let policy = match action {
-        Action::Show => return newest.map(|policy| say(&show::text(&policy, now))).ok_or_else(none),
+        Action::Show => {
+            let policy = newest.ok_or_else(none)?;
+            say(&show::text(&policy, now));
+            for name in show::ended_by_time(&policy, now) {
+                eprintln!(
+                    "warning: write access of client {name} has ended by time; `revoke` it to stop backdated writes"
+                );
+            }
+            return Ok(());
+        }
         Action::Publish | Action::Move { from: None, to: None } => newest.ok_or_else(none)?,
         _ => {
-            let first =
-                || admin.first_draft(|node| read_key(&admin.config.paths_of(node).identity_file, parse_identity));
             let mut draft = newest.as_ref().map_or_else(first, |policy| Ok(Draft::after(policy)))?;
-            let key_file = change(admin, &mut draft, action, now).map_err(Error::Config)?;
+            let setting = Setting { now, allows_freezing: survey.allows_freezing() };
+            let key_file = change(admin, &mut draft, action, setting).map_err(Error::Config)?;
             let policy = draft.sign(&admin.secret).map_err(Error::Config)?;
             if let Some(losses) = newest.and_then(|current| losses::between(&current, &policy)) {
                 args.confirm.ask(&losses)?;
             }
             say(&write_all(key_file.as_slice())?);
-            policy
+            Arc::new(policy)
         }
     };
-    publish(admin, saved_file, &policy).await?;
-    if matches!(action, Action::Move { .. }) && policy.moving().is_some() {
-        admin.await_rows(&policy).await;
-        let mut draft = Draft::after(&policy);
-        draft.end_move();
-        publish(admin, saved_file, &draft.sign(&admin.secret).map_err(Error::Config)?).await?;
+    let plan = Plan {
+        ends_revocations: matches!(
+            action,
+            Action::Revoke { .. } | Action::Grant { read_only: true, .. } | Action::Publish
+        ),
+        ends_move: matches!(action, Action::Move { .. }),
+        ..admin.plan()?
+    };
+    let was_frozen = policy.has_frozen();
+    let ends_revocations = plan.ends_revocations;
+    if was_frozen && ends_revocations {
+        eprintln!(
+            "freezing the key and countersigning its writes; if this is interrupted, run `accordd hardened publish`"
+        );
+    }
+    let copied = admin.roll_out(policy, plan, |command| perform(command, saved_file, now)).await?;
+    if was_frozen && ends_revocations {
+        say(&format!("the revocation is complete; countersigned {copied} writes\n"));
+    } else if was_frozen {
+        eprintln!("warning: a revocation has not ended; run `accordd hardened publish`");
     }
     Ok(())
 }
 
-async fn publish(admin: &Administrator<'_>, saved_file: &Path, policy: &Policy) -> Result<(), Error> {
-    save(saved_file, policy).map_err(failed(saved_file))?;
-    let lacking = admin.publish(policy).await.map_err(|why| {
-        Error::Failed(format!("the change is signed but may not be in force; run `accordd hardened publish`: {why}"))
-    })?;
-    let nodes = admin.config.cluster.nodes.len();
-    say(&format!("policy epoch {} is on {} of {nodes} nodes\n", policy.epoch(), nodes - lacking.len()));
-    lacking.iter().for_each(|line| eprintln!("warning: {line}; it gets the policy from its peers"));
-    show::without_quorum(policy, Clock::start().now().wall)
-        .for_each(|name| eprintln!("warning: too many nodes are revoked or expired; {name} is unavailable"));
+fn perform(command: Command, saved_file: &Path, now: Micros) -> Result<(), Error> {
+    match command {
+        Command::Save(policy) => save(saved_file, &policy).map_err(failed(saved_file))?,
+        Command::Published { policy, lacking, holders, unsigned } => {
+            say(&format!("policy epoch {} is on {holders} of {} nodes\n", policy.epoch(), holders + lacking.len()));
+            for (node, why) in lacking {
+                eprintln!("warning: node {}: {why}; it gets the policy from its peers", node.0);
+            }
+            for node in unsigned.iter() {
+                eprintln!(
+                    "warning: node {} has not signed its answer; unless it runs 0.2.0, the answer is forged",
+                    node.0
+                );
+            }
+            for name in show::without_quorum(&policy, now) {
+                eprintln!("warning: too many nodes are revoked or expired; {name} is unavailable");
+            }
+        }
+        Command::Report(text) => eprintln!("{text}"),
+        Command::Ask(..) | Command::End(_) => unreachable!("the administrator performs these"),
+    }
+    Ok(())
+}
+
+/// Freezes the client's write access if the nodes can. Otherwise it ends by time.
+fn freeze(
+    admin: &Administrator<'_>,
+    draft: &mut Draft,
+    (name, scope): (&str, Option<&str>),
+    setting: Setting,
+) -> Result<(), String> {
+    if setting.allows_freezing {
+        return draft.freeze(name, scope, &admin.secret);
+    }
+    eprintln!(
+        "warning: before cluster version 3, a revoked client can still add backdated writes with the help of a lying node; \
+         repeat this command after the upgrade"
+    );
     Ok(())
 }
 
@@ -224,8 +298,9 @@ fn change(
     admin: &Administrator<'_>,
     draft: &mut Draft,
     action: &Action,
-    now: Micros,
+    setting: Setting,
 ) -> Result<Option<NewFile>, String> {
+    let now = setting.now;
     let member = |id: u32| {
         let record = read_key(&admin.config.paths_of(NodeId(id)).identity_file, parse_identity);
         admin.member(NodeId(id), &record.map_err(|error| error.to_string())?)
@@ -243,8 +318,16 @@ fn change(
             write.iter().try_for_each(|scope| draft.grant(name, scope, true, period(term)))?;
             return Ok(Some(NewFile::secret(out.clone(), key.to_text().expose())));
         }
-        Action::Grant { name, scope, read_only, term } => draft.grant(name, scope, !read_only, period(term))?,
-        Action::Revoke { name, scope } => draft.revoke(name, scope.as_deref(), now)?,
+        Action::Grant { name, scope, read_only, term } => {
+            if *read_only {
+                freeze(admin, draft, (name, Some(scope)), setting)?;
+            }
+            draft.grant(name, scope, !read_only, period(term))?;
+        }
+        Action::Revoke { name, scope } => {
+            freeze(admin, draft, (name, scope.as_deref()), setting)?;
+            draft.revoke(name, scope.as_deref(), now)?;
+        }
         Action::RevokeNode { node } => {
             let member = draft.members().get(&NodeId(*node)).ok_or_else(|| format!("node {node} is not a member"))?;
             draft.set_member(NodeId(*node), Member { until: 0, ..member.clone() })?;

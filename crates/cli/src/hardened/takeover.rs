@@ -5,15 +5,16 @@ use auth::keygen::parse_identity;
 use client_args::SecurityArgs;
 use node::Error;
 use node::read_key;
-use quorum::hardened::Policy;
+use quorum::hardened::{Command, Policy};
 use settings::Config;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 /// A signed policy that no node needs to have yet.
 pub(crate) struct Takeover<'c> {
     admin: Administrator<'c>,
     saved_file: PathBuf,
-    pub(crate) policy: Policy,
+    pub(crate) policy: Arc<Policy>,
 }
 
 impl<'c> Takeover<'c> {
@@ -29,17 +30,18 @@ impl<'c> Takeover<'c> {
         let old = admin.open(backed_up).map_err(|why| Error::Config(why.to_owned()))?;
         let first = admin.first_draft(|node| read_key(&config.paths_of(node).identity_file, parse_identity))?;
         let saved = read_saved(&admin, &saved_file)?;
-        let policy = match admin.fetch().await? {
+        let policy = match admin.fetch(None, || Ok(first.clone())).await?.newest().cloned() {
             // An interrupted restore has published it.
             Some(current)
-                if current.members() == first.members() && current.definitions().keyspaces == old.definitions().keyspaces =>
+                if current.members() == first.members()
+                    && current.definitions().keyspaces == old.definitions().keyspaces =>
             {
                 current
             }
             Some(_) => return Err(Error::Failed("the cluster has other hardened tables".to_owned())),
             None => {
                 let draft = first.taking_over(&old, saved.map_or(0, |saved| saved.epoch()));
-                draft.and_then(|draft| draft.sign(&admin.secret)).map_err(Error::Config)?
+                Arc::new(draft.and_then(|draft| draft.sign(&admin.secret)).map_err(Error::Config)?)
             }
         };
         Ok(Self { admin, saved_file, policy })
@@ -48,7 +50,16 @@ impl<'c> Takeover<'c> {
     /// Fails unless every node has the policy afterwards.
     pub(crate) async fn publish(&self) -> Result<(), Error> {
         save(&self.saved_file, &self.policy).map_err(failed(&self.saved_file))?;
-        let lacking = self.admin.publish(&self.policy).await.unwrap_or_else(|why| vec![why]);
+        let mut lacking = Vec::new();
+        let note = |command| {
+            if let Command::Published { lacking: nodes, .. } = command {
+                lacking.extend(nodes.into_iter().map(|(node, why)| format!("node {}: {why}", node.0)));
+            }
+            Ok(())
+        };
+        if let Err(error) = self.admin.roll_out(Arc::clone(&self.policy), self.admin.plan()?, note).await {
+            lacking.push(error.to_string());
+        }
         if lacking.is_empty() {
             return Ok(());
         }

@@ -1,9 +1,12 @@
 //! Logins, authorisation and auditing at the client port.
 
+mod caller;
 pub(crate) mod hardened;
 pub(crate) mod lease;
 pub(crate) mod login;
 pub(crate) mod role_statement;
+
+pub use caller::Caller;
 
 use crate::error::Error;
 use crate::outbox::Outbox;

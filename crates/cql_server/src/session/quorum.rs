@@ -8,6 +8,7 @@ use crate::load::Weight;
 use crate::payload::RequestOptions;
 use crate::reply::Reply;
 use crate::request::Parameters;
+use crate::security::Caller;
 use cql_txn::{Prepared, Storage};
 use std::rc::Rc;
 
@@ -35,7 +36,13 @@ impl Session {
             }
             permit.outbox().send(stream, opcode::EXTENSION, Prefix::NONE, |body| body.extend_from_slice(&reply));
         };
-        self.server.backend().relay(request.to_vec(), is_operator, Box::new(answer));
+        let caller = Caller {
+            is_operator,
+            connection: self.number,
+            role: self.outbox.actor().map(|actor| actor.name.clone()),
+            address: self.outbox.client(),
+        };
+        self.server.backend().relay(request.to_vec(), caller, Box::new(answer));
         Ok(())
     }
 

@@ -302,6 +302,7 @@ fn user_definition<'a>(keyspace: &'a str, table: &'a Table) -> TableDefinition<'
         cql_txn::Storage::Hardened => "hardened = true".to_owned(),
         _ => format!("transactional_mode = '{}'", table.mode().name()),
     });
+    options.extend(table.options.get(cql_txn::HARDENED_OPTIONS).map(|variant| format!("hardened_options = {variant}")));
     TableDefinition { keyspace, name: &table.name, columns: table.columns.iter().map(column).collect(), options }
 }
 

@@ -1,6 +1,6 @@
 //! An in-memory backend with one replica, which executes each transaction synchronously.
 
-use cql_server::{Answer, Answered, Backend, Listed, NewTxn, NodeInfo, Reason, Security};
+use cql_server::{Answer, Answered, Backend, Caller, Listed, NewTxn, NodeInfo, Reason, Security};
 use cql_txn::roles::{Catalog, roles_key};
 use cql_txn::{CqlSemantics, Schema, schema_key};
 use protocol::message::{KeysListed, ListKeys};
@@ -139,7 +139,7 @@ impl OneNode {
 }
 
 impl Backend for OneNode {
-    fn relay(&self, request: Vec<u8>, _: bool, answer: Box<dyn FnOnce(Vec<u8>)>) {
+    fn relay(&self, request: Vec<u8>, _: Caller, answer: Box<dyn FnOnce(Vec<u8>)>) {
         answer(request);
     }
 

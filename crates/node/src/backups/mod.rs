@@ -10,6 +10,7 @@ pub use stopped::StoppedNode;
 use crate::topology::Host;
 use backup::Stage;
 use backup::wire::{Description, PREFIX, Reply, Request};
+use cql_server::Caller;
 use protocol::message::FetchEntries;
 use protocol::{ClusterVersion, Hlc};
 use std::rc::Rc;
@@ -19,20 +20,19 @@ use tokio::task::{spawn_blocking, spawn_local};
 const REQUESTS_MAX: usize = 16;
 
 const STOPPING: &str = "the node is stopping";
+const NOT_SUPERUSER: &str = "only a superuser may take or restore a backup";
 const MALFORMED: &str = "the request is malformed, or from another version of accordd";
 
 /// Serves a request that starts with the prefix's kind, and calls `answer` once.
-pub(crate) fn relay(
-    host: Option<Rc<Host>>,
-    request: Vec<u8>,
-    is_operator: bool,
-    answer: impl FnOnce(Vec<u8>) + 'static,
-) {
+pub(crate) fn relay(host: Option<Rc<Host>>, request: Vec<u8>, caller: Caller, answer: impl FnOnce(Vec<u8>) + 'static) {
     spawn_local(async move {
         let reply = match host {
-            _ if !is_operator => Err("only a superuser may take or restore a backup".to_owned()),
             None => Err(STOPPING.to_owned()),
-            Some(host) => admit(&host, request).await,
+            Some(host) if !caller.is_operator => {
+                host.backend.view.security.audit_operation(&caller, "backup", Some(NOT_SUPERUSER));
+                Err(NOT_SUPERUSER.to_owned())
+            }
+            Some(host) => admit(&host, request, &caller).await,
         };
         answer(off_thread(move || Ok(cluster::encode(&[], &reply))).await.unwrap_or_default());
     });
@@ -43,7 +43,7 @@ async fn off_thread<T: Send + 'static>(work: impl FnOnce() -> Result<T, String> 
     spawn_blocking(work).await.unwrap_or_else(|_| Err(STOPPING.to_owned()))
 }
 
-async fn admit(host: &Rc<Host>, request: Vec<u8>) -> Result<Reply, String> {
+async fn admit(host: &Rc<Host>, request: Vec<u8>, caller: &Caller) -> Result<Reply, String> {
     let serving = Rc::clone(&host.backend.pins.serving);
     if Rc::strong_count(&serving) > REQUESTS_MAX + 1 {
         return Err(format!("the node serves at most {REQUESTS_MAX} backup requests at once"));
@@ -51,12 +51,28 @@ async fn admit(host: &Rc<Host>, request: Vec<u8>) -> Result<Reply, String> {
     if *host.backend.view.cluster_version.borrow() < ClusterVersion::V2 {
         return Err("backups need cluster version 2; start or upgrade all nodes first".to_owned());
     }
-    let request = decode(request).await?;
-    let Request::Piece(piece) = &request else { return serve(host, request).await };
-    let whole = host.backend.pins.assembly.borrow_mut().add(piece)?;
-    match whole {
-        Some(whole) => serve(host, decode(whole).await?).await,
-        None => Ok(Reply::Done),
+    let mut request = decode(request).await?;
+    if let Request::Piece(piece) = &request {
+        let whole = host.backend.pins.assembly.borrow_mut().add(piece)?;
+        let Some(whole) = whole else { return Ok(Reply::Done) };
+        request = decode(whole).await?;
+    }
+    let operation = operation_of(&request);
+    let reply = serve(host, request).await;
+    if let Some(operation) = operation {
+        host.backend.view.security.audit_operation(caller, &operation, reply.as_ref().err().map(String::as_str));
+    }
+    reply
+}
+
+/// The entry in the audit log, if the request begins a step of a backup or a restore.
+fn operation_of(request: &Request) -> Option<String> {
+    match request {
+        Request::Pin(id) => Some(format!("backup {id}: snapshot")),
+        Request::Page(id, stage, fetch) if fetch.from.is_none() => Some(format!("backup {id}: read {stage:?} tables")),
+        Request::Mark(mark) => Some(format!("restore {}: {} parts loaded", mark.backup, mark.parts)),
+        Request::Install { .. } => Some("restore: replace the schema".to_owned()),
+        _ => None,
     }
 }
 

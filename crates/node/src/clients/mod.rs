@@ -10,10 +10,12 @@ pub(super) mod answers;
 pub(super) mod backend;
 mod names;
 mod proxy;
+mod relay;
 mod view;
 
 pub(crate) use names::{Names, follow_names, resolve_names};
 pub(crate) use proxy::ToPort;
+pub(crate) use relay::relay;
 pub(crate) use view::{ClusterView, PEER_WAIT};
 
 use crate::workers::{Batcher, Parts};

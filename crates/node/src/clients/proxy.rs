@@ -5,7 +5,7 @@ use super::view::ClusterView;
 use crate::clients::backend::NodeBackend;
 use crate::workers::{Batcher, ToWorker, Worker, Workers};
 use cql_server::{
-    Answer, Answered, Backend, Error, Listed, NewTxn, NodeInfo, PortHandle, QuorumOptions, Reason, Security,
+    Answer, Answered, Backend, Caller, Error, Listed, NewTxn, NodeInfo, PortHandle, QuorumOptions, Reason, Security,
     TxnOutcome, VirtualRow, VirtualTable,
 };
 use cql_txn::Schema;
@@ -213,10 +213,10 @@ impl Backend for NodeProxy {
         self.ask(move |node, tell| node.quorum.list(list, options, tell), answer);
     }
 
-    fn relay(&self, request: Vec<u8>, is_operator: bool, answer: Relayed) {
+    fn relay(&self, request: Vec<u8>, caller: Caller, answer: Relayed) {
         let number = self.next_number();
         self.relayed.borrow_mut().insert(number, answer);
-        self.to_workers.put(0, ToWorker::Relay((self.index, number), request, is_operator));
+        self.to_workers.put(0, ToWorker::Relay((self.index, number), request, caller));
     }
 
     fn proves_key(&self, reply: &[u8]) -> bool {

@@ -130,6 +130,8 @@ impl QuorumActor {
             budget: Budget::default(),
             is_stopped: false,
         };
+        // The replay of the journal merges by the policy.
+        actor.setup.policy.store(actor.machine.policy().cloned());
         for (index, name) in DIRS.iter().enumerate().skip(usize::from(actor.schema.is_none())) {
             let dir = actor.setup.data_dir.join(name);
             if completeness::has_store(&dir) {
@@ -198,7 +200,8 @@ impl QuorumActor {
 
     fn publish(&self, policy: &Arc<Policy>) {
         self.service.status.borrow_mut().policy = Some(Arc::clone(policy));
-        self.service.hardened.store(Arc::clone(policy.definitions()));
+        self.setup.policy.store(Some(Arc::clone(policy)));
+        self.service.hardened.store(Arc::clone(policy.described()));
         self.service.policy_members.replace(policy.members().keys().copied().collect());
         if let Some(changed) = self.service.on_new_policy.get() {
             changed();

@@ -28,7 +28,8 @@ use crate::peers::links::Links;
 use crate::{Fatal, NodeSetup};
 use actix::Addr;
 use actor::{Close, QuorumActor, Wake};
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
+use cql_server::Caller;
 use cql_txn::Schema;
 use protocol::{Micros, NodeId};
 use quorum::message::{Message, PREFIX};
@@ -53,6 +54,8 @@ pub(crate) struct QuorumSetup {
     keys: Option<NodeKeys>,
     interceptor: Option<Box<dyn Interceptor>>,
     probe: Option<PathBuf>,
+    /// The policy by which the store merges hardened entries, on any thread.
+    policy: Arc<ArcSwapOption<quorum::hardened::Policy>>,
 }
 
 impl QuorumSetup {
@@ -67,6 +70,7 @@ impl QuorumSetup {
             keys: setup.admin.zip(setup.endpoint.ring().secrets().cloned()).map(keys),
             interceptor: setup.interceptor.take(),
             probe: setup.probe.clone(),
+            policy: Arc::default(),
         }
     }
 
@@ -143,6 +147,7 @@ pub(crate) struct QuorumService {
     streamed: Cell<Option<(protocol::Epoch, u64)>>,
     /// Whether cluster version 1 was active when a quorum last confirmed the schema.
     is_version_1: Cell<bool>,
+    version: Cell<Option<protocol::ClusterVersion>>,
     /// What the node's refill, and its part in a move, wait for.
     refill_wait: RefCell<Option<String>>,
     move_wait: RefCell<Option<String>>,
@@ -174,6 +179,7 @@ impl QuorumService {
             oldest_epoch: Cell::default(),
             streamed: Cell::default(),
             is_version_1: Cell::new(false),
+            version: Cell::new(None),
             refill_wait: RefCell::default(),
             move_wait: RefCell::default(),
             evidence: RefCell::default(),
@@ -224,6 +230,13 @@ impl QuorumService {
     pub(crate) fn on_schema_confirmed(&self, active: protocol::ClusterVersion) {
         self.is_version_1.set(active == protocol::ClusterVersion::V1);
         self.push(Input::SchemaConfirmed);
+    }
+
+    /// Sets the cluster version to which the node attests.
+    pub(crate) fn follow_version(&self, active: protocol::ClusterVersion) {
+        if self.version.replace(Some(active)) != Some(active) {
+            self.push(Input::Version(active));
+        }
     }
 
     /// Why the node is not ready, while it may lack rows of quorum or hardened tables that it has acknowledged.
@@ -282,10 +295,13 @@ impl QuorumService {
     }
 
     /// Serves a request of a verifying client or an administrator.
-    pub(crate) fn relay(&self, request: Vec<u8>, is_operator: bool, answer: impl FnOnce(Vec<u8>) + 'static) {
-        self.submit(Submission::Relay { request, is_operator }, |outcome| {
-            answer(if let Outcome::Relayed(reply) = outcome { reply } else { Vec::new() });
-        });
+    pub(crate) fn relay(&self, request: Vec<u8>, caller: &Caller, answer: impl FnOnce(Vec<u8>) + 'static) {
+        self.submit(
+            Submission::Relay { request, is_operator: caller.is_operator, connection: caller.connection },
+            |outcome| {
+                answer(if let Outcome::Relayed(reply) = outcome { reply } else { Vec::new() });
+            },
+        );
     }
 
     pub(crate) fn status(&self) -> QuorumStatus {

@@ -10,7 +10,8 @@ use protocol::{
     BatchNumber, Blob, Bytes, Entry, Epoch, Hlc, Key, Micros, NodeId, Now, ReadId, Requester, RowAnswer, RowQuery,
     TableId, Tell, Ticket, Timestamp, Token, TxnId,
 };
-use quorum::{Done, Format, Input, Page, SyncQueue};
+use quorum::hardened::PolicyFormat;
+use quorum::{Done, Input, Page, SyncQueue};
 use row_store::disk::{RowOptions, RowStore, Tables, Verify};
 use row_store::{Checkpoint, Job, JobResult, JobRunner, Rows, RowsConfig, Started};
 use rustc_hash::FxHashMap;
@@ -89,7 +90,9 @@ impl Store {
         let log = VerifiedLog::read(&journal_dir, &options, Arc::new(RealDisk)).map_err(text)?;
         let stored =
             Tables::read(&row_options.rows_dir(), Verify::Newest).and_then(|tables| tables.position()).map_err(text)?;
-        let format = Arc::new(Format);
+        // The store of quorum tables does not look at the policy.
+        let policy = (index == 1).then(|| Arc::clone(&setup.policy));
+        let format = Arc::new(PolicyFormat(move || policy.as_ref()?.load_full()));
         let tokens = Token(i64::MIN)..=Token(i64::MAX);
         let cache_bytes = section.memory().row_cache;
         let mut rows = Rows::new(RowsConfig { format: format.clone(), semantics: format.clone(), tokens, cache_bytes });

@@ -14,8 +14,8 @@ use crate::quorum_service::{QuorumService, QuorumSetup, has_policy};
 use crate::{Fatal, NodeSetup};
 use auth::Verified;
 use cql_server::{
-    Answer, Answered, Backend, ClientPort, Field, Listed, NewTxn, NodeInfo, PortConfig, PortHandle, Reason, VirtualRow,
-    VirtualTable,
+    Answer, Answered, Backend, Caller, ClientPort, Field, Listed, NewTxn, NodeInfo, PortConfig, PortHandle, Reason,
+    VirtualRow, VirtualTable,
 };
 use cql_txn::Schema;
 use journal::DirLock;
@@ -177,8 +177,8 @@ impl Backend for PortBackend {
         answer(Err((Reason::Overloaded, ONLY_HARDENED.into())));
     }
 
-    fn relay(&self, request: Vec<u8>, is_operator: bool, answer: Box<dyn FnOnce(Vec<u8>)>) {
-        self.service.relay(request, is_operator, answer);
+    fn relay(&self, request: Vec<u8>, caller: Caller, answer: Box<dyn FnOnce(Vec<u8>)>) {
+        self.service.relay(request, &caller, answer);
     }
 
     fn proves_key(&self, reply: &[u8]) -> bool {

@@ -12,7 +12,7 @@ use crate::peers::switch::SharedSwitch;
 use crate::storage::log::NodeLog;
 use command_store::actor::StoreReplies;
 use coordinator::actor::{RequestQueue, Submission, Submitted};
-use cql_server::{Answer, Listed, NewTxn, Reason, TxnOutcome};
+use cql_server::{Answer, Caller, Listed, NewTxn, Reason, TxnOutcome};
 use protocol::message::{ListKeys, RangeRead};
 use protocol::{NotApplied, TableId, Tell, TxnId, TxnKind, TxnTrace};
 use std::rc::Rc;
@@ -34,8 +34,8 @@ pub(crate) type Requester = (usize, u64);
 pub(crate) enum ToWorker {
     /// Coordinate a transaction. Only the first worker serves quorum tables.
     Submit(Requester, NewTxn),
-    /// Relay a verifying client's request, with whether the client is an operator. Only for the first worker.
-    Relay(Requester, Vec<u8>, bool),
+    /// Relay the request of a verifying client or an operator. Only for the first worker.
+    Relay(Requester, Vec<u8>, Caller),
     /// Replies of other workers' stores, which this worker's switch merges.
     Replies(StoreReplies),
     /// Any less frequent request.
@@ -89,8 +89,8 @@ impl Worker {
                         let is_well = *is_well.get_or_insert_with(|| self.is_well());
                         self.begin(txn, is_well, move |answer, txn_trace| pending.send(answer, txn_trace));
                     }
-                    (ToWorker::Relay(requester, request, is_operator), Some(node)) => {
-                        relay(node, requester, request, is_operator)
+                    (ToWorker::Relay(requester, request, caller), Some(node)) => {
+                        relay(node, requester, request, caller)
                     }
                     (ToWorker::Replies(replies), _) => self.switch.borrow_mut().take_replies(replies),
                     (ToWorker::Run(task), _) => task(&self),
@@ -197,16 +197,9 @@ impl Worker {
     }
 }
 
-fn relay(node: &NodeBackend, (index, number): Requester, request: Vec<u8>, is_operator: bool) {
+fn relay(node: &NodeBackend, (index, number): Requester, request: Vec<u8>, caller: Caller) {
     let to_ports = Rc::clone(&node.worker.to_ports);
-    let answer = move |reply| to_ports.put(index, ToPort::Relayed(number, reply));
-    if request.first() == cluster::PREFIX.first() {
-        node.topology.relay(&request, is_operator, answer);
-    } else if request.first() == backup::wire::PREFIX.first() {
-        crate::backups::relay(node.topology.host(), request, is_operator, answer);
-    } else {
-        node.quorum.relay(request, is_operator, answer);
-    }
+    crate::clients::relay(node, request, caller, move |reply| to_ports.put(index, ToPort::Relayed(number, reply)));
 }
 
 fn submit_quorum(node: &Rc<NodeBackend>, txn: NewTxn, pending: PendingAnswer) {

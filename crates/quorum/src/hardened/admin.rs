@@ -1,7 +1,7 @@
 //! The administrator's changes to the policy.
 
 use super::policy::{Body, DOMAIN, POLICY_MAX};
-use super::{Client, Member, Options, Policy, Rules};
+use super::{CUSTODIAN, Client, Grant, Member, Options, Policy, Rules};
 use auth::{AdminSecret, ClusterId, PublicKeys};
 use cql_txn::ast::{AlterTable, Alteration, CreateTable, OptionValue, StatementKind};
 use cql_txn::{Action, Ddl, Schema, TableChange, Type};
@@ -12,6 +12,9 @@ use std::collections::BTreeMap;
 const REPLICAS_MIN: u8 = 4;
 
 const NAME_MAX: usize = 64;
+
+/// No other client can have this name.
+const CUSTODIAN_NAME: &str = "(administrator)";
 
 /// The next policy, before it is signed.
 #[derive(Clone, Debug)]
@@ -38,7 +41,10 @@ impl Draft {
 
     /// The policy that follows `policy`.
     pub fn after(policy: &Policy) -> Self {
-        Self { body: Body { epoch: policy.epoch() + 1, ..policy.body.clone() }, schema: Schema::clone(policy.definitions()) }
+        Self {
+            body: Body { epoch: policy.epoch() + 1, ..policy.body.clone() },
+            schema: Schema::clone(policy.definitions()),
+        }
     }
 
     /// The tables, clients and grants of `policy` on the members of this draft, with an epoch above `epoch`. Fails if there
@@ -64,6 +70,7 @@ impl Draft {
             "a table's version is an epoch that has been reached, so that no later change repeats it"
         );
         self.body.schema = self.schema.encode().into();
+        self.body.put_frozen_marks();
         let mut message = DOMAIN.to_vec();
         crate::encode(&self.body, &mut message);
         let signed = [&admin.sign(&message), &message[..]].concat();
@@ -150,17 +157,54 @@ impl Draft {
         self.change(Some(scope), |rules| {
             let grant = rules.grants.entry(client).or_default();
             grant.read_until = until.0;
-            grant.write_until = if may_write { until.0 } else { grant.write_until.min(now.0) };
+            if may_write {
+                grant.write_until = until.0;
+                grant.is_frozen = false;
+            } else {
+                end_writing(grant, now);
+            }
         })
     }
 
-    /// Ends a client's access to the tables of `scope`, or to all tables.
+    /// Begins to revoke a client's write access to the tables of `scope`, or to all tables, without a clock. A
+    /// [`super::Rollout`] countersigns its writes and ends the revocation. Requires cluster version 3.
+    pub fn freeze(&mut self, client: &str, scope: Option<&str>, admin: &AdminSecret) -> Result<(), String> {
+        let client = self.client(client)?;
+        let mut has_frozen = false;
+        self.change(scope, |rules| {
+            if let Some(grant) = rules.grants.get_mut(&client).filter(|grant| grant.write_until > 0) {
+                grant.is_frozen = true;
+                has_frozen = true;
+                rules.grants.insert(CUSTODIAN, Grant { read_until: u64::MAX, write_until: u64::MAX, is_frozen: false });
+            }
+        })?;
+        if has_frozen {
+            let cluster = ClusterId((*self.body.cluster).try_into().expect("a draft has a cluster id"));
+            let keys = admin.client_secrets(cluster).public_keys().encode().into();
+            self.body.clients.insert(CUSTODIAN, Client { name: CUSTODIAN_NAME.to_owned(), keys });
+        }
+        Ok(())
+    }
+
+    /// Makes the writes of all frozen clients void. Those that count must have been countersigned.
+    pub(super) fn end_revocations(&mut self) {
+        for rules in self.body.tables.values_mut() {
+            for grant in rules.grants.values_mut().filter(|grant| grant.is_frozen) {
+                grant.write_until = 0;
+                grant.is_frozen = false;
+                rules.version = self.body.epoch;
+            }
+        }
+    }
+
+    /// Ends a client's access to the tables of `scope`, or to all tables. Unless it is frozen, its writes stay valid if
+    /// they are dated before `now`.
     pub fn revoke(&mut self, client: &str, scope: Option<&str>, now: Micros) -> Result<(), String> {
         let client = self.client(client)?;
         self.change(scope, |rules| {
             if let Some(grant) = rules.grants.get_mut(&client) {
                 grant.read_until = 0;
-                grant.write_until = grant.write_until.min(now.0);
+                end_writing(grant, now);
             }
         })
     }
@@ -222,7 +266,7 @@ impl Draft {
     }
 
     fn client(&self, name: &str) -> Result<u32, String> {
-        let found = self.body.clients.iter().find(|(_, client)| client.name == name);
+        let found = self.body.clients.iter().find(|(id, client)| **id != CUSTODIAN && client.name == name);
         found.map(|(id, _)| *id).ok_or_else(|| format!("there is no client {name:?}; create it with add-client"))
     }
 
@@ -241,6 +285,12 @@ impl Draft {
             rules.version = self.body.epoch;
         }
         Ok(())
+    }
+}
+
+fn end_writing(grant: &mut Grant, now: Micros) {
+    if !grant.is_frozen {
+        grant.write_until = grant.write_until.min(now.0);
     }
 }
 

@@ -2,10 +2,11 @@
 
 use super::envelope::Envelope;
 use super::{Mode, Policy, Rules, Scheme};
-use crate::codec::{Reader, length};
+use crate::codec::{Reader, encoded, length};
 use crate::message::{Auth, Digest, Read, Statement, Status, Write};
 use auth::{ClusterId, NodeSecrets, PublicKeys};
 use hmac::{Hmac, KeyInit, Mac};
+use protocol::message::ListKeys;
 use protocol::{Bytes, Key, NodeId, invariant};
 use rustc_hash::{FxHashMap, FxHashSet};
 use sha2::{Digest as _, Sha256};
@@ -44,6 +45,18 @@ pub enum Mutant {
     RefillSkipped,
     /// A replica serves reads while it refills.
     RefillingReplicaReads,
+    /// A reader returns a frozen write that less than a quorum has.
+    FrozenWriteCounts,
+    /// A replica takes a frozen client's writes from a peer.
+    FrozenWriteRelayed,
+    /// A revocation countersigns nothing.
+    CountersignSkipped,
+    /// A listing of partitions relies on one replica.
+    ListingTrustsOne,
+    /// An attestation counts without its signature.
+    AttestationUnchecked,
+    /// A policy counts as published without a quorum of each shard.
+    ShardsUncounted,
 }
 
 /// The purpose of a MAC. Each has its own key for each pair of a client and a node.
@@ -142,6 +155,17 @@ impl Crypto {
         let mut hash = self.begin_request(b"AHC1.query", &read.key, auth);
         put(&mut hash, &read.query);
         put(&mut hash, if self.has(Mutant::NonceUnchecked) { &[] } else { &read.nonce });
+        finish(hash)
+    }
+
+    /// The digest that the seals and statements of a listing cover.
+    pub fn list_digest(&self, list: &ListKeys, nonce: &[u8], auth: &Auth) -> Digest {
+        let mut hash = Sha256::new_with_prefix(b"AHC1.range").chain_update(self.cluster.0);
+        hash.update(auth.client.to_be_bytes());
+        hash.update(auth.version.to_be_bytes());
+        // Each party encodes the decoded request itself, so the bytes are canonical.
+        put(&mut hash, &encoded(list));
+        put(&mut hash, nonce);
         finish(hash)
     }
 

@@ -10,6 +10,8 @@
 //! The header of a partition holds only its newest deletion. Deletions are never purged, so a lying replica cannot
 //! bring deleted data back.
 
+use super::policy::Standing;
+use super::{CUSTODIAN, Rules};
 use crate::codec::{Reader, put_bytes};
 use cql_txn::by_timestamp::{CellChange, Grace, RangeChange, RowChange};
 use protocol::{Bytes, paranoid};
@@ -161,16 +163,46 @@ pub(crate) fn weight(value: &[u8]) -> usize {
     envelopes(value).map(|of| of.body.len() + PROOF_WEIGHT).sum()
 }
 
+type Sorted<'a> = SmallVec<[Envelope<'a>; 16]>;
+
 /// The envelopes of both entries that hold the newest deletion or a winning cell.
 pub(crate) fn merge(one: &[u8], other: &[u8]) -> Option<Bytes> {
-    let mut all: SmallVec<[Envelope<'_>; 16]> = envelopes(one).chain(envelopes(other)).collect();
+    entry(survivors(&sorted(one, other))?.into_iter())
+}
+
+/// Like [`merge`], but without void writes, and a frozen write displaces no valid one. The result is empty if no write is
+/// left.
+pub(crate) fn merge_under(rules: &Rules, one: &[u8], other: &[u8]) -> Option<Bytes> {
+    let mut all = sorted(one, other);
+    all.retain(|of| standing(rules, of) != Standing::Void);
+    let mut kept = survivors(&all)?;
+    if all.iter().any(|of| standing(rules, of) == Standing::Frozen) {
+        all.retain(|of| standing(rules, of) == Standing::Valid);
+        kept.extend(survivors(&all)?);
+        kept.sort();
+        kept.dedup();
+    }
+    Some(entry(kept.into_iter()).unwrap_or_else(|| Bytes::copy_of(&[FORMAT])))
+}
+
+pub(crate) fn standing(rules: &Rules, envelope: &Envelope<'_>) -> Standing {
+    envelope.open().map_or(Standing::Valid, |body| rules.standing(body.client))
+}
+
+fn sorted<'a>(one: &'a [u8], other: &'a [u8]) -> Sorted<'a> {
+    let mut all: Sorted<'a> = envelopes(one).chain(envelopes(other)).collect();
     all.sort();
     // One write may have several valid proofs. Keeping the lowest makes the result independent of the merge order.
     all.dedup_by_key(|of| of.body);
+    all
+}
+
+/// A countersigned write wins the tie with its original: for a cell because its client id is the lowest.
+fn survivors<'a>(all: &[Envelope<'a>]) -> Option<Sorted<'a>> {
     let bodies: SmallVec<[Body<'_>; 16]> = all.iter().map(Envelope::open).collect::<Option<_>>()?;
-    let deletion =
-        bodies.iter().zip(0..).filter(|(of, _)| of.is_deletion).map(|(of, index)| (of.timestamp, index)).max();
-    let survivors = bodies.iter().zip(0..).filter(|(of, _)| Some(of.timestamp) > deletion.map(|(time, _)| time));
+    let deletions = bodies.iter().zip(0..).filter(|(of, _)| of.is_deletion);
+    let deletion = deletions.map(|(of, index)| (of.timestamp, of.client == CUSTODIAN, index)).max();
+    let survivors = bodies.iter().zip(0..).filter(|(of, _)| Some(of.timestamp) > deletion.map(|(time, ..)| time));
     let mut cells: SmallVec<[(CellChange<'_>, usize); 24]> =
         survivors.flat_map(|(of, index)| of.cells().map(move |cell| (cell, index))).collect();
     cells.sort_unstable_by(|(a, one), (b, other)| (a.column, b.rank(), one).cmp(&(b.column, a.rank(), other)));
@@ -179,26 +211,49 @@ pub(crate) fn merge(one: &[u8], other: &[u8]) -> Option<Bytes> {
     for (_, index) in &cells {
         is_kept[*index] = true;
     }
-    if let Some((_, index)) = deletion {
+    if let Some((.., index)) = deletion {
         is_kept[index] = true;
     }
-    let kept = all.iter().zip(&is_kept).filter(|(_, is_kept)| **is_kept).map(|(of, _)| *of);
-    paranoid!(kept.clone().is_sorted_by(|one, next| one.body < next.body), "an entry has ascending bodies");
+    let kept: Sorted<'a> = all.iter().zip(&is_kept).filter(|(_, is_kept)| **is_kept).map(|(of, _)| *of).collect();
+    paranoid!(kept.is_sorted_by(|one, next| one.body < next.body), "an entry has ascending bodies");
     paranoid!(
-        kept.clone().filter_map(|of| of.open()).filter(|body| body.is_deletion).count() <= 1,
+        kept.iter().filter_map(Envelope::open).filter(|body| body.is_deletion).count() <= 1,
         "an entry keeps only its newest deletion"
     );
-    entry(kept)
+    Some(kept)
+}
+
+fn deletions(value: &[u8]) -> impl Iterator<Item = Body<'_>> {
+    envelopes(value).filter_map(|of| of.open()).filter(|of| of.is_deletion)
 }
 
 fn deleted_at(value: &[u8]) -> Option<u64> {
-    envelopes(value).filter_map(|of| of.open()).filter(|of| of.is_deletion).map(|of| of.timestamp).max()
+    deletions(value).map(|of| of.timestamp).max()
 }
 
 /// What the deletion in `header` leaves of a row's entry.
 pub(crate) fn purge(header: Option<&[u8]>, value: &Bytes) -> Option<Bytes> {
     let Some(deleted) = header.and_then(deleted_at) else { return Some(value.clone()) };
     entry(envelopes(value).filter(|of| of.open().is_some_and(|body| body.timestamp > deleted)))
+}
+
+/// Like [`purge`], by the rules of [`merge_under`]. The entry may have been merged under earlier rules.
+pub(crate) fn purge_under(rules: &Rules, header: Option<&[u8]>, value: &Bytes) -> Option<Bytes> {
+    let is_deleted = |write: Body<'_>| {
+        let covers = |deletion: Body<'_>| match rules.standing(deletion.client) {
+            Standing::Valid => true,
+            Standing::Frozen => rules.standing(write.client) == Standing::Frozen,
+            Standing::Void => false,
+        };
+        deletions(header.unwrap_or_default()).any(|deletion| deletion.timestamp >= write.timestamp && covers(deletion))
+    };
+    let merged = merge_under(rules, value, &[]).unwrap_or_else(|| value.clone());
+    entry(envelopes(&merged).filter(|of| of.open().is_some_and(|write| !is_deleted(write))))
+}
+
+/// The body of `envelope` with the administrator as its signer.
+pub(crate) fn countersigned(envelope: Envelope<'_>) -> Vec<u8> {
+    [&CUSTODIAN.to_be_bytes()[..], envelope.body.get(4..).unwrap_or_default()].concat()
 }
 
 /// The entry in the format that CQL reads.
@@ -233,7 +288,34 @@ mod tests {
         })
     }
 
+    /// Client 1 may write, and client 2 has this grant.
+    fn rules(grant: crate::hardened::Grant) -> Rules {
+        let valid = crate::hardened::Grant { write_until: 9, ..Default::default() };
+        let grants = [(CUSTODIAN, valid), (1, valid), (2, grant)].into();
+        Rules { version: 1, replicas: 4, options: Default::default(), grants }
+    }
+
     proptest! {
+        #[test]
+        fn frozen_writes_count_until_they_are_void_and_displace_nothing(writes in prop::collection::vec(write(), 1..7)) {
+            let frozen = rules(crate::hardened::Grant { read_until: 0, write_until: 9, is_frozen: true });
+            let void = rules(crate::hardened::Grant::default());
+            let stored = writes.iter().fold(Bytes::default(), |all, of| merge_under(&frozen, &all, of).unwrap());
+            let plain = |client_max: u32| {
+                let counted = writes.iter().filter(|of| envelopes(of).all(|of| of.open().unwrap().client <= client_max));
+                counted.cloned().reduce(|a, b| merge(&a, &b).unwrap())
+            };
+            prop_assert_eq!(Some(as_row(&[1], &stored)), plain(2).map(|all| as_row(&[1], &all)));
+            prop_assert_eq!(purge_under(&void, None, &stored), plain(1));
+        }
+
+        #[test]
+        fn a_countersigned_write_displaces_its_original(original in write()) {
+            let body = countersigned(envelopes(&original).next().unwrap());
+            let copy = entry([Envelope { body: &body, proof: b"other" }].into_iter()).unwrap();
+            prop_assert_eq!(merge(&original, &copy), Some(copy));
+        }
+
         #[test]
         fn every_order_of_writes_gives_one_entry_and_the_row_of_a_quorum_table(
             (writes, shuffled) in prop::collection::vec(write(), 1..7)

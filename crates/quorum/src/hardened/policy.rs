@@ -7,7 +7,7 @@
 use super::{Options, PolicySchema};
 use auth::{AdminPublic, ClusterId, PublicKeys, SIGNATURE_LEN};
 use cql_txn::Schema;
-use protocol::{Bytes, Epoch, Key, Micros, NodeId, TableId, Token, Topology};
+use protocol::{Bytes, Epoch, Key, Micros, NodeId, Shard, TableId, Token, Topology};
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
@@ -18,7 +18,14 @@ pub(super) const DOMAIN: &[u8] = b"AHC1.policy\x01";
 /// The most bytes of a signed policy.
 pub(super) const POLICY_MAX: usize = 4 << 20;
 
-/// How long a revocation may take to reach the replicas.
+/// The client id under which the administrator countersigns the writes of revoked clients. Other ids start at 1.
+pub const CUSTODIAN: u32 = 0;
+
+/// A frozen grant is signed as a second, empty grant whose client id has this bit. Clients of release 0.2.0 can read that,
+/// and are safe without understanding it, because replicas refuse their write-backs of frozen writes.
+const FROZEN_BIT: u32 = 1 << 31;
+
+/// How long a revocation by time may take to reach the replicas.
 const REVOCATION_DELAY: Micros = Micros::from_secs(60);
 
 /// How many of `replicas` may be Byzantine.
@@ -53,13 +60,33 @@ pub struct Client {
     pub keys: Bytes,
 }
 
-/// A client's access to one table. Times are in microseconds since 1970; a revocation sets them to its own time.
+/// A client's access to one table. Times are in microseconds since 1970.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Grant {
     /// It may read before this time.
     pub read_until: u64,
-    /// It may write before this time. The writes that replicas have accepted stay valid afterwards.
+    /// It may write before this time. The writes that replicas have accepted stay valid afterwards, unless this is zero.
     pub write_until: u64,
+    /// Whether a revocation of its write access is in progress. Requires cluster version 3.
+    #[serde(skip)]
+    pub is_frozen: bool,
+}
+
+impl Grant {
+    /// Whether the client may begin a write at `wall`.
+    pub fn may_write(&self, wall: Micros) -> bool {
+        !self.is_frozen && wall.0 < self.write_until
+    }
+}
+
+/// What the stored writes of a client count for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Standing {
+    Valid,
+    /// Each will either be countersigned or become void, so it must not displace a valid write.
+    Frozen,
+    /// They count as absent.
+    Void,
 }
 
 /// The protocol settings and the access list of one table.
@@ -86,9 +113,27 @@ impl Rules {
         self.grants.get(&client).copied().unwrap_or_default()
     }
 
+    /// Whether a revocation is in progress.
+    pub fn has_frozen(&self) -> bool {
+        self.has_custodian() && self.grants.values().any(|grant| grant.is_frozen)
+    }
+
+    /// Whether a client of the table has ever been frozen. If not, all stored writes are valid.
+    pub(crate) fn has_custodian(&self) -> bool {
+        self.grants.contains_key(&CUSTODIAN)
+    }
+
+    pub(crate) fn standing(&self, client: u32) -> Standing {
+        match self.grants.get(&client) {
+            Some(grant) if grant.is_frozen => Standing::Frozen,
+            Some(grant) if grant.write_until == 0 && self.has_custodian() => Standing::Void,
+            _ => Standing::Valid,
+        }
+    }
+
     /// Whether a correct replica may have accepted a write of `client` with this timestamp.
     ///
-    /// That includes writes shortly after a revocation, of which the replica had not heard. Such a write has replaced
+    /// That includes writes shortly after a revocation by time, of which the replica had not heard. Such a write has replaced
     /// older ones there, so a reader that ignored it would lose those too.
     pub(crate) fn may_have_written(&self, client: u32, timestamp: u64) -> bool {
         let until = self.grant(client).write_until;
@@ -127,6 +172,23 @@ pub struct Moving {
 }
 
 impl Body {
+    /// Adds the marks of the frozen grants, before the body is encoded.
+    pub(super) fn put_frozen_marks(&mut self) {
+        for Rules { grants, .. } in self.tables.values_mut() {
+            let frozen = Vec::from_iter(grants.iter().filter(|(_, grant)| grant.is_frozen).map(|(client, _)| *client));
+            grants.extend(frozen.into_iter().map(|client| (client | FROZEN_BIT, Grant::default())));
+        }
+    }
+
+    fn take_frozen_marks(&mut self) -> Option<()> {
+        for Rules { grants, .. } in self.tables.values_mut() {
+            for mark in grants.split_off(&FROZEN_BIT).into_keys() {
+                grants.get_mut(&(mark ^ FROZEN_BIT))?.is_frozen = true;
+            }
+        }
+        Some(())
+    }
+
     /// During a move, each shard has its old replicas as its first placement.
     fn topology(&self) -> Option<Topology> {
         let ring = |without: Option<NodeId>| {
@@ -144,7 +206,7 @@ impl Body {
             let Some(shard) = new.shard_of(range.last()) else { continue };
             let before = old.shard_of(range.last()).unwrap_or(shard).latest().clone();
             let placements = vec![before, protocol::Placement { since: Epoch(1), ..shard.latest().clone() }];
-            shards.push(protocol::Shard { range, placements, ..shard.clone() });
+            shards.push(Shard { range, placements, ..shard.clone() });
         }
         Topology::new(protocol::ShardMap { shards, ..new.map().clone() }).ok()
     }
@@ -158,6 +220,7 @@ pub struct Policy {
     cluster: ClusterId,
     schema: Arc<Schema>,
     public_schema: OnceLock<Arc<PolicySchema>>,
+    described: OnceLock<Arc<Schema>>,
     topology: Topology,
     member_keys: BTreeMap<NodeId, PublicKeys>,
     client_keys: BTreeMap<u32, PublicKeys>,
@@ -177,8 +240,16 @@ impl Policy {
         Ok(policy)
     }
 
+    /// The epoch that `signed` claims, without verifying it.
+    pub(crate) fn claimed_epoch(signed: &[u8]) -> Option<u64> {
+        // The body begins with an array marker and the cluster id, which takes 18 bytes.
+        let body = signed.get(SIGNATURE_LEN..)?.strip_prefix(DOMAIN)?;
+        crate::decode(body.get(19..)?)
+    }
+
     fn decode(signed: &[u8], message: &[u8]) -> Option<Self> {
-        let body: Body = crate::decode(message.strip_prefix(DOMAIN)?)?;
+        let mut body: Body = crate::decode(message.strip_prefix(DOMAIN)?)?;
+        body.take_frozen_marks()?;
 
         let members = body.members.iter().map(|(id, member)| Some((*id, PublicKeys::decode(&member.keys).ok()?)));
         let clients = body.clients.iter().map(|(id, client)| Some((*id, PublicKeys::decode(&client.keys).ok()?)));
@@ -187,6 +258,7 @@ impl Policy {
             cluster: ClusterId((*body.cluster).try_into().ok()?),
             schema: Arc::new(Schema::decode(&body.schema).ok()?),
             public_schema: OnceLock::new(),
+            described: OnceLock::new(),
             topology: body.topology()?,
             member_keys: members.collect::<Option<_>>()?,
             client_keys: clients.collect::<Option<_>>()?,
@@ -217,6 +289,31 @@ impl Policy {
     /// The [`Self::definitions`] in the standard library's maps. The first call copies them.
     pub fn schema(&self) -> &Arc<PolicySchema> {
         self.public_schema.get_or_init(|| Arc::new(PolicySchema::of(&self.schema)))
+    }
+
+    /// The [`Self::definitions`] with each table's `hardened_options`, for a CQL port.
+    pub fn described(&self) -> &Arc<Schema> {
+        self.described.get_or_init(|| {
+            let mut schema = Schema::clone(&self.schema);
+            for (keyspace, table) in self.schema.tables() {
+                let described = schema.keyspaces.get_mut(&keyspace.name).and_then(|of| of.tables.get_mut(&table.name));
+                if let Some((described, rules)) = described.zip(self.rules(table.id)) {
+                    described.options.insert(cql_txn::HARDENED_OPTIONS.to_owned(), rules.options.to_string());
+                }
+            }
+            Arc::new(schema)
+        })
+    }
+
+    /// Whether a revocation is in progress on some table.
+    pub fn has_frozen(&self) -> bool {
+        self.body.tables.values().any(Rules::has_frozen)
+    }
+
+    /// The shards of `table`.
+    pub fn shards_of(&self, table: TableId) -> impl Iterator<Item = &Shard> {
+        let group = self.rules(table).map(|rules| rules.replicas);
+        self.topology.shards().iter().filter(move |shard| Some(shard.range.group) == group)
     }
 
     /// The nodes.

@@ -1,12 +1,13 @@
 //! Decides which signed writes from untrusted replicas count.
 
 use super::envelope::{self, Envelope, envelopes};
+use super::policy::Standing;
 use super::{Crypto, ENVELOPES_MAX, Mutant, Policy, Rules};
 use crate::message::{Digest, Response, Status};
 use crate::query::{Answer, Query};
 use protocol::message::EntryPosition;
 use protocol::{Bytes, Entry, Key, Micros, NodeId, NodeSet, TableId, paranoid};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// An answer with more invalid writes is discarded, because each costs a verification.
@@ -32,11 +33,23 @@ pub(crate) struct Judge<'p> {
     pub(crate) wall: Micros,
 }
 
+/// The party that merges answers.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Merger {
+    /// A verifying client or its proxy. The replicas have the same version of the rules.
+    Verifying,
+    /// A coordinator of a trusting client. The replicas may have writes that only a newer policy allows.
+    Trusting,
+    /// The administrator, who countersigns the frozen writes of the result. If it `is_lenient`, a frozen client's wrong
+    /// signatures discard no answer; that client could otherwise keep its revocation from ending.
+    Custodian { is_lenient: bool },
+}
+
 /// The merge of differing answers.
 pub(crate) struct Screened {
     /// The valid writes of the answers that were not discarded.
     pub(crate) answer: Answer,
-    /// Those of them that too few replicas have, up to [`ENVELOPES_MAX`].
+    /// Those of them that are not frozen and that too few replicas have, up to [`ENVELOPES_MAX`].
     pub(crate) unconfirmed: Vec<Entry>,
     /// Whether `unconfirmed` is complete.
     pub(crate) is_complete: bool,
@@ -74,10 +87,10 @@ impl Judge<'_> {
     pub(crate) fn screen(
         self,
         crypto: &mut Crypto,
-        key: &Key,
-        query: &Query,
+        (key, query): (&Key, &Query),
         answers: &[(NodeId, Answer)],
         confirming: usize,
+        merger: Merger,
     ) -> Screened {
         paranoid!(
             NodeSet::from_iter(answers.iter().map(|(node, _)| *node)).len() == answers.len()
@@ -91,6 +104,7 @@ impl Judge<'_> {
             }
         }
         let is_confirmed = |name: &[u8], of: &Envelope<'_>| holders[&(name, of.body)] >= confirming;
+        let is_frozen = |of: &Envelope<'_>| envelope::standing(self.rules, of) == Standing::Frozen;
         let mut usable = Vec::new();
         let mut discarded = NodeSet::new();
         let mut forged = Vec::new();
@@ -110,6 +124,8 @@ impl Judge<'_> {
                     allowed = match verdict {
                         Verdict::Valid => allowed,
                         Verdict::Future => None,
+                        Verdict::Unauthorized if merger == Merger::Trusting => None,
+                        _ if merger == (Merger::Custodian { is_lenient: true }) && is_frozen(of) => allowed,
                         Verdict::Forged | Verdict::Unauthorized => allowed.and_then(|left| left.checked_sub(1)),
                     };
                     verdict == Verdict::Valid
@@ -118,16 +134,34 @@ impl Judge<'_> {
                 entries.extend(envelope::entry(valid.into_iter()).map(|value| (name.clone(), value)));
             }
             if allowed.is_some() {
-                usable.push(Answer { entries, cut: answer.cut.clone() });
+                usable.push((*node, Answer { entries, cut: answer.cut.clone() }));
             } else {
                 discarded.insert(*node);
             }
         }
-        let answer = Answer::merge(key.table, query, usable.iter());
+        let merge = |usable: &[(NodeId, Answer)]| Answer::merge(key.table, query, usable.iter().map(|(_, of)| of));
+        let mut answer = merge(&usable);
+        let may_take_frozen = matches!(merger, Merger::Custodian { .. }) || crypto.has(Mutant::FrozenWriteCounts);
+        // A frozen write on less than a quorum may have completed, or may never be countersigned. It can be neither
+        // returned nor ignored, so the answers that have it do not count.
+        while !may_take_frozen && self.rules.has_frozen() {
+            let is_doubtful = |write: &(&[u8], Envelope<'_>)| {
+                is_frozen(&write.1) && holders[&(write.0, write.1.body)] < self.rules.quorum()
+            };
+            let doubtful: BTreeSet<_> = writes(&answer).filter(is_doubtful).map(|(name, of)| (name, of.body)).collect();
+            if doubtful.is_empty() {
+                break;
+            }
+            usable.retain(|(node, own)| {
+                let has_doubtful = writes(own).any(|(name, of)| doubtful.contains(&(name, of.body)));
+                !(has_doubtful && discarded.insert(*node))
+            });
+            answer = merge(&usable);
+        }
         let mut unconfirmed = Vec::new();
         let mut count = 0;
         for (name, value) in &answer.entries {
-            let lacking = envelopes(value).filter(|of| !is_confirmed(name, of));
+            let lacking = envelopes(value).filter(|of| !is_confirmed(name, of) && !is_frozen(of));
             let left = ENVELOPES_MAX.saturating_sub(count);
             count += lacking.clone().count();
             unconfirmed.extend(envelope::entry(lacking.take(left)).map(|value| (name.clone(), value)));
@@ -138,6 +172,11 @@ impl Judge<'_> {
         );
         Screened { answer, unconfirmed, is_complete: count <= ENVELOPES_MAX, discarded, forged }
     }
+}
+
+/// The writes of an answer, each with the name of its entry.
+pub(crate) fn writes(answer: &Answer) -> impl Iterator<Item = (&[u8], Envelope<'_>)> {
+    answer.entries.iter().flat_map(|(name, value)| envelopes(value).map(move |of| (&**name, of)))
 }
 
 /// An encoded answer without its signatures.
@@ -182,11 +221,15 @@ pub struct Audit {
     pub(crate) entries: Vec<(EntryPosition, Bytes)>,
     /// Whether the entries come from a peer, which has verified them itself unless it lies.
     pub(crate) stops_at_forgery: bool,
+    /// Whether the writes of frozen clients are kept. A replica takes those only to become complete.
+    pub(crate) takes_frozen: bool,
 }
 
 /// The result of an [`Audit`].
 #[derive(Debug)]
 pub struct Audited {
+    /// That of the policy.
+    pub(crate) epoch: u64,
     pub(crate) valid: Vec<(EntryPosition, Bytes)>,
     /// The first entry with a forged write, and the client that the write names.
     pub(crate) forged: Option<(EntryPosition, Bytes, u32)>,
@@ -206,7 +249,8 @@ impl Audit {
         for (at, value) in &self.entries {
             let Some(rules) = policy.rules_of(&at.key) else { continue };
             let is_valid = |of: &Envelope<'_>| {
-                if self.stops_at_forgery && forged.is_some() {
+                let is_left_out = !self.takes_frozen && envelope::standing(rules, of) == Standing::Frozen;
+                if is_left_out || (self.stops_at_forgery && forged.is_some()) {
                     return false;
                 }
                 let verdict = Judge { policy, rules, wall: self.wall }.verdict(&mut crypto, (&at.key, &at.name), *of);
@@ -221,7 +265,7 @@ impl Audit {
             let kept: Vec<Envelope<'_>> = envelopes(value).filter(is_valid).collect();
             valid.extend(envelope::entry(kept.into_iter()).map(|value| (at.clone(), value)));
         }
-        Audited { valid, forged, future, verifications: crypto.verifications }
+        Audited { epoch: policy.epoch(), valid, forged, future, verifications: crypto.verifications }
     }
 }
 

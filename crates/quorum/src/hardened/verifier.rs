@@ -3,12 +3,14 @@
 //! A proxy only carries messages. If its reply does not complete an operation, the client asks it again without the
 //! replicas whose statements were invalid, and then asks the next proxy. Valid statements from all rounds add up.
 
+mod listing;
 mod signing;
 
+pub use listing::Listing;
 pub use signing::Unsigned;
 
-use super::screen::{Judge, agreed, answer_of};
-use super::{Crypto, Mutant, Policy, ProvenRead, Rules, faults_tolerated};
+use super::screen::{Judge, Merger, agreed, answer_of};
+use super::{CUSTODIAN, Crypto, Mutant, Policy, ProvenRead, Rules, faults_tolerated};
 use crate::codec::encoded;
 use crate::message::{Auth, Digest, Read, Reply, Request, Response, Status, Write};
 use crate::query::{Answer, Query};
@@ -21,6 +23,9 @@ use std::sync::Arc;
 
 /// Suspicions end after this long without a new one.
 const SUSPICION: Micros = Micros::from_secs(30);
+
+/// Timestamps follow a clock that has stepped back by more than this.
+const STEP_BACK_MIN: Micros = Micros::from_secs(5);
 
 /// Why an operation cannot succeed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -81,6 +86,8 @@ pub struct Operation {
     tried: NodeSet,
     /// The requests to the current proxy.
     rounds: usize,
+    /// Whether all proxies have failed once.
+    has_paused: bool,
     /// What proxies said about their failures. It is not verified.
     unverified_reason: Option<String>,
 }
@@ -118,6 +125,11 @@ impl Operation {
         let unverified_reason =
             self.unverified_reason.as_ref().map_or(String::new(), |text| format!("; unverified: {text}"));
         format!("{valid} valid answers of the {} that must agree{unverified_reason}", self.rules().quorum())
+    }
+
+    /// Whether the last reply has made the operation leave its proxy.
+    pub fn is_between_proxies(&self) -> bool {
+        self.proxy.is_none()
     }
 
     fn with_status(&self, status: Status) -> impl Iterator<Item = &Response> + Clone {
@@ -160,8 +172,11 @@ impl Verifier {
         }
     }
 
-    /// A timestamp above all that this client has used.
+    /// A timestamp above all that this client has used, unless its clock was far ahead then.
     pub fn timestamp(&mut self, wall: Micros) -> u64 {
+        if self.last_timestamp > (wall + STEP_BACK_MIN).0 {
+            self.last_timestamp = 0;
+        }
         self.last_timestamp = wall.0.max(self.last_timestamp + 1);
         self.last_timestamp
     }
@@ -189,6 +204,7 @@ impl Verifier {
             proxy: None,
             tried: NodeSet::new(),
             rounds: 0,
+            has_paused: false,
             unverified_reason: None,
         })
     }
@@ -217,7 +233,11 @@ impl Verifier {
         if rules.is_future(newest, now.wall) {
             return Err(Refusal::Invalid("the timestamp is further in the future than the table's max_future_skew_ms"));
         }
-        if newest.max(now.wall.0) >= rules.grant(self.id).write_until { Err(Refusal::Denied("write")) } else { Ok(()) }
+        if rules.grant(self.id).may_write(Micros(newest).max(now.wall)) {
+            Ok(())
+        } else {
+            Err(Refusal::Denied("write"))
+        }
     }
 
     /// Starts a write of entries from [`Self::sign`].
@@ -292,6 +312,19 @@ impl Verifier {
             (None, None) => Request::GetPolicy(0),
         };
         Attempt { proxy, request: encoded(&request) }
+    }
+
+    /// A copy of `op` for the next proxy, to run beside an attempt whose reply is late. `None` if no proxy is left.
+    pub fn hedge(op: &Operation) -> Option<Operation> {
+        let mut hedge = op.clone();
+        (next_proxy(&mut hedge, false) == Progress::Continue).then_some(hedge)
+    }
+
+    /// Records that the hedge of `op` has overtaken it, so that later operations prefer another proxy.
+    pub fn on_overtaken(&mut self, now: Now, op: &Operation) {
+        if let Some(proxy) = op.proxy {
+            self.suspect(now, proxy, 1);
+        }
     }
 
     /// Takes the reply to the last attempt, or the reason why there is none.
@@ -428,7 +461,9 @@ impl Verifier {
         // A proof needs a quorum of equal answers. A liar that completes the quorum of one write and alters another
         // would prevent that for good, so such a read writes back whatever any replica lacks.
         let confirming = op.rules().quorum().max(if *wants_proof { answers.len() } else { 0 });
-        let screened = judge.screen(&mut self.crypto, &op.key, query, &answers, confirming);
+        let merger =
+            if self.id == CUSTODIAN { Merger::Custodian { is_lenient: op.has_paused } } else { Merger::Verifying };
+        let screened = judge.screen(&mut self.crypto, (&op.key, query), &answers, confirming, merger);
         for (node, _) in screened.forged.iter() {
             self.suspect(now, *node, 2);
         }
@@ -460,5 +495,6 @@ fn next_proxy(op: &mut Operation, must_pause: bool) -> Progress {
         return Progress::Continue;
     }
     op.responses.retain(|of| of.statement.status == Status::Ok);
+    op.has_paused = true;
     Progress::Pause
 }

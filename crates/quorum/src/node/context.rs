@@ -4,11 +4,11 @@ use super::handover::Handover;
 use super::refill::Refills;
 use super::sources::{Comparison, Merges};
 use super::{Config, Counts, Culprit, Effect, Evidence};
-use crate::hardened::{Crypto, Policy};
+use crate::hardened::{Crypto, Policy, Rules};
 use crate::message::{Interval, Message};
 use auth::ClusterId;
 use cql_txn::{Schema, Storage};
-use protocol::{Bytes, Micros, NodeId, NodeSet, Now, TableId, Topology};
+use protocol::{Bytes, ClusterVersion, Micros, NodeId, NodeSet, Now, TableId, Topology};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -39,6 +39,8 @@ pub(super) struct Context {
     pub(super) abandoned: NodeSet,
     /// The epoch of the policy that each peer has announced.
     pub(super) epochs: BTreeMap<NodeId, u64>,
+    /// See [`super::Input::Version`].
+    pub(super) version: Option<ClusterVersion>,
     pub(super) policy: Option<Arc<Policy>>,
     pub(super) schema: Option<Arc<Schema>>,
     pub(super) tables: BTreeMap<TableId, Plain>,
@@ -72,6 +74,7 @@ impl Context {
             older: NodeSet::new(),
             abandoned: NodeSet::new(),
             epochs: BTreeMap::new(),
+            version: None,
             policy: None,
             schema: None,
             tables: BTreeMap::new(),
@@ -96,6 +99,15 @@ impl Context {
     pub(super) fn open_policy(&self, signed: &[u8]) -> Result<Policy, &'static str> {
         let keys = self.config.keys.as_ref().ok_or(NO_KEYS)?;
         Policy::open(signed, &keys.admin, Some(keys.cluster))
+    }
+
+    /// The epoch of the policy, or zero.
+    pub(super) fn epoch(&self) -> u64 {
+        self.policy.as_ref().map_or(0, |policy| policy.epoch())
+    }
+
+    pub(super) fn rules(&self, table: TableId) -> Option<&Rules> {
+        self.policy.as_ref()?.rules(table)
     }
 
     pub(super) fn set_schema(&mut self, schema: Arc<Schema>) {
@@ -182,6 +194,11 @@ impl<Party> Default for Budgets<Party> {
 impl<Party: Ord> Budgets<Party> {
     pub(super) fn allows(&self, party: &Party, now: Now) -> bool {
         self.empty_at.get(party).is_none_or(|at| *at < now.mono + Micros::from_secs(1))
+    }
+
+    /// Removes the parties whose buckets are empty.
+    pub(super) fn prune(&mut self, now: Now) {
+        self.empty_at.retain(|_, at| *at > now.mono);
     }
 
     pub(super) fn charge(&mut self, party: Party, now: Now, cost: Micros) {

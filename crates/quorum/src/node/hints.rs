@@ -10,6 +10,7 @@ use super::quorums::Quorums;
 use super::write::Then;
 use crate::codec::encoded;
 use crate::message::Write;
+use cql_txn::Storage;
 use protocol::{Bytes, NodeId, NodeSet, invariant};
 use std::collections::BTreeMap;
 
@@ -87,7 +88,17 @@ impl Coordinator {
         target.is_drained &= hints.is_empty();
         for (number, bytes) in hints {
             match crate::decode::<Hint<Write>>(&bytes) {
-                Some((FORMAT, expiry, write)) if context.now.wall.0 < expiry => {
+                Some((FORMAT, expiry, mut write)) if context.now.wall.0 < expiry => {
+                    if Storage::is_hardened(write.key.table) {
+                        // Under another policy, the replica might refuse a valid write for good.
+                        if to != context.config.id && context.epochs.get(&to) != Some(&context.epoch()) {
+                            self.hints.finish(context, to, None);
+                            continue;
+                        }
+                        // The client's MACs hold only for the rules that it had, so the replica checks the signatures.
+                        write.auth = None;
+                        write.is_relayed = true;
+                    }
                     self.write(context, write, Quorums::all(NodeSet::from_iter([to])), Then::Hint(to, number));
                 }
                 _ => self.hints.finish(context, to, Some(number)),

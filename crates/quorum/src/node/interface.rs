@@ -64,6 +64,8 @@ pub enum Submission {
         request: Vec<u8>,
         /// Whether the client may run a repair.
         is_operator: bool,
+        /// Identifies the client's connection. Each has its own budget for the signatures that it causes.
+        connection: u64,
     },
 }
 
@@ -137,6 +139,8 @@ pub enum Input {
     Schema(Arc<Schema>),
     /// The last `Schema` is as new as one that a quorum had after this node started.
     SchemaConfirmed,
+    /// The active cluster version. A node that serves only hardened tables has none.
+    Version(protocol::ClusterVersion),
     /// The cluster has never left cluster version 1, in which quorum tables take no writes.
     NeverWritten,
     /// The placement of quorum tables, and the first epoch of the move in progress or zero.

@@ -4,7 +4,7 @@
 
 use crate::codec::length;
 use crate::format::Format;
-use crate::hardened::envelope;
+use crate::hardened::{Rules, envelope};
 use crate::message::Digest;
 use cql_txn::Storage;
 use protocol::message::{EntriesFetched, EntryPosition};
@@ -75,7 +75,7 @@ impl Page {
     }
 
     /// What a peer's entry would add to this page, if anything.
-    pub(super) fn news(&self, (at, value): PageEntry) -> Option<PageEntry> {
+    pub(super) fn news(&self, rules: Option<&Rules>, (at, value): PageEntry) -> Option<PageEntry> {
         let Ok(index) = self.entries.binary_search_by(|(own, _)| own.cmp(&at)) else { return Some((at, value)) };
         let own = &self.entries[index].1;
         if !Storage::is_hardened(at.key.table) {
@@ -83,8 +83,8 @@ impl Page {
         }
         // A forged write must not hide a real one, so each is compared on its own.
         let is_new = |of: &envelope::Envelope<'_>| {
-            let merged =
-                envelope::entry([*of].into_iter()).map(|alone| Format::merged(at.key.table, &at.name, own, &alone));
+            let merged = envelope::entry([*of].into_iter())
+                .map(|alone| Format::merged_under(at.key.table, rules, &at.name, own, &alone));
             let has = |value: &[u8]| envelope::envelopes(value).any(|known| known.body == of.body);
             !has(own) && merged.is_some_and(|merged| has(&merged))
         };

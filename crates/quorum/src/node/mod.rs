@@ -23,10 +23,11 @@ pub use merkle::Page;
 
 use crate::codec::encoded;
 use crate::hardened::Policy;
-use crate::message::{Message, Reply, Request};
+use crate::message::{MALFORMED, Message, Reply, Request};
 use context::Context;
 use coordinator::Coordinator;
 use cql_txn::Storage;
+use policy::Sender;
 use protocol::{Micros, NodeId, Now, invariant};
 use repair::Repair;
 use replica::Replica;
@@ -146,8 +147,8 @@ impl Node {
                 coordinator.expire(context);
                 self.receive(from, message);
             }
-            Input::Submit(ticket, Submission::Relay { request, is_operator }) => {
-                self.relay(ticket, &request, is_operator)
+            Input::Submit(ticket, Submission::Relay { request, is_operator, connection }) => {
+                self.relay(ticket, crate::decode(&request), is_operator, Sender::Connection(connection))
             }
             Input::Submit(ticket, submission) => coordinator.submit(context, ticket, submission),
             Input::Done(ticket, done) if repair.waits_for(ticket) => repair.on_done(context, ticket, done),
@@ -155,6 +156,7 @@ impl Node {
             Input::Hints(to, hints) => coordinator.deliver_hints(context, to, hints),
             Input::Schema(schema) => context.set_schema(schema),
             Input::SchemaConfirmed => context.confirm_tables(false),
+            Input::Version(version) => context.version = Some(version),
             Input::NeverWritten => context.skip_quorum_refill(),
             Input::Topology(topology, moving) => context.set_topology(topology, moving),
             Input::Live(live) => {
@@ -172,13 +174,14 @@ impl Node {
     }
 
     fn tick(&mut self) {
-        let Self { context, coordinator, repair, .. } = self;
+        let Self { context, coordinator, repair, gossip, .. } = self;
         coordinator.tick(context);
         repair.resume(context);
         if context.now.mono >= self.periodic_at {
             self.periodic_at = context.now.mono + PERIOD;
             coordinator.hints.load(context);
             repair.tick(context);
+            gossip.tick(context);
             policy::announce(context, context.live.clone());
         }
     }
@@ -203,7 +206,7 @@ impl Node {
                 }
             }
             Message::Epoch(epoch) => gossip.on_epoch(context, from, epoch),
-            Message::Policy(signed) => gossip.on_policy(context, Some(from), &signed),
+            Message::Policy(signed) => gossip.on_policy(context, Sender::Peer(from), &signed),
         }
         for (node, interval) in std::mem::take(&mut context.to_challenge) {
             repair.challenge(context, node, interval);
@@ -211,12 +214,12 @@ impl Node {
     }
 
     /// Serves a request from the client port.
-    fn relay(&mut self, ticket: u64, request: &[u8], is_operator: bool) {
-        let Self { context, coordinator, repair, gossip, .. } = self;
+    fn relay(&mut self, ticket: u64, request: Option<Request>, is_operator: bool, from: Sender) {
+        let Self { context, coordinator, replica, repair, gossip, .. } = self;
         let signed = |context: &Context, above| {
-            Reply::Policy(context.policy.as_ref().filter(|of| of.epoch() > above).map(|of| of.signed().clone()))
+            context.policy.as_ref().filter(|of| of.epoch() > above).map(|of| of.signed().clone())
         };
-        let reply = match crate::decode(request) {
+        let reply = match request {
             Some(Request::Write { write, needed, avoid })
                 if write.auth.is_some() && Storage::is_hardened(write.key.table) =>
             {
@@ -228,18 +231,31 @@ impl Node {
                 return coordinator.relay_read(context, ticket, read, is_full, avoid);
             }
             Some(Request::Received) => Reply::Received(context.received(true).unwrap_or(0)),
-            Some(Request::GetPolicy(above)) => signed(context, above),
+            Some(Request::GetPolicy(above)) => Reply::Policy(signed(context, above)),
             Some(Request::PutPolicy(_)) if context.config.keys.is_none() => Reply::Refused(context::NO_KEYS.to_owned()),
             Some(Request::PutPolicy(policy)) => {
-                gossip.on_policy(context, None, &policy);
-                signed(context, 0)
+                gossip.on_policy(context, from, &policy);
+                Reply::Policy(signed(context, 0))
             }
+            Some(Request::Attest { nonce, above, offered }) => {
+                if let Some(policy) = offered {
+                    gossip.on_policy(context, from, &policy);
+                }
+                gossip.attest(context, from, &nonce, signed(context, above))
+            }
+            Some(Request::List { list, nonce, auth }) => {
+                return replica.list_signed(context, ticket, list, &nonce, &auth);
+            }
+            Some(Request::Order(order)) => match gossip.check_order(context, from, &order) {
+                Ok(()) => return self.relay(ticket, crate::decode(&order.request), true, from),
+                Err(why) => Reply::Refused(why.to_owned()),
+            },
             Some(Request::Repair(_) | Request::RepairProgress) if !is_operator => {
                 Reply::Refused("only a superuser may run a repair".to_owned())
             }
             Some(Request::Repair(scopes)) => repair.begin(context, &scopes).map_or_else(Reply::Refused, Reply::Repair),
             Some(Request::RepairProgress) => Reply::Repair(repair.progress()),
-            _ => Reply::Refused("the request is malformed".to_owned()),
+            _ => Reply::Refused(MALFORMED.to_owned()),
         };
         context.out.push(Effect::Answer(ticket, Outcome::Relayed(encoded(&reply))));
     }

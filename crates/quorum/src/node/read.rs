@@ -9,7 +9,7 @@ use super::quorums::Quorums;
 use super::write::Then;
 use super::{Culprit, Effect, Failure, Outcome};
 use crate::Consistency;
-use crate::hardened::screen::{Judge, Screened, agreed, answer_of};
+use crate::hardened::screen::{Judge, Merger, Screened, agreed, answer_of};
 use crate::hardened::{Mode, Resolver};
 use crate::message::{Digest, Form, Interval, Message, Read, Reply, Response, Status, Write};
 use crate::query::{Answer, Query, point};
@@ -310,7 +310,8 @@ impl Coordinator {
 fn screen(context: &mut Context, reading: &Reading, query: &Query, answers: &[(NodeId, Answer)]) -> Option<Screened> {
     let policy = context.policy.clone()?;
     let judge = Judge { policy: &policy, rules: policy.rules(reading.read.key.table)?, wall: context.now.wall };
-    let screened = judge.screen(&mut context.crypto, &reading.read.key, query, answers, judge.rules.quorum());
+    let merger = if reading.read.auth.is_some() { Merger::Verifying } else { Merger::Trusting };
+    let screened = judge.screen(&mut context.crypto, (&reading.read.key, query), answers, judge.rules.quorum(), merger);
     for (node, name) in
         screened.forged.iter().filter(|(node, _)| *node != context.config.id).cloned().collect::<Vec<_>>()
     {

@@ -330,6 +330,10 @@ impl Repair {
                 context.counts.verifications += verifications;
                 self.note_failure(context, &session, "the node has writes that are ahead of this node's clock");
             }
+            // A client may have been frozen during the audit, and the replica has then promised to take no more of its writes.
+            Done::Audited(Audited { epoch, .. }) if session.fill.is_none() && epoch != context.epoch() => {
+                self.scan(context, session);
+            }
             Done::Audited(Audited { valid, verifications, .. }) => {
                 context.counts.verifications += verifications;
                 self.store(context, session, valid);
@@ -405,7 +409,8 @@ impl Repair {
             context.accuse(Culprit::Node(from), "sent a malformed page in a repair", &[]);
             self.note_failure(context, &session, "the node sent a malformed page");
         } else if session.has_sent_leaves {
-            let entries: Vec<PageEntry> = entries.into_iter().filter_map(|entry| session.page.news(entry)).collect();
+            let rules = context.rules(start.key.table);
+            let entries = Vec::from_iter(entries.into_iter().filter_map(|entry| session.page.news(rules, entry)));
             match context.policy.clone() {
                 Some(policy) if Storage::is_hardened(start.key.table) && !entries.is_empty() => {
                     let wall = match policy.rules(start.key.table).filter(|_| session.fill.is_some()) {
@@ -415,8 +420,10 @@ impl Repair {
                         }
                         None => context.now.wall,
                     };
+                    let audit =
+                        Audit { policy, wall, entries, stops_at_forgery: true, takes_frozen: session.fill.is_some() };
                     let ticket = self.wait(context, session);
-                    context.out.push(Effect::Audit(ticket, Audit { policy, wall, entries, stops_at_forgery: true }));
+                    context.out.push(Effect::Audit(ticket, audit));
                 }
                 _ => self.store(context, session, entries),
             }
@@ -447,7 +454,7 @@ impl Repair {
             session.writes.push(ticket);
             let entries = partition.iter().map(|(at, value)| (at.name.clone(), value.clone())).collect();
             let key = partition[0].0.key.clone();
-            let entries = Format::reduced(key.table, entries);
+            let entries = Format::reduced(key.table, context.rules(key.table), entries);
             context.out.push(Effect::Write(ticket, key, entries));
         }
         self.wait(context, session);
@@ -524,7 +531,8 @@ impl Repair {
                 };
                 if let Some(policy) = context.policy.clone().filter(is_unverified) {
                     let ticket = context.next_id();
-                    let audit = Audit { policy, wall: END_OF_TIME, entries, stops_at_forgery: false };
+                    let audit =
+                        Audit { policy, wall: END_OF_TIME, entries, stops_at_forgery: false, takes_frozen: true };
                     self.served.insert(ticket, served);
                     return context.out.push(Effect::Audit(ticket, audit));
                 }

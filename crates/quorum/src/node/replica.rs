@@ -1,12 +1,14 @@
 //! Serves reads and writes. For a hardened table, it checks each request itself and authenticates its answer.
 
 use super::context::{Budgets, Context, Origin};
+use super::coordinator::reply;
 use super::{Culprit, Done, Effect};
+use crate::codec::encoded;
 use crate::format::Format;
-use crate::hardened::envelope::envelopes;
+use crate::hardened::envelope::{envelopes, standing};
 use crate::hardened::screen::{Judge, Verdict, stripped};
-use crate::hardened::{Crypto, ENVELOPES_MAX, Mode, Policy, Rules};
-use crate::message::{Auth, Digest, Form, Message, Read, Response, Statement, Status, Write};
+use crate::hardened::{Crypto, ENVELOPES_MAX, Mode, Mutant, Policy, Rules, Standing};
+use crate::message::{Auth, Digest, Form, Message, Read, Reply, Response, Statement, Status, Write};
 use crate::query::Query;
 use cql_txn::Storage;
 use protocol::message::ListKeys;
@@ -31,7 +33,15 @@ const FENCE: Micros = Micros::from_secs(15);
 #[derive(Clone, Copy, Debug)]
 struct Audience {
     client: u32,
+    /// The version of the table's rules in the request.
+    version: u64,
     request: Digest,
+}
+
+impl Audience {
+    fn new(auth: &Auth, request: Digest) -> Self {
+        Self { client: auth.client, version: auth.version, request }
+    }
 }
 
 #[derive(Debug)]
@@ -41,6 +51,8 @@ struct Pending {
     audience: Option<Audience>,
     /// `None` for a write or a listing.
     form: Option<Form>,
+    /// Whether a client has asked this replica itself. The id in `origin` is then that of its submission.
+    is_direct: bool,
 }
 
 #[derive(Debug, Default)]
@@ -54,10 +66,14 @@ pub(super) struct Replica {
 
 impl Replica {
     pub(super) fn write(&mut self, context: &mut Context, origin: Origin, write: Write) {
-        let audience =
-            |auth: &Auth| Audience { client: auth.client, request: context.crypto.write_digest(&write, auth) };
-        let pending =
-            Pending { origin, table: write.key.table, audience: write.auth.as_ref().map(audience), form: None };
+        let audience = |auth: &Auth| Audience::new(auth, context.crypto.write_digest(&write, auth));
+        let pending = Pending {
+            origin,
+            table: write.key.table,
+            audience: write.auth.as_ref().map(audience),
+            form: None,
+            is_direct: false,
+        };
         let checked = match Storage::is_hardened(write.key.table) {
             true => self.check_signed(context, &pending, &write),
             false if self.fences.get(&write.key.table).is_some_and(|until| context.now.mono < *until) => {
@@ -66,14 +82,20 @@ impl Replica {
             false => check_plain(context, &write.key, true),
         };
         let Write { key, entries, .. } = write;
-        let table = key.table;
-        self.begin(context, pending, checked, |ticket| Effect::Write(ticket, key, Format::reduced(table, entries)));
+        let entries =
+            if checked.is_ok() { Format::reduced(key.table, context.rules(key.table), entries) } else { entries };
+        self.begin(context, pending, checked, |ticket| Effect::Write(ticket, key, entries));
     }
 
     pub(super) fn read(&mut self, context: &mut Context, origin: Origin, read: Read, form: Form) {
-        let audience = |auth: &Auth| Audience { client: auth.client, request: context.crypto.read_digest(&read, auth) };
-        let pending =
-            Pending { origin, table: read.key.table, audience: read.auth.as_ref().map(audience), form: Some(form) };
+        let audience = |auth: &Auth| Audience::new(auth, context.crypto.read_digest(&read, auth));
+        let pending = Pending {
+            origin,
+            table: read.key.table,
+            audience: read.auth.as_ref().map(audience),
+            form: Some(form),
+            is_direct: false,
+        };
         let checked = match Storage::is_hardened(read.key.table) {
             true => check_read(context, &pending, &read),
             false => check_plain(context, &read.key, false),
@@ -91,8 +113,24 @@ impl Replica {
             self.fences.retain(|_, until| context.now.mono < *until);
             self.fences.insert(list.table, context.now.mono + FENCE);
         }
-        let pending = Pending { origin, table: list.table, audience: None, form: None };
+        let pending = Pending { origin, table: list.table, audience: None, form: None, is_direct: false };
         self.begin(context, pending, Ok(()), |ticket| Effect::List(ticket, list));
+    }
+
+    /// Lists one shard of a hardened table for the client of the submission `ticket`.
+    pub(super) fn list_signed(
+        &mut self,
+        context: &mut Context,
+        ticket: u64,
+        list: ListKeys,
+        nonce: &[u8],
+        auth: &Auth,
+    ) {
+        let audience = Some(Audience::new(auth, context.crypto.list_digest(&list, nonce, auth)));
+        let pending =
+            Pending { origin: (context.config.id, ticket), table: list.table, audience, form: None, is_direct: true };
+        let checked = check_listing(context, &pending, &list, auth);
+        self.begin(context, pending, checked, |ticket| Effect::List(ticket, list));
     }
 
     fn begin(
@@ -126,6 +164,11 @@ impl Replica {
         let statement = Statement::bare(context.config.id, Status::Ok);
         match (done, pending.form) {
             (Done::Stored, _) => respond(context, &pending, statement, None),
+            (Done::Listed(keys), _) if pending.is_direct => {
+                let data = encoded(&keys);
+                let digest = Some(Crypto::answer_digest(&data));
+                respond(context, &pending, Statement { digest, ..statement }, Some(data.into()));
+            }
             (Done::Listed(keys), _) => {
                 context.send_to(pending.origin.0, Message::Listed { id: pending.origin.1, keys })
             }
@@ -165,10 +208,14 @@ impl Replica {
             return Err(Status::Invalid);
         }
         let author = if write.is_relayed { None } else { write.auth.as_ref().map(|auth| auth.client) };
-        if author.is_some_and(|author| context.now.wall.0 >= rules.grant(author).write_until) {
+        if author.is_some_and(|author| !rules.grant(author).may_write(context.now.wall)) {
             return Err(Status::Denied);
         }
         for (_, envelope) in all() {
+            // The administrator may already have read this partition, and would not countersign the write.
+            if standing(rules, &envelope) == Standing::Frozen && !context.crypto.has(Mutant::FrozenWriteRelayed) {
+                return Err(Status::Denied);
+            }
             match judge.permits(envelope) {
                 Verdict::Valid if author.is_none() || author == envelope.open().map(|body| body.client) => {}
                 Verdict::Future => return Err(Status::Future),
@@ -225,6 +272,21 @@ fn check_read(context: &mut Context, pending: &Pending, read: &Read) -> Result<(
     if read.auth.is_some() { check_reader(context, rules, sealer) } else { Ok(()) }
 }
 
+fn check_listing(context: &mut Context, pending: &Pending, list: &ListKeys, auth: &Auth) -> Result<(), Status> {
+    let policy = context.policy.clone().ok_or(Status::Outdated)?;
+    let rules = policy.rules(list.table).filter(|rules| rules.version == auth.version).ok_or(Status::Outdated)?;
+    let shard = policy.shards_of(list.table).find(|shard| shard.range == list.range);
+    if list.index.is_some() || !shard.is_some_and(|shard| shard.nodes().contains(context.config.id)) {
+        return Err(Status::Invalid);
+    }
+    let last = Key::with_token(list.range.group, list.range.end, list.table, &[]);
+    if context.is_receiving(&last) || context.refuses_reads(list.table) {
+        return Err(Status::Busy);
+    }
+    let sealer = sealer(context, &policy, pending, Some(auth));
+    check_reader(context, rules, sealer)
+}
+
 fn check_reader(context: &Context, rules: &Rules, sealer: Option<u32>) -> Result<(), Status> {
     // Not `Invalid`: the proxy may have damaged the MAC, and the client must then try another.
     let client = sealer.ok_or(Status::Busy)?;
@@ -253,7 +315,7 @@ fn rules_for<'p>(
 
 /// The client whose MAC the request has for this node.
 fn sealer(context: &mut Context, policy: &Policy, pending: &Pending, auth: Option<&Auth>) -> Option<u32> {
-    let (auth, Audience { client, request }) = auth.zip(pending.audience)?;
+    let (auth, Audience { client, request, .. }) = auth.zip(pending.audience)?;
     context.crypto.is_sealed(policy, auth, context.config.id, &request).then_some(client)
 }
 
@@ -263,16 +325,21 @@ fn refuse(context: &mut Context, pending: &Pending, status: Status) {
 }
 
 fn respond(context: &mut Context, pending: &Pending, mut statement: Statement, mut data: Option<Bytes>) {
-    if let Some((Audience { client, request }, policy)) = pending.audience.zip(context.policy.as_ref()) {
+    if let Some((Audience { client, version, request }, policy)) = pending.audience.zip(context.policy.as_ref()) {
         let rules = policy.rules(pending.table);
-        // The table was dropped while the store worked.
-        if rules.is_none() {
+        // The table was dropped while the store worked, or writes that the client counts on may have become void.
+        if rules.is_none_or(|rules| statement.digest.is_some() && rules.version != version) {
             statement = Statement::bare(statement.node, Status::Outdated);
             data = None;
         }
         invariant!(statement.status == Status::Ok || data.is_none(), "a refusal discloses no rows");
         statement.proof = context.crypto.prove(policy, rules, client, &request, &statement);
     }
-    context
-        .send_to(pending.origin.0, Message::Response { id: pending.origin.1, response: Response { statement, data } });
+    let (node, id) = pending.origin;
+    let response = Response { statement, data };
+    if pending.is_direct {
+        reply(context, id, &Reply::Responses(vec![response]));
+    } else {
+        context.send_to(node, Message::Response { id, response });
+    }
 }

@@ -14,7 +14,7 @@ use quorum::{Answer, Consistency, Outcome, Query, Run, RunStep, Submission};
 use std::sync::Arc;
 
 /// A read takes up to three rounds at its proxy.
-const REQUEST_TIMEOUT: u64 = 3 * TIMEOUT.0 + 50 * MILLISECOND;
+pub(super) const REQUEST_TIMEOUT: u64 = 3 * TIMEOUT.0 + 50 * MILLISECOND;
 
 /// How long a statement may take after the network has healed.
 const STATEMENT_TIMEOUT: u64 = 60 * SECOND;
@@ -179,7 +179,7 @@ impl World {
             let attempt = verifier.attempt(now, operation);
             // Requests through different proxies reach the replicas in different orders, so that those disagree.
             let proxy = if self.has_faults && self.rng.percent(10) { self.any_correct_node() } else { attempt.proxy };
-            (proxy, Submission::Relay { request: attempt.request, is_operator: false })
+            (proxy, Submission::Relay { request: attempt.request, is_operator: false, connection: 0 })
         };
         let ticket = self.unique();
         self.say(|_| format!("** request {ticket} at {node}: {:?} with {:?}", task.statement, task.entries));
@@ -191,7 +191,7 @@ impl World {
     }
 
     pub(super) fn on_outcome(&mut self, ticket: u64, outcome: Option<Outcome>) {
-        let Some(session) = self.waiting.remove(&ticket) else { return };
+        let Some(session) = self.waiting.remove(&ticket) else { return self.tell_administrator(ticket, outcome) };
         let (client, mut task) = (self.sessions[session].client, self.sessions[session].task.take().expect("a task"));
         let (now, verifier) = (self.client_now(client), &mut self.clients[client].verifier);
         let progress = match (&mut task.operation, outcome) {

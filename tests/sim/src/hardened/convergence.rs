@@ -11,7 +11,10 @@ use quorum::{Consistency, Input, Outcome, Submission};
 impl World {
     /// The reply of a node to its operator; `None` while the node is down.
     pub(super) fn ask(&mut self, node: NodeId, request: &Request) -> Option<Reply> {
-        self.step(node, Input::Submit(OPERATOR, Submission::Relay { request: encoded(request), is_operator: true }));
+        self.step(
+            node,
+            Input::Submit(OPERATOR, Submission::Relay { request: encoded(request), is_operator: true, connection: 0 }),
+        );
         let Outcome::Relayed(reply) = self.host_mut(node).told.take()? else { return None };
         quorum::decode(&reply)
     }

@@ -6,6 +6,7 @@ use super::world::{Event, MILLISECOND, World};
 use super::{Check, Forger, Misbehaviour, Setup, Store};
 use crate::checker::Rng;
 use cql_txn::Storage;
+use protocol::message::ListKeys;
 use protocol::{Bytes, Epoch, NodeId};
 use quorum::message::Message;
 use quorum::{Config, Culprit, Done, Effect, Evidence, Input, Interceptor, Node, Outcome, Submission};
@@ -86,6 +87,9 @@ impl World {
         let policy = Some(&*host.policy).filter(|signed| !signed.is_empty());
         let mut machine = Node::new(config, policy).expect("the stored policy is valid");
         machine.set_mutant(self.options.mutant);
+        if let Some(policy) = machine.policy() {
+            self.host_mut(node).store.follow(policy);
+        }
         self.host_mut(node).node = Some(machine);
         self.start_agent(node);
         self.step(node, Input::Topology(topology, moving));
@@ -123,6 +127,7 @@ impl World {
                 self.step_agent(node, None);
             }
         }
+        self.poll_administrator();
         self.schedule(10 * MILLISECOND, Event::Tick);
     }
 
@@ -189,7 +194,9 @@ impl World {
                 if !self.signed_policies.contains(policy.signed()) {
                     self.fail(Check::Authenticity, format!("node {} installed a forged policy", node.0));
                 }
+                self.say(|_| format!("== {node} has the policy of epoch {}", policy.epoch()));
                 self.host_mut(node).policy = policy.signed().clone();
+                self.host_mut(node).store.follow(&policy);
             }
             Effect::Accuse(evidence) => self.check_evidence(node, &evidence),
             effect => {
@@ -232,6 +239,11 @@ impl World {
                 Input::Done(ticket, Done::Scanned(store.scan(table, &fetch, *page_size, wall)))
             }
             Effect::Audit(ticket, audit) => Input::Done(ticket, Done::Audited(audit.run())),
+            Effect::List(ticket, list) if Storage::is_hardened(list.table) => {
+                let Host { store, page_size, .. } = self.host(node);
+                let page = store.list(&ListKeys { most: *page_size as u32 / 8, ..list });
+                Input::Done(ticket, Done::Listed(if self.is_liar(node) { self.lie_in_listing(page) } else { page }))
+            }
             Effect::List(ticket, _) => Input::Done(ticket, Done::Refused),
             Effect::SaveHint(to, hint) => {
                 let number = self.unique();

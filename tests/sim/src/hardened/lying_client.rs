@@ -1,16 +1,17 @@
-//! The lies of a client that holds a valid key, and its revocation.
+//! The lies of a client that holds a valid key.
 
 use super::Misbehaviour::{self, *};
+use super::administrator::is_void;
 use super::convergence::encoded;
 use super::forger::{rewritten, single};
 use super::lying_proxy::{high_s_twin, with_proofs};
 use super::setup::{LYING_CLIENT, SKEW_MS};
 use super::statement::{ROWS, Statement};
-use super::world::{Event, MILLISECOND, PARTITIONS, POISONED, SECOND, World};
+use super::world::{MILLISECOND, PARTITIONS, POISONED, SECOND, World};
 use protocol::{Bytes, NodeSet};
-use quorum::hardened::{Draft, Member, Mode, Scheme, Verifier, envelope, faults_tolerated};
+use quorum::hardened::{Mode, Scheme, Verifier, envelope, faults_tolerated};
 use quorum::message::{Auth, Request, Write};
-use quorum::{RunStep, Submission};
+use quorum::{Node, RunStep, Submission};
 use std::sync::Arc;
 
 const FLOOD: usize = 20;
@@ -21,8 +22,12 @@ impl World {
     }
 
     pub(super) fn lie_as_client(&mut self, lie: Misbehaviour) {
-        let has_heard = |node| self.host(node).policy != *self.setup.policy.signed();
-        let (is_revoked, wall) = (self.options.has(Revoked) && self.nodes().all(has_heard), self.now(0).wall.0);
+        let has_heard =
+            |node| self.host(node).node.as_ref().and_then(Node::policy).is_some_and(|of| is_void(of, self.table));
+        let is_known_revoked = self.nodes().all(has_heard);
+        let is_revoked = self.administrator.has_revoked;
+        let is_frozen = self.policy.has_frozen() || is_void(&self.policy, self.table);
+        let wall = self.now(0).wall.0;
         let partition = if lie == WrongSignature { POISONED } else { self.rng.below(PARTITIONS as u64) as i32 };
         let (row, choice) = (self.rng.below(ROWS as u64) as i32, self.rng.below(4));
         let (timestamp, is_valid) = match (lie, choice) {
@@ -31,11 +36,11 @@ impl World {
             (BadTimestamp, 2) => (u64::MAX, false),
             (BadTimestamp, _) => (wall + u64::from(SKEW_MS - 1) * MILLISECOND, true),
             // A timestamp from before the revocation.
-            (Revoked, 0 | 1) if is_revoked => (wall - self.time, false),
+            (Revoked, 0) if is_frozen => (wall - self.time, true),
             (WrongSignature, _) => (wall, self.options.mode() == Some(Mode::FullSym)),
             _ => (wall, lie != SignatureFlood),
         };
-        if is_revoked || self.options.moves > 0 {
+        if is_known_revoked || self.options.moves > 0 || (is_frozen && self.rng.percent(20)) {
             let policy = Arc::clone(&self.policy);
             self.rogue().update(policy);
         }
@@ -47,10 +52,19 @@ impl World {
             }
             if is_valid && !is_revoked {
                 self.history.begin(partition, statement, timestamp);
+            }
+            // A replica that has missed the revocation may store the write, but no client may read it.
+            if is_valid && !is_known_revoked {
                 self.permit(&write.key, &write.entries);
             }
+            let accomplice = self.adversary.nodes.iter().next();
+            if let Some(liar) = accomplice.filter(|_| lie == Revoked && is_frozen) {
+                self.host_mut(liar).store.write(&write.key, &write.entries);
+                self.adversary.oldest.write(&write.key, &write.entries);
+                self.inject_write(liar, Write { is_relayed: true, ..write.clone() });
+            }
             // A write-back has no author whose grant a replica could check.
-            write.is_relayed = lie == Revoked && is_revoked && choice % 2 == 0;
+            write.is_relayed = lie == Revoked && is_frozen && choice % 2 == 0;
             let wrong_seals = match lie {
                 WrongSeal => 1,
                 WrongSeals => faults_tolerated(self.options.replicas) + 1 + choice as usize,
@@ -60,13 +74,14 @@ impl World {
             };
             self.seal(&mut write, wrong_seals);
             let request = encoded(&Request::Write { write, needed: 1, avoid: NodeSet::new() });
-            let (proxy, submission) = (self.any_correct_node(), Submission::Relay { request, is_operator: false });
+            let (proxy, submission) =
+                (self.any_correct_node(), Submission::Relay { request, is_operator: false, connection: 0 });
             for _ in 0..if lie == SignatureFlood && choice == 0 { FLOOD } else { 1 } {
                 let ticket = self.unique();
                 self.send_request(proxy, ticket, &submission);
             }
         }
-        if lie != Revoked || self.policy.epoch() > self.setup.policy.epoch() {
+        if lie != Revoked || is_frozen {
             self.acted(lie);
         }
     }
@@ -100,20 +115,5 @@ impl World {
             auth.seals.push((node, if index < wrong { Bytes::copy_of(&[0; 16]) } else { seal }));
         }
         write.auth = Some(auth);
-    }
-
-    /// The administrator revokes the lying client and perhaps a lying node, and tells one node.
-    pub(super) fn revoke(&mut self) {
-        let node = self.any_correct_node();
-        if self.host(node).node.is_none() {
-            return self.schedule(10 * MILLISECOND, Event::Revoke);
-        }
-        let mut draft = Draft::after(&self.policy);
-        draft.revoke(&format!("client{LYING_CLIENT}"), None, self.now(0).wall).expect("a known client");
-        if let Some(liar) = self.adversary.nodes.iter().next().filter(|_| self.rng.percent(50)) {
-            draft.set_member(liar, Member { until: 0, ..draft.members()[&liar].clone() }).expect("a member");
-        }
-        self.sign_policy(draft);
-        self.ask(node, &Request::PutPolicy(self.policy.signed().clone()));
     }
 }

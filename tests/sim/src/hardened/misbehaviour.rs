@@ -86,7 +86,8 @@ misbehaviours! {
     ForgedStream,
     /// B32: a node spreads old, damaged or self-signed policies and false epochs. There are no heartbeats to forge.
     ForgedPolicy,
-    /// B33: a client, and sometimes a lying node, goes on after the administrator has revoked it.
+    /// B33: a client, and sometimes a lying node, goes on after the administrator has revoked it. Liars and relays also
+    /// try to keep the revocation from taking effect, or to make it lose writes.
     Revoked,
     /// B34: a node sends corrupt and oversized messages. Frame limits belong to the peer links.
     Garbage,

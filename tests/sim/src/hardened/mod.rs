@@ -5,6 +5,7 @@
 //! faults, the lies and the workload.
 
 mod acknowledged;
+mod administrator;
 mod agents;
 mod clients;
 mod convergence;

@@ -224,7 +224,7 @@ impl World {
     fn advance_policy(&mut self, may_begin: bool) {
         let members: NodeSet = self.policy.members().keys().copied().collect();
         let lagging = members.iter().filter(|node| !self.has_newest_policy(*node)).count();
-        if lagging > faults_tolerated(members.len()) {
+        if lagging > faults_tolerated(members.len()) || self.administrator.is_busy() {
             return;
         }
         if self.policy.moving().is_some() {

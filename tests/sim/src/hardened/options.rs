@@ -100,8 +100,8 @@ impl Options {
     /// Adds disk losses, moves or both.
     fn disrupted(mut self, rng: &mut Rng) -> Self {
         let (disk_losses, moves) = [(3, 0), (0, 4), (3, 4), (3, 4)][rng.index(4)];
-        // These two take any change of the policy for a revocation, or any other node for an outsider for good.
-        self.misbehaviours.retain(|lie| !matches!(lie, Misbehaviour::Revoked | Misbehaviour::OutsiderAck));
+        // This one takes any other node for an outsider for good.
+        self.misbehaviours.retain(|lie| *lie != Misbehaviour::OutsiderAck);
         // The statuses of eight nodes would take most of a run's time.
         let has_agents = self.replicas == 4 && rng.percent(70);
         Self { disk_losses, moves, has_agents, has_faults: true, convergence: Convergence::Repair, ..self }

@@ -5,7 +5,7 @@ use auth::rand_core::{TryCryptoRng, TryRng};
 use auth::{AdminSecret, ClientKey, ClusterId, NodeSecrets};
 use cql_txn::{Action, Schema};
 use protocol::{Epoch, Micros, NodeId, Topology};
-use quorum::hardened::{Draft, Member, Options, Policy, Verifier};
+use quorum::hardened::{Draft, Member, Mutant, Options, Policy, Trust, Verifier};
 use quorum::{Config, NodeKeys};
 use std::convert::Infallible;
 use std::sync::{Arc, LazyLock};
@@ -117,6 +117,21 @@ impl Setup {
             first_id: 0,
             is_incomplete: [false; 2],
         }
+    }
+
+    /// The administrator's key.
+    pub fn admin() -> &'static AdminSecret {
+        &KEYS.admin
+    }
+
+    /// The keys of a node.
+    pub fn node_secrets(node: NodeId) -> &'static NodeSecrets {
+        &KEYS.nodes[node.0 as usize]
+    }
+
+    /// What the administrator and the clients rely on.
+    pub fn trust(mutant: Option<Mutant>) -> Trust {
+        Trust { cluster: CLUSTER, admin: KEYS.admin.public(), accepts_unsigned: false, mutant }
     }
 
     /// The client with an id from 1 to 4.

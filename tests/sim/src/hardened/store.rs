@@ -1,23 +1,43 @@
 //! A replica's entries in memory.
 
 use cql_txn::Storage;
-use protocol::message::{EntriesFetched, EntryPosition, FetchEntries, Piece};
+use protocol::message::{EntriesFetched, EntryPosition, FetchEntries, KeysListed, ListKeys, Piece};
 use protocol::{Bytes, Entry, HEADER, Hlc, Key, MemoryPartition, Micros, Range, RowFormat, TableId};
 use quorum::hardened::envelope::{self, Envelope};
+use quorum::hardened::{Policy, PolicyFormat};
 use quorum::{Format, Page, Query};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-/// The entries of all tables.
+/// The entries of all tables, and the policy by which they are merged.
 #[derive(Clone, Debug, Default)]
-pub struct Store(pub(super) BTreeMap<Key, MemoryPartition>);
+pub struct Store(pub(super) BTreeMap<Key, MemoryPartition>, Option<Arc<Policy>>);
 
 impl Store {
+    /// Performs [`quorum::Effect::SavePolicy`].
+    pub fn follow(&mut self, policy: &Arc<Policy>) {
+        self.1 = Some(Arc::clone(policy));
+    }
+
+    fn format(&self) -> impl RowFormat + use<> {
+        let policy = self.1.clone();
+        PolicyFormat(move || policy.clone())
+    }
+
+    /// Performs [`quorum::Effect::List`].
+    pub fn list(&self, list: &ListKeys) -> KeysListed {
+        KeysListed::of(self.0.keys(), list)
+    }
+
     /// Performs [`quorum::Effect::Write`].
     pub fn write(&mut self, key: &Key, entries: &[Entry]) {
+        let format = self.format();
         let rows = &mut self.0.entry(key.clone()).or_default().0;
         for (name, value) in entries {
-            let merged =
-                rows.get(name).map_or_else(|| value.clone(), |old| Format::merged(key.table, name, old, value));
+            let merged = rows.get(name).map_or_else(
+                || value.clone(),
+                |old| format.merge(key.table, name, old, value).expect("a merge never fails"),
+            );
             rows.insert(name.clone(), merged);
         }
     }
@@ -26,13 +46,15 @@ impl Store {
     pub fn read(&self, key: &Key, query: &[u8], wall: Micros) -> Bytes {
         let empty = MemoryPartition::default();
         let mut rows = self.0.get(key).unwrap_or(&empty);
-        Query::decode(query).map_or_else(Vec::new, |query| query.answer(key.table, &mut rows, Hlc(wall.0))).into()
+        Query::decode(query)
+            .map_or_else(Vec::new, |query| query.answer_in(&self.format(), key.table, &mut rows, Hlc(wall.0)))
+            .into()
     }
 
     /// The entries of a partition that its header has not deleted.
     fn purged(&self, key: &Key, wall: Micros) -> Vec<Entry> {
         let Some(MemoryPartition(rows)) = self.0.get(key) else { return Vec::new() };
-        let purge = Format.purge(key.table, rows.get(HEADER).map(|header| &**header), Hlc(wall.0));
+        let purge = self.format().purge(key.table, rows.get(HEADER).map(|header| &**header), Hlc(wall.0));
         rows.iter().filter_map(|(name, value)| Some((name.clone(), purge(name, value)?))).collect()
     }
 
@@ -63,7 +85,11 @@ impl Store {
         entries.iter().all(|(name, value)| {
             let live = |value: &Bytes| purge(name, value).map(|value| unsigned(key, &value));
             match rows.get(name) {
-                Some(own) => live(&Format::merged(key.table, name, own, value)) == live(own),
+                // During a revocation, an entry also keeps the writes that frozen ones supersede.
+                Some(own) => {
+                    live(&Format::merged(key.table, name, own, value))
+                        == live(&Format::merged(key.table, name, own, own))
+                }
                 None => live(value).is_none(),
             }
         })

@@ -1,6 +1,7 @@
 //! The state of a run, and its event loop.
 
 use super::acknowledged::Acknowledged;
+use super::administrator::Administrator;
 use super::agents::{AgentEvent, Agents};
 use super::clients::{Client, Session};
 use super::history::History;
@@ -57,6 +58,7 @@ pub(super) enum Event {
     Attack,
     /// A lying proxy stops waiting for the replicas.
     Plot(u64),
+    /// The administrator begins a revocation, or continues one that was interrupted.
     Revoke,
 }
 
@@ -102,6 +104,7 @@ pub(super) struct World {
     pub(super) moves: Moves,
     pub(super) agents: Option<Agents>,
     pub(super) losses: Losses,
+    pub(super) administrator: Administrator,
     /// The lying client comes last, and has no sessions.
     pub(super) clients: Vec<Client>,
     pub(super) sessions: Vec<Session>,
@@ -131,6 +134,7 @@ pub(crate) fn run_traced(options: &Options, print: Option<&mut dyn FnMut(&str)>)
     world.run_until(FAULTS_END, |world| 4 * world.begun >= 3 * world.options.operations);
     world.heal();
     world.finish_statements();
+    world.finish_revocation();
     world.converge();
     if let Some(print) = print {
         for line in world.trace.iter().flatten() {
@@ -167,6 +171,7 @@ impl World {
             moves: Moves::new(Arc::clone(&setup.topology)),
             agents: None,
             losses: Losses::default(),
+            administrator: Administrator::default(),
             acknowledged: Vec::new(),
             table: schema.table(keyspace, "t").expect("the table of the workload").id,
             planner: Planner::new(schema, keyspace),

@@ -327,8 +327,10 @@ impl Script {
         let now = self.now();
         loop {
             let attempt = self.client.attempt(now, &mut operation);
-            let outcome =
-                self.submit(attempt.proxy.0, Submission::Relay { request: attempt.request, is_operator: false });
+            let outcome = self.submit(
+                attempt.proxy.0,
+                Submission::Relay { request: attempt.request, is_operator: false, connection: 0 },
+            );
             let reply = match &outcome {
                 Some(Outcome::Relayed(reply)) => Ok(&reply[..]),
                 _ => Err("no reply".to_owned()),

@@ -107,7 +107,8 @@ fn add_quorum_tables(facts: &mut Facts, service: &QuorumService) {
     let Some(policy) = status.policy else { return };
     facts.revoked = policy.members().keys().copied().filter(|node| !policy.is_member(*node, now.wall)).collect();
     facts.hardened_move = policy.moving().map(|moving| moving.since);
-    let groups = distinct(policy.definitions().tables().filter_map(|(_, table)| Some(policy.rules(table.id)?.replicas)));
+    let groups =
+        distinct(policy.definitions().tables().filter_map(|(_, table)| Some(policy.rules(table.id)?.replicas)));
     let counts = |node| policy.is_member(node, now.wall) && service.reaches(node);
     facts.tolerance.add(policy.topology(), &groups, quorum_size, counts);
 }

@@ -3,8 +3,10 @@
 use super::{Refusal, Verifier};
 use crate::hardened::crypto::BATCH_MAX;
 use crate::hardened::envelope::{self, Envelope};
-use crate::hardened::{ENVELOPES_MAX, Scheme, Unit};
+use crate::hardened::screen::writes;
+use crate::hardened::{ENVELOPES_MAX, Scheme, Standing, Unit};
 use crate::message::Digest;
+use crate::query::Answer;
 use cql_txn::by_timestamp::{CellChange, PartitionChange};
 use protocol::{Bytes, Entry, Key, invariant, paranoid};
 
@@ -17,6 +19,13 @@ pub struct Unsigned {
     scheme: Scheme,
     /// The entry name, body and leaf of each write, sorted.
     writes: Vec<(Bytes, Vec<u8>, Digest)>,
+}
+
+impl Unsigned {
+    /// The number of signed writes that it makes.
+    pub(in crate::hardened) fn count(&self) -> usize {
+        self.writes.len()
+    }
 }
 
 impl Verifier {
@@ -59,6 +68,30 @@ impl Verifier {
             ));
         }
         Ok(Unsigned { scheme: options.scheme, writes })
+    }
+
+    /// The frozen writes of `answer` in the administrator's name, in as many changes as the limits require.
+    pub(in crate::hardened) fn copies(&self, key: &Key, answer: &Answer) -> Vec<Unsigned> {
+        let Some(rules) = self.policy.rules(key.table) else { return Vec::new() };
+        let mut changes: Vec<Unsigned> = Vec::new();
+        let mut bytes = 0;
+        for (name, original) in writes(answer).filter(|(_, of)| envelope::standing(rules, of) == Standing::Frozen) {
+            let body = envelope::countersigned(original);
+            let size = name.len() + body.len();
+            if changes.last().is_none_or(|last| last.writes.len() == ENVELOPES_MAX || bytes + size > CHANGE_MAX) {
+                changes.push(Unsigned { scheme: rules.options.scheme, writes: Vec::new() });
+                bytes = 0;
+            }
+            bytes += size;
+            let leaf = self.crypto.leaf(key, name, &body);
+            changes.last_mut().expect("a change was added").writes.push((Bytes::copy_of(name), body, leaf));
+        }
+        // Two frozen clients may have written the same.
+        for change in &mut changes {
+            change.writes.sort_unstable();
+            change.writes.dedup();
+        }
+        changes
     }
 
     /// Signs a batch, with one signature for up to `per_signature` writes, and returns the entries of each change.

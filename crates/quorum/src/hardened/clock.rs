@@ -1,0 +1,80 @@
+//! A client's clock, checked against the members' clocks. It dates writes and decides which cells have expired.
+
+use protocol::{Micros, Now};
+
+/// A smaller step of the local clock, or difference from the members' time, is ignored.
+const TOLERANCE: Micros = Micros::from_secs(1);
+
+/// Turns the local time into one that agrees with the members.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct CheckedClock {
+    /// The local wall clock less the monotonic one at the last check.
+    offset: Option<i64>,
+    /// What is added to the local wall clock.
+    correction: i64,
+}
+
+fn offset_of(now: Now) -> i64 {
+    now.wall.0.cast_signed() - now.mono.0.cast_signed()
+}
+
+impl CheckedClock {
+    /// Whether the clock has not been checked, or has stepped since. A machine that was suspended also shows a step.
+    pub fn is_in_doubt(&self, local: Now) -> bool {
+        self.offset.is_none_or(|offset| offset.abs_diff(offset_of(local)) > TOLERANCE.0)
+    }
+
+    /// Takes the [`super::Survey::time`] of a survey between two local times. Without one, the local clock counts.
+    pub fn check(&mut self, (asked, answered): (Now, Now), time: Option<Micros>) {
+        self.offset = Some(offset_of(answered));
+        let earliest = answered.wall.0.saturating_sub((answered.mono - asked.mono + TOLERANCE).0);
+        let is_plausible = |time: &Micros| (earliest..=(answered.wall + TOLERANCE).0).contains(&time.0);
+        let wrong_by = |time: Micros| time.0.cast_signed().saturating_sub(answered.wall.0.cast_signed());
+        self.correction = time.filter(|time| !is_plausible(time)).map_or(0, wrong_by);
+    }
+
+    /// Gives up the last check, because the clock has stepped and the members have not answered.
+    pub fn reset(&mut self) {
+        *self = Self::default();
+    }
+
+    /// The time to use. A step has no effect before the next check.
+    pub fn now(&self, local: Now) -> Now {
+        let wall = match self.offset {
+            Some(offset) if self.is_in_doubt(local) => local.mono.0.saturating_add_signed(offset),
+            _ => local.wall.0,
+        };
+        Now { wall: Micros(wall.saturating_add_signed(self.correction)), ..local }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TRUE: u64 = 1_800_000_000;
+
+    /// The local time after `seconds`, on a clock that is off by `error` seconds.
+    fn local(seconds: u64, error: i64) -> Now {
+        Now { mono: Micros::from_secs(seconds), wall: Micros::from_secs((TRUE + seconds).saturating_add_signed(error)) }
+    }
+
+    #[test]
+    fn a_clock_that_steps_and_returns_never_shows_the_wrong_time() {
+        let mut clock = CheckedClock::default();
+        for (seconds, error) in (0..).zip([0, 3600, 0, -300, -300, 0]) {
+            let now = local(seconds, error);
+            assert_eq!(clock.is_in_doubt(now), seconds != 4);
+            assert_eq!(clock.now(now), local(seconds, 0), "before the check");
+            clock.check((now, now), Some(local(seconds, 0).wall));
+            assert_eq!((clock.now(now), clock.is_in_doubt(now)), (local(seconds, 0), false));
+        }
+    }
+
+    #[test]
+    fn a_slow_survey_does_not_correct_a_right_clock() {
+        let mut clock = CheckedClock::default();
+        clock.check((local(0, 0), local(4, 0)), Some(local(0, 0).wall));
+        assert_eq!(clock.now(local(5, 0)), local(5, 0));
+    }
+}
