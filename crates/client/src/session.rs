@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 use crate::bind::Binds;
 use crate::connection::{ConnectOptions, Connection, checked};
 use crate::error::{Class, Error, ErrorCode};
-use crate::hardened::{Hardened, HardenedStatement};
+use crate::hardened::{Hardened, HardenedStatement, Route};
 use crate::request::{Page, RequestOptions};
 use crate::response::{Prepared, Response};
 use crate::ring::{Ring, partition};
@@ -161,9 +161,10 @@ impl Session {
         if let Some(known) = self.statements().get(text) {
             return Ok(known.clone());
         }
+        let route = self.hardened().map_or_else(|| Ok(Route::default()), |hardened| hardened.route(text, None))?;
         let statement = match self.prepare_hardened(text).await? {
-            Some(hardened) => Statement::new(text, hardened.describe(), Some(hardened)),
-            None => Statement::new(text, self.connection()?.prepare(text).await?, None),
+            Some(hardened) => Statement::new(text, hardened.describe(), route, Some(hardened)),
+            None => Statement::new(text, self.connection()?.prepare(text).await?, route, None),
         };
         let mut statements = self.statements();
         if statements.len() >= STATEMENTS_MAX {
@@ -191,7 +192,15 @@ impl Session {
         options: &RequestOptions,
         page: Page<'_>,
     ) -> Result<Response, Error> {
-        if let Some(hardened) = &statement.inner.hardened {
+        // A hardened table may have come to hide the table for which the statement was prepared.
+        if let Some(client) = self.hardened().filter(|_| statement.inner.hardened.get().is_none())
+            && Box::pin(client.takes(&statement.inner.route)).await?
+            && let Some(hardened) = self.prepare_hardened(statement.text()).await?
+        {
+            statement.replace(Arc::new(hardened.describe()));
+            statement.inner.hardened.get_or_init(|| hardened);
+        }
+        if let Some(hardened) = statement.inner.hardened.get() {
             return Box::pin(hardened.execute(Binds::Values(values), options, page)).await;
         }
         let owner = self.owner(statement, values);
@@ -341,13 +350,15 @@ pub struct Statement {
 struct StatementInner {
     text: String,
     prepared: RwLock<Arc<Prepared>>,
-    hardened: Option<HardenedStatement>,
+    route: Route,
+    hardened: OnceLock<HardenedStatement>,
 }
 
 impl Statement {
-    fn new(text: &str, prepared: Prepared, hardened: Option<HardenedStatement>) -> Self {
+    fn new(text: &str, prepared: Prepared, route: Route, hardened: Option<HardenedStatement>) -> Self {
+        let hardened = hardened.map_or_else(OnceLock::new, OnceLock::from);
         let prepared = RwLock::new(Arc::new(prepared));
-        Self { inner: Arc::new(StatementInner { text: text.to_owned(), prepared, hardened }) }
+        Self { inner: Arc::new(StatementInner { text: text.to_owned(), prepared, route, hardened }) }
     }
 
     /// The CQL text of the statement.

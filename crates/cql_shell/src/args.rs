@@ -19,6 +19,9 @@ pub struct Args {
     /// Client key with which to sign and verify the statements on hardened tables.
     #[arg(long, value_name = "FILE", env = "ACCORDD_KEY")]
     pub key: Option<PathBuf>,
+    /// Refuse the statements that the key does not verify, except USE and reads of system tables.
+    #[arg(long, requires = "key")]
+    pub verified_only: bool,
     /// Save the proof of the last SELECT on a hardened table, for `accordd verify-proof`.
     #[arg(long, value_name = "FILE", requires = "key")]
     pub save_proof: Option<PathBuf>,

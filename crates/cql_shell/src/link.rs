@@ -41,10 +41,11 @@ impl Link {
             ..ConnectOptions::default()
         };
         let hardened = match key {
-            Some(key) => Some(
-                Hardened::connect(&args.contacts, key, HardenedOptions::new(options.clone(), security.tls.clone()))
-                    .await?,
-            ),
+            Some(key) => {
+                let mut options = HardenedOptions::new(options.clone(), security.tls.clone());
+                options.verified_only = args.verified_only;
+                Some(Hardened::connect(&args.contacts, key, options).await?)
+            }
             None => None,
         };
         let mut link = Self {
@@ -112,10 +113,21 @@ impl Link {
         if matches!(outcome, Err(Error::NotSent { .. })) {
             outcome = self.live().await?.query_page(text, Binds::Values(&[]), options, page).await;
         }
-        if let Ok(Response { answer: Answer::SetKeyspace(keyspace), .. }) = &outcome {
-            self.keyspace = Some(keyspace.clone());
+        if let Ok(Response { answer, .. }) = &mut outcome {
+            self.follow_use(text, answer);
         }
         outcome
+    }
+
+    /// With a key, the keyspace decides which hardened table a name means, so a node's answer must not choose it.
+    fn follow_use(&mut self, text: &str, answer: &mut Answer) {
+        if self.hardened.is_some() {
+            let Some(keyspace) = Hardened::keyspace_of_use(text) else { return };
+            *answer = Answer::SetKeyspace(keyspace);
+        }
+        if let Answer::SetKeyspace(keyspace) = answer {
+            self.keyspace = Some(keyspace.clone());
+        }
     }
 
     async fn run_hardened(

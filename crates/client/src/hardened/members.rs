@@ -5,7 +5,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use auth::ClientKey;
-use quorum::hardened::{Policy, faults_tolerated};
+use protocol::NodeId;
+use quorum::hardened::{Policy, Survey, faults_tolerated};
 use quorum::message::{Reply, Request};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -71,6 +72,24 @@ impl Members {
         let opened = Box::pin(Connection::connect_for_keys(address, connect, tls.as_ref())).await;
         *link = Some(opened.clone().map_err(|error| (Instant::now(), error)));
         opened
+    }
+
+    /// Runs `survey` on the members of `policy`, until it shows the current policy or all have answered.
+    pub(super) async fn survey(self: &Arc<Self>, survey: &mut Survey, policy: &Policy) {
+        let ask = |node: NodeId, request: Vec<u8>| {
+            let members = Arc::clone(self);
+            let address = policy.members()[&node].address.clone();
+            async move { (node, members.ask(&address, &request, POLICY_TIMEOUT).await) }
+        };
+        let valid = policy.members().iter().filter(|(_, member)| member.until > 0);
+        let mut asked: JoinSet<_> = valid.map(|(node, _)| ask(*node, survey.request().to_vec())).collect();
+        while survey.check_current().is_err()
+            && let Some(Ok((node, reply))) = asked.join_next().await
+        {
+            if let Some(further) = survey.on_reply(node, reply.as_deref().map_err(ToString::to_string)) {
+                asked.spawn(ask(node, further));
+            }
+        }
     }
 
     /// The newest valid policy above `epoch` that these nodes have. Fails only if none gives a valid reply.

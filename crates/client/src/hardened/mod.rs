@@ -3,10 +3,12 @@
 mod members;
 mod operations;
 mod proof;
+mod routing;
 mod signer;
 mod statement;
 
 pub use proof::Proof;
+pub(crate) use routing::Route;
 pub use statement::HardenedStatement;
 
 use std::collections::BTreeMap;
@@ -15,9 +17,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use auth::ClientKey;
-use cql_txn::ast::{Mutation, Statement, StatementKind, TableName};
 use protocol::{Blob, Key, Micros, Now};
-use quorum::hardened::{Policy, Verifier};
+use quorum::hardened::{CheckedClock, Policy, Verifier};
 use tokio::time::Instant;
 
 use crate::connection::ConnectOptions;
@@ -25,9 +26,6 @@ use crate::error::{Detail, Error, ErrorCode, ServerError};
 use crate::tls_options::TlsOptions;
 use members::Members;
 use operations::Source;
-
-/// How long a table that the policy lacks is taken for an ordinary one before the client asks again.
-const POLICY_AGE_MAX: Duration = Duration::from_secs(1);
 
 /// Settings of a [`Hardened`] client.
 #[derive(Clone, Debug)]
@@ -38,11 +36,14 @@ pub struct HardenedOptions {
     pub tls: Option<TlsOptions>,
     /// The most concurrent writes that share one signature, from 1 to 64.
     pub writes_per_signature: usize,
+    /// Whether [`Hardened::prepare`] fails for a statement that it would leave to a node, except for USE and reads of system
+    /// tables.
+    pub verified_only: bool,
 }
 
 impl HardenedOptions {
     pub fn new(connect: ConnectOptions, tls: Option<TlsOptions>) -> Self {
-        Self { connect, tls, writes_per_signature: 64 }
+        Self { connect, tls, writes_per_signature: 64, verified_only: false }
     }
 }
 
@@ -54,6 +55,8 @@ pub struct HardenedCounts {
     pub operations: u64,
     /// Requests sent for them. Without faults there is one for each.
     pub requests: u64,
+    /// Further requests, sent to a second proxy because the first was slow.
+    pub hedges: u64,
     pub signatures: u64,
     pub verifications: u64,
     /// The nodes that were involved in failed requests recently, by id, with a weight. This proves nothing.
@@ -73,12 +76,17 @@ struct Inner {
     members: Arc<Members>,
     /// When the last refresh of the policy that has ended began. Held during a refresh.
     refreshed: tokio::sync::Mutex<Instant>,
+    surveyed: tokio::sync::Mutex<routing::Surveyed>,
+    clock: Mutex<CheckedClock>,
     unsigned: Mutex<signer::Queue>,
     random: RandomPool,
     started: Instant,
     in_flight: AtomicUsize,
     operations: AtomicU64,
     requests: AtomicU64,
+    hedges: AtomicU64,
+    /// The moving average of the time that a proxy takes, in microseconds.
+    latency: AtomicU64,
 }
 
 impl std::fmt::Debug for Hardened {
@@ -100,37 +108,31 @@ impl Hardened {
         let newer = members.newest_policy(members::addresses(&first), &key, first.epoch()).await.ok().flatten();
         let verifier = Verifier::new(&key, Arc::new(newer.unwrap_or(first)));
         let verifier = Mutex::new(verifier.map_err(|reason| Error::Key { reason: reason.to_owned() })?);
-        let (refreshed, (unsigned, random, in_flight, operations, requests)) = (started.into(), Default::default());
         let inner = Inner {
             options,
             key,
             verifier,
             members,
-            refreshed,
-            unsigned,
-            random,
+            refreshed: started.into(),
+            surveyed: tokio::sync::Mutex::default(),
+            clock: Mutex::default(),
+            unsigned: Mutex::default(),
+            random: RandomPool::default(),
             started,
-            in_flight,
-            operations,
-            requests,
+            in_flight: AtomicUsize::new(0),
+            operations: AtomicU64::new(0),
+            requests: AtomicU64::new(0),
+            hedges: AtomicU64::new(0),
+            latency: AtomicU64::new(0),
         };
         Ok(Self { inner: Arc::new(inner) })
     }
 
     /// Prepares a statement on hardened tables. Returns `None` for any other statement; send that to a node.
+    ///
+    /// Fails with [`Error::NotSent`] if the policy lacks the tables, and too few members confirm that it is current.
     pub async fn prepare(&self, text: &str, keyspace: Option<&str>) -> Result<Option<HardenedStatement>, Error> {
-        let Ok(parsed) = cql_txn::parse(text) else { return Ok(None) };
-        let tables = tables_of(&parsed);
-        let is_hardened = |policy: &Policy| {
-            tables.iter().any(|table| {
-                let keyspace = table.keyspace.as_ref().map(|name| &*name.text).or(keyspace);
-                keyspace.is_some_and(|keyspace| policy.definitions().table(keyspace, &table.name.text).is_some())
-            })
-        };
-        if !tables.is_empty() && !is_hardened(&self.policy()) {
-            self.refresh_if_older(POLICY_AGE_MAX).await;
-        }
-        if !is_hardened(&self.policy()) {
+        if !self.takes(&self.route(text, keyspace)?).await? {
             return Ok(None);
         }
         let prepare = || HardenedStatement::new(self.clone(), text, keyspace).map(Some);
@@ -144,6 +146,7 @@ impl Hardened {
     /// Runs a plan that `cql_txn` has bound against the schema of [`Self::policy`], and returns its encoded result.
     /// `timestamp` is the write time of statements without USING TIMESTAMP.
     pub async fn run(&self, body: Blob, keys: Vec<Key>, timestamp: Option<i64>) -> Result<Blob, Error> {
+        self.check_clock().await;
         Source::live(self, None).run(body, keys, timestamp).await
     }
 
@@ -162,6 +165,7 @@ impl Hardened {
         HardenedCounts {
             operations: self.inner.operations.load(Relaxed),
             requests: self.inner.requests.load(Relaxed),
+            hedges: self.inner.hedges.load(Relaxed),
             signatures: verifier.crypto.signatures,
             verifications: verifier.crypto.verifications,
             suspects: verifier.suspects().iter().map(|(node, weight)| (node.0, *weight)).collect(),
@@ -186,34 +190,18 @@ impl Hardened {
         self.inner.verifier.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn clock(&self) -> MutexGuard<'_, CheckedClock> {
+        self.inner.clock.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The time, corrected by the members' clocks.
     fn now(&self) -> Now {
+        self.clock().now(self.local_now())
+    }
+
+    fn local_now(&self) -> Now {
         let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         Now { mono: Micros(self.inner.started.elapsed().as_micros() as u64), wall: Micros(wall.as_micros() as u64) }
-    }
-}
-
-/// The tables of a SELECT, a mutation or a batch.
-fn tables_of(statement: &Statement) -> Vec<&TableName> {
-    fn written(mutation: &Mutation) -> &TableName {
-        match mutation {
-            Mutation::Insert(insert) => &insert.table,
-            Mutation::Update(update) => &update.table,
-            Mutation::Delete(delete) => &delete.table,
-        }
-    }
-    match &statement.kind {
-        StatementKind::Select(select) => vec![&select.table],
-        StatementKind::Mutation(mutation) => vec![written(mutation)],
-        StatementKind::Batch(batch) => batch.mutations.iter().map(written).collect(),
-        StatementKind::Transaction(transaction) => {
-            let reads = transaction.lets.iter().map(|binding| &binding.select).chain(match &transaction.returning {
-                Some(cql_txn::ast::Returning::Select(select)) => Some(&**select),
-                _ => None,
-            });
-            let writes = cql_txn::ast::BodyStatement::mutations(&transaction.body);
-            reads.map(|select| &select.table).chain(writes.into_iter().map(written)).collect()
-        }
-        _ => Vec::new(),
     }
 }
 

@@ -1,15 +1,16 @@
 //! Performs the reads and writes of a plan. The verifier decides what to send and what to accept.
 
+use std::pin::pin;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use cql_txn::by_timestamp::PartitionChange;
 use protocol::{Blob, Epoch, Hlc, Key, NodeId, Now, Timestamp};
-use quorum::hardened::{Operation, Progress, ProvenRead, Refusal, Unsigned, Verifier};
+use quorum::hardened::{Attempt, Operation, Progress, ProvenRead, Refusal, Unsigned, Verifier};
 use quorum::{Answer, Query, Run, RunStep};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::proof::Saved;
 use super::{Hardened, invalid, refused};
@@ -17,6 +18,13 @@ use crate::error::{Error, ErrorCode};
 
 /// How long one proxy may take. It is above the nodes' default timeout, after which a proxy sends what it has.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(2500);
+
+/// A second proxy is asked once the first has taken this many times the average, and at least this long.
+const HEDGE_FACTOR: u32 = 4;
+const HEDGE_DELAY_MIN: Duration = Duration::from_millis(50);
+
+/// Each reply makes up one part in this many of the average.
+const LATENCY_WEIGHT: u64 = 16;
 
 /// The first and the longest pause after all proxies have failed.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
@@ -207,13 +215,49 @@ impl Live {
         }
     }
 
+    /// Asks one proxy, and a second one as well if the first is slow.
     async fn attempt(&self, operation: &mut Operation, limit: Duration) -> Progress {
         let client = &self.client;
-        let attempt = client.verifier().attempt(client.now(), operation);
-        let policy = client.policy();
-        let address = policy.members().get(&attempt.proxy).map_or("", |member| &member.address);
         client.inner.requests.fetch_add(1, Relaxed);
-        let reply = client.inner.members.ask(address, &attempt.request, limit).await;
+        let attempt = client.verifier().attempt(client.now(), operation);
+        let mut first = pin!(self.ask(attempt, limit));
+        let delay = HEDGE_DELAY_MIN.max(HEDGE_FACTOR * Duration::from_micros(client.inner.latency.load(Relaxed)));
+        let reply = match timeout(delay, &mut first).await {
+            Ok(reply) => reply,
+            Err(_) => tokio::select! {
+                biased;
+                reply = &mut first => reply,
+                Some((hedge, progress)) = Box::pin(self.hedge(operation, limit.saturating_sub(delay))) => {
+                    client.verifier().on_overtaken(client.now(), operation);
+                    *operation = hedge;
+                    return progress;
+                }
+            },
+        };
         client.verifier().on_reply(client.now(), operation, reply.as_deref().map_err(ToString::to_string))
+    }
+
+    /// Runs an attempt of a copy of `operation` at the next proxy. `None` if that proxy is of no use.
+    async fn hedge(&self, operation: &Operation, limit: Duration) -> Option<(Operation, Progress)> {
+        let client = &self.client;
+        let mut hedge = Verifier::hedge(operation)?;
+        client.inner.hedges.fetch_add(1, Relaxed);
+        let attempt = client.verifier().attempt(client.now(), &mut hedge);
+        let reply = self.ask(attempt, limit).await.ok()?;
+        let progress = client.verifier().on_reply(client.now(), &mut hedge, Ok(&reply));
+        (!hedge.is_between_proxies()).then_some((hedge, progress))
+    }
+
+    async fn ask(&self, attempt: Attempt, limit: Duration) -> Result<Vec<u8>, Error> {
+        let inner = &self.client.inner;
+        let policy = self.client.policy();
+        let address = policy.members().get(&attempt.proxy).map_or("", |member| &member.address);
+        let began = Instant::now();
+        let reply = inner.members.ask(address, &attempt.request, limit).await?;
+        let average = inner.latency.load(Relaxed);
+        inner
+            .latency
+            .store(average - average / LATENCY_WEIGHT + began.elapsed().as_micros() as u64 / LATENCY_WEIGHT, Relaxed);
+        Ok(reply)
     }
 }

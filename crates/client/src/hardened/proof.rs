@@ -58,7 +58,8 @@ impl Proof {
 
     pub(super) fn check_provable(policy: &Policy, prepared: &cql_txn::Prepared) -> Result<(), &'static str> {
         let [access] = prepared.accesses() else { return Err("only a SELECT has a proof") };
-        let rules = policy.definitions().table(&access.keyspace, &access.table).and_then(|table| policy.rules(table.id));
+        let rules =
+            policy.definitions().table(&access.keyspace, &access.table).and_then(|table| policy.rules(table.id));
         if access.is_written {
             Err("only a SELECT has a proof")
         } else if rules.is_none_or(|rules| rules.options.mode != Mode::PublicKey) {

@@ -54,7 +54,9 @@ impl HardenedStatement {
     ///
     /// After [`Error::Unverified`], a write may be stored. To repeat it safely, give it a fixed USING TIMESTAMP.
     pub async fn execute(&self, binds: Binds<'_>, options: &RequestOptions, page: Page<'_>) -> Result<Response, Error> {
-        let (mut plan, source) = (self.plan()?, Source::live(&self.client, options.timeout));
+        self.client.check_clock().await;
+        let mut plan = self.plan()?;
+        let source = Source::live(&self.client, options.timeout);
         loop {
             let seed = if plan.prepared.needs_moment() { self.client.inner.random.next()? } else { [0; 16] };
             let outcome = plan.execute(&source, binds, page, seed).await;
@@ -69,6 +71,7 @@ impl HardenedStatement {
     /// Runs a SELECT without markers on a table in public-key mode, and returns its result with a proof of it.
     pub async fn prove(&self, options: &RequestOptions) -> Result<(Response, Proof), Error> {
         self.client.refresh().await;
+        self.client.check_clock().await;
         let (policy, plan) = (self.client.policy(), self.plan()?);
         Proof::check_provable(&policy, &plan.prepared).map_err(|why| refused(ErrorCode::Invalid, why.to_owned()))?;
         let (mut live, reads) = (Live::new(&self.client, options.timeout), Arc::default());
