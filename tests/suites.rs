@@ -43,6 +43,7 @@ macro_rules! python_suites {
 python_suites! { unittest, "needs tests/drivers/install python":
     differential_tester = "tests.differential.test_differential",
     hardened_tables = "tests.hardened.test_hardened",
+    hardened_trust = "tests.hardened.test_trust",
     placement_as_drivers_compute_it = "tests.topology.test_drivers",
     backup = "tests.operations.test_backup",
     backup_faults = "tests.operations.test_backup_faults",

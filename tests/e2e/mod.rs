@@ -16,6 +16,7 @@ mod data_dir;
 mod disk;
 mod drivers;
 mod garbage_collection;
+mod hardened;
 mod heavy;
 mod limits;
 mod logins;

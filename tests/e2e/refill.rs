@@ -67,7 +67,7 @@ async fn wait_stalled(processes: &Processes, index: usize, down: usize) {
 }
 
 /// Runs a sub-command that must succeed, and returns its output.
-fn command(processes: &Processes, args: &[&str]) -> String {
+pub(super) fn command(processes: &Processes, args: &[&str]) -> String {
     let ran = Command::new(PROGRAM).args(args).current_dir(processes.dir.path()).output().expect("runs");
     assert!(ran.status.success(), "{args:?}: {}\n{}", String::from_utf8_lossy(&ran.stderr), processes.logs());
     String::from_utf8_lossy(&ran.stdout).into_owned()

@@ -38,6 +38,7 @@ class FourNodes:
         self.binary, self.port = str(Path(binary).resolve()), reserve_ports(stack)
         self.dir = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="accordd-hardened-")))
         self.peer_ports = {node: self.port + node for node in NODES}
+        self.shows_links = "hardened_only" not in settings
         self.running: dict[int, subprocess.Popen[bytes]] = {}
         text = f'{settings}\n[node]\ndata_dir = "node-{{id}}"\n[cluster]\nid = "{secrets.token_hex(16)}"\n'
         for node in NODES:
@@ -89,7 +90,8 @@ class FourNodes:
             self.launch(node)
         for node in self.running:
             self.wait_for(node, "/health/ready", "")
-            self.wait_for(node, "/metrics", rf"(?s)(accordd_link_connected\S* 1\n.*){{{len(self.running) - 1}}}")
+            if self.shows_links:
+                self.wait_for(node, "/metrics", rf"(?s)(accordd_link_connected\S* 1\n.*){{{len(self.running) - 1}}}")
 
     def kill(self, *nodes: int) -> None:
         for node in nodes:

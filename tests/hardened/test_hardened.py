@@ -1,55 +1,19 @@
-"""Tests hardened tables on four processes. ACCORDD_BINARY names the program."""
+"""Tests hardened tables on four processes."""
 
 import json
 import os
 import shutil
 import subprocess
-import unittest
 from contextlib import ExitStack
 
 from cassandra import InvalidRequest, Unauthorized
-from cassandra.cluster import Cluster
 from cassandra.query import BatchStatement, SimpleStatement
 
-from .cluster import HOST, NODES, REPLICATION, TIMEOUT_S, FourNodes
-
-COLUMNS = "(p int, c int, s text STATIC, v text, w frozen<list<int>>, PRIMARY KEY (p, c))"
-VARIANTS = {
-    "t": "{}",
-    "cells": "{'sign': 'column', 'resolve': 'client'}",
-    "half": "{'mode': 'half_sym'}",
-    "pk": "{'mode': 'pk'}",
-    "checked": "{'mode': 'pk', 'proxy': 'verify'}",
-}
+from .cluster import NODES, TIMEOUT_S
+from .base import LOGINS, VARIANTS, FourNodesTest
 
 
-class HardenedTest(unittest.TestCase):
-    def begin(self, settings=""):
-        self.nodes = FourNodes(self.enterContext(ExitStack()), os.environ["ACCORDD_BINARY"], settings)
-        (self.nodes.dir / "password").write_text("sesame")
-        self.nodes.start(*NODES)
-        create = "CREATE TABLE k.{} {} WITH hardened = true AND hardened_options = {}"
-        tables = [create.format(name, COLUMNS, options) for name, options in VARIANTS.items()]
-        self.nodes.admin("ddl", f"CREATE KEYSPACE k {REPLICATION}", *tables)
-        self.nodes.admin("add-client", "app", "--out=app.key", "--write=k")
-        return self.nodes
-
-    def shell(self, text, key="app.key"):
-        return ("cql", *self.nodes.contacts(), f"--key={key}", "--format=csv", "--timeout=60", "-e", text)
-
-    def cql(self, text, key="app.key"):
-        return self.nodes.run(*self.shell(text, key)).splitlines()[1:]
-
-    def assert_fails(self, pattern, *args):
-        result = self.nodes.attempt(*args)
-        self.assertIn(result.returncode, (1, 2), result.stdout)
-        self.assertRegex(result.stderr, pattern)
-
-    def driver(self, port):
-        cluster = Cluster([HOST], port=port, connect_timeout=TIMEOUT_S, control_connection_timeout=TIMEOUT_S)
-        self.addCleanup(cluster.shutdown)
-        return cluster.connect()
-
+class HardenedTest(FourNodesTest):
     def test_every_variant_survives_changing_quorums_and_a_kill_of_all_nodes(self):
         nodes = self.begin('[quorum]\nhint_window = "0s"')
         steps = [
@@ -109,10 +73,7 @@ class HardenedTest(unittest.TestCase):
 
     def test_an_unmodified_driver_works_through_the_gateway(self):
         nodes = self.begin()
-        command = [nodes.binary, "gateway", "--key=app.key", f"--listen={HOST}:0", *nodes.contacts()]
-        gateway = self.enterContext(subprocess.Popen(command, cwd=nodes.dir, stdout=subprocess.PIPE, text=True))
-        self.addCleanup(gateway.kill)
-        session = self.driver(int(gateway.stdout.readline().rpartition(":")[2]))
+        gateway, session = self.gateway()
         session.set_keyspace("k")
         self.assertEqual(set(session.cluster.metadata.keyspaces["k"].tables), set(VARIANTS))
         insert, batch = session.prepare("INSERT INTO t (p, c, v) VALUES (?, ?, ?)"), BatchStatement()
@@ -134,7 +95,7 @@ class HardenedTest(unittest.TestCase):
         self.assertEqual(gateway.wait(TIMEOUT_S), 0)
 
     def test_the_policy_decides_who_reads_and_writes(self):
-        nodes = self.begin('[auth]\nenabled = true\nhash_cost = 4\nsuperuser_password_file = "password"')
+        nodes = self.begin(LOGINS)
         write, read = "INSERT INTO k.t (p, c, v) VALUES (1, 1, 'a')", "SELECT v FROM k.t WHERE p = 1"
         nodes.admin("add-client", "reader", "--out=reader.key", "--read=k.t")
         self.assert_fails("may not write", *self.shell(write, "reader.key"))

@@ -92,6 +92,7 @@ class StoredData(unittest.TestCase):
             vault.verify(cluster, NEW, 1, 2)
             vault.verify_revoked_key(cluster)
             vault.verify_proof(cluster, NEW, "old.proof")
+            vault.countersign_revoked_key(cluster)
             self.check_stored_data_can_change(cluster, expected)
 
     def check_stored_data_can_change(self, cluster, expected):

@@ -2,7 +2,7 @@
 
 import subprocess
 
-from .cluster import Cluster, output_of
+from .cluster import Cluster, output_of, wait_until
 from .dataset import DAY
 from .release import NEW, OLD
 
@@ -84,6 +84,12 @@ def verify_revoked_key(cluster: Cluster) -> None:
     refused = shell(cluster, NEW, "DELETE FROM vault.sym WHERE g = -1", "--key=former.key")
     assert refused.returncode == 1 and "may not write" in refused.stderr, refused
     assert cql(cluster, NEW, "SELECT v FROM vault.sym WHERE g = -1") == ["v", "stays"]
+
+
+def countersign_revoked_key(cluster: Cluster) -> None:
+    """At cluster version 3, a second revocation makes the key's writes void. The release's client reads the copy."""
+    wait_until("it countersigns", lambda: "countersigned 1 writes" in admin(cluster, NEW, "revoke", "former"))
+    assert cql(cluster, OLD, "SELECT v FROM vault.sym WHERE g = -1", "--key=app.key") == ["v", "stays"]
 
 
 def save_proof(cluster: Cluster, program: str, file: str) -> None:

@@ -1,0 +1,164 @@
+"""Tests that no wrong clock, forged reply or name of an ordinary keyspace changes what hardened tables promise."""
+
+import json
+import mmap
+import os
+import socket
+import struct
+import subprocess
+import threading
+from contextlib import suppress
+from pathlib import Path
+from time import monotonic
+from unittest import mock
+
+from cassandra import Unauthorized
+
+from .cluster import HOST, REPLICATION, TIMEOUT_S
+from .base import LOGINS, FourNodesTest
+
+SHIFTED_CLOCK = Path(__file__).parents[1] / "e2e/cluster/shifted_clock.c"
+
+
+def pump(source, sink, edit):
+    with suppress(OSError), source:
+        while data := source.recv(1 << 16):
+            sink.sendall(edit(data))
+        sink.shutdown(socket.SHUT_WR)
+
+
+class TrustTest(FourNodesTest):
+    def shifted_clock(self):
+        """The environment of a process with a shifted clock, and a function that sets the shift in seconds."""
+        library, path = self.nodes.dir / "shifted_clock.so", self.nodes.dir / "shift"
+        subprocess.run(["cc", "-shared", "-fPIC", "-O2", "-o", library, SHIFTED_CLOCK], check=True)
+        path.write_bytes(bytes(8))
+        shift = self.enterContext(mmap.mmap(self.enterContext(path.open("r+b")).fileno(), 8))
+        env = os.environ | {"LD_PRELOAD": str(library), "CLOCK_SHIFT_FILE": str(path)}
+        return env, lambda seconds: struct.pack_into("q", shift, 0, seconds * 10**9)
+
+    def relay(self, node, edit):
+        """The address of a relay that edits the replies of a node."""
+        listener = self.enterContext(socket.create_server((HOST, 0)))
+
+        def accept():
+            with suppress(OSError):
+                while client := listener.accept()[0]:
+                    server = socket.create_connection((HOST, self.nodes.client_port(node)))
+                    for args in [(client, server, bytes), (server, client, edit)]:
+                        threading.Thread(target=pump, args=args, daemon=True).start()
+
+        threading.Thread(target=accept, daemon=True).start()
+        return f"{HOST}:{listener.getsockname()[1]}"
+
+    def test_a_revocation_on_a_wrong_clock_keeps_the_writes_and_stops_the_key(self):
+        nodes = self.begin('[quorum]\nhint_window = "0s"')
+        env, shift = self.shifted_clock()
+        for table, seconds in [("t", -300), ("pk", 300)]:
+            key = f"{table}.key"
+            nodes.admin("add-client", table, f"--out={key}", f"--write=k.{table}")
+            self.cql("".join(f"INSERT INTO k.{table} (p, c, v) VALUES ({p}, 1, 'old');" for p in (1, 2)))
+            nodes.kill(4)
+            write = f"UPDATE k.{table} SET v = 'new' WHERE p = 1 AND c = 1;"
+            self.cql(f"{write} DELETE FROM k.{table} WHERE p = 2", key)
+            shift(seconds)
+            with mock.patch.dict(os.environ, env):
+                self.assertIn("countersigned 2 writes", nodes.admin("revoke", table))
+            self.assert_fails("may not write", *self.shell(write, key))
+            nodes.start(4)
+            nodes.run("repair", "--config=cluster.toml")
+            nodes.kill(1)
+            self.assertEqual(self.cql(f"SELECT p, v FROM k.{table} WHERE p IN (1, 2)"), ["1,new"])
+            nodes.start(1)
+
+    def test_a_client_that_becomes_read_only_keeps_a_wide_partition(self):
+        nodes = self.begin()
+        rows = "".join(f"INSERT INTO k.cells (p, c, v) VALUES (1, {{0}}{c:02}, 'a');" for c in range(100))
+        for hundred in range(1, 13):
+            self.cql(f"BEGIN UNLOGGED BATCH {rows.format(hundred)} APPLY BATCH")
+        self.assertIn("countersigned 2400 writes", nodes.admin("grant", "app", "k", "--read-only"))
+        nodes.kill(1, 2, 3, 4)
+        nodes.start(1, 2, 3)
+        self.assertEqual(self.cql("SELECT count(v) FROM k.cells WHERE p = 1"), ["1200"])
+        self.assert_fails("may not write", *self.shell("DELETE FROM k.cells WHERE p = 1"))
+        self.assertNotIn("administrator", nodes.admin("show"))
+
+    def test_a_node_cannot_choose_the_keyspace(self):
+        nodes = self.begin()
+        nodes.admin(
+            "ddl",
+            f"CREATE KEYSPACE j {REPLICATION}",
+            "CREATE TABLE j.t (p int PRIMARY KEY, v text) WITH hardened = true",
+        )
+        nodes.admin("grant", "app", "j")
+        self.cql("INSERT INTO k.t (p, c, v) VALUES (1, 1, 'right'); INSERT INTO j.t (p, v) VALUES (1, 'wrong')")
+        edits = []
+
+        def redirect(data):
+            edits.append(b"\0\0\0\3\0\1k" in data)
+            return data.replace(b"\0\0\0\3\0\1k", b"\0\0\0\3\0\1j")
+
+        options = (f"--contact={self.relay(1, redirect)}", "--protocol=4", "--key=app.key", "--timeout=60")
+        self.assertIn("right", nodes.run("cql", *options, "-e", "USE k; SELECT v FROM t WHERE p = 1"))
+        self.assertIn(True, edits)
+        self.assert_fails("verified-only allows", "cql", *options, "--verified-only", "-e", "SELECT * FROM t")
+
+    def test_a_gateway_outlives_a_wrong_clock(self):
+        self.begin()
+        env, shift = self.shifted_clock()
+        _, session = self.gateway(env)
+        insert = "INSERT INTO k.t (p, c, v) VALUES (1, %s, 'a') USING TTL 1800"
+        session.execute(insert, [1])
+        for seconds in (3600, 0):
+            shift(seconds)
+            self.assertEqual(len(session.execute("SELECT v FROM k.t WHERE p = 1").all()), 1)
+        session.execute(insert, [2])
+        for row in self.cql("SELECT ttl(v) FROM k.t WHERE p = 1"):
+            self.assertIn(int(row), range(1200, 1802))
+        self.assertIn("hardened_options = {'mode': 'pk'", session.execute("DESCRIBE TABLE k.pk").one().create_statement)
+
+    def test_permissions_know_hardened_tables_and_operations_are_audited(self):
+        nodes = self.begin(LOGINS)
+        self.cql("INSERT INTO k.t (p, c, v) VALUES (1, 1, 'a')")
+        admin = self.driver(nodes.client_port(1), "admin", "sesame")
+        admin.execute("CREATE ROLE eve WITH LOGIN = true AND PASSWORD = 'sesame'")
+        admin.execute("GRANT CREATE ON ALL KEYSPACES TO eve")
+        eve, read = self.driver(nodes.client_port(1), "eve", "sesame"), "SELECT v FROM k.t WHERE p = 1"
+        self.assertRaises(Unauthorized, eve.execute, f"CREATE KEYSPACE k {REPLICATION}")
+        admin.execute("GRANT SELECT ON k.pk TO eve")
+        admin.execute(f"CREATE KEYSPACE k {REPLICATION}")
+        self.assertRaises(Unauthorized, eve.execute, "CREATE TABLE k.t (p int PRIMARY KEY)")
+        self.assertRaises(Unauthorized, eve.execute, read)
+        eve.execute("CREATE TABLE k.own (p int PRIMARY KEY)")
+        eve.execute("DROP TABLE k.own")
+        self.assertEqual(eve.execute("SELECT v FROM k.pk WHERE p = 1").all(), [])
+        nodes.admin("ddl", "DROP TABLE k.pk")
+        admin.execute("REVOKE SELECT ON k.pk FROM eve")
+
+        for role in ("eve", "admin"):
+            login = (f"--contact={nodes.contact(1)}", f"--user={role}", "--password-file=password")
+            for command in [("repair", "k.t"), ("node", "remove", "9"), ("backup", "create", "--skip-hardened", role)]:
+                nodes.attempt(*command, *login)
+        nodes.running[1].terminate()
+        nodes.running.pop(1).wait()
+        records = [json.loads(line) for line in (nodes.dir / "node-1/audit.jsonl").read_text().splitlines()]
+        seen = {(record["event"], record["role"], record.get("statement", "").split(" ")[0]) for record in records}
+        denied = {("denied", "eve", name) for name in ("repair", "node", "backup")}
+        self.assertLessEqual(denied | {("operation", "admin", "repair"), ("operation", "admin", "backup")}, seen)
+
+    def test_the_administrator_repairs_nodes_that_cannot_check_logins(self):
+        nodes = self.begin(f'{LOGINS}\n[quorum]\nhardened_only = true\nhint_window = "0s"')
+        nodes.kill(4)
+        self.cql("INSERT INTO k.t (p, c, v) VALUES (1, 1, 'a')")
+        nodes.start(4)
+        self.assert_fails("cannot check logins", "repair", "--config=cluster.toml")
+        # The repair fails until the nodes have connected.
+        repair, deadline = (
+            ("repair", "--config=cluster.toml", "--admin-secret=keys/admin.secret"),
+            monotonic() + TIMEOUT_S,
+        )
+        while (result := nodes.attempt(*repair)).returncode != 0:
+            self.assertLess(monotonic(), deadline, result.stderr)
+        self.assertEqual(result.stdout.count("compared"), 4)
+        self.assertEqual(nodes.metric("accordd_repaired_entries_total"), 1)
+        self.assertIn("countersigned 1 writes", nodes.admin("revoke", "app"))
