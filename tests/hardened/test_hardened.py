@@ -9,8 +9,8 @@ from contextlib import ExitStack
 from cassandra import InvalidRequest, Unauthorized
 from cassandra.query import BatchStatement, SimpleStatement
 
-from .cluster import NODES, TIMEOUT_S
 from .base import LOGINS, VARIANTS, FourNodesTest
+from .cluster import NODES, TIMEOUT_S
 
 
 class HardenedTest(FourNodesTest):

@@ -14,8 +14,8 @@ from unittest import mock
 
 from cassandra import Unauthorized
 
-from .cluster import HOST, REPLICATION, TIMEOUT_S
 from .base import LOGINS, FourNodesTest
+from .cluster import HOST, REPLICATION, TIMEOUT_S
 
 SHIFTED_CLOCK = Path(__file__).parents[1] / "e2e/cluster/shifted_clock.c"
 
