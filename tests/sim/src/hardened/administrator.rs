@@ -218,9 +218,9 @@ impl World {
         }
         // The workload may have ended before the revocation, and would then miss what that has lost.
         for partition in 0..PARTITIONS {
-            self.run_until(SECOND, |_| false);
-            self.begin(0, (partition, Statement::ALL_ROWS), None);
-            self.finish_statements();
+            let session = self.add_session();
+            self.begin(session, (partition, Statement::ALL_ROWS), None);
         }
+        self.finish_statements();
     }
 }

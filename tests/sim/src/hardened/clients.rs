@@ -67,6 +67,12 @@ impl World {
         }
     }
 
+    /// A session of the first client. Unlike one that has run, it has no pause whose end would repeat its next request.
+    pub(super) fn add_session(&mut self) -> usize {
+        self.sessions.push(Session { client: 0, task: None });
+        self.sessions.len() - 1
+    }
+
     fn client_now(&self, client: usize) -> Now {
         let Client { clock_error, haste, .. } = self.clients[client];
         Now { mono: Micros(self.time * haste), ..self.now(clock_error) }
