@@ -172,7 +172,7 @@ impl Scan {
         } else if let Some(range) = self.range.filter(|_| self.keys.is_empty()) {
             let is_v2 = self.version >= ClusterVersion::V2;
             let most = if is_v2 { self.pace.listing(self.rows.len(), wanted) } else { LISTED_MAX } as u32;
-            if self.version >= ClusterVersion::V3 && prepared.storage() == Storage::Accord {
+            if self.version >= ClusterVersion::V3 && prepared.storage() != Storage::Hardened {
                 return self.read_ranges(prepared, range, most);
             }
             return Ok(ScanStep::List(ListKeys {

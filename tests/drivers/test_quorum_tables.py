@@ -265,6 +265,19 @@ class Convergence(ThreeNodes):
         self.assertGreater(self.metric(3, "accordd_quorum_read_repairs_total"), 0)
         self.assert_node_3_has(get(0), rows)
 
+    def test_scans_and_index_queries_read_ranges(self) -> None:
+        self.begin(NO_HINTS)
+        self.cql(1, "ALL", "CREATE INDEX ON q.t (v)")
+        for partition in range(200):
+            self.cql(1, "ALL", put(partition, 0, "even" if partition % 2 == 0 else "odd"))
+        for level in ("ONE", "QUORUM", "ALL"):
+            before = self.metric(1, "accordd_quorum_reads_total")
+            self.assertEqual(self.cql(1, level, "SELECT count(*) FROM q.t"), [(200,)])
+            odd = self.cql(1, level, "SELECT p FROM q.t WHERE v = 'odd'")
+            self.assertEqual(sorted(odd), [(partition,) for partition in range(1, 200, 2)])
+            self.assertEqual(self.metric(1, "accordd_quorum_reads_total"), before, level)
+        self.assertGreaterEqual(self.metric(1, "accordd_quorum_range_reads_total"), 6)
+
     def test_hints_outlive_their_coordinator(self) -> None:
         self.begin()
         rows = self.miss_writes()

@@ -106,6 +106,7 @@ impl ReadingRange {
         let Some(assigned) = self.assign(subject, env) else { return self.only_list(subject, env) };
         for (node, ranges) in assigned {
             let mut read = ReadRange {
+                condition: None,
                 list: Box::new(self.list.clone()),
                 ranges,
                 keys: Vec::new(),

@@ -125,6 +125,14 @@ impl<L: Semantics> Semantics for WithMetadata<L> {
         self.0.range_reader(body, at)
     }
 
+    fn conditional_range_reader<'a>(
+        &'a self,
+        body: &'a Blob,
+        condition: &[u8],
+    ) -> Option<Box<dyn protocol::RangeReader + 'a>> {
+        self.0.conditional_range_reader(body, condition)
+    }
+
     fn is_blind(&self, body: &Blob) -> bool {
         !is_own(body) && self.0.is_blind(body)
     }

@@ -6,7 +6,7 @@
 use crate::error::Error;
 use crate::security::Security;
 use cql_txn::{Bound, Schema};
-use protocol::message::{KeysListed, ListKeys, RangeRead, TraceSession};
+use protocol::message::{ListKeys, RangeRead, TraceSession};
 use protocol::{Blob, ClusterVersion, Key, NodeId, TableId, TxnId, TxnKind, TxnTrace};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -248,14 +248,15 @@ pub trait Backend: 'static {
     /// Lists the partitions in a token range, and calls `answer` once. It may run `body` on any of them.
     fn list_keys(&self, list: ListKeys, body: Option<Blob>, answer: Box<dyn FnOnce(Listed)>);
 
-    /// Like [`Self::list_keys`], for a quorum table.
+    /// Like [`Self::list_keys`], for a quorum table. A `body` requires cluster version 3.
     fn list_quorum_keys(
         &self,
         list: ListKeys,
+        body: Option<Blob>,
         options: QuorumOptions,
-        answer: Box<dyn FnOnce(Result<KeysListed, Error>)>,
+        answer: Box<dyn FnOnce(Result<RangeRead, Error>)>,
     ) {
-        let _ = (list, options);
+        let _ = (list, body, options);
         answer(Err(Error::Invalid("this server has no quorum tables".into())));
     }
 

@@ -136,11 +136,10 @@ async fn run(
                 reply.record_separate_reads();
                 let mut answers = Vec::with_capacity(lists.len());
                 for list in lists {
-                    answers.push(read_range(server, list, body.clone()).await?);
+                    answers.push(read_range(server, list, body.clone(), reply.quorum).await?);
                 }
                 for answer in answers {
-                    let found = answer.await.map_err(|_| dropped(TxnKind::Read))?;
-                    scan.range_read(found.map_err(|(reason, text)| not_applied(reason, text))?)?;
+                    scan.range_read(answer.await.map_err(|_| dropped(TxnKind::Read))??)?;
                 }
             }
             ScanStep::Take { count, is_costly } => {
@@ -164,18 +163,25 @@ async fn run(
     }
 }
 
+/// Lists partitions, and with a `body` reads them.
+fn list_keys(
+    backend: &dyn Backend,
+    (list, body): (ListKeys, Option<Blob>),
+    quorum: Option<QuorumOptions>,
+    answer: impl FnOnce(Result<RangeRead, Error>) + 'static,
+) {
+    let of_accord = |listed: Listed| listed.map_err(|(reason, text)| not_applied(reason, text));
+    match quorum {
+        Some(options) => backend.list_quorum_keys(list, body, options, Box::new(answer)),
+        None => backend.list_keys(list, body, Box::new(move |listed| answer(of_accord(listed)))),
+    }
+}
+
 async fn listed(backend: &dyn Backend, list: ListKeys, quorum: Option<QuorumOptions>) -> Result<KeysListed, Error> {
     let (sender, receiver) = oneshot::channel();
-    let answer = move |listed| drop(sender.send(listed));
-    let of_accord = |listed: Listed| {
-        let RangeRead { parts, through } = listed.map_err(|(reason, text)| not_applied(reason, text))?;
-        Ok(KeysListed { keys: parts.into_iter().map(|part| part.last).collect(), is_all: through.is_none() })
-    };
-    match quorum {
-        Some(options) => backend.list_quorum_keys(list, options, Box::new(answer)),
-        None => backend.list_keys(list, None, Box::new(move |listed| answer(of_accord(listed)))),
-    }
-    receiver.await.map_err(|_| dropped(TxnKind::Read))?
+    list_keys(backend, (list, None), quorum, move |listed| drop(sender.send(listed)));
+    let RangeRead { parts, through } = receiver.await.map_err(|_| dropped(TxnKind::Read))??;
+    Ok(KeysListed { keys: parts.into_iter().map(|part| part.last).collect(), is_all: through.is_none() })
 }
 
 /// Waits until the limit on concurrent scan reads allows `count` more.
@@ -190,14 +196,19 @@ async fn permits(server: &Server, count: usize) -> Result<OwnedSemaphorePermit, 
 }
 
 /// Starts a range read once the limit on concurrent scan reads allows it.
-async fn read_range(server: &Server, list: ListKeys, body: Blob) -> Result<oneshot::Receiver<Listed>, Error> {
+async fn read_range(
+    server: &Server,
+    list: ListKeys,
+    body: Blob,
+    quorum: Option<QuorumOptions>,
+) -> Result<oneshot::Receiver<Result<RangeRead, Error>>, Error> {
     let permits = permits(server, list.keys_max().div_ceil(KEYS_PER_PERMIT)).await?;
     let (sender, receiver) = oneshot::channel();
     let answer = move |listed| {
         drop(permits);
         drop(sender.send(listed));
     };
-    server.backend().list_keys(list, Some(body), Box::new(answer));
+    list_keys(server.backend(), (list, Some(body)), quorum, answer);
     Ok(receiver)
 }
 

@@ -97,6 +97,11 @@ pub trait Semantics: Send + Sync + 'static {
         None
     }
 
+    /// Like [`Self::range_reader`], for a read whose `condition` has its time and says which partitions it may take.
+    fn conditional_range_reader<'a>(&'a self, _body: &'a Blob, _condition: &[u8]) -> Option<Box<dyn RangeReader + 'a>> {
+        None
+    }
+
     /// Whether `body` reads nothing, so that its outcome does not depend on stored data.
     fn is_blind(&self, _body: &Blob) -> bool {
         false

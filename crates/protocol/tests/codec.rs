@@ -83,6 +83,7 @@ fn verbs() -> Vec<Verb> {
         Verb::FetchEntries(FetchEntries { ranges: vec![range()], from: Some(entry_position()) }),
         Verb::GetRangeDeps(GetRangeDeps { list: listing(), keys: vec![key(2)] }),
         Verb::ReadRange(ReadRange {
+            condition: None,
             list: listing(),
             ranges: vec![range()],
             keys: vec![key(2)],

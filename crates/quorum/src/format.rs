@@ -4,8 +4,8 @@ use crate::hardened::{Rules, envelope};
 use crate::query::Query;
 use cql_txn::{Storage, by_timestamp};
 use protocol::{
-    Blob, Bytes, Entry, Execution, Hlc, Key, PartitionReader, Purge, RowFormat, Semantics, Span, TableId, Timestamp,
-    TxnId, UnknownFormat,
+    Blob, Bytes, Entry, Execution, Hlc, Key, PartitionReader, Purge, RangeReader, RowFormat, Semantics, Span, TableId,
+    Timestamp, TxnId, UnknownFormat,
 };
 
 /// The entries of quorum and hardened tables. The body of a read is an encoded [`Query`].
@@ -96,6 +96,10 @@ impl RowFormat for Format {
 impl Semantics for Format {
     fn read(&self, body: &Blob, key: &Key, rows: &mut dyn PartitionReader, at: Timestamp) -> Vec<u8> {
         Query::decode(&body.bytes).map_or_else(Vec::new, |query| query.answer(key.table, rows, at.hlc()))
+    }
+
+    fn conditional_range_reader<'a>(&'a self, body: &'a Blob, condition: &[u8]) -> Option<Box<dyn RangeReader + 'a>> {
+        crate::fingerprint::reader(body, condition)
     }
 
     /// The store runs no transactions.

@@ -9,6 +9,7 @@
 
 mod codec;
 mod consistency;
+mod fingerprint;
 mod format;
 pub mod hardened;
 pub mod message;
@@ -22,7 +23,7 @@ pub use consistency::Consistency;
 pub use format::Format;
 pub use node::{
     Config, Counts, Culprit, Done, Effect, Evidence, Failure, Input, Interceptor, Node, NodeKeys, Outcome, Page,
-    Submission,
+    RangeRequest, Submission,
 };
 pub use query::{Answer, Query};
 pub use run::{Run, RunStep};

@@ -1,7 +1,7 @@
 //! Messages between nodes, and between a verifying client and its proxy.
 
 use crate::hardened::{Attestation, Order};
-use protocol::message::{EntryPosition, KeysListed, ListKeys};
+use protocol::message::{EntryPosition, KeysListed, ListKeys, RangeRead, ReadRange};
 use protocol::{Bytes, Entry, Key, NodeId, NodeSet};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -185,6 +185,10 @@ pub enum Message {
     Epoch(u64),
     /// A signed policy.
     Policy(Bytes),
+    /// Reads ranges of a quorum table. Requires cluster version 3.
+    ReadRange { id: u64, read: Box<ReadRange> },
+    /// The reply to `ReadRange`; `None` if the replica refuses.
+    RangeRead { id: u64, found: Option<RangeRead> },
 }
 
 impl Message {
@@ -194,7 +198,7 @@ impl Message {
             Self::Write { write: Write { key, .. }, .. } | Self::Read { read: Read { key, .. }, .. } => {
                 !cql_txn::Storage::is_hardened(key.table)
             }
-            other => matches!(other, Self::List { .. }),
+            other => matches!(other, Self::List { .. } | Self::ReadRange { .. }),
         }
     }
 

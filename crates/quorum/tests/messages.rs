@@ -1,8 +1,8 @@
 //! Pins the bytes of every kind of message, request and reply. Nodes and clients of other releases depend on them.
 
 use auth::keygen::to_hex;
-use protocol::message::{EntryPosition, KeysListed, ListKeys};
-use protocol::{Bytes, Key, NodeId, NodeSet, TableId, Token, Topology};
+use protocol::message::{EntryPosition, KeysListed, ListKeys, RangeDeps, RangePart, RangeRead, ReadRange};
+use protocol::{Blob, Bytes, Key, NodeId, NodeSet, Range, TableId, Token, Topology};
 use quorum::message::{
     Auth, Digest, Form, Interval, Message, Read, RepairProgress, Reply, Request, Response, Source, Statement, Status,
     Write,
@@ -82,6 +82,24 @@ fn every_kind_keeps_its_bytes() {
     lines.extend(statuses.map(|status| line_of("Status", status)));
     lines.extend([Form::Digest, Form::Data, Form::Full].map(|form| line_of("Form", form)));
     assert!(lines == include_str!("messages.txt"), "the bytes are now:\n{lines}");
+}
+
+#[test]
+fn range_reads_keep_their_bytes() {
+    let key = Key::with_token(4, Token(-5), TableId(6), b"key");
+    let list = Box::new(ListKeys { range: Range::whole(4), table: key.table, after: None, most: 8, index: None });
+    let read = Box::new(ReadRange {
+        list,
+        ranges: vec![Range::whole(4)],
+        keys: vec![key.clone()],
+        named: RangeDeps::default(),
+        body: Blob::default(),
+        condition: Some(Bytes::copy_of(b"condition")),
+    });
+    let found = Some(RangeRead { parts: vec![RangePart::unread(key)], through: None });
+    let lines =
+        [Message::ReadRange { id: 7, read }, Message::RangeRead { id: 7, found }].map(|of| line_of("Message", of));
+    assert!(lines.concat() == include_str!("range_messages.txt"), "the bytes are now:\n{}", lines.concat());
 }
 
 #[test]

@@ -28,13 +28,17 @@ pub(crate) fn read(
 ) -> Result<(RangeRead, u64), Error> {
     // Beyond this partition the pass would lack buffered writes.
     let through = buffers.iter().filter_map(Buffered::last_if_cut).min().cloned();
+    let reader = match &read.condition {
+        Some(condition) => config.semantics.conditional_range_reader(&read.body, condition),
+        None => config.semantics.range_reader(&read.body, at),
+    };
     let mut pass = Pass {
         config,
         snapshot,
         buffers,
         read,
         unread,
-        reader: config.semantics.range_reader(&read.body, at),
+        reader,
         found: RangeRead { parts: Vec::new(), through },
         open: None,
         entries: Vec::new(),

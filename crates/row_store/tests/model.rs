@@ -231,7 +231,14 @@ impl World {
         let txn_id = TxnId::new(protocol::Epoch(1), Hlc(self.time), NodeId(1), protocol::TxnShape::default());
         let list = Box::new(ListKeys { range: ALL_TOKENS, table: TableId(0), after: None, most, index: None });
         let named = RangeDeps::default();
-        let mut read = ReadRange { list, ranges: ranges.to_vec(), keys: keys.to_vec(), named, body: body.clone() };
+        let mut read = ReadRange {
+            list,
+            ranges: ranges.to_vec(),
+            keys: keys.to_vec(),
+            named,
+            body: body.clone(),
+            condition: None,
+        };
         let of_model = |world: &Self, key: &Key| {
             let empty = MemoryPartition::default();
             let rows = Toy.read(body, key, &mut world.model.get(key).unwrap_or(&empty), at(world.time));

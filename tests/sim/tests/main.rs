@@ -8,6 +8,7 @@ mod checker_self_test;
 mod hardened;
 mod hardened_mutants;
 mod mutants;
+mod quorum_ranges;
 mod refills;
 mod replay;
 mod runs;

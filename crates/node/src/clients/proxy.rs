@@ -10,7 +10,7 @@ use cql_server::{
 };
 use cql_txn::Schema;
 use protocol::NodeClock;
-use protocol::message::{KeysListed, ListKeys, TraceSession};
+use protocol::message::{ListKeys, RangeRead, TraceSession};
 use protocol::{Blob, ClusterVersion, NodeId, TxnId, TxnTrace};
 use rustc_hash::FxHashMap;
 use std::cell::{Cell, RefCell};
@@ -207,10 +207,11 @@ impl Backend for NodeProxy {
     fn list_quorum_keys(
         &self,
         list: ListKeys,
+        body: Option<Blob>,
         options: QuorumOptions,
-        answer: Box<dyn FnOnce(Result<KeysListed, Error>)>,
+        answer: Box<dyn FnOnce(Result<RangeRead, Error>)>,
     ) {
-        self.ask(move |node, tell| node.quorum.list(list, options, tell), answer);
+        self.ask(move |node, tell| node.quorum.list(list, body, options, tell), answer);
     }
 
     fn relay(&self, request: Vec<u8>, caller: Caller, answer: Relayed) {

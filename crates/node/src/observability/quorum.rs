@@ -42,6 +42,11 @@ pub(super) fn add_samples(list: &mut List, service: &QuorumService) {
         ("accordd_quorum_failures_total", counts.failures, "Requests for which too few replicas answered"),
         ("accordd_quorum_full_reads_total", counts.full_reads, "Reads that needed the entries of all replicas"),
         ("accordd_quorum_read_repairs_total", counts.read_repairs, "Reads that wrote entries back"),
+        (
+            "accordd_quorum_range_reads_total",
+            counts.range_reads,
+            "Token ranges that replicas read for this node's scans",
+        ),
         ("accordd_quorum_refusals_total", counts.refusals, "Requests that this replica refused"),
         ("accordd_hints_saved_total", counts.hints_saved, "Writes kept for a replica that missed them"),
         ("accordd_hints_delivered_total", counts.hints_delivered, "Hints that their replica has stored"),

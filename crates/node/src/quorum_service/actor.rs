@@ -375,6 +375,11 @@ impl QuorumActor {
                     store.list(ticket, list, out);
                 }
             }
+            Effect::ReadRange(ticket, read) => {
+                if let Some((store, out)) = self.store(read.list.table, ticket, now) {
+                    store.read_range(ticket, read, out);
+                }
+            }
             Effect::Scan(ticket, table, fetch) => {
                 if let Some((store, _)) = self.store(table, ticket, now) {
                     store.scan(ticket, table, fetch, now);

@@ -2,9 +2,9 @@
 
 use super::QuorumService;
 use cql_server::{Error, NewTxn, QuorumOptions, Shortfall};
-use protocol::message::{KeysListed, ListKeys};
+use protocol::message::{ListKeys, RangeRead};
 use protocol::{Blob, Epoch, Hlc, Range, TableId, Timestamp, Token, TxnKind};
-use quorum::{Consistency, Failure, Outcome, Run, RunStep, Submission};
+use quorum::{Consistency, Failure, Outcome, RangeRequest, Run, RunStep, Submission};
 use std::cell::RefCell;
 use std::rc::Rc;
 use tokio::sync::oneshot;
@@ -57,9 +57,11 @@ fn error_of(failure: Failure, Consistency(consistency): Consistency, is_write: b
     }
 }
 
-fn listed(outcome: Outcome, consistency: Consistency) -> Result<KeysListed, Error> {
+fn listed(outcome: Outcome, consistency: Consistency) -> Result<RangeRead, Error> {
     match outcome {
-        Outcome::Listed(keys) => Ok(keys),
+        Outcome::RangeRead(found) => Ok(found),
+        Outcome::Listed(listed) if listed.is_all || !listed.keys.is_empty() => Ok(listed.into()),
+        Outcome::Listed(_) => Err(error_of(Failure::Overloaded, consistency, false)),
         Outcome::Failed(failure) => Err(error_of(failure, consistency, false)),
         _ => Err(Error::Server("internal error: a listing has another outcome".to_owned())),
     }
@@ -93,15 +95,21 @@ impl QuorumService {
         })));
     }
 
-    /// Lists partitions of a quorum table.
+    /// Lists partitions of a quorum table, and with a `body` reads them.
     pub(crate) fn list(
         &self,
         list: ListKeys,
+        body: Option<Blob>,
         options: QuorumOptions,
-        answer: Box<dyn FnOnce(Result<KeysListed, Error>)>,
+        answer: Box<dyn FnOnce(Result<RangeRead, Error>)>,
     ) {
-        let consistency = Consistency(options.consistency);
-        self.submit(Submission::List(list, consistency), move |outcome| answer(listed(outcome, consistency)));
+        let level = Consistency(options.consistency);
+        let at = Timestamp::new(Epoch(0), Hlc(self.clock.calendar().wall.0), 0, self.id);
+        let submission = match body {
+            Some(body) => Submission::ReadRange(Box::new(RangeRequest { list, body, at, level })),
+            None => Submission::List(list, level),
+        };
+        self.submit(submission, move |outcome| answer(listed(outcome, level)));
     }
 
     /// Fails unless a quorum table is empty on every replica. If it is, they refuse writes to it for a while.
@@ -118,7 +126,7 @@ impl QuorumService {
             let (sender, receiver) = oneshot::channel();
             self.submit(submission, |outcome| drop(sender.send(outcome)));
             let outcome = receiver.await.unwrap_or(Outcome::Failed(Failure::Overloaded));
-            if !listed(outcome, Consistency::ALL)?.keys.is_empty() {
+            if !listed(outcome, Consistency::ALL)?.parts.is_empty() {
                 return Err(Error::Invalid(
                     "the table has rows or tombstones, which transactions cannot order; TRUNCATE it first, or create a \
                      table with transactional_mode = 'full' and copy the rows"

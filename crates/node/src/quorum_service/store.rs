@@ -5,7 +5,7 @@ use super::actor::{Event, QuorumActor};
 use crate::clock::Clock;
 use actix::Addr;
 use journal::{Batch, BytePosition, Capacity, Durable, Journal, Kind, RealDisk, VerifiedLog};
-use protocol::message::{FetchEntries, KeysListed, ListKeys, ReplyVerb};
+use protocol::message::{FetchEntries, KeysListed, ListKeys, ReadRange, ReplyVerb};
 use protocol::{
     BatchNumber, Blob, Bytes, Entry, Epoch, Hlc, Key, Micros, NodeId, Now, ReadId, Requester, RowAnswer, RowQuery,
     TableId, Tell, Ticket, Timestamp, Token, TxnId,
@@ -193,6 +193,11 @@ impl Store {
         self.start(ticket, BatchNumber::default(), RowQuery::List { requester, list, known }, out);
     }
 
+    pub(super) fn read_range(&mut self, ticket: u64, read: Box<ReadRange>, out: &mut Vec<Input>) {
+        let requester = Requester { node: NodeId(0), ticket: Ticket(ticket), txn_id: TxnId::NONE };
+        self.start(ticket, self.unsynced.last_batch(), RowQuery::Range { requester, read, unread: Vec::new() }, out);
+    }
+
     /// Starts a query whose result is passed on once the batch `after` is durable.
     fn start(&mut self, ticket: u64, after: BatchNumber, query: RowQuery, out: &mut Vec<Input>) {
         if self.reading.len() >= JOBS_MAX {
@@ -268,7 +273,14 @@ impl Store {
             let actor = self.actor.clone();
             let index = self.index;
             let done = move |results| actor.do_send(Tell((index, Event::Jobs(results))));
-            self.files.run(jobs.by_ref().take(JOBS_PER_BATCH).collect(), Box::new(done));
+            let mut batch = Vec::from_iter(jobs.next());
+            while batch.len() < JOBS_PER_BATCH
+                && !batch[0].is_long()
+                && let Some(job) = jobs.next_if(|job| !job.is_long())
+            {
+                batch.push(job);
+            }
+            self.files.run(batch, Box::new(done));
         }
         let checkpoint = &mut self.checkpoint;
         let position = self.journal.appended().0;
@@ -345,6 +357,9 @@ fn done_of(answer: RowAnswer) -> (u64, Done) {
     match answer {
         RowAnswer::Data { id, mut data } => (id.serial, data.pop().map_or(Done::Refused, |(_, data)| Done::Read(data))),
         RowAnswer::Reply { requester, verb: ReplyVerb::KeysListed(keys) } => (requester.ticket.0, Done::Listed(keys)),
+        RowAnswer::Reply { requester, verb: ReplyVerb::RangeRead(found) } => {
+            (requester.ticket.0, Done::RangeRead(found))
+        }
         RowAnswer::Reply { requester, .. } => (requester.ticket.0, Done::Refused),
     }
 }

@@ -50,6 +50,9 @@ pub struct ReadRange {
     pub named: RangeDeps,
     /// See [`crate::Semantics::range_reader`].
     pub body: Blob,
+    /// Only for a quorum table; see [`crate::Semantics::conditional_range_reader`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub condition: Option<Bytes>,
 }
 
 impl ReadRange {

@@ -41,6 +41,10 @@ pub enum Mutant {
     WriteIgnoresMove,
     /// A write counts the acknowledgements from before a change of its shard's replicas.
     StaleAcknowledgementCounts,
+    /// The replica that reads a range of a quorum table ignores the fingerprints of the others.
+    RangeReadIgnoresWitnesses,
+    /// A range read leaves out the partitions that its reader lacks.
+    RangeReadSkipsLacking,
     /// A replica that has lost its rows takes itself for complete.
     RefillSkipped,
     /// A replica serves reads while it refills.

@@ -4,8 +4,8 @@ use super::{Policy, Rules, envelope};
 use crate::format::Format;
 use crate::query::Query;
 use protocol::{
-    Blob, Bytes, Entry, Execution, Hlc, Key, PartitionReader, Purge, RowFormat, Semantics, TableId, Timestamp, TxnId,
-    UnknownFormat,
+    Blob, Bytes, Entry, Execution, Hlc, Key, PartitionReader, Purge, RangeReader, RowFormat, Semantics, TableId,
+    Timestamp, TxnId, UnknownFormat,
 };
 use std::sync::Arc;
 
@@ -62,6 +62,10 @@ impl<P: Fn() -> Option<Arc<Policy>> + Send + Sync + 'static> RowFormat for Polic
 impl<P: Fn() -> Option<Arc<Policy>> + Send + Sync + 'static> Semantics for PolicyFormat<P> {
     fn read(&self, body: &Blob, key: &Key, rows: &mut dyn PartitionReader, at: Timestamp) -> Vec<u8> {
         Query::decode(&body.bytes).map_or_else(Vec::new, |query| query.answer_in(self, key.table, rows, at.hlc()))
+    }
+
+    fn conditional_range_reader<'a>(&'a self, body: &'a Blob, condition: &[u8]) -> Option<Box<dyn RangeReader + 'a>> {
+        Format.conditional_range_reader(body, condition)
     }
 
     fn execute(&self, body: &Blob, id: TxnId, at: Timestamp, data: &[(Key, Bytes)]) -> Execution {

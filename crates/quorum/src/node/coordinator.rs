@@ -3,6 +3,7 @@
 use super::context::{Context, Origin};
 use super::hints::Hints;
 use super::quorums::{Quorums, Shortfall};
+use super::range::{RangeReadings, RangeRequest};
 use super::read::Reading;
 use super::write::{Then, Writing};
 use super::{Culprit, Effect, Failure, Outcome, Submission};
@@ -43,6 +44,8 @@ pub(super) struct Listing {
     shards: Vec<(NodeSet, usize)>,
     answered: NodeSet,
     keys: KeysListed,
+    /// The index query that reads the keys next.
+    then: Option<Box<RangeRequest>>,
 }
 
 #[derive(Default)]
@@ -52,6 +55,7 @@ pub(super) struct Coordinator {
     deadlines: VecDeque<(Micros, u64)>,
     speculations: VecDeque<(Micros, u64)>,
     avoided_until: BTreeMap<NodeId, Micros>,
+    pub(super) ranges: RangeReadings,
     pub(super) hints: Hints,
 }
 
@@ -90,7 +94,7 @@ pub(super) fn reply(context: &mut Context, ticket: u64, reply: &Reply) {
 
 impl Coordinator {
     pub(super) fn is_busy(&self) -> bool {
-        !self.operations.is_empty()
+        !self.operations.is_empty() || !self.ranges.is_empty()
     }
 
     /// Registers an operation under a new id, with its deadline.
@@ -155,8 +159,9 @@ impl Coordinator {
                 self.read(context, reading, false);
                 Ok(())
             }
-            Submission::List(list, consistency) => self.list(context, ticket, list, consistency, false),
-            Submission::Fence(list) => self.list(context, ticket, list, Consistency::ALL, true),
+            Submission::List(list, consistency) => self.list(context, ticket, list, consistency, None, false),
+            Submission::ReadRange(request) => self.read_range(context, ticket, *request),
+            Submission::Fence(list) => self.list(context, ticket, list, Consistency::ALL, None, true),
             Submission::Relay { .. } => Err(Failure::Invalid("a relayed request has no consistency level")),
         }
     }
@@ -193,12 +198,13 @@ impl Coordinator {
         }
     }
 
-    fn list(
+    pub(super) fn list(
         &mut self,
         context: &mut Context,
         ticket: u64,
         list: ListKeys,
         level: Consistency,
+        then: Option<Box<RangeRequest>>,
         is_fence: bool,
     ) -> Result<(), Failure> {
         let shards = || context.config.topology.shards_in(list.range).map(|(_, shard)| shard);
@@ -213,7 +219,7 @@ impl Coordinator {
         let id = self.begin(context);
         context.send(shards.iter().flat_map(|(nodes, _)| nodes.iter()).collect(), Message::List { id, list, is_fence });
         let keys = KeysListed { keys: Vec::new(), is_all: true };
-        self.advance_list(context, id, Listing { ticket, shards, answered: NodeSet::new(), keys });
+        self.advance_list(context, id, Listing { ticket, shards, answered: NodeSet::new(), keys, then });
         Ok(())
     }
 
@@ -230,10 +236,12 @@ impl Coordinator {
     }
 
     fn advance_list(&mut self, context: &mut Context, id: u64, listing: Listing) {
-        if listing.shards.iter().all(|(nodes, required)| nodes.count_in(&listing.answered) >= *required) {
-            context.out.push(Effect::Answer(listing.ticket, Outcome::Listed(listing.keys)));
-        } else {
+        if listing.shards.iter().any(|(nodes, required)| nodes.count_in(&listing.answered) < *required) {
             self.keep(id, Operation::List(listing));
+        } else if let Some(request) = listing.then {
+            self.read_listed(context, listing.ticket, *request, listing.keys);
+        } else {
+            context.out.push(Effect::Answer(listing.ticket, Outcome::Listed(listing.keys)));
         }
     }
 
@@ -272,6 +280,7 @@ impl Coordinator {
                 self.advance(context, id, false);
             }
         }
+        self.expire_ranges(context);
         self.expire(context);
     }
 

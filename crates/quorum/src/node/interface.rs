@@ -1,12 +1,12 @@
 //! The inputs and effects of a [`super::Node`].
 
-use super::Page;
+use super::{Page, RangeRequest};
 use crate::hardened::{Audit, Audited, Policy};
 use crate::message::Message;
 use crate::{Answer, Consistency, Query};
 use auth::{AdminPublic, ClusterId, NodeSecrets};
 use cql_txn::Schema;
-use protocol::message::{FetchEntries, KeysListed, ListKeys};
+use protocol::message::{FetchEntries, KeysListed, ListKeys, RangeRead, ReadRange};
 use protocol::{Bytes, Entry, Key, Micros, NodeId, NodeSet, TableId, Topology};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -56,6 +56,8 @@ pub enum Submission {
     Read(Key, Query, Consistency),
     /// Lists partitions of a quorum table.
     List(ListKeys, Consistency),
+    /// Reads a range of a quorum table. The outcome may be a mere listing. Requires cluster version 3.
+    ReadRange(Box<RangeRequest>),
     /// Like `List` on all replicas, which then refuse writes to the table for 15 s.
     Fence(ListKeys),
     /// An encoded [`crate::message::Request`].
@@ -101,6 +103,8 @@ pub enum Outcome {
     Found(Answer),
     /// The merged list.
     Listed(KeysListed),
+    /// What the replicas of a range agree on, and the other partitions as unread.
+    RangeRead(RangeRead),
     /// An encoded [`crate::message::Reply`].
     Relayed(Vec<u8>),
     /// No result.
@@ -116,6 +120,8 @@ pub enum Done {
     Read(Bytes),
     /// The partitions.
     Listed(KeysListed),
+    /// What the range read has found. Everything in it is durable.
+    RangeRead(RangeRead),
     /// The entries.
     Scanned(Page),
     /// The result of the audit.
@@ -200,6 +206,8 @@ pub enum Effect {
     Read(u64, Key, Bytes),
     /// List partitions.
     List(u64, ListKeys),
+    /// Read ranges of a quorum table.
+    ReadRange(u64, Box<ReadRange>),
     /// Read a page of a table's entries.
     Scan(u64, TableId, FetchEntries),
     /// Run an audit.
@@ -245,6 +253,8 @@ pub struct Counts {
     pub full_reads: u64,
     /// Reads that wrote entries back.
     pub read_repairs: u64,
+    /// Range reads that this node coordinated and that replicas served.
+    pub range_reads: u64,
     /// Hints passed to the host.
     pub hints_saved: u64,
     /// Hints that a replica has stored.

@@ -9,6 +9,7 @@ mod merkle;
 mod peer_times;
 mod policy;
 mod quorums;
+mod range;
 mod read;
 mod refill;
 mod repair;
@@ -20,6 +21,7 @@ pub use interface::{
     Config, Counts, Culprit, Done, Effect, Evidence, Failure, Input, Interceptor, NodeKeys, Outcome, Submission,
 };
 pub use merkle::Page;
+pub use range::RangeRequest;
 
 use crate::codec::encoded;
 use crate::hardened::Policy;
@@ -192,6 +194,8 @@ impl Node {
             Message::Write { id, write } => replica.write(context, (from, id), write),
             Message::Read { id, read, form } => replica.read(context, (from, id), read, form),
             Message::List { id, list, is_fence } => replica.list(context, (from, id), list, is_fence),
+            Message::ReadRange { id, read } => replica.read_range(context, (from, id), read),
+            Message::RangeRead { id, found } => coordinator.on_range_read(context, (from, id), found),
             Message::Compare { id, interval, leaves } => repair.serve(context, (from, id), interval, leaves),
             Message::Response { id, response } if response.statement.node == from => {
                 coordinator.on_response(context, id, response);

@@ -11,7 +11,7 @@ use crate::hardened::{Crypto, ENVELOPES_MAX, Mode, Mutant, Policy, Rules, Standi
 use crate::message::{Auth, Digest, Form, Message, Read, Reply, Response, Statement, Status, Write};
 use crate::query::Query;
 use cql_txn::Storage;
-use protocol::message::ListKeys;
+use protocol::message::{ListKeys, ReadRange};
 use protocol::{Bytes, Key, Micros, NodeId, TableId, invariant, paranoid};
 use rustc_hash::FxHashMap;
 use std::collections::BTreeMap;
@@ -53,6 +53,14 @@ struct Pending {
     form: Option<Form>,
     /// Whether a client has asked this replica itself. The id in `origin` is then that of its submission.
     is_direct: bool,
+    is_range_read: bool,
+}
+
+impl Pending {
+    /// A peer's request that is neither authenticated nor a read of one partition.
+    fn new(origin: Origin, table: TableId) -> Self {
+        Self { origin, table, audience: None, form: None, is_direct: false, is_range_read: false }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -67,13 +75,7 @@ pub(super) struct Replica {
 impl Replica {
     pub(super) fn write(&mut self, context: &mut Context, origin: Origin, write: Write) {
         let audience = |auth: &Auth| Audience::new(auth, context.crypto.write_digest(&write, auth));
-        let pending = Pending {
-            origin,
-            table: write.key.table,
-            audience: write.auth.as_ref().map(audience),
-            form: None,
-            is_direct: false,
-        };
+        let pending = Pending { audience: write.auth.as_ref().map(audience), ..Pending::new(origin, write.key.table) };
         let checked = match Storage::is_hardened(write.key.table) {
             true => self.check_signed(context, &pending, &write),
             false if self.fences.get(&write.key.table).is_some_and(|until| context.now.mono < *until) => {
@@ -90,11 +92,9 @@ impl Replica {
     pub(super) fn read(&mut self, context: &mut Context, origin: Origin, read: Read, form: Form) {
         let audience = |auth: &Auth| Audience::new(auth, context.crypto.read_digest(&read, auth));
         let pending = Pending {
-            origin,
-            table: read.key.table,
             audience: read.auth.as_ref().map(audience),
             form: Some(form),
-            is_direct: false,
+            ..Pending::new(origin, read.key.table)
         };
         let checked = match Storage::is_hardened(read.key.table) {
             true => check_read(context, &pending, &read),
@@ -113,8 +113,20 @@ impl Replica {
             self.fences.retain(|_, until| context.now.mono < *until);
             self.fences.insert(list.table, context.now.mono + FENCE);
         }
-        let pending = Pending { origin, table: list.table, audience: None, form: None, is_direct: false };
+        let pending = Pending::new(origin, list.table);
         self.begin(context, pending, Ok(()), |ticket| Effect::List(ticket, list));
+    }
+
+    pub(super) fn read_range(&mut self, context: &mut Context, origin: Origin, read: Box<ReadRange>) {
+        let table = read.list.table;
+        let mut shards = read.ranges.iter().flat_map(|range| context.config.topology.shards_in(*range));
+        let is_served = context.serves_plain(table)
+            && !context.refuses_reads(table)
+            && shards.all(|(_, shard)| shard.nodes().contains(context.config.id));
+        drop(shards);
+        let pending = Pending { is_range_read: true, ..Pending::new(origin, table) };
+        let checked = if is_served { Ok(()) } else { Err(Status::Outdated) };
+        self.begin(context, pending, checked, |ticket| Effect::ReadRange(ticket, read));
     }
 
     /// Lists one shard of a hardened table for the client of the submission `ticket`.
@@ -127,8 +139,7 @@ impl Replica {
         auth: &Auth,
     ) {
         let audience = Some(Audience::new(auth, context.crypto.list_digest(&list, nonce, auth)));
-        let pending =
-            Pending { origin: (context.config.id, ticket), table: list.table, audience, form: None, is_direct: true };
+        let pending = Pending { audience, is_direct: true, ..Pending::new((context.config.id, ticket), list.table) };
         let checked = check_listing(context, &pending, &list, auth);
         self.begin(context, pending, checked, |ticket| Effect::List(ticket, list));
     }
@@ -171,6 +182,9 @@ impl Replica {
             }
             (Done::Listed(keys), _) => {
                 context.send_to(pending.origin.0, Message::Listed { id: pending.origin.1, keys })
+            }
+            (Done::RangeRead(found), _) => {
+                context.send_to(pending.origin.0, Message::RangeRead { id: pending.origin.1, found: Some(found) })
             }
             (Done::Read(data), Some(form)) if Storage::is_hardened(pending.table) => {
                 let bare = stripped(&data);
@@ -321,6 +335,9 @@ fn sealer(context: &mut Context, policy: &Policy, pending: &Pending, auth: Optio
 
 fn refuse(context: &mut Context, pending: &Pending, status: Status) {
     context.counts.refusals += 1;
+    if pending.is_range_read {
+        return context.send_to(pending.origin.0, Message::RangeRead { id: pending.origin.1, found: None });
+    }
     respond(context, pending, Statement::bare(context.config.id, status), None);
 }
 

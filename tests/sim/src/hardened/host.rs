@@ -244,7 +244,7 @@ impl World {
                 let page = store.list(&ListKeys { most: *page_size as u32 / 8, ..list });
                 Input::Done(ticket, Done::Listed(if self.is_liar(node) { self.lie_in_listing(page) } else { page }))
             }
-            Effect::List(ticket, _) => Input::Done(ticket, Done::Refused),
+            Effect::List(ticket, _) | Effect::ReadRange(ticket, _) => Input::Done(ticket, Done::Refused),
             Effect::SaveHint(to, hint) => {
                 let number = self.unique();
                 self.host_mut(node).hints.insert((to, number), hint.into());
