@@ -13,4 +13,5 @@ mod refills;
 mod replay;
 mod runs;
 mod scripted;
+mod serial_model;
 mod shrink;
