@@ -43,6 +43,7 @@ macro_rules! python_suites {
 python_suites! { unittest, "needs tests/drivers/install python":
     differential_tester = "tests.differential.test_differential",
     hardened_tables = "tests.hardened.test_hardened",
+    hardened_serial = "tests.hardened.test_serial",
     hardened_trust = "tests.hardened.test_trust",
     placement_as_drivers_compute_it = "tests.topology.test_drivers",
     backup = "tests.operations.test_backup",

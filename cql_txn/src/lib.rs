@@ -60,7 +60,7 @@ pub mod by_timestamp {
         CellChange, Grace, LIVENESS, PartitionChange, RangeChange, RowChange, entry_due, merge_entries, purge_entry,
         spans_due,
     };
-    pub use crate::semantics::by_timestamp::{Executed, execute, rows_wanted};
+    pub use crate::semantics::by_timestamp::{Executed, execute, rows_wanted, writes};
 }
 
 /// Blob kind of a plan.

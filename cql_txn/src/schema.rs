@@ -30,6 +30,9 @@ pub const SCHEMA_TABLE: TableId = TableId(0);
 /// The table option with the variant of a hardened table. Only the schema that a CQL port describes has it.
 pub const HARDENED_OPTIONS: &str = "hardened_options";
 
+/// The stored option of a serial table. No statement can name it.
+const SERIAL: &str = "hardened_serial";
+
 /// Lower table ids are reserved for internal tables.
 const FIRST_TABLE: u32 = 64;
 
@@ -316,6 +319,16 @@ impl Table {
     pub fn gc_grace(&self) -> u32 {
         let seconds = self.options.get(options::GC_GRACE).map_or(options::GC_GRACE_DEFAULT, String::as_str);
         seconds.parse().unwrap_or(0)
+    }
+
+    /// Whether the writers of this hardened table agree on the order of each partition's writes.
+    pub fn is_serial(&self) -> bool {
+        Storage::is_hardened(self.id) && self.options.contains_key(SERIAL)
+    }
+
+    /// Makes a new hardened table serial.
+    pub fn make_serial(&mut self) {
+        self.options.insert(SERIAL.to_owned(), "true".to_owned());
     }
 
     /// Whether the columns outside the primary key are counters.

@@ -18,12 +18,24 @@ impl Binder<'_> {
                 format!("; run ALTER TABLE {name} WITH transactional_mode = 'full'"),
             ),
         };
-        if self.in_transaction || self.is_conditional {
+        let is_serial = used.table.is_serial();
+        if self.is_conditional && storage == Storage::Hardened && !is_serial {
+            let advice = "IF needs a table that was created with hardened_options = {'serial': 'true'}";
+            return Err(invalid(format!("{what} and does not support IF; {advice}")));
+        }
+        if self.in_transaction || self.is_conditional && !is_serial {
             let construct = if self.in_transaction { "BEGIN TRANSACTION" } else { "IF" };
             return Err(invalid(format!("{what} and does not support {construct}{advice}")));
         }
-        if let Some(other) = self.tables.iter().find(|other| other.table.storage() != storage) {
+        if let Some(other) =
+            self.tables.iter().find(|other| other.table.storage() != storage || other.table.is_serial() != is_serial)
+        {
             return Err(invalid(format!("{what} and cannot share a batch with {}", name_of(other))));
+        }
+        if is_serial && self.template.writes.iter().any(|write| write.times.timestamp.is_some()) {
+            return Err(invalid(format!(
+                "table {name} is serial and sets the time of each write; remove USING TIMESTAMP"
+            )));
         }
         if used.table.has_counters() {
             return Err(invalid(format!("{what} and cannot use its counters")));

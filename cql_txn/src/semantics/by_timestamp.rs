@@ -1,7 +1,7 @@
 //! Executes a plan on a quorum or hardened table.
 //!
 //! Its writes do not depend on stored data, because replicas resolve them by timestamp. As in Cassandra, only list edits
-//! by index or value read first.
+//! by index or value read first. Conditions occur only on serial tables, whose client gives the plan a stable state.
 
 use super::returned;
 use super::slots::Slots;
@@ -30,9 +30,18 @@ pub fn execute(body: &Blob, at: Timestamp, timestamp: i64, data: &[(Key, Bytes)]
     let plan = Plan::decode(&body.bytes, body.version).ok_or_else(|| super::unreadable(body))?;
     let slots = Slots::open(&plan, data, at)?;
     let mut builder = Builder { plan: &plan, slots: &slots, at, timestamp, added: 0, changes: BTreeMap::new() };
-    plan.steps.writes.iter().try_for_each(|write| builder.write(write))?;
-    let result = returned::result(&plan, &slots, true, &[]).map_err(|failure| failure.into_error(SizeLimits::LARGE))?;
+    let is_applied = super::execute::all_hold(&plan, &slots)?;
+    if is_applied {
+        plan.steps.writes.iter().try_for_each(|write| builder.write(write))?;
+    }
+    let result =
+        returned::result(&plan, &slots, is_applied, &[]).map_err(|failure| failure.into_error(SizeLimits::LARGE))?;
     Ok(Executed { changes: builder.changes, result })
+}
+
+/// Whether the plan has writes.
+pub fn writes(body: &Blob) -> bool {
+    Plan::decode(&body.bytes, body.version).is_some_and(|plan| !plan.steps.writes.is_empty())
 }
 
 /// The highest row limit of the plan's reads; `None` if one has no limit.
@@ -128,6 +137,11 @@ impl<'p> Builder<'p> {
                 Cells { expiry: Some(0), ..cells }.put(None, operand.map(Vec::from));
             }
             (Op::KeepKey, _) => {}
+            _ if matches!(assigned.value, Value::Reference(_) | Value::Computed(_)) => {
+                return Err(
+                    "a value that is computed from a row needs a table with transactional_mode = 'full'".to_owned()
+                );
+            }
             (Op::Delete, _) => cells.put(None, None),
             (Op::Set, _) if !ty.is_open() => cells.put(None, operand.map(Vec::from)),
             _ if !ty.is_open() => return Err("arithmetic needs a table with transactional_mode = 'full'".to_owned()),

@@ -37,7 +37,7 @@ fn run_on(plan: &Plan<'_>, slots: &Slots<'_>, at: Timestamp, data: &[(Key, Bytes
 }
 
 /// Evaluates the conditions in order, up to the first that fails.
-fn all_hold(plan: &Plan<'_>, slots: &Slots<'_>) -> Result<bool, Error> {
+pub(super) fn all_hold(plan: &Plan<'_>, slots: &Slots<'_>) -> Result<bool, Error> {
     for (at, test) in &plan.steps.conditions {
         if matches!(plan.steps.returning, Returning::Conditional { .. }) && has_negative_index(slots, at) {
             return Err(Error::invalid(At::NOWHERE, "a list index in an IF condition must not be negative"));

@@ -80,13 +80,13 @@ impl Query {
         Some(Self { spans, backwards, limit })
     }
 
-    fn contains(&self, name: &[u8]) -> bool {
+    pub(crate) fn contains(&self, name: &[u8]) -> bool {
         let started = self.spans.partition_point(|span| *span.start <= *name);
         self.spans[..started].last().is_some_and(|span| span.contains(name))
     }
 
     /// Whether an answer that is cut at `cut` covers `name`.
-    fn reaches(&self, cut: Option<&Bytes>, name: &[u8]) -> bool {
+    pub(crate) fn reaches(&self, cut: Option<&Bytes>, name: &[u8]) -> bool {
         name.is_empty() || cut.is_none_or(|cut| if self.backwards { name >= &**cut } else { name <= &**cut })
     }
 

@@ -136,6 +136,16 @@ impl Run {
         &self.data[index].0
     }
 
+    /// The time at which the plan runs.
+    pub(crate) fn at(&self) -> Timestamp {
+        self.at
+    }
+
+    /// Discards what was found of the partition with this index.
+    pub(crate) fn restart(&mut self, index: usize) {
+        self.open.insert(index, Known::default());
+    }
+
     /// The next step. After an error the statement has written nothing.
     pub fn step(&mut self) -> Result<RunStep, Error> {
         let mut queries = Vec::new();

@@ -133,7 +133,8 @@ impl Action {
 #[derive(Clone, Copy)]
 struct Setting {
     now: Micros,
-    allows_freezing: bool,
+    /// Whether the formats of cluster version 3 may be used.
+    has_version_3: bool,
 }
 
 /// Runs a sub-command.
@@ -218,7 +219,7 @@ async fn administer(admin: &Administrator<'_>, saved_file: &Path, args: &Args) -
         Action::Publish | Action::Move { from: None, to: None } => newest.ok_or_else(none)?,
         _ => {
             let mut draft = newest.as_ref().map_or_else(first, |policy| Ok(Draft::after(policy)))?;
-            let setting = Setting { now, allows_freezing: survey.allows_freezing() };
+            let setting = Setting { now, has_version_3: survey.allows_freezing() };
             let key_file = change(admin, &mut draft, action, setting).map_err(Error::Config)?;
             let policy = draft.sign(&admin.secret).map_err(Error::Config)?;
             if let Some(losses) = newest.and_then(|current| losses::between(&current, &policy)) {
@@ -283,7 +284,7 @@ fn freeze(
     (name, scope): (&str, Option<&str>),
     setting: Setting,
 ) -> Result<(), String> {
-    if setting.allows_freezing {
+    if setting.has_version_3 {
         return draft.freeze(name, scope, &admin.secret);
     }
     eprintln!(
@@ -309,7 +310,11 @@ fn change(
     match action {
         Action::Ddl { statements } => {
             for (number, text) in (1..).zip(statements) {
+                let serial_tables = draft.serial_tables();
                 draft.ddl(text).map_err(|why| format!("statement {number}: {why}"))?;
+                if draft.serial_tables() > serial_tables && !setting.has_version_3 {
+                    return Err(format!("statement {number}: a serial table needs cluster version 3"));
+                }
             }
         }
         Action::AddClient { name, out, read, write, term } => {

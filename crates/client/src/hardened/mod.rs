@@ -4,6 +4,7 @@ mod members;
 mod operations;
 mod proof;
 mod routing;
+mod serial;
 mod signer;
 mod statement;
 
@@ -79,6 +80,7 @@ struct Inner {
     surveyed: tokio::sync::Mutex<routing::Surveyed>,
     clock: Mutex<CheckedClock>,
     unsigned: Mutex<signer::Queue>,
+    turns: Mutex<serial::Turns>,
     random: RandomPool,
     started: Instant,
     in_flight: AtomicUsize,
@@ -117,6 +119,7 @@ impl Hardened {
             surveyed: tokio::sync::Mutex::default(),
             clock: Mutex::default(),
             unsigned: Mutex::default(),
+            turns: Mutex::default(),
             random: RandomPool::default(),
             started,
             in_flight: AtomicUsize::new(0),

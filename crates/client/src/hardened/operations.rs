@@ -42,8 +42,8 @@ pub(super) enum Source {
 
 #[derive(Clone)]
 pub(super) struct Live {
-    client: Hardened,
-    deadline: Instant,
+    pub(super) client: Hardened,
+    pub(super) deadline: Instant,
     /// The statement's time in microseconds, which no other statement of this client has.
     pub(super) at: u64,
     /// Collects the proof of each read, if present.
@@ -71,6 +71,12 @@ impl Source {
     }
 
     pub(super) async fn run(&self, body: Blob, keys: Vec<Key>, timestamp: Option<i64>) -> Result<Blob, Error> {
+        // A proof shows the stored rows, whatever the kind of the table.
+        if let (Self::Live(live @ Live { proofs: None, .. }), Some(key)) = (self, keys.first())
+            && live.client.policy().rules(key.table).is_some_and(|rules| rules.options.is_serial)
+        {
+            return Box::pin(live.run_serial(body, keys)).await;
+        }
         let at = Timestamp::new(Epoch(0), Hlc(self.at()), 0, NodeId(0));
         let mut run = Run::new(body, keys, at, timestamp.unwrap_or(self.at().cast_signed()));
         loop {
@@ -110,7 +116,7 @@ impl Source {
 }
 
 /// Runs the futures concurrently until one fails. The results are in no particular order.
-async fn all<T, F>(mut futures: Vec<F>) -> Result<Vec<T>, Error>
+pub(super) async fn all<T, F>(mut futures: Vec<F>) -> Result<Vec<T>, Error>
 where
     T: Send + 'static,
     F: Future<Output = Result<T, Error>> + Send + 'static,
@@ -128,7 +134,7 @@ where
 }
 
 /// The error for a refusal that leaves nothing stored.
-fn definite(refusal: Refusal) -> Error {
+pub(super) fn definite(refusal: Refusal) -> Error {
     let code = if matches!(refusal, Refusal::Denied(_)) { ErrorCode::Unauthorized } else { ErrorCode::Invalid };
     refused(code, refusal.to_string())
 }
@@ -149,7 +155,7 @@ impl Live {
         InFlight(&self.client.inner.in_flight)
     }
 
-    async fn read(&self, key: &Key, query: Query) -> Result<Answer, Error> {
+    pub(super) async fn read(&self, key: &Key, query: Query) -> Result<Answer, Error> {
         let (_in_flight, nonce) = (self.begin(), self.client.inner.random.next()?);
         let start = |verifier: &mut Verifier, now| verifier.read(now, key, query.clone(), nonce, self.proofs.is_some());
         match self.drive(start).await? {
@@ -165,7 +171,7 @@ impl Live {
     }
 
     /// Refuses what the replicas would refuse.
-    async fn admit(&self, key: &Key, change: PartitionChange) -> Result<Unsigned, Error> {
+    pub(super) async fn admit(&self, key: &Key, change: PartitionChange) -> Result<Unsigned, Error> {
         let check = || self.client.verifier().check_write(self.client.now(), key, &change);
         if check().is_err() {
             Box::pin(self.client.refresh()).await;
@@ -174,7 +180,7 @@ impl Live {
         self.client.verifier().prepare(key, change).map_err(definite)
     }
 
-    async fn write(self, key: Key, unsigned: Unsigned) -> Result<(), Error> {
+    pub(super) async fn write(self, key: Key, unsigned: Unsigned) -> Result<(), Error> {
         let _in_flight = self.begin();
         let entries = self.client.sign(unsigned).await?;
         match self.drive(|verifier, now| verifier.write(now, &key, entries.clone())).await? {

@@ -203,7 +203,14 @@ impl Plan {
     fn response(&self, TxnResult { outcome, warnings }: TxnResult, next: Option<Vec<u8>>) -> Result<Response, Error> {
         let answer = match outcome {
             Outcome::Void => Answer::Void,
-            Outcome::Rows(rows) => Answer::Rows(Rows::of_values(Arc::clone(&self.columns), &rows, next)),
+            Outcome::Rows(rows) => {
+                // A write with IF may return only its first column, `[applied]`.
+                let columns = match rows.first() {
+                    Some(row) if row.len() < self.columns.len() => self.columns[..row.len()].into(),
+                    _ => Arc::clone(&self.columns),
+                };
+                Answer::Rows(Rows::of_values(columns, &rows, next))
+            }
             Outcome::Rejected(error) => return Err(invalid(error)),
             _ => return Err(Error::Unexpected { wanted: "rows", got: "another result" }),
         };

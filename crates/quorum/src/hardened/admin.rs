@@ -99,7 +99,14 @@ impl Draft {
         if matches!(ddl, Ddl::AlterTable { change: TableChange::With { mode: Some(_), .. }, .. }) {
             return Err("a hardened table has no transactional_mode".to_owned());
         }
-        let next = ddl.apply_signed(&self.schema).map_err(|error| error.to_string())?;
+        let mut next = ddl.apply_signed(&self.schema).map_err(|error| error.to_string())?;
+        if let Ddl::CreateTable { keyspace, table, .. } = ddl
+            && options.is_some_and(|options| options.is_serial)
+            && self.schema.table(keyspace, &table.name).is_none()
+            && let Some(created) = next.keyspaces.get_mut(keyspace).and_then(|of| of.tables.get_mut(&table.name))
+        {
+            created.make_serial();
+        }
         let mut tables = BTreeMap::new();
         for (keyspace, table) in next.tables() {
             let replicas = keyspace.replication.factor;
@@ -258,6 +265,11 @@ impl Draft {
         if let Some(node) = self.body.moving.take().and_then(|moving| moving.leaving) {
             self.body.members.remove(&node);
         }
+    }
+
+    /// How many tables are serial. Creating one requires cluster version 3.
+    pub fn serial_tables(&self) -> usize {
+        self.body.tables.values().filter(|rules| rules.options.is_serial).count()
     }
 
     /// The members.

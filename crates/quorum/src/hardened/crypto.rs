@@ -61,6 +61,20 @@ pub enum Mutant {
     AttestationUnchecked,
     /// A policy counts as published without a quorum of each shard.
     ShardsUncounted,
+    /// A writer of a serial table proposes its own write although another is waiting for the same place.
+    PendingProposalIgnored,
+    /// It does so although an accepted proposal shows that the place has been taken.
+    LaterProposalIgnored,
+    /// It commits without checking that its ballot is still the highest.
+    ChoiceUnconfirmed,
+    /// It does not check whether another writer has committed its proposal.
+    OutcomeUnchecked,
+    /// It does not store the rows of the last commit before its own.
+    EarlierRowsSkipped,
+    /// A reader of a serial table ignores the writes in the last commit.
+    CommitNotOverlaid,
+    /// It takes rows that are newer than the commit that it has read.
+    NewerRowsTaken,
 }
 
 /// The purpose of a MAC. Each has its own key for each pair of a client and a node.

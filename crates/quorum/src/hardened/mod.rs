@@ -15,6 +15,7 @@ mod policy_schema;
 mod proof;
 mod rollout;
 pub(crate) mod screen;
+mod serial;
 mod survey;
 mod verifier;
 
@@ -30,6 +31,8 @@ pub use policy_schema::{PolicyKeyspace, PolicySchema};
 pub use proof::ProvenRead;
 pub use rollout::{Command, Plan, Rollout};
 pub use screen::{Audit, Audited, Auditor};
+pub(crate) use serial::is_register;
+pub use serial::{Bodies, SerialError, SerialRun, SerialStep};
 pub use survey::{Survey, Trust};
 pub use verifier::{Attempt, Listing, Operation, Progress, Refusal, Unsigned, Verifier};
 

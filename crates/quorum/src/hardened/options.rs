@@ -58,6 +58,9 @@ pub struct Options {
     pub scheme: Scheme,
     /// `max_future_skew_ms`: how far a timestamp may be ahead of a replica's clock.
     pub skew_ms: u32,
+    /// `serial`. The policy has it in the table's definition, where clients of release 0.2.0 ignore it.
+    #[serde(skip)]
+    pub is_serial: bool,
 }
 
 const MODES: [(&str, Mode); 3] = [("full_sym", Mode::FullSym), ("half_sym", Mode::HalfSym), ("pk", Mode::PublicKey)];
@@ -65,6 +68,7 @@ const PROXIES: [(&str, bool); 2] = [("no_verify", false), ("verify", true)];
 const RESOLVERS: [(&str, Resolver); 2] = [("proxy", Resolver::Proxy), ("client", Resolver::Client)];
 const UNITS: [(&str, Unit); 2] = [("row", Unit::Row), ("column", Unit::Column)];
 const SCHEMES: [(&str, Scheme); 3] = [("ecdsa", Scheme::Ecdsa), ("rsa", Scheme::Rsa), ("none", Scheme::Unsigned)];
+const FLAGS: [(&str, bool); 2] = [("false", false), ("true", true)];
 const SKEW_MAX_MS: u32 = 3_600_000;
 
 impl Default for Options {
@@ -73,7 +77,7 @@ impl Default for Options {
         let resolver = Resolver::Proxy;
         let unit = Unit::Row;
         let scheme = Scheme::Ecdsa;
-        Self { mode, proxy_verifies: false, resolver, unit, scheme, skew_ms: 5000 }
+        Self { mode, proxy_verifies: false, resolver, unit, scheme, skew_ms: 5000, is_serial: false }
     }
 }
 
@@ -99,13 +103,14 @@ impl Options {
                 "proxy" => options.proxy_verifies = choose(key, value, &PROXIES)?,
                 "resolve" => options.resolver = choose(key, value, &RESOLVERS)?,
                 "sign" => options.unit = choose(key, value, &UNITS)?,
+                "serial" => options.is_serial = choose(key, value, &FLAGS)?,
                 "signature" if cfg!(feature = "bench") => options.scheme = choose(key, value, &SCHEMES)?,
                 "max_future_skew_ms" => {
                     let skew = value.parse().ok().filter(|skew| (1..=SKEW_MAX_MS).contains(skew));
                     options.skew_ms = skew.ok_or_else(|| format!("{key} must be between 1 and {SKEW_MAX_MS}"))?;
                 }
                 _ => {
-                    let known = "mode, proxy, resolve, sign and max_future_skew_ms";
+                    let known = "mode, proxy, resolve, sign, serial and max_future_skew_ms";
                     return Err(format!("unknown hardened option {key:?}; the options are {known}"));
                 }
             }
@@ -125,6 +130,9 @@ impl fmt::Display for Options {
         let resolve = name_of(&self.resolver, &RESOLVERS);
         let sign = name_of(&self.unit, &UNITS);
         write!(f, "{{'mode': '{mode}', 'proxy': '{proxy}', 'resolve': '{resolve}', 'sign': '{sign}', ")?;
+        if self.is_serial {
+            write!(f, "'serial': 'true', ")?;
+        }
         write!(f, "'max_future_skew_ms': '{}'}}", self.skew_ms)
     }
 }

@@ -250,13 +250,16 @@ impl Policy {
     fn decode(signed: &[u8], message: &[u8]) -> Option<Self> {
         let mut body: Body = crate::decode(message.strip_prefix(DOMAIN)?)?;
         body.take_frozen_marks()?;
-
+        let schema = Schema::decode(&body.schema).ok()?;
+        for (_, table) in schema.tables().filter(|(_, table)| table.is_serial()) {
+            body.tables.get_mut(&table.id)?.options.is_serial = true;
+        }
         let members = body.members.iter().map(|(id, member)| Some((*id, PublicKeys::decode(&member.keys).ok()?)));
         let clients = body.clients.iter().map(|(id, client)| Some((*id, PublicKeys::decode(&client.keys).ok()?)));
         Some(Self {
             signed: Bytes::copy_of(signed),
             cluster: ClusterId((*body.cluster).try_into().ok()?),
-            schema: Arc::new(Schema::decode(&body.schema).ok()?),
+            schema: Arc::new(schema),
             public_schema: OnceLock::new(),
             described: OnceLock::new(),
             topology: body.topology()?,

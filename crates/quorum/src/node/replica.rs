@@ -7,7 +7,7 @@ use crate::codec::encoded;
 use crate::format::Format;
 use crate::hardened::envelope::{envelopes, standing};
 use crate::hardened::screen::{Judge, Verdict, stripped};
-use crate::hardened::{Crypto, ENVELOPES_MAX, Mode, Mutant, Policy, Rules, Standing};
+use crate::hardened::{CUSTODIAN, Crypto, ENVELOPES_MAX, Mode, Mutant, Policy, Rules, Standing, is_register};
 use crate::message::{Auth, Digest, Form, Message, Read, Reply, Response, Statement, Status, Write};
 use crate::query::Query;
 use cql_txn::Storage;
@@ -224,6 +224,11 @@ impl Replica {
         let author = if write.is_relayed { None } else { write.auth.as_ref().map(|auth| auth.client) };
         if author.is_some_and(|author| !rules.grant(author).may_write(context.now.wall)) {
             return Err(Status::Denied);
+        }
+        // A client of an earlier release does not know that the writers of a serial table must agree.
+        let is_agreed = || write.entries.iter().any(|(name, _)| is_register(name));
+        if rules.options.is_serial && author.is_some_and(|author| author != CUSTODIAN) && !is_agreed() {
+            return Err(Status::Invalid);
         }
         for (_, envelope) in all() {
             // The administrator may already have read this partition, and would not countersign the write.

@@ -4,7 +4,7 @@ use super::{Refusal, Verifier};
 use crate::hardened::crypto::BATCH_MAX;
 use crate::hardened::envelope::{self, Envelope};
 use crate::hardened::screen::writes;
-use crate::hardened::{ENVELOPES_MAX, Scheme, Standing, Unit};
+use crate::hardened::{Bodies, ENVELOPES_MAX, Scheme, Standing, Unit};
 use crate::message::Digest;
 use crate::query::Answer;
 use cql_txn::by_timestamp::{CellChange, PartitionChange};
@@ -25,6 +25,10 @@ impl Unsigned {
     /// The number of signed writes that it makes.
     pub(in crate::hardened) fn count(&self) -> usize {
         self.writes.len()
+    }
+
+    pub(in crate::hardened) fn into_bodies(self) -> Bodies {
+        self.writes.into_iter().map(|(name, body, _)| (name, body.into())).collect()
     }
 }
 
@@ -68,6 +72,20 @@ impl Verifier {
             ));
         }
         Ok(Unsigned { scheme: options.scheme, writes })
+    }
+
+    /// The writes of a [`crate::hardened::SerialStep`] in this client's name.
+    pub fn adopt(&self, key: &Key, bodies: Bodies) -> Result<Unsigned, Refusal> {
+        let scheme = self.policy.rules(key.table).ok_or(Refusal::UnknownTable)?.options.scheme;
+        let mut writes = Vec::with_capacity(bodies.len());
+        for (name, body) in bodies {
+            let body = [&self.id.to_be_bytes()[..], body.get(4..).unwrap_or_default()].concat();
+            let leaf = self.crypto.leaf(key, &name, &body);
+            writes.push((name, body, leaf));
+        }
+        writes.sort_unstable();
+        writes.dedup();
+        Ok(Unsigned { scheme, writes })
     }
 
     /// The frozen writes of `answer` in the administrator's name, in as many changes as the limits require.
