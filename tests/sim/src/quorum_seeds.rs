@@ -29,6 +29,7 @@ fn code_of(check: Check) -> &'static str {
         Check::Authenticity => "Q-AUTH",
         Check::Freshness => "Q-FRESH",
         Check::Durability => "Q-DURABLE",
+        Check::Seriality => "Q-SERIAL",
         Check::Accusation => "Q-ACCUSE",
         Check::Liveness => "Q-LIVE",
         Check::Convergence => "Q-CONV",

@@ -12,7 +12,15 @@ fn quiet(seed: u64, replicas: usize, table: hardened::Options, operations: u64) 
     let (misbehaviours, convergence) = (Vec::new(), Convergence::Repair);
     let drawn = Options::of_seed(seed, Some(replicas));
     let calm = Options { disk_losses: 0, moves: 0, ..drawn };
-    Options { table: Some(table), misbehaviours, has_faults: false, convergence, operations, ..calm }
+    Options {
+        table: Some(table),
+        misbehaviours,
+        has_faults: false,
+        convergence,
+        operations,
+        serial_operations: 0,
+        ..calm
+    }
 }
 
 fn passing(runs: impl IntoIterator<Item = Options>) -> Report {

@@ -13,5 +13,6 @@ mod refills;
 mod replay;
 mod runs;
 mod scripted;
+mod serial;
 mod serial_model;
 mod shrink;

@@ -7,6 +7,7 @@
 mod acknowledged;
 mod administrator;
 mod agents;
+mod chain;
 mod clients;
 mod convergence;
 mod faults;
@@ -22,6 +23,7 @@ mod misbehaviour;
 mod moves;
 mod options;
 mod report;
+mod serial;
 mod setup;
 mod statement;
 mod store;

@@ -42,6 +42,8 @@ pub struct Options {
     pub convergence: Convergence,
     /// How many statements the correct clients run.
     pub operations: u64,
+    /// How many more they run as on a serial table, if the table is hardened.
+    pub serial_operations: u64,
 }
 
 impl Options {
@@ -89,6 +91,7 @@ impl Options {
             mutant: None,
             convergence,
             operations,
+            serial_operations: if seed % 4 == 3 { operations / 10 } else { 0 },
         };
         match rng.below(100) {
             0..20 => Self { table: None, misbehaviours: Vec::new(), operations: 500, ..calm }.disrupted(rng),

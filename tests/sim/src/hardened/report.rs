@@ -13,6 +13,8 @@ pub enum Check {
     Freshness,
     /// A completed write is on a quorum, less the liars, also after every move and refill.
     Durability,
+    /// The conditional writes of a partition apply one after the other, each once and whole, and only if they say so.
+    Seriality,
     /// No correct node accuses a correct node or client.
     Accusation,
     /// Every statement of a correct client succeeds once the network has healed, although the lies go on. Every

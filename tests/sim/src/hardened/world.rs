@@ -9,6 +9,7 @@ use super::host::Host;
 use super::losses::Losses;
 use super::lying_proxy::Plot;
 use super::moves::Moves;
+use super::serial::Serial;
 use super::setup::{CLUSTER, KEYS, LYING_CLIENT};
 use super::statement::Planner;
 use super::{Check, Convergence, Misbehaviour, Options, Report, Setup, Store, Violation};
@@ -92,7 +93,7 @@ pub(super) struct World {
     pub(super) rng: Rng,
     pub(super) time: u64,
     events: BTreeMap<(u64, u64), Event>,
-    serial: u64,
+    last_number: u64,
     pub(super) hosts: Vec<Host>,
     /// When the last message on each link arrives.
     pub(super) links: BTreeMap<(NodeId, NodeId), u64>,
@@ -108,6 +109,7 @@ pub(super) struct World {
     /// The lying client comes last, and has no sessions.
     pub(super) clients: Vec<Client>,
     pub(super) sessions: Vec<Session>,
+    pub(super) serial: Serial,
     /// The session that waits for each ticket.
     pub(super) waiting: BTreeMap<u64, usize>,
     pub(super) begun: u64,
@@ -134,6 +136,7 @@ pub(crate) fn run_traced(options: &Options, print: Option<&mut dyn FnMut(&str)>)
     world.run_until(FAULTS_END, |world| 4 * world.begun >= 3 * world.options.operations);
     world.heal();
     world.finish_statements();
+    world.finish_serial_statements();
     world.finish_revocation();
     world.converge();
     if let Some(print) = print {
@@ -177,7 +180,8 @@ impl World {
             planner: Planner::new(schema, keyspace),
             time: 0,
             events: BTreeMap::new(),
-            serial: 0,
+            last_number: 0,
+            serial: Serial::default(),
             hosts: (0..nodes).map(|_| Host::new(&mut rng, &setup)).collect(),
             links: BTreeMap::new(),
             loss: 0,
@@ -210,6 +214,7 @@ impl World {
         }
         self.nodes().for_each(|node| self.restart(node));
         self.start_sessions();
+        self.start_serial_sessions();
         self.schedule(0, Event::Tick);
         self.schedule(0, Event::Fault);
         self.schedule(0, Event::Attack);
@@ -264,8 +269,8 @@ impl World {
 
     /// A number that no other call returns. It is never zero.
     pub(super) fn unique(&mut self) -> u64 {
-        self.serial += 1;
-        self.serial
+        self.last_number += 1;
+        self.last_number
     }
 
     pub(super) fn schedule(&mut self, delay: u64, event: Event) {
@@ -289,6 +294,7 @@ impl World {
             Event::Message(from, to, epoch, bytes) => self.on_message(from, to, epoch, &bytes),
             Event::Agent(node, event) => self.on_agent_event(node, event),
             Event::Request(node, ticket, submission) => self.on_request(node, ticket, submission),
+            Event::Outcome(ticket, outcome) if self.serial.waits_for(ticket) => self.on_serial_outcome(ticket, outcome),
             Event::Outcome(ticket, outcome) => self.on_outcome(ticket, outcome),
             Event::Disk(node, incarnation, effect) => self.on_disk(node, incarnation, effect),
             Event::Tick => self.tick(),
