@@ -76,3 +76,11 @@ fn arguments_outside_the_domain_are_refused() {
         assert_eq!(world.error(&select(expression)).class, Class::Invalid, "{expression}");
     }
 }
+
+#[test]
+fn a_duration_in_iso_form_can_be_negative() {
+    let mut world = World::new();
+    world.ok("CREATE TABLE d (k int PRIMARY KEY, v duration)");
+    world.ok("INSERT INTO d (k, v) VALUES (1, -P3D)");
+    assert_eq!(world.rows_of("SELECT toJson(v) FROM d WHERE k = 1"), [["\"-3d\""]]);
+}

@@ -49,7 +49,14 @@ impl Parser<'_> {
             return self.accessed();
         }
         let at = self.advance()?.at;
-        combined(at, TermKind::Negate(Box::new(self.accessed()?)))
+        let operand = self.accessed()?;
+        match &operand.kind {
+            // The lexer takes the sign as part of `-3d`, but not of the ISO 8601 forms.
+            TermKind::Duration(text) if text.starts_with(['P', 'p']) => {
+                Ok(Term { kind: TermKind::Duration(format!("-{text}")), at })
+            }
+            _ => combined(at, TermKind::Negate(Box::new(operand))),
+        }
     }
 
     /// A primary term with any number of `.field`, `[key]` and `[low..high]` after it.

@@ -45,10 +45,12 @@ struct Day {
 }
 
 impl Day {
-    /// Parses a leading `[+|-]y-m-d` and returns it with the remaining text.
+    /// Parses a leading `[+|-]yyyy-m-d` and returns it with the remaining text.
     fn parse(text: &str) -> Option<(Self, &str)> {
         let sign = if text.starts_with('-') { -1 } else { 1 };
-        let (year, rest) = number::<i32>(text.strip_prefix(['+', '-']).unwrap_or(text))?;
+        let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
+        // In `04-03-24`, any of the numbers could be the year.
+        let (year, rest) = number::<i32>(unsigned).filter(|(_, rest)| unsigned.len() - rest.len() >= 4)?;
         let (month, rest) = number(rest.strip_prefix('-')?)?;
         let (day, rest) = number(rest.strip_prefix('-')?)?;
         let cycles = sign * ((year - DIRECT_YEAR_MAX).max(0) / CYCLE_YEARS);
@@ -117,7 +119,7 @@ mod tests {
         assert_eq!(date("2024-02-29"), Some((1 << 31) + 19_782));
         assert_eq!(date("-5877641-06-23"), Some(0));
         assert_eq!(date("+5881580-07-11"), Some(u32::MAX));
-        for text in ["-5877641-06-22", "+5881580-07-12", "2023-02-29", "2147483647-01-01", "2024-01-01x"] {
+        for text in ["-5877641-06-22", "+5881580-07-12", "2023-02-29", "2147483647-01-01", "2024-01-01x", "04-03-24"] {
             assert_eq!(date(text), None, "{text}");
         }
     }
