@@ -232,6 +232,8 @@ pub struct Clauses {
     pub group_by: Vec<Term>,
     /// `ORDER BY`: column and whether it descends.
     pub order_by: Vec<(Name, bool)>,
+    /// `ORDER BY column ANN OF vector`
+    pub nearest: Option<Box<(Name, Term)>>,
     /// `PER PARTITION LIMIT`
     pub per_partition: Option<Term>,
     /// `ALLOW FILTERING`

@@ -30,7 +30,7 @@ pub(crate) const DDL_V1: u8 = 1;
 /// Body version of a statement that executes by [`apply_ddl`]. The layout is that of version 1.
 pub(crate) const DDL_V2: u8 = 2;
 
-/// Like [`DDL_V2`], with deeper types. Only statements that may need it use it.
+/// Like [`DDL_V2`], with deeper types, constraints, vector indexes and analyzers. Only statements that may need it use it.
 pub(crate) const DDL_V3: u8 = 3;
 
 /// Flag in the version of a body that may write itself in place of the whole schema. It needs cluster version 3.
@@ -242,7 +242,7 @@ fn apply_common(schema: &Schema, ddl: &Ddl) -> Result<(Schema, Change), Error> {
         Ddl::DropType { keyspace, name, if_exists } => next.drop_type(keyspace, name, *if_exists),
         // Only a version 2 body can hold these.
         Ddl::AlterType { keyspace, name, if_exists, change } => next.alter_type(keyspace, name, *if_exists, change),
-        Ddl::CreateIndex { .. } => next.create_index(ddl),
+        Ddl::CreateIndex { .. } => next.create_index(ddl, true),
         Ddl::DropIndex { keyspace, table, name, if_exists } => {
             next.drop_index(keyspace, table.as_deref(), name, *if_exists)
         }
@@ -274,11 +274,12 @@ impl Ddl {
     /// Validates the statement and encodes it as a transaction body that every node of the cluster can execute.
     pub(crate) fn encode(&self, schema: &Schema, cluster: ClusterVersion) -> Result<Blob, Error> {
         self.validate(schema, cluster)?;
+        let feature = self.v3_feature(schema);
         let version = match self {
             // Both versions execute these alike.
             Self::DropKeyspace { .. } | Self::DropTable { .. } | Self::Truncate { .. } => DDL_V1,
-            _ if cluster >= ClusterVersion::V3 && (self.has_deep_type() || self.may_deepen()) => DDL_V3,
-            _ if self.has_deep_type() => return Err(v3::needs_version_3()),
+            _ if cluster >= ClusterVersion::V3 && (feature.is_some() || self.may_deepen()) => DDL_V3,
+            _ if feature.is_some() => return Err(v3::needs_version_3(&feature.unwrap_or_default())),
             _ if cluster == ClusterVersion::V1 => DDL_V1,
             _ => DDL_V2,
         };
@@ -303,9 +304,10 @@ impl Ddl {
     fn types_mut(&mut self) -> Vec<&mut crate::Type> {
         match self {
             Self::CreateTable { table: Table { columns, .. }, .. }
-            | Self::AlterTable { change: TableChange::Add { columns, .. }, .. } => {
-                columns.iter_mut().map(|column| &mut column.ty).collect()
-            }
+            | Self::AlterTable {
+                change: TableChange::Add { columns, .. } | TableChange::AddChecked { columns, .. },
+                ..
+            } => columns.iter_mut().map(|column| &mut column.ty).collect(),
             Self::CreateType { ty, .. } => ty.fields.iter_mut().map(|(_, field)| field).collect(),
             Self::AlterType { change: TypeChange::Add { ty, .. }, .. } => vec![ty],
             _ => Vec::new(),

@@ -16,7 +16,7 @@ use crate::plan::{Filter, FilterKind};
 use crate::row::{Row, clustering_of, name_of, stored_values};
 use crate::schema::{ColumnKind, Index, IndexTarget, Table, decode_exactly};
 use crate::template::IndexUse;
-use crate::value::{Type, partition_component};
+use crate::value::{Analyzer, Type, partition_component};
 use protocol::message::IndexLookup;
 use protocol::{Blob, Bytes, Key, TableId};
 use serde::{Deserialize, Serialize};
@@ -33,6 +33,8 @@ pub(crate) struct Definition {
     location: Location,
     ty: Type,
     target: IndexTarget,
+    #[serde(default, skip_serializing_if = "Analyzer::is_exact")]
+    analyzer: Analyzer,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -46,8 +48,9 @@ enum Location {
 }
 
 impl Definition {
+    /// Returns `None` for an index without entries.
     pub(crate) fn of(table: &Table, index: &Index) -> Option<Self> {
-        let column = index.column_in(table)?;
+        let column = index.column_in(table).filter(|_| index.similarity(table).is_none())?;
         let earlier =
             table.columns.iter().take_while(|other| other.id != column.id).filter(|other| other.kind == column.kind);
         let location = match column.kind {
@@ -57,7 +60,7 @@ impl Definition {
             }
             ColumnKind::Static | ColumnKind::Regular => Location::Cell(column.id),
         };
-        Some(Self { location, ty: column.ty.clone(), target: index.target })
+        Some(Self { location, ty: column.ty.clone(), target: index.target, analyzer: index.analyzer() })
     }
 
     pub(crate) fn encode(&self) -> Bytes {
@@ -99,7 +102,7 @@ impl Definition {
 
     fn terms_of(&self, whole: &[u8]) -> Vec<Vec<u8>> {
         match self.target {
-            IndexTarget::Full => vec![term([(Some(&self.ty), whole)])],
+            IndexTarget::Full => vec![self.element_term(whole, whole)],
             _ => self
                 .ty
                 .split(whole)
@@ -113,10 +116,11 @@ impl Definition {
     fn element_term(&self, key: &[u8], value: &[u8]) -> Vec<u8> {
         let (keys, values) = (self.ty.contained(true), self.ty.contained(false));
         match (self.target, self.ty.unfrozen()) {
-            (IndexTarget::Keys, _) => term([(keys, key)]),
+            (IndexTarget::Full, _) => term([(Some(&self.ty), &self.analyzer.apply(value))]),
+            (IndexTarget::Keys, _) => term([(keys, &self.analyzer.apply(key))]),
             (IndexTarget::Entries, _) => term([(keys, key), (values, value)]),
-            (_, Type::Set(_)) => term([(values, key)]),
-            _ => term([(values, value)]),
+            (_, Type::Set(_)) => term([(values, &self.analyzer.apply(key))]),
+            _ => term([(values, &self.analyzer.apply(value))]),
         }
     }
 }
@@ -141,11 +145,11 @@ impl RowTerm {
     }
 
     /// Splits a body of [`Self::attach`] into its term and its plan.
-    pub(crate) fn open(body: &Blob) -> Option<(Self, &[u8])> {
-        if body.kind != crate::BLOB_INDEXED {
+    pub(crate) fn open(kind: u8, body: &[u8]) -> Option<(Self, &[u8])> {
+        if kind != crate::BLOB_INDEXED {
             return None;
         }
-        let mut from = Reader(&body.bytes);
+        let mut from = Reader(body);
         let id = TableId(from.u32()?);
         let definition = Bytes::copy_of(from.bytes()?);
         let start = Bytes::copy_of(from.bytes()?);
@@ -183,6 +187,7 @@ impl IndexTarget {
             FilterKind::Contains => self == Self::Values,
             FilterKind::ContainsKey => self == Self::Keys,
             FilterKind::Entry => self == Self::Entries,
+            FilterKind::Analyzed(target, _) => self == target,
             FilterKind::Tuple(..) | FilterKind::Like => false,
         }
     }

@@ -10,6 +10,7 @@
 /// The parsed form of statements.
 pub mod ast;
 mod bind;
+mod check;
 mod ddl;
 mod encoding;
 mod error;
@@ -17,6 +18,7 @@ mod expr;
 mod index;
 mod keyword;
 mod lexer;
+mod nearest;
 mod once;
 mod parser;
 mod plan;
@@ -81,6 +83,9 @@ pub const BLOB_ROLES: u8 = 5;
 /// Blob kind of a plan that only reads, with the index lookup that narrows its reads. It needs
 /// [`protocol::ClusterVersion::V3`].
 pub const BLOB_INDEXED: u8 = 6;
+
+/// Blob kind of the body of a range read for a vector search. It needs [`protocol::ClusterVersion::V3`].
+pub const BLOB_RANKED: u8 = 7;
 
 /// The first format version of every blob kind.
 pub const BLOB_VERSION: u8 = 1;

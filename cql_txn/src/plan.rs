@@ -23,6 +23,7 @@
 //! ```text
 //! header     flags u8, 1 = BEGIN TRANSACTION, 2 = a [`Logic`] in MessagePack follows the writes |
 //!            for each table: ids of dropped columns u16*
+//!            with the flag 4, which needs cluster version 3: length | constraints in MessagePack
 //! read       the backwards byte also holds the read mode, shifted left by one; columns may be clustering columns
 //!            if its top bit is set, a byte budget follows it; a column with both top bits is fetched as cells
 //! write      times u8, 4 = gc_grace_seconds u32
@@ -46,6 +47,7 @@ pub(crate) use list::List;
 pub(crate) use logic::{Branch, Logic, StatementLogic};
 
 use crate::ast::{Comparison, Function};
+use crate::check::Check;
 use crate::value::Type;
 use protocol::TableId;
 use serde::{Deserialize, Serialize};
@@ -80,6 +82,8 @@ pub(crate) struct Header {
     pub(crate) is_transaction: bool,
     /// For each table, the sorted ids of its dropped columns. Their cells do not keep a row alive.
     pub(crate) dropped: Vec<Vec<u16>>,
+    /// The constraints of the tables that the plan writes. They need cluster version 3.
+    pub(crate) checks: Vec<Check>,
 }
 
 /// A table and the columns that the plan uses, primary key columns first.
@@ -442,6 +446,7 @@ const ANY_VALUE: u8 = 11;
 /// Flags in the first byte of a header.
 const IS_TRANSACTION: u8 = 1;
 const HAS_LOGIC: u8 = 2;
+const HAS_CHECKS: u8 = 4;
 /// Flag in a read's backwards byte: a byte budget follows.
 const HAS_BUDGET: u8 = 0x80;
 

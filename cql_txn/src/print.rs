@@ -5,6 +5,8 @@ mod ddl;
 mod laws;
 mod transaction;
 
+pub(crate) use ddl::Constraints;
+
 use crate::ast::{
     Assignment, AssignmentOp, Batch, BatchKind, Clauses, Delete, Insert, Marker, Mutation, Name, Operand, Part,
     Reference, Relation, RelationTest, RowCondition, RowConditionKind, RowTest, RowTestKind, Select, Selection,
@@ -266,6 +268,12 @@ impl Printer<'_, '_> {
         if !clauses.order_by.is_empty() {
             self.text(" ORDER BY ")?;
             self.each(&clauses.order_by, ", ", Self::ordered)?;
+        }
+        if let Some((column, vector)) = clauses.nearest.as_deref() {
+            self.text(" ORDER BY ")?;
+            self.name(column)?;
+            self.text(" ANN OF ")?;
+            self.term(vector)?;
         }
         if let Some(limit) = &clauses.per_partition {
             self.text(" PER PARTITION")?;

@@ -6,10 +6,11 @@ use crate::Row;
 use crate::ast::Function;
 use crate::error::{At, Error};
 use crate::expr::{Evaluator, Expr, Moment, cost};
+use crate::nearest::{NEAREST_MAX, Ranking};
 use crate::result::{Outcome, TxnResult, response_size};
 use crate::scan::Running;
 use crate::template::{LimitUse, Value};
-use crate::value::{Type, put_json_object};
+use crate::value::{Similarity, Type, is_finite_vector, put_json_object};
 use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -44,8 +45,19 @@ pub(crate) struct Form {
     pub(crate) order: Vec<(Expr, Type, bool)>,
     /// Whether that order is against the clustering order, which puts a partition with only static values last.
     pub(crate) is_reversed: bool,
+    /// For a vector search, which has no other order.
+    pub(crate) nearest: Option<Nearest>,
     /// Whether a row that equals an earlier one is left out.
     pub(crate) is_distinct: bool,
+}
+
+/// A [`Ranking`] whose vector may be a marker.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Nearest {
+    pub(crate) position: usize,
+    pub(crate) similarity: Similarity,
+    pub(crate) vector: Expr,
+    pub(crate) at: At,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -60,6 +72,7 @@ pub(crate) struct Aggregate {
 pub struct Projection {
     form: Form,
     evaluator: Evaluator,
+    ranking: Option<Ranking>,
     pub(crate) limit: Option<u32>,
     pub(crate) per_partition: Option<u32>,
     /// The page size, which a sorted result must not exceed.
@@ -87,10 +100,12 @@ impl Shape {
         for expr in arguments.chain(&mut form.outputs).chain(form.group_key.iter_mut().map(|(expr, _)| expr)) {
             *expr = expr.bind(values, At::NOWHERE)?;
         }
+        let limit = LimitUse::fill_option(self.limit.as_ref(), values)?;
         Ok(Projection {
+            ranking: form.nearest.as_ref().map(|nearest| nearest.bind(values, limit)).transpose()?,
             form,
             evaluator: Evaluator::new(moment),
-            limit: LimitUse::fill_option(self.limit.as_ref(), values)?,
+            limit,
             per_partition: LimitUse::fill_option(self.per_partition.as_ref(), values)?,
             page_size: None,
             writes: false,
@@ -98,6 +113,23 @@ impl Shape {
             gathered: Vec::new(),
             gathered_bytes: 0,
         })
+    }
+}
+
+impl Nearest {
+    fn bind(&self, values: &[Value<'_>], limit: Option<u32>) -> Result<Ranking, Error> {
+        let invalid = |why: String| Error::invalid(self.at, why);
+        let count = limit
+            .filter(|limit| *limit <= NEAREST_MAX)
+            .ok_or_else(|| invalid(format!("ANN OF needs a LIMIT of at most {NEAREST_MAX}")))?;
+        let vector = self.vector.bind(values, self.at)?;
+        let vector = Evaluator::new(None).value(&vector, &[]).map_err(invalid)?;
+        let vector = vector
+            .filter(|vector| is_finite_vector(vector))
+            .ok_or_else(|| invalid("ANN OF needs a vector of finite numbers that is not null".to_owned()))?;
+        self.similarity.check(&vector).map_err(invalid)?;
+        let Self { position, similarity, .. } = *self;
+        Ok(Ranking { position, similarity, vector: vector.into_owned(), count, floor: None })
     }
 }
 
@@ -109,7 +141,7 @@ impl Form {
 
     /// Whether no row of the result is known before the last has been read.
     pub(crate) fn needs_all_rows(&self) -> bool {
-        !self.order.is_empty() || self.combines() && self.group_key.is_empty()
+        !self.order.is_empty() || self.nearest.is_some() || self.combines() && self.group_key.is_empty()
     }
 
     fn inputs<'v>(&self, row: &[Option<&'v [u8]>], aggregates: &'v [Option<Vec<u8>>]) -> Vec<Option<&'v [u8]>> {
@@ -118,6 +150,9 @@ impl Form {
     }
 
     fn compare(&self, left: &Row, right: &Row) -> Ordering {
+        if self.nearest.is_some() {
+            return compare(&Type::Float, &right[0], &left[0]);
+        }
         let each = self.order.iter().zip(left.iter().zip(right)).map(|((_, ty, descends), (left, right))| {
             let descends = if left.is_none() || right.is_none() { self.is_reversed } else { *descends };
             if descends { compare(ty, right, left) } else { compare(ty, left, right) }
@@ -237,7 +272,12 @@ impl Projection {
         aggregates: &[Option<Vec<u8>>],
     ) -> Result<(Row, Row), Error> {
         let inputs = self.form.inputs(row, aggregates);
-        let key = evaluate(&mut self.evaluator, self.form.order.iter().map(|(expr, ..)| expr), &inputs)?;
+        let key = match self.ranking.as_ref().map(|ranking| ranking.score(row.iter().copied())) {
+            Some(Some(score)) => vec![Some(score.to_be_bytes().to_vec())],
+            // The selectors of a row that no search finds must not fail the statement.
+            Some(None) => return Ok((vec![None], Vec::new())),
+            None => evaluate(&mut self.evaluator, self.form.order.iter().map(|(expr, ..)| expr), &inputs)?,
+        };
         let row = evaluate(&mut self.evaluator, self.form.outputs.iter(), &inputs)?;
         let Some(columns) = &self.form.json else { return Ok((key, row)) };
         let work =
@@ -285,6 +325,9 @@ impl Projection {
 
     /// Keeps an [output](Self::output) for [`Self::finish`].
     pub(crate) fn gather(&mut self, row: (Row, Row)) -> Result<(), Error> {
+        if self.ranking.is_some() && row.0 == [None] {
+            return Ok(());
+        }
         self.gathered_bytes += size_of(&row.1);
         self.gathered.push(row);
         if self.limit.is_some_and(|limit| self.gathered.len() > 2 * limit as usize) {
@@ -297,6 +340,14 @@ impl Projection {
             ));
         }
         Ok(())
+    }
+
+    /// The ranking of a vector search, with the score that a further row must beat.
+    pub(crate) fn ranking(&mut self) -> Option<Ranking> {
+        let ranking = self.ranking.clone()?;
+        self.trim();
+        let last = self.gathered.get(ranking.count as usize - 1).and_then(|(key, _)| key[0].as_deref());
+        Some(Ranking { floor: last.and_then(|score| score.try_into().ok()).map(u32::from_be_bytes), ..ranking })
     }
 
     pub(crate) fn gathered_bytes(&self) -> usize {

@@ -3,6 +3,7 @@
 //! The whole schema is stored under one reserved key, and a DDL statement is a write to that key. Table and column ids
 //! are never reused, so a transaction bound before a table was dropped and recreated cannot touch the new table.
 
+mod check;
 mod difference;
 mod index;
 mod log;
@@ -12,6 +13,7 @@ mod types;
 
 pub use difference::ChangedTables;
 pub use index::{Index, IndexTarget};
+pub(crate) use index::{SIMILARITY_FUNCTION, VECTOR_TUNING};
 pub use log::SchemaLog;
 pub use options::Setting;
 pub use replication::{Electorate, Layout, Replication};

@@ -92,7 +92,6 @@ impl Semantics for CqlSemantics {
     }
 
     fn range_reader<'a>(&'a self, body: &'a Blob, at: Timestamp) -> Option<Box<dyn RangeReader + 'a>> {
-        self.check_format(body).ok()?;
         Some(Box::new(range::PageReader::of(body, at)?))
     }
 
@@ -157,13 +156,13 @@ impl Semantics for CqlSemantics {
 fn plan_bytes(body: &Blob) -> Option<&[u8]> {
     match body.kind {
         crate::BLOB_PLAN => Some(&body.bytes),
-        crate::BLOB_INDEXED => RowTerm::open(body).map(|(_, plan)| plan),
+        crate::BLOB_INDEXED => RowTerm::open(body.kind, &body.bytes).map(|(_, plan)| plan),
         _ => once::open(body).map(|(_, plan)| plan),
     }
 }
 
 fn reads_of(body: &Blob) -> Option<Reads<'_>> {
-    Some(Reads::of(decode_reads(body)?, RowTerm::open(body).map(|(term, _)| term)))
+    Some(Reads::of(decode_reads(body)?, RowTerm::open(body.kind, &body.bytes).map(|(term, _)| term)))
 }
 
 fn decode_reads(body: &Blob) -> Option<Plan<'_>> {

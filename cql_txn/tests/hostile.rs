@@ -86,7 +86,7 @@ fn unsupported_features_are_refused_by_name() {
         ("CREATE TABLE t (p int PRIMARY KEY) WITH COMPACT STORAGE", "compact storage"),
         ("CREATE TABLE t (p int PRIMARY KEY, v text MASKED WITH DEFAULT)", "masking"),
         ("ALTER TABLE t ALTER v MASKED WITH DEFAULT", "masking"),
-        ("SELECT * FROM t ORDER BY v ANN OF [1, 2] LIMIT 1", "vector search"),
+        ("SECURITY LABEL ON TABLE t IS 'secret'", "security label"),
     ] {
         let error = parse(text).expect_err(text);
         let message = error.message.to_lowercase();

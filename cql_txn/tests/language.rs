@@ -276,7 +276,7 @@ fn binder_errors_have_a_class_and_position() {
 fn invalid_options_are_config_errors() {
     let mut world = grid();
     for text in [
-        "CREATE TABLE t (a int PRIMARY KEY) WITH transactional_mode = 'mixed_reads'",
+        "CREATE TABLE t (a int PRIMARY KEY) WITH transactional_mode = 'sometimes'",
         "CREATE TABLE t (a int PRIMARY KEY) WITH gc_grace_seconds = -5",
         "CREATE KEYSPACE k WITH replication = {'class': 'Nope', 'replication_factor': 1}",
         "CREATE KEYSPACE k WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 0}",

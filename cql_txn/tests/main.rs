@@ -3,6 +3,7 @@
 mod branches;
 mod budgets;
 mod bundles;
+mod checks;
 mod counters;
 mod expiry;
 mod functions;
@@ -13,6 +14,7 @@ mod once;
 mod paging;
 mod replayed;
 mod roles;
+mod search;
 mod simple_bank;
 mod surface;
 mod timestamps;

@@ -8,20 +8,20 @@ use protocol::{Blob, ClusterVersion, Key, Semantics};
 
 /// The work that pages took.
 #[derive(Default, Debug)]
-struct Cost {
+pub(crate) struct Cost {
     attempts: usize,
     reads: usize,
     listed: usize,
     ranges: usize,
-    range_bytes: usize,
+    pub(crate) range_bytes: usize,
 }
 
-struct Pager {
-    world: World,
+pub(crate) struct Pager {
+    pub(crate) world: World,
     bytes_max: usize,
-    cost: Cost,
+    pub(crate) cost: Cost,
     /// Range reads leave the partitions unread whose tokens have this remainder modulo 4.
-    unread: Option<i64>,
+    pub(crate) unread: Option<i64>,
 }
 
 impl Pager {
@@ -31,6 +31,10 @@ impl Pager {
             "CREATE TABLE t (k int, a int, b int, s int STATIC, v int, pad blob, PRIMARY KEY (k, a, b)) \
              WITH CLUSTERING ORDER BY (a {order}, b ASC) AND transactional_mode = 'full'"
         ));
+        Self::of(world)
+    }
+
+    pub(crate) fn of(world: World) -> Self {
         Self { world, bytes_max: usize::MAX, cost: Cost::default(), unread: None }
     }
 
@@ -39,7 +43,7 @@ impl Pager {
         self.world.run(&text, &[Value::Bytes(&vec![7; pad])]).expect("inserted");
     }
 
-    fn page(&mut self, text: &str, values: &[Value<'_>], page: Page<'_>) -> Result<Scanned, Error> {
+    pub(crate) fn page(&mut self, text: &str, values: &[Value<'_>], page: Page<'_>) -> Result<Scanned, Error> {
         let (prepared, schema) = (self.world.prepare(text)?, self.world.schema());
         let paging = Paging { page, text, bytes_max: self.bytes_max };
         let Some(mut scan) = prepared.scan(values, None, &schema, paging, self.world.version)? else {

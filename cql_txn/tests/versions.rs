@@ -227,10 +227,40 @@ fn bytes_of_later_language_match_the_golden_file() {
     assert_eq!(actual, std::fs::read_to_string(path).unwrap());
 }
 
+const CHECKED: [&str; 5] = [
+    "CREATE TABLE checked (k int PRIMARY KEY CHECK k > 0, t text NOT NULL CHECK LENGTH() < 9 AND OCTET_LENGTH() > 0)",
+    "ALTER TABLE checked ADD j text CHECK JSON AND REGEXP() != 'a'",
+    "ALTER TABLE checked ALTER k CHECK k != 7",
+    "CREATE INDEX ON checked (t) USING 'sai' WITH OPTIONS = {'case_sensitive': 'false'}",
+    "INSERT INTO checked (k, t, j) VALUES (1, 'T', '1')",
+];
+
+/// `UPDATE=1` rewrites the file. Only additions to it are acceptable.
+#[test]
+fn bytes_of_constraints_and_analyzers_match_the_golden_file() {
+    let (mut world, mut actual) = (World::new(), String::new());
+    let mut pin =
+        |bytes: &[u8]| writeln!(actual, "{}", crate::world::shown(&cql_txn::Type::Blob, Some(bytes))).unwrap();
+    for text in CHECKED {
+        pin(&world.prepare(text).unwrap().bind(&[], &world.schema()).unwrap().body.bytes);
+        world.ok(text);
+    }
+    pin(&world.schema().encode());
+    pin(&world.schema().index_definitions(cql_txn::Storage::Accord)[0].2);
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/language_v3.txt");
+    if std::env::var_os("UPDATE").is_some() {
+        std::fs::write(path, &actual).unwrap();
+    }
+    assert_eq!(actual, std::fs::read_to_string(path).unwrap());
+}
+
 #[test]
 fn a_corrupted_plan_with_expressions_still_gives_a_valid_result() {
-    let world = world(ClusterVersion::V2);
-    for text in &LATER[..4] {
+    let mut world = world(ClusterVersion::V3);
+    for text in CHECKED {
+        world.ok(text);
+    }
+    for text in LATER[..4].iter().chain(&CHECKED[4..]) {
         let bound = world.prepare(text).unwrap().bind(&[], &world.schema()).unwrap();
         for position in 0..bound.body.bytes.len() {
             for byte in [0, 1, 2, 3, 5, 0x40, 0x90, 0x91, 0xc0, 0xff] {

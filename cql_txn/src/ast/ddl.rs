@@ -1,6 +1,7 @@
 //! Syntax trees of DDL statements.
 
-use super::{Name, TableName};
+use super::{Comparison, Name, TableName, Term};
+use crate::error::At;
 use crate::print::quote_text;
 use crate::schema::IndexTarget;
 
@@ -73,6 +74,30 @@ pub struct ColumnDefinition {
     pub is_static: bool,
     /// Whether the definition ends in `PRIMARY KEY`.
     pub is_primary_key: bool,
+    /// `NOT NULL` and `CHECK`
+    pub constraints: Vec<Constraint>,
+}
+
+/// One constraint of a column.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Constraint {
+    /// What it demands.
+    pub kind: ConstraintKind,
+    /// The position of its first token.
+    pub at: At,
+}
+
+/// The forms of a constraint.
+#[derive(Clone, PartialEq, Debug)]
+pub enum ConstraintKind {
+    /// `NOT NULL`
+    NotNull,
+    /// `JSON`
+    Json,
+    /// `column > 1`
+    Compare(Name, Comparison, Term),
+    /// `LENGTH() > 1`
+    Function(Name, Comparison, Term),
 }
 
 /// A type as it is written: `name` or `name<types>`.
@@ -186,6 +211,15 @@ pub enum Alteration {
     },
     /// `WITH`
     With(Vec<TableOption>),
+    /// `ALTER column CHECK …` or `ALTER column DROP CHECK`
+    Check {
+        /// `IF EXISTS`
+        if_exists: bool,
+        /// The column.
+        column: Name,
+        /// They replace all that the column has.
+        constraints: Vec<Constraint>,
+    },
 }
 
 /// The PRIMARY KEY clause.

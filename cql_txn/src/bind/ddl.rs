@@ -1,6 +1,7 @@
 //! Resolves parsed DDL statements and checks their structure. Conflicts with the current schema are found at execution.
 
 use super::Action;
+use super::check::stored_text;
 use super::types::Resolver;
 use crate::ast::{
     AlterTable, AlterType, Alteration, ColumnDefinition, CreateTable, CreateType, Name, PrimaryKey, StatementKind,
@@ -169,8 +170,24 @@ fn alter_table(alter: &AlterTable, schema: &Schema, current: Option<&str>) -> Re
                 return Err(Error::syntax(column.name.at, message));
             }
             let mut types = Resolver::new(schema, &keyspace);
-            let columns = columns.iter().map(|definition| column(definition, 0, &no_key, &mut types));
-            TableChange::Add { if_not_exists: *if_not_exists, columns: columns.collect::<Result<_, _>>()? }
+            let added = columns.iter().map(|definition| column(definition, 0, &no_key, &mut types));
+            let added: Vec<Column> = added.collect::<Result<_, _>>()?;
+            let checks = added.iter().zip(columns).map(|(column, given)| stored_text(column, &given.constraints));
+            let checks: Vec<String> = checks.collect::<Result<_, _>>()?;
+            if checks.iter().all(String::is_empty) {
+                TableChange::Add { if_not_exists: *if_not_exists, columns: added }
+            } else {
+                TableChange::AddChecked { if_not_exists: *if_not_exists, columns: added, checks }
+            }
+        }
+        Alteration::Check { if_exists, column, constraints } => {
+            let known = schema.table(&keyspace, &alter.table.name.text).and_then(|table| table.column(&column.text));
+            TableChange::Check {
+                if_exists: *if_exists,
+                column: column.text.clone(),
+                ty: known.map(|known| known.ty.clone()),
+                text: known.map_or(Ok(String::new()), |known| stored_text(known, constraints))?,
+            }
         }
         Alteration::Drop { if_exists, columns } => {
             let mut seen = BTreeSet::new();
@@ -216,15 +233,14 @@ fn table(create: &CreateTable, schema: &Schema, keyspace: &str) -> Result<Table,
     check_columns(&columns, &create.table.name)?;
     let next_column = columns.len() as u16;
     let id = TableId::default();
-    Ok(Table {
-        id,
-        name: name.text.clone(),
-        columns,
-        next_column,
-        transactional_mode: mode,
-        options,
-        indexes: Vec::new(),
-    })
+    let name = name.text.clone();
+    let mut table = Table { id, name, columns, next_column, transactional_mode: mode, options, indexes: Vec::new() };
+    for position in 0..table.columns.len() {
+        let column = &table.columns[position];
+        let text = stored_text(column, &create.columns[usize::from(column.id)].constraints)?;
+        table.set_checks(column.id, &text);
+    }
+    Ok(table)
 }
 
 /// Returns the primary key, declared inline or in a clause, after checking that its columns exist and are distinct.
@@ -362,7 +378,10 @@ fn table_options(given: &[TableOption]) -> Result<(Option<TransactionalMode>, BT
 fn transactional_mode(value: &str, at: At) -> Result<TransactionalMode, Error> {
     match &*value.to_ascii_lowercase() {
         "off" => Ok(TransactionalMode::Off),
-        "full" => Ok(TransactionalMode::Full),
-        _ => Err(Error::config(at, format!("transactional_mode must be 'full' or 'off', not '{value}'"))),
+        // Cassandra's 'mixed_reads' promises less than 'full'.
+        "full" | "mixed_reads" => Ok(TransactionalMode::Full),
+        _ => {
+            Err(Error::config(at, format!("transactional_mode must be 'full', 'mixed_reads' or 'off', not '{value}'")))
+        }
     }
 }

@@ -1,11 +1,11 @@
 //! The signatures of the built-in functions and of CAST.
 
-use super::expression::{Scope, Typed, is_untyped, unbracketed};
+use super::expression::{Scope, Typed, is_untyped, unbracketed, unknown_type};
 use super::{Binder, ColumnSpec};
 use crate::ast::{Function, Name, Term, TermKind};
 use crate::error::Error;
 use crate::expr::{Builtin, Math, Quantity, TimeFunction};
-use crate::value::{Type, is_number};
+use crate::value::{Similarity, Type, is_number};
 
 /// A function call that is being bound.
 struct Call<'c> {
@@ -42,6 +42,9 @@ impl Binder<'_> {
         let word = name.text.replace('_', "");
         if let Some(typed) = self.time_function(&call, &word)? {
             return Ok(typed);
+        }
+        if let Some(similarity) = name.text.strip_prefix("similarity_").and_then(Similarity::named) {
+            return self.similarity(&call, similarity);
         }
         let scalar = |name: Option<&str>| Type::named(name?);
         if let ([_], Some(ty)) = (terms, scalar(word.strip_suffix("asblob"))) {
@@ -80,9 +83,6 @@ impl Binder<'_> {
                     }
                     _ if name.text.starts_with("mask_") => {
                         "masking functions (dynamic data masking) are not supported".to_owned()
-                    }
-                    _ if name.text.starts_with("similarity_") => {
-                        "vector search, with its similarity functions, is not supported".to_owned()
                     }
                     _ => format!(
                         "unknown function {} with {count} arguments; user-defined functions are not supported",
@@ -170,6 +170,30 @@ impl Binder<'_> {
             ty if is_number(&ty) => Ok(Typed::call(Builtin::Math(function, ty.clone()), [number], ty)),
             ty => Err(call.takes("a number", &ty)),
         }
+    }
+
+    /// A literal or marker takes the type of the other argument. Of two literals, the first gives the dimension.
+    fn similarity(&mut self, call: &Call<'_>, similarity: Similarity) -> Result<Typed, Error> {
+        let Call { name, terms, .. } = *call;
+        if terms.len() != 2 {
+            return Err(Error::invalid(name.at, format!("{}() takes 2 arguments, got {}", name.text, terms.len())));
+        }
+        let dimension = |term: &Term| match &unbracketed(term).kind {
+            TermKind::List(elements) if !elements.is_empty() => u16::try_from(elements.len()).ok(),
+            _ => None,
+        };
+        let typed = terms.iter().position(|term| !is_untyped(term) && dimension(term).is_none());
+        let first = match (typed, terms.iter().find_map(dimension)) {
+            (Some(position), _) => self.argument(call, position, None)?,
+            (None, Some(dimension)) => self.argument_of(call, 0, &Type::Vector(Box::new(Type::Float), dimension))?,
+            (None, None) => return Err(unknown_type(&terms[0])),
+        };
+        if !first.ty.is_float_vector() {
+            return Err(call.takes("vectors of floats", &first.ty));
+        }
+        // Every measure is symmetric, so the order of the arguments does not matter.
+        let second = self.argument_of(call, 1 - typed.unwrap_or(0), &first.ty)?;
+        Ok(Typed::call(Builtin::Similarity(similarity), [first, second], Type::Float))
     }
 
     fn format(&mut self, call: &Call<'_>, quantity: Quantity) -> Result<Typed, Error> {

@@ -7,8 +7,9 @@ use crate::ddl::Ddl;
 use crate::error::{Class, Error};
 use crate::index::Definition;
 use crate::plan::FilterKind;
-use crate::schema::{ColumnKind, Index, Schema, Storage};
+use crate::schema::{ColumnKind, Index, SIMILARITY_FUNCTION, Schema, Storage, VECTOR_TUNING};
 use crate::template::{Choices, FilterUse, IndexUse};
+use crate::value::{Analyzer, Similarity};
 
 pub(super) fn create(create: &CreateIndex, current: Option<&str>) -> Result<Ddl, Error> {
     let (keyspace, at) = (keyspace_of(&create.table, current)?, create.column.at);
@@ -26,14 +27,19 @@ pub(super) fn create(create: &CreateIndex, current: Option<&str>) -> Result<Ddl,
     }
     for (name, value) in &create.options {
         match (&**name, &*value.to_ascii_lowercase()) {
-            ("case_sensitive", "true") | ("normalize" | "ascii", "false") => {}
-            ("case_sensitive" | "normalize" | "ascii", _) => {
+            (name, "true" | "false") if Analyzer::is_option(name) => {}
+            (name, _) if Analyzer::is_option(name) => {
                 return Err(Error::invalid(
                     at,
-                    format!("index option {name} = '{value}' is not supported: an index matches text exactly"),
+                    format!("index option {name} must be 'true' or 'false', not '{value}'"),
                 ));
             }
-            ("similarity_function", _) => return Err(Error::invalid(at, "vector search is not supported")),
+            (SIMILARITY_FUNCTION, measure) if Similarity::named(measure).is_some() => {}
+            (SIMILARITY_FUNCTION, _) => {
+                let message = format!("{name} must be 'cosine', 'dot_product' or 'euclidean', not '{value}'");
+                return Err(Error::invalid(at, message));
+            }
+            (name, _) if VECTOR_TUNING.contains(&name) => {}
             _ => return Err(Error::config(at, format!("unknown index option {name}"))),
         }
     }
@@ -58,14 +64,32 @@ pub(super) fn drop(drop: &DropTable, schema: &Schema, current: Option<&str>) -> 
 impl<'a> Binder<'a> {
     /// An index that finds the rows that pass `filter`.
     pub(super) fn index_for(&self, table: usize, filter: &FilterUse) -> Option<&'a Index> {
+        let of = self.tables[table].table;
+        let analyzer = if let FilterKind::Analyzed(_, analyzer) = filter.kind { analyzer } else { Analyzer::default() };
+        self.indexes_on(table, filter).find(|index| index.analyzer() == analyzer && index.similarity(of).is_none())
+    }
+
+    /// The indexes of the values that `filter` tests.
+    fn indexes_on(&self, table: usize, filter: &FilterUse) -> impl Iterator<Item = &'a Index> {
         let has_one_value = match &filter.choices {
             Choices::One(_) => true,
             Choices::Each(values) => values.len() == 1 || filter.kind == FilterKind::Entry,
             Choices::List(_) => false,
         };
+        let is_served = has_one_value && !filter.is_negated;
         let column = self.column_at(table, filter.column).id;
-        let serves = |index: &&Index| index.column == column && index.target.serves(filter.kind);
-        self.tables[table].table.indexes.iter().find(serves).filter(|_| has_one_value && !filter.is_negated)
+        let indexes = self.tables[table].table.indexes.iter();
+        indexes.filter(move |index| is_served && index.column == column && index.target.serves(filter.kind))
+    }
+
+    /// `filter`, comparing text as an index with analyzer options does, if it is an equality and its column has one.
+    pub(super) fn analyzed(&self, table: usize, filter: FilterUse) -> FilterUse {
+        let is_equality = !matches!(filter.kind, FilterKind::Compare(comparison) if comparison != Comparison::Eq);
+        let index = self.indexes_on(table, &filter).find(|index| is_equality && !index.analyzer().is_exact());
+        match index {
+            Some(index) => FilterUse { kind: FilterKind::Analyzed(index.target, index.analyzer()), ..filter },
+            None => filter,
+        }
     }
 
     /// The best index, if it tells the rows of a partition apart.

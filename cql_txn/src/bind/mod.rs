@@ -1,5 +1,6 @@
 //! The binder: resolves names and checks types against a schema, turning a parsed statement into a prepared one.
 
+mod check;
 mod counter;
 mod ddl;
 mod expression;
@@ -27,6 +28,7 @@ mod types;
 pub use prepared::{Action, Bound, ColumnSpec, Prepared, TableAccess};
 
 use crate::ast::{Marker, Select, Statement, StatementKind, Term};
+use crate::check::Check;
 use crate::error::{At, Error};
 use crate::plan::{Header, Name, PlanColumn, PlanTable};
 use crate::schema::{Column, ColumnKind, Keyspace, Schema, Table};
@@ -68,7 +70,8 @@ pub fn prepare_at(
         _ => return Err(Error::server("internal error: the binder does not handle this schema statement")),
     };
     binder.check_storage()?;
-    Ok(binder.finish(result))
+    let checks = check::of_writes(&binder.tables)?;
+    Ok(binder.finish(result, checks))
 }
 
 /// Prepares a SELECT on a table of `schema` whose rows the caller passes to [`Prepared::select_from`].
@@ -85,7 +88,7 @@ pub fn prepare_local(
     let UsedTable { table, columns, .. } = &binder.tables[0];
     let position = |column: &Column| table.columns.iter().take_while(|other| other.id != column.id).count();
     binder.template.local_columns = columns.iter().map(|column| (position(column), column.ty.clone())).collect();
-    Ok(binder.finish(Some(result)))
+    Ok(binder.finish(Some(result), Vec::new()))
 }
 
 /// A table and the columns that the statement uses, primary key columns first.
@@ -190,15 +193,19 @@ impl<'a> Binder<'a> {
         }
     }
 
-    fn finish(mut self, result: Option<Vec<ColumnSpec>>) -> Prepared {
+    fn finish(mut self, result: Option<Vec<ColumnSpec>>, checks: Vec<Check>) -> Prepared {
+        if !checks.is_empty() {
+            self.require_v2(At::NOWHERE, "a table with constraints");
+        }
         if self.prefers_v2 || self.tables.iter().any(UsedTable::prefers_v2) {
             let dropped = self.tables.iter().map(UsedTable::dropped).collect();
-            self.template.versions.header = Some(Header { is_transaction: self.in_transaction, dropped });
+            self.template.versions.header = Some(Header { is_transaction: self.in_transaction, dropped, checks });
         }
         if let ([used], false) = (&*self.tables, self.in_transaction)
             && self.template.selects_many(used.table.clustering().len())
         {
-            self.template.page_header = Some(Header { is_transaction: false, dropped: vec![used.dropped()] });
+            self.template.page_header =
+                Some(Header { is_transaction: false, dropped: vec![used.dropped()], checks: Vec::new() });
         }
         let Self { mut template, tables, variables, schema, extras, .. } = self;
         let plan_tables: Vec<PlanTable<'_>> = tables.iter().map(UsedTable::plan).collect();

@@ -7,7 +7,9 @@ use super::{Binder, ColumnSpec};
 use crate::ast::{Function, Name, Select, Selector, Term, TermKind};
 use crate::error::Error;
 use crate::expr::Expr;
-use crate::projection::{Aggregate, Form};
+use crate::nearest::NEAREST_MAX;
+use crate::print::quote_name;
+use crate::projection::{Aggregate, Form, Nearest};
 use crate::schema::ColumnKind;
 use crate::template::ItemUse;
 use crate::value::{Type, is_number};
@@ -50,6 +52,9 @@ impl Binder<'_> {
             let is_reversed = clustering.any(|column| column.name == name.text && column.descending) != *descends;
             self.form().is_reversed = is_reversed;
         }
+        if let Some((column, vector)) = select.clauses.nearest.as_deref() {
+            self.nearest(table, select, column, vector)?;
+        }
         // A result has at least one column.
         if self.items.is_empty() {
             self.row_value(table, &column_term(&place.name, select.at))?;
@@ -60,6 +65,37 @@ impl Binder<'_> {
             return Ok(vec![place.with("[json]".to_owned(), &Type::Text)]);
         }
         Ok(specs)
+    }
+
+    /// Binds `ORDER BY name ANN OF vector`.
+    fn nearest(&mut self, table: usize, select: &Select, name: &Name, vector: &Term) -> Result<(), Error> {
+        let invalid = |message: String| Err(Error::invalid(name.at, message));
+        let of = self.tables[table].table;
+        let column = self.column(table, name)?;
+        let column = self.column_at(table, column);
+        let mut indexes = of.indexes.iter().filter(|index| index.column == column.id);
+        let Some(similarity) = indexes.find_map(|index| index.similarity(of)) else {
+            let column = quote_name(&name.text);
+            return invalid(format!(
+                "ANN OF needs a vector of floats with an index; run CREATE INDEX ON {} ({column}) USING 'sai'",
+                quote_name(&of.name)
+            ));
+        };
+        if self.form().combines() || select.clauses.distinct || select.clauses.per_partition.is_some() {
+            return invalid(
+                "ANN OF cannot be combined with aggregates, GROUP BY, DISTINCT or PER PARTITION LIMIT".to_owned(),
+            );
+        }
+        if select.limit.is_none() {
+            return invalid(format!("ANN OF needs a LIMIT of at most {NEAREST_MAX}"));
+        }
+        // Without aggregates, the inputs are the values that the plan returns.
+        let Expr::Input(position) = self.row_value(table, &column_term(&name.text, name.at))?.expr else {
+            return Err(Error::server("internal error: a column was not bound as an input"));
+        };
+        let vector = self.source_of(self.tables[table].spec(column), vector)?.into();
+        self.form().nearest = Some(Nearest { position, similarity, vector, at: name.at });
+        Ok(())
     }
 
     /// Binds an expression without aggregates.

@@ -57,6 +57,7 @@ impl Binder<'_> {
             let names_rows = !is_scan && self.tables[table].is_key(column);
             if may_filter && (is_scan || !names_partition) {
                 let filter = self.filter(table, column, relation)?;
+                let filter = if is_keyed { filter } else { self.analyzed(table, filter) };
                 if !is_allowed && !is_keyed && self.index_for(table, &filter).is_none() {
                     return Err(self.needs_filtering(table, relation));
                 }

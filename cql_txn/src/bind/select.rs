@@ -18,7 +18,8 @@ impl Binder<'_> {
     /// Binds a SELECT that returns rows to the client, and returns its result columns.
     pub(super) fn returning_select(&mut self, select: &Select) -> Result<Vec<ColumnSpec>, Error> {
         if self.in_transaction {
-            let first = select.clauses.order_by.first().map(|(name, _)| name.at);
+            let nearest = select.clauses.nearest.as_ref().map(|nearest| nearest.0.at);
+            let first = select.clauses.order_by.first().map(|(name, _)| name.at).or(nearest);
             if let Some(at) = first.or(select.clauses.group_by.first().map(|name| name.at)) {
                 return Err(Error::invalid(at, "ORDER BY and GROUP BY are not allowed inside a transaction"));
             }
@@ -31,7 +32,9 @@ impl Binder<'_> {
         let has_aggregate = simple.iter().flatten().any(|of| of.function.is_some_and(Function::is_aggregate));
         // Aggregates take the partitions in the order in which they are named.
         let is_sorted = is_sorted && (!has_aggregate || !select.clauses.group_by.is_empty());
-        let is_plain = !(select.clauses.json || is_sorted || self.is_local) && select.clauses.group_by.is_empty();
+        let is_plain = !(select.clauses.json || is_sorted || self.is_local)
+            && select.clauses.group_by.is_empty()
+            && select.clauses.nearest.is_none();
         let (mut items, specs) = match simple.filter(|_| is_plain) {
             Some(simple) => self.selected(table, &selectors, &simple)?,
             None => {

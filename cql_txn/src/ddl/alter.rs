@@ -34,6 +34,26 @@ pub enum TableChange {
     DropIfExists(Vec<String>),
     /// `RENAME IF EXISTS`, since version 2.
     RenameIfExists(Vec<(String, String)>),
+    /// ADD with constraints, since version 3.
+    AddChecked {
+        /// Whether existing columns are skipped instead of causing an error.
+        if_not_exists: bool,
+        /// The new columns.
+        columns: Vec<Column>,
+        /// For each column, the text of its constraints, which may be empty.
+        checks: Vec<String>,
+    },
+    /// `ALTER column CHECK` and `DROP CHECK`, since version 3.
+    Check {
+        /// Whether a missing column is skipped instead of causing an error.
+        if_exists: bool,
+        /// The column name.
+        column: String,
+        /// The type for which the coordinator has checked `text`; `None` if it knew no such column.
+        ty: Option<Type>,
+        /// The text of the constraints, which may be empty.
+        text: String,
+    },
 }
 
 /// The maximum number of user types in a keyspace.
@@ -117,6 +137,25 @@ impl Table {
             TableChange::RenameIfExists(names) => names
                 .iter()
                 .try_for_each(|(from, to)| if self.column(from).is_some() { self.rename(from, to) } else { Ok(()) }),
+            TableChange::AddChecked { if_not_exists, columns, checks } => {
+                for (column, text) in columns.iter().zip(checks) {
+                    let id = self.next_column;
+                    self.add(column, *if_not_exists)?;
+                    if self.next_column > id {
+                        self.set_checks(id, text);
+                    }
+                }
+                Ok(())
+            }
+            TableChange::Check { if_exists: true, column, .. } if self.column(column).is_none() => Ok(()),
+            TableChange::Check { column, ty, text, .. } => {
+                let column = &self.columns[self.index_of(column)?];
+                if Some(&column.ty) != ty.as_ref() {
+                    return Err(invalid(format!("column {} was changed by a concurrent statement", column.name)));
+                }
+                self.set_checks(column.id, text);
+                Ok(())
+            }
             TableChange::With { mode, options } => {
                 self.transactional_mode = mode.unwrap_or(self.transactional_mode);
                 self.options.extend(options.clone());
@@ -153,7 +192,8 @@ impl Table {
         if matches!(self.columns[index].kind, ColumnKind::PartitionKey | ColumnKind::Clustering) {
             return Err(invalid(format!("column {name} is part of the primary key and cannot be dropped")));
         }
-        self.columns.remove(index);
+        let column = self.columns.remove(index);
+        self.set_checks(column.id, "");
         Ok(())
     }
 

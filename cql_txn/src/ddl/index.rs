@@ -4,15 +4,17 @@ use super::alter::unknown;
 use super::{Change, ChangeKind, Ddl, invalid};
 use crate::error::Error;
 use crate::schema::{Column, ColumnKind, Index, IndexTarget, Schema, Table};
-use crate::value::Type;
+use crate::value::{Analyzer, Type};
 use protocol::TableId;
+use std::collections::BTreeMap;
 
 /// The most indexes of one table, and of all tables.
 const TABLE_INDEXES_MAX: usize = 32;
 const INDEXES_MAX: usize = 4096;
 
 impl Schema {
-    pub(super) fn create_index(&mut self, ddl: &Ddl) -> Result<Change, Error> {
+    /// A body before version 3 has no `vectors`.
+    pub(super) fn create_index(&mut self, ddl: &Ddl, vectors: bool) -> Result<Change, Error> {
         let Ddl::CreateIndex { keyspace, table: table_name, name, if_not_exists, column, target, class, options } = ddl
         else {
             return Err(Error::server("internal error: the statement does not create an index"));
@@ -32,7 +34,8 @@ impl Schema {
             return exists(format!("index {keyspace}.{} exists already", index.name));
         }
         let column = table.column(column).ok_or_else(|| invalid(format!("column {column} does not exist")))?;
-        let target = target_of(table, column, *target, class.is_some())?;
+        let target = target_of(table, column, *target, class.is_some(), vectors)?;
+        check_options(column, target, options)?;
         let is_same = |index: &&Index| {
             (index.column, index.target, index.class.is_some()) == (column.id, target, class.is_some())
         };
@@ -104,22 +107,46 @@ impl Table {
     }
 }
 
+/// Checks that the options suit the column. A body before version 3 has only options that suit any.
+fn check_options(column: &Column, target: IndexTarget, options: &BTreeMap<String, String>) -> Result<(), Error> {
+    let indexed = match target {
+        IndexTarget::Full => Some(&column.ty),
+        IndexTarget::Entries => None,
+        _ => column.ty.contained(target == IndexTarget::Keys),
+    };
+    if !Analyzer::of(options).is_exact() && !matches!(indexed, Some(Type::Text | Type::Ascii)) {
+        return Err(invalid(format!(
+            "case_sensitive, normalize and ascii need text, which column {} is not",
+            column.name
+        )));
+    }
+    match options.keys().find(|name| !Analyzer::is_option(name)) {
+        Some(name) if !column.ty.is_float_vector() => {
+            Err(invalid(format!("index option {name} needs a vector of floats, which column {} is not", column.name)))
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Checks that `column` can be indexed, and chooses the target if the statement names none.
 fn target_of(
     table: &Table,
     column: &Column,
     target: Option<IndexTarget>,
     is_attached: bool,
+    vectors: bool,
 ) -> Result<IndexTarget, Error> {
     let refuse = |why: &str| Err(invalid(format!("column {} cannot be indexed: {why}", column.name)));
     let (ty, is_collection) = (&column.ty, column.ty.contained(false).is_some());
+    let is_vector = is_attached && matches!(ty.unfrozen(), Type::Vector(..));
     match target {
         _ if table.has_counters() => refuse("the table has counters"),
         _ if column.kind == ColumnKind::PartitionKey && table.partition_key().len() == 1 => {
             refuse("it is the whole partition key")
         }
         _ if ty.has_duration() => refuse("durations have no order"),
-        _ if is_attached && matches!(ty.unfrozen(), Type::Vector(..)) => refuse("vector search is not supported"),
+        _ if is_vector && !vectors => refuse("vector search is not supported"),
+        _ if is_vector && !ty.is_float_vector() => refuse("vector search needs elements of type float"),
         _ if matches!(ty, Type::User(_)) => refuse("its user type is not frozen"),
         None if !is_collection => Ok(IndexTarget::Full),
         Some(target) if !is_collection => refuse(&format!("{}() needs a collection", target.name())),

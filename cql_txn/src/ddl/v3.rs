@@ -1,16 +1,42 @@
-//! Version 3 DDL: types may nest deeper. Nodes before cluster version 3 cannot decode a plan with such a type.
+//! Version 3 DDL: deeper types, constraints, vector indexes and analyzers. Nodes before cluster version 3 cannot decode
+//! the plans that use them, or would ignore them.
 
-use super::{Change, ChangeKind, Ddl, TypeChange, apply_ddl, invalid};
+use super::{Change, ChangeKind, Ddl, TableChange, TypeChange, apply_ddl, invalid};
 use crate::error::Error;
 use crate::schema::Schema;
+use crate::value::{Analyzer, Type};
 
 /// The deepest type before version 3.
 const V2_DEPTH_MAX: usize = 8;
 
 impl Ddl {
-    /// Whether a node before cluster version 3 could not use one of the statement's types.
-    pub(super) fn has_deep_type(&self) -> bool {
-        self.clone().types_mut().iter().any(|ty| ty.depth() > V2_DEPTH_MAX)
+    /// The part of the statement that a node before cluster version 3 could not use, if any.
+    pub(super) fn v3_feature(&self, schema: &Schema) -> Option<String> {
+        if self.clone().types_mut().iter().any(|ty| ty.depth() > V2_DEPTH_MAX) {
+            return Some(format!("a type that nests deeper than {V2_DEPTH_MAX} levels"));
+        }
+        if self.has_checks() {
+            return Some("a CHECK constraint".to_owned());
+        }
+        let Self::CreateIndex { keyspace, table, column, class: Some(_), options, .. } = self else { return None };
+        let column = schema.table(keyspace, table).and_then(|table| table.column(column));
+        if column.is_some_and(|column| matches!(column.ty.unfrozen(), Type::Vector(..)))
+            || !options.keys().all(|name| Analyzer::is_option(name))
+        {
+            return Some("a vector index".to_owned());
+        }
+        (!Analyzer::of(options).is_exact()).then(|| "an index that does not match text exactly".to_owned())
+    }
+
+    /// Whether the statement sets or drops a constraint.
+    pub(super) fn has_checks(&self) -> bool {
+        match self {
+            Self::CreateTable { table, .. } => table.has_checks(),
+            Self::AlterTable { change, .. } => {
+                matches!(change, TableChange::AddChecked { .. } | TableChange::Check { .. })
+            }
+            _ => false,
+        }
     }
 
     /// Whether the statement can deepen other types, which only its execution shows.
@@ -19,15 +45,15 @@ impl Ddl {
     }
 }
 
-pub(super) fn needs_version_3() -> Error {
-    invalid(format!(
-        "a type that nests deeper than {V2_DEPTH_MAX} levels requires cluster version 3; \
-         finish the upgrade of all nodes first"
-    ))
+pub(super) fn needs_version_3(feature: &str) -> Error {
+    invalid(format!("{feature} requires cluster version 3; finish the upgrade of all nodes first"))
 }
 
-/// Executes a version 2 body, with the limit and the error text of that version.
+/// Executes a version 2 body, with the limits and the error texts of that version.
 pub(super) fn apply_at_v2(schema: &Schema, ddl: &Ddl) -> Result<(Schema, Change), Error> {
+    if let Ddl::CreateIndex { .. } = ddl {
+        schema.clone().create_index(ddl, false)?;
+    }
     let (next, change) = apply_ddl(schema, ddl)?;
     let Ddl::AlterType { keyspace, .. } = ddl else { return Ok((next, change)) };
     if !ddl.may_deepen() || change.kind == ChangeKind::Nothing {

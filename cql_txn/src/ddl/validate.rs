@@ -80,6 +80,11 @@ impl Ddl {
         if matches!(self, Self::CreateIndex { .. }) {
             return Err(invalid("a hardened table cannot have an index, because a scan cannot be verified".to_owned()));
         }
+        if self.has_checks() {
+            return Err(invalid(
+                "a hardened table cannot have constraints, because only clients could enforce them".to_owned(),
+            ));
+        }
         self.validate_v2(schema)?;
         super::apply_ddl(schema, &self.with_v2_order()).map(|(schema, _)| schema)
     }
@@ -96,10 +101,14 @@ impl Ddl {
             }
             Self::CreateTable { keyspace, table, .. } if schema.table(keyspace, &table.name).is_none() => {
                 check_columns(&table.columns)?;
-                check_options(&table.options, BTreeMap::new())?;
+                let given = table.options.iter().filter(|(name, _)| options::is_known(name));
+                check_options(&given.map(|(name, text)| (name.clone(), text.clone())).collect(), BTreeMap::new())?;
                 check_unique_id(table, schema)
             }
-            Self::AlterTable { change: TableChange::Add { columns, .. }, .. } => check_columns(columns),
+            Self::AlterTable {
+                change: TableChange::Add { columns, .. } | TableChange::AddChecked { columns, .. },
+                ..
+            } => check_columns(columns),
             Self::AlterTable { keyspace, name, change: TableChange::With { options, .. }, .. } => {
                 let current = schema.table(keyspace, name).map(|table| table.options.clone());
                 check_options(options, current.unwrap_or_default())

@@ -4,7 +4,7 @@ use super::time::{Moment, TimeFunction};
 use super::units::Quantity;
 use crate::ast::{Comparison, Operator};
 use crate::value::arithmetic::{absolute, calculate, common_type, convert, negate, round, through_double};
-use crate::value::{Type, add, average, composite, element, entries, field, logarithm, zero};
+use crate::value::{Similarity, Type, add, average, composite, element, entries, field, logarithm, zero};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 
@@ -57,6 +57,7 @@ pub(crate) enum Builtin {
     /// AND and OR. They stop at the first argument that decides the result.
     All,
     Any,
+    Similarity(Similarity),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -73,7 +74,11 @@ impl Builtin {
     pub(crate) fn is_replicable(&self) -> bool {
         !matches!(
             self,
-            Self::ToJson(_) | Self::ToText(_) | Self::Format(..) | Self::Math(Math::Exp | Math::Log | Math::Log10, _)
+            Self::ToJson(_)
+                | Self::ToText(_)
+                | Self::Format(..)
+                | Self::Similarity(_)
+                | Self::Math(Math::Exp | Math::Log | Math::Log10, _)
         )
     }
 
@@ -161,6 +166,11 @@ impl Builtin {
             }
             (Self::Sum(ty), [value]) => items(value, 1).try_fold(zero(ty), |sum, item| add(ty, &sum, item, false))?,
             (Self::Average(ty), [value]) => average(ty, items(value, 1))?,
+            (Self::Similarity(similarity), [left, right]) => {
+                similarity.check(left)?;
+                similarity.check(right)?;
+                similarity.score(left, right).to_be_bytes().to_vec()
+            }
             _ => return Err(self.wrong_arity(arguments.len())),
         }))
     }
@@ -168,7 +178,7 @@ impl Builtin {
     /// The binder checks every call, so only a malformed plan has this error.
     fn wrong_arity(&self, given: usize) -> String {
         let expected = match self {
-            Self::Arithmetic(..) | Self::Element(_) | Self::Contains(..) => "2 arguments",
+            Self::Arithmetic(..) | Self::Element(_) | Self::Contains(..) | Self::Similarity(_) => "2 arguments",
             Self::Slice(_) => "3 arguments",
             Self::Format(..) | Self::In(_) => "at least 1 argument",
             _ => "1 argument",

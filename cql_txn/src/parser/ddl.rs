@@ -82,20 +82,19 @@ impl Parser<'_> {
             }
             let if_exists = self.if_exists()?;
             let columns = self.optionally_parenthesized(|parser| parser.name("a column"))?;
-            if self.is_word("using") {
-                return Err(self.unsupported("DROP with USING TIMESTAMP"));
+            // Column ids are not reused, so no time is needed to tell old values from those of a column added later.
+            if self.accept_word("using")? {
+                self.expect_word("timestamp")?;
+                if self.token.kind != Kind::Integer {
+                    return Err(self.unexpected("a timestamp"));
+                }
+                self.advance()?;
             }
             Alteration::Drop { if_exists, columns }
         } else if self.accept_word("rename")? {
             Alteration::Rename { if_exists: self.if_exists()?, columns: self.renamings()? }
         } else if self.accept_word("alter")? {
-            self.if_exists()?;
-            let column = self.name("a column")?.text;
-            if self.is_word("masked") || self.second().1.eq_ignore_ascii_case("masked") {
-                return Err(self.refused("masked columns (dynamic data masking)"));
-            }
-            let message = format!("the type of column {column} cannot be changed; add a new column");
-            return Err(Error::invalid(self.token.at, message));
+            self.alter_column()?
         } else if self.accept_word("with")? {
             let mut options = vec![self.option()?];
             while self.accept_word("and")? {
@@ -104,9 +103,26 @@ impl Parser<'_> {
             }
             Alteration::With(options)
         } else {
-            return Err(self.unexpected("ADD, DROP, RENAME or WITH"));
+            return Err(self.unexpected("ADD, ALTER, DROP, RENAME or WITH"));
         };
         Ok(StatementKind::AlterTable(AlterTable { table, if_exists, change }))
+    }
+
+    fn alter_column(&mut self) -> Result<Alteration, Error> {
+        let if_exists = self.if_exists()?;
+        let column = self.name("a column")?;
+        if self.is_word("masked") || self.second().1.eq_ignore_ascii_case("masked") {
+            return Err(self.refused("masked columns (dynamic data masking)"));
+        }
+        let constraints = self.column_constraints()?;
+        if constraints.is_empty() {
+            if !self.accept_word("drop")? {
+                let message = format!("the type of column {} cannot be changed; add a new column", column.text);
+                return Err(Error::invalid(self.token.at, message));
+            }
+            self.expect_word("check")?;
+        }
+        Ok(Alteration::Check { if_exists, column, constraints })
     }
 
     /// Parses the rest of `COMMENT ON TABLE name IS 'text'`, which is another way to set the `comment` option.
@@ -292,11 +308,15 @@ impl Parser<'_> {
         if self.is_word("masked") {
             return Err(self.refused("masked columns (dynamic data masking)"));
         }
+        let mut constraints = self.column_constraints()?;
         let is_primary_key = self.accept_word("primary")?;
         if is_primary_key {
             self.expect_word("key")?;
+            if constraints.is_empty() {
+                constraints = self.column_constraints()?;
+            }
         }
-        Ok(ColumnDefinition { name, type_name, is_static, is_primary_key })
+        Ok(ColumnDefinition { name, type_name, is_static, is_primary_key, constraints })
     }
 
     fn primary_key(&mut self) -> Result<PrimaryKey, Error> {

@@ -2,6 +2,7 @@
 //!
 //! The recursive rules (values and types) stop at a depth of [`DEPTH_MAX`].
 
+mod check;
 mod ddl;
 mod expression;
 mod index;
@@ -12,6 +13,7 @@ mod select;
 mod term;
 mod transaction;
 
+pub(crate) use check::parse_constraints;
 pub(crate) use ddl::parse_option_map;
 
 use crate::ast::{Marker, Mutation, Name, Statement, StatementKind, TableName};
@@ -137,6 +139,9 @@ impl<'a> Parser<'a> {
         }
         if self.accept_word("comment")? {
             return self.comment_on();
+        }
+        if self.is_word("security") && self.second().1.eq_ignore_ascii_case("label") {
+            return Err(self.refused("security labels"));
         }
         if self.accept_word("truncate")? {
             self.accept_word("table")?;

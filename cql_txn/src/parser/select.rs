@@ -86,10 +86,7 @@ impl Parser<'_> {
         }
         if self.accept_word("order")? {
             self.expect_word("by")?;
-            clauses.order_by = self.list(|parser| Ok((parser.name("a column")?, parser.descends()?)))?;
-            if self.is_word("ann") {
-                return Err(self.refused("vector searches (ORDER BY … ANN OF)"));
-            }
+            self.order_by(&mut clauses)?;
         }
         if self.accept_word("per")? {
             self.expect_word("partition")?;
@@ -101,6 +98,28 @@ impl Parser<'_> {
             clauses.allow_filtering = true;
         }
         Ok(Select { selection, table, relations, clauses, limit, at })
+    }
+
+    fn order_by(&mut self, clauses: &mut Clauses) -> Result<(), Error> {
+        let mut orders = self.list(|parser| {
+            let column = parser.name("a column")?;
+            let mut vector = None;
+            if parser.accept_word("ann")? {
+                parser.expect_word("of")?;
+                vector = Some(parser.with_names(Names::None, Self::expression)?);
+            }
+            Ok((column, vector, parser.descends()?))
+        })?;
+        let Some(position) = orders.iter().position(|(_, vector, _)| vector.is_some()) else {
+            clauses.order_by = orders.into_iter().map(|(column, _, descends)| (column, descends)).collect();
+            return Ok(());
+        };
+        let (column, vector, descends) = orders.swap_remove(position);
+        if descends || !orders.is_empty() {
+            return Err(Error::invalid(column.at, "ANN OF cannot be combined with DESC or another order"));
+        }
+        clauses.nearest = vector.map(|vector| Box::new((column, vector)));
+        Ok(())
     }
 
     fn limit(&mut self) -> Result<Term, Error> {

@@ -2,12 +2,13 @@
 
 use super::{
     ANY_VALUE, Assigned, COMPARISONS, CONTAINS, CONTAINS_KEY, ColumnRef, Columns, FIRST_COMPARISON, FUNCTIONS, Filter,
-    FilterKind, HAS_BUDGET, HAS_LOGIC, Header, IN, IS_TRANSACTION, Item, List, Logic, Name, Op, PAGED, PageLimit, Part,
-    Plan, PlanColumn, PlanKey, PlanTable, PlanWrite, Read, ReadMode, Returning, Slice, Steps, Test, Value, WriteKind,
-    fetched_of, layout_of,
+    FilterKind, HAS_BUDGET, HAS_CHECKS, HAS_LOGIC, Header, IN, IS_TRANSACTION, Item, List, Logic, Name, Op, PAGED,
+    PageLimit, Part, Plan, PlanColumn, PlanKey, PlanTable, PlanWrite, Read, ReadMode, Returning, Slice, Steps, Test,
+    Value, WriteKind, fetched_of, layout_of,
 };
 use crate::ast::Comparison;
 use crate::encoding::Reader;
+use crate::schema::decode_exactly;
 use crate::value::Type;
 use protocol::TableId;
 use std::borrow::Cow;
@@ -119,9 +120,10 @@ fn take_page(from: &mut Reader<'_>) -> Option<PageLimit> {
 
 /// Also returns whether the plan has a [`Logic`].
 fn take_header(from: &mut Reader<'_>) -> Option<(Header, bool)> {
-    let flags = from.u8().filter(|flags| *flags <= IS_TRANSACTION | HAS_LOGIC)?;
+    let flags = from.u8().filter(|flags| *flags <= IS_TRANSACTION | HAS_LOGIC | HAS_CHECKS)?;
     let dropped = entries(from, 1, |from| entries(from, 2, Reader::u16).filter(|ids| ids.is_sorted()))?;
-    Some((Header { is_transaction: flags & IS_TRANSACTION != 0, dropped }, flags & HAS_LOGIC != 0))
+    let checks = if flags & HAS_CHECKS != 0 { decode_exactly(from.bytes()?)? } else { Vec::new() };
+    Some((Header { is_transaction: flags & IS_TRANSACTION != 0, dropped, checks }, flags & HAS_LOGIC != 0))
 }
 
 fn take_table<'a>(from: &mut Reader<'a>) -> Option<PlanTable<'a>> {

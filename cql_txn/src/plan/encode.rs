@@ -2,8 +2,8 @@
 
 use super::{
     ANY_VALUE, COMPARISONS, CONTAINS, CONTAINS_KEY, ColumnRef, Columns, FIRST_COMPARISON, FUNCTIONS, Filter,
-    HAS_BUDGET, HAS_LOGIC, Header, IN, IS_TRANSACTION, Item, Op, PAGED, Part, PlanTable, PlanWrite, Read, Returning,
-    Slice, Steps, Test, Value, WriteKind,
+    HAS_BUDGET, HAS_CHECKS, HAS_LOGIC, Header, IN, IS_TRANSACTION, Item, Op, PAGED, Part, PlanTable, PlanWrite, Read,
+    Returning, Slice, Steps, Test, Value, WriteKind,
 };
 use crate::ast::Comparison;
 use crate::encoding::{put_bytes, put_count, put_nullable, put_some};
@@ -21,9 +21,14 @@ impl Columns<'_> {
 
 impl Header {
     fn put(&self, out: &mut Vec<u8>, has_logic: bool) {
-        out.push(if self.is_transaction { IS_TRANSACTION } else { 0 } | if has_logic { HAS_LOGIC } else { 0 });
+        let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
+        let has_checks = !self.checks.is_empty();
+        out.push(flag(self.is_transaction, IS_TRANSACTION) | flag(has_logic, HAS_LOGIC) | flag(has_checks, HAS_CHECKS));
         put_count(out, self.dropped.len());
         self.dropped.iter().for_each(|ids| Columns::of(ids).put(out));
+        if has_checks {
+            put_bytes(out, &rmp_serde::to_vec(&self.checks).expect("encoding into a vector cannot fail"));
+        }
     }
 }
 

@@ -4,7 +4,8 @@ use super::{COMPARISONS, CONTAINS, CONTAINS_KEY, FIRST_COMPARISON};
 use crate::ast::Comparison;
 use crate::encoding::{Reader, put_count};
 use crate::expr::Datum;
-use crate::value::{Type, components, element};
+use crate::schema::IndexTarget;
+use crate::value::{Analyzer, Type, components, element, entries};
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
@@ -30,10 +31,14 @@ pub(crate) enum FilterKind {
     Entry,
     /// The value is a text, of which a `%` at either end matches anything.
     Like,
+    /// `=`, CONTAINS or CONTAINS KEY on analyzed text. Requires cluster version 3.
+    Analyzed(IndexTarget, Analyzer),
 }
 
 const ENTRY: u8 = 12;
 const LIKE: u8 = 13;
+/// The number of the target and the flags of the analyzer follow.
+const ANALYZED: u8 = 14;
 /// Flag in the code of a comparison: the number of columns follows.
 const TUPLE: u8 = 0x40;
 const NEGATED: u8 = 0x80;
@@ -57,6 +62,10 @@ impl Filter<'_> {
                 None => return false,
             },
             (FilterKind::Entry, _) => return false,
+            (FilterKind::Analyzed(target, analyzer), _) => any(&|wanted| {
+                let wanted = analyzer.apply(wanted);
+                texts_of(ty, target, &value).into_iter().any(|text| analyzer.apply(text) == wanted)
+            }),
             (FilterKind::Like, _) => {
                 any(&|pattern| is_like(&String::from_utf8_lossy(&value), &String::from_utf8_lossy(pattern)))
             }
@@ -72,10 +81,13 @@ impl Filter<'_> {
             FilterKind::ContainsKey => CONTAINS_KEY,
             FilterKind::Entry => ENTRY,
             FilterKind::Like => LIKE,
+            FilterKind::Analyzed(..) => ANALYZED,
         };
         out.push(if self.is_negated { code | NEGATED } else { code });
-        if let FilterKind::Tuple(_, width) = self.kind {
-            put_count(out, width);
+        match self.kind {
+            FilterKind::Tuple(_, width) => put_count(out, width),
+            FilterKind::Analyzed(target, analyzer) => out.extend([target as u8, analyzer.0]),
+            _ => {}
         }
     }
 }
@@ -91,6 +103,7 @@ impl FilterKind {
             CONTAINS_KEY => Self::ContainsKey,
             ENTRY => Self::Entry,
             LIKE => Self::Like,
+            ANALYZED => Self::Analyzed(*IndexTarget::ALL.get(usize::from(from.u8()?))?, Analyzer(from.u8()?)),
             code if code & TUPLE != 0 => {
                 Self::Tuple(comparison(code & !TUPLE)?, from.count().filter(|width| *width <= width_max)?)
             }
@@ -98,6 +111,16 @@ impl FilterKind {
         };
         Some((kind, code & NEGATED != 0))
     }
+}
+
+/// The parts of `value` that an index with this target holds.
+fn texts_of<'v>(ty: &Type, target: IndexTarget, value: &'v [u8]) -> Vec<&'v [u8]> {
+    if target == IndexTarget::Full {
+        return vec![value];
+    }
+    let width = if ty.contained(true).is_some() { 2 } else { 1 };
+    let first = if target == IndexTarget::Keys { 0 } else { width - 1 };
+    entries(value, width).unwrap_or_default().into_iter().skip(first).step_by(width).collect()
 }
 
 fn compare_tuple(row: &[(&Type, Datum<'_>)], tuple: &[u8]) -> Ordering {

@@ -2,10 +2,36 @@
 
 use super::Printer;
 use crate::ast::{
-    AlterTable, AlterType, Alteration, ColumnDefinition, CreateIndex, CreateTable, CreateType, Name, OptionValue,
-    TableOption, TypeAlteration, TypeName,
+    AlterTable, AlterType, Alteration, ColumnDefinition, Constraint, ConstraintKind, CreateIndex, CreateTable,
+    CreateType, Name, OptionValue, TableOption, TypeAlteration, TypeName,
 };
 use std::fmt::{self, Write as _};
+
+/// The text after CHECK.
+pub(crate) struct Constraints<'c> {
+    pub(crate) all: &'c [Constraint],
+    /// Replaces the name of the column.
+    pub(crate) column: Option<&'c str>,
+}
+
+impl fmt::Display for Constraints<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        Printer { f, markers: &[] }.each(self.all, " AND ", |printer, constraint| {
+            let (left, comparison, term) = match &constraint.kind {
+                ConstraintKind::NotNull => return printer.text("NOT NULL"),
+                ConstraintKind::Json => return printer.text("JSON"),
+                ConstraintKind::Compare(name, comparison, term) => {
+                    (super::quote_name(self.column.unwrap_or(&name.text)), comparison, term)
+                }
+                ConstraintKind::Function(name, comparison, term) => {
+                    (format!("{}()", name.text.to_ascii_uppercase()), comparison, term)
+                }
+            };
+            write!(printer.f, "{left} {} ", comparison.symbol())?;
+            printer.term(term)
+        })
+    }
+}
 
 impl Printer<'_, '_> {
     pub(super) fn type_name(&mut self, of: &TypeName) -> fmt::Result {
@@ -29,6 +55,9 @@ impl Printer<'_, '_> {
         self.text(" ")?;
         self.type_name(&column.type_name)?;
         self.text(if column.is_static { " STATIC" } else { "" })?;
+        if !column.constraints.is_empty() {
+            write!(self.f, " CHECK {}", Constraints { all: &column.constraints, column: None })?;
+        }
         self.text(if column.is_primary_key { " PRIMARY KEY" } else { "" })
     }
 
@@ -54,6 +83,14 @@ impl Printer<'_, '_> {
                 self.bracketed(if *if_exists { " DROP IF EXISTS (" } else { " DROP (" }, columns, ")", Self::name)
             }
             Alteration::Rename { if_exists, columns } => self.renamings(*if_exists, columns),
+            Alteration::Check { if_exists, column, constraints } => {
+                self.text(if *if_exists { " ALTER IF EXISTS " } else { " ALTER " })?;
+                self.name(column)?;
+                if constraints.is_empty() {
+                    return self.text(" DROP CHECK");
+                }
+                write!(self.f, " CHECK {}", Constraints { all: constraints, column: None })
+            }
             Alteration::With(options) => self.options(" WITH ", options),
         }
     }

@@ -167,7 +167,7 @@ fn a_select() -> impl Strategy<Value = StatementKind> {
     let limits = (prop::option::of(a_limit()), prop::option::of(a_limit()));
     (selectors, a_table(), relations(), order, limits, any::<[bool; 3]>()).prop_map(
         |(selection, table, relations, order_by, (limit, per_partition), [json, distinct, allow_filtering])| {
-            let clauses = Clauses { json, distinct, group_by: Vec::new(), order_by, per_partition, allow_filtering };
+            let clauses = Clauses { json, distinct, order_by, per_partition, allow_filtering, ..Clauses::default() };
             StatementKind::Select(Select { selection, table, relations, clauses, limit, at: AT })
         },
     )

@@ -70,6 +70,15 @@ impl Portion {
         let mut rest = Reader(&self.rows);
         std::iter::from_fn(move || take_row(&mut rest, self.columns))
     }
+
+    pub(crate) fn retain(&mut self, mut is_kept: impl FnMut(PortionRow<'_>) -> bool) {
+        let mut kept = Vec::new();
+        for row in self.rows().filter(|row| is_kept(*row)) {
+            put_bytes(&mut kept, row.clustering);
+            kept.extend_from_slice(row.values);
+        }
+        self.rows = kept;
+    }
 }
 
 impl<'a> PortionRow<'a> {

@@ -5,6 +5,7 @@ use super::{Row, Scan, ScanStep, unexpected};
 use crate::bind::Prepared;
 use crate::encoding::Reader;
 use crate::error::Error;
+use crate::projection::Projection;
 use crate::result::run::{self, RunItem};
 use crate::result::{Portion, response_size};
 use protocol::message::{ListKeys, RangeRead};
@@ -103,7 +104,9 @@ impl Scan {
         self.pace.record_listing(most as usize);
         let any = [Key::new(range.group, self.table, &[0])];
         let read = self.page_read(prepared, &any, 1, BUDGET_MAX);
-        Ok(ScanStep::ReadRanges(lists, prepared.bind_page(&self.values.get(), &read)?.body))
+        let body = prepared.bind_page(&self.values.get(), &read)?.body;
+        let ranked = self.projection.as_mut().and_then(Projection::ranking).map(|ranking| ranking.attach(&body));
+        Ok(ScanStep::ReadRanges(lists, ranked.unwrap_or(body)))
     }
 
     /// Accepts the result of the next list of [`ScanStep::ReadRanges`].

@@ -73,9 +73,11 @@ impl Prepared {
                 if state.is_some() {
                     return Err(page::foreign());
                 }
-                projection.page_size = page_size.take();
+                // As in Cassandra, a vector search returns all its rows in one page.
+                let is_ranked = projection.form().nearest.is_some();
+                projection.page_size = page_size.take().filter(|_| !is_ranked);
                 // No partition has more rows among the first of a sorted result than LIMIT allows in all.
-                let limit = projection.limit.filter(|_| !projection.form().combines());
+                let limit = projection.limit.filter(|_| !projection.form().combines() && !is_ranked);
                 per_partition = per_partition.into_iter().chain(limit).min();
             }
             Some(projection) => left = left.or(projection.limit),

@@ -3,9 +3,17 @@
 use super::{Column, Keyspace, Schema, Table};
 use crate::index::Definition;
 use crate::print::quote_name;
+use crate::value::{Analyzer, Similarity};
 use protocol::{Bytes, TableId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+
+/// The option of a vector index that names its measure.
+pub(crate) const SIMILARITY_FUNCTION: &str = "similarity_function";
+
+/// The options that tune an approximate vector index. An exact search needs none of them.
+pub(crate) const VECTOR_TUNING: [&str; 4] =
+    ["maximum_node_connections", "construction_beam_width", "optimize_for", "source_model"];
 
 /// A secondary index. Requires cluster version 2.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -55,6 +63,17 @@ impl Index {
     /// The indexed column of `table`.
     pub(crate) fn column_in<'t>(&self, table: &'t Table) -> Option<&'t Column> {
         table.columns.iter().find(|column| column.id == self.column)
+    }
+
+    /// The measure, if this is a vector index of `table`. Such an index stores nothing.
+    pub(crate) fn similarity(&self, table: &Table) -> Option<Similarity> {
+        let is_vector = self.class.is_some() && self.column_in(table)?.ty.is_float_vector();
+        is_vector
+            .then(|| self.options.get(SIMILARITY_FUNCTION).and_then(|name| Similarity::named(name)).unwrap_or_default())
+    }
+
+    pub(crate) fn analyzer(&self) -> Analyzer {
+        Analyzer::of(&self.options)
     }
 
     /// What CREATE INDEX has in brackets after the name of `table`.

@@ -5,6 +5,7 @@
 
 use super::returned;
 use super::slots::Slots;
+use crate::check::Checker;
 use crate::error::{At, Error};
 use crate::plan::{Assigned, Op, Part, Plan, PlanColumn, PlanWrite, ReadMode, Value, WriteKind, fetched_of};
 use crate::row::Cell;
@@ -32,7 +33,15 @@ pub fn execute(body: &Blob, at: Timestamp, timestamp: i64, data: &[(Key, Bytes)]
     let mut builder = Builder { plan: &plan, slots: &slots, at, timestamp, added: 0, changes: BTreeMap::new() };
     let is_applied = super::execute::all_hold(&plan, &slots)?;
     if is_applied {
-        plan.steps.writes.iter().try_for_each(|write| builder.write(write))?;
+        let checker = Checker::of(&plan);
+        for write in &plan.steps.writes {
+            checker.row(write)?;
+            for assigned in write.assignments.iter().filter(|assigned| matches!(assigned.op, Op::Set | Op::Delete)) {
+                let value = if let Value::Bytes(bytes) = &assigned.value { Some(&**bytes) } else { None };
+                checker.assigned(write.key, assigned, value)?;
+            }
+            builder.write(write)?;
+        }
     }
     let result =
         returned::result(&plan, &slots, is_applied, &[]).map_err(|failure| failure.into_error(SizeLimits::LARGE))?;

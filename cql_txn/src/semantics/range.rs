@@ -2,9 +2,10 @@
 
 use super::collect::Reads;
 use super::meter::Meter;
+use super::returned;
 use super::slots::Slots;
-use super::{plan_bytes, returned};
 use crate::index::RowTerm;
+use crate::nearest::{Leaders, Ranking};
 use crate::plan::{Plan, Returning};
 use crate::result::{Portion, run};
 use crate::scan::Combined;
@@ -15,6 +16,8 @@ const PORTION_BYTES_MAX: usize = 512 << 10;
 
 pub(super) struct PageReader<'a> {
     reads: Reads<'a>,
+    /// Present for a vector search.
+    leaders: Option<Leaders>,
     is_metered: bool,
     at: Timestamp,
     /// The aggregates of the rows that are not in `out` yet, if they can be computed in parts.
@@ -27,7 +30,17 @@ pub(super) struct PageReader<'a> {
 impl<'a> PageReader<'a> {
     /// Returns `None` unless `body` is the read of one partition for a page.
     pub(super) fn of(body: &'a Blob, at: Timestamp) -> Option<Self> {
-        let plan = Plan::decode(plan_bytes(body)?, body.version)?;
+        let (ranking, kind, bytes) = match body.kind {
+            crate::BLOB_RANKED => {
+                Ranking::open(&body.bytes).map(|(ranking, kind, bytes)| (Some(ranking), kind, bytes))?
+            }
+            kind => (None, kind, &body.bytes[..]),
+        };
+        let (term, bytes) = match kind {
+            crate::BLOB_PLAN => (None, bytes),
+            _ => RowTerm::open(kind, bytes).map(|(term, bytes)| (Some(term), bytes))?,
+        };
+        let plan = Plan::decode(bytes, body.version)?;
         let ([key], Returning::Rows { items, limit, page: Some(page), .. }) =
             (&*plan.steps.keys, &plan.steps.returning)
         else {
@@ -35,9 +48,9 @@ impl<'a> PageReader<'a> {
         };
         let aggregates = Combined::in_parts(items, &plan.tables[key.table]);
         let wanted = limit.unwrap_or(u32::MAX).min(page.rows.saturating_add(1)) as usize;
-        let reads = Reads::of(plan, RowTerm::open(body).map(|(term, _)| term));
         Some(Self {
-            reads,
+            reads: Reads::of(plan, term),
+            leaders: ranking.map(Leaders::new),
             is_metered: body.version & crate::PLAN_METERED != 0,
             at,
             aggregates,
@@ -65,7 +78,10 @@ impl<'a> PageReader<'a> {
 
 impl RangeReader for PageReader<'_> {
     fn read(&mut self, key: &Key, rows: &mut dyn PartitionReader) -> bool {
-        let Some(portion) = self.select(key, rows) else { return false };
+        let Some(mut portion) = self.select(key, rows) else { return false };
+        if let Some(leaders) = &mut self.leaders {
+            leaders.prune(&mut portion);
+        }
         match &mut self.aggregates {
             Some(aggregates) if portion.resume.is_none() => {
                 for row in portion.rows() {
@@ -93,6 +109,9 @@ impl RangeReader for PageReader<'_> {
 
     fn take(&mut self) -> Vec<u8> {
         self.put_aggregates();
+        if let Some(leaders) = &mut self.leaders {
+            leaders.restart();
+        }
         std::mem::take(&mut self.out)
     }
 }

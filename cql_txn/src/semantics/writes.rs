@@ -13,6 +13,7 @@ mod tombstones;
 
 use super::size::{self, Failure};
 use super::slots::Slots;
+use crate::check::Checker;
 use crate::error::{At, Error};
 use crate::plan::{Assigned, ColumnRef, Op, Part, Plan, PlanColumn, PlanTable, PlanWrite, Value, WriteKind};
 use crate::row::{CellWrite, RowWrite, Write};
@@ -28,7 +29,7 @@ pub(super) type Built = (SmallVec<[(usize, Vec<u8>); 2]>, Vec<String>);
 
 pub(super) fn build(plan: &Plan<'_>, slots: &Slots<'_>, at: Timestamp) -> Result<Built, Failure> {
     let drafts = smallvec![None; plan.steps.keys.len()];
-    let mut building = Building { plan, slots, at, drafts, bytes: 0, warnings: Vec::new() };
+    let mut building = Building { plan, slots, checker: Checker::of(plan), at, drafts, bytes: 0, warnings: Vec::new() };
     match &plan.steps.header {
         None => {
             plan.steps.writes.iter().for_each(|write| building.deletion(write));
@@ -49,6 +50,7 @@ fn size_of_cell(cell: &CellWrite) -> usize {
 struct Building<'p> {
     plan: &'p Plan<'p>,
     slots: &'p Slots<'p>,
+    checker: Checker<'p>,
     at: Timestamp,
     /// The write for each key index.
     drafts: SmallVec<[Option<Draft>; 2]>,

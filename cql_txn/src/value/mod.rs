@@ -1,5 +1,6 @@
 //! CQL types and values: names, serialization, ordering, arithmetic and the sortable encoding of clustering keys.
 
+mod analyzer;
 pub(crate) mod arithmetic;
 pub(crate) mod calendar;
 mod class;
@@ -12,17 +13,20 @@ pub(crate) mod logarithm;
 mod number;
 mod order;
 mod scalar;
+mod similarity;
 mod text;
 mod vector;
 mod vint;
 mod zone;
 
+pub(crate) use analyzer::Analyzer;
 pub(crate) use code::DEPTH_MAX;
 pub(crate) use collection::{components, composite, element, elements, entries, field, nullable_list, parts};
 pub(crate) use duration::Duration;
 pub(crate) use element::ListPath;
 pub(crate) use number::{Average, add, average, integer, is_number, is_same_number, zero};
 pub(crate) use scalar::{ScalarText, from_text};
+pub(crate) use similarity::{Similarity, is_finite_vector};
 pub(crate) use text::put_json_object;
 pub(crate) use vector::DIMENSION_MAX;
 

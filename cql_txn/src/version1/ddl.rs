@@ -49,6 +49,9 @@ fn later_feature(ddl: &Ddl) -> Option<&'static str> {
         Ddl::CreateTable { table, .. } if table.columns.iter().any(|column| column.ty == Type::Counter) => {
             return Some("a counter");
         }
+        Ddl::AlterTable { change: TableChange::AddChecked { .. } | TableChange::Check { .. }, .. } => {
+            return Some("a CHECK constraint");
+        }
         Ddl::AlterType { .. } => return Some("ALTER TYPE"),
         Ddl::CreateIndex { .. } | Ddl::DropIndex { .. } => return Some("an index"),
         Ddl::CreateTable { table: Table { columns, .. }, .. }

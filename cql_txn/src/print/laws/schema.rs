@@ -38,7 +38,7 @@ pub(super) fn a_type() -> impl Strategy<Value = TypeName> + Clone {
 
 fn a_column() -> impl Strategy<Value = ColumnDefinition> {
     (a_name(), a_type(), any::<bool>(), any::<bool>()).prop_map(|(name, type_name, is_static, is_primary_key)| {
-        ColumnDefinition { name, type_name, is_static, is_primary_key }
+        ColumnDefinition { name, type_name, is_static, is_primary_key, constraints: Vec::new() }
     })
 }
 

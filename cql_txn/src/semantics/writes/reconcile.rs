@@ -45,6 +45,7 @@ impl<'p> Building<'p> {
         let mut inserts: BTreeMap<RowId<'p>, Option<Candidate>> = BTreeMap::new();
         let mut cells: BTreeMap<(RowId<'p>, usize), Vec<Operation<'p>>> = BTreeMap::new();
         for (index, write) in self.plan.steps.writes.iter().enumerate() {
+            self.checker.row(write)?;
             let (row, stamp) = ((write.key, &*write.clustering), self.stamp(write));
             let live = (write.kind == WriteKind::Insert).then(|| stamp.write(Some(&[])));
             if live.as_ref().is_some_and(|live| live.beats(stored.liveness(row).as_ref(), stored.deleted(row))) {
@@ -115,6 +116,9 @@ impl<'p> Building<'p> {
         let mut winner = None;
         for operation in &target.operations {
             let value = self.assigned(row.0, row.1, table, operation.assigned)?;
+            if let Some(value) = &value {
+                self.checker.assigned(row.0, operation.assigned, value.as_deref())?;
+            }
             let new = value.map(|value| operation.stamp.write(value.as_deref()));
             winner = winner.max(new.filter(|new| new.beats(old.as_ref(), stored.deleted(row))));
         }
@@ -127,6 +131,7 @@ impl<'p> Building<'p> {
         let (mut sum, mut winner) = (None::<(i64, &Stamp)>, None);
         for Operation { stamp, assigned, .. } in &target.operations {
             let Some(read) = assigned.read else {
+                self.checker.assigned(target.row.0, assigned, None)?;
                 winner = winner.max(Some(stamp.write(None)));
                 continue;
             };
@@ -140,6 +145,10 @@ impl<'p> Building<'p> {
                 if assigned.op == Op::Subtract { before.wrapping_sub(operand) } else { before.wrapping_add(operand) },
                 stamp,
             ));
+        }
+        let increment = target.operations.iter().find(|operation| operation.assigned.read.is_some());
+        if let Some(((sum, _), increment)) = sum.zip(increment) {
+            self.checker.assigned(target.row.0, increment.assigned, Some(&sum.to_be_bytes()))?;
         }
         let winner = winner.max(sum.map(|(sum, stamp)| stamp.write(Some(&sum.to_be_bytes()))));
         Ok(winner

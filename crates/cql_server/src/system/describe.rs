@@ -49,6 +49,8 @@ struct ColumnDefinition {
     ty: String,
     kind: ColumnKind,
     descending: bool,
+    /// The text after CHECK.
+    check: Option<String>,
 }
 
 impl Describe {
@@ -294,6 +296,7 @@ fn user_definition<'a>(keyspace: &'a str, table: &'a Table) -> TableDefinition<'
         ty: column.ty.declaration(),
         kind: super::rows::kind_of(column.kind),
         descending: column.descending,
+        check: table.check_text(column),
     };
     // The id is left out, so that the statement can create a copy of the table.
     let settings = table.settings().into_iter().filter(|(name, _)| *name != "id");
@@ -312,6 +315,7 @@ fn system_definition(table: &'static SystemTable) -> TableDefinition<'static> {
         ty: column.ty.cql_name(),
         kind: column.kind,
         descending: false,
+        check: None,
     };
     let options = vec![format!("comment = {}", quote_text(table.comment))];
     TableDefinition {
@@ -329,9 +333,10 @@ impl TableDefinition<'_> {
 
     fn statement(&self) -> String {
         let mut out = format!("CREATE TABLE {}.{} (\n", quote_name(self.keyspace), quote_name(self.name));
-        for ColumnDefinition { name, ty, kind, .. } in &self.columns {
+        for ColumnDefinition { name, ty, kind, check, .. } in &self.columns {
             let after = if *kind == ColumnKind::Static { " static" } else { "" };
-            let _ = writeln!(out, "    {} {ty}{after},", quote_name(name));
+            let check = check.as_ref().map(|check| format!(" CHECK {check}")).unwrap_or_default();
+            let _ = writeln!(out, "    {} {ty}{after}{check},", quote_name(name));
         }
         let key = |wanted: ColumnKind| self.columns.iter().filter(move |column| column.kind == wanted);
         let partition: Vec<String> = key(ColumnKind::Partition).map(|column| quote_name(&column.name)).collect();
@@ -415,7 +420,8 @@ mod tests {
             "CREATE KEYSPACE k WITH replication = {'class': 'NetworkTopologyStrategy', 'replication_factor': 1}",
             r#"CREATE TYPE k."z ""Z" (one int, "Two" list<text>)"#,
             r#"CREATE TYPE k."from" (part frozen<list<k."z ""Z">>)"#,
-            r#"CREATE TABLE k."T" ("select" int PRIMARY KEY, s "from") WITH comment = 'it''s {x'
+            r#"CREATE TABLE k."T" ("select" int PRIMARY KEY, s "from",
+               "N" int NOT NULL CHECK "N" > -1, t text CHECK JSON AND REGEXP() != 'it''s') WITH comment = 'it''s {x'
                AND compaction = {'class': 'my.Strategy', 'note': 'it''s'} AND default_time_to_live = 60"#,
         ];
         let described = statements(load(&written.map(str::to_owned)));

@@ -1,0 +1,101 @@
+//! Checks the constraints of a column against its type, and gives a plan those of the tables that it writes.
+
+use super::UsedTable;
+use super::literal::constant;
+use crate::ast::{Comparison, Constraint, ConstraintKind, Name, Term, TermKind};
+use crate::check::{Check, Rule, compile};
+use crate::error::Error;
+use crate::print::Constraints;
+use crate::schema::{Column, ColumnKind};
+use crate::value::{Type, from_text, is_number};
+
+/// The longest text of a column's constraints. Every write to the table carries it.
+const TEXT_MAX: usize = 4096;
+
+/// The text that the schema stores for the constraints in a DDL statement.
+pub(super) fn stored_text(column: &Column, all: &[Constraint]) -> Result<String, Error> {
+    for constraint in all {
+        if let ConstraintKind::Compare(name, ..) = &constraint.kind
+            && name.text != column.name
+        {
+            let message = format!("a constraint of column {} cannot name column {}", column.name, name.text);
+            return Err(Error::invalid(name.at, message));
+        }
+        rule(column, constraint)?;
+    }
+    let text = Constraints { all, column: None }.to_string();
+    if text.len() > TEXT_MAX {
+        let message = format!("the constraints of column {} are longer than {TEXT_MAX} bytes", column.name);
+        return Err(Error::invalid(all[0].at, message));
+    }
+    Ok(text)
+}
+
+/// The constraints of the tables that a statement writes.
+pub(super) fn of_writes(tables: &[UsedTable<'_>]) -> Result<Vec<Check>, Error> {
+    let mut checks = Vec::new();
+    for (index, used) in tables.iter().enumerate().filter(|(_, used)| used.is_written && used.table.has_checks()) {
+        for column in &used.table.columns {
+            for constraint in used.table.constraints(column)? {
+                checks.push(Check {
+                    table: index,
+                    column: column.id,
+                    is_static: column.kind == ColumnKind::Static,
+                    name: column.name.clone(),
+                    rule: rule(column, &constraint)?,
+                    text: Constraints { all: &[constraint], column: Some(&column.name) }.to_string(),
+                });
+            }
+        }
+    }
+    Ok(checks)
+}
+
+fn rule(column: &Column, constraint: &Constraint) -> Result<Rule, Error> {
+    let ty = &column.ty;
+    let invalid = |why: String| Error::invalid(constraint.at, format!("a constraint of column {}: {why}", column.name));
+    let unfit = |what: &str| Err(invalid(format!("{what} is not possible for type {}", ty.cql_name())));
+    match &constraint.kind {
+        _ if ty.is_open() => unfit("without frozen<>, CHECK"),
+        ConstraintKind::NotNull if matches!(column.kind, ColumnKind::PartitionKey | ColumnKind::Clustering) => {
+            Err(invalid("a primary key column is never null; remove NOT NULL".to_owned()))
+        }
+        ConstraintKind::NotNull => Ok(Rule::NotNull),
+        ConstraintKind::Json if is_text(ty) => Ok(Rule::Json),
+        ConstraintKind::Json => unfit("JSON"),
+        ConstraintKind::Compare(_, comparison, term) => {
+            if !is_number(ty) && !matches!(ty, Type::Date | Type::Time | Type::Timestamp) {
+                return unfit("a comparison");
+            }
+            let bound = constant(&term.kind).ok_or_else(|| invalid("compare it with a literal".to_owned()))?;
+            Ok(Rule::Compare(*comparison, from_text(ty, bound).map_err(invalid)?))
+        }
+        ConstraintKind::Function(name, comparison, term) => function(ty, name, *comparison, term).map_err(invalid),
+    }
+}
+
+fn function(ty: &Type, name: &Name, comparison: Comparison, term: &Term) -> Result<Rule, String> {
+    let length = || {
+        let TermKind::Integer(digits) = &term.kind else { return None };
+        digits.parse::<i32>().ok()?.try_into().ok()
+    };
+    let length = || length().ok_or_else(|| "a length must be an int that is not negative".to_owned());
+    let shown = name.text.to_ascii_uppercase();
+    match (&*name.text, &term.kind) {
+        ("length", _) if is_text(ty) => Ok(Rule::Characters(comparison, length()?)),
+        ("length" | "octet_length", _) if is_text(ty) || *ty == Type::Blob => Ok(Rule::Bytes(comparison, length()?)),
+        ("regexp", TermKind::Text(pattern)) if is_text(ty) && matches!(comparison, Comparison::Eq | Comparison::Ne) => {
+            compile(pattern).map_err(|why| format!("the pattern is not supported: {why}"))?;
+            Ok(Rule::Matches(pattern.clone(), comparison == Comparison::Eq))
+        }
+        ("regexp", _) if is_text(ty) => Err("REGEXP() takes '=' or '!=' and a pattern in quotes".to_owned()),
+        ("length" | "octet_length" | "regexp", _) => {
+            Err(format!("{shown}() is not possible for type {}", ty.cql_name()))
+        }
+        _ => Err(format!("unknown function {shown}(); use LENGTH(), OCTET_LENGTH() or REGEXP()")),
+    }
+}
+
+fn is_text(ty: &Type) -> bool {
+    matches!(ty, Type::Text | Type::Ascii)
+}

@@ -1,0 +1,89 @@
+//! Exact vector search: ranks rows by their similarity to a vector.
+//!
+//! The coordinator keeps the best rows of the whole scan. The body of each range read carries the ranking, so that a
+//! replica returns only rows that can still be among them.
+//!
+//! ```text
+//! body   length | ranking in MessagePack | kind of the inner body | inner body      kind 7, with the version of the plan
+//! ```
+
+use crate::encoding::{Reader, put_bytes};
+use crate::result::Portion;
+use crate::schema::decode_exactly;
+use crate::value::Similarity;
+use protocol::Blob;
+use serde::{Deserialize, Serialize};
+
+/// The highest LIMIT of a vector search, as in Cassandra.
+pub(crate) const NEAREST_MAX: u32 = 1000;
+
+/// `ORDER BY column ANN OF vector LIMIT count`
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Ranking {
+    /// The position of the column in the rows that the plan returns.
+    pub(crate) position: usize,
+    pub(crate) similarity: Similarity,
+    #[serde(with = "serde_bytes")]
+    pub(crate) vector: Vec<u8>,
+    pub(crate) count: u32,
+    /// The bits of a score that `count` earlier rows have reached, if any have.
+    pub(crate) floor: Option<u32>,
+}
+
+impl Ranking {
+    /// Returns `None` for a row that no search finds, such as one without a vector.
+    pub(crate) fn score<'v>(&self, mut row: impl Iterator<Item = Option<&'v [u8]>>) -> Option<f32> {
+        let score = self.similarity.score(row.nth(self.position)??, &self.vector);
+        (!score.is_nan()).then_some(score)
+    }
+
+    pub(crate) fn attach(&self, inner: &Blob) -> Blob {
+        let mut bytes = Vec::new();
+        put_bytes(&mut bytes, &rmp_serde::to_vec(self).expect("encoding into a vector cannot fail"));
+        bytes.push(inner.kind);
+        bytes.extend_from_slice(&inner.bytes);
+        Blob { kind: crate::BLOB_RANKED, version: inner.version, bytes: bytes.into() }
+    }
+
+    /// Splits the bytes of a body of [`Self::attach`] into the ranking, and the kind and bytes of the inner body.
+    pub(crate) fn open(bytes: &[u8]) -> Option<(Self, u8, &[u8])> {
+        let mut from = Reader(bytes);
+        let ranking: Self = decode_exactly(from.bytes()?)?;
+        (1..=NEAREST_MAX).contains(&ranking.count).then_some((ranking, from.u8()?, from.0))
+    }
+}
+
+/// The best scores among consecutive rows at a replica.
+pub(crate) struct Leaders {
+    ranking: Ranking,
+    /// In descending order.
+    scores: Vec<f32>,
+}
+
+impl Leaders {
+    pub(crate) fn new(ranking: Ranking) -> Self {
+        Self { ranking, scores: Vec::new() }
+    }
+
+    /// Removes the rows that enough earlier ones beat or equal. Among equal scores the coordinator prefers the earlier
+    /// row too.
+    pub(crate) fn prune(&mut self, portion: &mut Portion) {
+        let count = self.ranking.count as usize;
+        let floor = self.ranking.floor.map(f32::from_bits);
+        portion.retain(|row| {
+            let Some(score) = self.ranking.score(row.values()) else { return false };
+            let rank = self.scores.partition_point(|better| *better >= score);
+            if rank == count || floor.is_some_and(|floor| score <= floor) {
+                return false;
+            }
+            self.scores.insert(rank, score);
+            self.scores.truncate(count);
+            true
+        });
+    }
+
+    /// Starts another part of the result. The coordinator may discard the earlier parts, so their rows do not count.
+    pub(crate) fn restart(&mut self) {
+        self.scores.clear();
+    }
+}
