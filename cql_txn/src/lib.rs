@@ -60,6 +60,7 @@ pub mod by_timestamp {
         CellChange, Grace, LIVENESS, PartitionChange, RangeChange, RowChange, entry_due, merge_entries, purge_entry,
         spans_due,
     };
+    pub use crate::row::clustering_of;
     pub use crate::semantics::by_timestamp::{Executed, execute, rows_wanted};
 }
 

@@ -97,7 +97,7 @@ pub(crate) fn span_of(start: &[u8], end: Option<&[u8]>) -> protocol::Span {
 }
 
 /// The clustering key in a row's entry name.
-pub(crate) fn clustering_of(name: &[u8]) -> Option<&[u8]> {
+pub fn clustering_of(name: &[u8]) -> Option<&[u8]> {
     name.strip_prefix(&[ROW])
 }
 

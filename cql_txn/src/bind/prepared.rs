@@ -200,6 +200,11 @@ impl Prepared {
         self.template.tables.first().map_or(Storage::Accord, |table| table.storage)
     }
 
+    /// Whether it is a SELECT that does not name its partitions.
+    pub fn lists_partitions(&self) -> bool {
+        self.template().scan.is_some()
+    }
+
     /// The schema version against which the statement was prepared.
     pub fn schema_version(&self) -> u64 {
         self.schema_version

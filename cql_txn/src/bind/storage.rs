@@ -28,9 +28,6 @@ impl Binder<'_> {
         if used.table.has_counters() {
             return Err(invalid(format!("{what} and cannot use its counters")));
         }
-        if storage == Storage::Hardened && self.template.scan.is_some() {
-            return Err(invalid(format!("{what}; restrict the partition key, because a scan cannot be verified")));
-        }
         self.prefers_v2 = true;
         let too_early = format!("{what} and cannot be read or written until all nodes are upgraded{advice}");
         self.template.versions.error_at_v1 = Some(invalid(too_early));

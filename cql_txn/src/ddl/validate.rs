@@ -78,7 +78,9 @@ impl Ddl {
             return Err(invalid(format!("{feature} is not supported for hardened tables")));
         }
         if matches!(self, Self::CreateIndex { .. }) {
-            return Err(invalid("a hardened table cannot have an index, because a scan cannot be verified".to_owned()));
+            return Err(invalid(
+                "a hardened table cannot have an index, because a lying replica could leave rows out of it".to_owned(),
+            ));
         }
         self.validate_v2(schema)?;
         super::apply_ddl(schema, &self.with_v2_order()).map(|(schema, _)| schema)

@@ -174,7 +174,7 @@ impl Type {
     }
 
     /// Whether this is a non-frozen collection or user type, whose elements or fields can be updated individually.
-    pub(crate) fn is_open(&self) -> bool {
+    pub fn is_open(&self) -> bool {
         matches!(self, Self::List(_) | Self::Set(_) | Self::Map(_) | Self::User(_))
     }
 

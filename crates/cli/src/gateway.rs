@@ -5,10 +5,10 @@
 use super::{OK, say};
 use client::{ConnectOptions, ErrorCode, Hardened, HardenedOptions};
 use client_args::{SecurityArgs, read_key_file};
-use cql_server::{Answer, Answered, Backend, ClientPort, Listed, NewTxn, NodeInfo, Reason, Shortfall};
+use cql_server::{Answer, Answered, Backend, ClientPort, Listed, NewTxn, NodeInfo, QuorumOptions, Reason, Shortfall};
 use cql_txn::Schema;
 use node::Error;
-use protocol::message::ListKeys;
+use protocol::message::{KeysListed, ListKeys};
 use protocol::{NodeId, TxnKind};
 use settings::Config;
 use std::cell::Cell;
@@ -147,6 +147,18 @@ impl Backend for Gateway {
 
     fn list_keys(&self, _: ListKeys, _: Option<protocol::Blob>, answer: Box<dyn FnOnce(Listed)>) {
         answer(Err((Reason::Refused, ONLY_HARDENED.into())));
+    }
+
+    fn list_quorum_keys(
+        &self,
+        list: ListKeys,
+        options: QuorumOptions,
+        answer: Box<dyn FnOnce(Result<KeysListed, cql_server::Error>)>,
+    ) {
+        let client = self.client.clone();
+        spawn_local(async move {
+            answer(client.list(list).await.map_err(|error| error_of(error, TxnKind::Read, options.consistency)));
+        });
     }
 
     fn refresh_schema(&self, renewed: Box<dyn FnOnce(bool)>) {

@@ -78,7 +78,10 @@ impl RowFormat for Format {
 
     fn purge<'h>(&self, table: TableId, header: Option<&'h [u8]>, horizon: Hlc) -> Purge<'h> {
         match Storage::is_hardened(table) {
-            true => Box::new(move |name, value| envelope::purge(header.filter(|_| !name.is_empty()), value)),
+            true => {
+                let deleted = envelope::Deleted::new(None, header);
+                Box::new(move |name, value| deleted.purge(name, value))
+            }
             false => Box::new(move |name, value| by_timestamp::purge_entry(header, name, value, horizon.0)),
         }
     }

@@ -4,6 +4,7 @@
 //! query, and the read runs again. So a replica that lacks a tombstone cannot shorten a result.
 
 use crate::hardened::envelope;
+use crate::hardened::growth::Growth;
 use crate::query::{Answer, ENTRIES_MAX, Query, point};
 use cql_txn::by_timestamp::{self, Executed};
 use cql_txn::{At, Class, CqlSemantics, Error, Storage};
@@ -27,6 +28,16 @@ pub struct Run {
     data: Vec<(Key, Bytes)>,
     /// The partitions whose reads are not complete, by the index of their key.
     open: BTreeMap<usize, Known>,
+    /// Present once the plan has executed, while its changes to hardened tables are checked against their limits.
+    checking: Option<Box<Checking>>,
+}
+
+#[derive(Clone, Debug)]
+struct Checking {
+    executed: Executed,
+    /// By the index of the key.
+    partitions: BTreeMap<usize, Growth>,
+    outcome: Result<(), &'static str>,
 }
 
 /// What a statement needs next.
@@ -128,7 +139,14 @@ impl Run {
     /// Starts the plan `body` on its `keys`. See [`by_timestamp::execute`] for the times.
     pub fn new(body: Blob, keys: Vec<Key>, at: Timestamp, timestamp: i64) -> Self {
         let open = (0..keys.len()).map(|index| (index, Known::default())).collect();
-        Self { body, at, timestamp, data: keys.into_iter().map(|key| (key, Bytes::default())).collect(), open }
+        Self {
+            body,
+            at,
+            timestamp,
+            data: keys.into_iter().map(|key| (key, Bytes::default())).collect(),
+            open,
+            checking: None,
+        }
     }
 
     /// The key with this index.
@@ -138,6 +156,9 @@ impl Run {
 
     /// The next step. After an error the statement has written nothing.
     pub fn step(&mut self) -> Result<RunStep, Error> {
+        if let Some(checking) = self.checking.take() {
+            return self.check(*checking);
+        }
         let mut queries = Vec::new();
         let mut wanted = None;
         let reader = CqlSemantics.reader(&self.body, self.at);
@@ -171,14 +192,33 @@ impl Run {
             self.open.insert(index, known);
         }
         invariant!(queries.len() == self.open.len(), "a plan executes only once all its reads are complete");
-        match queries.is_empty() {
-            true => by_timestamp::execute(&self.body, self.at, self.timestamp, &self.data).map(RunStep::Done),
-            false => Ok(RunStep::Read(queries)),
+        if !queries.is_empty() {
+            return Ok(RunStep::Read(queries));
         }
+        drop(reader);
+        let executed = by_timestamp::execute(&self.body, self.at, self.timestamp, &self.data)?;
+        let hardened = executed.changes.iter().filter(|(index, _)| Storage::is_hardened(self.key(**index).table));
+        let partitions = hardened.filter_map(|(index, change)| Some((*index, Growth::of(change)?))).collect();
+        self.check(Checking { executed, partitions, outcome: Ok(()) })
+    }
+
+    fn check(&mut self, checking: Checking) -> Result<RunStep, Error> {
+        checking.outcome.map_err(|message| Error::new(Class::Invalid, At::NOWHERE, message))?;
+        let queries = Vec::from_iter(checking.partitions.iter().filter_map(|(index, of)| Some((*index, of.query()?))));
+        if queries.is_empty() {
+            return Ok(RunStep::Done(checking.executed));
+        }
+        self.checking = Some(Box::new(checking));
+        Ok(RunStep::Read(queries))
     }
 
     /// Accepts the answer to a query of the last step.
     pub fn found(&mut self, index: usize, query: Query, answer: Answer) {
+        if let Some(checking) = &mut self.checking
+            && let Some(growth) = checking.partitions.get_mut(&index)
+        {
+            checking.outcome = checking.outcome.and(growth.check(&query, &answer));
+        }
         let Some(known) = self.open.get_mut(&index) else { return };
         let is_hardened = Storage::is_hardened(self.data[index].0.table);
         for (name, value) in answer.entries {

@@ -19,6 +19,7 @@ fn keys_policies_and_requests_are_pinned() {
     draft.freeze("app", Some("k.sym"), &admin()).unwrap();
     let frozen = draft.sign(&admin()).unwrap();
     assert!(frozen.has_frozen());
+    assert_eq!(Vec::from_iter(frozen.frozen_clients()), ["app"]);
     let nonce = Bytes::copy_of(b"nonce");
     let attestation = Attestation { epoch: 1, digest: Digest([2; 32]), received: 3, wall: 4, version: 5 };
     let list = ListKeys { range: Range::whole(4), table: TableId(1 << 31), after: None, most: 6, index: None };

@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 const GOLDEN: &str = include_str!("hardened_formats.txt");
 pub(crate) const CLUSTER: ClusterId = ClusterId(*b"0123456789abcdef");
-const NOW: Now = Now { mono: Micros(1), wall: Micros(1_700_000_000_000_000) };
+pub(crate) const NOW: Now = Now { mono: Micros(1), wall: Micros(1_700_000_000_000_000) };
 const YEAR: Micros = Micros::from_secs(365 * 86_400);
 
 /// The fourth replica is down, so that each write leaves a hint.
@@ -70,7 +70,7 @@ fn key_of(party: u8) -> ClientKey {
     ClientKey::parse(&format!("{}{secrets}", &text[..text.len() - secrets.len()])).unwrap()
 }
 
-fn client_key() -> ClientKey {
+pub(crate) fn client_key() -> ClientKey {
     key_of(0x21)
 }
 

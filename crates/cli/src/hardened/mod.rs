@@ -221,6 +221,13 @@ async fn administer(admin: &Administrator<'_>, saved_file: &Path, args: &Args) -
             let setting = Setting { now, allows_freezing: survey.allows_freezing() };
             let key_file = change(admin, &mut draft, action, setting).map_err(Error::Config)?;
             let policy = draft.sign(&admin.secret).map_err(Error::Config)?;
+            if policy.needs_version_3() && !survey.allows_version_3() {
+                return Err(Error::Config(
+                    "non-frozen collections and user types in hardened tables need cluster version 3; \
+                     upgrade all nodes, or use frozen<...>"
+                        .into(),
+                ));
+            }
             if let Some(losses) = newest.and_then(|current| losses::between(&current, &policy)) {
                 args.confirm.ask(&losses)?;
             }

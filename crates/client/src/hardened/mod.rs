@@ -2,6 +2,7 @@
 
 mod members;
 mod operations;
+mod partitions;
 mod proof;
 mod routing;
 mod signer;
@@ -17,7 +18,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use auth::ClientKey;
-use protocol::{Blob, Key, Micros, Now};
+use protocol::message::{KeysListed, ListKeys};
+use protocol::{Blob, Key, Micros, NodeId, Now};
 use quorum::hardened::{CheckedClock, Policy, Verifier};
 use tokio::time::Instant;
 
@@ -26,6 +28,7 @@ use crate::error::{Detail, Error, ErrorCode, ServerError};
 use crate::tls_options::TlsOptions;
 use members::Members;
 use operations::Source;
+use partitions::Partitions;
 
 /// Settings of a [`Hardened`] client.
 #[derive(Clone, Debug)]
@@ -57,6 +60,8 @@ pub struct HardenedCounts {
     pub requests: u64,
     /// Further requests, sent to a second proxy because the first was slow.
     pub hedges: u64,
+    /// Pages of partition keys that scans have asked the replicas of a shard for.
+    pub listings: u64,
     pub signatures: u64,
     pub verifications: u64,
     /// The nodes that were involved in failed requests recently, by id, with a weight. This proves nothing.
@@ -72,6 +77,8 @@ pub struct Hardened {
 struct Inner {
     options: HardenedOptions,
     key: ClientKey,
+    /// A random id, which keeps apart the list elements that two clients add in the same microsecond.
+    origin: NodeId,
     verifier: Mutex<Verifier>,
     members: Arc<Members>,
     /// When the last refresh of the policy that has ended began. Held during a refresh.
@@ -85,6 +92,7 @@ struct Inner {
     operations: AtomicU64,
     requests: AtomicU64,
     hedges: AtomicU64,
+    listings: AtomicU64,
     /// The moving average of the time that a proxy takes, in microseconds.
     latency: AtomicU64,
 }
@@ -108,21 +116,24 @@ impl Hardened {
         let newer = members.newest_policy(members::addresses(&first), &key, first.epoch()).await.ok().flatten();
         let verifier = Verifier::new(&key, Arc::new(newer.unwrap_or(first)));
         let verifier = Mutex::new(verifier.map_err(|reason| Error::Key { reason: reason.to_owned() })?);
+        let random = RandomPool::default();
         let inner = Inner {
             options,
             key,
+            origin: NodeId(u128::from_be_bytes(random.next()?) as u32),
             verifier,
             members,
             refreshed: started.into(),
             surveyed: tokio::sync::Mutex::default(),
             clock: Mutex::default(),
             unsigned: Mutex::default(),
-            random: RandomPool::default(),
+            random,
             started,
             in_flight: AtomicUsize::new(0),
             operations: AtomicU64::new(0),
             requests: AtomicU64::new(0),
             hedges: AtomicU64::new(0),
+            listings: AtomicU64::new(0),
             latency: AtomicU64::new(0),
         };
         Ok(Self { inner: Arc::new(inner) })
@@ -150,6 +161,12 @@ impl Hardened {
         Source::live(self, None).run(body, keys, timestamp).await
     }
 
+    /// Lists partitions for a scan of `cql_txn`. The keys include all that have a completed write, and may include others.
+    pub async fn list(&self, list: ListKeys) -> Result<KeysListed, Error> {
+        self.check_clock().await;
+        Partitions::live(self, None, None).list(list).await
+    }
+
     /// The newest signed policy that the client has seen.
     pub fn policy(&self) -> Arc<Policy> {
         Arc::clone(self.verifier().policy())
@@ -166,6 +183,7 @@ impl Hardened {
             operations: self.inner.operations.load(Relaxed),
             requests: self.inner.requests.load(Relaxed),
             hedges: self.inner.hedges.load(Relaxed),
+            listings: self.inner.listings.load(Relaxed),
             signatures: verifier.crypto.signatures,
             verifications: verifier.crypto.verifications,
             suspects: verifier.suspects().iter().map(|(node, weight)| (node.0, *weight)).collect(),

@@ -71,7 +71,8 @@ impl Source {
     }
 
     pub(super) async fn run(&self, body: Blob, keys: Vec<Key>, timestamp: Option<i64>) -> Result<Blob, Error> {
-        let at = Timestamp::new(Epoch(0), Hlc(self.at()), 0, NodeId(0));
+        let origin = if let Self::Live(live) = self { live.client.inner.origin } else { NodeId(0) };
+        let at = Timestamp::new(Epoch(0), Hlc(self.at()), 0, origin);
         let mut run = Run::new(body, keys, at, timestamp.unwrap_or(self.at().cast_signed()));
         loop {
             match run.step().map_err(invalid)? {
@@ -166,6 +167,7 @@ impl Live {
 
     /// Refuses what the replicas would refuse.
     async fn admit(&self, key: &Key, change: PartitionChange) -> Result<Unsigned, Error> {
+        self.client.confirm_version_for(&change).await;
         let check = || self.client.verifier().check_write(self.client.now(), key, &change);
         if check().is_err() {
             Box::pin(self.client.refresh()).await;

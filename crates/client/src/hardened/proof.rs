@@ -1,7 +1,7 @@
 //! A SELECT with the replicas' signatures, which can be checked without the cluster.
 //!
 //! ```text
-//! proof   "AHC1.proof" 1 | MessagePack: policy, statement, keyspace, time, reads
+//! proof   "AHC1.proof" 1 | MessagePack: policy, statement, keyspace, time, reads, and for a scan its listings
 //! ```
 
 use std::collections::BTreeMap;
@@ -9,11 +9,12 @@ use std::sync::Arc;
 
 use auth::AdminPublic;
 use protocol::{Bytes, Key};
-use quorum::hardened::{Mode, Policy, ProvenRead};
+use quorum::hardened::{Mode, Policy, ProvenListing, ProvenRead};
 use quorum::{Answer, Query};
 use serde::{Deserialize, Serialize};
 
 use super::operations::Source;
+use super::partitions::{Partitions, encoded};
 use super::statement::Plan;
 use crate::bind::Binds;
 use crate::error::Error;
@@ -30,6 +31,8 @@ pub struct Proof {
     keyspace: Option<String>,
     at: u64,
     reads: Vec<ProvenRead>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    listings: Vec<ProvenListing>,
 }
 
 /// The verified answers of a proof, by key and encoded query.
@@ -38,7 +41,7 @@ pub(super) struct Saved {
     answers: BTreeMap<(Key, Bytes), Answer>,
 }
 
-fn wrong(why: &str) -> Error {
+pub(super) fn wrong(why: &str) -> Error {
     Error::Key { reason: format!("the proof is not valid: {why}") }
 }
 
@@ -52,8 +55,21 @@ impl Saved {
 }
 
 impl Proof {
-    pub(super) fn new(policy: &Policy, plan: &Plan, at: u64, reads: Vec<ProvenRead>) -> Self {
-        Self { policy: policy.signed().clone(), text: plan.text.clone(), keyspace: plan.keyspace.clone(), at, reads }
+    pub(super) fn new(
+        policy: &Policy,
+        plan: &Plan,
+        at: u64,
+        reads: Vec<ProvenRead>,
+        listings: Vec<ProvenListing>,
+    ) -> Self {
+        Self {
+            policy: policy.signed().clone(),
+            text: plan.text.clone(),
+            keyspace: plan.keyspace.clone(),
+            at,
+            reads,
+            listings,
+        }
     }
 
     pub(super) fn check_provable(policy: &Policy, prepared: &cql_txn::Prepared) -> Result<(), &'static str> {
@@ -101,13 +117,15 @@ impl Proof {
 
     /// Verifies the policy and every signature, and computes the result from the signed rows.
     pub async fn verify(&self, admin: &AdminPublic) -> Result<Response, Error> {
-        let policy = Policy::open(&self.policy, admin, None).map_err(wrong)?;
+        let policy = Arc::new(Policy::open(&self.policy, admin, None).map_err(wrong)?);
         let plan =
             Plan::new(&self.text, self.keyspace(), policy.definitions()).map_err(|error| wrong(&error.to_string()))?;
         Self::check_provable(&policy, plan.prepared()).map_err(wrong)?;
         let verified = |of: &ProvenRead| Ok(((of.read.key.clone(), of.read.query.clone()), of.verify(&policy)?));
         let answers = self.reads.iter().map(verified).collect::<Result<_, _>>().map_err(wrong)?;
         let source = Source::Saved(Arc::new(Saved { at: self.at, answers }));
-        plan.execute(&source, Binds::Values(&[]), Page::default(), [0; 16]).await
+        let page = |of: &ProvenListing| Ok((encoded(&of.list), of.verify(&policy)?));
+        let pages = self.listings.iter().map(page).collect::<Result<_, _>>().map_err(wrong)?;
+        plan.execute(&source, &Partitions::Saved(&policy, pages), Binds::Values(&[]), Page::default(), [0; 16]).await
     }
 }

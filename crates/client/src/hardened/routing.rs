@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cql_txn::ast::{Mutation, Statement, StatementKind, TableName};
+use cql_txn::by_timestamp::PartitionChange;
 use quorum::hardened::{Policy, Survey, Trust};
 use tokio::time::Instant;
 
@@ -123,6 +124,19 @@ impl Hardened {
         }
     }
 
+    /// Asks the members for the cluster version, if `change` needs one that they have not confirmed.
+    pub(super) async fn confirm_version_for(&self, change: &PartitionChange) {
+        if !self.verifier().lacks_version_for(change) {
+            return;
+        }
+        // Concurrent callers share the outcome of a survey that succeeds.
+        let _surveying = self.inner.surveyed.lock().await;
+        if self.verifier().lacks_version_for(change) {
+            // An unsigned answer would end the survey early. If it fails, the verifier refuses the change.
+            let _ = Box::pin(self.survey(&mut true)).await;
+        }
+    }
+
     /// Concurrent callers share one survey.
     pub(super) async fn survey_if_older(&self, age: Duration) -> Result<(), String> {
         let asked = Instant::now();
@@ -151,6 +165,7 @@ impl Hardened {
             let asked = self.local_now();
             self.inner.members.survey(&mut survey, &known).await;
             *has_version_3 |= survey.has_version_3();
+            self.verifier().on_survey(&survey);
             if let Some(newest) = survey.newest() {
                 self.verifier().update(Arc::clone(newest));
             }

@@ -2,10 +2,14 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use cql_txn::{ColumnSpec, Moment, Outcome, Paging, Projection, ScanStep, Schema, TxnResult, Value, decode_result};
+use cql_txn::{
+    Bound, ColumnSpec, Moment, Outcome, Paging, Projection, ScanStep, Schema, TxnResult, Value, decode_result,
+};
 use protocol::{Blob, ClusterVersion};
+use tokio::task::JoinSet;
 
 use super::operations::{Live, Source};
+use super::partitions::Partitions;
 use super::{Hardened, Proof, invalid, refused};
 use crate::bind::{Bind, Binds};
 use crate::column::{Column, ColumnType};
@@ -57,9 +61,10 @@ impl HardenedStatement {
         self.client.check_clock().await;
         let mut plan = self.plan()?;
         let source = Source::live(&self.client, options.timeout);
+        let partitions = Partitions::live(&self.client, options.timeout, None);
         loop {
             let seed = if plan.prepared.needs_moment() { self.client.inner.random.next()? } else { [0; 16] };
-            let outcome = plan.execute(&source, binds, page, seed).await;
+            let outcome = plan.execute(&source, &partitions, binds, page, seed).await;
             let ran = std::mem::replace(&mut plan, self.plan()?);
             // The client may only now have learnt of a TRUNCATE.
             if Arc::ptr_eq(&ran, &plan) || !outcome.as_ref().is_err_and(|error| error.class() == Class::DefiniteNo) {
@@ -77,9 +82,12 @@ impl HardenedStatement {
         let (mut live, reads) = (Live::new(&self.client, options.timeout), Arc::default());
         live.proofs = Some(Arc::clone(&reads));
         let at = live.at;
-        plan.execute(&Source::Live(live), Binds::Values(&[]), Page::default(), [0; 16]).await?;
+        let listings = Mutex::default();
+        let partitions = Partitions::live(&self.client, options.timeout, Some(&listings));
+        plan.execute(&Source::Live(live), &partitions, Binds::Values(&[]), Page::default(), [0; 16]).await?;
         let reads = std::mem::take(&mut *reads.lock().unwrap_or_else(PoisonError::into_inner));
-        let proof = Proof::new(&policy, &plan, at, reads);
+        let listings = std::mem::take(&mut *listings.lock().unwrap_or_else(PoisonError::into_inner));
+        let proof = Proof::new(&policy, &plan, at, reads, listings);
         Ok((proof.verify(&self.client.inner.key.admin).await?, proof))
     }
 
@@ -154,6 +162,7 @@ impl Plan {
     pub(super) async fn execute(
         &self,
         source: &Source,
+        partitions: &Partitions<'_>,
         binds: Binds<'_>,
         page: Page<'_>,
         random: [u8; 16],
@@ -179,13 +188,16 @@ impl Plan {
                     result => scan.attempted(result.outcome).map_err(invalid)?,
                 },
                 ScanStep::Read(reads) => {
-                    for bound in reads {
-                        let result = result_of(&source.run(bound.body, bound.keys, None).await?)?;
-                        scan.read(result.outcome).map_err(invalid)?;
+                    for result in read_all(source, reads).await? {
+                        scan.read(result_of(&result)?.outcome).map_err(invalid)?;
                     }
                 }
-                ScanStep::List(_) | ScanStep::ReadRanges(..) | ScanStep::Take { .. } => {
-                    return Err(refused(ErrorCode::Invalid, "a hardened table cannot be scanned".into()));
+                ScanStep::List(list) => scan.listed(Box::pin(partitions.list(list)).await?).map_err(invalid)?,
+                ScanStep::ReadRanges(..) | ScanStep::Take { .. } => {
+                    return Err(Error::Unexpected {
+                        wanted: "a listing",
+                        got: "a range read, which cannot be verified",
+                    });
                 }
                 ScanStep::Done => {
                     let page = scan.finish(prepared, text);
@@ -209,6 +221,26 @@ impl Plan {
         };
         Ok(Response { answer, payload: Payload::default(), warnings })
     }
+}
+
+/// Runs one round of a scan's reads concurrently, and returns their results in order. The scan limits their number.
+async fn read_all(source: &Source, mut reads: Vec<Bound>) -> Result<Vec<Blob>, Error> {
+    if reads.len() == 1
+        && let Some(bound) = reads.pop()
+    {
+        return Ok(vec![source.run(bound.body, bound.keys, None).await?]);
+    }
+    let mut running = JoinSet::new();
+    for (index, bound) in reads.into_iter().enumerate() {
+        let source = source.clone();
+        running.spawn(async move { source.run(bound.body, bound.keys, None).await.map(|result| (index, result)) });
+    }
+    let mut results = Vec::with_capacity(running.len());
+    while let Some(ended) = running.join_next().await {
+        results.push(ended.map_err(|error| Error::Unverified { reason: error.to_string() })??);
+    }
+    results.sort_unstable_by_key(|(index, _)| *index);
+    Ok(results.into_iter().map(|(_, result)| result).collect())
 }
 
 fn projected(projection: Option<Box<Projection>>, result: TxnResult) -> TxnResult {

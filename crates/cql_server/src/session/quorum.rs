@@ -62,6 +62,10 @@ impl Session {
             Storage::Hardened if writes() && !self.server.backend().verifies() => Err(Error::Unauthorized(
                 "a write to a hardened table must be signed; use `accordd gateway` or `accordd cql --key`".into(),
             )),
+            Storage::Hardened if prepared.lists_partitions() && !self.server.backend().verifies() => {
+                let advice = "use `accordd gateway` or `accordd cql --key`, or restrict the partition key";
+                Err(Error::Invalid(format!("only a verifying client can scan a hardened table; {advice}")))
+            }
             _ => Ok(Some(parameters.quorum)),
         }
     }

@@ -71,6 +71,7 @@ impl Draft {
         );
         self.body.schema = self.schema.encode().into();
         self.body.put_frozen_marks();
+        self.body.hide_rules(&self.schema);
         let mut message = DOMAIN.to_vec();
         crate::encode(&self.body, &mut message);
         let signed = [&admin.sign(&message), &message[..]].concat();
@@ -109,11 +110,8 @@ impl Draft {
                     "a hardened table needs {REPLICAS_MIN} replicas, but keyspace {name} has {replicas}"
                 ));
             }
-            if let Some(column) = table.columns.iter().find(|column| has_own_cells(&column.ty)) {
-                let name = &column.name;
-                let ty = column.ty.cql_name();
-                let other = if column.ty == Type::Counter { "bigint".to_owned() } else { format!("frozen<{ty}>") };
-                return Err(format!("column {name}: a hardened table cannot have type {ty}; use {other}"));
+            if let Some(column) = table.columns.iter().find(|column| column.ty == Type::Counter) {
+                return Err(format!("column {}: a hardened table cannot have type counter; use bigint", column.name));
             }
             // TRUNCATE gives the table a new id, so find it by its name.
             let before = self.schema.table(&keyspace.name, &table.name);
@@ -153,7 +151,7 @@ impl Draft {
         may_write: bool,
         (now, until): (Micros, Micros),
     ) -> Result<(), String> {
-        let client = self.client(client)?;
+        let client = self.client(client).map_err(|why| format!("{why}; create it with add-client"))?;
         self.change(Some(scope), |rules| {
             let grant = rules.grants.entry(client).or_default();
             grant.read_until = until.0;
@@ -267,7 +265,7 @@ impl Draft {
 
     fn client(&self, name: &str) -> Result<u32, String> {
         let found = self.body.clients.iter().find(|(id, client)| **id != CUSTODIAN && client.name == name);
-        found.map(|(id, _)| *id).ok_or_else(|| format!("there is no client {name:?}; create it with add-client"))
+        found.map(|(id, _)| *id).ok_or_else(|| format!("there is no client {name:?} among those that `show` lists"))
     }
 
     fn change(&mut self, scope: Option<&str>, mut change: impl FnMut(&mut Rules)) -> Result<(), String> {
@@ -292,11 +290,6 @@ fn end_writing(grant: &mut Grant, now: Micros) {
     if !grant.is_frozen {
         grant.write_until = grant.write_until.min(now.0);
     }
-}
-
-/// Whether a column of this type is not written as one cell.
-fn has_own_cells(ty: &Type) -> bool {
-    matches!(ty, Type::List(_) | Type::Set(_) | Type::Map(_) | Type::User(_) | Type::Counter)
 }
 
 /// Removes the options that only the policy knows.

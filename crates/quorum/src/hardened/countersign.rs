@@ -174,11 +174,10 @@ impl Countersigning {
             return;
         }
         self.verifier.on_page(listing, reply.unwrap_or_default());
-        // If a quorum has listed all, the others have nothing to add.
-        let page = listing.page();
-        if !asked.is_empty() && !page.as_ref().is_some_and(|page| page.is_all) {
+        if !asked.is_empty() && !listing.is_decided() {
             return;
         }
+        let page = listing.page();
         self.listing = None;
         let Some(page) = page else {
             self.trouble = "too few replicas list their partitions".to_owned();

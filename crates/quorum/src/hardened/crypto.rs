@@ -53,8 +53,26 @@ pub enum Mutant {
     CountersignSkipped,
     /// A listing of partitions relies on one replica.
     ListingTrustsOne,
+    /// A listing goes on beyond the end of the shortest page of its quorum.
+    ListingIgnoresCut,
+    /// A listing takes the pages of the first quorum, however short or padded they are.
+    ListingTakesFirstQuorum,
+    /// A range deletion is signed without its end.
+    RangeEndDropped,
+    /// A deletion of all rows is signed as one of the partition, which has the static columns too.
+    RangeDeletesStatics,
+    /// An assignment to a collection keeps its older elements.
+    ClearingDropped,
+    /// A value is signed without its expiry.
+    ExpiryDropped,
+    /// A move ends without waiting for the new replicas.
+    MoveEndsUnfilled,
+    /// A survey takes the latest of the members' times.
+    LatestClockTrusted,
     /// An attestation counts without its signature.
     AttestationUnchecked,
+    /// A policy counts as published whatever the members answer.
+    PublishedAtOnce,
     /// A policy counts as published without a quorum of each shard.
     ShardsUncounted,
 }

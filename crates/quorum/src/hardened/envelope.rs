@@ -2,22 +2,41 @@
 //!
 //! ```text
 //! entry      format=1 | (body | proof)*                       ascending bodies; byte strings have a u32 length
-//! body       client u32 | timestamp u64 | deletes the row u8 | cell*                 ascending columns
-//! cell       column u16 | has expiry u8 | [expiry u64] | has value u8 | [value]
+//! body       client u32 | timestamp u64 | one of these:
+//!            0 | cell+                                        ascending columns
+//!            1                                                deletes the row, or in the header the partition
+//!            2 | count u16 | cleared column u16* | element*   ascending; at least one cleared column or path
+//!            3 | start | has end u8 | [end]                   in the header: deletes a range of clustering keys
+//! cell       column u16 | content
+//! element    column u16 | has path u8 | [path] | content
+//! content    has expiry u8 | [expiry u64] | has value u8 | [value]
 //! proof      steps u8 | (sibling is left u8 | sibling 32)* | signature               a Merkle path to a signed root
 //! ```
 //!
-//! The header of a partition holds only its newest deletion. Deletions are never purged, so a lying replica cannot
-//! bring deleted data back.
+//! A cleared column has a tombstone just below the timestamp, so that one write replaces a collection. Forms 2 and 3 need
+//! cluster version 3. To release 0.2.0, an answer that has one is malformed.
+//!
+//! The header of a partition holds the deletions that are the newest for some row. Deletions are never purged, so a lying
+//! replica cannot bring deleted data back.
 
+use super::coverage::{Bounds, Coverage};
 use super::policy::Standing;
 use super::{CUSTODIAN, Rules};
 use crate::codec::{Reader, put_bytes};
-use cql_txn::by_timestamp::{CellChange, Grace, RangeChange, RowChange};
+use cql_txn::by_timestamp::{CellChange, Grace, LIVENESS, PartitionChange, RangeChange, RowChange, clustering_of};
 use protocol::{Bytes, paranoid};
 use smallvec::SmallVec;
 
 const FORMAT: u8 = 1;
+
+/// The forms of a body.
+const CELLS: u8 = 0;
+const DELETION: u8 = 1;
+const ELEMENTS: u8 = 2;
+const RANGE: u8 = 3;
+
+/// The most writes that [`news`] goes through for one entry.
+const COMPARED_MAX: usize = 1 << 16;
 
 /// Longer than a Merkle path and an RSA signature.
 const PROOF_MAX: usize = 600;
@@ -41,67 +60,147 @@ pub struct Body<'a> {
     pub client: u32,
     /// Microseconds since 1970; below 2^63.
     pub timestamp: u64,
-    /// Whether the write deletes the row or partition.
+    /// Whether the write deletes the row, the partition or a range of rows.
     pub is_deletion: bool,
-    cells: &'a [u8],
+    form: u8,
+    /// What follows the form.
+    rest: &'a [u8],
 }
 
 impl<'a> Envelope<'a> {
-    /// Decodes all of the body but its cells.
+    /// Decodes all of the body but its cells or bounds.
     pub fn open(&self) -> Option<Body<'a>> {
         let mut from = Reader(self.body);
         let client = from.u32()?;
         let timestamp = from.array().map(u64::from_be_bytes).filter(|time| time >> 63 == 0)?;
-        Some(Body { client, timestamp, is_deletion: from.flag()?, cells: from.0 })
+        let [form] = from.array().filter(|[form]| *form <= RANGE)?;
+        Some(Body { client, timestamp, is_deletion: matches!(form, DELETION | RANGE), form, rest: from.0 })
     }
 }
 
 impl<'a> Body<'a> {
-    /// The cells, up to the first malformed one.
+    /// The tombstones of the cleared columns, and the cells up to the first malformed one.
     pub fn cells(self) -> impl Iterator<Item = CellChange<'a>> {
-        let mut from = Reader(self.cells);
-        std::iter::from_fn(move || self.take_cell(&mut from))
+        let (cleared, mut from) = self.split().unwrap_or((&[], Reader(&[])));
+        let timestamp = self.timestamp.cast_signed() - 1;
+        let tombstone = move |column: &[u8; 2]| CellChange {
+            column: u16::from_be_bytes(*column),
+            path: None,
+            timestamp,
+            expiry: None,
+            value: None,
+        };
+        cleared.iter().map(tombstone).chain(std::iter::from_fn(move || self.take_cell(&mut from)))
+    }
+
+    /// The cleared columns and the encoded cells.
+    fn split(self) -> Option<(&'a [[u8; 2]], Reader<'a>)> {
+        let mut from = Reader(self.rest);
+        let count = match self.form {
+            CELLS => 0,
+            ELEMENTS => u16::from_be_bytes(from.array()?),
+            _ => return None,
+        };
+        let (cleared, cells) = from.0.split_at_checked(2 * usize::from(count))?;
+        Some((cleared.as_chunks().0, Reader(cells)))
     }
 
     fn take_cell(self, from: &mut Reader<'a>) -> Option<CellChange<'a>> {
         let column = from.array().map(u16::from_be_bytes)?;
+        let path = if self.form == ELEMENTS { from.optional(Reader::bytes)?.map(Vec::from) } else { None };
         let expiry = from.optional(Reader::array)?.map(u64::from_be_bytes);
         let value = from.optional(Reader::bytes)?.map(Into::into);
-        let is_valid = value.is_some() || expiry.is_none();
-        is_valid.then_some(CellChange { column, path: None, timestamp: self.timestamp.cast_signed(), expiry, value })
+        let is_valid = (value.is_some() || expiry.is_none()) && (path.is_none() || column != LIVENESS);
+        is_valid.then_some(CellChange { column, path, timestamp: self.timestamp.cast_signed(), expiry, value })
+    }
+
+    /// What a well-formed deletion covers.
+    fn bounds(self) -> Option<Bounds<'a>> {
+        let mut from = Reader(self.rest);
+        let bounds = match self.form {
+            DELETION => Bounds::ALL,
+            RANGE => Bounds { start: from.bytes().filter(|of| !of.is_empty())?, end: from.optional(Reader::bytes)? },
+            _ => return None,
+        };
+        (from.is_empty() && !bounds.is_empty()).then_some(bounds)
     }
 
     fn is_valid(self, is_header: bool) -> bool {
-        let mut from = Reader(self.cells);
-        let mut last = None;
-        while !from.is_empty() {
-            match self.take_cell(&mut from) {
-                Some(cell) if Some(cell.column) > last => last = Some(cell.column),
-                _ => return false,
-            }
+        if self.is_deletion {
+            return self.bounds().is_some() && (is_header || self.form == DELETION);
         }
-        self.is_deletion == last.is_none() && (self.is_deletion || !is_header)
+        let Some((cleared, mut from)) = self.split().filter(|_| !is_header) else { return false };
+        let mut last = None;
+        let mut has_path = false;
+        while !from.is_empty() {
+            let next = self.take_cell(&mut from).map(|cell| (cell.column, cell.path));
+            if next <= last {
+                return false;
+            }
+            has_path |= matches!(next, Some((_, Some(_))));
+            last = next;
+        }
+        // Each write has one encoding.
+        let needs_form = if self.form == ELEMENTS { has_path || !cleared.is_empty() } else { last.is_some() };
+        needs_form && cleared.is_sorted_by(|one, next| one < next) && cleared.last() != Some(&LIVENESS.to_be_bytes())
     }
 }
 
-/// Encodes a body. `cells` must be sorted by column. Without any, the write deletes its row.
-pub fn body(client: u32, timestamp: u64, cells: &[CellChange<'_>]) -> Vec<u8> {
-    let size: usize = cells.iter().map(|cell| 16 + cell.value.as_ref().map_or(0, |value| value.len())).sum();
+fn begin_body(client: u32, timestamp: u64, form: u8, size: usize) -> Vec<u8> {
     let mut out = Vec::with_capacity(13 + size);
     out.extend_from_slice(&client.to_be_bytes());
     out.extend_from_slice(&timestamp.to_be_bytes());
-    out.push(u8::from(cells.is_empty()));
+    out.push(form);
+    out
+}
+
+fn put_optional(out: &mut Vec<u8>, bytes: Option<&[u8]>) {
+    out.push(u8::from(bytes.is_some()));
+    if let Some(bytes) = bytes {
+        put_bytes(out, bytes);
+    }
+}
+
+/// Encodes a body. `cells` must be sorted by column and path. Without any, the write deletes its row.
+pub fn body(client: u32, timestamp: u64, cells: &[CellChange<'_>]) -> Vec<u8> {
+    clearing_body(client, timestamp, &[], cells)
+}
+
+/// Like [`body`], for a write that also deletes the older elements of the ascending columns `cleared`.
+pub(super) fn clearing_body(client: u32, timestamp: u64, cleared: &[u16], cells: &[CellChange<'_>]) -> Vec<u8> {
+    let form = match cells {
+        _ if !cleared.is_empty() || cells.iter().any(|cell| cell.path.is_some()) => ELEMENTS,
+        [] => DELETION,
+        _ => CELLS,
+    };
+    let size: usize = cells.iter().map(|cell| 16 + cell.value.as_ref().map_or(0, |value| value.len())).sum();
+    let mut out = begin_body(client, timestamp, form, size);
+    if form == ELEMENTS {
+        let count = u16::try_from(cleared.len()).expect("the liveness marker is never cleared");
+        out.extend([count].iter().chain(cleared).flat_map(|number| number.to_be_bytes()));
+    }
     for cell in cells {
         out.extend_from_slice(&cell.column.to_be_bytes());
+        if form == ELEMENTS {
+            put_optional(&mut out, cell.path.as_deref());
+        }
         out.push(u8::from(cell.expiry.is_some()));
         if let Some(expiry) = cell.expiry {
             out.extend_from_slice(&expiry.to_be_bytes());
         }
-        out.push(u8::from(cell.value.is_some()));
-        if let Some(value) = &cell.value {
-            put_bytes(&mut out, value);
-        }
+        put_optional(&mut out, cell.value.as_deref());
     }
+    out
+}
+
+/// Encodes the deletion of a partition or of a range that is not empty.
+pub(super) fn deletion_body(client: u32, timestamp: u64, bounds: Bounds<'_>) -> Vec<u8> {
+    if bounds == Bounds::ALL {
+        return begin_body(client, timestamp, DELETION, 0);
+    }
+    let mut out = begin_body(client, timestamp, RANGE, 9 + 2 * bounds.start.len());
+    put_bytes(&mut out, bounds.start);
+    put_optional(&mut out, bounds.end);
     out
 }
 
@@ -165,7 +264,7 @@ pub(crate) fn weight(value: &[u8]) -> usize {
 
 type Sorted<'a> = SmallVec<[Envelope<'a>; 16]>;
 
-/// The envelopes of both entries that hold the newest deletion or a winning cell.
+/// The envelopes of both entries that hold a winning cell, or the newest deletion of some row.
 pub(crate) fn merge(one: &[u8], other: &[u8]) -> Option<Bytes> {
     entry(survivors(&sorted(one, other))?.into_iter())
 }
@@ -199,56 +298,104 @@ fn sorted<'a>(one: &'a [u8], other: &'a [u8]) -> Sorted<'a> {
 
 /// A countersigned write wins the tie with its original: for a cell because its client id is the lowest.
 fn survivors<'a>(all: &[Envelope<'a>]) -> Option<Sorted<'a>> {
-    let bodies: SmallVec<[Body<'_>; 16]> = all.iter().map(Envelope::open).collect::<Option<_>>()?;
-    let deletions = bodies.iter().zip(0..).filter(|(of, _)| of.is_deletion);
-    let deletion = deletions.map(|(of, index)| (of.timestamp, of.client == CUSTODIAN, index)).max();
-    let survivors = bodies.iter().zip(0..).filter(|(of, _)| Some(of.timestamp) > deletion.map(|(time, ..)| time));
+    let bodies: SmallVec<[Body<'a>; 16]> = all.iter().map(Envelope::open).collect::<Option<_>>()?;
+    let mut is_kept: SmallVec<[bool; 16]> = smallvec::smallvec![false; all.len()];
+    let ranked = |(of, index): (&Body<'a>, usize)| {
+        Some((of.bounds()?, (of.timestamp, of.form == DELETION, of.client == CUSTODIAN, index)))
+    };
+    let deletions = Coverage::of(bodies.iter().zip(0..).filter_map(ranked));
+    for (.., index) in deletions.winners() {
+        is_kept[index] = true;
+    }
+    let deleted = deletions.at(&[]).map(|(timestamp, ..)| timestamp);
+    let survivors = bodies.iter().zip(0..).filter(|(of, _)| Some(of.timestamp) > deleted);
     let mut cells: SmallVec<[(CellChange<'_>, usize); 24]> =
         survivors.flat_map(|(of, index)| of.cells().map(move |cell| (cell, index))).collect();
-    cells.sort_unstable_by(|(a, one), (b, other)| (a.column, b.rank(), one).cmp(&(b.column, a.rank(), other)));
-    cells.dedup_by_key(|(cell, _)| cell.column);
-    let mut is_kept: SmallVec<[bool; 16]> = smallvec::smallvec![false; all.len()];
-    for (_, index) in &cells {
-        is_kept[*index] = true;
-    }
-    if let Some((.., index)) = deletion {
-        is_kept[index] = true;
+    // A clearing wins the tie with an equal tombstone, so that a purge never removes a write but leaves one that it displaced.
+    cells.sort_unstable_by(|(a, one), (b, other)| {
+        let first = (a.column, &a.path, b.rank(), bodies[*other].timestamp, one);
+        first.cmp(&(b.column, &b.path, a.rank(), bodies[*one].timestamp, other))
+    });
+    cells.dedup_by(|(loser, _), (winner, _)| (loser.column, &loser.path) == (winner.column, &winner.path));
+    for column in cells.chunk_by(|(one, _), (next, _)| one.column == next.column) {
+        let (first, _) = &column[0];
+        let whole = first.path.is_none().then_some((first.timestamp, first.value.is_none()));
+        for (cell, index) in column {
+            is_kept[*index] |= cell.path.is_none() || Some((cell.timestamp, false)) >= whole;
+        }
     }
     let kept: Sorted<'a> = all.iter().zip(&is_kept).filter(|(_, is_kept)| **is_kept).map(|(of, _)| *of).collect();
     paranoid!(kept.is_sorted_by(|one, next| one.body < next.body), "an entry has ascending bodies");
     paranoid!(
-        kept.iter().filter_map(Envelope::open).filter(|body| body.is_deletion).count() <= 1,
-        "an entry keeps only its newest deletion"
+        kept.iter().filter_map(Envelope::open).filter(|body| body.form == DELETION).count() <= 1,
+        "an entry keeps only its newest deletion of the whole row or partition"
     );
     Some(kept)
 }
 
-fn deletions(value: &[u8]) -> impl Iterator<Item = Body<'_>> {
-    envelopes(value).filter_map(|of| of.open()).filter(|of| of.is_deletion)
+/// The writes of a peer's entry that may change `own`.
+///
+/// A forged write must not hide a real one, so each is compared on its own. If that would take too long, all unknown ones
+/// are returned, and the merge drops the superseded ones later.
+pub(crate) fn news(rules: Option<&Rules>, own: &[u8], theirs: &[u8]) -> Option<Bytes> {
+    let known = sorted(own, &[]);
+    let is_unknown = |of: &Envelope<'_>| known.binary_search_by_key(&of.body, |known| known.body).is_err();
+    let mut new = Vec::from_iter(envelopes(theirs).filter(is_unknown));
+    if new.len() * (known.len() + 1) <= COMPARED_MAX {
+        new.retain(|of| {
+            let alone = entry([*of].into_iter()).unwrap_or_default();
+            let merged = match rules.filter(|rules| rules.has_custodian()) {
+                Some(rules) => merge_under(rules, own, &alone),
+                None => merge(own, &alone),
+            };
+            merged.is_some_and(|merged| envelopes(&merged).any(|kept| kept.body == of.body))
+        });
+    }
+    entry(new.into_iter())
 }
 
-fn deleted_at(value: &[u8]) -> Option<u64> {
-    deletions(value).map(|of| of.timestamp).max()
+fn deletions(value: &[u8]) -> impl Iterator<Item = (Bounds<'_>, Body<'_>)> {
+    envelopes(value).filter_map(|of| of.open()).filter_map(|body| Some((body.bounds()?, body)))
 }
 
-/// What the deletion in `header` leaves of a row's entry.
-pub(crate) fn purge(header: Option<&[u8]>, value: &Bytes) -> Option<Bytes> {
-    let Some(deleted) = header.and_then(deleted_at) else { return Some(value.clone()) };
-    entry(envelopes(value).filter(|of| of.open().is_some_and(|body| body.timestamp > deleted)))
+/// The deletions in a partition's header.
+pub(crate) struct Deleted<'h> {
+    valid: Coverage<'h, u64>,
+    /// These delete only frozen writes; see [`merge_under`].
+    frozen: Coverage<'h, u64>,
 }
 
-/// Like [`purge`], by the rules of [`merge_under`]. The entry may have been merged under earlier rules.
-pub(crate) fn purge_under(rules: &Rules, header: Option<&[u8]>, value: &Bytes) -> Option<Bytes> {
-    let is_deleted = |write: Body<'_>| {
-        let covers = |deletion: Body<'_>| match rules.standing(deletion.client) {
-            Standing::Valid => true,
-            Standing::Frozen => rules.standing(write.client) == Standing::Frozen,
-            Standing::Void => false,
+impl<'h> Deleted<'h> {
+    /// Without `rules`, every write is valid.
+    pub(crate) fn new(rules: Option<&Rules>, header: Option<&'h [u8]>) -> Self {
+        let with = |standing| {
+            let has_it = |body: &Body<'_>| rules.map_or(Standing::Valid, |of| of.standing(body.client)) == standing;
+            let chosen = deletions(header.unwrap_or_default()).filter(|(_, body)| has_it(body));
+            Coverage::of(chosen.map(|(bounds, body)| (bounds, body.timestamp)))
         };
-        deletions(header.unwrap_or_default()).any(|deletion| deletion.timestamp >= write.timestamp && covers(deletion))
-    };
-    let merged = merge_under(rules, value, &[]).unwrap_or_else(|| value.clone());
-    entry(envelopes(&merged).filter(|of| of.open().is_some_and(|write| !is_deleted(write))))
+        Self { valid: with(Standing::Valid), frozen: with(Standing::Frozen) }
+    }
+
+    fn at(coverage: &Coverage<'_, u64>, name: &[u8]) -> Option<u64> {
+        if name.is_empty() { None } else { coverage.at(clustering_of(name).unwrap_or_default()) }
+    }
+
+    /// What the deletions leave of an entry.
+    pub(crate) fn purge(&self, name: &[u8], value: &Bytes) -> Option<Bytes> {
+        let Some(deleted) = Self::at(&self.valid, name) else { return Some(value.clone()) };
+        entry(envelopes(value).filter(|of| of.open().is_some_and(|body| body.timestamp > deleted)))
+    }
+
+    /// Like [`Self::purge`], by the rules of [`merge_under`]. The entry may have been merged under earlier rules.
+    pub(crate) fn purge_under(&self, rules: &Rules, name: &[u8], value: &Bytes) -> Option<Bytes> {
+        let of_valid = Self::at(&self.valid, name);
+        let of_frozen = of_valid.max(Self::at(&self.frozen, name));
+        let is_left = |write: Body<'_>| {
+            Some(write.timestamp) > if rules.standing(write.client) == Standing::Frozen { of_frozen } else { of_valid }
+        };
+        let merged = merge_under(rules, value, &[]).unwrap_or_else(|| value.clone());
+        entry(envelopes(&merged).filter(|of| of.open().is_some_and(is_left)))
+    }
 }
 
 /// The body of `envelope` with the administrator as its signer.
@@ -258,17 +405,22 @@ pub(crate) fn countersigned(envelope: Envelope<'_>) -> Vec<u8> {
 
 /// The entry in the format that CQL reads.
 pub(crate) fn as_row(name: &[u8], value: &[u8]) -> Bytes {
-    let deleted = deleted_at(value).map(u64::cast_signed);
-    match deleted {
-        Some(timestamp) if name.is_empty() => {
-            RangeChange { start: Vec::new(), end: None, timestamp }.encode(Grace::default()).into()
-        }
-        _ => {
-            let cells = envelopes(value).filter_map(|of| of.open()).flat_map(Body::cells).collect();
-            RowChange { deleted, cells }.encode(Grace::default())
-        }
+    if name.is_empty() {
+        let range = |(Bounds { start, end }, body): (Bounds<'_>, Body<'_>)| RangeChange {
+            start: start.to_vec(),
+            end: end.map(Vec::from),
+            timestamp: body.timestamp.cast_signed(),
+        };
+        let change = PartitionChange { ranges: deletions(value).map(range).collect(), ..PartitionChange::default() };
+        return change.into_entries().pop().map(|(_, header)| header).unwrap_or_default();
     }
+    let deleted = deletions(value).map(|(_, body)| body.timestamp.cast_signed()).max();
+    let cells = envelopes(value).filter_map(|of| of.open()).flat_map(Body::cells).collect();
+    RowChange { deleted, cells }.encode(Grace::default())
 }
+
+#[cfg(test)]
+mod laws;
 
 #[cfg(test)]
 mod tests {
@@ -306,7 +458,7 @@ mod tests {
                 counted.cloned().reduce(|a, b| merge(&a, &b).unwrap())
             };
             prop_assert_eq!(Some(as_row(&[1], &stored)), plain(2).map(|all| as_row(&[1], &all)));
-            prop_assert_eq!(purge_under(&void, None, &stored), plain(1));
+            prop_assert_eq!(Deleted::new(None, None).purge_under(&void, &[1], &stored), plain(1));
         }
 
         #[test]

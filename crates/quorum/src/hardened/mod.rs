@@ -6,13 +6,16 @@ mod attestation;
 mod bench;
 mod clock;
 mod countersign;
+mod coverage;
 mod crypto;
 pub mod envelope;
+pub(crate) mod growth;
 mod options;
 mod policy;
 mod policy_format;
 mod policy_schema;
 mod proof;
+mod range_listing;
 mod rollout;
 pub(crate) mod screen;
 mod survey;
@@ -28,10 +31,11 @@ pub use policy::{CUSTODIAN, Client, Grant, Member, Moving, Policy, Rules, faults
 pub use policy_format::PolicyFormat;
 pub use policy_schema::{PolicyKeyspace, PolicySchema};
 pub use proof::ProvenRead;
+pub use range_listing::RangeListing;
 pub use rollout::{Command, Plan, Rollout};
 pub use screen::{Audit, Audited, Auditor};
 pub use survey::{Survey, Trust};
-pub use verifier::{Attempt, Listing, Operation, Progress, Refusal, Unsigned, Verifier};
+pub use verifier::{Attempt, Listing, Operation, Progress, ProvenListing, Refusal, Unsigned, Verifier};
 
 /// The most signed writes in one request, because a replica may have to verify each.
 pub(crate) const ENVELOPES_MAX: usize = 1024;

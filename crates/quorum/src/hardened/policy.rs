@@ -10,7 +10,7 @@ use cql_txn::Schema;
 use protocol::{Bytes, Epoch, Key, Micros, NodeId, Shard, TableId, Token, Topology};
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
 pub(super) const DOMAIN: &[u8] = b"AHC1.policy\x01";
@@ -24,6 +24,11 @@ pub const CUSTODIAN: u32 = 0;
 /// A frozen grant is signed as a second, empty grant whose client id has this bit. Clients of release 0.2.0 can read that,
 /// and are safe without understanding it, because replicas refuse their write-backs of frozen writes.
 const FROZEN_BIT: u32 = 1 << 31;
+
+/// The rules of a table with non-frozen collections or user types are signed under its id without this bit, which the id of
+/// every hardened table has. Clients of release 0.2.0 would sign an element as the whole column. They find no rules, and so
+/// refuse to read or write the table.
+const HARDENED_BIT: u32 = 1 << 31;
 
 /// How long a revocation by time may take to reach the replicas.
 const REVOCATION_DELAY: Micros = Micros::from_secs(60);
@@ -180,6 +185,19 @@ impl Body {
         }
     }
 
+    /// Hides the rules of the tables that need cluster version 3, before the body is encoded.
+    pub(super) fn hide_rules(&mut self, schema: &Schema) {
+        for table in columns_with_elements(schema).into_keys() {
+            let rules = self.tables.remove(&table).expect("every table has rules");
+            self.tables.insert(TableId(table.0 & !HARDENED_BIT), rules);
+        }
+    }
+
+    fn reveal_rules(&mut self) {
+        let tables = std::mem::take(&mut self.tables).into_iter();
+        self.tables = tables.map(|(table, rules)| (TableId(table.0 | HARDENED_BIT), rules)).collect();
+    }
+
     fn take_frozen_marks(&mut self) -> Option<()> {
         for Rules { grants, .. } in self.tables.values_mut() {
             for mark in grants.split_off(&FROZEN_BIT).into_keys() {
@@ -212,6 +230,19 @@ impl Body {
     }
 }
 
+/// The sorted ids of the non-frozen collections and user types, for each table that has any.
+fn columns_with_elements(schema: &Schema) -> BTreeMap<TableId, Vec<u16>> {
+    let mut found = BTreeMap::new();
+    for (_, table) in schema.tables() {
+        let mut ids = Vec::from_iter(table.columns.iter().filter(|column| column.ty.is_open()).map(|column| column.id));
+        ids.sort_unstable();
+        if !ids.is_empty() {
+            found.insert(table.id, ids);
+        }
+    }
+    found
+}
+
 /// A policy whose signature was verified.
 #[derive(Debug)]
 pub struct Policy {
@@ -219,6 +250,7 @@ pub struct Policy {
     pub(super) body: Body,
     cluster: ClusterId,
     schema: Arc<Schema>,
+    columns_with_elements: BTreeMap<TableId, Vec<u16>>,
     public_schema: OnceLock<Arc<PolicySchema>>,
     described: OnceLock<Arc<Schema>>,
     topology: Topology,
@@ -250,13 +282,16 @@ impl Policy {
     fn decode(signed: &[u8], message: &[u8]) -> Option<Self> {
         let mut body: Body = crate::decode(message.strip_prefix(DOMAIN)?)?;
         body.take_frozen_marks()?;
+        body.reveal_rules();
+        let schema = Schema::decode(&body.schema).ok()?;
 
         let members = body.members.iter().map(|(id, member)| Some((*id, PublicKeys::decode(&member.keys).ok()?)));
         let clients = body.clients.iter().map(|(id, client)| Some((*id, PublicKeys::decode(&client.keys).ok()?)));
         Some(Self {
             signed: Bytes::copy_of(signed),
             cluster: ClusterId((*body.cluster).try_into().ok()?),
-            schema: Arc::new(Schema::decode(&body.schema).ok()?),
+            columns_with_elements: columns_with_elements(&schema),
+            schema: Arc::new(schema),
             public_schema: OnceLock::new(),
             described: OnceLock::new(),
             topology: body.topology()?,
@@ -308,6 +343,23 @@ impl Policy {
     /// Whether a revocation is in progress on some table.
     pub fn has_frozen(&self) -> bool {
         self.body.tables.values().any(Rules::has_frozen)
+    }
+
+    /// The names of the clients whose revocation is in progress on some table.
+    pub fn frozen_clients(&self) -> impl Iterator<Item = &str> {
+        let grants = self.body.tables.values().filter(|rules| rules.has_custodian()).flat_map(|rules| &rules.grants);
+        let frozen = BTreeSet::from_iter(grants.filter(|(_, grant)| grant.is_frozen).map(|(id, _)| id));
+        frozen.into_iter().filter_map(|id| Some(&*self.body.clients.get(id)?.name))
+    }
+
+    /// Whether it has a part that may be signed only once cluster version 3 is active.
+    pub fn needs_version_3(&self) -> bool {
+        self.body.clients.contains_key(&CUSTODIAN) || !self.columns_with_elements.is_empty()
+    }
+
+    /// The sorted ids of the table's non-frozen collections and user types.
+    pub(super) fn columns_with_elements(&self, table: TableId) -> &[u16] {
+        self.columns_with_elements.get(&table).map_or(&[], Vec::as_slice)
     }
 
     /// The shards of `table`.

@@ -36,9 +36,10 @@ impl<P: Fn() -> Option<Arc<Policy>> + Send + Sync + 'static> RowFormat for Polic
         let Some(policy) = (self.0)().filter(|policy| policy.rules(table).is_some_and(Rules::has_custodian)) else {
             return Format.purge(table, header, horizon);
         };
+        let deleted = envelope::Deleted::new(policy.rules(table), header);
         Box::new(move |name, value| {
             let rules = policy.rules(table).expect("the policy has the table");
-            envelope::purge_under(rules, header.filter(|_| !name.is_empty()), value)
+            deleted.purge_under(rules, name, value)
         })
     }
 

@@ -203,7 +203,9 @@ impl<'a> Rollout<'a> {
     }
 
     fn on_published(&mut self, local: Now, Round { survey, began, .. }: &Round) -> Result<(), String> {
-        survey.check_published(&self.policy).map_err(|why| {
+        let is_unchecked = self.plan.trust.has(Mutant::PublishedAtOnce);
+        let published = if is_unchecked { Ok(()) } else { survey.check_published(&self.policy) };
+        published.map_err(|why| {
             format!("the change is signed but may not be in force; run `accordd hardened publish`: {why}")
         })?;
         let nodes = self.all_nodes();
@@ -258,7 +260,7 @@ impl<'a> Rollout<'a> {
             }
         }
         let unfilled = Vec::from_iter(self.unfilled().iter().map(|node| node.0));
-        if unfilled.is_empty() {
+        if unfilled.is_empty() || self.plan.trust.has(Mutant::MoveEndsUnfilled) {
             return self.publish_next(local, Draft::end_move);
         }
         self.report(local, || format!("waiting for nodes {unfilled:?} to fetch and verify their rows{failures}"));

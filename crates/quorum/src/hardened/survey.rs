@@ -2,7 +2,7 @@
 //!
 //! A published policy is on all but f members. So if all but f attest to none above the newest one seen, that is current.
 
-use super::{Attestation, CUSTODIAN, Member, Mutant, Policy, faults_tolerated, quorum_size};
+use super::{Attestation, Member, Mutant, Policy, faults_tolerated, quorum_size};
 use crate::codec::encoded;
 use crate::message::{MALFORMED, Reply, Request};
 use auth::{AdminPublic, ClusterId, PublicKeys};
@@ -179,21 +179,27 @@ impl Survey {
         lacking.len() <= spare || lacking.iter().all(|node| self.members.get(&node).is_some_and(|of| of.until == 0))
     }
 
-    fn has_custodian(&self) -> bool {
-        self.newest.as_ref().is_some_and(|policy| policy.clients().contains_key(&CUSTODIAN))
+    fn has_policy_of_version_3(&self) -> bool {
+        self.newest.as_ref().is_some_and(|policy| policy.needs_version_3())
     }
 
     /// Whether no member can be of release 0.2.0 any more.
     pub fn has_version_3(&self) -> bool {
-        self.has_custodian()
+        self.has_policy_of_version_3()
             || self.signed().filter(|of| of.version >= ClusterVersion::V3 as u8).count() > self.faults()
     }
 
-    /// Whether a revocation may freeze its client. It takes more than f members to deny that, so that liars cannot.
+    /// Whether a revocation may freeze its client.
     pub fn allows_freezing(&self) -> bool {
+        self.allows_version_3()
+    }
+
+    /// Whether the formats of cluster version 3 may be written. It takes more than f members to deny that, so that liars
+    /// cannot.
+    pub fn allows_version_3(&self) -> bool {
         let earlier = self.signed().filter(|of| (1..ClusterVersion::V3 as u8).contains(&of.version)).count();
         let silent: NodeSet = self.members.keys().copied().filter(|node| !self.signers.contains(*node)).collect();
-        self.has_custodian() || (self.can_spare(&silent, self.faults()) && earlier <= self.faults())
+        self.has_policy_of_version_3() || (self.can_spare(&silent, self.faults()) && earlier <= self.faults())
     }
 
     /// The members that count without a signature.
@@ -269,6 +275,7 @@ impl Survey {
     pub fn time(&self) -> Option<Micros> {
         let mut walls = Vec::from_iter(self.signed().map(|of| of.wall));
         walls.sort_unstable();
-        (walls.len() > 2 * self.faults()).then(|| Micros(walls[walls.len() / 2]))
+        let chosen = || if self.trust.has(Mutant::LatestClockTrusted) { walls.len() - 1 } else { walls.len() / 2 };
+        (walls.len() > 2 * self.faults()).then(|| Micros(walls[chosen()]))
     }
 }

@@ -3,14 +3,16 @@
 //! A proxy only carries messages. If its reply does not complete an operation, the client asks it again without the
 //! replicas whose statements were invalid, and then asks the next proxy. Valid statements from all rounds add up.
 
+mod bodies;
 mod listing;
 mod signing;
 
-pub use listing::Listing;
+pub(super) use bodies::bodies;
+pub use listing::{Listing, ProvenListing};
 pub use signing::Unsigned;
 
 use super::screen::{Judge, Merger, agreed, answer_of};
-use super::{CUSTODIAN, Crypto, Mutant, Policy, ProvenRead, Rules, faults_tolerated};
+use super::{CUSTODIAN, Crypto, Mutant, Policy, ProvenRead, Rules, Survey, faults_tolerated};
 use crate::codec::encoded;
 use crate::message::{Auth, Digest, Read, Reply, Request, Response, Status, Write};
 use crate::query::{Answer, Query};
@@ -147,6 +149,8 @@ pub struct Verifier {
     suspicion: BTreeMap<NodeId, u64>,
     suspected_at: Micros,
     last_timestamp: u64,
+    /// Whether the members have attested that they can store the writes of cluster version 3.
+    has_version_3: bool,
 }
 
 impl Verifier {
@@ -156,7 +160,15 @@ impl Verifier {
             return Err("the cluster's policy does not have this client key");
         }
         let crypto = Crypto::new(key.cluster, Some(key.secrets.clone()));
-        Ok(Self { id: key.id, policy, crypto, suspicion: BTreeMap::new(), suspected_at: Micros(0), last_timestamp: 0 })
+        Ok(Self {
+            id: key.id,
+            policy,
+            crypto,
+            suspicion: BTreeMap::new(),
+            suspected_at: Micros(0),
+            last_timestamp: 0,
+            has_version_3: false,
+        })
     }
 
     /// The newest policy that the client has seen.
@@ -170,6 +182,18 @@ impl Verifier {
             self.policy = policy;
             self.crypto.clear_keys();
         }
+    }
+
+    /// Whether [`Self::prepare`] refuses `change` until a survey has been passed to [`Self::on_survey`].
+    pub fn lacks_version_for(&self, change: &PartitionChange) -> bool {
+        // Elements need no check: only a policy of that version has their columns.
+        let deletes_range = change.ranges.iter().any(|range| !range.start.is_empty());
+        deletes_range && !self.has_version_3 && !self.policy.needs_version_3()
+    }
+
+    /// Learns the cluster version from the members' attestations.
+    pub fn on_survey(&mut self, survey: &Survey) {
+        self.has_version_3 |= survey.allows_version_3();
     }
 
     /// A timestamp above all that this client has used, unless its clock was far ahead then.

@@ -81,15 +81,7 @@ impl Page {
         if !Storage::is_hardened(at.key.table) {
             return (Format::merged(at.key.table, &at.name, own, &value) != *own).then_some((at, value));
         }
-        // A forged write must not hide a real one, so each is compared on its own.
-        let is_new = |of: &envelope::Envelope<'_>| {
-            let merged = envelope::entry([*of].into_iter())
-                .map(|alone| Format::merged_under(at.key.table, rules, &at.name, own, &alone));
-            let has = |value: &[u8]| envelope::envelopes(value).any(|known| known.body == of.body);
-            !has(own) && merged.is_some_and(|merged| has(&merged))
-        };
-        let new: Vec<_> = envelope::envelopes(&value).take(crate::hardened::ENVELOPES_MAX).filter(is_new).collect();
-        envelope::entry(new.into_iter()).map(|value| (at, value))
+        envelope::news(rules, own, &value).map(|value| (at, value))
     }
 }
 

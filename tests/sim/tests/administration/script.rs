@@ -1,7 +1,7 @@
 //! Real nodes on a network without delay. Node 0 lies: it stores and lists nothing, unless a test gives it rows.
 
 use cql_txn::by_timestamp::{CellChange, PartitionChange, RangeChange};
-use protocol::message::KeysListed;
+use protocol::message::{KeysListed, ListKeys};
 use protocol::{Bytes, Entry, Key, Micros, NodeId, NodeSet, Now, TableId};
 use quorum::hardened::envelope::envelopes;
 use quorum::hardened::{Command, Draft, Mutant, Operation, Options, Plan, Policy, Progress, Rollout, Verifier};
@@ -41,6 +41,8 @@ pub(super) struct Cluster {
     up: NodeSet,
     /// Whether nodes get the policy from their peers.
     pub(super) gossips: bool,
+    /// What the liar lists.
+    pub(super) liar_lists: fn(&ListKeys) -> KeysListed,
     /// By holder, target and number.
     pub(super) hints: BTreeMap<(NodeId, NodeId, u64), Bytes>,
     serial: u64,
@@ -62,6 +64,7 @@ impl Cluster {
             mutant,
             up: NodeSet::new(),
             gossips: true,
+            liar_lists: |_| KeysListed { keys: Vec::new(), is_all: true },
             hints: BTreeMap::new(),
             serial: 0,
         };
@@ -120,8 +123,7 @@ impl Cluster {
                 return Some(Input::Done(ticket, Done::Read(store.read(&key, &query, wall))));
             }
             Effect::List(ticket, list) => {
-                let keys =
-                    if node.0 == LIAR { KeysListed { keys: Vec::new(), is_all: true } } else { store.list(&list) };
+                let keys = if node.0 == LIAR { (self.liar_lists)(&list) } else { store.list(&list) };
                 return Some(Input::Done(ticket, Done::Listed(keys)));
             }
             Effect::Scan(ticket, table, fetch) => {
@@ -161,7 +163,7 @@ impl Cluster {
         self.step(NodeId(node), Input::Submit(1, Submission::Relay { request, is_operator: true, connection: 0 }));
     }
 
-    fn table(&self) -> TableId {
+    pub(super) fn table(&self) -> TableId {
         self.policy.definitions().table("h", "t").unwrap().id
     }
 
@@ -169,7 +171,7 @@ impl Cluster {
         Key::new(4, self.table(), &[partition])
     }
 
-    fn client(&self, id: u32) -> Verifier {
+    pub(super) fn client(&self, id: u32) -> Verifier {
         let mut client = self.setup.verifier(id);
         client.update(Arc::clone(&self.policy));
         client.crypto.set_mutant(self.mutant);

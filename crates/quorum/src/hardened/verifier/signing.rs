@@ -1,14 +1,14 @@
 //! Turns a statement's changes into signed writes. Concurrent writes share one signature, of their Merkle root.
 
-use super::{Refusal, Verifier};
+use super::{Refusal, Verifier, bodies};
 use crate::hardened::crypto::BATCH_MAX;
 use crate::hardened::envelope::{self, Envelope};
 use crate::hardened::screen::writes;
-use crate::hardened::{ENVELOPES_MAX, Scheme, Standing, Unit};
+use crate::hardened::{ENVELOPES_MAX, Mutant, Scheme, Standing};
 use crate::message::Digest;
 use crate::query::Answer;
-use cql_txn::by_timestamp::{CellChange, PartitionChange};
-use protocol::{Bytes, Entry, Key, invariant, paranoid};
+use cql_txn::by_timestamp::PartitionChange;
+use protocol::{Bytes, Entry, Key, invariant};
 
 /// The most bytes of one partition's changes.
 const CHANGE_MAX: usize = 4 << 20;
@@ -30,37 +30,22 @@ impl Unsigned {
 
 impl Verifier {
     /// Encodes the changes to a partition.
-    pub fn prepare(&self, key: &Key, change: PartitionChange) -> Result<Unsigned, Refusal> {
+    pub fn prepare(&self, key: &Key, mut change: PartitionChange) -> Result<Unsigned, Refusal> {
         let options = self.policy.rules(key.table).ok_or(Refusal::UnknownTable)?.options;
+        if self.lacks_version_for(&change) {
+            return Err(Refusal::Invalid(
+                "a range deletion in a hardened table needs cluster version 3, which too few nodes confirm",
+            ));
+        }
+        let open = self.policy.columns_with_elements(key.table);
+        if cfg!(feature = "mutants") {
+            self.damage(open, &mut change);
+        }
         let mut writes = Vec::new();
-        let mut add = |name: &Bytes, timestamp: i64, cells: &[CellChange<'_>]| {
-            let timestamp = u64::try_from(timestamp);
-            let timestamp = timestamp.map_err(|_| Refusal::Invalid("a hardened table takes no negative timestamp"))?;
-            paranoid!(cells.is_sorted_by(|one, next| one.column < next.column), "a signed write has ascending columns");
-            let body = envelope::body(self.id, timestamp, cells);
-            let leaf = self.crypto.leaf(key, name, &body);
-            writes.push((name.clone(), body, leaf));
-            Ok(())
-        };
-        for range in &change.ranges {
-            if !range.start.is_empty() {
-                return Err(Refusal::Invalid("a hardened table cannot delete a range; delete rows or the partition"));
-            }
-            add(&Bytes::default(), range.timestamp, &[])?;
+        for (name, body) in bodies(self.id, options.unit, |column| open.binary_search(&column).is_ok(), change)? {
+            let leaf = self.crypto.leaf(key, &name, &body);
+            writes.push((name, body, leaf));
         }
-        for (name, mut row) in change.rows {
-            if let Some(timestamp) = row.deleted {
-                add(&name, timestamp, &[])?;
-            }
-            row.cells.sort_by(|a, b| (a.timestamp, a.column, b.rank()).cmp(&(b.timestamp, b.column, a.rank())));
-            row.cells.dedup_by_key(|cell| (cell.timestamp, cell.column));
-            let units = row.cells.chunk_by(|a, b| options.unit == Unit::Row && a.timestamp == b.timestamp);
-            for cells in units {
-                add(&name, cells[0].timestamp, cells)?;
-            }
-        }
-        writes.sort_unstable();
-        writes.dedup();
         let bytes: usize = writes.iter().map(|(name, body, _)| name.len() + body.len()).sum();
         if writes.len() > ENVELOPES_MAX || bytes > CHANGE_MAX {
             return Err(Refusal::Invalid(
@@ -68,6 +53,27 @@ impl Verifier {
             ));
         }
         Ok(Unsigned { scheme: options.scheme, writes })
+    }
+
+    /// Applies the mutants that sign something other than the statement's changes.
+    fn damage(&self, open: &[u16], change: &mut PartitionChange) {
+        for range in &mut change.ranges {
+            if self.crypto.has(Mutant::RangeEndDropped) {
+                range.end = None;
+            }
+            if self.crypto.has(Mutant::RangeDeletesStatics) && range.start == [0] {
+                range.start.clear();
+                range.end = None;
+            }
+        }
+        for row in change.rows.values_mut() {
+            if self.crypto.has(Mutant::ClearingDropped) {
+                row.cells.retain(|cell| cell.path.is_some() || !open.contains(&cell.column));
+            }
+            for cell in row.cells.iter_mut().filter(|_| self.crypto.has(Mutant::ExpiryDropped)) {
+                cell.expiry = None;
+            }
+        }
     }
 
     /// The frozen writes of `answer` in the administrator's name, in as many changes as the limits require.
