@@ -32,8 +32,8 @@ pub(crate) struct Args {
     #[arg(long, value_enum, value_name = "FORMAT", env = "ACCORDD_LOG_FORMAT", default_value_t)]
     pub log_format: node::logging::LogFormat,
     /// Lie about hardened tables.
-    #[cfg(feature = "bench")]
-    #[arg(long)]
+    #[cfg(any(feature = "bench", feature = "mutants"))]
+    #[arg(long, hide = true)]
     pub misbehave: bool,
 }
 
@@ -49,7 +49,7 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     config.auth.resets_admin = args.reset_admin_password;
     abort_on_panic();
     let setup = NodeSetup { probe: std::env::current_exe().ok(), ..NodeSetup::from_files(Arc::new(config), id)? };
-    #[cfg(feature = "bench")]
+    #[cfg(any(feature = "bench", feature = "mutants"))]
     let setup =
         NodeSetup { interceptor: args.misbehave.then(|| Box::new(sim::hardened::Forger::default()) as _), ..setup };
     let system = actix::System::new();

@@ -68,6 +68,21 @@ fn drawn_seeds_pass_and_reach_the_slow_paths() {
 }
 
 #[test]
+fn scans_survive_liars_schema_changes_and_a_shifted_clock() {
+    let report = passing((0..6).map(|seed| Options {
+        misbehaviours: vec![Misbehaviour::StaleValue, Misbehaviour::Resurrection],
+        has_faults: true,
+        schema_changes: 4,
+        has_shifted_clock: true,
+        ..quiet(seed, 4, table(Mode::FullSym), 500)
+    }));
+    let paths = ["further pages of scans", "listings with invented partitions", "schema changes", "clocks corrected"];
+    for path in paths {
+        assert!(report.count(path) > 0, "{path}: {report}");
+    }
+}
+
+#[test]
 fn a_seed_gives_the_same_run_twice() {
     let options = Options {
         misbehaviours: Misbehaviour::ALL.to_vec(),

@@ -1,12 +1,14 @@
-//! The administrator, who revokes the lying client over the faulty network, and a client that surveys the members.
+//! The administrator, who revokes the lying client, changes tables and moves them over the faulty network, and a client
+//! that surveys the members.
 
 use super::clients::REQUEST_TIMEOUT;
 use super::convergence::encoded;
+use super::forger::invented;
 use super::setup::{CLUSTER, LYING_CLIENT};
 use super::statement::Statement;
-use super::world::{Event, PARTITIONS, SECOND, World};
+use super::world::{Event, MILLISECOND, PARTITIONS, SECOND, World};
 use super::{Check, Misbehaviour, Setup};
-use protocol::message::KeysListed;
+use protocol::message::{KeysListed, ListKeys};
 use protocol::{Bytes, NodeId, TableId};
 use quorum::hardened::{Attestation, Command, Draft, Member, Plan, Policy, Rollout, Survey, quorum_size};
 use quorum::message::{MALFORMED, Reply, Request};
@@ -15,23 +17,41 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The administrator's clock is right, or off by this many microseconds either way.
-const CLOCK_ERROR: i64 = 300_000_000;
+pub(super) const CLOCK_ERROR: i64 = 300_000_000;
+
+/// A command of `accordd hardened`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Job {
+    Revocation,
+    SchemaChange,
+    Move,
+}
 
 #[derive(Default)]
 pub(super) struct Administrator {
+    /// The command that has signed the last policy, until it succeeds.
+    job: Option<Job>,
+    /// `None` while that command is interrupted.
     rollout: Option<Rollout<'static>>,
     /// The id of each request of the rollout, by its ticket.
     asked: BTreeMap<u64, u64>,
+    /// No command runs before this time.
+    resume_at: u64,
     clock_error: i64,
-    has_begun: bool,
-    /// Whether the command has reported success.
+    schema_changes: usize,
+    /// Whether the revocation has reported success.
     pub(super) has_revoked: bool,
 }
 
 impl Administrator {
-    /// Whether no other policy may be signed.
+    /// Whether a command has not succeeded yet.
     pub(super) fn is_busy(&self) -> bool {
-        self.has_begun && !self.has_revoked
+        self.job.is_some()
+    }
+
+    fn stop(&mut self) {
+        self.rollout = None;
+        self.asked.clear();
     }
 }
 
@@ -41,65 +61,127 @@ pub(super) fn is_void(policy: &Policy, table: TableId) -> bool {
 }
 
 impl World {
-    /// Revokes the lying client and perhaps a lying node, or publishes the last signed policy again.
+    /// Revokes the lying client and perhaps a lying node.
     pub(super) fn revoke(&mut self) {
-        if !std::mem::replace(&mut self.administrator.has_begun, true) {
-            self.administrator.clock_error = [0, CLOCK_ERROR, -CLOCK_ERROR][self.rng.index(3)];
-            let name = format!("client{LYING_CLIENT}");
-            let mut draft = Draft::after(&self.policy);
-            draft.freeze(&name, None, Setup::admin()).expect("a known client");
-            draft.revoke(&name, None, self.now(self.administrator.clock_error).wall).expect("a known client");
-            let liar = self.adversary.nodes.iter().next().filter(|_| !self.options.is_disrupted());
-            if let Some(liar) = liar.filter(|_| self.rng.percent(30)) {
-                draft.set_member(liar, Member { until: 0, ..draft.members()[&liar].clone() }).expect("a member");
-            }
-            self.sign_policy(draft);
+        self.administrator.clock_error = [0, CLOCK_ERROR, -CLOCK_ERROR][self.rng.index(3)];
+        let name = format!("client{LYING_CLIENT}");
+        let mut draft = Draft::after(&self.policy);
+        draft.freeze(&name, None, Setup::admin()).expect("a known client");
+        draft.revoke(&name, None, self.now(self.administrator.clock_error).wall).expect("a known client");
+        let liar = self.adversary.nodes.iter().next().filter(|_| !self.options.is_disrupted());
+        if let Some(liar) = liar.filter(|_| self.rng.percent(30)) {
+            draft.set_member(liar, Member { until: 0, ..draft.members()[&liar].clone() }).expect("a member");
         }
-        self.say(|world| format!("## the administrator publishes epoch {}", world.policy.epoch()));
+        self.begin_job(Job::Revocation, draft);
+    }
+
+    /// Adds the column `x`, creates a table, drops the column, and so on.
+    pub(super) fn change_schema(&mut self) {
+        let number = self.administrator.schema_changes;
+        self.administrator.schema_changes += 1;
+        let text = match number % 3 {
+            0 => "ALTER TABLE h.t ADD x bigint STATIC".to_owned(),
+            1 => format!("CREATE TABLE h.new{number} (p int PRIMARY KEY, s set<int>) WITH hardened = true"),
+            _ => "ALTER TABLE h.t DROP x".to_owned(),
+        };
+        let mut draft = Draft::after(&self.policy);
+        draft.ddl(&text).expect(&text);
+        self.begin_job(Job::SchemaChange, draft);
+        if number.is_multiple_of(3) {
+            self.planner.on_added(self.policy.definitions());
+        }
+    }
+
+    pub(super) fn begin_move(&mut self, joining: Option<NodeId>, leaving: Option<NodeId>) {
+        let member = joining.map(|node| (node, self.setup.policy.members()[&node].clone()));
+        let mut draft = Draft::after(&self.policy);
+        draft.begin_move(member, leaving).expect("enough members remain");
+        self.begin_job(Job::Move, draft);
+    }
+
+    /// Ends any command that is running. The new policy includes that command's, and a move is finished afterwards.
+    fn begin_job(&mut self, job: Job, draft: Draft) {
+        self.save_policy(Arc::new(draft.sign(Setup::admin()).expect("a small policy")));
+        self.administrator.stop();
+        self.administrator.job = Some(job);
+    }
+
+    fn save_policy(&mut self, policy: Arc<Policy>) {
+        self.signed_policies.push(policy.signed().clone());
+        let before = std::mem::replace(&mut self.policy, policy);
+        if before.moving().is_some() && self.policy.moving().is_none() {
+            self.report.add("moves of hardened tables", 1);
+            self.check_acknowledged("the end of a move");
+        }
+    }
+
+    /// Begins a command that is due, or repeats an interrupted one.
+    fn resume_administrator(&mut self) {
+        let Administrator { job, resume_at, schema_changes, .. } = self.administrator;
+        if self.options.table.is_none() || self.time < resume_at {
+            return;
+        }
+        let may_change = self.has_faults && schema_changes < self.options.schema_changes;
+        if may_change && job.is_none_or(|job| job == Job::Move) && self.rng.percent(5) {
+            self.change_schema();
+        } else if job.is_none() && self.policy.moving().is_some() {
+            self.administrator.job = Some(Job::Move);
+        }
+        let Administrator { job: Some(job), rollout: None, .. } = self.administrator else { return };
+        self.say(|world| format!("## the administrator publishes epoch {} for a {job:?}", world.policy.epoch()));
         let plan = Plan {
             trust: Setup::trust(self.options.mutant),
             nodes: self.nodes().collect(),
-            ends_revocations: true,
-            ends_move: false,
+            ends_revocations: job == Job::Revocation,
+            ends_move: job == Job::Move,
             seed: u128::from(self.unique()).to_be_bytes(),
         };
         self.administrator.rollout = Some(Rollout::new(Setup::admin(), Arc::clone(&self.policy), plan));
-        self.poll_administrator();
     }
 
     pub(super) fn poll_administrator(&mut self) {
+        self.resume_administrator();
         let now = self.now(self.administrator.clock_error);
         let Some(rollout) = &mut self.administrator.rollout else { return };
         for command in rollout.poll(now) {
             match command {
-                Command::Save(policy) => {
-                    self.signed_policies.push(policy.signed().clone());
-                    self.policy = policy;
-                }
+                Command::Save(policy) => self.save_policy(policy),
                 // The command is killed.
                 Command::Ask(..) if self.has_faults && self.rng.below(200) == 0 => return self.interrupt("killed"),
                 Command::Ask(id, node, request) => self.ask_for_administrator(id, node, request),
                 Command::Published { policy, .. } => self.check_published(&policy),
                 Command::Report(_) => {}
-                Command::End(Ok(copied)) => {
-                    self.say(|_| format!("## the revocation has ended, with {copied} writes countersigned"));
-                    self.report.add("revocations", 1);
-                    self.report.add("writes countersigned", copied);
-                    self.administrator.rollout = None;
-                    self.administrator.has_revoked = true;
-                }
+                Command::End(Ok(copied)) => self.finish_job(copied),
                 Command::End(Err(why)) => self.interrupt(&why),
             }
         }
     }
 
+    fn finish_job(&mut self, copied: u64) {
+        self.say(|_| format!("## the administrator's command has succeeded, with {copied} writes countersigned"));
+        self.administrator.stop();
+        self.administrator.resume_at = self.time + self.rng.below(200 * MILLISECOND);
+        match self.administrator.job.take().expect("a rollout has a job") {
+            Job::Revocation => {
+                self.report.add("revocations", 1);
+                self.report.add("writes countersigned", copied);
+                self.administrator.has_revoked = true;
+            }
+            Job::SchemaChange => {
+                self.report.add("schema changes", 1);
+                // Replicas would otherwise refuse all its lies as outdated.
+                self.clients[LYING_CLIENT as usize - 1].verifier.update(Arc::clone(&self.policy));
+            }
+            Job::Move => {}
+        }
+    }
+
     fn interrupt(&mut self, why: &str) {
         self.say(|_| format!("## the administrator's command ends: {why}"));
-        self.report.add("revocations interrupted", 1);
-        self.administrator.rollout = None;
-        self.administrator.asked.clear();
-        let pause = self.rng.below(SECOND);
-        self.schedule(pause, Event::Revoke);
+        let is_revocation = self.administrator.job == Some(Job::Revocation);
+        self.report.add(if is_revocation { "revocations interrupted" } else { "other commands interrupted" }, 1);
+        self.administrator.stop();
+        self.administrator.resume_at = self.time + self.rng.below(SECOND);
     }
 
     fn ask_for_administrator(&mut self, id: u64, node: NodeId, request: Vec<u8>) {
@@ -119,8 +201,8 @@ impl World {
         self.send_request(node, ticket, &Submission::Relay { request, is_operator: false, connection: 1 });
     }
 
-    /// The claim that `node` has `policy`, by that node if it lies, or by a relay that lacks its key.
-    fn forged_attestation(&mut self, node: NodeId, nonce: &[u8], policy: &Policy) -> Option<Reply> {
+    /// The claim that `node` has `policy` and the rows of its move, by that node if it lies, or by a relay that lacks its key.
+    pub(super) fn forged_attestation(&mut self, node: NodeId, nonce: &[u8], policy: &Policy) -> Option<Reply> {
         let is_forged = if self.is_liar(node) {
             self.rng.percent(self.adversary.intensity)
         } else {
@@ -131,8 +213,9 @@ impl World {
         }
         self.report.add("attestations forged", 1);
         let wall = self.now([CLOCK_ERROR, -CLOCK_ERROR][self.time as usize % 2]).wall.0;
-        let attestation =
-            Attestation { epoch: policy.epoch(), digest: Attestation::digest_of(policy), wall, ..Default::default() };
+        let received = policy.moving().map_or(0, |moving| moving.since);
+        let digest = Attestation::digest_of(policy);
+        let attestation = Attestation { epoch: policy.epoch(), digest, received, wall, version: 0 };
         let other = NodeId((node.0 + 1) % self.hosts.len() as u32);
         let (signer, nonce) = match self.rng.below(3) {
             _ if self.is_liar(node) => (node, nonce),
@@ -145,12 +228,21 @@ impl World {
         Some(Reply::Attested { attestation, signature, policy: None })
     }
 
-    pub(super) fn lie_in_listing(&mut self, mut page: KeysListed) -> KeysListed {
-        if self.rng.percent(self.adversary.intensity) {
-            self.report.add("listings forged", 1);
-            page.keys.truncate(self.rng.index(2));
-            page.is_all = self.rng.percent(70);
+    /// Omits partitions, invents some, or both, and may claim that the page ends early or is the last.
+    pub(super) fn lie_in_listing(&mut self, list: &ListKeys, mut page: KeysListed) -> KeysListed {
+        if !self.rng.percent(self.adversary.intensity) {
+            return page;
         }
+        self.report.add("listings forged", 1);
+        page.keys.retain(|_| self.rng.percent(30));
+        if self.rng.percent(50) {
+            self.report.add("listings with invented partitions", 1);
+            page.keys.extend(invented(list, self.rng.next_u64()));
+            page.keys.sort_unstable();
+            page.keys.dedup();
+        }
+        page.keys.truncate([0, 1, 2, list.keys_max()][self.rng.index(4)].min(list.keys_max()));
+        page.is_all = self.rng.percent(60);
         page
     }
 
@@ -208,13 +300,17 @@ impl World {
         }
     }
 
-    /// Runs until the revocation has ended, while the liars go on.
+    /// Runs until the revocation and the last schema change have ended, while the liars go on. They can hold up a move.
     pub(super) fn finish_revocation(&mut self) {
-        if !self.options.has(Misbehaviour::Revoked) {
-            return;
+        let revokes = self.options.has(Misbehaviour::Revoked);
+        let is_done = |Self { administrator, .. }: &Self| {
+            administrator.has_revoked == revokes && administrator.job != Some(Job::SchemaChange)
+        };
+        if !self.run_until(300 * SECOND, is_done) {
+            self.fail(Check::Liveness, format!("the administrator's {:?} does not end", self.administrator.job));
         }
-        if !self.run_until(300 * SECOND, |world| world.administrator.has_revoked) {
-            self.fail(Check::Liveness, "the revocation does not end".to_owned());
+        if !revokes {
+            return;
         }
         // The workload may have ended before the revocation, and would then miss what that has lost.
         for partition in 0..PARTITIONS {

@@ -1,15 +1,16 @@
 //! The correct clients. Each has several sessions, which run one statement at a time and retry it until it succeeds.
 
 use super::acknowledged::Acknowledged;
-use super::history::{Floors, Row};
+use super::history::{Floors, Row, STATIC_ROW};
+use super::scans::Scanning;
 use super::setup::TIMEOUT;
-use super::statement::{ROWS, Statement};
+use super::statement::{COLUMNS, FIRST_ELEMENT, ROWS, Statement, run_of};
 use super::world::{Event, MILLISECOND, PARTITIONS, POISONED, SECOND, World};
 use super::{Check, Convergence, Misbehaviour};
 use crate::checker::Rng;
 use cql_txn::by_timestamp::Executed;
-use protocol::{Entry, Micros, NodeId, Now};
-use quorum::hardened::{Mode, Operation, Progress, Unsigned, Verifier};
+use protocol::{Entry, Micros, NodeId};
+use quorum::hardened::{CheckedClock, Mode, Operation, Progress, Unsigned, Verifier};
 use quorum::{Answer, Consistency, Outcome, Query, Run, RunStep, Submission};
 use std::sync::Arc;
 
@@ -19,11 +20,17 @@ pub(super) const REQUEST_TIMEOUT: u64 = 3 * TIMEOUT.0 + 50 * MILLISECOND;
 /// How long a statement may take after the network has healed.
 const STATEMENT_TIMEOUT: u64 = 60 * SECOND;
 
+/// A scan costs as much as some twenty other statements.
+const STATEMENTS_PER_SCAN: u64 = 150;
+
 pub(super) struct Client {
     pub(super) verifier: Verifier,
-    clock_error: i64,
+    /// Its clock is off by the sum of these. The second is minutes or zero.
+    pub(super) clock_error: i64,
+    pub(super) clock_shift: i64,
+    pub(super) clock: CheckedClock,
     /// How much faster its suspicions expire. A client that trusts a liar again soon meets more lies.
-    haste: u64,
+    pub(super) haste: u64,
     per_signature: usize,
     /// The writes that wait for a signature, with their sessions.
     unsigned: Vec<(usize, Unsigned)>,
@@ -32,13 +39,35 @@ pub(super) struct Client {
 impl Client {
     pub(super) fn new(verifier: Verifier, rng: &mut Rng) -> Self {
         let (clock_error, haste) = (rng.below(4 * MILLISECOND) as i64 - 2000, [1, 2000][rng.index(2)]);
-        Self { verifier, clock_error, haste, per_signature: [1, 3, 64, 64, 64][rng.index(5)], unsigned: Vec::new() }
+        Self {
+            verifier,
+            clock_error,
+            clock_shift: 0,
+            clock: CheckedClock::default(),
+            haste,
+            per_signature: [1, 3, 64, 64, 64][rng.index(5)],
+            unsigned: Vec::new(),
+        }
     }
 }
 
 pub(super) struct Session {
-    client: usize,
+    pub(super) client: usize,
     task: Option<Task>,
+    /// During a scan, the task is the read of one partition.
+    pub(super) scan: Option<Box<Scanning>>,
+}
+
+impl Session {
+    fn began_at(&self) -> Option<u64> {
+        self.scan.as_ref().map(|scan| scan.began_at).or(self.task.as_ref().map(|task| task.began_at))
+    }
+
+    fn describe(&self) -> String {
+        let Some(task) = &self.task else { return "the listing of a scan hangs".to_owned() };
+        let state = task.operation.as_ref().map_or("unverified".to_owned(), Operation::describe);
+        format!("{:?} of partition {} hangs: {state}", task.statement, task.partition)
+    }
 }
 
 /// A statement in flight.
@@ -46,6 +75,8 @@ struct Task {
     partition: i32,
     statement: Statement,
     timestamp: u64,
+    /// The client's time at the start.
+    wall: Micros,
     began_at: u64,
     floors: Floors,
     run: Run,
@@ -60,35 +91,50 @@ struct Task {
 impl World {
     pub(super) fn start_sessions(&mut self) {
         for client in 0..self.clients.len() - 1 {
+            self.clients[client].verifier.crypto.set_mutant(self.options.mutant);
             for _ in 0..1 + self.rng.below(5) {
                 self.schedule(0, Event::Resume(self.sessions.len()));
-                self.sessions.push(Session { client, task: None });
+                self.sessions.push(Session { client, task: None, scan: None });
             }
         }
     }
 
     /// A session of the first client. Unlike one that has run, it has no pause whose end would repeat its next request.
     pub(super) fn add_session(&mut self) -> usize {
-        self.sessions.push(Session { client: 0, task: None });
+        self.sessions.push(Session { client: 0, task: None, scan: None });
         self.sessions.len() - 1
     }
 
-    fn client_now(&self, client: usize) -> Now {
-        let Client { clock_error, haste, .. } = self.clients[client];
-        Now { mono: Micros(self.time * haste), ..self.now(clock_error) }
+    pub(super) fn verifier_of(&mut self, session: usize) -> &mut Verifier {
+        &mut self.clients[self.sessions[session].client].verifier
     }
 
     pub(super) fn resume(&mut self, session: usize) {
         if let Some(mut task) = self.sessions[session].task.take() {
-            self.refresh_policy(session, &mut task);
+            self.refresh_policy(session);
+            task.operation.take_if(|operation| operation.is_outdated(self.verifier_of(session).policy()));
             return self.request(session, task);
+        }
+        if let Some(scan) = self.sessions[session].scan.take() {
+            self.refresh_policy(session);
+            return self.advance_scan(session, scan);
         }
         if self.begun >= self.options.operations {
             return;
         }
+        let client = self.sessions[session].client;
+        if !self.prepare_clock(client) {
+            return self.schedule(50 * MILLISECOND, Event::Resume(session));
+        }
+        if self.options.table.is_some() && self.rng.below(STATEMENTS_PER_SCAN) == 0 {
+            let scan = self.draw_scan();
+            return self.begin(session, (0, scan), None);
+        }
         let value = self.unique().cast_signed();
-        let (mut partition, mut statement) =
-            (self.rng.below(PARTITIONS as u64) as i32, Statement::draw(&mut self.rng, value));
+        let added = self.planner.added_in(self.clients[client].verifier.policy().definitions());
+        let wall = self.client_now(client).wall;
+        let mut partition = self.rng.below(PARTITIONS as u64) as i32;
+        let mut statement = Statement::draw(&mut self.rng, value, wall, added);
         if self.options.has(Misbehaviour::WrongSignature) && self.rng.percent(3) {
             (partition, statement) = (POISONED, Statement::Point { row: self.rng.below(ROWS as u64) as i32 });
         }
@@ -106,16 +152,36 @@ impl World {
     ) {
         let client = self.sessions[session].client;
         let wall = self.client_now(client).wall;
+        self.begun += 1;
+        if matches!(statement, Statement::Scan { .. }) {
+            return self.begin_scan(session, statement, wall);
+        }
         // Coarse timestamps make writes of different clients tie.
         let timestamp = self.clients[client].verifier.timestamp(Micros(wall.0 - wall.0 % (4 * MILLISECOND)));
-        let (run, floors) = (self.planner.run(partition, statement, wall, timestamp), self.history.floors(partition));
-        self.begun += 1;
+        let run = self.planner.run(partition, statement, wall, timestamp);
         self.history.begin(partition, statement, timestamp);
-        let (began_at, query, entries, operation) = (self.time, None, Vec::new(), None);
-        self.advance(
-            session,
-            Task { partition, statement, timestamp, began_at, floors, run, level, query, entries, operation },
-        );
+        let floors = self.history.floors(partition);
+        self.advance(session, Task { partition, timestamp, floors, level, ..self.task(statement, run, wall) });
+    }
+
+    fn task(&self, statement: Statement, run: Run, wall: Micros) -> Task {
+        Task {
+            partition: 0,
+            statement,
+            timestamp: 0,
+            wall,
+            began_at: self.time,
+            floors: Floors::default(),
+            run,
+            level: None,
+            query: None,
+            entries: Vec::new(),
+            operation: None,
+        }
+    }
+
+    pub(super) fn read_for_scan(&mut self, session: usize, scan: Statement, bound: cql_txn::Bound, wall: Micros) {
+        self.advance(session, self.task(scan, run_of(bound, wall, 0), wall));
     }
 
     fn advance(&mut self, session: usize, mut task: Task) {
@@ -128,6 +194,7 @@ impl World {
                 self.request(session, task);
             }
             Ok(RunStep::Done(Executed { mut changes, result })) => match changes.remove(&0) {
+                None if matches!(task.statement, Statement::Scan { .. }) => self.on_scan_read(session, &result),
                 None => self.finish_read(session, &task, &result),
                 Some(change) if task.level.is_some() => {
                     self.request(session, Task { entries: change.into_entries(), ..task })
@@ -138,7 +205,8 @@ impl World {
                     if unsigned.len() == 1 {
                         self.schedule(8 * MILLISECOND, Event::Sign(client));
                     }
-                    self.sessions[session].task = Some(task);
+                    // The operation is that of the read which has checked the limits.
+                    self.sessions[session].task = Some(Task { operation: None, ..task });
                 }
             },
         }
@@ -154,12 +222,12 @@ impl World {
         }
     }
 
-    /// Takes the policy of some node. An operation under an older one starts again.
-    fn refresh_policy(&mut self, session: usize, task: &mut Task) {
-        let policy = self.hosts[self.rng.index(self.hosts.len())].node.as_ref().and_then(|node| node.policy());
-        let verifier = &mut self.clients[self.sessions[session].client].verifier;
-        policy.into_iter().for_each(|policy| verifier.update(Arc::clone(policy)));
-        task.operation.take_if(|operation| operation.is_outdated(verifier.policy()));
+    /// Takes the policy of some node.
+    fn refresh_policy(&mut self, session: usize) {
+        let node = self.hosts[self.rng.index(self.hosts.len())].node.as_ref();
+        if let Some(policy) = node.and_then(|node| node.policy()).map(Arc::clone) {
+            self.verifier_of(session).update(policy);
+        }
     }
 
     /// Sends the next request of a task.
@@ -198,7 +266,10 @@ impl World {
 
     pub(super) fn on_outcome(&mut self, ticket: u64, outcome: Option<Outcome>) {
         let Some(session) = self.waiting.remove(&ticket) else { return self.tell_administrator(ticket, outcome) };
-        let (client, mut task) = (self.sessions[session].client, self.sessions[session].task.take().expect("a task"));
+        let Some(mut task) = self.sessions[session].task.take() else {
+            return self.on_listed(session, ticket, outcome);
+        };
+        let client = self.sessions[session].client;
         let (now, verifier) = (self.client_now(client), &mut self.clients[client].verifier);
         let progress = match (&mut task.operation, outcome) {
             (Some(operation), Some(Outcome::Relayed(reply))) => verifier.on_reply(now, operation, Ok(&reply)),
@@ -249,8 +320,10 @@ impl World {
     fn finish_read(&mut self, session: usize, task: &Task, result: &protocol::Blob) {
         // The coordinator of a trusting read of a hardened table does not wait for its write-back.
         let is_binding = task.partition != POISONED && (task.level.is_none() || self.options.table.is_none());
-        let checked = match rows_of(result) {
-            Some(rows) => self.history.check((task.partition, task.statement), &task.floors, &rows, is_binding),
+        let checked = match rows_of(task.statement, result) {
+            Some(rows) => {
+                self.history.check((task.partition, task.statement), (&task.floors, task.wall), &rows, is_binding)
+            }
             None => {
                 Err((Check::Authenticity, format!("{:?} gave {:?}", task.statement, cql_txn::decode_result(result))))
             }
@@ -259,18 +332,18 @@ impl World {
         self.finish_task(session);
     }
 
-    fn finish_task(&mut self, session: usize) {
+    pub(super) fn finish_task(&mut self, session: usize) {
         self.report.operations += 1;
         // Moves and refills take seconds, and the statements must go on meanwhile.
         let pause_max =
-            if self.options.is_disrupted() { 200 * SECOND / self.options.operations } else { 20 * MILLISECOND };
+            if self.options.is_disrupted() { 200 * SECOND / self.options.operations.max(1) } else { 20 * MILLISECOND };
         let pause = self.rng.below(pause_max);
         self.schedule(pause, Event::Resume(session));
     }
 
     /// Whether a statement that began before `time` is still in flight.
     pub(super) fn has_statement_from_before(&self, time: u64) -> bool {
-        self.sessions.iter().filter_map(|session| session.task.as_ref()).any(|task| task.began_at < time)
+        self.sessions.iter().filter_map(Session::began_at).any(|began_at| began_at < time)
     }
 
     /// Runs until the clients have completed all their statements.
@@ -278,25 +351,44 @@ impl World {
         let healed_at = self.time;
         let is_done = |world: &Self| world.report.operations >= world.options.operations.max(world.begun);
         while !self.run_until(SECOND, is_done) && self.report.violations.is_empty() {
-            let mut tasks = self.sessions.iter().filter_map(|session| session.task.as_ref());
-            if let Some(task) = tasks.find(|task| self.time > task.began_at.max(healed_at) + STATEMENT_TIMEOUT) {
-                let state = task.operation.as_ref().map_or("unverified".to_owned(), Operation::describe);
-                self.fail(
-                    Check::Liveness,
-                    format!("{:?} of partition {} hangs: {state}", task.statement, task.partition),
-                );
+            let is_late = |began_at: u64| self.time > began_at.max(healed_at) + STATEMENT_TIMEOUT;
+            if let Some(session) = self.sessions.iter().find(|session| session.began_at().is_some_and(is_late)) {
+                self.fail(Check::Liveness, session.describe());
             }
         }
     }
 }
 
-fn rows_of(result: &protocol::Blob) -> Option<Vec<Row>> {
-    let cql_txn::Outcome::Rows(rows) = cql_txn::decode_result(result).ok()?.outcome else { return None };
-    let bigint =
-        |cell: &Option<Vec<u8>>| cell.as_deref().map(|of| of.try_into().map(i64::from_be_bytes)).transpose().ok();
-    let row = |row: &Vec<Option<Vec<u8>>>| {
-        let [Some(c), a, b] = &row[..] else { return None };
-        Some((i32::from_be_bytes(c[..].try_into().ok()?), [bigint(a)?, bigint(b)?]))
+/// The outer `None` means that the value is malformed.
+fn bigint(cell: Option<&[u8]>) -> Option<Option<i64>> {
+    cell.map(|bytes| bytes.try_into().map(i64::from_be_bytes)).transpose().ok()
+}
+
+/// Decodes `c, a, b, m`. The inner `None` stands for a partition with only static values.
+pub(super) fn row_of(row: &[Option<Vec<u8>>]) -> Option<Option<Row>> {
+    let [c, a, b, map] = row else { return None };
+    let mut columns = [bigint(a.as_deref())?, bigint(b.as_deref())?, None, None];
+    // A count, and for each element the length and bytes of an int and of a bigint.
+    let (elements, []) = map.as_deref().map_or(Some(&[][..]), |map| map.get(4..))?.as_chunks::<20>() else {
+        return None;
     };
-    rows.iter().map(row).collect()
+    for element in elements {
+        let key = u32::from_be_bytes(element[4..8].try_into().ok()?);
+        *columns.get_mut(FIRST_ELEMENT + key as usize)? = bigint(Some(&element[12..]))?;
+    }
+    match c {
+        Some(c) => Some(Some((i32::from_be_bytes(c[..].try_into().ok()?), columns))),
+        None => (columns == [None; COLUMNS]).then_some(None),
+    }
+}
+
+fn rows_of(statement: Statement, result: &protocol::Blob) -> Option<Vec<Row>> {
+    let cql_txn::Outcome::Rows(rows) = cql_txn::decode_result(result).ok()?.outcome else { return None };
+    if let Statement::Static { column } = statement {
+        let mut columns = [None; COLUMNS];
+        columns[column] = bigint(rows.first().and_then(|row| row[0].as_deref()))?;
+        return Some(vec![(STATIC_ROW, columns)]);
+    }
+    let rows: Vec<Option<Row>> = rows.iter().map(|row| row_of(row)).collect::<Option<_>>()?;
+    Some(rows.into_iter().flatten().collect())
 }

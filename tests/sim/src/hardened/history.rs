@@ -1,26 +1,48 @@
 //! Checks reads against a model in which each cell is a register whose highest version wins.
 
 use super::Check;
-use super::statement::{ROWS, Statement};
+use super::statement::{COLUMNS, FIRST_ELEMENT, ROWS, Statement};
+use super::world::SECOND;
+use protocol::Micros;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The cells of a row: the columns `a` and `b`, and the liveness marker of an INSERT.
-const CELLS: usize = 3;
-const MARKER: usize = 2;
+/// The cells of a row: its columns, and the liveness marker of an INSERT.
+const CELLS: usize = COLUMNS + 1;
+const MARKER: usize = COLUMNS;
 
-/// The timestamp, whether it is a deletion, and the value. The order is Cassandra's.
-type Version = (u64, bool, i64);
+/// The static columns are the cells of one further row.
+pub(super) const STATIC_ROW: i32 = ROWS;
+
+/// One write to a cell. The order is Cassandra's.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub(super) struct Version {
+    timestamp: u64,
+    is_deletion: bool,
+    /// Seconds since 1970.
+    expiry: Option<u64>,
+    value: i64,
+}
+
+impl Version {
+    fn deletion(timestamp: u64) -> Self {
+        Self { timestamp, is_deletion: true, expiry: None, value: 0 }
+    }
+
+    fn value_at(&self, wall: Micros) -> Option<i64> {
+        (!self.is_deletion && self.expiry.is_none_or(|expiry| wall.0 / SECOND < expiry)).then_some(self.value)
+    }
+}
 
 /// For each cell of a partition, the lowest version that a read may return.
-pub(super) type Floors = [[Option<Version>; CELLS]; ROWS as usize];
+pub(super) type Floors = [[Option<Version>; CELLS]; ROWS as usize + 1];
 
 /// The clustering key and the columns of a returned row.
-pub(super) type Row = (i32, [Option<i64>; 2]);
+pub(super) type Row = (i32, [Option<i64>; COLUMNS]);
 
 #[derive(Default)]
 struct Partition {
     /// The versions of the writes that have begun.
-    versions: [[BTreeSet<Version>; CELLS]; ROWS as usize],
+    versions: [[BTreeSet<Version>; CELLS]; ROWS as usize + 1],
     floors: Floors,
 }
 
@@ -28,47 +50,67 @@ struct Partition {
 pub(super) struct History(BTreeMap<i32, Partition>);
 
 /// The row, cell and version of everything that a statement writes.
-fn versions(statement: Statement, timestamp: u64) -> impl Iterator<Item = (usize, usize, Version)> {
-    let (rows, cells, value) = match statement {
-        Statement::Insert { row, value } => (row..row + 1, 0..CELLS, Some(value)),
-        Statement::Update { row, column, value } => (row..row + 1, column..column + 1, Some(value)),
-        Statement::DeleteCell { row, column } => (row..row + 1, column..column + 1, None),
-        Statement::DeleteRow { row } => (row..row + 1, 0..CELLS, None),
-        Statement::DeletePartition => (0..ROWS, 0..CELLS, None),
-        Statement::Point { .. } | Statement::Slice { .. } => (0..0, 0..0, None),
+fn versions(statement: Statement, timestamp: u64) -> Vec<(usize, usize, Version)> {
+    let set =
+        |row: i32, cell, value, expiry| (row as usize, cell, Version { timestamp, is_deletion: false, expiry, value });
+    let insert = |row, value, expiry| (0..FIRST_ELEMENT).chain([MARKER]).map(move |cell| set(row, cell, value, expiry));
+    let delete = |first: i32, last: i32| {
+        let rows = first as usize..=last as usize;
+        rows.flat_map(|row| (0..CELLS).map(move |cell| (row, cell, Version::deletion(timestamp)))).collect()
     };
-    let version = (timestamp, value.is_none(), value.unwrap_or(0));
-    rows.flat_map(move |row| cells.clone().map(move |cell| (row as usize, cell, version)))
+    match statement {
+        Statement::Insert { row, value } => insert(row, value, None).collect(),
+        Statement::Expiring { row, value, expiry } => insert(row, value, Some(expiry)).collect(),
+        Statement::Update { row, column, value } => vec![set(row, column, value, None)],
+        Statement::Assign { row, key, value } => {
+            let cleared = (FIRST_ELEMENT..COLUMNS).map(|cell| (row as usize, cell, Version::deletion(timestamp - 1)));
+            cleared.chain([set(row, FIRST_ELEMENT + key, value, None)]).collect()
+        }
+        Statement::SetStatic { column, value } => vec![set(STATIC_ROW, column, value, None)],
+        Statement::DeleteCell { row, column } => vec![(row as usize, column, Version::deletion(timestamp))],
+        Statement::DeleteRow { row } => delete(row, row),
+        Statement::DeleteRange { first, last } => delete(first, last),
+        Statement::DeletePartition => delete(0, STATIC_ROW),
+        Statement::Point { .. } | Statement::Slice { .. } | Statement::Static { .. } | Statement::Scan { .. } => {
+            Vec::new()
+        }
+    }
 }
 
 impl History {
     /// From now on, reads may return the write.
     pub(super) fn begin(&mut self, partition: i32, statement: Statement, timestamp: u64) {
         let partition = self.0.entry(partition).or_default();
-        versions(statement, timestamp).for_each(|(row, cell, of)| _ = partition.versions[row][cell].insert(of));
+        for (row, cell, version) in versions(statement, timestamp) {
+            partition.versions[row][cell].insert(version);
+        }
     }
 
     /// Reads that begin from now on must include the write.
     pub(super) fn complete(&mut self, partition: i32, statement: Statement, timestamp: u64) {
         let floors = &mut self.0.entry(partition).or_default().floors;
-        versions(statement, timestamp).for_each(|(row, cell, of)| floors[row][cell] = floors[row][cell].max(Some(of)));
+        for (row, cell, version) in versions(statement, timestamp) {
+            floors[row][cell] = floors[row][cell].max(Some(version));
+        }
     }
 
     pub(super) fn floors(&self, partition: i32) -> Floors {
         self.0.get(&partition).map(|partition| partition.floors).unwrap_or_default()
     }
 
-    /// Checks the result of a read that began at `floors`. If it `is_binding`, later reads must not be older.
+    /// Checks the result of a read that began at `floors`, at the client's time `wall`. If it `is_binding`, later reads must
+    /// not be older.
     pub(super) fn check(
         &mut self,
         (partition, statement): (i32, Statement),
-        floors: &Floors,
+        (floors, wall): (&Floors, Micros),
         rows: &[Row],
         is_binding: bool,
     ) -> Result<(), (Check, String)> {
         let (mut asked, limit): (Vec<i32>, usize) = match statement {
             Statement::Point { row } => (vec![row], 1),
             Statement::Slice { first, last, limit, .. } => ((first..=last).collect(), limit as usize),
+            Statement::Static { .. } => (vec![STATIC_ROW], 1),
             _ => (Vec::new(), 0),
         };
         if matches!(statement, Statement::Slice { is_reversed: true, .. }) {
@@ -84,12 +126,15 @@ impl History {
             let found = rows.get(matched).filter(|(of, _)| *of == row).map(|(_, columns)| *columns);
             matched += usize::from(found.is_some());
             for (cell, versions) in state.versions[row as usize].iter().enumerate() {
-                let fits = |&(_, is_deletion, value): &Version| match found {
-                    None => is_deletion,
-                    Some(columns) if cell == MARKER => !is_deletion || columns != [None; 2],
-                    Some(columns) => columns[cell] == (!is_deletion).then_some(value),
+                if matches!(statement, Statement::Static { column } if column != cell) {
+                    continue;
+                }
+                let fits = |version: &Version| match found {
+                    None => version.value_at(wall).is_none(),
+                    Some(columns) if cell == MARKER => version.value_at(wall).is_some() || columns != [None; COLUMNS],
+                    Some(columns) => columns[cell] == version.value_at(wall),
                 };
-                let may_be_unwritten = fits(&(0, true, 0));
+                let may_be_unwritten = fits(&Version::deletion(0));
                 let floor = floors[row as usize][cell];
                 if floor.is_none() && may_be_unwritten {
                     continue;
@@ -115,8 +160,10 @@ impl History {
 mod tests {
     use super::*;
 
+    const INSERTED: [Option<i64>; COLUMNS] = [Some(7), Some(7), None, None];
+
     fn read(history: &mut History, statement: Statement, rows: &[Row]) -> Result<(), Check> {
-        history.check((0, statement), &history.floors(0), rows, true).map_err(|(check, _)| check)
+        history.check((0, statement), (&history.floors(0), Micros(0)), rows, true).map_err(|(check, _)| check)
     }
 
     #[test]
@@ -124,12 +171,12 @@ mod tests {
         let (history, point) = (&mut History::default(), Statement::Point { row: 1 });
         history.begin(0, Statement::Insert { row: 1, value: 7 }, 10);
         assert_eq!(read(history, point, &[]), Ok(()));
-        assert_eq!(read(history, point, &[(1, [Some(8), None])]), Err(Check::Authenticity));
-        assert_eq!(read(history, point, &[(1, [Some(7); 2])]), Ok(()));
+        assert_eq!(read(history, point, &[(1, [Some(8), None, None, None])]), Err(Check::Authenticity));
+        assert_eq!(read(history, point, &[(1, INSERTED)]), Ok(()));
         assert_eq!(read(history, point, &[]), Err(Check::Freshness));
         history.begin(0, Statement::DeletePartition, 10);
         assert_eq!(read(history, point, &[]), Ok(()));
-        assert_eq!(read(history, point, &[(1, [Some(7); 2])]), Err(Check::Freshness));
+        assert_eq!(read(history, point, &[(1, INSERTED)]), Err(Check::Freshness));
     }
 
     #[test]
@@ -140,8 +187,8 @@ mod tests {
             history.complete(0, Statement::Insert { row, value: 7 }, 10);
         }
         let slice = |limit, is_reversed| Statement::Slice { first: 0, last: 3, limit, is_reversed };
-        assert_eq!(read(history, slice(1, false), &[(1, [Some(7); 2])]), Ok(()));
-        assert_eq!(read(history, slice(1, true), &[(1, [Some(7); 2])]), Err(Check::Freshness));
-        assert_eq!(read(history, slice(2, false), &[(1, [Some(7); 2])]), Err(Check::Freshness));
+        assert_eq!(read(history, slice(1, false), &[(1, INSERTED)]), Ok(()));
+        assert_eq!(read(history, slice(1, true), &[(1, INSERTED)]), Err(Check::Freshness));
+        assert_eq!(read(history, slice(2, false), &[(1, INSERTED)]), Err(Check::Freshness));
     }
 }

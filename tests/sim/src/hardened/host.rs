@@ -241,8 +241,9 @@ impl World {
             Effect::Audit(ticket, audit) => Input::Done(ticket, Done::Audited(audit.run())),
             Effect::List(ticket, list) if Storage::is_hardened(list.table) => {
                 let Host { store, page_size, .. } = self.host(node);
-                let page = store.list(&ListKeys { most: *page_size as u32 / 8, ..list });
-                Input::Done(ticket, Done::Listed(if self.is_liar(node) { self.lie_in_listing(page) } else { page }))
+                let page = store.list(&ListKeys { most: list.most.min(*page_size as u32 / 8), ..list.clone() });
+                let page = if self.is_liar(node) { self.lie_in_listing(&list, page) } else { page };
+                Input::Done(ticket, Done::Listed(page))
             }
             Effect::List(ticket, _) => Input::Done(ticket, Done::Refused),
             Effect::SaveHint(to, hint) => {

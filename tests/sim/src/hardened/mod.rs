@@ -8,6 +8,7 @@ mod acknowledged;
 mod administrator;
 mod agents;
 mod clients;
+mod clocks;
 mod convergence;
 mod faults;
 mod forger;
@@ -22,6 +23,9 @@ mod misbehaviour;
 mod moves;
 mod options;
 mod report;
+mod scans;
+#[cfg(all(test, feature = "mutants"))]
+mod scripts;
 mod setup;
 mod statement;
 mod store;

@@ -1,15 +1,12 @@
 //! Changes of the members and of the replication factor.
 //!
 //! For a quorum table without [`super::agents`], the world takes their steps, on their conditions. Each node learns of
-//! an epoch at a time of its own. For a hardened table, it takes those of `accordd hardened move`.
+//! an epoch at a time of its own. The [`super::administrator`] moves a hardened table.
 
 use super::Check;
 use super::agents::Agents;
-use super::setup::KEYS;
 use super::world::{Event, MILLISECOND, SECOND, World};
 use protocol::{Epoch, NodeId, NodeSet, Placement, Replicas, Shard, Topology};
-use quorum::hardened::{Draft, faults_tolerated};
-use quorum::message::{Reply, Request};
 use quorum::{Input, Node};
 use std::sync::Arc;
 
@@ -83,7 +80,6 @@ impl World {
         }
         let may_begin = self.has_faults && self.moves.begun < self.options.moves && self.rng.percent(10);
         if self.options.table.is_some() {
-            self.spread_policy();
             self.advance_policy(may_begin);
         } else if self.agents.is_some() {
             self.prompt_agents(may_begin);
@@ -203,65 +199,26 @@ impl World {
         self.host(node).policy == *self.policy.signed()
     }
 
-    fn spread_policy(&mut self) {
-        for node in self.nodes() {
-            if self.rng.percent(50) {
-                continue;
-            }
-            if !self.has_newest_policy(node) {
-                // Gossip must bring the policy to a node that has lost it.
-                if !self.host(node).policy.is_empty() {
-                    self.ask(node, &Request::PutPolicy(self.policy.signed().clone()));
-                }
-            } else if let Some(moving) = self.policy.moving()
-                && self.ask(node, &Request::Received) == Some(Reply::Received(moving.since))
-            {
-                self.moves.awaited.remove(node);
-            }
-        }
-    }
-
+    /// Removes a member, adds the node that was removed before, or replaces a member by that node.
     fn advance_policy(&mut self, may_begin: bool) {
-        let members: NodeSet = self.policy.members().keys().copied().collect();
-        let lagging = members.iter().filter(|node| !self.has_newest_policy(*node)).count();
-        if lagging > faults_tolerated(members.len()) || self.administrator.is_busy() {
+        let is_idle = !self.administrator.is_busy() && self.policy.moving().is_none();
+        // A new replica takes the place of one liar, as a lost disk does.
+        if !may_begin || !is_idle || (!self.adversary.nodes.is_empty() && self.incomplete_count() > 0) {
             return;
         }
-        if self.policy.moving().is_some() {
-            if self.moves.awaited.is_empty() {
-                let mut draft = Draft::after(&self.policy);
-                draft.end_move();
-                self.sign_policy(draft);
-                self.report.add("moves of hardened tables", 1);
-                self.check_acknowledged("the end of a move");
-            }
-        } else if may_begin && (self.adversary.nodes.is_empty() || self.incomplete_count() == 0) {
-            self.begin_policy_move(&members);
-        }
-    }
-
-    /// Removes a member, adds the node that was removed before, or replaces a member by that node.
-    fn begin_policy_move(&mut self, members: &NodeSet) {
+        let members: NodeSet = self.policy.members().keys().copied().collect();
         let joining = self.nodes().find(|node| !members.contains(*node));
         let leaving = Some(self.any_correct_node());
         let leaving = leaving.filter(|node| members.contains(*node) && (joining.is_none() || self.rng.percent(50)));
-        let member = joining.map(|node| (node, self.setup.policy.members()[&node].clone()));
-        let mut draft = Draft::after(&self.policy);
-        draft.begin_move(member, leaving).expect("enough members remain");
-        self.moves.awaited = draft.members().keys().copied().filter(|node| Some(*node) != leaving).collect();
         self.moves.begun += 1;
-        self.sign_policy(draft);
-    }
-
-    pub(super) fn sign_policy(&mut self, draft: Draft) {
-        self.policy = Arc::new(draft.sign(&KEYS.admin).expect("a small policy"));
-        self.signed_policies.push(self.policy.signed().clone());
+        self.begin_move(joining, leaving);
     }
 
     fn is_undisturbed(&self) -> bool {
         let is_current = |node| self.has_newest_epoch(node) && self.has_newest_policy(node);
         self.nodes().all(|node| is_current(node) && self.host(node).is_incomplete == [false; 2])
             && self.moves.newest.moving == Epoch(0)
+            && !self.administrator.is_busy()
             && self.agents.as_ref().is_none_or(Agents::is_stable)
             && self.workload_shards().all(|shard| shard.placements.len() == 1)
     }

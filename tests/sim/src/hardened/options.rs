@@ -36,7 +36,11 @@ pub struct Options {
     pub moves: usize,
     /// Whether the cluster's agents move a quorum table. Otherwise the world takes their steps, to arbitrary replicas.
     pub has_agents: bool,
-    /// A deliberate bug of all nodes.
+    /// The most changes of the hardened tables' definitions, if there are faults.
+    pub schema_changes: usize,
+    /// Whether a verifying client's clock is minutes off and steps, if there are faults.
+    pub has_shifted_clock: bool,
+    /// A deliberate bug of all nodes and correct clients.
     pub mutant: Option<Mutant>,
     /// How the replicas converge.
     pub convergence: Convergence,
@@ -86,15 +90,18 @@ impl Options {
             disk_losses: 0,
             moves: 0,
             has_agents: false,
+            schema_changes: 0,
+            has_shifted_clock: false,
             mutant: None,
             convergence,
             operations,
         };
-        match rng.below(100) {
+        let drawn = match rng.below(100) {
             0..20 => Self { table: None, misbehaviours: Vec::new(), operations: 500, ..calm }.disrupted(rng),
             20..32 => calm.disrupted(rng),
             _ => calm,
-        }
+        };
+        Self { schema_changes: if rng.percent(25) { 4 } else { 0 }, has_shifted_clock: rng.percent(25), ..drawn }
     }
 
     /// Adds disk losses, moves or both.

@@ -21,7 +21,7 @@ pub(super) const SKEW_MS: u32 = 50;
 /// How long a coordinator waits for replicas.
 pub(super) const TIMEOUT: Micros = Micros::from_millis(200);
 
-const COLUMNS: &str = "(p int, c int, a bigint, b bigint, PRIMARY KEY (p, c))";
+const COLUMNS: &str = "(p int, c int, a bigint, b bigint, m map<int, bigint>, s bigint STATIC, PRIMARY KEY (p, c))";
 
 /// A predictable source of keys. Its keys protect nothing.
 struct KeyRng(Rng);

@@ -58,7 +58,7 @@ pub(super) enum Event {
     Attack,
     /// A lying proxy stops waiting for the replicas.
     Plot(u64),
-    /// The administrator begins a revocation, or continues one that was interrupted.
+    /// The administrator begins a revocation.
     Revoke,
 }
 
@@ -151,7 +151,7 @@ fn hashes(key: &Key, entries: &[Entry]) -> Vec<i64> {
 }
 
 impl World {
-    fn new(options: Options) -> Self {
+    pub(super) fn new(options: Options) -> Self {
         let mut rng = Rng::from_seed(options.seed);
         let has_spare = options.has(Misbehaviour::OutsiderAck) || rng.percent(10) || options.is_disrupted();
         let nodes = options.replicas + usize::from(has_spare);
@@ -198,7 +198,7 @@ impl World {
         }
     }
 
-    fn start(&mut self) {
+    pub(super) fn start(&mut self) {
         self.choose_liars();
         if self.options.is_disrupted() {
             if self.options.runs_agents() {
