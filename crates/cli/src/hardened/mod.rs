@@ -224,7 +224,7 @@ async fn administer(admin: &Administrator<'_>, saved_file: &Path, args: &Args) -
             if policy.needs_version_3() && !survey.allows_version_3() {
                 return Err(Error::Config(
                     "non-frozen collections and user types in hardened tables need cluster version 3; \
-                     upgrade all nodes, or use frozen<...>"
+                     start or upgrade all nodes first, or use frozen<...>"
                         .into(),
                 ));
             }

@@ -33,6 +33,11 @@ const HARDENED_BIT: u32 = 1 << 31;
 /// How long a revocation by time may take to reach the replicas.
 const REVOCATION_DELAY: Micros = Micros::from_secs(60);
 
+/// Whether a statement can name this partition. A scan cannot read or page past any other.
+pub(super) fn is_nameable(key: &Key) -> bool {
+    (1..=usize::from(u16::MAX)).contains(&key.partition.len())
+}
+
 /// How many of `replicas` may be Byzantine.
 pub const fn faults_tolerated(replicas: usize) -> usize {
     replicas.saturating_sub(1) / 3
@@ -413,11 +418,11 @@ impl Policy {
         self.body.members.get(&node).is_some_and(|member| member.until == 0)
     }
 
-    /// The rules of the key's table. `None` if there is none, or if the key's token or group is wrong.
+    /// The rules of the key's table. `None` if there is none, or if the key's length, token or group is wrong.
     pub(crate) fn rules_of(&self, key: &Key) -> Option<&Rules> {
         let rules = self.rules(key.table)?;
         let is_placed = rules.replicas == key.routing.group && key.routing.token.0 == protocol::murmur3(&key.partition);
-        is_placed.then_some(rules)
+        (is_placed && is_nameable(key)).then_some(rules)
     }
 
     /// The valid members that replicate `key`. The first is its preferred proxy: replicas that get a partition's reads

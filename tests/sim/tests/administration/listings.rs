@@ -93,6 +93,17 @@ fn many_invented_keys_are_not_read() {
 }
 
 #[test]
+fn a_key_that_no_statement_can_name_is_not_listed() {
+    let (mut cluster, keys) = filled(None);
+    cluster.liar_lists = |list| {
+        let unnameable = [0, 1 << 16].map(|length| Key::new(4, list.table, &vec![1; length]));
+        let keys = BTreeSet::from_iter(unnameable.into_iter().filter(|key| list.takes(key)));
+        KeysListed { keys: keys.into_iter().collect(), is_all: true }
+    };
+    assert_eq!(scan(&mut cluster, Range::whole(4), 100, &[0, 1, 2, 3]).keys, keys);
+}
+
+#[test]
 fn correct_replicas_do_not_wait_for_a_silent_one() {
     let (mut cluster, keys) = filled(None);
     for most in [1, 3, 100] {

@@ -6,6 +6,7 @@
 
 use super::{Refusal, Verifier};
 use crate::codec::encoded;
+use crate::hardened::policy::is_nameable;
 use crate::hardened::{Crypto, Mode, Mutant, Policy, Rules, faults_tolerated};
 use crate::message::{Auth, Digest, Reply, Request, Response, Status};
 use protocol::message::{KeysListed, ListKeys};
@@ -164,10 +165,14 @@ impl Listing {
         if let Some(data) = &response.data
             && statement.status == Status::Ok
             && statement.digest == Some(Crypto::answer_digest(data))
-            && let Some(page) = crate::decode(data).filter(|page| self.is_well_formed(page))
+            && let Some(mut page) = crate::decode::<KeysListed>(data)
         {
-            self.pages.insert(statement.node, page);
-            self.proven.responses.push(response);
+            // A correct replica may have taken such keys from a lying client under release 0.2.0.
+            page.keys.retain(is_nameable);
+            if self.is_well_formed(&page) {
+                self.pages.insert(statement.node, page);
+                self.proven.responses.push(response);
+            }
         }
     }
 }
