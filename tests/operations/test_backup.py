@@ -203,13 +203,18 @@ class BackupTest(OperationsTest):
     def test_hardened_tables_are_restored_for_the_same_administrator_and_clients(self) -> None:
         old = Nodes(self.box, "old", 4).start()
         table = "CREATE TABLE h.t (p int PRIMARY KEY, v text) WITH hardened = true"
-        self.box.run("hardened", old.config, "ddl", f"CREATE KEYSPACE h {replication(4)}", table)
+        wide = "CREATE TABLE h.wide (p int, c int, s set<int>, PRIMARY KEY (p, c)) WITH hardened = true"
+        self.box.run("hardened", old.config, "ddl", f"CREATE KEYSPACE h {replication(4)}", table, wide)
         self.box.run("hardened", old.config, "add-client", "app", "--out=app.key", "--write=h")
         inserts = "".join(f"INSERT INTO h.t (p, v) VALUES ({p}, 'value {p}');" for p in range(20))
         old.cql(f"{inserts} DELETE FROM h.t WHERE p = 3", "--key=app.key")
+        edits = "".join(f"UPDATE h.wide SET s = s + {{{c}}} WHERE p = 1 AND c = {c // 2};" for c in range(6))
+        old.cql(f"{edits} DELETE FROM h.wide WHERE p = 1 AND c < 2", "--key=app.key")
         old.kill(2)
         self.assert_fails(2, "pass --config", "backup", "create", "b", *old.contacts())
-        self.box.run(*old.backup("create", "b"))
+        created = self.box.attempt(*old.backup("create", "b"))
+        self.assertEqual(created.returncode, 0, created.stderr)
+        self.assertNotIn("sign", created.stderr)
         old.kill(1, 3, 4)
 
         foreign = Nodes(self.box, "foreign", 1).start()
@@ -222,6 +227,8 @@ class BackupTest(OperationsTest):
         new.cql("UPDATE h.t SET v = 'new' WHERE p = 0", "--key=app.key")
         found = [new.cql(f"SELECT v FROM h.t WHERE p = {p}", "--key=app.key") for p in range(20)]
         self.assertEqual(found, [["new"] if p == 0 else [] if p == 3 else [f"value {p}"] for p in range(20)])
+        late = "INSERT INTO h.wide (p, c) VALUES (1, 0) USING TIMESTAMP 1"
+        self.assertEqual(new.cql(f"{late}; SELECT s FROM h.wide", "--key=app.key"), ['"{4, 5}"'])
 
     def filled(self, name: str, mebibytes: int) -> Nodes:
         """One node with one wide partition, which spans several parts."""

@@ -6,6 +6,7 @@ use crate::{BackupId, Round, Stage};
 use protocol::message::{EntriesFetched, FetchEntries};
 use protocol::{Bytes, Entry, Epoch, Hlc, Key, Micros, NodeId};
 use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
 
 /// The kind and version of a request.
 pub const PREFIX: [u8; 2] = [0xd2, 1];
@@ -52,6 +53,8 @@ pub enum Request {
     Advance(BackupId, Hlc),
     /// A piece of a large request. The last gets that request's answer. It needs cluster version 3.
     Piece(Piece),
+    /// Asks for a page of hardened tables, with a nonce. Answered by [`Reply::SignedPage`]. It needs cluster version 3.
+    SignedPage(BackupId, FetchEntries, Bytes),
 }
 
 impl Request {
@@ -78,6 +81,21 @@ pub enum Reply {
     Page(EntriesFetched),
     /// The active cluster version.
     Version(u8),
+    /// Whole entries in order, and the node's signature of their [`page_message`].
+    SignedPage(EntriesFetched, Bytes),
+}
+
+/// What `node` signs when it answers a request, given with its nonce, with `page`.
+pub fn page_message(
+    cluster: &[u8; 16],
+    node: NodeId,
+    request: (&FetchEntries, &[u8]),
+    page: &EntriesFetched,
+) -> Vec<u8> {
+    // Each party encodes the decoded values itself, so the bytes are canonical.
+    let (fetch, nonce) = request;
+    let digest = Sha256::digest(cluster::encode(&[], &(fetch, Bytes::copy_of(nonce), page)));
+    [&b"AHC1.backup"[..], cluster, &node.0.to_be_bytes(), &digest].concat()
 }
 
 /// What a node knows about itself and its cluster.
@@ -135,5 +153,16 @@ mod tests {
         assert_eq!(text(Request::Pause(BackupId(7))), r"\xd2\x01\x81\xa5Pause\xb00000000000000007");
         assert_eq!(text(Request::Resume(BackupId(7), Hlc(3))), r"\xd2\x01\x81\xa6Resume\x92\xb00000000000000007\x03");
         assert_eq!(text(Request::Advance(BackupId(7), Hlc(3))), r"\xd2\x01\x81\xa7Advance\x92\xb00000000000000007\x03");
+    }
+
+    #[test]
+    fn signed_pages_are_pinned() {
+        let fetch = FetchEntries { ranges: Vec::new(), from: None };
+        let request = cluster::encode(&PREFIX, &Request::SignedPage(BackupId(7), fetch.clone(), Bytes::copy_of(b"n")));
+        let pinned = r"\xd2\x01\x81\xaaSignedPage\x93\xb00000000000000007\x92\x90\xc0\xc4\x01n";
+        assert_eq!(request.escape_ascii().to_string(), pinned);
+        let digest = Sha256::digest(b"\x93\x92\x90\xc0\xc4\x01n\x94\x90\xc0\x00\x00");
+        let message = page_message(b"0123456789abcdef", NodeId(9), (&fetch, b"n"), &EntriesFetched::default());
+        assert_eq!(message, [&b"AHC1.backup0123456789abcdef\0\0\0\x09"[..], &digest].concat());
     }
 }

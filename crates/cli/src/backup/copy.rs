@@ -2,11 +2,14 @@
 
 use super::nodes::Nodes;
 use super::parts::Screen;
+use super::trust::{SignedRound, nonce};
 use backup::wire::{Reply, Request};
 use backup::{BackupId, Coverage, Merge, Stage};
 use node::Error;
 use protocol::message::EntryPosition;
 use protocol::{Bytes, NodeSet};
+use quorum::hardened::Policy;
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
@@ -23,6 +26,8 @@ pub(super) struct Plan<'a> {
     pub(super) coverage: &'a Coverage,
     /// The nodes that may be read.
     pub(super) sources: NodeSet,
+    /// If present, each page must have the signature of its node's key in this policy.
+    pub(super) signers: Option<&'a Policy>,
     /// The share of the time that is spent reading, in percent.
     pub(super) pace: u32,
 }
@@ -64,7 +69,7 @@ impl<'a> Reader<'a> {
             if let Some(entry) = screen.next(&mut self.merge)? {
                 return Ok(Some(entry));
             }
-            let (wanted, Plan { backup, stage, pace, .. }) = (self.merge.wanted(), &self.plan);
+            let (wanted, Plan { backup, stage, signers, pace, .. }) = (self.merge.wanted(), &self.plan);
             if wanted.is_empty() {
                 return Ok(None);
             }
@@ -75,13 +80,21 @@ impl<'a> Reader<'a> {
                 self.renewed_at = Instant::now();
             }
             let mut missing = wanted.len();
-            let requests = wanted.into_iter().map(|(node, fetch)| (node, Request::Page(*backup, *stage, fetch)));
+            let nonce = nonce()?;
+            let signed = signers.map(|policy| SignedRound { policy, nonce });
+            let request = |fetch| match &signed {
+                Some(round) => round.request(*backup, fetch),
+                None => Request::Page(*backup, *stage, fetch),
+            };
+            let wanted = BTreeMap::from_iter(wanted);
+            let requests = wanted.iter().map(|(node, fetch)| (*node, request(fetch.clone())));
             for (node, reply) in nodes.ask_each(requests).await {
-                let taken = if let Reply::Page(page) = reply {
-                    self.merge.take(node, page)
-                } else {
-                    Err("its reply is malformed")
+                let page = match (&signed, reply) {
+                    (Some(round), reply) => round.open(node, &wanted[&node], reply),
+                    (None, Reply::Page(page)) => Ok(page),
+                    (None, _) => Err("its reply is malformed"),
                 };
+                let taken = page.and_then(|page| self.merge.take(node, page));
                 taken.map_or_else(|why| nodes.fail(node, why.to_owned()), |()| missing -= 1);
             }
             if missing > 0 {

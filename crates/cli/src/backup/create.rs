@@ -3,8 +3,9 @@
 use super::copy::{Plan, Reader};
 use super::location::Writer;
 use super::nodes::Nodes;
-use super::parts::{Parts, Screen, newest_policy, schema_of};
+use super::parts::{Parts, Screen, schema_of};
 use super::point::{self, Point};
+use super::trust::Attested;
 use super::verify::summary;
 use super::{Location, Target};
 use crate::say;
@@ -15,10 +16,9 @@ use node::Error;
 use node::clock::Clock;
 use protocol::message::EntryPosition;
 use protocol::{Bytes, Key, NodeSet, TableId, Token};
-use quorum::hardened::{Policy, quorum_size};
+use quorum::hardened::quorum_size;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 /// The file that an unfinished backup has in place of its manifest.
 pub(super) const PROGRESS_FILE: &str = "progress.json";
@@ -76,7 +76,7 @@ struct Creation<'a> {
 pub(super) async fn run(args: &Args) -> Result<(), Error> {
     let nodes = Nodes::connect(&args.target).await?;
     // It fails now, and not after the other tables, if the administrator's key is missing.
-    policy(&nodes, &args.target).await?;
+    Attested::fetch(&nodes, &args.target).await?;
     // The lock creates the directory. One that exists may hold an unfinished backup, which needs no new point.
     if args.location.is_missing_directory() {
         point::check_quorums(&nodes)?;
@@ -85,22 +85,6 @@ pub(super) async fn run(args: &Args) -> Result<(), Error> {
     let manifest = writer.write(Creation { args, writer: &writer, nodes }.copy_all()).await?;
     say(&format!("{}the backup is complete\n", summary(&manifest)));
     Ok(())
-}
-
-/// The newest policy that has the administrator's signature, unless hardened tables are left out.
-async fn policy(nodes: &Nodes, target: &Target) -> Result<Option<Arc<Policy>>, Error> {
-    let signed: BTreeSet<Bytes> = nodes.policies().await.into_values().flatten().collect();
-    if signed.is_empty() || target.skip_hardened {
-        return Ok(None);
-    }
-    let config = nodes.config.as_ref().ok_or_else(|| {
-        Error::Config("the cluster has hardened tables; pass --config to verify them, or --skip-hardened".to_owned())
-    })?;
-    let policy = newest_policy(config, signed.iter().map(|signed| &signed[..]))?;
-    if policy.moving().is_some() {
-        return Err(Error::Failed("hardened tables are moving; finish that with `accordd hardened move`".to_owned()));
-    }
-    Ok(Some(policy))
 }
 
 impl Creation<'_> {
@@ -158,19 +142,20 @@ impl Creation<'_> {
         Ok(None)
     }
 
-    /// Copies the rest of the current stage. The entries of hardened tables are verified against `policy`.
+    /// Copies the rest of the current stage. The entries of hardened tables are verified against the `attested` policy.
     async fn copy(
         &mut self,
         progress: &mut Progress,
         coverage: &Coverage,
         schema: &Schema,
-        policy: Option<&Arc<Policy>>,
+        attested: Option<&Attested>,
     ) -> Result<(), Error> {
         let stage = progress.stage;
         let sources = if stage == Stage::Transactional { progress.frozen.clone() } else { self.nodes.available() };
-        let plan = Plan { backup: progress.manifest.id, stage, coverage, sources, pace: self.args.pace };
+        let signers = attested.filter(|of| of.signs_pages).map(|of| &*of.policy);
+        let plan = Plan { backup: progress.manifest.id, stage, coverage, sources, signers, pace: self.args.pace };
         let mut reader = Reader::new(plan, &self.nodes, progress.position())?;
-        let mut screen = Screen::new(stage, &progress.manifest, policy);
+        let mut screen = Screen::new(stage, &progress.manifest, attested.map(|of| &of.policy));
         let mut parts = Parts::new(self.writer, stage, schema);
         while !parts.is_over() {
             let entry = reader.next(&mut self.nodes, &mut screen).await?;
@@ -188,10 +173,10 @@ impl Creation<'_> {
     async fn copy_hardened(&mut self, progress: &mut Progress) -> Result<(), Error> {
         let mut is_copied = false;
         loop {
-            let policy = policy(&self.nodes, &self.args.target).await?;
-            let signed = policy.as_ref().map(|policy| policy.signed().clone()).unwrap_or_default();
+            let attested = Attested::fetch(&self.nodes, &self.args.target).await?;
+            let signed = attested.as_ref().map(|of| of.policy.signed().clone()).unwrap_or_default();
             if signed != progress.manifest.policy {
-                if self.nodes.available().is_empty() || (policy.is_none() && !self.args.target.skip_hardened) {
+                if self.nodes.available().is_empty() || (attested.is_none() && !self.args.target.skip_hardened) {
                     return Err(self
                         .nodes
                         .error("the backup is incomplete: no node has sent the policy; run the same command again"));
@@ -201,7 +186,11 @@ impl Creation<'_> {
                 self.advance(progress, Stage::Hardened).await?;
                 is_copied = false;
             }
-            let Some(policy) = policy.filter(|_| !is_copied) else { return Ok(()) };
+            let Some(attested) = attested.filter(|_| !is_copied) else { return Ok(()) };
+            if !attested.signs_pages {
+                eprintln!("warning: before cluster version 3, the nodes do not sign the pages of hardened tables");
+            }
+            let policy = &attested.policy;
             let groups: BTreeSet<u8> =
                 policy.definitions().tables().map(|(keyspace, table)| keyspace.group_of(table)).collect();
             let shards = policy.topology().shards().iter().filter(|shard| groups.contains(&shard.range.group));
@@ -211,7 +200,7 @@ impl Creation<'_> {
                 (shard.range, valid.collect(), quorum_size(shard.nodes().len()))
             });
             let coverage = Coverage(parts.collect());
-            self.copy(progress, &coverage, policy.definitions(), Some(&policy)).await?;
+            self.copy(progress, &coverage, policy.definitions(), Some(&attested)).await?;
             is_copied = true;
         }
     }

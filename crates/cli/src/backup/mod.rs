@@ -9,6 +9,7 @@ mod parts;
 mod point;
 mod restore;
 mod salvage;
+mod trust;
 mod verify;
 
 use super::OK;

@@ -10,6 +10,7 @@ use cluster::Cluster;
 use cql_txn::Schema;
 use node::Error;
 use protocol::{Bytes, ClusterVersion, NodeId, NodeSet};
+use quorum::hardened::Survey;
 use settings::Config;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -226,6 +227,20 @@ impl Nodes {
         }
         for node in self.available().without(&pinned).iter() {
             self.fail(node, "it has not finished a checkpoint in time".to_owned());
+        }
+    }
+
+    /// Runs `survey` on the nodes that have not failed.
+    pub(super) async fn survey(&self, survey: &mut Survey) {
+        let ask = |node: NodeId, request: Vec<u8>| {
+            let connection = self.connections[&node].clone();
+            async move { (node, connection.relay(&request, Some(TIMEOUT)).await.map_err(plain)) }
+        };
+        let mut asked: JoinSet<_> = self.connections.keys().map(|node| ask(*node, survey.request().to_vec())).collect();
+        while let Some(Ok((node, reply))) = asked.join_next().await {
+            if let Some(further) = survey.on_reply(node, reply.as_deref().map_err(String::clone)) {
+                asked.spawn(ask(node, further));
+            }
         }
     }
 

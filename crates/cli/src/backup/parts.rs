@@ -21,9 +21,13 @@ pub(super) fn schema_of(manifest: &Manifest) -> Result<Schema, Error> {
     Schema::decode(&manifest.schema).map_err(|error| Error::Failed(error.to_string()))
 }
 
+pub(super) fn admin_public(config: &Config) -> Result<auth::AdminPublic, Error> {
+    node::read_key(&config.paths_of(NodeId(0)).admin_public_file, auth::keygen::parse_admin_public)
+}
+
 /// The newest of `signed` that has the signature of the cluster's administrator.
 pub(super) fn newest_policy<'p>(config: &Config, signed: impl Iterator<Item = &'p [u8]>) -> Result<Arc<Policy>, Error> {
-    let admin = node::read_key(&config.paths_of(NodeId(0)).admin_public_file, auth::keygen::parse_admin_public)?;
+    let admin = admin_public(config)?;
     let valid = signed.filter_map(|signed| Policy::open(signed, &admin, Some(config.cluster_id())).ok());
     let unsigned = "no node's policy is signed by this administrator; check admin.public, or pass --skip-hardened";
     valid.max_by_key(Policy::epoch).map(Arc::new).ok_or_else(|| Error::Config(unsigned.to_owned()))

@@ -161,7 +161,8 @@ async fn registers(
 ) -> Result<BTreeMap<TableId, Bytes>, Error> {
     let routing = cql_txn::schema_key(nodes.cluster.metadata.group).routing;
     let coverage = &Coverage(coverage.0.iter().filter(|(range, ..)| range.contains(routing)).cloned().collect());
-    let plan = Plan { backup, stage: Stage::Transactional, coverage, sources: frozen.clone(), pace: 100 };
+    let plan =
+        Plan { backup, stage: Stage::Transactional, coverage, sources: frozen.clone(), signers: None, pace: 100 };
     let mut reader = Reader::new(plan, nodes, None)?;
     let mut screen = Screen::of_registers();
     let mut found = BTreeMap::new();

@@ -9,10 +9,10 @@ pub use stopped::StoppedNode;
 
 use crate::topology::Host;
 use backup::Stage;
-use backup::wire::{Description, PREFIX, Reply, Request};
+use backup::wire::{Description, PREFIX, Reply, Request, page_message};
 use cql_server::Caller;
 use protocol::message::FetchEntries;
-use protocol::{ClusterVersion, Hlc};
+use protocol::{Bytes, ClusterVersion, Hlc};
 use std::rc::Rc;
 use tokio::task::{spawn_blocking, spawn_local};
 
@@ -70,6 +70,7 @@ fn operation_of(request: &Request) -> Option<String> {
     match request {
         Request::Pin(id) => Some(format!("backup {id}: snapshot")),
         Request::Page(id, stage, fetch) if fetch.from.is_none() => Some(format!("backup {id}: read {stage:?} tables")),
+        Request::SignedPage(id, fetch, _) if fetch.from.is_none() => Some(format!("backup {id}: read Hardened tables")),
         Request::Mark(mark) => Some(format!("restore {}: {} parts loaded", mark.backup, mark.parts)),
         Request::Install { .. } => Some("restore: replace the schema".to_owned()),
         _ => None,
@@ -101,6 +102,7 @@ async fn serve(host: &Rc<Host>, request: Request) -> Result<Reply, String> {
             };
             off_thread(move || pager().map(Reply::Page).map_err(|error| error.to_string())).await
         }
+        Request::SignedPage(_, fetch, nonce) => signed_page(host, fetch, nonce).await,
         Request::Mark(mark) => load::mark(host, mark).await.map(done),
         Request::Advance(id, point) => load::advance(host, id, point).await.map(done),
         Request::Load(id, placement, stage, entries) => {
@@ -109,6 +111,20 @@ async fn serve(host: &Rc<Host>, request: Request) -> Result<Reply, String> {
         Request::Install { schema, roles } => load::install(host, &schema, &roles).await.map(done),
         Request::Piece(_) => Err(MALFORMED.to_owned()),
     }
+}
+
+async fn signed_page(host: &Host, fetch: FetchEntries, nonce: Bytes) -> Result<Reply, String> {
+    let view = &host.backend.view;
+    let secrets = view.secrets.clone().ok_or("the node has no keys")?;
+    let cluster = view.config.cluster_id();
+    let node = view.node;
+    let pager = live_pager(host, Stage::Hardened, fetch.clone()).await?;
+    off_thread(move || {
+        let page = pager().map_err(|error| error.to_string())?;
+        let signature = secrets.sign(&page_message(&cluster.0, node, (&fetch, &nonce), &page));
+        Ok(Reply::SignedPage(page, Bytes::copy_of(&signature)))
+    })
+    .await
 }
 
 async fn describe(host: &Host) -> Result<Description, String> {
