@@ -77,6 +77,7 @@ conditions! {
     TransactionBlocked = "transaction_blocked", Degraded;
     MoveStalled = "move_stalled", Degraded;
     HardenedMove = "hardened_move", Degraded;
+    ClientFrozen = "client_frozen", Degraded;
     RestoreUnfinished = "restore_unfinished", Degraded;
     CaughtLying = "caught_lying", Degraded;
 }

@@ -107,6 +107,7 @@ fn add_quorum_tables(facts: &mut Facts, service: &QuorumService) {
     let Some(policy) = status.policy else { return };
     facts.revoked = policy.members().keys().copied().filter(|node| !policy.is_member(*node, now.wall)).collect();
     facts.hardened_move = policy.moving().map(|moving| moving.since);
+    facts.frozen_clients = policy.frozen_clients().map(str::to_owned).collect();
     let groups =
         distinct(policy.definitions().tables().filter_map(|(_, table)| Some(policy.rules(table.id)?.replicas)));
     let counts = |node| policy.is_member(node, now.wall) && service.reaches(node);

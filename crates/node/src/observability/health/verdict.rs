@@ -91,6 +91,8 @@ pub struct Facts {
     pub move_waits_for: String,
     /// The policy epoch that began an unfinished move of hardened tables.
     pub hardened_move: Option<u64>,
+    /// The names of the clients of hardened tables whose revocation has not ended.
+    pub frozen_clients: Vec<String>,
     /// The backup whose restore has begun and has not ended.
     pub unfinished_restore: Option<BackupId>,
     /// The number of nodes and clients against which this node has evidence.
@@ -285,6 +287,13 @@ impl Verdict {
             );
             self.report(Condition::HardenedMove, None, detail);
         }
+        if !facts.frozen_clients.is_empty() {
+            let detail = format!(
+                "the revocation of client {} has not ended, and its key is frozen: `accordd hardened publish` finishes it",
+                facts.frozen_clients.join(", ")
+            );
+            self.report(Condition::ClientFrozen, None, detail);
+        }
         if let Some(backup) = facts.unfinished_restore {
             let detail = format!(
                 "the restore of backup {backup} has not ended, so clients do not find its keyspaces: \
@@ -365,6 +374,7 @@ mod tests {
             Condition::TransactionBlocked => facts.oldest_blocked = Micros::from_secs(11),
             Condition::MoveStalled => facts.move_idle = Micros::from_secs(45),
             Condition::HardenedMove => facts.hardened_move = Some(7),
+            Condition::ClientFrozen => facts.frozen_clients = vec!["app".to_owned()],
             Condition::RestoreUnfinished => facts.unfinished_restore = Some(BackupId(7)),
             Condition::CaughtLying => facts.caught_lying = 1,
         }
