@@ -87,6 +87,33 @@ async fn sum(connections: &[Connection], text: &str) -> i64 {
 }
 
 #[tokio::test]
+async fn a_role_that_may_only_write_is_not_told_the_length_of_a_list() {
+    let (processes, admin) = secured("list-length", [LONG_LEASE; 3]).await;
+    let alice = log_in(&processes, 0, ALICE).await;
+    for mode in ["full", "off"] {
+        let table = format!("k.list_{mode}");
+        for text in [
+            format!("CREATE TABLE {table} (a int PRIMARY KEY, l list<int>) WITH transactional_mode = '{mode}'"),
+            format!("GRANT MODIFY ON {table} TO alice"),
+            format!("INSERT INTO {table} (a, l) VALUES (1, [0])"),
+            format!("INSERT INTO {table} (a, l) VALUES (2, [0, 0, 0])"),
+        ] {
+            run(&admin, &text).await.unwrap();
+        }
+        assert_eq!(error_of(&alice, &format!("SELECT l FROM {table}")).await, Some(ErrorCode::Unauthorized));
+        for edit in [format!("UPDATE {table} SET l[7] = 0"), format!("DELETE l[7] FROM {table}")] {
+            let mut messages = Vec::new();
+            for row in 0..3 {
+                let error = run(&alice, &format!("{edit} WHERE a = {row}")).await.unwrap_err();
+                messages.push(error.server().unwrap_or_else(|| panic!("{error}")).message.clone());
+            }
+            assert!(messages[0].contains("list index 7 is out of range"), "{messages:?}");
+            assert!(messages.iter().all(|message| *message == messages[0]), "{messages:?}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn requests_read_no_role_data_and_a_revocation_reaches_every_open_connection() {
     let (processes, admin) = secured("revocation", [LONG_LEASE; 3]).await;
     let (mut admins, mut alices) = (Vec::new(), Vec::new());
