@@ -42,6 +42,7 @@ macro_rules! python_suites {
 
 python_suites! { unittest, "needs tests/drivers/install python":
     differential_tester = "tests.differential.test_differential",
+    hardened_language = "tests.hardened.test_language",
     hardened_tables = "tests.hardened.test_hardened",
     hardened_trust = "tests.hardened.test_trust",
     placement_as_drivers_compute_it = "tests.topology.test_drivers",

@@ -103,6 +103,7 @@ class RollingUpgrade(unittest.TestCase):
                 for g in (1, 2):
                     dataset_v2.verify(session, g)
             vault.verify(cluster, NEW, 1, 2)
+            vault.assert_the_release_misreads_nothing(cluster)
 
     def check_mixed_cluster(self, cluster):
         """Each build reads what the other wrote. With two nodes of each, every quorum has both builds."""
@@ -115,6 +116,7 @@ class RollingUpgrade(unittest.TestCase):
         dataset_v2.verify_roles(cluster, 4)
         # The released nodes and clients must accept a policy that the current build has signed.
         vault.admin(cluster, NEW, "ddl", "ALTER TABLE vault.pk ADD added int")
+        vault.assert_version_3_is_refused(cluster)
         vault.write(cluster, NEW, 1)
         vault.verify(cluster, OLD, 1)
         vault.write(cluster, OLD, 2)

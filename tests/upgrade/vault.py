@@ -13,6 +13,8 @@ VARIANTS = {
 }
 OLD_ATTEMPTS_MAX = 4
 PROVEN = "SELECT c, v FROM vault.pk WHERE g = 1"
+RANGE_DELETION = "DELETE FROM vault.sym WHERE g = -2 AND c < 2"
+WITH_SET = "CREATE TABLE vault.sets (g int PRIMARY KEY, s set<int>) WITH hardened = true"
 
 
 def admin(cluster: Cluster, program: str, *args: str) -> str:
@@ -90,6 +92,27 @@ def countersign_revoked_key(cluster: Cluster) -> None:
     """At cluster version 3, a second revocation makes the key's writes void. The release's client reads the copy."""
     wait_until("it countersigns", lambda: "countersigned 1 writes" in admin(cluster, NEW, "revoke", "former"))
     assert cql(cluster, OLD, "SELECT v FROM vault.sym WHERE g = -1", "--key=app.key") == ["v", "stays"]
+
+
+def assert_version_3_is_refused(cluster: Cluster) -> None:
+    ddl = cluster.run(NEW, "hardened", "--config", cluster.config, "ddl", WITH_SET)
+    for done in (ddl, shell(cluster, NEW, RANGE_DELETION)):
+        assert done.returncode != 0 and "cluster version 3" in done.stderr, done
+
+
+def assert_the_release_misreads_nothing(cluster: Cluster) -> None:
+    """At cluster version 3, the release's client fails on a range deletion, and refuses a table with a collection."""
+    cql(cluster, NEW, "".join(f"INSERT INTO vault.sym (g, c) VALUES (-2, {c});" for c in (1, 2)) + RANGE_DELETION)
+    select = "SELECT c FROM vault.sym WHERE g = -2"
+    assert cql(cluster, NEW, select) == ["c", "2"]
+    admin(cluster, NEW, "ddl", WITH_SET)
+    admin(cluster, NEW, "grant", "app", "vault.sets")
+    cql(cluster, NEW, "INSERT INTO vault.sets (g, s) VALUES (1, {5})")
+    for text in (select, "SELECT s FROM vault.sets WHERE g = 1", "INSERT INTO vault.sets (g, s) VALUES (1, {6})"):
+        done = cluster.run(OLD, "cql", *cluster.contacts(), "--key=app.key", "--timeout=3", "-e", text)
+        assert done.returncode == 1 and not done.stdout, done
+    assert cql(cluster, NEW, "SELECT s FROM vault.sets") == ["s", "{5}"]
+    verify(cluster, OLD, 1)
 
 
 def save_proof(cluster: Cluster, program: str, file: str) -> None:
