@@ -56,6 +56,23 @@ class SerialTest(FourNodesTest):
         self.nodes.admin("ddl", "--yes", "TRUNCATE k.s")
         self.assertEqual(self.cql("INSERT INTO k.s (p, c, n) VALUES (1, 2, 3) IF NOT EXISTS")[0].lower(), "true")
 
+    def test_collections_range_deletions_and_scans(self):
+        self.nodes.admin("ddl", "ALTER TABLE k.s ADD (l list<int>, m map<text, int>)")
+        _, session = self.gateway()
+        for text in [
+            "INSERT INTO k.s (p, c, l, m) VALUES (1, 1, [1], {'a': 1}) IF NOT EXISTS",
+            "UPDATE k.s SET l = l + [2], m['b'] = 2 WHERE p = 1 AND c = 1 IF m['a'] = 1",
+            "UPDATE k.s SET l[0] = 3, m = {'c': 3} WHERE p = 1 AND c = 1 IF l CONTAINS 2",
+            "UPDATE k.s SET l = [9] WHERE p = 1 AND c = 1 IF m CONTAINS KEY 'a'",
+            *(f"INSERT INTO k.s (p, c, m) VALUES (2, {c}, {{'d': 4}})" for c in range(4)),
+            "DELETE FROM k.s WHERE p = 2 AND c > 0",
+            "UPDATE k.s SET m = null WHERE p = 2 AND c = 0 IF EXISTS",
+            "INSERT INTO k.s (p, c, l) VALUES (2, 2, [5]) IF NOT EXISTS",
+        ]:
+            session.execute(text)
+        rows = [tuple(row) for row in session.execute("SELECT p, c, l, m FROM k.s")]
+        self.assertEqual(rows, [(1, 1, [3, 2], {"c": 3}), (2, 0, None, None), (2, 2, [5], None)])
+
     def test_two_gateways_count_exactly_while_a_node_is_killed(self):
         sessions = [self.gateway()[1] for _ in range(2)]
         sessions[0].execute("INSERT INTO k.s (p, c, n) VALUES (1, 1, 0)")

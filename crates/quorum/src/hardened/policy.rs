@@ -10,7 +10,7 @@ use cql_txn::Schema;
 use protocol::{Bytes, Epoch, Key, Micros, NodeId, Shard, TableId, Token, Topology};
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
 pub(super) const DOMAIN: &[u8] = b"AHC1.policy\x01";
@@ -25,8 +25,18 @@ pub const CUSTODIAN: u32 = 0;
 /// and are safe without understanding it, because replicas refuse their write-backs of frozen writes.
 const FROZEN_BIT: u32 = 1 << 31;
 
+/// The rules of a table with non-frozen collections or user types are signed under its id without this bit, which the id of
+/// every hardened table has. Clients of release 0.2.0 would sign an element as the whole column. They find no rules, and so
+/// refuse to read or write the table.
+const HARDENED_BIT: u32 = 1 << 31;
+
 /// How long a revocation by time may take to reach the replicas.
 const REVOCATION_DELAY: Micros = Micros::from_secs(60);
+
+/// Whether a statement can name this partition. A scan cannot read or page past any other.
+pub(super) fn is_nameable(key: &Key) -> bool {
+    (1..=usize::from(u16::MAX)).contains(&key.partition.len())
+}
 
 /// How many of `replicas` may be Byzantine.
 pub const fn faults_tolerated(replicas: usize) -> usize {
@@ -180,6 +190,19 @@ impl Body {
         }
     }
 
+    /// Hides the rules of the tables that need cluster version 3, before the body is encoded.
+    pub(super) fn hide_rules(&mut self, schema: &Schema) {
+        for table in columns_with_elements(schema).into_keys() {
+            let rules = self.tables.remove(&table).expect("every table has rules");
+            self.tables.insert(TableId(table.0 & !HARDENED_BIT), rules);
+        }
+    }
+
+    fn reveal_rules(&mut self) {
+        let tables = std::mem::take(&mut self.tables).into_iter();
+        self.tables = tables.map(|(table, rules)| (TableId(table.0 | HARDENED_BIT), rules)).collect();
+    }
+
     fn take_frozen_marks(&mut self) -> Option<()> {
         for Rules { grants, .. } in self.tables.values_mut() {
             for mark in grants.split_off(&FROZEN_BIT).into_keys() {
@@ -212,6 +235,19 @@ impl Body {
     }
 }
 
+/// The sorted ids of the non-frozen collections and user types, for each table that has any.
+fn columns_with_elements(schema: &Schema) -> BTreeMap<TableId, Vec<u16>> {
+    let mut found = BTreeMap::new();
+    for (_, table) in schema.tables() {
+        let mut ids = Vec::from_iter(table.columns.iter().filter(|column| column.ty.is_open()).map(|column| column.id));
+        ids.sort_unstable();
+        if !ids.is_empty() {
+            found.insert(table.id, ids);
+        }
+    }
+    found
+}
+
 /// A policy whose signature was verified.
 #[derive(Debug)]
 pub struct Policy {
@@ -219,6 +255,7 @@ pub struct Policy {
     pub(super) body: Body,
     cluster: ClusterId,
     schema: Arc<Schema>,
+    columns_with_elements: BTreeMap<TableId, Vec<u16>>,
     public_schema: OnceLock<Arc<PolicySchema>>,
     described: OnceLock<Arc<Schema>>,
     topology: Topology,
@@ -250,6 +287,7 @@ impl Policy {
     fn decode(signed: &[u8], message: &[u8]) -> Option<Self> {
         let mut body: Body = crate::decode(message.strip_prefix(DOMAIN)?)?;
         body.take_frozen_marks()?;
+        body.reveal_rules();
         let schema = Schema::decode(&body.schema).ok()?;
         for (_, table) in schema.tables().filter(|(_, table)| table.is_serial()) {
             body.tables.get_mut(&table.id)?.options.is_serial = true;
@@ -259,6 +297,7 @@ impl Policy {
         Some(Self {
             signed: Bytes::copy_of(signed),
             cluster: ClusterId((*body.cluster).try_into().ok()?),
+            columns_with_elements: columns_with_elements(&schema),
             schema: Arc::new(schema),
             public_schema: OnceLock::new(),
             described: OnceLock::new(),
@@ -313,6 +352,25 @@ impl Policy {
         self.body.tables.values().any(Rules::has_frozen)
     }
 
+    /// The names of the clients whose revocation is in progress on some table.
+    pub fn frozen_clients(&self) -> impl Iterator<Item = &str> {
+        let grants = self.body.tables.values().filter(|rules| rules.has_custodian()).flat_map(|rules| &rules.grants);
+        let frozen = BTreeSet::from_iter(grants.filter(|(_, grant)| grant.is_frozen).map(|(id, _)| id));
+        frozen.into_iter().filter_map(|id| Some(&*self.body.clients.get(id)?.name))
+    }
+
+    /// Whether it has a part that may be signed only once cluster version 3 is active.
+    pub fn needs_version_3(&self) -> bool {
+        self.body.clients.contains_key(&CUSTODIAN)
+            || !self.columns_with_elements.is_empty()
+            || self.body.tables.values().any(|rules| rules.options.is_serial)
+    }
+
+    /// The sorted ids of the table's non-frozen collections and user types.
+    pub(super) fn columns_with_elements(&self, table: TableId) -> &[u16] {
+        self.columns_with_elements.get(&table).map_or(&[], Vec::as_slice)
+    }
+
     /// The shards of `table`.
     pub fn shards_of(&self, table: TableId) -> impl Iterator<Item = &Shard> {
         let group = self.rules(table).map(|rules| rules.replicas);
@@ -364,11 +422,11 @@ impl Policy {
         self.body.members.get(&node).is_some_and(|member| member.until == 0)
     }
 
-    /// The rules of the key's table. `None` if there is none, or if the key's token or group is wrong.
+    /// The rules of the key's table. `None` if there is none, or if the key's length, token or group is wrong.
     pub(crate) fn rules_of(&self, key: &Key) -> Option<&Rules> {
         let rules = self.rules(key.table)?;
         let is_placed = rules.replicas == key.routing.group && key.routing.token.0 == protocol::murmur3(&key.partition);
-        is_placed.then_some(rules)
+        (is_placed && is_nameable(key)).then_some(rules)
     }
 
     /// The valid members that replicate `key`. The first is its preferred proxy: replicas that get a partition's reads

@@ -9,6 +9,7 @@ mod administrator;
 mod agents;
 mod chain;
 mod clients;
+mod clocks;
 mod convergence;
 mod faults;
 mod forger;
@@ -23,6 +24,9 @@ mod misbehaviour;
 mod moves;
 mod options;
 mod report;
+mod scans;
+#[cfg(all(test, feature = "mutants"))]
+mod scripts;
 mod serial;
 mod setup;
 mod statement;
