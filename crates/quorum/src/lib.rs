@@ -7,6 +7,7 @@
 //! The crate does no I/O. See `docs/quorum.md` and `docs/hardened.md`.
 #![deny(missing_docs)]
 
+mod backlog;
 mod codec;
 mod consistency;
 mod fingerprint;
@@ -18,9 +19,11 @@ mod query;
 mod run;
 mod sync_queue;
 
+pub use backlog::{Backlog, Forgery, Ready, Replay, Roots, Sealed, Verification, Verified};
 pub use codec::{decode, encode};
 pub use consistency::Consistency;
 pub use format::Format;
+pub use node::{Checked, Checking, Internal, Outgoing, Signing, Slices};
 pub use node::{
     Config, Counts, Culprit, Done, Effect, Evidence, Failure, Input, Interceptor, Node, NodeKeys, Outcome, Page,
     RangeRequest, Submission,

@@ -242,6 +242,14 @@ pub enum Request {
     Order(Order),
 }
 
+impl Request {
+    /// Whether an encoded request is a `Read` or a `Write`, without decoding it.
+    pub fn is_read_or_write(encoded: &[u8]) -> bool {
+        // MessagePack: a map with one entry, whose key is the name of the variant.
+        encoded.starts_with(b"\x81\xa4Read") || encoded.starts_with(b"\x81\xa5Write")
+    }
+}
+
 /// The reply to a [`Request`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Reply {

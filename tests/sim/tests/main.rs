@@ -1,6 +1,7 @@
 //! The integration tests of this crate. They are one program, so that shared code is compiled and linked once.
 
 mod administration;
+mod backlog;
 mod backups;
 mod checker_cycles;
 mod checker_large;

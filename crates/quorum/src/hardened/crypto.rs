@@ -2,6 +2,7 @@
 
 use super::envelope::Envelope;
 use super::{Mode, Policy, Rules, Scheme};
+use crate::Roots;
 use crate::codec::{Reader, encoded, length};
 use crate::message::{Auth, Digest, Read, Statement, Status, Write};
 use auth::{ClusterId, NodeSecrets, PublicKeys};
@@ -11,6 +12,7 @@ use protocol::{Bytes, Key, NodeId, invariant};
 use rustc_hash::{FxHashMap, FxHashSet};
 use sha2::{Digest as _, Sha256};
 use smallvec::SmallVec;
+use std::sync::Arc;
 
 /// HMAC-SHA256 is truncated to this many bytes.
 const MAC_BYTES: usize = 16;
@@ -49,6 +51,12 @@ pub enum Mutant {
     RefillSkipped,
     /// A replica serves reads while it refills.
     RefillingReplicaReads,
+    /// A replica merges a write whose MAC is valid and whose signature is wrong.
+    ForgedWriteMerged,
+    /// A read does not wait for the acknowledged writes that are yet to be verified.
+    ReadOvertakesWrite,
+    /// A node confirms a policy before its other slices have it.
+    ViewSharedLate,
     /// A reader returns a frozen write that less than a quorum has.
     FrozenWriteCounts,
     /// A replica takes a frozen client's writes from a peer.
@@ -110,6 +118,8 @@ pub struct Crypto {
     /// By client and node, indexed by [`Direction`]. At most one for each party of the policy.
     macs: FxHashMap<(u32, NodeId), [Hmac<Sha256>; 2]>,
     roots: [FxHashSet<Digest>; 2],
+    /// Takes the place of `roots`.
+    shared_roots: Option<Arc<dyn Roots>>,
     mutant: Option<Mutant>,
     /// Signatures made.
     pub signatures: u64,
@@ -138,6 +148,7 @@ impl Crypto {
             secrets,
             macs: FxHashMap::default(),
             roots: Default::default(),
+            shared_roots: None,
             mutant: None,
             signatures: 0,
             verifications: 0,
@@ -147,6 +158,16 @@ impl Crypto {
     /// Turns on a deliberate bug.
     pub fn set_mutant(&mut self, mutant: Option<Mutant>) {
         self.mutant = mutant;
+    }
+
+    pub(crate) fn share_roots(&mut self, roots: Option<Arc<dyn Roots>>) {
+        self.shared_roots = roots;
+    }
+
+    /// The same party for another thread, without its caches and counts.
+    pub(crate) fn detached(&self) -> Self {
+        let shared_roots = self.shared_roots.clone();
+        Self { shared_roots, mutant: self.mutant, ..Self::new(self.cluster, self.secrets.clone()) }
     }
 
     pub(crate) fn has(&self, mutant: Mutant) -> bool {
@@ -284,7 +305,13 @@ impl Crypto {
         if self.roots.iter().any(|roots| roots.contains(&seen)) {
             return true;
         }
-        let is_valid = self.has_signed(rules.options.scheme, signer, &[b"AHC1.root", &root.0[..]].concat(), from.0);
+        let shared_roots = self.shared_roots.clone();
+        let mut verify =
+            || self.has_signed(rules.options.scheme, signer, &[b"AHC1.root", &root.0[..]].concat(), from.0);
+        if let Some(roots) = shared_roots {
+            return roots.verdict(seen, &mut verify);
+        }
+        let is_valid = verify();
         if is_valid {
             if self.roots[0].len() == ROOTS_MAX {
                 self.roots[1] = std::mem::take(&mut self.roots[0]);
@@ -357,6 +384,11 @@ impl Crypto {
         let Some(((_, seal), keys)) = seal.zip(policy.client_keys(auth.client)) else { return false };
         let mac = self.mac(Direction::Seal, (auth.client, keys), request, &Statement::bare(node, Status::Ok));
         self.is_mac(mac, seal)
+    }
+
+    /// Whether the proof of `statement` is a signature and not a MAC.
+    pub(crate) fn needs_signature(rules: &Rules, statement: &Statement) -> bool {
+        is_signed(rules, statement)
     }
 
     /// A replica's proof of its statement to `client`. A refusal always has a MAC, so that it costs no signature.

@@ -2,6 +2,7 @@
 
 use super::handover::Handover;
 use super::refill::Refills;
+use super::slices::{Content, Internal, Slices};
 use super::sources::{Comparison, Merges};
 use super::{Config, Counts, Culprit, Effect, Evidence};
 use crate::hardened::{Crypto, Policy, Rules};
@@ -31,6 +32,12 @@ pub(super) struct Plain {
 
 pub(super) struct Context {
     pub(super) config: Config,
+    pub(super) slices: Slices,
+    pub(super) slice: usize,
+    /// Whether the host signs and verifies responses, and verifies sealed writes, on other threads.
+    pub(super) offloads: bool,
+    /// Whether the other slices must get a new view.
+    pub(super) has_new_view: bool,
     pub(super) now: Now,
     pub(super) live: NodeSet,
     /// See [`super::Input::Older`].
@@ -69,6 +76,10 @@ impl Context {
             last_id: config.first_id,
             refills: Refills::new(config.is_incomplete),
             config,
+            slices: Slices::new(1),
+            slice: 0,
+            offloads: false,
+            has_new_view: false,
             now: Now::default(),
             live: NodeSet::new(),
             older: NodeSet::new(),
@@ -92,8 +103,17 @@ impl Context {
 
     /// A new id for a request or a ticket.
     pub(super) fn next_id(&mut self) -> u64 {
-        self.last_id = self.last_id.wrapping_add(1);
+        self.last_id = self.slices.next_id(self.slice, self.last_id);
         self.last_id
+    }
+
+    /// Whether this slice keeps the policy, the hints, repair, refills and moves.
+    pub(super) fn is_first(&self) -> bool {
+        self.slice == 0
+    }
+
+    pub(super) fn pass_to_first(&mut self, content: Content) {
+        self.out.push(Effect::Pass(0, Internal(content)));
     }
 
     pub(super) fn open_policy(&self, signed: &[u8]) -> Result<Policy, &'static str> {
@@ -127,6 +147,7 @@ impl Context {
     /// Advances the refills and the moves, and returns the comparisons that they need and that can start.
     pub(super) fn review(&mut self) -> Vec<Comparison> {
         let mut work = Vec::new();
+        self.has_new_view = true;
         let [quorum, hardened] = [false, true].map(|is_hardened| self.review_refill(is_hardened, &mut work));
         self.refill_wait = quorum.or(hardened);
         let [quorum, hardened] = [false, true].map(|is_hardened| self.review_move(is_hardened, &mut work));
@@ -171,10 +192,25 @@ impl Context {
     /// Records that `culprit` itself sent something that no correct party sends.
     pub(super) fn accuse(&mut self, culprit: Culprit, what: &str, sample: &[u8]) {
         *self.counts.caught.entry(culprit).or_default() += 1;
-        if self.accused_at.get(&culprit).is_none_or(|at| self.now.mono >= *at + EVIDENCE_PAUSE) {
-            self.accused_at.insert(culprit, self.now.mono);
+        if self.takes_evidence(culprit) {
             let sample = Bytes::copy_of(&sample[..sample.len().min(SAMPLE_MAX)]);
-            self.out.push(Effect::Accuse(Evidence { culprit, at: self.now.wall.0, what: what.to_owned(), sample }));
+            self.store_evidence(Evidence { culprit, at: self.now.wall.0, what: what.to_owned(), sample });
+        }
+    }
+
+    fn takes_evidence(&self, culprit: Culprit) -> bool {
+        self.accused_at.get(&culprit).is_none_or(|at| self.now.mono >= *at + EVIDENCE_PAUSE)
+    }
+
+    pub(super) fn store_evidence(&mut self, evidence: Evidence) {
+        if !self.takes_evidence(evidence.culprit) {
+            return;
+        }
+        self.accused_at.insert(evidence.culprit, self.now.mono);
+        if self.is_first() {
+            self.out.push(Effect::Accuse(evidence));
+        } else {
+            self.pass_to_first(Content::Evidence(evidence));
         }
     }
 }

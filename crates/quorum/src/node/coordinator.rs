@@ -1,25 +1,28 @@
 //! The requests that this node coordinates for its own clients, or relays for verifying ones.
 
+use super::checking::Checked;
 use super::context::{Context, Origin};
 use super::hints::Hints;
 use super::quorums::{Quorums, Shortfall};
 use super::range::{RangeReadings, RangeRequest};
 use super::read::Reading;
 use super::write::{Then, Writing};
-use super::{Culprit, Effect, Failure, Outcome, Submission};
+use super::{Effect, Failure, Outcome, Submission};
 use crate::Consistency;
 use crate::codec::encoded;
-use crate::hardened::Crypto;
-use crate::message::{Auth, Digest, Message, Read, Reply, Response, Statement, Status, Write};
+use crate::message::{Message, Read, Reply, Response, Write};
 use cql_txn::Storage;
 use protocol::message::{KeysListed, ListKeys};
 use protocol::{Bytes, Key, Micros, NodeId, NodeSet, invariant, paranoid};
 use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The most requests in flight, including answered writes that still wait for a replica.
 const OPERATIONS_MAX: usize = 1 << 18;
+
+/// The most responses that wait for the host to verify them. The node verifies further ones itself, which slows it.
+const CHECKING_MAX: usize = 1024;
 
 /// After this long, a read stops waiting for the replicas that it chose.
 const SPECULATION: Micros = Micros::from_millis(50);
@@ -56,6 +59,8 @@ pub(super) struct Coordinator {
     speculations: VecDeque<(Micros, u64)>,
     avoided_until: BTreeMap<NodeId, Micros>,
     pub(super) ranges: RangeReadings,
+    /// The operations and replicas whose responses the host is verifying.
+    checking: BTreeSet<(u64, NodeId)>,
     pub(super) hints: Hints,
 }
 
@@ -246,9 +251,34 @@ impl Coordinator {
     }
 
     pub(super) fn on_response(&mut self, context: &mut Context, id: u64, response: Response) {
+        let node = response.statement.node;
+        let checking = match self.operations.get(&id) {
+            _ if self.checking.contains(&(id, node)) => return,
+            Some(Operation::Write(writing)) => writing.checking(context, id, &response),
+            Some(Operation::Read(reading)) => reading.checking(context, id, &response),
+            _ => None,
+        };
+        match checking {
+            Some(checking) if context.offloads && self.checking.len() < CHECKING_MAX => {
+                self.checking.insert((id, node));
+                context.out.push(Effect::Check(checking));
+            }
+            Some(checking) => self.on_checked(context, checking.verify()),
+            None => self.take(context, id, response, true),
+        }
+    }
+
+    pub(super) fn on_checked(&mut self, context: &mut Context, checked: Checked) {
+        self.checking.remove(&(checked.id, checked.response.statement.node));
+        checked.record(context);
+        self.take(context, checked.id, checked.response, checked.is_proven);
+    }
+
+    /// A response that `is_counted` has no signature that the proxy has found wrong.
+    fn take(&mut self, context: &mut Context, id: u64, response: Response, is_counted: bool) {
         let is_ready = match self.operations.get_mut(&id) {
-            Some(Operation::Write(writing)) => writing.take(context, response),
-            Some(Operation::Read(reading)) => reading.take(context, response),
+            Some(Operation::Write(writing)) => writing.take(response, is_counted),
+            Some(Operation::Read(reading)) => reading.take(context, response, is_counted),
             _ => false,
         };
         if is_ready {
@@ -292,26 +322,4 @@ impl Coordinator {
             self.advance(context, id, true);
         }
     }
-}
-
-/// Whether the proxy must verify `statement` and finds its signature wrong, which convicts the replica.
-pub(super) fn is_misstated(
-    context: &mut Context,
-    (key, auth): (&Key, Option<&Auth>),
-    request: impl FnOnce(&Crypto, &Auth) -> Digest,
-    statement: &Statement,
-) -> bool {
-    let Some((policy, auth)) = context.policy.as_ref().zip(auth) else { return false };
-    // Under another version, the replica may have other keys.
-    let rules = policy.rules(key.table).filter(|rules| rules.options.proxy_verifies && rules.version == auth.version);
-    let Some(rules) = rules else { return false };
-    if statement.status != Status::Ok {
-        return false;
-    }
-    let request = request(&context.crypto, auth);
-    let is_wrong = !context.crypto.is_proven((policy, rules), auth.client, &request, statement);
-    if is_wrong {
-        context.accuse(Culprit::Node(statement.node), "sent a statement with a wrong signature", &statement.proof);
-    }
-    is_wrong
 }

@@ -20,7 +20,7 @@ use protocol::{Epoch, Key, NodeId, NodeSet, Shard, TableId, Topology, invariant}
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-#[derive(Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Handover {
     /// For quorum and for hardened tables: the epoch in which the move in progress began, or zero.
     moves: [u64; 2],
@@ -79,6 +79,7 @@ impl Context {
         }
         self.out.push(Effect::Retain { is_hardened: true, kept: held(policy.topology(), self.config.id) });
         self.policy = Some(policy);
+        self.has_new_view = true;
     }
 
     /// Whether this node is a new replica of a hardened table's `key`, and may still lack rows.

@@ -7,6 +7,7 @@ use super::Effect;
 use super::context::Context;
 use super::coordinator::Coordinator;
 use super::quorums::Quorums;
+use super::slices::Content;
 use super::write::Then;
 use crate::codec::encoded;
 use crate::message::Write;
@@ -42,10 +43,17 @@ impl Hints {
         let window = grace.map_or(context.config.hint_window, |grace| grace.min(context.config.hint_window));
         if window.0 > 0 {
             let hint: Hint<&Write> = (FORMAT, (context.now.wall + window).0, write);
-            context.out.push(Effect::SaveHint(to, encoded(&hint)));
-            context.counts.hints_saved += 1;
-            self.targets.entry(to).or_default().is_drained = false;
+            self.store(context, to, encoded(&hint));
         }
+    }
+
+    pub(super) fn store(&mut self, context: &mut Context, to: NodeId, hint: Vec<u8>) {
+        if !context.is_first() {
+            return context.pass_to_first(Content::Hint(to, hint));
+        }
+        context.out.push(Effect::SaveHint(to, hint));
+        context.counts.hints_saved += 1;
+        self.targets.entry(to).or_default().is_drained = false;
     }
 
     /// Asks for the hints of each connected node that may have some.

@@ -1,9 +1,9 @@
 //! The inputs and effects of a [`super::Node`].
 
-use super::{Page, RangeRequest};
+use super::{Checked, Checking, Internal, Outgoing, Page, RangeRequest, Signing};
 use crate::hardened::{Audit, Audited, Policy};
 use crate::message::Message;
-use crate::{Answer, Consistency, Query};
+use crate::{Answer, Consistency, Forgery, Query};
 use auth::{AdminPublic, ClusterId, NodeSecrets};
 use cql_txn::Schema;
 use protocol::message::{FetchEntries, KeysListed, ListKeys, RangeRead, ReadRange};
@@ -139,6 +139,14 @@ pub enum Input {
     Submit(u64, Submission),
     /// The result of the effect with this ticket.
     Done(u64, Done),
+    /// A [`crate::Backlog`] has dropped a write.
+    Forged(Forgery),
+    /// The result of [`Effect::Sign`].
+    Signed(Outgoing),
+    /// The result of [`Effect::Check`].
+    Checked(Checked),
+    /// From another slice of this node.
+    Internal(Internal),
     /// The oldest hints for a node, each with its number.
     Hints(NodeId, Vec<(u64, Bytes)>),
     /// The schema that Accord stores. Until the first, the node serves no quorum table.
@@ -200,7 +208,8 @@ pub enum Effect {
     Send(NodeSet, Message),
     /// Answer the submission with this number.
     Answer(u64, Outcome),
-    /// Merge entries into a partition. Later reads must see them.
+    /// Merge entries into a partition. Later reads must see them. If [`super::Node::sealed`] knows the ticket, they must
+    /// pass through a [`crate::Backlog`].
     Write(u64, Key, Vec<Entry>),
     /// Answer an encoded query.
     Read(u64, Key, Bytes),
@@ -210,6 +219,12 @@ pub enum Effect {
     ReadRange(u64, Box<ReadRange>),
     /// Read a page of a table's entries.
     Scan(u64, TableId, FetchEntries),
+    /// Sign a response.
+    Sign(Box<Signing>),
+    /// Verify a replica's signature of its response.
+    Check(Box<Checking>),
+    /// Queue [`Input::Internal`] for this slice before any later effect.
+    Pass(usize, Internal),
     /// Run an audit.
     Audit(u64, Audit),
     /// Remove the partitions of hardened or of quorum tables outside the sorted ranges, and stop removing others.
@@ -267,8 +282,35 @@ pub struct Counts {
     pub refusals: u64,
     /// Signatures made.
     pub signatures: u64,
-    /// Signatures verified.
+    /// Signatures verified for a request or a repair.
     pub verifications: u64,
+    /// Signatures verified for writes whose acknowledgements did not wait for that.
+    pub background_verifications: u64,
+    /// Requests that this replica passed to its store.
+    pub served: u64,
     /// How often each party was caught.
     pub caught: BTreeMap<Culprit, u64>,
+}
+
+impl Counts {
+    /// Adds the counters of another slice.
+    pub fn add(&mut self, other: &Self) {
+        self.writes += other.writes;
+        self.reads += other.reads;
+        self.failures += other.failures;
+        self.full_reads += other.full_reads;
+        self.read_repairs += other.read_repairs;
+        self.hints_saved += other.hints_saved;
+        self.hints_delivered += other.hints_delivered;
+        self.entries_repaired += other.entries_repaired;
+        self.mac_fallbacks += other.mac_fallbacks;
+        self.refusals += other.refusals;
+        self.signatures += other.signatures;
+        self.verifications += other.verifications;
+        self.background_verifications += other.background_verifications;
+        self.served += other.served;
+        for (culprit, count) in &other.caught {
+            *self.caught.entry(*culprit).or_default() += count;
+        }
+    }
 }

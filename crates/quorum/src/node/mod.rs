@@ -1,5 +1,6 @@
 //! One node's part in quorum and hardened tables: coordinator, proxy, replica, hints and repair.
 
+mod checking;
 mod context;
 mod coordinator;
 mod handover;
@@ -14,18 +15,24 @@ mod read;
 mod refill;
 mod repair;
 mod replica;
+mod signing;
+mod slices;
 mod sources;
 mod write;
 
+pub use checking::{Checked, Checking};
 pub use interface::{
     Config, Counts, Culprit, Done, Effect, Evidence, Failure, Input, Interceptor, NodeKeys, Outcome, Submission,
 };
 pub use merkle::Page;
 pub use range::RangeRequest;
+pub use signing::{Outgoing, Signing};
+pub use slices::{Internal, Slices};
 
 use crate::codec::encoded;
 use crate::hardened::Policy;
 use crate::message::{MALFORMED, Message, Reply, Request};
+use crate::{Backlog, Roots, Sealed};
 use context::Context;
 use coordinator::Coordinator;
 use cql_txn::Storage;
@@ -55,6 +62,8 @@ pub struct Node {
 
 impl Node {
     /// Starts with the signed policy that the host has stored, if any. Fails if that is not valid.
+    ///
+    /// The machine serves the whole ring, and makes and verifies all signatures within its steps.
     pub fn new(config: Config, stored: Option<&[u8]>) -> Result<Self, &'static str> {
         let repair = Repair::new(config.repair_period);
         let mut context = Context::new(config);
@@ -73,6 +82,46 @@ impl Node {
         })
     }
 
+    /// Divides a machine that has taken no step into one for each slice. Their host must perform [`Effect::Sign`],
+    /// [`Effect::Check`] and [`Effect::Pass`], route inputs by [`Slices::distribute`], and keep a [`Backlog`] in front of its
+    /// rows.
+    pub fn split(mut self, slices: Slices, roots: Option<Arc<dyn Roots>>) -> Vec<Self> {
+        self.context.slices = slices;
+        self.context.offloads = true;
+        self.context.crypto.share_roots(roots);
+        let first = &self.context;
+        let other = |slice| {
+            let mut context = Context::new(first.config.clone());
+            context.slices = slices;
+            context.slice = slice;
+            context.offloads = true;
+            context.crypto = first.crypto.detached();
+            context.policy.clone_from(&first.policy);
+            context.handover.clone_from(&first.handover);
+            context.refills.clone_from(&first.refills);
+            Self {
+                context,
+                coordinator: Coordinator::default(),
+                replica: Replica::default(),
+                repair: Repair::new(Micros(0)),
+                gossip: policy::Gossip::default(),
+                periodic_at: Micros(0),
+            }
+        };
+        let others = Vec::from_iter((1..slices.count()).map(other));
+        std::iter::once(self).chain(others).collect()
+    }
+
+    /// An empty backlog for a store of this node.
+    pub fn backlog<T>(&self) -> Backlog<T> {
+        Backlog::new(self.context.crypto.detached())
+    }
+
+    /// Present if the signatures in the [`Effect::Write`] with this ticket are yet to be verified.
+    pub fn sealed(&self, ticket: u64) -> Option<Sealed> {
+        self.replica.sealed(ticket)
+    }
+
     /// Turns on a deliberate bug.
     pub fn set_mutant(&mut self, mutant: Option<crate::hardened::Mutant>) {
         self.context.crypto.set_mutant(mutant);
@@ -87,7 +136,7 @@ impl Node {
     pub fn counts(&self) -> Counts {
         let Context { counts, crypto, .. } = &self.context;
         Counts {
-            signatures: crypto.signatures,
+            signatures: counts.signatures + crypto.signatures,
             verifications: counts.verifications + crypto.verifications,
             ..counts.clone()
         }
@@ -128,11 +177,13 @@ impl Node {
         invariant!(self.context.local.is_empty(), "a node handles its messages to itself in the step that sends them");
         self.context.now = now;
         out.append(&mut self.context.out);
+        let start = out.len();
         std::mem::swap(out, &mut self.context.out);
         self.take(input);
         while let Some(message) = self.context.local.pop_front() {
             self.receive(self.context.config.id, message);
         }
+        self.share_view(start);
         std::mem::swap(out, &mut self.context.out);
     }
 
@@ -141,7 +192,8 @@ impl Node {
         let changes_view = match input {
             Input::Message(_, Message::Epoch(_) | Message::Policy(_)) => context.refills.is_unconfirmed(true),
             Input::Message(..) | Input::Submit(..) | Input::Done(..) | Input::Hints(..) | Input::Tick => false,
-            _ => true,
+            Input::Forged(_) | Input::Signed(_) | Input::Checked(_) | Input::Internal(_) => false,
+            _ => context.is_first(),
         };
         match input {
             Input::Message(from, message) => {
@@ -155,6 +207,16 @@ impl Node {
             Input::Submit(ticket, submission) => coordinator.submit(context, ticket, submission),
             Input::Done(ticket, done) if repair.waits_for(ticket) => repair.on_done(context, ticket, done),
             Input::Done(ticket, done) => replica.on_done(context, ticket, done),
+            Input::Forged(forgery) => replica.on_forged(context, &forgery),
+            Input::Signed(outgoing) => replica.on_signed(context, outgoing),
+            Input::Checked(checked) => {
+                coordinator.expire(context);
+                coordinator.on_checked(context, checked);
+            }
+            Input::Internal(internal) => self.on_internal(internal),
+            Input::Topology(topology, _) if !context.is_first() => context.config.topology = topology,
+            Input::Live(live) if !context.is_first() => context.live = live,
+            Input::Tick if !context.is_first() => coordinator.tick(context),
             Input::Hints(to, hints) => coordinator.deliver_hints(context, to, hints),
             Input::Schema(schema) => context.set_schema(schema),
             Input::SchemaConfirmed => context.confirm_tables(false),
@@ -171,6 +233,7 @@ impl Node {
             Input::Tick => self.tick(),
         }
         if changes_view {
+            self.context.has_new_view = true;
             self.repair.review(&mut self.context);
         }
     }
@@ -213,7 +276,11 @@ impl Node {
             Message::Policy(signed) => gossip.on_policy(context, Sender::Peer(from), &signed),
         }
         for (node, interval) in std::mem::take(&mut context.to_challenge) {
-            repair.challenge(context, node, interval);
+            if context.is_first() {
+                repair.challenge(context, node, interval);
+            } else {
+                context.pass_to_first(slices::Content::Challenge(node, interval));
+            }
         }
     }
 

@@ -3,8 +3,9 @@
 //! The first round asks one replica for the entries and the others for a digest. If they differ or one is slow, the
 //! second asks all replicas for their entries, merges those, and writes back what a replica lacks.
 
+use super::checking::Checking;
 use super::context::Context;
-use super::coordinator::{Coordinator, Operation, ReplicaOrder, fail, is_misstated, reply};
+use super::coordinator::{Coordinator, Operation, ReplicaOrder, fail, reply};
 use super::quorums::Quorums;
 use super::write::Then;
 use super::{Culprit, Effect, Failure, Outcome};
@@ -76,8 +77,17 @@ impl Reading {
         }
     }
 
+    /// The verification that `response` needs first, if any.
+    pub(super) fn checking(&self, context: &Context, id: u64, response: &Response) -> Option<Box<Checking>> {
+        let read = &self.read;
+        if !self.waiting.contains(response.statement.node) || !response.is_small() {
+            return None;
+        }
+        Checking::of(context, (&read.key, read.auth.as_ref()), |of, auth| of.read_digest(read, auth), id, response)
+    }
+
     /// Returns whether the read may be able to advance.
-    pub(super) fn take(&mut self, context: &mut Context, response: Response) -> bool {
+    pub(super) fn take(&mut self, context: &mut Context, response: Response, is_counted: bool) -> bool {
         let node = response.statement.node;
         let statement = &response.statement;
         if !self.waiting.remove(node) {
@@ -96,9 +106,7 @@ impl Reading {
                 "sent an answer that is malformed or does not match its digest",
                 sample,
             );
-        } else if (!self.is_hardened() || response.is_small())
-            && !is_misstated(context, (&read.key, read.auth.as_ref()), |of, auth| of.read_digest(read, auth), statement)
-        {
+        } else if (!self.is_hardened() || response.is_small()) && is_counted {
             self.responses.push(response);
         }
         invariant!(self.responses.len() + self.waiting.len() <= self.replicas.len(), "a replica answers a round once");
@@ -315,7 +323,7 @@ fn screen(context: &mut Context, reading: &Reading, query: &Query, answers: &[(N
     for (node, name) in
         screened.forged.iter().filter(|(node, _)| *node != context.config.id).cloned().collect::<Vec<_>>()
     {
-        // In Full-Sym mode a correct replica may hold a wrong signature that a client sealed.
+        // In Full-Sym mode a correct replica may hold a wrong signature that release 0.2.0 has stored.
         if judge.rules.options.mode == Mode::FullSym {
             context.to_challenge.push((node, reading.interval(Some(&name))));
         } else {

@@ -26,7 +26,7 @@ use std::collections::BTreeSet;
 /// The most tables that [`Effect::Refilled`] names.
 const DOUBTFUL_MAX: usize = 100;
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 enum Refill {
     Complete,
     /// The node does not know yet which tables it has lost.
@@ -40,7 +40,7 @@ enum Refill {
 }
 
 /// For quorum and for hardened tables.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Refills([Refill; 2]);
 
 /// What the refill of one table still needs.

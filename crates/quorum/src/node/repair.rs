@@ -524,7 +524,7 @@ impl Repair {
                 } else {
                     entries = page.differing(&served.leaves);
                 }
-                // A replica in Full-Sym mode has not verified the signatures that it stores.
+                // Release 0.2.0 stored the writes of Full-Sym tables without verifying their signatures.
                 let is_unverified = |policy: &Arc<Policy>| {
                     let rules = entries.first().and_then(|(at, _)| policy.rules(at.key.table));
                     rules.is_some_and(|rules| rules.options.mode == Mode::FullSym)

@@ -1,15 +1,15 @@
 //! Serves reads and writes. For a hardened table, it checks each request itself and authenticates its answer.
 
 use super::context::{Budgets, Context, Origin};
-use super::coordinator::reply;
-use super::{Culprit, Done, Effect};
+use super::{Culprit, Done, Effect, Outgoing, Signing};
 use crate::codec::encoded;
 use crate::format::Format;
 use crate::hardened::envelope::{envelopes, standing};
 use crate::hardened::screen::{Judge, Verdict, stripped};
 use crate::hardened::{CUSTODIAN, Crypto, ENVELOPES_MAX, Mode, Mutant, Policy, Rules, Standing, is_register};
-use crate::message::{Auth, Digest, Form, Message, Read, Reply, Response, Statement, Status, Write};
+use crate::message::{Auth, Digest, Form, Message, Read, Response, Statement, Status, Write};
 use crate::query::Query;
+use crate::{Forgery, Sealed};
 use cql_txn::Storage;
 use protocol::message::{ListKeys, ReadRange};
 use protocol::{Bytes, Key, Micros, NodeId, TableId, invariant, paranoid};
@@ -17,7 +17,7 @@ use rustc_hash::FxHashMap;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The most requests of one peer that wait for the store.
+/// The most requests of one peer that wait for the store, and the most responses that wait for a signature.
 const PENDING_MAX: usize = 16_384;
 
 /// What a verification costs the budget of a peer that sends a write without a valid MAC: 200 a second.
@@ -25,6 +25,8 @@ const UNSEALED_COST: Micros = Micros::from_millis(5);
 
 /// What a failed verification costs the budget of a client: 10 a second.
 const FORGERY_COST: Micros = Micros::from_millis(100);
+
+const FORGED: &str = "sent a write with a valid MAC and a wrong signature";
 
 /// Longer than the deadline of the DDL statement that needs the fence.
 const FENCE: Micros = Micros::from_secs(15);
@@ -67,9 +69,13 @@ impl Pending {
 pub(super) struct Replica {
     pending: FxHashMap<u64, Pending>,
     pending_of: BTreeMap<NodeId, usize>,
+    /// The waiting writes whose signatures the host verifies, by ticket.
+    sealed: FxHashMap<u64, Sealed>,
+    /// The responses that the host is signing.
+    signing: usize,
     budgets: Budgets<Culprit>,
     /// Until when writes to a table are refused.
-    fences: BTreeMap<TableId, Micros>,
+    pub(super) fences: BTreeMap<TableId, Micros>,
 }
 
 impl Replica {
@@ -81,12 +87,37 @@ impl Replica {
             false if self.fences.get(&write.key.table).is_some_and(|until| context.now.mono < *until) => {
                 Err(Status::Busy)
             }
-            false => check_plain(context, &write.key, true),
+            false => check_plain(context, &write.key, true).map(|()| None),
         };
         let Write { key, entries, .. } = write;
         let entries =
             if checked.is_ok() { Format::reduced(key.table, context.rules(key.table), entries) } else { entries };
-        self.begin(context, pending, checked, |ticket| Effect::Write(ticket, key, entries));
+        let verdict = checked.as_ref().map(drop).map_err(|status| *status);
+        let mut begun = None;
+        self.begin(context, pending, verdict, |ticket| Effect::Write(*begun.insert(ticket), key, entries));
+        self.sealed.extend(begun.zip(checked.ok().flatten()));
+    }
+
+    pub(super) fn sealed(&self, ticket: u64) -> Option<Sealed> {
+        self.sealed.get(&ticket).cloned()
+    }
+
+    /// A trusted write is acknowledged all the same, because that does not depend on its verification.
+    pub(super) fn on_forged(&mut self, context: &mut Context, forgery: &Forgery) {
+        let client = Culprit::Client(forgery.client);
+        self.budgets.charge(client, context.now, FORGERY_COST);
+        context.accuse(client, FORGED, &forgery.body);
+        if self.sealed.get(&forgery.ticket).is_some_and(|sealed| !sealed.is_trusted)
+            && let Some(pending) = self.end(forgery.ticket)
+        {
+            refuse(context, &pending, Status::Invalid);
+        }
+    }
+
+    pub(super) fn on_signed(&mut self, context: &mut Context, outgoing: Outgoing) {
+        self.signing -= 1;
+        context.counts.signatures += 1;
+        outgoing.send(context);
     }
 
     pub(super) fn read(&mut self, context: &mut Context, origin: Origin, read: Read, form: Form) {
@@ -112,6 +143,7 @@ impl Replica {
         if is_fence && context.tables.contains_key(&list.table) {
             self.fences.retain(|_, until| context.now.mono < *until);
             self.fences.insert(list.table, context.now.mono + FENCE);
+            context.has_new_view = true;
         }
         let pending = Pending::new(origin, list.table);
         self.begin(context, pending, Ok(()), |ticket| Effect::List(ticket, list));
@@ -155,23 +187,31 @@ impl Replica {
         if let Err(status) = checked {
             return refuse(context, &pending, status);
         }
-        if *count >= PENDING_MAX {
+        if *count >= PENDING_MAX || self.signing >= PENDING_MAX {
             return refuse(context, &pending, Status::Busy);
         }
         *count += 1;
+        context.counts.served += 1;
         let ticket = context.next_id();
         let replaced = self.pending.insert(ticket, pending);
         invariant!(replaced.is_none(), "a ticket names one request");
         context.out.push(effect(ticket));
     }
 
-    pub(super) fn on_done(&mut self, context: &mut Context, ticket: u64, done: Done) {
-        let Some(pending) = self.pending.remove(&ticket) else { return };
+    fn end(&mut self, ticket: u64) -> Option<Pending> {
+        let pending = self.pending.remove(&ticket)?;
+        self.sealed.remove(&ticket);
         self.pending_of.entry(pending.origin.0).and_modify(|count| *count -= 1);
         paranoid!(
             self.pending_of.values().sum::<usize>() == self.pending.len(),
             "each waiting request counts against its sender's limit"
         );
+        Some(pending)
+    }
+
+    pub(super) fn on_done(&mut self, context: &mut Context, ticket: u64, done: Done) {
+        let Some(pending) = self.end(ticket) else { return };
+        let start = context.out.len();
         let statement = Statement::bare(context.config.id, Status::Ok);
         match (done, pending.form) {
             (Done::Stored, _) => respond(context, &pending, statement, None),
@@ -209,10 +249,16 @@ impl Replica {
             }
             _ => refuse(context, &pending, Status::Busy),
         }
+        self.signing += context.out[start..].iter().filter(|effect| matches!(effect, Effect::Sign(_))).count();
     }
 
-    /// Checks a write to a hardened table, the cheapest checks first.
-    fn check_signed(&mut self, context: &mut Context, pending: &Pending, write: &Write) -> Result<(), Status> {
+    /// Checks a write to a hardened table, the cheapest checks first. Says if it leaves the signatures to the host.
+    fn check_signed(
+        &mut self,
+        context: &mut Context,
+        pending: &Pending,
+        write: &Write,
+    ) -> Result<Option<Sealed>, Status> {
         let policy = context.policy.clone().ok_or(Status::Outdated)?;
         let rules = rules_for(context, &policy, pending, &write.key, write.auth.as_ref())?;
         let judge = Judge { policy: &policy, rules, wall: context.now.wall };
@@ -247,15 +293,17 @@ impl Replica {
         if write.is_relayed && write.auth.is_some() {
             check_reader(context, rules, sealer)?;
         }
-        // A MAC proves the author to this replica alone. That suffices for the author's own write, but not for one that
-        // a reader or a peer passes on.
-        if sealer.is_some() && author.is_some() && rules.options.mode == Mode::FullSym {
-            return Ok(());
-        }
         // Without a valid MAC only the peer is known, so the verification is charged to it and not to the named client.
         let payer = sealer.map_or(Culprit::Node(pending.origin.0), Culprit::Client);
         if !self.budgets.allows(&payer, context.now) {
             return Err(Status::Busy);
+        }
+        // An unsealed write is verified here, so that its sender is charged before it can send more.
+        if let Some(client) = sealer.filter(|_| context.offloads) {
+            // A MAC proves the author to this replica alone. That suffices to acknowledge the author's own write, but not
+            // one that a reader passes on.
+            let is_trusted = author.is_some() && rules.options.mode == Mode::FullSym;
+            return Ok(Some(Sealed { policy: Arc::clone(&policy), client, is_trusted }));
         }
         context.counts.mac_fallbacks += u64::from(sealer.is_none() && write.auth.is_some());
         let before = context.crypto.verifications;
@@ -266,11 +314,11 @@ impl Replica {
             (Culprit::Node(_), _) => self.budgets.charge(payer, context.now, Micros(UNSEALED_COST.0 * verified)),
             (Culprit::Client(_), Some((_, envelope))) => {
                 self.budgets.charge(payer, context.now, FORGERY_COST);
-                context.accuse(payer, "sent a write with a valid MAC and a wrong signature", envelope.body);
+                context.accuse(payer, FORGED, envelope.body);
             }
             (Culprit::Client(_), None) => {}
         }
-        if forged.is_some() { Err(Status::Invalid) } else { Ok(()) }
+        if forged.is_some() { Err(Status::Invalid) } else { Ok(None) }
     }
 }
 
@@ -347,6 +395,9 @@ fn refuse(context: &mut Context, pending: &Pending, status: Status) {
 }
 
 fn respond(context: &mut Context, pending: &Pending, mut statement: Statement, mut data: Option<Bytes>) {
+    let Pending { origin, table, is_direct, .. } = *pending;
+    let slice = context.slice;
+    let outgoing = |statement, data| Outgoing { slice, origin, is_direct, response: Response { statement, data } };
     if let Some((Audience { client, version, request }, policy)) = pending.audience.zip(context.policy.as_ref()) {
         let rules = policy.rules(pending.table);
         // The table was dropped while the store worked, or writes that the client counts on may have become void.
@@ -355,13 +406,18 @@ fn respond(context: &mut Context, pending: &Pending, mut statement: Statement, m
             data = None;
         }
         invariant!(statement.status == Status::Ok || data.is_none(), "a refusal discloses no rows");
+        if context.offloads && rules.is_some_and(|rules| Crypto::needs_signature(rules, &statement)) {
+            let signing = Signing {
+                crypto: context.crypto.detached(),
+                policy: Arc::clone(policy),
+                table,
+                client,
+                request,
+                outgoing: outgoing(statement, data),
+            };
+            return context.out.push(Effect::Sign(Box::new(signing)));
+        }
         statement.proof = context.crypto.prove(policy, rules, client, &request, &statement);
     }
-    let (node, id) = pending.origin;
-    let response = Response { statement, data };
-    if pending.is_direct {
-        reply(context, id, &Reply::Responses(vec![response]));
-    } else {
-        context.send_to(node, Message::Response { id, response });
-    }
+    outgoing(statement, data).send(context);
 }

@@ -1,7 +1,8 @@
 //! Sends a write to all replicas, answers once enough have it, and leaves hints for the others.
 
+use super::checking::Checking;
 use super::context::Context;
-use super::coordinator::{Coordinator, Operation, fail, is_misstated, reply};
+use super::coordinator::{Coordinator, Operation, fail, reply};
 use super::quorums::{Quorums, Shortfall};
 use super::{Effect, Failure, Outcome};
 use crate::hardened::Mutant;
@@ -36,20 +37,21 @@ impl Writing {
         self.quorums.shortfall(&self.stored).is_none()
     }
 
+    /// The verification that `response` needs first, if any.
+    pub(super) fn checking(&self, context: &Context, id: u64, response: &Response) -> Option<Box<Checking>> {
+        let write = &self.write;
+        if !self.waiting.contains(response.statement.node) || !matches!(self.then, Then::Relay(..)) {
+            return None;
+        }
+        Checking::of(context, (&write.key, write.auth.as_ref()), |of, auth| of.write_digest(write, auth), id, response)
+    }
+
     /// Returns whether the write can advance.
-    pub(super) fn take(&mut self, context: &mut Context, response: Response) -> bool {
-        let Self { write, .. } = &*self;
+    pub(super) fn take(&mut self, response: Response, is_counted: bool) -> bool {
         let statement = &response.statement;
         if !self.waiting.contains(statement.node) {
             return false;
         }
-        let is_counted = !matches!(self.then, Then::Relay(..))
-            || !is_misstated(
-                context,
-                (&write.key, write.auth.as_ref()),
-                |of, auth| of.write_digest(write, auth),
-                statement,
-            );
         self.waiting.remove(statement.node);
         if !matches!(statement.status, Status::Busy) {
             self.missing.remove(statement.node);

@@ -1,5 +1,7 @@
 //! Runs a node and performs its effects.
 
+mod workers;
+
 use super::moves::Metadata;
 use super::setup::LYING_CLIENT;
 use super::world::{Event, MILLISECOND, World};
@@ -7,11 +9,12 @@ use super::{Check, Forger, Misbehaviour, Setup, Store};
 use crate::checker::Rng;
 use cql_txn::Storage;
 use protocol::message::ListKeys;
-use protocol::{Bytes, Epoch, NodeId};
+use protocol::{Bytes, Entry, Epoch, Key, NodeId};
 use quorum::message::Message;
-use quorum::{Config, Culprit, Done, Effect, Evidence, Input, Interceptor, Node, Outcome, Submission};
+use quorum::{Config, Culprit, Done, Effect, Evidence, Input, Interceptor, Node, Outcome, Sealed, Slices, Submission};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use workers::Workers;
 
 /// The ticket of the operator's requests, which do not cross the network.
 pub(super) const OPERATOR: u64 = 0;
@@ -20,9 +23,11 @@ const HINTS_PER_LOAD: usize = 16;
 
 /// A node and its disk.
 pub(super) struct Host {
-    /// `None` while it is down.
+    /// Its first slice; `None` while it is down.
     pub(super) node: Option<Node>,
+    workers: Option<Workers>,
     pub(super) incarnation: u64,
+    /// The rows on the disk, with the writes that a replay of the journal would add.
     pub(super) store: Store,
     /// By target and number.
     pub(super) hints: BTreeMap<(NodeId, u64), Bytes>,
@@ -44,6 +49,7 @@ impl Host {
     pub(super) fn new(rng: &mut Rng, setup: &Setup) -> Self {
         Self {
             node: None,
+            workers: None,
             incarnation: 0,
             store: Store::default(),
             hints: BTreeMap::new(),
@@ -56,6 +62,11 @@ impl Host {
             forger: Forger::default(),
             told: None,
         }
+    }
+
+    /// The rows on the disk, and those in memory.
+    fn stores(&mut self) -> impl Iterator<Item = &mut Store> {
+        std::iter::once(&mut self.store).chain(self.workers.as_mut().map(|workers| &mut workers.rows))
     }
 }
 
@@ -90,7 +101,12 @@ impl World {
         if let Some(policy) = machine.policy() {
             self.host_mut(node).store.follow(policy);
         }
-        self.host_mut(node).node = Some(machine);
+        // The number of workers may change with each start.
+        let slices = Slices::new([1, 2, 3, 8][self.rng.index(4)]);
+        let host = self.host_mut(node);
+        let (first, workers) = Workers::start(machine, slices, &host.store);
+        host.node = Some(first);
+        host.workers = Some(workers);
         self.start_agent(node);
         self.step(node, Input::Topology(topology, moving));
         self.step(node, Input::Schema(Arc::clone(&self.setup.schema)));
@@ -101,7 +117,10 @@ impl World {
     pub(super) fn stop(&mut self, node: NodeId) {
         let host = self.host_mut(node);
         host.incarnation += 1;
-        let Some(counts) = host.node.take().map(|node| node.counts()) else { return };
+        let Some((first, workers)) = host.node.take().zip(host.workers.take()) else { return };
+        let mut counts = workers.counts();
+        self.report.add("requests served by further workers", counts.served);
+        counts.add(&first.counts());
         self.say(|_| format!("!! {node} stops"));
         for (name, count) in [
             ("full reads", counts.full_reads),
@@ -112,6 +131,7 @@ impl World {
             ("refusals", counts.refusals),
             ("signatures", counts.signatures),
             ("verifications", counts.verifications),
+            ("background verifications", counts.background_verifications),
         ] {
             self.report.add(name, count);
         }
@@ -120,7 +140,11 @@ impl World {
     pub(super) fn tick(&mut self) {
         let is_periodic = self.time.is_multiple_of(1000 * MILLISECOND);
         for node in self.nodes() {
-            if is_periodic || self.host(node).node.as_ref().is_some_and(Node::is_busy) {
+            let Host { node: first, workers, .. } = self.host(node);
+            if is_periodic
+                || first.as_ref().is_some_and(Node::is_busy)
+                || workers.as_ref().is_some_and(Workers::is_busy)
+            {
                 self.step(node, Input::Tick);
             }
             if self.time.is_multiple_of(super::agents::STEP) {
@@ -148,14 +172,15 @@ impl World {
         }
     }
 
-    pub(super) fn step(&mut self, node: NodeId, mut input: Input) {
+    fn step_slice(&mut self, node: NodeId, slice: usize, mut input: Input) {
         let (now, is_liar) = (self.now(self.host(node).clock_error), self.is_liar(node));
-        if let Input::Topology(topology, stage) = &input {
+        if let (Input::Topology(topology, stage), 0) = (&input, slice) {
             self.say(|_| format!("== {node} has {:?}, in the move of {stage:?}", topology.epoch()));
         }
         let is_forger = is_liar && self.adversary.intensity > 0 && self.options.has(Misbehaviour::Forger);
         let is_write_back = matches!(&input, Input::Message(_, Message::Write { write, .. }) if write.is_relayed);
-        let Host { node: Some(machine), forger, .. } = self.host_mut(node) else { return };
+        let Host { node: Some(first), workers: Some(workers), forger, .. } = self.host_mut(node) else { return };
+        let machine = if slice == 0 { first } else { workers.machine(slice) };
         let (mut effects, mut is_forged) = (Vec::new(), false);
         if is_forger {
             let data =
@@ -168,17 +193,21 @@ impl World {
         if is_forger {
             effects.iter_mut().for_each(|effect| forger.effect(effect));
         }
+        let sealed =
+            |effect: &Effect| if let Effect::Write(ticket, ..) = effect { machine.sealed(*ticket) } else { None };
+        let sealed = Vec::from_iter(effects.iter().map(sealed));
         if is_forged {
             self.acted(Misbehaviour::Forger);
         }
-        for mut effect in effects {
+        for (mut effect, sealed) in effects.into_iter().zip(sealed) {
             if !is_liar || self.lie_on_effect(node, &mut effect, is_write_back) {
-                self.perform(node, effect);
+                self.pass_queues(node, slice, &effect);
+                self.perform(node, effect, sealed);
             }
         }
     }
 
-    fn perform(&mut self, node: NodeId, effect: Effect) {
+    fn perform(&mut self, node: NodeId, effect: Effect, sealed: Option<Sealed>) {
         match effect {
             Effect::Send(to, message) => {
                 let mut bytes = Vec::new();
@@ -195,57 +224,49 @@ impl World {
                     self.fail(Check::Authenticity, format!("node {} installed a forged policy", node.0));
                 }
                 self.say(|_| format!("== {node} has the policy of epoch {}", policy.epoch()));
-                self.host_mut(node).policy = policy.signed().clone();
-                self.host_mut(node).store.follow(&policy);
+                let host = self.host_mut(node);
+                host.policy = policy.signed().clone();
+                for store in host.stores() {
+                    store.follow(&policy);
+                }
             }
+            Effect::Pass(slice, internal) => self.queue(node, slice, Input::Internal(internal)),
             Effect::Accuse(evidence) => self.check_evidence(node, &evidence),
             effect => {
                 let (time, duration) = (self.time, self.rng.below(200));
                 let host = self.host_mut(node);
                 host.disk_idle_at = host.disk_idle_at.max(time) + duration;
                 let (delay, incarnation) = (host.disk_idle_at - time, host.incarnation);
-                self.schedule(delay, Event::Disk(node, incarnation, effect));
+                self.schedule(delay, Event::Disk(node, incarnation, effect, sealed));
             }
         }
     }
 
-    pub(super) fn on_disk(&mut self, node: NodeId, incarnation: u64, effect: Effect) {
+    pub(super) fn on_disk(&mut self, node: NodeId, incarnation: u64, effect: Effect, sealed: Option<Sealed>) {
         if self.host(node).incarnation != incarnation {
             return;
         }
-        let wall = self.now(self.host(node).clock_error).wall;
         let input = match effect {
-            Effect::Retain { is_hardened, kept } => return self.host_mut(node).store.retain(is_hardened, &kept),
+            Effect::Retain { is_hardened, kept } => {
+                for store in self.host_mut(node).stores() {
+                    store.retain(is_hardened, &kept);
+                }
+                return;
+            }
             Effect::Refilled { is_hardened, .. } => return self.on_refilled(node, is_hardened),
             Effect::Write(ticket, ..) | Effect::Read(ticket, ..) if self.rng.percent(self.loss / 4) => {
                 Input::Done(ticket, Done::Refused)
             }
-            Effect::Write(ticket, key, entries) => {
-                // A liar's damage may turn the table's id into that of a quorum table, whose replicas trust their peers.
-                if Storage::is_hardened(key.table) && !self.is_liar(node) && !self.is_permitted(&key, &entries) {
-                    self.fail(Check::Authenticity, format!("node {} stored {entries:?} in {key:?}", node.0));
+            Effect::Write(..) | Effect::Read(..) | Effect::Scan(..) | Effect::List(..) => {
+                if let Effect::Write(_, key, entries) = &effect {
+                    self.say(|_| format!("   {node} stores {entries:?} at {:?}", key.routing.token));
                 }
-                self.say(|_| format!("   {node} stores {entries:?} at {:?}", key.routing.token));
-                self.host_mut(node).store.write(&key, &entries);
-                Input::Done(ticket, Done::Stored)
-            }
-            Effect::Read(ticket, key, query) => {
-                let data = self.host(node).store.read(&key, &query, wall);
-                let data = if self.is_liar(node) { self.lie_in_answer(&key, &query, data) } else { data };
-                Input::Done(ticket, Done::Read(data))
-            }
-            Effect::Scan(ticket, table, fetch) => {
-                let Host { store, page_size, .. } = self.host(node);
-                Input::Done(ticket, Done::Scanned(store.scan(table, &fetch, *page_size, wall)))
+                return self.enter_backlog(node, effect, sealed);
             }
             Effect::Audit(ticket, audit) => Input::Done(ticket, Done::Audited(audit.run())),
-            Effect::List(ticket, list) if Storage::is_hardened(list.table) => {
-                let Host { store, page_size, .. } = self.host(node);
-                let page = store.list(&ListKeys { most: list.most.min(*page_size as u32 / 8), ..list.clone() });
-                let page = if self.is_liar(node) { self.lie_in_listing(&list, page) } else { page };
-                Input::Done(ticket, Done::Listed(page))
-            }
-            Effect::List(ticket, _) | Effect::ReadRange(ticket, _) => Input::Done(ticket, Done::Refused),
+            Effect::ReadRange(ticket, _) => Input::Done(ticket, Done::Refused),
+            Effect::Sign(signing) => signing.run(),
+            Effect::Check(checking) => checking.run(),
             Effect::SaveHint(to, hint) => {
                 let number = self.unique();
                 self.host_mut(node).hints.insert((to, number), hint.into());
@@ -258,9 +279,42 @@ impl World {
             Effect::DropHints(to, numbers) => {
                 return numbers.into_iter().for_each(|number| _ = self.host_mut(node).hints.remove(&(to, number)));
             }
-            Effect::Send(..) | Effect::Answer(..) | Effect::SavePolicy(_) | Effect::Accuse(_) => return,
+            Effect::Send(..) | Effect::Answer(..) | Effect::SavePolicy(_) | Effect::Accuse(_) | Effect::Pass(..) => {
+                return;
+            }
         };
         self.step(node, input);
+    }
+
+    /// Performs a read, a scan or a listing.
+    fn read_rows(&mut self, node: NodeId, effect: Effect) {
+        let wall = self.now(self.host(node).clock_error).wall;
+        let page_size = self.host(node).page_size;
+        let input = match effect {
+            Effect::Read(ticket, key, query) => {
+                let data = self.rows(node).read(&key, &query, wall);
+                let data = if self.is_liar(node) { self.lie_in_answer(&key, &query, data) } else { data };
+                Input::Done(ticket, Done::Read(data))
+            }
+            Effect::Scan(ticket, table, fetch) => {
+                Input::Done(ticket, Done::Scanned(self.rows(node).scan(table, &fetch, page_size, wall)))
+            }
+            Effect::List(ticket, list) if Storage::is_hardened(list.table) => {
+                let page = self.rows(node).list(&ListKeys { most: list.most.min(page_size as u32 / 8), ..list.clone() });
+                let page = if self.is_liar(node) { self.lie_in_listing(&list, page) } else { page };
+                Input::Done(ticket, Done::Listed(page))
+            }
+            Effect::List(ticket, _) => Input::Done(ticket, Done::Refused),
+            other => unreachable!("{other:?} reads no rows"),
+        };
+        self.step(node, input);
+    }
+
+    fn check_stored(&mut self, node: NodeId, key: &Key, entries: &[Entry]) {
+        // A liar's damage may turn the table's id into that of a quorum table, whose replicas trust their peers.
+        if Storage::is_hardened(key.table) && !self.is_liar(node) && !self.is_permitted(key, entries) {
+            self.fail(Check::Authenticity, format!("node {} stored {entries:?} in {key:?}", node.0));
+        }
     }
 
     fn check_evidence(&mut self, witness: NodeId, Evidence { culprit, what, .. }: &Evidence) {

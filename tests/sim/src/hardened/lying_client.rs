@@ -7,9 +7,9 @@ use super::forger::{rewritten, single};
 use super::lying_proxy::{high_s_twin, with_proofs};
 use super::setup::{LYING_CLIENT, SKEW_MS};
 use super::statement::{ROWS, Statement};
-use super::world::{MILLISECOND, PARTITIONS, POISONED, SECOND, World};
+use super::world::{MILLISECOND, PARTITIONS, SECOND, World};
 use protocol::{Bytes, NodeSet};
-use quorum::hardened::{Mode, Scheme, Verifier, envelope, faults_tolerated};
+use quorum::hardened::{Scheme, Verifier, envelope, faults_tolerated};
 use quorum::message::{Auth, Request, Write};
 use quorum::{Node, RunStep, Submission};
 use std::sync::Arc;
@@ -28,7 +28,7 @@ impl World {
         let is_revoked = self.administrator.has_revoked;
         let is_frozen = self.policy.has_frozen() || is_void(&self.policy, self.table);
         let wall = self.now(0).wall.0;
-        let partition = if lie == WrongSignature { POISONED } else { self.rng.below(PARTITIONS as u64) as i32 };
+        let partition = self.rng.below(PARTITIONS as u64) as i32;
         let (row, choice) = (self.rng.below(ROWS as u64) as i32, self.rng.below(4));
         let (timestamp, is_valid) = match (lie, choice) {
             (BadTimestamp, 0) => (wall + 3600 * SECOND, false),
@@ -37,15 +37,17 @@ impl World {
             (BadTimestamp, _) => (wall + u64::from(SKEW_MS - 1) * MILLISECOND, true),
             // A timestamp from before the revocation.
             (Revoked, 0) if is_frozen => (wall - self.time, true),
-            (WrongSignature, _) => (wall, self.options.mode() == Some(Mode::FullSym)),
-            _ => (wall, lie != SignatureFlood),
+            _ => (wall, !matches!(lie, WrongSignature | SignatureFlood)),
         };
         if is_known_revoked || self.options.moves > 0 || (is_frozen && self.rng.percent(20)) {
             let policy = Arc::clone(&self.policy);
             self.rogue().update(policy);
         }
         for _ in 0..if lie == SplitBrain { 2 } else { 1 } {
-            let statement = Statement::Insert { row, value: self.unique().cast_signed() };
+            let statement = match choice {
+                0 if lie == WrongSignature => Statement::DeletePartition,
+                _ => Statement::Insert { row, value: self.unique().cast_signed() },
+            };
             let mut write = self.signed_write((partition, statement), timestamp);
             if matches!(lie, WrongSignature | SignatureFlood) {
                 write.entries.iter_mut().for_each(|(_, value)| *value = with_proofs(value, high_s_twin));

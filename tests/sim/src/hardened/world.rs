@@ -17,7 +17,7 @@ use crate::checker::Rng;
 use protocol::{Bytes, Entry, Epoch, Key, Micros, NodeId, NodeSet, Now, TableId};
 use quorum::hardened::{Crypto, Policy, envelope};
 use quorum::message::{Response, Write};
-use quorum::{Effect, Outcome, Submission};
+use quorum::{Effect, Outcome, Replay, Sealed, Submission, Verification};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -33,7 +33,7 @@ const FAULTS_END: u64 = 20 * SECOND;
 /// The partitions of the workload are numbered from zero to below this.
 pub(super) const PARTITIONS: i32 = 6;
 
-/// The partition that the lying client damages with wrong signatures.
+/// A partition that no client writes.
 pub(super) const POISONED: i32 = -1;
 
 pub(super) enum Event {
@@ -45,7 +45,11 @@ pub(super) enum Event {
     /// The outcome of a request, or its timeout, arrives at the client.
     Outcome(u64, Option<Outcome>),
     /// The store of this incarnation of a node performs an effect.
-    Disk(NodeId, u64, Effect),
+    Disk(NodeId, u64, Effect, Option<Sealed>),
+    /// The worker of a slice takes its inputs.
+    Turn(NodeId, usize),
+    /// This incarnation of a node has verified some writes of its backlog.
+    Verification(NodeId, u64, Verification),
     Tick,
     /// A session begins a statement or ends a pause.
     Resume(usize),
@@ -118,6 +122,8 @@ pub(super) struct World {
     pub(super) acknowledged: Vec<Acknowledged>,
     /// The hashes of the signed writes that a correct replica may store.
     permitted: BTreeSet<i64>,
+    /// Tells which journalled writes a restart would keep.
+    pub(super) replay: Option<Replay>,
     pub(super) report: Report,
     /// The lines of the trace, if one is wanted.
     trace: Option<Vec<String>>,
@@ -194,6 +200,7 @@ impl World {
             adversary: Adversary::default(),
             history: History::default(),
             permitted: BTreeSet::new(),
+            replay: None,
             report: Report { seeds: 1, ..Report::default() },
             trace: None,
             options,
@@ -296,7 +303,11 @@ impl World {
             Event::Request(node, ticket, submission) => self.on_request(node, ticket, submission),
             Event::Outcome(ticket, outcome) if self.serial.waits_for(ticket) => self.on_serial_outcome(ticket, outcome),
             Event::Outcome(ticket, outcome) => self.on_outcome(ticket, outcome),
-            Event::Disk(node, incarnation, effect) => self.on_disk(node, incarnation, effect),
+            Event::Disk(node, incarnation, effect, sealed) => self.on_disk(node, incarnation, effect, sealed),
+            Event::Turn(node, slice) => self.take_turn(node, slice),
+            Event::Verification(node, incarnation, verification) => {
+                self.on_verification(node, incarnation, verification)
+            }
             Event::Tick => self.tick(),
             Event::Resume(session) => self.resume(session),
             Event::Sign(client) => self.sign(client),
@@ -345,7 +356,10 @@ impl World {
     }
 
     fn finish(mut self) -> Report {
-        self.nodes().for_each(|node| self.stop(node));
+        for node in self.nodes() {
+            self.check_replay(node);
+            self.stop(node);
+        }
         for Client { verifier, .. } in &self.clients {
             self.report.add("signatures", verifier.crypto.signatures);
             self.report.add("verifications", verifier.crypto.verifications);

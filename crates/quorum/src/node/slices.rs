@@ -1,0 +1,200 @@
+//! Divides a node among its workers. Each runs a [`Node`] that coordinates and serves one slice of the ring.
+//!
+//! The first also keeps the policy, the hints, repair, refills and moves, and passes a [`View`] of them to the others.
+//!
+//! The host gives each worker one queue, and performs effects in order. A new view is thus in every queue before the node
+//! confirms, attests or announces it, and no request that follows one of those is served under an older view. For the
+//! same reason, the host must pass a listing or a scan through the queue of each slice that it reads.
+
+use super::handover::Handover;
+use super::refill::Refills;
+use super::{Effect, Evidence, Input, Node, Submission};
+use crate::hardened::{Mutant, Policy};
+use crate::message::{Interval, Message, Request};
+use protocol::{Key, Micros, NodeId, TableId, Token, invariant};
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+/// The division of the ring into equal slices. Nothing on disk or in a message depends on it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Slices {
+    count: usize,
+}
+
+/// What one slice of a node tells another.
+#[derive(Debug)]
+pub struct Internal(pub(super) Content);
+
+#[derive(Debug)]
+pub(super) enum Content {
+    View(Arc<View>),
+    /// A verifying client's read or write, with the number of its submission.
+    Request(u64, Request),
+    Hint(NodeId, Vec<u8>),
+    Challenge(NodeId, Interval),
+    Evidence(Evidence),
+}
+
+/// What decides whether a replica serves a request, besides the inputs that all slices get.
+#[derive(Debug)]
+pub(super) struct View {
+    policy: Option<Arc<Policy>>,
+    handover: Handover,
+    refills: Refills,
+    fences: BTreeMap<TableId, Micros>,
+}
+
+impl Slices {
+    /// At least one.
+    pub fn new(count: usize) -> Self {
+        Self { count: count.max(1) }
+    }
+
+    /// The number of slices.
+    pub fn count(self) -> usize {
+        self.count
+    }
+
+    /// The slice that has `key`.
+    pub fn of_key(self, key: &Key) -> usize {
+        let offset = key.routing.token.0.cast_unsigned() ^ (1 << 63);
+        ((u128::from(offset) * self.count as u128) >> 64) as usize
+    }
+
+    /// The slice that has issued an id or a ticket.
+    pub fn of_id(self, id: u64) -> usize {
+        (id % self.count as u64) as usize
+    }
+
+    /// The id that `slice` issues after `last`.
+    pub fn next_id(self, slice: usize, last: u64) -> u64 {
+        let count = self.count as u64;
+        (last / count + 1).wrapping_mul(count).wrapping_add(slice as u64)
+    }
+
+    /// The tokens of `slice`. They ascend with it.
+    pub fn tokens(self, slice: usize) -> RangeInclusive<Token> {
+        let start = |slice: usize| ((slice as u128) << 64).div_ceil(self.count as u128);
+        let token = |offset: u128| Token((offset as u64 ^ (1 << 63)).cast_signed());
+        token(start(slice))..=token(start(slice + 1) - 1)
+    }
+
+    /// The slice that handles `message`. All requests for a partition go to one, which keeps them in order.
+    pub fn of_message(self, message: &Message) -> usize {
+        match message {
+            Message::Write { write, .. } => self.of_key(&write.key),
+            Message::Read { read, .. } => self.of_key(&read.key),
+            Message::Response { id, .. } => self.of_id(*id),
+            _ => 0,
+        }
+    }
+
+    /// Calls `deliver` with each slice that must get `input`, the first slice first.
+    pub fn distribute(self, input: Input, mut deliver: impl FnMut(usize, Input)) {
+        let mut to_all = |copy: &dyn Fn() -> Input| {
+            for slice in 0..self.count {
+                deliver(slice, copy());
+            }
+        };
+        let slice = match &input {
+            Input::Topology(topology, moving) => return to_all(&|| Input::Topology(Arc::clone(topology), *moving)),
+            Input::Schema(schema) => return to_all(&|| Input::Schema(Arc::clone(schema))),
+            Input::Live(live) => return to_all(&|| Input::Live(live.clone())),
+            Input::Tick => return to_all(&|| Input::Tick),
+            Input::Submit(number, Submission::Relay { request, .. }) if Request::is_read_or_write(request) => {
+                let request = crate::decode(request);
+                let slice = match &request {
+                    Some(Request::Write { write, .. }) => Some(self.of_key(&write.key)),
+                    Some(Request::Read { read, .. }) => Some(self.of_key(&read.key)),
+                    _ => None,
+                };
+                match slice.zip(request) {
+                    Some((slice, request)) => {
+                        return deliver(slice, Input::Internal(Internal(Content::Request(*number, request))));
+                    }
+                    None => 0,
+                }
+            }
+            Input::Submit(_, Submission::Write(key, ..) | Submission::Read(key, ..)) => self.of_key(key),
+            Input::Message(_, message) => self.of_message(message),
+            Input::Done(ticket, _) => self.of_id(*ticket),
+            Input::Forged(forgery) => self.of_id(forgery.ticket),
+            Input::Signed(signed) => signed.slice,
+            Input::Checked(checked) => self.of_id(checked.id),
+            _ => 0,
+        };
+        deliver(slice, input);
+    }
+}
+
+impl Node {
+    /// Passes a changed view on, ahead of the effects from `start` on that could reveal it. A policy is stored first.
+    pub(super) fn share_view(&mut self, start: usize) {
+        let context = &mut self.context;
+        if !std::mem::take(&mut context.has_new_view) || !context.is_first() || context.slices.count == 1 {
+            return;
+        }
+        let view = Arc::new(View {
+            policy: context.policy.clone(),
+            handover: context.handover.clone(),
+            refills: context.refills.clone(),
+            fences: self.replica.fences.clone(),
+        });
+        let saved = context.out[start..].iter().rposition(|effect| matches!(effect, Effect::SavePolicy(_)));
+        let mut at = start + saved.map_or(0, |index| index + 1);
+        if context.crypto.has(Mutant::ViewSharedLate) {
+            at = context.out.len();
+        }
+        let pass = |slice| Effect::Pass(slice, Internal(Content::View(Arc::clone(&view))));
+        context.out.splice(at..at, (1..context.slices.count).map(pass));
+    }
+
+    pub(super) fn on_internal(&mut self, Internal(content): Internal) {
+        let Self { context, coordinator, replica, repair, .. } = self;
+        match content {
+            Content::View(view) => {
+                let epoch = view.policy.as_ref().map_or(0, |policy| policy.epoch());
+                invariant!(
+                    !context.is_first() && epoch >= context.epoch(),
+                    "views come in order, from the first slice"
+                );
+                if epoch != context.epoch() {
+                    context.crypto.clear_keys();
+                }
+                context.policy.clone_from(&view.policy);
+                context.handover.clone_from(&view.handover);
+                context.refills.clone_from(&view.refills);
+                replica.fences.clone_from(&view.fences);
+            }
+            // Reads and writes are not charged to their connection, and need no privilege.
+            Content::Request(number, request) => self.relay(number, Some(request), false, super::Sender::Connection(0)),
+            Content::Hint(to, hint) => coordinator.hints.store(context, to, hint),
+            Content::Challenge(node, interval) => repair.challenge(context, node, interval),
+            Content::Evidence(evidence) => context.store_evidence(evidence),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn slices_cover_the_ring_and_issue_distinct_ids() {
+        for slices in [1, 2, 3, 7, 64].map(Slices::new) {
+            let mut next = Some(i64::MIN);
+            for slice in 0..slices.count() {
+                let (first, last) = slices.tokens(slice).into_inner();
+                assert_eq!(Some(first.0), next);
+                next = last.0.checked_add(1);
+                for token in [first, last] {
+                    assert_eq!(slices.of_key(&Key::with_token(1, token, TableId(1), &[])), slice);
+                }
+                let id = slices.next_id(slice, 1000);
+                assert!(id > 1000 && slices.of_id(id) == slice && slices.next_id(slice, id) > id);
+            }
+            assert_eq!(next, None);
+        }
+    }
+}
