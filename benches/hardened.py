@@ -1,6 +1,7 @@
 """Runs YCSB on every variant of hardened tables and on a quorum table, on four-node clusters that it starts.
 
-Needs openssl. The variants with RSA, without signatures and with a liar need a binary built with `--features bench`.
+Needs Linux and openssl. The variants with RSA, without signatures and with a liar need a binary built with
+`--features bench`.
 Run it from the repository's root: python3 -m benches.hardened --help
 """
 
@@ -20,6 +21,7 @@ from tests.hardened.cluster import NODES, REPLICATION, FourNodes
 PLAIN = "plain quorum"
 LIAR = 4
 VERIFICATIONS = "accordd_hardened_verifications_total"
+BACKGROUND_VERIFICATIONS = "accordd_hardened_background_verifications_total"
 
 
 @dataclass(frozen=True)
@@ -55,6 +57,30 @@ class Result:
     per_second: float
     # By the client and all nodes, including the warm-up.
     verifications: int
+    # By all nodes, for writes whose acknowledgements did not wait for them.
+    background_verifications: int
+    # The largest share of a node's CPU time that one of its threads had.
+    busiest_thread: float
+
+
+def cpu_ticks(stat: Path) -> int:
+    """The user and system time in a `stat` file of /proc; 0 if its thread has ended."""
+    try:
+        fields = stat.read_text().rpartition(")")[2].split()
+    except OSError:
+        return 0
+    return int(fields[11]) + int(fields[12])
+
+
+def cpu_times(pid: int) -> tuple[int, dict[str, int]]:
+    """The CPU time of a process, which includes the threads that have ended, and that of each thread."""
+    process = Path(f"/proc/{pid}")
+    return cpu_ticks(process / "stat"), {task.name: cpu_ticks(task / "stat") for task in (process / "task").iterdir()}
+
+
+def busiest_share(before: tuple[int, dict[str, int]], after: tuple[int, dict[str, int]]) -> float:
+    busiest = max(ticks - before[1].get(thread, 0) for thread, ticks in after[1].items())
+    return busiest / max(after[0] - before[0], 1)
 
 
 class Subject:
@@ -77,13 +103,19 @@ class Subject:
         nodes.run("workload", "ycsb", "init", *self.options)
 
     def measure(self, workload: str, round_number: int) -> Result:
-        args, before = self.args, self.nodes.metric(VERIFICATIONS)
+        args = self.args
+        before = self.nodes.metric(VERIFICATIONS)
+        background_before = self.nodes.metric(BACKGROUND_VERIFICATIONS)
+        cpu_before = {process.pid: cpu_times(process.pid) for process in self.nodes.running.values()}
         load = [f"--workload={workload}", f"--clients={args.clients}", "--errors-max=0", "--trace-every=0"]
         times = [f"--warmup={args.warmup}", f"--duration={args.duration}"]
         report = json.loads(self.nodes.run("workload", "ycsb", "run", *self.options, *load, *times))
+        busiest = max(busiest_share(times, cpu_times(pid)) for pid, times in cpu_before.items())
         of_client = report["workload"].get("hardened", {}).get("verifications", 0)
         verifications = self.nodes.metric(VERIFICATIONS) - before + of_client
-        return Result(self.variant.name, self.columns, workload, round_number, report["totals"]["tps"], verifications)
+        background = self.nodes.metric(BACKGROUND_VERIFICATIONS) - background_before
+        rate = report["totals"]["tps"]
+        return Result(self.variant.name, self.columns, workload, round_number, rate, verifications, background, busiest)
 
 
 def sweep(args: argparse.Namespace, variants: list[Variant], columns: int) -> list[Result]:
@@ -91,7 +123,7 @@ def sweep(args: argparse.Namespace, variants: list[Variant], columns: int) -> li
     with ExitStack() as stack:
         clusters = {}
         for has_liar in {variant.has_liar for variant in variants}:
-            clusters[has_liar] = FourNodes(stack, args.binary, '[quorum]\nrepair_period = "0s"')
+            clusters[has_liar] = FourNodes(stack, args.binary, '[quorum]\nrepair_period = "0s"', args.workers)
             if has_liar:
                 clusters[has_liar].launch(LIAR, "--misbehave")
             clusters[has_liar].start(*NODES)
@@ -118,7 +150,7 @@ def table(results: list[Result]) -> str:
     cells = ratios(results)
     cases = list(dict.fromkeys((of.columns, of.workload) for of in results))
     heads = [f"{workload.upper()} {columns}" for columns, workload in cases]
-    rows = [["variant", *heads, "verifications"], ["---"] * (len(cases) + 2)]
+    rows = [["variant", *heads, "verifications", "in background", "busiest thread"], ["---"] * (len(cases) + 4)]
     for variant in dict.fromkeys(of.variant for of in results):
         own = [of for of in results if of.variant == variant]
         if variant == PLAIN:
@@ -126,7 +158,9 @@ def table(results: list[Result]) -> str:
             figures = [f"{statistics.median(values):,.0f}/s" for values in rates]
         else:
             figures = [f"{cells[variant, *case]:.2f}" for case in cases]
-        rows.append([variant, *figures, f"{sum(of.verifications for of in own):,}"])
+        counts = [sum(of.verifications for of in own), sum(of.background_verifications for of in own)]
+        busiest = max(of.busiest_thread for of in own)
+        rows.append([variant, *figures, *(f"{count:,}" for count in counts), f"{busiest:.0%}"])
     return "".join(f"| {' | '.join(row)} |\n" for row in rows)
 
 
@@ -160,6 +194,7 @@ def main() -> None:
     parser.add_argument("--columns", type=int, nargs="+", default=[1, 10])
     parser.add_argument("--records", type=int, default=10_000)
     parser.add_argument("--clients", type=int, default=100)
+    parser.add_argument("--workers", type=int, help="of each node; by default the cores, divided by four")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--warmup", default="500ms")
     parser.add_argument("--duration", default="2s")

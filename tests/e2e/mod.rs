@@ -30,6 +30,7 @@ mod overload;
 mod paging;
 mod panic;
 mod processes;
+mod quorum_workers;
 mod rebuild;
 mod refill;
 mod regressions;

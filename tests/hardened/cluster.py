@@ -34,13 +34,16 @@ def reserve_ports(stack: ExitStack) -> int:
 class FourNodes:
     """A cluster in a temporary directory, which is also the working directory of its commands."""
 
-    def __init__(self, stack: ExitStack, binary: str, settings: str = "") -> None:
+    def __init__(self, stack: ExitStack, binary: str, settings: str = "", workers: int | None = 3) -> None:
         self.binary, self.port = str(Path(binary).resolve()), reserve_ports(stack)
         self.dir = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="accordd-hardened-")))
         self.peer_ports = {node: self.port + node for node in NODES}
         self.shows_links = "hardened_only" not in settings
         self.running: dict[int, subprocess.Popen[bytes]] = {}
-        text = f'{settings}\n[node]\ndata_dir = "node-{{id}}"\n[cluster]\nid = "{secrets.token_hex(16)}"\n'
+        text = f'{settings}\n[node]\ndata_dir = "node-{{id}}"\n'
+        if workers is not None:
+            text += f"workers = {workers}\n"
+        text += f'[cluster]\nid = "{secrets.token_hex(16)}"\n'
         for node in NODES:
             text += self.entry(node)
         (self.dir / "cluster.toml").write_text(text)

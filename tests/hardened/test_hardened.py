@@ -50,11 +50,13 @@ class HardenedTest(FourNodesTest):
         nodes.kill(1)
         self.assertEqual(self.cql("".join(f"SELECT v FROM k.t WHERE p = {key};" for key in keys)).count("a"), len(keys))
 
-    def test_only_tables_that_need_it_verify_signatures(self):
+    def test_only_tables_that_need_it_verify_signatures_before_they_answer(self):
         nodes = self.begin()
         for name, verifications in [("t", 0), ("cells", 0), ("half", 3)]:
             self.cql(f"INSERT INTO k.{name} (p, c, v) VALUES (1, 1, 'a')")
             self.assertIn(nodes.metric("accordd_hardened_verifications_total"), {verifications, verifications * 4 // 3})
+        for node in NODES:
+            nodes.wait_for(node, "/metrics", r"accordd_hardened_background_verifications_total 2\n")
 
     def test_a_direct_driver_reads_with_a_warning_and_changes_nothing(self):
         session = self.driver(self.begin().client_port(1))

@@ -4,10 +4,10 @@
 //! fingerprints   (partition key | fingerprint u64)*           in key order; byte strings have a u32 length
 //! ```
 
-use crate::codec::{Reader, length, put_bytes};
+use crate::codec::{Reader, encoded, length, put_bytes};
 use crate::format::Format;
 use cql_txn::CqlSemantics;
-use protocol::message::RangeRead;
+use protocol::message::{RangeRead, ReadRange};
 use protocol::{Blob, Bytes, HEADER, Hlc, Key, PartitionReader, RangeReader, RowFormat, Semantics, Span, Timestamp};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3Default;
@@ -51,6 +51,16 @@ pub(crate) fn reader<'a>(body: &'a Blob, condition: &[u8]) -> Option<Box<dyn Ran
             Box::new(EqualReader { now, expected, passed: 0, plan: CqlSemantics.range_reader(body, at)? })
         }
     })
+}
+
+/// Prepares `read` for a replica's next slice of the ring, after the earlier ones have `found` this. The next one then reads
+/// as if the same pass went on, and does not take the partitions of the earlier ones for lacking.
+pub fn continue_range_read(read: &mut ReadRange, found: &RangeRead) {
+    let condition = read.condition.as_deref().and_then(crate::decode);
+    if let (Some(Condition { at, task: Task::ReadEqual(mut expected) }), Some(part)) = (condition, found.parts.last()) {
+        expected.retain(|(key, _)| *key > part.last);
+        read.condition = Some(encoded(&Condition { at, task: Task::ReadEqual(expected) }).into());
+    }
 }
 
 /// The fingerprints in a reply to [`Task::Fingerprint`]; `None` if it is malformed.

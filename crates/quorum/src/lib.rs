@@ -22,6 +22,7 @@ mod sync_queue;
 pub use backlog::{Backlog, Forgery, Ready, Replay, Roots, Sealed, Verification, Verified};
 pub use codec::{decode, encode};
 pub use consistency::Consistency;
+pub use fingerprint::continue_range_read;
 pub use format::Format;
 pub use node::{Checked, Checking, Internal, Outgoing, Signing, Slices};
 pub use node::{

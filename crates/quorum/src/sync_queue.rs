@@ -50,11 +50,6 @@ impl<T> SyncQueue<T> {
         self.written_in.get(&token).copied().unwrap_or_default()
     }
 
-    /// The batch on which a read of any tokens depends if it starts now.
-    pub fn last_batch(&self) -> BatchNumber {
-        BatchNumber(self.first + self.appended.len() as u64 - u64::from(self.open.tokens.is_empty()))
-    }
-
     /// Holds `result` until `batch` is released, or adds it to `out` if it has been.
     pub fn answer(&mut self, batch: BatchNumber, result: T, out: &mut Vec<T>) {
         let Some(index) = batch.0.checked_sub(self.first) else { return out.push(result) };
@@ -111,19 +106,6 @@ mod tests {
         assert!(released(&mut queue, 9).is_empty());
         assert_eq!(released(&mut queue, 10), ["write", "same partition"]);
         assert_eq!(queue.last_write(Token(1)), BatchNumber::default());
-    }
-
-    #[test]
-    fn a_range_read_waits_for_every_earlier_write() {
-        let mut queue = SyncQueue::default();
-        let mut out = Vec::new();
-        queue.answer(queue.last_batch(), "idle", &mut out);
-        queue.on_write(Token(1), "write");
-        queue.answer(queue.last_batch(), "open", &mut out);
-        queue.on_appended(10);
-        queue.answer(queue.last_batch(), "appended", &mut out);
-        assert_eq!(out, ["idle"]);
-        assert_eq!(released(&mut queue, 10), ["write", "open", "appended"]);
     }
 
     #[test]

@@ -73,19 +73,20 @@ impl Buffered {
     }
 }
 
-/// The page that starts at `fetch.from`, purged at `horizon`, in pieces of at most `piece_max` bytes. The caller sets
-/// its times.
+/// The page that starts at `fetch.from` and ends before `until` at the latest, purged at `horizon`, in pieces of at most
+/// `piece_max` bytes. The caller sets its times.
 pub(crate) fn page(
     config: &RowsConfig,
     snapshot: &dyn Snapshot,
     buffers: [Buffered; 2],
     fetch: &FetchEntries,
+    until: Option<EntryPosition>,
     (horizon, piece_max): (Hlc, usize),
 ) -> Result<EntriesFetched, Error> {
     let format = &*config.format;
     let stored_key = |at: &EntryPosition| Bytes::from([&key::partition_prefix(&at.key)[..], &at.name].concat());
     // Beyond this partition the page would lack buffered writes.
-    let limit = buffers.iter().filter_map(|buffer| buffer.next.clone()).map(EntryPosition::start_of).min();
+    let limit = buffers.iter().filter_map(|buffer| buffer.next.clone()).map(EntryPosition::start_of).chain(until).min();
     let all = key::all_entries();
     let mut span = Span {
         start: fetch.from.as_ref().map_or(all.start, stored_key),
@@ -94,6 +95,9 @@ pub(crate) fn page(
     let mut page = EntriesFetched { next: limit, ..EntriesFetched::default() };
     let mut bytes = 0;
     'seek: loop {
+        if span.is_empty() {
+            return Ok(page);
+        }
         let mut entries = merged(config, snapshot, &buffers, &span).peekable();
         while let Some(first) = entries.next() {
             let first = first?;

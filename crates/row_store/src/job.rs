@@ -69,6 +69,12 @@ impl JobResult {
     pub fn error(&self) -> Option<&Error> {
         self.answer.as_ref().err()
     }
+
+    /// The answer of a query that fills no cache, and so need not return to its [`crate::Rows`].
+    pub fn into_answer(self) -> Result<RowAnswer, Error> {
+        invariant!(self.fills.is_empty(), "the result of a read goes back to the cache");
+        self.answer
+    }
 }
 
 impl Job {
@@ -130,7 +136,7 @@ impl Job {
             RowQuery::Fetch { requester, fetch, gc_before, latest, horizon } => {
                 let sealed = sealed.map(|sealed| fetch::Buffered::of(&sealed, &fetch)).unwrap_or_default();
                 let bounds = (horizon, fetch::PAGE_BYTES);
-                let page = fetch::page(&config, &*snapshot, [sealed, captured.buffered], &fetch, bounds)?;
+                let page = fetch::page(&config, &*snapshot, [sealed, captured.buffered], &fetch, None, bounds)?;
                 let page = protocol::message::EntriesFetched { gc_before, latest, ..page };
                 Ok(RowAnswer::Reply { requester, verb: ReplyVerb::EntriesFetched(page) })
             }

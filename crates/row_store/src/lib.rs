@@ -26,6 +26,7 @@ mod key;
 mod layers;
 mod list;
 mod matching;
+mod pager;
 mod range;
 mod reader;
 mod rows;
@@ -42,7 +43,7 @@ pub use error::Error;
 pub use flush::{Checkpoint, Flush};
 pub use index::{StoredIndex, WantedIndex, build_indexes};
 pub use job::{Job, JobResult, JobRunner};
-
+pub use pager::{PageSource, page_of};
 pub use rows::{Rows, RowsConfig, RowsUsage, Started};
 pub use snapshot::{Change, Cursor, MemoryFiles, Scan, Snapshot};
 pub use spill::{Run, Spill};

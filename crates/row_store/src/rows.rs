@@ -5,7 +5,7 @@ use crate::cached_partition::{CachedPartition, MergeContext};
 use crate::job::{Captured, Miss};
 use crate::layers::Layers;
 use crate::reader::CacheReader;
-use crate::{Buffer, Error, Job, JobResult, Snapshot, fetch, list, range, version1};
+use crate::{Buffer, Error, Job, JobResult, PageSource, Snapshot, fetch, list, range, version1};
 use protocol::message::{EntriesFetched, FetchEntries, ReadOk};
 use protocol::{
     Blob, Bytes, Entry, EntryList, Hlc, Key, MemoryPartition, RowAnswer, RowFormat, RowQuery, Semantics, Span,
@@ -167,12 +167,17 @@ impl Rows {
         horizon: Hlc,
         snapshot: Arc<dyn Snapshot>,
     ) -> impl FnOnce() -> Result<EntriesFetched, Error> + Send + use<> {
-        let config = Arc::clone(&self.config);
-        let sealed = self.sealed_above(&*snapshot).cloned();
-        let active = fetch::Buffered::of(&self.active, &fetch);
-        move || {
-            let sealed = sealed.map(|sealed| fetch::Buffered::of(&sealed, &fetch)).unwrap_or_default();
-            fetch::page(&config, &*snapshot, [sealed, active], &fetch, (horizon, usize::MAX))
+        let source = self.page_source(&fetch, snapshot);
+        move || crate::page_of(vec![source], &fetch, horizon)
+    }
+
+    /// Captures the current entries for [`crate::page_of`].
+    pub fn page_source(&self, fetch: &FetchEntries, snapshot: Arc<dyn Snapshot>) -> PageSource {
+        PageSource {
+            config: Arc::clone(&self.config),
+            sealed: self.sealed_above(&*snapshot).cloned(),
+            active: fetch::Buffered::of(&self.active, fetch),
+            snapshot,
         }
     }
 

@@ -4,4 +4,5 @@ mod costs;
 #[cfg(feature = "disk")]
 mod disk;
 mod model;
+mod pages;
 mod toy;

@@ -1,6 +1,7 @@
 //! Reads the data directory of a stopped node for `accordd backup salvage`. It opens no file for writing.
 
 use crate::quorum_service::completeness::is_incomplete;
+use crate::quorum_service::replay;
 use crate::storage::layout::Layout;
 use crate::storage::row_check::{JournalRange, RowState, check_rows};
 use crate::topology::Files;
@@ -14,9 +15,10 @@ use cql_txn::Schema;
 use journal::{BytePosition, Inspection, Kind, RealDisk, VerifiedLog};
 use protocol::message::{EntriesFetched, FetchEntries};
 use protocol::{
-    Bytes, CommandDiff, Entry, Hlc, Key, Micros, NoHooks, NodeId, RowFormat, Semantics, StoreId, Timestamp, Token,
-    TxnId, codec,
+    Bytes, CommandDiff, Hlc, Key, Micros, NoHooks, NodeId, RowFormat, Semantics, StoreId, Timestamp, Token, TxnId,
+    codec,
 };
+use quorum::hardened::Policy;
 use row_store::disk::{Tables, Verify};
 use row_store::{MemoryFiles, Migration, Rows, RowsConfig, Snapshot, Summary};
 use settings::Config;
@@ -139,10 +141,11 @@ impl StoppedNode {
             _lock: lock,
         };
         node.replay(config, tables, checkpointed)?;
-        node.stores.insert(Stage::Quorum, entry_store(config, &dir.join("quorum"), owner)?);
+        node.stores.insert(Stage::Quorum, entry_store(config, &dir.join("quorum"), owner, None)?);
         if with_hardened {
             node.policy = optional(fs::read(dir.join("hardened/policy")))?;
-            node.stores.insert(Stage::Hardened, entry_store(config, &dir.join("hardened"), owner)?);
+            let policy = node.policy.as_deref().and_then(|signed| verified_policy(config, signed));
+            node.stores.insert(Stage::Hardened, entry_store(config, &dir.join("hardened"), owner, policy.as_ref())?);
         }
         Ok(node)
     }
@@ -291,28 +294,22 @@ fn buffer<F: RowFormat + Semantics>(format: F) -> Rows {
     Rows::new(RowsConfig { format: format.clone(), semantics: format, tokens, cache_bytes: 0 })
 }
 
+/// The caller reports a missing key of the administrator, or that no node has a valid policy.
+fn verified_policy(config: &Config, signed: &[u8]) -> Option<Policy> {
+    let admin =
+        crate::read_key(&config.paths_of(NodeId(0)).admin_public_file, auth::keygen::parse_admin_public).ok()?;
+    Policy::open(signed, &admin, Some(config.cluster_id())).ok()
+}
+
 /// Reads the store of quorum or hardened tables. A missing directory is empty.
-fn entry_store(config: &Config, dir: &Path, owner: [u8; 32]) -> Result<Store, String> {
+fn entry_store(config: &Config, dir: &Path, owner: [u8; 32], policy: Option<&Policy>) -> Result<Store, String> {
     let journal_dir = dir.join("journal");
     let log = VerifiedLog::read(&journal_dir, &config.journal_options(owner, 0), Arc::new(RealDisk)).map_err(text)?;
     let tables = Tables::read(&config.row_options(dir, owner).rows_dir(), Verify::Newest).map_err(text)?;
     let stored = tables.position().map_err(text)?;
-    let replay = log.replay();
-    if stored < replay.first() {
-        return Err(format!("{}: the rows are missing or older than the journal", dir.display()));
-    }
-    // Without fsync, a power cut can leave the rows ahead of the journal. Merging a write twice does no harm.
-    let stored = if stored > replay.end() { BytePosition::ZERO } else { stored };
     let mut rows = buffer(quorum::Format);
-    for record in replay {
-        let record = record.map_err(text)?;
-        let is_known = (record.kind, record.version) == (Kind::ENTRIES, 1);
-        let decoded = if is_known { quorum::decode::<(Key, Vec<Entry>)>(&record.payload) } else { None };
-        let (key, entries) =
-            decoded.ok_or_else(|| format!("{}: this build cannot decode a record", journal_dir.display()))?;
-        if record.position > stored {
-            rows.merge(&key, &entries).map_err(text)?;
-        }
-    }
+    let threads = std::thread::available_parallelism().map_or(1, usize::from);
+    replay(&log, stored, policy, threads, |key, entries| rows.merge(key, entries).map_err(text))
+        .map_err(|why| format!("{}: {why}", dir.display()))?;
     Ok(Store { files: Arc::new(tables), rows, is_refilling: is_incomplete(dir) })
 }

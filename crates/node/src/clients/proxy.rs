@@ -186,8 +186,11 @@ impl Backend for NodeProxy {
 
     fn submit(&self, txn: NewTxn, answer: Answered) {
         let number = self.next_number();
-        let is_for_first = txn.quorum.is_some() || txn.leaves_quorum.is_some();
-        let home = if is_for_first { 0 } else { self.workers.home_of(&txn.keys) };
+        let home = match txn.keys.first() {
+            _ if txn.leaves_quorum.is_some() => 0,
+            Some(key) if txn.quorum.is_some() => quorum::Slices::new(self.workers.handles.len()).of_key(key),
+            _ => self.workers.home_of(&txn.keys),
+        };
         if txn.quorum.is_none() {
             self.workers.handles[home].capacity.take();
         }
@@ -217,7 +220,9 @@ impl Backend for NodeProxy {
     fn relay(&self, request: Vec<u8>, caller: Caller, answer: Relayed) {
         let number = self.next_number();
         self.relayed.borrow_mut().insert(number, answer);
-        self.to_workers.put(0, ToWorker::Relay((self.index, number), request, caller));
+        // This worker decodes a read or a write, and so finds the slice of its partition.
+        let home = if quorum::message::Request::is_read_or_write(&request) { self.index } else { 0 };
+        self.to_workers.put(home, ToWorker::Relay((self.index, number), request, caller));
     }
 
     fn proves_key(&self, reply: &[u8]) -> bool {

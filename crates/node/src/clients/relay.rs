@@ -52,11 +52,6 @@ fn change_text(change: &Change) -> String {
 }
 
 fn repair_operation(request: &[u8]) -> Option<String> {
-    // Reads and writes are too frequent to decode twice. The variant's name follows the markers of a map and a string.
-    let name = request.get(2..)?;
-    if name.starts_with(b"Read") || name.starts_with(b"Write") {
-        return None;
-    }
     let request = match quorum::decode(request)? {
         Request::Order(order) => quorum::decode(&order.request)?,
         request => request,

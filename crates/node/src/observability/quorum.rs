@@ -57,10 +57,19 @@ pub(super) fn add_samples(list: &mut List, service: &QuorumService) {
             "Writes verified by signature after a wrong MAC",
         ),
         ("accordd_hardened_signatures_total", counts.signatures, "Signatures made"),
-        ("accordd_hardened_verifications_total", counts.verifications, "Signatures verified"),
+        ("accordd_hardened_verifications_total", counts.verifications, "Signatures verified for a request or a repair"),
+        (
+            "accordd_hardened_background_verifications_total",
+            counts.background_verifications,
+            "Signatures verified for writes whose acknowledgements did not wait for that",
+        ),
     ];
     for (name, value, help) in counters {
         list.counter(name, value, help);
+    }
+    for (worker, served) in status.served.iter().enumerate() {
+        let help = "Requests on quorum and hardened tables that a worker has served as a replica";
+        list.add(Kind::Counter, "accordd_quorum_served_total", &[("worker", &worker)], *served, help);
     }
     list.gauge(
         "accordd_repair_remaining",

@@ -19,9 +19,9 @@ pub(crate) struct InboundHandler {
     node: Option<Rc<NodeBackend>>,
 }
 
-/// Gives `bytes` to the service of the quorum tables or of the metadata.
-fn serve(node: &NodeBackend, from: NodeId, epoch: Epoch, bytes: &[u8]) {
-    if !node.quorum.takes(from, bytes, node.quorum.is_outdated(epoch)) && !node.admission.is_hardened_only(from) {
+/// Gives `bytes` to the service of the metadata.
+fn serve(node: &NodeBackend, from: NodeId, bytes: &[u8]) {
+    if !node.admission.is_hardened_only(from) {
         node.topology.takes(from, bytes);
     }
 }
@@ -107,14 +107,17 @@ impl Inbound for InboundHandler {
         let mut others = Vec::new();
         let votes = !self.worker.admission.is_hardened_only(from);
         for bytes in batch.into_inner() {
+            if self.worker.quorum.takes(from, epoch, bytes) {
+                continue;
+            }
             if bytes.first() == cluster::time::PREFIX.first() {
                 if votes && let Some(reply) = self.worker.time.on_message(from, bytes) {
                     // The peer repeats a probe whose reply is lost.
                     self.worker.view.links.with(from, |link| link.try_send(&reply).is_ok());
                 }
-            } else if [quorum::message::PREFIX.first(), cluster::PREFIX.first()].contains(&bytes.first()) {
+            } else if bytes.first() == cluster::PREFIX.first() {
                 match &self.node {
-                    Some(node) => serve(node, from, epoch, bytes),
+                    Some(node) => serve(node, from, bytes),
                     None => others.push(bytes.to_vec()),
                 }
             } else if votes && bytes.starts_with(&REFUSAL_PREFIX) {
@@ -134,7 +137,7 @@ impl Inbound for InboundHandler {
         if !others.is_empty() {
             self.on_node(move |node| {
                 for bytes in &others {
-                    serve(node, from, epoch, bytes);
+                    serve(node, from, bytes);
                 }
             });
         }

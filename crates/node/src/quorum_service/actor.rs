@@ -1,220 +1,147 @@
-//! The actor that steps the state machine and performs its effects.
+//! The actor that steps the state machine of one slice and performs its effects. Each worker has one.
 
-use super::side_store::{EVIDENCE_PER_CULPRIT, SideStore};
-use super::store::Store;
-use super::{QuorumService, QuorumSetup, completeness, policy_file};
-use crate::Error;
-use crate::Fatal;
-use crate::peers::links::Links;
-use actix::{Actor, Addr, AsyncContext, Context, Handler, Message};
+use super::QuorumService;
+use super::first::FirstWorker;
+use super::inbox::{Inboxes, Job};
+use super::part::{Part, Visit};
+use super::store::{Stores, store_of};
+use crate::lock::lock;
+use actix::{Actor, AsyncContext, Context, Handler, Message};
 use arc_swap::ArcSwap;
-use cql_txn::{Schema, Storage};
-use journal::Durable;
-use protocol::{Budget, ClusterVersion, Micros, NodeSet, Now, TableId, Tell, Topology};
-use quorum::hardened::Policy;
-use quorum::{Done, Effect, Evidence, Input, Node};
-use row_store::JobResult;
+use cql_txn::Schema;
+use protocol::{Budget, ClusterVersion, Epoch, Hlc, NodeSet, Now, TableId};
+use quorum::{Done, Effect, Input, Node, Page, Sealed};
+use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::task::spawn_blocking;
-use tracing::{info, warn};
-
-/// The directories of the two stores, by [`store_of`].
-const DIRS: [&str; 2] = ["quorum", "hardened"];
+use tokio::sync::Semaphore;
+use tokio::task::{spawn_blocking, spawn_local};
+use tracing::info;
 
 const BUSY_TICK: Duration = Duration::from_millis(10);
 const IDLE_TICK: Duration = Duration::from_secs(1);
 
-/// After a store could not be created, the next attempt waits this long.
-const OPEN_PAUSE: Micros = Micros::from_secs(5);
-
 /// The interval at which the node logs what a refill or a move waits for.
 const REPORT_PERIOD: Duration = Duration::from_secs(5);
 
-fn store_of(table: TableId) -> usize {
-    usize::from(Storage::is_hardened(table))
-}
+/// The most listings, range reads and scans that run at once. Further ones are refused.
+const GATHERING_MAX: usize = 8192;
 
-/// What another thread reports, with the index of its store.
-pub(super) enum Event {
-    Input(Input),
-    Durable(Durable),
-    Jobs(Vec<JobResult>),
-    Flushed(Result<(), row_store::Error>),
-    /// The stored evidence.
-    Evidence(Vec<Evidence>),
-    Failed(String),
-}
+/// The most signatures of responses that a thread makes or verifies before it reports.
+const SIGNATURES_PER_BATCH: usize = 32;
 
-/// The inbox has inputs.
+/// The actor has jobs, or something that it waits for has changed.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct Wake;
 
-/// Closes the stores and stops the actor.
-#[derive(Message)]
-#[rtype(result = "Result<(), String>")]
-pub(super) struct Close;
-
 pub(super) struct QuorumActor {
-    pub(super) setup: QuorumSetup,
+    slice: usize,
     service: Rc<QuorumService>,
+    inboxes: Arc<Inboxes>,
+    pub(super) stores: Arc<Stores>,
     pub(super) machine: Node,
-    links: Links,
+    pub(super) first: Option<FirstWorker>,
     live: NodeSet,
     /// The connected peers whose builds do not support cluster version 3.
     older: NodeSet,
     /// The schema that Accord stores, and the version that the machine has.
     schema: Option<(Arc<ArcSwap<Schema>>, Option<u64>)>,
-    pub(super) stores: [Option<Store>; 2],
-    /// Whether each store may lack acknowledged writes.
-    pub(super) is_incomplete: [bool; 2],
-    /// The journal position after a store's refill, until the store is marked as complete.
-    refilled_at: [Option<u64>; 2],
-    /// The journal positions that are recorded beside the stores.
-    recorded: [u64; 2],
-    open_after: Micros,
-    side: SideStore,
-    address: Addr<Self>,
-    fatal: Fatal,
-    inputs: Vec<Input>,
+    /// Coordinators with an older epoch may not know the replicas that a shard has now.
+    oldest_epoch: Epoch,
+    /// The epoch of the policy by which this slice merges.
+    policy_epoch: Option<u64>,
+    pub(super) parts: [Option<Part>; 2],
+    /// The responses to sign or verify. The machine limits their number.
+    signatures: VecDeque<Box<dyn FnOnce() -> Input + Send>>,
+    is_computing: bool,
+    gathering: Arc<Semaphore>,
+    jobs: Vec<Job>,
+    effects: Vec<Effect>,
     buffer: Vec<u8>,
     is_tick_due: bool,
     budget: Budget,
-    /// After a failure or [`Close`], nothing may be acknowledged.
+    /// After a failure, or once the node stops, nothing may be acknowledged.
     pub(super) is_stopped: bool,
-}
-
-/// The state machine, with the stored policy if that is valid.
-fn new_machine(setup: &QuorumSetup, topology: &Arc<Topology>, is_incomplete: [bool; 2]) -> Result<Node, Error> {
-    let config = setup.machine_config(Arc::clone(topology), is_incomplete)?;
-    let path = policy_file::path(&setup.data_dir);
-    let stored =
-        policy_file::read(&setup.data_dir).map_err(|error| Error::Failed(format!("{}: {error}", path.display())))?;
-    let machine = Node::new(config.clone(), stored.as_deref()).or_else(|why| {
-        warn!("{}: {why}; this node serves no hardened table until it has a valid policy", path.display());
-        Node::new(config, None)
-    });
-    machine.map_err(|why| Error::Failed(why.to_owned()))
 }
 
 impl QuorumActor {
     pub(super) fn new(
-        setup: QuorumSetup,
         service: Rc<QuorumService>,
-        (links, schema, topology): (Links, Option<Arc<ArcSwap<Schema>>>, Arc<Topology>),
-        address: Addr<Self>,
-        fatal: Fatal,
-    ) -> Result<Self, Error> {
-        let is_incomplete = DIRS.map(|name| completeness::is_incomplete(&setup.data_dir.join(name)));
+        stores: Arc<Stores>,
+        machine: Node,
+        schema: Option<Arc<ArcSwap<Schema>>>,
+        first: Option<FirstWorker>,
+    ) -> Self {
         let mut actor = Self {
-            machine: new_machine(&setup, &topology, is_incomplete)?,
-            side: SideStore::new(&setup, address.clone()),
-            setup,
+            slice: service.slice,
+            inboxes: Arc::clone(&service.inboxes),
             service,
-            links,
+            stores,
+            machine,
+            first,
             live: NodeSet::new(),
             older: NodeSet::new(),
             schema: schema.map(|schema| (schema, None)),
-            stores: [None, None],
-            is_incomplete,
-            refilled_at: [None, None],
-            recorded: [0, 0],
-            open_after: Micros(0),
-            address,
-            fatal,
-            inputs: Vec::new(),
+            oldest_epoch: Epoch::default(),
+            policy_epoch: None,
+            parts: [None, None],
+            signatures: VecDeque::new(),
+            is_computing: false,
+            gathering: Arc::new(Semaphore::new(GATHERING_MAX)),
+            jobs: Vec::new(),
+            effects: Vec::new(),
             buffer: Vec::new(),
             is_tick_due: false,
             budget: Budget::default(),
             is_stopped: false,
         };
-        // The replay of the journal merges by the policy.
-        actor.setup.policy.store(actor.machine.policy().cloned());
-        for (index, name) in DIRS.iter().enumerate().skip(usize::from(actor.schema.is_none())) {
-            let dir = actor.setup.data_dir.join(name);
-            if completeness::has_store(&dir) {
-                let advice =
-                    "if it is damaged, move it away and start the node, which refills it from the other replicas";
-                actor.open(index).map_err(|why| Error::Failed(format!("{}: {why}; {advice}", dir.display())))?;
-            }
+        actor.follow_policy();
+        if let Some(first) = &mut actor.first {
+            first.end_turn(&actor.machine);
         }
-        // Only an open store shows that it is an old copy.
-        if actor.is_incomplete != is_incomplete {
-            actor.machine = new_machine(&actor.setup, &topology, actor.is_incomplete)?;
-        }
-        if let Some(policy) = actor.machine.policy() {
-            actor.publish(policy);
-        }
-        actor.publish_waits();
-        Ok(actor)
+        actor
     }
 
-    fn open(&mut self, index: usize) -> Result<(), String> {
-        let dir = self.setup.data_dir.join(DIRS[index]);
-        let is_stored = completeness::has_store(&dir);
-        if self.is_incomplete[index] {
-            completeness::mark_refilling(&dir).map_err(|error| error.to_string())?;
+    /// This slice's part of a store that is open.
+    fn part(&mut self, index: usize) -> Option<&mut Part> {
+        if self.parts[index].is_none() {
+            let store = self.stores.get(index)?;
+            self.parts[index] = Part::new(store, index, self.slice, &self.inboxes, self.machine.backlog());
         }
-        let store = Store::open(&self.setup, &dir, index, self.address.clone())?;
-        if is_stored && completeness::is_old_copy(&dir, store.journal_ends().0) {
-            warn!("{} lacks writes that this node has stored, like an old copy; the node refills it", dir.display());
-            completeness::mark_refilling(&dir).map_err(|error| error.to_string())?;
-            self.is_incomplete[index] = true;
-        }
-        completeness::mark_used(&dir).map_err(|error| error.to_string())?;
-        self.stores[index] = Some(store);
-        self.drop_tables();
-        Ok(())
+        self.parts[index].as_mut()
     }
 
-    /// The store of `table`, which is created on first use. Refuses the ticket if that fails.
-    pub(super) fn store(&mut self, table: TableId, ticket: u64, now: Now) -> Option<(&mut Store, &mut Vec<Input>)> {
-        let index = store_of(table);
-        if self.stores[index].is_none()
-            && now.mono >= self.open_after
-            && let Err(why) = self.open(index)
-        {
-            warn!("cannot create the store of {} tables: {why}", DIRS[index]);
-            self.open_after = now.mono + OPEN_PAUSE;
+    /// Like [`Self::part`], but a store is created on first use.
+    pub(super) fn created_part(&mut self, index: usize) -> Option<&mut Part> {
+        if self.part(index).is_none() {
+            self.stores.create(index, self.service.clock.now().mono);
+            self.part(index)?;
+            drop(self.inboxes.visit(0, |actor| {
+                if let Some(first) = actor.first.as_mut().filter(|_| !actor.is_stopped) {
+                    first.keep_new_stores();
+                }
+            }));
         }
-        if self.stores[index].is_none() {
-            self.inputs.push(Input::Done(ticket, Done::Refused));
-        }
-        self.stores[index].as_mut().map(|store| (store, &mut self.inputs))
+        self.parts[index].as_mut()
     }
 
-    /// Lets each store remove the rows of the tables that its schema has dropped.
-    fn drop_tables(&self) {
-        let schemas = [
-            self.schema.as_ref().map(|(schema, _)| schema.load_full()),
-            self.machine.policy().map(|of| Arc::clone(of.definitions())),
-        ];
-        for (store, schema) in self.stores.iter().zip(schemas).filter_map(|(store, schema)| store.as_ref().zip(schema))
-        {
-            store.files().want_indexes(schema.index_definitions(Storage::Quorum));
-            store.files().drop_tables(Arc::new(move |table| schema.has_dropped(table)));
-        }
+    /// Drops `visit` if the store is not open.
+    pub(super) fn visit_part(&mut self, index: usize, visit: Visit) {
+        let result = self.part(index).map_or(Ok(()), |part| part.visit(visit));
+        self.check(result);
     }
 
-    fn publish(&self, policy: &Arc<Policy>) {
-        self.service.status.borrow_mut().policy = Some(Arc::clone(policy));
-        self.setup.policy.store(Some(Arc::clone(policy)));
-        self.service.hardened.store(Arc::clone(policy.described()));
-        self.service.policy_members.replace(policy.members().keys().copied().collect());
-        if let Some(changed) = self.service.on_new_policy.get() {
-            changed();
-        }
-        self.drop_tables();
-    }
-
-    fn publish_waits(&self) {
-        let QuorumService { refill_wait, move_wait, .. } = &*self.service;
-        for (published, wait) in [(refill_wait, self.machine.refill_wait()), (move_wait, self.machine.move_wait())] {
-            if published.borrow().as_deref() != wait {
-                published.replace(wait.map(str::to_owned));
-            }
+    /// Call it after the effects of a step.
+    fn follow_policy(&mut self) {
+        let Some(policy) = self.machine.policy().filter(|policy| Some(policy.epoch()) != self.policy_epoch) else {
+            return;
+        };
+        self.policy_epoch = Some(policy.epoch());
+        self.stores.slice_policies[self.slice].store(Some(Arc::clone(policy)));
+        if let Some(first) = &self.first {
+            first.publish(policy);
         }
     }
 
@@ -224,44 +151,10 @@ impl QuorumActor {
         }
     }
 
-    fn on_refilled(&mut self, index: usize, doubtful: &[String]) {
-        self.is_incomplete[index] = false;
-        self.refilled_at[index] = Some(self.stores[index].as_ref().map_or(0, |store| store.journal_ends().0));
-        if !doubtful.is_empty() {
-            warn!("acknowledged writes may be lost, because too few replicas had the rows of {}", doubtful.join(", "));
-        }
-        if self.stores[index].is_some() {
-            info!("the node has refilled its {} tables", DIRS[index]);
-        }
-    }
-
-    /// A comparison skips the entries that the store has already, although they may not be durable yet.
-    fn mark_durable_refills(&mut self) {
-        for (index, name) in DIRS.iter().enumerate() {
-            let durable = self.stores[index].as_ref().map_or(0, |store| store.journal_ends().1);
-            if self.refilled_at[index].take_if(|end| *end <= durable).is_some() {
-                let dir = self.setup.data_dir.join(name);
-                if let Err(error) = completeness::mark_complete(&dir) {
-                    warn!("{}: {error}; the node will refill these tables at its next start", dir.display());
-                }
-            }
-        }
-    }
-
-    /// Records how far the stores' journals have come. A failed attempt is repeated by the next call.
-    fn record_positions(&mut self) {
-        for ((store, recorded), name) in self.stores.iter().zip(&mut self.recorded).zip(DIRS) {
-            let durable = store.as_ref().map_or(0, |store| store.journal_ends().1);
-            if durable > *recorded && completeness::record_position(&self.setup.data_dir.join(name), durable).is_ok() {
-                *recorded = durable;
-            }
-        }
-    }
-
     /// The change of the peers with older builds, if there is one.
     fn build_changes(&mut self) -> Option<Input> {
         let is_older = |version: u8| ClusterVersion::at_most(version) < ClusterVersion::V3;
-        let links = self.links.all();
+        let links = self.service.links.all();
         let older = links.iter().filter(|(_, link)| link.supported_version().is_some_and(is_older));
         let older: NodeSet = older.map(|(node, _)| *node).collect();
         (std::mem::replace(&mut self.older, older) != self.older).then(|| Input::Older(self.older.clone()))
@@ -270,8 +163,9 @@ impl QuorumActor {
     /// The changes of the links and of the schema since the last turn.
     fn view_changes(&mut self) -> Vec<Input> {
         let mut changes = Vec::new();
+        let links = self.service.links.all();
         let live: NodeSet =
-            self.links.all().iter().filter(|(_, link)| link.reaches_quorum_tables()).map(|(node, _)| *node).collect();
+            links.iter().filter(|(_, link)| link.reaches_quorum_tables()).map(|(node, _)| *node).collect();
         if live != self.live {
             changes.extend(self.build_changes());
             changes.push(Input::Live(live.clone()));
@@ -283,10 +177,12 @@ impl QuorumActor {
             let schema = schema.load_full();
             *known = Some(schema.version);
             changes.push(Input::Schema(schema));
-            self.drop_tables();
+            if let Some(first) = &self.first {
+                first.drop_tables();
+            }
         }
         // Version 2 is activated only when no member can go back to a build without it.
-        let has_version_1_peer = || self.links.all().iter().any(|(_, link)| link.supported_version() == Some(1));
+        let has_version_1_peer = || links.iter().any(|(_, link)| link.supported_version() == Some(1));
         if self.service.is_version_1.get() && has_version_1_peer() {
             self.service.is_version_1.set(false);
             changes.push(Input::NeverWritten);
@@ -294,165 +190,230 @@ impl QuorumActor {
         changes
     }
 
-    /// Steps the machine until it has no input left.
-    pub(super) fn turn(&mut self, ctx: &mut Context<Self>) {
-        if self.is_stopped {
-            return self.service.inbox.borrow_mut().clear();
+    /// Handles the queued jobs, then `own` inputs, then all that follows from those.
+    fn turn(&mut self, own: impl IntoIterator<Item = Input>, ctx: &mut Context<Self>) {
+        let mut jobs = std::mem::take(&mut self.jobs);
+        // The jobs are taken first, so that none is handled under a schema or at a time from before it was queued.
+        self.inboxes.take(self.slice, &mut jobs);
+        let now = self.service.clock.calendar();
+        let changes = self.view_changes().into_iter().map(Job::Input);
+        for job in changes.chain(jobs.drain(..)).chain(own.into_iter().map(Job::Input)) {
+            let result = self.take(now, job);
+            self.check(result);
         }
-        let now = self.setup.clock.calendar();
-        let mut inputs = self.view_changes();
-        inputs.append(&mut self.service.inbox.borrow_mut());
-        for store in self.stores.iter_mut().flatten() {
-            store.release(&mut self.inputs);
-        }
-        inputs.append(&mut self.inputs);
-        let result = self.run(now, inputs);
+        self.jobs = jobs;
+        let result = self.end_turn(now);
         self.check(result);
         self.budget.spend(ctx);
-        self.mark_durable_refills();
-        self.publish_waits();
-        self.service.status.borrow_mut().counts = self.machine.counts();
-        if self.machine.is_busy() && !std::mem::replace(&mut self.is_tick_due, true) {
+        if !self.is_stopped && self.machine.is_busy() && !std::mem::replace(&mut self.is_tick_due, true) {
             ctx.run_later(BUSY_TICK, |actor, ctx| {
                 actor.is_tick_due = false;
-                actor.inputs.push(Input::Tick);
-                actor.turn(ctx);
+                actor.turn([Input::Tick], ctx);
             });
         }
     }
 
-    fn run(&mut self, now: Now, mut inputs: Vec<Input>) -> Result<(), String> {
-        let mut effects = Vec::new();
-        while !inputs.is_empty() {
-            for mut input in inputs.drain(..) {
-                if let Some(interceptor) = &mut self.setup.interceptor {
-                    interceptor.input(&mut input);
-                }
-                self.machine.step(now, input, &mut effects);
-                for mut effect in effects.drain(..) {
-                    if let Some(interceptor) = &mut self.setup.interceptor {
-                        interceptor.effect(&mut effect);
-                    }
-                    self.perform(now, effect)?;
+    fn take(&mut self, now: Now, job: Job) -> Result<(), String> {
+        match job {
+            // The last checkpoint needs these two.
+            Job::Visit(visit) => visit(self),
+            Job::Verified(index, verified) => {
+                return self.part(index).map_or(Ok(()), |part| part.on_verified(verified));
+            }
+            _ if self.is_stopped => {}
+            Job::Input(input) => return self.step(now, input),
+            Job::Message(_, epoch, message) if epoch < self.oldest_epoch && message.depends_on_topology() => {}
+            Job::Message(from, _, message) => return self.step(now, Input::Message(from, message)),
+            Job::Answer(number, outcome) => self.service.answer(number, outcome),
+            Job::Perform(effect, sealed) => return self.perform(now, effect, sealed),
+            Job::Read(index, results) => return self.part(index).map_or(Ok(()), |part| part.on_read(results)),
+            Job::Computed(inputs) => {
+                self.is_computing = false;
+                for input in inputs {
+                    self.step(now, input)?;
                 }
             }
-            std::mem::swap(&mut inputs, &mut self.inputs);
-        }
-        for store in self.stores.iter_mut().flatten() {
-            store.end_turn(now, &self.setup.clock)?;
+            Job::Evidence(stored) => {
+                let first = self.first.as_ref().expect("the first worker keeps the evidence");
+                for evidence in stored {
+                    first.note(evidence, false);
+                }
+            }
+            Job::Failed(why) => return Err(why),
         }
         Ok(())
     }
 
-    fn perform(&mut self, now: Now, effect: Effect) -> Result<(), String> {
+    fn end_turn(&mut self, now: Now) -> Result<(), String> {
+        for part in self.parts.iter_mut().flatten() {
+            part.release();
+        }
+        let slices = self.inboxes.slices;
+        while let Some(part) = self.parts.iter_mut().flatten().find(|part| !part.results.is_empty()) {
+            for result in std::mem::take(&mut part.results) {
+                let mut own = None;
+                slices.distribute(result, |slice, input| match slice == self.slice {
+                    true => own = Some(input),
+                    false => self.inboxes.push(slice, Job::Input(input)),
+                });
+                if let Some(input) = own.filter(|_| !self.is_stopped) {
+                    self.step(now, input)?;
+                }
+            }
+        }
+        let mut counts = self.machine.counts();
+        for part in self.parts.iter_mut().flatten() {
+            part.end_turn()?;
+            part.count(&mut counts);
+        }
+        self.inboxes.set_counts(self.slice, counts);
+        self.compute_signatures();
+        if let Some(first) = self.first.as_mut().filter(|_| !self.is_stopped) {
+            first.end_turn(&self.machine);
+        }
+        Ok(())
+    }
+
+    /// Signs or verifies the next responses on another thread, unless one is at it.
+    fn compute_signatures(&mut self) {
+        if self.signatures.is_empty() || std::mem::replace(&mut self.is_computing, true) {
+            return;
+        }
+        let batch = Vec::from_iter(self.signatures.drain(..self.signatures.len().min(SIGNATURES_PER_BATCH)));
+        let inboxes = Arc::clone(&self.inboxes);
+        let slice = self.slice;
+        spawn_blocking(move || inboxes.push(slice, Job::Computed(batch.into_iter().map(|run| run()).collect())));
+    }
+
+    fn step(&mut self, now: Now, mut input: Input) -> Result<(), String> {
+        if let Input::Topology(topology, _) = &input {
+            let firsts = topology.shards().iter().map(|shard| shard.placements[0].since);
+            self.oldest_epoch = firsts.max().unwrap_or_default();
+        }
+        if let Some(interceptor) = &self.stores.setup.interceptor {
+            lock(interceptor).input(&mut input);
+        }
+        let mut effects = std::mem::take(&mut self.effects);
+        self.machine.step(now, input, &mut effects);
+        for mut effect in effects.drain(..) {
+            if let Some(interceptor) = &self.stores.setup.interceptor {
+                lock(interceptor).effect(&mut effect);
+            }
+            let sealed = if let Effect::Write(ticket, ..) = &effect { self.machine.sealed(*ticket) } else { None };
+            self.perform(now, effect, sealed)?;
+        }
+        self.effects = effects;
+        self.follow_policy();
+        Ok(())
+    }
+
+    /// This slice's part of the store with this `index`. Refuses the ticket if the store cannot be created.
+    fn part_for(&mut self, index: usize, ticket: u64) -> Option<&mut Part> {
+        if self.created_part(index).is_none() {
+            self.inboxes.give(Input::Done(ticket, Done::Refused));
+        }
+        self.parts[index].as_mut()
+    }
+
+    /// Answers `ticket` with the result of a task that reads the store of `table` on several slices.
+    fn gather(
+        &mut self,
+        ticket: u64,
+        table: TableId,
+        task: impl AsyncFnOnce(&Inboxes, usize) -> Option<Result<Done, row_store::Error>> + 'static,
+    ) {
+        let inboxes = Arc::clone(&self.inboxes);
+        let Ok(permit) = Arc::clone(&self.gathering).try_acquire_owned() else {
+            return inboxes.give(Input::Done(ticket, Done::Refused));
+        };
+        if self.part_for(store_of(table), ticket).is_none() {
+            return;
+        }
+        spawn_local(async move {
+            match task(&inboxes, store_of(table)).await {
+                Some(Ok(done)) => inboxes.give(Input::Done(ticket, done)),
+                Some(Err(error)) => inboxes.push(0, Job::Failed(error.fatal_message())),
+                // The node is stopping.
+                None => {}
+            }
+            drop(permit);
+        });
+    }
+
+    fn perform(&mut self, now: Now, effect: Effect, sealed: Option<Sealed>) -> Result<(), String> {
+        let slices = self.inboxes.slices;
         match effect {
             Effect::Send(to, message) => {
                 self.buffer.clear();
                 message.encode(&mut self.buffer);
                 // A full link drops the message, like a lost packet.
                 for node in to.iter() {
-                    self.links.with(node, |link| link.send(&self.buffer));
+                    self.service.links.with(node, |link| link.send(&self.buffer));
                 }
             }
-            Effect::Answer(number, outcome) => {
-                let waiting = self.service.waiting.borrow_mut().remove(&number);
-                if let Some(answer) = waiting {
-                    answer(outcome);
-                }
+            Effect::Answer(number, outcome) if slices.of_id(number) == self.slice => {
+                self.service.answer(number, outcome)
+            }
+            Effect::Answer(number, outcome) => self.inboxes.push(slices.of_id(number), Job::Answer(number, outcome)),
+            Effect::Write(_, ref key, _) | Effect::Read(_, ref key, _) if slices.of_key(key) != self.slice => {
+                self.inboxes.push(slices.of_key(key), Job::Perform(effect, sealed));
             }
             Effect::Write(ticket, key, entries) => {
-                if let Some((store, out)) = self.store(key.table, ticket, now) {
-                    store.write(ticket, &key, &entries, out)?;
+                if let Some(part) = self.part_for(store_of(key.table), ticket) {
+                    part.write(ticket, key, entries, sealed)?;
                 }
             }
             Effect::Read(ticket, key, query) => {
-                if let Some((store, out)) = self.store(key.table, ticket, now) {
-                    store.read(ticket, key, query, now, out);
+                if let Some(part) = self.part_for(store_of(key.table), ticket) {
+                    part.read(ticket, key, query, Hlc(now.wall.0))?;
                 }
             }
             Effect::List(ticket, list) => {
-                if let Some((store, out)) = self.store(list.table, ticket, now) {
-                    store.list(ticket, list, out);
-                }
-            }
-            Effect::ReadRange(ticket, read) => {
-                if let Some((store, out)) = self.store(read.list.table, ticket, now) {
-                    store.read_range(ticket, read, out);
-                }
-            }
-            Effect::Scan(ticket, table, fetch) => {
-                if let Some((store, _)) = self.store(table, ticket, now) {
-                    store.scan(ticket, table, fetch, now);
-                }
-            }
-            Effect::Audit(ticket, audit) => {
-                let address = self.address.clone();
-                spawn_blocking(move || {
-                    address.do_send(Tell((0, Event::Input(Input::Done(ticket, Done::Audited(audit.run()))))))
+                self.gather(ticket, list.table, async move |inboxes, index| {
+                    Some(inboxes.list(index, &list).await?.map(Done::Listed))
                 });
             }
-            Effect::Retain { is_hardened, kept } => {
-                if let Some(store) = &mut self.stores[usize::from(is_hardened)] {
-                    store.retain(kept);
-                }
+            Effect::ReadRange(ticket, read) => {
+                let table = read.list.table;
+                self.gather(ticket, table, async |inboxes, index| {
+                    Some(inboxes.read_range(index, read).await?.map(Done::RangeRead))
+                });
             }
-            Effect::Refilled { is_hardened, doubtful } => self.on_refilled(usize::from(is_hardened), &doubtful),
-            Effect::SaveHint(to, hint) => self.side.save_hint(to, hint),
-            Effect::LoadHints(to) => {
-                self.inputs.extend((!self.side.load_hints(to)).then(|| Input::Hints(to, Vec::new())))
+            Effect::Scan(ticket, table, fetch) => self.gather(ticket, table, async move |inboxes, index| {
+                let horizon = Hlc(now.wall.0);
+                let pager = inboxes.pager(index, fetch, horizon).await?;
+                spawn_blocking(move || Ok(Done::Scanned(Page::of(pager()?, table, horizon)))).await.ok()
+            }),
+            Effect::Audit(ticket, audit) => {
+                let inboxes = Arc::clone(&self.inboxes);
+                spawn_blocking(move || inboxes.give(Input::Done(ticket, Done::Audited(audit.run()))));
             }
-            Effect::DropHints(to, numbers) => self.side.drop_hints(to, numbers),
-            Effect::SavePolicy(policy) => {
-                let written = policy_file::write(&self.setup.data_dir, policy.signed());
-                written.map_err(|error| format!("cannot store the policy of the hardened tables: {error}"))?;
-                info!(epoch = policy.epoch(), "new policy for hardened tables");
-                self.publish(&policy);
-            }
-            Effect::Accuse(evidence) => {
-                self.side.save_evidence(evidence.clone());
-                self.note(evidence, true);
-            }
+            Effect::Sign(signing) => self.signatures.push_back(Box::new(|| signing.run())),
+            Effect::Check(checking) => self.signatures.push_back(Box::new(|| checking.run())),
+            Effect::Pass(slice, internal) => self.inboxes.push(slice, Job::Input(Input::Internal(internal))),
+            effect => self.first.as_mut().expect("only the first slice has other effects").perform(effect)?,
         }
         Ok(())
-    }
-
-    fn note(&self, evidence: Evidence, is_new: bool) {
-        let mut all = self.service.evidence.borrow_mut();
-        let records = all.entry(evidence.culprit).or_default();
-        if is_new && records.back().is_none_or(|last| evidence.at > last.at + 60_000_000 || last.what != evidence.what)
-        {
-            warn!("caught lying: {} {}; see the table accord.evidence", evidence.culprit, evidence.what);
-        }
-        records.push_back(evidence);
-        records.drain(..records.len().saturating_sub(EVIDENCE_PER_CULPRIT));
     }
 
     fn check(&mut self, result: Result<(), String>) {
         if let Err(why) = result
             && !std::mem::replace(&mut self.is_stopped, true)
         {
-            (self.fatal)(format!("the store of quorum or hardened tables has failed: {why}"));
+            match &self.first {
+                Some(first) => (first.fatal)(format!("the store of quorum or hardened tables has failed: {why}")),
+                None => self.inboxes.push(0, Job::Failed(why)),
+            }
         }
     }
 
     fn every_second(&mut self, ctx: &mut Context<Self>) {
-        let result = self.stores.iter().flatten().try_for_each(Store::check);
-        self.check(result);
         // A peer of the first release is never among the live ones.
         let changed = self.build_changes();
-        self.inputs.extend(changed);
-        self.inputs.push(Input::Tick);
-        self.turn(ctx);
-        self.record_positions();
-        self.service.streamed.set(self.machine.streamed());
-        let mut status = self.service.status.borrow_mut();
-        status.epoch = self.machine.policy().map_or(0, |policy| policy.epoch());
-        status.repair = self.machine.repair_progress();
-        status.merged_pages = self.machine.merged_pages();
-        status.shortage = self.stores.iter().flatten().find_map(Store::shortage);
-        status.hint_bytes = self.side.hint_bytes();
-        status.row_bytes = self.stores.iter().flatten().map(|store| store.memory() as u64).sum();
-        status.file_bytes = self.stores.iter().flatten().map(|store| store.files().stats().file_bytes).sum();
+        self.turn(changed.into_iter().chain([Input::Tick]), ctx);
+        if let Some(first) = self.first.as_mut().filter(|_| !self.is_stopped) {
+            first.every_second(&self.machine);
+        }
     }
 }
 
@@ -470,43 +431,12 @@ impl Handler<Wake> for QuorumActor {
     type Result = ();
 
     fn handle(&mut self, _: Wake, ctx: &mut Context<Self>) {
-        self.turn(ctx);
+        self.turn([], ctx);
     }
 }
 
-impl Handler<Tell<(usize, Event)>> for QuorumActor {
-    type Result = ();
-
-    fn handle(&mut self, Tell((index, event)): Tell<(usize, Event)>, ctx: &mut Context<Self>) {
-        let mut result = Ok(());
-        match (event, self.stores[index].as_mut()) {
-            (Event::Input(input), _) => self.inputs.push(input),
-            (Event::Evidence(stored), _) => {
-                for evidence in stored {
-                    self.note(evidence, false);
-                }
-            }
-            (Event::Failed(why), _) => result = Err(why),
-            (Event::Durable(durable), Some(store)) => result = store.on_durable(durable),
-            (Event::Jobs(results), Some(store)) => result = store.on_jobs(results, &mut self.inputs),
-            (Event::Flushed(flushed), Some(store)) => result = store.on_flushed(flushed, self.setup.clock.now()),
-            (_, None) => {}
-        }
-        self.check(result);
-        self.turn(ctx);
-    }
-}
-
-impl Handler<Close> for QuorumActor {
-    type Result = Result<(), String>;
-
-    fn handle(&mut self, _: Close, _: &mut Context<Self>) -> Self::Result {
-        self.is_stopped = true;
-        self.side.close();
-        self.record_positions();
-        for store in self.stores.iter_mut().filter_map(Option::take) {
-            store.close()?;
-        }
-        Ok(())
+impl Drop for QuorumActor {
+    fn drop(&mut self) {
+        self.inboxes.close(self.slice);
     }
 }

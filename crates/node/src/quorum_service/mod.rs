@@ -1,4 +1,4 @@
-//! Runs the `quorum` crate's state machine: its actor, its stores, and the statements of this node's clients.
+//! Runs the `quorum` crate's state machine: an actor on each worker, the stores, and the clients' statements.
 //!
 //! ```text
 //! data directory ─ quorum/     journal and rows of quorum tables
@@ -11,26 +11,35 @@
 
 mod actor;
 pub(crate) mod completeness;
+mod first;
+mod gather;
+mod inbox;
+mod part;
 mod policy_file;
+mod replay;
+mod roots;
 mod side_store;
+mod start;
 mod statement;
 mod store;
 mod transfer;
+mod upkeep;
 
+pub(crate) use gather::Pager;
 pub(crate) use policy_file::exists as has_policy;
+pub(crate) use replay::replay;
 pub(crate) use side_store::contain_panic;
 pub use side_store::probe_hints;
-pub(crate) use transfer::Pager;
+pub(crate) use start::QuorumWorker;
 
 use crate::Error;
+use crate::NodeSetup;
 use crate::clock::Clock;
 use crate::peers::links::Links;
-use crate::{Fatal, NodeSetup};
-use actix::Addr;
-use actor::{Close, QuorumActor, Wake};
-use arc_swap::{ArcSwap, ArcSwapOption};
+use arc_swap::ArcSwap;
 use cql_server::Caller;
 use cql_txn::Schema;
+use inbox::Inboxes;
 use protocol::{Micros, NodeId};
 use quorum::message::{Message, PREFIX};
 use quorum::{Counts, Culprit, Evidence, Input, Interceptor, NodeKeys, Outcome, Submission};
@@ -39,9 +48,10 @@ use settings::Config;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
-use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use tokio::task::spawn_local;
 use tracing::debug;
 
 /// What the service takes from the node's setup.
@@ -52,10 +62,8 @@ pub(crate) struct QuorumSetup {
     owner: [u8; 32],
     clock: Clock,
     keys: Option<NodeKeys>,
-    interceptor: Option<Box<dyn Interceptor>>,
+    interceptor: Option<Mutex<Box<dyn Interceptor>>>,
     probe: Option<PathBuf>,
-    /// The policy by which the store merges hardened entries, on any thread.
-    policy: Arc<ArcSwapOption<quorum::hardened::Policy>>,
 }
 
 impl QuorumSetup {
@@ -68,9 +76,8 @@ impl QuorumSetup {
             owner: super::storage::recover::owner(setup),
             clock: setup.clock,
             keys: setup.admin.zip(setup.endpoint.ring().secrets().cloned()).map(keys),
-            interceptor: setup.interceptor.take(),
+            interceptor: setup.interceptor.take().map(Mutex::new),
             probe: setup.probe.clone(),
-            policy: Arc::default(),
         }
     }
 
@@ -99,6 +106,8 @@ impl QuorumSetup {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct QuorumStatus {
     pub(crate) counts: Counts,
+    /// The requests that each worker has served as a replica.
+    pub(crate) served: Vec<u64>,
     pub(crate) epoch: u64,
     pub(crate) repair: quorum::message::RepairProgress,
     merged_pages: u64,
@@ -125,24 +134,22 @@ fn abandoned(metadata: &cluster::Metadata) -> protocol::NodeSet {
 
 type Answered = Box<dyn FnOnce(Outcome)>;
 
-/// The handle of the service. It lives on the node's thread.
+/// One worker's handle of the service. Each takes requests and messages; only the first has the state from `hardened` on.
 pub(crate) struct QuorumService {
     pub(crate) id: NodeId,
     pub(crate) clock: Clock,
     links: Links,
-    /// Inputs for the actor's next turn.
-    inbox: RefCell<Vec<Input>>,
-    actor: OnceCell<Addr<QuorumActor>>,
+    /// The worker's slice.
+    slice: usize,
+    inboxes: Arc<Inboxes>,
     waiting: RefCell<FxHashMap<u64, Answered>>,
     last_number: Cell<u64>,
-    /// The last time that a statement got, in microseconds.
-    last_time: Cell<u64>,
+    /// The last time that a statement got on any worker, in microseconds.
+    last_time: Arc<AtomicU64>,
     hardened: Arc<ArcSwap<Schema>>,
     on_new_policy: OnceCell<Box<dyn Fn()>>,
     status: RefCell<QuorumStatus>,
     policy_members: RefCell<protocol::NodeSet>,
-    /// Coordinators with an older epoch may not know the replicas that a shard has now.
-    oldest_epoch: Cell<protocol::Epoch>,
     /// The move for which this node has the rows of all quorum tables, and the version of the schema that lists them.
     streamed: Cell<Option<(protocol::Epoch, u64)>>,
     /// Whether cluster version 1 was active when a quorum last confirmed the schema.
@@ -156,48 +163,6 @@ pub(crate) struct QuorumService {
 }
 
 impl QuorumService {
-    /// Opens the stores that exist and starts the actor. Without `schema`, it serves only hardened tables.
-    pub(crate) fn start(
-        setup: QuorumSetup,
-        links: &Links,
-        (schema, cluster): (Option<Arc<ArcSwap<Schema>>>, &cluster::Cluster),
-        fatal: Fatal,
-    ) -> Result<Rc<Self>, Error> {
-        let service = Rc::new(Self {
-            id: setup.id,
-            clock: setup.clock,
-            links: links.clone(),
-            inbox: RefCell::default(),
-            actor: OnceCell::new(),
-            waiting: RefCell::default(),
-            last_number: Cell::new(0),
-            last_time: Cell::new(0),
-            hardened: Arc::new(ArcSwap::from_pointee(Schema::hardened(1))),
-            on_new_policy: OnceCell::new(),
-            status: RefCell::default(),
-            policy_members: RefCell::default(),
-            oldest_epoch: Cell::default(),
-            streamed: Cell::default(),
-            is_version_1: Cell::new(false),
-            version: Cell::new(None),
-            refill_wait: RefCell::default(),
-            move_wait: RefCell::default(),
-            evidence: RefCell::default(),
-        });
-        let context = actix::Context::new();
-        let address = actix::AsyncContext::address(&context);
-        let actor = QuorumActor::new(
-            setup,
-            Rc::clone(&service),
-            (links.clone(), schema, Arc::clone(&cluster.topology)),
-            address,
-            fatal,
-        )?;
-        service.actor.get_or_init(|| context.run(actor));
-        service.adopt(cluster);
-        Ok(service)
-    }
-
     /// The hardened tables of the current policy, readable on any thread.
     pub(crate) fn hardened_schema(&self) -> Arc<ArcSwap<Schema>> {
         Arc::clone(&self.hardened)
@@ -209,20 +174,12 @@ impl QuorumService {
     }
 
     fn push(&self, input: Input) {
-        let mut inbox = self.inbox.borrow_mut();
-        if let Some(actor) = self.actor.get()
-            && inbox.is_empty()
-        {
-            actor.do_send(Wake);
-        }
-        inbox.push(input);
+        self.inboxes.give(input);
     }
 
     /// Places quorum tables by `cluster` from now on.
     pub(crate) fn adopt(&self, cluster: &cluster::Cluster) {
         self.push(Input::Abandoned(abandoned(&cluster.metadata)));
-        let firsts = cluster.topology.shards().iter().map(|shard| shard.placements[0].since);
-        self.oldest_epoch.set(firsts.max().unwrap_or_default());
         self.push(Input::Topology(Arc::clone(&cluster.topology), cluster.move_stage()));
     }
 
@@ -254,11 +211,6 @@ impl QuorumService {
         self.status.borrow().merged_pages
     }
 
-    /// Whether requests on quorum tables that were sent in `epoch` must be dropped.
-    pub(crate) fn is_outdated(&self, epoch: protocol::Epoch) -> bool {
-        epoch < self.oldest_epoch.get()
-    }
-
     /// The move for which this node has the rows of all quorum tables of this version of the schema.
     pub(crate) fn streamed(&self, schema_version: u64) -> Option<protocol::Epoch> {
         self.streamed.get().filter(|(_, version)| *version >= schema_version).map(|(since, _)| since)
@@ -274,24 +226,30 @@ impl QuorumService {
         self.policy_members.borrow().clone()
     }
 
-    /// Takes a peer's message if it is of this service's kind. See [`Self::is_outdated`].
-    pub(crate) fn takes(&self, from: NodeId, bytes: &[u8], is_outdated: bool) -> bool {
+    /// Takes a message that a peer has sent in `epoch`, if it is of this service's kind.
+    pub(crate) fn takes(&self, from: NodeId, epoch: protocol::Epoch, bytes: &[u8]) -> bool {
         if bytes.first() != PREFIX.first() {
             return false;
         }
         match Message::decode(bytes) {
-            Some(message) if is_outdated && message.depends_on_topology() => {}
-            Some(message) => self.push(Input::Message(from, message)),
+            Some(message) => self.inboxes.deliver(from, epoch, message, bytes.len()),
             None => debug!(peer = from.0, "dropped a malformed message about a quorum table"),
         }
         true
     }
 
-    /// Calls `answer` once with the outcome, unless the node stops first.
+    /// Calls `answer` once on this worker with the outcome, unless the node stops first.
     fn submit(&self, submission: Submission, answer: impl FnOnce(Outcome) + 'static) {
-        self.last_number.set(self.last_number.get() + 1);
+        self.last_number.set(self.inboxes.slices.next_id(self.slice, self.last_number.get()));
         self.waiting.borrow_mut().insert(self.last_number.get(), Box::new(answer));
         self.push(Input::Submit(self.last_number.get(), submission));
+    }
+
+    fn answer(&self, number: u64, outcome: Outcome) {
+        let waiting = self.waiting.borrow_mut().remove(&number);
+        if let Some(answer) = waiting {
+            answer(outcome);
+        }
     }
 
     /// Serves a request of a verifying client or an administrator.
@@ -306,16 +264,35 @@ impl QuorumService {
 
     pub(crate) fn status(&self) -> QuorumStatus {
         let caught = self.evidence.borrow().iter().map(|(culprit, records)| (*culprit, records.len() as u64)).collect();
-        QuorumStatus { caught, ..self.status.borrow().clone() }
+        let mut status = QuorumStatus { caught, ..self.status.borrow().clone() };
+        for counts in self.inboxes.counts() {
+            status.counts.add(&counts);
+            status.served.push(counts.served);
+        }
+        status
     }
 
     pub(crate) fn evidence(&self) -> Vec<Evidence> {
         self.evidence.borrow().values().flatten().cloned().collect()
     }
 
-    /// Closes the stores.
+    /// Stops all slices and closes the stores.
     pub(crate) async fn close(&self) -> Result<(), Error> {
-        let Some(actor) = self.actor.get() else { return Ok(()) };
-        actor.send(Close).await.unwrap_or(Ok(())).map_err(Error::Failed)
+        let slices = 0..self.inboxes.slices.count();
+        for slice in slices.clone() {
+            self.inboxes.visit(slice, |actor| actor.is_stopped = true).await;
+        }
+        let closing = self.inboxes.visit(0, |actor| actor.first.as_mut().map(|first| spawn_local(first.close())));
+        let Some(closing) = closing.await.flatten() else { return Ok(()) };
+        let closed = closing.await.unwrap_or(Ok(()));
+        // The threads of the row files must end before the data directory is unlocked.
+        for slice in slices {
+            let release = |actor: &mut actor::QuorumActor| {
+                actor.stores.close();
+                actor.parts = [None, None];
+            };
+            self.inboxes.visit(slice, release).await;
+        }
+        closed
     }
 }

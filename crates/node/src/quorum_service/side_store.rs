@@ -9,9 +9,8 @@
 //! on one of these threads only parks that thread.
 
 use super::QuorumSetup;
-use super::actor::{Event, QuorumActor};
-use actix::Addr;
-use protocol::{Bytes, NodeId, Tell};
+use super::inbox::{Inboxes, Job};
+use protocol::{Bytes, NodeId};
 use quorum::{Evidence, Input};
 use std::panic::PanicHookInfo;
 use std::path::{Path, PathBuf};
@@ -50,7 +49,7 @@ struct SideThread {
     dir: PathBuf,
     probe: Option<PathBuf>,
     hints_max: u64,
-    actor: Addr<QuorumActor>,
+    inboxes: Arc<Inboxes>,
     stored_bytes: Arc<AtomicU64>,
     queued_bytes: Arc<AtomicU64>,
 }
@@ -62,13 +61,15 @@ pub(super) struct SideStore {
 }
 
 impl SideStore {
-    pub(super) fn new(setup: &QuorumSetup, actor: Addr<QuorumActor>) -> Self {
+    pub(super) fn new(setup: &QuorumSetup, inboxes: Arc<Inboxes>) -> Self {
         let dir = setup.data_dir.join("hints");
         let probe = setup.probe.clone();
         let hints_max = setup.config.quorum.hints_max;
         let (stored_bytes, queued_bytes) = Default::default();
-        let mut store =
-            Self { side_thread: SideThread { dir, probe, hints_max, actor, stored_bytes, queued_bytes }, thread: None };
+        let mut store = Self {
+            side_thread: SideThread { dir, probe, hints_max, inboxes, stored_bytes, queued_bytes },
+            thread: None,
+        };
         if store.side_thread.dir.exists() {
             store.started();
         }
@@ -193,7 +194,7 @@ impl SideThread {
                 Vec::new()
             });
             if let Some(to) = hints_for {
-                self.tell(Event::Input(Input::Hints(to, hints)));
+                self.tell(Job::Input(Input::Hints(to, hints)));
             }
         }
         if let Some(trees) = &trees {
@@ -201,8 +202,8 @@ impl SideThread {
         }
     }
 
-    fn tell(&self, event: Event) {
-        self.actor.do_send(Tell((0, event)));
+    fn tell(&self, job: Job) {
+        self.inboxes.push(0, job);
     }
 
     fn open(&self) -> Result<Trees, String> {
@@ -218,7 +219,7 @@ impl SideThread {
         let trees = Trees::open(&self.dir).map_err(|error| error.to_string())?;
         let (bytes, evidence) = trees.contents().map_err(|error| error.to_string())?;
         self.stored_bytes.store(bytes, Relaxed);
-        self.tell(Event::Evidence(evidence));
+        self.tell(Job::Evidence(evidence));
         Ok(trees)
     }
 

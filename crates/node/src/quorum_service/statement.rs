@@ -7,6 +7,7 @@ use protocol::{Blob, Epoch, Hlc, Range, TableId, Timestamp, Token, TxnKind};
 use quorum::{Consistency, Failure, Outcome, RangeRequest, Run, RunStep, Submission};
 use std::cell::RefCell;
 use std::rc::Rc;
+use std::sync::atomic::Ordering::Relaxed;
 use tokio::sync::oneshot;
 
 /// A statement in flight, shared by the callbacks of its partitions.
@@ -75,8 +76,8 @@ impl QuorumService {
         options: QuorumOptions,
         answer: impl FnOnce(Result<Blob, Error>) + 'static,
     ) {
-        self.last_time.set(self.clock.calendar().wall.0.max(self.last_time.get() + 1));
-        let at = Timestamp::new(Epoch(0), Hlc(self.last_time.get()), 0, self.id);
+        self.last_time.fetch_max(self.clock.calendar().wall.0.saturating_sub(1), Relaxed);
+        let at = Timestamp::new(Epoch(0), Hlc(self.last_time.fetch_add(1, Relaxed) + 1), 0, self.id);
         let run = Run::new(txn.body, txn.keys, at, options.timestamp.unwrap_or(at.hlc().0.cast_signed()));
         let service = Rc::clone(self);
         let consistency = Consistency(options.consistency);

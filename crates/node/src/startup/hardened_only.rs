@@ -11,6 +11,7 @@ use crate::observability::http::{MetricsPort, Observed};
 use crate::observability::quorum::{evidence_rows, health_rows, not_ready, samples};
 use crate::peers::links::Links;
 use crate::quorum_service::{QuorumService, QuorumSetup, has_policy};
+use crate::workers::Threads;
 use crate::{Fatal, NodeSetup};
 use auth::Verified;
 use cql_server::{
@@ -71,6 +72,7 @@ pub struct HardenedOnly {
     backend: Rc<PortBackend>,
     port: PortHandle,
     serving: JoinHandle<()>,
+    _threads: Threads,
     _lock: DirLock,
 }
 
@@ -102,7 +104,10 @@ impl HardenedOnly {
         // The stored metadata only adds links: the failure may have come from it.
         let stored = crate::topology::Files::new(&setup.data_dir).cluster().ok().flatten();
         let cluster = stored.map_or_else(|| setup.config.founding(|_| protocol::Bytes::default()), Ok)?;
-        let Peers { listener, dialler, .. } = Peers::open(&setup.config, setup.dialler()).await?;
+        let workers = setup.config.workers(setup.id).into();
+        let threads = Threads::start(setup.id, workers).await?;
+        let dialler = setup.dialler().spread_over(threads.runtimes.clone());
+        let Peers { listener, dialler, .. } = Peers::open(&setup.config, dialler).await?;
         let quorum = QuorumSetup::take_from(&mut setup);
         let NodeSetup { config, id, endpoint, tls, .. } = setup;
         let latest = ClusterVersion::LATEST as u8;
@@ -111,7 +116,10 @@ impl HardenedOnly {
         dialler.follow(&cluster, &config.cluster.nodes.iter().map(|entry| NodeId(entry.id)).collect());
         // This node learns no further epoch, and must not make its peers wait for one.
         endpoint.set_epoch(1);
-        let service = QuorumService::start(quorum, &dialler.links, (None, &cluster), fatal)?;
+        let (service, others) = QuorumService::start(quorum, &dialler.links, (None, &cluster), workers, fatal)?;
+        for (worker, other) in (1..).zip(others) {
+            threads.run(worker, move || drop(other.start()));
+        }
         let handler = Handler { service: Rc::clone(&service), links: dialler.links.clone() };
         spawn_local(async move { listener.run(handler).await });
         let trouble = reason.map(|why| format!("{ONLY_HARDENED} until it is restarted, because: {why}"));
@@ -134,7 +142,7 @@ impl HardenedOnly {
         backend.service.on_new_policy(move || changed.schema_changed());
         let serving = spawn_local(port.with_tls(tls.and_then(|tls| tls.clients.clone())).serve());
         info!(node = id.0, clients = %address, hardened_only = true, "node {} is ready", id.0);
-        Ok(Self { backend, port: handle, serving, _lock: lock })
+        Ok(Self { backend, port: handle, serving, _threads: threads, _lock: lock })
     }
 
     /// Like [`super::start::Node::stop`].
@@ -153,7 +161,8 @@ impl Inbound for Handler {
 
     fn deliver(&self, from: u32, batch: Verified<Batch<'_>>) {
         for bytes in batch.into_inner() {
-            self.service.takes(NodeId(from), bytes, false);
+            // The node serves no table that the metadata places, so no epoch is outdated.
+            self.service.takes(NodeId(from), protocol::Epoch(u64::MAX), bytes);
         }
     }
 }

@@ -89,15 +89,16 @@ impl Node {
         let threads = Threads::start(base.id, base.clocks.len()).await?;
         let peers = base.peers(&setup, threads.runtimes.clone()).await?;
         let links = &peers.dialler.links;
-        let quorum =
-            QuorumService::start(quorum, links, (Some(base.schema.shared()), &base.cluster), Rc::clone(&base.fatal))?;
+        let tables = (Some(base.schema.shared()), &*base.cluster);
+        let (quorum, quorum_workers) =
+            QuorumService::start(quorum, links, tables, base.clocks.len(), Rc::clone(&base.fatal))?;
         let (parts, mailboxes) = base.parts(links, &quorum, unclaimed.durable_rx.clone());
         resolve_names(&parts.view).await;
         let listener = base.client_port(&parts.view).await?;
         let workers = Arc::clone(&parts.workers);
         let (served, serving) = mpsc::channel(1);
         let (backend, start_others) =
-            base.start_first_worker(parts, mailboxes, unclaimed.stores, quorum, listener, served);
+            base.start_first_worker(parts, mailboxes, unclaimed.stores, (quorum, quorum_workers), listener, served);
         let rows = Arc::clone(&base.rows);
         let buffers = Arc::clone(&base.buffers);
         let log = Arc::clone(&base.log);

@@ -8,7 +8,7 @@ use crate::Fatal;
 use crate::clients::backend::NodeBackend;
 use crate::clients::{self, ClusterView, Names};
 use crate::peers::links::Links;
-use crate::quorum_service::QuorumService;
+use crate::quorum_service::{QuorumService, QuorumWorker};
 use crate::storage::durability::Durability;
 use crate::workers::{Mailboxes, Parts, Threads, ToWorker, Workers};
 use cluster::{Input, Register};
@@ -89,7 +89,7 @@ impl NodeBase {
         parts: Parts,
         mut mailboxes: Vec<Mailboxes>,
         stores: Stores,
-        quorum: Rc<QuorumService>,
+        (quorum, quorum_workers): (Rc<QuorumService>, Vec<QuorumWorker>),
         listener: TcpListener,
         served: mpsc::Sender<()>,
     ) -> (Rc<NodeBackend>, impl FnOnce(&Threads) + use<>) {
@@ -97,7 +97,8 @@ impl NodeBase {
         for (store, id) in stores.into_iter().zip(0..) {
             shares[parts.workers.worker_of(StoreId(id))].push(store);
         }
-        let (worker, inbox, told) = parts.start(mailboxes.remove(0), shares.remove(0), || self.watched(), &self.fatal);
+        let (worker, inbox, told) =
+            parts.start(mailboxes.remove(0), shares.remove(0), Rc::clone(&quorum), || self.watched(), &self.fatal);
         let backend = Rc::new(NodeBackend {
             worker: Rc::clone(&worker),
             view: Arc::clone(&parts.view),
@@ -116,10 +117,10 @@ impl NodeBase {
         clients::serve(&parts, 0, told, Some(listener), served.clone());
         let parts = Arc::new(parts);
         let start_others = move |threads: &Threads| {
-            for (mailboxes, stores) in mailboxes.into_iter().zip(shares) {
+            for ((mailboxes, stores), quorum) in mailboxes.into_iter().zip(shares).zip(quorum_workers) {
                 let parts = Arc::clone(&parts);
                 let served = served.clone();
-                threads.run(mailboxes.index, move || start_worker(&parts, mailboxes, stores, served));
+                threads.run(mailboxes.index, move || start_worker(&parts, mailboxes, stores, quorum, served));
             }
         };
         (backend, start_others)
@@ -141,11 +142,11 @@ impl NodeBase {
     }
 }
 
-fn start_worker(parts: &Parts, mailboxes: Mailboxes, stores: Stores, served: mpsc::Sender<()>) {
+fn start_worker(parts: &Parts, mailboxes: Mailboxes, stores: Stores, quorum: QuorumWorker, served: mpsc::Sender<()>) {
     let index = mailboxes.index;
     let workers = Arc::clone(&parts.workers);
     let fatal: Fatal = Rc::new(move |why| workers.handles[0].send(ToWorker::Node(Box::new(|node| (node.fatal)(why)))));
-    let (worker, inbox, told) = parts.start(mailboxes, stores, Vec::new, &fatal);
+    let (worker, inbox, told) = parts.start(mailboxes, stores, quorum.start(), Vec::new, &fatal);
     spawn_local(worker.serve(inbox, None));
     clients::serve(parts, index, told, None, served);
 }

@@ -68,6 +68,16 @@ impl Buffers {
         self.lacks_space.store(lacks_space, Relaxed);
     }
 
+    /// Whether a checkpoint waits for disk space.
+    pub(crate) fn lacks_space(&self) -> bool {
+        self.lacks_space.load(Relaxed)
+    }
+
+    /// The memory of the buffers and the caches, in bytes.
+    pub(crate) fn memory(&self) -> usize {
+        self.stores.iter().map(|store| lock(store).memory()).sum()
+    }
+
     /// Whether the active buffers are large enough for a checkpoint.
     pub(crate) fn is_due(&self) -> bool {
         self.active.load(Relaxed) >= self.flush_at
@@ -96,9 +106,7 @@ impl Buffers {
     pub(crate) fn shortage(&self) -> Option<&'static str> {
         match self.fill() {
             Fill::Normal => None,
-            _ if self.lacks_space.load(Relaxed) => {
-                Some("the write buffer is full and the disk has no space for a row checkpoint")
-            }
+            _ if self.lacks_space() => Some("the write buffer is full and the disk has no space for a row checkpoint"),
             Fill::Full => None,
             Fill::Overfull => Some("the disk cannot keep up with row checkpoints"),
         }

@@ -3,14 +3,14 @@
 use super::buffers::Buffers;
 use super::durability::{Durability, wait_for};
 use super::log::{NodeLog, StoreLog};
-use crate::Error;
 use crate::startup::start::Fatal;
+use crate::{Boxed, Error};
 use actix::Addr;
-use command_store::actor::{CommandStoreActor, Position, Release, Seal};
+use command_store::actor::{CommandStoreActor, EvictErased, Position, Release, Seal};
 use journal::{BytePosition, Journal};
-use protocol::Hlc;
-use row_store::Checkpoint;
+use protocol::{Hlc, Range};
 use row_store::disk::{Pace, RowStore};
+use row_store::{Buffer, Checkpoint, Eraser};
 use std::cell::Cell;
 use std::pin::pin;
 use std::rc::Rc;
@@ -36,10 +36,36 @@ const SPREAD_SHARE: f64 = 0.8;
 const SPREAD_MAX: Duration = Duration::from_secs(30);
 const SYNC_TIME: Duration = Duration::from_secs(1);
 
-/// Takes the node's row checkpoints.
+/// An actor that has the write buffer and the cache of one slice of the ring. Each result is `None` if it has stopped.
+pub(crate) trait RowOwner {
+    /// Seals the buffer for checkpoint `number`. Returns it with the time below which its rows may be purged.
+    fn seal(&self, number: u64) -> Boxed<'_, Option<(Arc<Buffer>, Hlc)>>;
+
+    /// See [`row_store::Rows::release`].
+    fn release(&self, horizon: Hlc) -> Boxed<'_, Option<()>>;
+
+    /// See [`row_store::Rows::evict_erased`].
+    fn evict(&self, eraser: Eraser) -> Boxed<'_, Option<()>>;
+}
+
+impl RowOwner for Addr<CommandStoreActor<StoreLog>> {
+    fn seal(&self, number: u64) -> Boxed<'_, Option<(Arc<Buffer>, Hlc)>> {
+        Box::pin(async move { self.send(Seal(number)).await.ok()? })
+    }
+
+    fn release(&self, horizon: Hlc) -> Boxed<'_, Option<()>> {
+        Box::pin(async move { self.send(Release(horizon)).await.ok() })
+    }
+
+    fn evict(&self, eraser: Eraser) -> Boxed<'_, Option<()>> {
+        Box::pin(async move { self.send(EvictErased(eraser)).await.ok() })
+    }
+}
+
+/// Takes the checkpoints of one row store: that of transactional, of quorum or of hardened tables.
 pub(crate) struct Checkpointer {
     rows: Arc<RowStore>,
-    stores: Vec<Addr<CommandStoreActor<StoreLog>>>,
+    stores: Vec<Box<dyn RowOwner>>,
     buffers: Arc<Buffers>,
     log: Arc<NodeLog>,
     durable_rx: watch::Receiver<Durability>,
@@ -62,7 +88,7 @@ pub(crate) struct Checkpointer {
 impl Checkpointer {
     pub(crate) fn new(
         rows: Arc<RowStore>,
-        stores: Vec<Addr<CommandStoreActor<StoreLog>>>,
+        stores: Vec<impl RowOwner + 'static>,
         buffers: Arc<Buffers>,
         log: Arc<NodeLog>,
         durable_rx: watch::Receiver<Durability>,
@@ -70,7 +96,7 @@ impl Checkpointer {
         let (end, wanted, count, is_sealed) = Default::default();
         Self {
             rows,
-            stores,
+            stores: stores.into_iter().map(|store| Box::new(store) as _).collect(),
             buffers,
             log,
             durable_rx,
@@ -95,7 +121,26 @@ impl Checkpointer {
     pub(crate) async fn flush_all(&self) -> Option<()> {
         let number = self.count.get() + 1;
         self.wanted.notify_one();
-        self.finished.subscribe().wait_for(|finished| *finished >= number).await.ok().map(drop)
+        self.finished().wait_for(|finished| *finished >= number).await.ok().map(drop)
+    }
+
+    /// Follows the number of checkpoints that are durable.
+    pub(crate) fn finished(&self) -> watch::Receiver<u64> {
+        self.finished.subscribe()
+    }
+
+    /// Removes the partitions outside `kept`. The stores must have stopped writing them.
+    pub(crate) async fn erase(&self, kept: Vec<Range>) -> Option<()> {
+        let eraser = Eraser::new(kept);
+        let (done, erased) = oneshot::channel();
+        self.flush_all().await?;
+        // The waiting task may have been cancelled.
+        self.rows.erase(eraser.clone(), move || done.send(()).unwrap_or(()));
+        erased.await.ok()?;
+        for store in &self.stores {
+            store.evict(eraser.clone()).await?;
+        }
+        Some(())
     }
 
     async fn take_all(&self, period: Duration) -> Result<(), row_store::Error> {
@@ -166,7 +211,7 @@ impl Checkpointer {
         self.reached.set(BytePosition(checkpoint.position));
         for store in &self.stores {
             // A store that has stopped takes its buffer with it.
-            let _ = store.send(Release(checkpoint.horizon)).await;
+            store.release(checkpoint.horizon).await;
         }
         self.is_sealed.set(false);
         self.finished.send_replace(checkpoint.number);
@@ -214,7 +259,7 @@ impl Checkpointer {
         let position = self.log.appended().0;
         let mut checkpoint = Checkpoint { number, buffers: Vec::new(), position, horizon: self.purge_limit.get() };
         for store in &self.stores {
-            let (buffer, gc_before) = store.send(Seal(number)).await.ok()??;
+            let (buffer, gc_before) = store.seal(number).await?;
             checkpoint.buffers.push(buffer);
             checkpoint.horizon = checkpoint.horizon.min(gc_before);
         }

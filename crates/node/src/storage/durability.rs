@@ -2,7 +2,7 @@
 
 use crate::startup::failpoint;
 use command_store::actor::Position;
-use journal::{Durable, OnDurable};
+use journal::{BytePosition, Durable, OnDurable};
 use std::sync::Arc;
 use tokio::sync::watch;
 
@@ -16,7 +16,12 @@ pub(crate) struct Durability {
 
 /// Returns the journal's callback and a receiver for its notifications. A slow receiver sees only the latest state.
 pub(crate) fn channel() -> (OnDurable, watch::Receiver<Durability>) {
-    let (sender, receiver) = watch::channel(Durability::default());
+    channel_from(BytePosition::ZERO)
+}
+
+/// Like [`channel`], for a journal that is durable up to `start`.
+pub(crate) fn channel_from(start: BytePosition) -> (OnDurable, watch::Receiver<Durability>) {
+    let (sender, receiver) = watch::channel(Durability { upto: Position(start.0), failed: None });
     let durable_rx = move |durable: Durable| {
         failpoint::hit("journal");
         sender.send_modify(|state| match durable {
@@ -43,7 +48,6 @@ pub(crate) async fn wait_for(durable_rx: &mut watch::Receiver<Durability>, posit
 #[cfg(test)]
 mod tests {
     use super::*;
-    use journal::BytePosition;
 
     #[tokio::test]
     async fn waiting_ends_when_the_position_is_durable_or_the_journal_fails() {

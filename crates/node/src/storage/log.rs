@@ -39,6 +39,16 @@ impl NodeLog {
         lock(&self.journal).take()
     }
 
+    /// An empty batch with the journal's limits.
+    pub(crate) fn batch(&self) -> Batch {
+        self.with(|journal| Ok(journal.batch())).unwrap_or_default()
+    }
+
+    /// Appends and empties `batch`, and returns the position to wait for.
+    pub(crate) fn append(&self, batch: &mut Batch) -> Result<Position, String> {
+        self.with(|journal| journal.append(batch)).map(position).map_err(|error| error.to_string())
+    }
+
     /// Appends a clock reservation and returns the position to wait for.
     pub(crate) fn reserve(&self, upto: u64) -> Result<Position, String> {
         let reserved = self.with(|journal| journal.reserve_hlc(upto));
@@ -125,8 +135,7 @@ impl NodeLog {
 
 impl StoreLog {
     pub(crate) fn new(log: &Arc<NodeLog>, tags: Vec<u16>) -> Self {
-        let batch = log.with(|journal| Ok(journal.batch())).unwrap_or_default();
-        Self { log: Arc::clone(log), tags, batch, buffer: Vec::new() }
+        Self { log: Arc::clone(log), tags, batch: log.batch(), buffer: Vec::new() }
     }
 }
 

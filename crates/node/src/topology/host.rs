@@ -186,7 +186,7 @@ impl Host {
             Effect::Flush(job) => drop(self.start(job, async move { host.rows.checkpointer.flush_all().await })),
             Effect::Erase(job, kept) => {
                 info!(epoch = service.current.load().epoch().0, "erasing any rows that this node does not replicate");
-                self.erasing.replace(Some(self.start(job, async move { host.rows.erase(kept).await })));
+                self.erasing.replace(Some(self.start(job, async move { host.rows.checkpointer.erase(kept).await })));
             }
             Effect::Answer(ticket, result) => service.answer(ticket, result),
             Effect::Agreed(ticket) => service.answer(ticket, Ok(())),

@@ -5,14 +5,12 @@ use crate::storage::checkpoint::Checkpointer;
 use crate::storage::log::StoreLog;
 use actix::Addr;
 use command_store::Slices;
-use command_store::actor::{CommandStoreActor, EvictErased, GetReport, Ingest};
-use protocol::{Entry, Key, Range, StoreReport};
-use row_store::Eraser;
+use command_store::actor::{CommandStoreActor, GetReport, Ingest};
+use protocol::{Entry, Key, StoreReport};
 use row_store::disk::RowStore;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::oneshot;
 
 /// Interval between checks of a full write buffer.
 const FULL_PAUSE: Duration = Duration::from_millis(20);
@@ -46,20 +44,6 @@ impl RowMover {
         }
         for (store, batch) in self.stores.iter().zip(batches) {
             store.send(Ingest(batch)).await.ok()?;
-        }
-        Some(())
-    }
-
-    /// Removes the partitions outside `kept`. The stores must have stopped writing them.
-    pub(super) async fn erase(&self, kept: Vec<Range>) -> Option<()> {
-        let eraser = Eraser::new(kept);
-        let (done, erased) = oneshot::channel();
-        self.checkpointer.flush_all().await?;
-        // The waiting task may have been cancelled.
-        self.rows.erase(eraser.clone(), move || done.send(()).unwrap_or(()));
-        erased.await.ok()?;
-        for store in &self.stores {
-            store.send(EvictErased(eraser.clone())).await.ok()?;
         }
         Some(())
     }

@@ -6,6 +6,7 @@ use crate::clock::Clock;
 use crate::memory::RecentBlocks;
 use crate::peers::admission::Admission;
 use crate::peers::switch::{SharedSwitch, Switch, SwitchContext, route_and_run};
+use crate::quorum_service::QuorumService;
 use crate::startup::failpoint;
 use crate::storage::buffers::{Buffers, Fill};
 use crate::storage::durability::Durability;
@@ -67,6 +68,7 @@ impl Parts {
         &self,
         mailboxes: Mailboxes,
         stores: Vec<(CommandStore<NoHooks>, Rows)>,
+        quorum: Rc<QuorumService>,
         watched: impl Fn() -> Vec<(Key, Watcher)>,
         fatal: &Fatal,
     ) -> Started {
@@ -104,6 +106,7 @@ impl Parts {
             workers: Arc::clone(workers),
             view: Arc::clone(view),
             switch,
+            quorum,
             request_queue,
             to_ports: Batcher::start(workers.handles.iter().map(|worker| worker.to_port.clone())),
             log: Arc::clone(&self.log),

@@ -9,12 +9,14 @@ use crate::memory::RecentBlocks;
 use crate::observability::counters::End;
 use crate::peers::admission::Admission;
 use crate::peers::switch::SharedSwitch;
+use crate::quorum_service::QuorumService;
 use crate::storage::log::NodeLog;
 use command_store::actor::StoreReplies;
 use coordinator::actor::{RequestQueue, Submission, Submitted};
 use cql_server::{Answer, Caller, Listed, NewTxn, Reason, TxnOutcome};
 use protocol::message::{ListKeys, RangeRead};
 use protocol::{NotApplied, TableId, Tell, TxnId, TxnKind, TxnTrace};
+use quorum::message::Request;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -32,9 +34,9 @@ pub(crate) type Requester = (usize, u64);
 
 /// A message to a worker.
 pub(crate) enum ToWorker {
-    /// Coordinate a transaction. Only the first worker serves quorum tables.
+    /// Coordinate a transaction or a statement on quorum tables. Only the first worker changes a table's mode.
     Submit(Requester, NewTxn),
-    /// Relay the request of a verifying client or an operator. Only for the first worker.
+    /// Relay the request of a verifying client or an operator. Only the first worker takes other requests than reads and writes.
     Relay(Requester, Vec<u8>, Caller),
     /// Replies of other workers' stores, which this worker's switch merges.
     Replies(StoreReplies),
@@ -50,6 +52,7 @@ pub(crate) struct Worker {
     pub(crate) workers: Arc<Workers>,
     pub(crate) view: Arc<ClusterView>,
     pub(crate) switch: SharedSwitch,
+    pub(crate) quorum: Rc<QuorumService>,
     pub(crate) request_queue: Rc<RequestQueue>,
     pub(crate) to_ports: Rc<Batcher<ToPort>>,
     pub(super) log: Arc<NodeLog>,
@@ -79,18 +82,23 @@ impl Worker {
             let mut is_well = None;
             for message in batch {
                 match (message, &node) {
-                    (ToWorker::Submit(requester, txn), Some(node))
-                        if txn.quorum.is_some() || txn.leaves_quorum.is_some() =>
-                    {
-                        submit_quorum(node, txn, self.pending(requester))
+                    (ToWorker::Submit(requester, txn @ NewTxn { quorum: Some(options), .. }), _) => {
+                        let pending = self.pending(requester);
+                        self.quorum.run(txn, options, |result| pending.send(Answer::Quorum(result), None));
+                    }
+                    (ToWorker::Submit(requester, txn @ NewTxn { leaves_quorum: Some(table), .. }), Some(node)) => {
+                        spawn_local(alter_mode(Rc::clone(node), table, txn, self.pending(requester)));
                     }
                     (ToWorker::Submit(requester, txn), _) => {
                         let pending = self.pending(requester);
                         let is_well = *is_well.get_or_insert_with(|| self.is_well());
                         self.begin(txn, is_well, move |answer, txn_trace| pending.send(answer, txn_trace));
                     }
+                    (ToWorker::Relay(requester, request, caller), _) if Request::is_read_or_write(&request) => {
+                        self.quorum.relay(request, &caller, self.relayed(requester));
+                    }
                     (ToWorker::Relay(requester, request, caller), Some(node)) => {
-                        relay(node, requester, request, caller)
+                        crate::clients::relay(node, request, caller, self.relayed(requester));
                     }
                     (ToWorker::Replies(replies), _) => self.switch.borrow_mut().take_replies(replies),
                     (ToWorker::Run(task), _) => task(&self),
@@ -103,6 +111,12 @@ impl Worker {
 
     fn pending(&self, requester: Requester) -> PendingAnswer {
         PendingAnswer { requester, to_ports: Some(Rc::clone(&self.to_ports)) }
+    }
+
+    /// Passes the reply to a relayed request to its client.
+    fn relayed(&self, (index, number): Requester) -> impl FnOnce(Vec<u8>) + use<> {
+        let to_ports = Rc::clone(&self.to_ports);
+        move |reply| to_ports.put(index, ToPort::Relayed(number, reply))
     }
 
     fn pending_max(&self) -> usize {
@@ -194,19 +208,6 @@ impl Worker {
         if self.request_queue.list(list, body, listed) {
             self.handle().coordinator.do_send(Tell(Submitted));
         }
-    }
-}
-
-fn relay(node: &NodeBackend, (index, number): Requester, request: Vec<u8>, caller: Caller) {
-    let to_ports = Rc::clone(&node.worker.to_ports);
-    crate::clients::relay(node, request, caller, move |reply| to_ports.put(index, ToPort::Relayed(number, reply)));
-}
-
-fn submit_quorum(node: &Rc<NodeBackend>, txn: NewTxn, pending: PendingAnswer) {
-    if let Some(options) = txn.quorum {
-        node.quorum.run(txn, options, |result| pending.send(Answer::Quorum(result), None));
-    } else if let Some(table) = txn.leaves_quorum {
-        spawn_local(alter_mode(Rc::clone(node), table, txn, pending));
     }
 }
 

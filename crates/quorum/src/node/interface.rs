@@ -300,6 +300,7 @@ impl Counts {
         self.failures += other.failures;
         self.full_reads += other.full_reads;
         self.read_repairs += other.read_repairs;
+        self.range_reads += other.range_reads;
         self.hints_saved += other.hints_saved;
         self.hints_delivered += other.hints_delivered;
         self.entries_repaired += other.entries_repaired;

@@ -4,7 +4,7 @@
 //!
 //! The host gives each worker one queue, and performs effects in order. A new view is thus in every queue before the node
 //! confirms, attests or announces it, and no request that follows one of those is served under an older view. For the
-//! same reason, the host must pass a listing or a scan through the queue of each slice that it reads.
+//! same reason, the host must pass a listing, a range read or a scan through the queue of each slice that it reads.
 
 use super::handover::Handover;
 use super::refill::Refills;

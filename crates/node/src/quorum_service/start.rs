@@ -1,0 +1,133 @@
+//! Opens the stores and starts the actors.
+
+use super::actor::QuorumActor;
+use super::first::FirstWorker;
+use super::inbox::Inboxes;
+use super::roots::SharedRoots;
+use super::store::{DIRS, Stores};
+use super::{QuorumService, QuorumSetup, policy_file};
+use crate::peers::links::Links;
+use crate::{Error, Fatal};
+use actix::dev::channel::{AddressReceiver, channel};
+use actix::{Addr, Context};
+use arc_swap::ArcSwap;
+use cql_txn::Schema;
+use protocol::Topology;
+use quorum::Node;
+use std::cell::{Cell, OnceCell, RefCell};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use tracing::warn;
+
+/// What all workers' parts of the service share.
+#[derive(Clone)]
+struct Shared {
+    stores: Arc<Stores>,
+    inboxes: Arc<Inboxes>,
+    links: Links,
+    schema: Option<Arc<ArcSwap<Schema>>>,
+    last_time: Arc<AtomicU64>,
+}
+
+/// One worker's part of the service, before it runs. Its jobs wait meanwhile.
+pub(crate) struct QuorumWorker {
+    shared: Shared,
+    slice: usize,
+    machine: Node,
+    mailbox: AddressReceiver<QuorumActor>,
+}
+
+/// The state machine, with the `stored` policy. Fails if that is not valid.
+fn new_machine(
+    setup: &QuorumSetup,
+    topology: &Arc<Topology>,
+    is_incomplete: [bool; 2],
+    stored: Option<&[u8]>,
+) -> Result<Node, Error> {
+    let config = setup.machine_config(Arc::clone(topology), is_incomplete)?;
+    Node::new(config, stored).map_err(|why| Error::Failed(why.to_owned()))
+}
+
+impl QuorumService {
+    /// Opens the stores that exist and starts the first of `workers` on this thread. Returns it with the others. Without
+    /// `schema`, the service has only hardened tables.
+    pub(crate) fn start(
+        setup: QuorumSetup,
+        links: &Links,
+        (schema, cluster): (Option<Arc<ArcSwap<Schema>>>, &cluster::Cluster),
+        workers: usize,
+        fatal: Fatal,
+    ) -> Result<(Rc<Self>, Vec<QuorumWorker>), Error> {
+        // The actors get only messages without a reply, which ignore the size of a mailbox.
+        let (senders, mailboxes): (Vec<_>, Vec<_>) = (0..workers).map(|_| channel(1)).unzip();
+        let inboxes = Arc::new(Inboxes::new(senders.into_iter().map(Addr::new).collect()));
+        let path = policy_file::path(&setup.data_dir);
+        let stored = policy_file::read(&setup.data_dir);
+        let stored = stored.map_err(|error| Error::Failed(format!("{}: {error}", path.display())))?;
+        // The replay of the journal verifies and merges by the policy.
+        let policy = match new_machine(&setup, &cluster.topology, [false; 2], stored.as_deref()) {
+            Ok(machine) => machine.policy().cloned(),
+            Err(why) => {
+                warn!("{}: {why}; this node serves no hardened table until it has a valid policy", path.display());
+                None
+            }
+        };
+        let stores = Arc::new(Stores::new(setup, inboxes.slices, policy.as_ref()));
+        for index in usize::from(schema.is_none())..DIRS.len() {
+            let advice = "if it is damaged, move it away and start the node, which refills it from the other replicas";
+            let failed = |why| Error::Failed(format!("{}: {why}; {advice}", stores.dir(index).display()));
+            stores.open_existing(index).map_err(failed)?;
+        }
+        // Only an open store shows that it is an old copy.
+        let is_incomplete = [0, 1].map(|index| stores.is_incomplete(index));
+        let signed = policy.as_ref().map(|policy| &**policy.signed());
+        let machine = new_machine(&stores.setup, &cluster.topology, is_incomplete, signed)?;
+        let machines = machine.split(inboxes.slices, Some(Arc::new(SharedRoots::default())));
+        let shared = Shared { stores, inboxes, links: links.clone(), schema, last_time: Arc::default() };
+        let mut others = Vec::new();
+        for (machine, mailbox) in machines.into_iter().zip(mailboxes) {
+            others.push(QuorumWorker { shared: shared.clone(), slice: others.len(), machine, mailbox });
+        }
+        let service = others.remove(0).run(Some(fatal));
+        service.adopt(cluster);
+        Ok((service, others))
+    }
+}
+
+impl QuorumWorker {
+    /// Starts the actor on this thread.
+    pub(crate) fn start(self) -> Rc<QuorumService> {
+        self.run(None)
+    }
+
+    /// Only the first worker has `fatal`.
+    fn run(self, fatal: Option<Fatal>) -> Rc<QuorumService> {
+        let Shared { stores, inboxes, links, schema, last_time } = self.shared;
+        let service = Rc::new(QuorumService {
+            id: stores.setup.id,
+            clock: stores.setup.clock,
+            links,
+            slice: self.slice,
+            inboxes,
+            waiting: RefCell::default(),
+            last_number: Cell::new(0),
+            last_time,
+            hardened: Arc::new(ArcSwap::from_pointee(Schema::hardened(1))),
+            on_new_policy: OnceCell::new(),
+            status: RefCell::default(),
+            policy_members: RefCell::default(),
+            streamed: Cell::default(),
+            is_version_1: Cell::new(false),
+            version: Cell::new(None),
+            refill_wait: RefCell::default(),
+            move_wait: RefCell::default(),
+            evidence: RefCell::default(),
+        });
+        let first =
+            fatal.map(|fatal| FirstWorker::new(Rc::clone(&service), Arc::clone(&stores), schema.clone(), fatal));
+        let actor = QuorumActor::new(Rc::clone(&service), stores, self.machine, schema, first);
+        Context::with_receiver(self.mailbox).run(actor);
+        service
+    }
+}

@@ -1,0 +1,146 @@
+//! The checkpoints of one store, the deletion of its journal segments, and erasing. They run on the first worker.
+
+use super::QuorumSetup;
+use super::inbox::Inboxes;
+use super::store::Store;
+use crate::clock::Clock;
+use crate::storage::checkpoint::{Checkpointer, RowOwner};
+use crate::{Boxed, Error, Fatal};
+use protocol::{Hlc, Range};
+use row_store::{Buffer, Eraser};
+use std::rc::Rc;
+use std::sync::Arc;
+use tokio::task::{JoinHandle, spawn_local};
+
+/// A checkpoint is taken once the journal has grown by this much, or by a quarter of its limit.
+const JOURNAL_GROWTH: u64 = 256 << 20;
+
+/// One slice's part of the store with this `index`.
+struct Owner {
+    inboxes: Arc<Inboxes>,
+    slice: usize,
+    index: usize,
+    clock: Clock,
+}
+
+impl RowOwner for Owner {
+    fn seal(&self, number: u64) -> Boxed<'_, Option<(Arc<Buffer>, Hlc)>> {
+        let horizon = self.clock.purge_horizon();
+        Box::pin(self.inboxes.visit_part(self.slice, self.index, move |part| (part.rows.seal(number), horizon)))
+    }
+
+    fn release(&self, horizon: Hlc) -> Boxed<'_, Option<()>> {
+        Box::pin(self.inboxes.visit_part(self.slice, self.index, move |part| part.rows.release(horizon)))
+    }
+
+    fn evict(&self, eraser: Eraser) -> Boxed<'_, Option<()>> {
+        Box::pin(self.inboxes.visit_part(self.slice, self.index, move |part| part.rows.evict_erased(&eraser)))
+    }
+}
+
+pub(super) struct Upkeep {
+    pub(super) store: Arc<Store>,
+    index: usize,
+    inboxes: Arc<Inboxes>,
+    checkpointer: Rc<Checkpointer>,
+    checkpointing: JoinHandle<()>,
+    trimming: JoinHandle<()>,
+    erasing: Option<JoinHandle<()>>,
+}
+
+impl Upkeep {
+    pub(super) fn start(
+        setup: &QuorumSetup,
+        store: Arc<Store>,
+        index: usize,
+        inboxes: &Arc<Inboxes>,
+        fatal: Fatal,
+    ) -> Self {
+        let owner = |slice| Owner { inboxes: Arc::clone(inboxes), slice, index, clock: setup.clock };
+        // The first slice is sealed last. It has then stopped the erasing of any range that another has written again.
+        let owners = (0..inboxes.slices.count()).rev().map(owner).collect();
+        let Store { log, durable_rx, files, buffers, .. } = &*store;
+        let checkpointer = Rc::new(Checkpointer::new(
+            Arc::clone(files),
+            owners,
+            Arc::clone(buffers),
+            Arc::clone(log),
+            durable_rx.clone(),
+        ));
+        // Only the clock limits the purging of these tables.
+        checkpointer.purge_limit.set(Hlc(u64::MAX));
+        let growth_max = JOURNAL_GROWTH.min(setup.config.journal.max_bytes / 4);
+        Self {
+            checkpointing: spawn_local(
+                Rc::clone(&checkpointer).run(setup.config.rows.checkpoint_period, Rc::clone(&fatal)),
+            ),
+            trimming: spawn_local(trim_journal(Arc::clone(&store), Rc::clone(&checkpointer), growth_max, fatal)),
+            erasing: None,
+            store,
+            index,
+            inboxes: Arc::clone(inboxes),
+            checkpointer,
+        }
+    }
+
+    /// Removes the partitions outside `kept` in the background, and stops removing others.
+    pub(super) fn retain(&mut self, kept: Vec<Range>) {
+        if let Some(erasing) = self.erasing.take() {
+            erasing.abort();
+        }
+        self.store.files.stop_erasing();
+        let checkpointer = Rc::clone(&self.checkpointer);
+        // A range may return before it is erased, and its cached rows must not outlive those on disk.
+        let eraser = Eraser::new(kept.clone());
+        for slice in 0..self.inboxes.slices.count() {
+            let eraser = eraser.clone();
+            drop(self.inboxes.visit_part(slice, self.index, move |part| part.rows.evict_erased(&eraser)));
+        }
+        self.erasing = Some(spawn_local(async move {
+            checkpointer.erase(kept).await;
+        }));
+    }
+
+    /// Closes the journal and takes a last checkpoint. The slices must have stopped writing.
+    pub(super) async fn finish(self) -> Result<(), Error> {
+        self.checkpointer.end.notify_one();
+        // The final checkpoint must follow the running one.
+        let _ = self.checkpointing.await;
+        for task in self.erasing.into_iter().chain([self.trimming]) {
+            task.abort();
+            // A cancellation error is expected here.
+            let _ = task.await;
+        }
+        self.checkpointer.finish().await
+    }
+}
+
+/// Deletes the segments that checkpoints cover, and asks for a checkpoint whenever the journal has grown by `growth_max`.
+async fn trim_journal(store: Arc<Store>, checkpointer: Rc<Checkpointer>, growth_max: u64, fatal: Fatal) {
+    let mut durable_rx = store.durable_rx.clone();
+    let mut finished = checkpointer.finished();
+    let mut covered = 0;
+    loop {
+        tokio::select! {
+            _ = finished.changed() => {
+                let reached = checkpointer.reached.get();
+                covered = reached.0.max(covered);
+                // A segment that cannot be deleted now is tried again after the next checkpoint.
+                let _ = store.log.purge_below(reached).await;
+            }
+            changed = durable_rx.changed() => {
+                let durability = durable_rx.borrow().clone();
+                if let Some(why) = durability.failed {
+                    return fatal(why.to_string());
+                }
+                if changed.is_err() {
+                    return;
+                }
+                if durability.upto.0.saturating_sub(covered) >= growth_max {
+                    covered = durability.upto.0;
+                    checkpointer.wanted.notify_one();
+                }
+            }
+        }
+    }
+}
