@@ -99,6 +99,36 @@ async fn nodes_with_different_workers_deliver_hints_and_repair_each_other() {
     assert_eq!(repaired, [[0], [0], [60]]);
 }
 
+#[tokio::test]
+async fn writes_to_all_workers_outgrow_the_journal() {
+    let mut processes = Processes::prepare_with("quorum-workers-checkpoints", 1, |config| {
+        config.node.workers = Some(4);
+        config.rows.checkpoint_period = Duration::from_secs(3600);
+        config.client_port.envelope_max = 1 << 20;
+        config.limits.txn_max = 512 << 10;
+        config.journal.segment_size = 13 << 20;
+        config.journal.max_bytes = 6 * (13 << 20);
+    });
+    processes.start_all().await;
+    let node = processes.connect(0).await;
+    run(&node, &keyspace(1)).await;
+    run(&node, "CREATE TABLE k.t (id int PRIMARY KEY, v text) WITH transactional_mode = 'off'").await;
+    let insert = node.prepare("INSERT INTO k.t (id, v) VALUES (?, ?)").await.unwrap();
+    let text = client::text(&"v".repeat(256 << 10));
+    for id in 0..400 {
+        // A replica refuses writes while its journal is nearly full.
+        let deadline = std::time::Instant::now() + Duration::from_secs(120);
+        while let Err(error) = node.execute(&insert, &[client::int(id), text.clone()], &RequestOptions::default()).await
+        {
+            assert!(std::time::Instant::now() < deadline, "{error}\n{}", processes.logs());
+        }
+    }
+    processes.kill(0);
+    processes.configure(0, |config| config.node.workers = Some(3));
+    processes.start_all().await;
+    assert_eq!(run(&processes.connect(0).await, "SELECT id FROM k.t").await, 400);
+}
+
 async fn session(processes: &Processes, key: &ClientKey) -> Session {
     let connect = ConnectOptions { request_timeout: Duration::from_secs(60), ..ConnectOptions::default() };
     let hardened = Hardened::connect(&processes.contacts, key.clone(), HardenedOptions::new(connect, None));

@@ -66,6 +66,11 @@ impl<T> SyncQueue<T> {
         self.appended.push_back((end, std::mem::replace(&mut self.open, Unsynced::new())));
     }
 
+    /// Whether an appended batch has yet to be released.
+    pub fn is_waiting(&self) -> bool {
+        !self.appended.is_empty()
+    }
+
     /// Adds to `out` the results of the batches that end at or before the `durable` position.
     pub fn release(&mut self, durable: u64, out: &mut Vec<T>) {
         while self.appended.front().is_some_and(|(end, _)| *end <= durable)

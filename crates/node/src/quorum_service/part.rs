@@ -11,7 +11,9 @@ use protocol::{
 use quorum::{Backlog, Counts, Done, Input, Ready, Sealed, SyncQueue, Verified};
 use row_store::{JobResult, JobRunner, Rows, Started};
 use rustc_hash::FxHashMap;
+use std::rc::Rc;
 use std::sync::Arc;
+use tokio::sync::Notify;
 use tokio::task::{spawn_blocking, spawn_local};
 
 /// Writes are refused while this many bytes wait for the journal.
@@ -41,11 +43,37 @@ pub(super) struct Part {
     /// How large the batch may grow in this turn. Finding out takes a lock that all workers share.
     batch_max: Option<usize>,
     unsynced: SyncQueue<Input>,
+    /// Notified after each turn that leaves results in `unsynced`.
+    waits: Rc<Notify>,
     new_jobs: Vec<row_store::Job>,
     /// By ticket, the batch that each read from the disk waits for.
     reading: FxHashMap<u64, BatchNumber>,
     /// Inputs for the slices whose tickets they have.
     pub(super) results: Vec<Input>,
+}
+
+/// Wakes `slice` when the journal or a checkpoint has advanced. Others' syncs leave a worker asleep unless it `waits`.
+fn wake_after_syncs(
+    waits: Rc<Notify>,
+    store: &Store,
+    inboxes: Arc<Inboxes>,
+    slice: usize,
+) -> impl Future<Output = ()> + use<> {
+    let mut durable_rx = store.durable_rx.clone();
+    let mut relieved = store.buffers.relieved.subscribe();
+    async move {
+        loop {
+            waits.notified().await;
+            let changed = tokio::select! {
+                changed = durable_rx.changed() => changed,
+                changed = relieved.changed() => changed,
+            };
+            if changed.is_err() {
+                return;
+            }
+            inboxes.wake(slice);
+        }
+    }
 }
 
 impl Part {
@@ -58,16 +86,8 @@ impl Part {
         backlog: Backlog<Waiting>,
     ) -> Option<Self> {
         let rows = store.claim(slice)?;
-        let mut durable_rx = store.durable_rx.clone();
-        let mut relieved = store.buffers.relieved.subscribe();
-        let woken = Arc::clone(inboxes);
-        spawn_local(async move {
-            while tokio::select! { changed = durable_rx.changed() => changed, changed = relieved.changed() => changed }
-                .is_ok()
-            {
-                woken.wake(slice);
-            }
-        });
+        let waits = Rc::new(Notify::new());
+        spawn_local(wake_after_syncs(Rc::clone(&waits), &store, Arc::clone(inboxes), slice));
         Some(Self {
             index,
             slice,
@@ -79,6 +99,7 @@ impl Part {
             buffer: Vec::new(),
             batch_max: None,
             unsynced: SyncQueue::default(),
+            waits,
             new_jobs: Vec::new(),
             reading: FxHashMap::default(),
             results: Vec::new(),
@@ -226,7 +247,11 @@ impl Part {
             let inboxes = Arc::clone(&self.inboxes);
             spawn_blocking(move || inboxes.push(slice, Job::Verified(index, verification.run())));
         }
-        self.append()
+        self.append()?;
+        if self.unsynced.is_waiting() {
+            self.waits.notify_one();
+        }
+        Ok(())
     }
 
     pub(super) fn count(&self, counts: &mut Counts) {

@@ -10,10 +10,15 @@ use protocol::{Hlc, Range};
 use row_store::{Buffer, Eraser};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::task::{JoinHandle, spawn_local};
+use tokio::time::sleep;
 
 /// A checkpoint is taken once the journal has grown by this much, or by a quarter of its limit.
 const JOURNAL_GROWTH: u64 = 256 << 20;
+
+/// The growth is checked at most this often, so that not every sync wakes the first worker.
+const GROWTH_PAUSE: Duration = Duration::from_millis(20);
 
 /// One slice's part of the store with this `index`.
 struct Owner {
@@ -140,6 +145,7 @@ async fn trim_journal(store: Arc<Store>, checkpointer: Rc<Checkpointer>, growth_
                     covered = durability.upto.0;
                     checkpointer.wanted.notify_one();
                 }
+                sleep(GROWTH_PAUSE).await;
             }
         }
     }

@@ -300,7 +300,8 @@ impl World {
                 Input::Done(ticket, Done::Scanned(self.rows(node).scan(table, &fetch, page_size, wall)))
             }
             Effect::List(ticket, list) if Storage::is_hardened(list.table) => {
-                let page = self.rows(node).list(&ListKeys { most: list.most.min(page_size as u32 / 8), ..list.clone() });
+                let page =
+                    self.rows(node).list(&ListKeys { most: list.most.min(page_size as u32 / 8), ..list.clone() });
                 let page = if self.is_liar(node) { self.lie_in_listing(&list, page) } else { page };
                 Input::Done(ticket, Done::Listed(page))
             }
