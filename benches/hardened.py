@@ -1,4 +1,5 @@
 """Runs YCSB on every variant of hardened tables and on a quorum table, on four-node clusters that it starts.
+Then times single statements, a compare-and-set and a scan among them.
 
 Needs Linux and openssl. The variants with RSA, without signatures and with a liar need a binary built with
 `--features bench`.
@@ -16,10 +17,12 @@ from contextlib import ExitStack
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
+from benches import hardened_statements
 from tests.hardened.cluster import NODES, REPLICATION, FourNodes
 
 PLAIN = "plain quorum"
 LIAR = 4
+SETTINGS = '[quorum]\nrepair_period = "0s"'
 VERIFICATIONS = "accordd_hardened_verifications_total"
 BACKGROUND_VERIFICATIONS = "accordd_hardened_background_verifications_total"
 
@@ -123,7 +126,7 @@ def sweep(args: argparse.Namespace, variants: list[Variant], columns: int) -> li
     with ExitStack() as stack:
         clusters = {}
         for has_liar in {variant.has_liar for variant in variants}:
-            clusters[has_liar] = FourNodes(stack, args.binary, '[quorum]\nrepair_period = "0s"', args.workers)
+            clusters[has_liar] = FourNodes(stack, args.binary, SETTINGS, args.workers)
             if has_liar:
                 clusters[has_liar].launch(LIAR, "--misbehave")
             clusters[has_liar].start(*NODES)
@@ -195,6 +198,7 @@ def main() -> None:
     parser.add_argument("--records", type=int, default=10_000)
     parser.add_argument("--clients", type=int, default=100)
     parser.add_argument("--workers", type=int, help="of each node; by default the cores, divided by four")
+    parser.add_argument("--statements", type=int, default=500, help="of each kind, in the timing of one client")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--warmup", default="500ms")
     parser.add_argument("--duration", default="2s")
@@ -209,6 +213,10 @@ def main() -> None:
         os.environ["ACCORDD_BENCH_RSA_KEY"] = key.name
         results = [result for columns in args.columns for result in sweep(args, variants, columns)]
     print(table(results))
+    with ExitStack() as stack:
+        nodes = FourNodes(stack, args.binary, SETTINGS, args.workers)
+        nodes.start(*NODES)
+        print(hardened_statements.table(nodes, args.statements, args.rounds))
     args.plot.parent.mkdir(parents=True, exist_ok=True)
     args.plot.write_text(plot(results))
     print(f"wrote {args.plot}")
