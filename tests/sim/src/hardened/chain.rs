@@ -42,6 +42,10 @@ impl Chain {
         self.applied.len()
     }
 
+    pub(super) fn has_begun(&self, value: i64) -> bool {
+        self.begun.contains_key(&value)
+    }
+
     /// Records a write of `value` in place of `expected`. Returns the row to set and the one to delete.
     pub(super) fn begin(&mut self, value: i64, expected: i64) -> [i32; 2] {
         let depth = self.begun.get(&expected).map_or(1, |link| link.depth + 1);

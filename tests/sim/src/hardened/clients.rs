@@ -4,9 +4,9 @@ use super::acknowledged::Acknowledged;
 use super::history::{Floors, Row, STATIC_ROW};
 use super::scans::Scanning;
 use super::setup::TIMEOUT;
-use super::statement::{COLUMNS, FIRST_ELEMENT, ROWS, Statement, run_of};
-use super::world::{Event, MILLISECOND, PARTITIONS, POISONED, SECOND, World};
-use super::{Check, Convergence, Misbehaviour};
+use super::statement::{COLUMNS, FIRST_ELEMENT, Statement, run_of};
+use super::world::{Event, MILLISECOND, PARTITIONS, SECOND, World};
+use super::{Check, Convergence};
 use crate::checker::Rng;
 use cql_txn::by_timestamp::Executed;
 use protocol::{Entry, Micros, NodeId};
@@ -133,11 +133,8 @@ impl World {
         let value = self.unique().cast_signed();
         let added = self.planner.added_in(self.clients[client].verifier.policy().definitions());
         let wall = self.client_now(client).wall;
-        let mut partition = self.rng.below(PARTITIONS as u64) as i32;
-        let mut statement = Statement::draw(&mut self.rng, value, wall, added);
-        if self.options.has(Misbehaviour::WrongSignature) && self.rng.percent(3) {
-            (partition, statement) = (POISONED, Statement::Point { row: self.rng.below(ROWS as u64) as i32 });
-        }
+        let partition = self.rng.below(PARTITIONS as u64) as i32;
+        let statement = Statement::draw(&mut self.rng, value, wall, added);
         // A driver without a key trusts its coordinator. Such reads are not ordered with the writes of one proxy.
         let is_trusting = statement.is_read() && !self.options.is_fault_free() && self.rng.percent(5);
         let level = (self.options.table.is_none() || is_trusting).then_some(Consistency::QUORUM);
@@ -319,7 +316,7 @@ impl World {
 
     fn finish_read(&mut self, session: usize, task: &Task, result: &protocol::Blob) {
         // The coordinator of a trusting read of a hardened table does not wait for its write-back.
-        let is_binding = task.partition != POISONED && (task.level.is_none() || self.options.table.is_none());
+        let is_binding = task.level.is_none() || self.options.table.is_none();
         let checked = match rows_of(task.statement, result) {
             Some(rows) => {
                 self.history.check((task.partition, task.statement), (&task.floors, task.wall), &rows, is_binding)

@@ -56,8 +56,7 @@ misbehaviours! {
     WrongSeal,
     /// B18: a client sends wrong MACs to more than f replicas.
     WrongSeals,
-    /// B19: a client sends valid MACs and a wrong signature. Full-Sym replicas store such a write, so it goes to a
-    /// partition of its own, whose reads need only be authentic.
+    /// B19: a client sends valid MACs and a wrong signature. Full-Sym replicas acknowledge such a write, and drop it.
     WrongSignature,
     /// B20: a proxy truncates, reorders or duplicates the MAC vector.
     DamagedVector,

@@ -1,10 +1,10 @@
 //! Scans of a hardened table, page by page, as a verifying client runs them.
 
-use super::Check;
 use super::clients::{REQUEST_TIMEOUT, row_of};
 use super::history::{Floors, Row};
 use super::statement::Statement;
-use super::world::{Event, MILLISECOND, PARTITIONS, POISONED, World};
+use super::world::{Event, MILLISECOND, PARTITIONS, World};
+use super::{Check, serial};
 use cql_txn::{Bound, Scan, ScanStep};
 use protocol::message::{KeysListed, ListKeys};
 use protocol::{Blob, Micros, Range};
@@ -38,7 +38,7 @@ struct Asking {
 }
 
 impl World {
-    /// A scan of some tokens. It leaves out the poisoned partition, whose reads may fail.
+    /// A scan of some tokens.
     pub(super) fn draw_scan(&mut self) -> Statement {
         let mut bound = |widest: i64| match self.rng.below(4) {
             0 => self.rng.next_u64().cast_signed(),
@@ -49,15 +49,8 @@ impl World {
             _ => widest,
         };
         let bounds = [bound(i64::MIN), bound(i64::MAX)];
-        let mut after = bounds[0].min(bounds[1]);
-        let mut last = bounds[0].max(bounds[1]);
-        let poisoned = self.key(POISONED).routing.token.0;
-        if self.options.has(super::Misbehaviour::WrongSignature) {
-            match self.rng.percent(50) {
-                true => after = after.max(poisoned),
-                false => last = last.min(poisoned - 1),
-            }
-        }
+        let after = bounds[0].min(bounds[1]);
+        let last = bounds[0].max(bounds[1]);
         Statement::Scan { after, last, page_size: [3, 10, 100][self.rng.index(3)] }
     }
 
@@ -173,8 +166,8 @@ impl World {
     /// Checks each partition in the range like a read of all its rows.
     fn finish_scan(&mut self, session: usize, scan: &Scanning) {
         let Statement::Scan { after, last, .. } = scan.statement else { unreachable!("only a scan has pages") };
-        let mut asked =
-            Vec::from_iter((0..PARTITIONS).map(|partition| (self.key(partition).routing.token.0, partition)));
+        let all = (0..PARTITIONS).chain(serial::PARTITIONS);
+        let mut asked = Vec::from_iter(all.map(|partition| (self.key(partition).routing.token.0, partition)));
         asked.retain(|(token, _)| after < *token && *token <= last);
         asked.sort_unstable();
         let mut rest = &scan.rows[..];
@@ -183,9 +176,9 @@ impl World {
             let count = rest.iter().take_while(|row| row[0].as_deref() == Some(&key)).count();
             let own = rest.split_off(..count).expect("counted rows");
             let rows: Option<Vec<Option<Row>>> = own.iter().map(|row| row_of(&row[1..])).collect();
-            let checked = match rows {
+            let checked = match rows.map(|rows| Vec::from_iter(rows.into_iter().flatten())) {
+                Some(rows) if serial::PARTITIONS.contains(&partition) => self.serial.check_stored(partition, &rows),
                 Some(rows) => {
-                    let rows = Vec::from_iter(rows.into_iter().flatten());
                     let floors = &scan.floors[partition as usize];
                     self.history.check((partition, Statement::ALL_ROWS), (floors, scan.wall), &rows, true)
                 }

@@ -3,6 +3,7 @@
 use super::Check;
 use super::chain::{Chain, NONE, Violation};
 use super::clients::REQUEST_TIMEOUT;
+use super::history::Row;
 use super::setup::LYING_CLIENT;
 use super::world::{Event, MILLISECOND, SECOND, World};
 use cql_txn::{Prepared, Schema, Value};
@@ -12,7 +13,7 @@ use quorum::{Outcome, Query, Submission};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-const PARTITIONS: [i32; 2] = [-100, -101];
+pub(super) const PARTITIONS: [i32; 2] = [-100, -101];
 
 const READ: &str = "SELECT c, a FROM t WHERE p = ?";
 const WRITE: &str = "BEGIN BATCH UPDATE t SET a = :value WHERE p = :p AND c = 0 IF a = :expected; \
@@ -64,6 +65,19 @@ pub(super) struct Serial {
 impl Serial {
     pub(super) fn waits_for(&self, ticket: u64) -> bool {
         self.waiting.contains_key(&ticket)
+    }
+
+    /// Checks the stored rows of one of [`PARTITIONS`], which may lack part of its last write.
+    pub(super) fn check_stored(&self, partition: i32, rows: &[Row]) -> Result<(), Violation> {
+        let index = PARTITIONS.iter().position(|known| *known == partition).expect("a serial partition");
+        let is_written = |(_, columns): &&Row| {
+            columns[0].is_some_and(|value| self.chains[index].has_begun(value))
+                && columns[1..].iter().all(Option::is_none)
+        };
+        match rows.iter().find(|row| !is_written(row)) {
+            Some(row) => Err((Check::Authenticity, format!("no client wrote {row:?} to partition {partition}"))),
+            None => Ok(()),
+        }
     }
 }
 

@@ -33,9 +33,6 @@ const FAULTS_END: u64 = 20 * SECOND;
 /// The partitions of the workload are numbered from zero to below this.
 pub(super) const PARTITIONS: i32 = 6;
 
-/// A partition that no client writes.
-pub(super) const POISONED: i32 = -1;
-
 pub(super) enum Event {
     /// An encoded message arrives, from the first node at the second, with the sender's epoch.
     Message(NodeId, NodeId, Epoch, Vec<u8>),
