@@ -194,6 +194,15 @@ fn analyzer_options_change_equality_but_not_ranges() {
                 "{options}: {text}"
             );
         }
+        for (test, count) in [
+            (format!("t IN ('{wanted}', 'other')"), expected.len()),
+            (format!("t != '{wanted}'"), texts.len() - expected.len()),
+            (format!("t NOT IN ('{wanted}', 'other')"), texts.len() - expected.len()),
+            (format!("s NOT CONTAINS '{wanted}'"), texts.len() - expected.len()),
+        ] {
+            let page = pager.page(&format!("SELECT c FROM n WHERE {test} ALLOW FILTERING"), &[], Page::default());
+            assert_eq!(page.unwrap().rows.len(), count, "{options}: {test}");
+        }
         let range = pager.page("SELECT c FROM n WHERE t > 'a' ALLOW FILTERING", &[], Page::default()).unwrap();
         assert_eq!(range.rows.len(), 1, "{options}");
     }

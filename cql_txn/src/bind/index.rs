@@ -7,7 +7,7 @@ use crate::ddl::Ddl;
 use crate::error::{Class, Error};
 use crate::index::Definition;
 use crate::plan::FilterKind;
-use crate::schema::{ColumnKind, Index, SIMILARITY_FUNCTION, Schema, Storage, VECTOR_TUNING};
+use crate::schema::{ColumnKind, Index, IndexTarget, SIMILARITY_FUNCTION, Schema, Storage, VECTOR_TUNING};
 use crate::template::{Choices, FilterUse, IndexUse};
 use crate::value::{Analyzer, Similarity};
 
@@ -64,30 +64,37 @@ pub(super) fn drop(drop: &DropTable, schema: &Schema, current: Option<&str>) -> 
 impl<'a> Binder<'a> {
     /// An index that finds the rows that pass `filter`.
     pub(super) fn index_for(&self, table: usize, filter: &FilterUse) -> Option<&'a Index> {
-        let of = self.tables[table].table;
-        let analyzer = if let FilterKind::Analyzed(_, analyzer) = filter.kind { analyzer } else { Analyzer::default() };
-        self.indexes_on(table, filter).find(|index| index.analyzer() == analyzer && index.similarity(of).is_none())
-    }
-
-    /// The indexes of the values that `filter` tests.
-    fn indexes_on(&self, table: usize, filter: &FilterUse) -> impl Iterator<Item = &'a Index> {
         let has_one_value = match &filter.choices {
             Choices::One(_) => true,
             Choices::Each(values) => values.len() == 1 || filter.kind == FilterKind::Entry,
             Choices::List(_) => false,
         };
-        let is_served = has_one_value && !filter.is_negated;
+        let of = self.tables[table].table;
         let column = self.column_at(table, filter.column).id;
-        let indexes = self.tables[table].table.indexes.iter();
-        indexes.filter(move |index| is_served && index.column == column && index.target.serves(filter.kind))
+        let analyzer = if let FilterKind::Analyzed(_, analyzer) = filter.kind { analyzer } else { Analyzer::default() };
+        let serves = |index: &&Index| {
+            index.column == column
+                && index.target.serves(filter.kind)
+                && index.analyzer() == analyzer
+                && index.similarity(of).is_none()
+        };
+        of.indexes.iter().find(serves).filter(|_| has_one_value && !filter.is_negated)
     }
 
-    /// `filter`, comparing text as an index with analyzer options does, if it is an equality and its column has one.
+    /// Makes a test for equality, or its negation, compare text as the column's index does. That holds even if the index
+    /// cannot find the rows, so that `IN` and `!=` agree with `=`.
     pub(super) fn analyzed(&self, table: usize, filter: FilterUse) -> FilterUse {
-        let is_equality = !matches!(filter.kind, FilterKind::Compare(comparison) if comparison != Comparison::Eq);
-        let index = self.indexes_on(table, &filter).find(|index| is_equality && !index.analyzer().is_exact());
-        match index {
-            Some(index) => FilterUse { kind: FilterKind::Analyzed(index.target, index.analyzer()), ..filter },
+        let (target, is_negated) = match filter.kind {
+            FilterKind::Compare(Comparison::Eq) => (IndexTarget::Full, filter.is_negated),
+            FilterKind::Compare(Comparison::Ne) => (IndexTarget::Full, true),
+            FilterKind::Contains => (IndexTarget::Values, filter.is_negated),
+            FilterKind::ContainsKey => (IndexTarget::Keys, filter.is_negated),
+            _ => return filter,
+        };
+        let column = self.column_at(table, filter.column).id;
+        let mut indexes = self.tables[table].table.indexes.iter();
+        match indexes.find(|index| index.column == column && index.target == target && !index.analyzer().is_exact()) {
+            Some(index) => FilterUse { kind: FilterKind::Analyzed(target, index.analyzer()), is_negated, ..filter },
             None => filter,
         }
     }

@@ -96,6 +96,9 @@ pub(super) fn part_types<'t>(ty: &'t Type, kind: &'t TermKind) -> Result<Vec<(&'
         (Type::Vector(of, dimension), TermKind::List(terms)) if terms.len() == usize::from(*dimension) => {
             terms.iter().map(|term| (&**of, Some(term))).collect()
         }
+        (Type::Vector(_, dimension), TermKind::List(terms)) => {
+            return Err(format!("type {} needs {dimension} elements, got {}", ty.cql_name(), terms.len()));
+        }
         (Type::Map(of), TermKind::Map(entries)) => {
             let entry = |(key, value)| [(&of.0, Some(key)), (&of.1, Some(value))];
             entries.iter().map(|(key, value)| (key, value)).flat_map(entry).collect()

@@ -4,6 +4,7 @@ use super::names::{Given, GivenValues, Restricted};
 use super::{Binder, ColumnSpec};
 use crate::ast::{Comparison, Relation, RelationTest, Select, TermKind, TokenBound, TokenTest};
 use crate::error::Error;
+use crate::schema::Storage;
 use crate::template::{FilterUse, PartitionUse, TokenUse};
 use crate::value::Type;
 use std::sync::Arc;
@@ -98,8 +99,13 @@ impl Binder<'_> {
         let name = &relation.column.text;
         let used = &self.tables[table].table;
         let key: Vec<&str> = used.partition_key().iter().map(|column| &*column.name).collect();
+        let column = used.column(name).map(|column| column.id);
+        let has_analyzer =
+            used.indexes.iter().any(|index| Some(index.column) == column && !index.analyzer().is_exact());
+        let may_index = used.storage() != Storage::Hardened && !has_analyzer;
+        let index = if may_index { " create an index (for =, a range or CONTAINS)," } else { "" };
         let message = format!(
-            "the restriction on {name} requires filtering; restrict only primary key columns, including the whole partition key ({}), create an index (for =, a range or CONTAINS), or add ALLOW FILTERING",
+            "the restriction on {name} requires filtering; restrict only primary key columns, including the whole partition key ({}),{index} or add ALLOW FILTERING",
             key.join(", ")
         );
         Error::invalid(relation.column.at, message)

@@ -40,6 +40,9 @@ impl Parser<'_> {
             }
             constraints.push(next);
         }
+        if self.is_word("or") {
+            return Err(Error::syntax(self.token.at, "constraints can be combined only with AND"));
+        }
         Ok(constraints)
     }
 
@@ -50,8 +53,12 @@ impl Parser<'_> {
         }
         let name = self.name("a column or constraint function")?;
         let is_call = self.accept(Symbol::Open)?;
-        if is_call {
-            self.expect(Symbol::Close)?;
+        if is_call && !self.accept(Symbol::Close)? {
+            let name = name.text.to_ascii_uppercase();
+            return Err(Error::syntax(
+                self.token.at,
+                format!("a constraint applies to its own column; write {name}()"),
+            ));
         }
         let kind = match self.attempt(Self::comparison) {
             Ok(comparison) if is_call => ConstraintKind::Function(name, comparison, self.signed()?),

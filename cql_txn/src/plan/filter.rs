@@ -31,7 +31,7 @@ pub(crate) enum FilterKind {
     Entry,
     /// The value is a text, of which a `%` at either end matches anything.
     Like,
-    /// `=`, CONTAINS or CONTAINS KEY on analyzed text. Requires cluster version 3.
+    /// `=`, IN, CONTAINS or CONTAINS KEY on analyzed text. Requires cluster version 3.
     Analyzed(IndexTarget, Analyzer),
 }
 
