@@ -19,8 +19,13 @@ pub(super) fn is_time_of_day(bytes: &[u8]) -> bool {
     bytes.try_into().map(i64::from_be_bytes).is_ok_and(|nanos| (0..DAY_NANOS).contains(&nanos))
 }
 
-/// Parses `y-m-d` to a day number in which 2^31 is 1970-01-01.
+/// Parses `yyyy-m-d` to a day number in which 2^31 is 1970-01-01.
 pub(super) fn date(text: &str) -> Option<u32> {
+    // In `04-03-24`, any of the numbers could be the year. Cassandra accepts such a year only in a timestamp.
+    let (year, _) = split_digits(text.strip_prefix(['+', '-']).unwrap_or(text));
+    if year.len() < 4 {
+        return None;
+    }
     let (day, "") = Day::parse(text)? else { return None };
     u32::try_from(day.epoch_millis(0, &TimeZone::UTC)? / DAY_MILLIS + (1 << 31)).ok()
 }
@@ -45,12 +50,10 @@ struct Day {
 }
 
 impl Day {
-    /// Parses a leading `[+|-]yyyy-m-d` and returns it with the remaining text.
+    /// Parses a leading `[+|-]y-m-d` and returns it with the remaining text.
     fn parse(text: &str) -> Option<(Self, &str)> {
         let sign = if text.starts_with('-') { -1 } else { 1 };
-        let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
-        // In `04-03-24`, any of the numbers could be the year.
-        let (year, rest) = number::<i32>(unsigned).filter(|(_, rest)| unsigned.len() - rest.len() >= 4)?;
+        let (year, rest) = number::<i32>(text.strip_prefix(['+', '-']).unwrap_or(text))?;
         let (month, rest) = number(rest.strip_prefix('-')?)?;
         let (day, rest) = number(rest.strip_prefix('-')?)?;
         let cycles = sign * ((year - DIRECT_YEAR_MAX).max(0) / CYCLE_YEARS);
@@ -141,6 +144,7 @@ mod tests {
         ] {
             assert_eq!(timestamp(text), Some(19_787 * DAY_MILLIS), "{text}");
         }
+        assert_eq!(timestamp("24-11-29T02:00"), timestamp("0024-11-29T02:00"));
         assert_eq!(timestamp("1970-01-01+0200"), Some(-7_200_000));
         assert_eq!(timestamp("1969-12-31 23:59:59.9999"), Some(-1));
     }
