@@ -238,7 +238,8 @@ const CHECKED: [&str; 5] = [
 /// `UPDATE=1` rewrites the file. Only additions to it are acceptable.
 #[test]
 fn bytes_of_constraints_and_analyzers_match_the_golden_file() {
-    let (mut world, mut actual) = (World::new(), String::new());
+    let mut world = World::new();
+    let mut actual = String::new();
     let mut pin =
         |bytes: &[u8]| writeln!(actual, "{}", crate::world::shown(&cql_txn::Type::Blob, Some(bytes))).unwrap();
     for text in CHECKED {

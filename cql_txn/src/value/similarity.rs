@@ -28,7 +28,9 @@ impl Similarity {
         let pairs = floats(left).zip(floats(right));
         let score = match self {
             Self::Cosine => {
-                let (mut product, mut left_square, mut right_square) = (0.0, 0.0, 0.0);
+                let mut product = 0.0;
+                let mut left_square = 0.0;
+                let mut right_square = 0.0;
                 for (left, right) in pairs {
                     product += left * right;
                     left_square += left * left;

@@ -1,8 +1,8 @@
 //! Keeps writes out of a store's rows until their signatures are verified, which the host does on another thread.
 //!
 //! In Full-Sym mode a replica journals and acknowledges a write on the strength of its MAC. A merge discards what the
-//! write supersedes, and nobody else can check a MAC, so only a verified write may be merged. Whatever must see the write
-//! waits behind it, and the operations on one partition keep their order.
+//! write supersedes, and no other node can check that MAC, so only a verified write may be merged. An operation that must
+//! see the write waits behind it, and the operations on one partition keep their order.
 //!
 //! The journal does not record the verdicts. After a restart, [`Replay`] reaches them again.
 

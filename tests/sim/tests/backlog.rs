@@ -1,6 +1,6 @@
 //! One replica with two slices and a backlog, whose verifications end only when the test says so.
 
-use cql_txn::by_timestamp::{CellChange, PartitionChange, RangeChange};
+use crate::changes::change;
 use protocol::{Bytes, Entry, Key, Micros, NodeId, Now};
 use quorum::hardened::envelope::{Envelope, entry, envelopes};
 use quorum::hardened::{Draft, Mode, Mutant, Options, Verifier};
@@ -112,15 +112,7 @@ impl Replica {
     /// A write of `value` to the row, or a deletion of the partition, at `age` microseconds before now.
     fn signed(&mut self, age: u64, value: Option<u8>) -> Vec<Entry> {
         let timestamp = (NOW.wall.0 - age).cast_signed();
-        let mut change = PartitionChange::default();
-        match value {
-            Some(value) => {
-                let cell =
-                    CellChange { column: 0, path: None, timestamp, expiry: None, value: Some(vec![value].into()) };
-                change.rows.entry(Bytes::copy_of(ROW)).or_default().cells.push(cell);
-            }
-            None => change.ranges.push(RangeChange { start: Vec::new(), end: None, timestamp }),
-        }
+        let change = change(ROW, timestamp, value);
         let unsigned = self.client.prepare(&self.key, change).unwrap();
         self.client.sign(&[unsigned], 1).remove(0)
     }

@@ -3,6 +3,7 @@
 mod administration;
 mod backlog;
 mod backups;
+mod changes;
 mod checker_cycles;
 mod checker_large;
 mod checker_self_test;

@@ -248,7 +248,7 @@ fn plain_write(script: &mut Script) -> (Key, Vec<protocol::Entry>) {
 }
 
 #[test]
-fn rows_that_belong_to_no_commit_block_nobody() {
+fn rows_that_belong_to_no_commit_block_no_statement() {
     let mut script = Script::new(None);
     script.run(&swap("null", 1));
     let (key, entries) = plain_write(&mut script);

@@ -73,7 +73,7 @@ impl World {
     pub(super) fn advance_scan(&mut self, session: usize, mut scan: Box<Scanning>) {
         loop {
             if let Some(bound) = scan.unread.pop_front() {
-                let (statement, wall) = (scan.statement, scan.wall);
+                let Scanning { statement, wall, .. } = *scan;
                 self.sessions[session].scan = Some(scan);
                 return self.read_for_scan(session, statement, bound, wall);
             }

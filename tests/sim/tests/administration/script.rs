@@ -1,6 +1,6 @@
 //! Real nodes on a network without delay. Node 0 lies: it stores and lists nothing, unless a test gives it rows.
 
-use cql_txn::by_timestamp::{CellChange, PartitionChange, RangeChange};
+use crate::changes::change;
 use protocol::message::{KeysListed, ListKeys};
 use protocol::{Bytes, Entry, Key, Micros, NodeId, NodeSet, Now, TableId};
 use quorum::hardened::envelope::envelopes;
@@ -181,15 +181,7 @@ impl Cluster {
     /// A write of `value` at `age` microseconds before the start, or a deletion of the partition.
     pub(super) fn signed(&self, client: u32, partition: u8, age: u64, value: Option<u8>) -> Vec<Entry> {
         let timestamp = (START - age).cast_signed();
-        let mut change = PartitionChange::default();
-        match value {
-            Some(value) => {
-                let cell =
-                    CellChange { column: 0, path: None, timestamp, expiry: None, value: Some(vec![value].into()) };
-                change.rows.entry(Bytes::copy_of(ROW)).or_default().cells.push(cell);
-            }
-            None => change.ranges.push(RangeChange { start: Vec::new(), end: None, timestamp }),
-        }
+        let change = change(ROW, timestamp, value);
         let mut client = self.client(client);
         let unsigned = client.prepare(&self.key(partition), change).unwrap();
         client.sign(&[unsigned], 1).remove(0)
