@@ -33,6 +33,7 @@ mod semantics;
 mod shard;
 mod status;
 mod store_report;
+mod stream_pace;
 mod tell;
 mod time;
 mod timer_wheel;
@@ -72,6 +73,7 @@ pub use semantics::{Execution, KeyReader, RangeReader, Semantics, SizeLimits, Un
 pub use shard::{Placement, Replicas, Shard, VotingGroup};
 pub use status::{DepsKnown, Durability, Status, StatusPhase};
 pub use store_report::{DroppedTables, StoreReport};
+pub use stream_pace::StreamPace;
 pub use tell::Tell;
 pub use time::{Micros, Now};
 pub use timer_wheel::TimerWheel;

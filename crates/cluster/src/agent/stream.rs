@@ -4,7 +4,7 @@ use super::interface::{Config, Effect, Job, Outbox, Progress};
 use crate::Cluster;
 use coordinator::{Copied, Transfer};
 use protocol::message::{Reply, ReplyVerb};
-use protocol::{ClusterVersion, Effects, Micros, NodeClock, NodeId, Now, Shard, invariant};
+use protocol::{ClusterVersion, Effects, NodeClock, NodeId, Now, Shard, StreamPace, invariant};
 
 /// What the stream waits for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -26,8 +26,7 @@ pub(super) struct Stream {
     /// The bytes received for this move, and how many of them are not flushed.
     bytes: u64,
     unflushed: u64,
-    /// When the rate allows the next page.
-    free_at: Micros,
+    pace: StreamPace,
 }
 
 impl Stream {
@@ -40,7 +39,7 @@ impl Stream {
             wait: None,
             bytes: 0,
             unflushed: 0,
-            free_at: Micros(0),
+            pace: StreamPace::default(),
         }
     }
 
@@ -93,7 +92,7 @@ impl Stream {
         if !self.is_saved && (self.transfer.is_none() || self.unflushed >= config.stream_flush) {
             self.wait = Some(Wait::Flush(out.start(Effect::Flush)));
         } else if let Some(transfer) = &mut self.transfer
-            && self.free_at <= now.mono + config.heartbeat
+            && self.pace.allows(now.mono + config.heartbeat)
         {
             let mut effects = Effects::default();
             let peers = cluster.metadata.nodes().map(|(node, _)| (node, ClusterVersion::LATEST));
@@ -142,7 +141,7 @@ impl Stream {
         }
         self.bytes += bytes;
         self.unflushed += bytes;
-        self.free_at = self.free_at.max(now.mono) + Micros(bytes * 1_000_000 / config.stream_rate.max(1));
+        self.pace.charge(now.mono, bytes, config.stream_rate);
         let entries = copied.into_iter().filter_map(|copied| match copied {
             Copied::Entry(key, entry) => Some((key, entry)),
             Copied::Partition(..) => None,
@@ -155,7 +154,7 @@ impl Stream {
         self.wait = match self.wait {
             Some(Wait::Ingest(job)) if job == done && has_succeeded => None,
             Some(Wait::Ingest(job)) if job == done => {
-                *self = Self { bytes: self.bytes, free_at: self.free_at, ..Self::new(self.saved.clone()) };
+                *self = Self { bytes: self.bytes, pace: self.pace, ..Self::new(self.saved.clone()) };
                 None
             }
             Some(Wait::Flush(job)) if job == done && has_succeeded => {

@@ -13,7 +13,7 @@ use crate::hardened::{Audit, Audited, Mode, Policy, faults_tolerated};
 use crate::message::{Digest, Interval, Message, RepairProgress, Source};
 use cql_txn::Storage;
 use protocol::message::{EntryPosition, FetchEntries};
-use protocol::{Key, Micros, NodeId, Range, TableId, Token, invariant, paranoid};
+use protocol::{Key, Micros, NodeId, Range, StreamPace, TableId, Token, invariant, paranoid};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
@@ -96,9 +96,9 @@ pub(super) struct Repair {
     challenges: Budgets<NodeId>,
     period: Micros,
     due_at: Option<Micros>,
-    /// A session that waits for `stream_rate`, and when that allows the next page.
+    /// A session that waits for `stream_rate`.
     paused: Option<Session>,
-    free_at: Micros,
+    pace: StreamPace,
     /// The number of comparisons started for moves and refills.
     turn: usize,
     peer_times: PeerTimes,
@@ -131,7 +131,7 @@ impl Repair {
             period,
             due_at: None,
             paused: None,
-            free_at: Micros(0),
+            pace: StreamPace::default(),
             turn: 0,
             peer_times: PeerTimes::default(),
         }
@@ -157,7 +157,7 @@ impl Repair {
                 context.send_to(session.peer, session.request(*id, leaves));
             }
         }
-        if self.free_at <= now
+        if self.pace.allows(now)
             && let Some(session) = self.paused.take()
         {
             self.scan(context, session);
@@ -447,8 +447,7 @@ impl Repair {
         }
         session.useless -= 2;
         let bytes: usize = entries.iter().map(|(at, value)| at.key.partition.len() + at.name.len() + value.len()).sum();
-        self.free_at =
-            self.free_at.max(context.now.mono) + Micros(bytes as u64 * 1_000_000 / context.config.stream_rate.max(1));
+        self.pace.charge(context.now.mono, bytes as u64, context.config.stream_rate);
         for partition in entries.chunk_by(|(one, _), (next, _)| one.key == next.key) {
             let ticket = context.next_id();
             session.writes.push(ticket);
@@ -484,7 +483,7 @@ impl Repair {
         }
         session.interval.from = from;
         session.writes.clear();
-        if session.fill.is_some() && self.free_at > context.now.mono {
+        if session.fill.is_some() && !self.pace.allows(context.now.mono) {
             invariant!(self.paused.is_none(), "a pause never displaces another comparison");
             self.paused = Some(session);
         } else {
