@@ -58,6 +58,21 @@ class HardenedTest(FourNodesTest):
         for node in NODES:
             nodes.wait_for(node, "/metrics", r"accordd_hardened_background_verifications_total 2\n")
 
+    def test_concurrent_reads_share_requests_also_without_a_node(self):
+        nodes = self.begin()
+        table = "CREATE TABLE k.usertable (y_id text PRIMARY KEY, field0 text) WITH hardened = true"
+        nodes.admin("ddl", table)
+        nodes.admin("grant", "app", "k.usertable")
+        options = [*nodes.contacts(), "--key=app.key", "--keyspace=k", "--rf=4", "--fields=1", "--records=100"]
+        nodes.run("workload", "ycsb", "init", *options)
+        load = ["--workload=c", "--clients=200", "--ops=1000", "--warmup=0s", "--errors-max=0", "--format=json"]
+        for absent in [(), (4,)]:
+            nodes.kill(*absent)
+            counts = json.loads(nodes.run("workload", "ycsb", "run", *options, *load))["workload"]["hardened"]
+            self.assertGreaterEqual(counts["operations"], 1000)
+            self.assertLess(counts["requests"], counts["operations"], absent)
+            self.assertEqual(counts["verifications"], 0)
+
     def test_a_direct_driver_reads_with_a_warning_and_changes_nothing(self):
         session = self.driver(self.begin().client_port(1))
         self.cql("INSERT INTO k.t (p, c, v) VALUES (1, 1, 'a')")

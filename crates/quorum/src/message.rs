@@ -67,6 +67,17 @@ pub struct Read {
     pub auth: Option<Auth>,
 }
 
+/// Queries of partitions of one hardened table, under one MAC vector. Requires cluster version 3.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct SharedRead {
+    /// Each partition with an encoded [`crate::Query`]. All have the same replicas.
+    pub queries: Vec<(Key, Bytes)>,
+    /// The client's random bytes, which prove that the answers are fresh.
+    pub nonce: Bytes,
+    /// The client and its MACs.
+    pub auth: Auth,
+}
+
 /// How much of its answer a replica sends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Form {
@@ -163,6 +174,8 @@ pub enum Message {
     Write { id: u64, write: Write },
     /// Answered by `Response`.
     Read { id: u64, read: Read, form: Form },
+    /// Answered by `Response`, whose data are [`crate::hardened::SharedAnswers`].
+    SharedRead { id: u64, read: SharedRead, form: Form },
     /// A replica's reply.
     Response { id: u64, response: Response },
     /// Lists partitions. With `is_fence`, the replica also refuses writes to the table for a while.
@@ -222,6 +235,8 @@ pub enum Request {
     Write { write: Write, needed: u8, avoid: NodeSet },
     /// Collects a quorum of answers besides those in `avoid`. With `is_full`, all replicas send their entries.
     Read { read: Read, is_full: bool, avoid: NodeSet },
+    /// Collects the responses of a quorum, if possible besides those in `avoid`. They need not agree.
+    SharedRead { read: SharedRead, avoid: NodeSet },
     /// Asks for the policy if its epoch is above this one.
     GetPolicy(u64),
     /// Installs a signed policy, and asks for the one that the node then has.
@@ -243,10 +258,10 @@ pub enum Request {
 }
 
 impl Request {
-    /// Whether an encoded request is a `Read` or a `Write`, without decoding it.
+    /// Whether an encoded request is a `Read`, a `SharedRead` or a `Write`, without decoding it.
     pub fn is_read_or_write(encoded: &[u8]) -> bool {
         // MessagePack: a map with one entry, whose key is the name of the variant.
-        encoded.starts_with(b"\x81\xa4Read") || encoded.starts_with(b"\x81\xa5Write")
+        [&b"\x81\xa4Read"[..], b"\x81\xaaSharedRead", b"\x81\xa5Write"].iter().any(|name| encoded.starts_with(name))
     }
 }
 

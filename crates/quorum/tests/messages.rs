@@ -3,9 +3,10 @@
 use auth::keygen::to_hex;
 use protocol::message::{EntryPosition, KeysListed, ListKeys, RangeDeps, RangePart, RangeRead, ReadRange};
 use protocol::{Blob, Bytes, Key, NodeId, NodeSet, Range, TableId, Token, Topology};
+use quorum::hardened::{Crypto, SharedAnswers};
 use quorum::message::{
-    Auth, Digest, Form, Interval, Message, Read, RepairProgress, Reply, Request, Response, Source, Statement, Status,
-    Write,
+    Auth, Digest, Form, Interval, Message, Read, RepairProgress, Reply, Request, Response, SharedRead, Source,
+    Statement, Status, Write,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -110,4 +111,20 @@ fn the_source_of_a_page_follows_the_released_fields() {
     message.encode(&mut bytes);
     assert_eq!(to_hex(&bytes), format!("d00181a8436f6d70617265649507c0c420{}909205c3", "09".repeat(32)));
     assert_eq!(Message::decode(&bytes), Some(message));
+}
+
+#[test]
+fn shared_reads_keep_their_bytes() {
+    let text = |text: &str| Bytes::copy_of(text.as_bytes());
+    let queries = vec![(Key::with_token(4, Token(-5), TableId(6), b"key"), text("query"))];
+    let auth = Auth { client: 1, version: 2, seals: vec![(NodeId(3), text("seal"))] };
+    let read = SharedRead { queries, nonce: text("nonce"), auth };
+    let digest = Crypto::new(auth::ClusterId([7; 16]), None).shared_read_digest(&read);
+    let (stated, data) = SharedAnswers::encode(&[(Digest([9; 32]), text("answer"))], true);
+    let lines = [
+        line_of("Message", Message::SharedRead { id: 7, read: read.clone(), form: Form::Data }),
+        line_of("Request", Request::SharedRead { read, avoid: [NodeId(2)].into_iter().collect() }),
+        format!("request {}\nstatement {}\ndata {}\n", to_hex(&digest.0), to_hex(&stated.0), to_hex(&data)),
+    ];
+    assert!(lines.concat() == include_str!("shared_messages.txt"), "the bytes are now:\n{}", lines.concat());
 }

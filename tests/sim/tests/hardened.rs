@@ -70,7 +70,8 @@ fn each_variant_survives_all_misbehaviours_at_once() {
 fn drawn_seeds_pass_and_reach_the_slow_paths() {
     let report = passing((0..30).map(|seed| Options::of_seed(seed, None)));
     let paths = ["crashes", "read repairs", "hints delivered", "entries repaired", "further queries", "MAC fallbacks"];
-    for path in paths.into_iter().chain(["nodes caught", "clients caught", "proven reads"]) {
+    let shared = ["shared reads", "shared reads repeated", "lies about shared reads"];
+    for path in paths.into_iter().chain(["nodes caught", "clients caught", "proven reads"]).chain(shared) {
         assert!(report.count(path) > 0, "{path}");
     }
 }
@@ -104,6 +105,7 @@ fn a_seed_gives_the_same_run_twice() {
 fn full_sym_verifies_no_signature_without_faults() {
     let report = passing([4, 7].map(|replicas| quiet(1, replicas, table(Mode::FullSym), 1000)));
     assert_eq!((report.count("verifications"), report.count("full reads")), (0, 0));
+    assert!(report.count("shared reads") > 10 * report.count("shared reads repeated"), "{report}");
 }
 
 #[test]

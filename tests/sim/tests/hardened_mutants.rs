@@ -3,9 +3,9 @@
 use cql_txn::by_timestamp::{CellChange, PartitionChange};
 use protocol::{Bytes, Key, Micros, NodeId, Now, Span};
 use quorum::hardened::envelope::{entry, envelopes};
-use quorum::hardened::{Mode, Mutant, Operation, Options, Progress, Verifier};
+use quorum::hardened::{Crypto, Mode, Mutant, Operation, Options, Progress, SharedAnswers, Sharing, Verifier};
 use quorum::message::{Form, Message, Reply, Request, Response, Statement, Status, Write};
-use quorum::{Done, Effect, Input, Node, Query};
+use quorum::{Answer, Done, Effect, Input, Node, Query};
 use sim::hardened::{Setup, Store};
 
 const NOW: Now = Now { mono: Micros(0), wall: Micros(1_800_000_000_000_000) };
@@ -76,9 +76,34 @@ impl Script {
         to.iter().map(|index| self.serve(*index, message.clone())).collect()
     }
 
+    /// Reads the row and an absent one in one request, which these replicas serve.
+    fn share(&mut self, to: &[usize]) -> (Sharing<usize>, Vec<Response>) {
+        self.reads += 1;
+        let reads = [ROW, b"absent"].map(Query::of_name).into_iter().zip(0..);
+        let reads = reads.map(|(query, index)| (self.key.clone(), query, index)).collect();
+        let (attempt, sharing) = self.client.share(NOW, reads, [self.reads; 16]).shared.remove(0);
+        let Some(Request::SharedRead { read, .. }) = quorum::decode(&attempt.request) else { panic!("not shared") };
+        let message = Message::SharedRead { id: 0, read, form: Form::Data };
+        (sharing, to.iter().map(|index| self.serve(*index, message.clone())).collect())
+    }
+
+    /// The number of entries that each read of a shared request has found, unless it must be repeated.
+    fn shared_reply(&mut self, sharing: Sharing<usize>, responses: Vec<Response>) -> Vec<Option<usize>> {
+        let mut reply = Vec::new();
+        quorum::encode(&Reply::Responses(responses), &mut reply);
+        let results = self.client.on_shared_reply(NOW, sharing, Some(&reply));
+        results.into_iter().map(|(_, answer)| Some(answer?.entries.len())).collect()
+    }
+
+    fn complete_write(&mut self) {
+        let mut write = self.write();
+        assert_eq!(self.finish(&mut write, Progress::Continue, &[1, 2, 3]), Progress::Written);
+    }
+
     fn serve(&mut self, index: usize, message: Message) -> Response {
         let (node, store) = &mut self.replicas[index];
-        let (mut input, mut effects) = (Input::Message(NodeId(u32::from(index == 0)), message), Vec::new());
+        let mut input = Input::Message(NodeId(u32::from(index == 0)), message);
+        let mut effects = Vec::new();
         loop {
             node.step(NOW, input, &mut effects);
             input = match effects.pop().unwrap() {
@@ -226,4 +251,70 @@ fn a_read_with_a_proof_makes_the_replicas_agree() {
     let mut read = script.client.read(NOW, &script.key, query, [1; 16], true).unwrap();
     let progress = script.finish(&mut read, Progress::Continue, &[0, 1, 2, 3]);
     assert!(matches!(&progress, Progress::Found(answer, Some(_)) if answer.entries.len() == 2), "{progress:?}");
+}
+
+#[test]
+fn a_shared_request_answers_the_reads_on_which_a_quorum_agrees() {
+    let mut script = Script::new(4, None);
+    script.complete_write();
+    let (sharing, responses) = script.share(&[1, 2, 3]);
+    assert_eq!(script.shared_reply(sharing, responses), [Some(1), Some(0)]);
+    let (sharing, responses) = script.share(&[0, 1, 2]);
+    assert_eq!(script.shared_reply(sharing, responses), [None, Some(0)]);
+}
+
+#[test]
+fn a_shared_read_with_a_changed_query_is_refused() {
+    let mut script = Script::new(4, None);
+    let reads = vec![(script.key.clone(), Query::of_name(ROW), ()); 2];
+    let (attempt, _) = script.client.share(NOW, reads, [1; 16]).shared.remove(0);
+    let Some(Request::SharedRead { mut read, .. }) = quorum::decode(&attempt.request) else { panic!("not shared") };
+    read.queries[1].1 = Query::of_name(b"other").encode();
+    let response = script.serve(1, Message::SharedRead { id: 0, read, form: Form::Data });
+    assert_eq!((response.statement.status, response.data), (Status::Busy, None));
+}
+
+#[test]
+fn shared_answers_from_before_a_write_are_replayed() {
+    assert_only_the_mutant_fails(Mutant::NonceUnchecked, |mutant| {
+        let mut script = Script::new(4, mutant);
+        let (_, recorded) = script.share(&[1, 2, 3]);
+        script.complete_write();
+        let (sharing, _) = script.share(&[]);
+        script.shared_reply(sharing, recorded)[0] == Some(0)
+    });
+}
+
+#[test]
+fn one_replica_answers_a_shared_read_three_times() {
+    assert_only_the_mutant_fails(Mutant::SignerCountedTwice, |mutant| {
+        let mut script = Script::new(4, mutant);
+        script.complete_write();
+        let (sharing, responses) = script.share(&[0, 0, 0]);
+        script.shared_reply(sharing, responses)[0] == Some(0)
+    });
+}
+
+/// Whether the client accepts a shared reply whose proxy has emptied the answers.
+fn accepts_emptied_answers(mutant: Option<Mutant>, changes_digests: bool) -> bool {
+    let mut script = Script::new(4, mutant);
+    script.complete_write();
+    let (sharing, mut responses) = script.share(&[1, 2, 3]);
+    let empty = Bytes::from(Answer::default().encode());
+    for data in responses.iter_mut().filter_map(|response| response.data.as_mut()) {
+        let answers = SharedAnswers::decode(data, 2).unwrap();
+        let digest = |index| if changes_digests { Crypto::answer_digest(&empty) } else { answers.digest(index) };
+        *data = SharedAnswers::encode(&[0, 1].map(|index| (digest(index), empty.clone())), true).1;
+    }
+    script.shared_reply(sharing, responses)[0] == Some(0)
+}
+
+#[test]
+fn a_proxy_empties_shared_answers() {
+    assert_only_the_mutant_fails(Mutant::SharedAnswerUnchecked, |mutant| accepts_emptied_answers(mutant, false));
+}
+
+#[test]
+fn a_proxy_empties_shared_answers_and_their_digests() {
+    assert_only_the_mutant_fails(Mutant::SharedDigestsUnchecked, |mutant| accepts_emptied_answers(mutant, true));
 }

@@ -6,6 +6,7 @@ mod partitions;
 mod proof;
 mod routing;
 mod serial;
+mod sharing;
 mod signer;
 mod statement;
 
@@ -57,7 +58,7 @@ impl HardenedOptions {
 pub struct HardenedCounts {
     /// Reads and writes of single partitions.
     pub operations: u64,
-    /// Requests sent for them. Without faults there is one for each.
+    /// Requests sent for them. Without faults there is at most one for each, since concurrent reads share them.
     pub requests: u64,
     /// Further requests, sent to a second proxy because the first was slow.
     pub hedges: u64,
@@ -87,6 +88,7 @@ struct Inner {
     surveyed: tokio::sync::Mutex<routing::Surveyed>,
     clock: Mutex<CheckedClock>,
     unsigned: Mutex<signer::Queue>,
+    unsent: Mutex<sharing::Queue>,
     turns: Mutex<serial::Turns>,
     random: RandomPool,
     started: Instant,
@@ -129,6 +131,7 @@ impl Hardened {
             surveyed: tokio::sync::Mutex::default(),
             clock: Mutex::default(),
             unsigned: Mutex::default(),
+            unsent: Mutex::default(),
             turns: Mutex::default(),
             random,
             started,
@@ -257,6 +260,7 @@ fn invalid(error: cql_txn::Error) -> Error {
     let code = match error.class {
         cql_txn::Class::Syntax => ErrorCode::SyntaxError,
         cql_txn::Class::Server => ErrorCode::ServerError,
+        cql_txn::Class::FunctionFailure { .. } => ErrorCode::FunctionFailure,
         _ => ErrorCode::Invalid,
     };
     refused(code, error.to_string())

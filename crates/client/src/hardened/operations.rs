@@ -82,13 +82,21 @@ impl Source {
         let mut run = Run::new(body, keys, at, timestamp.unwrap_or(self.at().cast_signed()));
         loop {
             match run.step().map_err(invalid)? {
+                // Most statements have one partition, and need no task for it.
+                RunStep::Read(mut queries) if queries.len() == 1 => {
+                    let (index, query) = queries.swap_remove(0);
+                    let answer = self.read(run.key(index), &query).await?;
+                    run.found(index, query, answer);
+                }
                 RunStep::Read(queries) => {
                     let read = |(index, query): (usize, Query)| {
                         let (source, key) = (self.clone(), run.key(index).clone());
-                        async move { Ok((index, query.clone(), source.read(&key, query).await?)) }
+                        async move { source.read(&key, &query).await.map(|answer| (index, query, answer)) }
                     };
                     let reads = queries.into_iter().map(read).collect();
-                    all(reads).await?.into_iter().for_each(|(index, query, answer)| run.found(index, query, answer));
+                    for (index, query, answer) in Box::pin(all(reads)).await? {
+                        run.found(index, query, answer);
+                    }
                 }
                 RunStep::Done(executed) if executed.changes.is_empty() => return Ok(executed.result),
                 RunStep::Done(executed) => {
@@ -108,10 +116,10 @@ impl Source {
         }
     }
 
-    async fn read(&self, key: &Key, query: Query) -> Result<Answer, Error> {
+    async fn read(&self, key: &Key, query: &Query) -> Result<Answer, Error> {
         match self {
             Self::Live(live) => live.read(key, query).await,
-            Self::Saved(saved) => saved.answer(key, &query),
+            Self::Saved(saved) => saved.answer(key, query),
         }
     }
 }
@@ -156,10 +164,17 @@ impl Live {
         InFlight(&self.client.inner.in_flight)
     }
 
-    pub(super) async fn read(&self, key: &Key, query: Query) -> Result<Answer, Error> {
-        let (_in_flight, nonce) = (self.begin(), self.client.inner.random.next()?);
+    pub(super) async fn read(&self, key: &Key, query: &Query) -> Result<Answer, Error> {
+        let _in_flight = self.begin();
+        if self.proofs.is_none()
+            && let Some(answer) = self.client.read_shared(key, query, self.deadline).await
+        {
+            return Ok(answer);
+        }
+        let nonce = self.client.inner.random.next()?;
         let start = |verifier: &mut Verifier, now| verifier.read(now, key, query.clone(), nonce, self.proofs.is_some());
-        match self.drive(start).await? {
+        // The state of an operation is large, and every caller would have to move it.
+        match Box::pin(self.drive(start)).await? {
             Progress::Found(answer, proof) => {
                 if let Some((proofs, proof)) = self.proofs.as_ref().zip(proof) {
                     proofs.lock().unwrap_or_else(PoisonError::into_inner).push(*proof);
@@ -185,7 +200,7 @@ impl Live {
     pub(super) async fn write(self, key: Key, unsigned: Unsigned) -> Result<(), Error> {
         let _in_flight = self.begin();
         let entries = self.client.sign(unsigned).await?;
-        match self.drive(|verifier, now| verifier.write(now, &key, entries.clone())).await? {
+        match Box::pin(self.drive(|verifier, now| verifier.write(now, &key, entries.clone()))).await? {
             // A write to a table that is gone cannot be read.
             Progress::Refused(refusal @ Refusal::UnknownTable) => Err(definite(refusal)),
             Progress::Refused(refusal) => Err(Error::Unverified { reason: refusal.to_string() }),
@@ -228,8 +243,8 @@ impl Live {
         let client = &self.client;
         client.inner.requests.fetch_add(1, Relaxed);
         let attempt = client.verifier().attempt(client.now(), operation);
-        let mut first = pin!(self.ask(attempt, limit));
-        let delay = HEDGE_DELAY_MIN.max(HEDGE_FACTOR * Duration::from_micros(client.inner.latency.load(Relaxed)));
+        let mut first = pin!(client.ask(attempt, limit));
+        let delay = client.slow_reply();
         let reply = match timeout(delay, &mut first).await {
             Ok(reply) => reply,
             Err(_) => tokio::select! {
@@ -251,14 +266,21 @@ impl Live {
         let mut hedge = Verifier::hedge(operation)?;
         client.inner.hedges.fetch_add(1, Relaxed);
         let attempt = client.verifier().attempt(client.now(), &mut hedge);
-        let reply = self.ask(attempt, limit).await.ok()?;
+        let reply = client.ask(attempt, limit).await.ok()?;
         let progress = client.verifier().on_reply(client.now(), &mut hedge, Ok(&reply));
         (!hedge.is_between_proxies()).then_some((hedge, progress))
     }
+}
 
-    async fn ask(&self, attempt: Attempt, limit: Duration) -> Result<Vec<u8>, Error> {
-        let inner = &self.client.inner;
-        let policy = self.client.policy();
+impl Hardened {
+    /// After how long a proxy counts as slow.
+    pub(super) fn slow_reply(&self) -> Duration {
+        HEDGE_DELAY_MIN.max(HEDGE_FACTOR * Duration::from_micros(self.inner.latency.load(Relaxed)))
+    }
+
+    pub(super) async fn ask(&self, attempt: Attempt, limit: Duration) -> Result<Vec<u8>, Error> {
+        let inner = &self.inner;
+        let policy = self.policy();
         let address = policy.members().get(&attempt.proxy).map_or("", |member| &member.address);
         let began = Instant::now();
         let reply = inner.members.ask(address, &attempt.request, limit).await?;

@@ -81,7 +81,7 @@ impl Live {
                     for (index, query) in queries {
                         let live = self.clone();
                         let key = run.key(index).clone();
-                        reads.push(async move { Ok((index, query.clone(), live.read(&key, query).await?)) });
+                        reads.push(async move { live.read(&key, &query).await.map(|answer| (index, query, answer)) });
                     }
                     for (index, query, answer) in all(reads).await? {
                         run.found(index, query, answer);

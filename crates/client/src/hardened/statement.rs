@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use cql_txn::{
-    Bound, ColumnSpec, Moment, Outcome, Paging, Projection, ScanStep, Schema, TxnResult, Value, decode_result,
+    Bound, ColumnSpec, Moment, Outcome, Paging, Projection, Scan, ScanStep, Schema, TxnResult, Value, decode_result,
 };
 use protocol::{Blob, ClusterVersion};
 use tokio::task::JoinSet;
@@ -171,7 +171,7 @@ impl Plan {
         let (values, moment) = (self.values(binds)?, Moment { micros: source.at(), random });
         let paging = Paging { page: cql_txn::Page { size: page.size, state: page.state }, text, bytes_max: RESULT_MAX };
         let scan = prepared.scan(&values, Some(&moment), schema, paging, ClusterVersion::LATEST).map_err(invalid)?;
-        let Some(mut scan) = scan else {
+        let Some(scan) = scan else {
             let bound = prepared.bind_at(&values, Some(&moment), schema, ClusterVersion::LATEST).map_err(invalid)?;
             let result = match bound.immediate_result {
                 Some(result) => result,
@@ -179,11 +179,18 @@ impl Plan {
             };
             return self.response(projected(bound.projection, result_of(&result)?), None);
         };
+        Box::pin(self.scan(source, partitions, scan)).await
+    }
+
+    async fn scan(&self, source: &Source, partitions: &Partitions<'_>, mut scan: Scan) -> Result<Response, Error> {
+        let Self { text, schema, prepared, .. } = self;
         loop {
             match scan.step(prepared, schema).map_err(invalid)? {
                 ScanStep::Attempt(bound) => match result_of(&source.run(bound.body, bound.keys, None).await?)? {
-                    result @ TxnResult { outcome: Outcome::Rows(_), .. } => {
-                        return self.response(projected(bound.projection, result), None);
+                    TxnResult { outcome: Outcome::Rows(rows), warnings } => {
+                        let next = scan.state_after_whole(prepared, text, rows.len());
+                        let result = TxnResult { outcome: Outcome::Rows(rows), warnings };
+                        return self.response(projected(bound.projection, result), next);
                     }
                     result => scan.attempted(result.outcome).map_err(invalid)?,
                 },

@@ -4,7 +4,7 @@ use super::envelope::Envelope;
 use super::{Mode, Policy, Rules, Scheme};
 use crate::Roots;
 use crate::codec::{Reader, encoded, length};
-use crate::message::{Auth, Digest, Read, Statement, Status, Write};
+use crate::message::{Auth, Digest, Read, SharedRead, Statement, Status, Write};
 use auth::{ClusterId, NodeSecrets, PublicKeys};
 use hmac::{Hmac, KeyInit, Mac};
 use protocol::message::ListKeys;
@@ -37,6 +37,10 @@ pub enum Mutant {
     FailOpen,
     /// The MACs of clients and replicas have the same key and no domain tag.
     DomainTagDropped,
+    /// The digests in the response to a shared read count without the statement that covers them.
+    SharedDigestsUnchecked,
+    /// An answer to a shared read is not compared with the digest that a quorum agrees on.
+    SharedAnswerUnchecked,
     /// In a move of a quorum table, a replica that stays merges nothing from the others.
     StayingReplicaSkipsMerge,
     /// During a move, a write to a quorum table needs only the replicas that its coordinator reads.
@@ -212,6 +216,21 @@ impl Crypto {
         let mut hash = self.begin_request(b"AHC1.query", &read.key, auth);
         put(&mut hash, &read.query);
         put(&mut hash, if self.has(Mutant::NonceUnchecked) { &[] } else { &read.nonce });
+        finish(hash)
+    }
+
+    /// The digest that the seals and statements of a shared read cover.
+    pub fn shared_read_digest(&self, read: &SharedRead) -> Digest {
+        let mut hash = Sha256::new_with_prefix(b"AHC1.reads").chain_update(self.cluster.0);
+        hash.update(read.auth.client.to_be_bytes());
+        hash.update(read.auth.version.to_be_bytes());
+        put(&mut hash, if self.has(Mutant::NonceUnchecked) { &[] } else { &read.nonce });
+        // A replica serves a key only if its token and group follow from the table and the partition.
+        for (key, query) in &read.queries {
+            hash.update(key.table.0.to_be_bytes());
+            put(&mut hash, &key.partition);
+            put(&mut hash, query);
+        }
         finish(hash)
     }
 

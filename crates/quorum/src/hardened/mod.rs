@@ -19,6 +19,7 @@ mod range_listing;
 mod rollout;
 pub(crate) mod screen;
 mod serial;
+mod shared;
 mod survey;
 mod verifier;
 
@@ -37,8 +38,11 @@ pub use rollout::{Command, Plan, Rollout};
 pub use screen::{Audit, Audited, Auditor};
 pub(crate) use serial::is_register;
 pub use serial::{Bodies, SerialError, SerialRun, SerialStep};
+pub use shared::{SHARED_READS_MAX, SharedAnswers};
 pub use survey::{Survey, Trust};
-pub use verifier::{Attempt, Listing, Operation, Progress, ProvenListing, Refusal, Unsigned, Verifier};
+pub use verifier::{
+    Attempt, Grouped, Listing, Operation, Progress, ProvenListing, Refusal, Sharing, Unsigned, Verifier,
+};
 
 /// The most signed writes in one request, because a replica may have to verify each.
 pub(crate) const ENVELOPES_MAX: usize = 1024;

@@ -5,10 +5,12 @@
 
 mod bodies;
 mod listing;
+mod sharing;
 mod signing;
 
 pub(super) use bodies::bodies;
 pub use listing::{Listing, ProvenListing};
+pub use sharing::{Grouped, Sharing};
 pub use signing::Unsigned;
 
 use super::screen::{Judge, Merger, agreed, answer_of};
@@ -287,25 +289,25 @@ impl Verifier {
         Ok(op)
     }
 
-    fn quorum(&self, op: &Operation) -> usize {
-        let replicas = usize::from(op.rules().replicas);
+    fn quorum(&self, rules: &Rules) -> usize {
+        let replicas = usize::from(rules.replicas);
         if self.crypto.has(Mutant::MajorityQuorum) {
             return replicas / 2 + 1;
         }
-        let quorum = op.rules().quorum();
+        let quorum = rules.quorum();
         invariant!(2 * quorum > replicas + faults_tolerated(replicas), "two quorums share a correct replica");
         quorum
     }
 
     /// The most suspect replicas, as many as a quorum can do without.
-    fn avoided(&mut self, now: Now, op: &Operation) -> NodeSet {
+    fn avoided(&mut self, now: Now, replicas: &[NodeId], quorum: usize) -> NodeSet {
         if now.mono > self.suspected_at + SUSPICION {
             self.suspicion.clear();
         }
         let mut suspects: SmallVec<[(u64, NodeId); 8]> =
-            op.replicas.iter().filter_map(|node| Some((*self.suspicion.get(node)?, *node))).collect();
+            replicas.iter().filter_map(|node| Some((*self.suspicion.get(node)?, *node))).collect();
         suspects.sort_unstable();
-        suspects.iter().rev().take(op.replicas.len() - op.rules().quorum()).map(|(_, node)| *node).collect()
+        suspects.iter().rev().take(replicas.len() - quorum).map(|(_, node)| *node).collect()
     }
 
     fn suspect(&mut self, now: Now, node: NodeId, weight: u64) {
@@ -315,7 +317,7 @@ impl Verifier {
 
     /// The next request of an operation. Pass its reply to [`Self::on_reply`].
     pub fn attempt(&mut self, now: Now, op: &mut Operation) -> Attempt {
-        let suspects = self.avoided(now, op);
+        let suspects = self.avoided(now, &op.replicas, op.rules().quorum());
         let untried = op.replicas.iter().filter(|node| !op.tried.contains(**node));
         let proxy = *op
             .proxy
@@ -327,7 +329,7 @@ impl Verifier {
         let request = match (&op.writing, &op.reading) {
             (Some(WritePhase { write, .. }), _) => {
                 let stored: NodeSet = op.with_status(Status::Ok).map(|of| of.statement.node).collect();
-                let needed = self.quorum(op).saturating_sub(stored.len()) as u8;
+                let needed = self.quorum(op.rules()).saturating_sub(stored.len()) as u8;
                 Request::Write { write: write.clone(), needed, avoid: avoid.union(&stored) }
             }
             (None, Some(ReadPhase { read, is_full, .. })) => {
@@ -434,12 +436,12 @@ impl Verifier {
             return Some(Progress::Refused(Refusal::Future));
         } else if is_own && is_refused(Status::Invalid) {
             return Some(Progress::Refused(Refusal::Invalid("the replicas refuse the request as invalid")));
-        } else if op.with_status(Status::Ok).count() < self.quorum(op) {
+        } else if op.with_status(Status::Ok).count() < self.quorum(op.rules()) {
             return None;
         }
         let signers: NodeSet = op.with_status(Status::Ok).map(|of| of.statement.node).collect();
         invariant!(
-            signers.len() >= self.quorum(op) || self.crypto.has(Mutant::SignerCountedTwice),
+            signers.len() >= self.quorum(op.rules()) || self.crypto.has(Mutant::SignerCountedTwice),
             "an operation succeeds only on the statements of a quorum of distinct replicas"
         );
         let Some(writing) = op.writing.take() else { return self.conclude_read(now, op) };
@@ -457,7 +459,7 @@ impl Verifier {
         let ReadPhase { read, query, wants_proof, .. } = op.reading.as_ref()?;
         // An answer on which a quorum agrees needs no signature check. The quorum shares a correct replica with that of
         // every completed write, and the nonce shows that this replica answered after the read began.
-        if let Some(digest) = agreed(op.responses.iter(), self.quorum(op)) {
+        if let Some(digest) = agreed(op.responses.iter(), self.quorum(op.rules())) {
             let agreeing = op.with_status(Status::Ok).filter(|of| of.statement.digest == Some(digest));
             if let Some(answer) = agreeing.clone().find_map(|of| answer_of(op.key.table, query, of)) {
                 let proof = wants_proof.then(|| {
@@ -478,7 +480,7 @@ impl Verifier {
                 }
             }
         }
-        if answers.len() < self.quorum(op) {
+        if answers.len() < self.quorum(op.rules()) {
             return None;
         }
         let judge = Judge { policy: &op.policy, rules: op.rules(), wall: now.wall };
@@ -491,7 +493,7 @@ impl Verifier {
         for (node, _) in screened.forged.iter() {
             self.suspect(now, *node, 2);
         }
-        if answers.len() - screened.discarded.len() < self.quorum(op) {
+        if answers.len() - screened.discarded.len() < self.quorum(op.rules()) {
             op.invalid = op.invalid.union(&screened.discarded);
             return None;
         }

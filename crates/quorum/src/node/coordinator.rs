@@ -6,6 +6,7 @@ use super::hints::Hints;
 use super::quorums::{Quorums, Shortfall};
 use super::range::{RangeReadings, RangeRequest};
 use super::read::Reading;
+use super::shared_proxy::Relaying;
 use super::write::{Then, Writing};
 use super::{Effect, Failure, Outcome, Submission};
 use crate::Consistency;
@@ -38,6 +39,7 @@ pub(super) type ReplicaOrder = SmallVec<[NodeId; 8]>;
 pub(super) enum Operation {
     Write(Writing),
     Read(Reading),
+    SharedRead(Relaying),
     List(Listing),
 }
 
@@ -172,7 +174,7 @@ impl Coordinator {
     }
 
     /// The replicas and quorum of a relayed request. Answers the client if there are none.
-    fn relayed(&self, context: &mut Context, ticket: u64, key: &Key) -> Option<(ReplicaOrder, usize)> {
+    pub(super) fn relayed(&self, context: &mut Context, ticket: u64, key: &Key) -> Option<(ReplicaOrder, usize)> {
         let why = match hardened_placement(context, key) {
             Some(placement) if self.operations.len() < OPERATIONS_MAX => return Some(placement),
             Some(_) => "too many requests are in flight at the proxy",
@@ -279,6 +281,7 @@ impl Coordinator {
         let is_ready = match self.operations.get_mut(&id) {
             Some(Operation::Write(writing)) => writing.take(response, is_counted),
             Some(Operation::Read(reading)) => reading.take(context, response, is_counted),
+            Some(Operation::SharedRead(relaying)) => relaying.take(response),
             _ => false,
         };
         if is_ready {
@@ -290,6 +293,7 @@ impl Coordinator {
         match self.operations.remove(&id) {
             Some(Operation::Write(writing)) => self.advance_write(context, id, writing, is_late),
             Some(Operation::Read(reading)) => self.advance_read(context, id, reading, is_late),
+            Some(Operation::SharedRead(relaying)) => self.advance_shared(context, id, relaying, is_late),
             Some(Operation::List(Listing { ticket, shards, answered, .. })) => {
                 invariant!(is_late, "a listing fails only at its deadline");
                 let counts = shards.iter().map(|(nodes, required)| (nodes.count_in(&answered), *required));
@@ -305,10 +309,12 @@ impl Coordinator {
         let now = context.now.mono;
         while let Some((_, id)) = self.speculations.front().copied().filter(|(at, _)| *at <= now) {
             self.speculations.pop_front();
-            if let Some(Operation::Read(reading)) = self.operations.get_mut(&id) {
-                reading.is_speculating = true;
-                self.advance(context, id, false);
+            match self.operations.get_mut(&id) {
+                Some(Operation::Read(reading)) => reading.is_speculating = true,
+                Some(Operation::SharedRead(_)) => {}
+                _ => continue,
             }
+            self.advance(context, id, false);
         }
         self.expire_ranges(context);
         self.expire(context);

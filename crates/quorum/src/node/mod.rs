@@ -15,6 +15,8 @@ mod read;
 mod refill;
 mod repair;
 mod replica;
+mod shared_proxy;
+mod shared_replica;
 mod signing;
 mod slices;
 mod sources;
@@ -40,6 +42,7 @@ use policy::Sender;
 use protocol::{Micros, NodeId, Now, invariant};
 use repair::Repair;
 use replica::Replica;
+use shared_replica::SharedReplica;
 use std::sync::Arc;
 
 /// The interval of background work: gossip of the policy, hints and repair.
@@ -55,6 +58,7 @@ pub struct Node {
     context: Context,
     coordinator: Coordinator,
     replica: Replica,
+    shared: SharedReplica,
     repair: Repair,
     gossip: policy::Gossip,
     periodic_at: Micros,
@@ -76,6 +80,7 @@ impl Node {
             context,
             coordinator: Coordinator::default(),
             replica: Replica::default(),
+            shared: SharedReplica::default(),
             repair,
             gossip: policy::Gossip::default(),
             periodic_at: Micros(0),
@@ -103,6 +108,7 @@ impl Node {
                 context,
                 coordinator: Coordinator::default(),
                 replica: Replica::default(),
+                shared: SharedReplica::default(),
                 repair: Repair::new(Micros(0)),
                 gossip: policy::Gossip::default(),
                 periodic_at: Micros(0),
@@ -206,6 +212,7 @@ impl Node {
             }
             Input::Submit(ticket, submission) => coordinator.submit(context, ticket, submission),
             Input::Done(ticket, done) if repair.waits_for(ticket) => repair.on_done(context, ticket, done),
+            Input::Done(ticket, done) if self.shared.waits_for(ticket) => self.shared.on_done(context, ticket, done),
             Input::Done(ticket, done) => replica.on_done(context, ticket, done),
             Input::Forged(forgery) => replica.on_forged(context, &forgery),
             Input::Signed(outgoing) => replica.on_signed(context, outgoing),
@@ -256,6 +263,7 @@ impl Node {
         match message {
             Message::Write { id, write } => replica.write(context, (from, id), write),
             Message::Read { id, read, form } => replica.read(context, (from, id), read, form),
+            Message::SharedRead { id, read, form } => self.shared.read(context, (from, id), read, form),
             Message::List { id, list, is_fence } => replica.list(context, (from, id), list, is_fence),
             Message::ReadRange { id, read } => replica.read_range(context, (from, id), read),
             Message::RangeRead { id, found } => coordinator.on_range_read(context, (from, id), found),
@@ -300,6 +308,9 @@ impl Node {
                 if read.auth.is_some() && Storage::is_hardened(read.key.table) =>
             {
                 return coordinator.relay_read(context, ticket, read, is_full, avoid);
+            }
+            Some(Request::SharedRead { read, avoid }) => {
+                return coordinator.relay_shared(context, ticket, read, &avoid);
             }
             Some(Request::Received) => Reply::Received(context.received(true).unwrap_or(0)),
             Some(Request::GetPolicy(above)) => Reply::Policy(signed(context, above)),

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The most requests of one peer that wait for the store, and the most responses that wait for a signature.
-const PENDING_MAX: usize = 16_384;
+pub(super) const PENDING_MAX: usize = 16_384;
 
 /// What a verification costs the budget of a peer that sends a write without a valid MAC: 200 a second.
 const UNSEALED_COST: Micros = Micros::from_millis(5);
@@ -47,9 +47,9 @@ impl Audience {
 }
 
 #[derive(Debug)]
-struct Pending {
+pub(super) struct Pending {
     origin: Origin,
-    table: TableId,
+    pub(super) table: TableId,
     audience: Option<Audience>,
     /// `None` for a write or a listing.
     form: Option<Form>,
@@ -62,6 +62,11 @@ impl Pending {
     /// A peer's request that is neither authenticated nor a read of one partition.
     fn new(origin: Origin, table: TableId) -> Self {
         Self { origin, table, audience: None, form: None, is_direct: false, is_range_read: false }
+    }
+
+    /// A verifying client's request with this digest.
+    pub(super) fn of_client(origin: Origin, table: TableId, auth: &Auth, request: Digest) -> Self {
+        Self { audience: Some(Audience::new(auth, request)), ..Self::new(origin, table) }
     }
 }
 
@@ -260,7 +265,8 @@ impl Replica {
         write: &Write,
     ) -> Result<Option<Sealed>, Status> {
         let policy = context.policy.clone().ok_or(Status::Outdated)?;
-        let rules = rules_for(context, &policy, pending, &write.key, write.auth.as_ref())?;
+        let rules =
+            rules_for(context, &policy, pending.origin.0, &write.key, write.auth.as_ref().map(|of| of.version))?;
         let judge = Judge { policy: &policy, rules, wall: context.now.wall };
         let all = || write.entries.iter().flat_map(|(name, value)| envelopes(value).map(move |of| (name, of)));
         let is_valid = write.entries.iter().all(|(name, value)| Format::is_valid(write.key.table, name, value));
@@ -333,7 +339,7 @@ fn check_plain(context: &Context, key: &Key, is_write: bool) -> Result<(), Statu
 /// A member may read without a client's MAC: it serves drivers that trust it.
 fn check_read(context: &mut Context, pending: &Pending, read: &Read) -> Result<(), Status> {
     let policy = context.policy.clone().ok_or(Status::Outdated)?;
-    let rules = rules_for(context, &policy, pending, &read.key, read.auth.as_ref())?;
+    let rules = rules_for(context, &policy, pending.origin.0, &read.key, read.auth.as_ref().map(|of| of.version))?;
     Query::decode(&read.query).ok_or(Status::Invalid)?;
     let sealer = sealer(context, &policy, pending, read.auth.as_ref());
     if read.auth.is_some() { check_reader(context, rules, sealer) } else { Ok(()) }
@@ -354,24 +360,24 @@ fn check_listing(context: &mut Context, pending: &Pending, list: &ListKeys, auth
     check_reader(context, rules, sealer)
 }
 
-fn check_reader(context: &Context, rules: &Rules, sealer: Option<u32>) -> Result<(), Status> {
+pub(super) fn check_reader(context: &Context, rules: &Rules, sealer: Option<u32>) -> Result<(), Status> {
     // Not `Invalid`: the proxy may have damaged the MAC, and the client must then try another.
     let client = sealer.ok_or(Status::Busy)?;
     if context.now.wall.0 < rules.grant(client).read_until { Ok(()) } else { Err(Status::Denied) }
 }
 
 /// The rules of the key's table, if this node replicates the key and the client has the same rules.
-fn rules_for<'p>(
+pub(super) fn rules_for<'p>(
     context: &Context,
     policy: &'p Arc<Policy>,
-    pending: &Pending,
+    sender: NodeId,
     key: &Key,
-    auth: Option<&Auth>,
+    version: Option<u64>,
 ) -> Result<&'p Rules, Status> {
-    let rules = policy.rules_of(key).filter(|rules| auth.is_none_or(|auth| auth.version == rules.version));
+    let rules = policy.rules_of(key).filter(|rules| version.is_none_or(|version| version == rules.version));
     let is_placed =
         policy.topology().shard_of(key.routing).is_some_and(|shard| shard.nodes().contains(context.config.id))
-            && policy.is_member(pending.origin.0, context.now.wall);
+            && policy.is_member(sender, context.now.wall);
     match rules {
         Some(_) if !is_placed => Err(Status::Outdated),
         Some(_) if context.is_receiving(key) => Err(Status::Busy),
@@ -381,12 +387,12 @@ fn rules_for<'p>(
 }
 
 /// The client whose MAC the request has for this node.
-fn sealer(context: &mut Context, policy: &Policy, pending: &Pending, auth: Option<&Auth>) -> Option<u32> {
+pub(super) fn sealer(context: &mut Context, policy: &Policy, pending: &Pending, auth: Option<&Auth>) -> Option<u32> {
     let (auth, Audience { client, request, .. }) = auth.zip(pending.audience)?;
     context.crypto.is_sealed(policy, auth, context.config.id, &request).then_some(client)
 }
 
-fn refuse(context: &mut Context, pending: &Pending, status: Status) {
+pub(super) fn refuse(context: &mut Context, pending: &Pending, status: Status) {
     context.counts.refusals += 1;
     if pending.is_range_read {
         return context.send_to(pending.origin.0, Message::RangeRead { id: pending.origin.1, found: None });
@@ -394,7 +400,7 @@ fn refuse(context: &mut Context, pending: &Pending, status: Status) {
     respond(context, pending, Statement::bare(context.config.id, status), None);
 }
 
-fn respond(context: &mut Context, pending: &Pending, mut statement: Statement, mut data: Option<Bytes>) {
+pub(super) fn respond(context: &mut Context, pending: &Pending, mut statement: Statement, mut data: Option<Bytes>) {
     let Pending { origin, table, is_direct, .. } = *pending;
     let slice = context.slice;
     let outgoing = |statement, data| Outgoing { slice, origin, is_direct, response: Response { statement, data } };

@@ -8,10 +8,11 @@
 
 use super::handover::Handover;
 use super::refill::Refills;
+use super::shared_replica::Member;
 use super::{Effect, Evidence, Input, Node, Submission};
 use crate::hardened::{Mutant, Policy};
-use crate::message::{Interval, Message, Request};
-use protocol::{Key, Micros, NodeId, TableId, Token, invariant};
+use crate::message::{Digest, Interval, Message, Request, SharedRead};
+use protocol::{Bytes, Key, Micros, NodeId, TableId, Token, invariant};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -31,6 +32,9 @@ pub(super) enum Content {
     View(Arc<View>),
     /// A verifying client's read or write, with the number of its submission.
     Request(u64, Request),
+    /// One read of a shared read, with its query, and its result.
+    MemberRead(Member, Key, Bytes),
+    MemberAnswer(Member, Digest, Bytes),
     Hint(NodeId, Vec<u8>),
     Challenge(NodeId, Interval),
     Evidence(Evidence),
@@ -62,6 +66,10 @@ impl Slices {
         ((u128::from(offset) * self.count as u128) >> 64) as usize
     }
 
+    fn of_shared(self, read: &SharedRead) -> usize {
+        read.queries.first().map_or(0, |(key, _)| self.of_key(key))
+    }
+
     /// The slice that has issued an id or a ticket.
     pub fn of_id(self, id: u64) -> usize {
         (id % self.count as u64) as usize
@@ -85,6 +93,7 @@ impl Slices {
         match message {
             Message::Write { write, .. } => self.of_key(&write.key),
             Message::Read { read, .. } => self.of_key(&read.key),
+            Message::SharedRead { read, .. } => self.of_shared(read),
             Message::Response { id, .. } => self.of_id(*id),
             _ => 0,
         }
@@ -107,6 +116,7 @@ impl Slices {
                 let slice = match &request {
                     Some(Request::Write { write, .. }) => Some(self.of_key(&write.key)),
                     Some(Request::Read { read, .. }) => Some(self.of_key(&read.key)),
+                    Some(Request::SharedRead { read, .. }) => Some(self.of_shared(read)),
                     _ => None,
                 };
                 match slice.zip(request) {
@@ -169,6 +179,8 @@ impl Node {
             }
             // Reads and writes are not charged to their connection, and need no privilege.
             Content::Request(number, request) => self.relay(number, Some(request), false, super::Sender::Connection(0)),
+            Content::MemberRead(member, key, query) => self.shared.start(context, member, key, query),
+            Content::MemberAnswer(member, digest, answer) => self.shared.report(context, member, digest, answer),
             Content::Hint(to, hint) => coordinator.hints.store(context, to, hint),
             Content::Challenge(node, interval) => repair.challenge(context, node, interval),
             Content::Evidence(evidence) => context.store_evidence(evidence),

@@ -23,6 +23,9 @@ const STATEMENT_TIMEOUT: u64 = 60 * SECOND;
 /// A scan costs as much as some twenty other statements.
 const STATEMENTS_PER_SCAN: u64 = 150;
 
+/// How many of the reads that may share a request wait for others.
+const SHARING_PERCENT: u32 = 60;
+
 pub(super) struct Client {
     pub(super) verifier: Verifier,
     /// Its clock is off by the sum of these. The second is minutes or zero.
@@ -187,8 +190,18 @@ impl World {
             Err(error) => self.fail(Check::Liveness, format!("{:?} failed: {error}", task.statement)),
             Ok(RunStep::Read(mut queries)) => {
                 self.report.add("further queries", u64::from(task.began_at < self.time));
-                (task.query, task.operation) = (queries.pop().map(|(_, query)| query), None);
-                self.request(session, task);
+                task.query = queries.pop().map(|(_, query)| query);
+                task.operation = None;
+                let verifier = &self.clients[client].verifier;
+                let key = task.run.key(0).clone();
+                let shared = task.query.clone().filter(|of| task.level.is_none() && verifier.may_share(key.table, of));
+                match shared.filter(|_| self.rng.percent(SHARING_PERCENT)) {
+                    Some(query) => {
+                        self.sessions[session].task = Some(task);
+                        self.queue_shared(session, key, query);
+                    }
+                    None => self.request(session, task),
+                }
             }
             Ok(RunStep::Done(Executed { mut changes, result })) => match changes.remove(&0) {
                 None if matches!(task.statement, Statement::Scan { .. }) => self.on_scan_read(session, &result),
@@ -207,6 +220,14 @@ impl World {
                 }
             },
         }
+    }
+
+    /// Without an `answer`, the session sends a request of its own.
+    pub(super) fn after_sharing(&mut self, session: usize, answer: Option<Answer>) {
+        let mut task = self.sessions[session].task.take().expect("the session waits for its shared read");
+        let Some(answer) = answer else { return self.request(session, task) };
+        task.run.found(0, task.query.take().expect("a query"), answer);
+        self.advance(session, task);
     }
 
     pub(super) fn sign(&mut self, client: usize) {

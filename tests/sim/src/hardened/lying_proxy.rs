@@ -83,6 +83,11 @@ impl World {
                 let (key, query, digest) = (read.key.clone(), read.query.clone(), crypto.read_digest(&read, &auth));
                 (ON_READ, key, query, auth, digest, Message::Read { id, read, form: Form::Full })
             }
+            // The node serves it, and the liar changes the reply.
+            Some(Request::SharedRead { read, .. }) => {
+                self.shared.overhear(ticket, read);
+                return false;
+            }
             _ => return false,
         };
         let Some(lie) = self.choose_lie(lies) else { return false };

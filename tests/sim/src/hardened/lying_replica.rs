@@ -8,7 +8,7 @@ use protocol::message::EntryPosition;
 use protocol::{Bytes, Entry, Key, NodeId, NodeSet};
 use quorum::hardened::{Scheme, envelope};
 use quorum::message::{Digest, Message, Response, Statement, Status, Write};
-use quorum::{Answer, Effect, Query};
+use quorum::{Answer, Effect, Outcome, Query};
 
 const WRITES_KEPT: usize = 64;
 
@@ -37,6 +37,7 @@ impl World {
             Message::Read { id, read, .. } => {
                 (*id, read.auth.as_ref().map(|of| (of.client, crypto.read_digest(read, of))))
             }
+            Message::SharedRead { id, read, .. } => (*id, Some((read.auth.client, crypto.shared_read_digest(read)))),
             _ => return Some(message),
         };
         let Some(request) = request.filter(|_| self.choose_lie(&[FalseRefusal]).is_some()) else {
@@ -130,6 +131,7 @@ impl World {
                 true
             }
             Effect::SaveHint(..) => self.choose_lie(&[ForgedHint]).map(|lie| self.acted(lie)).is_none(),
+            Effect::Answer(ticket, Outcome::Relayed(reply)) => self.lie_in_shared_reply(*ticket, reply),
             Effect::Send(to, message) => self.lie_on_send(node, to, message),
             _ => true,
         }

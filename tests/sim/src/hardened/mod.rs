@@ -29,6 +29,7 @@ mod scans;
 mod scripts;
 mod serial;
 mod setup;
+mod sharing;
 mod statement;
 mod store;
 mod world;

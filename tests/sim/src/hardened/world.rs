@@ -11,6 +11,7 @@ use super::lying_proxy::Plot;
 use super::moves::Moves;
 use super::serial::Serial;
 use super::setup::{CLUSTER, KEYS, LYING_CLIENT};
+use super::sharing::SharedReads;
 use super::statement::Planner;
 use super::{Check, Convergence, Misbehaviour, Options, Report, Setup, Store, Violation};
 use crate::checker::Rng;
@@ -52,6 +53,8 @@ pub(super) enum Event {
     Resume(usize),
     /// A client signs its waiting writes.
     Sign(usize),
+    /// A client sends its waiting reads.
+    Share(usize),
     Fault,
     /// A disk may be lost, and a move may take a step.
     Disrupt,
@@ -111,6 +114,7 @@ pub(super) struct World {
     pub(super) clients: Vec<Client>,
     pub(super) sessions: Vec<Session>,
     pub(super) serial: Serial,
+    pub(super) shared: SharedReads,
     /// The session that waits for each ticket.
     pub(super) waiting: BTreeMap<u64, usize>,
     pub(super) begun: u64,
@@ -185,6 +189,7 @@ impl World {
             events: BTreeMap::new(),
             last_number: 0,
             serial: Serial::default(),
+            shared: SharedReads::default(),
             hosts: (0..nodes).map(|_| Host::new(&mut rng, &setup)).collect(),
             links: BTreeMap::new(),
             loss: 0,
@@ -299,6 +304,7 @@ impl World {
             Event::Agent(node, event) => self.on_agent_event(node, event),
             Event::Request(node, ticket, submission) => self.on_request(node, ticket, submission),
             Event::Outcome(ticket, outcome) if self.serial.waits_for(ticket) => self.on_serial_outcome(ticket, outcome),
+            Event::Outcome(ticket, outcome) if self.shared.waits_for(ticket) => self.on_shared_outcome(ticket, outcome),
             Event::Outcome(ticket, outcome) => self.on_outcome(ticket, outcome),
             Event::Disk(node, incarnation, effect, sealed) => self.on_disk(node, incarnation, effect, sealed),
             Event::Turn(node, slice) => self.take_turn(node, slice),
@@ -308,6 +314,7 @@ impl World {
             Event::Tick => self.tick(),
             Event::Resume(session) => self.resume(session),
             Event::Sign(client) => self.sign(client),
+            Event::Share(client) => self.share(client),
             Event::Fault => self.inject_fault(),
             Event::Disrupt => self.disrupt(),
             Event::Restart(node) => self.restart(node),
