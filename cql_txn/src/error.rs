@@ -41,6 +41,13 @@ pub enum Class {
     },
     /// An internal error, such as data that this build cannot decode (0x0000).
     Server,
+    /// An arithmetic operator has failed (0x1400). The outcome of a transaction has [`Self::Invalid`] instead.
+    FunctionFailure {
+        /// Cassandra's name of the operator.
+        function: String,
+        /// The names of its operands' types.
+        arguments: Vec<String>,
+    },
 }
 
 /// Why a statement was refused.

@@ -13,7 +13,8 @@ pub use time::Moment;
 pub(crate) use time::TimeFunction;
 pub(crate) use units::Quantity;
 
-use crate::error::{At, Error};
+use crate::ast::Comparison;
+use crate::error::{At, Class, Error};
 use crate::template::{Source, Value};
 use crate::value::Type;
 use serde::{Deserialize, Serialize};
@@ -53,6 +54,13 @@ pub(crate) struct Evaluator {
     produced: usize,
     row_work: Work,
     read_work: Work,
+    /// Whether the results are part of a transaction's outcome, and so cannot change.
+    is_replicated: bool,
+    /// The class of the last error, unless that is Invalid.
+    failure: Option<Box<Class>>,
+    /// Whether `!=` has met a null, and whether it is then false.
+    pub(crate) has_met_null_inequality: bool,
+    pub(crate) excludes_null: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -103,13 +111,28 @@ impl Evaluator {
     /// `moment` determines the results of functions such as `now()`.
     pub(crate) fn new(moment: Option<&Moment>) -> Self {
         let [row_work, read_work] = [ROW_WORK_MAX, READ_WORK_MAX].map(|most| Work { done: 0, most });
-        Self { moment: moment.copied(), calls: 0, produced: 0, row_work, read_work }
+        Self {
+            moment: moment.copied(),
+            calls: 0,
+            produced: 0,
+            row_work,
+            read_work,
+            is_replicated: false,
+            failure: None,
+            has_met_null_inequality: false,
+            excludes_null: false,
+        }
     }
 
     /// For the expressions of a plan, which may do `work_max` of work.
     pub(crate) fn of_plan(work_max: u64) -> Self {
         let [row_work, read_work] = [work_max, u64::MAX].map(|most| Work { done: 0, most });
-        Self { row_work, read_work, ..Self::new(None) }
+        Self { row_work, read_work, is_replicated: true, ..Self::new(None) }
+    }
+
+    /// The error for the client after [`Self::value`] has failed with `why`.
+    pub(crate) fn error(&mut self, at: At, why: String) -> Error {
+        Error::new(self.failure.take().map_or(Class::Invalid, |class| *class), at, why)
     }
 
     /// Starts a row, which gets its own allowances of bytes and work.
@@ -165,7 +188,18 @@ impl Evaluator {
         let values: Vec<Option<&[u8]>> = values.iter().map(Option::as_deref).collect();
         self.spend(function.cost(values.iter().flatten().map(|value| value.len() as u64).sum()))?;
         self.calls += u64::from(matches!(function, Builtin::Time(_)));
-        let value = function.apply(&values, self.moment.as_ref(), self.calls)?;
+        if matches!(function, Builtin::Compare(Comparison::Ne, _)) && values.contains(&None) {
+            self.has_met_null_inequality = true;
+            if self.excludes_null {
+                return Ok(Some(vec![0].into()));
+            }
+        }
+        let value = match function.of_empty(&values).filter(|_| !self.is_replicated) {
+            Some(value) => value,
+            None => function.apply(&values, self.moment.as_ref(), self.calls).inspect_err(|_| {
+                self.failure = function.failure().map(Box::new);
+            })?,
+        };
         self.charge(value.as_ref().map_or(0, Vec::len))?;
         Ok(value.map(Cow::Owned))
     }

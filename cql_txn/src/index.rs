@@ -173,7 +173,10 @@ impl RowTerm {
 fn term<const N: usize>(values: [(Option<&Type>, &[u8]); N]) -> Vec<u8> {
     let mut term = Vec::new();
     for (ty, value) in values {
-        ty.into_iter().for_each(|ty| ty.put_ordered(&mut term, value, false));
+        // An empty value sorts first, and so does the empty term.
+        if let Some(ty) = ty.filter(|ty| !(value.is_empty() && ty.may_be_empty())) {
+            ty.put_ordered(&mut term, value, false);
+        }
     }
     term.truncate(TERM_MAX);
     term

@@ -9,6 +9,7 @@
 
 /// The parsed form of statements.
 pub mod ast;
+mod batch_member;
 mod bind;
 mod check;
 mod ddl;
@@ -35,7 +36,9 @@ mod template;
 mod testing;
 mod value;
 mod version1;
+mod warnings;
 
+pub use batch_member::batch_member;
 pub use bind::{Action, Bound, ColumnSpec, Prepared, TableAccess, prepare, prepare_at, prepare_local};
 pub use ddl::{Change, ChangeKind, Ddl, TableChange, TypeChange, apply_ddl};
 pub use error::{At, Class, Error};
@@ -47,8 +50,9 @@ pub use projection::Projection;
 pub use result::{Outcome, Partial, TxnResult, decode_result};
 pub use scan::{PAGE_BYTES, Page, Paging, Row, Scan, ScanStep, Scanned};
 pub use schema::{
-    ChangedTables, Column, ColumnKind, Electorate, HARDENED_OPTIONS, Index, IndexTarget, Keyspace, Layout, Replication,
-    SCHEMA_TABLE, Schema, SchemaLog, Setting, Storage, Table, TransactionalMode, is_system_keyspace, schema_key,
+    ChangedTables, Column, ColumnKind, DroppedColumn, Electorate, HARDENED_OPTIONS, Index, IndexTarget, Keyspace,
+    Layout, Replication, SCHEMA_TABLE, Schema, SchemaLog, Setting, Storage, Table, TransactionalMode,
+    is_system_keyspace, schema_key,
 };
 pub use semantics::CqlSemantics;
 #[cfg(feature = "mutants")]

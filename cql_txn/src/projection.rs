@@ -189,7 +189,8 @@ fn evaluate<'e>(
         evaluator.charge(if let Some(Cow::Borrowed(value)) = value { value.len() } else { 0 })?;
         Ok(value.map(Cow::into_owned))
     };
-    exprs.map(value).collect::<Result<_, String>>().map_err(|why| Error::invalid(At::NOWHERE, why))
+    let row = exprs.map(value).collect::<Result<_, String>>();
+    row.map_err(|why| evaluator.error(At::NOWHERE, why))
 }
 
 pub(crate) fn size_of(row: &Row) -> usize {

@@ -104,7 +104,7 @@ pub(crate) fn rejected(error: &Error) -> Blob {
     let (class, keyspace, table) = match &error.class {
         Class::Syntax => (0, "", ""),
         Class::Unauthorized => (1, "", ""),
-        Class::Invalid | Class::Missing => (2, "", ""),
+        Class::Invalid | Class::Missing | Class::FunctionFailure { .. } => (2, "", ""),
         Class::Config => (3, "", ""),
         Class::AlreadyExists { keyspace, table } => (4, &**keyspace, &**table),
         Class::Server => (5, "", ""),

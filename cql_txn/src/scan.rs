@@ -423,13 +423,30 @@ impl Scan {
 
     /// Returns the page's rows and the paging state. `prepared` and `text` must be those that started the scan.
     pub fn finish(self, prepared: &Prepared, text: &str) -> Scanned {
-        let is_over = self.left == Some(0) || self.is_exhausted();
-        let next = self.position.filter(|_| !is_over).map(|position| {
-            let values = &self.values.get()[..prepared.variables().len()];
-            let fingerprint = (self.version >= ClusterVersion::V2).then(|| page::fingerprint(text, self.table, values));
-            PagingState { fingerprint, left: self.left.unwrap_or(u32::MAX), position }.encode()
-        });
+        let is_over = self.left == Some(0) || (self.is_exhausted() && !self.fills_page(self.rows.len()));
+        let position = self.position.clone().filter(|_| !is_over);
+        let next = position.map(|position| self.paging_state(prepared, text, position, self.left));
         Scanned { rows: self.combined.map_or(self.rows, |combined| vec![combined.finish()]), next }
+    }
+
+    /// The paging state after a [`ScanStep::Attempt`] whose `rows` are the whole result. It leads to an empty page.
+    pub fn state_after_whole(&self, prepared: &Prepared, text: &str, rows: usize) -> Option<Vec<u8>> {
+        let left = self.left.map(|left| left.saturating_sub(rows as u32));
+        let key = self.keys.back().filter(|_| self.fills_page(rows) && left != Some(0))?.clone();
+        Some(self.paging_state(prepared, text, Position { key, inside: None }, left))
+    }
+
+    /// A full page has a paging state even if no row follows, because some clients go on until a page is short.
+    fn fills_page(&self, rows: usize) -> bool {
+        self.version >= ClusterVersion::V2
+            && !self.gathers()
+            && self.page_size.is_some_and(|size| rows == size as usize)
+    }
+
+    fn paging_state(&self, prepared: &Prepared, text: &str, position: Position, left: Option<u32>) -> Vec<u8> {
+        let values = &self.values.get()[..prepared.variables().len()];
+        let fingerprint = (self.version >= ClusterVersion::V2).then(|| page::fingerprint(text, self.table, values));
+        PagingState { fingerprint, left: left.unwrap_or(u32::MAX), position }.encode()
     }
 }
 

@@ -5,6 +5,7 @@
 
 mod check;
 mod difference;
+mod dropped;
 mod index;
 mod log;
 pub(crate) mod options;
@@ -12,6 +13,7 @@ mod replication;
 mod types;
 
 pub use difference::ChangedTables;
+pub use dropped::DroppedColumn;
 pub use index::{Index, IndexTarget};
 pub(crate) use index::{SIMILARITY_FUNCTION, VECTOR_TUNING};
 pub use log::SchemaLog;

@@ -31,7 +31,6 @@ use crate::result;
 use crate::roles::{self, ROLES_TABLE};
 use crate::schema::{SCHEMA_TABLE, Schema};
 use collect::Reads;
-use meter::Meter;
 use protocol::bundle::{self, Bundle, Bundling};
 use protocol::{
     Blob, Bytes, Execution, Key, KeyReader, PartitionReader, RangeReader, SOLE_ENTRY, Semantics, SizeLimits, Timestamp,
@@ -122,7 +121,7 @@ impl Semantics for CqlSemantics {
         }
         let run = |plan: &[u8], data: &[(Key, Bytes)]| {
             let Some(plan) = Plan::decode(plan, body.version) else { return Ok(reject(&unreadable(body))) };
-            match execute::run(&plan, Meter::new(body.version & crate::PLAN_METERED != 0), at, data) {
+            match execute::run(&plan, body.version, at, data) {
                 Ok(execution) => Ok(execution),
                 Err(Failure::Rejected(error)) => Ok(reject(&error)),
                 Err(too_large @ Failure::TooLarge) => Err(too_large.into_error(self.size_limits(body))),

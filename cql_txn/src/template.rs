@@ -49,6 +49,8 @@ pub(crate) struct Template {
     pub(crate) writes: Vec<WriteUse>,
     /// Present if the statement does not name its partitions, so that a scan must list them.
     pub(crate) scan: Option<ScanUse>,
+    /// The bounds on the tokens of the partitions that a SELECT names.
+    pub(crate) token_bounds: Vec<(Comparison, TokenUse)>,
     /// Present for a SELECT that can have several pages: the header of their version 2 plans.
     pub(crate) page_header: Option<Header>,
     /// The rows outside of which no row passes the filters, if the filters restrict the leading clustering columns.
@@ -188,6 +190,8 @@ struct Filling<'f> {
     is_v2: bool,
     /// Whether the cluster is at version 3, where a plan leaves out a read that repeats another.
     shares_reads: bool,
+    /// Whether all who read the tables know empty values: nodes at version 3, but not the clients of hardened tables.
+    takes_empty: bool,
     /// For each [`PartitionUse`], the indices of its keys, ordered by partition key value.
     key_indices: Vec<expand::KeyIndices>,
     /// For each [`ReadUse`], the index of its first read in the plan.
@@ -214,11 +218,11 @@ impl Template {
         if self.writes_nothing(values)? {
             if version >= ClusterVersion::V2 {
                 // A null or empty partition key is an error even if no row is selected.
-                expand::keys(&self.partitions, &self.tables, values, found)?;
+                expand::keys(self, values, found)?;
             }
             return self.without_writes().fill(values, found, version, bytes_max);
         }
-        let (keys, key_indices) = expand::keys(&self.partitions, &self.tables, values, found)?;
+        let (keys, key_indices) = expand::keys(self, values, found)?;
         if keys.len() > 1 && matches!(self.returning, ReturningUse::Applied(_)) {
             let at = self.writes.first().map_or(At::NOWHERE, |write| write.at);
             return Err(Error::invalid(at, "a batch with IF must stay within one partition of one table"));
@@ -230,6 +234,8 @@ impl Template {
             is_strict,
             is_v2: header.is_some(),
             shares_reads: version >= ClusterVersion::V3,
+            takes_empty: version >= ClusterVersion::V3
+                && self.tables.iter().all(|table| table.storage != crate::Storage::Hardened),
             key_indices,
             first_reads: Vec::with_capacity(self.reads.len()),
             size: PlanSize::new(bytes_max),

@@ -128,7 +128,7 @@ fn alter_table_adds_replaces_and_drops_constraints() {
     world.ok("ALTER TABLE a DROP x USING TIMESTAMP 1700000000000000");
     world.ok("ALTER TABLE a ALTER IF EXISTS x CHECK x < 0");
     world.ok("ALTER TABLE a ALTER balance DROP CHECK");
-    assert_eq!(world.schema().table("bank", "a").unwrap().options, Default::default());
+    assert_eq!(world.schema().table("bank", "a").unwrap().options.keys().collect::<Vec<_>>(), ["dropped:x"]);
     world.ok("UPDATE a SET balance = -1 WHERE id = 1");
     refused(&mut world, "ALTER TABLE a ALTER x DROP CHECK", "does not exist");
 }

@@ -10,6 +10,7 @@ mod functions;
 mod golden;
 mod hostile;
 mod language;
+mod nulls;
 mod once;
 mod paging;
 mod replayed;

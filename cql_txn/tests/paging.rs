@@ -323,7 +323,7 @@ fn a_scan_lists_and_reads_each_partition_about_once() {
     for (version, reads) in [(ClusterVersion::V2, 1000), (ClusterVersion::V3, 0)] {
         pager.world.version = version;
         pager.cost = Cost::default();
-        assert_eq!(pager.pages("SELECT k FROM t", Some(10)).len(), 100);
+        assert_eq!(pager.pages("SELECT k FROM t", Some(10)).len(), 101, "an empty page follows the full ones");
         assert!(pager.cost.listed <= 1100 && pager.cost.reads == reads, "{:?}", pager.cost);
     }
 }

@@ -7,8 +7,9 @@ import unittest
 import uuid
 from concurrent.futures import ThreadPoolExecutor
 
-from cassandra import OperationTimedOut, RequestExecutionException
+from cassandra import FunctionFailure, OperationTimedOut, RequestExecutionException
 from cassandra.cluster import Cluster, NoHostAvailable
+from cassandra.query import BatchStatement
 
 MOVE = """
     BEGIN TRANSACTION
@@ -61,6 +62,29 @@ class HealthyCluster(Connected):
     def test_prepared_transaction(self) -> None:
         self.assertEqual(self.session.execute(self.session.prepare(MOVE), [1, 7, 1, 7, 2]).one(), (1000,))
         self.assertEqual(self.units(1, 2), [993, 1007])
+
+    def test_batch_members_keep_their_keyspaces_and_may_end_in_comments(self) -> None:
+        batch = BatchStatement()
+        for keyspace in ("north", "south"):
+            replication = "{'class': 'SimpleStrategy', 'replication_factor': 3}"
+            self.session.execute(f"CREATE KEYSPACE {keyspace} WITH replication = {replication}")
+            self.session.execute(f"CREATE TABLE {keyspace}.t (id int PRIMARY KEY, v text)")
+            insert = self.session.prepare("INSERT INTO t (id, v) VALUES (1, ?); -- note", keyspace=keyspace)
+            batch.add(insert, [keyspace])
+        self.session.execute(batch)
+        for keyspace in ("north", "south"):
+            self.assertEqual(self.session.execute(f"SELECT v FROM {keyspace}.t").all(), [(keyspace,)])
+
+    def test_none_in_a_bound_list_and_a_failed_operator(self) -> None:
+        update = self.session.prepare("UPDATE shop.stock SET units = 0 WHERE id = 99 IF units IN ?")
+        self.assertTrue(self.session.execute(update, [[5, None]]).was_applied)
+        with self.assertRaises(FunctionFailure) as raised:
+            self.session.execute("SELECT id / units FROM shop.stock WHERE id = 99")
+        self.assertEqual((raised.exception.keyspace, raised.exception.function), ("system", "_divide"))
+
+    def test_the_driver_is_among_the_clients(self) -> None:
+        drivers = [row.driver_name or "" for row in self.session.execute("SELECT * FROM system_views.clients")]
+        self.assertTrue(any("Python" in name for name in drivers), drivers)
 
     def test_user_types(self) -> None:
         self.cluster.register_user_type("shop", "address", dict)

@@ -201,6 +201,8 @@ pub enum Alteration {
         if_exists: bool,
         /// The columns to drop.
         columns: Vec<Name>,
+        /// `USING TIMESTAMP`
+        timestamp: Option<i64>,
     },
     /// `RENAME … TO …`
     Rename {

@@ -96,3 +96,44 @@ impl BodyStatement {
         all
     }
 }
+
+impl Transaction {
+    /// Makes `!=` false for null, as in Cassandra, by adding IS NOT NULL for its sides.
+    pub fn exclude_null_from_inequalities(&mut self) {
+        exclude_null(&mut self.body);
+    }
+}
+
+fn exclude_null(steps: &mut [BodyStatement]) {
+    for step in steps {
+        let BodyStatement::If(branches) = step else { continue };
+        for branch in branches {
+            branch.condition = branch.condition.take().map(Condition::without_null);
+            exclude_null(&mut branch.body);
+        }
+    }
+}
+
+impl Condition {
+    fn without_null(self) -> Self {
+        match self {
+            Self::All(parts) => {
+                // A flat list of tests runs without expressions.
+                let flat = |part| match Self::without_null(part) {
+                    Self::All(parts) => parts,
+                    other => vec![other],
+                };
+                Self::All(parts.into_iter().flat_map(flat).collect())
+            }
+            Self::Any(parts) => Self::Any(parts.into_iter().map(Self::without_null).collect()),
+            Self::Not(inner) => Self::Not(Box::new(inner.without_null())),
+            Self::Test(ref left, ConditionTest::Compare(Comparison::Ne, ref right)) => {
+                let sides = [left, right].into_iter().filter(|side| side.reads_rows());
+                let mut parts = Vec::from_iter(sides.map(|side| Self::Test(side.clone(), ConditionTest::NotNull)));
+                parts.push(self);
+                Self::All(parts)
+            }
+            Self::Test(..) => self,
+        }
+    }
+}

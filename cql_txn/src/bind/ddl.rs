@@ -189,7 +189,7 @@ fn alter_table(alter: &AlterTable, schema: &Schema, current: Option<&str>) -> Re
                 text: known.map_or(Ok(String::new()), |known| stored_text(known, constraints))?,
             }
         }
-        Alteration::Drop { if_exists, columns } => {
+        Alteration::Drop { if_exists, columns, .. } => {
             let mut seen = BTreeSet::new();
             let names = columns.iter().map(|name| &name.text).filter(|name| seen.insert(*name)).cloned().collect();
             if *if_exists { TableChange::DropIfExists(names) } else { TableChange::Drop(names) }

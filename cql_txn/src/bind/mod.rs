@@ -58,7 +58,7 @@ pub fn prepare_at(
     if let Some(action) = ddl::action(&statement.kind, schema, keyspace)? {
         return match statement.markers.first() {
             Some(marker) => Err(Error::syntax(marker.at, "a schema statement cannot contain bind markers")),
-            None => Ok(Prepared::without_template(action, schema.version)),
+            None => Ok(Prepared::without_template(action, schema.version).with_drop_time(&statement.kind)),
         };
     }
     let mut binder = Binder { version, ..Binder::new(schema, keyspace, &statement.markers) };

@@ -2,6 +2,7 @@
 
 use super::json::{JsonRow, JsonValue};
 use crate::Row;
+use crate::ast::{AlterTable, Alteration, StatementKind};
 use crate::ddl::Ddl;
 use crate::error::{At, Error};
 use crate::expr::{Builtin, Evaluator, Expr, Moment};
@@ -69,6 +70,8 @@ pub struct Prepared {
     schema_version: u64,
     template: Template,
     extras: Vec<Extra>,
+    /// The USING TIMESTAMP of a statement that drops columns.
+    drop_time: Option<i64>,
 }
 
 /// An expression that is evaluated at bind time.
@@ -145,8 +148,18 @@ impl Prepared {
         // A driver cannot route by a value that the server computes.
         let are_values = |markers: &Vec<u16>| markers.iter().all(|index| usize::from(*index) < variables.len());
         let key_markers = key_markers.filter(are_values).unwrap_or_default();
-        let (action, extras) = (Action::Txn, Vec::new());
-        Self { action, variables, result, key_markers, accesses, schema_version, template, extras }
+        let action = Action::Txn;
+        let extras = Vec::new();
+        Self { action, variables, result, key_markers, accesses, schema_version, template, extras, drop_time: None }
+    }
+
+    pub(super) fn with_drop_time(self, statement: &StatementKind) -> Self {
+        match statement {
+            StatementKind::AlterTable(AlterTable { change: Alteration::Drop { timestamp, .. }, .. }) => {
+                Self { drop_time: *timestamp, ..self }
+            }
+            _ => self,
+        }
     }
 
     pub(super) fn with_extras(self, extras: Vec<Extra>) -> Self {
@@ -155,7 +168,7 @@ impl Prepared {
 
     /// Whether the statement may call functions of the time, so that [`Self::bind_at`] needs a [`Moment`].
     pub fn needs_moment(&self) -> bool {
-        self.template.shape.is_some() || self.reads_clock()
+        self.template.shape.is_some() || self.reads_clock() || matches!(self.action, Action::Ddl(_))
     }
 
     fn reads_clock(&self) -> bool {
@@ -258,6 +271,9 @@ impl Prepared {
         match &self.action {
             Action::Use(_) => Err(Error::server("internal error: USE cannot be run as a transaction")),
             Action::Ddl(ddl) => {
+                let time = self.drop_time.or(moment.map(|moment| moment.micros.cast_signed()));
+                let dated = time.filter(|_| version >= ClusterVersion::V3).and_then(|micros| ddl.dropping_at(micros));
+                let ddl = dated.as_ref().unwrap_or(ddl);
                 Ok(self.bound(vec![schema_key(schema.largest_group)], ddl.encode(schema, version)?, TxnKind::Write))
             }
             Action::Txn if self.extras.is_empty() && self.template.shape.is_none() => {
@@ -369,7 +385,7 @@ impl Prepared {
                 Extra::FromJson(value) => vec![value.value(&all, schema)?],
                 Extra::Expression(expr, at) => {
                     let expr = expr.bind(&all, *at)?;
-                    let value = evaluator.value(&expr, &[]).map_err(|why| Error::invalid(*at, why))?;
+                    let value = evaluator.value(&expr, &[]).map_err(|why| evaluator.error(*at, why))?;
                     vec![value.map_or(Given::Null, |value| Given::Bytes(value.into_owned()))]
                 }
             };

@@ -31,9 +31,7 @@ impl Binder<'_> {
             gives && relation.column.text == name
         };
         let given = |name: &str| select.relations.iter().any(|relation| is_given(&relation, name));
-        let has_token = select.relations.iter().any(|relation| matches!(relation.test, RelationTest::Token(_)));
-        let is_scan =
-            !self.in_transaction && (self.is_local || has_token || !partition.iter().all(|column| given(&column.name)));
+        let is_scan = !self.in_transaction && (self.is_local || !partition.iter().all(|column| given(&column.name)));
         let columns = select
             .relations
             .iter()
@@ -46,12 +44,16 @@ impl Binder<'_> {
         let may_filter = !self.in_transaction && (is_allowed || may_be_indexed);
         let mut split = Split { is_scan, keyed: Vec::new(), filters: Vec::new() };
         for ((relation, column), is_keyed) in select.relations.iter().zip(columns).zip(is_keyed) {
-            if is_scan
+            if !self.in_transaction
                 && !self.is_local
                 && let RelationTest::Token(test) = &relation.test
             {
                 let bound = (test.comparison, self.token_bound(table, test)?);
-                self.template.scan.get_or_insert_default().bounds.push(bound);
+                if is_scan {
+                    self.template.scan.get_or_insert_default().bounds.push(bound);
+                } else {
+                    self.template.token_bounds.push(bound);
+                }
                 continue;
             }
             let names_partition = column < partition.len() && Given::of(column, &relation.test).is_some();

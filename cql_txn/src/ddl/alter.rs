@@ -34,6 +34,15 @@ pub enum TableChange {
     DropIfExists(Vec<String>),
     /// `RENAME IF EXISTS`, since version 2.
     RenameIfExists(Vec<(String, String)>),
+    /// DROP that records the columns, since version 3.
+    DropRecorded {
+        /// Whether missing columns are skipped instead of causing an error.
+        if_exists: bool,
+        /// The column names.
+        names: Vec<String>,
+        /// The time to record. Column ids are not reused, so it does not decide which values are gone.
+        micros: i64,
+    },
     /// ADD with constraints, since version 3.
     AddChecked {
         /// Whether existing columns are skipped instead of causing an error.
@@ -134,6 +143,17 @@ impl Table {
             TableChange::DropIfExists(names) => names
                 .iter()
                 .try_for_each(|name| if self.column(name).is_some() { self.drop_column(name) } else { Ok(()) }),
+            TableChange::DropRecorded { if_exists, names, micros } => {
+                for name in names {
+                    match self.column(name).cloned() {
+                        Some(column) => self.record_dropped(&column, *micros),
+                        None if *if_exists => continue,
+                        None => {}
+                    }
+                    self.drop_column(name)?;
+                }
+                Ok(())
+            }
             TableChange::RenameIfExists(names) => names
                 .iter()
                 .try_for_each(|(from, to)| if self.column(from).is_some() { self.rename(from, to) } else { Ok(()) }),

@@ -18,6 +18,9 @@ impl Ddl {
         if self.has_checks() {
             return Some("a CHECK constraint".to_owned());
         }
+        if let Self::AlterTable { change: TableChange::DropRecorded { .. }, .. } = self {
+            return Some("a record of dropped columns".to_owned());
+        }
         let Self::CreateIndex { keyspace, table, column, class: Some(_), options, .. } = self else { return None };
         let column = schema.table(keyspace, table).and_then(|table| table.column(column));
         if column.is_some_and(|column| matches!(column.ty.unfrozen(), Type::Vector(..)))
@@ -26,6 +29,16 @@ impl Ddl {
             return Some("a vector index".to_owned());
         }
         (!Analyzer::of(options).is_exact()).then(|| "an index that does not match text exactly".to_owned())
+    }
+
+    /// If the statement drops columns, the same with a record of them.
+    pub(crate) fn dropping_at(&self, micros: i64) -> Option<Self> {
+        let mut dated = self.clone();
+        let Self::AlterTable { change, .. } = &mut dated else { return None };
+        let if_exists = matches!(change, TableChange::DropIfExists(_));
+        let (TableChange::Drop(names) | TableChange::DropIfExists(names)) = change else { return None };
+        *change = TableChange::DropRecorded { if_exists, names: std::mem::take(names), micros };
+        Some(dated)
     }
 
     /// Whether the statement sets or drops a constraint.

@@ -3,6 +3,7 @@
 use super::time::{Moment, TimeFunction};
 use super::units::Quantity;
 use crate::ast::{Comparison, Operator};
+use crate::error::Class;
 use crate::value::arithmetic::{absolute, calculate, common_type, convert, negate, round, through_double};
 use crate::value::{Similarity, Type, add, average, composite, element, entries, field, logarithm, zero};
 use serde::{Deserialize, Serialize};
@@ -80,6 +81,39 @@ impl Builtin {
                 | Self::Similarity(_)
                 | Self::Math(Math::Exp | Math::Log | Math::Log10, _)
         )
+    }
+
+    /// The result if an argument is an [empty value](Type::may_be_empty), which most functions take for null.
+    pub(super) fn of_empty(&self, arguments: &[Option<&[u8]>]) -> Option<Option<Vec<u8>>> {
+        match (self, arguments) {
+            (Self::Reinterpret(ty), [Some([])]) if ty.may_be_empty() => Some(Some(Vec::new())),
+            (Self::ToJson(ty), [Some([])]) if ty.may_be_empty() => Some(Some(b"null".to_vec())),
+            (Self::ToText(ty) | Self::Format(_, ty), [Some([]), ..]) if ty.may_be_empty() => Some(None),
+            (Self::Arithmetic(..) | Self::Negate(_) | Self::Math(..) | Self::Convert(..) | Self::Time(_), _) => {
+                arguments.contains(&Some(&[])).then_some(None)
+            }
+            _ => None,
+        }
+    }
+
+    /// The class of this function's errors, unless that is Invalid.
+    pub(super) fn failure(&self) -> Option<Class> {
+        let (operator, types) = match self {
+            Self::Arithmetic(operator, left, right) => (*operator, [left, right]),
+            Self::Time(TimeFunction::Shift(ty, false)) => (Operator::Add, [ty, &Type::Duration]),
+            Self::Time(TimeFunction::Shift(ty, true)) => (Operator::Subtract, [ty, &Type::Duration]),
+            _ => return None,
+        };
+        let function = match operator {
+            Operator::Add => "_add",
+            // Cassandra's spelling.
+            Operator::Subtract => "_substract",
+            Operator::Multiply => "_multiply",
+            Operator::Divide => "_divide",
+            _ => "_modulo",
+        };
+        let arguments = types.iter().map(|ty| ty.cql_name().into_owned()).collect();
+        Some(Class::FunctionFailure { function: function.to_owned(), arguments })
     }
 
     /// `nth` distinguishes the UUIDs of one `moment`.

@@ -82,15 +82,16 @@ impl Parser<'_> {
             }
             let if_exists = self.if_exists()?;
             let columns = self.optionally_parenthesized(|parser| parser.name("a column"))?;
-            // Column ids are not reused, so no time is needed to tell old values from those of a column added later.
+            let mut timestamp = None;
             if self.accept_word("using")? {
                 self.expect_word("timestamp")?;
-                if self.token.kind != Kind::Integer {
+                timestamp = self.lexer.slice(self.token).parse().ok();
+                if self.token.kind != Kind::Integer || timestamp.is_none() {
                     return Err(self.unexpected("a timestamp"));
                 }
                 self.advance()?;
             }
-            Alteration::Drop { if_exists, columns }
+            Alteration::Drop { if_exists, columns, timestamp }
         } else if self.accept_word("rename")? {
             Alteration::Rename { if_exists: self.if_exists()?, columns: self.renamings()? }
         } else if self.accept_word("alter")? {

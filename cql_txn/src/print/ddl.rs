@@ -79,8 +79,9 @@ impl Printer<'_, '_> {
                 self.text(if *if_not_exists { " ADD IF NOT EXISTS " } else { " ADD " })?;
                 self.bracketed("(", columns, ")", Self::column_definition)
             }
-            Alteration::Drop { if_exists, columns } => {
-                self.bracketed(if *if_exists { " DROP IF EXISTS (" } else { " DROP (" }, columns, ")", Self::name)
+            Alteration::Drop { if_exists, columns, timestamp } => {
+                self.bracketed(if *if_exists { " DROP IF EXISTS (" } else { " DROP (" }, columns, ")", Self::name)?;
+                timestamp.map_or(Ok(()), |micros| self.text(&format!(" USING TIMESTAMP {micros}")))
             }
             Alteration::Rename { if_exists, columns } => self.renamings(*if_exists, columns),
             Alteration::Check { if_exists, column, constraints } => {

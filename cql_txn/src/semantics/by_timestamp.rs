@@ -153,7 +153,11 @@ impl<'p> Builder<'p> {
             }
             (Op::Delete, _) => cells.put(None, None),
             (Op::Set, _) if !ty.is_open() => cells.put(None, operand.map(Vec::from)),
-            _ if !ty.is_open() => return Err("arithmetic needs a table with transactional_mode = 'full'".to_owned()),
+            _ if !ty.is_open() => {
+                return Err(
+                    "arithmetic needs a transactional table; here, compute the new value in the client".to_owned()
+                );
+            }
             (Op::Set, _) => {
                 // An overwrite deletes only older elements, so two overwrites at one timestamp add up.
                 Cells { timestamp: cells.timestamp.saturating_sub(1), out: cells.out, ..cells }.put(None, None);

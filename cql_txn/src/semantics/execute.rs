@@ -13,40 +13,72 @@ use crate::value::Type;
 use protocol::{Bytes, Execution, Key, Timestamp};
 use std::borrow::Cow;
 
-/// Executes `plan`. On an error the transaction is rejected and writes nothing.
-pub(super) fn run(plan: &Plan<'_>, meter: Meter, at: Timestamp, data: &[(Key, Bytes)]) -> Result<Execution, Failure> {
+const NULL_INEQUALITY: &str = "a branch was chosen because != is true for null, where Cassandra has false; add IS NULL or \
+                               IS NOT NULL to the condition, or set [cluster] null_inequality = \"cassandra\"";
+
+/// Executes `plan`, whose body has this `version`. On an error the transaction is rejected and writes nothing.
+pub(super) fn run(plan: &Plan<'_>, version: u8, at: Timestamp, data: &[(Key, Bytes)]) -> Result<Execution, Failure> {
     let mut slots = Slots::open(plan, data, at)?;
-    slots.meter = meter;
-    let execution = run_on(plan, &slots, at, data);
+    slots.meter = Meter::new(version & crate::PLAN_METERED != 0);
+    let execution = run_on(plan, version, &slots, at, data);
     // Values were missing from then on, so neither an outcome nor another error counts.
     slots.meter.check()?;
     execution
 }
 
-fn run_on(plan: &Plan<'_>, slots: &Slots<'_>, at: Timestamp, data: &[(Key, Bytes)]) -> Result<Execution, Failure> {
-    let is_applied = all_hold(plan, slots)?;
+fn run_on(
+    plan: &Plan<'_>,
+    version: u8,
+    slots: &Slots<'_>,
+    at: Timestamp,
+    data: &[(Key, Bytes)],
+) -> Result<Execution, Failure> {
+    let verdict = test_all(plan, slots)?;
+    let is_applied = verdict != Verdict::Fails;
     let decided = plan.steps.logic.as_ref().map(|logic| Decided::of(plan, logic, slots, is_applied)).transpose()?;
     let resolved = decided.as_ref().map(|decided| decided.resolve(plan)).transpose()?;
     let plan = resolved.as_ref().unwrap_or(plan);
 
-    let (writes, warnings) = if is_applied { writes::build(plan, slots, at)? } else { Default::default() };
+    let (writes, mut warnings) = if is_applied { writes::build(plan, slots, at)? } else { Default::default() };
+    // Earlier releases execute only plans without this flag, and give no such warning. Cassandra's own IF agrees with ours.
+    if (verdict == Verdict::HoldsByNull || decided.as_ref().is_some_and(|decided| decided.relies_on_null_inequality))
+        && version & crate::PLAN_LARGE != 0
+        && !matches!(plan.steps.returning, Returning::Applied { .. } | Returning::Conditional { .. })
+    {
+        warnings.push(NULL_INEQUALITY.to_owned());
+    }
     let writes = writes.into_iter().map(|(key, write)| (data[key].0.clone(), write.into())).collect();
     let computed = decided.as_ref().and_then(|decided| decided.result(&warnings));
     let result = computed.unwrap_or_else(|| returned::result(plan, slots, is_applied, &warnings))?;
     Ok(Execution { writes, result })
 }
 
-/// Evaluates the conditions in order, up to the first that fails.
+/// The result of some conditions, in the order in which one decides that of all.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum Verdict {
+    Fails,
+    /// It holds because `!=` is true for null.
+    HoldsByNull,
+    Holds,
+}
+
 pub(super) fn all_hold(plan: &Plan<'_>, slots: &Slots<'_>) -> Result<bool, Error> {
+    Ok(test_all(plan, slots)? != Verdict::Fails)
+}
+
+/// Evaluates the conditions in order, up to the first that fails.
+fn test_all(plan: &Plan<'_>, slots: &Slots<'_>) -> Result<Verdict, Error> {
+    let mut verdict = Verdict::Holds;
     for (at, test) in &plan.steps.conditions {
         if matches!(plan.steps.returning, Returning::Conditional { .. }) && has_negative_index(slots, at) {
             return Err(Error::invalid(At::NOWHERE, "a list index in an IF condition must not be negative"));
         }
-        if !holds(slots, at, test) {
-            return Ok(false);
+        verdict = verdict.min(verdict_of(slots, at, test));
+        if verdict == Verdict::Fails {
+            break;
         }
     }
-    Ok(true)
+    Ok(verdict)
 }
 
 /// Whether `at` has a negative index into a list that is not null.
@@ -58,18 +90,21 @@ fn has_negative_index(slots: &Slots<'_>, at: &ColumnRef<'_>) -> bool {
 }
 
 /// Evaluates one condition. A comparison with a null column is false, except that `!=` is true.
-fn holds(slots: &Slots<'_>, at: &ColumnRef<'_>, test: &Test<'_>) -> bool {
-    let (comparison, right) = match test {
-        Test::Null => return slots.is_null(at),
-        Test::NotNull => return !slots.is_null(at),
-        Test::AnyValue => return slots.has_any_value(at.read),
-        Test::Compare(comparison, right) => (*comparison, right),
-        Test::In(values) => return is_one_of(slots, at, values),
-        Test::Contains(value) => return contains(slots, at, value, false),
-        Test::ContainsKey(value) => return contains(slots, at, value, true),
+fn verdict_of(slots: &Slots<'_>, at: &ColumnRef<'_>, test: &Test<'_>) -> Verdict {
+    let holds = match test {
+        Test::Null => slots.is_null(at),
+        Test::NotNull => !slots.is_null(at),
+        Test::AnyValue => slots.has_any_value(at.read),
+        Test::In(values) => is_one_of(slots, at, values),
+        Test::Contains(value) => contains(slots, at, value, false),
+        Test::ContainsKey(value) => contains(slots, at, value, true),
+        Test::Compare(comparison, right) => match (slots.value(at), slots.type_of_part(at)) {
+            (Some(left), Some(ty)) => comparison.holds(ty.compare(&left, right)),
+            _ if *comparison == Comparison::Ne => return Verdict::HoldsByNull,
+            _ => false,
+        },
     };
-    let (Some(left), Some(ty)) = (slots.value(at), slots.type_of_part(at)) else { return comparison == Comparison::Ne };
-    comparison.holds(ty.compare(&left, right))
+    if holds { Verdict::Holds } else { Verdict::Fails }
 }
 
 fn is_one_of(slots: &Slots<'_>, at: &ColumnRef<'_>, values: &[Option<Cow<'_, [u8]>>]) -> bool {

@@ -18,6 +18,8 @@ pub(super) struct Decided<'p> {
     /// Whether the plan's own conditions hold. If not, no write applies.
     is_applied: bool,
     is_taken: Vec<bool>,
+    /// Whether a condition has its value only because `!=` is true for null.
+    pub(super) relies_on_null_inequality: bool,
     values: Vec<Option<Option<Vec<u8>>>>,
 }
 
@@ -27,7 +29,8 @@ impl<'p> Decided<'p> {
             .inputs
             .iter()
             .map(|(read, item)| match item.column {
-                Some(_) => returned::value(slots, *read, slots.rows(*read).next()?, item),
+                Some(_) => returned::value(slots, *read, slots.rows(*read).next()?, item)
+                    .filter(|value| !slots.is_empty_value(*read, item.column, value)),
                 None => (!slots.is_null(&ColumnRef { read: *read, column: None, part: Part::Whole }))
                     .then_some(Cow::Borrowed(&[][..])),
             })
@@ -36,15 +39,23 @@ impl<'p> Decided<'p> {
         let mut evaluator = Evaluator::of_plan(slots.meter.left());
         let failed = |why| Error::invalid(At::NOWHERE, why);
         let (mut is_taken, mut is_decided) = (Vec::<bool>::new(), vec![false; logic.branches.len()]);
+        let mut relies_on_null_inequality = false;
         for branch in &logic.branches {
             let mut holds = branch.parent.map_or(is_applied, |parent| is_taken[parent]) && !is_decided[branch.block];
             if let Some(condition) = branch.condition.filter(|_| holds) {
+                // The copy has its own allowance, so that the warning cannot change the outcome.
+                let mut other_rule = evaluator.clone();
                 holds = evaluator.holds(&logic.values[condition], &inputs).map_err(failed)?;
+                if std::mem::take(&mut evaluator.has_met_null_inequality) && !relies_on_null_inequality {
+                    other_rule.excludes_null = true;
+                    relies_on_null_inequality = other_rule.holds(&logic.values[condition], &inputs) != Ok(holds);
+                }
             }
             is_decided[branch.block] |= holds;
             is_taken.push(holds);
         }
-        let mut decided = Self { logic, is_applied, is_taken, values: vec![None; logic.values.len()] };
+        let mut decided =
+            Self { logic, is_applied, is_taken, relies_on_null_inequality, values: vec![None; logic.values.len()] };
         let mut needed = logic.returned.clone();
         for (write, ttl) in decided.applying(&plan.steps.writes) {
             let computed = write

@@ -204,7 +204,7 @@ fn put_aggregates(
                 values.reduce(|best, next| if ty.compare(&next, &best).is_gt() { next } else { best })
             }
             Some(Function::Sum) => {
-                let sum = sum(ty, values).map_err(sum_error)?;
+                let sum = sum(ty, values.filter(|value| !value.is_empty())).map_err(sum_error)?;
                 // Version 2 adds zero, as Cassandra does, which turns 1E+2 into 100 and -0.0 into 0.0.
                 let from_zero = plan.steps.header.as_ref().and_then(|_| add(ty, &zero(ty), &sum, false).ok());
                 Some(from_zero.map_or(sum, Cow::Owned))

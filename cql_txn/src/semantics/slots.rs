@@ -105,6 +105,16 @@ impl<'p> Slots<'p> {
         part_of(self.type_of(of.read, column), value, &of.part)
     }
 
+    /// Like [`Self::value`], but an empty value is null, so that it cannot get into a collection or a key.
+    pub(super) fn operand(&self, of: &ColumnRef<'_>) -> Option<Cow<'p, [u8]>> {
+        self.value(of).filter(|value| !self.is_empty_value(of.read, of.column, value))
+    }
+
+    /// Whether `value` is an [empty value](Type::may_be_empty) of `column`.
+    pub(super) fn is_empty_value(&self, read: usize, column: Option<usize>, value: &[u8]) -> bool {
+        value.is_empty() && column.is_some_and(|column| self.type_of(read, column).may_be_empty())
+    }
+
     /// The value of `column` in a row that `read` returned.
     pub(super) fn value_in(&self, read: usize, column: usize, row: Found<'p>) -> Option<Cow<'p, [u8]>> {
         // The value is found by stepping through those before it.

@@ -114,7 +114,7 @@ impl<'p> Building<'p> {
         let is_removal = match &assigned.value {
             Value::Null | Value::Computed(_) => true,
             Value::Bytes(_) => false,
-            Value::Reference(at) => is_list && assigned.op == Op::Put && self.slots.value(at).is_none(),
+            Value::Reference(at) => is_list && assigned.op == Op::Put && self.slots.operand(at).is_none(),
         };
         match &assigned.part {
             Part::Element(place) if is_list && is_removal => (&**place).try_into().ok(),
@@ -127,7 +127,7 @@ impl<'p> Building<'p> {
             // Computed values are filled in before the writes are built.
             Value::Null | Value::Computed(_) => None,
             Value::Bytes(bytes) => Some(bytes.clone()),
-            Value::Reference(at) => self.slots.value(at),
+            Value::Reference(at) => self.slots.operand(at),
         }
     }
 
@@ -170,7 +170,7 @@ impl<'p> Building<'p> {
             return changed(table, column, assigned, old, value);
         }
         let place = || format!("{}.{}", table.name, column.name);
-        let Some(old) = self.slots.value(&at) else {
+        let Some(old) = self.slots.operand(&at) else {
             let sign = if assigned.op == Op::Subtract { "-=" } else { "+=" };
             self.warnings.push(format!("{sign} on {} wrote nothing: the row or its value does not exist", place()));
             return Ok(None);

@@ -161,7 +161,7 @@ impl ConditionUse {
     }
 
     fn nullable<'v>(&self, source: &'v Source, filling: &Filling<'v>) -> Result<Option<Cow<'v, [u8]>>, Error> {
-        match source.value(filling.values, self.at)? {
+        match source.column_value(filling, self.at)? {
             Filled::Bytes(bytes) => Ok(Some(bytes)),
             Filled::Null => Ok(None),
             Filled::NotSet => Err(Error::invalid(self.at, "a value in a condition must not be unset")),

@@ -1,7 +1,7 @@
 //! Expands the values of a WHERE clause into partition keys and clustering slices, one per combination of IN values.
 
 use super::source::{KEY_MAX, KeyPart, Known, Value};
-use super::{PartitionUse, RowsUse, TableUse, slices};
+use super::{PartitionUse, RowsUse, TableUse, Template, slices};
 use crate::ast::Comparison;
 use crate::error::{At, Error};
 use crate::plan::{Slice, Slices};
@@ -22,14 +22,14 @@ const COMBINED_BYTES_MAX: usize = 16 << 20;
 /// The most memory that the partition keys of all statements of a batch may take, before duplicates are removed.
 const NAMED_BYTES_MAX: usize = 64 << 20;
 
-/// Returns the sorted, unique keys of all `uses`, and for each use the indices of its keys in value order. `listed`
-/// holds the keys that a scan found.
+/// Returns the sorted, unique keys of all uses of partitions, and for each use the indices of its keys in value order.
+/// `listed` holds the keys that a scan found.
 pub(super) fn keys(
-    uses: &[PartitionUse],
-    tables: &[TableUse],
+    template: &Template,
     values: &[Value<'_>],
     listed: &[Key],
 ) -> Result<(Vec<Key>, Vec<KeyIndices>), Error> {
+    let Template { partitions: uses, tables, token_bounds, .. } = template;
     let mut found: Vec<Key> = Vec::with_capacity(uses.len());
     let mut ends = Vec::with_capacity(uses.len());
     let mut bytes = 0;
@@ -39,6 +39,11 @@ pub(super) fn keys(
             found.extend_from_slice(listed);
         } else {
             of.keys(&tables[of.table], values, &mut found)?;
+        }
+        // Only a SELECT has these, and it has one use.
+        for (comparison, bound) in token_bounds {
+            let token = bound.token(&tables[of.table], values)?;
+            found.retain(|key| comparison.holds(key.routing.token.cmp(&token)));
         }
         ends.push(found.len());
         bytes += found[start..].iter().map(|key| size_of::<Key>() + key.partition.len()).sum::<usize>();

@@ -58,7 +58,7 @@ impl Template {
 
     /// The partitions that a SELECT names, in result order.
     pub(crate) fn named_keys(&self, values: &[Value<'_>]) -> Result<Vec<Key>, Error> {
-        let (keys, indices) = expand::keys(&self.partitions, &self.tables, values, &[])?;
+        let (keys, indices) = expand::keys(self, values, &[])?;
         Ok(if keys.len() == 1 { keys } else { indices.iter().flatten().map(|index| keys[*index].clone()).collect() })
     }
 
@@ -78,6 +78,7 @@ impl Template {
             is_strict: true,
             is_v2: true,
             shares_reads: false,
+            takes_empty: false,
             key_indices,
             first_reads: vec![0],
             size,

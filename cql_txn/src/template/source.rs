@@ -1,5 +1,6 @@
 //! Sources of values (constants and bind markers) and their evaluation.
 
+use super::Filling;
 use crate::encoding::Reader;
 use crate::error::{At, Error};
 use crate::value::{Type, components, composite, elements};
@@ -95,10 +96,24 @@ impl Source {
         for _ in 0..from.u32().ok_or_else(malformed)? {
             let length = usize::try_from(from.u32().ok_or_else(malformed)? as i32).ok();
             let item = length.map(|length| from.take(length).ok_or_else(malformed)).transpose()?;
+            // The Python driver sends a null element as zero bytes.
+            let item = item.filter(|item| !item.is_empty() || ty.check(item).is_ok());
             let item = item.map(|item| ty.canonical(item)).transpose();
             items.push(item.map_err(|why| Error::invalid(at, format!("bound value {}: {why}", index + 1)))?);
         }
         from.end(items).ok_or_else(malformed)
+    }
+
+    /// Like [`Self::value`] for a whole column, which may get an [empty value](Type::may_be_empty).
+    pub(super) fn column_value<'v>(&'v self, filling: &Filling<'v>, at: At) -> Result<Filled<'v>, Error> {
+        if let Self::Marker { index, ty } = self
+            && filling.values.get(*index) == Some(&Value::Bytes(&[]))
+            && filling.takes_empty
+            && ty.may_be_empty()
+        {
+            return Ok(Filled::Bytes(Cow::Borrowed(&[])));
+        }
+        self.value(filling.values, at)
     }
 
     pub(super) fn value<'v>(&'v self, values: &[Value<'v>], at: At) -> Result<Filled<'v>, Error> {

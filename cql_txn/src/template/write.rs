@@ -137,6 +137,14 @@ pub(crate) fn ttl_of(seconds: i64, at: At) -> Result<Option<u32>, Error> {
 }
 
 impl AssignmentUse {
+    fn operand_value<'v>(&self, source: &'v Source, filling: &Filling<'v>) -> Result<Filled<'v>, Error> {
+        if self.op == Op::Set && self.part == PartUse::Whole {
+            source.column_value(filling, self.at)
+        } else {
+            source.value(filling.values, self.at)
+        }
+    }
+
     /// Returns `None` if the column stays unchanged, for example because the bound value is unset.
     fn fill<'v>(
         &'v self,
@@ -161,7 +169,7 @@ impl AssignmentUse {
                 Filled::Bytes(bytes) => PlanValue::Bytes(bytes),
                 Filled::Null | Filled::NotSet => return Ok(None),
             },
-            OperandUse::Value(source) => match source.value(filling.values, self.at)? {
+            OperandUse::Value(source) => match self.operand_value(source, filling)? {
                 Filled::Bytes(bytes) => PlanValue::Bytes(bytes),
                 Filled::NotSet if filling.is_strict => return self.part.fill(filling, self.at).map(|_| None),
                 Filled::NotSet => return Ok(None),

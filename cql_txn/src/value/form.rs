@@ -10,6 +10,15 @@ impl Type {
         self.canonical(bytes).map(|_| ())
     }
 
+    /// Whether Cassandra accepts zero bytes for this type, although they are no value of it. Such an empty value sorts
+    /// first. Only a whole column outside the primary key can hold one, because keys have no encoding for it.
+    pub(crate) fn may_be_empty(&self) -> bool {
+        let is_number =
+            matches!(self, Self::Int | Self::BigInt | Self::VarInt | Self::Decimal | Self::Float | Self::Double);
+        let is_uuid = matches!(self, Self::Uuid | Self::TimeUuid | Self::SignedTimeUuid);
+        is_number || is_uuid || matches!(self, Self::Boolean | Self::Timestamp | Self::Inet)
+    }
+
     /// The canonical form of `bytes`: sets and maps sorted, tuples padded with nulls, varints without padding.
     ///
     /// *Errors*: `bytes` is not a valid value of this type.

@@ -46,6 +46,10 @@ pub(super) fn put_float(value: f32) -> Vec<u8> {
 /// *Errors*: the scales of two decimals differ too much, or the result exceeds the size limit.
 /// The error texts are stored in transaction outcomes, so all releases must agree on them.
 pub(crate) fn add(ty: &Type, old: &[u8], operand: &[u8], subtract: bool) -> Result<Vec<u8>, String> {
+    if (old.is_empty() || operand.is_empty()) && ty.may_be_empty() {
+        // A sum starts with its first value, which may be empty.
+        return Ok(if old.is_empty() { operand } else { old }.to_vec());
+    }
     let sum = sum(ty, old, operand, subtract)?;
     if matches!(ty, Type::VarInt | Type::Decimal) { ty.check_scalar(&sum).map(|()| sum) } else { Ok(sum) }
 }
@@ -126,6 +130,9 @@ impl Average {
     }
 
     pub(crate) fn take(&mut self, ty: &Type, value: &[u8]) -> Result<(), String> {
+        if value.is_empty() {
+            return Ok(());
+        }
         self.count += 1;
         match &mut self.sum {
             Sum::Float(sum) => {

@@ -10,6 +10,9 @@ use std::cmp::Ordering;
 impl Type {
     /// Compares two valid values of this type.
     pub fn compare(&self, left: &[u8], right: &[u8]) -> Ordering {
+        if (left.is_empty() || right.is_empty()) && self.may_be_empty() {
+            return left.len().cmp(&right.len());
+        }
         match self.unfrozen() {
             Self::BigInt
             | Self::Int

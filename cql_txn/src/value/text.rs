@@ -41,6 +41,7 @@ impl Type {
     pub(crate) fn put_json(&self, out: &mut String, value: Option<&[u8]>) {
         let Some(value) = value else { return out.push_str("null") };
         match self.unfrozen() {
+            ty if value.is_empty() && ty.may_be_empty() => out.push_str("\"\""),
             Self::List(of) | Self::Set(of) => {
                 put_all(out, "[]", entries(value, 1).unwrap_or_default(), |out, item| of.put_json(out, Some(item)));
             }

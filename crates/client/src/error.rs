@@ -73,7 +73,7 @@ pub enum Error {
     #[error("invalid TLS options: {reason}")]
     TlsOptions { reason: String },
     /// No quorum of a hardened table's replicas has confirmed the request.
-    #[error("not confirmed by a quorum, outcome unknown: {reason}")]
+    #[error("not confirmed by a quorum, so the outcome of a write is unknown: {reason}")]
     Unverified { reason: String },
     /// The client key, the policy or a proof is not valid.
     #[error("{reason}")]

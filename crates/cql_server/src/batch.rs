@@ -56,8 +56,7 @@ impl<'a> Batch<'a> {
 
     /// Returns the `BEGIN BATCH` text and the keyspace of its unqualified names. `find` resolves each statement.
     ///
-    /// Fails if `find` does, a statement has the wrong number of values, unqualified names belong to different
-    /// keyspaces, or the text exceeds `most` bytes.
+    /// Fails if `find` does, a statement has the wrong number of values, or the text exceeds `most` bytes.
     pub(crate) fn join(
         &self,
         most: usize,
@@ -73,23 +72,19 @@ impl<'a> Batch<'a> {
             if statement.marker_count() != *count {
                 return wrong(format!("takes {} values, and {count} are given", statement.marker_count()));
             }
-            match (&keyspace, statement.keyspace()) {
-                (Some(known), Some(own)) if known != own => {
-                    return wrong(format!(
-                        "uses keyspace {own}, but earlier ones use {known}: qualify the table names"
-                    ));
-                }
-                (None, Some(own)) => keyspace = Some(own.to_owned()),
-                _ => {}
+            if keyspace.is_none() {
+                keyspace = statement.keyspace().map(str::to_owned);
             }
-            let own = statement.text().trim_end_matches(|end: char| end == ';' || end.is_whitespace());
+            // The joined text has one keyspace, so a statement that was prepared under another names that itself.
+            let other = statement.keyspace().filter(|own| keyspace.as_deref() != Some(own));
+            let own = cql_txn::batch_member(statement.text(), other);
             if text.len() + own.len() > most {
                 return wrong(format!(
                     "makes it longer than {most} bytes of text ({TEXT_FACTOR} times txn_max): split it"
                 ));
             }
             // The newline ends any trailing comment before the semicolon.
-            text.extend(["\n", own, "\n;"]);
+            text.extend(["\n", &own, "\n;"]);
         }
         text.push_str("\nAPPLY BATCH");
         Ok((text, keyspace))
@@ -105,7 +100,10 @@ mod tests {
         let schema = Schema::new(3);
         let target = crate::statement::Target { schema: &schema, version: protocol::ClusterVersion::LATEST };
         batch.join(most, |sent| match sent {
-            Sent::Text(text) => Statement::of(text, None, target, cql_txn::TransactionalMode::Full).map(Arc::new),
+            Sent::Text(text) => {
+                Statement::of(text, None, target, crate::statement::Dialect::of(&crate::PortConfig::default()))
+                    .map(Arc::new)
+            }
             Sent::Prepared(id) => Err(Error::Unprepared(id.to_vec())),
         })
     }

@@ -59,6 +59,8 @@ pub struct PortConfig {
     pub outcome_retention: Duration,
     /// The mode of a table whose CREATE TABLE names none.
     pub default_transactional_mode: TransactionalMode,
+    /// Whether `!=` in the condition of a transaction is false for null, as in Cassandra.
+    pub inequality_excludes_null: bool,
     /// Whether only verifying clients are served, because logins are on and the node has no roles.
     pub takes_only_keys: bool,
 }
@@ -92,6 +94,7 @@ impl Default for PortConfig {
             schema_agreement_timeout: Duration::from_secs(10),
             outcome_retention: Duration::from_secs(600),
             default_transactional_mode: TransactionalMode::Full,
+            inequality_excludes_null: false,
             takes_only_keys: false,
         }
     }

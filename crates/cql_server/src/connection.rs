@@ -69,7 +69,8 @@ enum Turn {
 impl Connection {
     pub(crate) fn new(stream: Stream, slot: ConnectionSlot, server: Rc<Server>) -> Self {
         let outbox = server.open_outbox(slot.address());
-        let session = Session::new(Rc::clone(&server), Rc::clone(&outbox));
+        let address = (slot.address(), stream.peer_port().unwrap_or(0)).into();
+        let session = Session::new(Rc::clone(&server), Rc::clone(&outbox), address, stream.is_tls());
         let input = Input::new(server.config().handshake_max_bytes);
         let (timeout, phase, slot) = (Timeout::default(), Phase::Open, Some(slot));
         Self {

@@ -81,6 +81,16 @@ pub enum Error {
         /// The name of the table; empty if the error is about the keyspace.
         table: String,
     },
+    /// An arithmetic operator has failed.
+    #[error("{message}")]
+    FunctionFailure {
+        /// The error message.
+        message: String,
+        /// The name of the operator in the keyspace `system`.
+        function: String,
+        /// The types of its operands.
+        arguments: Vec<String>,
+    },
     /// The prepared statement is unknown to this node, or the client's metadata for it may be stale.
     #[error("the prepared statement is unknown to this node or its columns may have changed; prepare it again")]
     Unprepared(Vec<u8>),
@@ -112,6 +122,7 @@ impl Error {
             Self::WriteTimeout(_) => 0x1100,
             Self::ReadTimeout(_) => 0x1200,
             Self::TooFewReplicas { kind, .. } => *kind as i32,
+            Self::FunctionFailure { .. } => 0x1400,
             Self::Syntax(_) => 0x2000,
             Self::Unauthorized(_) => 0x2100,
             Self::Invalid(_) | Self::Missing(_) => 0x2200,
@@ -166,6 +177,11 @@ impl Error {
                 out.put_string(keyspace);
                 out.put_string(table);
             }
+            Self::FunctionFailure { function, arguments, .. } => {
+                out.put_string("system");
+                out.put_string(function);
+                out.put_string_list(arguments.iter().map(String::as_str));
+            }
             Self::Unprepared(id) => out.put_short_bytes(id),
             _ => {}
         }
@@ -182,6 +198,7 @@ impl From<cql_txn::Error> for Error {
             Class::Missing => Self::Missing(message),
             Class::Config => Self::Config(message),
             Class::AlreadyExists { keyspace, table } => Self::AlreadyExists { message, keyspace, table },
+            Class::FunctionFailure { function, arguments } => Self::FunctionFailure { message, function, arguments },
             _ => Self::Server(message),
         }
     }
@@ -202,6 +219,8 @@ mod tests {
         assert_eq!(body(&Error::Invalid("x".into()), 4), [0, 0, 0x22, 0, 0, 1, b'x']);
         let exists = Error::AlreadyExists { message: "x".into(), keyspace: "k".into(), table: "t".into() };
         assert_eq!(body(&exists, 4), [0, 0, 0x24, 0, 0, 1, b'x', 0, 1, b'k', 0, 1, b't']);
+        let failure = Error::FunctionFailure { message: "x".into(), function: "f".into(), arguments: vec!["t".into()] };
+        assert_eq!(body(&failure, 4), b"\0\0\x14\0\0\x01x\0\x06system\0\x01f\0\x01\0\x01t");
         let unprepared = body(&Error::Unprepared(vec![7; 16]), 5);
         assert_eq!(unprepared[unprepared.len() - 18..], [&[0, 16][..], &[7; 16]].concat());
         let timeout = Error::WriteTimeout("x".into());

@@ -1,6 +1,7 @@
 //! The state that the threads of one client port share: its limits, prepared statements, traces and lease.
 
 use crate::admission::{ConnectionSlot, ConnectionSlots, InFlight};
+use crate::clients::Clients;
 use crate::config::PortConfig;
 use crate::files::{connections_within, files_max};
 use crate::heavy::Turns;
@@ -34,6 +35,7 @@ pub struct PortGroup {
     pub(crate) turns: Turns,
     pub(crate) prepared: Arc<PreparedStatements>,
     pub(crate) traces: Traces,
+    pub(crate) clients: Clients,
     pub(crate) renewals: Renewals,
     pub(crate) members: Vec<UnboundedSender<Handover>>,
     inboxes: Mutex<Vec<Option<UnboundedReceiver<Handover>>>>,
@@ -73,6 +75,7 @@ impl PortGroup {
             turns: Turns::new(&config, count),
             prepared: Arc::new(PreparedStatements::new(&config)),
             traces: Traces::default(),
+            clients: Clients::default(),
             renewals: Renewals::default(),
             members,
             inboxes: Mutex::new(inboxes),

@@ -14,6 +14,7 @@ mod backend;
 mod batch;
 mod cache;
 mod client_metadata;
+mod clients;
 mod codec;
 mod config;
 mod connection;

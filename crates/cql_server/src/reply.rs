@@ -35,6 +35,8 @@ pub(crate) struct Reply {
     pub(crate) quorum: Option<QuorumOptions>,
     /// Turns the rows of the transaction into those of the response.
     pub(crate) projection: Option<Box<Projection>>,
+    /// The paging state that goes with those rows.
+    pub(crate) next_page: Option<Vec<u8>>,
     is_answered: bool,
 }
 
@@ -68,6 +70,7 @@ impl Reply {
             kind,
             quorum: None,
             projection: None,
+            next_page: None,
             is_answered: false,
         }
     }
@@ -174,9 +177,10 @@ impl Reply {
                         }
                         // A conditional statement that was applied returns only the `[applied]` column.
                         let is_short = rows.first().is_some_and(|row| row.len() == 1);
+                        let next = self.next_page.take();
                         match statement.first_column().filter(|_| is_short) {
                             Some(first) => self.send(|body| put_rows(body, first, Metadata::Full, &rows)),
-                            None => self.send(|body| put_rows(body, columns, metadata, &rows)),
+                            None => self.send(|body| put_page(body, columns, metadata, &rows, next.as_deref())),
                         }
                     }
                     None => self.fail(&Error::Server("internal error: rows without result columns".into())),

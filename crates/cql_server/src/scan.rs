@@ -54,11 +54,19 @@ pub(crate) fn attempt(server: &Rc<Server>, statement: Arc<Statement>, mut reply:
     reply.projection = bound.projection.take();
     let (txn, owner) = (reply.txn(bound), Rc::clone(server));
     let deliver = move |answer, txn_trace| match reply.record(answer, txn_trace) {
-        Ok(result @ TxnResult { outcome: Outcome::Rows(_), .. }) => reply.deliver_result(result),
+        Ok(result @ TxnResult { outcome: Outcome::Rows(_), .. }) => {
+            reply.next_page = state_after_whole(&scan, &statement, &result);
+            reply.deliver_result(result);
+        }
         Ok(result) => resume(owner, statement, reply, scan, Some(result.outcome)),
         Err(error) => reply.deliver_error(&error),
     };
     heavy::submit(server, txn, Box::new(deliver));
+}
+
+fn state_after_whole(scan: &Scan, statement: &Statement, result: &TxnResult) -> Option<Vec<u8>> {
+    let Outcome::Rows(rows) = &result.outcome else { return None };
+    scan.state_after_whole(prepared(statement).ok()?, statement.text(), rows.len())
 }
 
 /// Runs `work` on `scan`, on another thread if it `is_costly`.
@@ -127,6 +135,7 @@ async fn run(
                 let (answer, txn_trace) = receiver.await.map_err(|_| dropped(TxnKind::Read))?;
                 let result = reply.record(answer, txn_trace)?;
                 if matches!(result.outcome, Outcome::Rows(_)) {
+                    reply.next_page = state_after_whole(&scan, statement, &result);
                     return Ok(Found::Whole(result));
                 }
                 attempted = Some(result.outcome);

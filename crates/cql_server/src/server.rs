@@ -2,6 +2,7 @@
 
 use crate::admission::{Admission, Permit};
 use crate::backend::Backend;
+use crate::clients::Clients;
 use crate::config::PortConfig;
 use crate::envelope::{Prefix, opcode};
 use crate::error::Error;
@@ -114,6 +115,10 @@ impl Server {
     pub(crate) fn traced(&self, session: TraceSession) {
         self.backend.broadcast_trace(&session);
         self.group.traces.add(session);
+    }
+
+    pub(crate) fn clients(&self) -> &Clients {
+        &self.group.clients
     }
 
     pub(crate) fn scan_reads(&self) -> &Arc<Semaphore> {

@@ -7,6 +7,7 @@ mod retry;
 use crate::backend::{NewTxn, VirtualTable};
 use crate::batch::{Batch, Sent, TEXT_FACTOR};
 use crate::client_metadata::ClientMetadata;
+use crate::clients::Client;
 use crate::envelope::{Header, Prefix, opcode};
 use crate::error::Error;
 use crate::heavy;
@@ -16,13 +17,13 @@ use crate::outbox::{Outbox, Subscriptions};
 use crate::payload::RequestOptions;
 use crate::reply::{Reply, ReplyOptions, not_applied};
 use crate::request::{Parameters, Request};
-use crate::response::{Metadata, put_prepared, put_rows, put_set_keyspace};
+use crate::response::{Metadata, put_prepared, put_rows, put_set_keyspace, put_void};
 use crate::scan;
 use crate::security::{login, logins_are_off, role_statement};
 use crate::server::{Server, size_of_values};
 use crate::statement::{Plan, Statement, Target};
 use crate::system::{
-    Describe, Filter, Source, SystemSelect, View, VirtualRead, estimates, is_system_keyspace, outcomes,
+    Describe, Filter, Source, SystemSelect, View, VirtualRead, estimates, is_system_keyspace, outcomes, views,
 };
 use crate::wire_type::Cell;
 use access::{Lapse, User};
@@ -31,6 +32,7 @@ use cql_txn::{Ddl, Once, Paging, ScanStep, Schema, Storage, Value};
 use cql_wire::compression::Compression;
 use handshake::{Stage, put_supported};
 use protocol::TxnKind;
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -55,6 +57,7 @@ pub(crate) struct Session {
     outbox: Rc<Outbox>,
     /// See [`crate::Caller::connection`].
     number: u64,
+    client: Arc<Client>,
     stage: Stage,
     /// The logged-in role; `None` if logins are off.
     user: Option<User>,
@@ -79,11 +82,13 @@ const EVENT_TYPES: &[&str] = &["TOPOLOGY_CHANGE", "STATUS_CHANGE", "SCHEMA_CHANG
 const NOW_IS_IGNORED: &str = "now_in_seconds is ignored: TTLs start and expire by the time of the cluster";
 
 impl Session {
-    pub(crate) fn new(server: Rc<Server>, outbox: Rc<Outbox>) -> Self {
+    pub(crate) fn new(server: Rc<Server>, outbox: Rc<Outbox>, address: SocketAddr, is_tls: bool) -> Self {
+        let number = SESSIONS.fetch_add(1, Ordering::Relaxed);
         Self {
+            client: server.clients().add(number, address, is_tls),
             server,
             outbox,
-            number: SESSIONS.fetch_add(1, Ordering::Relaxed),
+            number,
             stage: Stage::AwaitingStartup,
             user: None,
             is_replaced: false,
@@ -111,8 +116,14 @@ impl Session {
     /// A request that names an unknown object is retried once after a schema refresh, because the node may have missed
     /// a DDL statement.
     pub(crate) fn handle(&mut self, header: &Header, body: &[u8]) -> Step {
+        if self.renewed.is_none() && self.compiled.is_none() {
+            self.client.count_request();
+        }
         let attempted = match self.attempt(header, body) {
             Err(Error::Missing(_)) if self.renewed.is_none() => self.refresh_schema(header, body),
+            Err(Error::Missing(text)) if self.server.backend().verifies() => {
+                Err(Error::Missing(format!("{text}; the gateway knows only hardened tables")))
+            }
             attempted => attempted,
         };
         self.conclude(header.stream, body.len(), attempted)
@@ -285,6 +296,16 @@ impl Session {
             Plan::System(select) => self.read_system(select, &statement, values, manner),
             Plan::Describe(describe) => self.describe(describe, &statement, manner),
             Plan::Use(keyspace) => self.use_keyspace(keyspace, schema, manner.stream),
+            Plan::AlterSystemKeyspace(name) => {
+                let warnings = [format!("ALTER KEYSPACE {name} has no effect: the cluster places its own data")];
+                self.outbox.send(
+                    manner.stream,
+                    opcode::RESULT,
+                    Prefix { warnings: &warnings, ..Prefix::NONE },
+                    put_void,
+                );
+                Ok(())
+            }
             Plan::Roles(parsed) => self.run_on_roles(parsed, &statement, values, manner),
             Plan::Language(prepared) if !self.is_schema_current && prepared.storage() != Storage::Hardened => {
                 let text = "this node was disconnected and may have missed a schema change; try again".to_owned();
@@ -348,6 +369,9 @@ impl Session {
                 }
                 let mut reply = begin(bound.kind, bound.body.bytes.len())?;
                 reply.projection = bound.projection.take();
+                for warning in statement.ddl().map(Ddl::warnings).unwrap_or_default() {
+                    reply.warn(warning);
+                }
                 if let Some(result) = &bound.immediate_result {
                     reply.deliver_admitted(result);
                     return Ok(());
@@ -429,6 +453,14 @@ impl Session {
                 let read = VirtualRead::new(permit, Arc::clone(statement), manner, wanted);
                 self.server.backend().snapshot(table, Box::new(move |rows| read.deliver(&rows)));
             }
+            Source::Clients => {
+                self.send_rows(statement, manner, &select.pick(&wanted, &views::clients(self.server.clients()))?);
+            }
+            Source::Settings => {
+                let read = VirtualRead::new(self.server.admit(&self.outbox)?, Arc::clone(statement), manner, wanted);
+                let answer = move |rows: Vec<_>| read.deliver(&views::settings(&rows));
+                self.server.backend().snapshot(VirtualTable::Settings, Box::new(answer));
+            }
             Source::Estimates => {
                 let (permit, server, table) =
                     (self.server.admit(&self.outbox)?, Rc::clone(&self.server), select.table());
@@ -467,8 +499,15 @@ impl Session {
             return Err(Error::Missing(format!("keyspace {keyspace} does not exist")));
         }
         self.keyspace = Some(keyspace.into());
+        self.client.state().keyspace = Some(keyspace.to_owned());
         self.outbox.send(stream, opcode::RESULT, Prefix::NONE, |body| put_set_keyspace(body, keyspace));
         Ok(())
+    }
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        self.server.clients().remove(self.number);
     }
 }
 

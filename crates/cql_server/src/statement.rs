@@ -1,5 +1,6 @@
 //! A parsed and resolved statement, with the metadata of its markers and result columns.
 
+use crate::config::PortConfig;
 use crate::error::Error;
 use crate::request::Values;
 use crate::response::{ColumnSpec, Columns, PreparedResult, result_metadata_id};
@@ -7,7 +8,7 @@ use crate::system::{Describe, SystemSelect, auth};
 use crate::wire_type::{ColumnType, digest};
 use access::Event;
 use cql_txn::ast::StatementKind;
-use cql_txn::roles::{self, Actor, Need, RoleStatement, Secret};
+use cql_txn::roles::{self, Actor, Need, Permission, Resource, RoleStatement, Secret};
 use cql_txn::{Action, Ddl, Schema, TransactionalMode, Value};
 use protocol::ClusterVersion;
 use std::borrow::Cow;
@@ -25,6 +26,8 @@ pub(crate) enum Plan {
     Describe(Describe),
     /// Sets the connection's keyspace.
     Use(String),
+    /// Does nothing: ALTER KEYSPACE on a system keyspace whose replication a Cassandra operator must set.
+    AlterSystemKeyspace(String),
     /// Changes or lists roles and permissions.
     Roles(RoleStatement),
     /// Runs a transaction: a read, a write or DDL.
@@ -46,6 +49,23 @@ impl Target<'_> {
         (self.version, self.schema.version)
     }
 }
+
+/// The settings of a node that change what a text means.
+#[derive(Clone, Copy)]
+pub(crate) struct Dialect {
+    default_mode: TransactionalMode,
+    inequality_excludes_null: bool,
+}
+
+impl Dialect {
+    pub(crate) fn of(config: &PortConfig) -> Self {
+        let inequality_excludes_null = config.inequality_excludes_null;
+        Self { default_mode: config.default_transactional_mode, inequality_excludes_null }
+    }
+}
+
+/// The system keyspaces that Cassandra replicates.
+const REPLICATED_SYSTEM_KEYSPACES: [&str; 3] = ["system_auth", "system_distributed", "system_traces"];
 
 /// A statement prepared for one [`Generation`].
 pub(crate) struct Statement {
@@ -75,12 +95,7 @@ impl Statement {
     /// Parses and prepares `text`, resolving unqualified names in `keyspace`.
     ///
     /// A fully qualified text must have the same id in every keyspace, so it is first prepared without one.
-    pub(crate) fn of(
-        text: &str,
-        keyspace: Option<&str>,
-        target: Target<'_>,
-        default_mode: TransactionalMode,
-    ) -> Result<Self, Error> {
+    pub(crate) fn of(text: &str, keyspace: Option<&str>, target: Target<'_>, dialect: Dialect) -> Result<Self, Error> {
         if let Some(describe) = Describe::parse(text, keyspace) {
             let describe = describe?;
             let columns = Some(Columns::new(&describe.columns()));
@@ -96,11 +111,18 @@ impl Statement {
                 return Ok(Self::of_system(text, keyspace, target, select?));
             }
         }
-        if let (StatementKind::CreateTable(create), TransactionalMode::Off) = (&mut parsed.kind, default_mode) {
-            create.default_to_off();
-        }
-        if let StatementKind::Use(name) = &parsed.kind {
-            return Ok(Self::bare(text, None, target, Plan::Use(name.text.clone())));
+        match &mut parsed.kind {
+            StatementKind::CreateTable(create) if dialect.default_mode == TransactionalMode::Off => {
+                create.default_to_off()
+            }
+            StatementKind::Transaction(transaction) if dialect.inequality_excludes_null => {
+                transaction.exclude_null_from_inequalities();
+            }
+            StatementKind::Use(name) => return Ok(Self::bare(text, None, target, Plan::Use(name.text.clone()))),
+            StatementKind::AlterKeyspace(alter) if REPLICATED_SYSTEM_KEYSPACES.contains(&&*alter.name.text) => {
+                return Ok(Self::bare(text, None, target, Plan::AlterSystemKeyspace(alter.name.text.clone())));
+            }
+            _ => {}
         }
         let prepare = |keyspace| cql_txn::prepare_at(&parsed, target.schema, keyspace, target.version);
         let (prepared, keyspace) = match (prepare(None), keyspace) {
@@ -235,6 +257,7 @@ impl Statement {
         self.needs.get_or_init(|| match &self.plan {
             Plan::Language(prepared) => Need::of(prepared),
             Plan::System(select) if !select.table().is_public() => vec![select.table().need()],
+            Plan::AlterSystemKeyspace(name) => vec![Need::new(Permission::Alter, &Resource::Keyspace(name.clone()))],
             Plan::System(_) | Plan::Describe(_) | Plan::Use(_) | Plan::Roles(_) => Vec::new(),
         })
     }

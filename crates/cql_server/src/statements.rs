@@ -4,8 +4,8 @@ use crate::cache::BoundedCache;
 use crate::config::PortConfig;
 use crate::error::Error;
 use crate::group::PortGroup;
-use crate::statement::{Plan, Statement, StatementId, Target};
-use cql_txn::{Moment, TransactionalMode};
+use crate::statement::{Dialect, Plan, Statement, StatementId, Target};
+use cql_txn::Moment;
 use std::cell::{Cell, RefCell};
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher;
@@ -46,7 +46,7 @@ pub(crate) struct Statements {
     hasher: RandomState,
     /// Counts calls of [`Self::moment`], to make each result unique.
     moments: Cell<u64>,
-    default_mode: TransactionalMode,
+    dialect: Dialect,
 }
 
 impl Statements {
@@ -61,7 +61,7 @@ impl Statements {
             seen: RefCell::new(vec![0; SEEN]),
             hasher: RandomState::new(),
             moments: Cell::new(0),
-            default_mode: config.default_transactional_mode,
+            dialect: Dialect::of(config),
         }
     }
 
@@ -80,7 +80,7 @@ impl Statements {
         keyspace: Option<&str>,
         target: Target<'_>,
     ) -> Result<Arc<Statement>, Error> {
-        self.keep(Statement::of(text, keyspace, target, self.default_mode)?)
+        self.keep(Statement::of(text, keyspace, target, self.dialect)?)
     }
 
     /// Caches `statement` under its id.
@@ -134,7 +134,7 @@ impl Statements {
         if let Some(known) = known.filter(fits) {
             return Ok(known);
         }
-        let statement = Arc::new(Statement::of(text, keyspace, target, self.default_mode)?);
+        let statement = Arc::new(Statement::of(text, keyspace, target, self.dialect)?);
         let mut seen = self.seen.borrow_mut();
         let slot = &mut seen[(hash >> 32) as usize % SEEN];
         // A role statement may contain a password, which should not stay in memory.

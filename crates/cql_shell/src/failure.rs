@@ -17,7 +17,8 @@ pub(crate) fn describe(statement: &Statement, source: Option<&str>, error: &Erro
         }
         None => format!("error: {}\n", clean(&error.to_string())),
     };
-    let is_read = error.server().is_some_and(|server| server.code == ErrorCode::ReadTimeout);
+    let is_select = statement.text.get(..6).is_some_and(|word| word.eq_ignore_ascii_case("select"));
+    let is_read = is_select || error.server().is_some_and(|server| server.code == ErrorCode::ReadTimeout);
     if error.class() == Class::Unknown && !is_read {
         out.push_str("The outcome is unknown: the statement may have been applied, or may be applied later.\n");
         if let Some(id) = error.server().and_then(|server| server.payload.text(TXN_ID_KEY)) {
@@ -62,6 +63,13 @@ mod tests {
     fn read_timeout_has_applied_nothing() {
         let text = describe(&statement(), None, &server(ErrorCode::ReadTimeout, "late", Payload::default()));
         assert_eq!(text, "ReadTimeout (0x1200): late\n");
+    }
+
+    #[test]
+    fn a_select_without_a_response_has_applied_nothing() {
+        let select = Statement { text: "select * FROM k.t".to_owned(), ..statement() };
+        let text = describe(&select, None, &Error::Unverified { reason: "none".to_owned() });
+        assert!(!text.contains("may have been applied"), "{text}");
     }
 
     #[test]

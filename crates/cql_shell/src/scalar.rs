@@ -27,6 +27,22 @@ pub(crate) fn read<'a>(kind: &ColumnType, raw: &'a [u8]) -> Option<Scalar<'a>> {
     use ColumnType as Type;
     Some(match kind {
         Type::Text | Type::Ascii => Scalar::Text(std::str::from_utf8(raw).ok()?),
+        // Cassandra allows zero bytes for these types, and so does a node.
+        Type::Int
+        | Type::Bigint
+        | Type::Varint
+        | Type::Decimal
+        | Type::Double
+        | Type::Float
+        | Type::Boolean
+        | Type::Timestamp
+        | Type::Inet
+        | Type::Uuid
+        | Type::Timeuuid
+            if raw.is_empty() =>
+        {
+            Scalar::Quoted(String::new())
+        }
         Type::Bigint | Type::Counter => Scalar::Number(i64::from_be_bytes(fixed(raw)?).to_string()),
         Type::Int => Scalar::Number(i32::from_be_bytes(fixed(raw)?).to_string()),
         Type::Smallint => Scalar::Number(i16::from_be_bytes(fixed(raw)?).to_string()),

@@ -61,6 +61,11 @@ const KEYS: &[Key] = &[
         "default_transactional_mode",
         "Default mode of tables created through this node: full, or off (a quorum table)",
     ),
+    key(
+        "cluster",
+        "null_inequality",
+        "Result of != on null in the transactions of this node's clients: accordd (true), or cassandra (false)",
+    ),
     key("cluster", "num_tokens", "Tokens of each founding node, 1 to 32; fixed at first start"),
     key(
         "cluster",

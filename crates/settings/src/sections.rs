@@ -40,6 +40,7 @@ pub struct ClusterSection {
     pub data_centre: String,
     pub rack: String,
     pub default_transactional_mode: TableMode,
+    pub null_inequality: NullInequality,
     pub num_tokens: u16,
     pub seeds: Vec<Address>,
     #[serde(with = "duration")]
@@ -57,6 +58,14 @@ pub enum TableMode {
     Full,
 }
 
+/// Whose rule decides `!=` on null in a transaction.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum NullInequality {
+    Accordd,
+    Cassandra,
+}
+
 impl Default for ClusterSection {
     fn default() -> Self {
         Self {
@@ -65,6 +74,7 @@ impl Default for ClusterSection {
             data_centre: "datacenter1".into(),
             rack: "rack1".into(),
             default_transactional_mode: TableMode::Full,
+            null_inequality: NullInequality::Accordd,
             num_tokens: 1,
             seeds: Vec::new(),
             fence_after: Duration::from_secs(20),

@@ -70,6 +70,15 @@ impl Stream {
         Ok(())
     }
 
+    /// The port of the other side.
+    pub fn peer_port(&self) -> io::Result<u16> {
+        let socket = match &self.inner {
+            Inner::Plain(socket) => socket,
+            Inner::Tls(stream) => stream.get_ref().0.get_ref(),
+        };
+        Ok(socket.peer_addr()?.port())
+    }
+
     pub fn is_tls(&self) -> bool {
         matches!(self.inner, Inner::Tls(_))
     }

@@ -107,6 +107,7 @@ pub(crate) enum ErrorClass {
     Invalid = 0x2200,
     Config = 0x2300,
     AlreadyExists = 0x2400,
+    FunctionFailure = 0x1400,
     Server = 0x0000,
 }
 

@@ -67,7 +67,11 @@ fn an_alteration() -> impl Strategy<Value = Alteration> {
     prop_oneof![
         (any::<bool>(), prop::collection::vec(a_column(), 1..3))
             .prop_map(|(if_not_exists, columns)| Alteration::Add { if_not_exists, columns }),
-        (any::<bool>(), names(1)).prop_map(|(if_exists, columns)| Alteration::Drop { if_exists, columns }),
+        (any::<bool>(), names(1), any::<Option<i64>>()).prop_map(|(if_exists, columns, timestamp)| Alteration::Drop {
+            if_exists,
+            columns,
+            timestamp
+        }),
         (any::<bool>(), prop::collection::vec((a_name(), a_name()), 1..3))
             .prop_map(|(if_exists, columns)| Alteration::Rename { if_exists, columns }),
         options(1).prop_map(Alteration::With),

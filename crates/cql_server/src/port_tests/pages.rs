@@ -51,7 +51,7 @@ fn every_row_is_on_exactly_one_page() {
     for version in [4, 5] {
         with_port(PortConfig::default(), async |port| {
             let mut client = with_rows(&port, version, 25).await;
-            for (size, pages) in [(10, 3), (25, 1), (1, 25), (1000, 1), (-1, 1)] {
+            for (size, pages) in [(10, 3), (25, 2), (1, 26), (1000, 1), (-1, 1)] {
                 let (mut seen, mut state, mut count) = (Vec::new(), None, 0);
                 loop {
                     let (rows, next) = page(&ask(&mut client, "SELECT a FROM k.t", size, state.as_deref()).await);
@@ -92,7 +92,10 @@ fn named_partitions_are_paged_in_the_order_of_their_keys() {
             (first, page(&ask(&mut client, text, 3, next.as_deref()).await)),
             (vec![1, 3, 5], (vec![7, 9], None))
         );
-        assert_eq!(page(&ask(&mut client, text, 5, None).await), (vec![1, 3, 5, 7, 9], None));
+        assert_eq!(page(&ask(&mut client, text, 6, None).await), (vec![1, 3, 5, 7, 9], None));
+        let (full, next) = page(&ask(&mut client, text, 5, None).await);
+        assert_eq!((full, next.is_some()), (vec![1, 3, 5, 7, 9], true));
+        assert_eq!(page(&ask(&mut client, text, 5, next.as_deref()).await), (vec![], None));
     });
 }
 
@@ -133,5 +136,18 @@ fn result_max_shortens_a_page_and_refuses_an_unpaged_result() {
             let (rows, next) = page(&ask(&mut client, text, 4, None).await);
             assert_eq!((rows.len(), next.is_some()), (2, true), "{text}");
         }
+    });
+}
+
+#[test]
+fn a_full_page_of_named_partitions_is_followed_by_an_empty_one() {
+    with_port(PortConfig::default(), async |port| {
+        let mut client = with_rows(&port, 4, 3).await;
+        let text = "SELECT a FROM k.t WHERE a IN (0, 1, 7)";
+        let (rows, state) = page(&ask(&mut client, text, 2, None).await);
+        assert_eq!((rows, state.is_some()), (vec![0, 1], true));
+        assert_eq!(page(&ask(&mut client, text, 2, state.as_deref()).await), (vec![], None));
+        assert_eq!(page(&ask(&mut client, text, 3, None).await), (vec![0, 1], None));
+        assert_eq!(page(&ask(&mut client, &format!("{text} LIMIT 2"), 2, None).await), (vec![0, 1], None));
     });
 }

@@ -78,6 +78,7 @@ impl Session {
             self.outbox.use_segments();
         }
         self.outbox.with_output(|output| output.set_compression(self.compression));
+        self.client.record_startup(self.outbox.version(), options, self.is_open());
         Ok(if self.is_open() { Step::Opened } else { Step::Challenged })
     }
 
@@ -97,6 +98,10 @@ impl Session {
         let (stream, Poll::Ready(user)) = (*stream, login.as_mut().poll(cx)) else { return Step::Continue };
         self.stage = Stage::AwaitingCredentials;
         let opened = user.map(|user| {
+            let mut state = self.client.state();
+            state.is_open = true;
+            state.role = Some(user.rights().actor().name.to_string());
+            drop(state);
             self.outbox.set_actor(user.rights().actor().clone());
             self.outbox.send(stream, opcode::AUTH_SUCCESS, Prefix::NONE, |body| body.put_bytes(None));
             (self.stage, self.user) = (Stage::Open, Some(user));

@@ -7,7 +7,7 @@ use crate::heavy;
 use crate::load::Weight;
 use crate::outbox::Retry;
 use crate::request::Request;
-use crate::statement::{Statement, Target};
+use crate::statement::{Dialect, Statement, Target};
 use std::rc::Rc;
 use tokio::task::spawn_local;
 
@@ -75,8 +75,8 @@ impl Session {
         let keyspace = keyspace.or(self.keyspace.as_deref()).map(str::to_owned);
         let schema = self.server.backend().schema();
         let version = self.server.backend().cluster_version();
-        let mode = self.server.config().default_transactional_mode;
-        let compile = move || Statement::of(&text, keyspace.as_deref(), Target { schema: &schema, version }, mode);
+        let dialect = Dialect::of(self.server.config());
+        let compile = move || Statement::of(&text, keyspace.as_deref(), Target { schema: &schema, version }, dialect);
         let server = Rc::clone(&self.server);
         let outbox = Rc::clone(&self.outbox);
         drop(spawn_local(async move {

@@ -446,10 +446,8 @@ mod tests {
         assert!(all.is_sorted() && all.iter().any(|row| row[0] == "accord" && row[2] == "nodes"), "{all:?}");
         let keyspaces = run("DESCRIBE KEYSPACES", None).expect("keyspaces");
         let names: Vec<&str> = keyspaces.iter().map(|row| row[2].as_str()).collect();
-        assert_eq!(
-            names,
-            ["accord", "bank", "system", "system_auth", "system_schema", "system_traces", "system_virtual_schema"]
-        );
+        let listed = "accord bank system system_auth system_schema system_traces system_views system_virtual_schema";
+        assert_eq!(names.join(" "), listed);
         assert_eq!(run("DESCRIBE FUNCTIONS", None), Ok(vec![]));
         assert_eq!(run("DESCRIBE CLUSTER", None).expect("a cluster")[0], ["two", "Murmur3Partitioner", "SimpleSnitch"]);
     }

@@ -11,6 +11,7 @@ mod scanner;
 mod select;
 mod tables;
 mod traces;
+pub(crate) mod views;
 mod virtual_read;
 mod virtual_tables;
 

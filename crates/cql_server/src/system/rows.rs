@@ -2,7 +2,9 @@
 
 use super::tables::{self, ColumnKind, SystemColumn, SystemTable};
 use crate::backend::{Backend, NodeInfo};
-use crate::wire_type::{Cell, boolean, double, inet, int, text, text_list, text_map, text_set, uuid, uuid_from_digest};
+use crate::wire_type::{
+    Cell, bigint, boolean, double, inet, int, text, text_list, text_map, text_set, uuid, uuid_from_digest,
+};
 use cql_txn::{Keyspace, Schema, Setting, Table};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -247,6 +249,24 @@ pub(super) fn indexes(view: &View<'_>) -> Vec<Vec<Cell>> {
     rows
 }
 
+pub(super) fn dropped_columns(view: &View<'_>) -> Vec<Vec<Cell>> {
+    let mut rows = Vec::new();
+    for (keyspace, table) in view.user_tables() {
+        for column in table.dropped_columns() {
+            let time = bigint(column.micros.div_euclid(1000));
+            rows.push(vec![
+                text(&keyspace.name),
+                text(&table.name),
+                text(column.name),
+                time,
+                text(column.kind),
+                text(column.ty),
+            ]);
+        }
+    }
+    rows
+}
+
 /// The indexes that can be queried, which is all of them.
 pub(super) fn index_info(view: &View<'_>) -> Vec<Vec<Cell>> {
     let all = view
@@ -286,7 +306,7 @@ fn system_columns(table: &SystemTable) -> Vec<Vec<Cell>> {
 }
 
 pub(super) fn virtual_keyspaces(_: &View<'_>) -> Vec<Vec<Cell>> {
-    vec![vec![text(tables::NODE_KEYSPACE)]]
+    tables::VIRTUAL_KEYSPACES.map(|name| vec![text(name)]).into()
 }
 
 pub(super) fn virtual_tables(_: &View<'_>) -> Vec<Vec<Cell>> {
@@ -432,7 +452,8 @@ pub(super) mod tests {
         with_view(|view| {
             let names: Vec<Cell> = virtual_tables(view).into_iter().map(|row| row[1].clone()).collect();
             assert!(names.contains(&text("blocked_by")) && names.len() == tables::of_node().count(), "{names:?}");
-            assert!(virtual_columns(view).iter().all(|row| row[0] == text("accord") && row[7].is_some()));
+            let keyspaces = [text("accord"), text("system_views")];
+            assert!(virtual_columns(view).iter().all(|row| keyspaces.contains(&row[0]) && row[7].is_some()));
             assert!(tables(view).iter().chain(&columns(view)).all(|row| row[0] != text("accord")));
         });
     }

@@ -1,7 +1,7 @@
 //! Definitions of the system tables.
 
 use super::rows::{self, View};
-use super::{auth, estimates, traces, virtual_tables};
+use super::{auth, estimates, traces, views, virtual_tables};
 use crate::backend::VirtualTable;
 use crate::traces::Traces;
 use crate::wire_type::{Cell, WireType};
@@ -44,6 +44,10 @@ pub(crate) enum Source {
     Node(VirtualTable),
     /// The port computes the rows from the sizes that the node reports.
     Estimates,
+    /// The port lists its connections.
+    Clients,
+    /// The port renames the settings that the node reports.
+    Settings,
     /// The node asks the cluster for the outcome of one transaction.
     Outcomes,
     /// The rows come from the cached roles, as the reader may see them.
@@ -86,15 +90,16 @@ const TRACES: &str = "system_traces";
 const VIRTUAL: &str = "system_virtual_schema";
 /// The keyspace of the virtual tables that expose a node's state.
 pub(super) const NODE_KEYSPACE: &str = "accord";
+pub(super) const VIRTUAL_KEYSPACES: [&str; 2] = [NODE_KEYSPACE, views::KEYSPACE];
 
 /// The system keyspaces that `system_schema.keyspaces` lists.
 pub(crate) fn described_keyspaces() -> impl Iterator<Item = &'static str> {
     ["system", auth::KEYSPACE, "system_schema", TRACES, VIRTUAL].into_iter()
 }
 
-/// All system keyspaces that have tables, including the virtual one.
+/// All system keyspaces that have tables, including the virtual ones.
 pub(super) fn all_keyspaces() -> impl Iterator<Item = &'static str> {
-    described_keyspaces().chain([NODE_KEYSPACE])
+    described_keyspaces().chain(VIRTUAL_KEYSPACES)
 }
 
 pub(crate) fn find(keyspace: &str, name: &str) -> Option<&'static SystemTable> {
@@ -103,7 +108,7 @@ pub(crate) fn find(keyspace: &str, name: &str) -> Option<&'static SystemTable> {
 
 /// All system tables, including virtual tables.
 pub(crate) fn all() -> impl Iterator<Item = &'static SystemTable> {
-    ordinary().chain(virtual_tables::TABLES)
+    ordinary().chain(of_node())
 }
 
 /// The system tables that `system_schema` describes.
@@ -113,7 +118,7 @@ pub(crate) fn ordinary() -> impl Iterator<Item = &'static SystemTable> {
 
 /// The virtual tables, which `system_virtual_schema` describes.
 pub(crate) fn of_node() -> impl Iterator<Item = &'static SystemTable> {
-    virtual_tables::TABLES.iter()
+    virtual_tables::TABLES.iter().chain(views::TABLES)
 }
 
 const fn table(
@@ -157,7 +162,7 @@ static TABLES: &[SystemTable] = &[
     table(("system_schema", "indexes"), SCHEMA_INDEXES, rows::indexes),
     table(("system_schema", "triggers"), SCHEMA_TRIGGERS, empty),
     table(("system_schema", "views"), SCHEMA_VIEWS, empty),
-    table(("system_schema", "dropped_columns"), SCHEMA_DROPPED, empty),
+    table(("system_schema", "dropped_columns"), SCHEMA_DROPPED, rows::dropped_columns),
     table(("system_schema", "column_masks"), SCHEMA_MASKS, empty),
     traced("events", traces::EVENTS, traces::events),
     traced("sessions", traces::SESSIONS, traces::sessions),
