@@ -12,10 +12,19 @@ from itertools import takewhile
 from .compare import Difference, different_cells
 from .draw.scalars import varint
 from .draw.tables import Column, Table
+from .footprint import (
+    lacks_rows,
+    only_rows_of_element_deletions,
+    only_untested_cells,
+    only_writes_to_deleted_rows,
+    only_written_cells,
+)
 from .outcome import Outcome, Spec
+from .statement import Statement
 
 ACCEPTED = "(void|rows|ok) instead of invalid"
 REFUSED = "invalid instead of (void|rows)"
+FAILED = "function_failure instead of (void|rows)"
 DATA = "values|row count"
 
 
@@ -121,9 +130,45 @@ def edits_stored_static_list(difference: Difference) -> bool:
 
 def found_no_rows(difference: Difference) -> bool:
     """The server that accepted the statement returned no rows, or aggregates of none."""
-    rows = difference.ours.rows or difference.theirs.rows
-    aggregates = re.search(r"\b(count|min|max|sum|avg)\(", difference.cause.text())
-    return not rows or bool(aggregates and not any(any(cell or b"") for cell in rows[0]))
+    return is_empty(difference.ours if difference.ours.rows else difference.theirs, difference.cause)
+
+
+def is_empty(outcome: Outcome, statement: Statement) -> bool:
+    aggregates = re.search(r"\b(count|min|max|sum|avg)\(", statement.text())
+    return not outcome.rows or bool(aggregates and not any(any(cell or b"") for cell in outcome.rows[0]))
+
+
+def accordd_lacks_rows(difference: Difference) -> bool:
+    return lacks_rows(difference.ours, difference.theirs, difference.cause)
+
+
+def cassandra_lacks_rows(difference: Difference) -> bool:
+    return lacks_rows(difference.theirs, difference.ours, difference.cause)
+
+
+def warned_of_inequality(difference: Difference) -> bool:
+    steps = (step for step in difference.steps[-2:] if step.statement is difference.cause)
+    return any("!= is true for null" in warning for step in steps for warning in step.ours.warnings)
+
+
+def uses_part_of_key(difference: Difference) -> bool:
+    """Only the selected parts differ, or the writes behind a condition on one."""
+    if difference.aspect in ("values", "row count"):
+        is_selected = difference.aspect == "values" and difference.steps[-1].statement.kind != "check"
+        cells = different_cells(difference.ours, difference.theirs) if is_selected else []
+        keys = "|".join(re.escape(column.name) for column in difference.table.key)
+        is_part = is_selected and all(re.match(rf"r\d\.({keys})\b", spec.name) for spec, _, _ in cells)
+        return "part-of-key" in difference.cause.tags and (is_part or only_written_cells(difference))
+    return "part-of-key" in difference.cause.tags
+
+
+def finds_static_row(difference: Difference) -> bool:
+    """Cassandra has selected values where accordd has null, or has taken another branch."""
+    if "empty-in" not in difference.cause.tags or not any(column.static for column in difference.table.cells):
+        return False
+    if difference.steps[-1].statement.kind == "check" or difference.aspect != "values":
+        return only_written_cells(difference)
+    return all(ours is None for _, ours, _ in different_cells(difference.ours, difference.theirs))
 
 
 def may_differ_by_order(difference: Difference) -> bool:
@@ -198,7 +243,7 @@ TIME = r"0*(1?\d|2[0-4]):[0-5]?\d(:[0-5]?\d)?(\.\d{0,9})?"
 ZONE = r"(?!Nowhere)[A-Za-z/_ ]*([+-](0\d|1[0-8])(:?[0-5]\d){0,2})?|Etc/GMT\+5"
 
 VALUES = (
-    Rule("empty-value", REFUSED, when=binds_bytes(0)),
+    Rule("empty-value", REFUSED, cql=r"v_(tuple|list|set|map)\)", when=binds_bytes(0)),
     Rule("empty-value", REFUSED, cql=r"""VALUES \(0, (''|\$\$\$\$)\)|"v_\w+": ""\}"""),
     Rule("empty-value", REFUSED, cql=r"v_(tuple|list|set|map)\) VALUES \(0, \?", ours="must have 4 bytes, got 0$"),
     Rule("impossible-time", REFUSED, cql=r"-(02-(29|30|31)|11-31)", ours="not a valid timestamp"),
@@ -262,7 +307,7 @@ def filters_static_collection(difference: Difference) -> bool:
     """The statement filters by a non-frozen static collection, and accordd returns no more rows."""
     statics = (it for it in difference.table.cells if it.static and it.type.is_multi_cell)
     is_filtered = any(mentions(difference.cause.text(), it, r"( NOT| CONTAINS|\[[^=]*\] !?=)") for it in statics)
-    return is_filtered and len(difference.ours.rows) <= len(difference.theirs.rows)
+    return is_filtered and accordd_lacks_rows(difference)
 
 
 def excludes_removed_static_element(difference: Difference) -> bool:
@@ -352,14 +397,14 @@ RANGE = "(<.*>|>.*<|BETWEEN)"
 NO_ELEMENT = "list which is null|List index .* out of bound"
 WRONG_TYPE = r"requires a .*argument|non-(collection|map) column|Invalid (tuple literal|\w+ selection)|cast_as|be cast"
 # Errors that depend on the rows that a statement finds.
-SELECTOR_FAILED = "In call to function|must be non-negative|unable to convert string"
+SELECTOR_FAILED = "In call to function|must be non-negative|unable to convert string|the operation .* failed"
 OUR_SELECTOR_FAILED = "must be a non-negative|must have . bytes?|division by zero|of whole days"
 CONDITIONAL = "^(?!BEGIN TRANSACTION).* IF "
 
 STATEMENTS = (
     Rule("java-name", "column (types|names)|marker names", when=only_specs(JAVA)),
     Rule("literal-in-name", "(column|marker) names", when=only_specs(rf"\[.*({RESPELLED})|\"Z z\"[.[]|{JAVA}")),
-    Rule("minimum-token", DATA, when=tagged("minimum-token")),
+    Rule("minimum-token", DATA, when=lambda it: "minimum-token" in it.cause.tags and is_empty(it.ours, it.cause)),
     Rule("early-validation", "invalid instead of rows", when=not_applied),
     Rule(
         "early-validation",
@@ -381,7 +426,7 @@ STATEMENTS = (
         ours="field of a value must not be unset",
         when=tagged("unset"),
     ),
-    Rule("untested-row", DATA, cql=CONDITIONAL, when=tagged("untested-read")),
+    Rule("untested-row", DATA, cql=CONDITIONAL, when=only_untested_cells),
     Rule("untested-row", ACCEPTED, cql=CONDITIONAL, theirs=f"{NO_ELEMENT}|non counter", when=tagged("untested-read")),
     Rule("aggregate-rounding", "values", cql=r"(sum|avg)\(", when=only_rounding),
     Rule("computed-nan", "values", cql=r"[+-]=| [-+*/%] |log(10)?\(|[ (]-[a-z\"]", when=only_nan_signs),
@@ -405,10 +450,7 @@ STATEMENTS = (
         when=found_no_rows,
     ),
     Rule("no-rows", "rows instead of invalid", cql=RANGE, theirs=BAD_VALUE, when=found_no_rows),
-    Rule("token-with-key", REFUSED, cql=r"WHERE(?=.*token\()(?=.*\bp (=|IN) )", ours="requires filtering"),
     Rule("literal-in-name", "marker names", when=only_specs(r"\[.*(''|'[+-]?\d+-\d\d-|'[\da-f]+:)")),
-    Rule("token-with-key", ACCEPTED, cql=r"WHERE.*token\(.*ALLOW FILTERING", theirs="Key may not be empty"),
-    Rule("token-with-key", "values", cql=r"WHERE(?=.*token\()(?=.*\b[pq] IN )", when=may_differ_by_order),
     Rule("two-errors", "invalid instead of syntax", theirs=r"USING TTL \["),
     Rule("static-in-failed-insert", "values", cql="IF NOT EXISTS", when=only_missing_statics),
     Rule("static-with-clustering", ACCEPTED, theirs="selecting only static columns"),
@@ -416,7 +458,12 @@ STATEMENTS = (
     Rule("order-across-partitions", ACCEPTED, theirs="Cannot page queries with both ORDER BY"),
     Rule("redefined-column", ACCEPTED, theirs="Cannot (re-)?add .*previously dropped|Cannot drop non-frozen column"),
     Rule("frozen-map-condition", "(column|row) count", cql=CONDITIONAL, when=tests_frozen_map),
-    Rule("expired-insert", DATA, cql=r"^SELECT (?!\*)", when=skips_surviving_cells),
+    Rule(
+        "expired-insert",
+        DATA,
+        cql=r"^SELECT (?!\*)",
+        when=lambda it: skips_surviving_cells(it) and cassandra_lacks_rows(it),
+    ),
     Rule(
         "in-in-conditional-batch",
         "rows instead of invalid",
@@ -446,7 +493,7 @@ STATEMENTS = (
         when=has_index,
     ),
     Rule("year-before-1", "values", when=only_early_years),
-    Rule("time-overflow", REFUSED, cql=r"AS date\)| [+-] ", ours="argument is out of range"),
+    Rule("time-overflow", f"{REFUSED}|{FAILED}", cql=r"AS date\)| [+-] ", ours="argument is out of range"),
     Rule("added-field", "values", when=only_added_fields),
     Rule("counter-minimum", ACCEPTED, theirs="overflows supported counter precision"),
     Rule("infinite-integer", REFUSED, cql=r"CAST\(", ours="cannot be converted to an exact number"),
@@ -454,12 +501,22 @@ STATEMENTS = (
     Rule("integer-as-decimal", "values", when=lambda it: "arithmetic" in it.cause.tags and only_close_decimals(it)),
     Rule("infinite-integer", "values", cql="AS varint", when=is_cut_to_bigint),
     Rule("literal-in-name", "column names", when=only_specs(r" [+-] PT?\d+[HM] ")),
-    Rule("minimum-token", REFUSED, ours=OUR_SELECTOR_FAILED, when=tagged("minimum-token")),
-    Rule("minimum-token", ACCEPTED, theirs=SELECTOR_FAILED, when=tagged("minimum-token")),
+    Rule("minimum-token", f"{REFUSED}|{FAILED}", ours=OUR_SELECTOR_FAILED, when=tagged("minimum-token")),
+    Rule(
+        "minimum-token",
+        f"{ACCEPTED}|rows instead of function_failure",
+        theirs=SELECTOR_FAILED,
+        when=tagged("minimum-token"),
+    ),
     Rule("unset-value", REFUSED, cql=r"DELETE .*\[\?\]", ours="may not be null or unset", when=tagged("unset")),
     Rule("index-or-paging", DATA, when=agrees_when_read_plainly),
-    Rule("index-or-paging", ACCEPTED, theirs=SELECTOR_FAILED, when=agrees_when_read_plainly),
-    Rule("index-or-paging", REFUSED, ours=OUR_SELECTOR_FAILED, when=agrees_when_read_plainly),
+    Rule(
+        "index-or-paging",
+        f"{ACCEPTED}|rows instead of function_failure",
+        theirs=SELECTOR_FAILED,
+        when=agrees_when_read_plainly,
+    ),
+    Rule("index-or-paging", f"{REFUSED}|{FAILED}", ours=OUR_SELECTOR_FAILED, when=agrees_when_read_plainly),
     Rule("json-order", "values", cql=r"^SELECT JSON \* .* IN .* ORDER BY ", when=json_may_differ_by_order),
     Rule("literal-in-name", "marker names", when=only_specs(r"^[^[]*\[\{.*\}\] ")),
     Rule("unset-value", REFUSED, cql=r"\.\.", ours="value may not be unset", when=tagged("slice")),
@@ -480,14 +537,23 @@ STATEMENTS = (
         theirs="negative list index",
         when=lambda it: it.ours.rows[0][0] == b"\0",
     ),
-    Rule("deleted-static-collection", DATA, when=excludes_removed_static_element),
-    Rule("deleted-static-collection", REFUSED, ours=OUR_SELECTOR_FAILED, when=excludes_removed_static_element),
+    Rule(
+        "deleted-static-collection",
+        DATA,
+        when=lambda it: excludes_removed_static_element(it) and cassandra_lacks_rows(it),
+    ),
+    Rule(
+        "deleted-static-collection",
+        f"{REFUSED}|{FAILED}",
+        ours=OUR_SELECTOR_FAILED,
+        when=excludes_removed_static_element,
+    ),
     Rule("null-slice", ACCEPTED, theirs="Invalid null value for slice"),
     Rule("static-list-with-in", "values", when=follows_unchecked_in),
     Rule("decimal-key-scale", "values", cql="DELETE.*USING TIMESTAMP", when=only_decimal_keys_of_quorum_table),
     Rule("julian-calendar", "values", cql=r" [+-] ", when=is_julian),
     Rule("mistyped-cast", REFUSED, ours="type (timestamp .* to varint|bigint .* to date|int .* to timestamp)$"),
-    Rule("key-entry-filter", DATA, cql=r" WHERE .*\b[pq]\[.*\] !?= "),
+    Rule("key-entry-filter", DATA, cql=r" WHERE .*\b[pq]\[.*\] !?= ", when=accordd_lacks_rows),
     Rule("deleted-static-collection", DATA, cql=r"\bp (=|IN) ", when=filters_static_collection),
 )
 
@@ -500,12 +566,12 @@ TRANSACTIONS = (
     Rule("early-validation", REFUSED, cql=TXN + " THEN ", ours="index or key of an element may not be null"),
     Rule("early-validation", REFUSED, cql=f"{TXN} THEN DELETE FROM.*{RANGE}", ours="invalid comparison with null"),
     Rule("null-element", REFUSED, cql=TXN + r"\br\d\.[^;]*\[", ours="index or key of an element may not be null"),
-    Rule("null-inequality", f"{DATA}|{REFUSED}", when=tagged("nullable-inequality")),
-    Rule("part-of-key", f"{DATA}|column names|marker (names|types)|{ACCEPTED}", when=tagged("part-of-key")),
+    Rule("null-inequality", DATA, when=lambda it: warned_of_inequality(it) and only_written_cells(it)),
+    Rule("part-of-key", f"{DATA}|column names|marker (names|types)|{ACCEPTED}", when=uses_part_of_key),
     Rule("static-with-clustering", ACCEPTED, cql=TXN, theirs="modifies only static columns"),
     Rule("repeated-assignment", REFUSED, cql=TXN, ours="earlier statement"),
     Rule("repeated-assignment", ACCEPTED, cql=TXN + r"(null|\?|:m)", theirs="multiple updates to the same key"),
-    Rule("delete-and-write", DATA, cql=TXN + "(DELETE FROM.*; (INSERT|UPDATE)|(INSERT|UPDATE).*; DELETE FROM)"),
+    Rule("delete-and-write", DATA, cql=TXN, when=only_writes_to_deleted_rows),
     Rule(
         "redundant-clause",
         "(void|rows) instead of syntax",
@@ -521,8 +587,10 @@ TRANSACTIONS = (
     Rule("static-increment", "values", cql=TXN + r"\b(s2? [+-]=|s2? = s2? [+-]|s2?\[)", when=only_statics),
     Rule("static-increment", ACCEPTED, cql=TXN, theirs="list which is null", when=edits_stored_static_list),
     Rule("ttl-in-transaction", ACCEPTED, cql=TXN, theirs="may not specify custom ttls"),
-    Rule("in-in-transaction", DATA, cql=TXN + r"LET [^;]*\b[cde] IN [^;]*LIMIT", when=tagged("empty-in")),
-    Rule("element-delete", DATA, cql=TXN + r"DELETE ([^;,]+\[[^;,]+\](, )?)+ FROM", when=tagged("list-element")),
+    Rule("in-in-transaction", DATA, cql=TXN + r"LET [^;]*\b[cde] IN [^;]*LIMIT", when=finds_static_row),
+    Rule(
+        "element-delete", DATA, cql=TXN + r"DELETE ([^;,]+\[[^;,]+\](, )?)+ FROM", when=only_rows_of_element_deletions
+    ),
     Rule("null-operand", REFUSED, ours="null cannot be added"),
 )
 

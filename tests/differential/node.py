@@ -15,6 +15,7 @@ data_dir = "data"
 
 [cluster]
 name = "differential"
+null_inequality = "cassandra"
 id = "d1ff0000000000000000000000000001"
 nodes = [{{ id = 1, peer_addr = "127.0.0.1:{peer_port}", client_addr = "127.0.0.1:{client_port}" }}]
 

@@ -1,6 +1,6 @@
 """What a server answered to one statement."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import NamedTuple
 
 Row = tuple[bytes | None, ...]
@@ -8,6 +8,7 @@ Row = tuple[bytes | None, ...]
 # Errors that judge the statement, by protocol code. Any other error is a failure of the server.
 ERROR_CLASSES = {
     0x0100: "bad_credentials",
+    0x1400: "function_failure",
     0x2000: "syntax",
     0x2100: "unauthorized",
     0x2200: "invalid",
@@ -34,6 +35,7 @@ class Outcome:
     message: str = ""
     # Whether every page but the last had the requested number of rows, and the last had no more.
     has_exact_pages: bool = True
+    warnings: tuple[str, ...] = field(default=(), compare=False)
 
     @property
     def succeeded(self) -> bool:

@@ -32,6 +32,17 @@ class Tag:
     name: str
 
 
+# Stands before each INSERT, UPDATE and DELETE that may be one of several.
+MUTATION = Tag("mutation")
+
+
+@dataclass(frozen=True, slots=True)
+class Names(Tag):
+    """Says that the key column `name` is given this value."""
+
+    value: bytes | None
+
+
 @dataclass(frozen=True, slots=True)
 class Items:
     """A list that may shrink to `minimum` items. `prefix` is written only if there are items."""
@@ -75,7 +86,7 @@ def flatten(nodes: Iterable[Node], leaves: list[Leaf]) -> list[Leaf]:
 
 
 def tags_of(node: Node) -> set[str]:
-    return {leaf.name for leaf in flatten([node], []) if isinstance(leaf, Tag)}
+    return {leaf.name for leaf in flatten([node], []) if type(leaf) is Tag}
 
 
 def simpler_nodes(node: Node) -> Iterator[Node]:

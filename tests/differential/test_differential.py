@@ -20,7 +20,7 @@ from .listed import RULES, listed_as
 from .outcome import Outcome, Spec
 from .permissions.scripts import LISTED
 from .shrink import Shrinker
-from .statement import Items, Marker, Statement, Unset, Values
+from .statement import MUTATION, Items, Marker, Names, Statement, Unset, Values
 
 TABLE = Table((Column("p", INT),), (Column("c", INT),), (Column("s", INT, static=True), Column("v", INT)))
 VOID = Outcome("void")
@@ -97,6 +97,24 @@ class ListedTest(unittest.TestCase):
         for text in ("UPDATE t SET s = 9 WHERE p = 1 IF s = null", "INSERT INTO t (p, s) VALUES (1, 1) IF NOT EXISTS"):
             self.assertIsNone(listed_as(difference(text, applied, refused)))
 
+    def test_a_deletion_excuses_only_what_its_transaction_writes_to_the_same_row(self) -> None:
+        def number(value: int) -> bytes:
+            return value.to_bytes(4, "big")
+
+        def listed(deleted: int, ours: list[tuple[int, ...]], theirs: list[tuple[int, ...]]) -> str | None:
+            delete = MUTATION, "DELETE FROM t WHERE c = ", Names("c", number(deleted)), f"{deleted}; "
+            update = MUTATION, "UPDATE t SET v = 7 WHERE c = ", Names("c", number(1)), "1; "
+            write = Step(Statement("transaction", ("BEGIN TRANSACTION ", delete, update)), VOID, VOID)
+            specs = tuple(Spec(name, "int") for name in "pcv")
+            found = (Outcome("rows", specs, tuple(tuple(map(number, row)) for row in it)) for it in (ours, theirs))
+            check = Step(Statement("check", "SELECT"), next(found), next(found))
+            return listed_as(Difference(TABLE, [write, check], str(compare(check.ours, check.theirs))))
+
+        self.assertEqual(listed(1, [(0, 1, 7)], []), "delete-and-write")
+        self.assertIsNone(listed(2, [(0, 1, 7)], []))
+        self.assertIsNone(listed(2, [(0, 1, 7), (0, 2, 5)], [(0, 1, 7)]))
+        self.assertIsNone(listed(1, [], [(0, 1, 7)]))
+
     def test_a_rule_about_transactions_does_not_apply_to_a_quorum_table(self) -> None:
         found = difference("UPDATE", Outcome("invalid", message="null cannot be added"), VOID)
         self.assertEqual(listed_as(found), "null-operand")
@@ -148,6 +166,16 @@ class DrawTest(unittest.TestCase):
         for profile in PROFILES:
             self.assertEqual(draw(profile, 1), draw(profile, 1))
             self.assertNotEqual(draw(profile, 1), draw(profile, 2))
+
+    def test_a_quarter_of_the_statements_are_transactions(self) -> None:
+        counts = {}
+        for profile in (it for it in PROFILES if "full" in it.modes):
+            rng = Random(1)
+            drawn = profile.scenario(Context(rng, profile.table(rng, draw_user_types(rng))))
+            counts[profile.name] = (
+                sum(it.kind != "check" for it in drawn) * profile.weight * profile.scenarios_per_table
+            )
+        self.assertGreaterEqual(counts["transactions"] / sum(counts.values()), 0.25)
 
     def test_a_bound_set_is_sorted_and_its_literal_is_not(self) -> None:
         lowest, *_, highest = SCALARS["tinyint"]

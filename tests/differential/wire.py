@@ -236,7 +236,7 @@ class Connection:
         for _ in range(PAGES_MAX):
             body = await self.request(opcode, head + parameters(values, page_size, paging_state))
             if (kind := body.integer()) != ROWS:
-                return Outcome("void" if kind == VOID else "ok")
+                return Outcome("void" if kind == VOID else "ok", warnings=tuple(self.warnings))
             flags, count = body.integer(), body.integer()
             paging_state = body.value() if flags & MORE_PAGES else None
             columns = self.columns(body, flags, count)
@@ -245,5 +245,7 @@ class Connection:
             if page_size and len(page) != page_size:
                 has_exact_pages &= len(page) < page_size and paging_state is None
             if paging_state is None:
-                return Outcome("rows", columns, tuple(rows), has_exact_pages=has_exact_pages)
+                return Outcome(
+                    "rows", columns, tuple(rows), has_exact_pages=has_exact_pages, warnings=tuple(self.warnings)
+                )
         return Outcome("failure", message=f"the result did not end after {PAGES_MAX} pages")

@@ -6,7 +6,7 @@ from itertools import cycle
 from random import Random
 from typing import TypeVar
 
-from ..statement import Items, Marker, Node, Statement, Tag, Unset
+from ..statement import Items, Marker, Names, Node, Statement, Tag, Unset
 from .datatypes import INT, Pool, Type, brackets, compose
 from .scalars import NULL, Value
 from .tables import Column, Table
@@ -87,6 +87,13 @@ class Context:
     def column_term(self, column: Column) -> Node:
         return self.term(column.type, self.value(column))
 
+    def key_term(self, column: Column) -> Node:
+        """Like `column_term`, for a value that names the row."""
+        value = self.value(column)
+        was_faulty = self.faulty
+        term = self.term(column.type, value)
+        return Names(column.name, value.data) if self.faulty == was_faulty else "", term
+
     def nullable(self, ty: Type) -> Node:
         return self.term(ty, NULL if self.chance(0.15) else None)
 
@@ -121,7 +128,7 @@ class Context:
     def equal(self, column: Column, in_rate: float = 0) -> Node:
         if self.chance(in_rate) or self.mistake(0.03):
             return column.name, self.in_list(column.type, lambda: self.value(column))
-        return column.name, " = ", self.column_term(column)
+        return column.name, " = ", self.key_term(column)
 
     def bounds(self, column: Column) -> list[Node]:
         if self.chance(0.1):

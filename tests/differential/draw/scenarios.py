@@ -168,7 +168,7 @@ class Profile:
 
 PROFILES = (
     Profile(plain, weight=12, scenarios_per_table=12),
-    Profile(transactions, weight=2, scenarios_per_table=12, accord=True, modes=("full",)),
+    Profile(transactions, weight=10, scenarios_per_table=12, accord=True, modes=("full",)),
     Profile(spellings, weight=1, scenarios_per_table=60),
     Profile(schema_changes, weight=1, scenarios_per_table=1),
     Profile(type_changes, weight=1, scenarios_per_table=1),

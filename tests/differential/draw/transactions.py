@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from ..statement import TABLE, Items, Node, Tag, optional
+from ..statement import MUTATION, TABLE, Items, Node, Tag, optional
 from .context import COMPARISONS, Context
 from .datatypes import Type
 from .reads import selection
@@ -39,10 +39,7 @@ def condition(cx: Context, references: list[Column]) -> Node:
     value = cx.pool.draw(ty)
     operator = f" {cx.rng.choice(('=', '!=') if ty.is_multi_cell and not value.parts else COMPARISONS)} "
     comparison = (left, operator, cx.term(ty, value)) if cx.chance(0.8) else (cx.term(ty, value), operator, left)
-    if operator != " != ":
-        return comparison
-    # The servers disagree on `null != value`, so most inequalities exclude null.
-    return (left, " IS NOT NULL AND ", comparison) if cx.chance(0.9) else (Tag("nullable-inequality"), comparison)
+    return (left, " IS NOT NULL AND ", comparison) if operator == " != " and cx.chance(0.3) else comparison
 
 
 def mutation(cx: Context, references: list[Column]) -> Node:
@@ -53,7 +50,7 @@ def mutation(cx: Context, references: list[Column]) -> Node:
     can_add = column.type.name in (*NUMBERS, "list", "set") and not column.type.frozen
     operator = cx.rng.choice(("=", "+=", "-=")) if can_add else "="
     text = f"UPDATE {TABLE} SET {column.name} {operator} {cx.rng.choice(sources).name}"
-    return text, cx.where(cx.equalities(key_for(cx, [column]))), "; "
+    return MUTATION, text, cx.where(cx.equalities(key_for(cx, [column]))), "; "
 
 
 def returning(cx: Context, references: list[Column]) -> Node:

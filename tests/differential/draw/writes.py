@@ -5,7 +5,7 @@ import struct
 from collections.abc import Sequence
 from enum import Enum, auto
 
-from ..statement import TABLE, Items, Marker, Node, Tag, Values, optional, tags_of
+from ..statement import MUTATION, TABLE, Items, Marker, Node, Tag, Values, optional, tags_of
 from .context import COMPARISONS, Context
 from .datatypes import Type
 from .scalars import NULL, NUMBERS, quote
@@ -104,7 +104,7 @@ def insert(cx: Context, mode: Mode = Mode.PLAIN) -> Node:
     if cx.chance(0.12):
         row = json_row(cx, key + cells)
     else:
-        terms = *map(cx.column_term, key), *(cx.assigned(column.type) for column in cells)
+        terms = *map(cx.key_term, key), *(cx.assigned(column.type) for column in cells)
         row = Values(tuple(column.name for column in key + cells), terms)
     guard = optional(" IF NOT EXISTS") if mode is Mode.CONDITIONAL else ""
     return f"INSERT INTO {TABLE} ", row, guard, using(cx, mode, 0.2)
@@ -162,7 +162,7 @@ def delete(cx: Context, mode: Mode = Mode.PLAIN) -> Node:
 
 
 def write(cx: Context, mode: Mode) -> Node:
-    return with_read_tag(cx.rng.choice((insert, update, update, delete))(cx, mode))
+    return MUTATION, with_read_tag(cx.rng.choice((insert, update, update, delete))(cx, mode))
 
 
 def conditional(cx: Context) -> Node:
