@@ -95,6 +95,7 @@
           <sourceDirectories>
             <directory>${project.basedir}/src</directory>
             <directory>${project.basedir}/../../../examples/java/src</directory>
+            <directory>${project.basedir}/../../../examples/spring/src</directory>
           </sourceDirectories>
         </configuration>
       </plugin>
