@@ -70,7 +70,8 @@ public final class Search {
       show("nearest", notes.searchByEmbeddingNear(wanted, ScoringFunction.cosine(), Limit.of(1)));
       show(
           "nearest about space",
-          notes.searchByTopicAndEmbeddingNear("space", wanted, ScoringFunction.cosine(), Limit.of(1)));
+          notes.searchByTopicAndEmbeddingNear(
+              "space", wanted, ScoringFunction.cosine(), Limit.of(1)));
     }
   }
 }
