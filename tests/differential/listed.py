@@ -151,6 +151,15 @@ def warned_of_inequality(difference: Difference) -> bool:
     return any("!= is true for null" in warning for step in steps for warning in step.ours.warnings)
 
 
+def may_compare_empty_element(difference: Difference) -> bool:
+    """A condition has a text or blob element, and this statement or an earlier one has an empty string."""
+    leaves = (leaf for step in difference.steps for leaf in step.statement.leaves)
+    literals = (leaf if isinstance(leaf, str) else getattr(leaf, "literal", None) or "" for leaf in leaves)
+    is_compared = re.search(r" IF .*\br\d\.[^;]*\[.* THEN ", difference.cause.text(), re.DOTALL)
+    has_empty = any(re.search(r"""(?<!['\w])(''|\$\$\$\$|""|0x)(?!['\w])""", it) for it in literals)
+    return "string-element" in difference.cause.tags and bool(is_compared) and has_empty
+
+
 def uses_part_of_key(difference: Difference) -> bool:
     """Only the selected parts differ, or the writes behind a condition on one."""
     if difference.aspect in ("values", "row count"):
@@ -449,6 +458,7 @@ STATEMENTS = (
         ours="may not be (empty|null|unset)|compared with null|not null or unset",
         when=found_no_rows,
     ),
+    Rule("no-rows", "rows instead of function_failure", theirs="the operation .* failed", when=found_no_rows),
     Rule("no-rows", "rows instead of invalid", cql=RANGE, theirs=BAD_VALUE, when=found_no_rows),
     Rule("literal-in-name", "marker names", when=only_specs(r"\[.*(''|'[+-]?\d+-\d\d-|'[\da-f]+:)")),
     Rule("two-errors", "invalid instead of syntax", theirs=r"USING TTL \["),
@@ -567,6 +577,8 @@ TRANSACTIONS = (
     Rule("early-validation", REFUSED, cql=f"{TXN} THEN DELETE FROM.*{RANGE}", ours="invalid comparison with null"),
     Rule("null-element", REFUSED, cql=TXN + r"\br\d\.[^;]*\[", ours="index or key of an element may not be null"),
     Rule("null-inequality", DATA, when=lambda it: warned_of_inequality(it) and only_written_cells(it)),
+    Rule("empty-element", DATA, when=lambda it: may_compare_empty_element(it) and only_written_cells(it)),
+    Rule("empty-element", REFUSED, ours="list index .* out of range", when=may_compare_empty_element),
     Rule("part-of-key", f"{DATA}|column names|marker (names|types)|{ACCEPTED}", when=uses_part_of_key),
     Rule("static-with-clustering", ACCEPTED, cql=TXN, theirs="modifies only static columns"),
     Rule("repeated-assignment", REFUSED, cql=TXN, ours="earlier statement"),

@@ -28,7 +28,8 @@ def reference(cx: Context, references: list[Column]) -> tuple[Node, Type]:
     if (column.type.is_collection or column.type.fields) and cx.chance(0.3):
         part, ty = cx.part(column)
         is_key = any(column.name.endswith(f".{key.name}") for key in cx.table.key)
-        return (Tag("part-of-key") if is_key else "", part), ty
+        is_string = column.type.is_collection and ty.name in ("ascii", "text", "varchar", "blob")
+        return (Tag("part-of-key") if is_key else "", Tag("string-element") if is_string else "", part), ty
     return "r0.missing" if cx.mistake() else column.name, column.type
 
 
