@@ -475,8 +475,10 @@ pub enum AssignmentOp {
 pub struct Using {
     /// `USING TIMESTAMP`
     pub timestamp: Option<Term>,
-    /// `USING TTL`
+    /// `USING TTL` or `USING EXPIRY`
     pub ttl: Option<Term>,
+    /// Whether `ttl` is that of `USING EXPIRY`: a second since 1970, not a duration.
+    pub is_expiry: bool,
 }
 
 /// The IF clause of a single statement.

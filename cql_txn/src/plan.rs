@@ -303,11 +303,22 @@ pub(crate) struct PlanWrite<'a> {
     pub(crate) clustering: Cow<'a, [u8]>,
     /// The USING TIMESTAMP value. In version 1 it only sets what `writetime()` returns.
     pub(crate) shown: Option<i64>,
-    /// The TTL in seconds; never zero.
+    /// The TTL in seconds, or one of the [`EXPIRIES`]; never zero.
     pub(crate) ttl: Option<u32>,
     /// The table's `gc_grace_seconds`, if the write may leave a retained tombstone (version 2).
     pub(crate) grace: Option<u32>,
     pub(crate) assignments: Vec<Assigned<'a>>,
+}
+
+/// The values of [`PlanWrite::ttl`] that are seconds since 1970: the years 1990 to 2089. All exceed the longest TTL. They
+/// need cluster version 3.
+pub(crate) const EXPIRIES: std::ops::Range<u32> = 631_152_000..3_786_912_000;
+
+impl PlanWrite<'_> {
+    /// The second since 1970 at which the values expire, if they are written in the second `now`.
+    pub(crate) fn expiry(&self, now: u64) -> Option<u64> {
+        self.ttl.map(|ttl| if EXPIRIES.contains(&ttl) { u64::from(ttl) } else { now + u64::from(ttl) })
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

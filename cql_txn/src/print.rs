@@ -421,7 +421,8 @@ impl Printer<'_, '_> {
 
     fn using(&mut self, using: &Using) -> fmt::Result {
         let mut word = " USING ";
-        for (name, term) in [("TIMESTAMP ", &using.timestamp), ("TTL ", &using.ttl)] {
+        let lifetime = if using.is_expiry { "EXPIRY " } else { "TTL " };
+        for (name, term) in [("TIMESTAMP ", &using.timestamp), (lifetime, &using.ttl)] {
             let Some(term) = term else { continue };
             self.text(word)?;
             self.text(name)?;

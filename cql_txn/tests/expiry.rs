@@ -43,6 +43,40 @@ fn using_ttl_overrides_the_default_unless_it_is_unset() {
     }
 }
 
+#[test]
+fn using_expiry_gives_the_same_end_whenever_it_is_written() {
+    let mut world = world();
+    world.wait(1_700_000_000);
+    let write = "UPDATE t USING TIMESTAMP 5 AND EXPIRY 1700000100 SET v = 1, e = e + {1} WHERE p = 1 AND c = 1";
+    for left in ["100", "70"] {
+        world.ok(write);
+        assert_eq!(world.rows_of("SELECT ttl(v), ttl(e[1]), writetime(v) FROM t WHERE p = 1"), [[left, left, "5"]]);
+        world.wait(30);
+    }
+    world.ok("INSERT INTO t (p, c) VALUES (1, 2) USING EXPIRY 1700000000");
+    world.ok("INSERT INTO t (p, c, v) VALUES (1, 3, 3) USING EXPIRY 0");
+    world.wait(40);
+    assert_eq!(world.rows_of("SELECT v, ttl(v) FROM t WHERE p = 1"), [["3", "null"]]);
+}
+
+#[test]
+fn using_expiry_refuses_what_is_no_time_and_needs_cluster_version_3() {
+    let mut world = world();
+    let insert = |using: &str| format!("INSERT INTO t (p, c) VALUES (1, 1) USING {using}");
+    for (using, reason) in [
+        ("EXPIRY 3600", "from 1990 to 2089"),
+        ("EXPIRY -1", "from 1990 to 2089"),
+        ("EXPIRY 1700000000000", "from 1990 to 2089"),
+        ("TTL 1700000000", "TTL must be between"),
+        ("TTL 1 AND EXPIRY 1700000000", "TTL or EXPIRY once"),
+        ("EXPIRY 1 + 1700000000", "requires an integer"),
+    ] {
+        assert!(world.error(&insert(using)).message.contains(reason), "{using}");
+    }
+    world.version = protocol::ClusterVersion::V2;
+    assert!(world.error(&insert("EXPIRY 1700000000")).message.contains("requires cluster version 3"));
+}
+
 /// A list of ints as [`crate::world::shown`] shows it.
 fn list(items: &[Option<i32>]) -> String {
     let item = |item: &Option<i32>| item.map_or("ffffffff".to_owned(), |item| format!("00000004{item:08x}"));

@@ -449,8 +449,19 @@ impl Binder<'_> {
             ));
         }
         let default_ttl = self.tables[table].table.default_ttl();
-        let mut times = Times { timestamp: None, ttl: None, default_ttl, is_conditional: self.is_conditional };
-        if let Some(term) = using.ttl.as_ref().filter(|term| term.reads_rows()) {
+        let is_expiry = using.is_expiry;
+        let mut times =
+            Times { timestamp: None, ttl: None, is_expiry, default_ttl, is_conditional: self.is_conditional };
+        if let Some(term) = using.ttl.as_ref().filter(|_| is_expiry) {
+            if !matches!(term.kind, TermKind::Integer(_) | TermKind::Marker(_)) {
+                return Err(Error::syntax(term.at, "USING EXPIRY requires an integer or a bind marker"));
+            }
+            let message = "USING EXPIRY requires cluster version 3; finish the upgrade of all nodes first";
+            self.template.versions.error_before_v3 = Some(Error::invalid(term.at, message));
+            self.prefers_v2 = true;
+            times.ttl = Some(self.source_of(spec("[expiry]", Type::BigInt), term)?);
+            times.ttl(&[], term.at)?;
+        } else if let Some(term) = using.ttl.as_ref().filter(|term| term.reads_rows()) {
             let ttl = Some(self.logic_value_for(&spec("[ttl]", Type::Int), term)?);
             self.template.logic.plan.statements.last_mut().into_iter().for_each(|statement| statement.ttl = ttl);
         } else if let Some(term) = &using.ttl {

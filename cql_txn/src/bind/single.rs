@@ -25,7 +25,7 @@ impl Binder<'_> {
     /// Binds a batch. Returns the result columns if it has conditions.
     pub(super) fn batch(&mut self, of: &Batch) -> Result<Option<Vec<ColumnSpec>>, Error> {
         self.template.is_batch = true;
-        let Using { timestamp, ttl } = &of.using;
+        let Using { timestamp, ttl, .. } = &of.using;
         if let Some(ttl) = ttl {
             return Err(Error::invalid(ttl.at, "USING TTL is not allowed on a batch; set it on each statement"));
         }

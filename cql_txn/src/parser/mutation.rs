@@ -105,13 +105,14 @@ impl Parser<'_> {
         loop {
             let slot = if self.is_word("timestamp") {
                 &mut using.timestamp
-            } else if self.is_word("ttl") {
+            } else if self.is_word("ttl") || self.is_word("expiry") {
+                using.is_expiry = self.is_word("expiry");
                 &mut using.ttl
             } else {
-                return Err(self.unexpected("TIMESTAMP or TTL"));
+                return Err(self.unexpected("TIMESTAMP, TTL or EXPIRY"));
             };
             if slot.is_some() {
-                return Err(Error::syntax(self.token.at, "USING may set TTL and TIMESTAMP only once each"));
+                return Err(Error::syntax(self.token.at, "USING may set TIMESTAMP once, and TTL or EXPIRY once"));
             }
             self.advance()?;
             *slot = Some(self.value()?);

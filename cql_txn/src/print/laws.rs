@@ -107,7 +107,11 @@ fn relations() -> impl Strategy<Value = Vec<Relation>> {
 
 fn using() -> impl Strategy<Value = Using> {
     let time = || prop::option::weighted(0.2, a_term());
-    (time(), time()).prop_map(|(timestamp, ttl)| Using { timestamp, ttl })
+    (time(), time(), any::<bool>()).prop_map(|(timestamp, ttl, is_expiry)| Using {
+        is_expiry: is_expiry && ttl.is_some(),
+        timestamp,
+        ttl,
+    })
 }
 
 fn a_limit() -> impl Strategy<Value = Term> {
@@ -188,7 +192,7 @@ fn a_mutation(operand: BoxedStrategy<Operand>) -> impl Strategy<Value = Mutation
     let columns = prop::collection::vec((a_name(), a_part()), 0..3);
     let delete = (columns, a_table(), using(), relations(), a_row_condition()).prop_map(
         |(columns, table, using, relations, condition)| {
-            let using = Using { ttl: None, ..using };
+            let using = Using { ttl: None, is_expiry: false, ..using };
             Mutation::Delete(Delete { columns, table, using, relations, condition, at: AT })
         },
     );

@@ -97,7 +97,7 @@ impl<'p> Builder<'p> {
 
     fn write(&mut self, write: &'p PlanWrite<'p>) -> Result<(), Error> {
         let (plan, timestamp) = (self.plan, write.shown.unwrap_or(self.timestamp));
-        let expiry = write.ttl.map(|ttl| self.slots.now + u64::from(ttl));
+        let expiry = write.expiry(self.slots.now);
         let range = |start: &[u8], end| RangeChange { start: start.to_vec(), end, timestamp };
         match write.kind {
             WriteKind::Update => {}

@@ -77,7 +77,7 @@ impl<'p> Building<'p> {
     }
 
     fn assignments(&mut self, write: &PlanWrite<'p>) -> Result<(), Failure> {
-        let expiry = write.ttl.map(|ttl| self.slots.now + u64::from(ttl));
+        let expiry = write.expiry(self.slots.now);
         if write.kind == WriteKind::Insert {
             let row = self.row(write.key, &write.clustering);
             (row.live, row.live_expiry) = (true, expiry);

@@ -14,10 +14,15 @@ pub(crate) struct Versions {
     pub(crate) error_at_v1: Option<Error>,
     /// Set if Cassandra refuses the statement. The first release executed it, so it runs until the upgrade is finished.
     pub(crate) error_from_v2: Option<Error>,
+    /// Set if a node before cluster version 3 would misread the plan.
+    pub(crate) error_before_v3: Option<Error>,
 }
 
 impl Versions {
     pub(crate) fn check(&self, version: ClusterVersion) -> Result<(), Error> {
+        if let Some(error) = self.error_before_v3.as_ref().filter(|_| version < ClusterVersion::V3) {
+            return Err(error.clone());
+        }
         let error = if version >= ClusterVersion::V2 { &self.error_from_v2 } else { &self.error_at_v1 };
         error.clone().map_or(Ok(()), Err)
     }

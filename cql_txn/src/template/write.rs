@@ -4,7 +4,7 @@ use super::size::ENTRY_BYTES;
 use super::source::Filled;
 use super::{Filling, PartUse, PartitionUse, ReferenceUse, RowsUse, Source, Value};
 use crate::error::{At, Error};
-use crate::plan::{Assigned, Op, PlanWrite, Value as PlanValue, WriteKind};
+use crate::plan::{Assigned, EXPIRIES, Op, PlanWrite, Value as PlanValue, WriteKind};
 use crate::value::integer;
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -29,6 +29,8 @@ pub(crate) struct WriteUse {
 pub(crate) struct Times {
     pub(crate) timestamp: Option<Source>,
     pub(crate) ttl: Option<Source>,
+    /// Whether `ttl` is that of USING EXPIRY.
+    pub(crate) is_expiry: bool,
     /// The table's `default_time_to_live` in seconds; 0 means none.
     pub(crate) default_ttl: u32,
     /// Whether the statement is in a batch with IF. As in Cassandra, its timestamp is then ignored (version 2).
@@ -116,11 +118,12 @@ impl Times {
         Ok(timestamp.filter(|_| !(self.is_conditional && filling.is_v2)))
     }
 
-    /// The TTL in seconds. A missing or unset TTL means the table's default; zero or null means no expiry.
+    /// The value for [`PlanWrite::ttl`]. A missing or unset TTL means the table's default; zero or null means no expiry.
     pub(crate) fn ttl(&self, values: &[Value<'_>], at: At) -> Result<Option<u32>, Error> {
         let ttl = match self.ttl.as_ref().map(|source| source.value(values, at)).transpose()? {
             None | Some(Filled::NotSet) => self.default_ttl.into(),
             Some(Filled::Null) => 0,
+            Some(Filled::Bytes(bytes)) if self.is_expiry => return expiry_of(integer(&bytes), at),
             Some(Filled::Bytes(bytes)) => integer(&bytes),
         };
         ttl_of(ttl, at)
@@ -133,6 +136,19 @@ pub(crate) fn ttl_of(seconds: i64, at: At) -> Result<Option<u32>, Error> {
         0 => Ok(None),
         1..=TTL_MAX => Ok(Some(seconds as u32)),
         _ => Err(Error::invalid(at, format!("TTL must be between 0 and {TTL_MAX} seconds, got {seconds}"))),
+    }
+}
+
+/// Checks an expiry in seconds since 1970. Zero means none.
+fn expiry_of(second: i64, at: At) -> Result<Option<u32>, Error> {
+    match u32::try_from(second) {
+        Ok(0) => Ok(None),
+        Ok(second) if EXPIRIES.contains(&second) => Ok(Some(second)),
+        _ => {
+            let message =
+                format!("EXPIRY must be 0 or the seconds since 1970 of a time from 1990 to 2089, got {second}");
+            Err(Error::invalid(at, message))
+        }
     }
 }
 

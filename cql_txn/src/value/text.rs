@@ -38,7 +38,7 @@ impl Type {
     }
 
     /// Appends the JSON form of a value; `None` is null.
-    pub(crate) fn put_json(&self, out: &mut String, value: Option<&[u8]>) {
+    pub fn put_json(&self, out: &mut String, value: Option<&[u8]>) {
         let Some(value) = value else { return out.push_str("null") };
         match self.unfrozen() {
             ty if value.is_empty() && ty.may_be_empty() => out.push_str("\"\""),
