@@ -175,6 +175,21 @@ impl Connection {
         response::decode(&answer, self.handle.version, None)
     }
 
+    /// Like [`Connection::query_page`], but Cassandra takes `now`, in seconds since 1970, as the present. `now + ttl(c)` is
+    /// then the exact expiry of a cell. Protocol v4 cannot carry the time, and accordd ignores it.
+    pub async fn query_page_at(
+        &self,
+        text: &str,
+        binds: Binds<'_>,
+        options: &RequestOptions,
+        page: Page<'_>,
+        now: Option<u32>,
+    ) -> Result<Response, Error> {
+        let envelope = request::query_at(self.handle.version, text, binds, options, page, now)?;
+        let answer = self.round_trip(envelope, options.timeout).await?;
+        response::decode(&answer, self.handle.version, None)
+    }
+
     /// Prepares a statement on this node.
     pub async fn prepare(&self, text: &str) -> Result<Prepared, Error> {
         let envelope = request::prepare(self.handle.version, text)?;

@@ -21,6 +21,7 @@ mod parameter {
     pub(super) const PAGE_SIZE: u8 = 0x04;
     pub(super) const PAGING_STATE: u8 = 0x08;
     pub(super) const NAMES: u8 = 0x40;
+    pub(super) const NOW_IN_SECONDS: i32 = 0x100;
 }
 
 /// Consistency level of a request; transactional tables ignore it.
@@ -94,9 +95,21 @@ pub(crate) fn query(
     options: &RequestOptions,
     page: Page<'_>,
 ) -> Result<Vec<u8>, Error> {
+    query_at(version, text, binds, options, page, None)
+}
+
+/// Encodes QUERY with `now_in_seconds`, which only v5 can carry.
+pub(crate) fn query_at(
+    version: Version,
+    text: &str,
+    binds: Binds<'_>,
+    options: &RequestOptions,
+    page: Page<'_>,
+    now: Option<u32>,
+) -> Result<Vec<u8>, Error> {
     let mut out = begin_with_payload(version, opcode::QUERY, &options.payload)?;
     wire::put_bytes(&mut out, text.as_bytes())?;
-    put_parameters(&mut out, version, binds, false, options, page)?;
+    put_parameters(&mut out, version, binds, false, options, page, now)?;
     finished(out)
 }
 
@@ -129,7 +142,7 @@ pub(crate) fn execute(
         wire::put_short_bytes(&mut out, &statement.result_metadata_id)?;
     }
     let skip_metadata = version == Version::V5 && !statement.columns.is_empty();
-    put_parameters(&mut out, version, binds, skip_metadata, options, page)?;
+    put_parameters(&mut out, version, binds, skip_metadata, options, page, None)?;
     finished(out)
 }
 
@@ -149,7 +162,9 @@ fn put_parameters(
     skip_metadata: bool,
     options: &RequestOptions,
     page: Page<'_>,
+    now: Option<u32>,
 ) -> Result<(), Error> {
+    let now = now.filter(|_| version == Version::V5);
     out.extend_from_slice(&(options.consistency as u16).to_be_bytes());
     let flags = if binds.is_empty() { 0 } else { parameter::VALUES }
         | if skip_metadata { parameter::SKIP_METADATA } else { 0 }
@@ -158,7 +173,10 @@ fn put_parameters(
         | if binds.is_named() { parameter::NAMES } else { 0 };
     match version {
         Version::V4 => out.push(flags),
-        Version::V5 => out.extend_from_slice(&i32::from(flags).to_be_bytes()),
+        Version::V5 => {
+            let wide = i32::from(flags) | if now.is_some() { parameter::NOW_IN_SECONDS } else { 0 };
+            out.extend_from_slice(&wide.to_be_bytes());
+        }
     }
     if !binds.is_empty() {
         binds.encode(out)?;
@@ -166,7 +184,13 @@ fn put_parameters(
     if let Some(size) = page.size {
         out.extend_from_slice(&i32::try_from(size).unwrap_or(i32::MAX).to_be_bytes());
     }
-    page.state.map_or(Ok(()), |state| wire::put_bytes(out, state))
+    if let Some(state) = page.state {
+        wire::put_bytes(out, state)?;
+    }
+    if let Some(now) = now {
+        out.extend_from_slice(&now.to_be_bytes());
+    }
+    Ok(())
 }
 
 fn finished(mut out: Vec<u8>) -> Result<Vec<u8>, Error> {
@@ -218,6 +242,14 @@ mod tests {
         let page = Page { size: Some(2), state: Some(&[9]) };
         let raw = query(Version::V4, "S", Binds::Values(&[None]), &RequestOptions::default(), page).expect("short");
         assert!(raw.ends_with(&[0x0d, 0, 1, 255, 255, 255, 255, 0, 0, 0, 2, 0, 0, 0, 1, 9]));
+    }
+
+    #[test]
+    fn the_time_of_a_query_comes_last_and_only_in_v5() {
+        let page = Page { size: None, state: Some(&[9]) };
+        let at = |version| query_at(version, "S", Binds::Values(&[]), &RequestOptions::default(), page, Some(7));
+        assert!(at(Version::V5).expect("short").ends_with(&[0, 0, 1, 0x08, 0, 0, 0, 1, 9, 0, 0, 0, 7]));
+        assert!(at(Version::V4).expect("short").ends_with(&[0, 4, 0x08, 0, 0, 0, 1, 9]));
     }
 
     #[test]
