@@ -53,6 +53,7 @@ python_suites! { unittest, "needs tests/drivers/install python":
     console = "tests.operations.test_console",
     failures = "tests.operations.test_failures",
     health = "tests.operations.test_health",
+    import = "tests.operations.test_import",
     monitoring = "tests.operations.test_monitoring",
     package = "tests.operations.test_package",
     setup = "tests.operations.test_setup",
@@ -114,47 +115,56 @@ fn permissions_of_every_statement() {
 }
 
 /// A Cassandra node with logins. Dropping it kills the node.
-struct Cassandra;
+struct Cassandra {
+    /// A fixed place, where `./test` finds the node if the test is interrupted.
+    dir: String,
+    host: String,
+}
 
 impl Cassandra {
-    /// A fixed place, where `./test` finds the node if the test is interrupted.
-    const DIR: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/cassandra");
-    /// The third byte of [`Self::HOST`].
-    const NET: &str = "9";
-    const HOST: &str = "127.0.9.1";
-
-    fn start() -> Self {
-        Self::remove();
-        let this = Self;
+    /// `net` is the third byte of its address, and `extra` is added to its configuration.
+    fn start(name: &str, net: &str, extra: &str) -> Self {
+        let this = Self { dir: format!("{}/{name}", env!("CARGO_TARGET_TMPDIR")), host: format!("127.0.{net}.1") };
+        this.remove();
         // The node shares the cores with other tests, and is slowest while it loads its classes.
-        let settings = [("LOGINS", "true"), ("HEAP", "2g"), ("REQUEST_TIMEOUT", "60s")];
-        run(Self::tool("up").args([Self::NET, "1"]).envs(settings));
+        let settings = [("LOGINS", "true"), ("HEAP", "2g"), ("REQUEST_TIMEOUT", "60s"), ("EXTRA", extra)];
+        run(this.tool("up").args([net, "1"]).envs(settings));
         this
     }
 
-    fn remove() {
-        let _ = Self::tool("down").status();
-        let _ = std::fs::remove_dir_all(Self::DIR);
+    fn remove(&self) {
+        let _ = self.tool("down").status();
+        let _ = std::fs::remove_dir_all(&self.dir);
     }
 
-    fn tool(action: &str) -> Command {
+    fn tool(&self, action: &str) -> Command {
         let mut command = Command::new(format!("{ROOT}/tests/tools/cassandra"));
-        command.args([action, Self::DIR]);
+        command.args([action, &self.dir]);
         command
     }
 }
 
 impl Drop for Cassandra {
     fn drop(&mut self) {
-        Self::remove();
+        self.remove();
     }
 }
 
 #[test]
 #[ignore = "needs Python, Java 17 and Maven"]
+fn migration_from_cassandra() {
+    let features = "materialized_views_enabled: true\ndynamic_data_masking_enabled: true";
+    let cassandra = Cassandra::start("cassandra-source", "13", features);
+    run(unittest("tests.migration.test_import")
+        .arg("tests.migration.test_move")
+        .env("ACCORDD_CASSANDRA", &cassandra.host));
+}
+
+#[test]
+#[ignore = "needs Python, Java 17 and Maven"]
 fn comparison_with_cassandra() {
-    let _cassandra = Cassandra::start();
-    let both = ["--binary", PROGRAM, "--cassandra", Cassandra::HOST];
+    let cassandra = Cassandra::start("cassandra", "9", "");
+    let both = ["--binary", PROGRAM, "--cassandra", &cassandra.host];
     run(python("tests.differential.permissions").args(both));
     run(python("tests.differential").args(both).args(["--seed", "1", "--statements", "10000"]));
     run(python("tests.differential").args(both).args(["--seed", "1", "--statements", "6000", "--mode", "off"]));

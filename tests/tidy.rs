@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Each crate and the workspace crates that it may depend on. `accordd` may depend on all.
-const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 24] = [
+const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 25] = [
     ("protocol", &[]),
     ("auth", &["protocol"]),
     ("command_store", &["protocol", "auth", "row_store"]),
@@ -24,6 +24,7 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 24] = [
     ("client", &["protocol", "cql_wire", "auth", "tls", "cql_txn", "quorum"]),
     ("client_args", &["client"]),
     ("cql_shell", &["client", "client_args"]),
+    ("import", &["access", "client", "client_args", "cql_txn"]),
     (
         "sim",
         &[
@@ -95,6 +96,7 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 24] = [
             "client",
             "client_args",
             "cql_shell",
+            "import",
             "sim",
             "workload",
             "settings",

@@ -9,6 +9,7 @@ mod demo;
 mod dev;
 mod gateway;
 mod hardened;
+mod import;
 mod init;
 mod journal;
 mod keygen;

@@ -38,6 +38,9 @@ enum Command {
     Node(Box<crate::members::Args>),
     /// Take, verify and restore backups. Exit code 1: the backup is damaged or incomplete, or was refused.
     Backup(Box<crate::backup::Args>),
+    /// Copy schema, roles and rows from a running Cassandra, or compare both clusters.
+    /// Exit code 3: something cannot be carried over, or the clusters differ.
+    Import(Box<crate::import::Args>),
     /// Start a CQL shell or run a script. Exit code 1: a statement in the script failed.
     Cql(Box<crate::cql::Args>),
     /// Define hardened tables, and create and revoke the keys of their clients.
@@ -90,6 +93,7 @@ fn run(command: &Command) -> Result<u8, Error> {
         Command::Status(args) => crate::status::run(args),
         Command::Node(args) => crate::members::run(args),
         Command::Backup(args) => crate::backup::run(args),
+        Command::Import(args) => crate::import::run(args),
         Command::Cql(args) => crate::cql::run(args),
         Command::Hardened(args) => crate::hardened::run(args),
         Command::Gateway(args) => crate::gateway::run(args),

@@ -1,0 +1,115 @@
+//! Decides what to create at the target, and reports what cannot be carried over.
+//!
+//! The plan holds only what the target lacks, so it is empty once the target has all of it.
+
+mod definition;
+mod replication;
+mod roles;
+mod schema;
+#[cfg(test)]
+mod tests;
+
+use crate::catalog::{Catalog, is_system};
+use crate::ranges::MURMUR3;
+use crate::rows::Layout;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
+pub(crate) enum Mode {
+    /// Quorum tables, which behave like Cassandra's ordinary ones.
+    Off,
+    /// Transactional tables.
+    Full,
+}
+
+/// What the operator asks for. Each name is `keyspace` or `keyspace.table`.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Wishes {
+    /// Empty means everything.
+    pub(crate) only: Vec<String>,
+    pub(crate) exclude: Vec<String>,
+    pub(crate) rows_by_update: Vec<String>,
+    pub(crate) mode: Option<Mode>,
+    pub(crate) has_roles: bool,
+}
+
+/// A statement for the target. It has no `Debug` output, because it may contain a password hash.
+pub(crate) struct Step {
+    /// What it creates.
+    pub(crate) what: String,
+    pub(crate) text: String,
+}
+
+#[derive(Default)]
+pub(crate) struct Plan {
+    /// The target will lack these, or behave differently in a way that the application can notice.
+    pub(crate) losses: Vec<String>,
+    pub(crate) notes: Vec<String>,
+    /// They come before the rows.
+    pub(crate) steps: Vec<Step>,
+    /// They come after the rows, because a constraint does not hold for the rows that are older than it.
+    pub(crate) constraints: Vec<Step>,
+    pub(crate) tables: Vec<Layout>,
+}
+
+/// Fails if `wishes` name something that the source does not have.
+pub(crate) fn plan(source: &Catalog, target: &Catalog, wishes: &Wishes) -> Result<Plan, String> {
+    for name in wishes.only.iter().chain(&wishes.exclude).chain(&wishes.rows_by_update) {
+        let (keyspace, table) =
+            name.split_once('.').map_or((name.as_str(), None), |(keyspace, table)| (keyspace, Some(table)));
+        let known = source.keyspaces.get(keyspace).filter(|_| !is_system(keyspace));
+        if known.is_none_or(|known| table.is_some_and(|table| !known.tables.contains_key(table))) {
+            return Err(format!("the source has no user keyspace or table {name}; names are case-sensitive"));
+        }
+    }
+    let mut plan = Plan::default();
+    let created = schema::plan(&mut plan, source, target, wishes);
+    if wishes.has_roles {
+        roles::plan(&mut plan, source, target, &created, wishes);
+    }
+    if source.cluster.partitioner != MURMUR3 {
+        let partitioner = &source.cluster.partitioner;
+        plan.loss(
+            "partitioner",
+            &format!("the source has {partitioner} and accordd has {MURMUR3}, so tokens and the order of scans change"),
+        );
+    }
+    plan.note(
+        "rows",
+        "CQL does not show whether INSERT made a row; each is taken as inserted and so outlives its values, unless --rows-by-update names its table",
+    );
+    plan.note(
+        "transactions",
+        "`!=` on a null in the IF of BEGIN TRANSACTION is true in accordd and false in Cassandra; \
+         set [client] null_inequality = \"cassandra\" on every node of the target",
+    );
+    Ok(plan)
+}
+
+impl Plan {
+    fn loss(&mut self, subject: &str, text: &str) {
+        self.losses.push(format!("{subject}: {text}"));
+    }
+
+    fn note(&mut self, subject: &str, text: &str) {
+        self.notes.push(format!("{subject}: {text}"));
+    }
+
+    fn step(&mut self, what: String, text: String) {
+        self.steps.push(Step { what, text });
+    }
+}
+
+impl Wishes {
+    fn takes_keyspace(&self, keyspace: &str) -> bool {
+        let is_named = self.only.iter().any(|name| name.split('.').next() == Some(keyspace));
+        !is_system(keyspace) && (self.only.is_empty() || is_named) && !self.exclude.iter().any(|name| name == keyspace)
+    }
+
+    fn takes_table(&self, keyspace: &str, table: &str) -> bool {
+        (self.only.is_empty() || covers(&self.only, keyspace, table)) && !covers(&self.exclude, keyspace, table)
+    }
+}
+
+fn covers(names: &[String], keyspace: &str, table: &str) -> bool {
+    names.iter().any(|name| name == keyspace || name.split_once('.') == Some((keyspace, table)))
+}

@@ -1,0 +1,161 @@
+use super::*;
+use crate::catalog::{Cluster, Column, Keyspace, Role, Table, Unsupported};
+use std::collections::BTreeMap;
+
+const HASH: &str = "$2a$10$.....................................................";
+
+fn map(entries: &[(&str, &str)]) -> BTreeMap<String, String> {
+    entries.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
+}
+
+/// A table with the partition key `p` and a column `v` of this type.
+fn table(ty: &str) -> Table {
+    let column = |name: &str, ty: &str, kind: &str| Column {
+        name: name.to_owned(),
+        ty: ty.to_owned(),
+        kind: kind.to_owned(),
+        ..Column::default()
+    };
+    Table { columns: vec![column("p", "int", "partition_key"), column("v", ty, "regular")], ..Table::default() }
+}
+
+/// Three nodes with these tables in keyspace `k`, which exists only if it has any.
+fn catalog(tables: Vec<(&str, Table)>) -> Catalog {
+    let data_centres = [("dc".to_owned(), 3)].into();
+    let cluster = Cluster { partitioner: MURMUR3.to_owned(), data_centres, ..Cluster::default() };
+    let keyspace = Keyspace {
+        replication: map(&[("class", "SimpleStrategy"), ("replication_factor", "3")]),
+        tables: tables.into_iter().map(|(name, table)| (name.to_owned(), table)).collect(),
+        ..Keyspace::default()
+    };
+    let keyspaces = (!keyspace.tables.is_empty()).then(|| ("k".to_owned(), keyspace)).into_iter().collect();
+    Catalog { cluster, keyspaces, has_element_times: true, has_frozen_times: true, ..Catalog::default() }
+}
+
+fn planned(source: &Catalog, target: &Catalog) -> Plan {
+    plan(source, target, &Wishes { has_roles: true, ..Wishes::default() }).unwrap()
+}
+
+fn subjects(lines: &[String]) -> Vec<&str> {
+    lines.iter().map(|line| line.split(':').next().unwrap()).collect()
+}
+
+fn made(steps: &[Step]) -> Vec<&str> {
+    steps.iter().map(|step| step.what.as_str()).collect()
+}
+
+#[test]
+fn types_come_in_the_order_of_their_use_and_a_second_plan_is_empty() {
+    let indexes = [("i".to_owned(), map(&[("target", "v"), ("class_name", "sai")]))].into();
+    let mut source = catalog(vec![("t", table("frozen<a>")), ("u", Table { indexes, ..table("text") })]);
+    let field = |ty: &str| vec![("F \"".to_owned(), ty.to_owned())];
+    source.keyspaces.get_mut("k").unwrap().types =
+        [("a".to_owned(), field("frozen<b>")), ("b".to_owned(), field("int"))].into();
+    let first = planned(&source, &catalog(vec![]));
+    assert_eq!(made(&first.steps), ["keyspace k", "type k.b", "type k.a", "table k.t", "table k.u", "index k.i"]);
+    assert!(first.losses.is_empty() && first.steps[3].text.ends_with("transactional_mode = 'off'"));
+    let second = planned(&source, &source);
+    assert!(second.steps.is_empty() && second.losses.is_empty() && second.tables.len() == 2);
+}
+
+#[test]
+fn everything_that_cannot_be_carried_over_is_reported() {
+    let sasi = map(&[("target", "v"), ("class_name", "org.apache.cassandra.index.sasi.SASIIndex")]);
+    let options = map(&[("cdc", "true"), ("memtable", "'sharded'"), ("default_time_to_live", "60")]);
+    let masked = "CREATE TABLE k.masked (p int PRIMARY KEY, v text MASKED WITH system.mask_default())";
+    let mut source = catalog(vec![
+        ("compact", Table { is_compact: true, ..table("int") }),
+        ("custom", table("'org.example.Type'")),
+        ("masked", Table { is_masked: true, described: Some(masked.to_owned()), ..table("text") }),
+        ("other", table("int")),
+        ("t", Table { options, indexes: [("i".to_owned(), sasi)].into(), ..table("set<int>") }),
+    ]);
+    source.has_element_times = false;
+    source.cluster.partitioner = "RandomPartitioner".to_owned();
+    let view = Unsupported { kind: "materialized view", name: "m".to_owned(), table: Some("t".to_owned()) };
+    source.keyspaces.get_mut("k").unwrap().unsupported.push(view);
+    let target = catalog(vec![("other", table("text"))]);
+    let plan = planned(&source, &target);
+    let tables = ["compact", "custom", "masked", "other", "t", "t"].map(|name| format!("table k.{name}"));
+    assert_eq!(subjects(&plan.losses)[..6], tables);
+    assert_eq!(subjects(&plan.losses)[6..], ["index k.i", "materialized view k.m", "partitioner"]);
+    assert!(plan.notes.iter().any(|note| note.starts_with("table k.t") && note.contains("memtable")));
+    assert_eq!(made(&plan.steps), ["table k.masked", "table k.t"]);
+    assert!(!plan.tables[1].select().contains("writetime") && plan.tables[1].default_ttl == 60);
+
+    source.login = Some("reader".to_owned());
+    assert_eq!(made(&planned(&source, &target).steps), ["table k.t"], "masked values must not be copied as true ones");
+}
+
+#[test]
+fn constraints_follow_the_rows() {
+    let described = "CREATE TABLE k.t (p int PRIMARY KEY, v int CHECK NOT NULL AND v > 0)";
+    let source = catalog(vec![("t", Table { described: Some(described.to_owned()), ..table("int") })]);
+    let plan = planned(&source, &catalog(vec![]));
+    assert!(!plan.steps[1].text.contains("CHECK") && plan.tables[0].columns[1].is_required);
+    assert_eq!(plan.constraints[0].text, "ALTER TABLE k.t ALTER v CHECK NOT NULL AND v > 0");
+    assert!(planned(&source, &source).constraints.is_empty());
+}
+
+#[test]
+fn a_transactional_table_keeps_its_mode_and_is_asked_to_keep_deletions() {
+    let source =
+        catalog(vec![("t", Table { options: map(&[("transactional_mode", "'mixed_reads'")]), ..table("int") })]);
+    assert!(planned(&source, &catalog(vec![])).steps[1].text.contains("transactional_mode = 'full'"));
+    for (ty, mode, count) in [("int", Mode::Full, 1), ("int", Mode::Off, 0), ("counter", Mode::Full, 0)] {
+        let wanted = schema::wanted_options(&mut definition::plain_table("k", "t", &table(ty)).unwrap(), mode);
+        assert_eq!(wanted.iter().filter(|option| option.name.text == "keep_deletions").count(), count);
+    }
+}
+
+#[test]
+fn the_operator_chooses_tables_by_names_that_exist() {
+    let source = catalog(vec![("a", table("int")), ("b", table("int")), ("c", table("int"))]);
+    let names = |text: &str| text.split_whitespace().map(str::to_owned).collect();
+    let chosen = |only, exclude| {
+        let wishes =
+            Wishes { only: names(only), exclude: names(exclude), rows_by_update: names("k.b"), ..Wishes::default() };
+        plan(&source, &source, &wishes)
+            .map(|plan| Vec::from_iter(plan.tables.iter().map(|table| (table.name.clone(), table.is_inserted))))
+    };
+    assert_eq!(chosen("k.a k.b", "").unwrap(), [("k.a".to_owned(), true), ("k.b".to_owned(), false)]);
+    assert_eq!(chosen("k", "k.a k.b").unwrap(), [("k.c".to_owned(), true)]);
+    assert!(chosen("k.A", "").unwrap_err().contains("k.A") && chosen("", "system").is_err());
+}
+
+#[test]
+fn no_role_gets_more_than_it_had() {
+    let role = |member_of: &[&str]| Role {
+        can_login: true,
+        hash: Some(HASH.to_owned()),
+        member_of: member_of.iter().map(|name| (*name).to_owned()).collect(),
+        ..Role::default()
+    };
+    let grants = ["data/k/t", "functions/k", "roles/a/b'"].map(|path| (path.to_owned(), ["ALTER".to_owned()].into()));
+    let mut source = catalog(vec![("t", table("int"))]);
+    source.login = Some("admin".to_owned());
+    source.roles = [
+        ("admin", role(&[])),
+        ("a/b'", Role { grants: grants.into(), ..role(&["admin", "team", "z"]) }),
+        ("team", Role { is_restricted: true, ..role(&["z"]) }),
+        ("z", Role { hash: Some("plain".to_owned()), ..role(&[]) }),
+    ]
+    .map(|(name, role)| (name.to_owned(), role))
+    .into();
+    let mut target = catalog(vec![("t", table("int"))]);
+    target.roles.insert("admin".to_owned(), Role { is_superuser: true, ..role(&[]) });
+    let plan = planned(&source, &target);
+    assert_eq!(subjects(&plan.losses), ["role admin", "role team", "role z"]);
+    let expected = [
+        "CREATE ROLE IF NOT EXISTS 'a/b''' WITH LOGIN = true AND SUPERUSER = false AND HASHED PASSWORD = '#'",
+        "CREATE ROLE IF NOT EXISTS 'team' WITH LOGIN = false AND SUPERUSER = false AND HASHED PASSWORD = '#'",
+        "CREATE ROLE IF NOT EXISTS 'z' WITH LOGIN = true AND SUPERUSER = false",
+        "GRANT 'z' TO 'a/b'''",
+        "GRANT 'z' TO 'team'",
+        "GRANT 'team' TO 'a/b'''",
+        "GRANT ALTER ON TABLE \"k\".\"t\" TO 'a/b'''",
+        "GRANT ALTER ON ROLE 'a/b''' TO 'a/b'''",
+    ];
+    assert_eq!(Vec::from_iter(plan.steps.iter().map(|step| step.text.replace(HASH, "#"))), expected);
+    assert!(plan.notes.iter().any(|note| note.ends_with("functions/k")));
+}

@@ -1,0 +1,48 @@
+"""Tests the connections and the state file of `accordd import`. Another accordd stands in for Cassandra, because it
+starts three nodes with TLS in a second. tests/migration has the tests with Cassandra."""
+
+from ..migration.support import STATE, saved_rows
+from .support import Nodes, OperationsTest, replication, wait_until
+
+SECURE = '[tls]\nclients = "required"\n[auth]\nenabled = true\nhash_cost = 4\nsuperuser_password_file = "password"'
+
+
+class ImportTest(OperationsTest):
+    def cluster(self, name: str, count: int) -> Nodes:
+        nodes = Nodes(self.box, name, count, SECURE)
+        (self.box.dir / name / "password").write_text(f"that of the {name}")
+        nodes.login = ["--user=admin", f"--password-file={name}/password", f"--tls-ca={name}/keys/ca.crt"]
+        return nodes.start()
+
+    def test_a_copy_with_logins_and_tls_outlives_a_node_of_the_source_and_continues_after_an_outage(self) -> None:
+        source, target = self.cluster("source", 3), self.cluster("target", 1)
+        source.cql(
+            f"CREATE KEYSPACE k {replication(3)};"
+            "CREATE TABLE k.t (p int PRIMARY KEY, v int) WITH transactional_mode = 'off';"
+            f"UPDATE k.t SET v = 1 WHERE p IN ({', '.join(map(str, range(600)))})"
+        )
+        origin = [f"--from={source.contact(1)}", *(option.replace("--", "--from-") for option in source.login)]
+        command = ["import", *origin, *target.contacts(), *target.login, "--no-roles", "--accept-losses", "--splits=4"]
+        copying = self.box.spawn("import.log", *command, "--rate=50", "--retry-for=5s")
+        wait_until("rows are saved", lambda: saved_rows(self.box) or copying.poll() is not None)
+        self.assert_fails(2, "another import is using it", *command)
+        source.kill(1)
+        before = saved_rows(self.box)
+        wait_until("more are saved", lambda: saved_rows(self.box) > before + 50 or copying.poll() is not None)
+        self.assertIsNone(copying.poll(), self.box.read("import.log"))
+        source.kill(2)
+        self.assertEqual(copying.wait(), 1)
+        self.assertIn("the same command continues the copy", self.box.read("import.log"))
+
+        source.start()
+        saved = saved_rows(self.box)
+        self.assertRegex(self.box.run(*command), rf"Continuing after {saved} rows[^$]*copied k.t: 600 rows")
+        self.assertIn("Rows compared: 600. Rows that differ: 0.", self.box.run(*command, "--verify"))
+
+        (self.box.dir / STATE).write_text("{")
+        self.assert_fails(2, "state file .* cannot be read", *command)
+        self.assert_fails(2, "no user keyspace or table k.T", *command, "--only=k.T")
+        self.assert_fails(2, "use --password-file", *command, "--password=visible")
+        self.assert_fails(
+            1, "connecting to the source: .*TLS", *(option for option in command if "from-tls" not in option)
+        )
