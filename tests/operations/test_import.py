@@ -42,6 +42,7 @@ class ImportTest(OperationsTest):
         (self.box.dir / STATE).write_text("{")
         self.assert_fails(2, "state file .* cannot be read", *command)
         self.assert_fails(2, "no user keyspace or table k.T", *command, "--only=k.T")
+        self.assert_fails(2, "stale replica", *command, "--verify", "--repair", "--from-consistency=one")
         self.assert_fails(2, "use --password-file", *command, "--password=visible")
         self.assert_fails(
             1, "connecting to the source: .*TLS", *(option for option in command if "from-tls" not in option)

@@ -125,7 +125,7 @@ pub struct Args {
     security: SecurityArgs,
 }
 
-#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
 pub(crate) enum Level {
     One,
     LocalQuorum,

@@ -61,7 +61,7 @@ pub(crate) struct Table {
     pub(crate) options: BTreeMap<String, String>,
     /// The options of each index, which include its `target` and `class_name`.
     pub(crate) indexes: BTreeMap<String, BTreeMap<String, String>>,
-    /// The CREATE TABLE of DESCRIBE, which Cassandra has from version 4 on. Only it shows constraints.
+    /// The CREATE TABLE of DESCRIBE, which Cassandra has from version 4 on. Only it shows constraints and the mode.
     pub(crate) described: Option<String>,
 }
 
@@ -126,17 +126,24 @@ pub(crate) fn map_literal<'e>(entries: impl IntoIterator<Item = (&'e String, &'e
 
 /// Splits `text` after its first statement.
 pub(crate) fn first_statement(text: &str) -> (&str, &str) {
+    split_unquoted(text, ";").map_or((text, ""), |(first, rest)| (first, rest.trim()))
+}
+
+/// Splits `text` at the first `separator` that is not in quotes.
+pub(crate) fn split_unquoted<'t>(text: &'t str, separator: &str) -> Option<(&'t str, &'t str)> {
     let mut open_quote = None;
     for (at, character) in text.char_indices() {
         match (open_quote, character) {
-            (None, ';') => return (&text[..at], text[at + 1..].trim()),
+            (None, _) if text[at..].starts_with(separator) => {
+                return Some((&text[..at], &text[at + separator.len()..]));
+            }
             (None, '\'' | '"') => open_quote = Some(character),
             // A doubled quote closes the text and opens it again.
             (Some(quote), _) if quote == character => open_quote = None,
             _ => {}
         }
     }
-    (text, "")
+    None
 }
 
 #[cfg(test)]

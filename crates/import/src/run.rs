@@ -1,5 +1,6 @@
 //! One run of the command: the report, and then the copy or the comparison.
 
+use crate::args::Level;
 use crate::catalog::quoted;
 use crate::copy::copy_range;
 use crate::output::{log, say};
@@ -34,6 +35,10 @@ pub(crate) struct Work<'w> {
 
 /// Runs `accordd import`. Its future is not `Send`.
 pub async fn run(args: &Args) -> Result<Outcome, Error> {
+    if args.repair && args.from_consistency == Level::One {
+        let message = "--repair would delete the rows that one stale replica lacks; choose a higher --from-consistency";
+        return Err(Error::Usage(message.to_owned()));
+    }
     let target_security = args.target_security()?;
     let source_security = args.source_security()?;
     let source =

@@ -2,7 +2,7 @@
 //!
 //! Text from a catalog reaches the target only as the printed form of one parsed statement.
 
-use crate::catalog::{Table, map_literal, quoted};
+use crate::catalog::{Table, map_literal, quoted, split_unquoted};
 use cql_txn::ast::{CreateTable, Statement, StatementKind};
 use cql_txn::{Action, Schema, quote_text};
 use std::collections::BTreeMap;
@@ -80,7 +80,7 @@ pub(super) fn parse_table(text: &str) -> Result<CreateTable, String> {
     }
 }
 
-/// The definition of a table according to `system_schema`, which has neither masks nor constraints.
+/// The definition of a table with the columns of `system_schema`, which have neither masks nor constraints.
 pub(super) fn plain_table(keyspace: &str, name: &str, table: &Table) -> Result<CreateTable, String> {
     let mut columns = Vec::from_iter(&table.columns);
     columns.sort_by_key(|column| column.position);
@@ -102,6 +102,9 @@ pub(super) fn plain_table(keyspace: &str, name: &str, table: &Table) -> Result<C
         Vec::from_iter((!order.is_empty()).then(|| format!("CLUSTERING ORDER BY ({})", order.join(", "))));
     clauses.extend(table.options.iter().map(|(option, value)| format!("{} = {value}", quoted(option))));
     let with = if clauses.is_empty() { String::new() } else { format!(" WITH {}", clauses.join(" AND ")) };
+    // `system_schema` lacks some options, among them the mode.
+    let described = table.described.as_deref().and_then(|text| split_unquoted(text, ") WITH "));
+    let with = described.map_or(with, |(_, options)| format!(" WITH {options}"));
     let key = format!("PRIMARY KEY (({}){clustering})", partition.join(", "));
     parse_table(&format!("CREATE TABLE {}.{} ({definitions}{key}){with}", quoted(keyspace), quoted(name)))
 }

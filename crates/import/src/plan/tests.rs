@@ -62,7 +62,8 @@ fn types_come_in_the_order_of_their_use_and_a_second_plan_is_empty() {
 fn everything_that_cannot_be_carried_over_is_reported() {
     let sasi = map(&[("target", "v"), ("class_name", "org.apache.cassandra.index.sasi.SASIIndex")]);
     let options = map(&[("cdc", "true"), ("memtable", "'sharded'"), ("default_time_to_live", "60")]);
-    let masked = "CREATE TABLE k.masked (p int PRIMARY KEY, v text MASKED WITH system.mask_default())";
+    let masked =
+        "CREATE TABLE k.masked (p int PRIMARY KEY, v text MASKED WITH mask_replace(') WITH ')) WITH comment = 'kept'";
     let mut source = catalog(vec![
         ("compact", Table { is_compact: true, ..table("int") }),
         ("custom", table("'org.example.Type'")),
@@ -81,6 +82,7 @@ fn everything_that_cannot_be_carried_over_is_reported() {
     assert_eq!(subjects(&plan.losses)[6..], ["index k.i", "materialized view k.m", "partitioner"]);
     assert!(plan.notes.iter().any(|note| note.starts_with("table k.t") && note.contains("memtable")));
     assert_eq!(made(&plan.steps), ["table k.masked", "table k.t"]);
+    assert!(plan.steps[0].text.ends_with("comment = 'kept'"));
     assert!(!plan.tables[1].select().contains("writetime") && plan.tables[1].default_ttl == 60);
 
     source.login = Some("reader".to_owned());
