@@ -102,7 +102,7 @@ class ImportTest(MigrationTest):
         self.assertEqual(len((await self.target.run("LIST ROLES")).rows), 1)
 
         self.assertNotIn("$2a$", await self.command(0, *lossy, "--accept-losses"))
-        reader = self.target_link(Login("O/\"; x", "secret"))
+        reader = self.target_link(Login('O/"; x', "secret"))
         await reader.run("SELECT * FROM lossy.t")
         with self.assertRaisesRegex(ServerError, "MODIFY"):
             await reader.run("DELETE FROM lossy.t WHERE p = 1")

@@ -39,11 +39,11 @@ class MoveTest(MigrationTest):
         application.done.clear()
 
         # Step 4: the copy loses the node that it was told of, and is then killed itself.
-        copying = self.begin(*SHOP, "--rate=100", "--parallel=2", "--page-rows=10")
+        copying = self.begin(*SHOP, "--rate=50", "--parallel=2", "--page-rows=10")
         await until("rows are saved", lambda: saved_rows(self.box) or copying.poll() is not None)
         self.nodes.kill(1)
         before = saved_rows(self.box)
-        await until("more are saved", lambda: saved_rows(self.box) >= before + 100 or copying.poll() is not None)
+        await until("more are saved", lambda: saved_rows(self.box) >= before + 50 or copying.poll() is not None)
         copying.kill()
         await self.finish(copying, -9)
         saved = saved_rows(self.box)

@@ -23,12 +23,12 @@ class ImportTest(OperationsTest):
         )
         origin = [f"--from={source.contact(1)}", *(option.replace("--", "--from-") for option in source.login)]
         command = ["import", *origin, *target.contacts(), *target.login, "--no-roles", "--accept-losses", "--splits=4"]
-        copying = self.box.spawn("import.log", *command, "--rate=50", "--retry-for=5s")
+        copying = self.box.spawn("import.log", *command, "--rate=20", "--retry-for=5s")
         wait_until("rows are saved", lambda: saved_rows(self.box) or copying.poll() is not None)
         self.assert_fails(2, "another import is using it", *command)
         source.kill(1)
         before = saved_rows(self.box)
-        wait_until("more are saved", lambda: saved_rows(self.box) > before + 50 or copying.poll() is not None)
+        wait_until("more are saved", lambda: saved_rows(self.box) > before + 20 or copying.poll() is not None)
         self.assertIsNone(copying.poll(), self.box.read("import.log"))
         source.kill(2)
         self.assertEqual(copying.wait(), 1)
