@@ -15,6 +15,7 @@ ROWS = [
         WITH CLUSTERING ORDER BY (c DESC) AND comment = 'it''s; here' AND default_time_to_live = 500000""",
     """CREATE TABLE "Odd".scalars (k timeuuid, c decimal, a ascii, b blob, d date, du duration, fl float, i inet,
        t time, tu tuple<int, text>, vi varint, ve vector<float, 2>, PRIMARY KEY (k, c))""",
+    'CREATE TABLE "Odd".empty (p int PRIMARY KEY, i int, t timestamp, u uuid, n int)',
     'CREATE TABLE "Odd".keys (p int, c int, PRIMARY KEY (p, c))',
     'CREATE TABLE "Odd".counts (p int, c int, s counter STATIC, old counter, n counter, PRIMARY KEY (p, c))',
     'CREATE TABLE "Odd".checked (p int PRIMARY KEY, a int CHECK NOT NULL, b int)',
@@ -32,6 +33,7 @@ ROWS = [
     """UPDATE "Odd"."Table" SET s = {7} WHERE "Key" = 'only static' AND "from" = 2""",
     """INSERT INTO "Odd".scalars (k, c, a, b, d, du, fl, i, t, tu, vi, ve) VALUES (now(), 1.50, '', 0x,
        '2020-02-29', 1mo2d, NaN, '::1', '12:00:00', (null, 'x'), -12345678901234567890, [1.5, 2])""",
+    'INSERT INTO "Odd".empty (p, i, t, u) VALUES (1, blobAsInt(0x), blobAsTimestamp(0x), blobAsUuid(0x))',
     'INSERT INTO "Odd".keys (p, c) VALUES (1, 1)',
     'UPDATE "Odd".counts SET s = s + 5, old = old - 7, n = n + 0 WHERE p = 1 AND c = 1',
     'UPDATE "Odd".counts SET s = s + 1 WHERE p = 2',
@@ -42,7 +44,7 @@ ROWS = [
 DUMPS = [
     f"""SELECT "Key", "from", c, s, {ODD}, l, m, u, f, writetime(s), writetime({ODD}), writetime(l), writetime(m),
         writetime(u), writetime(f), ttl({ODD}), ttl(f) FROM "Odd"."Table" """,
-    *(f'SELECT * FROM "Odd".{table}' for table in ("scalars", "keys", "counts")),
+    *(f'SELECT * FROM "Odd".{table}' for table in ("scalars", "empty", "keys", "counts")),
     'SELECT p, a, b, writetime(a), writetime(b) FROM "Odd".checked',
 ]
 

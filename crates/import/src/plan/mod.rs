@@ -80,7 +80,7 @@ pub(crate) fn plan(source: &Catalog, target: &Catalog, wishes: &Wishes) -> Resul
     plan.note(
         "transactions",
         "`!=` on a null in the IF of BEGIN TRANSACTION is true in accordd and false in Cassandra; \
-         set [client] null_inequality = \"cassandra\" on every node of the target",
+         set [cluster] null_inequality = \"cassandra\" on every node of the target",
     );
     Ok(plan)
 }
