@@ -105,8 +105,8 @@ class MoveTest(MigrationTest):
     async def test_ten_times_the_rows_take_the_same_memory(self) -> None:
         await self.start(1)
         await self.source.run(f"CREATE KEYSPACE bulk {ONE_COPY}")
-        # With huge pages, the resident size varies by several of them from run to run.
-        self.box.env["MIMALLOC_ALLOW_THP"] = "0"
+        # Huge pages, and free ones that the allocator keeps, vary by several megabytes from run to run.
+        self.box.env |= {"MIMALLOC_ALLOW_THP": "0", "MIMALLOC_PURGE_DELAY": "0"}
         few, many = await self.peak_memory("few", 2_000), await self.peak_memory("many", 20_000)
         print(f"peak memory: {few} KiB for 4 MB of rows, {many} KiB for 40 MB")
         self.assertGreater(few, 0)
