@@ -26,7 +26,7 @@
 //!            with the flag 4, which needs cluster version 3: length | constraints in MessagePack
 //! read       the backwards byte also holds the read mode, shifted left by one; columns may be clustering columns
 //!            if its top bit is set, a byte budget follows it; a column with both top bits is fetched as cells
-//! write      times u8, 4 = gc_grace_seconds u32
+//! write      times u8, 4 = gc_grace_seconds u32; 8 = keep deletions, which needs cluster version 3
 //! test       11 = any fetched column has a value
 //! returning  5 | read | columns u16*, or 6 | rows | filter* | limit per partition + 1,
 //!            or 7 | page rows | page bytes | may complete u8 | returning of kind 1, 4 or 6
@@ -307,6 +307,8 @@ pub(crate) struct PlanWrite<'a> {
     pub(crate) ttl: Option<u32>,
     /// The table's `gc_grace_seconds`, if the write may leave a retained tombstone (version 2).
     pub(crate) grace: Option<u32>,
+    /// Whether its deletions are retained although it has no USING TIMESTAMP (version 2, from cluster version 3).
+    pub(crate) keeps_deletions: bool,
     pub(crate) assignments: Vec<Assigned<'a>>,
 }
 

@@ -27,7 +27,7 @@ use crate::ast::{Comparison, Function};
 use crate::encoding::put_count;
 use crate::error::{At, Error};
 use crate::plan::{
-    ColumnRef, Columns, Header, Item, Op, Part, PlanKey, PlanTable, PlanWrite, Read, ReadMode, Returning, Slices, Steps,
+    ColumnRef, Columns, Header, Item, Op, Part, PlanKey, PlanTable, PlanWrite, Read, ReadMode, Returning, Slices, Steps, WriteKind,
 };
 use crate::projection::Shape;
 use crate::value::Type;
@@ -76,6 +76,8 @@ pub(crate) struct FilledPlan {
     pub(crate) keys: Vec<Key>,
     pub(crate) body: Blob,
     pub(crate) is_read_only: bool,
+    /// See [`crate::Bound::oldest_unguarded`].
+    pub(crate) oldest_unguarded: Option<i64>,
 }
 
 /// The table metadata needed to build keys and to detect that the table was dropped.
@@ -95,6 +97,7 @@ pub(crate) struct TableUse {
     pub(crate) has_counters: bool,
     /// The table's `gc_grace_seconds`.
     pub(crate) gc_grace: u32,
+    pub(crate) keeps_deletions: bool,
 }
 
 /// The partitions that a statement names with `=` or IN. Without `parts`, a scan supplies them.
@@ -258,6 +261,7 @@ impl Template {
         if filling.is_v2 {
             stored::add_reads(&mut reads, &mut writes, |key| &self.tables[self.table_of(&keys[key])]);
         }
+        let oldest_unguarded = self.oldest_unguarded(&writes, &keys);
         let steps = Steps {
             logic: self.logic.fill(&filling, &statements)?,
             header,
@@ -270,7 +274,16 @@ impl Template {
         let bytes = steps.encode(&self.encoded_tables).into();
         let body = Blob { kind: crate::BLOB_PLAN, version: self.body_version(&steps, version), bytes };
         drop(steps);
-        Ok(FilledPlan { keys, body, is_read_only: self.writes.is_empty() })
+        Ok(FilledPlan { keys, body, is_read_only: self.writes.is_empty(), oldest_unguarded })
+    }
+
+    fn oldest_unguarded(&self, writes: &[PlanWrite<'_>], keys: &[Key]) -> Option<i64> {
+        let is_unguarded = |write: &&PlanWrite<'_>| {
+            let table = &self.tables[self.table_of(&keys[write.key])];
+            let adds_data = write.kind == WriteKind::Insert || write.assignments.iter().any(|of| of.op != Op::Delete);
+            adds_data && table.storage == crate::Storage::Accord && !table.keeps_deletions
+        };
+        writes.iter().filter(|write| write.shown.is_some()).filter(is_unguarded).filter_map(|write| write.shown).min()
     }
 
     /// Only Accord executes a plan on several nodes, or again after a restart.

@@ -9,6 +9,7 @@ mod expiry;
 mod functions;
 mod golden;
 mod hostile;
+mod kept_deletions;
 mod language;
 mod nulls;
 mod once;

@@ -242,7 +242,8 @@ impl<'a> UsedTable<'a> {
 
     fn prefers_v2(&self) -> bool {
         let has_dropped = self.table.columns.len() < usize::from(self.table.next_column);
-        has_dropped || (0..self.columns.len()).any(|index| self.is_kept_as_written(index))
+        let keeps_deletions = self.is_written && self.table.keeps_deletions();
+        has_dropped || keeps_deletions || (0..self.columns.len()).any(|index| self.is_kept_as_written(index))
     }
 
     /// The ids of the table's dropped columns, in ascending order.
@@ -305,6 +306,7 @@ impl<'a> UsedTable<'a> {
             lists: (0..self.columns.len()).filter(|column| matches!(self.columns[*column].ty, Type::List(_))).collect(),
             has_counters: self.table.has_counters(),
             gc_grace: self.table.gc_grace(),
+            keeps_deletions: self.table.keeps_deletions(),
         }
     }
 

@@ -118,6 +118,8 @@ pub struct Bound {
     pub immediate_result: Option<Blob>,
     /// If present, the decoded result must pass through it before the client gets it.
     pub projection: Option<Box<Projection>>,
+    /// The oldest USING TIMESTAMP of the values that it writes to transactional tables without `keep_deletions`.
+    pub oldest_unguarded: Option<i64>,
 }
 
 impl Bound {
@@ -342,8 +344,9 @@ impl Prepared {
         version: ClusterVersion,
         bytes_max: usize,
     ) -> Result<Bound, Error> {
-        let FilledPlan { keys, body, is_read_only } = self.template.fill(values, found, version, bytes_max)?;
-        Ok(self.bound(keys, body, if is_read_only { TxnKind::Read } else { TxnKind::Write }))
+        let FilledPlan { keys, body, is_read_only, oldest_unguarded } = self.template.fill(values, found, version, bytes_max)?;
+        let kind = if is_read_only { TxnKind::Read } else { TxnKind::Write };
+        Ok(Bound { oldest_unguarded, ..self.bound(keys, body, kind) })
     }
 
     /// Binds one transaction of a page. `values` include the computed ones.
@@ -359,7 +362,7 @@ impl Prepared {
         // A plan without keys reads no data, so its id and timestamp do not matter.
         let run = || CqlSemantics.execute(&body, TxnId::NONE, Timestamp::NONE, &[]).result;
         let immediate_result = keys.is_empty().then(run);
-        Bound { kind, keys, body, ephemeral_candidate, immediate_result, projection: None }
+        Bound { kind, keys, body, ephemeral_candidate, immediate_result, projection: None, oldest_unguarded: None }
     }
 
     /// Storage for the values that [`Self::all_values`] computes.

@@ -1,9 +1,10 @@
-//! Version 3 DDL: deeper types, constraints, vector indexes and analyzers. Nodes before cluster version 3 cannot decode
-//! the plans that use them, or would ignore them.
+//! Version 3 DDL: deeper types, constraints, vector indexes, analyzers and kept deletions. Nodes before cluster version 3
+//! cannot decode the plans that use them, or would ignore them.
 
 use super::{Change, ChangeKind, Ddl, TableChange, TypeChange, apply_ddl, invalid};
 use crate::error::Error;
-use crate::schema::Schema;
+use crate::schema::options::KEEP_DELETIONS;
+use crate::schema::{Schema, Table};
 use crate::value::{Analyzer, Type};
 
 /// The deepest type before version 3.
@@ -20,6 +21,12 @@ impl Ddl {
         }
         if let Self::AlterTable { change: TableChange::DropRecorded { .. }, .. } = self {
             return Some("a record of dropped columns".to_owned());
+        }
+        if let Self::CreateTable { table: Table { options, .. }, .. }
+        | Self::AlterTable { change: TableChange::With { options, .. }, .. } = self
+            && options.contains_key(KEEP_DELETIONS)
+        {
+            return Some(format!("the table option {KEEP_DELETIONS}"));
         }
         let Self::CreateIndex { keyspace, table, column, class: Some(_), options, .. } = self else { return None };
         let column = schema.table(keyspace, table).and_then(|table| table.column(column));

@@ -64,6 +64,7 @@ impl Command {
             ephemeral_candidate: is_read,
             immediate_result: None,
             projection: None,
+            oldest_unguarded: None,
         }
     }
 }

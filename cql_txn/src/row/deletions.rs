@@ -8,7 +8,7 @@
 //! A *plain* tombstone comes from a DELETE without USING TIMESTAMP and covers all cells with a lower version. A
 //! *retained* tombstone has a timestamp, and covers only those of them whose write time is not newer. Until the second
 //! `until`, later writes whose USING TIMESTAMP is not newer lose to it. It is *swept* once the cells that it covers
-//! have been purged.
+//! have been purged. With `keep_deletions`, a DELETE without USING TIMESTAMP writes one of each kind.
 
 use super::{Cell, MICROS_PER_SECOND, Version, flag, hlc_of};
 use crate::encoding::{Reader, put_count, put_some};

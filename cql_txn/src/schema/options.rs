@@ -1,12 +1,12 @@
 //! Table options: their names, defaults and valid values.
 //!
 //! The schema stores each option as the text that the statement gave. Values are parsed and normalized on read, so
-//! tables created before options were validated need no migration. Only `default_time_to_live` changes behaviour; the
+//! tables created before options were validated need no migration. Only those named by a constant change behaviour; the
 //! other options tune Cassandra's storage engine and are kept so that existing schemas load and can be read back.
 
 mod maps;
 
-use super::Table;
+use super::{Storage, Table};
 use crate::ast::OptionValue;
 use crate::encoding::unhex;
 use crate::error::{At, Error};
@@ -20,6 +20,9 @@ pub(crate) const DEFAULT_TTL: &str = "default_time_to_live";
 pub(super) const GC_GRACE: &str = "gc_grace_seconds";
 
 pub(super) const GC_GRACE_DEFAULT: &str = "864000";
+
+/// It needs cluster version 3.
+pub(crate) const KEEP_DELETIONS: &str = "keep_deletions";
 
 /// The longest TTL in seconds: 20 years.
 const TTL_MAX: i32 = 630_720_000;
@@ -84,6 +87,7 @@ const OPTIONS: &[(&str, Option<&str>, Parse)] = &[
     ("read_repair", Some("BLOCKING"), |text| one_of(text, &["BLOCKING", "NONE"])),
     ("speculative_retry", Some("99p"), retry_policy),
     ("auto_repair", None, maps::auto_repair),
+    (KEEP_DELETIONS, None, boolean),
 ];
 
 impl Setting {
@@ -97,6 +101,12 @@ impl Table {
     /// Every option except `transactional_mode`. An option that is unset, or whose stored text is invalid, has its default.
     pub fn settings(&self) -> Vec<(&'static str, Setting)> {
         settings(&self.options)
+    }
+
+    /// Whether transactions retain the deletions without USING TIMESTAMP too. Counters have no timestamps to lose by.
+    pub(crate) fn keeps_deletions(&self) -> bool {
+        let is_set = self.options.get(KEEP_DELETIONS).and_then(|text| parse_boolean(text)) == Some(true);
+        is_set && self.storage() == Storage::Accord && !self.has_counters()
     }
 }
 

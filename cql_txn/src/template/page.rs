@@ -122,7 +122,7 @@ impl Template {
         if let Some(index) = self.row_index.as_ref().filter(|_| wanted.version >= ClusterVersion::V3) {
             body = RowTerm::attach(&index.lookup(&self.filters(values)?), body);
         }
-        Ok(FilledPlan { keys, body, is_read_only: true })
+        Ok(FilledPlan { keys, body, is_read_only: true, oldest_unguarded: None })
     }
 }
 

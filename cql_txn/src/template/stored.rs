@@ -22,12 +22,14 @@ pub(super) fn add_reads<'t>(
         let (table, is_blind) = (table_of(write.key), Storage::Accord != table_of(write.key).storage);
         let is_timed = write.shown.is_some() && !is_blind;
         let is_open = |assigned: &Assigned<'_>| table.open.contains(&assigned.column);
-        write.grace = (is_timed || is_blind || write.assignments.iter().any(is_open)).then_some(table.gc_grace);
+        write.keeps_deletions = table.keeps_deletions && !is_timed && !is_blind;
+        let is_retained = is_timed || write.keeps_deletions;
+        write.grace = (is_retained || is_blind || write.assignments.iter().any(is_open)).then_some(table.gc_grace);
         match write.kind {
             WriteKind::DeleteFound(read) => {
                 let limit = if is_timed || is_blind { 0 } else { FEW_ROWS + 1 };
                 (reads[read].mode, reads[read].limit) = (ReadMode::Occupied, Some(limit));
-                counted.extend(is_timed.then_some(write.key));
+                counted.extend(is_retained.then_some(write.key));
             }
             WriteKind::DeletePartition if is_timed => drop(counted.insert(write.key)),
             WriteKind::Insert if is_timed => {

@@ -31,7 +31,7 @@ use cql_txn::roles::{Command, RoleStatement};
 use cql_txn::{Ddl, Once, Paging, ScanStep, Schema, Storage, Value};
 use cql_wire::compression::Compression;
 use handshake::{Stage, put_supported};
-use protocol::TxnKind;
+use protocol::{ClusterVersion, TxnKind};
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -80,6 +80,12 @@ const EVENT_TYPES: &[&str] = &["TOPOLOGY_CHANGE", "STATUS_CHANGE", "SCHEMA_CHANG
 
 /// A client cannot choose the time of a statement, because replicas purge expired values by the cluster's time.
 const NOW_IS_IGNORED: &str = "now_in_seconds is ignored: TTLs start and expire by the time of the cluster";
+
+/// A USING TIMESTAMP that is older by this many microseconds belongs to a copy or a replay, and not to a slow clock.
+const LATE_AFTER: i64 = 10_000_000;
+
+const LATE_WRITE: &str = "this write has an old USING TIMESTAMP and may bring deleted data back, because the table \
+                          does not retain a DELETE without that clause; set keep_deletions = true on the table";
 
 impl Session {
     pub(crate) fn new(server: Rc<Server>, outbox: Rc<Outbox>, address: SocketAddr, is_tls: bool) -> Self {
@@ -372,6 +378,9 @@ impl Session {
                 for warning in statement.ddl().map(Ddl::warnings).unwrap_or_default() {
                     reply.warn(warning);
                 }
+                if version >= ClusterVersion::V3 && bound.oldest_unguarded.is_some_and(|at| self.is_late(at)) {
+                    reply.warn(LATE_WRITE.to_owned());
+                }
                 if let Some(result) = &bound.immediate_result {
                     reply.deliver_admitted(result);
                     return Ok(());
@@ -383,6 +392,10 @@ impl Session {
                 Ok(())
             }
         }
+    }
+
+    fn is_late(&self, timestamp: i64) -> bool {
+        timestamp.saturating_add(LATE_AFTER) < self.server.backend().now_us().cast_signed()
     }
 
     /// Admits a request that holds `bytes`, and creates its pending response.

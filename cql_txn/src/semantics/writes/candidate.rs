@@ -47,6 +47,8 @@ pub(super) struct Stamp {
     pub(super) time: Time,
     /// Whether the statement has USING TIMESTAMP.
     pub(super) is_timed: bool,
+    /// Whether its deletions are retained: it has USING TIMESTAMP, or its table has `keep_deletions`.
+    pub(super) is_retained: bool,
     /// When its values expire, in seconds since 1970.
     pub(super) expiry: Option<u64>,
     /// When its retained tombstones end, in seconds since 1970.
@@ -57,7 +59,7 @@ impl Stamp {
     /// A write of `value`, or a tombstone for `None`.
     pub(super) fn write(self, value: Option<&[u8]>) -> Candidate {
         let Self { time, is_timed, .. } = self;
-        let expiry = if value.is_some() { self.expiry } else { is_timed.then_some(self.until) };
+        let expiry = if value.is_some() { self.expiry } else { self.is_retained.then_some(self.until) };
         Candidate { time, is_tombstone: value.is_none(), expiry, value: value.map(<[u8]>::to_vec), is_timed }
     }
 

@@ -46,6 +46,8 @@ pub(super) struct Elements<'t> {
     is_rewritten: bool,
     /// Whether any operation had USING TIMESTAMP; `None` before the first.
     is_timed: Option<bool>,
+    /// Whether any operation retains its deletions.
+    is_retained: bool,
 }
 
 impl<'t> Elements<'t> {
@@ -65,6 +67,7 @@ impl<'t> Elements<'t> {
             tombstone: None,
             is_rewritten: false,
             is_timed: None,
+            is_retained: false,
         }
     }
 
@@ -114,14 +117,14 @@ impl<'t> Elements<'t> {
     ) -> Result<(), String> {
         match (op, operand) {
             (Op::Delete, _) => {
-                self.clear(stamp, stamp.is_timed);
+                self.clear(stamp, stamp.is_retained);
                 self.statement_deleted = Some(stamp.reach());
             }
             (Op::Set, value) => {
                 let before = self.own.len();
                 value.map_or(Ok(()), |value| self.add(value, false, stamp))?;
                 // An overwrite deletes only older elements, so two overwrites at one timestamp add up.
-                self.clear(Stamp { time: stamp.time - 1, ..stamp }, stamp.is_timed || self.own.len() > before);
+                self.clear(Stamp { time: stamp.time - 1, ..stamp }, stamp.is_retained || self.own.len() > before);
             }
             (Op::Put, value) => {
                 let (path, key) = self.path(part)?;
@@ -132,6 +135,7 @@ impl<'t> Elements<'t> {
             (Op::Add | Op::Prepend | Op::Subtract, None) | (Op::KeepKey, _) => return Ok(()),
         }
         self.is_timed = self.is_timed.max(Some(stamp.is_timed));
+        self.is_retained |= stamp.is_retained;
         Ok(())
     }
 
@@ -144,10 +148,13 @@ impl<'t> Elements<'t> {
         let mut winners = winners(stored, own.filter(|of| of.write.beats(None, self.blocked)));
         let mut cells = Vec::with_capacity(winners.len() + 1);
         if self.is_rewritten {
-            winners.retain(|of| of.write.value.is_some() || of.write.is_timed);
+            winners.retain(|of| of.write.value.is_some() || of.write.is_timed || of.write.expiry.is_some());
             let expiry = winners.first().and_then(|first| first.write.expiry);
-            // Without USING TIMESTAMP, only an overwrite leaves a tombstone, and no stored element survives it.
-            if !is_timed && self.tombstone.is_some() && winners.iter().all(|of| of.write.expiry == expiry) {
+            // A whole value implies the column's tombstone. It cannot stand for an empty column or a removed element.
+            let needs_tombstones =
+                self.is_retained && (winners.is_empty() || winners.iter().any(|of| of.write.value.is_none()));
+            // Without USING TIMESTAMP, no stored element survives the statement that leaves a tombstone.
+            if !is_timed && !needs_tombstones && self.tombstone.is_some() && winners.iter().all(|of| of.write.expiry == expiry) {
                 let elements = winners.iter().map(|of| (&*of.path, &*of.key, of.write.value.as_deref().unwrap_or(&[])));
                 let value = (!winners.is_empty()).then(|| self.ty.join(elements));
                 return vec![CellWrite { column, value, expiry, ..CellWrite::default() }];

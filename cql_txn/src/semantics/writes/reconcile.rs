@@ -94,6 +94,7 @@ impl<'p> Building<'p> {
         Stamp {
             time: write.shown.map_or_else(|| self.at.hlc().0.into(), Time::from),
             is_timed: write.shown.is_some(),
+            is_retained: write.shown.is_some() || write.keeps_deletions,
             expiry: write.ttl.map(|ttl| self.slots.now + u64::from(ttl)),
             until: self.slots.now + u64::from(write.grace.unwrap_or(0)),
         }

@@ -54,8 +54,27 @@ impl<'p> Building<'p> {
             }
             self.check_retained(write, stored)?;
             self.tombstone(write, retention);
+            if write.keeps_deletions {
+                self.keep(write, stamp, stored);
+            }
         }
         Ok(deletions)
+    }
+
+    /// Adds a retained tombstone at the executeAt. The plain one is needed too, for values with a later write time.
+    fn keep(&mut self, write: &PlanWrite<'p>, stamp: Stamp, stored: &Stored<'_>) {
+        if matches!(write.kind, WriteKind::DeleteFound(_)) && stored.full.contains_key(&write.key) {
+            let table = &self.plan.tables[self.plan.steps.keys[write.key].table].name;
+            let warning = format!(
+                "the rows are deleted, but the deletion is not kept: this partition of {table} already retains \
+                 {RETAINED_MAX} range deletions"
+            );
+            if !self.warnings.contains(&warning) {
+                self.warnings.push(warning);
+            }
+            return;
+        }
+        self.tombstone(write, Some(Retention { timestamp: self.at.hlc().0.cast_signed(), until: stamp.until }));
     }
 
     fn tombstone(&mut self, write: &PlanWrite<'p>, retention: Option<Retention>) {

@@ -1,0 +1,139 @@
+//! The table option `keep_deletions`: a late write with an older timestamp does not undo a deletion.
+
+use crate::world::World;
+use protocol::ClusterVersion;
+
+const COLUMNS: &str = "(p int, c int, s int STATIC, v int, e set<int>, m map<int, int>, PRIMARY KEY (p, c))";
+const ROW: &str = "p = 1 AND c = 1";
+const COPY: &str = "INSERT INTO t (p, c, v, e, m) VALUES (1, 1, 7, {1, 2}, {1: 1, 2: 2}) USING TIMESTAMP 1";
+const READ: &str = "SELECT v, e, m FROM t WHERE p = 1";
+
+fn world(keeps: bool) -> World {
+    let mut world = World::new();
+    world.ok(&format!("CREATE TABLE t {COLUMNS} WITH gc_grace_seconds = 100 AND keep_deletions = {keeps}"));
+    world
+}
+
+fn deletions() -> Vec<String> {
+    let of_row = [
+        "DELETE FROM t",
+        "DELETE v FROM t",
+        "DELETE e FROM t",
+        "DELETE m[1] FROM t",
+        "UPDATE t SET v = null",
+        "UPDATE t SET e = null",
+        "UPDATE t SET e = {}",
+        "UPDATE t SET e = e - {1}",
+        "UPDATE t SET m[1] = null",
+    ];
+    let mut all = Vec::from_iter(of_row.map(|start| format!("{start} WHERE {ROW}")));
+    all.push("DELETE FROM t WHERE p = 1".to_owned());
+    all.push("DELETE FROM t WHERE p = 1 AND c > 0".to_owned());
+    all.push("INSERT INTO t (p, c, v) VALUES (1, 1, null)".to_owned());
+    all.push(format!("BEGIN TRANSACTION DELETE FROM t WHERE {ROW}; COMMIT TRANSACTION"));
+    all
+}
+
+#[test]
+fn a_deletion_resists_a_late_copy_for_gc_grace_seconds() {
+    let mut copied = world(true);
+    copied.ok(COPY);
+    let copied = copied.rows_of(READ);
+    for deletion in deletions() {
+        let mut expected = world(false);
+        expected.ok(COPY);
+        expected.ok(&deletion);
+        let expected = expected.rows_of(READ);
+        assert_ne!(expected, copied, "{deletion}");
+        for was_copied in [true, false] {
+            let mut world = world(true);
+            if was_copied {
+                world.ok(COPY);
+            }
+            world.ok(&deletion);
+            world.wait(99);
+            world.purge();
+            world.ok(COPY);
+            assert_eq!(world.rows_of(READ), expected, "{deletion}");
+            world.wait(2);
+            world.purge();
+            world.ok(COPY);
+            assert_eq!(world.rows_of(READ), copied, "{deletion}");
+        }
+    }
+}
+
+#[test]
+fn without_the_option_a_late_copy_undoes_a_deletion() {
+    for deletion in deletions() {
+        let mut world = world(false);
+        world.ok(COPY);
+        let copied = world.rows_of(READ);
+        world.ok(&deletion);
+        world.ok(COPY);
+        assert_eq!(world.rows_of(READ), copied, "{deletion}");
+    }
+}
+
+#[test]
+fn an_element_that_is_removed_from_a_whole_value_stays_removed() {
+    let assignment = format!("UPDATE t SET e = {{1, 2}} WHERE {ROW}");
+    let removal = format!("UPDATE t SET e = e - {{1}} WHERE {ROW}");
+    for steps in [vec![assignment.clone(), removal.clone()], vec![format!("BEGIN BATCH {assignment}; {removal}; APPLY BATCH")]] {
+        let mut world = world(true);
+        for step in &steps {
+            world.ok(step);
+        }
+        world.purge();
+        world.ok(&format!("UPDATE t USING TIMESTAMP 1 SET e = e + {{1}} WHERE {ROW}"));
+        assert_eq!(world.rows_of("SELECT toJson(e) FROM t WHERE p = 1"), [["[2]"]], "{steps:?}");
+    }
+}
+
+#[test]
+fn a_kept_deletion_removes_values_from_the_future_and_yields_to_later_writes() {
+    for rows in ["p = 1", "p = 1 AND c > 0", ROW] {
+        let mut world = world(true);
+        world.ok(&format!("INSERT INTO t (p, c, v) VALUES (1, 1, 1) USING TIMESTAMP {}", i64::MAX));
+        world.ok(&format!("DELETE FROM t WHERE {rows}"));
+        assert!(world.rows_of(READ).is_empty(), "{rows}");
+        world.ok("INSERT INTO t (p, c, v) VALUES (1, 1, 2) USING TIMESTAMP 1000000");
+        world.ok("INSERT INTO t (p, c, v) VALUES (1, 2, 3)");
+        assert_eq!(world.rows_of("SELECT v FROM t WHERE p = 1").concat(), ["2", "3"], "{rows}");
+    }
+}
+
+#[test]
+fn a_partition_with_the_most_range_deletions_still_deletes_and_warns() {
+    let mut world = world(true);
+    world.ok("INSERT INTO t (p, c, v) VALUES (1, -5, 1)");
+    let ranges = (0..10_000).map(|at| format!("DELETE FROM t WHERE p = 1 AND c > {} AND c < {};", 3 * at, 3 * at + 2));
+    assert!(world.ok(&format!("BEGIN BATCH {} APPLY BATCH", String::from_iter(ranges))).warnings.is_empty());
+    let warnings = world.ok("DELETE FROM t WHERE p = 1 AND c < 0").warnings;
+    assert!(matches!(&warnings[..], [warning] if warning.contains("not kept")), "{warnings:?}");
+    assert!(world.rows_of(READ).is_empty());
+}
+
+#[test]
+fn only_values_in_a_table_without_the_option_are_unguarded() {
+    let oldest = |keeps, text: &str| {
+        let world = world(keeps);
+        world.prepare(text).unwrap().bind(&[], &world.schema()).unwrap().oldest_unguarded
+    };
+    assert_eq!(oldest(false, COPY), Some(1));
+    assert_eq!(oldest(true, COPY), None);
+    assert_eq!(oldest(false, "DELETE v FROM t USING TIMESTAMP 1 WHERE p = 1 AND c = 1"), None);
+    assert_eq!(oldest(false, "INSERT INTO t (p, c) VALUES (1, 1)"), None);
+}
+
+#[test]
+fn the_option_needs_cluster_version_3() {
+    let mut world = World::new();
+    world.version = ClusterVersion::V2;
+    for text in [
+        "CREATE TABLE t (p int PRIMARY KEY) WITH keep_deletions = true",
+        "ALTER TABLE accounts WITH keep_deletions = true",
+    ] {
+        assert!(world.error(text).message.contains("requires cluster version 3"), "{text}");
+    }
+}
